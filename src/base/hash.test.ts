@@ -1,9 +1,9 @@
 // @isolation simulated @quick
 /** Hashes: keys that differ little must be spread as if they had nothing in common, for rings and ranges alike. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { crc32 } from 'node:zlib';
 import fc from 'fast-check';
+import { cases, scaledTest, test } from '../sim/effort.ts';
 import { workBuffer } from './bytes.ts';
 import { addHash, crcOf, hash32, hash52, subtractHash } from './hash.ts';
 
@@ -59,8 +59,8 @@ const BUCKETINGS: [string, (key: string) => number][] = [
   ['high bits of hash32', (key) => hash32(key) >>> 22],
 ];
 
-for (const [family, keys] of FAMILIES) {
-  test(`similar keys are spread evenly: ${family}`, () => {
+for (const [family, keys] of cases(FAMILIES.slice(0, 1), FAMILIES.slice(1))) {
+  scaledTest(`similar keys are spread evenly: ${family}`, () => {
     for (const [bits, bucketOf] of BUCKETINGS) {
       const chi = chiSquare(keys(), bucketOf);
       const off = (chi - (BUCKETS - 1)) / Math.sqrt(2 * (BUCKETS - 1));

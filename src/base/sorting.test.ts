@@ -1,8 +1,8 @@
 // @isolation simulated @quick
 /** Strings are in the order in which a comparison of each pair puts them. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import fc from 'fast-check';
+import { scaled, scaledTest, test } from '../sim/effort.ts';
 import { orderOf, textsOf } from './sorting.ts';
 
 test('many strings are in the order of their bytes, and equal ones as they stand', () => {
@@ -19,15 +19,15 @@ test('many strings are in the order of their bytes, and equal ones as they stand
   );
 });
 
-test('hundreds of thousands are put in order while others have their turn', () => {
-  const count = 200_000;
+scaledTest('very many strings are put in order while others have their turn', () => {
+  const count = scaled(30_000, 200_000);
   for (const begin of ['', 'all begin alike ']) {
     const strings = Array.from({ length: count }, (_, i) => begin + ((i * 7919) % (count - 7)));
     const work = textsOf(strings).orderInSlices();
     let slices = 0;
     let step = work.next();
     for (; !step.done; step = work.next()) slices++;
-    assert.ok(slices > 20, `${slices} slices`);
+    assert.ok(slices > count / 10_000, `${slices} slices`);
     const sorted = Array.from(step.value, (i) => strings[i]);
     assert.equal(new Set(step.value).size, count);
     for (let i = 1; i < count; i++) assert.ok(sorted[i - 1] <= sorted[i]);

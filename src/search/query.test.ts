@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { ReplyError } from '../base/errors.ts';
-import { cases, runs, scaledTest, test } from '../sim/effort.ts';
+import { cases, runs, scaled, scaledTest, test } from '../sim/effort.ts';
 import { type Line, playSearch } from '../sim/scenarios/search-client.ts';
 import { Meter } from './conditions.ts';
 import { Doc } from './doc.ts';
@@ -65,7 +65,7 @@ for (const nodes of cases([1], [5]))
       await c.run(`FT.CREATE h SCHEMA ${FIELDS.join(' ')}`);
       await c.run(`FT.CREATE j ON JSON SCHEMA ${FIELDS.map((field) => `$.${field[0]} AS ${field}`).join(' ')}`);
       const model = new Map<number, Plain>();
-      for (const { writes, filter, nearest, sign, offset, count } of fc.sample(step, runs(1000))) {
+      for (const { writes, filter, nearest, sign, offset, count } of fc.sample(step, scaled(40, 394, 1000))) {
         const lines = writes.flatMap(([id, d]) => [`DEL h${id} j${id}`, ...(d === null ? [] : writesOf(id, d))]);
         for (const [id, d] of writes) d === null ? model.delete(id) : model.set(id, d);
         let hits = [...model]

@@ -3,8 +3,8 @@
  * What nodes tell each other of subscribers and functions: a client hears of all of it, also while a node stands still.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import type { Machine } from '../sim/cluster.ts';
+import { cases, scaledTest } from '../sim/effort.ts';
 import { Scene } from '../sim/scene.ts';
 
 const LIMIT_MS = 20_000;
@@ -26,8 +26,8 @@ async function play(
   assert.deepEqual(s.cluster.problems, []);
 }
 
-for (const stallMs of [450, 3000, 15_000])
-  test(`subscribers of a node are known, and hear, when another one has stood still for ${stallMs} ms`, () =>
+for (const stallMs of cases([450], [3000, 15_000]))
+  scaledTest(`subscribers of a node are known, and hear, when another one has stood still for ${stallMs} ms`, () =>
     play(1, async (s, call) => {
       const { cluster } = s;
       const [here, there, idle] = cluster.machines;
@@ -59,9 +59,10 @@ for (const stallMs of [450, 3000, 15_000])
       await cluster.start(there);
       await s.sleep(1000);
       for (const at of cluster.machines) assert.deepEqual(await call(at, 'PUBSUB CHANNELS'), [], at.name);
-    }));
+    }),
+  );
 
-test('a library of functions is known to a node that stood still while it was loaded', () =>
+scaledTest('a library of functions is known to a node that stood still while it was loaded', () =>
   play(2, async (s, call) => {
     const { cluster } = s;
     const [first, second, absent] = cluster.machines;
@@ -69,7 +70,7 @@ test('a library of functions is known to a node that stood still while it was lo
       call(at, 'FUNCTION LOAD', `#!lua name=${name}\nredis.register_function('${name}', function() return 1 end)`);
     const names = async (at: Machine) =>
       ((await call(at, 'FUNCTION LIST')) as [unknown, string][]).map((library) => library[1]).sort();
-    for (const [i, stallMs] of [100, 450, 3000, 15_000].entries()) {
+    for (const [i, stallMs] of cases([100, 3000], [450, 15_000]).entries()) {
       cluster.pause(absent);
       await s.sleep(stallMs);
       assert.equal(await load(i % 2 === 0 ? first : second, `f${i}`), `f${i}`);
@@ -83,4 +84,5 @@ test('a library of functions is known to a node that stood still while it was lo
       cluster.resume(absent);
       assert.deepEqual(await names(absent), [], `after another ${stallMs} ms`);
     }
-  }));
+  }),
+);

@@ -1,12 +1,12 @@
 // @isolation simulated
 /** What falls due is gone soon after: from memory, from disk and from the counts, however far off its deadline was. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { CLOCK_DOUBT_MS } from '../base/limits.ts';
 import { hashField } from '../crdt/collections/hash.ts';
 import { HASH } from '../crdt/core/kinds.ts';
 import { Argv } from '../resp/argv.ts';
 import { slotOf } from '../ring/slots.ts';
+import { cases, longTest, scaled, scaledTest, test } from '../sim/effort.ts';
 import { startStore } from '../sim/world/lone-store.ts';
 import { QuietLog } from '../sim/world/quiet-log.ts';
 import { SeededRandom } from '../sim/world/random.ts';
@@ -92,8 +92,8 @@ class Node {
   }
 }
 
-for (const ttl of [100, 5000, 34_000, 100_000, 2_000_000])
-  test(`keys that live for ${ttl / 1000} s are gone soon after, on a busy server too`, async () => {
+for (const ttl of cases([100, 34_000], [5000, 100_000, 2_000_000]))
+  scaledTest(`keys that live for ${ttl / 1000} s are gone soon after, on a busy server too`, async () => {
     const node = await Node.open();
     node.set('stays', 0);
     await node.time.advance(5000);
@@ -106,7 +106,7 @@ for (const ttl of [100, 5000, 34_000, 100_000, 2_000_000])
     assert.equal(node.store.keys.stats.expired, 5000);
   });
 
-test('what has been written anew, or is to stay, is looked at by its new deadline', async () => {
+longTest('what has been written anew, or is to stay, is looked at by its new deadline', async () => {
   const node = await Node.open();
   const { time, store } = node;
   for (const key of ['later', 'sooner', 'stays', 'again']) node.set(key, 60_000);
@@ -127,22 +127,23 @@ test('what has been written anew, or is to stay, is looked at by its new deadlin
   await node.holds(1);
 });
 
-test('fields of hashes go as soon, however many of one', async () => {
+scaledTest('fields of hashes go as soon, however many of one', async () => {
   const node = await Node.open();
   const { time } = node;
   node.beBusy();
   const names = (n: number) => Array.from({ length: n }, (_, i) => `field:${i}`);
-  for (let i = 0; i < 500; i++) node.setFields(`hash:${i}`, names(5), 100_000);
-  node.setFields('large', names(30_000), 100_000);
+  const [hashes, fields] = [scaled(20, 500), scaled(1500, 30_000)];
+  for (let i = 0; i < hashes; i++) node.setFields(`hash:${i}`, names(5), 100_000);
+  node.setFields('large', names(fields), 100_000);
   node.setFields('large', ['stays'], 0);
   await time.advance(99_999);
-  assert.equal(node.db.keys, 501);
+  assert.equal(node.db.keys, hashes + 1);
   await time.advance(SOON_MS);
   await node.holds(1);
-  assert.equal(node.store.keys.stats.expiredFields, 32_500);
+  assert.equal(node.store.keys.stats.expiredFields, 5 * hashes + fields);
 });
 
-test('removal keeps up with clients that set thousands of deadlines in each tick', async () => {
+longTest('removal keeps up with clients that set thousands of deadlines in each tick', async () => {
   const node = await Node.open();
   const [tickMs, perTick] = [100, 3000];
   node.time.endOfTick = (run) => void node.time.after(tickMs, run);
@@ -189,7 +190,7 @@ test('keys on disk alone go as soon', async () => {
   assert.equal(rows.length, 1);
 });
 
-test('after a crash, what has fallen due meanwhile goes at once', async () => {
+longTest('after a crash, what has fallen due meanwhile goes at once', async () => {
   const node = await Node.open();
   const { time } = node;
   node.beBusy();
@@ -204,7 +205,7 @@ test('after a crash, what has fallen due meanwhile goes at once', async () => {
   await node.holds(1);
 });
 
-test('keys that have fallen due and come again are as simple after a crash as before', async () => {
+longTest('keys that have fallen due and come again are as simple after a crash as before', async () => {
   const node = await Node.open();
   const { time } = node;
   node.beBusy();

@@ -17,7 +17,7 @@ import { KeyState } from '../crdt/state/state.ts';
 import { Argv } from '../resp/argv.ts';
 import { slotOfPosition } from '../ring/position.ts';
 import { slotOf } from '../ring/slots.ts';
-import { runs, scaledTest, test } from '../sim/effort.ts';
+import { longTest, scaled, scaledTest, test } from '../sim/effort.ts';
 import { startStore } from '../sim/world/lone-store.ts';
 import { QuietLog } from '../sim/world/quiet-log.ts';
 import { SeededRandom } from '../sim/world/random.ts';
@@ -273,7 +273,7 @@ scaledTest(
           }
         }
       }),
-      { numRuns: runs(250) },
+      { numRuns: scaled(10, 99, 250) },
     );
   },
 );
@@ -298,7 +298,7 @@ scaledTest('a crash at any moment, with any part of the journal folded, shows th
       assert.deepEqual(back.visible(), want);
       assert.equal(second.keys.databases[0].keys, keysBefore, 'the count of keys');
     }),
-    { numRuns: runs(150) },
+    { numRuns: scaled(6, 59, 150) },
   );
 });
 
@@ -334,7 +334,7 @@ scaledTest('keys that leave memory come back as they were', async () => {
       await load(store, time);
       assert.deepEqual(driver.visible(), want);
     }),
-    { numRuns: runs(100) },
+    { numRuns: scaled(5, 39, 100) },
   );
 });
 
@@ -356,7 +356,7 @@ scaledTest('a reload takes everything out of memory at once, and shows what was 
       await load(store, time);
       assert.deepEqual(driver.visible(), want);
     }),
-    { numRuns: runs(100) },
+    { numRuns: scaled(5, 39, 100) },
   );
 });
 
@@ -381,7 +381,7 @@ scaledTest('the direct row codec and the general one agree to the byte', async (
         }
       }
     }),
-    { numRuns: runs(150) },
+    { numRuns: scaled(6, 59, 150) },
   );
 });
 
@@ -524,39 +524,42 @@ test('with much memory the journal takes more before it is folded, and a stop le
   assert.equal(again.keys.peek(again.keys.databasesByNumber[0], 'a')?.text(), '1');
 });
 
-test('a fold waits while the machine is busy, but not for ever, and writes in order of place over its transactions', async () => {
-  const time = new VirtualTime();
-  const engine = new MemoryEngine();
-  const store = await open(engine, time);
-  const { keys, fold } = store;
-  const db = keys.databasesByNumber[0];
-  const slots: number[] = [];
-  const { writeRows } = engine;
-  engine.writeRows = (batch) => {
-    for (const [, pos] of batch.puts) slots.push(slotOfPosition(pos));
-    return writeRows.call(engine, batch);
-  };
-  const write = () => {
-    for (let i = 0; i < 10_000; i++)
-      keys.strings.set(db, keys.objectOf(db, `k${i}`, slotOf(`k${i}`)), `k${i}`, slotOf(`k${i}`), 'v', 0);
-  };
-  let idle = 0;
-  store.scheduler.foreground.idleShare = () => idle;
-  write();
-  await time.advance(60_000);
-  assert.equal(fold.rows, 0);
-  await time.advance(120_000);
-  assert.equal(fold.rows, 10_000, 'its time has come');
-  assert.deepEqual(
-    slots,
-    slots.slice().sort((a, b) => a - b),
-  );
-  idle = 1;
-  await time.advance(5000);
-  write();
-  await time.advance(5000);
-  assert.equal(fold.rows, 20_000, 'nobody needs the machine');
-});
+longTest(
+  'a fold waits while the machine is busy, but not for ever, and writes in order of place over its transactions',
+  async () => {
+    const time = new VirtualTime();
+    const engine = new MemoryEngine();
+    const store = await open(engine, time);
+    const { keys, fold } = store;
+    const db = keys.databasesByNumber[0];
+    const slots: number[] = [];
+    const { writeRows } = engine;
+    engine.writeRows = (batch) => {
+      for (const [, pos] of batch.puts) slots.push(slotOfPosition(pos));
+      return writeRows.call(engine, batch);
+    };
+    const write = () => {
+      for (let i = 0; i < 10_000; i++)
+        keys.strings.set(db, keys.objectOf(db, `k${i}`, slotOf(`k${i}`)), `k${i}`, slotOf(`k${i}`), 'v', 0);
+    };
+    let idle = 0;
+    store.scheduler.foreground.idleShare = () => idle;
+    write();
+    await time.advance(60_000);
+    assert.equal(fold.rows, 0);
+    await time.advance(120_000);
+    assert.equal(fold.rows, 10_000, 'its time has come');
+    assert.deepEqual(
+      slots,
+      slots.slice().sort((a, b) => a - b),
+    );
+    idle = 1;
+    await time.advance(5000);
+    write();
+    await time.advance(5000);
+    assert.equal(fold.rows, 20_000, 'nobody needs the machine');
+  },
+);
 
 /** A hash with one field. @param anew in place of whatever is there: that makes an object */
 function putHash({ keys }: Store, name: string, value: string, anew = false): void {
@@ -623,7 +626,7 @@ test('objects take no more of the heap than they may, however large maxmemory is
   );
 });
 
-test('whoever drains the journal does not wait for a fold that gives way to others', async () => {
+longTest('whoever drains the journal does not wait for a fold that gives way to others', async () => {
   const time = new VirtualTime();
   const engine = new MemoryEngine();
   const { writeRows } = engine;
@@ -668,7 +671,7 @@ test('two writes with the same old context stay side by side; one that has seen 
   assert.throws(() => keys.strings.putSibling(db, 'k', s, 'one more', 0, null), { message: /^TOOMANYSIBLINGS/ });
 });
 
-test('a node that crashes again and again does not run away from the wall clock', async () => {
+longTest('a node that crashes again and again does not run away from the wall clock', async () => {
   const time = new VirtualTime();
   let engine = new MemoryEngine();
   let last = 0;

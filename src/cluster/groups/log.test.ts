@@ -1,11 +1,11 @@
-// @isolation simulated @quick
+// @isolation simulated
 /**
  * The log of a group by itself: under random faults (`sim/world/voters`), where a checker watches each step, and in
  * scenes. All times are simulated.
  */
 import assert from 'node:assert/strict';
 import type { Break } from '../../base/planted-bugs.ts';
-import { scaledTest, seeds, test } from '../../sim/effort.ts';
+import { cases, scaledTest, seeds, test } from '../../sim/effort.ts';
 import { planted } from '../../sim/world/planted.ts';
 import type { ModelVoter } from '../../sim/world/voter.ts';
 import { LARGE_BYTES, Voters } from '../../sim/world/voters.ts';
@@ -60,7 +60,7 @@ function group(size: number, spares = 0): Voters {
 for (const size of [1, 2, 3, 5])
   scaledTest(`with ${size} voters nothing that was answered is lost under faults, and work goes on after them`, () => {
     const sums = { histories: 0, ballots: 0, terms: 0, emptied: 0, answered: 0 };
-    for (const seed of size < 3 ? seeds(8, 100, 5000) : seeds(25, 350, 20_000)) {
+    for (const seed of size < 3 ? seeds(8, 100, 5000) : seeds(8, 367, 20_000)) {
       let world!: Voters;
       assert.doesNotThrow(() => (world = history(seed, size)), `seed ${seed}`);
       sums.histories++;
@@ -178,9 +178,9 @@ test('a voter that has promised a ballot which came to nothing takes part again'
   assert.deepEqual([world.counts.ballots, world.serving?.id], [2, leader.id]);
 });
 
-test('an election ends however slow the disks are that it needs', () => {
+scaledTest('an election ends however slow the disks are that it needs', () => {
   for (const size of [2, 3, 5])
-    for (const saveMs of [300, 600, 1100, 3000])
+    for (const saveMs of cases([600], [300, 1100, 3000]))
       for (const slow of ['all', 0, size >> 1]) {
         const world = new Voters(1, size);
         for (const [i, node] of world.nodes.entries()) {

@@ -8,7 +8,7 @@ import fc from 'fast-check';
 import { leafTerm, MerkleTree, partitionRange } from '../../merkle/tree.ts';
 import { positionOf, slotOfPosition } from '../../ring/position.ts';
 import { slotOf } from '../../ring/slots.ts';
-import { runs, scaledTest } from '../../sim/effort.ts';
+import { scaled, scaledTest } from '../../sim/effort.ts';
 import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
@@ -185,6 +185,6 @@ scaledTest('a tree that is kept has the sums of one that is made anew', async ()
       assert.equal(node.trees.readyCount, PARTITIONS);
       await node.check();
     }),
-    { numRuns: runs(450), examples: [[LEAVES_BEFORE_THE_BUILD]] },
+    { numRuns: scaled(15, 180, 450), examples: [[LEAVES_BEFORE_THE_BUILD]] },
   );
 });

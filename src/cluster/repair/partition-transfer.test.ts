@@ -5,10 +5,10 @@
  */
 import assert from 'node:assert/strict';
 import { type Machine, SimCluster } from '../../sim/cluster.ts';
-import { longTest, test } from '../../sim/effort.ts';
+import { longTest, scaled, scaledTest } from '../../sim/effort.ts';
 import { SLOW_DISK } from '../../sim/world/disk.ts';
 
-const KEYS = 6000;
+const KEYS = scaled(2000, 6000);
 const VALUE = 'x'.repeat(100);
 const KEY_BYTES = 'key:00000000'.length + VALUE.length;
 const PIPELINE = 500;
@@ -82,30 +82,33 @@ class Moves {
   }
 }
 
-test('a fourth node joins: at most twice what it gets is on the bus, and its former homes send nothing twice', async () => {
-  const s = new Moves(1, 3);
-  await s.run(async () => {
-    const before = s.busBytes();
-    const began = s.cluster.time.monotonic();
-    const joined = await s.join();
-    await s.settled();
-    const ms = s.cluster.time.monotonic() - began;
-    const bytes = s.busBytes() - before;
-    const held = s.held(joined);
-    assert.ok(held > KEYS / 2, `it holds ${held} keys`);
-    assert.ok(bytes <= 2 * held * KEY_BYTES, `${bytes} bytes for ${held * KEY_BYTES}`);
-    // every key went once
-    assert.equal(
-      s.sum((m) => parts(m).stateTransfer.stats.sent),
-      held,
-    );
-    assert.equal(
-      s.sum((m) => parts(m).repair.stats.strays),
-      held,
-    );
-    assert.ok(ms < 10_000, `it took ${ms} ms`);
-  });
-});
+longTest(
+  'a fourth node joins: at most twice what it gets is on the bus, and its former homes send nothing twice',
+  async () => {
+    const s = new Moves(1, 3);
+    await s.run(async () => {
+      const before = s.busBytes();
+      const began = s.cluster.time.monotonic();
+      const joined = await s.join();
+      await s.settled();
+      const ms = s.cluster.time.monotonic() - began;
+      const bytes = s.busBytes() - before;
+      const held = s.held(joined);
+      assert.ok(held > KEYS / 2, `it holds ${held} keys`);
+      assert.ok(bytes <= 2 * held * KEY_BYTES, `${bytes} bytes for ${held * KEY_BYTES}`);
+      // every key went once
+      assert.equal(
+        s.sum((m) => parts(m).stateTransfer.stats.sent),
+        held,
+      );
+      assert.equal(
+        s.sum((m) => parts(m).repair.stats.strays),
+        held,
+      );
+      assert.ok(ms < 10_000, `it took ${ms} ms`);
+    });
+  },
+);
 
 longTest('a node leaves: what it held goes to who takes over, once', async () => {
   const s = new Moves(2, 4);
@@ -165,7 +168,7 @@ longTest('written to meanwhile: what changed travels again, and no more', async 
   });
 });
 
-test('a move that is interrupted goes on with what is missing', async () => {
+scaledTest('a move that is interrupted goes on with what is missing', async () => {
   const s = new Moves(4, 2, 1);
   await s.run(async () => {
     const joined = await s.join();
@@ -182,36 +185,39 @@ test('a move that is interrupted goes on with what is missing', async () => {
   });
 });
 
-test('a node that has stood in for another keeps none of its hashes when it is back, however long others take to say what they have', async () => {
-  const cluster = new SimCluster({ seed: 7, nodes: 3, n: 2, r: 1, w: 1, partitions: 1 });
-  const { time } = cluster;
-  await cluster.play(async () => {
-    const [owner, other] = cluster.homes('any');
-    const standIn = cluster.machines.find((m) => m !== owner && m !== other)!;
-    // there are others' keys wherever its own are in the tree: it has to ask for each of them
-    const sets = Array.from({ length: 2000 }, (_, i) => ['SET', keyOf(i), 'v']);
-    await cluster.client().pipeline(owner.address, sets, 20_000);
-    await time.sleep(2500);
-    cluster.kill(owner);
-    for (let i = 0; i < 20; i++) {
-      const reply = await cluster.client().call(standIn.address, ['HSET', `hash:${i}`, 'f', 'v'], 20_000);
-      assert.equal(reply.kind, 'ok');
-    }
-    await time.sleep(2500);
-    const held = () => parts(standIn).repair.strayPartitions;
-    assert.equal(held(), 1);
-    // it keeps them until both homes are healthy, and nobody uses them meanwhile
-    cluster.kill(other);
-    await cluster.start(owner);
-    await time.sleep(15_000);
-    for (const m of [owner, other]) m.disk.times = { ...SLOW_DISK, sync: { min: 100, mean: 1 } };
-    await cluster.start(other);
-    // they say so when all that they have been sent is on disk
-    const until = time.monotonic() + 10_000;
-    for (let i = 0; held() > 0; i++) {
-      await cluster.client().call(owner.address, ['SET', keyOf(i), 'w'], 20_000);
-      await time.sleep(5);
-      assert.ok(time.monotonic() < until, 'it has them still');
-    }
-  });
-});
+longTest(
+  'a node that has stood in for another keeps none of its hashes when it is back, however long others take to say what they have',
+  async () => {
+    const cluster = new SimCluster({ seed: 7, nodes: 3, n: 2, r: 1, w: 1, partitions: 1 });
+    const { time } = cluster;
+    await cluster.play(async () => {
+      const [owner, other] = cluster.homes('any');
+      const standIn = cluster.machines.find((m) => m !== owner && m !== other)!;
+      // there are others' keys wherever its own are in the tree: it has to ask for each of them
+      const sets = Array.from({ length: 2000 }, (_, i) => ['SET', keyOf(i), 'v']);
+      await cluster.client().pipeline(owner.address, sets, 20_000);
+      await time.sleep(2500);
+      cluster.kill(owner);
+      for (let i = 0; i < 20; i++) {
+        const reply = await cluster.client().call(standIn.address, ['HSET', `hash:${i}`, 'f', 'v'], 20_000);
+        assert.equal(reply.kind, 'ok');
+      }
+      await time.sleep(2500);
+      const held = () => parts(standIn).repair.strayPartitions;
+      assert.equal(held(), 1);
+      // it keeps them until both homes are healthy, and nobody uses them meanwhile
+      cluster.kill(other);
+      await cluster.start(owner);
+      await time.sleep(15_000);
+      for (const m of [owner, other]) m.disk.times = { ...SLOW_DISK, sync: { min: 100, mean: 1 } };
+      await cluster.start(other);
+      // they say so when all that they have been sent is on disk
+      const until = time.monotonic() + 10_000;
+      for (let i = 0; held() > 0; i++) {
+        await cluster.client().call(owner.address, ['SET', keyOf(i), 'w'], 20_000);
+        await time.sleep(5);
+        assert.ok(time.monotonic() < until, 'it has them still');
+      }
+    });
+  },
+);

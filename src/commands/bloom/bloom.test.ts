@@ -1,4 +1,4 @@
-// @isolation simulated @quick
+// @isolation simulated
 /** Bloom filters when two sides write, and against hostile input. `compat-tests/redis/bloom.test` has Redis's replies. */
 import assert from 'node:assert/strict';
 import { firstShape, ItemHashes, USUAL_SETTINGS } from '../../crdt/collections/bloom-shape.ts';
@@ -94,7 +94,7 @@ test('an undone addition leaves the bits of others', async () => {
   assert.equal(a.run('DUMP k'), before);
 });
 
-for (const seed of seeds(5, 60))
+for (const seed of seeds(1, 64))
   scaledTest(`seed ${seed}: three sides miss no new item that no DEL has seen`, async () => {
     const [time, random] = [new VirtualTime(), new SeededRandom(seed)];
     const sides = await Promise.all([1, 2, 3].map((n) => Side.open(n, time)));

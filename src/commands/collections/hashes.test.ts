@@ -1,4 +1,4 @@
-// @isolation simulated @quick
+// @isolation simulated
 /** What hashes come to when two sides of a cut have written to them. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

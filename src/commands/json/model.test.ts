@@ -1,4 +1,4 @@
-// @isolation simulated @quick
+// @isolation simulated
 /**
  * Random commands with random paths, beside a plain object and a plain walk. On three sides that meet now and then, each
  * command must do to its side's document what it does to that object, and all must end alike.
@@ -164,7 +164,7 @@ function play(side: Side, maker: Maker, mayUndo: boolean): void {
 }
 
 scaledTest('one writer: each command does what it does to a plain document, and leaves no item behind', async () => {
-  for (const seed of seeds(4, 12, 400)) {
+  for (const seed of seeds(1, 15, 400)) {
     const side = await Side.open(seed, new VirtualTime(), seed % 2 === 0);
     const maker = new Maker(seed);
     for (let i = 0; i < 300; i++) {
@@ -179,7 +179,7 @@ scaledTest('one writer: each command does what it does to a plain document, and 
 });
 
 scaledTest('three sides: the same on each, and all end alike, with copies that are equal', async () => {
-  for (const seed of seeds(3, 12, 400)) {
+  for (const seed of seeds(1, 14, 400)) {
     const time = new VirtualTime();
     const sides = await Promise.all([1, 2, 3].map((n) => Side.open(n, time)));
     const maker = new Maker(seed);

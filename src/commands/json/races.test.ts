@@ -1,14 +1,15 @@
-// @isolation simulated @quick
+// @isolation simulated
 /** What JSON commands on two sides of a cut come to: the table of docs/JSON.md, in short and in long containers. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { DOCUMENT } from '../../crdt/core/kinds.ts';
+import { cases, scaledTest, test } from '../../sim/effort.ts';
 import { race, Side } from '../../sim/sides.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 
 const MEMBERS = '"a":0,"n":10,"f":0.5,"s":"x","t":true,"l":[10,11,12],"o":{"p":1}';
 const FILLING = Array.from({ length: 600 }, (_, i) => `"m${i}":${i}`).join();
-const commands = (list: string) => list.split('; ').map((line) => `JSON.${line.replace(/ |$/, ' k ').trim()}`);
+const commands = (list: string, key = 'k') =>
+  list.split('; ').map((line) => `JSON.${line.replace(/ |$/, () => ` ${key} `).trim()}`);
 
 /** One side, the other side, a path, and what it then matches. */
 const ROWS = [
@@ -53,26 +54,36 @@ const IN_ANY_ORDER = [
   ['TOGGLE $.t', 'TOGGLE $.t', '$.t', '[false]'],
 ];
 
-for (const [one, other, path, shown] of [
-  ...ROWS,
-  ...IN_ANY_ORDER,
-  ...IN_ANY_ORDER.map(([a, b, ...rest]) => [b, a, ...rest]),
-])
-  test(`${one} beside ${other}`, async () => {
-    const after = {
-      [`JSON.GET k ${path}`]: shown,
-      'COPY k copy': Number(shown !== null),
-      [`JSON.GET copy ${path}`]: shown,
-    };
-    const beginnings = [
-      `SET $ {${MEMBERS}}`,
-      `SET $ {${FILLING},${MEMBERS}}`,
-      `MERGE $ {${MEMBERS}}`,
-      `SET $ {${MEMBERS.replace(':10', ':3')}}; NUMINCRBY $.n 7`,
-    ];
-    for (const before of beginnings)
-      await race({ before: commands(before), one: commands(one!), other: commands(other!), after });
-  });
+const RACES = [...ROWS, ...IN_ANY_ORDER, ...IN_ANY_ORDER.map(([a, b, ...rest]) => [b, a, ...rest])].map(
+  ([one, other, path, shown], i) => {
+    // Each row has a key of its own, so all rows can share two stores. A failure shows the key, which names the row.
+    const key = `${i}:${one} beside ${other}`.replaceAll(' ', '_');
+    return { key, one: commands(one!, key), other: commands(other!, key), path, shown };
+  },
+);
+
+const BEGINNINGS = [
+  ['a short document', `SET $ {${MEMBERS}}`],
+  ['a long document', `SET $ {${FILLING},${MEMBERS}}`],
+  ['a document that MERGE has made', `MERGE $ {${MEMBERS}}`],
+  ['a document whose number has been incremented', `SET $ {${MEMBERS.replace(':10', ':3')}}; NUMINCRBY $.n 7`],
+];
+
+for (const [name, before] of cases(BEGINNINGS.slice(0, 1), BEGINNINGS.slice(1)))
+  scaledTest(`concurrent commands merge as the table says, in ${name}`, () =>
+    race({
+      before: RACES.flatMap(({ key }) => commands(before, key)),
+      one: RACES.flatMap(({ one }) => one),
+      other: RACES.flatMap(({ other }) => other),
+      after: Object.fromEntries(
+        RACES.flatMap(({ key, path, shown }) => [
+          [`JSON.GET ${key} ${path}`, shown],
+          [`COPY ${key} copy:${key}`, Number(shown !== null)],
+          [`JSON.GET copy:${key} ${path}`, shown],
+        ]),
+      ),
+    }),
+  );
 
 test('two sides that make an empty document fill the same one', () =>
   race({

@@ -1,7 +1,7 @@
-// @isolation simulated @quick
+// @isolation simulated
 /** The commands of search at one node: replies, syntax, limits, rights, and each way in which a key can change. */
 import assert from 'node:assert/strict';
-import { test } from '../../sim/effort.ts';
+import { longTest, test } from '../../sim/effort.ts';
 import { playSearch, SearchClient } from '../../sim/scenarios/search-client.ts';
 
 const VECTOR = 'VECTOR HNSW 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC';
@@ -130,7 +130,7 @@ test('an index goes with its database, also through a restart', () =>
     await again.finds('*', 'd1', 'SELECT 1');
   }));
 
-test('keys on disk are found, and evicted ones are not', () =>
+longTest('keys on disk are found, and evicted ones are not', () =>
   playSearch({}, async (c, { time, machines }) => {
     const { store } = machines[0].server!;
     await c.run(...many(300, (i) => `HSET d${i} n ${i} pad ${'x'.repeat(1000)}`));
@@ -147,7 +147,8 @@ test('keys on disk are found, and evicted ones are not', () =>
     const left = (await c.run('KEYS *')) as string[];
     assert.ok(left.length < 300);
     await c.finds('*', left.sort().join(' '));
-  }));
+  }),
+);
 
 test('hits that change while they are read from disk make way for others', () =>
   playSearch({}, async (c, cluster) => {

@@ -2,7 +2,7 @@
 /** What streams come to when two sides of a cut have written to them. */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
-import { runs, scaledTest, test } from '../../sim/effort.ts';
+import { scaled, scaledTest, test } from '../../sim/effort.ts';
 import { race, Side } from '../../sim/sides.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 
@@ -34,13 +34,14 @@ test('what both add is there, by id; of one id, the earlier first', async () => 
   });
 });
 
-test('ids that nodes make themselves never meet', async () => {
-  const many = Array.from({ length: 300 }, (_, i) => `XADD k * f ${i}`);
-  await race({ one: many, other: many, after: { 'XLEN k': 600 } });
+scaledTest('ids that nodes make themselves never meet', async () => {
+  const count = scaled(50, 300);
+  const many = Array.from({ length: count }, (_, i) => `XADD k * f ${i}`);
+  await race({ one: many, other: many, after: { 'XLEN k': 2 * count } });
   const time = new VirtualTime();
   const sides = [await Side.open(1, time), await Side.open(2, time)];
   const ids = sides.flatMap((side) => many.map((line) => side.run(line)));
-  assert.equal(new Set(ids).size, 600);
+  assert.equal(new Set(ids).size, 2 * count);
 });
 
 test('what is added stays, though the other side removes what it knows', async () => {
@@ -159,7 +160,7 @@ test('after a merge the messages of both sides are known', async () => {
   assert.deepEqual([a.run('XLEN k'), b.run('XLEN k')], [4, 4]);
 });
 
-test('old messages are forgotten, also those of producers that never return', async () => {
+scaledTest('old messages are forgotten, also those of producers that never return', async () => {
   const time = new VirtualTime();
   const side = await Side.open(1, time);
   const first = side.run('XADD k IDMP p x * f v');
@@ -167,7 +168,7 @@ test('old messages are forgotten, also those of producers that never return', as
   assert.equal(side.run('XADD k IDMP p x * f v'), first);
   await time.advance(2000);
   assert.notEqual(side.run('XADD k IDMP p x * f v'), first);
-  for (let i = 0; i < 600; i++) {
+  for (let i = 100; i < scaled(180, 700); i++) {
     await time.advance(5000);
     side.run(`XADD k MAXLEN 1 IDMPAUTO p${i} * f v`);
   }
@@ -206,6 +207,6 @@ scaledTest('a group gets every entry at least once, whoever adds, reads and meet
       for (let most = added.length + 2; read(sides[0], '2'); most--) assert.ok(most > 0, 'no end');
       assert.deepEqual([...given].sort(), added.sort());
     }),
-    { numRuns: runs(900) },
+    { numRuns: scaled(8, 382, 900) },
   );
 });

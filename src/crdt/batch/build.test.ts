@@ -5,7 +5,7 @@ import fc from 'fast-check';
 import { AHEAD_ITEMS } from '../../base/limits.ts';
 import { actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
-import { runs, scaledTest, test } from '../../sim/effort.ts';
+import { scaled, scaledTest, test } from '../../sim/effort.ts';
 import { SlicedWork } from '../../store/keyspace/sliced-work.ts';
 import { BulkItems, dotOf } from '../core/bulk-items.ts';
 import type { Addition, KeyEvent } from '../core/event.ts';
@@ -81,7 +81,7 @@ scaledTest('what is made in slices is what is made at once, and nothing when its
       assert.equal(fingerprint(made), fingerprint(plain));
       assert.deepEqual([made.bytes, made.itemsOf(ZSET)!.size], [plain.bytes, expected.count]);
     }),
-    { numRuns: runs(80) },
+    { numRuns: scaled(3, 32, 80) },
   );
 });
 

@@ -1,9 +1,9 @@
 // @isolation simulated
 /** What sets have together, by one walk over their leaves, is what plain sets of names have together. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import fc from 'fast-check';
 import { actorNumber } from '../../causality/actors.ts';
+import { scaled, scaledTest } from '../../sim/effort.ts';
 import { BulkItems } from '../core/bulk-items.ts';
 import { namedField, nameIn } from '../core/hashed-fields.ts';
 import type { Items } from '../core/items.ts';
@@ -49,7 +49,7 @@ const OPERATIONS: [SetOperation, (name: string, sets: Made[]) => boolean][] = [
   [difference, (name, [first, ...others]) => first.scores.has(name) && !others.some(({ scores }) => scores.has(name))],
 ];
 
-test('a walk over several sets finds what they have together', () => {
+scaledTest('a walk over several sets finds what they have together', () => {
   fc.assert(
     fc.property(fc.array(set, { minLength: 1, maxLength: 4 }), fc.boolean(), (list, twice) => {
       const sets = twice ? [...list, list[0]] : list;
@@ -69,5 +69,6 @@ test('a walk over several sets finds what they have together', () => {
         assert.deepEqual(found.sort(), [...names].filter((name) => isIn(name, sets)).sort());
       }
     }),
+    { numRuns: scaled(15, 85, 1000) },
   );
 });

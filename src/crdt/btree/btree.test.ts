@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import type { ByteWriter } from '../../base/bytes.ts';
-import { runs, scaledTest, test } from '../../sim/effort.ts';
+import { scaled, scaledTest, test } from '../../sim/effort.ts';
 import { BTree, type Codec, Cursor } from './btree.ts';
 
 interface Thing {
@@ -50,8 +50,13 @@ class Model {
   private n = 0;
 
   private bound(f: string): number {
-    const i = this.list.findIndex((x) => x.field >= f);
-    return i < 0 ? this.list.length : i;
+    let [low, high] = [0, this.list.length];
+    while (low < high) {
+      const middle = (low + high) >> 1;
+      if (this.list[middle].field < f) low = middle + 1;
+      else high = middle;
+    }
+    return low;
   }
 
   put(f: string): void {
@@ -123,7 +128,7 @@ scaledTest('it does what an array does that is kept in order', () => {
         if (i % 97 === 0) assert.equal(model.sorted.rank(x.field), i);
       });
     }),
-    { numRuns: runs(300) },
+    { numRuns: scaled(6, 124, 300) },
   );
 });
 
@@ -145,7 +150,7 @@ test('things that come in any order and go in another', () => {
   );
 });
 
-test('fields are found however they are spread, and whatever was looked for before', () => {
+scaledTest('fields are found however they are spread, and whatever was looked for before', () => {
   let seed = 1;
   const below = (n: number) => Math.floor(((seed = (Math.imul(seed, 1103515245) + 12345) >>> 0) / 2 ** 32) * n);
   const word = (n: number) => String.fromCharCode(n >>> 24, (n >>> 16) & 255, (n >>> 8) & 255, n & 255);
@@ -158,8 +163,8 @@ test('fields are found however they are spread, and whatever was looked for befo
   ];
   for (const any of spreads) {
     const sorted = new BTree(THINGS, new Cursor());
-    const fields = Array.from({ length: 30_000 }, any);
-    const kept = new Set(fields.slice(0, 20_000));
+    const fields = Array.from({ length: scaled(3000, 30_000) }, any);
+    const kept = new Set(fields.slice(0, (2 * fields.length) / 3));
     for (const field of kept) sorted.put({ field, n: 0 });
     const inOrder = [...new Set(fields)].sort();
     let rank = 0;

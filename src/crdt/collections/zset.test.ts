@@ -1,9 +1,9 @@
-// @isolation simulated @quick
+// @isolation simulated
 /** The order of a sorted set, against a plain array that is sorted anew each time. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import fc from 'fast-check';
 import { actorNumber } from '../../causality/actors.ts';
+import { scaled, scaledTest, test } from '../../sim/effort.ts';
 import { MemberCursor, membersInRange } from '../batch/set-algebra.ts';
 import type { Entry } from '../core/entry.ts';
 import { nameIn } from '../core/hashed-fields.ts';
@@ -16,7 +16,7 @@ import { ScoreOrder, ScoreOrderBuilder, scoredField, scoreOrderOf } from './zset
 const ACTOR = actorNumber('one.....');
 const SCORES = [0, -0, 1, -1, 2, 0.5, -0.5, 1e300, -1e300, 5e-324, Number.POSITIVE_INFINITY, Number.NEGATIVE_INFINITY];
 
-test('members are in the order of their scores, then of their names, with siblings too', () => {
+scaledTest('members are in the order of their scores, then of their names, with siblings too', () => {
   const op = fc.record({
     name: fc.constantFrom('', 'a', 'a\0', 'ab', 'b', '\xff'),
     score: fc.constantFrom(...SCORES),
@@ -51,7 +51,7 @@ test('members are in the order of their scores, then of their names, with siblin
         }
       }
     }),
-    { numRuns: 300 },
+    { numRuns: scaled(50, 250, 3000) },
   );
 });
 

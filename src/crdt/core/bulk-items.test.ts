@@ -7,7 +7,7 @@ import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { BULK_ITEMS } from '../../base/limits.ts';
 import { actorNumber } from '../../causality/actors.ts';
 import type { Context } from '../../causality/context.ts';
-import { runs, scaledTest, test } from '../../sim/effort.ts';
+import { runs, scaled, scaledTest } from '../../sim/effort.ts';
 import { placesAtEnd } from '../collections/list.ts';
 import { scoreOrderOf } from '../collections/zset.ts';
 import { decodeState, encodeState, fingerprint } from '../state/encoding.ts';
@@ -106,7 +106,7 @@ scaledTest('a state of many items comes back as it was, versions of one field be
   );
 });
 
-test('many that are removed at once leave what is left when they go one by one', () => {
+scaledTest('many that are removed at once leave what is left when they go one by one', () => {
   const names = fc.uniqueArray(fc.nat(2000), { minLength: BULK_ITEMS, maxLength: 1200, size: 'max' });
   fc.assert(
     fc.property(kind, fc.nat(1000), names, fc.boolean(), fc.boolean(), (type, n, picked, inOrder, indexed) => {
@@ -142,5 +142,6 @@ test('many that are removed at once leave what is left when they go one by one',
       const [ranked, expected] = items.map((some) => scoreOrderOf(some!).slice(0, some!.size));
       assert.deepEqual(ranked, expected);
     }),
+    { numRuns: scaled(15, 85, 1000) },
   );
 });

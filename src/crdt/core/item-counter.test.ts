@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { laterDot } from '../../causality/dot.ts';
-import { runs, scaledTest, test } from '../../sim/effort.ts';
+import { scaled, scaledTest, test } from '../../sim/effort.ts';
 import { Replica } from '../../sim/world/model-replica.ts';
 import { KeyState } from '../state/state.ts';
 import type { KeyEvent } from './event.ts';
@@ -140,7 +140,7 @@ scaledTest('what was set last, and every increment that no overwrite saw', () =>
       assert.deepEqual(shown, [shown[0], shown[0], shown[0]]);
       assert.equal(shown[0], h.expected());
     }),
-    { numRuns: runs(3000) },
+    { numRuns: scaled(100, 1200, 3000) },
   );
 });
 

@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
-import { runs, scaledTest, test } from '../../sim/effort.ts';
+import { runs, scaled, scaledTest, test } from '../../sim/effort.ts';
 import { Replica } from '../../sim/world/model-replica.ts';
 import { decodeEvent, encodeEvent, type KeyEvent } from '../core/event.ts';
 import { LARGE_BYTES, MissedEvents } from '../core/recent-events.ts';
@@ -201,7 +201,7 @@ scaledTest('same context, same state; nothing lost, nothing undead', () => {
       assert.equal(prints.size, 1, 'replicas differ after healing');
       assert.equal(live(h.replicas[0].state), h.expected(), 'lost or undead');
     }),
-    { numRuns: runs(1500) },
+    { numRuns: scaled(60, 590, 1500) },
   );
 });
 
@@ -252,9 +252,9 @@ scaledTest('the events that a replica lacks of a large collection come to the sa
           }
       }
     }),
-    { numRuns: runs(200) },
+    { numRuns: scaled(4, 83, 200) },
   );
-  assert.ok(compared > 500, `${compared} compared`);
+  assert.ok(compared > scaled(100, 500), `${compared} compared`);
 });
 
 scaledTest('states survive their encoding, and a flipped bit is noticed', () => {

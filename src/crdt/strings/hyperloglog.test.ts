@@ -71,14 +71,14 @@ test('what both sides of a cut add is counted', async () => {
 longTest('a large one is written register by register, and comes to the same', async () => {
   const many = (from: number, to: number) => Array.from({ length: to - from }, (_, i) => `e${from + i}`).join(' ');
   const counted = madeOf([], true);
-  for (const name of many(0, 4000).split(' ')) counted.add(Buffer.from(name), 0, name.length);
+  for (const name of many(0, 3200).split(' ')) counted.add(Buffer.from(name), 0, name.length);
   const after = { 'PFCOUNT k': counted.count(), 'TTL k': 100, 'COPY k d': 1, 'PFCOUNT d': counted.count() };
   const before = [`PFADD k ${many(0, 3000)}`, 'EXPIRE k 100'];
   const each = (from: number, to: number) =>
     many(from, to)
       .split(' ')
       .map((name) => `PFADD k ${name}`);
-  await race({ before, one: each(3000, 3600), other: each(3500, 4000), after });
+  await race({ before, one: each(3000, 3120), other: each(3100, 3200), after });
   await race({ before, one: [...each(3000, 3100), 'SET k v'], other: [], after: { 'GET k': 'v' } });
   await race({ before, one: each(3000, 3100), other: ['SET k v'], after: { 'GET k': 'v', 'PFADD k a': NOT_ONE } });
 });

@@ -1,9 +1,9 @@
-// @isolation simulated @quick
+// @isolation simulated
 /** Search in a cluster and in sites: under faults its answer is complete or an error, and definitions reach everybody. */
 import assert from 'node:assert/strict';
 import { MIN_BUS_VERSION } from '../../cluster/bus/handshake.ts';
 import type { ClusterOptions, Machine, SimCluster } from '../../sim/cluster.ts';
-import { longTest, scaledTest, seeds, test } from '../../sim/effort.ts';
+import { longTest, seeds, test } from '../../sim/effort.ts';
 import { playSearch, SearchClient } from '../../sim/scenarios/search-client.ts';
 import { SiteScene } from '../../sim/site-scene.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
@@ -42,8 +42,8 @@ const FAULTS: Record<string, (cluster: SimCluster, machine: Machine, wait: () =>
   leave: (cluster, machine) => cluster.leave(machine, READY_MS),
 };
 
-for (const seed of seeds(1, 1, 40))
-  scaledTest(`under faults a search has every acknowledged write, or fails (seed ${seed})`, () => {
+for (const seed of seeds(0, 2, 40))
+  longTest(`under faults a search has every acknowledged write, or fails (seed ${seed})`, () => {
     const settings = [['write-min-nodes', '2'], ...(seed % 4 < 2 ? [['linearizable-keys', 'g', 'g:']] : [])];
     return playSearch({ seed, nodes: seed % 2 === 1 ? 3 : 5, settings }, async (c, cluster) => {
       const random = new SeededRandom(seed);

@@ -5,10 +5,10 @@
  * `sim/scenarios/eviction.test.ts`.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { actorNumber } from '../../causality/actors.ts';
 import { NONE, REGISTER } from '../../crdt/core/kinds.ts';
 import { slotOf } from '../../ring/slots.ts';
+import { cases, longTest, scaled, scaledTest, test } from '../../sim/effort.ts';
 import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
@@ -136,7 +136,7 @@ test('allkeys-lru: memory and disk are bounded, what is used stays, what went do
   assert.equal(await cache.count(hot), hot.length);
 });
 
-test('what has been deleted pushes out nothing else before it is folded', async () => {
+longTest('what has been deleted pushes out nothing else before it is folded', async () => {
   const cache = await Cache.open('allkeys-lru');
   const { keys, fold } = cache.store;
   await fold.pauseDuring(async () => {
@@ -152,7 +152,7 @@ test('what has been deleted pushes out nothing else before it is folded', async 
   });
 });
 
-test('whatever maxmemory-samples is, memory is bounded', async () => {
+longTest('whatever maxmemory-samples is, memory is bounded', async () => {
   for (const samples of [1, 64]) {
     const cache = await Cache.open('allkeys-lru', samples);
     for (let i = 0; i < 3 * FIT; i++) {
@@ -164,7 +164,7 @@ test('whatever maxmemory-samples is, memory is bounded', async () => {
   }
 });
 
-test('few and long values: one at a time', async () => {
+longTest('few and long values: one at a time', async () => {
   const cache = await Cache.open('allkeys-lru');
   for (let i = 0; i < 100; i++) {
     await cache.set(`k:${i}`, 0, 'x'.repeat(100_000));
@@ -174,8 +174,8 @@ test('few and long values: one at a time', async () => {
   assert.equal(await cache.count(names('k', 100).slice(-5)), 5);
 });
 
-test('volatile-*: only keys with a deadline go; the others leave memory and stay', async () => {
-  for (const policy of ['volatile-lru', 'volatile-random', 'volatile-ttl', 'volatile-lfu']) {
+scaledTest('volatile-*: only keys with a deadline go; the others leave memory and stay', async () => {
+  for (const policy of cases(['volatile-random'], ['volatile-lru', 'volatile-ttl', 'volatile-lfu'])) {
     const cache = await Cache.open(policy);
     const kept = names('kept', 1500);
     for (const name of kept) await cache.set(name);
@@ -204,7 +204,7 @@ test('volatile-ttl: those with the nearest deadlines go first', async () => {
   assert.ok(cache.store.keys.stats.evicted > 1000);
 });
 
-test('allkeys-lfu: what is used often outlives what was used last', async () => {
+scaledTest('allkeys-lfu: what is used often outlives what was used last', async () => {
   const cache = await Cache.open('allkeys-lfu');
   const { eviction } = cache.store.keyCache;
   const often = names('often', 250);
@@ -216,7 +216,7 @@ test('allkeys-lfu: what is used often outlives what was used last', async () => 
     return eviction.useCount(packed.flags(a), packed.used(a));
   };
   assert.ok(uses() > 6 && uses() < 20, `${uses()}`);
-  for (let i = 0; i < 15_000; i++) {
+  for (let i = 0; i < scaled(2 * FIT, 6 * FIT); i++) {
     await cache.set(`once:${i}`);
     if (i % 100 === 0) await cache.time.advance(100);
   }
@@ -226,7 +226,7 @@ test('allkeys-lfu: what is used often outlives what was used last', async () => 
   assert.equal(uses(), before - 3, 'one less for each minute');
 });
 
-test('where this node may not delete, cold keys leave memory and stay on disk', async () => {
+longTest('where this node may not delete, cold keys leave memory and stay on disk', async () => {
   const cache = await Cache.open('allkeys-lru');
   const { keys } = cache.store;
   keys.removalRules = REMOVES_NOTHING;
@@ -242,7 +242,7 @@ test('where this node may not delete, cold keys leave memory and stay on disk', 
   assert.equal(await cache.count(all.slice(0, 100)), 100);
 });
 
-test('what is on disk alone when a policy comes goes as well, as far as there is no room for it', async () => {
+longTest('what is on disk alone when a policy comes goes as well, as far as there is no room for it', async () => {
   const cache = await Cache.open('noeviction');
   const all = names('k', 3 * FIT);
   for (const [i, name] of all.entries()) {

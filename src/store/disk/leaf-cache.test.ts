@@ -1,4 +1,4 @@
-// @isolation simulated @quick
+// @isolation simulated
 /**
  * Large collections of which only some leaves are in memory: what a command reads from disk, that clients see the same
  * as from a server that has everything, and damage.
@@ -11,7 +11,7 @@ import { positionOf } from '../../ring/position.ts';
 import { slotOf } from '../../ring/slots.ts';
 import { checkConvergence } from '../../sim/checkers/convergence.ts';
 import { type Machine, SimCluster } from '../../sim/cluster.ts';
-import { effort, scaledTest, seeds, test } from '../../sim/effort.ts';
+import { cases, effort, longTest, scaledTest, seeds, test } from '../../sim/effort.ts';
 import type { Reply } from '../../sim/world/client.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { DIRECTORY, ITEMS, isLeafRow } from './leaf-rows.ts';
@@ -140,8 +140,8 @@ const COSTS: readonly [string, number][] = [
   ["EVAL redis.call('lpush',KEYS[1],'v')_return_redis.call('lindex',KEYS[1],200) 1 l", 2],
 ];
 
-for (const nodes of [1, 3])
-  test(`a command on a cold collection reads the leaves that it needs (${nodes} nodes)`, async () => {
+for (const nodes of cases([1], [3]))
+  scaledTest(`a command on a cold collection reads the leaves that it needs (${nodes} nodes)`, async () => {
     const scene = new Scene(1, nodes);
     await scene.play(async () => {
       await scene.start();
@@ -216,8 +216,8 @@ const comparable = (lines: readonly string[], replies: Reply[]) =>
   replies.map((reply, i) => (lines[i] === WHOLE[0] ? (reply as string[]).toSorted() : reply));
 
 for (const nodes of [1, 3])
-  for (const seed of seeds(1, 2, 12))
-    scaledTest(`with little memory clients see the same as with much (${nodes} nodes, seed ${seed})`, async () => {
+  for (const seed of seeds(0, 3, 12))
+    longTest(`with little memory clients see the same as with much (${nodes} nodes, seed ${seed})`, async () => {
       const small = new Scene(seed, nodes);
       const ample = new Scene(seed, 1, small);
       const { cluster } = small;
@@ -293,9 +293,9 @@ test('a collection that is larger than memory is written and read within the lim
 
 const flipped = ({ payload }: EntryRow) => Buffer.from(payload.map((byte, i) => (i === 20 ? byte ^ 1 : byte)));
 
-for (const nodes of [1, 3])
+for (const nodes of cases([1], [3]))
   for (const how of nodes === 1 ? ['lost', 'changed', 'of an earlier write'] : ['changed'])
-    test(`a leaf that is ${how} never looks empty (${nodes} nodes)`, async () => {
+    scaledTest(`a leaf that is ${how} never looks empty (${nodes} nodes)`, async () => {
       const scene = new Scene(2, nodes);
       await scene.play(async () => {
         await scene.start();
@@ -348,8 +348,8 @@ test('without a sound directory a collection is read whole, and its next fold wr
   });
 });
 
-for (const nodes of [1, 3])
-  test(`a partial key expires, is flushed, and has the digest of the whole one (${nodes} nodes)`, async () => {
+for (const nodes of cases([1], [3]))
+  scaledTest(`a partial key expires, is flushed, and has the digest of the whole one (${nodes} nodes)`, async () => {
     const scene = new Scene(3, nodes);
     await scene.play(async () => {
       await scene.start();

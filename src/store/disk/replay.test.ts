@@ -1,4 +1,4 @@
-// @isolation simulated @quick
+// @isolation simulated
 /**
  * Serving while the journal is replayed: nobody sees a partition that is behind, whatever is asked for first, and the
  * journal stays until all of it has been applied.
@@ -13,7 +13,7 @@ import type { Timers } from '../../ports/clock.ts';
 import type { Engine } from '../../ports/engine.ts';
 import { Argv } from '../../resp/argv.ts';
 import { slotOf } from '../../ring/slots.ts';
-import { runs, scaledTest, test } from '../../sim/effort.ts';
+import { runs, scaled, scaledTest, test } from '../../sim/effort.ts';
 import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
@@ -310,7 +310,7 @@ scaledTest('a compact record that is read in place says what the general reader 
         if (!(error instanceof TruncatedError)) throw error;
       }
     }),
-    { numRuns: runs(500) },
+    { numRuns: scaled(20, 197, 500) },
   );
 });
 

@@ -7,7 +7,7 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import type { RowBatch } from '../../ports/engine.ts';
-import { runs, scaledTest, test } from '../../sim/effort.ts';
+import { longTest, scaled, scaledTest, test } from '../../sim/effort.ts';
 import { Side } from '../../sim/sides.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
@@ -230,13 +230,16 @@ const FAILED_ONCE: string[][] = [
 ].flatMap((all) => [all, all.with(-1, 'old fold')]);
 
 for (const [name, way] of Object.entries(WAYS))
-  scaledTest(`a start shows what was shown before it, ${name}`, async () => {
+  (way.atStart === way.later ? scaledTest : longTest)(`a start shows what was shown before it, ${name}`, async () => {
     const property = fc.asyncProperty(lines, async (all) => {
       const node = new Node(way);
       await node.start();
       for (const line of [...all, 'restart', 'fold', 'restart']) await node.step(line);
     });
-    await fc.assert(property, { numRuns: runs(450), examples: FAILED_ONCE.map((all): [string[]] => [all]) });
+    await fc.assert(property, {
+      numRuns: FAILED_ONCE.length + scaled(4, 187, 450),
+      examples: FAILED_ONCE.map((all): [string[]] => [all]),
+    });
   });
 
 for (const [start, way] of [
@@ -244,18 +247,21 @@ for (const [start, way] of [
   ['restore', WAYS.alone],
   ['restart', WAYS['with peers']],
 ] as const)
-  test(`a key that came and went often has a short context after a ${start}${way.later ? '' : ' with peers'}`, async () => {
-    const rounds = (write: string) => Array.from({ length: 20 }, () => [write, 'DEL k', 'SET other #']).flat();
-    for (const write of ['RPUSH k #', 'SET k #', 'INCR k'])
-      for (const after of [[], ['fold']]) {
-        const node = new Node(WAYS.alone);
-        await node.start();
-        for (const line of [...rounds(write), write, ...after]) await node.step(line);
-        node.way = way;
-        await node.step(start);
-        assert.equal(node.intervals, 1);
-      }
-  });
+  (start === 'restart' && way.later ? test : longTest)(
+    `a key that came and went often has a short context after a ${start}${way.later ? '' : ' with peers'}`,
+    async () => {
+      const rounds = (write: string) => Array.from({ length: 20 }, () => [write, 'DEL k', 'SET other #']).flat();
+      for (const write of ['RPUSH k #', 'SET k #', 'INCR k'])
+        for (const after of [[], ['fold']]) {
+          const node = new Node(WAYS.alone);
+          await node.start();
+          for (const line of [...rounds(write), write, ...after]) await node.step(line);
+          node.way = way;
+          await node.step(start);
+          assert.equal(node.intervals, 1);
+        }
+    },
+  );
 
 for (const [start, name] of [
   ['restart', 'with peers'],

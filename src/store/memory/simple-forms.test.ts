@@ -15,7 +15,7 @@ import { fingerprint } from '../../crdt/state/encoding.ts';
 import { Argv } from '../../resp/argv.ts';
 import { slotOfPosition } from '../../ring/position.ts';
 import { slotOf } from '../../ring/slots.ts';
-import { runs, scaledTest, test } from '../../sim/effort.ts';
+import { longTest, scaled, scaledTest, test } from '../../sim/effort.ts';
 import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
@@ -564,7 +564,7 @@ for (const sole of [true, false]) {
         await driver.checkSettled();
         assert.deepEqual(await driver.visible(), driver.expected());
       }),
-      { numRuns: runs(300), examples: [[FOLDED_AND_GONE], [WRITTEN_AND_FAILED]] },
+      { numRuns: scaled(12, 118, 300), examples: [[FOLDED_AND_GONE], [WRITTEN_AND_FAILED]] },
     );
   });
 
@@ -582,7 +582,7 @@ for (const sole of [true, false]) {
         await back.checkSettled();
         assert.deepEqual(await back.visible(), driver.expected());
       }),
-      { numRuns: runs(200) },
+      { numRuns: scaled(8, 79, 200) },
     );
   });
 }
@@ -605,7 +605,7 @@ test('a collection with a long item is not packed, written or not', async () => 
   assert.deepEqual([keys.shard(d, slotOf('short')).recordOf('short') !== 0, keys.packed.size], [true, 1]);
 });
 
-test('hashes that are written again and again between two folds take no more memory for it', async () => {
+longTest('hashes that are written again and again between two folds take no more memory for it', async () => {
   const { keys, keyCache } = await open(new StoppingEngine(), new VirtualTime(), false);
   const d = keys.databasesByNumber[0];
   const { slab } = keys.packed;
@@ -641,7 +641,7 @@ test('a partition that is set aside shows nothing, whatever is packed since', as
 });
 
 for (const hand of ['pack', 'evict'] as const) {
-  test(`a flush between two steps of ${hand}: what had been there is not looked at again`, async () => {
+  longTest(`a flush between two steps of ${hand}: what had been there is not looked at again`, async () => {
     const time = new VirtualTime();
     const store = await open(new StoppingEngine(), time, true);
     const { keys, keyCache } = store;

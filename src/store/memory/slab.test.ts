@@ -5,7 +5,7 @@
  */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
-import { runs, scaledTest, test } from '../../sim/effort.ts';
+import { longTest, runs, scaledTest, test } from '../../sim/effort.ts';
 import { MAX_RECORD_BYTES, Slab } from './slab.ts';
 
 const MIB = 1024 * 1024;
@@ -36,10 +36,10 @@ class Records {
 
   check(a: number): void {
     const { mark } = this.live.get(a)!;
-    assert.ok(
-      this.span(a).every((b) => b === mark),
-      `another record has written to ${a}`,
-    );
+    const span = this.span(a);
+    // All bytes are equal if the span equals itself shifted by one byte.
+    if (span[0] !== mark || span.compare(span, 1, span.length, 0, span.length - 1) !== 0)
+      assert.fail(`another record has written to ${a}`);
   }
 
   give(a: number): void {
@@ -141,7 +141,7 @@ test('chunks that are mostly empty are emptied one after the other, while record
   const records = new Records();
   const { slab } = records;
   assert.equal(slab.sparsestChunk(), 0, 'an empty slab');
-  const all = Array.from({ length: 200_000 }, (_, i) => records.take(i % 2 === 0 ? 64 : 100));
+  const all = Array.from({ length: 20_000 }, (_, i) => records.take(i % 2 === 0 ? 640 : 1000));
   assert.equal(slab.sparsestChunk(), 0, 'a full one');
   const before = slab.chunkBytes;
   for (let i = 0; i < all.length; i++) if (i % 10 > 1) records.give(all[i]);
@@ -150,7 +150,7 @@ test('chunks that are mostly empty are emptied one after the other, while record
   for (let chunk = slab.sparsestChunk(); chunk !== 0; chunk = slab.sparsestChunk()) {
     assert.ok(++rounds < 100, 'it comes to an end');
     records.vacate(chunk);
-    const a = records.take(64);
+    const a = records.take(640);
     records.give(a);
   }
   assert.ok(rounds > 5);
@@ -159,7 +159,7 @@ test('chunks that are mostly empty are emptied one after the other, while record
   for (const a of records.live.keys()) records.check(a);
 });
 
-test('a closed chunk takes no record until it is opened again, and is chosen again after that', () => {
+longTest('a closed chunk takes no record until it is opened again, and is chosen again after that', () => {
   const records = new Records();
   const { slab } = records;
   const all = Array.from({ length: 150_000 }, () => records.take(64));

@@ -11,7 +11,7 @@ import { nameIn } from '../../crdt/core/hashed-fields.ts';
 import { HASH, LIST } from '../../crdt/core/kinds.ts';
 import { Argv } from '../../resp/argv.ts';
 import { slotOf } from '../../ring/slots.ts';
-import { runs, scaledTest } from '../../sim/effort.ts';
+import { scaled, scaledTest } from '../../sim/effort.ts';
 import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
@@ -340,7 +340,7 @@ for (const sole of [true, false]) {
           for (const o of ops) await world.step(o);
           await world.end();
         }),
-        { numRuns: runs(150) },
+        { numRuns: scaled(6, 59, 150) },
       );
     },
   );

@@ -12,7 +12,7 @@ import { DEADLINE, NONE, REGISTER } from '../../crdt/core/kinds.ts';
 import { fingerprint } from '../../crdt/state/encoding.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import { slotOf, stretchOf } from '../../ring/slots.ts';
-import { runs, scaledTest, test } from '../../sim/effort.ts';
+import { scaled, scaledTest, test } from '../../sim/effort.ts';
 import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
@@ -226,7 +226,7 @@ scaledTest('every increment counts, except those that an overwrite saw', async (
       const same = bases.length < 2 || bases[0].event.to !== bases[1].event.to;
       if (same) for (const n of nodes) assert.equal(n.text(), expected);
     }),
-    { numRuns: runs(500) },
+    { numRuns: scaled(8, 209, 500) },
   );
 });
 
@@ -293,7 +293,7 @@ scaledTest('in whatever order a flush and the writes around it come, all replica
       const prints = nodes.map((n) => fingerprint(stateOf(n)));
       assert.equal(new Set(prints).size, 1, 'replicas differ');
     }),
-    { numRuns: runs(1500) },
+    { numRuns: scaled(15, 635, 1500) },
   );
 });
 

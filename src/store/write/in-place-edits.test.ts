@@ -10,12 +10,15 @@ import { actorNumber } from '../../causality/actors.ts';
 import { encodeEntries, fingerprint } from '../../crdt/state/encoding.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import { slotOf } from '../../ring/slots.ts';
-import { runs, scaledTest, test } from '../../sim/effort.ts';
+import { longTest, scaled, scaledTest, test } from '../../sim/effort.ts';
 import { Side } from '../../sim/sides.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import type { UndoRecord } from '../memory/undo-log.ts';
 
-const RUNS = runs(75, 400);
+const RUNS = scaled(8, 33, 400);
+/** `npm test` tries each property with one or two types, and `npm run test:long` tries it with all. */
+const testIf = (isUsual: boolean) => (isUsual ? scaledTest : longTest);
+const scratch = new ByteWriter();
 const ACTORS = ['an actor', 'any else'].map(actorNumber);
 
 const key = fc.constantFrom('k', 'k', 'other');
@@ -107,9 +110,9 @@ function stateOf({ store: { keys } }: Side, name: string, sole: boolean): string
   const state = keys.shard(keys.databases[0], slotOf(name)).peek(name)?.toState() ?? new KeyState();
   const a = keys.packed.findKey(0, name);
   if (a !== 0) assert.equal(keys.packed.contextHash(a), state.context.hash());
-  const w = new ByteWriter();
-  encodeEntries(state, w);
-  return `${state.count} ${state.bytes} ${state.checksum()} ${sole ? w.latin1() : fingerprint(state)}`;
+  scratch.reset();
+  encodeEntries(state, scratch);
+  return `${state.count} ${state.bytes} ${state.checksum()} ${sole ? scratch.latin1() : fingerprint(state)}`;
 }
 
 async function play(all: readonly string[], sole: boolean): Promise<number> {
@@ -186,7 +189,7 @@ async function play(all: readonly string[], sole: boolean): Promise<number> {
 
 for (const sole of [true, false])
   for (const [type, own] of Object.entries({ hash, set, zset, list }))
-    scaledTest(
+    testIf(!sole && (own === hash || own === list))(
       `a ${type} that is written as bytes is what events make of it, ${sole ? 'alone' : 'in a cluster'}`,
       async () => {
         let packed = 0;
@@ -215,7 +218,7 @@ const string = fc.oneof(
   words(is('INCRBYFLOAT'), key, is('0.5')),
 );
 for (const sole of [true, false])
-  scaledTest(
+  testIf(sole)(
     `a counter that is written as bytes is what events make of it, ${sole ? 'alone' : 'in a cluster'}`,
     async () => {
       await fc.assert(
@@ -229,7 +232,7 @@ for (const sole of [true, false])
 const TWO_DEADLINES = ['SADD k a', 'note', 'EXPIRE k 1000', 'EXPIRE k 1000', 'revert 0'];
 
 for (const [type, own] of Object.entries({ hash, set, zset, list, string }))
-  scaledTest(`what has been written to a ${type} as bytes is undone as events are`, async () => {
+  testIf(own === set)(`what has been written to a ${type} as bytes is undone as events are`, async () => {
     await fc.assert(
       fc.asyncProperty(lines(own, true, LARGE[type]), async (all) => void (await play(all, false))),
       { numRuns: RUNS, examples: [[TWO_DEADLINES]] },
@@ -245,34 +248,37 @@ const seenOf = (side: Side) =>
   );
 
 for (const [type, own] of Object.entries({ hash, set, zset, list, string }))
-  scaledTest(`alone, a script that writes and deletes a ${type} counts as a whole or leaves no trace`, async () => {
-    // the name of a string's encoding is no part of its state, and is not restored
-    const line = fc.oneof(own, own, own, any, rare, words(is('DEL'), key)).filter((l) => !l.startsWith('OBJECT'));
-    const script = fc.tuple(fc.array(line, { maxLength: 6 }), fc.boolean());
-    const property = fc.asyncProperty(fc.array(script, { maxLength: 12, size: 'max' }), async (scripts) => {
-      const time = new VirtualTime();
-      const [one, plain, replayed] = await Promise.all([1, 2, 3].map((seed) => Side.open(seed, time, true)));
-      const { keys } = one.store;
-      for (const [commands, counts] of scripts) {
-        keys.undoLog.begin();
-        const replies = commands.map((command) => one.run(command));
-        if (counts) {
-          keys.undoLog.forget(keys.undoLog.endCommand());
-          assert.deepEqual(
-            replies,
-            commands.map((command) => plain.run(command)),
-          );
-        } else keys.undo.undoFailedCommand();
-        one.store.keyCache.pack();
-        assert.deepEqual(seenOf(one), seenOf(plain));
-        for (const m of one.made.splice(0)) replayed.receive(m);
-        assert.deepEqual(seenOf(replayed), seenOf(plain));
-        assert.equal(keys.databases[0].keys, plain.store.keys.databases[0].keys);
-        assert.equal(keys.databases[0].expires, plain.store.keys.databases[0].expires);
-      }
-    });
-    await fc.assert(property, { numRuns: RUNS });
-  });
+  testIf(own === zset)(
+    `alone, a script that writes and deletes a ${type} counts as a whole or leaves no trace`,
+    async () => {
+      // the name of a string's encoding is no part of its state, and is not restored
+      const line = fc.oneof(own, own, own, any, rare, words(is('DEL'), key)).filter((l) => !l.startsWith('OBJECT'));
+      const script = fc.tuple(fc.array(line, { maxLength: 6 }), fc.boolean());
+      const property = fc.asyncProperty(fc.array(script, { maxLength: 12, size: 'max' }), async (scripts) => {
+        const time = new VirtualTime();
+        const [one, plain, replayed] = await Promise.all([1, 2, 3].map((seed) => Side.open(seed, time, true)));
+        const { keys } = one.store;
+        for (const [commands, counts] of scripts) {
+          keys.undoLog.begin();
+          const replies = commands.map((command) => one.run(command));
+          if (counts) {
+            keys.undoLog.forget(keys.undoLog.endCommand());
+            assert.deepEqual(
+              replies,
+              commands.map((command) => plain.run(command)),
+            );
+          } else keys.undo.undoFailedCommand();
+          one.store.keyCache.pack();
+          assert.deepEqual(seenOf(one), seenOf(plain));
+          for (const m of one.made.splice(0)) replayed.receive(m);
+          assert.deepEqual(seenOf(replayed), seenOf(plain));
+          assert.equal(keys.databases[0].keys, plain.store.keys.databases[0].keys);
+          assert.equal(keys.databases[0].expires, plain.store.keys.databases[0].expires);
+        }
+      });
+      await fc.assert(property, { numRuns: RUNS });
+    },
+  );
 
 test('alone, keys that a script has deleted take no memory, unless a WATCH may ask for them', async () => {
   for (const isWatched of [false, true]) {

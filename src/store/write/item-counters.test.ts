@@ -8,7 +8,7 @@ import fc from 'fast-check';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { decodeState, encodeState, fingerprint } from '../../crdt/state/encoding.ts';
 import { slotOf } from '../../ring/slots.ts';
-import { runs, scaledTest, test } from '../../sim/effort.ts';
+import { cases, longTest, scaled, scaledTest, test } from '../../sim/effort.ts';
 import { race, Side } from '../../sim/sides.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 
@@ -26,8 +26,8 @@ interface Write {
   saw: Set<Write>;
 }
 
-function expected(known: Iterable<Write>, field: string, all: readonly Write[]): string | null {
-  const own = all.filter((w) => new Set(known).has(w) && (w.field === field || w.kind === 'del'));
+function expected(known: ReadonlySet<Write>, field: string, all: readonly Write[]): string | null {
+  const own = all.filter((w) => known.has(w) && (w.field === field || w.kind === 'del'));
   const left = own.filter((w) => !own.some((reset) => reset.kind !== 'add' && reset.saw.has(w)));
   const base = left.findLast((w) => w.kind === 'set');
   const steps = left.filter((w) => w.kind === 'add');
@@ -102,7 +102,7 @@ for (const [type, lines] of Object.entries(TYPES))
       for (const i of sides.keys()) check(i);
       assert.equal(new Set(sides.map((side) => fingerprint(side.state('k')))).size, 1);
     });
-    await fc.assert(property, { numRuns: runs(1500, 20_000) });
+    await fc.assert(property, { numRuns: scaled(10, 640, 20_000) });
   });
 
 test('floats are what their commands returned, also beside a base', async () => {
@@ -124,13 +124,15 @@ test('GT and LT hold against each other, and against a plain score', async () =>
   await race({ before, one: ['ZINCRBY k 1 m'], other: ['ZADD k GT 100 m'], after: after('101') });
 });
 
-for (const [name, reset] of [
+const RESETS: [name: string, reset: (window: number) => string][] = [
   ['HSET', () => 'HSET k f 0'],
   ['HDEL', () => 'HDEL k f'],
   ['DEL', () => 'DEL k'],
-  ['a new field for each window', (window: number) => `HDEL k f${window - 2}`],
-] as const)
-  test(`a counter that two sides write stays level in size under steady resets: ${name}`, async () => {
+  ['a new field for each window', (window) => `HDEL k f${window - 2}`],
+];
+
+for (const [name, reset] of cases(RESETS.slice(-1), RESETS.slice(0, -1)))
+  scaledTest(`a counter that two sides write stays level in size under steady resets: ${name}`, async () => {
     const time = new VirtualTime();
     const sides = [await Side.open(1, time), await Side.open(2, time)];
     for (const { store } of sides)
@@ -148,7 +150,7 @@ for (const [name, reset] of [
     assert.ok(Math.max(...sizes.slice(700)) <= 1.2 * Math.max(...sizes.slice(100, 400)), String(sizes.at(-1)));
   });
 
-test('removed members of a large sorted set stay apart: in its bytes, and in its rows', async () => {
+longTest('removed members of a large sorted set stay apart: in its bytes, and in its rows', async () => {
   const time = new VirtualTime();
   const [counter, remover] = [await Side.open(1, time), await Side.open(2, time)];
   for (let i = 0; i < 3000; i++) counter.run(`ZINCRBY k ${i} m${i}`);

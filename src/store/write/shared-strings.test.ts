@@ -8,13 +8,13 @@ import fc from 'fast-check';
 import { fingerprint } from '../../crdt/state/encoding.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import { slotOf } from '../../ring/slots.ts';
-import { runs, scaledTest, test } from '../../sim/effort.ts';
+import { longTest, scaled, scaledTest, test } from '../../sim/effort.ts';
 import { Side } from '../../sim/sides.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import { PackedKeys } from '../memory/packed-keys.ts';
 import { applyRecord } from './replica-check.ts';
 
-const RUNS = runs(75, 1000);
+const RUNS = scaled(8, 33, 1000);
 
 type RecordedEvent = Side['made'][number];
 
@@ -69,60 +69,63 @@ const stepsOf = (lines: string[]) =>
   );
 
 for (const [type, lines] of Object.entries(LINES))
-  scaledTest(`a ${type} that three actors write as bytes is what their events make of it`, async () => {
-    let inPlace = 0;
-    const property = fc.asyncProperty(stepsOf(lines), async (steps) => {
-      const time = new VirtualTime();
-      const sides = await Promise.all([1, 2, 3].map((seed) => Side.open(seed, time)));
-      const mirrors = await Promise.all([4, 5, 6].map((seed) => Side.open(seed, time)));
-      const flight: [number, RecordedEvent][] = [];
-      const expectMirrored = (n: number) => {
-        const [state, mirrored] = [stateOf(sides[n]), stateOf(mirrors[n])];
-        assert.equal(fingerprint(state), fingerprint(mirrored));
-        assert.deepEqual([state.checksum(), state.bytes], [mirrored.checksum(), mirrored.bytes]);
-      };
-      const deliver = ([n, made]: [number, RecordedEvent]) => {
-        feed(sides[n], made);
-        mirrors[n].receive(made);
-        expectMirrored(n);
-      };
-      for (const { who, line, arrival } of steps) {
-        const side = sides[who];
-        const { keys, hlc, keyCache } = side.store;
-        keyCache.pack();
-        if (line === 'wait') await time.advance(700);
-        else if (line === 'restart') keys.chainStart = hlc.next();
-        else if (line === 'join') for (const x of [side, mirrors[who]]) x.join('k', stateOf(sides[(who + 1) % 3]));
-        else if (line === 'flush') {
-          const floor = Math.max(hlc.current() - 1, keys.databases[0].floor);
-          for (const { store } of [...sides, ...mirrors]) {
-            store.hlc.observe(floor);
-            store.keys.wholeDatabases.applyFlush(store.keys.databases[0], floor);
+  (type === 'string' ? scaledTest : longTest)(
+    `a ${type} that three actors write as bytes is what their events make of it`,
+    async () => {
+      let inPlace = 0;
+      const property = fc.asyncProperty(stepsOf(lines), async (steps) => {
+        const time = new VirtualTime();
+        const sides = await Promise.all([1, 2, 3].map((seed) => Side.open(seed, time)));
+        const mirrors = await Promise.all([4, 5, 6].map((seed) => Side.open(seed, time)));
+        const flight: [number, RecordedEvent][] = [];
+        const expectMirrored = (n: number) => {
+          const [state, mirrored] = [stateOf(sides[n]), stateOf(mirrors[n])];
+          assert.equal(fingerprint(state), fingerprint(mirrored));
+          assert.deepEqual([state.checksum(), state.bytes], [mirrored.checksum(), mirrored.bytes]);
+        };
+        const deliver = ([n, made]: [number, RecordedEvent]) => {
+          feed(sides[n], made);
+          mirrors[n].receive(made);
+          expectMirrored(n);
+        };
+        for (const { who, line, arrival } of steps) {
+          const side = sides[who];
+          const { keys, hlc, keyCache } = side.store;
+          keyCache.pack();
+          if (line === 'wait') await time.advance(700);
+          else if (line === 'restart') keys.chainStart = hlc.next();
+          else if (line === 'join') for (const x of [side, mirrors[who]]) x.join('k', stateOf(sides[(who + 1) % 3]));
+          else if (line === 'flush') {
+            const floor = Math.max(hlc.current() - 1, keys.databases[0].floor);
+            for (const { store } of [...sides, ...mirrors]) {
+              store.hlc.observe(floor);
+              store.keys.wholeDatabases.applyFlush(store.keys.databases[0], floor);
+            }
+          } else {
+            const { context } = stateOf(side);
+            const wasPacked = isPacked(side);
+            const previous = context.highestOf(keys.actor);
+            side.run(line);
+            if (wasPacked && isPacked(side) && previous < context.highest()) inPlace++;
+            const { from, to, covers } = side.made[0]?.event ?? {};
+            if (to !== undefined) assert.equal(from, previous > keys.chainStart ? previous : to - 1);
+            if (to !== undefined && line.startsWith('SET') && context.size > 0) assert.ok(covers?.equals(context));
+            for (const made of side.made.splice(0)) {
+              mirrors[who].receive(made);
+              for (const n of [0, 1, 2]) if (n !== who) flight.push([n, made]);
+            }
           }
-        } else {
-          const { context } = stateOf(side);
-          const wasPacked = isPacked(side);
-          const previous = context.highestOf(keys.actor);
-          side.run(line);
-          if (wasPacked && isPacked(side) && previous < context.highest()) inPlace++;
-          const { from, to, covers } = side.made[0]?.event ?? {};
-          if (to !== undefined) assert.equal(from, previous > keys.chainStart ? previous : to - 1);
-          if (to !== undefined && line.startsWith('SET') && context.size > 0) assert.ok(covers?.equals(context));
-          for (const made of side.made.splice(0)) {
-            mirrors[who].receive(made);
-            for (const n of [0, 1, 2]) if (n !== who) flight.push([n, made]);
-          }
+          for (const n of [0, 1, 2]) expectMirrored(n);
+          if (arrival === 'twice') flight.forEach(deliver);
+          if (arrival !== 'none') flight.splice(arrival === 'last' ? -1 : 0).forEach(deliver);
         }
-        for (const n of [0, 1, 2]) expectMirrored(n);
-        if (arrival === 'twice') flight.forEach(deliver);
-        if (arrival !== 'none') flight.splice(arrival === 'last' ? -1 : 0).forEach(deliver);
-      }
-      flight.forEach(deliver);
-      assert.equal(new Set(sides.map((side) => fingerprint(stateOf(side)))).size, 1);
-    });
-    await fc.assert(property, { numRuns: RUNS });
-    assert.ok(inPlace > RUNS / 2, `${inPlace} writes in place`);
-  });
+        flight.forEach(deliver);
+        assert.equal(new Set(sides.map((side) => fingerprint(stateOf(side)))).size, 1);
+      });
+      await fc.assert(property, { numRuns: RUNS });
+      assert.ok(inPlace > RUNS / 2, `${inPlace} writes in place`);
+    },
+  );
 
 test('a string that two actors write in turn stays packed at both, also when its record moves', async () => {
   const time = new VirtualTime();

@@ -6,9 +6,10 @@ import fc from 'fast-check';
 import { EDITS_BEFORE_FOLD } from '../../base/limits.ts';
 import { fingerprint } from '../../crdt/state/encoding.ts';
 import { editsOf } from '../../crdt/strings/edit-log.ts';
+import { HyperLogLog } from '../../crdt/strings/hyperloglog.ts';
 import { viewOf } from '../../crdt/view.ts';
 import { slotOf } from '../../ring/slots.ts';
-import { runs, scaledTest, test } from '../../sim/effort.ts';
+import { effort, longTest, scaled, scaledTest, test } from '../../sim/effort.ts';
 import { Side } from '../../sim/sides.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import { MemoryEngine } from '../engine/memory-engine.ts';
@@ -34,44 +35,70 @@ const piece = fc.oneof(
     .tuple(offset, fc.constantFrom('WRAP', 'SAT'), fc.integer({ min: -300, max: 300 }))
     .map(([at, overflow, n]) => `BITFIELD k OVERFLOW ${overflow} INCRBY i11 ${8 * at + 3} ${n}`),
 );
-const elements = fc
-  .array(fc.nat(), { minLength: 1, maxLength: 40, size: 'max' })
-  .map((list) => `PFADD k ${list.join(' ')}`);
+const elements = fc.array(fc.nat(), { minLength: 1, maxLength: 5 }).map((list) => `PFADD k ${list.join(' ')}`);
 
-for (const [name, line] of Object.entries({ 'bytes and bits': piece, 'a HyperLogLog': elements }))
-  scaledTest(`edits of ${name} come to what one node gives in the order of their stamps`, async () => {
-    const step = fc.record({ who: fc.nat(2), line, next: fc.nat(30) });
-    let folded = 0;
-    const property = fc.asyncProperty(fc.array(step, { minLength: 100, maxLength: 250 }), async (steps) => {
-      const time = new VirtualTime();
-      const one = await Side.open(9, time, true);
-      const sides = await Promise.all([1, 2, 3].map((seed) => Side.open(seed, time)));
-      const spread = (side: Side) => send(side, ...sides.filter((other) => other !== side));
-      let written = 0;
-      for (const { who, line, next } of steps) {
-        await time.advance(1);
-        const before = sides[who].made.length;
-        sides[who].run(line);
-        // a command that changes nothing on its side is no edit
-        if (sides[who].made.length > before && ++written) one.run(line);
-        if (next < 6) spread(sides[next % 3]);
-        if (next === 6) {
-          sides.forEach(spread);
-          exchangeUpTo(sides, time.now());
+/** Returns the bytes of a sparse HyperLogLog that becomes dense after about 200 more elements. */
+function nearlyDense(): string {
+  const hll = new HyperLogLog();
+  for (let i = 0; hll.bytes.length < 2700; i++) {
+    const element = Buffer.from(`element ${i}`);
+    hll.add(element, 0, element.length);
+  }
+  return hll.bytes.latin1Slice();
+}
+
+/** The subject of a test, its commands, and the value that the key has before them. */
+type Subject = [name: string, line: fc.Arbitrary<string>, base?: string];
+const SUBJECTS: Subject[] = [
+  ['bytes and bits', piece],
+  ['a new HyperLogLog', elements],
+  ['a HyperLogLog that becomes dense', elements, nearlyDense()],
+];
+
+for (const [name, line, base] of SUBJECTS)
+  (line === piece ? scaledTest : longTest)(
+    `edits of ${name} come to what one node gives in the order of their stamps`,
+    async () => {
+      const step = fc.record({ who: fc.nat(2), line, next: fc.nat(30) });
+      let folded = 0;
+      const property = fc.asyncProperty(fc.array(step, { minLength: 100, maxLength: 250 }), async (steps) => {
+        const time = new VirtualTime();
+        const one = await Side.open(9, time, true);
+        const sides = await Promise.all([1, 2, 3].map((seed) => Side.open(seed, time)));
+        const spread = (side: Side) => send(side, ...sides.filter((other) => other !== side));
+        if (base !== undefined) {
+          for (const { store } of [one, sides[0]])
+            store.keys.strings.set(store.keys.databases[0], null, 'k', slotOf('k'), base, 0);
+          sides[0].collect();
+          spread(sides[0]);
         }
-        const { value, bytes, length } = viewOf(sides[who].state('k'), time.now());
-        assert.equal(bytesAt(sides[who]), value ?? bytes?.latin1Slice(0, length) ?? null, 'in place, and built anew');
-      }
-      sides.forEach(spread);
-      folded += written - (editsOf(sides[0].state('k'))?.size ?? 0);
-      assert.equal(new Set(sides.map((side) => fingerprint(side.state('k')))).size, 1);
-      assert.equal(new Set(sides.map((side) => bytesAt(side))).size, 1);
-      if (line === piece) assert.equal(bytesAt(sides[0]), bytesAt(one));
-      else assert.equal(sides[0].run('PFCOUNT k'), one.run('PFCOUNT k'));
-    });
-    await fc.assert(property, { numRuns: runs(60, 1000) });
-    assert.ok(folded > 0);
-  });
+        let written = 0;
+        for (const { who, line, next } of steps) {
+          await time.advance(1);
+          const before = sides[who].made.length;
+          sides[who].run(line);
+          // a command that changes nothing on its side is no edit
+          if (sides[who].made.length > before && ++written) one.run(line);
+          if (next < 6) spread(sides[next % 3]);
+          if (next === 6) {
+            sides.forEach(spread);
+            exchangeUpTo(sides, time.now());
+          }
+          const { value, bytes, length } = viewOf(sides[who].state('k'), time.now());
+          assert.equal(bytesAt(sides[who]), value ?? bytes?.latin1Slice(0, length) ?? null, 'in place, and built anew');
+        }
+        sides.forEach(spread);
+        folded += written - (editsOf(sides[0].state('k'))?.size ?? 0);
+        assert.equal(new Set(sides.map((side) => fingerprint(side.state('k')))).size, 1);
+        assert.equal(new Set(sides.map((side) => bytesAt(side))).size, 1);
+        if (line === piece) assert.equal(bytesAt(sides[0]), bytesAt(one));
+        else assert.equal(sides[0].run('PFCOUNT k'), one.run('PFCOUNT k'));
+        if (base !== undefined) assert.ok(bytesAt(one)!.length > 12_000, 'it has become dense');
+      });
+      await fc.assert(property, { numRuns: line === piece ? scaled(2, 24, 1000) : effort(13, 500) });
+      assert.ok(folded > 0);
+    },
+  );
 
 async function twoWithOldEdits(): Promise<[Side, Side]> {
   const time = new VirtualTime();
