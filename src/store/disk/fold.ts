@@ -93,7 +93,7 @@ export class Fold {
   onProgress: () => void = () => {};
   readonly large: LargeFolds;
 
-  private readonly w = new ByteWriter(FOLD_WRITE_BYTES * 2);
+  private readonly w = new ByteWriter();
   /** Rows of entries that the present transaction has still to write; and all that it has of partial keys. */
   private pendingEntries: { o: StoredKey; rows: SpreadRows }[] = [];
   private partialRows: SpreadRows[] = [];

@@ -22,7 +22,7 @@ const SLOW_FOR_MS = 10_000;
 const SLOW_BYTES_PER_MS = 20_000;
 const FULL = 'the disk is full: only commands that free memory are taken until there is room';
 /** The initial size of a batch's buffer, and the size above which a buffer is not reused. */
-const FIRST_BYTES = 256 * 1024;
+const FIRST_BYTES = 16 * 1024;
 const MAX_KEPT_BYTES = 64 * 1024 * 1024;
 
 interface Batch {
