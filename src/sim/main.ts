@@ -155,7 +155,7 @@ async function main(argv: string[]): Promise<number> {
       continue;
     }
     const nodes = asked.nodes[seed % asked.nodes.length];
-    const options: RunOptions = { seed, nodes, seconds: asked.seconds, faults: asked.faults, print };
+    const options: RunOptions = { seed, nodes, seconds: asked.seconds, faults: asked.faults, print, hasDigest: true };
     if (asked.strict) options.strict = true;
     if (asked.linearizable) options.linearizable = true;
     if (asked.mixed) options.mixed = true;

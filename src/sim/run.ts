@@ -44,11 +44,14 @@ export interface RunOptions {
   /** Nodes join and leave while other things go wrong, and not by themselves. */
   mixed?: boolean;
   print?: (line: string) => void;
+  /** The result has a digest of the trace. That costs some percent of a run's time. */
+  hasDigest?: boolean;
 }
 
 export interface RunResult {
   seed: number;
-  digest: string;
+  /** Null unless `hasDigest` was asked for. */
+  digest: string | null;
   verdicts: Verdict[];
   passed: boolean;
   stats: {
@@ -85,9 +88,9 @@ export async function runSeed(options: RunOptions): Promise<RunResult> {
   const { seed } = options;
   const dice = new SeededRandom(mix(seed, 3));
   const appendfsync = options.cluster?.appendfsync ?? (dice.next() < 0.5 ? 'always' : 'everysec');
-  const { nodes, linearizable = false } = options;
+  const { nodes, linearizable = false, print, hasDigest } = options;
   const strict = linearizable || options.strict;
-  const settings = { seed, print: options.print, startStepMs: START_STEP_MS, ...options.cluster, appendfsync };
+  const settings = { seed, print, hasDigest, startStepMs: START_STEP_MS, ...options.cluster, appendfsync };
   if (linearizable) settings.settings = [...(settings.settings ?? []), ['linearizable-keys', 'all', '*']];
   const cluster: Ground =
     typeof nodes === 'number'

@@ -15,6 +15,8 @@ import { type ClusterOptions, type Machine, SimCluster } from './cluster.ts';
 
 const READY_MS = 60_000;
 const CONVERGE_MS = 60_000;
+/** After this long everything that was held back has arrived, and every node has compared its keys with every other. */
+const SETTLE_MS = 15_000;
 const LIMIT_MS = 600_000;
 /** How often the replicas are compared while the scene is played. */
 const SAMPLE_MS = 50;
@@ -130,9 +132,9 @@ export class Scene {
         if (m.state === 'down') void cluster.start(m);
       }
       if (!(await cluster.ready(READY_MS))) throw new Error(`not whole after healing: ${cluster.unready()}`);
-      // until everything that was held back has arrived, and every node has compared with every other
       const until = this.time.monotonic() + CONVERGE_MS;
-      await this.sleep(15_000);
+      // A scene that has made its own assertions, and has not used `ask`, leaves no keys for the checkers.
+      if (this.history.length > 0) await this.sleep(SETTLE_MS);
       let converged = checkConvergence(await cluster.copies(this.keys()));
       while (converged.problems.length > 0 && this.time.monotonic() < until) {
         await this.sleep(1000);

@@ -20,12 +20,19 @@ function failures(result: RunResult): string[] {
   return result.verdicts.filter((v) => v.problems.length > 0).map((v) => v.checker);
 }
 
-test('one seed, one run: the same trace to the byte; another seed, another', async () => {
-  const first = await runSeed({ ...ALONE, seed: 3 });
-  const second = await runSeed({ ...ALONE, seed: 3 });
+/** Runs a seed twice, and checks that both runs had the same trace. */
+async function runTwice(options: RunOptions): Promise<RunResult> {
+  const first = await runSeed({ ...options, hasDigest: true });
+  const second = await runSeed({ ...options, hasDigest: true });
+  assert.notEqual(first.digest, null);
   assert.equal(second.digest, first.digest);
   assert.deepEqual(second.stats, first.stats);
-  assert.notEqual((await runSeed({ ...ALONE, seed: 4 })).digest, first.digest);
+  return first;
+}
+
+test('one seed, one run: the same trace to the byte; another seed, another', async () => {
+  const first = await runTwice({ ...ALONE, seed: 3 });
+  assert.notEqual((await runSeed({ ...ALONE, seed: 4, hasDigest: true })).digest, first.digest);
 });
 
 scaledTest('a single node, killed, cut from power, paused, its disk full: every promise holds', async () => {
@@ -50,9 +57,8 @@ scaledTest('a single node, killed, cut from power, paused, its disk full: every 
 
 test('three nodes, nothing wrong: order, siblings and increments are exact, and again to the byte', async () => {
   const options: RunOptions = { seed: 1, nodes: 3, seconds: 3, faults: [] };
-  const first = await runSeed(options);
-  assert.ok(first.passed, explain(first));
-  assert.equal((await runSeed(options)).digest, first.digest);
+  const result = await runTwice(options);
+  assert.ok(result.passed, explain(result));
 });
 
 /** From a few kinds of faults to many at once. */
@@ -91,9 +97,8 @@ longTest(
       // every request that waits for another node takes longer than that
       cluster: { settings: [['background-latency-ms', '1']] },
     };
-    const first = await runSeed(options);
-    assert.ok(first.passed, explain(first));
-    assert.equal((await runSeed(options)).digest, first.digest);
+    const result = await runTwice(options);
+    assert.ok(result.passed, explain(result));
   },
 );
 

@@ -46,7 +46,8 @@ export class SimSites {
 
   /** A link between two sites has the faults of the whole network, and its distance. */
   private faultsBetween(from: string, to: string): LinkFaults | null {
-    const [a, b] = [from, to].map((host) => this.sites.find((site) => site.machines.some((m) => m.host === host)));
+    const a = this.siteAt(from);
+    const b = this.siteAt(to);
     if (a === undefined || b === undefined || a === b) return null;
     const { faults } = this.network;
     const [{ delay }, ms] = [faults, this.rttMs / 2];
@@ -56,6 +57,11 @@ export class SimSites {
         delay.kind === 'exponential' ? { ...delay, min: delay.min + ms, mean: delay.mean + ms } : { kind: 'fixed', ms },
       bytesPerSecond: this.bytesPerSecond,
     };
+  }
+
+  private siteAt(host: string): SimCluster | undefined {
+    for (const site of this.sites) for (const machine of site.machines) if (machine.host === host) return site;
+    return undefined;
   }
 
   nameOf(site: SimCluster): string {

@@ -465,7 +465,7 @@ export class Workload {
   private async record(c: Client, ops: Op[], args: string[]): Promise<void> {
     const { cluster } = this;
     const { machine } = c;
-    cluster.trace.note(`c${c.index} > ${machine.name} ${unpadded(args.join(' '))}`);
+    if (cluster.trace.isOn) cluster.trace.note(`c${c.index} > ${machine.name} ${unpadded(args.join(' '))}`);
     this.note(c, ops, args, await c.sim.call(machine.address, args, this.options.timeoutMs));
   }
 
@@ -473,7 +473,7 @@ export class Workload {
   private note(c: Client, ops: Op[], args: readonly string[], outcome: Outcome): void {
     const { cluster } = this;
     const { machine } = c;
-    cluster.trace.note(`c${c.index} < ${machine.name} ${unpadded(JSON.stringify(outcome))}`);
+    if (cluster.trace.isOn) cluster.trace.note(`c${c.index} < ${machine.name} ${unpadded(JSON.stringify(outcome))}`);
     if (outcome.kind === 'unknown' && /internal error/.test(outcome.message))
       cluster.problems.push(`${machine.name}: ${args[0]}: ${outcome.message}`);
     // a command on several keys is several writes: when one was refused, others may have been made

@@ -64,7 +64,7 @@ export interface Session {
   readonly isOpen: boolean;
   /** Told when the process at the other end has taken so many bytes, or they are lost. */
   onTaken: ((bytes: number) => void) | null;
-  /** Returns false when the session is known to be broken. */
+  /** Returns false when the session is known to be broken. The caller must not change the bytes afterwards. */
   send(bytes: Buffer): boolean;
   /** Tells the other end that so many of its bytes have been taken. */
   take(bytes: number): void;
@@ -78,6 +78,8 @@ interface Parcel {
 }
 
 interface Link {
+  readonly from: string;
+  readonly to: string;
   cut: boolean;
   /** Counts cuts: what was sent before one does not arrive after it, healed or not. */
   cuts: number;
@@ -112,12 +114,15 @@ class End implements Session {
   lastArrival = 0;
   /** Something was lost: nothing sent after it may arrive. */
   holed = false;
+  /** The link from this end to the other one. */
+  readonly link: Link;
   private readonly network: SimNetwork;
 
-  constructor(network: SimNetwork, local: string, remote: string) {
+  constructor(network: SimNetwork, link: Link) {
     this.network = network;
-    this.local = local;
-    this.remote = remote;
+    this.link = link;
+    this.local = link.from;
+    this.remote = link.to;
   }
 
   send(bytes: Buffer): boolean {
@@ -224,7 +229,7 @@ export class SimNetwork {
     const key = `${from}\n${to}`;
     let link = this.links.get(key);
     if (link === undefined) {
-      link = { cut: false, cuts: 0, clogged: false, waiting: [], faults: null, freeAt: 0 };
+      link = { from, to, cut: false, cuts: 0, clogged: false, waiting: [], faults: null, freeAt: 0 };
       this.links.set(key, link);
     }
     return link;
@@ -262,10 +267,7 @@ export class SimNetwork {
 
   healAll(): void {
     for (const link of this.links.values()) link.cut = false;
-    for (const key of this.links.keys()) {
-      const [from, to] = key.split('\n');
-      this.unclog(from, to);
-    }
+    for (const { from, to } of this.links.values()) this.unclog(from, to);
   }
 
   /** How long the bytes still take that were given to thin links, in ms. Healing does not speed them up. */
@@ -311,11 +313,11 @@ export class SimNetwork {
       const node = this.nodes.get(to);
       // a machine that is there refuses; one that isn't says nothing, but its router does
       if (node === undefined || !node.up || node.handler.accepts?.(port) === false) {
-        this.travel(to, from, back, { deliver: () => tell(null, true), lost: timeOut });
+        this.travel(this.link(to, from), back, { deliver: () => tell(null, true), lost: timeOut });
         return;
       }
-      const near = new End(this, from, to);
-      const far = new End(this, to, from);
+      const near = new End(this, this.link(from, to));
+      const far = new End(this, this.link(to, from));
       near.other = far;
       far.other = near;
       this.ends.add(far);
@@ -336,12 +338,13 @@ export class SimNetwork {
       });
       node.handler.onSession?.(far, port);
     };
-    this.travel(from, to, there, { deliver: arrive, lost: timeOut });
+    this.travel(this.link(from, to), there, { deliver: arrive, lost: timeOut });
   }
 
   /** @internal one message of a session */
   carry(end: End, bytes: Buffer): void {
-    const faults = this.faultsOf(end.local, end.remote);
+    const { link } = end;
+    const faults = link.faults ?? this.usualFaults(link.from, link.to);
     const breaks = this.random.next() < faults.breakage;
     const loss = this.random.next();
     let delay = this.delay(faults);
@@ -353,16 +356,15 @@ export class SimNetwork {
       return;
     }
     if (faults.bytesPerSecond !== undefined) {
-      const [link, now] = [this.link(end.local, end.remote), this.time.monotonic()];
+      const now = this.time.monotonic();
       link.freeAt = Math.max(now, link.freeAt) + (1000 * bytes.length) / faults.bytesPerSecond;
       delay += link.freeAt - now;
     }
-    const copy = Buffer.from(bytes);
     const deliver = () => {
       if (!end.other.isOpen) return;
       this.stats.delivered++;
-      this.onDelivered?.(end.local, end.remote, copy);
-      end.other.handler?.onMessage(copy);
+      this.onDelivered?.(end.local, end.remote, bytes);
+      end.other.handler?.onMessage(bytes);
     };
     this.enqueue(end, delay, deliver);
   }
@@ -384,7 +386,7 @@ export class SimNetwork {
         this.hole(end);
       },
     };
-    this.travel(end.local, end.remote, end.lastArrival - now, parcel);
+    this.travel(end.link, end.lastArrival - now, parcel);
   }
 
   /** TCP would send it again, and give up if the cut outlasts that. */
@@ -430,7 +432,12 @@ export class SimNetwork {
   }
 
   private faultsOf(from: string, to: string): LinkFaults {
-    return this.links.get(`${from}\n${to}`)?.faults ?? this.farFaults(from, to) ?? this.faults;
+    return this.links.get(`${from}\n${to}`)?.faults ?? this.usualFaults(from, to);
+  }
+
+  /** Returns the faults of a link that has none of its own. */
+  private usualFaults(from: string, to: string): LinkFaults {
+    return this.farFaults(from, to) ?? this.faults;
   }
 
   private delay(faults: LinkFaults): number {
@@ -442,9 +449,8 @@ export class SimNetwork {
   }
 
   /** Over the link: lost if it is cut at any time on the way, queued where it is clogged, and into the node. */
-  private travel(from: string, to: string, delay: number, parcel: Parcel): void {
-    const link = this.link(from, to);
-    const { cuts } = link;
+  private travel(link: Link, delay: number, parcel: Parcel): void {
+    const { from, to, cuts } = link;
     const wasCut = link.cut;
     this.time.after(delay, () => {
       if (wasCut || link.cuts !== cuts) parcel.lost();

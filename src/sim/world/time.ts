@@ -37,6 +37,8 @@ const STEPS_A_TURN = 4096;
 const MOST_STEPS = 10_000;
 /** A heap with more cancelled timers than this, and than live ones, is swept. */
 const SWEEP_AT = 1024;
+/** Its `then` queues a microtask. `queueMicrotask` does the same, but makes an `AsyncResource` each time. */
+const RESOLVED = Promise.resolve();
 
 export class VirtualTime implements Clock, Timers {
   private ms = 0;
@@ -149,9 +151,9 @@ export class VirtualTime implements Clock, Timers {
           return;
         }
         if (++steps % STEPS_A_TURN === 0) setImmediate(step);
-        else queueMicrotask(again);
+        else void RESOLVED.then(again);
       };
-      queueMicrotask(again);
+      void RESOLVED.then(again);
     });
   }
 
@@ -206,33 +208,39 @@ export class VirtualTime implements Clock, Timers {
     this.sink(0);
   }
 
+  /** Moves a timer that was just added to its place. */
   private rise(i: number): void {
     const { heap } = this;
     const due = heap[i];
     while (i > 0) {
       const above = (i - 1) >> 1;
-      if (!before(due, heap[above])) break;
+      // A new timer has the highest order, so it passes only those that are due later.
+      if (heap[above].at <= due.at) break;
       heap[i] = heap[above];
       i = above;
     }
     heap[i] = due;
   }
 
+  /** Moves a timer down to its place. The comparisons are written out, because each step of a run comes here. */
   private sink(i: number): void {
     const { heap } = this;
     const due = heap[i];
-    for (;;) {
-      let below = 2 * i + 1;
-      if (below >= heap.length) break;
-      if (below + 1 < heap.length && before(heap[below + 1], heap[below])) below++;
-      if (!before(heap[below], due)) break;
-      heap[i] = heap[below];
+    const { at, order } = due;
+    const { length } = heap;
+    for (let below = 2 * i + 1; below < length; below = 2 * i + 1) {
+      let first = heap[below];
+      if (below + 1 < length) {
+        const right = heap[below + 1];
+        if (right.at < first.at || (right.at === first.at && right.order < first.order)) {
+          first = right;
+          below++;
+        }
+      }
+      if (at < first.at || (at === first.at && order < first.order)) break;
+      heap[i] = first;
       i = below;
     }
     heap[i] = due;
   }
-}
-
-function before(a: Due, b: Due): boolean {
-  return a.at < b.at || (a.at === b.at && a.order < b.order);
 }

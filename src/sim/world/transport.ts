@@ -6,6 +6,7 @@
  * message borders, is found out. What is written and not yet taken by the other end's process counts against a send
  * buffer, as with TCP's windows.
  */
+import { copyBytes } from '../../base/bytes.ts';
 import { GrammeError } from '../../base/errors.ts';
 import type { PausableTime } from '../../ports/pausable-time.ts';
 import {
@@ -26,6 +27,10 @@ export const SOCKET_BUFFER_BYTES = 256 * 1024;
 const SPLIT_SHARE = 0.1;
 /** What the bytes of a buffer become once `onData` has returned. */
 const SPOILT = 0xdb;
+/** The buffer that `onData` gets has so many spoilt bytes before the data, and as many behind it. */
+const MARGIN_BYTES = 8;
+/** `Buffer.fill` spends more time on its arguments than on a short buffer. */
+const { fill } = Uint8Array.prototype;
 
 const DATA = 0;
 const FIN = 1;
@@ -64,7 +69,7 @@ class SimConnection implements Connection {
     if (this.closed || this.ended || this.transport.time.isDead) return true;
     const frame = Buffer.allocUnsafe(end - start + 1);
     frame[0] = DATA;
-    buf.copy(frame, 1, start, end);
+    copyBytes(frame, 1, buf, start, end);
     this.untaken += end - start;
     this.session.send(frame);
     if (this.untaken <= SOCKET_BUFFER_BYTES) return true;
@@ -150,23 +155,23 @@ class SimConnection implements Connection {
     const length = frame.length - 1;
     const { random } = this.transport;
     const split = length > 1 && random.next() < SPLIT_SHARE ? 1 + random.int(length - 1) : length;
-    // somewhere in a larger buffer, as a shared read buffer is
-    const read = (from: number, to: number) => {
-      const buf = Buffer.allocUnsafe(to - from + 16).fill(SPOILT);
-      frame.copy(buf, 8, 1 + from, 1 + to);
-      this.handler.onData(buf, 8, 8 + to - from);
-      buf.fill(SPOILT);
-    };
-    read(0, split);
+    this.read(frame, 0, split);
     if (split < length) {
       if (this.closed) return;
-      const rest = Buffer.concat([Buffer.from([DATA]), frame.subarray(1 + split)]);
-      if (this.paused) this.inbox.unshift(rest);
-      else read(split, length);
+      if (this.paused) this.inbox.unshift(Buffer.concat([Buffer.from([DATA]), frame.subarray(1 + split)]));
+      else this.read(frame, split, length);
       this.session.take(this.paused ? split : length);
       return;
     }
     this.session.take(length);
+  }
+
+  /** Gives the handler a part of a frame's data in the middle of a larger buffer, as a shared read buffer would. */
+  private read(frame: Buffer, from: number, to: number): void {
+    const buf = Buffer.allocUnsafe(to - from + 2 * MARGIN_BYTES);
+    fill.call(buf, SPOILT);
+    this.handler.onData(buf, MARGIN_BYTES, copyBytes(buf, MARGIN_BYTES, frame, 1 + from, 1 + to));
+    fill.call(buf, SPOILT);
   }
 
   /** The session broke, or the other end has closed it. */
