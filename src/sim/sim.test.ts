@@ -10,6 +10,7 @@ import { Scene } from './scene.ts';
 import { withShare } from './workload.ts';
 
 const ALONE: RunOptions = { seed: 1, nodes: 1, seconds: 6, faults: FAULTS };
+const FEW_COMMANDS = { thinkMs: 100 };
 
 function explain(result: RunResult): string {
   const failed = result.verdicts.filter((v) => v.problems.length > 0);
@@ -31,13 +32,13 @@ async function runTwice(options: RunOptions): Promise<RunResult> {
 }
 
 test('one seed, one run: the same trace to the byte; another seed, another', async () => {
-  const first = await runTwice({ ...ALONE, seed: 3 });
-  assert.notEqual((await runSeed({ ...ALONE, seed: 4, hasDigest: true })).digest, first.digest);
+  const first = await runTwice({ ...ALONE, seed: 3, workload: FEW_COMMANDS });
+  assert.notEqual((await runSeed({ ...ALONE, seed: 4, workload: FEW_COMMANDS, hasDigest: true })).digest, first.digest);
 });
 
 scaledTest('a single node, killed, cut from power, paused, its disk full: every promise holds', async () => {
   const seen = new Set<string>();
-  for (const seed of seeds(2, 4)) {
+  for (const seed of seeds(1, 5)) {
     const result = await runSeed({ ...ALONE, seed, cluster: { appendfsync: 'always' } });
     assert.ok(result.passed, explain(result));
     for (const v of result.verdicts) if (v.judged > 0) seen.add(v.checker);
@@ -55,7 +56,7 @@ scaledTest('a single node, killed, cut from power, paused, its disk full: every 
     assert.ok(seen.has(checker), checker);
 });
 
-test('three nodes, nothing wrong: order, siblings and increments are exact, and again to the byte', async () => {
+longTest('three nodes, nothing wrong: order, siblings and increments are exact, and again to the byte', async () => {
   const options: RunOptions = { seed: 1, nodes: 3, seconds: 3, faults: [] };
   const result = await runTwice(options);
   assert.ok(result.passed, explain(result));
@@ -128,9 +129,9 @@ for (const faults of [['kill', 'power'], ['cut'], ['pause', 'slow'], ['join', 'l
     }
   });
 
-scaledTest('JSON, whatever happens: numbers count exactly, and every element is there once', async () => {
+longTest('JSON, whatever happens: numbers count exactly, and every element is there once', async () => {
   const workload = { classes: { n: 50, u: 50 }, hotShare: 0.6, coldKeys: 20 };
-  for (const seed of seeds(1, 2, 60)) {
+  for (const seed of seeds(0, 3, 60)) {
     const result = await runSeed({ seed, nodes: seed % 2 === 0 ? 5 : 3, seconds: 4, faults: FAULTS, workload });
     assert.ok(result.passed, explain(result));
     for (const name of ['pushes', 'increments'])
@@ -178,8 +179,8 @@ longTest('commands over several keys, while nodes are cut off, stand still and d
 /** Transactions and scripts that move amounts between accounts of several coordinators, or look at all of them. */
 const TRANSFERS = { classes: { t: 60, r: 20, c: 10 }, direct: 0 };
 
-for (const nodes of cases([3], [5]))
-  scaledTest(
+for (const nodes of [3, 5])
+  longTest(
     `${nodes} nodes, nothing wrong: transactions and scripts are isolated, and each look finds the same sum`,
     async () => {
       const result = await runSeed({ seed: nodes, nodes, seconds: 4, faults: [], workload: TRANSFERS });

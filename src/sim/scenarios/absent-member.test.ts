@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { LEDGER_MS } from '../../cluster/repair/stray-ledger.ts';
 import { REAP_AGE_MS } from '../../cluster/repair/tombstone-gc.ts';
 import type { Machine } from '../cluster.ts';
-import { cases, longTest, scaledTest, test } from '../effort.ts';
+import { longTest } from '../effort.ts';
 import { Scene } from '../scene.ts';
 
 const KEY = 'r0';
@@ -75,10 +75,10 @@ const WAYS: Record<string, (cast: Cast) => Promise<unknown>> = {
     s.parts(home).stateTransfer.send(s.parts(home).peers.get(away.server!.nodeId), s.place(home, KEY)),
 };
 
-test('tombstones of other partitions go', () => play(true, async ({ s, away }) => s.cluster.kill(away)));
+longTest('tombstones of other partitions go', () => play(true, async ({ s, away }) => s.cluster.kill(away)));
 
-for (const way of cases(Object.keys(WAYS).slice(0, 1), Object.keys(WAYS).slice(1)))
-  scaledTest(`they stay if it ${way}`, () =>
+for (const way of Object.keys(WAYS))
+  longTest(`they stay if it ${way}`, () =>
     play(false, async (cast) => {
       const { s, homes } = cast;
       await WAYS[way](cast);

@@ -2,13 +2,13 @@
 /** Commands about all keys return all of them or an error, while nodes pause, die or are suspected. */
 import assert from 'node:assert/strict';
 import { type Machine, SimCluster } from '../cluster.ts';
-import { cases, scaledTest, test } from '../effort.ts';
+import { longTest, test } from '../effort.ts';
 import { Scene } from '../scene.ts';
 
 const KEYS = 300;
 
-for (const nodes of cases([3], [5]))
-  scaledTest(`all keys of ${nodes} nodes are there while one pauses, and when it has died`, async () => {
+for (const nodes of [3, 5])
+  longTest(`all keys of ${nodes} nodes are there while one pauses, and when it has died`, async () => {
     const s = new Scene({ seed: 3, nodes, partitions: 64, appendfsync: 'everysec' });
     await s.play(async () => {
       const { cluster } = s;
@@ -63,25 +63,28 @@ test('KEYS shows what a borrower has written and answered, though its coordinato
 });
 
 for (const settings of [[], [['linearizable-keys', 'all', '*']]])
-  test(`every node answers for all keys within a transaction or script, ${settings.length} groups`, () => {
-    const cluster = new SimCluster({ seed: 1, nodes: 3, settings });
-    return cluster.play(async () => {
-      await cluster.time.sleep(2000);
-      for (const [i, { address }] of cluster.machines.entries()) {
-        const commands = [
-          ['MULTI'],
-          ['KEYS', 'other'],
-          ['SET', 'k', 'v'],
-          ['EXEC'],
-          ['SET', `k${i}`, 'v'],
-          ['EVAL', "return redis.call('DBSIZE')", '0'],
-          ['SCAN', '-1'],
-        ];
-        const outcomes = await cluster.client().pipeline(address, commands, 5000);
-        assert.deepEqual(
-          outcomes.slice(3).map((outcome) => (outcome.kind === 'ok' ? outcome.reply : outcome.message)),
-          [[[], 'OK'], 'OK', i + 2, ['0', []]],
-        );
-      }
-    });
-  });
+  (settings.length === 0 ? test : longTest)(
+    `every node answers for all keys within a transaction or script, ${settings.length} groups`,
+    () => {
+      const cluster = new SimCluster({ seed: 1, nodes: 3, settings });
+      return cluster.play(async () => {
+        await cluster.time.sleep(2000);
+        for (const [i, { address }] of cluster.machines.entries()) {
+          const commands = [
+            ['MULTI'],
+            ['KEYS', 'other'],
+            ['SET', 'k', 'v'],
+            ['EXEC'],
+            ['SET', `k${i}`, 'v'],
+            ['EVAL', "return redis.call('DBSIZE')", '0'],
+            ['SCAN', '-1'],
+          ];
+          const outcomes = await cluster.client().pipeline(address, commands, 5000);
+          assert.deepEqual(
+            outcomes.slice(3).map((outcome) => (outcome.kind === 'ok' ? outcome.reply : outcome.message)),
+            [[[], 'OK'], 'OK', i + 2, ['0', []]],
+          );
+        }
+      });
+    },
+  );

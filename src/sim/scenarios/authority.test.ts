@@ -4,7 +4,6 @@
  * member's has an effect. docs/BUS.md lists the same messages.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { ByteWriter } from '../../base/bytes.ts';
 import * as m from '../../cluster/bus/messages.ts';
 import * as rpc from '../../cluster/bus/rpc.ts';
@@ -12,6 +11,7 @@ import { Gossip } from '../../cluster/membership/gossip.ts';
 import { Ring } from '../../cluster/membership/ring-state.ts';
 import { claim } from '../../ring/claim.ts';
 import { writeEntries } from '../../session/cluster-wide/setting-entries.ts';
+import { longTest, test } from '../effort.ts';
 import { type Pod, Pods } from '../pods.ts';
 
 const LIBRARY = "#!lua name=lib\nredis.register_function('f', function() return 1 end)";
@@ -147,7 +147,7 @@ async function send(stage: Stage, from: Pod, message: Message): Promise<boolean>
 }
 
 for (const [name, message] of Object.entries(MESSAGES))
-  test(`${name} of a member has its effect`, async () => {
+  (name === 'FLUSH' ? test : longTest)(`${name} of a member has its effect`, async () => {
     const world = new Pods(1);
     await world.play(async () => {
       const stage = await begin(world);
@@ -190,7 +190,7 @@ const SENDERS: Record<string, (stage: Stage) => Promise<Pod>> = {
 };
 
 for (const [sender, make] of Object.entries(SENDERS))
-  test(`${sender} removes nothing, and its clients are told so`, async () => {
+  (sender === 'a stranger' ? test : longTest)(`${sender} removes nothing, and its clients are told so`, async () => {
     const world = new Pods(2);
     await world.play(async () => {
       const stage = await begin(world);
@@ -202,7 +202,7 @@ for (const [sender, make] of Object.entries(SENDERS))
     });
   });
 
-test('a copy gets no link to send anything over, not even with the seeds of the original', async () => {
+longTest('a copy gets no link to send anything over, not even with the seeds of the original', async () => {
   const world = new Pods(3);
   await world.play(async () => {
     const { members } = await begin(world);
@@ -226,7 +226,7 @@ test('a copy gets no link to send anything over, not even with the seeds of the 
   });
 });
 
-test('what a member has flushed while it was cut off and taken out stays with it when it joins again', async () => {
+longTest('what a member has flushed while it was cut off and taken out stays with it when it joins again', async () => {
   const world = new Pods(4);
   await world.play(async () => {
     const stage = await begin(world);
@@ -248,7 +248,7 @@ test('what a member has flushed while it was cut off and taken out stays with it
   });
 });
 
-test('nor does what it has flushed while it ran without its directives count', async () => {
+longTest('nor does what it has flushed while it ran without its directives count', async () => {
   const world = new Pods(5);
   await world.play(async () => {
     const { members, victim } = await begin(world);

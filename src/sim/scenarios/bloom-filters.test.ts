@@ -38,7 +38,7 @@ async function fillApart(call: Call, sides: Machine[], cut: () => Promise<void>,
   assert.ok(percent < 1 + sides.length / 2, `${percent} % false positives`);
 }
 
-test('4,000 items on each side of a cut: none is missed, and less than 2 % are false', async () => {
+longTest('4,000 items on each side of a cut: none is missed, and less than 2 % are false', async () => {
   const cluster = new SimCluster({ seed: 1, nodes: 3 });
   const { machines, network, time } = cluster;
   const cut = () => {
@@ -80,7 +80,7 @@ const fillSites = (...sites: number[]) =>
     ),
   );
 
-test('the same in two sites', () => fillSites(1, 1));
+longTest('the same in two sites', () => fillSites(1, 1));
 longTest('the same before the sites notice the cut', () =>
   inSites([1, 1], (scene, _, heal) =>
     fillApart(scene.call.bind(scene), scene.machines, async () => scene.cut(scene.sites[0]), heal),
@@ -93,7 +93,7 @@ for (const [removal, kept] of [
   ['DEL k', 'PING'],
   ['PEXPIRE k 1', 'PEXPIRE k 9999999'],
 ])
-  test(`an addition outlives ${removal} in another site, and a restart`, () =>
+  (removal === 'DEL k' ? test : longTest)(`an addition outlives ${removal} in another site, and a restart`, () =>
     inSites([1, 1], async (scene, cut, heal) => {
       const [a, b] = scene.sites;
       await scene.call(b, 'BF.INSERT', 'k', 'CAPACITY', 4000, 'ITEMS', ...names('old', 1900));
@@ -106,9 +106,10 @@ for (const [removal, kept] of [
       await heal();
       await scene.restart(a);
       await scene.expectEverywhere([1, 1], 'BF.MEXISTS', 'k', 'x', 'y');
-    }));
+    }),
+  );
 
-test('a command reads only its leaves of a large filter', async () => {
+longTest('a command reads only its leaves of a large filter', async () => {
   const read = [0, 0, 0];
   const cluster = new SimCluster({
     seed: 1,

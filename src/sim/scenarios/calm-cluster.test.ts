@@ -1,8 +1,8 @@
 // @isolation simulated
 /** A calm cluster gives the answers of one node, and sends no more than it must. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { type Machine, SimCluster } from '../cluster.ts';
+import { longTest, test } from '../effort.ts';
 
 async function run(work: (cluster: SimCluster, all: (...command: string[]) => Promise<unknown[]>) => Promise<void>) {
   const cluster = new SimCluster({ seed: 12, nodes: 3, partitions: 16, appendfsync: 'everysec' });
@@ -20,7 +20,7 @@ async function run(work: (cluster: SimCluster, all: (...command: string[]) => Pr
   });
 }
 
-test('a key past its deadline is not counted, whoever has still to remove it', () =>
+longTest('a key past its deadline is not counted, whoever has still to remove it', () =>
   run(async (cluster, all) => {
     const { time } = cluster;
     await all('SET', 'stays', 'v');
@@ -34,7 +34,8 @@ test('a key past its deadline is not counted, whoever has still to remove it', (
     assert.deepEqual(await all('DBSIZE'), [1, 1, 1]);
     await time.sleep(20_000);
     assert.deepEqual(await all('DBSIZE'), [1, 1, 1]);
-  }));
+  }),
+);
 
 test('every node knows in which encoding Redis would have a value', () =>
   run(async (_, all) => {

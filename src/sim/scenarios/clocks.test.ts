@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { msOfHlc } from '../../causality/clock.ts';
 import { type Machine, SimCluster } from '../cluster.ts';
-import { cases, scaledTest, test } from '../effort.ts';
+import { cases, longTest, scaledTest, test } from '../effort.ts';
 import { SiteScene } from '../site-scene.ts';
 import { planted } from '../world/planted.ts';
 
@@ -60,11 +60,9 @@ const oneClockJumps = (nodes: number, ms: number) =>
   });
 
 for (const [nodes, ms] of cases(
+  [[3, DAY_MS]],
   [
-    [3, DAY_MS],
     [2, -DAY_MS],
-  ],
-  [
     [2, DAY_MS],
     [3, -DAY_MS],
     [7, YEAR_MS],
@@ -78,7 +76,7 @@ test('without the vote that deletes sessions', () =>
     /session:\d+ at n1/,
   ));
 
-test('an isolated node keeps its time', () =>
+longTest('an isolated node keeps its time', () =>
   withSessions(3, async (cluster, ask) => {
     const [alone, ...others] = cluster.machines;
     cluster.network.partition(
@@ -89,10 +87,11 @@ test('an isolated node keeps its time', () =>
     cluster.skew(alone, DAY_MS);
     await cluster.time.sleep(LONG_MS);
     await expectSessions(ask, alone);
-  }));
+  }),
+);
 
 for (const isOneDown of [false, true])
-  test(`a node that starts with a wrong clock asks ${isOneDown ? 'the one that is up' : 'the others'} first`, () =>
+  longTest(`a node that starts with a wrong clock asks ${isOneDown ? 'the one that is up' : 'the others'} first`, () =>
     withSessions(3, async (cluster, ask) => {
       const [wrong, other, third] = cluster.machines;
       if (isOneDown) cluster.kill(third);
@@ -108,9 +107,10 @@ for (const isOneDown of [false, true])
       await expectSessions(ask, other);
       assert.ok(timeErrorOf(cluster, wrong) < 50 && stampErrorOf(cluster, wrong) < 50);
       assert.equal(wrong.server!.store.actorHex, actorHex);
-    }));
+    }),
+  );
 
-test('a node that starts with a wrong clock and hears nobody removes nothing', () =>
+longTest('a node that starts with a wrong clock and hears nobody removes nothing', () =>
   withSessions(3, async (cluster, ask) => {
     const [wrong, ...others] = cluster.machines;
     for (const m of cluster.machines) await cluster.stop(m);
@@ -123,9 +123,10 @@ test('a node that starts with a wrong clock and hears nobody removes nothing', (
     await cluster.start(others[1]);
     await cluster.time.sleep(LONG_MS);
     for (const at of cluster.machines) await expectSessions(ask, at);
-  }));
+  }),
+);
 
-test('all clocks are wrong for a while: no write is lost to a flush, and a restart ends what is left of it', () => {
+longTest('all clocks are wrong for a while: no write is lost to a flush, and a restart ends what is left of it', () => {
   const cluster = new SimCluster({ seed: 1, nodes: 3, settings: [['databases', '2']] });
   const ask = askIn(cluster);
   const library = (n: number) => `#!lua name=l\nredis.register_function('f', function() return ${n} end)`;

@@ -1,7 +1,7 @@
 // @isolation simulated
 /** Commands that write to another database than their client's: of two who want the same new key there, one gets it. */
 import assert from 'node:assert/strict';
-import { longTest, test } from '../effort.ts';
+import { longTest, scaled, scaledTest } from '../effort.ts';
 import { Scene } from '../scene.ts';
 
 const ROUNDS = 150;
@@ -42,7 +42,7 @@ longTest('of a COPY or MOVE to another database and an MSETNX there, one wins', 
   });
 });
 
-test('a COPY to another database sees what is there, wherever that is', async () => {
+scaledTest('a COPY to another database sees what is there, wherever that is', async () => {
   const s = new Scene({ seed: 2, nodes: 5, settings: [['databases', '16']] });
   const wrong: string[] = [];
   await s.play(async () => {
@@ -55,7 +55,7 @@ test('a COPY to another database sees what is there, wherever that is', async ()
     };
     await ask(there, 'SELECT', '5');
     // nodes that hold none of the target's copies get one when they copy to it
-    for (let i = 0; i < 2 * ROUNDS; i++) {
+    for (let i = 0; i < scaled(30, 2 * ROUNDS); i++) {
       const [source, target] = [`source ${i}`, `target ${i % 10}`];
       await ask(here, 'SET', source, String(i));
       if (i % 3 > 0) await ask(there, 'DEL', target);

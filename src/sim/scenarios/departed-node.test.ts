@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict';
 import type { Machine } from '../cluster.ts';
-import { cases, scaledTest, test } from '../effort.ts';
+import { longTest, test } from '../effort.ts';
 import { Scene } from '../scene.ts';
 
 /** Long enough for a round of reaping, and for what it takes to be old enough. */
@@ -22,8 +22,8 @@ async function leaves(s: Scene, leaver: Machine, at: Machine, unreached: Machine
   leaver.member = false;
 }
 
-for (const unreached of cases([1], [0])) {
-  scaledTest(
+for (const unreached of [0, 1]) {
+  longTest(
     `traces of deletes stay while a node that has left holds a copy: it does not reach owner ${unreached}`,
     async () => {
       const s = new Scene({ seed: 1, nodes: 4, partitions: 1, appendfsync: 'always' });
@@ -68,7 +68,7 @@ test('the last member keeps traces of deletes while the one before it holds copi
   });
 });
 
-test('the last member answers for nothing that it does not have yet', async () => {
+longTest('the last member answers for nothing that it does not have yet', async () => {
   const s = new Scene({ seed: 1, nodes: 2, n: 1, r: 1, w: 1, appendfsync: 'always' });
   await s.play(async () => {
     const [leaver, last] = s.cluster.machines;

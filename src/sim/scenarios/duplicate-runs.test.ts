@@ -1,8 +1,8 @@
 // @isolation simulated
 /** A coordinator runs a forwarded command as it is cut off, and drops that run: only the next one counts. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import type { Machine } from '../cluster.ts';
+import { longTest, test } from '../effort.ts';
 import { Scene } from '../scene.ts';
 
 /** The coordinator runs it and is heard by nobody; another one runs it too, and its answer counts. */
@@ -80,12 +80,15 @@ for (const [next, left] of [
   ['DEL q', []],
   ['PEXPIRE q 1', []],
 ] as const)
-  test(`an element that only the undone run has popped comes back, unless it went otherwise: ${next}`, async () => {
-    const story = { given: ['RPUSH q a b c'], before: 'LPOP q', twice: 'LPOP q', next, finally: ['LRANGE q 0 -1'] };
-    assert.deepEqual(await told(story), ['a', left]);
-  });
+  (next === 'LLEN q' ? test : longTest)(
+    `an element that only the undone run has popped comes back, unless it went otherwise: ${next}`,
+    async () => {
+      const story = { given: ['RPUSH q a b c'], before: 'LPOP q', twice: 'LPOP q', next, finally: ['LRANGE q 0 -1'] };
+      assert.deepEqual(await told(story), ['a', left]);
+    },
+  );
 
-test('an element that both runs have popped stays gone', async () => {
+longTest('an element that both runs have popped stays gone', async () => {
   const story = { given: ['RPUSH q a b c'], before: 'LLEN q', twice: 'LPOP q', finally: ['LRANGE q 0 -1'] };
   assert.deepEqual(await told(story), ['a', ['b', 'c']]);
 });
@@ -95,7 +98,7 @@ test('a consumer group stays if only the undone run had something to deliver', a
   assert.deepEqual(await told(story), [null, entry(1)]);
 });
 
-test('what only the dropped run has delivered is delivered again', async () => {
+longTest('what only the dropped run has delivered is delivered again', async () => {
   const story = {
     given: [GROUP, ...added(1, 2, 3)],
     twice: read('c'),

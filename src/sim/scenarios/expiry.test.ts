@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict';
 import type { Machine } from '../cluster.ts';
-import { cases, longTest, scaledTest, test } from '../effort.ts';
+import { longTest, test } from '../effort.ts';
 import { Scene } from '../scene.ts';
 
 const KEYS = 1800;
@@ -59,8 +59,8 @@ longTest('three nodes: keys and fields that live for more than half a minute', a
   });
 });
 
-for (const keys of cases([90], [KEYS]))
-  scaledTest(`three nodes: the coordinator of some of ${keys} keys is lost when they fall due`, async () => {
+for (const keys of [90, KEYS])
+  longTest(`three nodes: the coordinator of some of ${keys} keys is lost when they fall due`, async () => {
     const s = new Scene({ seed: 6, nodes: 3, partitions: 16, appendfsync: 'everysec' });
     await s.play(async () => {
       await write(s, keys);

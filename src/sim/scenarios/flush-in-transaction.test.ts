@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { MAX_FORWARDED_KEYS } from '../../server/forwarding/forward-frame.ts';
 import { type Machine, SimCluster } from '../cluster.ts';
-import { cases, scaledTest, test } from '../effort.ts';
+import { cases, longTest, scaledTest, test } from '../effort.ts';
 import type { Reply } from '../world/client.ts';
 
 type Line = string | string[];
@@ -116,11 +116,12 @@ test('a transaction with a late reply that replicas refuse is answered by its se
     }
   }));
 
-test('WATCH sees no conflict in a transaction whose script finds very many keys', () =>
+longTest('WATCH sees no conflict in a transaction whose script finds very many keys', () =>
   play(3, async (cluster) => {
     const wide = script(`for i = 0, ${MAX_FORWARDED_KEYS} do R('GET', 'k' .. i) end return 7`);
     assert.deepEqual(
       await send(cluster, cluster.homes('a')[1], 'SET a 1', 'WATCH a', 'MULTI', 'INCR a', wide, 'EXEC'),
       [2, 7],
     );
-  }));
+  }),
+);

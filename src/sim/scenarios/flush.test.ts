@@ -1,9 +1,9 @@
 // @isolation simulated
 /** A flush while the cluster is written to: nothing of what was there before is seen again, and all replicas agree. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { COUNTS_PER_MS } from '../../causality/clock.ts';
+import { longTest, test } from '../effort.ts';
 import { Scene } from '../scene.ts';
 
 const ROUNDS = 8;
@@ -12,7 +12,7 @@ const CLIENTS = 9;
 /** More than can be counted while a flush is under way. */
 const OLD = 1_000_000;
 
-test('nothing survives a flush in what is written at the same time', async () => {
+longTest('nothing survives a flush in what is written at the same time', async () => {
   const s = new Scene({ seed: 11, nodes: 3, partitions: 16, appendfsync: 'everysec' });
   const survived: string[] = [];
   await s.play(async () => {

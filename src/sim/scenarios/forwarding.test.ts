@@ -14,7 +14,7 @@ const SLICES_MS = 1000;
 /** Longer than a command is tried at nodes that do not answer. */
 const STILL_MS = 6000;
 
-test('a forwarded command is not sent back because it is worked on for long', async () => {
+longTest('a forwarded command is not sent back because it is worked on for long', async () => {
   const s = new Scene({ seed: 1, nodes: 3, partitions: 1 });
   await s.play(async () => {
     const coordinator = s.cluster.machines.find((m) => s.parts(m).routes.of(0).coordinator === null)!;
@@ -163,7 +163,7 @@ longTest('a script that a healthy node works on for long is answered, and has ru
   });
 });
 
-test('a script waits for the homes of its keys while all of them are slow', async () => {
+longTest('a script waits for the homes of its keys while all of them are slow', async () => {
   const s = new Scene({ seed: 1, nodes: 5, partitions: 64 });
   await s.play(async () => {
     const { cluster } = s;

@@ -2,7 +2,7 @@
 /** With all keys in one group, a cluster is judged as one Redis is: under every fault, and whatever `appendfsync` says. */
 import assert from 'node:assert/strict';
 import { problemsOf } from '../checkers/verdict.ts';
-import { longTest, scaledTest, seeds } from '../effort.ts';
+import { longTest, seeds } from '../effort.ts';
 import { type Fault, USUAL_FAULTS } from '../nemesis.ts';
 import { type RunOptions, runSeed } from '../run.ts';
 
@@ -18,8 +18,8 @@ async function assertPasses(seed: number, seconds: number, faults: readonly Faul
   assert.ok(stats.episodes > 0 && stats.acknowledged > stats.operations / 2, JSON.stringify(stats));
 }
 
-for (const seed of seeds(1, 2, 12))
-  scaledTest(`a group through cuts, pauses, kills and power cuts (seed ${seed})`, () =>
+for (const seed of seeds(0, 3, 12))
+  longTest(`a group through cuts, pauses, kills and power cuts (seed ${seed})`, () =>
     assertPasses(seed, 8, ['cut', 'pause', 'kill', 'power']),
   );
 

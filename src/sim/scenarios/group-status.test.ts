@@ -65,7 +65,7 @@ test('a group is shown, loses its majority, and is forced to go on', async () =>
   });
 });
 
-test('status advises a group, which then waits for all members', async () => {
+longTest('status advises a group, which then waits for all members', async () => {
   const operator = new Operator(3);
   const { cluster } = operator;
   const [a, b, c] = cluster.machines;

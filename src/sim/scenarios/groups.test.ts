@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict';
 import type { Group } from '../../cluster/groups/group.ts';
 import { type ClusterOptions, type Machine, SimCluster } from '../cluster.ts';
-import { cases, scaledTest, seeds, test } from '../effort.ts';
+import { cases, longTest, scaledTest, seeds, test } from '../effort.ts';
 import { SiteScene } from '../site-scene.ts';
 import { planted } from '../world/planted.ts';
 
@@ -77,7 +77,7 @@ function assertCountsUp(replies: unknown[]): void {
   );
 }
 
-for (const nodes of cases([1, 3], [5]))
+for (const nodes of cases([3], [1, 5]))
   scaledTest(`a command stays on one side of a group's border, on ${nodes} nodes`, () => {
     const s = new GroupScene(nodes);
     return s.play(async () => {
@@ -112,7 +112,7 @@ for (const nodes of cases([1, 3], [5]))
     });
   });
 
-for (const nodes of cases([1, 3], [5]))
+for (const nodes of cases([3], [1, 5]))
   scaledTest(`an acknowledged write outlasts a power cut of all ${nodes} nodes, under everysec`, () => {
     const s = new GroupScene(nodes);
     return s.play(async () => {
@@ -164,8 +164,8 @@ test('a minority refuses within two seconds, also to read, and other keys stay w
   });
 });
 
-for (const seed of seeds(1, 3))
-  scaledTest(`a rolling restart gives no error (seed ${seed})`, () => {
+for (const seed of seeds(0, 4))
+  longTest(`a rolling restart gives no error (seed ${seed})`, () => {
     const s = new GroupScene(seed % 2 === 1 ? 3 : 5, { seed });
     return s.play(async () => {
       let at = s.machines[1];
@@ -181,8 +181,8 @@ for (const seed of seeds(1, 3))
     });
   });
 
-for (const seed of seeds(1, 2))
-  scaledTest(`all voters are replaced, and no client notices (seed ${seed})`, () => {
+for (const seed of seeds(0, 3))
+  longTest(`all voters are replaced, and no client notices (seed ${seed})`, () => {
     const s = new GroupScene(3, { seed });
     return s.play(async () => {
       const former = [...s.machines];
@@ -201,7 +201,7 @@ for (const seed of seeds(1, 2))
     });
   });
 
-test('a key that was seen to expire, or was flushed, stays away under the next coordinator', () => {
+longTest('a key that was seen to expire, or was flushed, stays away under the next coordinator', () => {
   const s = new GroupScene(3);
   return s.play(async () => {
     const [first, second, absent] = s.roles();
@@ -222,36 +222,39 @@ test('a key that was seen to expire, or was flushed, stays away under the next c
   });
 });
 
-test('keys follow when a group is declared, widened and given up, and none is served while the lists differ', () => {
-  const s = new GroupScene(5, { settings: [] });
-  return s.play(async () => {
-    const keys = Array.from({ length: 60 }, (_, i) => `${['balance', 'ledger', 'plain'][i % 3]}:${i}`);
-    let count = 0;
-    const incrementAll = async () => {
-      count++;
-      for (const [i, key] of keys.entries()) assert.equal(await s.call(s.machines[i % 5], 'INCR', key), count, key);
-      assert.equal(await s.call(s.machines[0], 'DBSIZE'), keys.length);
-    };
-    await incrementAll();
-    for (const list of [[['linearizable-keys', 'money', 'balance:']], GROUPS, []]) {
-      await s.stopAll();
-      for (const m of s.machines) m.directives = list;
-      for (const m of s.machines.slice(1)) await s.start(m);
-      await s.time.sleep(4000);
-      assert.match(String(await s.call(s.machines[1], 'INCR', keys[0])), /^-TRYAGAIN/);
-      await s.heal();
-      await s.time.waitFor(
-        'all serve',
-        () => s.machines.every((m) => !m.server!.routing!.cluster.groups.isListChanging),
-        60_000,
-        100,
-      );
+longTest(
+  'keys follow when a group is declared, widened and given up, and none is served while the lists differ',
+  () => {
+    const s = new GroupScene(5, { settings: [] });
+    return s.play(async () => {
+      const keys = Array.from({ length: 60 }, (_, i) => `${['balance', 'ledger', 'plain'][i % 3]}:${i}`);
+      let count = 0;
+      const incrementAll = async () => {
+        count++;
+        for (const [i, key] of keys.entries()) assert.equal(await s.call(s.machines[i % 5], 'INCR', key), count, key);
+        assert.equal(await s.call(s.machines[0], 'DBSIZE'), keys.length);
+      };
       await incrementAll();
-    }
-  });
-});
+      for (const list of [[['linearizable-keys', 'money', 'balance:']], GROUPS, []]) {
+        await s.stopAll();
+        for (const m of s.machines) m.directives = list;
+        for (const m of s.machines.slice(1)) await s.start(m);
+        await s.time.sleep(4000);
+        assert.match(String(await s.call(s.machines[1], 'INCR', keys[0])), /^-TRYAGAIN/);
+        await s.heal();
+        await s.time.waitFor(
+          'all serve',
+          () => s.machines.every((m) => !m.server!.routing!.cluster.groups.isListChanging),
+          60_000,
+          100,
+        );
+        await incrementAll();
+      }
+    });
+  },
+);
 
-test('a voter that was emptied has no vote, so a lost majority needs an operator', () => {
+longTest('a voter that was emptied has no vote, so a lost majority needs an operator', () => {
   const s = new GroupScene(3);
   return s.play(async () => {
     const [survivor, ...lost] = s.roles().reverse();
@@ -267,7 +270,7 @@ test('a voter that was emptied has no vote, so a lost majority needs an operator
   });
 });
 
-test('the site that owns a group writes it, and the others read', () => {
+longTest('the site that owns a group writes it, and the others read', () => {
   const settings = [...GROUPS, ['site-owner', 'balance:*', 'a', 'ledger:*', 'a']];
   const s = new SiteScene({ seed: 1, sizes: [3, 3], partitions: 16, settings });
   const [a, b] = s.sites;
@@ -285,7 +288,7 @@ test('the site that owns a group writes it, and the others read', () => {
   });
 });
 
-test('a coordinator that has missed settled entries compares its store first', async () => {
+longTest('a coordinator that has missed settled entries compares its store first', async () => {
   const story = () => {
     const s = new GroupScene(3);
     return s.play(async () => {
@@ -309,7 +312,7 @@ test('a coordinator that has missed settled entries compares its store first', a
   await assert.rejects(planted('leadsUncompared', story), /1 !== 2/);
 });
 
-test('the next voters are given what was written since they fetched the partition', async () => {
+longTest('the next voters are given what was written since they fetched the partition', async () => {
   const story = () => {
     const s = new GroupScene(2, { n: 1, r: 1, w: 1 });
     return s.play(async () => {

@@ -2,7 +2,7 @@
 /** Nodes restart, join and leave while pipelines contend for a few keys, alone and in pairs (`cluster/handover`). */
 import assert from 'node:assert/strict';
 import { type Machine, SimCluster } from '../cluster.ts';
-import { longTest, scaledTest, seeds, test } from '../effort.ts';
+import { longTest, seeds, test } from '../effort.ts';
 import { CALM } from '../world/network.ts';
 import { SeededRandom } from '../world/random.ts';
 
@@ -64,8 +64,8 @@ async function takesOver(cluster: SimCluster, m: Machine): Promise<void> {
   await cluster.time.waitFor('it has taken over', hasAll, 60_000, 100);
 }
 
-for (const seed of seeds(1, 1))
-  scaledTest(`seed ${seed}: one of five nodes restarts without an error`, () =>
+for (const seed of seeds(0, 2))
+  longTest(`seed ${seed}: one of five nodes restarts without an error`, () =>
     underLoad(seed, 5, async (cluster, last) => {
       await cluster.stop(last);
       await cluster.start(last);

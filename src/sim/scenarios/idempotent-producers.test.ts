@@ -4,11 +4,11 @@ import assert from 'node:assert/strict';
 import { SimCluster } from '../cluster.ts';
 import { scaledTest, seeds, test } from '../effort.ts';
 
-for (const seed of seeds(1, 3))
-  for (const [nodes, fault] of [
-    [3, 'kill'],
-    [5, 'pause'],
-  ] as const)
+for (const [nodes, fault] of [
+  [3, 'kill'],
+  [5, 'pause'],
+] as const)
+  for (const seed of fault === 'kill' ? seeds(1, 3) : seeds(0, 4))
     scaledTest(`seed ${seed}: each message is there once after a ${fault}, on ${nodes} nodes`, async () => {
       const cluster = new SimCluster({ seed, nodes });
       const { time, machines } = cluster;

@@ -1,7 +1,7 @@
 // @isolation simulated
 /** Queues of jobs and groups of streams in whole runs: with one link down, and across cuts. */
 import assert from 'node:assert/strict';
-import { cases, scaledTest } from '../effort.ts';
+import { longTest } from '../effort.ts';
 import type { Fault } from '../nemesis.ts';
 import { type RunResult, runSeed } from '../run.ts';
 
@@ -11,9 +11,9 @@ function run(seed: number, nodes: number, faults: Fault[], thinkMs = 60): Promis
 
 const problemsOf = ({ verdicts }: RunResult) => verdicts.flatMap((v) => v.problems);
 
-for (const [nodes, fault] of cases<[number, Fault]>([[3, 'cut']], [[3, 'link']]))
-  scaledTest(`${nodes} nodes, ${fault}: work is handed out as promised`, async () => {
-    const result = await run(1, nodes, [fault]);
+for (const fault of ['cut', 'link'] as const)
+  longTest(`3 nodes, ${fault}: work is handed out as promised`, async () => {
+    const result = await run(1, 3, [fault]);
     assert.deepEqual(problemsOf(result), []);
     assert.ok(result.stats.episodes > 0);
     for (const name of ['jobs', 'groups'])

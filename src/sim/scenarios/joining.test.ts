@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { FALL_BACK_MS } from '../../cluster/discovery/address-book.ts';
 import { BUS_PORT } from '../cluster.ts';
-import { cases, scaledTest, test } from '../effort.ts';
+import { longTest, test } from '../effort.ts';
 import { type Pod, Pods } from '../pods.ts';
 
 const seeds = (...hosts: string[]) => ['cluster-seeds', ...hosts.map((host) => `${host}:${BUS_PORT}`)];
@@ -16,6 +16,8 @@ function story(name: string, history: (world: Pods) => Promise<void>, define = t
     await world.play(() => history(world));
   });
 }
+
+const longStory: typeof story = (name, history) => story(name, history, longTest);
 
 async function running(world: Pods, set: string, count: number, ...directives: string[][]): Promise<Pod[]> {
   const pods = Array.from({ length: count }, (_, i) => world.pod(set, i, ...directives));
@@ -60,7 +62,7 @@ story('nodes that have begun alone, flushed and taken writes become one cluster 
   await world.check(pods);
 });
 
-story('a member that has missed a flush follows it, although the floors were lifted since', async (world) => {
+longStory('a member that has missed a flush follows it, although the floors were lifted since', async (world) => {
   const newcomer = world.pod('g', 3);
   world.configure(newcomer, null);
   await world.start(newcomer);
@@ -79,7 +81,7 @@ story('a member that has missed a flush follows it, although the floors were lif
   await world.check([...pods, newcomer]);
 });
 
-story("a newcomer's functions are added, and replace or delete none", async (world) => {
+longStory("a newcomer's functions are added, and replace or delete none", async (world) => {
   const pods = await running(world, 'g', 3);
   await world.ask(pods[0], 'FUNCTION', 'LOAD', library(1));
   for (const [i, past] of [['FUNCTION', 'FLUSH'], ['PING']].entries()) {
@@ -106,31 +108,27 @@ story("a newcomer's functions are added, and replace or delete none", async (wor
   }
 });
 
-for (const count of cases([1], [3]))
-  story(
-    `two clusters with ${count} seeds each that swap addresses stay apart, and say so`,
-    async (world) => {
-      const hosts = [0, 1].map(() => [0, 1, 2].map(() => world.newAddress()));
-      const sets = hosts.map((own, s) =>
-        own.map((_, i) => world.pod(`s${s}`, i, seeds(...own.slice(0, count)), NO_NAME)),
-      );
-      for (const s of [0, 1]) for (const [i, pod] of sets[s].entries()) await world.start(pod, hosts[s][i]);
-      for (const pods of sets) await world.whole(pods);
-      for (const s of [0, 1]) await world.ask(sets[s][0], 'SET', `of ${s}`, 'x');
-      for (const pod of sets.flat()) await world.stop(pod);
-      for (const s of [0, 1]) for (const [i, pod] of sets[s].entries()) await world.start(pod, hosts[1 - s][i]);
-      await world.sleep(60_000);
-      for (const s of [0, 1])
-        for (const pod of sets[s]) {
-          assert.equal(membersOf(world, pod), 3);
-          assert.equal(await world.ask(pod, 'EXISTS', `of ${1 - s}`), 0);
-          assert.match(pod.server!.whyIncomplete ?? '', /it belongs to another cluster/);
-        }
-    },
-    scaledTest,
-  );
+for (const count of [1, 3])
+  longStory(`two clusters with ${count} seeds each that swap addresses stay apart, and say so`, async (world) => {
+    const hosts = [0, 1].map(() => [0, 1, 2].map(() => world.newAddress()));
+    const sets = hosts.map((own, s) =>
+      own.map((_, i) => world.pod(`s${s}`, i, seeds(...own.slice(0, count)), NO_NAME)),
+    );
+    for (const s of [0, 1]) for (const [i, pod] of sets[s].entries()) await world.start(pod, hosts[s][i]);
+    for (const pods of sets) await world.whole(pods);
+    for (const s of [0, 1]) await world.ask(sets[s][0], 'SET', `of ${s}`, 'x');
+    for (const pod of sets.flat()) await world.stop(pod);
+    for (const s of [0, 1]) for (const [i, pod] of sets[s].entries()) await world.start(pod, hosts[1 - s][i]);
+    await world.sleep(60_000);
+    for (const s of [0, 1])
+      for (const pod of sets[s]) {
+        assert.equal(membersOf(world, pod), 3);
+        assert.equal(await world.ask(pod, 'EXISTS', `of ${1 - s}`), 0);
+        assert.match(pod.server!.whyIncomplete ?? '', /it belongs to another cluster/);
+      }
+  });
 
-story('a fresh node is not taken in by a cluster that dials its address', async (world) => {
+longStory('a fresh node is not taken in by a cluster that dials its address', async (world) => {
   const pods = await running(world, 'g', 3);
   await world.stop(pods[2]);
   const fresh = world.pod('other', 1);
@@ -140,21 +138,24 @@ story('a fresh node is not taken in by a cluster that dials its address', async 
   assert.equal(world.parts(pods[0]).membership.knownNodes().length, 3);
 });
 
-story('a first node without seeds that comes back empty finds the cluster that has it as its seed', async (world) => {
-  const host = world.newAddress();
-  const pods = [0, 1, 2].map((i) => world.pod('g', i, i === 0 ? ['cluster-seeds', ''] : seeds(host), NO_NAME));
-  for (const pod of pods) await world.start(pod, pod === pods[0] ? host : undefined);
-  await world.whole(pods);
-  await world.write(pods[0]);
-  await world.whole(pods);
-  await world.stop(pods[0]);
-  pods[0].disk.wipe();
-  await world.start(pods[0], host);
-  await world.whole(pods);
-  await world.check(pods);
-});
+longStory(
+  'a first node without seeds that comes back empty finds the cluster that has it as its seed',
+  async (world) => {
+    const host = world.newAddress();
+    const pods = [0, 1, 2].map((i) => world.pod('g', i, i === 0 ? ['cluster-seeds', ''] : seeds(host), NO_NAME));
+    for (const pod of pods) await world.start(pod, pod === pods[0] ? host : undefined);
+    await world.whole(pods);
+    await world.write(pods[0]);
+    await world.whole(pods);
+    await world.stop(pods[0]);
+    pods[0].disk.wipe();
+    await world.start(pods[0], host);
+    await world.whole(pods);
+    await world.check(pods);
+  },
+);
 
-story('a first seed that has begun alone is ready, and does not say that all is well', async (world) => {
+longStory('a first seed that has begun alone is ready, and does not say that all is well', async (world) => {
   const pods = await running(world, 'g', 3);
   await world.stop(pods[0]);
   pods[0].disk.wipe();
@@ -168,7 +169,7 @@ story('a first seed that has begun alone is ready, and does not say that all is 
   await world.check(pods);
 });
 
-story('nodes that move one by one find each other although their seeds are gone', async (world) => {
+longStory('nodes that move one by one find each other although their seeds are gone', async (world) => {
   const hosts = [0, 1, 2].map(() => world.newAddress());
   const pods = hosts.map((_, i) => world.pod('g', i, seeds(...hosts), NO_NAME));
   for (const [i, pod] of pods.entries()) await world.start(pod, hosts[i]);
@@ -183,7 +184,7 @@ story('nodes that move one by one find each other although their seeds are gone'
 
 // ---------------------------------------------------------------------- backups
 
-story('the backups of a cluster are a cluster again, at other addresses and without an operator', async (world) => {
+longStory('the backups of a cluster are a cluster again, at other addresses and without an operator', async (world) => {
   const pods = await running(world, 'g', 5);
   const [token] = (await world.ask(pods[0], 'DGET', 'cart')) as string[];
   const copies = pods.map((_, i) => world.pod('drill', i, ['cluster-auto-join', 'no']));
@@ -198,7 +199,7 @@ story('the backups of a cluster are a cluster again, at other addresses and with
   await world.check(pods);
 });
 
-story('one backup of five that runs alone says that it lacks keys; one of three has them all', async (world) => {
+longStory('one backup of five that runs alone says that it lacks keys; one of three has them all', async (world) => {
   for (const [count, doubt] of [[5, /lacks keys/] as const, [3, /^$/] as const]) {
     const [original] = await running(world, `of${count}`, count);
     const copy = world.pod('drill', count);
@@ -232,21 +233,24 @@ for (const [name, directives] of Object.entries({
   'its seed': () => [NO_NAME],
   'its cluster-host': (i: number) => [NO_NAME, seeds('g-0.g'), ['cluster-host', `machine ${i}`]],
 }))
-  story(`an empty node replaces the member with ${name}, and answers PING when it has the data`, async (world) => {
-    const pods = [0, 1, 2].map((i) => world.pod('g', i, ...directives(i)));
-    for (const pod of pods) await world.start(pod);
-    await world.whole(pods);
-    await world.write(pods[0], 200);
-    await world.sleep(2000);
-    await world.stop(pods[2]);
-    pods[2].disk.wipe();
-    await world.start(pods[2]);
-    while ((await world.ask(pods[2], 'PING')) !== 'PONG') await world.sleep(5);
-    assert.equal(pods[2].server!.keys.databases[0].keys, 200);
-    await world.whole(pods);
-  });
+  (name === 'its seed' ? story : longStory)(
+    `an empty node replaces the member with ${name}, and answers PING when it has the data`,
+    async (world) => {
+      const pods = [0, 1, 2].map((i) => world.pod('g', i, ...directives(i)));
+      for (const pod of pods) await world.start(pod);
+      await world.whole(pods);
+      await world.write(pods[0], 200);
+      await world.sleep(2000);
+      await world.stop(pods[2]);
+      pods[2].disk.wipe();
+      await world.start(pods[2]);
+      while ((await world.ask(pods[2], 'PING')) !== 'PONG') await world.sleep(5);
+      assert.equal(pods[2].server!.keys.databases[0].keys, 200);
+      await world.whole(pods);
+    },
+  );
 
-story('a node at the address of a member that is down takes nobody’s place', async (world) => {
+longStory('a node at the address of a member that is down takes nobody’s place', async (world) => {
   const pods = await running(world, 'g', 4, NO_NAME);
   await world.stop(pods[3]);
   const newcomer = world.pod('g', 4, NO_NAME);
@@ -257,7 +261,7 @@ story('a node at the address of a member that is down takes nobody’s place', a
   assert.deepEqual(expulsions(world), []);
 });
 
-story('a member that answers is not replaced, even if only others hear it', async (world) => {
+longStory('a member that answers is not replaced, even if only others hear it', async (world) => {
   const pods = await running(world, 'g', 3);
   const [contact, , namesake] = pods.toSorted((a, b) => (a.server!.nodeId < b.server!.nodeId ? -1 : 1));
   world.cluster.network.partition([contact.host], [namesake.host]);
@@ -270,7 +274,7 @@ story('a member that answers is not replaced, even if only others hear it', asyn
   assert.deepEqual(expulsions(world), []);
 });
 
-story('nor is one that has the last copy of a partition', async (world) => {
+longStory('nor is one that has the last copy of a partition', async (world) => {
   const one = ['n', 'r', 'w'].map((x) => [`cluster-${x}`, '1']);
   const pods = await running(world, 'g', 3, ...one);
   await world.stop(pods[2]);

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { LARGE_BYTES } from '../../crdt/core/recent-events.ts';
 import { checkConvergence } from '../checkers/convergence.ts';
 import type { Machine } from '../cluster.ts';
-import { longTest, scaledTest, seeds, test } from '../effort.ts';
+import { longTest, seeds, test } from '../effort.ts';
 import { Scene } from '../scene.ts';
 import { SeededRandom } from '../world/random.ts';
 
@@ -119,7 +119,7 @@ async function say(s: Scene, at: Machine, line: string | string[]): Promise<unkn
   return outcome.reply;
 }
 
-test('DEL and SET of a hidden key win against a later deadline from elsewhere', async () => {
+longTest('DEL and SET of a hidden key win against a later deadline from elsewhere', async () => {
   const s = new Scene({ seed: 3, nodes: 3, appendfsync: 'always' });
   const all = sessions(3);
   const [kept, deleted, set] = [0, 1, 2].map((i) => all.filter((x) => x.key.endsWith(`:${i}`)));
@@ -177,7 +177,7 @@ test('a write to a hidden key makes a new one, which gets the deadline that was 
   });
 });
 
-test('a few fields are kept alive while very many expire', async () => {
+longTest('a few fields are kept alive while very many expire', async () => {
   const s = new Scene({ seed: 5, nodes: 3 });
   const fields = Array.from({ length: 1500 }, (_, i) => `f${i}`);
   await play(s, [], async () => {
@@ -208,7 +208,7 @@ for (const [bytes, areBack] of [
   [1, false],
   [2 * LARGE_BYTES, true],
 ] as const)
-  test(`five nodes: a stand-in prolongs its copy of ${bytes} bytes when it reaches no home`, async () => {
+  longTest(`five nodes: a stand-in prolongs its copy of ${bytes} bytes when it reaches no home`, async () => {
     const s = new Scene({ seed: 2, nodes: 5 });
     const x = new Session('hash', 0);
     await play(s, [x], async () => {
@@ -230,9 +230,9 @@ for (const [bytes, areBack] of [
     });
   });
 
-for (const seed of seeds(1, 5, 100)) {
+for (const seed of seeds(0, 6, 100)) {
   const nodes = seed % 2 === 0 ? 5 : 3;
-  scaledTest(`sliding sessions on ${nodes} nodes under cuts, dead links and kills, seed ${seed}`, async () => {
+  longTest(`sliding sessions on ${nodes} nodes under cuts, dead links and kills, seed ${seed}`, async () => {
     const s = new Scene({ seed, nodes, appendfsync: 'always' });
     const random = new SeededRandom(seed);
     const all = sessions(3);

@@ -7,7 +7,7 @@
 import assert from 'node:assert/strict';
 import { checkConvergence } from '../checkers/convergence.ts';
 import { type ClusterOptions, type Machine, mix, SimCluster } from '../cluster.ts';
-import { longTest, scaledTest, seeds } from '../effort.ts';
+import { longTest, seeds } from '../effort.ts';
 import { SeededRandom } from '../world/random.ts';
 
 const ITEMS = 5000;
@@ -92,8 +92,8 @@ for (const seed of [1, MISSES]) {
   });
 }
 
-scaledTest('a node that has missed all of it gets it once', async () => {
-  for (const seed of seeds(1, 1)) {
+longTest('a node that has missed all of it gets it once', async () => {
+  for (const seed of seeds(0, 2)) {
     const { commands, bytes } = await play({ seed }, pushOrPop, true);
     const most = commands * BYTES_PER_COMMAND + 1.5 * ITEMS * ITEM_BYTES;
     assert.ok(bytes < most, `${bytes} bytes for ${commands} commands`);

@@ -1,8 +1,8 @@
 // @isolation simulated
 /** A flush that reaches a site late: what that site has written since stays, and nothing that the flush has seen. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import type { SimCluster } from '../cluster.ts';
+import { longTest, test } from '../effort.ts';
 import { SiteScene } from '../site-scene.ts';
 
 async function count(s: SiteScene, at: SimCluster, by: number): Promise<void> {
@@ -48,7 +48,7 @@ for (const [when, unseen] of [
     });
   });
 
-test('a site that counts all the time brings nothing back that a flush has seen, while a third one is away', () => {
+longTest('a site that counts all the time brings nothing back that a flush has seen, while a third one is away', () => {
   const s = new SiteScene({ seed: 2, sizes: [1, 1, 1] });
   return s.play(async () => {
     await s.startAll();

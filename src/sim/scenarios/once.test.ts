@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict';
 import { SILENT_MS } from '../../cluster/bus/failure-detector.ts';
 import { type Machine, SimCluster } from '../cluster.ts';
-import { cases, scaledTest, seeds } from '../effort.ts';
+import { longTest, seeds, test } from '../effort.ts';
 import type { Outcome } from '../world/client.ts';
 import { SeededRandom } from '../world/random.ts';
 
@@ -171,29 +171,37 @@ const SHAPES = [
   [5, 'everysec'],
 ] as const;
 
-for (const seed of seeds(1, 1, 12))
-  for (const [nodes, appendfsync] of cases(SHAPES.slice(0, 1), SHAPES)) {
+async function costsNoError(options: Run): Promise<void> {
+  const { fault, appendfsync } = options;
+  const result = await run(options);
+  const calls = result.calls.filter((c) => LINKS.includes(fault) || c.at !== result.victim);
+  assert.deepEqual(
+    calls.filter((c) => c.outcome.kind !== 'ok').map((c) => [c.words, c.outcome]),
+    [],
+  );
+  tookEffectOnce(result, fault !== 'kill' || appendfsync === 'always');
+  const longest = Math.max(...calls.map((c) => c.ms));
+  const most = fault === 'pause' && appendfsync === 'always' ? LONGEST_UNSTORED_MS : LONGEST_WAIT_MS;
+  assert.ok(longest <= (LINKS.includes(fault) ? LONGEST_DETOUR_MS : most), `${longest} ms`);
+}
+
+test('seed 1, 3 nodes, everysec: one pause costs no error, and little time', () =>
+  costsNoError({ seed: 1, nodes: 3, fault: 'pause', appendfsync: 'everysec' }));
+
+for (const seed of seeds(0, 2, 12))
+  for (const [nodes, appendfsync] of seed === 1 ? SHAPES.slice(0, 1) : SHAPES) {
     const where = `seed ${seed}, ${nodes} nodes, ${appendfsync}`;
-    for (const fault of cases(['pause', 'kill'], ['pause', 'kill', ...LINKS]))
-      scaledTest(`${where}: one ${fault} costs no error, and little time`, async () => {
-        const result = await run({ seed, nodes, fault, appendfsync });
-        const calls = result.calls.filter((c) => LINKS.includes(fault) || c.at !== result.victim);
-        assert.deepEqual(
-          calls.filter((c) => c.outcome.kind !== 'ok').map((c) => [c.words, c.outcome]),
-          [],
-        );
-        tookEffectOnce(result, fault !== 'kill' || appendfsync === 'always');
-        const longest = Math.max(...calls.map((c) => c.ms));
-        const most = fault === 'pause' && appendfsync === 'always' ? LONGEST_UNSTORED_MS : LONGEST_WAIT_MS;
-        assert.ok(longest <= (LINKS.includes(fault) ? LONGEST_DETOUR_MS : most), `${longest} ms`);
-      });
+    for (const fault of seed === 1 ? ['kill'] : ['pause', 'kill', ...LINKS])
+      longTest(`${where}: one ${fault} costs no error, and little time`, () =>
+        costsNoError({ seed, nodes, fault, appendfsync }),
+      );
 
     for (const fault of ['isolate', 'isolate and kill'])
-      scaledTest(`${where}: after "${fault}" nothing counts twice`, async () => {
+      longTest(`${where}: after "${fault}" nothing counts twice`, async () => {
         tookEffectOnce(await run({ seed, nodes, fault, appendfsync }), false);
       });
 
-    scaledTest(`${where}: with a majority a node that is cut off takes nothing that the others have too`, async () => {
+    longTest(`${where}: with a majority a node that is cut off takes nothing that the others have too`, async () => {
       const result = await run({ seed, nodes, fault: 'isolate', appendfsync, settings: [['majority-keys', '*']] });
       tookEffectOnce(result, true);
       const isAnswered = ({ outcome }: Call) => outcome.kind === 'ok' || /may have run/.test(outcome.message);

@@ -24,7 +24,7 @@ function standStillInNextCommand(cluster: SimCluster, machine: Machine): void {
   };
 }
 
-for (const seed of seeds(2, 30))
+for (const seed of seeds(1, 31))
   scaledTest(`a run that is interrupted is not newer than what is written meanwhile (seed ${seed})`, async () => {
     const cluster = new SimCluster({ seed, nodes: 3, partitions: 1 });
     const { time, network } = cluster;

@@ -5,7 +5,7 @@
  */
 import assert from 'node:assert/strict';
 import { type Machine, mix, SimCluster } from '../cluster.ts';
-import { scaledTest, seeds, test } from '../effort.ts';
+import { longTest, scaledTest, seeds, test } from '../effort.ts';
 import type { Outcome } from '../world/client.ts';
 import { SeededRandom } from '../world/random.ts';
 
@@ -59,8 +59,8 @@ function commandOf(line: string, key: string, n: number): string[] {
   return line.split(' ').map((word, i) => (i === 0 ? word : (words[word] ?? word.replace(/(?<![A-Z])N/, String(n)))));
 }
 
-for (const seed of seeds(1, 12, 100))
-  scaledTest(`a connection gets the replies that it would get in a calm cluster (seed ${seed})`, () =>
+for (const seed of seeds(0, 13, 100))
+  longTest(`a connection gets the replies that it would get in a calm cluster (seed ${seed})`, () =>
     play(seed, async (cluster, random, standStill) => {
       const [first, ...others] = cluster.homes('k');
       const client = cluster.client();
@@ -88,8 +88,8 @@ for (const seed of seeds(1, 12, 100))
 
 const ELEMENTS = 1500;
 
-for (const seed of seeds(1, 5, 60))
-  scaledTest(`clients of all nodes get each number and each element once (seed ${seed})`, () =>
+for (const seed of seeds(0, 6, 60))
+  longTest(`clients of all nodes get each number and each element once (seed ${seed})`, () =>
     play(seed, async (cluster, random, standStill) => {
       const { time, machines } = cluster;
       await cluster.ask(machines[0], ['RPUSH', 'list', ...upTo(ELEMENTS).map(String)]);
@@ -121,29 +121,32 @@ for (const seed of seeds(1, 5, 60))
   );
 
 for (const slow of [0, 1])
-  test(`writes that a replica has taken stay when a read before them is compared late (replica ${slow})`, () =>
-    play(3, async (cluster) => {
-      const { time, network } = cluster;
-      const [first, ...others] = cluster.homes('k');
-      const quick = others[1 - slow];
-      const incr = ['INCR', 'k'];
-      const client = cluster.client();
-      await client.call(first.address, incr, REPLY_MS);
-      await time.sleep(100);
-      network.faults = { ...network.faults, delay: { kind: 'fixed', ms: 0.5 } };
-      network.clog(first.host, others[slow].host);
-      const early = client.pipeline(first.address, [['GET', 'k'], incr, incr], REPLY_MS);
-      await time.sleep(1.2);
-      cluster.pause(first, false);
-      await time.sleep(1000);
-      assert.equal(shown(await cluster.ask(quick, incr, REPLY_MS)), 4);
-      await time.sleep(100);
-      network.unclog(first.host, others[slow].host);
-      cluster.resume(first);
-      assert.deepEqual((await early).map(shown), ['1', 2, 3]);
-    }));
+  (slow === 0 ? test : longTest)(
+    `writes that a replica has taken stay when a read before them is compared late (replica ${slow})`,
+    () =>
+      play(3, async (cluster) => {
+        const { time, network } = cluster;
+        const [first, ...others] = cluster.homes('k');
+        const quick = others[1 - slow];
+        const incr = ['INCR', 'k'];
+        const client = cluster.client();
+        await client.call(first.address, incr, REPLY_MS);
+        await time.sleep(100);
+        network.faults = { ...network.faults, delay: { kind: 'fixed', ms: 0.5 } };
+        network.clog(first.host, others[slow].host);
+        const early = client.pipeline(first.address, [['GET', 'k'], incr, incr], REPLY_MS);
+        await time.sleep(1.2);
+        cluster.pause(first, false);
+        await time.sleep(1000);
+        assert.equal(shown(await cluster.ask(quick, incr, REPLY_MS)), 4);
+        await time.sleep(100);
+        network.unclog(first.host, others[slow].host);
+        cluster.resume(first);
+        assert.deepEqual((await early).map(shown), ['1', 2, 3]);
+      }),
+  );
 
-for (const seed of seeds(2, 28, 120))
+for (const seed of seeds(1, 29, 120))
   scaledTest(`a plain write that has run twice does not bring back a deleted key (seed ${seed})`, () =>
     play(seed, async (cluster) => {
       const { time } = cluster;

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { HANDOVER_MS } from '../../cluster/handover.ts';
 import { Argv } from '../../resp/argv.ts';
 import { type ClusterOptions, type Machine, mix, SimCluster } from '../cluster.ts';
-import { longTest, scaledTest, seeds, test } from '../effort.ts';
+import { cases, longTest, scaledTest, seeds, test } from '../effort.ts';
 import type { Outcome, Reply } from '../world/client.ts';
 import { SeededRandom } from '../world/random.ts';
 
@@ -82,15 +82,18 @@ const OPERATIONS: Record<string, (key: string) => string[][]> = {
   ],
 };
 
-test('a hundred scripts, transactions, pushes or messages with one tag take two round trips through any node', () =>
-  play({ nodes: 5 }, async (cluster) => {
-    for (const machine of cluster.machines)
-      for (const [name, make] of Object.entries(OPERATIONS)) {
-        const commands = upTo(100).flatMap((i) => make(`{t}${machine.index}${name}${i}`));
-        const trips = await tripsOf(cluster, machine, commands);
-        assert.ok(trips <= 2, `${name} at ${machine.index}: ${trips}`);
-      }
-  }));
+scaledTest(
+  'a hundred scripts, transactions, pushes or messages with one tag take two round trips through any node',
+  () =>
+    play({ nodes: 5 }, async (cluster) => {
+      for (const machine of cases(cluster.machines.slice(0, 1), cluster.machines.slice(1)))
+        for (const [name, make] of Object.entries(OPERATIONS)) {
+          const commands = upTo(100).flatMap((i) => make(`{t}${machine.index}${name}${i}`));
+          const trips = await tripsOf(cluster, machine, commands);
+          assert.ok(trips <= 2, `${name} at ${machine.index}: ${trips}`);
+        }
+    }),
+);
 
 longTest('pipelines that keep stopping between coordinators bring three nodes to one coordinator', async () => {
   // a script that plainly uses only its keys does not stop a pipeline
@@ -179,7 +182,7 @@ for (const seed of seeds(1, 10, 60))
     ),
   );
 
-test('messages wait for an earlier command that runs again, also when their client is gone', async () => {
+longTest('messages wait for an earlier command that runs again, also when their client is gone', async () => {
   for (const home of [0, 2])
     for (const leaves of [false, true])
       await play({ partitions: 1 }, async (cluster) => {
@@ -202,7 +205,7 @@ test('messages wait for an earlier command that runs again, also when their clie
       });
 });
 
-test('a script that runs again does not come behind a later command on a key that it has not named', async () => {
+longTest('a script that runs again does not come behind a later command on a key that it has not named', async () => {
   const script = ['EVAL', "return redis.call('APPEND', 'job' .. redis.call('INCR', KEYS[1]), 'script')", '1', 'id'];
   const cases: [later: string[], reply: RegExp, id: string, job: string | null][] = [
     [['APPEND', 'job2', 'later'], /^TRYAGAIN/, '1', 'later'],
@@ -223,7 +226,7 @@ test('a script that runs again does not come behind a later command on a key tha
     });
 });
 
-test('a script finds the keys that it has not named in a few runs, and changes no other key meanwhile', () =>
+longTest('a script finds the keys that it has not named in a few runs, and changes no other key meanwhile', () =>
   play({ nodes: 5 }, async (cluster) => {
     const [at] = cluster.machines;
     const borrowed = () =>
@@ -265,9 +268,10 @@ test('a script finds the keys that it has not named in a few runs, and changes n
       return i`;
     assert.deepEqual((await send(cluster, at, [['EVAL', wrongWay, '1', 'kept']])).replies, [11]);
     assert.deepEqual(await version(), was);
-  }));
+  }),
+);
 
-test('a key that is slow to read from disk holds up only those who ask for it', async () => {
+longTest('a key that is slow to read from disk holds up only those who ask for it', async () => {
   let wait: (() => Promise<void>) | null = null;
   const tamper: ClusterOptions['tamper'] = ({ engine }) => {
     const load = engine.load.bind(engine);

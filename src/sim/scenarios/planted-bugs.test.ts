@@ -98,7 +98,7 @@ longTest('a forwarded command that is sent again whatever has become of it', () 
   }),
 );
 
-test('a coordinator without tenure', () =>
+longTest('a coordinator without tenure', () =>
   finds(
     'assumesTenure',
     ['nothing undead'],
@@ -119,7 +119,8 @@ test('a coordinator without tenure', () =>
       await s.ask(first, 'set', ['SET', 'r0', 'newer']);
       await s.ask(first, 'get', ['GET', 'r0']);
     }),
-  ));
+  ),
+);
 
 longTest('a reply that goes out despite news', () =>
   findsAmong('repliesDespiteNews', ['order when calm'], [35, 36, 31, 41, 44, 45, 47, 48], {
@@ -205,7 +206,7 @@ async function stopped(
 }
 
 /** Another has counted on meanwhile, so what the first one ran is undone, and runs again. */
-test('a message of a run that is undone', async () => {
+longTest('a message of a run that is undone', async () => {
   const script = "redis.call('incr', KEYS[1]); return redis.call('publish', 'news', 'counted')";
   const hear = async () => {
     const heard: unknown[] = [];
@@ -255,7 +256,7 @@ test('a replica takes a write that rests on less than it has seen', () =>
     }),
   ));
 
-test('acknowledgements that wait at the door after a stall are taken for missing', () =>
+longTest('acknowledgements that wait at the door after a stall are taken for missing', () =>
   finds(
     'givesUpAfterStall',
     ['order when calm'],
@@ -266,7 +267,8 @@ test('acknowledgements that wait at the door after a stall are taken for missing
       resume();
       await reply;
     }),
-  ));
+  ),
+);
 
 /**
  * A coordinator hears of a command and is heard by nobody: it runs it, and the client's own node, left without an
@@ -284,7 +286,7 @@ async function ranTwice(s: Scene, [first, second, third]: Machine[], ask: () => 
   assert.ok(runs[1].stats.events > runs[1].before, 'the second has run it');
 }
 
-test('a forwarded write stands although nobody has taken it: an increment counts twice', () =>
+longTest('a forwarded write stands although nobody has taken it: an increment counts twice', () =>
   finds(
     'standsAlone',
     ['increments'],
@@ -294,9 +296,10 @@ test('a forwarded write stands although nobody has taken it: an increment counts
       await s.sleep(1000);
       await ranTwice(s, machines, increment);
     }),
-  ));
+  ),
+);
 
-test('a forwarded write stands although nobody has taken it: what its client has deleted since comes back', () =>
+longTest('a forwarded write stands although nobody has taken it: what its client has deleted since comes back', () =>
   finds(
     'standsAlone',
     ['nothing undead'],
@@ -307,7 +310,8 @@ test('a forwarded write stands although nobody has taken it: what its client has
       await s.sleep(100);
       await s.ask(third, 'del', ['DEL', 'r0']);
     }),
-  ));
+  ),
+);
 
 // ---------------------------------------------------------------------- reaping
 
@@ -316,7 +320,7 @@ const AHEAD_MS = 40_000;
 /** Rounds of reaping of the only partition. */
 const ROUNDS_MS = 2500;
 
-test('reaping while somebody holds hints: a frame that was given up on comes after all', () =>
+longTest('reaping while somebody holds hints: a frame that was given up on comes after all', () =>
   finds(
     'reapsDespiteHints',
     ['nothing undead'],
@@ -335,7 +339,8 @@ test('reaping while somebody holds hints: a frame that was given up on comes aft
       s.cluster.network.unclog(second.host, third.host);
       await s.sleep(1000);
     }),
-  ));
+  ),
+);
 
 const underWay = (clogMs: number) =>
   sceneOfClocks({ nodes: 3, partitions: 1 }, 'r0', async (s, [first, second, third]) => {
@@ -352,12 +357,15 @@ const underWay = (clogMs: number) =>
     await s.sleep(1000);
   });
 
-test('reaping while a state is under way', () => finds('reapsDespiteFrames', ['nothing undead'], underWay(ROUNDS_MS)));
+longTest('reaping while a state is under way', () =>
+  finds('reapsDespiteFrames', ['nothing undead'], underWay(ROUNDS_MS)),
+);
 
-test('nothing is reaped while a state is on a link that its sender has given up on', async () =>
-  assert.deepEqual(problemsOf(await underWay(7000)()), []));
+longTest('nothing is reaped while a state is on a link that its sender has given up on', async () =>
+  assert.deepEqual(problemsOf(await underWay(7000)()), []),
+);
 
-test('reaping while another node holds a copy', () =>
+longTest('reaping while another node holds a copy', () =>
   finds(
     'reapsDespiteCopies',
     ['nothing undead'],
@@ -379,11 +387,12 @@ test('reaping while another node holds a copy', () =>
         await s.sleep(ROUNDS_MS);
       },
     ),
-  ));
+  ),
+);
 
 // ---------------------------------------------------------------------- causality
 
-test('a chain that hides what a crash has taken', () =>
+longTest('a chain that hides what a crash has taken', () =>
   finds(
     'hidesGaps',
     ['siblings exact'],
@@ -398,7 +407,8 @@ test('a chain that hides what a crash has taken', () =>
       await s.until('it serves', () => first.state === 'up');
       await s.ask(first, 'dset', ['DSET', 'd0', 'c']);
     }),
-  ));
+  ),
+);
 
 /**
  * An increment that one replica misses, and the next one, which removes the first, that reaches it alone: so it has to
@@ -428,7 +438,7 @@ async function removalAhead(s: Scene, key: string, [first, second, third]: Machi
   assert.equal(copy().toState().context.size, 2, 'a gap');
 }
 
-test('a removal of what has not come yet is forgotten', () =>
+longTest('a removal of what has not come yet is forgotten', () =>
   finds(
     'forgetsRemovals',
     ['same context, same state'],
@@ -438,9 +448,10 @@ test('a removal of what has not come yet is forgotten', () =>
       s.heal(second, third);
       await s.sleep(8000);
     }),
-  ));
+  ),
+);
 
-test('tokens without the remembered removals', () =>
+longTest('tokens without the remembered removals', () =>
   finds(
     'tokensWithoutRemovals',
     ['same context, same state'],
@@ -458,9 +469,10 @@ test('tokens without the remembered removals', () =>
       s.heal(first, second);
       await s.sleep(8000);
     }),
-  ));
+  ),
+);
 
-test('an entry that one replica has lost spreads as a removal', () =>
+longTest('an entry that one replica has lost spreads as a removal', () =>
   finds(
     'joinsLosses',
     ['siblings exact'],
@@ -475,7 +487,8 @@ test('an entry that one replica has lost spreads as a removal', () =>
       s.damaged.add('d0');
       second.server!.keys.remoteEvents.replaceState(db, key, slot, rest);
     }),
-  ));
+  ),
+);
 
 // ---------------------------------------------------------------------- storage
 
@@ -497,7 +510,7 @@ const stray = (seed: number, alike: boolean, syncMs: number) =>
     await s.sleep(1000);
   });
 
-test('a stray copy is dropped before its owner has the key on disk', async () => {
+longTest('a stray copy is dropped before its owner has the key on disk', async () => {
   // where a sync of each second falls is chance: with one of these seeds none comes before the power cut
   let found: unknown = null;
   for (const seed of [3, 1, 2, 5, 6, 7]) {
@@ -507,10 +520,11 @@ test('a stray copy is dropped before its owner has the key on disk', async () =>
   if (found !== undefined) throw found;
 });
 
-test('a stray copy stays until its owner has the key on disk, whatever the trees say', async () =>
-  assert.deepEqual(problemsOf(await stray(2, true, 4000)()), []));
+longTest('a stray copy stays until its owner has the key on disk, whatever the trees say', async () =>
+  assert.deepEqual(problemsOf(await stray(2, true, 4000)()), []),
+);
 
-test('rows that each node drops by its own clock', () =>
+longTest('rows that each node drops by its own clock', () =>
   finds(
     'dropsByOwnClock',
     ['nothing undead'],
@@ -527,4 +541,5 @@ test('rows that each node drops by its own clock', () =>
       s.cluster.skew(first, 50_000);
       await s.sleep(5000);
     }),
-  ));
+  ),
+);

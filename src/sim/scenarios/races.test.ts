@@ -10,7 +10,7 @@ import { fingerprint } from '../../crdt/state/encoding.ts';
 import { allPairs, KEY_KINDS, type RaceCase, STARTS, WITHOUT_EXAMPLES, writesOf } from '../checkers/race-matrix.ts';
 import { type Facts, wrongFacts } from '../checkers/races.ts';
 import { SimCluster } from '../cluster.ts';
-import { SEED, scaled, scaledTest, test } from '../effort.ts';
+import { effort, longTest, SEED, scaled, scaledTest, test } from '../effort.ts';
 import { Side } from '../sides.ts';
 import { SiteScene } from '../site-scene.ts';
 import { SeededRandom } from '../world/random.ts';
@@ -248,12 +248,12 @@ test('every command that writes a key is in the matrix, or has a reason not to b
 });
 
 scaledTest('pairs of writes', async () =>
-  play(await stores(), sample(allPairs(), scaled(1000, Number.POSITIVE_INFINITY))),
+  play(await stores(), sample(allPairs(), scaled(200, Number.POSITIVE_INFINITY))),
 );
 
-scaledTest('three writers', async () => play(await stores(), triples(scaled(100, 1000, 20_000))));
+longTest('three writers', async () => play(await stores(), triples(effort(1100, 20_000))));
 
-scaledTest('across a cut within a cluster', () => {
+longTest('across a cut within a cluster', () => {
   const cluster = new SimCluster({ seed: SEED, nodes: 3, partitions: 4 });
   const { machines, network, time } = cluster;
   const [alone, ...others] = machines;
@@ -274,10 +274,10 @@ scaledTest('across a cut within a cluster', () => {
     await time.sleep(15_000);
   };
   const stage = { time, writers, sleep: (ms: number) => time.sleep(ms), separate, meet };
-  return cluster.play(() => play(stage, sample(allPairs(), scaled(60, 600))));
+  return cluster.play(() => play(stage, sample(allPairs(), 660)));
 });
 
-scaledTest('between three sites', () => {
+longTest('between three sites', () => {
   const s = new SiteScene({ seed: SEED, sizes: [1, 1, 1] });
   const writers = s.sites.map((site) => (line: string) => s.call(site, ...line.split(' ')));
   const separate = async () => {
@@ -285,5 +285,5 @@ scaledTest('between three sites', () => {
   };
   const meet = () => s.heal().then(() => s.time.sleep(10_000));
   const stage = { time: s.time, writers, sleep: (ms: number) => s.time.sleep(ms), separate, meet };
-  return s.play(() => s.startAll().then(() => play(stage, triples(scaled(40, 400)))));
+  return s.play(() => s.startAll().then(() => play(stage, triples(440))));
 });

@@ -4,7 +4,7 @@
  * removes nothing before it knows who else has its keys.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
+import { longTest, test } from '../effort.ts';
 import { Pods } from '../pods.ts';
 import { Scene } from '../scene.ts';
 import { SiteScene } from '../site-scene.ts';
@@ -30,41 +30,44 @@ async function extendKeys(ask: Ask): Promise<void> {
 }
 
 for (const isAloneFirst of [false, true])
-  test(`a member that ${isAloneFirst ? 'has run without its directives' : 'starts slowly'} deletes no key`, async () => {
-    const world = new Pods(1);
-    await world.play(async () => {
-      const pods = [0, 1, 2].map((i) => world.pod('g', i));
-      const [away, staying] = pods;
-      const ask: Ask = (...words) => world.ask(staying, ...words);
-      await Promise.all(pods.map((pod) => world.start(pod)));
-      await world.whole(pods);
-      await makeKeys(ask);
-      await world.sleep(1000);
-      world.cluster.kill(away);
-      await extendKeys(ask);
-      await world.sleep(2 * TTL_MS);
-      if (isAloneFirst) {
-        world.configure(away, null);
-        await world.start(away);
-        assert.match(away.server!.whyIncomplete ?? '', /removes no expired or cold keys/);
-        assert.equal(await world.ask(away, 'EXISTS', ...KEYS), 0);
-        await world.sleep(500);
-        await world.stop(away);
-        world.configure(away, 'g');
-      }
-      // each start takes other times
-      for (let starts = 0; starts < 3; starts++) {
+  (!isAloneFirst ? test : longTest)(
+    `a member that ${isAloneFirst ? 'has run without its directives' : 'starts slowly'} deletes no key`,
+    async () => {
+      const world = new Pods(1);
+      await world.play(async () => {
+        const pods = [0, 1, 2].map((i) => world.pod('g', i));
+        const [away, staying] = pods;
+        const ask: Ask = (...words) => world.ask(staying, ...words);
+        await Promise.all(pods.map((pod) => world.start(pod)));
+        await world.whole(pods);
+        await makeKeys(ask);
+        await world.sleep(1000);
         world.cluster.kill(away);
-        await world.start(away);
-        await world.sleep(100);
-      }
-      await world.whole(pods);
-      await world.sleep(SPREAD_MS);
-      for (const pod of pods) assert.equal(await world.ask(pod, 'EXISTS', ...KEYS), KEYS.length);
-    });
-  });
+        await extendKeys(ask);
+        await world.sleep(2 * TTL_MS);
+        if (isAloneFirst) {
+          world.configure(away, null);
+          await world.start(away);
+          assert.match(away.server!.whyIncomplete ?? '', /removes no expired or cold keys/);
+          assert.equal(await world.ask(away, 'EXISTS', ...KEYS), 0);
+          await world.sleep(500);
+          await world.stop(away);
+          world.configure(away, 'g');
+        }
+        // each start takes other times
+        for (let starts = 0; starts < 3; starts++) {
+          world.cluster.kill(away);
+          await world.start(away);
+          await world.sleep(100);
+        }
+        await world.whole(pods);
+        await world.sleep(SPREAD_MS);
+        for (const pod of pods) assert.equal(await world.ask(pod, 'EXISTS', ...KEYS), KEYS.length);
+      });
+    },
+  );
 
-test('a site of one node that starts slowly deletes no key', async () => {
+longTest('a site of one node that starts slowly deletes no key', async () => {
   const s = new SiteScene({ seed: 1, sizes: [1, 1], startStepMs: 400 });
   await s.play(async () => {
     const [away, staying] = s.sites;

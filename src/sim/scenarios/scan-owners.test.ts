@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { slotOf } from '../../ring/slots.ts';
 import type { Machine } from '../cluster.ts';
-import { cases, scaledTest, test } from '../effort.ts';
+import { cases, longTest, scaledTest, test } from '../effort.ts';
 import { Scene } from '../scene.ts';
 import type { SimClient } from '../world/client.ts';
 
@@ -122,16 +122,17 @@ test('a node lists its own slots until one is missed, and the keys of its hash t
     await again.expect([master], 301, 'ALLKEYS');
   }));
 
-test('a scan fails when the keys are divided anew under it', () =>
+longTest('a scan fails when the keys are divided anew under it', () =>
   play(3, 300, async (s, client) => {
     const [first, second] = s.cluster.machines;
     const [cursor] = await client.call<[string]>(first, 'SCAN', '0');
     await away(s, second);
     assert.match(JSON.stringify(await client.send(first, 'SCAN', cursor)), /begin again with cursor 0/);
     await client.call(first, 'SCAN', '0');
-  }));
+  }),
+);
 
-test('a client that has slept through the restarts of all its masters is told to ask for a new map', () =>
+longTest('a client that has slept through the restarts of all its masters is told to ask for a new map', () =>
   play(3, 300, async (s, client) => {
     const { machines } = s.cluster;
     await away(s, machines[2]);
@@ -143,4 +144,5 @@ test('a client that has slept through the restarts of all its masters is told to
     }
     assert.match(JSON.stringify(await client.send(old[0], 'DBSIZE')), /CLUSTERDOWN .* ask CLUSTER SLOTS again/);
     await client.expect(await client.map(old[0]), 300, 'a new map');
-  }));
+  }),
+);

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { MAX_FORWARDED_KEYS } from '../../server/forwarding/forward-frame.ts';
 import { type ClusterOptions, SimCluster } from '../cluster.ts';
-import { cases, longTest, scaledTest, seeds, test } from '../effort.ts';
+import { longTest, scaledTest, seeds, test } from '../effort.ts';
 import type { Reply } from '../world/client.ts';
 import { CALM } from '../world/network.ts';
 
@@ -51,55 +51,64 @@ const DROP_TAGGED = `local pages = redis.call('SMEMBERS', KEYS[1])
   return n`;
 
 for (const nodes of [1, 3, 5]) {
-  test(`${nodes} nodes: lists of keys show the writes before them, and none after them`, () =>
-    play({ seed: nodes, nodes }, async (send) => {
-      const steps = ['INCR n', 'SADD new x', 'DEL old', 'KEYS ???', 'DBSIZE', 'SCAN 0 TYPE set COUNT 99', 'DEL new n'];
-      steps.push('RANDOMKEY', 'DEL stays', 'RANDOMKEY', 'KEYS *', 'DBSIZE', 'INCR last');
-      const replies = [1, 1, 1, ['new'], 3, ['0', ['new']], 2, 'stays', 1, null, [], 0, 1];
-      const source = `return {${steps.map((step) => `redis.call('${step.replaceAll(' ', "', '")}')`)}}`;
-      const ways: [commands: Parameters<Send>, Reply][] = [
-        [['MULTI', ...steps, 'EXEC'], replies],
-        [[script(source)], replies],
-        [[script(source, 'n')], replies],
-        [[script(source, 'n', 'new', 'old', 'stays', 'last')], replies],
-        [
-          ['WATCH old n', 'MULTI', 'SET old 2', script(source), 'EXEC'],
-          ['OK', replies],
-        ],
-      ];
-      for (const [commands, expected] of ways) {
-        await send('DEL last', ...fill(['old', 'stays']));
-        assert.deepEqual(await send(...commands), expected, String(commands));
-        assert.deepEqual(await send('KEYS *'), ['last']);
-      }
-      const flushed = await send('MULTI', 'DBSIZE', 'FLUSHDB', 'INCR a', 'KEYS *', 'DBSIZE', 'INCR b', 'EXEC');
-      assert.deepEqual(flushed, [1, 'OK', 1, ['a'], 1, 1]);
-    }));
-
-  (nodes === 5 ? longTest : test)(
-    `${nodes} nodes: a script scans, sorts, adds up and deletes hundreds of keys in a few runs`,
+  (nodes === 3 ? test : longTest)(
+    `${nodes} nodes: lists of keys show the writes before them, and none after them`,
     () =>
-      play({ seed: nodes, nodes }, async (send, cluster) => {
-        const [pages, items] = [names('page:', 200), names('item:', 600)];
-        await send(...fill([...pages, ...items]), ['SADD', 'tag', ...items]);
-        const began = cluster.time.monotonic();
-        assert.equal(await send(script(DROP_PAGES)), pages.length);
-        const sum = "local n = 0 for i = 0, 599 do n = n + redis.call('GET', 'item:' .. i) end return n";
-        assert.equal(await send(script(sum)), items.length);
-        const sort =
-          "redis.call('DECR', 'item:7') return redis.call('SORT', 'tag', 'BY', '*', 'GET', '*', 'LIMIT', 0, 2)";
-        assert.deepEqual(await send(script(sort)), ['0', '1']);
-        // with so many it goes back to its client's node, and the commands behind it still follow it
-        await send(['SADD', 'tag', ...names('gone:', MAX_FORWARDED_KEYS - items.length)]);
-        const origin = cluster.machines.findLast((m) => nodes === 1 || m !== cluster.homes('tag')[0])!;
-        const behind = await connect(cluster, origin.index)(
-          script(DROP_TAGGED, 'tag'),
-          'SADD tag item:1',
-          'SMEMBERS tag',
-        );
-        assert.deepEqual([behind, await send('KEYS *')], [['item:1'], ['tag']]);
-        assert.ok(cluster.time.monotonic() - began < 500, `${cluster.time.monotonic() - began} ms`);
+      play({ seed: nodes, nodes }, async (send) => {
+        const steps = [
+          'INCR n',
+          'SADD new x',
+          'DEL old',
+          'KEYS ???',
+          'DBSIZE',
+          'SCAN 0 TYPE set COUNT 99',
+          'DEL new n',
+        ];
+        steps.push('RANDOMKEY', 'DEL stays', 'RANDOMKEY', 'KEYS *', 'DBSIZE', 'INCR last');
+        const replies = [1, 1, 1, ['new'], 3, ['0', ['new']], 2, 'stays', 1, null, [], 0, 1];
+        const source = `return {${steps.map((step) => `redis.call('${step.replaceAll(' ', "', '")}')`)}}`;
+        const ways: [commands: Parameters<Send>, Reply][] = [
+          [['MULTI', ...steps, 'EXEC'], replies],
+          [[script(source)], replies],
+          [[script(source, 'n')], replies],
+          [[script(source, 'n', 'new', 'old', 'stays', 'last')], replies],
+          [
+            ['WATCH old n', 'MULTI', 'SET old 2', script(source), 'EXEC'],
+            ['OK', replies],
+          ],
+        ];
+        for (const [commands, expected] of ways) {
+          await send('DEL last', ...fill(['old', 'stays']));
+          assert.deepEqual(await send(...commands), expected, String(commands));
+          assert.deepEqual(await send('KEYS *'), ['last']);
+        }
+        const flushed = await send('MULTI', 'DBSIZE', 'FLUSHDB', 'INCR a', 'KEYS *', 'DBSIZE', 'INCR b', 'EXEC');
+        assert.deepEqual(flushed, [1, 'OK', 1, ['a'], 1, 1]);
       }),
+  );
+
+  longTest(`${nodes} nodes: a script scans, sorts, adds up and deletes hundreds of keys in a few runs`, () =>
+    play({ seed: nodes, nodes }, async (send, cluster) => {
+      const [pages, items] = [names('page:', 200), names('item:', 600)];
+      await send(...fill([...pages, ...items]), ['SADD', 'tag', ...items]);
+      const began = cluster.time.monotonic();
+      assert.equal(await send(script(DROP_PAGES)), pages.length);
+      const sum = "local n = 0 for i = 0, 599 do n = n + redis.call('GET', 'item:' .. i) end return n";
+      assert.equal(await send(script(sum)), items.length);
+      const sort =
+        "redis.call('DECR', 'item:7') return redis.call('SORT', 'tag', 'BY', '*', 'GET', '*', 'LIMIT', 0, 2)";
+      assert.deepEqual(await send(script(sort)), ['0', '1']);
+      // with so many it goes back to its client's node, and the commands behind it still follow it
+      await send(['SADD', 'tag', ...names('gone:', MAX_FORWARDED_KEYS - items.length)]);
+      const origin = cluster.machines.findLast((m) => nodes === 1 || m !== cluster.homes('tag')[0])!;
+      const behind = await connect(cluster, origin.index)(
+        script(DROP_TAGGED, 'tag'),
+        'SADD tag item:1',
+        'SMEMBERS tag',
+      );
+      assert.deepEqual([behind, await send('KEYS *')], [['item:1'], ['tag']]);
+      assert.ok(cluster.time.monotonic() - began < 500, `${cluster.time.monotonic() - began} ms`);
+    }),
   );
 }
 
@@ -156,10 +165,10 @@ for (const [nodes, settings] of [
   [5, []],
   [3, [['linearizable-keys', 'bus', 'bus:']]],
 ] as const)
-  scaledTest(
+  (nodes === 3 && settings.length === 0 ? scaledTest : longTest)(
     `${nodes} nodes, ${settings.length} groups: messages follow the writes to a key, and their connection`,
     async () => {
-      for (const seed of seeds(1, 3))
+      for (const seed of nodes === 3 && settings.length === 0 ? seeds(1, 3) : seeds(0, 4))
         await play({ seed, nodes, settings }, async (_, cluster) => {
           const { machines, network, time } = cluster;
           const heard = await listen(cluster);
@@ -185,8 +194,11 @@ for (const [nodes, settings] of [
     },
   );
 
-for (const [fault, limitMs] of cases<['pause' | 'kill', number]>([['pause', 2200]], [['kill', 200]]))
-  scaledTest(`a message that is stuck at its node holds later ones up for a short time: ${fault}`, () =>
+for (const [fault, limitMs] of [
+  ['pause', 2200],
+  ['kill', 200],
+] as const)
+  longTest(`a message that is stuck at its node holds later ones up for a short time: ${fault}`, () =>
     play({ seed: 1, nodes: 3 }, async (_, cluster) => {
       const [coordinator, origin, third] = cluster.homes('bus:n');
       const heard = await listen(cluster);

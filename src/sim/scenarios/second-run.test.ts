@@ -72,8 +72,8 @@ const FAULTS: Record<string, Fault> = {
   },
 };
 
-for (const seed of seeds(1, 4))
-  for (const [what, begin] of Object.entries(FAULTS))
+for (const [i, [what, begin]] of Object.entries(FAULTS).entries())
+  for (const seed of i === 0 ? seeds(1, 4) : seeds(0, 5))
     scaledTest(`a command counts once when ${what} (seed ${seed})`, () => {
       const cluster = new SimCluster({ seed, nodes: 3, partitions: 1 });
       return cluster.play(async () => {

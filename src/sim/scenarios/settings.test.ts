@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { Operator } from '../../../compat-tests/harness/simulated-operator.ts';
 import { listOf } from '../../cli/client/node-options.ts';
 import type { Machine } from '../cluster.ts';
-import { longTest, scaledTest, seeds, test } from '../effort.ts';
+import { longTest, seeds, test } from '../effort.ts';
 import { SeededRandom } from '../world/random.ts';
 
 const BOB = ['user', 'bob', 'on', '>secret', '+@all', '~*'];
@@ -196,8 +196,8 @@ longTest('a change goes round a link that is down, and a user can delete itself'
   });
 });
 
-scaledTest('after random changes, cuts and restarts all nodes have the last change of each setting', async () => {
-  for (const seed of seeds(1, 3, 20)) {
+longTest('after random changes, cuts and restarts all nodes have the last change of each setting', async () => {
+  for (const seed of seeds(0, 4, 20)) {
     const o = new Admin(4);
     const random = new SeededRandom(seed);
     const pick = <T>(list: readonly T[]) => list[Math.floor(random.next() * list.length)];

@@ -1,8 +1,8 @@
 // @isolation simulated
 /** DYNAMO SIBLINGS lists exactly the keys of which DGET gives several values, or gives an error. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import type { Machine } from '../cluster.ts';
+import { longTest, test } from '../effort.ts';
 import { Scene } from '../scene.ts';
 import type { Reply } from '../world/client.ts';
 
@@ -55,50 +55,57 @@ for (const [nodes, enabled] of [
   [3, 'yes'],
   [5, 'no'],
 ] as const)
-  test(`each of ${nodes} nodes lists them all, from memory and from disk (cluster-enabled ${enabled})`, async () => {
-    const s = new Scene({
-      seed: nodes,
-      nodes,
-      partitions: PARTITIONS,
-      settings: [
-        ['cluster-enabled', enabled],
-        ['databases', '2'],
-      ],
-    });
-    await s.play(async () => {
-      const { machines } = s.cluster;
-      const call = connect(s, machines[0]);
-      const forked = await fill(call);
-      await s.sleep(1000);
-      for (const m of machines) assert.deepEqual(await walk(connect(s, m), 'COUNT', '30'), forked);
-      assert.deepEqual(await walk(call, 'MATCH', 'l*', 'COUNT', '1000'), ['long']);
-      assert.notEqual(((await call('DYNAMO', 'SIBLINGS', '0', 'COUNT', '25')) as Reply[])[0], '0', 'a step is bounded');
+  (nodes === 3 ? test : longTest)(
+    `each of ${nodes} nodes lists them all, from memory and from disk (cluster-enabled ${enabled})`,
+    async () => {
+      const s = new Scene({
+        seed: nodes,
+        nodes,
+        partitions: PARTITIONS,
+        settings: [
+          ['cluster-enabled', enabled],
+          ['databases', '2'],
+        ],
+      });
+      await s.play(async () => {
+        const { machines } = s.cluster;
+        const call = connect(s, machines[0]);
+        const forked = await fill(call);
+        await s.sleep(1000);
+        for (const m of machines) assert.deepEqual(await walk(connect(s, m), 'COUNT', '30'), forked);
+        assert.deepEqual(await walk(call, 'MATCH', 'l*', 'COUNT', '1000'), ['long']);
+        assert.notEqual(
+          ((await call('DYNAMO', 'SIBLINGS', '0', 'COUNT', '25')) as Reply[])[0],
+          '0',
+          'a step is bounded',
+        );
 
-      for (const { server } of machines) {
-        await server!.store.reload();
-        server!.store.keyCache.limit = -1;
-      }
-      const loads = () => machines.map(({ server }) => server!.store.keyCache.loads);
-      const before = loads();
-      for (const m of machines) assert.deepEqual(await walk(connect(s, m)), forked, 'cold');
-      assert.deepEqual(loads(), before);
-      assert.ok(
-        machines.every((m) => !s.has(m, 'long')),
-        'they have stayed on disk',
-      );
-      for (const { server } of machines) server!.store.keyCache.limit = Number.MAX_SAFE_INTEGER;
+        for (const { server } of machines) {
+          await server!.store.reload();
+          server!.store.keyCache.limit = -1;
+        }
+        const loads = () => machines.map(({ server }) => server!.store.keyCache.loads);
+        const before = loads();
+        for (const m of machines) assert.deepEqual(await walk(connect(s, m)), forked, 'cold');
+        assert.deepEqual(loads(), before);
+        assert.ok(
+          machines.every((m) => !s.has(m, 'long')),
+          'they have stayed on disk',
+        );
+        for (const { server } of machines) server!.store.keyCache.limit = Number.MAX_SAFE_INTEGER;
 
-      // what is in memory counts, and not its older row
-      await call('SET', 'long', 'short');
-      await call('DSET', 'k1', 'y');
-      const now = [...forked.filter((key) => key !== 'long'), 'k1'].sort();
-      assert.deepEqual(await walk(call), now);
-      if (nodes > 1) s.cluster.kill(machines[1]);
-      assert.deepEqual(await walk(call), now);
-      assert.equal(await call('SELECT', '1'), 'OK');
-      assert.deepEqual(await walk(call), []);
-    });
-  });
+        // what is in memory counts, and not its older row
+        await call('SET', 'long', 'short');
+        await call('DSET', 'k1', 'y');
+        const now = [...forked.filter((key) => key !== 'long'), 'k1'].sort();
+        assert.deepEqual(await walk(call), now);
+        if (nodes > 1) s.cluster.kill(machines[1]);
+        assert.deepEqual(await walk(call), now);
+        assert.equal(await call('SELECT', '1'), 'OK');
+        assert.deepEqual(await walk(call), []);
+      });
+    },
+  );
 
 test('it finds what both sides of a cut have written', async () => {
   const s = new Scene({ seed: 1, nodes: 3, partitions: PARTITIONS });
@@ -115,7 +122,7 @@ test('it finds what both sides of a cut have written', async () => {
   });
 });
 
-test('it has the errors and the rights of SCAN, and runs in transactions and scripts', async () => {
+longTest('it has the errors and the rights of SCAN, and runs in transactions and scripts', async () => {
   const s = new Scene({ seed: 1, nodes: 3, partitions: PARTITIONS });
   await s.play(async () => {
     const call = connect(s, s.cluster.machines[0]);

@@ -2,7 +2,7 @@
 /** Linked sites while they change: one is forgotten, two clusters of one merge, a cut ends under load, a fault lasts. */
 import assert from 'node:assert/strict';
 import type { Machine } from '../cluster.ts';
-import { cases, scaledTest, seeds, test } from '../effort.ts';
+import { longTest, scaledTest, seeds, test } from '../effort.ts';
 import { SiteScene } from '../site-scene.ts';
 
 test("sites link fully although their nodes' host names are known only within each", () => {
@@ -71,8 +71,8 @@ for (const seed of seeds(0, 2, 10))
     });
   });
 
-for (const linked of cases([0], [1]))
-  scaledTest(`two clusters of one site merge, of which the ${['older', 'younger'][linked]} is linked`, () => {
+for (const linked of [0, 1])
+  longTest(`two clusters of one site merge, of which the ${['older', 'younger'][linked]} is linked`, () => {
     const s = new SiteScene({ seed: 1, sizes: [2, 1] });
     const [a, b] = s.sites;
     const [far] = b.machines;
@@ -114,8 +114,8 @@ const LASTING: Record<string, (s: SiteScene, machine: Machine, next: Machine) =>
 };
 
 for (const [name, bring] of Object.entries(LASTING))
-  for (const at of name === 'a link is down' ? cases([0], [1, 2]) : cases([], [0, 1, 2]))
-    scaledTest(`all keys cross while ${name} (node ${at})`, () => {
+  for (const at of [0, 1, 2])
+    longTest(`all keys cross while ${name} (node ${at})`, () => {
       const s = new SiteScene({ seed: 1, sizes: [3, 1] });
       const [a, b] = s.sites;
       const [machine, next, third] = [0, 1, 2].map((i) => a.machines[(at + i) % 3]);
@@ -138,7 +138,7 @@ for (const [name, bring] of Object.entries(LASTING))
       });
     });
 
-test('what a node writes that is no member yet reaches the other site', () => {
+longTest('what a node writes that is no member yet reaches the other site', () => {
   const s = new SiteScene({ seed: 1, sizes: [3, 1] });
   const [a, b] = s.sites;
   const keys = Array.from({ length: 8 }, (_, i) => `k${i}`);

@@ -2,7 +2,7 @@
 /** Keys that two sites write stay small, however long that goes on. */
 import assert from 'node:assert/strict';
 import { slotOf } from '../../ring/slots.ts';
-import { cases, effort, scaledTest } from '../effort.ts';
+import { effort, longTest } from '../effort.ts';
 import { SiteScene } from '../site-scene.ts';
 
 const WINDOWS = effort(90, 3000);
@@ -29,9 +29,9 @@ function sizeOf(s: SiteScene): number {
   return Math.max(...sizes);
 }
 
-for (const [i, [name, { reset, step, read }]] of Object.entries(LIMITERS).entries())
-  for (const lateMs of i < 2 ? cases([30], [0, 60, 140]) : cases([], [0, 30, 60, 140]))
-    scaledTest(`a limiter that two sites reset by ${name}, ${lateMs} ms apart, does not grow and counts right`, () => {
+for (const [name, { reset, step, read }] of Object.entries(LIMITERS))
+  for (const lateMs of [0, 30, 60, 140])
+    longTest(`a limiter that two sites reset by ${name}, ${lateMs} ms apart, does not grow and counts right`, () => {
       const s = new SiteScene({ seed: 1, sizes: [1, 1] });
       const inBoth = (lines: string[]) =>
         Promise.all(

@@ -4,12 +4,11 @@
  * that are under way. The windows must still begin anew, and the key must not grow.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { ByteWriter } from '../../base/bytes.ts';
 import { encodeState } from '../../crdt/state/encoding.ts';
 import { slotOf } from '../../ring/slots.ts';
 import type { SimCluster } from '../cluster.ts';
-import { effort } from '../effort.ts';
+import { cases, effort, scaledTest } from '../effort.ts';
 import { SiteScene } from '../site-scene.ts';
 
 const WINDOWS = effort(8, 500);
@@ -72,8 +71,8 @@ async function send(s: SiteScene, site: SimCluster, { reset, request, onFirst }:
   return counts;
 }
 
-for (const [name, limiter] of Object.entries(LIMITERS))
-  test(`${name}: the windows begin anew, both sites count, and the key stays small`, () => {
+for (const [name, limiter] of cases(Object.entries(LIMITERS).slice(0, 2), Object.entries(LIMITERS).slice(2)))
+  scaledTest(`${name}: the windows begin anew, both sites count, and the key stays small`, () => {
     const s = new SiteScene({ seed: 1, sizes: [1, 1] });
     return s.play(async () => {
       await s.startAll();

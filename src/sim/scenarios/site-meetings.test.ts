@@ -8,8 +8,12 @@ import { SiteScene } from '../site-scene.ts';
 const library = (n: number) => `#!lua name=lib\nredis.register_function('f', function() return ${n} end)`;
 
 /** Two sites that run by themselves, and a key in the first. */
-function story(name: string, tell: (s: SiteScene, production: SimCluster, other: SimCluster) => Promise<void>): void {
-  for (const size of cases([1], [3]))
+function story(
+  name: string,
+  tell: (s: SiteScene, production: SimCluster, other: SimCluster) => Promise<void>,
+  sizes = cases([1], [3]),
+): void {
+  for (const size of sizes)
     scaledTest(`sites of ${size}: ${name}`, () => {
       const s = new SiteScene({ seed: 2, sizes: [size, size] });
       return s.play(async () => {
@@ -43,6 +47,9 @@ async function isRefused(s: SiteScene, at: SimCluster, why: RegExp): Promise<voi
   await s.time.sleep(5000);
 }
 
+/** The same for a story that only `npm run test:long` plays. */
+const longStory: typeof story = (name, tell) => story(name, tell, cases([], [1, 3]));
+
 story('the keys of both are merged', async (s, a, b) => {
   for (const site of [a, b]) await s.call(site, 'INCR', 'count');
   await link(s, a, b);
@@ -57,7 +64,7 @@ story('a trial site that was flushed is refused', async (s, production, trial) =
   assert.equal(await s.call(trial, 'DBSIZE'), 0);
 });
 
-story('a flush that voids nothing of the other site is no obstacle', async (s, a, b) => {
+longStory('a flush that voids nothing of the other site is no obstacle', async (s, a, b) => {
   await s.call(a, 'FLUSHALL');
   await s.call(a, 'SET', 'precious', 'x');
   await s.call(b, 'SET', 'later', 'y');
@@ -66,7 +73,7 @@ story('a flush that voids nothing of the other site is no obstacle', async (s, a
   await s.expectEverywhere(['x', 'y'], 'MGET', 'precious', 'later');
 });
 
-story('an empty site carries no floor from one site to another', async (s, production, trial) => {
+longStory('an empty site carries no floor from one site to another', async (s, production, trial) => {
   await tryAndFlush(s, trial);
   const empty = s.addSite(3);
   for (const site of [production, trial]) {
@@ -79,7 +86,7 @@ story('an empty site carries no floor from one site to another', async (s, produ
   assert.equal(empty.machines[0].server!.sites!.status().length, 1);
 });
 
-story(
+longStory(
   'a site that has deleted a library of the other is refused until it has the same',
   async (s, production, trial) => {
     await s.call(production, 'FUNCTION', 'LOAD', library(1));
@@ -93,7 +100,7 @@ story(
   },
 );
 
-story('sites with other partitions are refused', async (s, a, b) => {
+longStory('sites with other partitions are refused', async (s, a, b) => {
   for (const machine of b.machines) b.wipe(machine);
   s.setSeeds(b, [a]);
   for (const machine of b.machines) machine.directives = [...machine.directives, ['cluster-partitions', '32']];
@@ -115,7 +122,7 @@ story('a third site needs one seed, and gets all keys', async (s, a, b) => {
   await s.expectEverywhere('x', 'GET', 'precious');
 });
 
-story('a restored copy of a site reaches neither it nor the others', async (s, production, other) => {
+longStory('a restored copy of a site reaches neither it nor the others', async (s, production, other) => {
   await link(s, production, other);
   await s.ready();
   const copy = s.addSite(1);
@@ -133,7 +140,7 @@ story('a restored copy of a site reaches neither it nor the others', async (s, p
   assert.equal(await s.call(other, 'GET', 'precious'), 'x');
 });
 
-story(
+longStory(
   'a member without site-seeds holds the tombstones back, and a node alone does not start without',
   async (s, a, b) => {
     await link(s, a, b);
@@ -171,7 +178,7 @@ test('a server that has run without any cluster directive leaves its flushes beh
 });
 
 scaledTest('three new sites that start at one moment are linked, whom each of them consents to first', async () => {
-  for (const seed of seeds(10, 50)) {
+  for (const seed of seeds(2, 58)) {
     const s = new SiteScene({ seed, sizes: [1, 1, 1] });
     await s.play(() => s.startAll());
   }

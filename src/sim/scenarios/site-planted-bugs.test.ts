@@ -1,9 +1,9 @@
 // @isolation simulated
 /** The planted bugs of sites (`planted-bugs.test.ts`): each story holds with its rule, and fails without. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { type Break, breaks } from '../../base/planted-bugs.ts';
 import type { SimCluster } from '../cluster.ts';
+import { longTest, test } from '../effort.ts';
 import { SiteScene } from '../site-scene.ts';
 
 /** A story returns what it has found: `right` with the rule in place, `wrong` without. */
@@ -13,7 +13,7 @@ function finds(
   { sizes, right, wrong }: { sizes: number[]; right: unknown; wrong: unknown },
   story: (s: SiteScene, a: SimCluster, b: SimCluster) => Promise<unknown>,
 ): void {
-  test(what, async () => {
+  (name === 'keepsFeedToItself' ? test : longTest)(what, async () => {
     for (const isPlanted of [false, true]) {
       const s = new SiteScene({ seed: 1, sizes });
       breaks[name] = isPlanted;

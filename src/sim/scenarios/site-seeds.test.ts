@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { op } from '../checkers/history.ts';
 import { checkConfirmed, checkInStep, checkLocal } from '../checkers/sites.ts';
 import { problemsOf } from '../checkers/verdict.ts';
-import { scaledTest, seeds, test } from '../effort.ts';
+import { longTest, seeds, test } from '../effort.ts';
 import { FAULTS, type Fault, SITE_FAULTS } from '../nemesis.ts';
 import { runSeed } from '../run.ts';
 
@@ -19,7 +19,7 @@ const SPARSE = {
 };
 
 function holds(seed: number, nodes: number[], seconds: number, faults: readonly Fault[], judges: string[]): void {
-  scaledTest(`sites of ${nodes.join('+')} nodes, seed ${seed}, ${faults.length} kinds of faults`, async () => {
+  longTest(`sites of ${nodes.join('+')} nodes, seed ${seed}, ${faults.length} kinds of faults`, async () => {
     const { verdicts } = await runSeed({ seed, nodes, seconds, faults, workload: SPARSE });
     assert.deepEqual(problemsOf(verdicts).slice(0, 3), []);
     for (const name of judges) assert.ok(verdicts.find((v) => v.checker === name)!.judged > 0, name);
@@ -29,7 +29,7 @@ function holds(seed: number, nodes: number[], seconds: number, faults: readonly 
 for (const seed of seeds(0, 2, 8))
   holds(seed, [3, 1], 10, ['site-cut', 'thin'], ['in step', 'confirmed', 'local', 'isolation when calm']);
 
-for (const seed of seeds(1, 2, 8)) {
+for (const seed of seeds(0, 3, 8)) {
   holds(seed, [1, 1, 1], 15, ['site-cut', 'site-lost', 'kill', 'address'], ['in step', 'nothing lost']);
 }
 

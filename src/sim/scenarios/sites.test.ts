@@ -14,6 +14,17 @@ const SHAPES = cases(
   ],
 );
 
+/** The shapes of a story that only `npm run test:long` plays. */
+const LONG_SHAPES = cases(
+  [],
+  [
+    [3, 1],
+    [1, 1],
+    [3, 3],
+    [5, 1, 1],
+  ],
+);
+
 /** A test for each shape, on sites that are in step. */
 function story(name: string, tell: (s: SiteScene) => Promise<void>, shapes = SHAPES, settings: string[][] = []): void {
   for (const sizes of shapes)
@@ -55,83 +66,99 @@ story('commands answer at local speed, and each write crosses each link once', a
   assert.equal(exchanged(), before);
 });
 
-story('after a long cut counters add up, deleted keys stay deleted, and both carts show', async (s) => {
-  const [a, b] = s.sites;
-  await s.call(a, 'MSET', 'gone', 'x', 'cart', 'book');
-  await s.call(a, 'HSET', 'big', ...Array.from({ length: 6000 }, (_, i) => `item ${i}`));
-  await s.ready();
-  s.cut(b);
-  await s.call(a, 'DEL', 'gone');
-  await s.call(b, 'SET', 'long', 'x'.repeat(1 << 20));
-  await s.call(b, 'HDEL', 'big', 'item 0');
-  for (const [i, site] of [a, b].entries()) {
-    await s.call(site, 'INCRBY', 'count', 5 + i);
-    await s.call(site, 'SET', 'cart', ['pen', 'cup'][i]);
-  }
-  await s.time.sleep(120_000);
-  assert.equal(a.machines[0].server!.sites!.status().find((x) => x.name === 'b')!.state, 'unreachable');
-  assert.ok(a.machines[0].server!.sites!.status().find((x) => x.name === 'b')!.lagMs >= 100_000);
-  await s.heal();
-  await s.expectEverywhere('11', 'GET', 'count');
-  await s.expectEverywhere(0, 'EXISTS', 'gone');
-  await s.expectEverywhere(1 << 20, 'STRLEN', 'long');
-  await s.expectEverywhere(2999, 'HLEN', 'big');
-  const [token, carts] = (await s.call(a, 'DGET', 'cart')) as [string, string[]];
-  assert.deepEqual(carts, ['cup', 'pen']);
-  assert.match(String(await s.call(b, 'DSET', 'cart', 'both', 'CONTEXT', token)), /^g1\./, 'a token holds in any site');
-  await s.ready();
-  assert.deepEqual(((await s.call(a, 'DGET', 'cart')) as unknown[])[1], ['both']);
-});
-
-story('a session that one site keeps alive stays, and one that nobody does is removed everywhere', async (s) => {
-  const [a, b] = s.sites;
-  const names = Array.from({ length: 12 }, (_, i) => `session${i}`);
-  for (const key of [...names, 'idle']) {
-    await s.call(a, 'HSET', key, ...Array.from({ length: 600 }, (_, i) => `item ${i}`));
-    await s.call(a, 'EXPIRE', key, 10);
-  }
-  await s.ready();
-  s.cut(b);
-  for (const key of names) assert.equal(await s.call(b, 'EXPIRE', key, 3600), 1);
-  await s.time.sleep(40_000);
-  assert.equal(await s.call(a, 'EXISTS', ...names), 0);
-  assert.equal(await s.call(a, 'DBSIZE'), 0);
-  assert.equal(await s.call(a, 'EVAL', 'return redis.call("dbsize")', 0), 0);
-  const expired = () => sum(s, (server) => server.keys.stats.expired);
-  assert.equal(expired(), 0, 'nobody removes what a site that is cut off may have extended');
-  await s.heal();
-  for (const key of names) await s.expectEverywhere(300, 'HLEN', key);
-  await s.time.sleep(5000);
-  assert.equal(expired(), 1);
-  await s.expectEverywhere(0, 'EXISTS', 'idle');
-});
-
-story('tombstones wait for a site that is away, and go when it is back or forgotten', async (s) => {
-  const [a, b] = s.sites;
-  const keys = Array.from({ length: 20 }, (_, i) => `k${i}`);
-  const held = async (site: typeof a) =>
-    [...(await site.copies(keys)).values()].flat().filter((copy) => copy.context).length;
-  const deleteInCut = async () => {
-    for (const key of keys) await s.call(a, 'SET', key, 'x');
+story(
+  'after a long cut counters add up, deleted keys stay deleted, and both carts show',
+  async (s) => {
+    const [a, b] = s.sites;
+    await s.call(a, 'MSET', 'gone', 'x', 'cart', 'book');
+    await s.call(a, 'HSET', 'big', ...Array.from({ length: 6000 }, (_, i) => `item ${i}`));
     await s.ready();
     s.cut(b);
-    for (const key of keys) await s.call(a, 'DEL', key);
-    await s.time.sleep(90_000);
-    assert.equal(await held(a), keys.length * a.n);
-  };
-  await deleteInCut();
-  await s.heal();
-  await s.until('no tombstone is left', async () => (await held(a)) + (await held(b)) === 0, 200_000);
-  await s.expectEverywhere(0, 'EXISTS', ...keys);
-  await deleteInCut();
-  assert.equal(await s.call(a, 'DYNAMO', 'SITES', 'FORGET', 'b'), 'OK');
-  await s.until('no tombstone is left', async () => (await held(a)) === 0, 200_000);
-  s.network.healAll();
-  await s.restart(a);
-  await s.time.sleep(15_000);
-  assert.equal(await s.call(a, 'EXISTS', ...keys), 0, 'a forgotten site brings nothing back');
-  assert.match(String(await s.call(b, 'DYNAMO', 'SITES')), /refused.*site b is forgotten/);
-});
+    await s.call(a, 'DEL', 'gone');
+    await s.call(b, 'SET', 'long', 'x'.repeat(1 << 20));
+    await s.call(b, 'HDEL', 'big', 'item 0');
+    for (const [i, site] of [a, b].entries()) {
+      await s.call(site, 'INCRBY', 'count', 5 + i);
+      await s.call(site, 'SET', 'cart', ['pen', 'cup'][i]);
+    }
+    await s.time.sleep(120_000);
+    assert.equal(a.machines[0].server!.sites!.status().find((x) => x.name === 'b')!.state, 'unreachable');
+    assert.ok(a.machines[0].server!.sites!.status().find((x) => x.name === 'b')!.lagMs >= 100_000);
+    await s.heal();
+    await s.expectEverywhere('11', 'GET', 'count');
+    await s.expectEverywhere(0, 'EXISTS', 'gone');
+    await s.expectEverywhere(1 << 20, 'STRLEN', 'long');
+    await s.expectEverywhere(2999, 'HLEN', 'big');
+    const [token, carts] = (await s.call(a, 'DGET', 'cart')) as [string, string[]];
+    assert.deepEqual(carts, ['cup', 'pen']);
+    assert.match(
+      String(await s.call(b, 'DSET', 'cart', 'both', 'CONTEXT', token)),
+      /^g1\./,
+      'a token holds in any site',
+    );
+    await s.ready();
+    assert.deepEqual(((await s.call(a, 'DGET', 'cart')) as unknown[])[1], ['both']);
+  },
+  LONG_SHAPES,
+);
+
+story(
+  'a session that one site keeps alive stays, and one that nobody does is removed everywhere',
+  async (s) => {
+    const [a, b] = s.sites;
+    const names = Array.from({ length: 12 }, (_, i) => `session${i}`);
+    for (const key of [...names, 'idle']) {
+      await s.call(a, 'HSET', key, ...Array.from({ length: 600 }, (_, i) => `item ${i}`));
+      await s.call(a, 'EXPIRE', key, 10);
+    }
+    await s.ready();
+    s.cut(b);
+    for (const key of names) assert.equal(await s.call(b, 'EXPIRE', key, 3600), 1);
+    await s.time.sleep(40_000);
+    assert.equal(await s.call(a, 'EXISTS', ...names), 0);
+    assert.equal(await s.call(a, 'DBSIZE'), 0);
+    assert.equal(await s.call(a, 'EVAL', 'return redis.call("dbsize")', 0), 0);
+    const expired = () => sum(s, (server) => server.keys.stats.expired);
+    assert.equal(expired(), 0, 'nobody removes what a site that is cut off may have extended');
+    await s.heal();
+    for (const key of names) await s.expectEverywhere(300, 'HLEN', key);
+    await s.time.sleep(5000);
+    assert.equal(expired(), 1);
+    await s.expectEverywhere(0, 'EXISTS', 'idle');
+  },
+  LONG_SHAPES,
+);
+
+story(
+  'tombstones wait for a site that is away, and go when it is back or forgotten',
+  async (s) => {
+    const [a, b] = s.sites;
+    const keys = Array.from({ length: 20 }, (_, i) => `k${i}`);
+    const held = async (site: typeof a) =>
+      [...(await site.copies(keys)).values()].flat().filter((copy) => copy.context).length;
+    const deleteInCut = async () => {
+      for (const key of keys) await s.call(a, 'SET', key, 'x');
+      await s.ready();
+      s.cut(b);
+      for (const key of keys) await s.call(a, 'DEL', key);
+      await s.time.sleep(90_000);
+      assert.equal(await held(a), keys.length * a.n);
+    };
+    await deleteInCut();
+    await s.heal();
+    await s.until('no tombstone is left', async () => (await held(a)) + (await held(b)) === 0, 200_000);
+    await s.expectEverywhere(0, 'EXISTS', ...keys);
+    await deleteInCut();
+    assert.equal(await s.call(a, 'DYNAMO', 'SITES', 'FORGET', 'b'), 'OK');
+    await s.until('no tombstone is left', async () => (await held(a)) === 0, 200_000);
+    s.network.healAll();
+    await s.restart(a);
+    await s.time.sleep(15_000);
+    assert.equal(await s.call(a, 'EXISTS', ...keys), 0, 'a forgotten site brings nothing back');
+    assert.match(String(await s.call(b, 'DYNAMO', 'SITES')), /refused.*site b is forgotten/);
+  },
+  LONG_SHAPES,
+);
 
 story('a flush reaches all sites, and later writes of others stay', async (s) => {
   const [a, b] = s.sites;
@@ -189,7 +216,7 @@ story(
     assert.equal(await s.call(replica, 'DYNAMO', 'SITES', 'WAIT', 1, 30_000), 1);
     assert.equal(await s.call(b, 'GET', 'k'), '1');
   },
-  [[3, 3]],
+  cases([], [[3, 3]]),
 );
 
 story(
@@ -204,7 +231,7 @@ story(
     assert.equal(await s.call(a, 'DYNAMO', 'SITES', 'WAIT', 1, 30_000), 1);
     await s.expectEverywhere('2', 'GET', 'k');
   },
-  [[3, 3]],
+  cases([], [[3, 3]]),
 );
 
 story(
@@ -215,29 +242,33 @@ story(
     await s.call(a, 'SET', 'k', 'v');
     await s.until('it has arrived', async () => (await s.call(b, 'GET', 'k')) === 'v', 130_000);
   },
-  [[1, 1, 1]],
+  cases([], [[1, 1, 1]]),
 );
 
-story('functions and waiting clients work across sites', async (s) => {
-  const [a, b] = s.sites;
-  const library = "#!lua name=lib\nredis.register_function('f', function() return 7 end)";
-  assert.equal(await s.call(a, 'FUNCTION', 'LOAD', library), 'lib');
-  const popped = s.call(b, 'BLPOP', 'jobs', 0);
-  const read = s.call(b, 'XREAD', 'BLOCK', 0, 'STREAMS', 'log', '$');
-  await s.time.sleep(500);
-  await s.expectEverywhere(7, 'FCALL', 'f', 0);
-  await s.call(a, 'RPUSH', 'jobs', 'job');
-  await s.call(a, 'XADD', 'log', '5-1', 'f', 'v');
-  assert.deepEqual(await popped, ['jobs', 'job']);
-  assert.deepEqual(await read, [['log', [['5-1', ['f', 'v']]]]]);
-  await s.ready();
-  await s.expectEverywhere(0, 'LLEN', 'jobs');
-  s.cut(b);
-  await s.call(b, 'FUNCTION', 'DELETE', 'lib');
-  await s.time.sleep(12_000);
-  await s.heal();
-  await s.expectEverywhere('-ERR Function not found', 'FCALL', 'f', 0);
-});
+story(
+  'functions and waiting clients work across sites',
+  async (s) => {
+    const [a, b] = s.sites;
+    const library = "#!lua name=lib\nredis.register_function('f', function() return 7 end)";
+    assert.equal(await s.call(a, 'FUNCTION', 'LOAD', library), 'lib');
+    const popped = s.call(b, 'BLPOP', 'jobs', 0);
+    const read = s.call(b, 'XREAD', 'BLOCK', 0, 'STREAMS', 'log', '$');
+    await s.time.sleep(500);
+    await s.expectEverywhere(7, 'FCALL', 'f', 0);
+    await s.call(a, 'RPUSH', 'jobs', 'job');
+    await s.call(a, 'XADD', 'log', '5-1', 'f', 'v');
+    assert.deepEqual(await popped, ['jobs', 'job']);
+    assert.deepEqual(await read, [['log', [['5-1', ['f', 'v']]]]]);
+    await s.ready();
+    await s.expectEverywhere(0, 'LLEN', 'jobs');
+    s.cut(b);
+    await s.call(b, 'FUNCTION', 'DELETE', 'lib');
+    await s.time.sleep(12_000);
+    await s.heal();
+    await s.expectEverywhere('-ERR Function not found', 'FCALL', 'f', 0);
+  },
+  LONG_SHAPES,
+);
 
 story(
   'site-owner keeps keys to one site',

@@ -96,7 +96,7 @@ test('without clients a node coordinates as soon as it serves', async () => {
   });
 });
 
-test('peers that have missed the last step are told again', async () => {
+longTest('peers that have missed the last step are told again', async () => {
   const cluster = new SimCluster({ seed: 1, nodes: 3, partitions: PARTITIONS });
   const { time } = cluster;
   await cluster.play(async () => {

@@ -67,7 +67,7 @@ longTest(
     }),
 );
 
-test('tombstones that have left memory go too', () =>
+longTest('tombstones that have left memory go too', () =>
   play(async (s, call) => {
     await makeAndDelete(call, 150);
     await s.sleep(1000);
@@ -80,10 +80,11 @@ test('tombstones that have left memory go too', () =>
     }
     await s.sleep(REAPED_MS);
     assert.deepEqual(await rows(s), [[], [], []]);
-  }));
+  }),
+);
 
 for (const reset of ['DEL n', 'SET n 0', 'PEXPIRE n 1'])
-  test(`a counter does not grow with each ${reset}`, () =>
+  (reset === 'DEL n' ? test : longTest)(`a counter does not grow with each ${reset}`, () =>
     play(async (s, call) => {
       const sizes: number[][] = [];
       for (let i = 0; i < 40; i++) {
@@ -93,7 +94,8 @@ for (const reset of ['DEL n', 'SET n 0', 'PEXPIRE n 1'])
         sizes.push(s.cluster.machines.map((m) => m.server!.keys.databases[0].shards[0].peek('n')!.toState().count));
       }
       assert.deepEqual(sizes[39], sizes[9]);
-    }));
+    }),
+  );
 
 for (const seed of seeds(0, 4, 20))
   scaledTest(`seed ${seed}: counters begin again at 0 while they are being reaped`, async () => {

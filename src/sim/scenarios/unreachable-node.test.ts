@@ -5,7 +5,7 @@
  */
 import assert from 'node:assert/strict';
 import { type Machine, SimCluster } from '../cluster.ts';
-import { cases, scaledTest } from '../effort.ts';
+import { longTest } from '../effort.ts';
 
 const SECONDS = 3;
 const FIRST_WAIT_MS = 600;
@@ -22,8 +22,8 @@ const SCENES = [
   ['five nodes cut into three and two', 5, 2, false],
 ] as const;
 
-for (const [what, nodes, away, paused] of cases(SCENES.slice(0, 1), SCENES.slice(1))) {
-  scaledTest(`${what}: clients wait for a moment, and then no longer than before`, async () => {
+for (const [what, nodes, away, paused] of SCENES) {
+  longTest(`${what}: clients wait for a moment, and then no longer than before`, async () => {
     const cluster = new SimCluster({ seed: 1, nodes, partitions: 64 });
     const { time, machines, network } = cluster;
     const [few, many] = [machines.slice(0, away), machines.slice(away)];

@@ -1,8 +1,8 @@
 // @isolation simulated
 /** WAIT and WAITAOF in a cluster: they count the homes that have a connection's writes, and never more. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import type { Machine } from '../cluster.ts';
+import { longTest, test } from '../effort.ts';
 import { Scene } from '../scene.ts';
 import type { Reply } from '../world/client.ts';
 
@@ -44,30 +44,33 @@ const SET_FIRST = "return redis.call('set', KEYS[1], 1)";
 const SET_UNNAMED = "redis.call('set', KEYS[1], 1) return redis.call('set', ARGV[1], 1)";
 
 for (const nodes of [3, 5]) {
-  test(`${nodes} nodes: all homes count, wherever the client is and however it has written`, () =>
-    play(nodes, async (s, connect) => {
-      for (const m of s.cluster.machines) {
-        const [a, b, c, list] = ['a', 'b', 'c', 'list'].map((name) => name + m.index);
-        assert.equal(await connect(m)('WAIT 2 0'), 2, 'nothing is written');
-        for (const commands of [
-          [`INCR ${a}`],
-          [`MSET ${a} 1 ${b} 2 ${c} 3`],
-          ['MULTI', `INCR ${b}`, `INCR ${c}`, 'EXEC'],
-          [['EVAL', SET_FIRST, '1', a]],
-          [['EVAL', SET_UNNAMED, '1', a, b]],
-          ['FLUSHALL'],
-          [`RPUSH ${list} 1 2`, `BLMOVE ${list} to${list} LEFT LEFT 0`],
-        ]) {
-          const send = connect(m);
-          assert.deepEqual(await within(s, 100, send(...commands, 'WAIT 2 0')), [2, true], String(commands));
-          assert.deepEqual(await send('WAITAOF 1 2 0'), [1, 2]);
-          assert.equal(await send('WAIT 0 0'), 2);
+  (nodes === 3 ? test : longTest)(
+    `${nodes} nodes: all homes count, wherever the client is and however it has written`,
+    () =>
+      play(nodes, async (s, connect) => {
+        for (const m of s.cluster.machines) {
+          const [a, b, c, list] = ['a', 'b', 'c', 'list'].map((name) => name + m.index);
+          assert.equal(await connect(m)('WAIT 2 0'), 2, 'nothing is written');
+          for (const commands of [
+            [`INCR ${a}`],
+            [`MSET ${a} 1 ${b} 2 ${c} 3`],
+            ['MULTI', `INCR ${b}`, `INCR ${c}`, 'EXEC'],
+            [['EVAL', SET_FIRST, '1', a]],
+            [['EVAL', SET_UNNAMED, '1', a, b]],
+            ['FLUSHALL'],
+            [`RPUSH ${list} 1 2`, `BLMOVE ${list} to${list} LEFT LEFT 0`],
+          ]) {
+            const send = connect(m);
+            assert.deepEqual(await within(s, 100, send(...commands, 'WAIT 2 0')), [2, true], String(commands));
+            assert.deepEqual(await send('WAITAOF 1 2 0'), [1, 2]);
+            assert.equal(await send('WAIT 0 0'), 2);
+          }
+          assert.deepEqual(await within(s, 300, connect(m)(`INCR ${a}`, 'WAIT 3 300')), [2, false]);
         }
-        assert.deepEqual(await within(s, 300, connect(m)(`INCR ${a}`, 'WAIT 3 300')), [2, false]);
-      }
-    }));
+      }),
+  );
 
-  test(`${nodes} nodes: a home that is away counts when it has caught up`, () =>
+  longTest(`${nodes} nodes: a home that is away counts when it has caught up`, () =>
     play(nodes, async (s, connect) => {
       const { cluster } = s;
       const homes = cluster.homes('k');
@@ -92,10 +95,11 @@ for (const nodes of [3, 5]) {
           assert.ok(await cluster.ready(10_000));
           await s.sleep(1000);
         }
-    }));
+    }),
+  );
 }
 
-test('the least over all keys counts, and only their homes matter', () =>
+longTest('the least over all keys counts, and only their homes matter', () =>
   play(5, async (s, connect) => {
     const [at, dead] = s.cluster.machines;
     const [whole, short] = [keyWith(s, null, dead, at), keyWith(s, dead)];
@@ -112,9 +116,10 @@ test('the least over all keys counts, and only their homes matter', () =>
     assert.equal(await count(`MSET ${whole} 1 ${short} 1`), 1);
     assert.equal(await count(`BLPOP {${short}}l 0`), 1);
     assert.equal(await count(['EVAL', SET_UNNAMED, '1', whole, short]), 1);
-  }));
+  }),
+);
 
-test('homes that agree do not count while those that have the write are away', () =>
+longTest('homes that agree do not count while those that have the write are away', () =>
   play(5, async (s, connect) => {
     const { cluster } = s;
     const [first, ...rest] = cluster.homes('k');
@@ -132,7 +137,8 @@ test('homes that agree do not count while those that have the write are away', (
     assert.equal(await send('WAIT 1 3000'), 0);
     for (const m of [first, standIn]) cluster.resume(m);
     assert.equal(await send('WAIT 2 0'), 2);
-  }));
+  }),
+);
 
 test('what WAITAOF has counted outlasts a power cut of all nodes, and a full disk does not count', () =>
   play(3, async (s, connect) => {

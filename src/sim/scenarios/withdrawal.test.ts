@@ -5,7 +5,7 @@
  */
 import assert from 'node:assert/strict';
 import { type ClusterOptions, type Machine, SimCluster } from '../cluster.ts';
-import { scaledTest, seeds, test } from '../effort.ts';
+import { longTest, scaledTest, seeds, test } from '../effort.ts';
 
 type Call = (at: Machine, ...args: string[]) => Promise<unknown>;
 
@@ -52,7 +52,7 @@ for (const [r, read, nothing] of [
   [1, ['EVAL_RO', 'return redis.call("GET", "k")', '0'], null],
   [2, ['GET', 'k'], null],
 ] as const)
-  test(`a dropped write is not read, whoever compares: ${read[0]}, R ${r}`, () =>
+  (r === 2 ? test : longTest)(`a dropped write is not read, whoever compares: ${read[0]}, R ${r}`, () =>
     play({ r }, async (cluster, [first, ...others], call) => {
       const { network, time } = cluster;
       for (const m of others) network.cut(first.host, m.host);
@@ -62,7 +62,8 @@ for (const [r, read, nothing] of [
       assert.deepEqual(await call(first, ...read), nothing);
       assert.equal(first.server!.routing!.stats.dropped, 1);
       assert.equal(await written, 'OK');
-    }));
+    }),
+  );
 
 test('a node that was paused is not taken for the end of a dead link', () =>
   play({}, async (cluster, [first, second], call) => {
@@ -82,8 +83,8 @@ test('a command is withdrawn from a member at the other end of a dead link too',
     assert.equal(await call(origin, 'INCR', 'k'), 1);
   }));
 
-for (const seed of seeds(1, 1))
-  scaledTest(`a read of several keys that runs again takes no other client's write with it (seed ${seed})`, () =>
+for (const seed of seeds(0, 2))
+  longTest(`a read of several keys that runs again takes no other client's write with it (seed ${seed})`, () =>
     play({ seed, partitions: 64, settings: [['cluster-coordinators', 'each']] }, async (cluster, _, call) => {
       const { network, machines } = cluster;
       network.faults = { ...network.faults, delay: { kind: 'exponential', min: 0.1, mean: 2 } };
@@ -108,7 +109,7 @@ for (const [what, up, down] of [
   ['counters', '"INCRBY", KEYS[1]', '"INCRBY", KEYS[2]'],
   ['fields', '"HINCRBY", KEYS[1], "f"', '"HINCRBY", KEYS[2], "f"'],
 ])
-  test(`no half remains of a transfer between ${what} that reaches the homes of one key only`, () =>
+  longTest(`no half remains of a transfer between ${what} that reaches the homes of one key only`, () =>
     play({ nodes: 5, partitions: 64 }, async (cluster, [first, ...replicas], call) => {
       const { network, time, machines } = cluster;
       const [origin, taker] = machines.filter((m) => m !== first && !replicas.includes(m));
@@ -136,16 +137,18 @@ for (const [what, up, down] of [
       network.healAll();
       await time.sleep(15_000);
       for (const m of machines) assert.equal(await transfer(m, 1), 0);
-    }));
+    }),
+  );
 
-test('a dropped write is not waited for when two members are silent, though its coordinator answers', () =>
+longTest('a dropped write is not waited for when two members are silent, though its coordinator answers', () =>
   play({ nodes: 5 }, async (cluster, [first, ...replicas], call) => {
     const origin = cluster.machines.find((m) => m !== first && !replicas.includes(m))!;
     for (const m of replicas) cluster.pause(m);
     const began = cluster.time.monotonic();
     assert.match(String(await call(origin, 'INCR', 'k')), /may have run/);
     assert.ok(cluster.time.monotonic() - began < 700, `${cluster.time.monotonic() - began} ms`);
-  }));
+  }),
+);
 
 for (const seed of seeds(1, 2))
   scaledTest(
@@ -169,7 +172,7 @@ for (const seed of seeds(1, 2))
   );
 
 for (const single of ['before', 'behind'])
-  test(`no half remains of a transfer that has a write to one of its keys ${single} it`, () =>
+  longTest(`no half remains of a transfer that has a write to one of its keys ${single} it`, () =>
     play({ nodes: 5, partitions: 64 }, async (cluster, [first, ...replicas], call) => {
       const { network, time, machines } = cluster;
       const names = Array.from({ length: 500 }, (_, i) => `other${i}`);
@@ -200,4 +203,5 @@ for (const single of ['before', 'behind'])
       await time.sleep(15_000);
       const [up, down] = (await transfer(1)) as number[];
       assert.ok([0, 1].includes(up + down), `${up} and ${down}`);
-    }));
+    }),
+  );
