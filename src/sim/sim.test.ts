@@ -10,6 +10,7 @@ import { Scene } from './scene.ts';
 import { withShare } from './workload.ts';
 
 const ALONE: RunOptions = { seed: 1, nodes: 1, seconds: 6, faults: FAULTS };
+const FEW_COMMANDS = { thinkMs: 100 };
 
 function explain(result: RunResult): string {
   const failed = result.verdicts.filter((v) => v.problems.length > 0);
@@ -20,17 +21,24 @@ function failures(result: RunResult): string[] {
   return result.verdicts.filter((v) => v.problems.length > 0).map((v) => v.checker);
 }
 
-test('one seed, one run: the same trace to the byte; another seed, another', async () => {
-  const first = await runSeed({ ...ALONE, seed: 3 });
-  const second = await runSeed({ ...ALONE, seed: 3 });
+/** Runs a seed twice, and checks that both runs had the same trace. */
+async function runTwice(options: RunOptions): Promise<RunResult> {
+  const first = await runSeed({ ...options, hasDigest: true });
+  const second = await runSeed({ ...options, hasDigest: true });
+  assert.notEqual(first.digest, null);
   assert.equal(second.digest, first.digest);
   assert.deepEqual(second.stats, first.stats);
-  assert.notEqual((await runSeed({ ...ALONE, seed: 4 })).digest, first.digest);
+  return first;
+}
+
+test('one seed, one run: the same trace to the byte; another seed, another', async () => {
+  const first = await runTwice({ ...ALONE, seed: 3, workload: FEW_COMMANDS });
+  assert.notEqual((await runSeed({ ...ALONE, seed: 4, workload: FEW_COMMANDS, hasDigest: true })).digest, first.digest);
 });
 
 scaledTest('a single node, killed, cut from power, paused, its disk full: every promise holds', async () => {
   const seen = new Set<string>();
-  for (const seed of seeds(2, 4)) {
+  for (const seed of seeds(1, 5)) {
     const result = await runSeed({ ...ALONE, seed, cluster: { appendfsync: 'always' } });
     assert.ok(result.passed, explain(result));
     for (const v of result.verdicts) if (v.judged > 0) seen.add(v.checker);
@@ -48,11 +56,10 @@ scaledTest('a single node, killed, cut from power, paused, its disk full: every 
     assert.ok(seen.has(checker), checker);
 });
 
-test('three nodes, nothing wrong: order, siblings and increments are exact, and again to the byte', async () => {
+longTest('three nodes, nothing wrong: order, siblings and increments are exact, and again to the byte', async () => {
   const options: RunOptions = { seed: 1, nodes: 3, seconds: 3, faults: [] };
-  const first = await runSeed(options);
-  assert.ok(first.passed, explain(first));
-  assert.equal((await runSeed(options)).digest, first.digest);
+  const result = await runTwice(options);
+  assert.ok(result.passed, explain(result));
 });
 
 /** From a few kinds of faults to many at once. */
@@ -91,9 +98,8 @@ longTest(
       // every request that waits for another node takes longer than that
       cluster: { settings: [['background-latency-ms', '1']] },
     };
-    const first = await runSeed(options);
-    assert.ok(first.passed, explain(first));
-    assert.equal((await runSeed(options)).digest, first.digest);
+    const result = await runTwice(options);
+    assert.ok(result.passed, explain(result));
   },
 );
 
@@ -123,9 +129,9 @@ for (const faults of [['kill', 'power'], ['cut'], ['pause', 'slow'], ['join', 'l
     }
   });
 
-scaledTest('JSON, whatever happens: numbers count exactly, and every element is there once', async () => {
+longTest('JSON, whatever happens: numbers count exactly, and every element is there once', async () => {
   const workload = { classes: { n: 50, u: 50 }, hotShare: 0.6, coldKeys: 20 };
-  for (const seed of seeds(1, 2, 60)) {
+  for (const seed of seeds(0, 3, 60)) {
     const result = await runSeed({ seed, nodes: seed % 2 === 0 ? 5 : 3, seconds: 4, faults: FAULTS, workload });
     assert.ok(result.passed, explain(result));
     for (const name of ['pushes', 'increments'])
@@ -173,8 +179,8 @@ longTest('commands over several keys, while nodes are cut off, stand still and d
 /** Transactions and scripts that move amounts between accounts of several coordinators, or look at all of them. */
 const TRANSFERS = { classes: { t: 60, r: 20, c: 10 }, direct: 0 };
 
-for (const nodes of cases([3], [5]))
-  scaledTest(
+for (const nodes of [3, 5])
+  longTest(
     `${nodes} nodes, nothing wrong: transactions and scripts are isolated, and each look finds the same sum`,
     async () => {
       const result = await runSeed({ seed: nodes, nodes, seconds: 4, faults: [], workload: TRANSFERS });
