@@ -1,11 +1,14 @@
 // Temporary CAs and certificates, made by `openssl`.
 
-import { execFileSync, spawnSync } from 'node:child_process';
+import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
+import { needs } from './programs.ts';
 
 const NEW_KEY = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256'];
 
-export const hasOpenssl = () => spawnSync('openssl', ['version']).status === 0;
+/** The `skip` option of a test that makes certificates. */
+export const noOpenssl = needs('openssl');
+export const hasOpenssl = () => !noOpenssl;
 
 export class Certificates {
   private readonly directory: string;

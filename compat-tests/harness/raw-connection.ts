@@ -3,6 +3,7 @@
 
 import { connect, type Socket } from 'node:net';
 import { ReplyFramer } from './framer.ts';
+import { DEADLINE_MS } from './waiting.ts';
 
 /** Markers for missing replies in a transcript. */
 export const CLOSED = '<closed>';
@@ -34,28 +35,38 @@ export class RawConnection {
   private unreadable = false;
   // After a missing reply it is unknown which reply belongs to which command.
   private stuck = false;
+  private subscribed = false;
   private wake: (() => void) | undefined;
 
-  private constructor(private readonly socket: Socket) {
+  private constructor(
+    private readonly socket: Socket,
+    readonly timeoutMs: number,
+  ) {
     socket.setNoDelay(true);
     socket.on('data', (chunk: Buffer) => this.receive(chunk));
     socket.on('error', () => this.finish());
     socket.on('close', () => this.finish());
   }
 
-  static connect(host: string, port: number): Promise<RawConnection> {
+  /** @param timeoutMs how long to wait for a reply */
+  static connect(host: string, port: number, timeoutMs = DEADLINE_MS): Promise<RawConnection> {
     return new Promise((resolve, reject) => {
       const socket = connect({ host, port });
       socket.once('error', reject);
       socket.once('connect', () => {
         socket.removeListener('error', reject);
-        resolve(new RawConnection(socket));
+        resolve(new RawConnection(socket, timeoutMs));
       });
     });
   }
 
   get localPort(): number {
     return this.socket.localPort ?? 0;
+  }
+
+  /** True once it has subscribed in RESP3. Its messages then arrive as pushes, and not as replies. */
+  get hearsPushes(): boolean {
+    return this.subscribed;
   }
 
   write(bytes: Buffer): void {
@@ -69,7 +80,7 @@ export class RawConnection {
   }
 
   /** The next reply as latin1 text, or a marker when there is none. */
-  async next(timeoutMs = 3000): Promise<string> {
+  async next(timeoutMs = this.timeoutMs): Promise<string> {
     const deadline = Date.now() + timeoutMs;
     for (;;) {
       const reply = this.replies.shift();
@@ -93,22 +104,26 @@ export class RawConnection {
   }
 
   send(args: readonly Argument[]): Promise<string> {
-    const pushes = this.pushes.length;
+    const name = String(args[0]);
     this.write(encodeCommand(args));
-    return SUBSCRIBES.test(String(args[0])) ? this.nextOrPush(pushes) : this.next();
+    return SUBSCRIBES.test(name) ? this.nextOrPush(name.toLowerCase()) : this.next();
   }
 
   /** In RESP3 a push confirms a subscription, and no reply follows it. */
-  private async nextOrPush(pushes: number): Promise<string> {
-    while (this.replies.length === 0 && !this.closed && !this.stuck) {
-      if (this.pushes.length > pushes) {
-        this.stuck = true;
-        break;
-      }
-      await this.changed(3000);
-      if (this.replies.length === 0 && this.pushes.length === pushes) break;
-    }
-    return this.next(0);
+  private async nextOrPush(command: string): Promise<string> {
+    const earlier = this.pushes.length;
+    const isConfirmed = () => this.pushes.slice(earlier).some((push) => push.includes(`\r\n${command}\r\n`));
+    await this.until(() => this.replies.length > 0 || isConfirmed());
+    if (this.replies.length > 0 || !isConfirmed()) return this.next(0);
+    this.subscribed = true;
+    return NO_REPLY;
+  }
+
+  /** Waits until `isDone`, which is asked whenever bytes arrive. It gives up at the timeout, or if no more can come. */
+  async until(isDone: () => boolean): Promise<void> {
+    const deadline = Date.now() + this.timeoutMs;
+    while (!isDone() && !this.closed && !this.stuck && !this.unreadable && Date.now() < deadline)
+      await this.changed(deadline - Date.now());
   }
 
   close(): Promise<void> {

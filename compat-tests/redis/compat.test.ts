@@ -3,76 +3,70 @@
 // an ordinary test run notices a reply that differs from Redis's.
 
 import assert from 'node:assert/strict';
-import { after, before, describe } from 'node:test';
 import { cases, scaledTest, seeds, test } from '../../src/sim/effort.ts';
-import { noReference, startReference } from '../harness/reference.ts';
-import {
-  compareFamily,
-  type FamilyResult,
-  KeptList,
-  liveReference,
-  type Reference,
-} from '../harness/sequences/compare.ts';
+import type { Address } from '../harness/clients.ts';
+import { temporaryDirectory } from '../harness/directories.ts';
+import { noReference, startReference } from '../harness/releases.ts';
+import { shared } from '../harness/scope.ts';
+import { compareFamily, type FamilyResult, KeptList, liveReference } from '../harness/sequences/compare.ts';
 import { PROTOCOLS, type Protocol } from '../harness/sequences/play.ts';
 import { compareRandom, RANDOM_FAMILY } from '../harness/sequences/random.ts';
 import { NOT_RECORDED, recordedReference } from '../harness/sequences/recorded.ts';
 import { describeAll } from '../harness/sequences/report.ts';
-import { type RunningServer, startGramme } from '../harness/servers.ts';
+import { AS_REDIS_8, startNode } from '../harness/start.ts';
 import { FAMILIES } from './families/index.ts';
 import { KEPT_DIFFERENCES } from './kept-differences.ts';
 
 /** `npm test` plays these families in both protocols, and the others in RESP3, whose replies tell more of their types. */
-const ABOUT_PROTOCOLS = ['connection', 'protocol', 'pubsub', 'tracking'];
+const ABOUT_PROTOCOLS = ['pubsub', 'tracking'];
+/** These families have most of the steps, and are played in pipelines. `npm run compat` plays each step by itself. */
+const ABOUT_DATA = 'strings counters bits hashes lists sets zsets geo streams hyperloglogs sorting'.split(' ');
 // A failed test only shows the first differences; `npm run compat` shows all.
 const LONGEST_MESSAGE = 20_000;
 
-describe('replies are those of Redis', () => {
-  const kept = new KeptList(KEPT_DIFFERENCES);
-  let server: RunningServer;
-  let redis: RunningServer | undefined;
-  let reference: Reference;
+const kept = new KeptList(KEPT_DIFFERENCES);
+/** Some sequences compare the settings with Redis's, so these servers have no log file. */
+const DIRECTIVES = { save: '', logfile: undefined, 'cluster-partitions': 4, ...AS_REDIS_8 };
+const inMemory = shared((scope) => startNode(scope, { directives: DIRECTIVES }));
+const onDisk = shared((scope) =>
+  startNode(scope, { directives: { ...DIRECTIVES, engine: 'sqlite', dir: temporaryDirectory(scope) } }),
+);
+const redis = shared((scope) => startReference(scope));
+const recorded = recordedReference();
+/** `npm test` compares a server in memory with recorded replies. The other runs use files, and ask a real Redis. */
+const isThorough = cases([false], [true]).includes(true);
 
-  before(async () => {
-    server = await startGramme();
-    redis = noReference ? undefined : await startReference();
-    reference = redis ? liveReference(redis) : recordedReference();
-  });
+function check(result: FamilyResult): void {
+  assert.ok(result.sequences > 0, 'nothing was played');
+  const told = describeAll([result]).slice(0, LONGEST_MESSAGE);
+  assert.equal(result.different, 0, `${result.different} steps differ\n\n${told}`);
+}
 
-  after(async () => {
-    await server?.stop();
-    await redis?.stop();
-  });
-
-  function check(result: FamilyResult): void {
-    assert.ok(result.sequences > 0, 'nothing was played');
-    const told = describeAll([result]).slice(0, LONGEST_MESSAGE);
-    assert.equal(result.different, 0, `${result.different} steps differ\n\n${told}`);
+for (const family of FAMILIES) {
+  for (const protocol of ABOUT_PROTOCOLS.includes(family.name) ? cases(PROTOCOLS, []) : cases<Protocol>([3], [2])) {
+    scaledTest(`replies are those of Redis: ${family.name} in RESP${protocol}`, async () => {
+      const targetOf = ({ host, port }: Address) => ({ host, port, isPipelined: ABOUT_DATA.includes(family.name) });
+      const reference = isThorough && !noReference ? liveReference(targetOf(await redis())) : recorded;
+      // The family `server` saves its data.
+      const gramme = isThorough || family.name === 'server' ? onDisk : inMemory;
+      check(await compareFamily(family, protocol, targetOf(await gramme()), reference, kept));
+    });
   }
+}
 
-  for (const family of FAMILIES) {
-    for (const protocol of ABOUT_PROTOCOLS.includes(family.name) ? cases(PROTOCOLS, []) : cases<Protocol>([3], [2])) {
-      scaledTest(`${family.name} in RESP${protocol}`, async () => {
-        check(await compareFamily(family, protocol, server, reference, kept));
-      });
-    }
-  }
-
-  for (const protocol of PROTOCOLS) {
-    scaledTest(
-      `${RANDOM_FAMILY} sequences in RESP${protocol}`,
-      {
-        skip: noReference,
-      },
-      async () => {
-        const own = seeds(5, 35).map((seed) => 1000 * protocol + seed - 1);
-        check(await compareRandom(own, { server, reference: redis!, protocol }, kept, { shrink: true }));
-      },
-    );
-  }
-});
+for (const protocol of PROTOCOLS) {
+  scaledTest(
+    `replies are those of Redis: ${RANDOM_FAMILY} sequences in RESP${protocol}`,
+    { skip: noReference },
+    async () => {
+      const own = seeds(2, 38).map((seed) => 1000 * protocol + seed - 1);
+      const pair = { server: await onDisk(), reference: await redis(), protocol };
+      check(await compareRandom(own, pair, kept, { shrink: true }));
+    },
+  );
+}
 
 test('every sequence has recorded replies, for machines without the reference', async () => {
-  const recorded = recordedReference();
   const missing: string[] = [];
   for (const { name, sequences } of FAMILIES)
     for (const sequence of sequences)

@@ -2,13 +2,14 @@
 // Redis's. `npm run compat -- --help` lists the options.
 
 import { parseArgs } from 'node:util';
-import { noReference, REFERENCE_RELEASE, startReference } from '../harness/reference.ts';
+import { noReference, REFERENCE_RELEASE, startReference } from '../harness/releases.ts';
+import { ManualScope } from '../harness/scope.ts';
 import { compareFamily, type FamilyResult, KeptList, liveReference } from '../harness/sequences/compare.ts';
-import { PROTOCOLS } from '../harness/sequences/play.ts';
+import { PROTOCOLS, type Target } from '../harness/sequences/play.ts';
 import { compareRandom, RANDOM_FAMILY } from '../harness/sequences/random.ts';
 import { record, recordedReference } from '../harness/sequences/recorded.ts';
 import { describeAll, describeUnused, table } from '../harness/sequences/report.ts';
-import { type Address, type RunningServer, startGramme } from '../harness/servers.ts';
+import { AS_REDIS_8, startNode } from '../harness/start.ts';
 import { FAMILIES } from './families/index.ts';
 import { KEPT_DIFFERENCES } from './kept-differences.ts';
 
@@ -38,12 +39,14 @@ const { values: options } = parseArgs({
   },
 });
 
-const started: RunningServer[] = [];
+/** A server that is named by `--port` may never answer some commands, so each reply is awaited only this long, in ms. */
+const FOREIGN_TIMEOUT_MS = 3000;
 
-async function remembered(starting: Promise<RunningServer>): Promise<RunningServer> {
-  const server = await starting;
-  started.push(server);
-  return server;
+const scope = new ManualScope();
+
+async function startRedis(password?: string): Promise<Target> {
+  const { host, port } = await startReference(scope, { directives: { requirepass: password } });
+  return { host, port, password };
 }
 
 function chosenFamilies(): Set<string> {
@@ -55,7 +58,7 @@ function chosenFamilies(): Set<string> {
 }
 
 async function recordAll(chosen: Set<string>): Promise<number> {
-  const redis = await remembered(startReference());
+  const redis = await startRedis();
   const unstable: string[] = [];
   for (const family of FAMILIES) {
     if (!chosen.has(family.name)) continue;
@@ -67,11 +70,11 @@ async function recordAll(chosen: Set<string>): Promise<number> {
 }
 
 async function compareAll(chosen: Set<string>): Promise<number> {
-  const target: Address =
+  const target: Target =
     options.port === undefined
-      ? await remembered(startGramme())
-      : { host: options.host, port: Number(options.port), password: options.password };
-  const redis = noReference ? undefined : await remembered(startReference({ password: options.password }));
+      ? await startNode(scope, { mode: 'process', directives: { save: '', ...AS_REDIS_8 } })
+      : { host: options.host, port: Number(options.port), password: options.password, timeoutMs: FOREIGN_TIMEOUT_MS };
+  const redis = noReference ? undefined : await startRedis(options.password);
   const reference = redis ? liveReference(redis) : recordedReference();
   const kept = new KeptList(KEPT_DIFFERENCES);
   const results: FamilyResult[] = [];
@@ -112,10 +115,8 @@ async function main(): Promise<number> {
   try {
     return options.record ? await recordAll(chosen) : await compareAll(chosen);
   } finally {
-    await Promise.all(started.map((server) => server.stop()));
+    await scope.end();
   }
 }
 
-process.once('SIGINT', () => process.exit(130));
-process.once('SIGTERM', () => process.exit(143));
 process.exitCode = await main();

@@ -2,20 +2,23 @@
 /** Hash fields with deadlines, and their commands. The expected replies are those of Redis 7.4 and 8.0. */
 
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
-import { Redis } from 'ioredis';
-import { startCluster } from '../../src/index.ts';
-import { until } from '../../src/sim/world/until.ts';
-import { type ExpectedSequences, testExpected } from '../harness/sequences/expected.ts';
+import { longTest, scaledTest } from '../../src/sim/effort.ts';
+import { type ExpectedSequences, expectedTests } from '../harness/sequences/expected.ts';
+import { startNodes } from '../harness/start.ts';
+import { eventually, sleep } from '../harness/waiting.ts';
 import { words } from '../harness/words.ts';
 
 const WRONG_TYPE = '-WRONGTYPE Operation against a key holding the wrong kind of value';
 const MISPLACED = '-ERR Mandatory argument FIELDS is missing or not at the right position';
 const MISCOUNTED = '-ERR The `numfields` parameter must match the number of arguments';
-const near = (ms: number) => (reply: unknown) => {
-  const [n] = reply as number[];
-  return n > ms - 2000 && n <= ms;
-};
+/** Checks TTLs, of which a positive one may have lost up to a fifth since it was set. */
+const ttls =
+  (...expected: number[]) =>
+  (reply: unknown) => {
+    const found = [reply].flat() as number[];
+    const isNear = (n: number, i: number) => (n < 0 ? found[i] === n : found[i] <= n && found[i] > 0.8 * n);
+    return found.length === expected.length && expected.every(isNear);
+  };
 const seconds = (ms: number) => String(Math.floor(ms / 1000));
 const FUTURE = Date.now() + 1_000_000;
 
@@ -34,10 +37,10 @@ const SEQUENCES: ExpectedSequences = {
   HEXPIRE: [
     ['HSET h a 1 b 2 c 3', 3],
     ['HEXPIRE h 100 FIELDS 3 a b x', [1, 1, -2]],
-    ['HTTL h FIELDS 4 a b c x', [100, 100, -1, -2]],
-    ['HPTTL h FIELDS 1 a', near(100_000)],
+    ['HTTL h FIELDS 4 a b c x', ttls(100, 100, -1, -2)],
+    ['HPTTL h FIELDS 1 a', ttls(100_000)],
     ['HPEXPIRE h 50000 FIELDS 1 a', [1]],
-    ['HTTL h FIELDS 1 a', [50]],
+    ['HTTL h FIELDS 1 a', ttls(50)],
     [`HPEXPIREAT h ${FUTURE} FIELDS 1 a`, [1]],
     ['HPEXPIRETIME h FIELDS 2 a c', [FUTURE, -1]],
     [`HEXPIREAT h ${seconds(FUTURE)} FIELDS 1 a`, [1]],
@@ -58,7 +61,7 @@ const SEQUENCES: ExpectedSequences = {
     ['HEXPIRE h 50 gt FIELDS 1 a', [0]],
     ['HEXPIRE h 200 GT FIELDS 1 a', [1]],
     ['HEXPIRE h 300 XX FIELDS 1 a', [1]],
-    ['HTTL h FIELDS 2 a b', [300, 100]],
+    ['HTTL h FIELDS 2 a b', ttls(300, 100)],
     ['HEXPIRE h 10 NX FIELDS 2 a a', [0, 0]],
   ],
   'a time that has passed': [
@@ -101,12 +104,12 @@ const SEQUENCES: ExpectedSequences = {
     ['HSET h a 5', 0],
     ['HINCRBY h b 5', 7],
     ['HINCRBYFLOAT h c 0.5', '3.5'],
-    ['HTTL h FIELDS 3 a b c', [-1, 100, 100]],
+    ['HTTL h FIELDS 3 a b c', ttls(-1, 100, 100)],
     ['HDEL h b', 1],
     ['HINCRBY h b 1', 1],
     ['HTTL h FIELDS 1 b', [-1]],
     ['HSETNX h c 1', 0],
-    ['HTTL h FIELDS 1 c', [100]],
+    ['HTTL h FIELDS 1 c', ttls(100)],
     ['HMSET h c 1', 'OK'],
     ['HTTL h FIELDS 1 c', [-1]],
   ],
@@ -135,7 +138,7 @@ const SEQUENCES: ExpectedSequences = {
   'the last field takes the key with it': [
     ['HSET h a 1 b 2', 2],
     ['EXPIRE h 1000', 1],
-    ['TTL h', 1000],
+    ['TTL h', ttls(1000)],
     ['HPEXPIRE h 40 FIELDS 1 a', [1]],
     ['HPEXPIRE h 60 FIELDS 1 b', [1]],
     ['PAUSE 80', null],
@@ -172,9 +175,9 @@ const SEQUENCES: ExpectedSequences = {
     ['PAUSE 80', null],
     ['SORT l BY w*->f GET w*->f', [null, '4']],
     ['HGETALL copy', ['g', '1']],
-    ['HTTL copy FIELDS 2 f g', [-2, 100]],
+    ['HTTL copy FIELDS 2 f g', ttls(-2, 100)],
     ['RENAME copy other', 'OK'],
-    ['HTTL other FIELDS 1 g', [100]],
+    ['HTTL other FIELDS 1 g', ttls(100)],
   ],
   'DUMP and RESTORE': [
     [`RESTORE small 0 "${SMALL}"`, 'OK'],
@@ -198,9 +201,9 @@ const SEQUENCES: ExpectedSequences = {
     ['HSET h a 1 b 2', 2],
     ['HGETEX h FIELDS 2 a x', ['1', null]],
     ['HGETEX h EX 100 FIELDS 2 a x', ['1', null]],
-    ['HTTL h FIELDS 2 a b', [100, -1]],
+    ['HTTL h FIELDS 2 a b', ttls(100, -1)],
     ['HGETEX h FIELDS 1 a', ['1']],
-    ['HTTL h FIELDS 1 a', [100]],
+    ['HTTL h FIELDS 1 a', ttls(100)],
     ['HGETEX h FIELDS 1 a PERSIST', ['1']],
     ['HTTL h FIELDS 1 a', [-1]],
     ['HGETEX h PXAT 1 FIELDS 1 a', ['1']],
@@ -229,10 +232,10 @@ const SEQUENCES: ExpectedSequences = {
   HSETEX: [
     ['HSETEX h EX 100 FIELDS 2 a 1 b 2', 1],
     ['HGETALL h', ['a', '1', 'b', '2']],
-    ['HTTL h FIELDS 2 a b', [100, 100]],
+    ['HTTL h FIELDS 2 a b', ttls(100, 100)],
     ['HSETEX h KEEPTTL FIELDS 1 a 3', 1],
     ['HSETEX h FIELDS 1 b 4', 1],
-    ['HTTL h FIELDS 2 a b', [100, -1]],
+    ['HTTL h FIELDS 2 a b', ttls(100, -1)],
     ['HSETEX h FNX FIELDS 2 a 0 c 0', 0],
     ['HSETEX h FXX FIELDS 2 a 0 c 0', 0],
     ['HSETEX h FIELDS 1 c 5 FNX PX 90000', 1],
@@ -249,44 +252,48 @@ const SEQUENCES: ExpectedSequences = {
   ],
 };
 
-testExpected(SEQUENCES);
+for (const [name, body] of expectedTests(SEQUENCES)) scaledTest(name, body);
 
-test('a value and a deadline that were written on two sides of a cut are merged, until the field expires', async (t) => {
-  const cluster = await startCluster(3, { 'expire-settle': 1 });
-  const nodes = cluster.nodes.map((node) => new Redis(node.url, { retryStrategy: () => 20 }));
-  t.after(async () => {
-    for (const redis of nodes) redis.disconnect();
-    await cluster.stop();
-  });
-  const [left, right] = nodes;
-  await left.hset('h', 'value', 'old', 'kept', '1', 'other', '1');
-  await left.hset('gone', 'f', '1');
-  await cluster.settled();
-  cluster.cut([0], [1, 2]);
-  await Promise.all([
-    left.hset('h', 'value', 'new'),
-    left.call('HPEXPIRE', 'gone', '2500', 'FIELDS', '1', 'f'),
-    right.call('HPEXPIRE', 'h', '2500', 'FIELDS', '2', 'value', 'other'),
-    right.call('HEXPIRE', 'h', '1000', 'FIELDS', '1', 'kept'),
-  ]);
-  cluster.heal();
-  await cluster.settled();
-  for (const redis of nodes) {
-    assert.deepEqual(await redis.hgetall('h'), { value: 'new', kept: '1', other: '1' });
-    const left = (await redis.call('HPTTL', 'h', 'FIELDS', '3', 'value', 'kept', 'other')) as number[];
-    assert.ok(left[0] > 0 && left[0] <= 2500 && left[1] > 900_000 && left[2] === left[0], String(left));
-  }
-  await new Promise((resolve) => setTimeout(resolve, 2600));
-  for (const redis of nodes) {
-    assert.deepEqual(await redis.hgetall('h'), { kept: '1' });
-    assert.equal(await redis.exists('gone'), 0);
-  }
-  // each field is removed exactly once
-  const countAt = async (redis: Redis) => Number(/expired_subkeys:(\d+)/.exec(await redis.info('stats'))![1]);
-  const removed = async () => (await Promise.all(nodes.map(countAt))).reduce((sum, n) => sum + n);
-  await until('the fields are removed', async () => (await removed()) >= 3);
-  await cluster.settled();
-  // each by the coordinator of its key
-  assert.equal(await removed(), 3);
-  assert.equal(await left.dbsize(), 1);
-});
+longTest(
+  'a value and a deadline that were written on two sides of a cut are merged, and each field expires once',
+  async (t) => {
+    const cluster = await startNodes(t, { count: 3, directives: { 'expire-settle': 1 } });
+    const [left, right] = cluster.nodes;
+    await left.call('HSET', 'h', 'value', 'old', 'kept', '1', 'other', '1');
+    await left.call('HSET', 'gone', 'f', '1');
+    await cluster.converged();
+    await cluster.cut([left]);
+    await cluster.settled();
+    await Promise.all([
+      left.call('HSET', 'h', 'value', 'new'),
+      left.call('HEXPIRE', 'gone', '1000', 'FIELDS', '1', 'f'),
+      right.call('HEXPIRE', 'h', '1000', 'FIELDS', '2', 'value', 'other'),
+      right.call('HEXPIRE', 'h', '9000', 'FIELDS', '1', 'kept'),
+    ]);
+    await cluster.heal();
+    await cluster.converged();
+    const clients = await Promise.all(cluster.nodes.map((node) => node.connect()));
+    for (const redis of clients) {
+      assert.deepEqual(await redis.hgetall('h'), { value: 'new', kept: '1', other: '1' });
+      const found = (await redis.call('HPTTL', 'h', 'FIELDS', '3', 'value', 'kept', 'other')) as number[];
+      assert.ok(ttls(1e6, 9e6, 1e6)(found) && found[2] === found[0], String(found));
+    }
+    // XX shortens only deadlines that the merge has kept.
+    assert.deepEqual(await left.call('HPEXPIRE', 'h', '50', 'XX', 'FIELDS', '2', 'value', 'other'), [1, 1]);
+    assert.deepEqual(await right.call('HPEXPIRE', 'gone', '50', 'XX', 'FIELDS', '1', 'f'), [1]);
+    await sleep(100);
+    for (const redis of clients) {
+      assert.deepEqual(await redis.hgetall('h'), { kept: '1' });
+      assert.equal(await redis.exists('gone'), 0);
+    }
+    // Each field is removed exactly once, by the coordinator of its key.
+    const removed = async () => {
+      const stats = await Promise.all(cluster.nodes.map((node) => node.info('stats')));
+      return stats.reduce((sum, fields) => sum + Number(fields.get('expired_subkeys')), 0);
+    };
+    await eventually(async () => assert.ok((await removed()) >= 3, 'the fields are not removed'));
+    await cluster.converged();
+    assert.equal(await removed(), 3);
+    assert.equal(await left.call('DBSIZE'), 1);
+  },
+);

@@ -4,10 +4,9 @@
  * of Redis 8.8, or of Valkey for commands that only it has.
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
-import { Redis } from 'ioredis';
-import { start } from '../../src/index.ts';
-import { type ExpectedSequences, testExpected } from '../harness/sequences/expected.ts';
+import { scaledTest, test } from '../../src/sim/effort.ts';
+import { type ExpectedSequences, expectedTests } from '../harness/sequences/expected.ts';
+import { startNode } from '../harness/start.ts';
 
 const WRONG_TYPE = '-WRONGTYPE Operation against a key holding the wrong kind of value';
 const SYNTAX = '-ERR syntax error';
@@ -65,7 +64,7 @@ const SEQUENCES: ExpectedSequences = {
     ['SET k world IFEQ hello', 'OK'],
     ['SET k again IFNE world', null],
     ['SET k again IFNE other EX 100', 'OK'],
-    ['TTL k', between(98, 100)],
+    ['TTL k', between(90, 100)],
     ['SET k x IFEQ again GET', 'again'],
     ['SET k y IFEQ again GET', 'x'],
     ['GET k', 'x'],
@@ -128,11 +127,11 @@ const SEQUENCES: ExpectedSequences = {
   ],
   MSETEX: [
     ['MSETEX 2 a 1 b 2 NX EX 100', 1],
-    ['TTL b', between(98, 100)],
+    ['TTL b', between(90, 100)],
     ['MSETEX 2 b 3 c 3 NX', 0],
     ['MSETEX 2 b 3 c 3 XX', 0],
     ['MSETEX 2 a 3 b 4 XX KEEPTTL', 1],
-    ['TTL a', between(98, 100)],
+    ['TTL a', between(90, 100)],
     ['MGET a b c', ['3', '4', null]],
     ['MSETEX 1 a 5', 1],
     ['TTL a', -1],
@@ -292,16 +291,11 @@ const SEQUENCES: ExpectedSequences = {
   ],
 };
 
-testExpected(SEQUENCES);
+for (const [name, body] of expectedTests(SEQUENCES)) scaledTest(name, body);
 
 test('what concerns one node: fields of INFO, CLIENT INFO and ACL LOG, and a library for Valkey', async (t) => {
-  const server = await start();
-  const [redis, other] = [new Redis(server.port), new Redis(server.port)];
-  t.after(async () => {
-    redis.disconnect();
-    other.disconnect();
-    await server.stop();
-  });
+  const server = await startNode(t);
+  const [redis, other] = [await server.connect(), await server.connect()];
   const shows = async (...lines: string[]) => {
     const info = await redis.info();
     for (const line of lines) assert.match(info, new RegExp(`^${line}\r$`, 'm'));

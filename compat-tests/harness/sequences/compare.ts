@@ -1,8 +1,7 @@
 // Plays families against the server under test, and compares the transcripts with those of the reference.
 
 import type { KeptDifference } from '../../redis/kept-differences.ts';
-import type { Address } from '../servers.ts';
-import { type Protocol, play } from './play.ts';
+import { type Protocol, play, type Target } from './play.ts';
 import type { Family, Sequence } from './sequence.ts';
 
 /** Where the expected replies come from: a live Redis or the recorded ones. */
@@ -39,7 +38,7 @@ export interface FamilyResult {
   differences: Difference[];
 }
 
-export function liveReference(server: Address): Reference {
+export function liveReference(server: Target): Reference {
   return { name: 'redis-server', transcript: (_family, sequence, protocol) => play(server, sequence, protocol) };
 }
 
@@ -126,7 +125,7 @@ export function count(result: FamilyResult, steps: number, differences: Differen
 export async function compareFamily(
   family: Family,
   protocol: Protocol,
-  server: Address,
+  server: Target,
   reference: Reference,
   kept: KeptList,
 ): Promise<FamilyResult> {

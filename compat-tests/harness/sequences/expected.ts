@@ -2,10 +2,14 @@
 // turn, which those of the families are not.
 
 import assert from 'node:assert/strict';
-import { after, before, describe, test } from 'node:test';
-import { type RunningCluster, type RunningServer, start, startCluster } from '../../../src/index.ts';
+import type { TestContext } from 'node:test';
+import { cases } from '../../../src/sim/effort.ts';
+import { HOST } from '../clients.ts';
 import { type Argument, RawConnection } from '../raw-connection.ts';
 import { isAggregate, parseReply, type Reply } from '../reply.ts';
+import { shared } from '../scope.ts';
+import { sharedNodes, startNode } from '../start.ts';
+import { sleep } from '../waiting.ts';
 import { words } from '../words.ts';
 
 /**
@@ -26,24 +30,28 @@ export function plain(reply: Reply): unknown {
 
 type Send = (args: readonly Argument[]) => Promise<unknown>;
 
-async function sender(port: number): Promise<[Send, RawConnection]> {
-  const connection = await RawConnection.connect('127.0.0.1', port);
-  return [async (args) => plain(parseReply(await connection.send(args))), connection];
+async function sender(t: TestContext, port: number): Promise<Send> {
+  const connection = await RawConnection.connect(HOST, port);
+  t.after(() => connection.close());
+  return async (args) => plain(parseReply(await connection.send(args)));
 }
 
 /** Commands that are not allowed in transactions or scripts. */
 const ALONE = /^(MULTI|EXEC|EVAL|PAUSE|CLIENT|HELLO|WAITAOF)/;
 
-const WAYS: Readonly<Record<string, (send: Send) => Send>> = {
-  'as they are': (send) => send,
-  'in transactions': (send) => async (args) => {
+const inTransaction =
+  (send: Send): Send =>
+  async (args) => {
     assert.equal(await send(['MULTI']), 'OK');
     const queued = await send(args);
     const replies = (await send(['EXEC'])) as unknown[] | string;
     return queued === 'QUEUED' ? (replies as unknown[])[0] : queued;
-  },
-  'from a script': (send) => (args) => send(['EVAL', 'return redis.pcall(unpack(ARGV))', '0', ...args]),
-};
+  };
+
+const fromScript =
+  (send: Send): Send =>
+  (args) =>
+    send(['EVAL', 'return redis.pcall(unpack(ARGV))', '0', ...args]);
 
 /** A step that waits, in ms. */
 const PAUSE = /^PAUSE (\d+)$/;
@@ -53,7 +61,7 @@ async function play(sequence: ExpectedSequences[string], send: Send, way: Send):
   for (const [line, expected] of sequence) {
     const ms = PAUSE.exec(line)?.[1];
     if (ms !== undefined) {
-      await new Promise((resolve) => setTimeout(resolve, Number(ms)));
+      await sleep(Number(ms));
       continue;
     }
     const reply = await (ALONE.test(line) ? send : way)(words(line));
@@ -67,45 +75,34 @@ async function play(sequence: ExpectedSequences[string], send: Send, way: Send):
  */
 export const REFERENCE = Number(process.env['NEWER_REDIS'] ?? 0);
 
-/** Defines tests that play all sequences in every way. */
-export function testExpected(sequences: ExpectedSequences): void {
-  if (REFERENCE > 0) {
-    for (const [name, sequence] of Object.entries(sequences))
-      test(name, async () => {
-        const [send, connection] = await sender(REFERENCE);
-        await play(sequence, send, send);
-        connection.close();
-      });
-    return;
-  }
-  let server: RunningServer;
-  let cluster: RunningCluster;
-  before(async () => {
-    [server, cluster] = await Promise.all([start(), startCluster(3)]);
-  });
-  after(async () => {
-    await Promise.all([server?.stop(), cluster?.stop()]);
-  });
-  for (const [way, wrap] of Object.entries(WAYS)) {
-    describe(way, () => {
-      for (const [name, sequence] of Object.entries(sequences))
-        test(name, async () => {
-          const [send, connection] = await sender(server.port);
-          await play(sequence, send, wrap(send));
-          connection.close();
-        });
-    });
-  }
-  describe('over three nodes', () => {
-    for (const [name, sequence] of Object.entries(sequences))
-      test(name, async () => {
-        const all = await Promise.all(cluster.nodes.map(({ port }) => sender(port)));
-        let n = 0;
-        const send: Send = (args) => all[n++ % all.length][0](args);
-        const first = all[0][0];
-        // commands about the connection itself stay on the same one
-        await play(sequence, first, send);
-        for (const [, connection] of all) connection.close();
-      });
-  });
+/** Opens the connections of a test. The first result is for commands about the connection itself, which need the same one. */
+type Way = (t: TestContext) => Promise<[own: Send, send: Send]>;
+
+/** Returns the tests that play all sequences in every way, for `scaledTest`. Call it at the top of the file. */
+export function expectedTests(sequences: ExpectedSequences): [name: string, body: (t: TestContext) => Promise<void>][] {
+  const one = shared((scope) => startNode(scope));
+  const three = sharedNodes({ count: 3 });
+  const onOneNode =
+    (wrap: (send: Send) => Send): Way =>
+    async (t) => {
+      const send = await sender(t, REFERENCE || (await one()).port);
+      return [send, wrap(send)];
+    };
+  const inTurn: Way = async (t) => {
+    const all = await Promise.all((await three()).ports.map((port) => sender(t, port)));
+    let n = 0;
+    return [all[0], (args) => all[n++ % all.length](args)];
+  };
+  const variants: [string, Way][] = [
+    ['in transactions', onOneNode(inTransaction)],
+    ['from a script', onOneNode(fromScript)],
+    ['over three nodes', inTurn],
+  ];
+  const ways = cases<[string, Way]>([['as they are', onOneNode((send) => send)]], REFERENCE > 0 ? [] : variants);
+  return ways.flatMap(([how, way]) =>
+    Object.entries(sequences).map(([name, sequence]): [string, (t: TestContext) => Promise<void>] => [
+      `${name}: ${how}`,
+      async (t) => play(sequence, ...(await way(t))),
+    ]),
+  );
 }

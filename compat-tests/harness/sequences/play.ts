@@ -1,21 +1,29 @@
 // Plays a sequence against one server and returns what came back, one text per step.
 
-import { type Argument, RawConnection } from '../raw-connection.ts';
-import type { Address } from '../servers.ts';
-import type { Saved, Sequence } from './sequence.ts';
+import type { Address } from '../clients.ts';
+import { type Argument, encodeCommand, RawConnection } from '../raw-connection.ts';
+import { normalised } from './normalise.ts';
+import type { Saved, Sequence, Step } from './sequence.ts';
 
 export type Protocol = 2 | 3;
 export const PROTOCOLS: readonly Protocol[] = [2, 3];
 
-export async function open(server: Address, protocol: Protocol): Promise<RawConnection> {
-  const connection = await RawConnection.connect(server.host, server.port);
+export interface Target extends Address {
+  /** How long to wait for a reply, in ms. The default is the generous timeout of all tests. */
+  timeoutMs?: number;
+  /** Sends plain steps in pipelines, which is cheaper. It suits only commands on data, and not those on connections. */
+  isPipelined?: boolean;
+}
+
+export async function open(server: Target, protocol: Protocol): Promise<RawConnection> {
+  const connection = await RawConnection.connect(server.host, server.port, server.timeoutMs);
   if (server.password !== undefined) await connection.send(['AUTH', server.password]);
   if (protocol === 3) await connection.send(['HELLO', '3']);
   return connection;
 }
 
 /** Empties the server. Throws if it does not answer, as all later replies would be meaningless. */
-export async function emptied(server: Address): Promise<void> {
+export async function emptied(server: Target): Promise<void> {
   const connection = await open(server, 2);
   const commands: Argument[][] = [['FLUSHALL']];
   for (const command of commands) {
@@ -28,19 +36,31 @@ export async function emptied(server: Address): Promise<void> {
   await connection.close();
 }
 
-export async function play(server: Address, sequence: Sequence, protocol: Protocol): Promise<string[]> {
+/** The plain steps from `first` on that have the same connection. */
+function plainRun(steps: readonly Step[], first: number): NonNullable<Step['plain']>[] {
+  const rest = steps.slice(first);
+  const end = rest.findIndex(({ plain, connection }) => plain === undefined || connection !== rest[0].connection);
+  return rest.slice(0, end === -1 ? undefined : end).map(({ plain }) => plain!);
+}
+
+export async function play(server: Target, sequence: Sequence, protocol: Protocol): Promise<string[]> {
   const connections = new Map<string, RawConnection>();
   const saved: Saved = new Map();
   const transcript: string[] = [];
   try {
     await emptied(server);
-    for (const step of sequence.steps) {
+    while (transcript.length < sequence.steps.length) {
+      const step = sequence.steps[transcript.length];
       let connection = connections.get(step.connection);
       if (!connection) {
         connection = await open(server, protocol);
         connections.set(step.connection, connection);
       }
-      transcript.push(await step.run(connection, saved));
+      if (server.isPipelined && step.plain !== undefined) {
+        const run = plainRun(sequence.steps, transcript.length);
+        connection.write(Buffer.concat(run.map(({ args }) => encodeCommand(args))));
+        for (const { normalise } of run) transcript.push(normalised(await connection.next(), normalise));
+      } else transcript.push(await step.run(connection, saved));
     }
   } catch (error) {
     const reason = error instanceof Error ? error.message : String(error);

@@ -2,9 +2,8 @@
 // reduced to the few steps that are needed to see the difference.
 
 import { Prng } from '../prng.ts';
-import type { Address } from '../servers.ts';
 import { count, type Difference, differencesOf, emptyResult, type FamilyResult, type KeptList } from './compare.ts';
-import { type Protocol, play } from './play.ts';
+import { type Protocol, play, type Target } from './play.ts';
 import { printable } from './pretty.ts';
 import { drawCommand, normaliserFor } from './random-commands.ts';
 import { type Sequence, type Step, scanned, step } from './sequence.ts';
@@ -30,8 +29,8 @@ function asSequence(seed: number, commands: readonly Buffer[][]): Sequence {
 }
 
 interface Pair {
-  server: Address;
-  reference: Address;
+  server: Target;
+  reference: Target;
   protocol: Protocol;
 }
 

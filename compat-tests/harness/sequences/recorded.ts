@@ -3,9 +3,8 @@
 
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
-import type { Address } from '../servers.ts';
 import type { Reference } from './compare.ts';
-import { type Protocol, play } from './play.ts';
+import { type Protocol, play, type Target } from './play.ts';
 import type { Family } from './sequence.ts';
 
 interface Recording {
@@ -45,7 +44,7 @@ export function recordedReference(): Reference {
  * Plays a family twice and records it. Returns steps whose replies differ between the two runs: these lack a
  * normaliser.
  */
-export async function record(family: Family, protocol: Protocol, server: Address, version: string): Promise<string[]> {
+export async function record(family: Family, protocol: Protocol, server: Target, version: string): Promise<string[]> {
   const unstable: string[] = [];
   const lines: string[] = [];
   for (const sequence of family.sequences) {

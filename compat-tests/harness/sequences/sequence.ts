@@ -3,6 +3,7 @@
 
 import { type Argument, CLOSED, encodeCommand, type RawConnection } from '../raw-connection.ts';
 import { array, parseReply, textOf, writeReply } from '../reply.ts';
+import { DEADLINE_MS, sleep } from '../waiting.ts';
 import { words } from '../words.ts';
 import { type Normaliser, normalised } from './normalise.ts';
 import { printable } from './pretty.ts';
@@ -14,6 +15,8 @@ export interface Step {
   label: string;
   connection: string;
   run(connection: RawConnection, saved: Saved): Promise<string>;
+  /** Set if the step is a fixed command with one reply, which can be sent in a pipeline. */
+  plain?: { args: readonly Argument[]; normalise?: Normaliser };
 }
 
 /** A command line, an argument array, or a step made by one of the functions below. */
@@ -32,6 +35,8 @@ export interface Family {
 }
 
 export const MAIN = 'main';
+/** The pause between two attempts of `polled`, in ms. */
+const POLL_MS = 5;
 
 function argumentsOf(command: string | readonly Argument[]): readonly Argument[] {
   return typeof command === 'string' ? words(command) : command;
@@ -44,6 +49,7 @@ export function step(command: string | readonly Argument[], normalise?: Normalis
     label: printable(args),
     connection: MAIN,
     run: async (connection) => normalised(await connection.send(args), normalise),
+    plain: { args, normalise },
   };
 }
 
@@ -121,20 +127,21 @@ export function silent(command: string | readonly Argument[]): Step {
   };
 }
 
-/** Waits for `count` more replies without sending anything. */
+/** Waits for `count` more replies without sending anything. A subscriber in RESP3 gets none, so it does not wait. */
 export function receive(count: number, normalise?: Normaliser): Step {
   return {
     label: `(read ${count})`,
     connection: MAIN,
     run: async (connection) => {
       let all = '';
-      for (let i = 0; i < count; i++) all += normalised(await connection.next(), normalise);
+      for (let i = 0; i < count; i++)
+        all += normalised(await (connection.hearsPushes ? connection.nextWithin(0) : connection.next()), normalise);
       return all;
     },
   };
 }
 
-/** Everything that arrives within a short time without a command; usually nothing. */
+/** Shows that nothing arrives for a short time. Use `receive` for a reply that must arrive. */
 export function quiet(ms = 50): Step {
   return { label: `(silence for ${ms} ms)`, connection: MAIN, run: (connection) => connection.nextWithin(ms) };
 }
@@ -158,8 +165,11 @@ export function raw(text: string | Buffer, replies: number): Step {
   };
 }
 
-/** Sends raw bytes, then reads until the server closes the connection. */
-export function rawUntilClosed(text: string | Buffer): Step {
+/**
+ * Sends raw bytes, then reads until the server closes the connection.
+ * @param timeoutMs a shorter wait, for bytes that some servers never answer
+ */
+export function rawUntilClosed(text: string | Buffer, timeoutMs?: number): Step {
   const bytes = bytesOf(text);
   return {
     label: `raw ${printable([bytes])} until closed`,
@@ -168,7 +178,7 @@ export function rawUntilClosed(text: string | Buffer): Step {
       connection.write(bytes);
       let all = '';
       for (let i = 0; i < 100; i++) {
-        const reply = await connection.next(1000);
+        const reply = await connection.next(timeoutMs);
         all += reply;
         if (reply === CLOSED || reply.startsWith('<')) break;
       }
@@ -244,33 +254,86 @@ export function slow(command: string): Step {
     connection: MAIN,
     run: (connection) => {
       connection.write(encodeCommand(command.split(' ')));
-      return connection.next(60_000);
+      return connection.next(DEADLINE_MS);
     },
   };
 }
 
-/** Waits, for keys to expire. */
+/** Lets time pass, for keys to expire. The sequence must give the same replies if the pause takes much longer. */
 export function pause(ms: number): Step {
+  return { label: `(pause ${ms} ms)`, connection: MAIN, run: () => sleep(ms).then(() => '') };
+}
+
+/** Repeats a command until its reply is as wanted. The step's text is empty, unless that never happens. */
+export function polled(command: string, what: string, isReached: (reply: string) => boolean): Step {
   return {
-    label: `(pause ${ms} ms)`,
+    label: `(until ${what})`,
     connection: MAIN,
-    run: async () => {
-      await new Promise((resolve) => setTimeout(resolve, ms));
-      return '';
+    run: async (connection) => {
+      const deadline = Date.now() + connection.timeoutMs;
+      for (;;) {
+        const reply = await connection.send(words(command));
+        if (isReached(reply)) return '';
+        if (reply.startsWith('<') || Date.now() > deadline) return `<waited in vain: ${reply}>`;
+        await sleep(POLL_MS);
+      }
     },
   };
 }
 
-/** The pushes of RESP3 since the connection was opened. */
+/** Waits until so many clients are blocked. */
+export function blocked(count: number): Step {
+  const isReached = (info: string) => Number(/blocked_clients:(\d+)/.exec(info)?.[1]) >= count;
+  return polled('INFO clients', `${count} blocked`, isReached);
+}
+
+/** Waits until the server has closed the connection. */
+export function hungUp(): Step {
+  return {
+    label: '(until closed)',
+    connection: MAIN,
+    run: (connection) => connection.next().then((reply) => (reply === CLOSED ? '' : reply)),
+  };
+}
+
+/** Sends commands at once, and tells whether their replies have taken at least so long. */
+export function heldFor(ms: number, ...lines: string[]): Step {
+  const inner = inTime(...lines);
+  return {
+    ...inner,
+    run: async (connection, saved) => {
+      const began = Date.now();
+      const replies = await inner.run(connection, saved);
+      // Clocks count whole milliseconds.
+      return `${replies}${Date.now() - began >= ms - 1 ? '(held)' : '(not held)'}`;
+    },
+  };
+}
+
+function pushesOf(connection: RawConnection, normalise?: Normaliser): string {
+  return connection.pushes.map((push) => normalised(push, normalise)).join('');
+}
+
+/** The pushes of RESP3 since the connection was opened. It sends a PING, whose reply comes after them. */
 export function pushed(normalise?: Normaliser): Step {
   return {
     label: '(pushes so far)',
     connection: MAIN,
     run: async (connection) => {
-      await new Promise((resolve) => setTimeout(resolve, 50));
-      // if this process had to wait for a processor, the timer fires before the socket is read
-      await new Promise(setImmediate);
-      return connection.pushes.map((push) => normalised(push, normalise)).join('');
+      await connection.send(['PING']);
+      return pushesOf(connection, normalise);
+    },
+  };
+}
+
+/** Like `pushed`, for a connection that would not answer a PING. It waits until there are `count` pushes. */
+export function pushedUnasked(count: number): Step {
+  return {
+    label: `(${count} pushes)`,
+    connection: MAIN,
+    run: async (connection) => {
+      await connection.until(() => connection.pushes.length >= count);
+      return pushesOf(connection);
     },
   };
 }

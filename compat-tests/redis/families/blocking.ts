@@ -1,12 +1,20 @@
 // Blocking commands: elements that exist already, events that wake a client, and timeouts.
 
-import { type Family, on, pause, receive, type StepLike, sequence, silent } from '../../harness/sequences/sequence.ts';
+import {
+  blocked,
+  type Family,
+  on,
+  receive,
+  type StepLike,
+  sequence,
+  silent,
+} from '../../harness/sequences/sequence.ts';
 
 /** A client blocks, others run commands, and then it gets its reply. */
 const wakes = (waits: string, meanwhile: StepLike[], after: StepLike[] = []) =>
   sequence(`${waits}: ${meanwhile.map((x) => (typeof x === 'string' ? x : '...')).join('; ')}`, [
     on('waiting', silent(waits)),
-    pause(60),
+    blocked(1),
     ...meanwhile,
     on('waiting', receive(1)),
     ...after,
@@ -68,7 +76,7 @@ export const blocking: Family = {
       'XADD s 1-1 a 1',
       'XREAD BLOCK 50 STREAMS s $',
       on('waiting', silent('XREAD BLOCK 0 STREAMS s $')),
-      pause(60),
+      blocked(1),
       'XADD s 2-1 a 2',
       on('waiting', receive(1)),
       'XREAD BLOCK 50 STREAMS s 0',
@@ -78,9 +86,9 @@ export const blocking: Family = {
     sequence('consumers wait for what nobody has been given', [
       'XGROUP CREATE s g $ MKSTREAM',
       on('one', silent('XREADGROUP GROUP g one BLOCK 0 STREAMS s >')),
-      pause(60),
+      blocked(1),
       on('two', silent('XREADGROUP GROUP g two BLOCK 0 STREAMS s >')),
-      pause(60),
+      blocked(2),
       'XADD s 1-1 a 1',
       on('one', receive(1)),
       'XADD s 2-1 a 2',
@@ -95,12 +103,21 @@ export const blocking: Family = {
     wakes('BLPOP l 0', ['RPUSH other a', 'RENAME other l'], ['EXISTS l']),
     wakes('BLPOP l 0', ['MULTI', 'RPUSH l a b', 'LPOP l', 'EXEC'], ['EXISTS l']),
     wakes('BLPOP l 0', ['SET l text', 'DEL l', 'RPUSH l x']),
-    wakes('BLPOP l 0.3', ['MULTI', 'RPUSH l a', 'DEL l', 'EXEC']),
+    sequence('an element that a transaction takes back wakes nobody', [
+      on('waiting', silent('BLPOP l 0')),
+      blocked(1),
+      'MULTI',
+      'RPUSH l a',
+      'DEL l',
+      'EXEC',
+      'RPUSH l b',
+      on('waiting', receive(1)),
+    ]),
     sequence('who has waited longest is served first', [
       on('one', silent('BLPOP l 0')),
-      pause(60),
+      blocked(1),
       on('two', silent('BLPOP l 0')),
-      pause(60),
+      blocked(2),
       'RPUSH l a',
       on('one', receive(1)),
       'RPUSH l b',
@@ -108,9 +125,9 @@ export const blocking: Family = {
     ]),
     sequence('elements go round between lists', [
       on('one', silent('BRPOPLPUSH l m 0')),
-      pause(60),
+      blocked(1),
       on('two', silent('BLMOVE m l LEFT RIGHT 0')),
-      pause(60),
+      blocked(2),
       'RPUSH l a',
       on('one', receive(1)),
       on('two', receive(1)),
@@ -119,9 +136,9 @@ export const blocking: Family = {
     ]),
     sequence('a list that others fill is no list that they wait for', [
       on('mover', silent('BLMOVE l m LEFT RIGHT 0')),
-      pause(60),
+      blocked(1),
       on('taker', silent('BLPOP m 0')),
-      pause(60),
+      blocked(2),
       'RPUSH m a',
       'LLEN m',
       on('taker', receive(1)),
@@ -129,7 +146,7 @@ export const blocking: Family = {
     sequence('a consumer hears of a flush', [
       'XGROUP CREATE s g $ MKSTREAM',
       on('waiting', silent('XREADGROUP GROUP g c BLOCK 0 STREAMS s >')),
-      pause(60),
+      blocked(1),
       'FLUSHALL',
       on('waiting', receive(1)),
     ]),
@@ -148,7 +165,7 @@ export const blocking: Family = {
     sequence('what comes behind it waits too', [
       on('waiting', silent('BLPOP l 0')),
       on('waiting', silent('SET after 1')),
-      pause(60),
+      blocked(1),
       'EXISTS after',
       'RPUSH l a',
       on('waiting', receive(2)),

@@ -6,7 +6,7 @@ import {
   type Family,
   keep,
   on,
-  pause,
+  polled,
   receive,
   sequence,
   silent,
@@ -30,6 +30,8 @@ const COUNTER = `
   redis.register_function('add', add)
   redis.register_function{function_name = 'read', callback = function(keys) return redis.call('GET', keys[1]) end,
     description = 'reads', flags = {'no-writes', 'allow-stale'}}`;
+
+const busy = polled('PING', 'the server is busy', (reply) => reply.startsWith('-BUSY'));
 
 export const functions: Family = {
   name: 'functions',
@@ -186,7 +188,7 @@ export const functions: Family = {
       'CONFIG SET busy-reply-threshold 50',
       load('long', "redis.register_function('forever', function() while true do end end)"),
       on('busy', silent('FCALL forever 0 x')),
-      pause(300),
+      busy,
       'PING',
       'SCRIPT KILL',
       step('FUNCTION STATS', elements(undefined, valuesOf({ duration_ms: anyPositive }))),
@@ -194,7 +196,7 @@ export const functions: Family = {
       on('busy', receive(1, where)),
       'FUNCTION KILL',
       on('busy', silent(['EVAL', 'while true do end', '0'])),
-      pause(300),
+      busy,
       'FUNCTION KILL',
       'FUNCTION STATS',
       'MULTI',

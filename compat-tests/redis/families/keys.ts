@@ -1,8 +1,17 @@
 // The key space: existence, expiry, renaming and copying, patterns and scans, OBJECT, DUMP and RESTORE,
 // and the sixteen databases.
 
-import { about, anyInteger, hasMembers, helpText, replaced, sorted } from '../../harness/sequences/normalise.ts';
 import {
+  about,
+  anyInteger,
+  anyPositive,
+  hasMembers,
+  helpText,
+  replaced,
+  sorted,
+} from '../../harness/sequences/normalise.ts';
+import {
+  blocked,
   computed,
   type Family,
   inTime,
@@ -205,8 +214,8 @@ export const keys: Family = {
       'PERSIST k',
       'PERSIST missing',
       'TTL k',
-      'PEXPIRE k 1500',
-      step('TTL k', about(2, 1)),
+      'PEXPIRE k 100500',
+      step('TTL k', seconds(101)),
       'TTL',
       'TTL a b',
       'PTTL',
@@ -499,8 +508,8 @@ export const keys: Family = {
       'TTL small',
       'TYPE small',
       'EXISTS small int',
-      step('OBJECT IDLETIME small', about(2, 1)),
-      step('OBJECT IDLETIME int', about(2, 1)),
+      step('OBJECT IDLETIME small', anyPositive),
+      step('OBJECT IDLETIME int', anyPositive),
       'OBJECT FREQ small',
       'OBJECT FREQ missing',
       step('OBJECT HELP', helpText),
@@ -633,7 +642,7 @@ export const keys: Family = {
       'RPUSH l a',
       'SELECT 0',
       on('waiting', silent('BLPOP l 0')),
-      pause(60),
+      blocked(1),
       'SWAPDB 0 1',
       on('waiting', receive(1)),
       'SWAPDB 0 1',

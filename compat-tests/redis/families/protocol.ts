@@ -11,8 +11,8 @@ import {
   sequence,
 } from '../../harness/sequences/sequence.ts';
 
-function closing(name: string, bytes: string | Buffer): Sequence {
-  return sequence(name, [rawUntilClosed(bytes)]);
+function closing(name: string, bytes: string | Buffer, timeoutMs?: number): Sequence {
+  return sequence(name, [rawUntilClosed(bytes, timeoutMs)]);
 }
 
 const COMMAND = '*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$7\r\na\r\nb\x00c\xff\r\n*2\r\n$3\r\nGET\r\n$1\r\nk\r\nPING\r\n';
@@ -82,7 +82,7 @@ export const protocol: Family = {
     closing('bulk length is empty', '*1\r\n$\r\nPING\r\n'),
     closing('bulk length is too large', '*1\r\n$536870913\r\n'),
     closing('bulk length is past 64 bits', '*2\r\n$3\r\nGET\r\n$20000000000000000000\r\n'),
-    closing('bulk length never ends', `*1\r\n$${'1'.repeat(65600)}`),
+    closing('bulk length never ends', `*1\r\n$${'1'.repeat(65600)}`, 200),
     closing('a bulk without its dollar', '*1\r\nPING\r\n'),
     closing('a bulk that is an integer', '*2\r\n$4\r\nPING\r\n:5\r\n'),
     closing('a bulk that is an array', '*2\r\n$4\r\nPING\r\n*1\r\n'),

@@ -2,9 +2,9 @@
 
 import { anyInteger, each, replaced, sorted, typeOnly, valuesOf } from '../../harness/sequences/normalise.ts';
 import {
+  blocked,
   type Family,
   on,
-  pause,
   pipelined,
   receive,
   type StepLike,
@@ -458,7 +458,7 @@ export const users: Family = {
         'ACL SETUSER u reset on nopass ~* +@all',
         on('u', 'AUTH u x'),
         on('u', silent('BLPOP l 0')),
-        pause(60),
+        blocked(1),
         on('next', silent('BLPOP l 0')),
         `ACL SETUSER u ${rule}`,
         'RPUSH l a',
