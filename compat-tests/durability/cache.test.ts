@@ -1,4 +1,4 @@
-// @isolation process
+// @isolation shared
 /**
  * Gramme as a cache: `maxmemory-policy allkeys-lru` with many times the data that fits. Memory and disk stay bounded,
  * keys that are read stay, also over a restart, and the hit rate is that of a real redis-server with as many keys.
@@ -7,20 +7,18 @@
 import assert from 'node:assert/strict';
 import { statSync } from 'node:fs';
 import { join } from 'node:path';
-import { after } from 'node:test';
-import { Redis } from 'ioredis';
+import type { TestContext } from 'node:test';
 import { longTest, test } from '../../src/sim/effort.ts';
-import { info, Pipeline, sendAll } from '../harness/pipeline.ts';
+import { temporaryDirectory } from '../harness/directories.ts';
+import { info, type Pipeline, sendAll } from '../harness/pipeline.ts';
 import { Prng } from '../harness/prng.ts';
-import { hasRedisServer, startRedis } from '../harness/servers.ts';
-import { eventually } from '../nemesis/cluster.ts';
-import { freshDirectory, killLeftovers, sleep, start } from './server.ts';
-
-after(killLeftovers);
-const skip = !hasRedisServer() && 'no redis-server';
+import { noRedis } from '../harness/releases.ts';
+import { startNode, startRedis } from '../harness/start.ts';
+import { eventually, sleep } from '../harness/waiting.ts';
+import { embedOn, pipelineTo, startOn, stopCleanly } from './on-disk.ts';
 
 const MB = 1024 * 1024;
-const LIMIT = ['--maxmemory', '8mb', '--maxmemory-policy', 'allkeys-lru'];
+const LIMIT = { maxmemory: '8mb', 'maxmemory-policy': 'allkeys-lru' };
 const VALUE = 'x'.repeat(1000);
 /** After half of so many writes the rows have all the room that they need. */
 const STEADY_WRITES = 200_000;
@@ -32,12 +30,12 @@ for (const writes of [16_000, STEADY_WRITES])
   longTest(
     `with ${writes} keys, more than fit, the server stays bounded, and keys that are read stay, also over a restart`,
     async (t) => {
-      const directory = freshDirectory();
-      let server = await start(directory, ...LIMIT);
-      let client = await Pipeline.connect(server.port);
+      const directory = temporaryDirectory(t);
+      const server = await startOn(t, directory, LIMIT);
+      let client = await pipelineTo(t, server);
       let [rss, disk] = [0, 0];
       const watch = setInterval(() => {
-        rss = Math.max(rss, server.rss());
+        rss = Math.max(rss, server.child.rss());
         disk = Math.max(disk, statSync(join(directory, 'data.db')).size);
       }, 100);
       t.after(() => clearInterval(watch));
@@ -70,35 +68,35 @@ for (const writes of [16_000, STEADY_WRITES])
             if (value !== VALUE) assert.fail(`${key} has gone in round ${n}`);
           },
         );
+        // Keys are ordered by the time of their last use, so the rounds must be apart.
         await sleep(150);
       }
-      const fit = await count(client);
-      const stats = await info(client, 'stats');
+      const fit = await eventually(async () => {
+        const left = await count(client);
+        const evicted = Number((await info(client, 'stats')).get('evicted_keys'));
+        assert.equal(evicted, writes + ROUNDS * AT_ONCE + hot.length - left);
+        return left;
+      });
       t.diagnostic(`${Math.round(rate)} writes a second, ${fit} keys fit, ${Math.round(rss / MB)} MB resident`);
       t.diagnostic(`${Math.round(half / MB)} MB on disk at half-time, ${Math.round(disk / MB)} MB in the end`);
-      assert.equal(Number(stats.get('evicted_keys')), writes + ROUNDS * AT_ONCE + hot.length - fit);
       assert.ok(fit > 5000 && fit < 8000, `${fit} keys`);
       assert.ok(rss < MOST_RSS, `${Math.round(rss / MB)} MB resident`);
       if (writes >= STEADY_WRITES) assert.ok(disk < 1.2 * half, `${Math.round(disk / MB)} MB on disk`);
 
-      client.close();
-      assert.equal(await server.stop(), 0, server.output.slice(-2000));
-      server = await start(directory, ...LIMIT);
-      client = await Pipeline.connect(server.port);
+      await stopCleanly(server);
+      await server.restart();
+      client = await pipelineTo(t, server);
       assert.equal(await count(client), fit);
       assert.equal(await client.call('EXISTS', ...hot), `:${hot.length}\r\n`);
       const first = Array.from({ length: 1000 }, (_, i) => `cold:${i}`);
       assert.equal(await client.call('EXISTS', ...first), ':0\r\n', 'what went has come back');
-      client.close();
-      assert.equal(await server.stop(), 0, server.output.slice(-2000));
+      await stopCleanly(server);
     },
   );
 
-test('OBJECT answers by the policy, as in Redis', { skip }, async (t) => {
-  const ours = await start(freshDirectory());
-  const redis = await startRedis();
-  t.after(() => redis.stop());
-  const clients = await Promise.all([ours.port, redis.port].map((port) => Pipeline.connect(port)));
+test('OBJECT answers by the policy, as in Redis', { skip: noRedis }, async (t) => {
+  const servers = await Promise.all([startNode(t), startRedis(t)]);
+  const clients = await Promise.all(servers.map((server) => pipelineTo(t, server)));
   for (const command of [
     'SET k v',
     'OBJECT FREQ k',
@@ -118,45 +116,36 @@ test('OBJECT answers by the policy, as in Redis', { skip }, async (t) => {
     'OBJECT FREQ new',
   ]) {
     const [reply, expected] = await Promise.all(clients.map((client) => client.call(...command.split(' '))));
-    // a new second may begin between two commands
+    // The idle time depends on how long the commands take.
     const told = (text: string | null) =>
-      command.startsWith('OBJECT IDLETIME') ? text?.replace(/^:1\r/, ':0\r') : text;
+      command.startsWith('OBJECT IDLETIME') ? text?.replace(/^:\d\d?\r/, ':0\r') : text;
     assert.equal(told(reply), told(expected), command);
   }
-  for (const client of clients) client.close();
-  await ours.stop();
 });
 
 test('WATCH and keyspace notifications notice evicted keys', async (t) => {
-  const server = await start(freshDirectory(), ...LIMIT, '--maxmemory', '2mb', '--notify-keyspace-events', 'Ee');
-  const [client, listener] = [new Redis(server.port), new Redis(server.port)];
-  t.after(() => {
-    client.disconnect();
-    listener.disconnect();
-    return server.stop();
+  const server = await embedOn(t, temporaryDirectory(t), {
+    ...LIMIT,
+    maxmemory: '1mb',
+    'notify-keyspace-events': 'Ee',
   });
+  const [client, listener] = [await server.connect(), await server.connect()];
   const gone = new Set<string>();
   listener.on('message', (_, key) => gone.add(key));
   await listener.subscribe('__keyevent@0__:evicted');
   await client.set('watched', VALUE);
   await client.watch('watched');
-  const cold = Array.from({ length: 5000 }, (_, i) => `cold:${i}`);
+  const cold = Array.from({ length: 2500 }, (_, i) => `cold:${i}`);
   await sendAll(
     server.port,
     cold,
     (key) => ['SET', key, VALUE],
     () => {},
   );
-  await sleep(200);
+  await eventually(() => assert.ok(gone.has('watched'), 'the watched key was not evicted'));
   assert.equal(await client.multi().ping().exec(), null, 'WATCH has not seen it go');
-  assert.ok(gone.has('watched'));
-  // eviction may still go on, and its messages may be under way
-  let evicted = 0;
-  await eventually(5000, async () => {
-    evicted = Number(/evicted_keys:(\d+)/.exec(await client.info('stats'))![1]);
-    return gone.size === evicted;
-  });
-  assert.equal(gone.size, evicted);
+  // Eviction may still go on, and its messages may be under way.
+  await eventually(async () => assert.equal(Number((await server.info('stats')).get('evicted_keys')), gone.size));
 });
 
 /** Keys with a Zipf distribution: the n-th is read 1 / n times as often as the first. */
@@ -176,64 +165,65 @@ function* zipf(random: Prng, keys: number): Generator<string> {
   }
 }
 
-longTest('the hit rate is as in Redis', { skip }, async (t) => {
+async function compareHitRates(t: TestContext, policy: string): Promise<void> {
   const KEYS = 40_000;
-  for (const policy of ['allkeys-lru', 'allkeys-lfu', 'allkeys-random']) {
-    const ours = await start(freshDirectory(), ...LIMIT, '--maxmemory-policy', policy);
-    const redis = await startRedis({});
-    t.after(() => redis.stop());
-    const client = await Pipeline.connect(ours.port);
-    const other = await Pipeline.connect(redis.port);
-    // the same number of keys fits into both servers
-    const fill = Array.from({ length: 12_000 }, (_, i) => `fill:${i}`);
-    await sendAll(
-      ours.port,
-      fill,
-      (key) => ['SET', key, VALUE],
-      () => {},
-    );
-    await sleep(200);
-    const fit = await count(client);
-    await sendAll(
-      redis.port,
-      fill.slice(0, fit),
-      (key) => ['SET', key, VALUE],
-      () => {},
-    );
-    const used = (await info(other, 'memory')).get('used_memory')!;
-    await other.call('CONFIG', 'SET', 'maxmemory', used, 'maxmemory-policy', policy);
-    const keys = zipf(new Prng(7), KEYS);
-    const hits = [0, 0];
-    for (let round = 0; round < 20; round++) {
-      const asked = Array.from({ length: 2000 }, () => keys.next().value as string);
-      const began = performance.now();
-      for (const [i, { port }] of [ours, redis].entries()) {
-        const missed: string[] = [];
-        await sendAll(
-          port,
-          asked,
-          (key) => ['GET', key],
-          (key, value) => {
-            if (value === null) missed.push(key);
-            else hits[i]++;
-          },
-        );
-        await sendAll(
-          port,
-          missed,
-          (key) => ['SET', key, VALUE],
-          () => {},
-        );
-      }
-      await sleep(Math.max(0, 200 - (performance.now() - began)));
+  const ours = await startOn(t, temporaryDirectory(t), { ...LIMIT, 'maxmemory-policy': policy });
+  const redis = await startRedis(t);
+  const client = await pipelineTo(t, ours);
+  const other = await pipelineTo(t, redis);
+  // the same number of keys fits into both servers
+  const fill = Array.from({ length: 12_000 }, (_, i) => `fill:${i}`);
+  await sendAll(
+    ours.port,
+    fill,
+    (key) => ['SET', key, VALUE],
+    () => {},
+  );
+  const fit = await eventually(async () => {
+    const left = await count(client);
+    assert.ok(left < 8000, `${left} keys`);
+    return left;
+  });
+  await sendAll(
+    redis.port,
+    fill.slice(0, fit),
+    (key) => ['SET', key, VALUE],
+    () => {},
+  );
+  const used = (await info(other, 'memory')).get('used_memory')!;
+  await other.call('CONFIG', 'SET', 'maxmemory', used, 'maxmemory-policy', policy);
+  const keys = zipf(new Prng(7), KEYS);
+  const hits = [0, 0];
+  for (let round = 0; round < 20; round++) {
+    const asked = Array.from({ length: 2000 }, () => keys.next().value as string);
+    const began = performance.now();
+    for (const [i, { port }] of [ours, redis].entries()) {
+      const missed: string[] = [];
+      await sendAll(
+        port,
+        asked,
+        (key) => ['GET', key],
+        (key, value) => {
+          if (value === null) missed.push(key);
+          else hits[i]++;
+        },
+      );
+      await sendAll(
+        port,
+        missed,
+        (key) => ['SET', key, VALUE],
+        () => {},
+      );
     }
-    const share = hits.map((n) => n / 40_000);
-    t.diagnostic(
-      `${policy}: ${fit} and ${await count(other)} keys, hits ${share.map((x) => x.toFixed(3)).join(' and ')}`,
-    );
-    assert.ok(share[0] > 0.9 * share[1], `${policy}: ${share}`);
-    client.close();
-    other.close();
-    await ours.stop();
+    await sleep(Math.max(0, 200 - (performance.now() - began)));
   }
-});
+  const share = hits.map((n) => n / 40_000);
+  t.diagnostic(
+    `${policy}: ${fit} and ${await count(other)} keys, hits ${share.map((x) => x.toFixed(3)).join(' and ')}`,
+  );
+  assert.ok(share[0] > 0.9 * share[1], `${policy}: ${share}`);
+}
+
+longTest('the hit rate is as in Redis', { skip: noRedis }, (t) =>
+  Promise.all(['allkeys-lru', 'allkeys-lfu', 'allkeys-random'].map((policy) => compareHitRates(t, policy))),
+);

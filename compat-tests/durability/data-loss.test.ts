@@ -1,38 +1,36 @@
-// @isolation process
+// @isolation shared
 /** A node that has lost data serves nothing, however often it is started, until it is healed or a person says so. */
 
 import assert from 'node:assert/strict';
 import * as fs from 'node:fs';
 import { join } from 'node:path';
-import { after } from 'node:test';
-import { Redis } from 'ioredis';
-import { type Directives, start as embed } from '../../src/index.ts';
+import type { Redis } from 'ioredis';
 import { cases, longTest, scaledTest } from '../../src/sim/effort.ts';
-import { until } from '../../src/sim/world/until.ts';
-import { inStep, nodePort, siteAddressOf, startSite } from '../harness/sites.ts';
+import { temporaryDirectory } from '../harness/directories.ts';
+import type { ProcessNode } from '../harness/node.ts';
+import { ManualScope, type Scope } from '../harness/scope.ts';
+import { startNodes } from '../harness/start.ts';
 import { runHere } from '../harness/tool-here.ts';
-import { type Member, PAGES, TestCluster } from '../nemesis/cluster.ts';
-import { freshDirectory, killLeftovers, sleep, start } from './server.ts';
-
-after(killLeftovers);
+import { eventually, sleep } from '../harness/waiting.ts';
+import { embedOn, startOn } from './on-disk.ts';
 
 const REFUSED = /DATALOSS .* DYNAMO ACCEPT-LOSS/;
 const KEYS = Array.from({ length: 200 }, (_, i) => `key:${i}`);
 
-async function withNode<T>(dir: string, use: (redis: Redis, port: string) => Promise<T>, more: Directives = {}) {
-  const node = await embed({ engine: 'sqlite', dir, 'cluster-partitions': 4, 'enable-debug-command': 'yes', ...more });
-  const redis = new Redis(node.port);
+/** Runs a server on the directory for as long as `use` takes. */
+async function withNode<T>(dir: string, use: (redis: Redis, port: string) => Promise<T>): Promise<T> {
+  const scope = new ManualScope();
   try {
-    return await use(redis, String(node.port));
+    const node = await embedOn(scope, dir);
+    return await use(await node.connect(), String(node.port));
   } finally {
-    redis.disconnect();
-    await node.stop();
+    await scope.end();
   }
 }
 
 /** A directory with one key in rows and one in the journal, and copies of its files from before that. */
-async function written(): Promise<{ dir: string; earlier: string }> {
-  const [dir, earlier] = [freshDirectory(), freshDirectory()];
+async function written(t: Scope): Promise<{ dir: string; earlier: string }> {
+  const [dir, earlier] = [temporaryDirectory(t), temporaryDirectory(t)];
   await withNode(dir, async () => {});
   fs.cpSync(dir, earlier, { recursive: true });
   await withNode(dir, async (redis) => {
@@ -80,8 +78,8 @@ for (const [what, harm, left] of cases<Harm>(
     ['a takeover has broken off', (dir) => fs.writeFileSync(join(dir, 'taking-over'), ''), ['folded', 'late']],
   ],
 )) {
-  scaledTest(`a single node serves nothing until the loss is accepted: ${what}`, async () => {
-    const { dir, earlier } = await written();
+  scaledTest(`a single node serves nothing until the loss is accepted: ${what}`, async (t) => {
+    const { dir, earlier } = await written(t);
     harm(dir, earlier);
     if (/flipped|damaged/.test(what))
       await assert.rejects(
@@ -102,15 +100,13 @@ for (const [what, harm, left] of cases<Harm>(
   });
 }
 
-longTest('a write-ahead log that is deleted after a crash is a loss, and the crash alone is none', async () => {
-  const dir = freshDirectory();
-  const server = await start(dir, '--appendfsync', 'always');
-  const redis = new Redis(server.port);
-  await redis.set('late', 'v').finally(() => redis.disconnect());
-  await until('the end of the journal is noted', async () => fs.existsSync(join(dir, 'journal.db-end')));
-  await sleep(50);
+longTest('a write-ahead log that is deleted after a crash is a loss, and the crash alone is none', async (t) => {
+  const dir = temporaryDirectory(t);
+  const server = await startOn(t, dir, { appendfsync: 'always' });
+  await server.call('SET', 'late', 'v');
+  await eventually(() => assert.match(fs.readFileSync(join(dir, 'journal.db-end'), 'latin1'), /^0*[1-9]\d* /));
   await server.kill();
-  const copy = freshDirectory();
+  const copy = temporaryDirectory(t);
   fs.cpSync(dir, copy, { recursive: true });
   await withNode(copy, async (redis) => assert.equal(await redis.get('late'), 'v'));
   fs.rmSync(join(dir, 'journal.db-wal'));
@@ -120,9 +116,9 @@ longTest('a write-ahead log that is deleted after a crash is a loss, and the cra
   assert.match((await runHere('restore', dir, '--check')).said, /has lost data/);
 });
 
-longTest('files of Redis that were taken over do not replace the keys when node.db is gone', async () => {
-  const { dir } = await written();
-  await withNode(freshDirectory(), (_, port) => runHere('export', join(dir, 'dump.rdb'), '--port', port));
+longTest('files of Redis that were taken over do not replace the keys when node.db is gone', async (t) => {
+  const { dir } = await written(t);
+  await withNode(temporaryDirectory(t), (_, port) => runHere('export', join(dir, 'dump.rdb'), '--port', port));
   fs.rmSync(join(dir, 'node.db'));
   await withNode(dir, async (redis) => {
     await redis.call('DYNAMO', 'ACCEPT-LOSS');
@@ -130,8 +126,8 @@ longTest('files of Redis that were taken over do not replace the keys when node.
   });
 });
 
-longTest('a file that can not be read stays where it is', async () => {
-  const dir = freshDirectory();
+longTest('a file that can not be read stays where it is', async (t) => {
+  const dir = temporaryDirectory(t);
   await withNode(dir, (redis) => redis.set('long', 'x'.repeat(200_000)));
   // a loop of links gives an error of reading that even root gets
   const file = join(dir, 'journal.db-1');
@@ -152,114 +148,117 @@ longTest('a file that can not be read stays where it is', async () => {
 
 // ---------------------------------------------------------------------- members
 
-async function fill(node: Member): Promise<void> {
+async function fill(node: ProcessNode): Promise<void> {
   await Promise.all(KEYS.map((key) => node.call('SET', key, 'v')));
 }
 
-async function stop(node: Member, losesData: boolean): Promise<void> {
-  await node.server.stop();
+async function stop(node: ProcessNode, losesData: boolean): Promise<void> {
+  await node.terminate();
   if (losesData) for (const name of ['data.db', 'journal.db']) fs.rmSync(join(node.directory, name));
 }
 
-const isMarked = (node: Member) => fs.existsSync(join(node.directory, 'data-lost'));
-const readAll = (node: Member) => Promise.all(KEYS.map((key) => node.call('GET', key).catch(String)));
-const healed = (...nodes: Member[]) => until('they are healed', async () => !nodes.some(isMarked));
+const isMarked = (node: ProcessNode) => fs.existsSync(join(node.directory, 'data-lost'));
+const readAll = (node: ProcessNode) => Promise.all(KEYS.map((key) => node.call('GET', key).catch(String)));
+const healed = (...nodes: ProcessNode[]) => eventually(() => assert.ok(!nodes.some(isMarked), 'a node is not healed'));
 const ALL_THERE = KEYS.map(() => 'v');
 
-longTest('members wait for a replica that has lost nothing, and for a person when all have lost', async () => {
-  const cluster = await TestCluster.start(3, ...PAGES, '--background-latency-ms', '0');
-  const [a, b, c] = cluster.members;
-  try {
-    await fill(a);
-    await stop(a, true);
-    await a.restart();
-    assert.deepEqual(await readAll(a), ALL_THERE);
-    await healed(a);
+longTest('members wait for a replica that has lost nothing, and for a person when all have lost', async (t) => {
+  const cluster = await startNodes(t, {
+    count: 3,
+    mode: 'process',
+    metrics: true,
+    directives: { 'background-latency-ms': 0 },
+  });
+  const [a, b, c] = cluster.nodes;
+  await fill(a);
+  await stop(a, true);
+  await a.restart();
+  assert.deepEqual(await readAll(a), ALL_THERE);
+  await healed(a);
 
-    await Promise.all([stop(a, true), stop(b, true), stop(c, false)]);
-    await Promise.all([a.restart(), b.restart()]);
-    for (const node of [a, b]) {
-      for (const reply of await readAll(node)) assert.match(String(reply), /DATALOSS .* down, or have lost data too/);
-      assert.equal((await fetch(`${node.pages}/ready`)).status, 503);
-      assert.equal((await fetch(`${node.pages}/alive`)).status, 200);
-    }
-    await c.restart();
-    await healed(a, b);
-    await c.server.stop();
-    assert.deepEqual(await readAll(a), ALL_THERE);
-    await c.restart();
-
-    await Promise.all(cluster.members.map((node) => stop(node, true)));
-    await Promise.all(cluster.members.map((node) => node.restart()));
-    await sleep(1000);
-    for (const node of cluster.members) await assert.rejects(node.call('GET', KEYS[0]), REFUSED);
-    await b.call('DYNAMO', 'ACCEPT-LOSS');
-    await healed(a, c);
-    assert.equal(await c.call('GET', KEYS[0]), null);
-  } finally {
-    await cluster.end();
+  await Promise.all([stop(a, true), stop(b, true), stop(c, false)]);
+  await Promise.all([a.restart(), b.restart()]);
+  for (const node of [a, b]) {
+    for (const reply of await readAll(node)) assert.match(String(reply), /DATALOSS .* down, or have lost data too/);
+    assert.equal((await fetch(`${node.pages}/ready`)).status, 503);
+    assert.equal((await fetch(`${node.pages}/alive`)).status, 200);
   }
+  await c.restart();
+  await healed(a, b);
+  await c.terminate();
+  assert.deepEqual(await readAll(a), ALL_THERE);
+  await c.restart();
+
+  await Promise.all(cluster.nodes.map((node) => stop(node, true)));
+  await Promise.all(cluster.nodes.map((node) => node.restart()));
+  for (const node of cluster.nodes)
+    await eventually(async () => assert.equal((await node.info('cluster')).get('peers_alive'), '2'));
+  // The nodes get time in which they could wrongly heal each other.
+  await sleep(500);
+  for (const node of cluster.nodes) await assert.rejects(node.call('GET', KEYS[0]), REFUSED);
+  await b.call('DYNAMO', 'ACCEPT-LOSS');
+  await healed(a, c);
+  assert.equal(await c.call('GET', KEYS[0]), null);
 });
 
-longTest('with one copy no other member answers for the lost keys, or takes their partitions', async () => {
-  const cluster = await TestCluster.start(2, '--cluster-n', '1', '--cluster-r', '1', '--cluster-w', '1');
-  const [a, b] = cluster.members;
-  try {
-    await fill(a);
-    await stop(a, true);
-    await a.restart();
-    await until('b forwards to a', async () => (await readAll(b)).some((reply) => REFUSED.test(String(reply))));
-    const replies = await readAll(b);
-    assert.ok(replies.includes('v') && !replies.includes(null));
-    for (const [name, ...args] of [
-      ['KEYS', '*'],
-      ['DBSIZE'],
-      ['MGET', ...KEYS],
-      ['SUNION', ...KEYS.map((key) => `no ${key}`)],
-    ])
-      await assert.rejects(b.call(name, ...args), /DATALOSS|CLUSTERDOWN|TRYAGAIN|NOREPLICAS/, name);
-    await b.call('DYNAMO', 'LEAVE', a.id);
-    await sleep(3000);
-    assert.ok(!(await readAll(b)).includes(null));
-    await a.call('DYNAMO', 'ACCEPT-LOSS');
-    await until('b serves all keys', async () => (await readAll(b)).every((reply) => reply === null || reply === 'v'));
-  } finally {
-    await cluster.end();
-  }
+longTest('with one copy no other member answers for the lost keys, or takes their partitions', async (t) => {
+  const cluster = await startNodes(t, {
+    count: 2,
+    mode: 'process',
+    directives: { 'cluster-n': 1, 'cluster-r': 1, 'cluster-w': 1 },
+  });
+  const [a, b] = cluster.nodes;
+  await fill(a);
+  await stop(a, true);
+  await a.restart();
+  await eventually(async () => assert.match(String(await readAll(b)), REFUSED));
+  const replies = await readAll(b);
+  assert.ok(replies.includes('v') && !replies.includes(null));
+  for (const [name, ...args] of [
+    ['KEYS', '*'],
+    ['DBSIZE'],
+    ['MGET', ...KEYS],
+    ['SUNION', ...KEYS.map((key) => `no ${key}`)],
+  ])
+    await assert.rejects(b.call(name, ...args), /DATALOSS|CLUSTERDOWN|TRYAGAIN|NOREPLICAS/, name);
+  await b.call('DYNAMO', 'LEAVE', a.id);
+  // Node b gets time in which it could wrongly take the partitions.
+  await sleep(3000);
+  assert.ok(!(await readAll(b)).includes(null));
+  await a.call('DYNAMO', 'ACCEPT-LOSS');
+  await eventually(async () =>
+    assert.deepEqual(
+      (await readAll(b)).filter((reply) => reply !== null && reply !== 'v'),
+      [],
+    ),
+  );
 });
 
-longTest('a site of one node gets its keys from another site, and serves them when a person says so', async () => {
-  const [p, q] = [await nodePort(), await nodePort()];
-  const [east] = startSite('east', [p], '--site-seeds', siteAddressOf(q));
-  const [west] = startSite('west', [q], '--site-seeds', siteAddressOf(p));
-  try {
-    await Promise.all([east.ready(), west.ready()]);
-    await inStep([east, west], 1);
-    await fill(east);
-    await west.call('DYNAMO', 'SITES', 'SYNC', '0');
-    await stop(east, true);
-    await east.restart();
-    await east.call('DYNAMO', 'SITES', 'SYNC', '0');
-    await assert.rejects(east.call('GET', KEYS[0]), /only other sites have a copy/);
-    await east.call('DYNAMO', 'ACCEPT-LOSS');
-    assert.deepEqual(await readAll(east), ALL_THERE);
-  } finally {
-    await Promise.all([east.end(), west.end()]);
-  }
+longTest('a site of one node gets its keys from another site, and serves them when a person says so', async (t) => {
+  const sites = await startNodes(t, { count: 1, sites: ['east', 'west'], mode: 'process' });
+  const [east, west] = sites.nodes;
+  await fill(east);
+  await west.call('DYNAMO', 'SITES', 'SYNC', '0');
+  await stop(east, true);
+  await east.restart();
+  await east.call('DYNAMO', 'SITES', 'SYNC', '0');
+  await assert.rejects(east.call('GET', KEYS[0]), /only other sites have a copy/);
+  await east.call('DYNAMO', 'ACCEPT-LOSS');
+  assert.deepEqual(await readAll(east), ALL_THERE);
 });
 
-longTest('a sole member with a group serves it again when the loss is accepted', async () => {
-  const cluster = await TestCluster.start(1, '--linearizable-keys', 'locks', 'lock:');
-  const [a] = cluster.members;
-  const takes = () => a.call('SET', 'lock:1', 'mine').then(Boolean, () => false);
-  try {
-    await until('the group serves', takes);
-    await stop(a, true);
-    await a.restart();
-    await assert.rejects(a.call('GET', 'lock:1'), REFUSED);
-    await a.call('DYNAMO', 'ACCEPT-LOSS');
-    await until('the group serves again', takes);
-  } finally {
-    await cluster.end();
-  }
+longTest('a sole member with a group serves it again when the loss is accepted', async (t) => {
+  const cluster = await startNodes(t, {
+    count: 1,
+    mode: 'process',
+    directives: { 'linearizable-keys': ['locks', 'lock:'] },
+  });
+  const [a] = cluster.nodes;
+  const takes = async () => assert.equal(await a.call('SET', 'lock:1', 'mine'), 'OK');
+  await eventually(takes);
+  await stop(a, true);
+  await a.restart();
+  await assert.rejects(a.call('GET', 'lock:1'), REFUSED);
+  await a.call('DYNAMO', 'ACCEPT-LOSS');
+  await eventually(takes);
 });

@@ -1,4 +1,4 @@
-// @isolation process
+// @isolation shared
 /**
  * One bit flips, anywhere in any file of a server that was stopped. It then refuses to start and says why, or each
  * command gives the right reply or an error that names the damage.
@@ -7,12 +7,11 @@
 import assert from 'node:assert/strict';
 import { cpSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { before } from 'node:test';
-import { start } from '../../src/index.ts';
 import { effort, longTest, SEED } from '../../src/sim/effort.ts';
 import { SeededRandom } from '../../src/sim/world/random.ts';
-import { Pipeline } from '../harness/pipeline.ts';
-import { freshDirectory, removeDirectory } from './server.ts';
+import { freshDirectory, removeDirectory, temporaryDirectory } from '../harness/directories.ts';
+import { ManualScope, shared } from '../harness/scope.ts';
+import { embedOn, pipelineTo } from './on-disk.ts';
 
 /** How many bits are flipped in a file, one at a time: this many times its share. */
 const FLIPS = effort(60, 600);
@@ -57,18 +56,17 @@ const reads: string[][] = [
 ];
 
 async function run(dir: string, commands: readonly string[][]): Promise<string[]> {
-  const server = await start({ engine: 'sqlite', dir, 'enable-debug-command': 'yes', 'cluster-partitions': 16 });
-  const client = await Pipeline.connect(server.port);
+  const scope = new ManualScope();
   try {
+    const client = await pipelineTo(scope, await embedOn(scope, dir));
     const replies = await Promise.all(commands.map((words) => client.call(...words)));
     return replies.map((reply, i) => (commands[i][0] === 'KEYS' ? reply.split('\r\n').sort().join(' ').trim() : reply));
   } finally {
-    client.close();
-    await server.stop();
+    await scope.end();
   }
 }
 
-async function withCopy<T>(use: (dir: string) => Promise<T>): Promise<T> {
+async function withCopy<T>(original: string, use: (dir: string) => Promise<T>): Promise<T> {
   const dir = freshDirectory();
   cpSync(original, dir, { recursive: true, filter: (file) => !file.endsWith('reserve') });
   return use(dir).finally(() => removeDirectory(dir));
@@ -86,15 +84,15 @@ function placeIn(bytes: Buffer, random: SeededRandom): number {
   }
 }
 
-const original = freshDirectory();
-let right: string[];
-before(async () => {
+/** The undamaged directory, and its replies to `reads`. */
+const sound = shared(async (scope) => {
+  const original = temporaryDirectory(scope);
   const replies = await run(original, [...inRows, ['DEBUG', 'RELOAD'], ...inJournal]);
   assert.deepEqual(
     replies.filter((reply) => reply.startsWith('-')),
     [],
   );
-  right = await withCopy((dir) => run(dir, reads));
+  return { original, right: await withCopy(original, (dir) => run(dir, reads)) };
 });
 
 for (const [what, file, share] of [
@@ -104,12 +102,13 @@ for (const [what, file, share] of [
   ['the named values', /^node\.db$/, 1],
 ] as const)
   longTest(`a flipped bit in ${what} never gives wrong data`, async (t) => {
+    const { original, right } = await sound();
     const name = readdirSync(original).find((x) => file.test(x))!;
     const random = new SeededRandom(SEED);
     const outcomes = { refused: 0, errors: 0, harmless: 0 };
     const wrong: string[] = [];
     for (let n = 0; n < FLIPS * share; n++)
-      await withCopy(async (dir) => {
+      await withCopy(original, async (dir) => {
         const bytes = readFileSync(join(dir, name));
         const [at, bit] = [placeIn(bytes, random), 1 << random.int(8)];
         bytes[at] ^= bit;
@@ -131,8 +130,7 @@ for (const [what, file, share] of [
   });
 
 longTest("a flip that turns a batch's checksum into that of an old release is noticed", async (t) => {
-  const dir = freshDirectory();
-  t.after(() => removeDirectory(dir));
+  const dir = temporaryDirectory(t);
   await run(dir, [['SET', 'the only key', 'v']]);
   const bytes = readFileSync(join(dir, 'journal.db'));
   // batch 1 begins with the record's length, its kind, its database and the length of its key

@@ -1,109 +1,65 @@
-// @isolation exclusive
+// @isolation shared
 /**
- * kill -9 at random moments under load. After the restart all acknowledged writes are there under `always`, and those
- * older than 50 ms under `everysec`. Values that were never written never appear.
+ * kill -9 at random moments under load. After the restart all acknowledged writes are there under `always`, and values
+ * that were never written never appear. `kill-everysec.test.ts` has the weaker promise of `everysec`.
  */
-
 import assert from 'node:assert/strict';
 import { readdirSync } from 'node:fs';
-import { after } from 'node:test';
-import { Redis } from 'ioredis';
 import { cases, effort, longTest, SEED, scaledTest } from '../../src/sim/effort.ts';
-import { info, Pipeline, sendAll } from '../harness/pipeline.ts';
+import { temporaryDirectory } from '../harness/directories.ts';
+import { Pipeline, sendAll } from '../harness/pipeline.ts';
 import { Prng } from '../harness/prng.ts';
-import { eventually } from '../nemesis/cluster.ts';
-import { Ledger } from './ledger.ts';
-import { freshDirectory, killLeftovers, removeDirectory, sleep, start } from './server.ts';
+import { eventually, sleep } from '../harness/waiting.ts';
+import { killUnderLoad, type Rounds, roundsOf } from './kill-rounds.ts';
+import { startOn } from './on-disk.ts';
 
-after(killLeftovers);
-
-/** Every second round lasts beyond the first fold, and has a crash right after the replay. */
-const ROUNDS = cases([1], [effort(2, 4)]);
 const CONNECTIONS = 4;
-/** Under `everysec` a write is in the journal this long after its acknowledgement, in ms (see the docs). */
-const EVERYSEC_MS = 50;
-/** A server that has just started may take so long for its first writes, in ms. */
-const WARM_UP_MS = 10_000;
+const ALWAYS = { appendfsync: 'always' };
 
 const random = new Prng(SEED);
 
-for (const policy of ['always', 'everysec'] as const) {
-  for (const rounds of ROUNDS)
-    scaledTest(`kill -9 loses no acknowledged write under ${policy}`, async (t) => {
-      const directory = freshDirectory();
-      const ledger = new Ledger();
-      const bound = policy === 'always' ? 0 : EVERYSEC_MS;
-      let replays = 0;
-      for (let round = 0; round < rounds; round++) {
-        const server = await start(directory, '--appendfsync', policy);
-        let running = true;
-        const loads = Array.from({ length: CONNECTIONS }, (_, i) => ledger.load(server.port, String(i), () => running));
-        await eventually(WARM_UP_MS, async () => ledger.acknowledged > 100);
-        // before, during and after the first fold, which is 2 s after the first write
-        await sleep(200 + random.int(round % 2 === 0 ? 900 : 2200));
-        const died = performance.now();
-        await server.kill();
-        running = false;
-        await Promise.all(loads);
+for (const loadMs of cases<Rounds['loadMs']>([[[0, 100]]], [roundsOf(effort(2, 4))]))
+  scaledTest('kill -9 loses no acknowledged write under always', (t) =>
+    killUnderLoad(t, { appendfsync: 'always', mayLoseMs: 0, loadMs }),
+  );
 
-        const again = await start(directory, '--appendfsync', policy);
-        const client = await Pipeline.connect(again.port);
-        if (Number((await info(client, 'dynamo')).get('replayed_events')) > 0) replays++;
-        client.close();
-        await ledger.check(again.port, died, died - bound);
-        // half of the rounds crash again right after a replay
-        if (round % 2 === 0) assert.equal(await again.stop(), 0, again.output.slice(-2000));
-        else await again.kill();
+longTest('kill -9 loses no long values, which have files of their own', async (t) => {
+  const node = await startOn(t, temporaryDirectory(t), ALWAYS);
+  const contentFor = (i: number) => `${i}.`.repeat(20_000);
+  const acknowledged: number[] = [];
+  let next = 0;
+  for (let round = 0; round < effort(2, 4); round++) {
+    if (round > 0) await node.restart();
+    const clients = await Promise.all(Array.from({ length: CONNECTIONS }, () => Pipeline.connect(node.port)));
+    const wanted = acknowledged.length + 100 + random.int(200);
+    const loads = clients.map(async (client) => {
+      while (!client.closed) {
+        const i = next++;
+        client.send(['SET', `long:${i}`, contentFor(i)], (reply) => {
+          if (reply === '+OK\r\n') acknowledged.push(i);
+        });
+        await client.room(4);
       }
-      assert.ok(replays > 0, 'some round had something to replay');
-      assert.ok(ledger.acknowledged > 100, `only ${ledger.acknowledged} acknowledged writes`);
-      t.diagnostic(
-        `${ledger.acknowledged} keys held; the oldest lost ack was ${ledger.oldestLostMs.toFixed(1)} ms old`,
-      );
-      if (policy === 'always') assert.equal(ledger.oldestLostMs, 0);
-      removeDirectory(directory);
     });
-}
-
-for (const rounds of ROUNDS)
-  scaledTest('kill -9 loses no long values, which have files of their own', async () => {
-    const directory = freshDirectory();
-    const contentFor = (i: number) => `${i}.`.repeat(20_000);
-    const acknowledged: number[] = [];
-    for (let round = 0; round < rounds; round++) {
-      const server = await start(directory, '--appendfsync', 'always');
-      const clients = await Promise.all(Array.from({ length: CONNECTIONS }, () => Pipeline.connect(server.port)));
-      let next = round * 10_000;
-      const loads = clients.map(async (client) => {
-        while (!client.closed) {
-          const i = next++;
-          client.send(['SET', `long:${i}`, contentFor(i)], (reply) => {
-            if (reply === '+OK\r\n') acknowledged.push(i);
-          });
-          await client.room(4);
-        }
-      });
-      await eventually(WARM_UP_MS, async () => acknowledged.length > 20);
-      await sleep(300 + random.int(500));
-      assert.ok(readdirSync(directory).some((name) => /^journal\.db-\d+$/.test(name)));
-      await server.kill();
-      await Promise.all(loads);
-      const again = await start(directory, '--appendfsync', 'always');
-      await sendAll(
-        again.port,
-        acknowledged,
-        (i) => ['GET', `long:${i}`],
-        (i, value) => assert.ok(value === contentFor(i), `long:${i} is gone`),
-      );
-      await again.kill();
-    }
-    assert.ok(acknowledged.length > 20, `only ${acknowledged.length} acknowledged writes`);
-    removeDirectory(directory);
-  });
+    await eventually(() => {
+      assert.ok(acknowledged.length >= wanted, `only ${acknowledged.length} acknowledged writes`);
+      assert.ok(readdirSync(node.directory).some((name) => /^journal\.db-\d+$/.test(name)));
+    });
+    await node.kill();
+    await Promise.all(loads);
+    await node.restart();
+    await sendAll(
+      node.port,
+      acknowledged,
+      (i) => ['GET', `long:${i}`],
+      (i, value) => assert.ok(value === contentFor(i), `long:${i} is gone`),
+    );
+  }
+});
 
 longTest(
   'kill -9 during a storm of writes to small collections leaves exactly the writes up to some point',
-  async () => {
+  async (t) => {
     const KEYS = 499;
     /** Step n writes the keys with the number n % KEYS, and then says that it is done. */
     const step = (n: number, k = n % KEYS) => [
@@ -129,12 +85,12 @@ longTest(
       const zset = [...scores].sort((a, b) => a[1] - b[1]).flatMap(([member, n]) => [member, `${n}`]);
       return [hash, 4e12 + steps.at(-1)!, [...set].sort(), zset, steps.slice(-4).map(String)];
     };
-    const directory = freshDirectory();
+    const node = await startOn(t, temporaryDirectory(t), ALWAYS);
     const stepsOf = Array.from({ length: KEYS }, (): number[] => []);
     let next = 0;
     for (let round = 0; round < effort(2, 12); round++) {
-      const server = await start(directory, '--appendfsync', 'always');
-      const client = await Pipeline.connect(server.port);
+      if (round > 0) await node.restart();
+      const client = await Pipeline.connect(node.port);
       let acknowledged = next - 1;
       const load = (async () => {
         for (let n = next; !client.closed; n++) {
@@ -145,14 +101,14 @@ longTest(
           await client.room(500);
         }
       })();
-      while (acknowledged < next + KEYS) await sleep(20);
+      await eventually(() => assert.ok(acknowledged >= next + KEYS, 'not every key has been written'));
       // before and after the first fold
       await sleep(random.int(round % 2 === 0 ? 500 : 2500));
-      await server.kill();
+      await node.kill();
       await load;
 
-      const again = await start(directory, '--appendfsync', 'always');
-      const redis = new Redis(again.port);
+      await node.restart();
+      const redis = await node.connect();
       const done = Number(await redis.get('done'));
       assert.ok(done >= acknowledged, `step ${acknowledged} was acknowledged, and the last is ${done}`);
       for (; next <= done; next++) stepsOf[next % KEYS].push(next);
@@ -171,8 +127,6 @@ longTest(
         assert.deepEqual(found, expected(steps), `keys ${k} after step ${done}`);
       }
       redis.disconnect();
-      await again.kill();
     }
-    removeDirectory(directory);
   },
 );

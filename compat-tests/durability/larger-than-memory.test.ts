@@ -1,23 +1,23 @@
-// @isolation process
+// @isolation shared
 /**
  * Several times as much data as `maxmemory`. Memory is only a cache, so all replies are as on a server with enough
  * memory, and the process stays within bounds.
  */
 
 import assert from 'node:assert/strict';
-import { after } from 'node:test';
 import { cases, effort, SEED, scaledTest } from '../../src/sim/effort.ts';
-import { info, Pipeline, sendAll } from '../harness/pipeline.ts';
+import { temporaryDirectory } from '../harness/directories.ts';
+import { ProcessNode, type TestNode } from '../harness/node.ts';
+import { info, type Pipeline, sendAll } from '../harness/pipeline.ts';
 import { Prng } from '../harness/prng.ts';
 import { parseReply, textOf } from '../harness/reply.ts';
-import { freshDirectory, killLeftovers, type Server, start } from './server.ts';
-
-after(killLeftovers);
+import { embedOn, pipelineTo, startOn, stopCleanly } from './on-disk.ts';
 
 const MB = 1024 * 1024;
-const SIZES = cases<{ keys: number; memoryMb: number; reads: number }>(
-  [{ keys: 10_000, memoryMb: 8, reads: 1500 }],
-  [{ keys: effort(40_000, 75_000), memoryMb: 32, reads: 5000 }],
+/** Only a process has a resident memory of its own to watch. */
+const SIZES = cases<{ keys: number; memoryMb: number; reads: number; isProcess?: boolean }>(
+  [{ keys: 3000, memoryMb: 2, reads: 500 }],
+  [{ keys: effort(40_000, 75_000), memoryMb: 32, reads: 5000, isProcess: true }],
 );
 const VALUE_BYTES = 2000;
 const MOST_RSS = 400 * MB;
@@ -39,15 +39,18 @@ async function scan(client: Pipeline): Promise<string[]> {
   return names;
 }
 
-for (const { keys, memoryMb, reads } of SIZES)
+for (const { keys, memoryMb, reads, isProcess } of SIZES)
   scaledTest(`${(keys * VALUE_BYTES) / 1e6} MB under \`maxmemory ${memoryMb}mb\``, async (t) => {
     const random = new Prng(SEED);
-    const directory = freshDirectory();
-    let server = await start(directory, '--maxmemory', `${memoryMb}mb`);
-    let client = await Pipeline.connect(server.port);
+    const directory = temporaryDirectory(t);
+    const start = () => (isProcess ? startOn : embedOn)(t, directory, { maxmemory: `${memoryMb}mb` });
+    const rss = () => (server instanceof ProcessNode ? server.child.rss() : 0);
+    const stop = () => (server instanceof ProcessNode ? stopCleanly(server) : server.terminate());
+    let server = await start();
+    let client = await pipelineTo(t, server);
     let most = 0;
     const watch = setInterval(() => {
-      most = Math.max(most, server.rss());
+      most = Math.max(most, rss());
     }, 100);
     t.after(() => clearInterval(watch));
     const ok = (_: unknown, reply: string | null) => assert.equal(reply, 'OK');
@@ -69,7 +72,7 @@ for (const { keys, memoryMb, reads } of SIZES)
       (_, reply) => assert.equal(reply, '1'),
     );
 
-    const check = async (server: Server) => {
+    const check = async (server: TestNode) => {
       const picks = Array.from({ length: reads }, () => random.int(keys));
       const readsBegan = performance.now();
       await sendAll(
@@ -89,17 +92,15 @@ for (const { keys, memoryMb, reads } of SIZES)
       assert.equal(names.length, distinct.size, 'and none twice');
       for (const i of gone) assert.ok(!distinct.has(`key:${i}`));
       assert.ok(Number((await info(client, 'dynamo')).get('resident_bytes')) < 2 * memoryMb * MB);
-      most = Math.max(most, server.rss());
+      most = Math.max(most, rss());
     };
     await check(server);
-    client.close();
-    assert.equal(await server.stop(), 0, server.output.slice(-2000));
+    await stop();
 
-    server = await start(directory, '--maxmemory', `${memoryMb}mb`);
-    client = await Pipeline.connect(server.port);
+    server = await start();
+    client = await pipelineTo(t, server);
     await check(server);
-    client.close();
-    assert.equal(await server.stop(), 0, server.output.slice(-2000));
+    await stop();
     t.diagnostic(`${Math.round(rate)} writes a second, at most ${Math.round(most / MB)} MB resident`);
     assert.ok(most < MOST_RSS, `${Math.round(most / MB)} MB resident`);
   });

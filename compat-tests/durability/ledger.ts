@@ -5,9 +5,13 @@
 import assert from 'node:assert/strict';
 import { Pipeline, sendAll } from '../harness/pipeline.ts';
 import { parseReply, textOf } from '../harness/reply.ts';
+import { eventually, sleep } from '../harness/waiting.ts';
 
 const SIBLINGS_PER_KEY = 20;
 const DEPTH = 40;
+const CONNECTIONS = 4;
+/** `begin` waits for this many new keys. */
+const FIRST_KEYS = 200;
 
 /** The value of a key that is written once: it can be recognised, and its length varies. */
 export function contentOf(key: string): string {
@@ -39,10 +43,30 @@ export class Ledger {
   }
 
   /**
+   * Starts writing on several connections, and resolves when some writes have been acknowledged. The result ends the load.
+   * @param restMs see `load`
+   */
+  async begin(port: number, restMs = 0): Promise<() => Promise<unknown>> {
+    const wanted = this.acknowledged + FIRST_KEYS;
+    let isRunning = true;
+    const loads = Promise.all(
+      Array.from({ length: CONNECTIONS }, (_, i) => this.load(port, String(i), () => isRunning, restMs)),
+    );
+    await Promise.race([
+      loads,
+      eventually(() => assert.ok(this.acknowledged >= wanted, 'too few writes were acknowledged')),
+    ]);
+    return () => {
+      isRunning = false;
+      return loads;
+    };
+  }
+
+  /**
    * Writes on one connection until it breaks or `running` returns false, with a pause of `restMs` after every few
    * writes. An error reply stops the test.
    */
-  async load(port: number, name: string, running: () => boolean, restMs = 0): Promise<void> {
+  private async load(port: number, name: string, running: () => boolean, restMs = 0): Promise<void> {
     const client = await Pipeline.connect(port);
     const tally = (map: typeof this.counters, key: string) => {
       let t = map.get(key);
@@ -54,7 +78,7 @@ export class Ledger {
     while (running() && !client.closed) {
       await client.room(DEPTH);
       const n = this.serial++;
-      if (restMs > 0 && n % DEPTH === 0) await new Promise((resolve) => setTimeout(resolve, restMs));
+      if (restMs > 0 && n % DEPTH === 0) await sleep(restMs);
       if (n % 10 === 3) {
         counter.sent++;
         client.send(['INCR', `counter:${name}`], (reply) => {

@@ -1,15 +1,13 @@
-// @isolation process
+// @isolation shared
 /** A number that a directive accepts must work: all of them at both ends of their ranges, through restarts. */
 
 import assert from 'node:assert/strict';
-import { after } from 'node:test';
-import { Redis } from 'ioredis';
+import type { Redis } from 'ioredis';
 import { DIRECTIVES } from '../../src/config/directives.ts';
 import { readValue } from '../../src/config/value-forms.ts';
 import { longTest } from '../../src/sim/effort.ts';
-import { freshDirectory, killLeftovers, type Server, start } from './server.ts';
-
-after(killLeftovers);
+import { startNode } from '../harness/start.ts';
+import { stopCleanly } from './on-disk.ts';
 
 /** All numeric directives but ports, at the low or the high end. Their refusals name the ranges. */
 function ends(end: 'low' | 'high'): string[] {
@@ -27,10 +25,6 @@ function ends(end: 'low' | 'high'): string[] {
   });
   assert.ok(words.length > 2 * 50, String(words));
   return [...words, '--enable-debug-command', 'yes'];
-}
-
-function clientOf({ port }: Server): Redis {
-  return new Redis({ port, retryStrategy: null }).on('error', () => {});
 }
 
 /** Writes keys of all types, whose values name their database. */
@@ -69,10 +63,9 @@ for (const [end, databases] of [
 ] as ['low' | 'high', number[]][])
   longTest(
     `all numeric directives at their ${end} end: a start finds the same keys in the journal, and in rows`,
-    async () => {
-      const directory = freshDirectory();
-      let server = await start(directory, ...ends(end));
-      let redis = clientOf(server);
+    async (t) => {
+      const server = await startNode(t, { mode: 'process', args: ends(end) });
+      let redis = await server.connect();
       for (const round of [1, 2]) {
         for (const db of databases) await write(redis, db, round);
         await redis.swapdb(0, databases.at(-1)!);
@@ -80,13 +73,11 @@ for (const [end, databases] of [
         const before = await contents(redis, databases);
         assert.equal(before[3], `${databases.at(-1)}.${round}`);
         redis.disconnect();
-        assert.equal(await server.stop(), 0, server.output);
-        server = await start(directory, ...ends(end));
-        redis = clientOf(server);
+        await stopCleanly(server);
+        await server.restart();
+        redis = await server.connect();
         assert.deepEqual(await contents(redis, databases), before);
       }
-      redis.disconnect();
-      assert.doesNotMatch(server.output, /"level":50/);
-      await server.kill();
+      assert.doesNotMatch(server.log, /"level":50/);
     },
   );

@@ -1,4 +1,4 @@
-// @isolation process
+// @isolation shared
 /**
  * SIGTERM under load, a second server on the same directory, and a backup of a running node, all while clients write.
  */
@@ -6,88 +6,73 @@
 import assert from 'node:assert/strict';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after } from 'node:test';
-import { Redis } from 'ioredis';
-import { cases, longTest, SEED, scaledTest, test } from '../../src/sim/effort.ts';
-import { info, Pipeline, sendAll } from '../harness/pipeline.ts';
+import { cases, longTest, SEED, scaled, scaledTest, test } from '../../src/sim/effort.ts';
+import { temporaryDirectory } from '../harness/directories.ts';
+import { info, sendAll } from '../harness/pipeline.ts';
 import { Prng } from '../harness/prng.ts';
+import { eventually, sleep } from '../harness/waiting.ts';
 import { contentOf, Ledger } from './ledger.ts';
-import { freshDirectory, killLeftovers, refused, sleep, start } from './server.ts';
+import { embedOn, pipelineTo, refusalOn, startOn, stopCleanly } from './on-disk.ts';
 
-after(killLeftovers);
+for (const appendfsync of cases(['everysec'], ['always', 'no'])) {
+  scaledTest(
+    `SIGTERM under load (${appendfsync}): everything acknowledged is there after the next start`,
+    async (t) => {
+      const directory = temporaryDirectory(t);
+      const ledger = new Ledger();
+      const server = await startOn(t, directory, { appendfsync });
+      const stopLoad = await ledger.begin(server.port);
+      await sleep(scaled(0, 300));
+      await stopCleanly(server);
+      await stopLoad();
+      assert.ok(!existsSync(join(directory, 'gramme.lock')));
 
-const CONNECTIONS = 4;
-
-for (const policy of cases(['everysec'], ['always', 'no'])) {
-  scaledTest(`SIGTERM under load (${policy}): everything acknowledged is there after the next start`, async () => {
-    const directory = freshDirectory();
-    const ledger = new Ledger();
-    const server = await start(directory, '--appendfsync', policy);
-    let running = true;
-    const loads = Array.from({ length: CONNECTIONS }, (_, i) => ledger.load(server.port, String(i), () => running));
-    await sleep(700);
-    assert.equal(await server.stop(), 0, server.output.slice(-2000));
-    const died = performance.now();
-    running = false;
-    await Promise.all(loads);
-    assert.ok(ledger.acknowledged > 50, `only ${ledger.acknowledged} acknowledged writes`);
-    assert.ok(!existsSync(join(directory, 'gramme.lock')));
-
-    const again = await start(directory, '--appendfsync', policy);
-    await ledger.check(again.port, died, died);
-    assert.equal(await again.stop(), 0, again.output.slice(-2000));
-  });
+      const again = await embedOn(t, directory, { appendfsync });
+      await ledger.check(again.port, performance.now(), Infinity);
+    },
+  );
 }
 
-test('a second server on the same directory gets an error that names the first, which continues', async () => {
-  const directory = freshDirectory();
-  const first = await start(directory);
-  const client = await Pipeline.connect(first.port);
-  assert.equal(await client.call('SET', 'k', 'v'), '+OK\r\n');
-  const { code, output } = await refused(directory);
-  assert.equal(code, 1);
-  assert.match(output, new RegExp(`gramme-server: ${directory} is in use by another server \\(pid ${first.pid}\\)`));
-  assert.equal(readFileSync(join(directory, 'gramme.lock'), 'latin1'), String(first.pid));
-  assert.equal(await client.call('SET', 'k2', 'v'), '+OK\r\n');
-  client.close();
-  assert.equal(await first.stop(), 0, first.output.slice(-2000));
-  const next = await start(directory);
-  const reader = await Pipeline.connect(next.port);
-  assert.equal(await reader.call('DBSIZE'), ':2\r\n');
-  reader.close();
-  assert.equal(await next.stop(), 0, next.output.slice(-2000));
+test('a second server on the same directory gets an error that names the first, which continues', async (t) => {
+  const directory = temporaryDirectory(t);
+  const first = await embedOn(t, directory);
+  assert.equal(await first.call('SET', 'k', 'v'), 'OK');
+  const output = await refusalOn(t, directory);
+  assert.match(output, new RegExp(`gramme-server: ${directory} is in use by another server \\(pid ${process.pid}\\)`));
+  assert.equal(readFileSync(join(directory, 'gramme.lock'), 'latin1'), String(process.pid));
+  assert.equal(await first.call('SET', 'k2', 'v'), 'OK');
+  await first.terminate();
+  assert.equal(await (await embedOn(t, directory)).call('DBSIZE'), 2);
 });
 
-test('a path that is no directory is refused with an error that names it', async () => {
-  const file = join(freshDirectory(), 'file');
+longTest('a path that is no directory is refused with an error that names it', async (t) => {
+  const file = join(temporaryDirectory(t), 'file');
   writeFileSync(file, '');
-  const { code, output } = await refused(file);
-  assert.equal(code, 1);
-  assert.match(output, /gramme-server: can't use the data directory .*file/);
+  assert.match(await refusalOn(t, file), /gramme-server: can't use the data directory .*file/);
 });
 
-longTest('a backup of a running node has all writes that were acknowledged before it began', async () => {
+longTest('a backup of a running node has all writes that were acknowledged before it began', async (t) => {
   const ledger = new Ledger();
-  const server = await start(freshDirectory());
-  let running = true;
-  const loads = Array.from({ length: CONNECTIONS }, (_, i) => ledger.load(server.port, String(i), () => running, 20));
-  const admin = await Pipeline.connect(server.port);
+  // With little memory a fold begins after a megabyte, however busy the server is.
+  const server = await embedOn(t, temporaryDirectory(t), { maxmemory: '8mb' });
+  const stopLoad = await ledger.begin(server.port, 20);
+  const admin = await pipelineTo(t, server);
   const backups: { copy: string; began: number }[] = [];
-  // before the first fold, and during folds
-  for (const wait of [200, 2000]) {
-    await sleep(wait);
-    const copy = join(freshDirectory(), 'copy');
+  const firstFold = () =>
+    eventually(async () => assert.ok(Number((await info(admin, 'dynamo')).get('folded_rows')) > 0));
+  // One backup is made before the first fold, and one during folds.
+  for (const moment of [() => {}, firstFold]) {
+    await moment();
+    const copy = join(temporaryDirectory(t), 'copy');
     backups.push({ copy, began: performance.now() });
     assert.equal(await admin.call('DYNAMO', 'BACKUP', copy), '+OK\r\n');
   }
   assert.match(await admin.call('DYNAMO', 'BACKUP', backups[0].copy), /^-ERR .*exists already/);
-  running = false;
-  await Promise.all(loads);
-  admin.close();
+  await stopLoad();
 
   for (const { copy, began } of backups) {
-    const restored = await start(copy);
-    const client = await Pipeline.connect(restored.port);
+    const restored = await embedOn(t, copy);
+    const client = await pipelineTo(t, restored);
     const missing: string[] = [];
     let there = 0;
     await sendAll(
@@ -102,23 +87,22 @@ longTest('a backup of a running node has all writes that were acknowledged befor
       },
     );
     assert.deepEqual(missing.slice(0, 5), [], `${missing.length} keys are not in the backup`);
-    assert.ok(there > 200);
+    assert.ok(there >= 200);
     // the restored node works on its own
     assert.equal(await client.call('SET', 'restored', 'yes'), '+OK\r\n');
-    client.close();
-    assert.equal(await restored.stop(), 0, restored.output.slice(-2000));
+    await restored.terminate();
   }
   await ledger.check(server.port, performance.now(), performance.now());
-  assert.equal(await server.stop(), 0, server.output.slice(-2000));
+  await server.terminate();
 });
 
-longTest('jobs that were taken from their queues while a fold ran stay away after the next start', async () => {
+longTest('jobs that were taken from their queues while a fold ran stay away after the next start', async (t) => {
   const random = new Prng(SEED);
   const queues = Array.from({ length: 30 }, (): string[] => []);
-  const directory = freshDirectory();
+  const directory = temporaryDirectory(t);
   // with little memory the fold begins after a megabyte, however busy the server is
-  const server = await start(directory, '--maxmemory', '8mb');
-  const client = await Pipeline.connect(server.port);
+  const server = await embedOn(t, directory, { maxmemory: '8mb' });
+  const client = await pipelineTo(t, server);
   let isFolded = false;
   const load = (async () => {
     for (let job = 0; !isFolded; job++) {
@@ -134,12 +118,8 @@ longTest('jobs that were taken from their queues while a fold ran stay away afte
   while (!isFolded) isFolded = Number((await info(client, 'dynamo')).get('folded_rows')) > 0;
   await load;
   await client.drained();
-  client.close();
-  assert.equal(await server.stop(), 0, server.output.slice(-2000));
+  await server.terminate();
 
-  const again = await start(directory);
-  const redis = new Redis(again.port);
-  const left = Promise.all(queues.map((_, i) => redis.lrange(`queue:${i}`, 0, -1)));
-  assert.deepEqual(await left.finally(() => redis.disconnect()), queues);
-  assert.equal(await again.stop(), 0, again.output.slice(-2000));
+  const redis = await (await embedOn(t, directory)).connect();
+  assert.deepEqual(await Promise.all(queues.map((_, i) => redis.lrange(`queue:${i}`, 0, -1))), queues);
 });

@@ -4,12 +4,15 @@
  *   npm run wear -- --minutes 60 --appendfsync always
  * It needs the right to mount a tmpfs.
  */
-import { existsSync, renameSync, rmSync, statfsSync, writeFileSync } from 'node:fs';
+import assert from 'node:assert/strict';
+import { existsSync, readFileSync, renameSync, rmSync, statfsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { Pipeline, sendAll } from '../harness/pipeline.ts';
-import { launch, type Server, sleep } from './server.ts';
-import { mount, unmount } from './small-disk.ts';
+import { ManualScope, type Scope } from '../harness/scope.ts';
+import { launchNode } from '../harness/start.ts';
+import { eventually, GiveUp, sleep } from '../harness/waiting.ts';
+import { noSmallDisk, smallDisk } from './small-disk.ts';
 
 const DISK_MB = 400;
 const KEYS = 20_000;
@@ -33,9 +36,9 @@ class Writer {
   readonly kept = new Map<number, Ack[]>();
   private next = 0;
 
-  async run(port: () => number): Promise<void> {
+  async run(port: number): Promise<void> {
     while (this.running) {
-      const client = await Pipeline.connect(port()).catch(() => null);
+      const client = await Pipeline.connect(port).catch(() => null);
       while (client !== null && !client.closed && this.running) {
         await client.room(DEPTH);
         const value = ++this.next;
@@ -76,33 +79,30 @@ class Writer {
   }
 }
 
-async function wear(minutes: number, directory: string, appendfsync: string): Promise<string[]> {
+async function wear(scope: Scope, minutes: number, appendfsync: string): Promise<string[]> {
+  const directory = smallDisk(scope, DISK_MB);
   const data = join(directory, 'data');
   const log = join(directory, 'gramme.log');
   const ballast = join(directory, 'ballast');
   const faults: string[] = [];
   const counts = { rotated: 0, filled: 0, killed: 0 };
-  const begin = async (): Promise<Server> => {
-    const server = await launch(data, '--logfile', log, '--appendfsync', appendfsync);
-    const until = Date.now() + 60_000;
-    for (;;) {
-      const client = await Pipeline.connect(server.port).catch(() => null);
-      const reply = await client?.call('PING').catch(() => null);
-      client?.close();
-      if (reply === '+PONG\r\n') return server;
-      if (Date.now() > until || server.child.exitCode !== null) throw new Error(`it does not start:\n${server.output}`);
-      await sleep(20);
-    }
-  };
-  let server = await begin();
+  const server = await launchNode(scope, { directory: data, directives: { logfile: log, appendfsync } });
+  // The log is in a file, and may be lost on the full disk, so only a reply shows that the server has started.
+  const serving = () =>
+    eventually(async () => {
+      if (server.child.hasEnded) throw new GiveUp(`it does not start:\n${server.log}`);
+      const client = await Pipeline.connect(server.port);
+      assert.equal(await client.call('PING').finally(() => client.close()), '+PONG\r\n');
+    });
+  await serving();
   const writer = new Writer();
-  const writing = writer.run(() => server.port);
+  const writing = writer.run(server.port);
   for (const until = Date.now() + minutes * 60_000; Date.now() < until && faults.length === 0; ) {
     await sleep(500 + Math.random() * 4000);
     const dice = Math.random();
     if (dice < 0.3) {
       if (existsSync(log)) renameSync(log, `${log}.1`);
-      server.child.kill('SIGHUP');
+      server.child.signal('SIGHUP');
       counts.rotated++;
     } else if (dice < 0.5) {
       const { bavail, bsize } = statfsSync(directory);
@@ -115,22 +115,22 @@ async function wear(minutes: number, directory: string, appendfsync: string): Pr
     }
     if (dice > 0.4) {
       const at = Date.now();
-      await server.kill();
+      await server.relaunch();
       counts.killed++;
-      server = await begin();
+      await serving();
       faults.push(...(await writer.missing(server.port, at - WRITTEN_MS[appendfsync])));
     }
     if (Math.random() < 0.7) rmSync(ballast, { force: true });
     for (const file of [log, `${log}.1`]) {
       if (!existsSync(file)) continue;
-      const text = (await import('node:fs')).readFileSync(file, 'utf8');
+      const text = readFileSync(file, 'utf8');
       faults.push(...text.split('\n').filter((line) => /damaged|crashed/.test(line)));
     }
   }
   rmSync(ballast, { force: true });
   writer.running = false;
   await writing;
-  await server.stop();
+  await server.terminate();
   console.log(
     `${writer.acks} writes acknowledged, ${writer.refused} refused; log rotated ${counts.rotated} times, disk filled ${counts.filled}, killed ${counts.killed}`,
   );
@@ -140,17 +140,12 @@ async function wear(minutes: number, directory: string, appendfsync: string): Pr
 const { values } = parseArgs({
   options: { minutes: { type: 'string', default: '10' }, appendfsync: { type: 'string', default: 'everysec' } },
 });
-const disk = mount(DISK_MB);
-if ('why' in disk) {
-  console.log(disk.why);
+if (noSmallDisk) {
+  console.log(`this ${noSmallDisk}`);
   process.exit(2);
 }
-let faults: string[];
-try {
-  faults = await wear(Number(values.minutes), disk.directory, values.appendfsync);
-} finally {
-  unmount(disk.directory);
-}
+const scope = new ManualScope();
+const faults = await wear(scope, Number(values.minutes), values.appendfsync).finally(() => scope.end());
 for (const fault of faults.slice(0, 20)) console.log(`WRONG: ${fault}`);
 console.log(faults.length === 0 ? 'nothing was lost, and no false alarm raised' : `${faults.length} things are wrong`);
 process.exit(faults.length === 0 ? 0 : 1);

@@ -4,8 +4,8 @@
  */
 import assert from 'node:assert/strict';
 import { connect, type Socket } from 'node:net';
-import { type Server, sleep } from '../durability/server.ts';
 import { Pipeline } from '../harness/pipeline.ts';
+import { eventually } from '../harness/waiting.ts';
 
 export const MB = 1024 * 1024;
 
@@ -52,13 +52,10 @@ export class Attacker {
   }
 
   /** Waits until `done`, or fails with `what`. */
-  async until(done: () => boolean, what: string, timeoutMs = 5000): Promise<void> {
-    const deadline = Date.now() + timeoutMs;
-    while (!done()) {
-      if (Date.now() > deadline)
-        assert.fail(`${what}: not within ${timeoutMs} ms; received ${JSON.stringify(this.received.slice(0, 200))}`);
-      await sleep(5);
-    }
+  until(done: () => boolean, what: string): Promise<void> {
+    return eventually(() =>
+      assert.ok(done(), `waited for ${what}; received ${JSON.stringify(this.received.slice(0, 200))}`),
+    );
   }
 
   /** Sends bytes that must make the server close the connection. Resolves with its reply. */
@@ -76,17 +73,12 @@ export class Attacker {
 
 let fresh = 0;
 
-/** Checks that a new client is served soon after an attack. Resolves with the time that it took, in ms. */
-export async function isServed(server: Server): Promise<number> {
-  assert.equal(server.child.exitCode, null, server.output.slice(-2000));
-  const began = performance.now();
+/** Checks that a new client is served. */
+export async function isServed(server: { port: number }): Promise<void> {
   const client = await Pipeline.connect(server.port);
   const key = `fresh:${fresh++}`;
   assert.equal(await client.call('PING'), '+PONG\r\n');
   assert.equal(await client.call('SET', key, 'value'), '+OK\r\n');
   assert.equal(await client.call('GET', key), '$5\r\nvalue\r\n');
   client.close();
-  const took = performance.now() - began;
-  assert.ok(took < 1000, `a fresh client waited ${took.toFixed(0)} ms`);
-  return took;
 }

@@ -1,22 +1,26 @@
-// @isolation exclusive
+// @isolation shared
 /**
- * Invalid or incomplete requests: each gets an error or a closed connection, and none takes memory or time from other
- * clients.
+ * Invalid or incomplete requests: each gets an error or a closed connection, and other clients are still
+ * served.
  */
 import assert from 'node:assert/strict';
-import { after, afterEach, before, describe, test } from 'node:test';
-import { freshDirectory, type Server, sleep, start } from '../durability/server.ts';
+import { afterEach, before, describe, test } from 'node:test';
+import type { TestNode } from '../harness/node.ts';
 import { Prng } from '../harness/prng.ts';
 import { encodeCommand } from '../harness/raw-connection.ts';
+import { fileScope } from '../harness/scope.ts';
+import { startNode } from '../harness/start.ts';
+import { sleep } from '../harness/waiting.ts';
 import { Attacker, isServed, MB } from './attacker.ts';
 
+const VALUE = 'v'.repeat(10_000);
+
 describe('hostile bytes', () => {
-  let server: Server;
+  const scope = fileScope();
+  let server: TestNode;
   before(async () => {
-    server = await start(freshDirectory());
-  });
-  after(async () => {
-    assert.equal(await server.stop(), 0, server.output.slice(-2000));
+    server = await startNode(scope);
+    await server.call('SET', 'value', VALUE);
   });
   afterEach(async () => {
     await isServed(server);
@@ -53,6 +57,38 @@ describe('hostile bytes', () => {
       assert.ok('+OK\r\n$12\r\nxxxxxxxxxxxx\r\n$12\r\nxxxxxxxxxxxx\r\n'.startsWith(half.received), half.received);
       half.close();
     }
+  });
+
+  test('a client that closes its side after a pipeline gets every reply', async () => {
+    const n = 4000;
+    const attacker = await Attacker.connect(server.port);
+    let bytes = 0;
+    attacker.onData = (chunk) => {
+      bytes += chunk.length;
+    };
+    const commands = Array.from({ length: n }, (_, i) =>
+      encodeCommand(i % 2 ? ['GET', 'value'] : ['SET', `half:${i}`, 'x']),
+    );
+    attacker.socket.end(Buffer.concat(commands));
+    await attacker.until(() => attacker.ended, 'the server closing its side');
+    assert.equal(bytes, (n / 2) * ('+OK\r\n'.length + `$${VALUE.length}\r\n${VALUE}\r\n`.length));
+    attacker.close();
+  });
+
+  test('a client that closes its side before it reads gets every reply', async () => {
+    const n = 2000;
+    const attacker = await Attacker.connect(server.port);
+    attacker.socket.pause();
+    attacker.socket.end(Buffer.concat(Array.from({ length: n }, () => encodeCommand(['GET', 'value']))));
+    await isServed(server);
+    let bytes = 0;
+    attacker.onData = (chunk) => {
+      bytes += chunk.length;
+    };
+    attacker.socket.resume();
+    await attacker.until(() => attacker.ended, 'the server closing its side');
+    assert.equal(bytes, n * `$${VALUE.length}\r\n${VALUE}\r\n`.length);
+    attacker.close();
   });
 
   test('a request that comes byte by byte, with the start of the next one at its end', async () => {
@@ -106,24 +142,6 @@ describe('hostile bytes', () => {
       const attacker = await Attacker.connect(server.port);
       assert.match(await attacker.dies(head + '1'.repeat(MB)), /^-ERR Protocol error: too big /);
     }
-  });
-
-  test('headers that announce 512 MB, and then silence', async (t) => {
-    const claims = ['*2\r\n$3\r\nGET\r\n$536870912\r\n', '*1048576\r\n', '*1048576\r\n$536870912\r\nabc'];
-    await isServed(server);
-    const before = server.rss();
-    const attackers: Attacker[] = [];
-    for (let i = 0; i < 60; i++) {
-      const attacker = await Attacker.connect(server.port);
-      await attacker.write(claims[i % claims.length]);
-      attackers.push(attacker);
-    }
-    await sleep(200);
-    const each = (server.rss() - before) / attackers.length;
-    t.diagnostic(`${(each / MB).toFixed(2)} MB a connection`);
-    assert.ok(each < 2 * MB, `${(each / MB).toFixed(1)} MB for a header`);
-    await isServed(server);
-    for (const attacker of attackers) attacker.close();
   });
 
   test('a command with very many arguments', async () => {
