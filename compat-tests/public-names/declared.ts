@@ -6,9 +6,8 @@ import { tool } from '../../scripts/tool-doc.ts';
 import { Config, parseArguments, parseConfigText } from '../../src/config/config.ts';
 import { FOREIGN, RENAMED } from '../../src/config/ignored-directives.ts';
 import * as exported from '../../src/index.ts';
+import { ROOT } from '../harness/project.ts';
 
-/** The project itself, not the copy of it in which compiled tests run. */
-export const ROOT = path.dirname(fs.realpathSync(path.join(import.meta.dirname, '..', '..', 'package.json')));
 const read = (file: string) => fs.readFileSync(path.join(ROOT, file), 'utf8');
 
 function toolNames(command: Command, name: string): string[] {

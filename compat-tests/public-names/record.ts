@@ -6,7 +6,8 @@
  */
 import * as fs from 'node:fs';
 import * as path from 'node:path';
-import { declaredNames, ROOT } from './declared.ts';
+import { ROOT } from '../harness/project.ts';
+import { declaredNames } from './declared.ts';
 import { servedNames } from './served.ts';
 
 export const LIST = 'compat-tests/public-names/names.txt';

@@ -1,14 +1,14 @@
-import * as fs from 'node:fs';
-import * as os from 'node:os';
-import * as path from 'node:path';
-import { type Directives, type RunningServer, start } from '../../src/index.ts';
-import { until } from '../../src/sim/world/until.ts';
+/** Collects the public names that running servers show: commands, fields of replies, directives and metrics. */
+import assert from 'node:assert/strict';
+import type { Directives } from '../../src/index.ts';
+import { HOST } from '../harness/clients.ts';
+import { temporaryDirectory } from '../harness/directories.ts';
 import { freePort } from '../harness/ports.ts';
 import { encodeCommand, RawConnection } from '../harness/raw-connection.ts';
 import { isAggregate, parseReply, type Reply, textOf } from '../harness/reply.ts';
-
-const WAIT_MS = 30_000;
-const HOST = '127.0.0.1';
+import { ManualScope } from '../harness/scope.ts';
+import { startNode } from '../harness/start.ts';
+import { eventually } from '../harness/waiting.ts';
 
 /** Makes the state without which some fields are absent. Arguments are separated by spaces; `~` is one within them. */
 const PREPARE = [
@@ -119,8 +119,8 @@ interface Node {
 
 class Survey {
   readonly names = new Set<string>();
-  private readonly servers: RunningServer[] = [];
-  private readonly connections: RawConnection[] = [];
+  /** The scope of the servers that are running. */
+  scope = new ManualScope();
 
   add(kind: string, names: Iterable<string>): void {
     for (const name of names) this.names.add(`${kind} ${name}`);
@@ -128,14 +128,15 @@ class Survey {
 
   async start(directives: Directives): Promise<Node> {
     const metrics = await freePort();
-    const server = await start({ 'enable-debug-command': true, 'metrics-port': metrics, ...directives });
-    this.servers.push(server);
+    const server = await startNode(this.scope, {
+      directives: { 'enable-debug-command': true, 'metrics-port': metrics, 'cluster-partitions': 16, ...directives },
+    });
     const connection = await RawConnection.connect(HOST, server.port);
-    this.connections.push(connection);
+    this.scope.after(() => connection.close());
     const call = async (line: string) => {
       const args = line.split(' ').map((arg) => arg.replaceAll('~', ' '));
       connection.write(encodeCommand(args));
-      return parseReply(await connection.next(WAIT_MS));
+      return parseReply(await connection.next());
     };
     // in RESP3 a map can be told from a list
     await call('HELLO 3');
@@ -161,16 +162,13 @@ class Survey {
     for (const [, name, labels] of page.matchAll(/^(gramme_\w+)\{(.*)\}/gm))
       for (const [, label] of labels.matchAll(/(\w+)="/g)) this.add('metric', [`${name} ${label}`]);
   }
-
-  async stop(): Promise<void> {
-    await Promise.all(this.connections.map((connection) => connection.close()));
-    await Promise.all(this.servers.map((server) => server.stop()));
-  }
 }
 
-const says = async (node: Node, line: string, text: RegExp) => text.test(JSON.stringify(await node.call(line)));
+const says = (node: Node, line: string, text: RegExp) =>
+  eventually(async () => assert.match(JSON.stringify(await node.call(line)), text));
 
-async function single(survey: Survey, dir: string): Promise<void> {
+async function single(survey: Survey): Promise<void> {
+  const dir = temporaryDirectory(survey.scope);
   // with files and a bus, as `gramme-server` runs
   const node = await survey.start({ engine: 'sqlite', dir, 'cluster-port': await freePort() });
   await survey.monitoring('single', node);
@@ -191,14 +189,14 @@ async function single(survey: Survey, dir: string): Promise<void> {
 
 async function cluster(survey: Survey): Promise<void> {
   const [bus, otherBus] = [await freePort(), await freePort()];
-  const both = { 'cluster-enabled': true, 'cluster-partitions': 64, 'sentinel-master-name': 'main' };
+  const both = { 'cluster-enabled': true, 'sentinel-master-name': 'main' };
   const node = await survey.start({ ...both, 'cluster-port': bus });
   await survey.start({ ...both, 'cluster-port': otherBus, 'cluster-seeds': `${HOST}:${bus}` });
-  await until('there is a plan', async () => (await node.call('DYNAMO PLAN')).type === '%');
+  await eventually(async () => assert.equal((await node.call('DYNAMO PLAN')).type, '%'));
   await survey.replies(node, ['DYNAMO PLAN']);
   await node.call('DYNAMO COMMIT');
-  await until('both are members', () => says(node, 'CLUSTER INFO', /cluster_size:2/));
-  await until('nothing moves', () => says(node, 'DYNAMO RING', /"moving"},{[^}]*"0"},{[^}]*"imbalance"/));
+  await says(node, 'CLUSTER INFO', /cluster_size:2/);
+  await says(node, 'DYNAMO RING', /"moving"},{[^}]*"0"},{[^}]*"imbalance"/);
   await survey.monitoring('cluster', node);
   await survey.replies(node, CLUSTER);
 }
@@ -206,10 +204,9 @@ async function cluster(survey: Survey): Promise<void> {
 async function groups(survey: Survey): Promise<void> {
   const node = await survey.start({
     'cluster-port': await freePort(),
-    'cluster-partitions': 64,
     'linearizable-keys': 'locks lock:',
   });
-  await until('the group serves', () => says(node, 'DYNAMO GROUPS', /serving/));
+  await says(node, 'DYNAMO GROUPS', /serving/);
   await survey.monitoring('groups', node, /^dynamo group/);
   await survey.replies(node, ['DYNAMO GROUPS', 'DYNAMO EXPLAIN|lock:1']);
 }
@@ -219,7 +216,6 @@ async function site(survey: Survey): Promise<void> {
   const siteOf = async (i: number) =>
     survey.start({
       'cluster-port': await freePort(),
-      'cluster-partitions': 64,
       'cluster-secret': 'secret',
       'site-name': 'ab'[i],
       'site-port': ports[i],
@@ -227,22 +223,17 @@ async function site(survey: Survey): Promise<void> {
     });
   const node = await siteOf(0);
   await siteOf(1);
-  await until('the sites are linked', () => says(node, 'DYNAMO SITES', /in-step/));
+  await says(node, 'DYNAMO SITES', /in-step/);
   await survey.monitoring('site', node);
   await survey.replies(node, SITE);
 }
 
 export async function servedNames(): Promise<Set<string>> {
   const survey = new Survey();
-  const dir = fs.mkdtempSync(path.join(os.tmpdir(), 'gramme-names-'));
-  try {
-    await single(survey, dir);
-    await cluster(survey);
-    await groups(survey);
-    await site(survey);
-  } finally {
-    await survey.stop();
-    fs.rmSync(dir, { recursive: true });
+  // Each kind of node is stopped before the next one starts.
+  for (const part of [single, cluster, groups, site]) {
+    survey.scope = new ManualScope();
+    await part(survey).finally(() => survey.scope.end());
   }
   return survey.names;
 }

@@ -8,10 +8,10 @@ import { createHash } from 'node:crypto';
 import * as fs from 'node:fs';
 import { join } from 'node:path';
 import type { TestContext } from 'node:test';
-import { start } from '../../src/index.ts';
 import { FRAME_BYTES, framePayload } from '../../src/rdb/encoding.ts';
-import { test } from '../../src/sim/effort.ts';
+import { scaled, scaledTest, test } from '../../src/sim/effort.ts';
 import { RawConnection } from '../harness/raw-connection.ts';
+import { startNode } from '../harness/start.ts';
 
 const RECORDED = join(import.meta.dirname, 'recorded', 'bloom.json');
 const LONG_REPLY_BYTES = 200;
@@ -69,9 +69,9 @@ function wordsOf(word: string): string[] {
 }
 
 async function connect(t: TestContext, port?: number) {
-  const server = port === undefined ? await start({ 'cluster-partitions': 4 }) : { port, stop() {} };
+  const server = port === undefined ? await startNode(t, { directives: { 'cluster-partitions': 4 } }) : { port };
   const connection = await RawConnection.connect('127.0.0.1', server.port);
-  t.after(() => connection.close().then(() => server.stop()));
+  t.after(() => connection.close());
   return (...words: string[]) => connection.send(words.map((word) => Buffer.from(word, 'latin1')));
 }
 
@@ -96,26 +96,29 @@ test('the replies are those of Redis', async (t) => {
   assert.deepEqual(await repliesOf(await connect(t)), JSON.parse(fs.readFileSync(RECORDED, 'utf8')));
 });
 
-test('a dump or header with any byte changed, or cut anywhere, makes no key or a filter that works', async (t) => {
-  const send = await connect(t);
-  const bulkIn = (reply: string) => reply.replace(/^[^$]*\$\d+\r\n/, '').slice(0, -2);
-  await send('BF.INSERT', 'from', 'CAPACITY', '2', 'ITEMS', 'a', 'b', 'c');
-  const ways: [string, (bytes: string) => Promise<string>][] = [
-    [bulkIn(await send('BF.SCANDUMP', 'from', '0')), (bytes) => send('BF.LOADCHUNK', 'k', '1', bytes)],
-    [
-      bulkIn(await send('DUMP', 'from')).slice(0, -FRAME_BYTES),
-      (bytes) => send('RESTORE', 'k', '0', framePayload((w) => w.rawStr(bytes)).latin1Slice()),
-    ],
-  ];
-  for (const [whole, load] of ways)
-    for (let i = 0; i < whole.length; i++)
-      for (const rest of ['', `\0${whole.slice(i + 1)}`, `\xff${whole.slice(i + 1)}`]) {
-        const reply = await load(whole.slice(0, i) + rest);
-        const isTaken = reply === '+OK\r\n';
-        if (isTaken) {
-          assert.match(await send('BF.ADD', 'k', 'new'), /^:/);
-          assert.equal(await send('BF.EXISTS', 'k', 'new'), ':1\r\n');
-        } else assert.match(reply, /^-ERR .*(bad data|Bloom filter)/i);
-        assert.equal(await send('DEL', 'k'), `:${Number(isTaken)}\r\n`);
-      }
-});
+scaledTest(
+  'a dump or header with any byte changed, or cut anywhere, makes no key or a filter that works',
+  async (t) => {
+    const send = await connect(t);
+    const bulkIn = (reply: string) => reply.replace(/^[^$]*\$\d+\r\n/, '').slice(0, -2);
+    await send('BF.INSERT', 'from', 'CAPACITY', '2', 'ITEMS', 'a', 'b', 'c');
+    const ways: [string, (bytes: string) => Promise<string>][] = [
+      [bulkIn(await send('BF.SCANDUMP', 'from', '0')), (bytes) => send('BF.LOADCHUNK', 'k', '1', bytes)],
+      [
+        bulkIn(await send('DUMP', 'from')).slice(0, -FRAME_BYTES),
+        (bytes) => send('RESTORE', 'k', '0', framePayload((w) => w.rawStr(bytes)).latin1Slice()),
+      ],
+    ];
+    for (const [whole, load] of ways)
+      for (let i = 0; i < whole.length; i += scaled(7, 1))
+        for (const rest of ['', `\0${whole.slice(i + 1)}`, `\xff${whole.slice(i + 1)}`]) {
+          const reply = await load(whole.slice(0, i) + rest);
+          const isTaken = reply === '+OK\r\n';
+          if (isTaken) {
+            assert.match(await send('BF.ADD', 'k', 'new'), /^:/);
+            assert.equal(await send('BF.EXISTS', 'k', 'new'), ':1\r\n');
+          } else assert.match(reply, /^-ERR .*(bad data|Bloom filter)/i);
+          assert.equal(await send('DEL', 'k'), `:${Number(isTaken)}\r\n`);
+        }
+  },
+);

@@ -3,14 +3,13 @@
 // bytes.
 
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
-import { Redis } from 'ioredis';
-import { start } from '../../src/index.ts';
+import type { Redis } from 'ioredis';
+import { cases, scaledTest, test } from '../../src/sim/effort.ts';
 import { RawConnection } from '../harness/raw-connection.ts';
-import { noReference, startReference } from '../harness/reference.ts';
+import { noRedis, noReference, startReference } from '../harness/releases.ts';
 import { parseReply, type Reply, textOf } from '../harness/reply.ts';
 import { asDoubles, withoutFields } from '../harness/sequences/normalise.ts';
-import { hasRedisServer, startRedis } from '../harness/servers.ts';
+import { startNode, startRedis } from '../harness/start.ts';
 
 type Command = readonly (string | Buffer)[];
 
@@ -91,12 +90,19 @@ const withoutLater = withoutFields(
   'iids-duplicates',
 );
 
-test('dumps work in both directions', { skip: !hasRedisServer() && 'no redis-server here' }, async (t) => {
-  const servers = [await startRedis(), await start()];
+/** `npm test` has one value of each type. */
+const USUAL = ['string', 'list of odd ones', 'hash', 'set of integers', 'sorted set', 'empty stream'];
+
+scaledTest('dumps work in both directions', { skip: noRedis }, async (t) => {
+  const servers = [await startRedis(t), await startNode(t)];
   const connections = await Promise.all(servers.map((s) => RawConnection.connect(s.host, s.port)));
   try {
     const known = await Promise.all(connections.map((c) => c.send(['COMMAND', 'LIST'])));
-    for (const [name, [writes, ...reads]] of Object.entries(VALUES)) {
+    for (const name of cases(
+      USUAL,
+      Object.keys(VALUES).filter((name) => !USUAL.includes(name)),
+    )) {
+      const [writes, ...reads] = VALUES[name];
       if (known.some((list) => !list.includes(`\r\n${String(writes[0][0]).toLowerCase()}\r\n`))) continue;
       for (const [from, to] of [connections, [...connections].reverse(), [connections[1], connections[1]]]) {
         await t.test(`${name} from ${from === connections[0] ? 'redis-server' : 'gramme'}`, async () => {
@@ -114,14 +120,11 @@ test('dumps work in both directions', { skip: !hasRedisServer() && 'no redis-ser
     }
   } finally {
     for (const c of connections) await c.close();
-    for (const s of servers) await s.stop();
   }
 });
 
 test('producers and entries that were given back go to Redis 8 and return', { skip: noReference }, async (t) => {
-  const servers = [await start({ port: 0 }), await startReference()];
-  const [ours, theirs] = servers.map(({ port }) => new Redis(port));
-  t.after(() => Promise.all([ours.disconnect(), theirs.disconnect(), ...servers.map((server) => server.stop())]));
+  const [ours, theirs] = [await (await startNode(t)).connect(), await (await startReference(t)).connect()];
   const add = (to: Redis, name: string) => to.call('XADD', 'k', 'IDMP', 'p', name, '*', 'f', 'v') as Promise<string>;
   await ours.call('XGROUP', 'CREATE', 'k', 'g', '0', 'MKSTREAM');
   await ours.call('XCFGSET', 'k', 'IDMP-DURATION', 900);

@@ -5,10 +5,10 @@ import type { TestContext } from 'node:test';
 import { Redis } from 'ioredis';
 import type { Reply } from '../../src/cli/client/connection.ts';
 import { pairs } from '../../src/cli/client/node-options.ts';
-import { start, startCluster } from '../../src/index.ts';
 import { longTest, test } from '../../src/sim/effort.ts';
-import { until } from '../../src/sim/world/until.ts';
-import { otherReleases, startRelease } from '../harness/other-releases.ts';
+import { OTHER_RELEASES } from '../harness/releases.ts';
+import { startNode, startNodes, startRedis } from '../harness/start.ts';
+import { eventually } from '../harness/waiting.ts';
 
 function connect(t: TestContext, port: number) {
   const redis = new Redis({ host: '127.0.0.1', port, protocol: 2 });
@@ -65,21 +65,18 @@ async function behavesAsRedis(t: TestContext, port: number): Promise<void> {
 }
 
 test('HOTKEYS counts commands, transactions and scripts by their keys', async (t) => {
-  const server = await start();
-  t.after(() => server.stop());
+  const server = await startNode(t);
   await behavesAsRedis(t, server.port);
 });
 
-for (const release of otherReleases().filter(({ isValkey, version }) => !isValkey && version >= 8.6))
+for (const release of OTHER_RELEASES.filter(({ isValkey, version }) => !isValkey && version >= 8.6))
   longTest(`${release.name} does the same`, async (t) => {
-    const server = await startRelease(release);
-    t.after(() => server.stop());
+    const server = await startRedis(t, { program: release.program });
     await behavesAsRedis(t, server.port);
   });
 
 longTest('in a cluster a command counts once, where it runs; SLOTS, SAMPLE and DURATION narrow that', async (t) => {
-  const cluster = await startCluster(4, { 'cluster-partitions': 32 });
-  t.after(() => cluster.stop());
+  const cluster = await startNodes(t, { count: 4 });
   const nodes = cluster.nodes.map(({ port }) => connect(t, port));
   const { redis } = nodes[0];
   const names = ['ab', 'kt', 'm0', 'qq', 'x7', 'ze'];
@@ -104,13 +101,17 @@ longTest('in a cluster a command counts once, where it runs; SLOTS, SAMPLE and D
   const [own, other] = lists[at].map(([key]) => key);
   const slot = await redis.cluster('KEYSLOT', own);
   assert.equal(await hotkeys('START METRICS 1 NET SLOTS 2 7 7'), 'ERR duplicate slot number');
-  assert.equal(await hotkeys(`START METRICS 1 NET SAMPLE 4 SLOTS 3 ${slot} 1 0 DURATION 2`), 'OK');
+  assert.equal(await hotkeys(`START METRICS 1 NET SAMPLE 4 SLOTS 3 ${slot} 1 0`), 'OK');
   await Promise.all(Array.from({ length: 400 }, (_, i) => redis.set(i % 2 ? own : other, 'x')));
-  await until('it has ended', async () => (await report())['tracking-active'] === 0);
+  await hotkeys('STOP');
   const result = await report();
-  assert.deepEqual([result['selected-slots'], result['collection-duration-ms']], [[[0, 1], [slot]], 2000]);
+  assert.deepEqual(result['selected-slots'], [[0, 1], [slot]]);
   assert.equal(result['net-bytes-all-commands-selected-slots'], 200 * 34);
   const sampled = Number(result['net-bytes-sampled-commands-selected-slots']);
   assert.deepEqual(result['by-net-bytes'], [own, sampled]);
   assert.ok(sampled > 10 * 34 && sampled < 100 * 34);
+
+  assert.equal(await hotkeys('START METRICS 1 NET DURATION 1'), 'OK');
+  await eventually(async () => assert.equal((await report())['tracking-active'], 0));
+  assert.equal((await report())['collection-duration-ms'], 1000);
 });

@@ -1,13 +1,16 @@
-// @isolation process
+// @isolation shared
 /** JSON as clients see it, on real sockets. The replies are those of Redis's manual; no server with its module is at hand. */
 import assert from 'node:assert/strict';
-import { mkdtempSync, readFileSync, realpathSync, rmSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { createClient } from 'redis';
-import { start, startCluster } from '../../src/index.ts';
-import { cases, scaledTest, test } from '../../src/sim/effort.ts';
+import { cases, longTest, scaledTest, test } from '../../src/sim/effort.ts';
+import { embedOn } from '../durability/on-disk.ts';
+import { temporaryDirectory } from '../harness/directories.ts';
 import { Pipeline } from '../harness/pipeline.ts';
+import { ROOT } from '../harness/project.ts';
+import type { Scope } from '../harness/scope.ts';
+import { startNode, startNodes } from '../harness/start.ts';
 
 /** Commands and their replies in RESP2, as JSON. An error is `!` and a part of its text. */
 const SESSION = String.raw`
@@ -90,23 +93,22 @@ const connect = (port: number, RESP: 2 | 3 = 2) =>
   createClient({ socket: { port, host: '127.0.0.1' }, RESP }).connect();
 
 async function withServer(
+  scope: Scope,
   nodes: number,
   body: (call: (...args: string[]) => Promise<unknown>, port: number) => Promise<void>,
 ) {
-  const server = nodes === 1 ? await start() : await startCluster(nodes);
-  const { port } = 'nodes' in server ? server.nodes[0] : server;
+  const { port } = nodes === 1 ? await startNode(scope) : (await startNodes(scope, { count: nodes })).node(0);
   const client = await connect(port);
   try {
     await body((...args) => client.sendCommand(args), port);
   } finally {
     client.destroy();
-    await server.stop();
   }
 }
 
-for (const nodes of cases([1, 3], [5]))
-  scaledTest(`a pipeline of all commands, and large documents, on ${nodes}`, () =>
-    withServer(nodes, async (call) => {
+for (const nodes of cases([1], [3, 5]))
+  scaledTest(`a pipeline of all commands, and large documents, on ${nodes}`, (t) =>
+    withServer(t, nodes, async (call) => {
       const steps = SESSION.trim()
         .split('\n')
         .map((line) => line.split(' => '));
@@ -115,7 +117,7 @@ for (const nodes of cases([1, 3], [5]))
         if (reply.startsWith('!'))
           assert.ok((replies[i] as Error)?.message?.includes(reply.slice(1)), `${line}: ${replies[i]}`);
         else assert.deepEqual(replies[i], JSON.parse(reply), line);
-      for (const key of ['a', 'b', 'c']) {
+      for (const key of nodes === 1 ? ['a'] : ['a', 'b', 'c']) {
         const [, bytes, , text] = await Promise.all([
           call('JSON.SET', key, '$', LARGE),
           call('JSON.DEBUG', 'MEMORY', key),
@@ -128,8 +130,8 @@ for (const nodes of cases([1, 3], [5]))
     }),
   );
 
-test('what is too deep, or multiplies, is refused and changes nothing', () =>
-  withServer(1, async (call) => {
+test('what is too deep, or multiplies, is refused and changes nothing', (t) =>
+  withServer(t, 1, async (call) => {
     const deep = `${'[1,'.repeat(128)}"${'a'.repeat(40)}!"${']'.repeat(128)}`;
     await call('JSON.SET', 'k', '$', deep);
     await assert.rejects(call('JSON.ARRAPPEND', 'k', '$..*', '[]'), /128 levels/);
@@ -141,8 +143,8 @@ test('what is too deep, or multiplies, is refused and changes nothing', () =>
     assert.equal(await call('JSON.GET', 'k'), deep);
   }));
 
-test("RESP3 through node-redis's own commands; events, rights, and the list of modules", () =>
-  withServer(1, async (call, port) => {
+test("RESP3 through node-redis's own commands; events, rights, and the list of modules", (t) =>
+  withServer(t, 1, async (call, port) => {
     const client = await connect(port, 3);
     const reader = await Pipeline.connect(port);
     const events: string[] = [];
@@ -173,12 +175,11 @@ test("RESP3 through node-redis's own commands; events, rights, and the list of m
     }
   }));
 
-test('documents come back from disk, with what was written into them', async (t) => {
-  const dir = mkdtempSync(join(tmpdir(), 'gramme-json-'));
-  t.after(() => rmSync(dir, { recursive: true }));
+longTest('documents come back from disk, with what was written into them', async (t) => {
+  const dir = temporaryDirectory(t);
   const model = JSON.parse(LARGE);
   for (let round = 0; round < 3; round++) {
-    const server = await start({ dir, engine: 'sqlite' });
+    const server = await embedOn(t, dir);
     const client = await connect(server.port);
     try {
       if (round === 0) await client.json.set('k', '$', model);
@@ -190,17 +191,14 @@ test('documents come back from disk, with what was written into them', async (t)
       assert.ok((await client.sendCommand(['JSON.GET', 'k'])) === (JSON.stringify(model) as unknown));
     } finally {
       client.destroy();
-      await server.stop();
+      await server.terminate();
     }
   }
 });
 
-test('the example of docs/JSON.md', () =>
-  withServer(1, async (call) => {
-    const page = readFileSync(
-      join(realpathSync(join(import.meta.dirname, '..', '..', 'package.json')), '../docs/JSON.md'),
-      'utf8',
-    );
+test('the example of docs/JSON.md', (t) =>
+  withServer(t, 1, async (call) => {
+    const page = readFileSync(join(ROOT, 'docs', 'JSON.md'), 'utf8');
     const steps = /```console\n> (.*?)\n```/s.exec(page)![1].split('\n> ');
     for (const [line, ...printed] of steps.map((step) => step.split('\n'))) {
       const words = [...line.matchAll(/'([^']*)'|\S+/g)].map(([word, quoted]) => quoted ?? word);

@@ -5,34 +5,32 @@
  * redis-server.
  */
 import assert from 'node:assert/strict';
-import { after, before } from 'node:test';
+import { before } from 'node:test';
 import { LuaVM } from '../../src/lua/vm.ts';
 import { systemClock } from '../../src/platform/os/system.ts';
 import type { ScriptHost } from '../../src/ports/script-vm.ts';
 import { Argv } from '../../src/resp/argv.ts';
 import { scaled, scaledTest, test } from '../../src/sim/effort.ts';
+import type { TestNode } from '../harness/node.ts';
 import { Prng } from '../harness/prng.ts';
 import { type Argument, encodeCommand, RawConnection } from '../harness/raw-connection.ts';
-import { noReference, startReference } from '../harness/reference.ts';
-import type { RunningServer } from '../harness/servers.ts';
+import { noReference, startReference } from '../harness/releases.ts';
+import { atEnd, fileScope } from '../harness/scope.ts';
 
 const skip = noReference;
 const BATCH = 500;
 const SHOWN = 8;
 
-let server: RunningServer;
+const scope = fileScope();
+let server: TestNode;
 let connection: RawConnection;
 const vm = new LuaVM(systemClock);
 
 before(async () => {
   if (skip) return;
-  server = await startReference({ args: ['--enable-debug-command', 'yes'] });
+  server = await startReference(scope, { directives: { 'enable-debug-command': true } });
   connection = await RawConnection.connect(server.host, server.port);
-});
-after(async () => {
-  if (skip) return;
-  connection.close();
-  await server.stop();
+  atEnd(scope, () => connection.close());
 });
 
 async function ask(...args: Argument[]): Promise<string> {
@@ -525,7 +523,7 @@ scaledTest('bit and struct', { skip }, async () => {
     "'5'",
     'nil',
   ];
-  for (let i = 0; i < scaled(800, 4000); i++) {
+  for (let i = 0; i < scaled(200, 4000); i++) {
     const format = Array.from({ length: 1 + random.int(5) }, () => random.pick(formats)).join('');
     const args = Array.from({ length: random.int(6) }, () => random.pick(values));
     cases.push({ source: `return {pcall(struct.pack, ${[`'${format}'`, ...args].join(', ')})}` });
@@ -566,7 +564,7 @@ function text(random: Prng): string {
 scaledTest('cjson and cmsgpack: encoding', { skip }, async () => {
   const random = new Prng(3);
   const cases: Case[] = [];
-  for (let i = 0; i < scaled(800, 4000); i++) {
+  for (let i = 0; i < scaled(200, 4000); i++) {
     const v = value(random, 0);
     cases.push({ source: `return {pcall(cjson.encode, ${v})}` });
     cases.push({ source: `return {pcall(cmsgpack.pack, ${v})}` });
@@ -623,7 +621,7 @@ scaledTest('cjson and cmsgpack: decoding whole and damaged input', { skip }, asy
     );
   };
   const cases: Case[] = [];
-  for (let i = 0; i < scaled(1200, 6000); i++) {
+  for (let i = 0; i < scaled(300, 6000); i++) {
     const blanks = random.chance(0.1) ? ' x' : '';
     cases.push({
       source: 'local ok, v = pcall(cjson.decode, ARGV[1]) if ok then return {cmsgpack.pack(v)} end return v',

@@ -2,10 +2,11 @@
 // MONITOR shows the same as in a redis-server, in the same order: transactions, scripts and their commands, and errors.
 
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
-import { Redis } from 'ioredis';
-import { type RunningServer, start } from '../../src/index.ts';
-import { noReference, startReference } from '../harness/reference.ts';
+import { test } from 'node:test';
+import type { TestNode } from '../harness/node.ts';
+import { noReference, startReference } from '../harness/releases.ts';
+import { startNode } from '../harness/start.ts';
+import { arrival } from '../harness/waiting.ts';
 
 const GET = 'return redis.call("get", KEYS[1])';
 const UNKNOWN = 'a'.repeat(40);
@@ -32,16 +33,8 @@ const SENT: readonly (readonly string[])[] = [
 ];
 
 /** The lines that a monitor sees of these commands, without times and addresses. */
-async function seen({ port }: { port: number }): Promise<string[]> {
-  const clients = [0, 1].map(() => new Redis({ port }));
-  try {
-    return await seenBy(clients[0], clients[1]);
-  } finally {
-    for (const client of clients) client.disconnect();
-  }
-}
-
-async function seenBy(watching: Redis, redis: Redis): Promise<string[]> {
+async function seen(server: TestNode): Promise<string[]> {
+  const [watching, redis] = [await server.connect({ enableOfflineQueue: true }), await server.connect()];
   // ioredis fails when the reply to MONITOR arrives together with a command of others, such as its own first INFO
   for (const client of [watching, redis]) await client.ping();
   const monitor = await watching.monitor();
@@ -54,27 +47,15 @@ async function seenBy(watching: Redis, redis: Redis): Promise<string[]> {
     });
   });
   for (const [name, ...args] of SENT) await redis.call(name, ...args).catch(() => {});
-  await over;
-  monitor.disconnect();
+  await arrival('the last command', over).finally(() => monitor.disconnect());
   return lines.filter((line) => !/^(info|client)\b/i.test(line));
 }
 
-let ours: RunningServer;
-before(async () => {
-  ours = await start();
-});
-after(() => ours.stop());
-
-test('monitors see the same as in a redis-server', { skip: noReference }, async () => {
-  const redis = await startReference();
-  try {
-    const [there, here] = [await seen(redis), await seen(ours)];
-    // Gramme shows the end of a transaction differently
-    assert.deepEqual(
-      here.map((line) => line.replace('EXEC', 'exec')),
-      there,
-    );
-  } finally {
-    await redis.stop();
-  }
+test('monitors see the same as in a redis-server', { skip: noReference }, async (t) => {
+  const [there, here] = [await seen(await startReference(t)), await seen(await startNode(t))];
+  // Gramme shows the end of a transaction differently.
+  assert.deepEqual(
+    here.map((line) => line.replace('EXEC', 'exec')),
+    there,
+  );
 });

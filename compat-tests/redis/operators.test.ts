@@ -6,15 +6,15 @@ import * as fs from 'node:fs';
 import { type TestContext, test } from 'node:test';
 import { Redis, type RedisOptions } from 'ioredis';
 import { configOf, logOf } from '../../src/embed/directives.ts';
-import { type Directives, start } from '../../src/index.ts';
-import { until } from '../../src/sim/world/until.ts';
-import { freshDirectory } from '../durability/server.ts';
-import { Certificates, hasOpenssl } from '../harness/certificates.ts';
+import type { Directives } from '../../src/index.ts';
+import { Certificates, noOpenssl } from '../harness/certificates.ts';
+import { temporaryDirectory } from '../harness/directories.ts';
 import { freePort } from '../harness/ports.ts';
-import { NODES, ThreeNodes } from '../harness/three-nodes.ts';
+import { sharedNodes, startNode } from '../harness/start.ts';
 import { succeeds } from '../harness/tool-here.ts';
+import { eventually } from '../harness/waiting.ts';
 
-const three = new ThreeNodes();
+const threeNodes = sharedNodes({ count: 3 });
 
 /** Returns what sends a line of words. */
 function connect(t: TestContext, options: RedisOptions) {
@@ -24,15 +24,14 @@ function connect(t: TestContext, options: RedisOptions) {
 }
 
 async function alone(t: TestContext, directives: Directives = {}) {
-  const node = await start(directives);
-  t.after(() => node.stop());
+  const node = await startNode(t, { directives });
   return { node, send: connect(t, { port: node.port }) };
 }
 
 const numbers = (count: number) => Array.from({ length: count }, (_, i) => i).join(' ');
 
 test('INFO keysizes counts keys in memory and on disk alike', async (t) => {
-  const files = { engine: 'sqlite', dir: freshDirectory(), 'cluster-partitions': 4 } as const;
+  const files = { engine: 'sqlite', dir: temporaryDirectory(t), 'cluster-partitions': 4 } as const;
   const { node, send } = await alone(t, files);
   const writes = [
     'MSET a  b 1 c abc',
@@ -54,12 +53,13 @@ test('INFO keysizes counts keys in memory and on disk alike', async (t) => {
     '',
   ].join('\r\n');
   assert.equal(await send('INFO keysizes'), expected);
-  await node.stop();
+  await node.terminate();
   const cold = await alone(t, { ...files, maxmemory: 1 });
   assert.equal(await cold.send('INFO keysizes'), expected);
 });
 
 test('subexpiry follows the TTLs of fields, at every replica', async (t) => {
+  const three = await threeNodes();
   const send = connect(t, { port: three.ports[0] });
   const steps: [line: string, hashes: number][] = [
     ['SET other 1', 0],
@@ -76,9 +76,9 @@ test('subexpiry follows the TTLs of fields, at every replica', async (t) => {
   ];
   for (const [line, hashes] of steps) {
     await send(line);
-    for (const node of NODES)
-      await until(line, async () =>
-        String(await three.call(node, 'INFO', 'keyspace')).includes(`subexpiry=${hashes}\r`),
+    for (const node of three.nodes)
+      await eventually(async () =>
+        assert.match(String(await node.call('INFO', 'keyspace')), new RegExp(`subexpiry=${hashes}\r`), line),
       );
   }
   for (const line of ['HSETEX h EX 100 FIELDS 1 a 1', 'FLUSHALL', 'SET other 1']) await send(line);
@@ -88,12 +88,12 @@ test('subexpiry follows the TTLs of fields, at every replica', async (t) => {
 test('INFO tells of expiry, slow commands and pauses', async (t) => {
   const { send } = await alone(t, { 'cluster-zone': 'west' });
   for (const line of ['SET k v PX 1', 'HSETEX h PX 1 FIELDS 2 a 1 b 2']) await send(line);
-  await until('all has expired', async () => /subkeys_active:2.*_keys_active:1/s.test(await send('INFO stats')));
+  await eventually(async () => assert.match(await send('INFO stats'), /subkeys_active:2.*_keys_active:1/s));
   await send('CONFIG SET slowlog-log-slower-than 0 slowlog-entry-max-argc 2 slowlog-entry-max-string-len 1');
   await send('MGET a b c');
   assert.deepEqual((await send<unknown[][]>('SLOWLOG GET 1'))[0][3], ['M... (3 more bytes)', '... (3 more arguments)']);
   await send('CONFIG RESETSTAT');
-  await send('CLIENT PAUSE 9000 WRITE');
+  await send('CLIENT PAUSE 900000 WRITE');
   const info = await send('INFO everything');
   for (const field of [
     /slowlog_commands_count:2\r/,
@@ -135,8 +135,8 @@ test('clients are counted, and chosen by filters', async (t) => {
   assert.equal(await send('CLIENT KILL NAME worker'), 1);
 });
 
-test('a certificate logs its user in, and renewed ones are read by themselves', { skip: !hasOpenssl() }, async (t) => {
-  const certificates = new Certificates(freshDirectory());
+test('a certificate logs its user in, and renewed ones are read by themselves', { skip: noOpenssl }, async (t) => {
+  const certificates = new Certificates(temporaryDirectory(t));
   for (const name of ['node', 'app', 'stranger']) certificates.make(name);
   const file = (name: string) => certificates.file(name);
   const port = await freePort();
@@ -160,14 +160,14 @@ test('a certificate logs its user in, and renewed ones are read by themselves', 
   assert.equal(await as('app')('ACL WHOAMI'), 'app');
   await assert.rejects(as('app')('GET k'), /NOPERM/);
   certificates.make('node', 'renewed');
-  await until('the new certificate is shown', () => as('app')('ACL WHOAMI').then(() => shown === 'renewed'));
+  await eventually(() => as('app')('ACL WHOAMI').then(() => assert.equal(shown, 'renewed')));
   await send('ACL SETUSER app off');
   for (const name of ['app', 'stranger']) await assert.rejects(as(name)('ACL WHOAMI'), /NOAUTH/);
   assert.match(await send('INFO stats'), /acl_access_denied_tls_cert:2\r/);
 });
 
-test('the log has the name of its node, and can do without those of keys', () => {
-  const directives = { logfile: `${freshDirectory()}/log`, 'cluster-announce-human-nodename': 'first' };
+test('the log has the name of its node, and can do without those of keys', (t) => {
+  const directives = { logfile: `${temporaryDirectory(t)}/log`, 'cluster-announce-human-nodename': 'first' };
   const config = configOf(directives);
   const log = logOf(directives, config);
   for (const hides of ['no', 'yes']) {
@@ -181,6 +181,7 @@ test('the log has the name of its node, and can do without those of keys', () =>
 });
 
 test('locale-collate orders the reply of SORT at every node, and not what it stores', async (t) => {
+  const three = await threeNodes();
   const sends = three.ports.map((port) => connect(t, { port }));
   const [send] = sends;
   await assert.rejects(send('CONFIG SET locale-collate nonsense'), /Invalid locale name/);
@@ -193,8 +194,9 @@ test('locale-collate orders the reply of SORT at every node, and not what it sto
 });
 
 test('CLUSTER SLOT-STATS tells of each slot at its master', async (t) => {
+  const three = await threeNodes();
   const sends = three.ports.map((port) => connect(t, { port }));
-  const master = sends[await three.coordinatorOf('a')];
+  const master = sends[three.nodes.indexOf(await three.coordinatorOf('a'))];
   await master('CONFIG SET cluster-slot-stats-enabled net');
   for (const send of sends) await send('SET a 1');
   const stats = [[15495, ['key-count', 1, 'network-bytes-in', 81, 'network-bytes-out', 15]]];
@@ -206,7 +208,8 @@ test('CLUSTER SLOT-STATS tells of each slot at its master', async (t) => {
 });
 
 test('with cluster-commands no, nodes refuse CLUSTER and the tool works', async (t) => {
-  for (const node of NODES) await three.call(node, 'CONFIG', 'SET', 'cluster-commands', 'no');
+  const three = await threeNodes();
+  await three.callAll('CONFIG', 'SET', 'cluster-commands', 'no');
   const [port] = three.ports;
   const send = connect(t, { port });
   for (const line of ['CLUSTER SLOTS', 'CLUSTER INFO', 'CLUSTER MYID', 'CLUSTER KEYSLOT k', 'CLUSTER HELP', 'READONLY'])
@@ -216,7 +219,7 @@ test('with cluster-commands no, nodes refuse CLUSTER and the tool works', async 
     'plan',
     'explain k',
     'bench --seconds 0.05 --clients 1 --keys 1 --reads 0',
-    `export ${freshDirectory()}/dump.rdb`,
+    `export ${temporaryDirectory(t)}/dump.rdb`,
   ])
     await succeeds(...line.split(' '), '--port', String(port));
   assert.equal(await send('EXISTS bench:0'), 1);

@@ -4,21 +4,21 @@
  * `NEWER_REDIS` names the port of a Redis 7.4 to check the expected values with.
  */
 import assert from 'node:assert/strict';
-import fs from 'node:fs';
-import os from 'node:os';
-import path from 'node:path';
-import { after, afterEach, before, beforeEach, test } from 'node:test';
-import { type RunningServer, start, startCluster } from '../../src/index.ts';
-import { until } from '../../src/sim/world/until.ts';
+import { afterEach, beforeEach } from 'node:test';
+import { longTest, test } from '../../src/sim/effort.ts';
+import { embedOn } from '../durability/on-disk.ts';
+import { temporaryDirectory } from '../harness/directories.ts';
 import { encodeCommand, RawConnection } from '../harness/raw-connection.ts';
 import { parseReply } from '../harness/reply.ts';
+import { shared } from '../harness/scope.ts';
 import { plain, REFERENCE } from '../harness/sequences/expected.ts';
+import { startNode, startNodes } from '../harness/start.ts';
+import { eventually } from '../harness/waiting.ts';
 import { words } from '../harness/words.ts';
 
-const PATIENCE_MS = 20_000;
 const skip = REFERENCE > 0 && 'Redis differs here';
 
-let server: RunningServer;
+const server = shared((scope) => startNode(scope));
 let port: number;
 let main: RawConnection;
 const open: RawConnection[] = [];
@@ -34,7 +34,7 @@ function write(to: RawConnection, ...lines: string[]): void {
   to.write(Buffer.concat(lines.map((line) => encodeCommand(words(line)))));
 }
 
-const next = async (from: RawConnection) => plain(parseReply(await from.next(PATIENCE_MS)));
+const next = async (from: RawConnection) => plain(parseReply(await from.next()));
 
 async function send(...lines: string[]): Promise<unknown[]> {
   write(main, ...lines);
@@ -49,7 +49,10 @@ async function info(...names: string[]): Promise<number[]> {
 }
 
 const untilInfo = (name: string, isReached: (n: number) => boolean) =>
-  until(name, async () => isReached((await info(name))[0]), PATIENCE_MS);
+  eventually(async () => {
+    const [n] = await info(name);
+    assert.ok(isReached(n), `${name} is ${n}`);
+  });
 
 /** A new client, once it waits in this command. */
 async function waiter(line: string): Promise<RawConnection> {
@@ -65,12 +68,8 @@ async function use(other: number): Promise<void> {
   main = await connect();
 }
 
-before(async () => {
-  server = await start();
-});
-after(() => server.stop());
 beforeEach(async () => {
-  await use(REFERENCE || server.port);
+  await use(REFERENCE || (await server()).port);
   await untilInfo('connected_clients', (n) => n === 1);
   await send('CLIENT UNPAUSE', 'FLUSHALL', 'CONFIG SET slowlog-log-slower-than 10000');
 });
@@ -173,12 +172,7 @@ test('no waiter is served in the middle of a transaction', async () => {
 });
 
 test('a waiter comes first also when its command needs the disk', { skip }, async (t) => {
-  const dir = fs.mkdtempSync(path.join(os.tmpdir(), 'gramme-waiters-'));
-  const small = await start({ engine: 'sqlite', dir, appendfsync: 'always', maxmemory: '1mb' });
-  t.after(async () => {
-    await small.stop();
-    fs.rmSync(dir, { recursive: true });
-  });
+  const small = await embedOn(t, temporaryDirectory(t), { appendfsync: 'always', maxmemory: '1mb' });
   await use(small.port);
   await send('RPUSH cold old');
   const [mover, popper] = [await waiter('BLMOVE k cold LEFT RIGHT 0'), await waiter('BLPOP k 0')];
@@ -216,9 +210,8 @@ test('a command that has waited is counted once, and is once in the slow log', a
   assert.equal(commands(stats) - commands(counted), REFERENCE > 0 ? 5 : 4);
 });
 
-test('the time that WAIT waits does not make it slow', { skip }, async (t) => {
-  const cluster = await startCluster(2);
-  t.after(() => cluster.stop());
+longTest('the time that WAIT waits does not make it slow', { skip }, async (t) => {
+  const cluster = await startNodes(t, { count: 2 });
   await use(cluster.nodes[0].port);
   const [, , , log] = await send('CONFIG SET slowlog-log-slower-than 250000', 'SET k v', 'WAIT 5 300', 'SLOWLOG GET');
   assert.doesNotMatch(String(log), /WAIT/);
@@ -235,7 +228,7 @@ test('paused clients count as blocked, and the commands of those that leave do n
   assert.deepEqual(await send('EXISTS l s'), [0]);
 });
 
-test('of two pauses the longer and the stricter one hold', async () => {
+longTest('of two pauses the longer and the stricter one hold', async () => {
   await send('CLIENT PAUSE 100000 WRITE', 'CLIENT PAUSE 1 WRITE');
   await waiter('SET k v');
   await send('CLIENT UNPAUSE');

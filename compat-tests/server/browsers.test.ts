@@ -5,22 +5,23 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { connect } from 'node:net';
-import { after, before, test } from 'node:test';
+import { before, test } from 'node:test';
 import { connect as connectTls } from 'node:tls';
-import { freshDirectory, killLeftovers, type Server, sleep, start } from '../durability/server.ts';
+import { type EmbeddedOnDisk, embedOn } from '../durability/on-disk.ts';
+import { temporaryDirectory } from '../harness/directories.ts';
 import { freePort } from '../harness/ports.ts';
-import { RawConnection } from '../harness/raw-connection.ts';
+import { fileScope } from '../harness/scope.ts';
+import { arrival, eventually, sleep } from '../harness/waiting.ts';
 
-const timeout = 30_000;
 const COMMANDS = '\r\nSET stolen yes\r\n*3\r\n$3\r\nSET\r\n$6\r\nstolen\r\n$3\r\nyes\r\n';
-let server: Server;
+const scope = fileScope();
+let server: EmbeddedOnDisk;
 let bus: number;
 
 before(async () => {
   bus = await freePort();
-  server = await start(freshDirectory(), '--cluster-port', String(bus), '--cluster-secret', 's');
+  server = await embedOn(scope, temporaryDirectory(scope), { 'cluster-port': bus, 'cluster-secret': 's' });
 });
-after(killLeftovers);
 
 /** Sends these bytes one after the other. Resolves with the replies when the server closes the connection. */
 async function answerTo(port: number, pieces: readonly (string | Buffer)[]): Promise<string> {
@@ -36,14 +37,12 @@ async function answerTo(port: number, pieces: readonly (string | Buffer)[]): Pro
     socket.write(piece);
     if (pieces.length > 1) await sleep(2);
   }
-  await closed;
+  await arrival('the end of the connection', closed);
   return answer;
 }
 
 async function noneHasRun(): Promise<void> {
-  const client = await RawConnection.connect('127.0.0.1', server.port);
-  assert.equal(await client.send(['DBSIZE']), ':0\r\n');
-  await client.close();
+  assert.equal(await server.call('DBSIZE'), 0);
 }
 
 const headers = (more = '') => `Host: localhost:6379\r\nOrigin: http://evil.example\r\n${more}`;
@@ -61,7 +60,7 @@ const REQUESTS: Record<string, string> = {
 };
 
 for (const [name, request] of Object.entries(REQUESTS))
-  test(`${name}: no command runs`, { timeout }, async () => {
+  test(`${name}: no command runs`, async () => {
     for (const port of [server.port, bus]) {
       await answerTo(port, [request]);
       await answerTo(port, [request.slice(0, 3), request.slice(3, 9), request.slice(9, 17), request.slice(17)]);
@@ -69,7 +68,7 @@ for (const [name, request] of Object.entries(REQUESTS))
     await noneHasRun();
   });
 
-test('TLS at a port without TLS: no command runs, whatever a session ticket holds', { timeout }, async () => {
+test('TLS at a port without TLS: no command runs, whatever a session ticket holds', async () => {
   const hello = Buffer.concat([Buffer.from([0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3]), Buffer.from(COMMANDS)]);
   for (const port of [server.port, bus]) {
     await answerTo(port, [hello]);
@@ -80,12 +79,13 @@ test('TLS at a port without TLS: no command runs, whatever a session ticket hold
   await noneHasRun();
 });
 
-test('the log reports it once a minute', () => {
-  assert.equal(server.output.match(/possible SECURITY ATTACK/g)?.length, 1);
-  assert.equal(server.output.match(/speaks TLS at a port without it/g)?.length, 1);
-});
+test('the log reports it once a minute', () =>
+  eventually(() => {
+    assert.equal(server.readLog().match(/possible SECURITY ATTACK/g)?.length, 1);
+    assert.equal(server.readLog().match(/speaks TLS at a port without it/g)?.length, 1);
+  }));
 
-test('clients that send inline commands are served', { timeout }, async () => {
+test('clients that send inline commands are served', async () => {
   const answer = await answerTo(server.port, ['SET k HTTP/1.1\r\nGET k\r\nDEL k\r\nQUIT\r\n']);
   assert.equal(answer, '+OK\r\n$8\r\nHTTP/1.1\r\n:1\r\n+OK\r\n');
 });

@@ -4,24 +4,29 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
-import { after, before, test } from 'node:test';
+import { before } from 'node:test';
 import { connect, type TLSSocket } from 'node:tls';
-import { until } from '../../src/sim/world/until.ts';
-import { freshDirectory, killLeftovers, type Server, start } from '../durability/server.ts';
-import { Certificates, hasOpenssl } from '../harness/certificates.ts';
+import { longTest, test } from '../../src/sim/effort.ts';
+import { stopCleanly } from '../durability/on-disk.ts';
+import { Certificates, noOpenssl } from '../harness/certificates.ts';
+import { temporaryDirectory } from '../harness/directories.ts';
+import type { TestNode } from '../harness/node.ts';
 import { freePort } from '../harness/ports.ts';
 import { RawConnection } from '../harness/raw-connection.ts';
+import { fileScope } from '../harness/scope.ts';
+import { startNode } from '../harness/start.ts';
 
-const skip = hasOpenssl() ? false : 'there is no openssl here';
-const timeout = 60_000;
-const certificates = new Certificates(freshDirectory('gramme-certificates-'));
+const skip = noOpenssl;
+const scope = fileScope();
+let certificates: Certificates;
 const file = (name: string) => certificates.file(name);
 
 before(() => {
+  if (skip) return;
+  certificates = new Certificates(temporaryDirectory(scope));
   for (const name of ['first', 'second', 'third']) certificates.make(name);
   certificates.make('schlüssel 钥匙', 'locked', 'öffne dich');
 });
-after(killLeftovers);
 
 /** The name in the certificate of the server at this port. */
 async function dial(port: number): Promise<{ socket: TLSSocket; name: string }> {
@@ -37,7 +42,7 @@ async function nameAt(port: number): Promise<string> {
   return name;
 }
 
-async function configure(server: Server, ...pairs: string[]): Promise<string> {
+async function configure(server: TestNode, ...pairs: string[]): Promise<string> {
   const client = await RawConnection.connect('127.0.0.1', server.port);
   const reply = await client.send(['CONFIG', 'SET', ...pairs]);
   await client.close();
@@ -45,14 +50,15 @@ async function configure(server: Server, ...pairs: string[]): Promise<string> {
 }
 
 const pair = (name: string) => ['tls-cert-file', file(`${name}.crt`), 'tls-key-file', file(`${name}.key`)];
-const directives = (name: string) => {
-  const [, cert, , key] = pair(name);
-  return ['--tls-cert-file', cert, '--tls-key-file', key, '--tls-ca-cert-file', file('ca.crt')];
-};
+const tlsOf = (name: string) => ({
+  'tls-cert-file': file(`${name}.crt`),
+  'tls-key-file': file(`${name}.key`),
+  'tls-ca-cert-file': file('ca.crt'),
+});
 
-test('CONFIG SET: new connections get the new certificate, old ones stay', { skip, timeout }, async () => {
+test('CONFIG SET: new connections get the new certificate, old ones stay', { skip }, async (t) => {
   const port = await freePort();
-  const server = await start(freshDirectory(), '--tls-port', String(port), ...directives('first'));
+  const server = await startNode(t, { directives: { 'tls-port': port, ...tlsOf('first') } });
   const { socket, name } = await dial(port);
   assert.equal(name, 'first');
   assert.equal(await configure(server, ...pair('second')), '+OK\r\n');
@@ -92,52 +98,38 @@ test('CONFIG SET: new connections get the new certificate, old ones stay', { ski
   anybody.write('PING\r\n');
   assert.equal(String((await once(anybody, 'data'))[0]), '+PONG\r\n');
   anybody.destroy();
-  assert.equal(await server.stop(), 0);
 });
 
-test('SIGHUP: changed files are read, and bad ones are not used', { skip, timeout }, async () => {
+longTest('SIGHUP: changed files are read, and bad ones are not used', { skip }, async (t) => {
   const port = await freePort();
   certificates.make('renewed', 'old');
-  const server = await start(freshDirectory(), '--tls-port', String(port), ...directives('renewed'));
+  const server = await startNode(t, { mode: 'process', directives: { 'tls-port': port, ...tlsOf('renewed') } });
   assert.equal(await nameAt(port), 'old');
   certificates.make('renewed', 'new');
   assert.equal(await nameAt(port), 'old');
-  server.child.kill('SIGHUP');
-  await until('the log tells', () => /new connections get the TLS certificates/.test(server.output));
+  server.child.signal('SIGHUP');
+  await server.child.printed(/new connections get the TLS certificates/);
   assert.equal(await nameAt(port), 'new');
   writeFileSync(file('renewed.key'), readFileSync(file('first.key')));
-  server.child.kill('SIGHUP');
-  await until('the log tells the cause', () => /"error":"TLS settings are invalid: .*mismatch/.test(server.output));
+  server.child.signal('SIGHUP');
+  await server.child.printed(/"error":"TLS settings are invalid: .*mismatch/);
   assert.equal(await nameAt(port), 'new');
   // setting the same names again reads the files again
   certificates.make('renewed', 'newest');
   assert.equal(await configure(server, 'tls-cert-file', file('renewed.crt')), '+OK\r\n');
   assert.equal(await nameAt(port), 'newest');
-  assert.equal(await server.stop(), 0);
+  await stopCleanly(server);
 });
 
-test('the cluster bus uses a new certificate for incoming and outgoing connections', { skip, timeout }, async () => {
+test('the cluster bus uses a new certificate for incoming and outgoing connections', { skip }, async (t) => {
   const [first, second] = [await freePort(), await freePort()];
-  const common = [
-    '--tls-cluster',
-    'yes',
-    '--cluster-secret',
-    's',
-    '--cluster-auto-join',
-    'yes',
-    '--cluster-partitions',
-    '64',
-  ];
-  const a = await start(freshDirectory(), ...common, ...directives('first'), '--cluster-port', String(first));
+  const common = { 'tls-cluster': true, 'cluster-secret': 's', 'cluster-auto-join': true, 'cluster-partitions': 16 };
+  const a = await startNode(t, { directives: { ...common, ...tlsOf('first'), 'cluster-port': first } });
   assert.equal(await nameAt(first), 'first');
   assert.equal(await configure(a, ...pair('second')), '+OK\r\n');
   assert.equal(await nameAt(first), 'second');
-  const seeds = ['--cluster-seeds', `127.0.0.1:${first}`, '--cluster-port', String(second)];
-  const b = await start(freshDirectory(), ...common, ...directives('third'), ...seeds);
-  const client = await RawConnection.connect('127.0.0.1', b.port);
-  assert.equal(await client.send(['SET', 'k', 'v']), '+OK\r\n');
-  assert.match(await client.send(['CLUSTER', 'INFO']), /cluster_known_nodes:2/);
-  await client.close();
-  assert.equal(await b.stop(), 0);
-  assert.equal(await a.stop(), 0);
+  const seeds = { 'cluster-seeds': `127.0.0.1:${first}`, 'cluster-port': second };
+  const b = await startNode(t, { directives: { ...common, ...tlsOf('third'), ...seeds } });
+  assert.equal(await b.call('SET', 'k', 'v'), 'OK');
+  assert.match(String(await b.call('CLUSTER', 'INFO')), /cluster_known_nodes:2/);
 });

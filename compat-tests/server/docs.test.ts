@@ -10,9 +10,8 @@ import { toolPage } from '../../scripts/tool-doc.ts';
 import * as errors from '../../src/base/errors.ts';
 import { Config, parseConfigText } from '../../src/config/config.ts';
 import { weakGuards } from '../../src/config/weak-guards.ts';
+import { ROOT } from '../harness/project.ts';
 
-/** The project itself, not the copy of it in which compiled tests run. */
-const ROOT = path.dirname(fs.realpathSync(path.join(import.meta.dirname, '..', '..', 'package.json')));
 const FILES = [
   ...fs.readdirSync(ROOT),
   ...['compat-tests', 'conf', 'docs', 'scripts', 'src'].flatMap((folder) =>

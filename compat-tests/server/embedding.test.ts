@@ -7,28 +7,27 @@
  * missing in `package.json` is not found.
  */
 import assert from 'node:assert/strict';
-import { execFile, execFileSync } from 'node:child_process';
+import { execFileSync } from 'node:child_process';
 import * as fs from 'node:fs';
-import * as os from 'node:os';
 import * as path from 'node:path';
-import { after } from 'node:test';
-import { promisify } from 'node:util';
-import { longTest, test } from '../../src/sim/effort.ts';
+import { cases, longTest, scaledTest, test } from '../../src/sim/effort.ts';
+import { Child } from '../harness/child.ts';
+import { temporaryDirectory } from '../harness/directories.ts';
+import { needs } from '../harness/programs.ts';
+import { ROOT } from '../harness/project.ts';
+import { fileScope } from '../harness/scope.ts';
 
-const run = promisify(execFile);
-/** The project itself, not the copy of it in which compiled tests run. */
-const ROOT = path.dirname(fs.realpathSync(path.join(import.meta.dirname, '..', '..', 'package.json')));
 const MODULES = path.join(ROOT, 'node_modules');
-const LIMIT_MS = 60_000;
-const INSTALL_MS = 120_000;
+/** The timeout of `npm install`, in ms. */
+const INSTALL_MS = 300_000;
 /** The last versions for Node.js 20. */
 const RUNNERS = [
   ['vitest', '4'],
   ['jest', '30'],
 ];
 
-const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'gramme-package-'));
-after(() => fs.rmSync(directory, { recursive: true, force: true }));
+const scope = fileScope();
+const directory = temporaryDirectory(scope);
 const project = path.join(directory, 'project');
 const modules = path.join(project, 'node_modules');
 
@@ -66,17 +65,13 @@ function examplesOf(page: string): string[] {
 async function passes(program: string, args: readonly string[], cwd = project): Promise<string> {
   // this process is a test itself, which its environment would tell other test runners
   const { NODE_TEST_CONTEXT: _, ...env } = process.env;
-  try {
-    const { stdout, stderr } = await run(program, args, { cwd, env, timeout: LIMIT_MS });
-    return stdout + stderr;
-  } catch (error) {
-    const { stdout, stderr, killed } = error as { stdout: string; stderr: string; killed: boolean };
-    assert.fail(`${program} ${args.join(' ')}${killed ? ' did not end' : ''}\n${stdout}\n${stderr}`);
-  }
+  const { code, output } = await new Child(scope, [program, ...args], { cwd, env }).exited();
+  assert.equal(code, 0, `${program} ${args.join(' ')}\n${output}`);
+  return output;
 }
 
 const files = install();
-const examples = examplesOf('docs/EMBEDDING.md');
+const examples = examplesOf('docs/EMBEDDING.md').filter((file) => file.endsWith('.test.mjs'));
 
 test('the package holds only what is used: no simulator, no tests, and only the types of its interface', () => {
   const others = /(^|\/)(sim|src|compat-tests|scripts)\/|\.test\.|\.map$/;
@@ -89,13 +84,13 @@ test('the package holds only what is used: no simulator, no tests, and only the 
     assert.ok(files.includes(file), file);
 });
 
-for (const name of examples.filter((file) => file.endsWith('.test.mjs'))) {
-  test(`the example ${name}`, async () => {
-    assert.match(await passes(process.execPath, ['--test', name]), /^# pass [1-9]/m);
+for (const name of cases(examples.slice(0, 1), examples.slice(1))) {
+  scaledTest(`the example ${name}`, async () => {
+    assert.match(await passes(process.execPath, ['--test-reporter=tap', name]), /^# pass [1-9]/m);
   });
 }
 
-test('the types work for ES modules and CommonJS', async () => {
+longTest('the types work for ES modules and CommonJS', async () => {
   const use = `
     const server = await start({ port: 6380, 'max-siblings': 3, engine: 'memory' });
     const port: number = server.port;
@@ -120,12 +115,12 @@ test('the types work for ES modules and CommonJS', async () => {
   await passes(process.execPath, [tsc, ...options, 'modern.mts', 'common.cts']);
 });
 
-test('require() works as import does', async () => {
+longTest('require() works as import does', async () => {
   const code = `require('gramme').start().then(async (server) => { console.log(server.url); await server.stop(); })`;
   assert.match(await passes(process.execPath, ['-e', code]), /^redis:\/\/127\.0\.0\.1:\d+\n$/);
 });
 
-test('the programs start', async () => {
+longTest('the programs start', async () => {
   const bin = (name: string) => path.join(modules, 'gramme', 'bin', name);
   assert.match(await passes(process.execPath, [bin('gramme-server'), '--version']), /^gramme-server \d/);
   assert.match(await passes(process.execPath, [bin('gramme'), '--help']), /Usage: gramme/);
@@ -136,12 +131,9 @@ longTest('vitest and jest run their examples', async (t) => {
   fs.mkdirSync(tools);
   const wanted = RUNNERS.map(([name, version]) => `${name}@${version}`);
   const npm = ['install', '--ignore-scripts', '--no-audit', '--no-fund', '--prefix', tools, ...wanted];
-  try {
-    await run('npm', npm, { cwd: tools, timeout: INSTALL_MS });
-  } catch (error) {
-    t.skip(`they can't be installed here: ${String((error as { stderr?: string }).stderr).split('\n')[0]}`);
-    return;
-  }
+  const { code } = await new Child(t, ['npm', ...npm], { cwd: tools }).exited(INSTALL_MS);
+  const skip = needs('a registry from which npm can install vitest and jest', code === 0);
+  if (skip) return t.skip(skip);
   const from = path.join(tools, 'node_modules');
   for (const [name] of RUNNERS) link(name, from);
   const bin = (name: string) => path.join(from, '.bin', name);

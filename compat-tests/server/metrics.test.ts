@@ -2,14 +2,11 @@
 /** The pages of the metrics port: the metrics for Prometheus, and the ring for a browser. */
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
-import { after } from 'node:test';
-import { Redis } from 'ioredis';
 import { longTest, test } from '../../src/sim/effort.ts';
-import { freshDirectory, killLeftovers, start } from '../durability/server.ts';
+import type { ProcessNode } from '../harness/node.ts';
 import { freePort } from '../harness/ports.ts';
-import { eventually, type Member, PAGES, TestCluster } from '../nemesis/cluster.ts';
-
-after(killLeftovers);
+import { startNode, startNodes } from '../harness/start.ts';
+import { eventually } from '../harness/waiting.ts';
 
 /** The value of a metric without labels. */
 function sample(page: string, name: string): number {
@@ -20,26 +17,21 @@ function sample(page: string, name: string): number {
 
 const read = async (url: string) => (await fetch(url)).text();
 
-longTest('used_memory includes memory outside of the JavaScript heap', async () => {
-  const server = await start(freshDirectory());
-  const redis = new Redis(server.port, '127.0.0.1');
+longTest('used_memory includes memory outside of the JavaScript heap', async (t) => {
+  const server = await startNode(t, { mode: 'process' });
+  const redis = await server.connect();
   const used = async () => Number(/used_memory:(\d+)/.exec(await redis.info('memory'))?.[1]);
-  try {
-    const [keys, bytes, batch] = [60_000, 1000, 10_000];
-    const before = await used();
-    const value = 'v'.repeat(bytes);
-    for (let i = 0; i < keys; i += batch) {
-      const pipeline = redis.pipeline();
-      for (let k = 0; k < batch; k++) pipeline.set(`p${i + k}`, value);
-      await pipeline.exec();
-    }
-    const after = await used();
-    assert.ok(after - before > keys * bytes, `${after - before} bytes for ${keys} values of ${bytes}`);
-    assert.ok(Number(await redis.call('MEMORY', 'USAGE', 'p1')) > bytes);
-  } finally {
-    redis.disconnect();
-    await server.stop();
+  const [keys, bytes, batch] = [60_000, 1000, 10_000];
+  const before = await used();
+  const value = 'v'.repeat(bytes);
+  for (let i = 0; i < keys; i += batch) {
+    const pipeline = redis.pipeline();
+    for (let k = 0; k < batch; k++) pipeline.set(`p${i + k}`, value);
+    await pipeline.exec();
   }
+  const after = await used();
+  assert.ok(after - before > keys * bytes, `${after - before} bytes for ${keys} values of ${bytes}`);
+  assert.ok(Number(await redis.call('MEMORY', 'USAGE', 'p1')) > bytes);
 });
 
 /** The content of `/ring.json`. */
@@ -82,85 +74,88 @@ function checkPolicy(policy: string, html: string): void {
   assert.ok(!/ (style|on[a-z]+)=/.test(html), 'what the policy would forbid');
 }
 
-test('one node: /metrics counts the commands of clients, the page shows the node, and nothing else is served', async () => {
+test('one node: /metrics counts the commands of clients, the page shows the node, and nothing else is served', async (t) => {
   const port = await freePort();
-  const server = await start(freshDirectory(), '--metrics-port', String(port), '--cluster-zone', '<b>here</b>');
-  const redis = new Redis(server.port, '127.0.0.1');
+  const server = await startNode(t, { directives: { 'metrics-port': port, 'cluster-zone': '<b>here</b>' } });
+  const redis = await server.connect();
   const url = `http://127.0.0.1:${port}`;
-  try {
-    const before = await read(`${url}/metrics`);
-    for (let i = 0; i < 10; i++) await redis.set(`k${i}`, 'v');
-    const response = await fetch(`${url}/metrics`);
-    const page = await response.text();
-    assert.match(response.headers.get('content-type') ?? '', /^text\/plain/);
-    assert.equal(sample(page, 'gramme_keys'), 10);
-    assert.equal(sample(page, 'gramme_writes_total') - sample(before, 'gramme_writes_total'), 10);
-    assert.equal(sample(page, 'gramme_connected_clients'), 1);
-    assert.ok(sample(page, 'process_resident_memory_bytes') > 0);
+  const before = await read(`${url}/metrics`);
+  for (let i = 0; i < 10; i++) await redis.set(`k${i}`, 'v');
+  const response = await fetch(`${url}/metrics`);
+  const page = await response.text();
+  assert.match(response.headers.get('content-type') ?? '', /^text\/plain/);
+  assert.equal(sample(page, 'gramme_keys'), 10);
+  assert.equal(sample(page, 'gramme_writes_total') - sample(before, 'gramme_writes_total'), 10);
+  assert.equal(sample(page, 'gramme_connected_clients'), 1);
+  assert.ok(sample(page, 'process_resident_memory_bytes') > 0);
 
-    // how many reads have seen divergent versions (paper 6.3)
-    for (const v of ['a', 'b', 'c']) await redis.call('DSET', 'd', v);
-    await redis.call('DGET', 'd');
-    await redis.get('d');
-    await redis.mget('d', 'k1', 'd');
-    const versions = await read(`${url}/metrics`);
-    assert.equal(sample(versions, 'gramme_reads_with_3_siblings_total'), 4);
-    assert.equal(sample(versions, 'gramme_reads_with_2_siblings_total'), 0);
-    assert.match(await redis.info('dynamo'), /reads_with_1_sibling:1\r\n[\s\S]*reads_with_3_siblings:4\r\n/);
-    await redis.call('CONFIG', 'RESETSTAT');
-    assert.equal(sample(await read(`${url}/metrics`), 'gramme_reads_with_3_siblings_total'), 0);
+  // how many reads have seen divergent versions (paper 6.3)
+  for (const v of ['a', 'b', 'c']) await redis.call('DSET', 'd', v);
+  await redis.call('DGET', 'd');
+  await redis.get('d');
+  await redis.mget('d', 'k1', 'd');
+  const versions = await read(`${url}/metrics`);
+  assert.equal(sample(versions, 'gramme_reads_with_3_siblings_total'), 4);
+  assert.equal(sample(versions, 'gramme_reads_with_2_siblings_total'), 0);
+  assert.match(await redis.info('dynamo'), /reads_with_1_sibling:1\r\n[\s\S]*reads_with_3_siblings:4\r\n/);
+  await redis.call('CONFIG', 'RESETSTAT');
+  assert.equal(sample(await read(`${url}/metrics`), 'gramme_reads_with_3_siblings_total'), 0);
 
-    const shown = await fetch(url);
-    const html = await shown.text();
-    assert.equal(shown.status, 200);
-    assert.equal(shown.headers.get('content-type'), 'text/html; charset=utf-8');
-    assert.equal(shown.headers.get('cache-control'), 'no-store');
-    assert.equal(shown.headers.get('x-content-type-options'), 'nosniff');
-    checkPolicy(shown.headers.get('content-security-policy') ?? '', html);
-    const ring = await ringOf(url);
-    assert.ok(html.includes(ring.node) && html.includes(`127.0.0.1:${server.port}`));
-    assert.ok(html.includes('&lt;b&gt;here&lt;/b&gt;') && !html.includes('<b>here'));
-    assert.equal(ring.members, 1);
-    assert.equal(ring.plan, null);
-    assert.deepEqual(
-      ring.nodes.map((x) => [x.id, x.address, x.zone, x.state, x.share, x.hints]),
-      [[ring.node, `127.0.0.1:${server.port}`, '<b>here</b>', 'self', 100, 0]],
-    );
-    assert.deepEqual(new Set(ring.owners), new Set([0]));
-    assert.equal(ring.owners.length, ring.partitions);
+  const shown = await fetch(url);
+  const html = await shown.text();
+  assert.equal(shown.status, 200);
+  assert.equal(shown.headers.get('content-type'), 'text/html; charset=utf-8');
+  assert.equal(shown.headers.get('cache-control'), 'no-store');
+  assert.equal(shown.headers.get('x-content-type-options'), 'nosniff');
+  checkPolicy(shown.headers.get('content-security-policy') ?? '', html);
+  const ring = await ringOf(url);
+  assert.ok(html.includes(ring.node) && html.includes(`127.0.0.1:${server.port}`));
+  assert.ok(html.includes('&lt;b&gt;here&lt;/b&gt;') && !html.includes('<b>here'));
+  assert.equal(ring.members, 1);
+  assert.equal(ring.plan, null);
+  assert.deepEqual(
+    ring.nodes.map((x) => [x.id, x.address, x.zone, x.state, x.share, x.hints]),
+    [[ring.node, `127.0.0.1:${server.port}`, '<b>here</b>', 'self', 100, 0]],
+  );
+  assert.deepEqual(new Set(ring.owners), new Set([0]));
+  assert.equal(ring.owners.length, ring.partitions);
 
-    for (const path of ['/', '/ring.json', '/metrics']) {
-      const head = await fetch(`${url}${path}`, { method: 'HEAD' });
-      assert.equal(head.status, 200);
-      assert.ok(Number(head.headers.get('content-length')) > 0);
-      assert.equal(await head.text(), '');
-      for (const method of ['POST', 'PUT', 'DELETE', 'PATCH', 'OPTIONS']) {
-        const refused = await fetch(`${url}${path}`, { method });
-        assert.equal(refused.status, 405, `${method} ${path}`);
-        assert.equal(refused.headers.get('allow'), 'GET, HEAD');
-      }
+  for (const path of ['/', '/ring.json', '/metrics']) {
+    const head = await fetch(`${url}${path}`, { method: 'HEAD' });
+    assert.equal(head.status, 200);
+    assert.ok(Number(head.headers.get('content-length')) > 0);
+    assert.equal(await head.text(), '');
+    for (const method of ['POST', 'PUT', 'DELETE', 'PATCH', 'OPTIONS']) {
+      const refused = await fetch(`${url}${path}`, { method });
+      assert.equal(refused.status, 405, `${method} ${path}`);
+      assert.equal(refused.headers.get('allow'), 'GET, HEAD');
     }
-    assert.equal((await fetch(`${url}/?refresh=1`)).status, 200);
-    for (const path of ['/metrics/', '/ring', '/favicon.ico', '/%2e%2e/etc/passwd', '/__proto__'])
-      assert.equal((await fetch(`${url}${path}`)).status, 404, path);
-  } finally {
-    redis.disconnect();
   }
-  assert.equal(await server.stop(), 0, 'it stops though the pages were open');
+  assert.equal((await fetch(`${url}/?refresh=1`)).status, 200);
+  for (const path of ['/metrics/', '/ring', '/favicon.ico', '/%2e%2e/etc/passwd', '/__proto__'])
+    assert.equal((await fetch(`${url}${path}`)).status, 404, path);
 });
 
-test('three nodes: /metrics of each counts its own work, and the page shows the ring as that node sees it', async () => {
-  const zone = `"<i>&'`;
-  const cluster = await TestCluster.start(3, ...PAGES, '--cluster-partitions', '64', '--cluster-zone', zone);
-  try {
-    const [first, second, third] = cluster.members;
+longTest(
+  'three nodes: /metrics of each counts its own work, and the page shows the ring as that node sees it',
+  async (t) => {
+    const zone = `"<i>&'`;
+    const cluster = await startNodes(t, {
+      count: 3,
+      mode: 'process',
+      metrics: true,
+      directives: { 'cluster-partitions': 64, 'cluster-zone': zone },
+    });
+    const [first, second, third] = cluster.nodes;
     const calm = () =>
-      eventually(10_000, async () => {
-        const rings = await Promise.all(cluster.members.map((m) => ringOf(m.pages)));
-        return rings.every((r) => r.moving === 0 && r.nodes.every((x) => x.state === 'self' || x.state === 'alive'));
+      eventually(async () => {
+        const rings = await Promise.all(cluster.nodes.map((m) => ringOf(m.pages)));
+        assert.ok(
+          rings.every((r) => r.moving === 0 && r.nodes.every((x) => x.state === 'self' || x.state === 'alive')),
+        );
       });
-    const scrape = () => Promise.all(cluster.members.map((m) => read(`${m.pages}/metrics`)));
-    assert.ok(await calm());
+    const scrape = () => Promise.all(cluster.nodes.map((m) => read(`${m.pages}/metrics`)));
+    await calm();
     const before = await scrape();
     for (const page of before) {
       assert.equal(sample(page, 'gramme_members'), 3);
@@ -172,11 +167,10 @@ test('three nodes: /metrics of each counts its own work, and the page shows the 
     let afterwards = before;
     const grown = (i: number, name: string) => sample(afterwards[i], name) - sample(before[i], name);
     // a write waits for two copies; the third may come later
-    const copied = await eventually(5000, async () => {
+    await eventually(async () => {
       afterwards = await scrape();
-      return [0, 1, 2].every((i) => grown(i, 'gramme_writes_total') === 60);
+      for (const i of [0, 1, 2]) assert.equal(grown(i, 'gramme_writes_total'), 60, "others' writes are counted too");
     });
-    assert.ok(copied, "others' writes are counted too");
     const sentOn = grown(0, 'gramme_commands_forwarded_total');
     assert.ok(sentOn > 20 && sentOn < 60, `two thirds of the keys are coordinated elsewhere: ${sentOn}`);
     assert.equal(grown(0, 'gramme_commands_answered_by_writes_total'), sentOn, 'each write has brought its own reply');
@@ -192,22 +186,29 @@ test('three nodes: /metrics of each counts its own work, and the page shows the 
     for (let i = 0; i < 60; i++) await first.call('APPEND', `k${i}`, 'v');
     const rodeBefore = await rode();
     assert.equal(rodeBefore - sample(afterwards[0], 'gramme_commands_answered_by_writes_total'), sentOn);
-    const policy = async (to: string, ...members: Member[]) => {
-      for (const m of members) await m.call('CONFIG', 'SET', 'appendfsync', to);
-      // the setting applies after it has reached the files
-      await new Promise((resolve) => setTimeout(resolve, 200));
-    };
+    const policy = (to: string, ...members: ProcessNode[]) =>
+      Promise.all(members.map((m) => m.call('CONFIG', 'SET', 'appendfsync', to)));
+    // The setting applies after it has reached the files.
+    const noneRides = (prefix: string) =>
+      eventually(async () => {
+        const earlier = await rode();
+        for (let i = 0; i < 20; i++) await first.call('SET', `${prefix}${i}`, 'v');
+        assert.equal(await rode(), earlier);
+      });
     await policy('always', first);
-    for (let i = 0; i < 20; i++) await first.call('SET', `d${i}`, 'v');
-    assert.equal(await rode(), rodeBefore);
+    await noneRides('d');
     await policy('everysec', first);
+    await eventually(async () => {
+      const earlier = await rode();
+      for (let i = 0; i < 20; i++) await first.call('SET', `d${i}`, 'v');
+      assert.ok((await rode()) > earlier);
+    });
     await policy('always', second, third);
-    for (let i = 0; i < 20; i++) await first.call('SET', `e${i}`, 'v');
-    assert.equal(await rode(), rodeBefore);
+    await noneRides('e');
 
-    assert.ok(await calm());
-    const ids = cluster.members.map((m) => m.id.slice(0, 8)).sort();
-    for (const m of cluster.members) {
+    await calm();
+    const ids = cluster.nodes.map((m) => m.id.slice(0, 8)).sort();
+    for (const m of cluster.nodes) {
       const ring = await ringOf(m.pages);
       assert.equal(ring.node, m.id.slice(0, 8));
       assert.deepEqual(ring.nodes.map((x) => x.id).sort(), ids);
@@ -220,20 +221,21 @@ test('three nodes: /metrics of each counts its own work, and the page shows the 
       }
       assert.equal(ring.owners.length, 64);
       const html = await read(m.pages);
-      for (const other of cluster.members) assert.ok(html.includes(`127.0.0.1:${other.port}`));
+      for (const other of cluster.nodes) assert.ok(html.includes(`127.0.0.1:${other.port}`));
       assert.ok(html.includes('&quot;&lt;i&gt;&amp;&#39;') && !html.includes('<i>'));
     }
 
     // the others see that a node has stopped, and count what it misses
     await third.kill();
-    const sees = async (m: Member, id: string) => (await ringOf(m.pages)).nodes.find((x) => x.id === id.slice(0, 8))!;
-    assert.ok(await eventually(10_000, async () => (await sees(first, third.id)).state === 'down'));
+    await cluster.settled();
+    const sees = async (m: ProcessNode, id: string) =>
+      (await ringOf(m.pages)).nodes.find((x) => x.id === id.slice(0, 8))!;
+    await eventually(async () => assert.equal((await sees(first, third.id)).state, 'down'));
     for (let i = 0; i < 20; i++) await first.call('SET', `h${i}`, 'v');
-    const missed = await eventually(10_000, async () => {
+    await eventually(async () => {
       const kept = await Promise.all([first, second].map((m) => sees(m, third.id)));
-      return kept.reduce((n, x) => n + x.hints, 0) >= 20;
+      assert.ok(kept.reduce((n, x) => n + x.hints, 0) >= 20, 'hints for it are shown');
     });
-    assert.ok(missed, 'hints for it are shown');
     const page = await read(`${first.pages}/metrics`);
     assert.deepEqual(
       ['gramme_peers_alive', 'gramme_peers_down', 'gramme_members'].map((name) => sample(page, name)),
@@ -255,8 +257,7 @@ test('three nodes: /metrics of each counts its own work, and the page shows the 
     await first.call('DYNAMO', 'PLAN', 'REMOVE', third.id);
     await first.call('DYNAMO', 'COMMIT');
     assert.equal((await ringOf(first.pages)).plan, null);
-    assert.ok(await eventually(10_000, async () => (await ringOf(second.pages)).members === 2));
-  } finally {
-    await cluster.end();
-  }
-});
+    await eventually(async () => assert.equal((await ringOf(second.pages)).members, 2));
+    assert.equal(await first.terminate(), 0, 'it stops though its pages were open');
+  },
+);

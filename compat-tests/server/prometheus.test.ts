@@ -3,22 +3,20 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import * as fs from 'node:fs';
-import * as os from 'node:os';
 import * as path from 'node:path';
-import { after, before } from 'node:test';
 import { parse } from 'yaml';
-import { type RunningServer, start } from '../../src/index.ts';
 import { longTest, test } from '../../src/sim/effort.ts';
+import { temporaryDirectory } from '../harness/directories.ts';
 import { freePort } from '../harness/ports.ts';
-import { hasTool } from '../harness/servers.ts';
-import { eventually } from '../nemesis/cluster.ts';
+import { needs } from '../harness/programs.ts';
+import { ROOT } from '../harness/project.ts';
+import { type Scope, shared } from '../harness/scope.ts';
+import { startNode } from '../harness/start.ts';
+import { eventually } from '../harness/waiting.ts';
 
-const CONF = path.join(
-  path.dirname(fs.realpathSync(path.join(import.meta.dirname, '..', '..', 'package.json'))),
-  'conf',
-);
+const CONF = path.join(ROOT, 'conf');
 const RULES = path.join(CONF, 'prometheus-rules.yaml');
-const skip = !hasTool('promtool') && 'there is no promtool';
+const skip = needs('promtool');
 
 type Query = { expr: string };
 const rules: Query[] = parse(fs.readFileSync(RULES, 'utf8')).groups.flatMap((group: { rules: Query[] }) => group.rules);
@@ -26,33 +24,23 @@ const panels: Query[] = JSON.parse(fs.readFileSync(path.join(CONF, 'grafana-dash
   (panel: { targets?: Query[] }) => panel.targets ?? [],
 );
 
-const servers: RunningServer[] = [];
-let directory = '';
 /** `/metrics` of a node with a disk, a bus, a group and another site. */
-let page = '';
-
-before(async () => {
-  directory = fs.mkdtempSync(path.join(os.tmpdir(), 'gramme-prometheus-'));
+const metricsPage = shared(async (scope) => {
   const [metrics, ...ports] = [await freePort(), await freePort(), await freePort()];
   for (const i of [0, 1])
-    servers.push(
-      await start({
-        ...(i === 0 ? { engine: 'sqlite', dir: path.join(directory, 'data'), 'metrics-port': metrics } : {}),
+    await startNode(scope, {
+      directives: {
+        ...(i === 0 ? { engine: 'sqlite', dir: temporaryDirectory(scope), 'metrics-port': metrics } : {}),
         ...{ 'cluster-port': await freePort(), 'cluster-partitions': 32, 'cluster-secret': 'secret' },
         ...{ 'site-name': 'ab'[i], 'site-port': ports[i], 'site-seeds': `127.0.0.1:${ports[1 - i]}` },
         ...{ 'linearizable-keys': 'locks lock:', 'site-owner': 'lock:* a' },
-      }),
-    );
-  const knowsSite = async () => {
-    page = await (await fetch(`http://127.0.0.1:${metrics}/metrics`)).text();
-    return page.includes('gramme_site_state{');
-  };
-  assert.ok(await eventually(30_000, knowsSite));
-});
-
-after(async () => {
-  await Promise.all(servers.map((server) => server.stop()));
-  fs.rmSync(directory, { recursive: true });
+      },
+    });
+  return eventually(async () => {
+    const page = await (await fetch(`http://127.0.0.1:${metrics}/metrics`)).text();
+    assert.ok(page.includes('gramme_site_state{'), 'the node knows no other site');
+    return page;
+  });
 });
 
 function promtool(args: string[], input = ''): { status: number | null; said: string } {
@@ -61,15 +49,15 @@ function promtool(args: string[], input = ''): { status: number | null; said: st
 }
 
 /** JSON is YAML too. */
-function accepts(command: string, content: object): void {
-  const file = path.join(directory, `${command}.yaml`);
+function accepts(scope: Scope, command: string, content: object): void {
+  const file = path.join(temporaryDirectory(scope), `${command}.yaml`);
   fs.writeFileSync(file, JSON.stringify(content));
   const { status, said } = promtool([command, 'rules', file]);
   assert.equal(status, 0, said);
 }
 
-test('rules and dashboard name only metrics and labels that a node has', () => {
-  const samples = page.split('\n');
+test('rules and dashboard name only metrics and labels that a node has', async () => {
+  const samples = (await metricsPage()).split('\n');
   const asked = [...rules, ...panels].flatMap(({ expr }) => [
     ...expr.matchAll(/\b((?:gramme|process|nodejs)_\w+)(?:\{(.*?)\})?/g),
   ]);
@@ -83,19 +71,19 @@ test('rules and dashboard name only metrics and labels that a node has', () => {
   assert.deepEqual(missing.map(String), []);
 });
 
-test('promtool accepts the rules, the queries of the dashboard and our metrics', { skip }, () => {
+test('promtool accepts the rules, the queries of the dashboard and our metrics', { skip }, async (t) => {
   const { status, said } = promtool(['check', 'rules', '--lint-fatal', RULES]);
   assert.equal(status, 0, said);
   const queries = panels.map(({ expr }, i) => ({
     record: `panel${i}`,
     expr: expr.replaceAll('$__rate_interval', '1m'),
   }));
-  accepts('check', { groups: [{ name: 'dashboard', rules: queries }] });
-  const ours = page.split('\n').filter((line) => /^(# \w+ )?gramme_/.test(line));
+  accepts(t, 'check', { groups: [{ name: 'dashboard', rules: queries }] });
+  const ours = (await metricsPage()).split('\n').filter((line) => /^(# \w+ )?gramme_/.test(line));
   assert.deepEqual(promtool(['check', 'metrics'], `${ours.join('\n')}\n`), { status: 0, said: '' });
 });
 
-longTest('alerts fire for the node that has the trouble, and not for the one that is well', { skip }, () => {
+longTest('alerts fire for the node that has the trouble, and not for the one that is well', { skip }, (t) => {
   const series = (name: string, ill: string, well: string, labels = '') => [
     { series: `gramme_${name}{instance="ill"${labels}}`, values: ill },
     { series: `gramme_${name}{instance="well"${labels}}`, values: well },
@@ -114,7 +102,7 @@ longTest('alerts fire for the node that has the trouble, and not for the one tha
     eval_time: '25m',
     exp_samples: firing.map((name) => ({ labels: `{alertname="${name}",instance="ill"}`, value: 1 })),
   };
-  accepts('test', {
+  accepts(t, 'test', {
     rule_files: [RULES],
     tests: [{ interval: '1m', input_series: input, promql_expr_test: [expected] }],
   });

@@ -2,12 +2,12 @@
 /** `rename-command` holds wherever a command can be named, also in a cluster whose nodes differ in it. */
 
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
-import { Redis } from 'ioredis';
-import { start as embed } from '../../src/index.ts';
+import type { Redis } from 'ioredis';
+import { longTest, test } from '../../src/sim/effort.ts';
 import { freePort } from '../harness/ports.ts';
-import { noReference, startReference } from '../harness/reference.ts';
-import { eventually } from '../nemesis/cluster.ts';
+import { noReference, startReference } from '../harness/releases.ts';
+import { startNode } from '../harness/start.ts';
+import { eventually } from '../harness/waiting.ts';
 
 /** INCR and DECR change places. */
 const RENAMES = [
@@ -28,9 +28,11 @@ function ask(redis: Redis, ...[name, ...args]: string[]): Promise<unknown> {
 }
 
 test('replies are those of Redis', { skip: noReference }, async (t) => {
-  const servers = [await startReference({ args: FLAGS }), await embed({ 'rename-command': RENAMES.flat() })];
-  const [theirs, ours] = servers.map(({ port }) => new Redis({ port, protocol: 2 }));
-  t.after(() => Promise.all([theirs.disconnect(), ours.disconnect(), ...servers.map((server) => server.stop())]));
+  const servers = [
+    await startReference(t, { args: FLAGS }),
+    await startNode(t, { directives: { 'rename-command': RENAMES.flat() } }),
+  ];
+  const [theirs, ours] = await Promise.all(servers.map((server) => server.connect({ protocol: 2 })));
   // without the PING Redis 8.8 would take DECR for the command before it, whose usual name that is
   const lines = `SET a 1; GET a; FETCH a; fetch; flushall; spare a; INCR a; PING; DECR a; DECR a; CONFIG GET databases
     cfg GET databases; MULTI; fetch a; decr a; EXEC; MULTI; DEL a; EXEC; COMMAND INFO get flushall config|get
@@ -44,30 +46,38 @@ test('replies are those of Redis', { skip: noReference }, async (t) => {
     assert.deepEqual(await ask(ours, ...words), await ask(theirs, ...words), words.join(' '));
 });
 
-test('a name that does not exist, or is taken, stops the start', async () => {
-  await assert.rejects(embed({ 'rename-command': ['FLUSHAL', ''] }), /No such command in rename-command/);
-  await assert.rejects(embed({ 'rename-command': ['GET', 'set'] }), /Target command name already exists/);
-  await assert.rejects(embed({ 'rename-command': ['GET', 'x', 'SET', 'X'] }), /Target command name already exists/);
-  await assert.rejects(embed({ 'rename-command': ['GET'] }), /wrong number of arguments/);
+test('a name that does not exist, or is taken, stops the start', async (t) => {
+  const renaming = (...words: string[]) => startNode(t, { directives: { 'rename-command': words } });
+  await assert.rejects(renaming('FLUSHAL', ''), /No such command in rename-command/);
+  await assert.rejects(renaming('GET', 'set'), /Target command name already exists/);
+  await assert.rejects(renaming('GET', 'x', 'SET', 'X'), /Target command name already exists/);
+  await assert.rejects(renaming('GET'), /wrong number of arguments/);
 });
 
-test('a client has the names of its own node, wherever its commands run', async (t) => {
+longTest('a client has the names of its own node, wherever its commands run', async (t) => {
   const buses = [await freePort(), await freePort(), await freePort()];
   const common = {
     'cluster-auto-join': true,
+    'cluster-partitions': 32,
     'cluster-coordinators': 'each',
     'min-replicas-to-write': 1,
     'cluster-seeds': buses.map((bus) => `127.0.0.1:${bus}`),
   };
   const servers = await Promise.all(
     [{ 'rename-command': RENAMES.flat() }, {}, {}].map((own, i) =>
-      embed({ ...common, 'cluster-port': buses[i], ...own }),
+      startNode(t, { directives: { ...common, 'cluster-port': buses[i], ...own } }),
     ),
   );
-  const [renamed, plain] = servers.slice(0, 2).map(({ port }) => new Redis({ port, protocol: 2 }));
-  t.after(() => Promise.all([renamed.disconnect(), plain.disconnect(), ...servers.map((server) => server.stop())]));
-  const isWhole = async () => /cluster_size:3/.test(await plain.cluster('INFO'));
-  assert.ok(await eventually(20_000, isWhole));
+  const [renamed, plain] = await Promise.all(servers.slice(0, 2).map((server) => server.connect({ protocol: 2 })));
+  await eventually(async () => {
+    for (const server of servers) {
+      const fields = await server.info('cluster', 'dynamo');
+      assert.deepEqual(
+        ['cluster_size', 'peers_alive', 'partitions_moving', 'takeover_percent'].map((name) => fields.get(name)),
+        ['3', '2', '0', '100'],
+      );
+    }
+  });
   for (let i = 0; i < 20; i++) {
     const key = `k${i}`;
     assert.equal(await ask(renamed, 'decr', key), 1);
@@ -82,7 +92,7 @@ test('a client has the names of its own node, wherever its commands run', async 
   assert.match(String(await ask(renamed, 'FLUSHALL')), /unknown command/);
   assert.equal(await ask(plain, 'FLUSHALL'), 'OK');
   // min-replicas-to-write 1 asks for two copies
-  plain.disconnect();
-  await Promise.all(servers.slice(1).map((server) => server.stop()));
+  await Promise.all(servers.slice(1).map((server) => server.terminate()));
+  await eventually(async () => assert.equal((await servers[0].info('cluster')).get('peers_alive'), '0'));
   assert.match(String(await ask(renamed, 'SET', 'alone', '1')), /^NOREPLICAS/);
 });

@@ -1,57 +1,25 @@
 // @isolation shared
 /** Scripts on one node: those that need keys from disk, those that run long, and those that are killed. */
 import assert from 'node:assert/strict';
-import { after, before } from 'node:test';
 import type { Redis } from 'ioredis';
 import { longTest, test } from '../../src/sim/effort.ts';
-import {
-  FEW_PARTITIONS,
-  freshDirectory,
-  killLeftovers,
-  NODE_FLAGS,
-  removeDirectory,
-  Server,
-  sleep,
-} from '../durability/server.ts';
-import { freePort } from '../harness/ports.ts';
-import { connectTo, usable } from '../nemesis/cluster.ts';
+import { embedOn } from '../durability/on-disk.ts';
+import { temporaryDirectory } from '../harness/directories.ts';
+import { startNode } from '../harness/start.ts';
+import { eventually } from '../harness/waiting.ts';
 
-const BUSY_AFTER_MS = 200;
+const SOON_BUSY = { 'busy-reply-threshold': 1 };
 
-let directory: string;
-let port: number;
-let server: Server;
-let redis: Redis;
+const becomesBusy = (redis: Redis) => eventually(() => assert.rejects(redis.get('k'), /^ReplyError: BUSY /));
 
-async function start(...args: string[]): Promise<void> {
-  server = new Server(
-    process.execPath,
-    [...NODE_FLAGS, 'bin/gramme-server', '--port', String(port), '--dir', directory, ...FEW_PARTITIONS, ...args],
-    port,
-  );
-  await server.ready();
-  redis = connectTo(port, 30_000);
-  await usable(redis);
-}
-
-before(async () => {
-  directory = freshDirectory('gramme-scripts-');
-  port = await freePort();
-  await start('--busy-reply-threshold', String(BUSY_AFTER_MS));
-});
-after(async () => {
-  redis.disconnect();
-  await killLeftovers();
-  removeDirectory(directory);
-});
-
-test('a script that needs keys from disk runs again, and does nothing twice', async () => {
+test('a script that needs keys from disk runs again, and does nothing twice', async (t) => {
+  const directory = temporaryDirectory(t);
+  const earlier = await embedOn(t, directory);
   const keys = Array.from({ length: 300 }, (_, i) => `cold:${i}`);
-  await redis.mset(Object.fromEntries(keys.map((k) => [k, '1'])));
-  await redis.call('FUNCTION', 'LOAD', "#!lua name=lib\nredis.register_function('five', function() return 5 end)");
-  await redis.call('SHUTDOWN').catch(() => {});
-  redis.disconnect();
-  await start('--busy-reply-threshold', String(BUSY_AFTER_MS), '--enable-debug-command', 'yes');
+  await earlier.call('MSET', ...keys.flatMap((key) => [key, '1']));
+  await earlier.call('FUNCTION', 'LOAD', "#!lua name=lib\nredis.register_function('five', function() return 5 end)");
+  await earlier.terminate();
+  const redis = await (await embedOn(t, directory)).connect();
   assert.equal(await redis.call('FCALL', 'five', '0'), 5);
   // everything leaves memory
   await redis.call('DEBUG', 'RELOAD');
@@ -72,37 +40,36 @@ test('a script that needs keys from disk runs again, and does nothing twice', as
   assert.equal(await redis.get('in one'), '1');
 });
 
-test('while a long script runs, other clients get BUSY and may kill it', async () => {
-  const other = connectTo(port);
-  await usable(other);
+test('while a long script runs, other clients get BUSY and may kill it', async (t) => {
+  const node = await startNode(t, { directives: SOON_BUSY });
+  const [redis, other] = [await node.connect(), await node.connect()];
   await redis.set('k', 'v');
   const endless = redis.eval("redis.call('GET', 'k') while true do end", 0);
   const ended = assert.rejects(endless, /killed by user/);
-  await sleep(5 * BUSY_AFTER_MS);
-  await assert.rejects(other.get('k'), /^ReplyError: BUSY /);
+  await becomesBusy(other);
   assert.equal(await other.call('SCRIPT', 'KILL'), 'OK');
   await ended;
   assert.equal(await other.get('k'), 'v');
   await assert.rejects(other.call('SCRIPT', 'KILL') as Promise<unknown>, /NOTBUSY/);
-  const long = redis.eval('local n = 0 for i = 1, 1e8 do n = n + 1 end return n', 0);
-  assert.equal(await long, 1e8);
-  other.disconnect();
+  const long = redis.eval('local n = 0 for i = 1, 5e6 do n = n + 1 end return n', 0);
+  assert.equal(await long, 5e6);
 });
 
-test('a script outlives its client, as in Redis, and can be killed', async () => {
-  const other = connectTo(port);
-  await usable(other);
+test('a script outlives its client, as in Redis, and can be killed', async (t) => {
+  const node = await startNode(t, { directives: SOON_BUSY });
+  const [redis, other] = [await node.connect(), await node.connect()];
+  await redis.set('k', 'v');
   other.eval('while true do end', 0).catch(() => {});
-  await sleep(3 * BUSY_AFTER_MS);
+  await becomesBusy(redis);
   other.disconnect();
-  await sleep(BUSY_AFTER_MS);
-  await assert.rejects(redis.get('k'), /BUSY/);
+  for (let i = 0; i < 3; i++) await assert.rejects(redis.get('k'), /BUSY/);
   await redis.call('SCRIPT', 'KILL');
-  await sleep(BUSY_AFTER_MS);
-  assert.equal(await redis.get('k'), 'v');
+  await eventually(async () => assert.equal(await redis.get('k'), 'v'));
 });
 
-longTest('an endless script that has written is killed, and none of its writes remain', async () => {
+// The script blocks its server for seconds, so that server is a process.
+longTest('an endless script that has written is killed, and none of its writes remain', async (t) => {
+  const redis = await (await startNode(t, { mode: 'process', directives: SOON_BUSY })).connect();
   await redis.mset({ n: '5', k: 'v' });
   await assert.rejects(
     redis.eval("redis.call('INCR', 'n') redis.call('SET', 'k', 'x') while true do end", 0),

@@ -4,79 +4,72 @@
  * shows the collection at a single moment.
  */
 import assert from 'node:assert/strict';
-import { after, before } from 'node:test';
-import { setTimeout as sleep } from 'node:timers/promises';
-import { Redis } from 'ioredis';
-import { cases, scaled, scaledTest } from '../../src/sim/effort.ts';
+import { before } from 'node:test';
+import type { Redis } from 'ioredis';
+import { longTest, scaled, scaledTest } from '../../src/sim/effort.ts';
+import type { TestNode } from '../harness/node.ts';
 import { encodeCommand, RawConnection } from '../harness/raw-connection.ts';
-import { type RunningServer, startGramme } from '../harness/servers.ts';
+import { fileScope, shared } from '../harness/scope.ts';
+import { startNode } from '../harness/start.ts';
+import { eventually, sleep } from '../harness/waiting.ts';
 
-const COUNT = scaled(50_000, 100_000);
+const COUNT = scaled(30_000, 100_000);
 const STEP = 10_000;
 /** Least number of replies to others during a command. A command that blocks the server allows one or two. */
 const LEAST_REPLIES = 5;
-const ROUNDS = 5;
 
-let server: RunningServer;
+const scope = fileScope();
+let server: TestNode;
 let redis: Redis;
 let other: Redis;
+
+async function fill(command: string, key: string, item: (i: number) => (string | number)[]): Promise<void> {
+  for (let from = 0; from < COUNT; from += STEP)
+    await redis.call(command, [key, ...Array.from({ length: STEP }, (_, i) => item(from + i)).flat()]);
+}
+
+// The server shares its event loop with the clients. So they get a turn after each slice, however busy the machine is.
 before(async () => {
-  server = await startGramme({ args: ['--enable-debug-command', 'yes'] });
-  redis = new Redis(server.port);
-  other = new Redis(server.port);
-  const fill = async (command: string, key: string, item: (i: number) => (string | number)[]) => {
-    for (let from = 0; from < COUNT; from += STEP)
-      await redis.call(command, [key, ...Array.from({ length: STEP }, (_, i) => item(from + i)).flat()]);
-  };
+  server = await startNode(scope, { directives: { 'enable-debug-command': true } });
+  [redis, other] = [await server.connect(), await server.connect()];
   await fill('HSET', 'hash', (i) => [`field${i}`, `value${i}`]);
+});
+
+const otherTypes = shared(async () => {
   await fill('RPUSH', 'list', (i) => [(i * 7919) % COUNT]);
   await fill('SADD', 'set', (i) => [`member${i}`]);
   await fill('ZADD', 'zset', (i) => [(i * 7919) % COUNT, `member${i}`]);
-  // a sorted set is sorted when its order is first needed
+  // A sorted set is sorted when its order is first needed.
   await redis.call('ZRANGE', 'zset', '0', '0');
-});
-after(async () => {
-  redis?.disconnect();
-  other?.disconnect();
-  await server?.stop();
 });
 
 /** Runs a command, checks that others are served meanwhile, and returns its reply. */
-function inSlices(...command: (string | number | Buffer)[]): Promise<unknown> {
-  return inSlicesAfter(async () => {}, ...command);
-}
-
-/** @param prepare runs before each attempt */
-async function inSlicesAfter(
-  prepare: () => Promise<unknown>,
-  ...command: (string | number | Buffer)[]
-): Promise<unknown> {
+async function inSlices(...command: (string | number | Buffer)[]): Promise<unknown> {
+  let isDone = false;
+  const reply = redis.callBuffer(String(command[0]), command.slice(1));
+  const end = () => {
+    isDone = true;
+  };
+  reply.then(end, end);
   let replies = 0;
-  // on a busy machine this process itself may have had no time to send commands
-  for (let round = 0; round < ROUNDS; round++) {
-    await prepare();
-    let isDone = false;
-    const reply = redis.callBuffer(String(command[0]), command.slice(1));
-    const end = () => {
-      isDone = true;
-    };
-    reply.then(end, end);
-    for (replies = 0; !isDone; replies++) await other.ping();
-    if (replies >= LEAST_REPLIES) return reply;
-    await reply;
-  }
-  assert.fail(`${command[0]}: others had ${replies} replies`);
+  for (; !isDone; replies++) await other.ping();
+  assert.ok(replies >= LEAST_REPLIES, `${command[0]}: others had ${replies} replies`);
+  return reply;
 }
 
 /** In RESP3 each pair is an array. */
 const textsOf = (reply: unknown) => (reply as Buffer[]).flat().map(String);
 
-scaledTest('replies about a whole collection', async () => {
+scaledTest('replies about a whole hash', async () => {
   const fields = textsOf(await inSlices('HGETALL', 'hash'));
   assert.equal(fields.length, 2 * COUNT);
   for (let i = 0; i < fields.length; i += 2) assert.equal(fields[i].replace('field', 'value'), fields[i + 1]);
   assert.deepEqual(new Set(textsOf(await inSlices('HKEYS', 'hash'))), new Set(fields.filter((_, i) => i % 2 === 0)));
   assert.deepEqual(new Set(textsOf(await inSlices('HVALS', 'hash'))), new Set(fields.filter((_, i) => i % 2 === 1)));
+});
+
+longTest('replies about a whole set, list or sorted set', async () => {
+  await otherTypes();
   assert.equal(new Set(textsOf(await inSlices('SMEMBERS', 'set'))).size, COUNT);
   const list = textsOf(await inSlices('LRANGE', 'list', 5, -4));
   assert.equal(list.length, COUNT - 8);
@@ -93,7 +86,7 @@ scaledTest('replies about a whole collection', async () => {
   );
 });
 
-scaledTest('expired fields are not shown, even before they are removed', async () => {
+longTest('expired fields are not shown, even before they are removed', async () => {
   await redis.call('DEBUG', 'SET-ACTIVE-EXPIRE', '0');
   await redis.call('COPY', 'hash', 'timed', 'REPLACE');
   await redis.call('HPEXPIRE', 'timed', '1', 'FIELDS', '2', 'field7', 'field8');
@@ -107,7 +100,7 @@ scaledTest('expired fields are not shown, even before they are removed', async (
   await redis.call('DEBUG', 'SET-ACTIVE-EXPIRE', '1');
 });
 
-scaledTest('a write during a long reply is in it completely or not at all, and replies keep their order', async () => {
+longTest('a write during a long reply is in it completely or not at all, and replies keep their order', async () => {
   let isOver = false;
   let n = 0;
   const write = (async () => {
@@ -127,8 +120,9 @@ scaledTest('a write during a long reply is in it completely or not at all, and r
   await redis.hdel('hash', 'first', 'last', ...Array.from({ length: n }, (_, i) => `new${i}`));
 });
 
-scaledTest('a caching client hears of changes during a long reply, or has them in it', async (t) => {
-  const keeper = new Redis(server.port);
+longTest('a caching client hears of changes during a long reply, or has them in it', async (t) => {
+  await otherTypes();
+  const keeper = await server.connect();
   t.after(() => keeper.disconnect());
   await keeper.call('HELLO', '3');
   await keeper.call('CLIENT', 'TRACKING', 'ON');
@@ -153,7 +147,7 @@ scaledTest('a caching client hears of changes during a long reply, or has them i
   await redis.call('DEBUG', 'SET-ACTIVE-EXPIRE', '1');
 });
 
-scaledTest('a client never gets the reply of another', async (t) => {
+longTest('a client never gets the reply of another', async (t) => {
   const first = await RawConnection.connect(server.host, server.port);
   const second = await RawConnection.connect(server.host, server.port);
   t.after(() => Promise.all([first.close(), second.close()]));
@@ -169,13 +163,14 @@ scaledTest('a client never gets the reply of another', async (t) => {
   const all = encodeCommand(['HGETALL', 'hash']);
   await first.flush(all);
   await redis.client('KILL', 'ID', id);
-  await sleep(300);
+  await eventually(async () => assert.equal(await redis.call('CLIENT', 'LIST', 'ID', id), ''));
   second.write(all);
-  assert.equal((await second.next(60_000)).split('\r\n', 1)[0], `%${COUNT}`);
+  assert.equal((await second.next()).split('\r\n', 1)[0], `%${COUNT}`);
 });
 
-scaledTest('DUMP and RESTORE', async () => {
-  for (const key of cases(['zset'], ['hash', 'list', 'set', 'zset'])) {
+longTest('DUMP and RESTORE', async () => {
+  await otherTypes();
+  for (const key of ['hash', 'list', 'set', 'zset']) {
     const payload = (await inSlices('DUMP', key)) as Buffer;
     assert.equal(String(await inSlices('RESTORE', `${key}:copy`, 0, payload, 'REPLACE')), 'OK');
     const again = (await redis.callBuffer('DUMP', `${key}:copy`)) as Buffer;
@@ -185,7 +180,8 @@ scaledTest('DUMP and RESTORE', async () => {
   }
 });
 
-scaledTest('SORT', async () => {
+longTest('SORT', async () => {
+  await otherTypes();
   const numbers = Array.from({ length: COUNT }, (_, i) => String(i));
   assert.deepEqual(textsOf(await inSlices('SORT', 'list')), numbers);
   assert.deepEqual(textsOf(await inSlices('SORT', 'list', 'DESC', 'LIMIT', 1, 2)), numbers.slice(-3, -1).reverse());
@@ -199,10 +195,11 @@ scaledTest('SORT', async () => {
   await redis.rpop('list');
 });
 
-scaledTest('removing half of a collection', async () => {
+longTest('removing half of a collection', async () => {
+  await otherTypes();
   const half = COUNT / 2;
   const removed = (key: string, command: string, ...args: (string | number)[]) =>
-    inSlicesAfter(() => redis.call('COPY', key, 'left', 'REPLACE'), command, 'left', ...args);
+    redis.call('COPY', key, 'left', 'REPLACE').then(() => inSlices(command, 'left', ...args));
   assert.equal(String(await removed('list', 'LTRIM', 10, half + 9)), 'OK');
   assert.deepEqual(await redis.lrange('left', 0, -1), await redis.lrange('list', 10, half + 9));
   for (const [command, ...range] of [

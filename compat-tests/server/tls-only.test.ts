@@ -2,38 +2,31 @@
 // Nodes that speak only TLS: what they tell clients of their addresses, and that the tool reaches all of them.
 
 import assert from 'node:assert/strict';
-import { execFile } from 'node:child_process';
 import { readFileSync } from 'node:fs';
-import { after, before, describe, test } from 'node:test';
-import { fileURLToPath } from 'node:url';
+import { before, describe } from 'node:test';
 import { Cluster } from 'ioredis';
 import { connectTo, listOf, pairs, placeOf, type Target, withNode } from '../../src/cli/client/node-options.ts';
 import { startConsole } from '../../src/cli/console/console.ts';
-import { start as embed } from '../../src/index.ts';
-import { freshDirectory, killLeftovers, start } from '../durability/server.ts';
-import { Certificates, hasOpenssl } from '../harness/certificates.ts';
+import type { Directives } from '../../src/index.ts';
+import { longTest, test } from '../../src/sim/effort.ts';
+import { Certificates, noOpenssl } from '../harness/certificates.ts';
+import { temporaryDirectory } from '../harness/directories.ts';
+import { busAddressOf } from '../harness/node.ts';
 import { BUS_OFFSET, freePort } from '../harness/ports.ts';
+import { fileScope } from '../harness/scope.ts';
+import { startNode } from '../harness/start.ts';
 import { runHere } from '../harness/tool-here.ts';
-import { eventually } from '../nemesis/cluster.ts';
+import { launchTool } from '../harness/tool-process.ts';
+import { eventually } from '../harness/waiting.ts';
 
-const TOOL = fileURLToPath(new URL('../../bin/gramme', import.meta.url));
-const WAIT_MS = 20_000;
-
-/** The tool in a process of its own, with this environment. */
-function gramme(args: string[], env: Record<string, string>): Promise<{ code: unknown; said: string }> {
-  return new Promise((resolve) =>
-    execFile(process.execPath, [TOOL, ...args], { env: { ...process.env, ...env } }, (error, out, err) =>
-      resolve({ code: error?.code ?? 0, said: out + err }),
-    ),
-  );
-}
-
-after(killLeftovers);
-
-describe('nodes with TLS', { skip: !hasOpenssl() && 'no openssl' }, () => {
+describe('nodes with TLS', { skip: noOpenssl }, () => {
+  const scope = fileScope();
+  /** Runs the tool in a process of its own, with this environment. */
+  const gramme = (args: string[], env: Record<string, string>) =>
+    launchTool(scope, args, { env: { ...process.env, ...env } }).exited();
   let files: { cacert: string; cert: string; key: string };
   let flags: string[];
-  let directives: string[];
+  let directives: Directives;
   let ports: number[];
   const at = (port: number): Target => ({
     host: '127.0.0.1',
@@ -48,21 +41,36 @@ describe('nodes with TLS', { skip: !hasOpenssl() && 'no openssl' }, () => {
     ((await ask(target, 'CLUSTER', 'SLOTS')) as unknown[][][]).map(([, , [host, port, , more]]) => [host, port, more]);
 
   before(async () => {
-    const certificates = new Certificates(freshDirectory());
+    const certificates = new Certificates(temporaryDirectory(scope));
     certificates.make('node', 'localhost');
     const [cacert, cert, key] = ['ca.crt', 'node.crt', 'node.key'].map((name) => certificates.file(name));
     files = { cacert, cert, key };
     flags = ['--cacert', cacert, '--cert', cert, '--key', key];
-    directives = ['--tls-cert-file', cert, '--tls-key-file', key, '--tls-ca-cert-file', cacert, '--requirepass', 'a b'];
+    directives = { 'tls-cert-file': cert, 'tls-key-file': key, 'tls-ca-cert-file': cacert, requirepass: 'a b' };
     ports = [await freePort(), await freePort()];
-    const common = [...directives, '--port', '0', '--tls-cluster', 'yes', '--cluster-partitions', '16'];
-    common.push('--cluster-seeds', ports.map((port) => `127.0.0.1:${port + BUS_OFFSET}`).join(' '));
-    common.push('--cluster-auto-join', 'yes', '--cluster-enabled', 'yes', '--sentinel-master-name', 'm');
-    const own = (port: number) => ['--tls-port', String(port), '--cluster-port', String(port + BUS_OFFSET)];
-    await Promise.all(ports.map((port) => start(freshDirectory(), ...common, ...own(port))));
-    const isSettled = async (port: number) =>
-      /cluster_size:2\r.*partitions_moving:0\r/s.test(String(await ask(at(port), 'INFO', 'cluster', 'dynamo')));
-    assert.ok(await eventually(WAIT_MS, async () => (await isSettled(ports[0])) && isSettled(ports[1])));
+    // Only a process can do without a plain port.
+    const common: Directives = {
+      ...directives,
+      port: 0,
+      engine: 'memory',
+      'tls-cluster': true,
+      'cluster-partitions': 16,
+      'cluster-seeds': ports.map(busAddressOf),
+      'cluster-auto-join': true,
+      'cluster-enabled': true,
+      'sentinel-master-name': 'm',
+    };
+    const own = (port: number) => ({ 'tls-port': port, 'cluster-port': port + BUS_OFFSET });
+    await Promise.all(
+      ports.map((port) => startNode(scope, { mode: 'process', directives: { ...common, ...own(port) } })),
+    );
+    for (const port of ports)
+      await eventually(async () =>
+        assert.match(
+          String(await ask(at(port), 'INFO', 'cluster', 'dynamo')),
+          /cluster_size:2\r.*partitions_moving:0\r/s,
+        ),
+      );
   });
 
   test('CLUSTER, SENTINEL and DYNAMO RING name the TLS ports of all nodes', async () => {
@@ -82,18 +90,17 @@ describe('nodes with TLS', { skip: !hasOpenssl() && 'no openssl' }, () => {
     assert.deepEqual(ring.map((node) => node['address']).sort(), [`127.0.0.1:${own}`, `127.0.0.1:${other}`]);
   });
 
-  test('a cluster client, and the commands of the tool, reach every node', async (t) => {
+  longTest('a cluster client, and the commands of the tool, reach every node', async (t) => {
     const [ca, cert, key] = [files.cacert, files.cert, files.key].map((file) => readFileSync(file));
     const redisOptions = { password: 'a b', tls: { ca, cert, key, servername: 'localhost' } };
     const client = new Cluster([{ host: '127.0.0.1', port: ports[0] }], { redisOptions });
     await Promise.all(Array.from({ length: 50 }, (_, i) => client.set(`k${i}`, i))).finally(() => client.disconnect());
-    const file = `${freshDirectory()}/dump.rdb`;
+    const file = `${temporaryDirectory(t)}/dump.rdb`;
     const status = await runHere('status', url(ports[0]), '--json', ...flags);
     const exported = await runHere('export', file, '-u', url(ports[1]), '--json', ...flags);
     assert.equal(JSON.parse(status.said).up, 2);
     assert.equal(JSON.parse(exported.said).keys, 50);
-    const plain = await embed();
-    t.after(() => plain.stop());
+    const plain = await startNode(t);
     const imported = await runHere('import', url(ports[0]), '--port', String(plain.port), ...flags);
     const bench = await runHere(
       'bench',
@@ -112,17 +119,16 @@ describe('nodes with TLS', { skip: !hasOpenssl() && 'no openssl' }, () => {
     assert.match(bench.said, /mode +cluster\ncommands +[1-9]\d*\nerrors +0\n/);
   });
 
-  test('the console reaches every node', async () => {
+  longTest('the console reaches every node', async () => {
     const page = await startConsole({ ...placeOf(at(ports[0])), user: '', password: 'a b' }, 0);
     try {
-      const isThere = async (port: number) => String(await ask(at(port), 'CLIENT', 'LIST')).includes('gramme-console');
-      assert.ok(await eventually(WAIT_MS, () => isThere(ports[1])));
+      await eventually(async () => assert.match(String(await ask(at(ports[1]), 'CLIENT', 'LIST')), /gramme-console/));
     } finally {
       page.stop();
     }
   });
 
-  test('a health check takes everything from the environment, and options go before that', async () => {
+  longTest('a health check takes everything from the environment, and options go before that', async () => {
     const { cacert, cert, key } = files;
     const env = { GRAMME_URL: url(ports[0]), GRAMME_CACERT: cacert, GRAMME_CERT: cert, GRAMME_KEY: key };
     const nowhere = await freePort();
@@ -131,8 +137,8 @@ describe('nodes with TLS', { skip: !hasOpenssl() && 'no openssl' }, () => {
       gramme(['ping', '--ready'], env),
       gramme(['ping', '--port', String(nowhere)], env),
     ]);
-    assert.deepEqual([alive.code, ready.code, elsewhere.code], [0, 0, 1], alive.said + ready.said);
-    assert.match(elsewhere.said, new RegExp(`can't connect to 127.0.0.1:${nowhere}`));
+    assert.deepEqual([alive.code, ready.code, elsewhere.code], [0, 0, 1], alive.output + ready.output);
+    assert.match(elsewhere.output, new RegExp(`can't connect to 127.0.0.1:${nowhere}`));
   });
 
   test('a certificate is checked unless that is turned off, and errors say what is missing', async () => {
@@ -141,20 +147,21 @@ describe('nodes with TLS', { skip: !hasOpenssl() && 'no openssl' }, () => {
     await assert.rejects(connectTo({ ...target, cacert: files.key }), /--cacert .* holds no certificate/);
     await assert.rejects(connectTo({ ...target, cert: undefined, key: undefined }), /wants a certificate|closed/);
     assert.equal(await ask({ ...target, cacert: undefined, insecure: true }, 'PING'), 'PONG');
-    // an authority of the system signs for anybody, so the name counts
+  });
+
+  longTest('an authority of the system signs for anybody, so the name counts', async () => {
     const ping = ['ping', url(ports[0]), '--cert', files.cert, '--key', files.key];
     const env = { NODE_EXTRA_CA_CERTS: files.cacert };
     const [unnamed, named] = await Promise.all([gramme(ping, env), gramme([...ping, '--sni', 'localhost'], env)]);
-    assert.match(unnamed.said, /--sni gives the name/);
-    assert.equal(named.code, 0, named.said);
+    assert.match(unnamed.output, /--sni gives the name/);
+    assert.equal(named.code, 0, named.output);
   });
 
   test('a host name and another TLS port reach the other nodes as soon as they are set', async () => {
     const [asked, named] = ports.map(at);
     await ask(named, 'CONFIG', 'SET', 'cluster-announce-hostname', 'b.example', 'cluster-announce-tls-port', '6400');
     const told = async () => (await masters(asked)).find(([, port]) => port === 6400);
-    assert.ok(await eventually(WAIT_MS, async () => (await told()) !== undefined));
-    assert.deepEqual(await told(), ['127.0.0.1', 6400, ['hostname', 'b.example']]);
+    await eventually(async () => assert.deepEqual(await told(), ['127.0.0.1', 6400, ['hostname', 'b.example']]));
     assert.match(String(await ask(asked, 'CLUSTER', 'NODES')), /127\.0\.0\.1:6400@\d+,b\.example master/);
     await ask(asked, 'CONFIG', 'SET', 'cluster-preferred-endpoint-type', 'hostname');
     assert.deepEqual(await told(), ['b.example', 6400, ['ip', '127.0.0.1']]);
@@ -165,10 +172,12 @@ describe('nodes with TLS', { skip: !hasOpenssl() && 'no openssl' }, () => {
     await assert.rejects(ask(named, 'CONFIG', 'SET', 'cluster-announce-hostname', 'a,b'), /may only contain/);
   });
 
-  test('a node with both ports names the one that the client speaks, and an IPv6 address as Redis does', async () => {
-    const secure = await freePort();
-    const more = ['--cluster-enabled', 'yes', '--cluster-announce-ip', '::1', '--sentinel-master-name', 'm'];
-    const { port: plain } = await start(freshDirectory(), ...directives, '--tls-port', String(secure), ...more);
+  test('a node with both ports names the one that the client speaks, and an IPv6 address as Redis does', async (t) => {
+    const [plain, secure] = [await freePort(), await freePort()];
+    const more = { 'cluster-enabled': true, 'cluster-announce-ip': '::1', 'sentinel-master-name': 'm' };
+    await startNode(t, {
+      directives: { ...directives, ...more, port: plain, 'tls-port': secure, 'cluster-port': plain + BUS_OFFSET },
+    });
     for (const port of [secure, plain]) {
       const target = { ...at(port), tls: port === secure };
       assert.deepEqual(await masters(target), [['::1', port, []]]);

@@ -1,11 +1,13 @@
-// @isolation process
+// @isolation shared
 /** On a small server, commands that ask for more than its memory get an error, and leave everything as it was. */
 import assert from 'node:assert/strict';
-import { after, before, mock, test } from 'node:test';
-import { Redis } from 'ioredis';
-import { type RunningServer, start } from '../../src/index.ts';
+import { before, mock } from 'node:test';
+import type { Redis } from 'ioredis';
 import { systemHost } from '../../src/platform/os/system.ts';
 import { framePayload } from '../../src/rdb/encoding.ts';
+import { cases, longTest, scaledTest } from '../../src/sim/effort.ts';
+import { atEnd, fileScope } from '../harness/scope.ts';
+import { startNode } from '../harness/start.ts';
 
 type Words = (string | number | Buffer)[];
 
@@ -19,7 +21,7 @@ const REPEATS = /^ERR the command names the same keys too often/;
 const SORTS = /^ERR BY and GET need more than the 42 MB/;
 const LUA = /not enough memory/;
 
-let server: RunningServer;
+const scope = fileScope();
 let redis: Redis;
 const call = ([name, ...args]: Words) => redis.call(String(name), args);
 const times = (n: number, ...words: Words): Words => Array.from({ length: n }, () => words).flat();
@@ -32,9 +34,9 @@ const script = (rest: string): Words => [
 ];
 
 before(async () => {
-  mock.method(systemHost, 'totalMemoryBytes', () => 256 * MB);
-  server = await start({ 'enable-debug-command': 'yes' });
-  redis = new Redis({ port: server.port, retryStrategy: null });
+  const memory = mock.method(systemHost, 'totalMemoryBytes', () => 256 * MB);
+  atEnd(scope, () => memory.mock.restore());
+  redis = await (await startNode(scope, { directives: { 'enable-debug-command': true } })).connect();
   for (const words of [
     ['SET', 'mb', 'x'.repeat(MB)],
     ['SET', 'weight1', LONG],
@@ -48,11 +50,6 @@ before(async () => {
     ['XREADGROUP', 'GROUP', 'group', 'first', 'STREAMS', 'stream', '>'],
   ])
     await call(words);
-});
-
-after(async () => {
-  redis.disconnect();
-  await server.stop();
 });
 
 async function refuses(error: RegExp, run: () => Promise<unknown>): Promise<void> {
@@ -106,13 +103,19 @@ const CASES: [RegExp, Words][] = [
   [LUA, script('return string.rep(s, 100)')],
 ];
 
-for (const [error, words] of CASES) {
+/** `npm test` has the last case of each error. */
+const USUAL = [...new Map(CASES.map((one) => [one[0], one])).values()];
+
+for (const [error, words] of cases(
+  USUAL,
+  CASES.filter((one) => !USUAL.includes(one)),
+)) {
   const shown = words[0] === 'EVAL' ? String(words[1]).split(' end ').slice(1) : words.slice(0, 5);
   const name = shown.map((word) => (typeof word === 'object' || word === LONG ? '...' : String(word).slice(0, 60)));
-  test(name.join(' '), () => refuses(error, () => call(words)));
+  scaledTest(name.join(' '), () => refuses(error, () => call(words)));
 }
 
-test('a transaction that is too long or writes too much does nothing', async () => {
+longTest('a transaction that is too long or writes too much does nothing', async () => {
   const transaction = (parts: Words[]) => async () => {
     await call(['MULTI']);
     await Promise.allSettled([['SET', 'weight1', 'changed'], ...parts].map(call));
@@ -123,14 +126,14 @@ test('a transaction that is too long or writes too much does nothing', async () 
   await refuses(WRITES, transaction(Array.from({ length: 100 }, (_, i) => ['COPY', 'mb', `new${i}`])));
 });
 
-test('what fits is done', async () => {
+longTest('what fits is done', async () => {
   assert.equal(await call(['SET', 'fits', Buffer.alloc(15 * MB)]), 'OK');
   assert.equal(await call(['SETRANGE', 'fits', 16 * MB - 1, 'x']), 16 * MB);
   assert.equal(await call(['BITOP', 'XOR', 'fits', ...times(17, 'mb')]), MB);
   assert.equal(await call(script('redis.log(redis.LOG_DEBUG, unpack(t))')), null);
 });
 
-test('what has begun with a flush is done to its end', async () => {
+longTest('what has begun with a flush is done to its end', async () => {
   const copies = Array.from({ length: 20 }, (_, i) => ['COPY', 'mb', `new${i}`, 'DB', 1]);
   const parts = [['MULTI'], ['SELECT', 1], ['SET', 'old', 1], ['FLUSHDB'], ['SELECT', 0], ...copies, ['EXEC']];
   await Promise.all(parts.map(call));

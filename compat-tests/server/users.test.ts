@@ -2,24 +2,19 @@
 /** Programs log in as users, on one node and on three. */
 import assert from 'node:assert/strict';
 import * as fs from 'node:fs';
-import * as os from 'node:os';
 import * as path from 'node:path';
-import { after, before, type TestContext, test } from 'node:test';
-import type { Redis } from 'ioredis';
+import { test } from 'node:test';
 import { createClient } from 'redis';
-import { type Directives, type RunningCluster, start, startCluster } from '../../src/index.ts';
 import { IOREDIS } from '../clients/programs/clients.ts';
+import { temporaryDirectory } from '../harness/directories.ts';
+import { shared } from '../harness/scope.ts';
+import { startNode, startNodes } from '../harness/start.ts';
+import { arrival } from '../harness/waiting.ts';
 
 const RULES = 'on >secret ~app:* &app:* +@all -@dangerous +info'.split(' ');
 
-async function serve(t: TestContext, directives: Directives) {
-  const server = await start(directives);
-  t.after(() => server.stop());
-  return server;
-}
-
 test('ioredis and node-redis log in by options and by URL', async (t) => {
-  const { port } = await serve(t, { user: ['app', ...RULES] });
+  const { port } = await startNode(t, { directives: { user: ['app', ...RULES] } });
   const url = `redis://app:secret@127.0.0.1:${port}`;
   for (const [name, AnyRedis] of IOREDIS) {
     for (const redis of [new AnyRedis({ port, username: 'app', password: 'secret' }), new AnyRedis(url)]) {
@@ -41,11 +36,10 @@ test('ioredis and node-redis log in by options and by URL', async (t) => {
 });
 
 test('a file of users is read at the start, written by ACL SAVE, and read again by ACL LOAD', async (t) => {
-  const dir = fs.mkdtempSync(path.join(os.tmpdir(), 'users-'));
-  t.after(() => fs.rmSync(dir, { recursive: true }));
+  const dir = temporaryDirectory(t);
   const file = path.join(dir, 'users.acl');
   fs.writeFileSync(file, `user app ${RULES.join(' ')}\nuser j\xfc on nopass +ping\n`, 'latin1');
-  const { port } = await serve(t, { dir, aclfile: 'users.acl' });
+  const { port } = await startNode(t, { directives: { dir, aclfile: 'users.acl' } });
   const [, AnyRedis] = IOREDIS[0];
   const connect = (username?: string) => {
     const redis = new AnyRedis({ port, username, password: username && 'secret', retryStrategy: () => null });
@@ -68,37 +62,31 @@ test('a file of users is read at the start, written by ACL SAVE, and read again 
   fs.writeFileSync(file, written.replace(/^user later.*\n/m, ''), 'latin1');
   const closed = new Promise((resolve) => app.once('end', resolve));
   assert.equal(await admin.acl('LOAD'), 'OK');
-  await closed;
+  await arrival('the end of the connection', closed);
   assert.equal((await admin.acl('USERS')).length, 3);
 });
 
 // ---------------------------------------------------------------------- three nodes
 
-let cluster: RunningCluster;
-let app: Redis;
 const KEYS = Array.from({ length: 30 }, (_, i) => i);
 
-before(async () => {
-  cluster = await startCluster(3);
-  const [, AnyRedis] = IOREDIS[0];
-  const admin = new AnyRedis(cluster.nodes[0].url);
-  await admin.acl('SETUSER', 'app', ...RULES, '-incr');
-  await Promise.all(KEYS.map((i) => admin.set(`other:${i}`, 'theirs')));
-  admin.disconnect();
-  app = new AnyRedis({ port: cluster.nodes[0].port, username: 'app', password: 'secret' });
-});
-after(async () => {
-  app?.disconnect();
-  await cluster?.stop();
+/** A connection of the user `app` to one node of a cluster that also has keys of others. */
+const appOfCluster = shared(async (scope) => {
+  const node = (await startNodes(scope, { count: 3 })).node(0);
+  await node.call('ACL', 'SETUSER', 'app', ...RULES, '-incr');
+  await Promise.all(KEYS.map((i) => node.call('SET', `other:${i}`, 'theirs')));
+  return node.connect({ username: 'app', password: 'secret' });
 });
 
 test('a user of one node may use the keys of all nodes', async () => {
+  const app = await appOfCluster();
   await Promise.all(KEYS.map((i) => app.set(`app:${i}`, i)));
   assert.deepEqual(await app.mget(KEYS.map((i) => `app:${i}`)), KEYS.map(String));
   for (const i of KEYS) await assert.rejects(app.get(`other:${i}`), /NOPERM/);
 });
 
 test('scripts have only the rights of their user, on whatever node they run', async () => {
+  const app = await appOfCluster();
   for (const i of KEYS) {
     // the script runs at its first key's coordinator, and uses another key that it does not declare
     const use = (script: string, ...args: string[]) => app.eval(script, 1, `app:${i}`, ...args);
@@ -115,6 +103,7 @@ test('scripts have only the rights of their user, on whatever node they run', as
 });
 
 test('within MULTI, rights are checked at the node of the connection', async () => {
+  const app = await appOfCluster();
   for (const i of KEYS.slice(0, 10))
     assert.deepEqual((await app.multi().set(`app:${i}`, 'v').acl('WHOAMI').exec())?.[1], [null, 'app']);
 });
