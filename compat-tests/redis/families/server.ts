@@ -431,12 +431,15 @@ export const server: Family = {
         inOrder(
           fieldsKept(['cmdstat_get', 'cmdstat_incr', 'cmdstat_config|get']),
           replaced(/usec(_per_call)?=[\d.]+/g, 'usec$1=…'),
+          // On a busy machine any command may enter the slow log.
+          replaced(/,slowlog_\w+=[\d.]+/g, ''),
         ),
       ),
     ]),
     sequence('TIME and LASTSAVE', [step('TIME', shape), step('LASTSAVE', anyPositive)]),
     sequence('DEBUG', ['DEBUG', 'DEBUG SLEEP 0', 'DEBUG SLEEP', 'DEBUG NOSUCH', 'DEBUG HELP']),
     sequence('SLOWLOG', [
+      'CONFIG SET slowlog-log-slower-than -1',
       'SLOWLOG RESET',
       'SLOWLOG LEN',
       'SLOWLOG GET',
