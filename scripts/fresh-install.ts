@@ -102,11 +102,12 @@ async function tryOn(version: string): Promise<void> {
   console.log(`${name}: the example with a cluster passes`);
 
   if (!withTests) return;
-  execFileSync(path.join(bin, 'node'), ['--import', 'tsx', '--test', '--test-concurrency=2', ...ENGINE_TESTS], {
-    cwd: ROOT,
-    env: { ...env, PATH: `${bin}:${process.env['PATH']}`, GRAMME_SQLITE: 'node:sqlite' },
-    stdio: 'inherit',
-  });
+  for (const effort of ['usual', 'long'])
+    execFileSync(path.join(bin, 'node'), ['--import', 'tsx', '--test', '--test-concurrency=2', ...ENGINE_TESTS], {
+      cwd: ROOT,
+      env: { ...env, PATH: `${bin}:${process.env['PATH']}`, GRAMME_SQLITE: 'node:sqlite', TEST_EFFORT: effort },
+      stdio: 'inherit',
+    });
 }
 
 for (const version of versions.length > 0 ? versions : ['newest']) await tryOn(version);
