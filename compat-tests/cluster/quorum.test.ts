@@ -4,7 +4,7 @@
  * soon these errors come (`src/sim/scenarios/request-timeout.test.ts`).
  */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
+import { cases, scaledTest, test } from '../../src/sim/effort.ts';
 import { sharedNodes, startNodes } from '../harness/start.ts';
 import { eventually } from '../harness/waiting.ts';
 
@@ -44,21 +44,22 @@ test('DSET accepts a TIMEOUT of any length', async () => {
     assert.match(String(await nodes[0].call('DSET', 'patient', 'x', 'W', '3', 'TIMEOUT', ms)), /\S/);
 });
 
-test('durable-writes: this many other nodes have a write on disk before it is acknowledged', async (t) => {
-  const cluster = await startNodes(t, { count: 3, mode: 'process', directives: { appendfsync: 'no' } });
-  const fsyncs = async () => {
-    const infos = await Promise.all(cluster.nodes.map((node) => node.info('dynamo')));
-    return infos.reduce((sum, info) => sum + Number(info.get('journal_fsyncs')), 0);
-  };
-  const WRITES = 20;
-  for (const nodes of [0, 1, 2]) {
-    await cluster.callAll('CONFIG', 'SET', 'durable-writes', nodes);
-    const before = await fsyncs();
-    for (let i = 0; i < WRITES; i++) await cluster.node(0).call('SET', `durable:${nodes}:${i}`, 'v');
-    const made = (await fsyncs()) - before;
-    assert.ok(
-      nodes === 0 ? made < WRITES : made >= WRITES * nodes,
-      `${made} fsyncs for ${WRITES} writes, ${nodes} nodes`,
-    );
-  }
-});
+for (const mode of cases<'embedded' | 'process'>(['embedded'], ['process']))
+  scaledTest(`durable-writes: this many other nodes fsync a write before it is acknowledged (${mode})`, async (t) => {
+    const cluster = await startNodes(t, { count: 3, mode, directives: { appendfsync: 'no' } });
+    const fsyncs = async () => {
+      const infos = await Promise.all(cluster.nodes.map((node) => node.info('dynamo')));
+      return infos.reduce((sum, info) => sum + Number(info.get('journal_fsyncs')), 0);
+    };
+    const WRITES = 20;
+    for (const nodes of [0, 1, 2]) {
+      await cluster.callAll('CONFIG', 'SET', 'durable-writes', nodes);
+      const before = await fsyncs();
+      for (let i = 0; i < WRITES; i++) await cluster.node(0).call('SET', `durable:${nodes}:${i}`, 'v');
+      const made = (await fsyncs()) - before;
+      assert.ok(
+        nodes === 0 ? made < WRITES : made >= WRITES * nodes,
+        `${made} fsyncs for ${WRITES} writes, ${nodes} nodes`,
+      );
+    }
+  });

@@ -48,7 +48,7 @@ test('a process and its directory end with their scope', async () => {
   assert.ok(!existsSync(node.directory));
 });
 
-for (const mode of cases(['embedded'] as const, ['process' as 'embedded'])) {
+for (const mode of cases<'embedded' | 'process'>(['embedded'], ['process'])) {
   scaledTest(`a cluster settles after each fault, and recovers from all of them: ${mode}`, async (t) => {
     const cluster = await startNodes(t, { count: 3, mode });
     const [a, b, c] = cluster.nodes;

@@ -65,6 +65,9 @@ export interface SingleProcessOptions extends Omit<ProcessOptions, 'mode'> {
   port?: number;
 }
 
+/** For a test that runs in both modes. */
+type EitherOptions = Omit<EmbeddedOptions, 'mode'> & { mode?: 'embedded' | 'process' };
+
 interface Shape {
   /** The number of nodes in each site. */
   count: number;
@@ -166,7 +169,7 @@ async function startProcesses(scope: ManualScope, options: Shape & ProcessOption
 /** Starts a cluster or linked sites, and resolves when they have settled. */
 export function startNodes(scope: Scope, options: Shape & EmbeddedOptions): Promise<EmbeddedCluster>;
 export function startNodes(scope: Scope, options: Shape & ProcessOptions): Promise<ProcessCluster>;
-export function startNodes(scope: Scope, options: Shape & (EmbeddedOptions | ProcessOptions)): Promise<TestCluster>;
+export function startNodes(scope: Scope, options: Shape & EitherOptions): Promise<TestCluster>;
 export async function startNodes(scope: Scope, options: Shape & (EmbeddedOptions | ProcessOptions)) {
   const own = new ManualScope();
   atEnd(scope, () => own.end());
