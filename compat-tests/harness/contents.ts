@@ -39,13 +39,15 @@ const READERS: Record<string, (redis: Redis, key: Buffer, withIdle: boolean) => 
 /** @param withIdle also consumers that have nothing pending */
 export async function contents(redis: Redis, withIdle = true): Promise<Record<string, unknown>> {
   const all: Record<string, unknown> = {};
+  const read = async (key: Buffer) => [
+    await READERS[await redis.type(key)](redis, key, withIdle),
+    Math.min(await redis.pexpiretime(key), FARTHEST),
+  ];
   for (const db of [3, 0]) {
     await redis.select(db);
-    for (const key of await redis.keysBuffer('*'))
-      all[`${db} ${key}`] = [
-        await READERS[await redis.type(key)](redis, key, withIdle),
-        Math.min(await redis.pexpiretime(key), FARTHEST),
-      ];
+    const keys = await redis.keysBuffer('*');
+    const values = await Promise.all(keys.map(read));
+    for (const [i, key] of keys.entries()) all[`${db} ${key}`] = values[i];
   }
   return all;
 }

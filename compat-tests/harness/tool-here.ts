@@ -1,7 +1,8 @@
 /**
- * Runs the tool within the test's process, one command at a time. Its own process (`tool.ts`) takes longer to start
- * than most commands take, and is for tests of signals, of the environment, and of commands that go on until ^C.
+ * Runs the tool within the test's process, one command at a time. Its own process (`tool-process.ts`) takes longer to
+ * start than most commands take, and is for tests of signals, of the environment, and of commands that go on until ^C.
  */
+import assert from 'node:assert/strict';
 import { Writable } from 'node:stream';
 import { mock } from 'node:test';
 import { main } from '../../src/cli/main.ts';
@@ -30,7 +31,7 @@ export async function runHere(...args: string[]): Promise<Outcome> {
     });
     return () => stream;
   };
-  // the test's reporter keeps the streams that it has
+  // The test's reporter already holds the real streams, so its output is not captured.
   const getters = [mock.getter(process, 'stdout', into('out')), mock.getter(process, 'stderr', into('err'))];
   const listeners = SIGNALS.flatMap((signal) => process.listeners(signal));
   try {
@@ -44,8 +45,15 @@ export async function runHere(...args: string[]): Promise<Outcome> {
   }
 }
 
-/** The same for a command that must succeed. */
+/** Runs a command that must succeed. */
 export async function succeeds(...args: string[]): Promise<void> {
   const { code, said } = await runHere(...args);
   if (code !== 0) throw new Error(`gramme ${args.join(' ')} has ended with ${code}:\n${said}`);
+}
+
+/** Runs a command that must fail, and must print this reason. */
+export async function fails(why: RegExp, ...args: string[]): Promise<void> {
+  const { code, said } = await runHere(...args);
+  assert.match(said, why);
+  assert.notEqual(code, 0);
 }

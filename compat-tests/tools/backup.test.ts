@@ -2,57 +2,27 @@
 /** `gramme backup` and `gramme restore` with real clusters: all that was there comes back, or the tool says why not. */
 
 import assert from 'node:assert/strict';
-import { execFile } from 'node:child_process';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
-import { after, before, test } from 'node:test';
-import { promisify } from 'node:util';
 import type { Redis } from 'ioredis';
 import { restoreLive } from '../../src/cli/recover/live-restore.ts';
-import { type RunningServer, start } from '../../src/index.ts';
-import { freshDirectory, killLeftovers } from '../durability/server.ts';
+import { longTest, scaled, scaledTest, test } from '../../src/sim/effort.ts';
 import { contents } from '../harness/contents.ts';
-import { runHere, succeeds } from '../harness/tool-here.ts';
-import { connectTo, eventually, TestCluster, usable } from '../nemesis/cluster.ts';
+import { freshDirectory } from '../harness/directories.ts';
+import type { TestNode } from '../harness/node.ts';
+import { ROOT } from '../harness/project.ts';
+import { type Scope, shared } from '../harness/scope.ts';
+import { startNode, startNodes } from '../harness/start.ts';
+import { fails, succeeds } from '../harness/tool-here.ts';
+import { launchTool } from '../harness/tool-process.ts';
+import { eventually } from '../harness/waiting.ts';
+import { onDisk } from './support.ts';
 
-const ROOT = path.join(import.meta.dirname, '..', '..');
-const WAIT_MS = 20_000;
-const FILL_ATTEMPTS = 3;
-/** More than the tool reads and writes at once. */
-const ITEMS = 1100;
+/** In the long run there are more than the tool reads and writes at once. */
+const ITEMS = scaled(20, 1100);
+const NODES = scaled(2, 3);
 const FAR = Date.now() + 3_600_000;
 const library = (word: string) => `#!lua name=lib\nredis.register_function('word', function() return '${word}' end)`;
-
-const base = freshDirectory('gramme-backup-');
-const monday = path.join(base, 'monday');
-const clients: Redis[] = [];
-const servers: RunningServer[] = [];
-let cluster: TestCluster;
-let original: Redis;
-/** A node of its own, to restore into. */
-let target: Redis;
-let targetPort: string;
-let expected: Record<string, unknown>;
-
-async function connected(port: number): Promise<Redis> {
-  const redis = connectTo(port, WAIT_MS);
-  clients.push(redis);
-  assert.ok(await usable(redis));
-  return redis;
-}
-
-/** A node with files, within this process. */
-async function startOn(dir: string): Promise<RunningServer> {
-  const server = await start({ engine: 'sqlite', dir, 'cluster-partitions': 4 });
-  servers.push(server);
-  return server;
-}
-
-async function fails(why: RegExp, ...args: string[]): Promise<void> {
-  const { code, said } = await runHere(...args);
-  assert.match(said, why);
-  assert.notEqual(code, 0);
-}
 
 async function fill(redis: Redis): Promise<void> {
   const many = Array.from({ length: ITEMS }, (_, i) => `item ${i}`);
@@ -62,7 +32,7 @@ async function fill(redis: Redis): Promise<void> {
     ...many.slice(0, 100).map((name) => ['SET', name, name]),
     ['SET', Buffer.from([0, 255, 13, 10]), Buffer.from([200, 0])],
     ['SET', 'timed', 'v', 'PXAT', FAR],
-    ['SET', 'long', 'x'.repeat(1_500_000)],
+    ['SET', 'long', 'x'.repeat(scaled(15_000, 1_500_000))],
     ['SET', 'deleted', 'x'],
     ['DEL', 'deleted'],
     ['INCRBY', 'counter', 41],
@@ -86,20 +56,10 @@ async function fill(redis: Redis): Promise<void> {
     ['SET', 'elsewhere', 'three'],
     ['SELECT', 0],
   ];
-  // with two copies a node that stands still on a busy machine leaves a write in doubt: then all begins anew
-  for (let attempt = 1; ; attempt++) {
-    try {
-      for (const [name, ...args] of commands) await redis.call(String(name), ...args);
-      return;
-    } catch (error) {
-      if (attempt === FILL_ATTEMPTS || !/NOREPLICAS/.test(String(error))) throw error;
-      await redis.select(0);
-      await redis.call('FUNCTION', 'FLUSH');
-    }
-  }
+  for (const [name, ...args] of commands) await redis.call(String(name), ...args);
 }
 
-async function expectAll(redis: Redis): Promise<void> {
+async function expectAll(redis: Redis, expected: Record<string, unknown>): Promise<void> {
   assert.deepEqual(await contents(redis), expected);
   const [, values, dots] = (await redis.call('DGET', 'cart', 'WITHDOTS')) as [string, string[], number[][]];
   assert.deepEqual(values, ['newer', 'older']);
@@ -111,63 +71,71 @@ async function expectAll(redis: Redis): Promise<void> {
   assert.deepEqual(await redis.call('FT._LIST'), ['wörter']);
 }
 
-const portOf = (i: number) => String(cluster.members[i].port);
 const stagedIn = (directory: string) => fs.readdirSync(directory).filter((name) => name.startsWith('backup-'));
+const newPath = (name: string) => path.join(freshDirectory(), name);
+const addressOf = ({ host, port }: TestNode) => ({ host, port: String(port) });
 
-before(async () => {
-  // with two copies of each key, no node has them all
-  const [three, one] = await Promise.all([TestCluster.start(3, '--cluster-n', '2'), startOn(freshDirectory())]);
-  cluster = three;
-  targetPort = String(one.port);
-  [original, target] = await Promise.all([connected(cluster.members[0].port), connected(one.port)]);
+/** A filled cluster and its backup, `monday`. Each key has one replica fewer than there are nodes. */
+const backedUp = shared(async (scope) => {
+  const directives = { 'cluster-n': NODES - 1, 'cluster-partitions': 8 };
+  const cluster = await startNodes(scope, { count: NODES, mode: 'process', directives });
+  const original = await cluster.node(0).connect();
   await fill(original);
-  expected = await contents(original);
-  await succeeds('backup', monday, '--cluster', '--port', portOf(1));
+  const expected = await contents(original);
+  const monday = newPath('monday');
+  await succeeds('backup', monday, '--cluster', ...cluster.node(1).at);
+  return { cluster, original, expected, monday };
 });
 
-after(async () => {
-  for (const redis of clients) redis.disconnect();
-  for (const server of servers) await server.stop();
-  await cluster?.end();
-  await killLeftovers();
-});
+/** Starts a single node with files. */
+async function startTarget(scope: Scope, directory?: string) {
+  const node = await startNode(scope, { directives: onDisk(directory) });
+  return { node, target: await node.connect() };
+}
 
-test("a cluster's backup comes back on another number of nodes, and leaves nothing on its own", async () => {
-  await succeeds('restore', monday, '--port', targetPort);
-  await expectAll(target);
-  for (const { directory } of cluster.members) assert.deepEqual(stagedIn(directory), []);
-  await fails(/is not empty/, 'backup', monday, '--cluster', '--port', portOf(0));
+scaledTest("a cluster's backup comes back on another number of nodes, and leaves nothing on its own", async (t) => {
+  const { cluster, expected, monday } = await backedUp();
+  const node = await startNode(t);
+  await succeeds('restore', monday, ...node.at);
+  await expectAll(await node.connect(), expected);
+  for (const { directory } of cluster.nodes) await eventually(() => assert.deepEqual(stagedIn(directory), []));
+  await fails(/is not empty/, 'backup', monday, '--cluster', ...cluster.node(0).at);
   await fails(/give one of these/, 'restore', monday);
-  await fails(/backup of 3 nodes/, 'restore', monday, '--dir', path.join(base, 'never'));
+  await fails(new RegExp(`backup of ${NODES} nodes`), 'restore', monday, '--dir', newPath('never'));
 });
 
-test('keys and libraries of the target are refused, kept or replaced, as the operator says', async () => {
+longTest('keys and libraries of the target are refused, kept or replaced, as the operator says', async (t) => {
+  const { expected, monday } = await backedUp();
+  const { node, target } = await startTarget(t);
+  await succeeds('restore', monday, ...node.at);
   await target.del('list');
   await target.mset('cart', 'mine', 'own', 'mine');
   await target.call('FUNCTION', 'LOAD', 'REPLACE', library('mine'));
-  await fails(/has keys in database 0/, 'restore', monday, '--port', targetPort);
+  await fails(/has keys in database 0/, 'restore', monday, ...node.at);
   assert.equal(await target.exists('list'), 0);
-  await succeeds('restore', monday, '--port', targetPort, '--keep');
+  await succeeds('restore', monday, ...node.at, '--keep');
   assert.equal(await target.llen('list'), ITEMS);
   assert.deepEqual(((await target.call('DGET', 'cart')) as unknown[])[1], ['mine']);
   assert.equal(await target.call('FCALL', 'word', 0), 'mine');
   await target.rpush('list', 'mine');
-  // here every collection counts as too large for one command
-  const told = await restoreLive([monday], { host: '127.0.0.1', port: targetPort, replace: true }, 0);
+  // Here every collection counts as too large for one command.
+  const told = await restoreLive([monday], { ...addressOf(node), replace: true }, 0);
   assert.equal(told['failed'], 0);
   assert.equal(await target.getdel('own'), 'mine');
-  await expectAll(target);
+  await expectAll(target, expected);
 });
 
-test('a backup comes back after a FLUSHALL in its own cluster', async () => {
+longTest('a backup comes back after a FLUSHALL in its own cluster', async () => {
+  const { cluster, original, expected, monday } = await backedUp();
   await original.flushall();
-  await succeeds('restore', monday, '--port', portOf(2));
-  await expectAll(original);
+  await succeeds('restore', monday, ...cluster.node(2).at);
+  await expectAll(original, expected);
 });
 
-test('a backup that is damaged or incomplete is refused before anything is written', async () => {
-  await target.flushall();
-  const node = cluster.members[1].id;
+test('a backup that is damaged or incomplete is refused before anything is written', async (t) => {
+  const { cluster, monday } = await backedUp();
+  const target = await startNode(t);
+  const node = cluster.node(1).id;
   const flip = (file: string) => {
     const bytes = fs.readFileSync(file);
     bytes[bytes.length - 1] ^= 1;
@@ -181,90 +149,100 @@ test('a backup that is damaged or incomplete is refused before anything is writt
     [/json is damaged/, (copy) => fs.truncateSync(path.join(copy, 'gramme-cluster.json'), 100)],
     [/sha256 is damaged/, (copy) => fs.truncateSync(path.join(copy, node, 'gramme-backup.sha256'), 0)],
   ];
+  const base = freshDirectory();
   for (const [i, [why, harm]] of harms.entries()) {
     const copy = path.join(base, `harmed-${i}`);
     fs.cpSync(monday, copy, { recursive: true });
     harm(copy);
-    await assert.rejects(restoreLive([copy], { host: '127.0.0.1', port: targetPort }), why);
+    await assert.rejects(restoreLive([copy], addressOf(target)), why);
   }
-  await fails(/members are not given/, 'restore', path.join(monday, node), '--port', targetPort);
-  assert.equal(await target.dbsize(), 0);
+  await fails(/members are not given/, 'restore', path.join(monday, node), ...target.at);
+  assert.equal(await target.call('DBSIZE'), 0);
   const data = path.join(base, 'data');
   await fails(/data\.db is damaged/, 'restore', path.join(base, 'harmed-0', node), '--dir', data);
   assert.ok(!fs.existsSync(data));
 });
 
-test("one node's backup goes where a relative path of any letters says, and comes back without checksums too", async () => {
+test("one node's backup becomes a data directory, and a password may have any letters", async (t) => {
+  const { node, target } = await startTarget(t);
   await target.set('only', 'here');
-  const name = `größe "1" it's 备份`;
-  const args = [path.join(ROOT, 'bin/gramme'), 'backup', name, '--port', targetPort];
-  await promisify(execFile)(process.execPath, args, { cwd: base });
-  const backup = path.join(base, name);
-  await assert.rejects(target.call('DYNAMO', 'BACKUP', backup), /备份\/data\.db exists already/);
-  await assert.rejects(target.call('DYNAMO', 'BACKUP', Buffer.from([255])), /UTF-8/);
-  // as 0.3.0 and older wrote it
-  fs.rmSync(path.join(backup, 'gramme-backup.sha256'));
-  await fails(/different clusters/, 'restore', monday, backup, '--check');
-  const data = path.join(base, 'données');
+  await target.config('SET', 'requirepass', 'schlüssel');
+  const [backup, data] = [newPath('backup'), newPath('data')];
+  await succeeds('backup', backup, '--cluster', ...node.at, '-a', 'schlüssel');
   await succeeds('restore', backup, '--dir', data);
-  await fails(/exists; restore into an empty/, 'restore', backup, '--dir', data);
-  assert.equal(await (await connected((await startOn(data)).port)).get('only'), 'here');
+  assert.equal(await (await startTarget(t, data)).target.get('only'), 'here');
 });
 
-test('a password may have any letters', async () => {
-  await target.config('SET', 'requirepass', 'schlüssel');
-  await succeeds('backup', path.join(base, 'guarded'), '--cluster', '--port', targetPort, '-a', 'schlüssel');
-  await target.config('SET', 'requirepass', '');
-});
+longTest(
+  "one node's backup goes where a relative path of any letters says, and comes back without checksums too",
+  async (t) => {
+    const { monday } = await backedUp();
+    const { node, target } = await startTarget(t);
+    await target.set('only', 'here');
+    const [base, name] = [freshDirectory(), `größe "1" it's 备份`];
+    const { code, output } = await launchTool(t, ['backup', name, ...node.at], { cwd: base }).exited();
+    assert.equal(code, 0, output);
+    const backup = path.join(base, name);
+    await assert.rejects(target.call('DYNAMO', 'BACKUP', backup), /备份\/data\.db exists already/);
+    await assert.rejects(target.call('DYNAMO', 'BACKUP', Buffer.from([255])), /UTF-8/);
+    // The backups of 0.3.0 and older have no checksums.
+    fs.rmSync(path.join(backup, 'gramme-backup.sha256'));
+    await fails(/different clusters/, 'restore', monday, backup, '--check');
+    const data = path.join(base, 'données');
+    await succeeds('restore', backup, '--dir', data);
+    await fails(/exists; restore into an empty/, 'restore', backup, '--dir', data);
+    assert.equal(await (await startTarget(t, data)).target.get('only'), 'here');
+  },
+);
 
 test('a download is for one connection, gives only its own files, and ends with the connection', async () => {
-  const [member] = cluster.members;
-  const redis = await connected(member.port);
+  const member = (await backedUp()).cluster.node(0);
+  const redis = await member.connect();
   const step = (...args: string[]) => redis.call('DYNAMO', 'DOWNLOAD', ...args);
   await step('BEGIN');
   await assert.rejects(member.call('DYNAMO', 'DOWNLOAD', 'BEGIN'), /already/);
   await assert.rejects(member.call('DYNAMO', 'DOWNLOAD', 'END'), /downloads no backup/);
-  assert.ok(await eventually(WAIT_MS, async () => (await step('STATUS')) === 'copied'));
+  await eventually(async () => assert.equal(await step('STATUS'), 'copied'));
   await assert.rejects(step('READ', 'data.db', '0'), /no such file/);
   await step('SEAL');
-  assert.ok(await eventually(WAIT_MS, async () => (await step('STATUS')) === 'sealed'));
+  await eventually(async () => assert.equal(await step('STATUS'), 'sealed'));
   await assert.rejects(step('READ', '../node.db', '0'), /no such file/);
   assert.equal(stagedIn(member.directory).length, 1);
   redis.disconnect();
-  assert.ok(await eventually(WAIT_MS, async () => stagedIn(member.directory).length === 0));
+  await eventually(() => assert.deepEqual(stagedIn(member.directory), []));
 });
 
-test('backups of single nodes are joined: what only the later ones know holds, in any order', async () => {
-  const backups = cluster.members.map(({ id }) => path.join(base, `own-${id}`));
+longTest('backups of single nodes are joined: what only the later ones know holds, in any order', async (t) => {
+  const { cluster, original } = await backedUp();
+  const backups = cluster.nodes.map(({ id }) => newPath(id));
   const names = Array.from({ length: 100 }, (_, i) => `item ${i}`);
   await original.select(3);
   for (const name of names) await original.set(name, 'flushed');
-  await cluster.members[0].call('DYNAMO', 'BACKUP', backups[0]);
+  await cluster.node(0).call('DYNAMO', 'BACKUP', backups[0]);
   await original.flushdb();
   await original.select(0);
   await original.del(names.slice(0, 50));
   for (const name of names.slice(50)) await original.set(name, 'later');
   await original.spop('set', 100);
-  for (const i of [1, 2]) await cluster.members[i].call('DYNAMO', 'BACKUP', backups[i]);
+  for (const i of [1, 2]) await cluster.node(i).call('DYNAMO', 'BACKUP', backups[i]);
   const now = await contents(original);
+  const node = await startNode(t);
+  const target = await node.connect();
   for (const order of [backups, backups.toReversed()]) {
     await target.flushall();
-    assert.equal((await restoreLive(order, { host: '127.0.0.1', port: targetPort }))['failed'], 0);
+    assert.equal((await restoreLive(order, addressOf(node)))['failed'], 0);
     assert.deepEqual(await contents(target), now);
   }
 });
 
+// This test leaves the cluster without a node, so it must be the last that uses the cluster.
 test('without a member no backup is made, and the tool names it', async () => {
-  await cluster.members[2].kill();
-  const backup = path.join(base, 'tuesday');
-  await fails(
-    new RegExp(`needs every member:\\s+127.0.0.1:${portOf(2)}`),
-    'backup',
-    backup,
-    '--cluster',
-    '-p',
-    portOf(0),
-  );
+  const { cluster } = await backedUp();
+  await cluster.node(1).kill();
+  await cluster.settled();
+  const backup = newPath('tuesday');
+  const why = new RegExp(`needs every member:\\s+127.0.0.1:${cluster.node(1).port}`);
+  await fails(why, 'backup', backup, '--cluster', '-p', String(cluster.node(0).port));
   assert.ok(!fs.existsSync(backup));
 });
 

@@ -5,28 +5,23 @@
  * The browser is the `chromium` that is found on PATH, or the program that GRAMME_BROWSER names; without one this is
  * skipped.
  */
+
 import assert from 'node:assert/strict';
-import { spawnSync } from 'node:child_process';
-import { test } from 'node:test';
-import { chromium, type Page } from 'playwright-core';
+import type { Page } from 'playwright-core';
 import { startConsole } from '../../src/cli/console/console.ts';
-import { ThreeNodes } from '../harness/three-nodes.ts';
-import { eventually } from '../nemesis/cluster.ts';
+import { longTest, test } from '../../src/sim/effort.ts';
+import type { TestNode } from '../harness/node.ts';
+import { findProgram, needs } from '../harness/programs.ts';
+import { atEnd, type Scope } from '../harness/scope.ts';
+import { startNodes } from '../harness/start.ts';
+import { DEADLINE_MS, eventually } from '../harness/waiting.ts';
 
 const EVIL = '<img src=x onerror=alert(1)>';
-/** How long anything may take to come true on a busy machine, in ms. */
-const WAIT_MS = 60_000;
 const DESKTOP = { width: 1280, height: 800 };
 const PHONE = { width: 360, height: 740 };
 
-function browser(): string {
-  const named = process.env['GRAMME_BROWSER'] ?? '';
-  if (named !== '') return named;
-  return spawnSync('sh', ['-c', 'command -v chromium'], { encoding: 'utf8' }).stdout.trim();
-}
-
-const program = browser();
-const nodes = new ThreeNodes();
+const program = process.env['GRAMME_BROWSER'] || findProgram('chromium');
+const skip = needs('chromium', program !== null);
 
 async function says(page: Page, text: RegExp): Promise<void> {
   await page.locator('h1', { hasText: text }).waitFor();
@@ -49,9 +44,12 @@ async function readsTheNodesOnAPhone(tab: Page, down: string): Promise<void> {
   await tab.setViewportSize(DESKTOP);
 }
 
-/** There are 150 keys `user:N:name`, and nothing else with a separator. */
+/** Writes 150 keys `user:N:name`. */
+const writeUsers = (node: TestNode) =>
+  node.call('MSET', ...Array.from({ length: 150 }, (_, i) => [`user:${i}:name`, 'Ada']).flat());
+
+/** The page shows the keys of `writeUsers`, and no other key has a separator. */
 async function browsesAndMakesKeys(tab: Page): Promise<void> {
-  await tab.getByLabel('Only keys with siblings').uncheck();
   await tab.locator('summary', { hasText: 'user: 150 keys' }).click();
   await tab.getByRole('button', { name: 'Show more (50 left)' }).click();
   await tab.getByRole('link', { name: /^149:name string/ }).click();
@@ -93,16 +91,17 @@ async function makesAndEditsADocument(tab: Page): Promise<void> {
   await card.locator('pre', { hasText: /^\[\s+9007199254740995\s+]$/ }).waitFor();
 }
 
-async function looksAtABloomFilter(tab: Page): Promise<void> {
-  await nodes.call(0, 'BF.MADD', 'seen', 'a', 'b');
+async function looksAtABloomFilter(tab: Page, node: TestNode): Promise<void> {
+  await node.call('BF.MADD', 'seen', 'a', 'b');
   await tab.getByRole('button', { name: 'Find', exact: true }).click();
   await tab.getByRole('link', { name: /^seen Bloom filter/ }).click();
   await tab.getByRole('row', { name: 'Number of items inserted 2' }).waitFor();
 }
 
-/** One node is down, and the page has a phone's size. */
-async function findsTheLargestKey(tab: Page): Promise<void> {
-  await nodes.call(0, 'SET', `${EVIL}:large`, 'x'.repeat(50_000));
+/** One node is down, and 151 keys begin with `user:`. */
+async function findsTheLargestKey(tab: Page, node: TestNode): Promise<void> {
+  await node.call('SET', `${EVIL}:large`, 'x'.repeat(50_000));
+  await tab.setViewportSize(PHONE);
   await tab.getByRole('link', { name: 'Top' }).click();
   await tab.getByRole('button', { name: 'Measure' }).click();
   await tab.getByText(/ is left out: /).waitFor();
@@ -112,7 +111,8 @@ async function findsTheLargestKey(tab: Page): Promise<void> {
   await tab.getByRole('heading', { name: `${EVIL}:large` }).waitFor();
 }
 
-async function typesCommands(tab: Page): Promise<void> {
+async function typesCommands(tab: Page, node: TestNode): Promise<void> {
+  await node.call('HSET', 'user:1:likes', 'colour', EVIL);
   await tab.setViewportSize(PHONE);
   await tab.getByRole('link', { name: 'Commands' }).click();
   const line = tab.getByLabel('Command', { exact: true });
@@ -134,76 +134,82 @@ async function typesCommands(tab: Page): Promise<void> {
   await hasNoSideScroll(tab);
 }
 
-test('a person looks after a cluster', { skip: program === '' && 'there is no chromium' }, async () => {
-  const page = await startConsole(
-    { host: '127.0.0.1', port: nodes.ports[0], user: '', password: '', isSecure: false },
-    0,
+/** Starts three nodes, and opens their console. `wrong` collects the errors of the page. */
+async function openConsole(scope: Scope) {
+  const cluster = await startNodes(scope, { count: 3 });
+  const { host, port } = cluster.node(0);
+  const page = await startConsole({ host, port, user: '', password: '', isSecure: false }, 0);
+  atEnd(scope, () => page.stop());
+  // The library takes long to load, so a run without a browser does without it.
+  const { chromium } = await import('playwright-core');
+  const window = await chromium.launch({ executablePath: program!, args: ['--disable-background-networking'] });
+  atEnd(scope, () => window.close());
+  const tab = await window.newPage({ viewport: DESKTOP });
+  tab.setDefaultTimeout(DEADLINE_MS);
+  const wrong: string[] = [];
+  tab.on('pageerror', (error) => wrong.push(String(error)));
+  // The browser logs an error for each request that the console refuses.
+  tab.on('console', (line) => line.type() === 'error' && !/status of 400/.test(line.text()) && wrong.push(line.text()));
+  tab.on('dialog', (dialog) => {
+    wrong.push(`it ran what a key holds: ${dialog.message()}`);
+    void dialog.dismiss();
+  });
+  await tab.goto(page.url);
+  await says(tab, /All 3 nodes are up and every key has its copies/);
+  return { cluster, node: cluster.node(0), tab, wrong };
+}
+
+test('a person sees that all is well, and types commands on a phone', { skip }, async (t) => {
+  const { node, tab, wrong } = await openConsole(t);
+  await typesCommands(tab, node);
+  assert.deepEqual(wrong, []);
+});
+
+longTest('a person looks after a cluster', { skip }, async (t) => {
+  const { cluster, node, tab, wrong } = await openConsole(t);
+  const lost = cluster.node(2);
+  await tab.locator('.chart canvas').nth(6).waitFor();
+
+  await lost.kill();
+  await cluster.settled();
+  await says(tab, /1 of 3 nodes has been down since \d\d:\d\d/);
+  for (const value of ['<script>alert(1)</script> pen', '<script>alert(1)</script> cup'])
+    await node.call('DSET', EVIL, value);
+  await says(tab, /1 key is waiting for it; nothing is lost/);
+  assert.match((await tab.locator('.ring .mark').allTextContents()).join(' '), /node \d is down/);
+  await readsTheNodesOnAPhone(tab, `:${lost.port}`);
+
+  await writeUsers(node);
+  await tab.getByRole('link', { name: 'Keys' }).click();
+  await tab.getByLabel('Only keys with siblings').check();
+  await tab.getByText('1 key with siblings', { exact: true }).waitFor();
+  await tab.getByRole('link', { name: EVIL }).click();
+  await tab.getByRole('heading', { name: 'Version 2' }).waitFor();
+  assert.deepEqual(await tab.locator('mark').allTextContents(), ['cup', 'pen']);
+  await tab.getByRole('button', { name: 'Where is it?' }).click();
+  await tab.getByText(/keeps a hint for/).waitFor();
+
+  // Another client writes before the person saves.
+  await node.call('DSET', EVIL, 'hat');
+  await tab.getByLabel('Or write what is to stand in their place').fill('pen, cup');
+  await tab.getByRole('button', { name: 'Save in place of all' }).click();
+  await tab.getByText(/Somebody else was faster/).waitFor();
+  assert.deepEqual(await tab.locator('.version pre').allTextContents(), ['pen, cup', 'hat']);
+  await tab.getByRole('button', { name: 'Keep this one' }).first().click();
+  await tab.getByText('Saved.').waitFor();
+  assert.deepEqual(((await node.call('DGET', EVIL)) as unknown[])[1], ['pen, cup']);
+  await tab.getByText('No key has siblings.').waitFor();
+
+  await tab.getByLabel('Only keys with siblings').uncheck();
+  await browsesAndMakesKeys(tab);
+  await makesAndEditsADocument(tab);
+  await looksAtABloomFilter(tab, node);
+  await findsTheLargestKey(tab, node);
+
+  await cluster.recover();
+  await says(tab, /All 3 nodes are up and every key has its copies/);
+  await eventually(async () =>
+    assert.equal(((await lost.call('DYNAMO', 'PEEK', EVIL)) as string[][])[1][0], 'pen, cup'),
   );
-  const window = await chromium.launch({ executablePath: program, args: ['--disable-background-networking'] });
-  try {
-    const tab = await window.newPage({ viewport: DESKTOP });
-    tab.setDefaultTimeout(WAIT_MS);
-    const wrong: string[] = [];
-    tab.on('pageerror', (error) => wrong.push(String(error)));
-    // the browser reports each question that the console refuses
-    tab.on(
-      'console',
-      (line) => line.type() === 'error' && !/status of 400/.test(line.text()) && wrong.push(line.text()),
-    );
-    tab.on('dialog', (dialog) => {
-      wrong.push(`it ran what a key holds: ${dialog.message()}`);
-      void dialog.dismiss();
-    });
-    await tab.goto(page.url);
-    await says(tab, /All 3 nodes are up and every key has its copies/);
-    await tab.locator('.chart canvas').nth(6).waitFor();
-
-    nodes.cluster.kill(2);
-    await says(tab, /1 of 3 nodes has been down since \d\d:\d\d/);
-    for (const value of ['<script>alert(1)</script> pen', '<script>alert(1)</script> cup'])
-      await nodes.call(0, 'DSET', EVIL, value);
-    await says(tab, /1 key is waiting for it; nothing is lost/);
-    assert.match((await tab.locator('.ring .mark').allTextContents()).join(' '), /node \d is down/);
-    await readsTheNodesOnAPhone(tab, `:${nodes.ports[2]}`);
-
-    await nodes.call(0, 'MSET', ...Array.from({ length: 150 }, (_, i) => [`user:${i}:name`, 'Ada']).flat());
-    await tab.getByRole('link', { name: 'Keys' }).click();
-    await tab.getByLabel('Only keys with siblings').check();
-    await tab.getByText('1 key with siblings', { exact: true }).waitFor();
-    await tab.getByRole('link', { name: EVIL }).click();
-    await tab.getByRole('heading', { name: 'Version 2' }).waitFor();
-    assert.deepEqual(await tab.locator('mark').allTextContents(), ['cup', 'pen']);
-    await tab.getByRole('button', { name: 'Where is it?' }).click();
-    await tab.getByText(/keeps a hint for/).waitFor();
-
-    // somebody else is faster
-    await nodes.call(0, 'DSET', EVIL, 'hat');
-    await tab.getByLabel('Or write what is to stand in their place').fill('pen, cup');
-    await tab.getByRole('button', { name: 'Save in place of all' }).click();
-    await tab.getByText(/Somebody else was faster/).waitFor();
-    assert.deepEqual(await tab.locator('.version pre').allTextContents(), ['pen, cup', 'hat']);
-    await tab.getByRole('button', { name: 'Keep this one' }).first().click();
-    await tab.getByText('Saved.').waitFor();
-    assert.deepEqual(((await nodes.call(0, 'DGET', EVIL)) as unknown[])[1], ['pen, cup']);
-    await tab.getByText('No key has siblings.').waitFor();
-
-    await browsesAndMakesKeys(tab);
-    await makesAndEditsADocument(tab);
-    await looksAtABloomFilter(tab);
-    await typesCommands(tab);
-    await findsTheLargestKey(tab);
-
-    await nodes.cluster.restart(2);
-    await says(tab, /All 3 nodes are up and every key has its copies/);
-    assert.ok(
-      await eventually(
-        WAIT_MS,
-        async () => ((await nodes.call(2, 'DYNAMO', 'PEEK', EVIL)) as string[][])[1][0] === 'pen, cup',
-      ),
-    );
-    assert.deepEqual(wrong, []);
-  } finally {
-    await window.close();
-    page.stop();
-  }
+  assert.deepEqual(wrong, []);
 });

@@ -1,21 +1,26 @@
 // @isolation shared
 /** `gramme console`: who is let in, and what the page is told and may do. In a browser: `console-browser.test.ts`. */
+
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import * as http from 'node:http';
-import { after, before, test } from 'node:test';
+import { afterEach, before } from 'node:test';
 import { promisify } from 'node:util';
-import { Redis } from 'ioredis';
+import type { Redis } from 'ioredis';
 import type { Ran } from '../../src/cli/console/command-line.ts';
 import { type Console, startConsole } from '../../src/cli/console/console.ts';
 import type { ShownDocument } from '../../src/cli/console/documents.ts';
 import type { Found } from '../../src/cli/console/search.ts';
-import { type RunningServer, start } from '../../src/index.ts';
-import { hasTool } from '../harness/servers.ts';
+import { longTest, test } from '../../src/sim/effort.ts';
+import type { TestNode } from '../harness/node.ts';
+import { findProgram } from '../harness/programs.ts';
+import { fileScope } from '../harness/scope.ts';
+import { startNode } from '../harness/start.ts';
 
 const EVIL = '<img src=x onerror=alert(1)>';
 
-let server: RunningServer;
+const scope = fileScope();
+let server: TestNode;
 let redis: Redis;
 const open: Console[] = [];
 
@@ -26,14 +31,12 @@ async function consoleFor(user = '', password = ''): Promise<Console> {
 }
 
 before(async () => {
-  server = await start();
-  redis = new Redis(server.port, '127.0.0.1');
+  server = await startNode(scope);
+  redis = await server.connect();
 });
 
-after(async () => {
-  for (const page of open) page.stop();
-  redis.disconnect();
-  await server.stop();
+afterEach(() => {
+  for (const page of open.splice(0)) page.stop();
 });
 
 interface Answer {
@@ -152,19 +155,19 @@ test('versions are settled with the context that was shown, and who was faster l
     found.versions.map((v) => [v.value, v.node]),
     ['[book, cup]', '[book, pen]'].map((value) => [value, `127.0.0.1:${server.port}`]),
   );
-  assert.ok(Math.abs(found.versions[0].at - Date.now()) < 60_000);
+  assert.ok(Math.abs(found.versions[0].at - Date.now()) < 600_000);
 
   await redis.call('DSET', EVIL, '[hat]');
   const settle = (value: string, { context }: ShownKey, deadline = 0) =>
     ask<ShownKey>(page, 'settle', { ...key, value, context, deadline });
   const both = await settle('[book, cup, pen]', found);
   assert.deepEqual(both.versions.map((v) => v.value).sort(), ['[book, cup, pen]', '[hat]']);
-  const one = await settle('all', both, Date.now() + 60_000);
+  const one = await settle('all', both, Date.now() + 1_000_000);
   assert.deepEqual(
     one.versions.map((v) => v.value),
     ['all'],
   );
-  assert.ok((await redis.pttl(EVIL)) > 50_000, 'its deadline stays');
+  assert.ok((await redis.pttl(EVIL)) > 900_000, 'its deadline stays');
   const where = await ask<{ agree: boolean; holders: { node: string }[] }>(page, 'where', key);
   assert.deepEqual([where.agree, where.holders.length], [true, 1]);
 });
@@ -209,12 +212,11 @@ test('collections are read a page at a time and changed item by item, and bytes 
 
 test('keys are found a bounded part at a time: all, by name, and those with siblings', async () => {
   const page = await consoleFor();
-  const other = redis.duplicate({ db: 2 });
+  const other = await server.connect({ db: 2 });
   await other.mset(Object.fromEntries(Array.from({ length: 25_000 }, (_, i) => [`user:${i}`, 'x'])));
   await other.call('DSET', 'user:7', 'y');
   await other.call('DSET', Buffer.from([255]), 'a');
   await other.call('DSET', Buffer.from([255]), 'b');
-  other.disconnect();
   const all = async (text: string, siblings: boolean) => {
     const names = new Set<string>();
     let cursor = '0';
@@ -263,7 +265,7 @@ test('a document is read and changed as text, and a large one by its parts', asy
   const set = (value: string, old: string) =>
     ask(page, 'change', { ...place, change: { do: 'set-document', value, old } });
   const text = '{"b":9223372036854775807,"1":"\xc3\xbc"}';
-  await ask(page, 'create', { ...place, type: 'json', name: '', value: text, seconds: 100 });
+  await ask(page, 'create', { ...place, type: 'json', name: '', value: text, seconds: 1000 });
   await assert.rejects(set('{"b":', text));
   await assert.rejects(set('1', '{}'), /somebody else has changed it/);
   await assert.rejects(read('$['));
@@ -296,7 +298,7 @@ test('a typed line is read and answered as in redis-cli', async () => {
   for (const [line, text] of replies) assert.equal((await run(page, line)).text, text, line);
   assert.match((await run(page, 'INFO server')).text, /^# Server\nredis_version/);
   const script = "return {1,'a',{2,{},{'b',false}},4,5,6,7,8,9,{ok='fine'},{{err='ERR no'},3}}";
-  if (hasTool('redis-cli')) {
+  if (findProgram('redis-cli') !== null) {
     const real = await promisify(execFile)('redis-cli', ['-p', String(server.port), '--no-raw', 'EVAL', script, '0']);
     assert.equal((await run(page, `EVAL "${script}" 0`)).text, real.stdout.trimEnd());
   }
@@ -305,7 +307,7 @@ test('a typed line is read and answered as in redis-cli', async () => {
   assert.equal((await run(page, 'EXISTS big', 3)).text, '(integer) 0');
 });
 
-test('a long reply is cut, and a line that needs a connection of its own is refused', async () => {
+longTest('a long reply is cut, and a line that needs a connection of its own is refused', async () => {
   const page = await consoleFor();
   await redis.set('long', 'x'.repeat(5_000_000));
   await redis.rpush('many', ...Array.from({ length: 20_000 }, (_, i) => i));

@@ -4,51 +4,27 @@
  */
 
 import assert from 'node:assert/strict';
-import { spawnSync } from 'node:child_process';
 import * as fs from 'node:fs';
-import * as os from 'node:os';
 import * as path from 'node:path';
-import { after, before, test } from 'node:test';
-import { setTimeout as sleep } from 'node:timers/promises';
-import { isDeepStrictEqual } from 'node:util';
-import { Cluster, Redis } from 'ioredis';
+import type { Redis } from 'ioredis';
 import { parseDouble } from '../../src/base/double.ts';
 import { ByteStream } from '../../src/cli/redis-files/byte-stream.ts';
 import { readSnapshot } from '../../src/cli/redis-files/rdb-reader.ts';
-import { type RunningServer as Embedded, start as embed } from '../../src/index.ts';
-import { killLeftovers, Server, start } from '../durability/server.ts';
+import type { Directives } from '../../src/index.ts';
+import { SLOTS, slotOf } from '../../src/ring/slots.ts';
+import { longTest, test } from '../../src/sim/effort.ts';
+import { fieldsOf } from '../harness/clients.ts';
+import { freshDirectory } from '../harness/directories.ts';
 import { freePort } from '../harness/ports.ts';
-import { hasRedisServer, type RunningServer, startRedis } from '../harness/servers.ts';
-import { run } from '../harness/tool.ts';
-import { runHere } from '../harness/tool-here.ts';
+import { TOOL } from '../harness/project.ts';
+import { noRedis as skip } from '../harness/releases.ts';
+import type { Scope } from '../harness/scope.ts';
+import { startNode, startRedis } from '../harness/start.ts';
+import { runHere, succeeds } from '../harness/tool-here.ts';
+import { eventually } from '../harness/waiting.ts';
+import { FEW_PARTITIONS, follow, interrupt, onDisk, PROMPT, rewritten } from './support.ts';
 
-const TOOL = path.join(import.meta.dirname, '..', '..', 'bin', 'gramme');
-const skip = !hasRedisServer() && 'no redis-server';
-const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'gramme-import-test-'));
 const LIBRARY = "#!lua name=numbers\nredis.register_function('seven', function() return 7 end)";
-
-let source: RunningServer;
-let target: Embedded;
-let from: Redis;
-let to: Redis;
-
-before(async () => {
-  if (skip) return;
-  source = await startRedis({ args: ['--repl-diskless-sync-delay', '0', '--dbfilename', 'dump.rdb'] });
-  target = await embed();
-  from = new Redis(source.port);
-  to = new Redis(target.port);
-  await fill(from);
-});
-
-after(killLeftovers);
-after(async () => {
-  from?.disconnect();
-  to?.disconnect();
-  await source?.stop();
-  await target?.stop();
-  fs.rmSync(directory, { recursive: true, force: true });
-});
 
 /** Every type, small and large, with and without deadlines, in two databases. */
 async function fill(redis: Redis): Promise<void> {
@@ -109,15 +85,25 @@ async function contentsOf(redis: Redis): Promise<Record<string, unknown>> {
   return all;
 }
 
-/** An import that follows ends with a signal, so it needs a process of its own. */
-const importFrom = (...args: string[]) => run('import', ...args);
+/** Starts an empty Redis and an empty Gramme, each with a connection. */
+async function startBoth(scope: Scope, directives: Directives = {}) {
+  const redis = await startRedis(scope, { directives: { ...PROMPT, ...directives } });
+  const gramme = await startNode(scope);
+  return { redis, gramme, theirs: await redis.connect(), ours: await gramme.connect() };
+}
 
-const url = (server: { port: number }) => `redis://127.0.0.1:${server.port}`;
+const assertSame = async (copy: Redis, original: Redis) =>
+  assert.deepEqual(await contentsOf(copy), await contentsOf(original));
 
-test('a snapshot file is read in pieces of any size', { skip }, async () => {
-  await from.save();
-  const [, dir] = (await from.config('GET', 'dir')) as string[];
-  const file = fs.readFileSync(path.join(dir, 'dump.rdb'));
+const arrives = (copy: Redis, key: string, value: string) =>
+  eventually(async () => assert.equal(await copy.get(key), value));
+
+test('a snapshot file is read in pieces of any size', { skip }, async (t) => {
+  const { redis, gramme, theirs, ours } = await startBoth(t);
+  await fill(theirs);
+  await theirs.save();
+  const snapshot = path.join(redis.directory, 'dump.rdb');
+  const file = fs.readFileSync(snapshot);
   const read = async (bytes: number) => {
     async function* pieces() {
       for (let at = 0; at < file.length; at += bytes) yield file.subarray(at, at + bytes);
@@ -129,52 +115,46 @@ test('a snapshot file is read in pieces of any size', { skip }, async () => {
   const whole = await read(file.length);
   assert.equal(whole.length, 18);
   for (const bytes of [1, 7, 1000]) assert.deepEqual(await read(bytes), whole, `${bytes} bytes at a time`);
-  const { code, said } = await runHere('import', path.join(dir, 'dump.rdb'), '--port', String(target.port));
-  assert.equal(code, 0, said);
-  assert.deepEqual(await contentsOf(to), await contentsOf(from));
-  assert.equal(await to.fcall('seven', 0), 7);
+  await succeeds('import', snapshot, ...gramme.at);
+  await assertSame(ours, theirs);
+  assert.equal(await ours.fcall('seven', 0), 7);
 });
 
-test('as a replica during writes; existing keys are only replaced with --replace', {
-  skip,
-}, async () => {
-  await to.set('text', 'mine');
-  const once = await runHere('import', url(source), '--port', String(target.port));
-  assert.match(once.said, /left alone, for they were there +17/);
-  assert.equal(await to.get('text'), 'mine');
-  const following = importFrom(url(source), '--follow', '--replace', '--port', String(target.port));
-  await following.heard('up to date');
-  await from.multi().incr('number').rpush('list', 'later').select(3).set('elsewhere', 'still').exec();
-  await from.select(0);
-  await from.eval("for i = 1, 50 do redis.call('INCR', 'counter') end redis.call('SPOP', 'large set', 5)", 0);
-  await from.del('bits');
-  await from.set('last', 'one');
-  while ((await to.get('last')) === null) await sleep(20);
-  assert.deepEqual(await contentsOf(to), await contentsOf(from));
-  following.child.kill('SIGINT');
-  const { code, said } = await following.done;
-  assert.equal(code, 0, said);
-  assert.match(said, /failed +0/);
+test('as a replica during writes, and back; existing keys are only replaced with --replace', { skip }, async (t) => {
+  const { redis, gramme, theirs, ours } = await startBoth(t);
+  await fill(theirs);
+  await succeeds('import', redis.url, ...gramme.at);
+  await ours.set('text', 'mine');
+  assert.match((await runHere('import', redis.url, ...gramme.at)).said, /left alone, for they were there +17/);
+  assert.equal(await ours.get('text'), 'mine');
+  const tool = follow(t, redis, gramme, '--replace');
+  await tool.printed('up to date');
+  await theirs.multi().incr('number').rpush('list', 'later').select(3).set('elsewhere', 'still').exec();
+  await theirs.select(0);
+  await theirs.eval("for i = 1, 50 do redis.call('INCR', 'counter') end redis.call('SPOP', 'large set', 5)", 0);
+  await theirs.del('bits');
+  await theirs.set('last', 'one');
+  await arrives(ours, 'last', 'one');
+  await assertSame(ours, theirs);
+  await interrupt(tool);
+  assert.match(tool.log, /failed +0/);
+
+  // The same command is the way back, although Gramme takes no replicas.
+  await theirs.flushall();
+  await succeeds('import', gramme.url, ...redis.at);
+  await assertSame(theirs, ours);
 });
 
-test('back to Redis, although it is no replica of ours', { skip }, async () => {
-  const there = await contentsOf(to);
-  await from.flushall();
-  const { code, said } = await runHere('import', url(target), '--port', String(source.port));
-  assert.equal(code, 0, said);
-  assert.deepEqual(await contentsOf(from), there);
-});
-
-test('an append-only folder and file, also when they end in the middle of a command', { skip }, async () => {
-  const server = await startRedis({ args: ['--appendonly', 'yes', '--aof-timestamp-enabled', 'yes'] });
-  const redis = new Redis(server.port);
-  await fill(redis);
-  await redis.call('BGREWRITEAOF');
-  while (/aof_rewrite_in_progress:1|aof_rewrite_scheduled:1/.test(await redis.info('persistence'))) await sleep(20);
-  await redis.multi().set('later', 'yes').select(3).del('elsewhere').select(0).exec();
-  const expected = await contentsOf(redis);
-  const [, dir] = (await redis.config('GET', 'dir')) as string[];
-  const folder = path.join(dir, 'appendonlydir');
+longTest('an append-only folder and file, also when they end in the middle of a command', { skip }, async (t) => {
+  const { redis, gramme, theirs, ours } = await startBoth(t, { appendonly: true, 'aof-timestamp-enabled': true });
+  await fill(theirs);
+  await theirs.call('BGREWRITEAOF');
+  await rewritten(redis);
+  await theirs.multi().set('later', 'yes').select(3).del('elsewhere').select(0).exec();
+  const expected = await contentsOf(theirs);
+  // Redis may delay its writes to the file while the disk is busy, but finishes them when it stops.
+  await redis.terminate();
+  const folder = path.join(redis.directory, 'appendonlydir');
   const last = fs.readdirSync(folder).find((name) => name.endsWith('.incr.aof'))!;
   const whole = fs.readFileSync(path.join(folder, last));
   for (const end of [
@@ -183,214 +163,179 @@ test('an append-only folder and file, also when they end in the middle of a comm
     '*1\r\n$5\r\nMULTI\r\n*3\r\n$3\r\nSET\r\n$1\r\nx\r\n$1\r\ny\r\n',
   ]) {
     fs.writeFileSync(path.join(folder, last), Buffer.concat([whole, Buffer.from(end)]));
-    await to.flushall();
-    const { code, said } = await runHere('import', folder, '--port', String(target.port));
-    assert.equal(code, 0, said);
-    assert.deepEqual(await contentsOf(to), expected);
+    await ours.flushall();
+    await succeeds('import', folder, ...gramme.at);
+    assert.deepEqual(await contentsOf(ours), expected);
   }
-  await to.flushall();
-  const alone = await runHere('import', path.join(folder, last), '--port', String(target.port));
-  assert.equal(alone.code, 0, alone.said);
-  assert.equal(await to.get('later'), 'yes');
-  redis.disconnect();
-  await server.stop();
+  await ours.flushall();
+  await succeeds('import', path.join(folder, last), ...gramme.at);
+  assert.equal(await ours.get('later'), 'yes');
 });
 
-test('an import that cannot work fails with a sentence that says why', { skip }, async () => {
+test('an import that cannot work fails with a sentence that says why', async (t) => {
+  const gramme = await startNode(t);
   const said = async (from: string) => {
-    const done = await runHere('import', from, '--port', String(target.port));
+    const done = await runHere('import', from, ...gramme.at);
     assert.equal(done.code, 1);
     assert.doesNotMatch(done.said, /\n\s+at /);
     return done.said;
   };
+  const directory = freshDirectory();
   assert.match(await said('/nowhere/dump.rdb'), /there is no file \/nowhere\/dump.rdb\n/);
   assert.match(await said('localhost:6379'), /a running server is redis:\/\/localhost:6379/);
-  assert.match(await said(TOOL), /neither a snapshot of Redis or Valkey nor an append-only file/);
   assert.match(await said(directory), /not a folder of append-only files/);
+  const other = path.join(directory, 'other');
+  fs.writeFileSync(other, 'something else altogether');
+  for (const file of [TOOL, other])
+    assert.match(await said(file), /neither a snapshot of Redis or Valkey nor an append-only file/);
 });
 
-test('after a broken link the import continues where it was, or starts again', { skip }, async () => {
-  await Promise.all([from.flushall(), to.flushall(), from.call('FUNCTION', 'FLUSH')]);
-  await fill(from);
-  const following = importFrom(url(source), '--follow', '--port', String(target.port));
-  await following.heard('up to date');
-  const arrives = async (value: string) => {
-    await from.set('mark', value);
-    while ((await to.get('mark')) !== value) await sleep(20);
+longTest('after a broken link the import continues where it was, or starts again', { skip }, async (t) => {
+  const { redis, gramme, theirs, ours } = await startBoth(t);
+  await fill(theirs);
+  const tool = follow(t, redis, gramme);
+  await tool.printed('up to date');
+  const marks = async (value: string) => {
+    await theirs.set('mark', value);
+    await arrives(ours, 'mark', value);
   };
-  await arrives('before');
-  const replicas = () => from.call('CLIENT', 'KILL', 'TYPE', 'replica');
-  await replicas();
-  await from.lpush('list', 'while it was away');
-  await arrives('after');
-  assert.deepEqual(await contentsOf(to), await contentsOf(from));
-  // the server has another history now, so the import must start again
-  await from.config('SET', 'repl-backlog-size', '16kb');
-  await replicas();
-  await from.del('set');
-  await from.set('large', 'x'.repeat(5_000_000));
-  await arrives('later');
-  // keys that are gone there are removed here after the rest has arrived
-  while ((await to.exists('set')) === 1) await sleep(20);
-  assert.deepEqual(await contentsOf(to), await contentsOf(from));
-  following.child.kill('SIGINT');
-  const { code, said } = await following.done;
-  assert.equal(code, 0, said);
-  assert.match(said, /everything is compared/);
+  await marks('before');
+  await theirs.call('CLIENT', 'KILL', 'TYPE', 'replica');
+  await theirs.lpush('list', 'while it was away');
+  await marks('after');
+  await assertSame(ours, theirs);
+  // The backlog overflows before the tool can connect again, so the import must start from a new snapshot.
+  await theirs.config('SET', 'repl-backlog-size', '16kb');
+  tool.signal('SIGSTOP');
+  await theirs.call('CLIENT', 'KILL', 'TYPE', 'replica');
+  await theirs.del('set');
+  await theirs.set('large', 'x'.repeat(5_000_000));
+  await theirs.set('mark', 'later');
+  tool.signal('SIGCONT');
+  await arrives(ours, 'mark', 'later');
+  // Keys that the source has deleted are removed after the rest has arrived.
+  await eventually(async () => assert.equal(await ours.exists('set'), 0));
+  await assertSame(ours, theirs);
+  await interrupt(tool);
+  assert.match(tool.log, /everything is compared/);
 });
 
-test('all masters of a Redis Cluster are imported at once', { skip }, async () => {
+/** Starts three masters of Redis, each with a third of the slots. */
+async function startRedisCluster(scope: Scope) {
+  const buses = await freePort(3);
   const masters = await Promise.all(
-    [1, 2, 3].map(async () =>
-      startRedis({
-        args: [
-          '--cluster-enabled',
-          'yes',
-          '--cluster-port',
-          String(await freePort()),
-          '--repl-diskless-sync-delay',
-          '0',
-        ],
-      }),
+    [0, 1, 2].map((i) =>
+      startRedis(scope, { directives: { ...PROMPT, 'cluster-enabled': true, 'cluster-port': buses + i } }),
     ),
   );
-  const addresses = masters.map(({ port }) => `127.0.0.1:${port}`);
-  const made = spawnSync('redis-cli', ['--cluster', 'create', ...addresses, '--cluster-yes'], { encoding: 'utf8' });
-  assert.equal(made.status, 0, made.stdout);
-  const cluster = new Cluster(masters.map(({ port }) => ({ host: '127.0.0.1', port })));
-  const gramme = await embed();
-  const here = new Redis(gramme.port);
-  const all = async (f: (key: string) => Promise<unknown>) =>
-    Promise.all(Array.from({ length: 300 }, (_, i) => f(`key:${i}`)));
-  const there = async () =>
-    Object.fromEntries(await all(async (key) => [key, await here.get(key)]).then((x) => x as []));
-  try {
-    await all((key) => cluster.set(key, 'first'));
-    const following = importFrom(`redis://${addresses[0]}`, '--follow', '--port', String(gramme.port));
-    await following.heard('up to date');
-    assert.deepEqual(new Set(Object.values(await there())), new Set(['first']));
-    await Promise.all(cluster.nodes('master').map((node) => node.flushall()));
-    await all((key) => cluster.set(key, 'second'));
-    const isThere = async () => Object.values(await there()).every((value) => value === 'second');
-    for (let n = 0; n < 100 && !(await isThere()); n++) await sleep(50);
-    assert.deepEqual(new Set(Object.values(await there())), new Set(['second']));
-
-    // while one master is gone, the others are followed
-    await masters[1].stop();
-    await following.heard(`${addresses[1]} is gone`);
-    const first = new Redis(masters[0].port);
-    // its slot, 3300, belongs to the first master
-    await first.set('b', 'later');
-    first.disconnect();
-    while ((await here.get('b')) !== 'later') await sleep(20);
-    following.child.kill('SIGINT');
-    const { code, said } = await following.done;
-    assert.equal(code, 0, said);
-  } finally {
-    here.disconnect();
-    cluster.disconnect();
-    await gramme.stop();
-    for (const master of masters) await master.stop();
+  const share = Math.ceil(SLOTS / masters.length);
+  for (const [i, master] of masters.entries()) {
+    await master.call('CLUSTER', 'SET-CONFIG-EPOCH', i + 1);
+    await master.call('CLUSTER', 'ADDSLOTSRANGE', i * share, Math.min((i + 1) * share, SLOTS) - 1);
+    for (const [k, { host, port }] of masters.slice(0, i).entries())
+      await master.call('CLUSTER', 'MEET', host, port, buses + k);
   }
+  for (const master of masters)
+    await eventually(async () =>
+      assert.equal(fieldsOf(await master.call('CLUSTER', 'INFO')).get('cluster_state'), 'ok'),
+    );
+  return { masters, masterOf: (key: string) => masters[Math.floor(slotOf(key) / share)] };
+}
+
+test('all masters of a Redis Cluster are imported at once', { skip }, async (t) => {
+  const { masters, masterOf } = await startRedisCluster(t);
+  const gramme = await startNode(t);
+  const ours = await gramme.connect();
+  const keys = Array.from({ length: 300 }, (_, i) => `key:${i}`);
+  const setAll = (value: string) => Promise.all(keys.map((key) => masterOf(key).call('SET', key, value)));
+  const assertAll = async (value: string) => assert.deepEqual(new Set(await ours.mget(keys)), new Set([value]));
+  await setAll('first');
+  const tool = follow(t, masters[0], gramme);
+  await tool.printed('up to date');
+  await assertAll('first');
+  await Promise.all(masters.map((master) => master.call('FLUSHALL')));
+  await setAll('second');
+  await eventually(() => assertAll('second'));
+
+  // While one master is gone, the others are still followed. The key `b` belongs to the first.
+  await masters[0].call('CONFIG', 'SET', 'cluster-require-full-coverage', 'no');
+  await masters[1].kill();
+  await tool.printed(`127.0.0.1:${masters[1].port} is gone`);
+  await masters[0].call('SET', 'b', 'later');
+  await arrives(ours, 'b', 'later');
+  await interrupt(tool);
 });
 
-test('a Redis is kept as a copy of Gramme', { skip }, async () => {
-  const port = String(source.port);
-  const refused = await runHere('import', url(target), '--follow', '--port', port);
+longTest('a Redis is kept as a copy of Gramme', { skip }, async (t) => {
+  const { redis, gramme, theirs, ours } = await startBoth(t);
+  await fill(ours);
+  await theirs.set('of its own', 'goes');
+  const refused = await runHere('import', gramme.url, '--follow', ...redis.at);
   assert.equal(refused.code, 1);
   assert.match(refused.said, /say --replace/);
 
-  await from.set('of its own', 'goes');
-  const following = importFrom(url(target), '--follow', '--replace', '--port', port);
-  await following.heard('up to date');
-  assert.deepEqual(await contentsOf(from), await contentsOf(to));
-  const arrived = async () => {
-    // a key may be deleted while it is read
-    const isThere = async () => isDeepStrictEqual(await contentsOf(from).catch(() => null), await contentsOf(to));
-    for (let n = 0; n < 100 && !(await isThere()); n++) await sleep(50);
-    assert.deepEqual(await contentsOf(from), await contentsOf(to));
-  };
-  await to.multi().incr('number').lpop('list').del('hash').select(3).set('elsewhere', 'again').exec();
-  await to.select(0);
-  for (let i = 0; i < 300; i++) to.rpush('busy', i).catch(assert.fail);
-  await to.expire('set', 100);
+  const tool = follow(t, gramme, redis, '--replace');
+  await tool.printed('up to date');
+  await assertSame(theirs, ours);
+  const arrived = () => eventually(() => assertSame(theirs, ours));
+  await ours.multi().incr('number').lpop('list').del('hash').select(3).set('elsewhere', 'again').exec();
+  await ours.select(0);
+  await Promise.all(Array.from({ length: 300 }, (_, i) => ours.rpush('busy', i)));
+  await ours.expire('set', 1000);
   await arrived();
-  await to.flushdb();
-  await to.set('after', 'that');
+  await ours.flushdb();
+  await ours.set('after', 'that');
   await arrived();
 
-  // many changes while the link is broken
-  await to.call('CLIENT', 'KILL', 'TYPE', 'pubsub');
-  await to.del('after');
+  // This change is made while the link is broken.
+  await ours.call('CLIENT', 'KILL', 'TYPE', 'pubsub');
+  await ours.del('after');
   await arrived();
-  following.child.kill('SIGINT');
-  const { code, said } = await following.done;
-  assert.equal(code, 0, said);
-  assert.match(said, /failed +0/);
+  await interrupt(tool);
+  assert.match(tool.log, /failed +0/);
 });
 
-test('an export is a file that Redis reads when it starts', { skip }, async () => {
-  await to.call('FUNCTION', 'FLUSH');
-  await fill(to);
-  const file = path.join(directory, 'dump.rdb');
-  const { code, said } = await runHere('export', file, '--port', String(target.port));
-  assert.equal(code, 0, said);
-  const redis = await startRedis({ args: ['--dir', directory, '--dbfilename', 'dump.rdb'] });
-  const client = new Redis(redis.port);
-  try {
-    assert.deepEqual(await contentsOf(client), await contentsOf(to));
-    assert.equal(await client.fcall('seven', 0), 7);
-  } finally {
-    client.disconnect();
-    await redis.stop();
-  }
+longTest('an export is a file that Redis reads when it starts', { skip }, async (t) => {
+  const gramme = await startNode(t);
+  const ours = await gramme.connect();
+  await fill(ours);
+  const directory = freshDirectory();
+  await succeeds('export', path.join(directory, 'dump.rdb'), ...gramme.at);
+  const theirs = await (await startRedis(t, { directory })).connect();
+  await assertSame(theirs, ours);
+  assert.equal(await theirs.fcall('seven', 0), 7);
 });
 
-test('a file that is no snapshot is refused with an error', { skip }, async () => {
-  const file = path.join(directory, 'other');
-  fs.writeFileSync(file, 'something else altogether');
-  const { code, said } = await runHere('import', file, '--port', String(target.port));
-  assert.equal(code, 1);
-  assert.match(said, /neither a snapshot of Redis or Valkey nor an append-only file/);
-});
-
-test('a server started in the directory of a Redis has its keys, and leaves its files unchanged', {
-  skip,
-}, async () => {
-  for (const args of [['--appendonly', 'yes'], []]) {
-    const dir = fs.mkdtempSync(path.join(directory, 'used-'));
-    const port = await freePort();
-    const redis = await new Server('redis-server', ['--port', String(port), '--dir', dir, ...args], port).ready();
-    const there = new Redis(port);
-    await fill(there);
-    await there.incr('number');
-    const expected = await contentsOf(there);
-    there.disconnect();
-    await redis.stop();
-    const files = () => fs.readdirSync(dir).filter((name) => /^(dump|appendonly)/.test(name));
-    const before = files();
-    const ours = await start(dir, '--cluster-partitions', '4');
-    const here = new Redis(ours.port);
-    assert.deepEqual(await contentsOf(here), expected, args.join(' '));
-    assert.match(ours.output, /everything has been taken over/);
-    await here.flushall();
-    here.disconnect();
-    await ours.stop();
-    assert.deepEqual(files(), before);
-    const directives = { engine: 'sqlite', dir, 'cluster-partitions': 4 } as const;
-    const again = await embed(directives);
-    const later = new Redis(again.port);
-    assert.equal(await later.dbsize(), 0, 'once is enough');
-    await later.set('half of it', 'yes');
-    later.disconnect();
-    await again.stop();
-    // the state after an interrupted first start
-    fs.writeFileSync(path.join(dir, 'taking-over'), '');
-    const third = await embed(directives);
-    const last = new Redis(third.port);
-    assert.deepEqual(await contentsOf(last), expected);
-    last.disconnect();
-    await third.stop();
-    assert.ok(!fs.existsSync(path.join(dir, 'taking-over')));
-  }
-});
+longTest(
+  'a server started in the directory of a Redis has its keys, and leaves its files unchanged',
+  { skip },
+  async (t) => {
+    for (const appendonly of [true, false]) {
+      const directory = freshDirectory();
+      const redis = await startRedis(t, { directory, directives: { appendonly, save: undefined } });
+      const theirs = await redis.connect();
+      await fill(theirs);
+      await theirs.incr('number');
+      const expected = await contentsOf(theirs);
+      await redis.terminate();
+      const files = () => fs.readdirSync(directory).filter((name) => /^(dump|appendonly)/.test(name));
+      const before = files();
+      const first = await startNode(t, { mode: 'process', directory, directives: FEW_PARTITIONS });
+      assert.deepEqual(await contentsOf(await first.connect()), expected, `appendonly ${appendonly}`);
+      assert.match(first.log, /everything has been taken over/);
+      await first.call('FLUSHALL');
+      await first.terminate();
+      assert.deepEqual(files(), before);
+      const second = await startNode(t, { directives: onDisk(directory) });
+      assert.equal(await second.call('DBSIZE'), 0, 'once is enough');
+      await second.call('SET', 'half of it', 'yes');
+      await second.terminate();
+      // An interrupted first start leaves this file.
+      fs.writeFileSync(path.join(directory, 'taking-over'), '');
+      const third = await startNode(t, { directives: onDisk(directory) });
+      assert.deepEqual(await contentsOf(await third.connect()), expected);
+      await third.terminate();
+      assert.ok(!fs.existsSync(path.join(directory, 'taking-over')));
+    }
+  },
+);

@@ -1,37 +1,37 @@
 // @isolation shared
 /** JSON, Bloom filters and the producers of streams through every tool: they arrive, or the tool names them. */
+
 import assert from 'node:assert/strict';
 import * as fs from 'node:fs';
 import { join } from 'node:path';
-import { after, type TestContext } from 'node:test';
 import { ToolConnection } from '../../src/cli/client/connection.ts';
 import { KeyReader } from '../../src/cli/migrate/key-reader.ts';
 import { NO_LIMITS } from '../../src/cli/migrate/target-limits.ts';
 import { TargetWriter } from '../../src/cli/migrate/target-writer.ts';
-import { type Directives, start } from '../../src/index.ts';
 import { longTest, test } from '../../src/sim/effort.ts';
-import { freshDirectory, killLeftovers } from '../durability/server.ts';
-import { otherReleases, startRelease } from '../harness/other-releases.ts';
+import { freshDirectory } from '../harness/directories.ts';
+import type { TestNode } from '../harness/node.ts';
 import { encodeCommand } from '../harness/raw-connection.ts';
-import { run } from '../harness/tool.ts';
+import { noReference, REFERENCE_RELEASE, startReference } from '../harness/releases.ts';
+import { atEnd, type Scope } from '../harness/scope.ts';
+import { startNode } from '../harness/start.ts';
 import { runHere, succeeds } from '../harness/tool-here.ts';
-
-after(killLeftovers);
+import { eventually } from '../harness/waiting.ts';
+import { FEW_PARTITIONS, follow, interrupt, onDisk, PROMPT } from './support.ts';
 
 const FAR = Date.now() + 3_600_000;
 const numbers = (n: number) => Array.from({ length: n }, (_, i) => i);
 
-async function connected(t: TestContext, server: { port: number; stop(): unknown }) {
-  const connection = await ToolConnection.open('127.0.0.1', server.port, undefined, 0, true);
-  const stop = () => Promise.all([connection.close(), server.stop()]);
-  t.after(stop);
+async function connected<Server extends TestNode>(scope: Scope, server: Server) {
+  const connection = await ToolConnection.open(server.host, server.port, undefined, 0, true);
+  atEnd(scope, () => connection.close());
   const ask = (line: string) => connection.call(...line.split(' '));
-  return { connection, ask, stop, at: ['--port', String(server.port)], url: `redis://127.0.0.1:${server.port}` };
+  return { server, connection, ask, at: server.at, url: server.url };
 }
 
-type Node = Awaited<ReturnType<typeof connected>>;
-const node = async (t: TestContext, more: Directives = {}) =>
-  connected(t, await start({ 'cluster-partitions': 4, ...more }));
+const node = async (scope: Scope, directives = FEW_PARTITIONS) =>
+  connected(scope, await startNode(scope, { directives }));
+type Node = Awaited<ReturnType<typeof node>>;
 
 async function fill({ ask }: Node): Promise<void> {
   const rows = numbers(600).map((id) => ({ id, text: 'x'.repeat(20) }));
@@ -54,7 +54,7 @@ const contents = ({ ask }: Node) =>
 
 test('export, import, takeover, backup, restore and recover', async (t) => {
   const [dir, exported, backup] = [freshDirectory(), freshDirectory(), join(freshDirectory(), 'backup')];
-  const [from, to] = [await node(t, { engine: 'sqlite', dir }), await node(t)];
+  const [from, to] = [await node(t, onDisk(dir)), await node(t)];
   await fill(from);
   const expected = await contents(from);
   const arrives = async (...args: string[]) => {
@@ -71,8 +71,8 @@ test('export, import, takeover, backup, restore and recover', async (t) => {
   await arrives('import', from.url, ...to.at);
   await arrives('restore', backup, ...to.at);
   await arrives('restore', backup, '--match', '[dsf]*', ...to.at);
-  assert.deepEqual(await contents(await node(t, { engine: 'sqlite', dir: exported })), expected);
-  await from.stop();
+  assert.deepEqual(await contents(await node(t, onDisk(exported))), expected);
+  await from.server.terminate();
   await arrives('recover', dir, '--to', to.url, '--yes', '--include-deleted');
   await to.ask('JSON.SET doc n 0');
   await to.ask('BF.ADD filter new');
@@ -141,24 +141,22 @@ test("an append-only file: Valkey's filters and search indexes are named, and pr
   assert.equal(await to.ask('XADD s IDMPAUTO p * f w'), `${FAR}-2`);
 });
 
-for (const release of otherReleases().filter(({ isValkey, version }) => !isValkey && version >= 8.8))
-  longTest(`producers are followed from ${release.name}, and go back`, async (t) => {
-    const theirs = await connected(t, await startRelease(release, undefined, '--repl-diskless-sync-delay', '0'));
-    const ours = await node(t);
-    const tool = run('import', theirs.url, '--follow', ...ours.at);
-    await tool.heard('up to date');
-    const adds = ['XADD s IDMP p m * f v', 'XADD s MAXLEN ~ 9 IDMPAUTO p * f w'];
-    const ids = await Promise.all([...adds, ...adds].map(theirs.ask));
-    await theirs.ask('RPUSH done 1');
-    await ours.ask('BLPOP done 30');
-    tool.child.kill('SIGINT');
-    assert.equal((await tool.done).code, 0);
-    assert.deepEqual(await Promise.all([...adds, ...adds].map(ours.ask)), ids);
-    await succeeds('import', ours.url, '--replace', ...theirs.at);
-    assert.equal(await theirs.ask(adds[0]), ids[0]);
-    for (const format of [[], ['--for', release.name]]) {
-      const directory = freshDirectory();
-      await succeeds('export', join(directory, 'dump.rdb'), ...format, ...ours.at);
-      assert.equal(await (await connected(t, await startRelease(release, directory))).ask(adds[0]), ids[0]);
-    }
-  });
+longTest('producers are followed from Redis, and go back', { skip: noReference }, async (t) => {
+  const theirs = await connected(t, await startReference(t, { directives: PROMPT }));
+  const ours = await node(t);
+  const tool = follow(t, theirs, ours.server);
+  await tool.printed('up to date');
+  const adds = ['XADD s IDMP p m * f v', 'XADD s MAXLEN ~ 9 IDMPAUTO p * f w'];
+  const ids = await Promise.all([...adds, ...adds].map(theirs.ask));
+  await theirs.ask('RPUSH done 1');
+  await eventually(async () => assert.equal(await ours.ask('LPOP done'), '1'));
+  await interrupt(tool);
+  assert.deepEqual(await Promise.all([...adds, ...adds].map(ours.ask)), ids);
+  await succeeds('import', ours.url, '--replace', ...theirs.at);
+  assert.equal(await theirs.ask(adds[0]), ids[0]);
+  for (const format of [[], ['--for', `redis ${REFERENCE_RELEASE}`]]) {
+    const directory = freshDirectory();
+    await succeeds('export', join(directory, 'dump.rdb'), ...format, ...ours.at);
+    assert.equal(await (await connected(t, await startReference(t, { directory }))).ask(adds[0]), ids[0]);
+  }
+});

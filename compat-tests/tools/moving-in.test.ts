@@ -1,26 +1,23 @@
 // @isolation shared
 /** Moving in loses nothing in silence: the right files are read, damaged ones are refused, and a silent source is named. */
+
 import assert from 'node:assert/strict';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
-import { after, type TestContext } from 'node:test';
-import { Redis } from 'ioredis';
 import { ToolConnection } from '../../src/cli/client/connection.ts';
 import { importFiles } from '../../src/cli/migrate/aof-reader.ts';
 import { TargetWriter } from '../../src/cli/migrate/target-writer.ts';
 import { filesIn } from '../../src/cli/redis-files/manifest.ts';
-import { start as embed } from '../../src/index.ts';
 import { crc64 } from '../../src/rdb/encoding.ts';
-import { scaledTest, test } from '../../src/sim/effort.ts';
-import { freshDirectory, killLeftovers, Server } from '../durability/server.ts';
+import { longTest, test } from '../../src/sim/effort.ts';
 import { contents } from '../harness/contents.ts';
-import { releaseCases, startRelease } from '../harness/other-releases.ts';
-import { freePort } from '../harness/ports.ts';
-import { hasRedisServer } from '../harness/servers.ts';
-import { run } from '../harness/tool.ts';
+import { freshDirectory } from '../harness/directories.ts';
+import type { TestNode } from '../harness/node.ts';
+import { ALL_RELEASES, noRedis } from '../harness/releases.ts';
+import type { Scope } from '../harness/scope.ts';
+import { startNode, startRedis } from '../harness/start.ts';
 import { succeeds } from '../harness/tool-here.ts';
-
-after(killLeftovers);
+import { follow, onDisk, PROMPT } from './support.ts';
 
 type Files = Record<string, string>;
 const NOW_S = Math.floor(Date.now() / 1000);
@@ -56,16 +53,12 @@ const FOLDER = {
   '2.aof': commands('SET two v'),
 };
 
-function connect(t: TestContext, server: { port: number; stop(): unknown }): Redis {
-  const redis = new Redis({ port: server.port, protocol: 2 });
-  t.after(() => Promise.all([redis.disconnect(), server.stop()]));
-  return redis;
-}
+const connect = (node: TestNode) => node.connect({ protocol: 2 });
 
 /** Imports a folder, or its only file, and says what came of it. */
-async function importer(t: TestContext) {
-  const server = await embed();
-  const redis = connect(t, server);
+async function importer(scope: Scope) {
+  const server = await startNode(scope);
+  const redis = await connect(server);
   return async (files: Files) => {
     await redis.flushall();
     const names = Object.keys(files);
@@ -134,13 +127,11 @@ test('what is left out of a file is said', async (t) => {
   assert.match(within.said, /LPUSH a: WRONGTYPE/);
 });
 
-test('the first start takes the files that Redis would load, and refuses in doubt', async () => {
+test('the first start takes the files that Redis would load, and refuses in doubt', async (t) => {
   const keysAfter = async (dir: string, directives = {}) => {
-    const server = await embed({ engine: 'sqlite', dir, 'cluster-partitions': 4, ...directives });
-    const redis = new Redis(server.port);
-    const keys = await redis.keys('*');
-    redis.disconnect();
-    await server.stop();
+    const server = await startNode(t, { directives: { ...onDisk(dir), ...directives } });
+    const keys = (await server.call('KEYS', '*')) as string[];
+    await server.terminate();
     return keys.sort().join();
   };
   const both = (dumpS: number, baseS: number, more: Files = {}) => {
@@ -167,11 +158,13 @@ test('the first start takes the files that Redis would load, and refuses in doub
   await assert.rejects(ending('*3\r\n$3', { 'aof-load-truncated': false }), /aof-load-truncated is no/);
 });
 
-for (const release of releaseCases(0))
-  scaledTest(`values at the limits of a listpack's lengths come from ${release.name}, and go back`, async (t) => {
-    const source = await startRelease(release, freshDirectory(), '--hash-max-listpack-value', '20000');
-    const target = await embed({ 'hash-max-listpack-value': 20_000 });
-    const [theirs, ours] = [connect(t, source), connect(t, target)];
+for (const release of ALL_RELEASES)
+  longTest(`values at the limits of a listpack's lengths come from ${release.name}, and go back`, async (t) => {
+    const { program } = release;
+    const directives = { 'hash-max-listpack-value': 20_000 };
+    const source = await startRedis(t, { program, directives });
+    const target = await startNode(t, { directives });
+    const [theirs, ours] = [await connect(source), await connect(target)];
     for (const n of [63, 64, 125, 126, 4095, 4096, 16_377, 16_378, 16_379, 2_097_146]) {
       const value = 'x'.repeat(n);
       await theirs.rpush(`list ${n}`, 'a', value, 'b');
@@ -180,36 +173,24 @@ for (const release of releaseCases(0))
     }
     await theirs.save();
     const expected = await contents(theirs);
-    await succeeds('import', `${source.directory}/dump.rdb`, '--port', String(target.port));
+    await succeeds('import', `${source.directory}/dump.rdb`, ...target.at);
     assert.deepEqual(await contents(ours), expected);
     await theirs.flushall();
-    await succeeds('import', `redis://127.0.0.1:${target.port}`, '--port', String(source.port));
+    await succeeds('import', target.url, ...source.at);
     assert.deepEqual(await contents(theirs), expected);
     const back = directoryWith({ other: '' });
-    await succeeds('export', `${back}/dump.rdb`, '--for', release.name, '--port', String(target.port));
-    assert.deepEqual(await contents(connect(t, await startRelease(release, back))), expected);
+    await succeeds('export', `${back}/dump.rdb`, '--for', release.name, ...target.at);
+    assert.deepEqual(await contents(await connect(await startRedis(t, { program, directory: back }))), expected);
   });
 
-test('a source that falls silent is not called up to date', {
-  skip: !hasRedisServer() && 'no redis-server',
-}, async (t) => {
-  const port = await freePort();
-  const flags = `--port ${port} --bind 127.0.0.1 --repl-diskless-sync-delay 0 --repl-ping-replica-period 1`;
-  const source = await new Server(
-    'redis-server',
-    [...flags.split(' '), '--dir', directoryWith({ other: '' })],
-    port,
-  ).ready();
-  const follow = async (...how: string[]) => {
-    const target = await embed();
-    const following = run('import', `redis://127.0.0.1:${port}`, '--follow', '--port', String(target.port), ...how);
-    t.after(() => Promise.all([following.child.kill('SIGKILL'), target.stop()]));
-    await following.heard('up to date');
-    return following;
-  };
-  const both = await Promise.all([follow(), follow('--scan')]);
-  source.child.kill('SIGSTOP');
-  await Promise.all(both.map(({ heard }) => heard("don't move programs now")));
-  source.child.kill('SIGCONT');
-  await Promise.all(both.map(({ heard }) => heard("don't move programs now\nup to date")));
+// The tool notices the silence after 5 s.
+longTest('a source that falls silent is not called up to date', { skip: noRedis }, async (t) => {
+  const source = await startRedis(t, { directives: PROMPT });
+  const tools = [follow(t, source, await startNode(t)), follow(t, source, await startNode(t), '--scan')];
+  const allPrint = (text: string) => Promise.all(tools.map((tool) => tool.printed(text)));
+  await allPrint('up to date');
+  source.pause();
+  await allPrint("don't move programs now");
+  source.resume();
+  await allPrint("don't move programs now\nup to date");
 });

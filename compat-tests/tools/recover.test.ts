@@ -6,18 +6,15 @@
 
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
-import { copyFileSync, existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { copyFileSync, existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, test } from 'node:test';
-import { FEW_PARTITIONS, freshDirectory, killLeftovers, sleep, start } from '../durability/server.ts';
-import { run } from '../harness/tool.ts';
+import { longTest, test } from '../../src/sim/effort.ts';
+import { freshDirectory } from '../harness/directories.ts';
+import type { TestNode } from '../harness/node.ts';
+import { startNode, startNodes } from '../harness/start.ts';
 import { runHere } from '../harness/tool-here.ts';
-import { connectTo, eventually, type Member, TestCluster, usable } from '../nemesis/cluster.ts';
-
-/** Longer than the journal waits before it writes a batch. */
-const WRITTEN_MS = 300;
-
-after(killLeftovers);
+import { eventually, sleep } from '../harness/waiting.ts';
+import { FEW_PARTITIONS, onDisk } from './support.ts';
 
 interface Line {
   db: number;
@@ -66,12 +63,12 @@ function outcomes(told: Told, key: string): (string | undefined)[] {
   return find(told, key)?.siblings.map((s) => s.cluster) ?? [];
 }
 
-test('it reads everything, also from the journal, siblings, deadlines and binary values, and changes no file', async () => {
-  const directory = freshDirectory('gramme-recover-test-');
-  const server = await start(directory, ...FEW_PARTITIONS);
-  const redis = connectTo(server.port);
-  assert.ok(await usable(redis));
-  const until = Date.now() + 100_000;
+test('it reads everything, also from the journal, siblings, deadlines and binary values, and changes no file', async (t) => {
+  // With this directive a write is in the journal when it is acknowledged.
+  const server = await startNode(t, { mode: 'process', directives: { ...FEW_PARTITIONS, appendfsync: 'always' } });
+  const { directory } = server;
+  const redis = await server.connect();
+  const until = Date.now() + 1_000_000;
   await redis.set('plain', 'ünï');
   await redis.set('dated', 'v', 'PXAT', until);
   await redis.set('over', 'v', 'PX', 1);
@@ -84,8 +81,6 @@ test('it reads everything, also from the journal, siblings, deadlines and binary
   const running = await recover(directory);
   assert.equal(running.code, 1);
   assert.match(running.said, /in use by a server/);
-  await sleep(WRITTEN_MS);
-  redis.disconnect();
   await server.kill();
   const before = filesOf(directory);
   const told = await recover(directory);
@@ -104,13 +99,12 @@ test('it reads everything, also from the journal, siblings, deadlines and binary
   assert.deepEqual(bytes?.key, { base64: Buffer.from([255, 254]).toString('base64') });
   assert.deepEqual(bytes?.siblings[0].value, { base64: Buffer.from([0, 128]).toString('base64') });
 
-  // the same into a file, after a clean stop, when everything is in rows
-  const again = await start(directory, ...FEW_PARTITIONS);
-  assert.equal(await again.stop(), 0);
-  const file = join(freshDirectory('gramme-recover-out-'), 'lines');
-  const toFile = await run('recover', directory, '--out', file).done;
+  // After a clean stop everything is in rows. This time the lines go into a file.
+  await (await startNode(t, { directives: onDisk(directory) })).terminate();
+  const file = join(freshDirectory(), 'lines');
+  const toFile = await recover(directory, '--out', file);
   assert.equal(toFile.code, 0, toFile.said);
-  assert.deepEqual(linesOf(toFile.said), []);
+  assert.deepEqual([...toFile.lines, ...linesOf(toFile.said)], []);
   const lines = linesOf(readFileSync(file, 'utf8'));
   // the server that ran meanwhile has removed expired keys
   const names = (list: Line[]) => list.map((line) => JSON.stringify(line.key)).filter((k) => k !== '"over"');
@@ -128,12 +122,11 @@ function itemsOf(told: Told, key: string): object[] {
     : items.sort((a, b) => (JSON.stringify(a) < JSON.stringify(b) ? -1 : 1));
 }
 
-test('collections are printed item by item in a readable form', async () => {
-  const directory = freshDirectory('gramme-recover-test-');
-  const server = await start(directory, ...FEW_PARTITIONS);
-  const redis = connectTo(server.port);
-  assert.ok(await usable(redis));
-  const until = Date.now() + 100_000;
+longTest('collections are printed item by item in a readable form', async (t) => {
+  const directory = freshDirectory();
+  const server = await startNode(t, { directives: onDisk(directory) });
+  const redis = await server.connect();
+  const until = Date.now() + 1_000_000;
   await redis.hset('hash', 'colour', 'grün', 'raw', Buffer.from([255]));
   await redis.hincrby('hash', 'visits', 3);
   await redis.hdel('hash', 'colour2');
@@ -149,8 +142,7 @@ test('collections are printed item by item in a readable form', async () => {
   const many = Array.from({ length: 2500 }, (_, i) => `member:${i}`);
   await redis.sadd('many', ...many);
   await redis.rpush('wide', 'x'.repeat(700_000), 'y'.repeat(700_000), 'z');
-  redis.disconnect();
-  assert.equal(await server.stop(), 0);
+  await server.terminate();
 
   const told = await recover(directory);
   assert.equal(told.code, 0, told.said);
@@ -176,33 +168,30 @@ test('collections are printed item by item in a readable form', async () => {
   assert.match(told.said, /7 keys with 0 siblings and 2514 items/);
 });
 
-test('damage is reported and the rest is read; wrong use has its own exit code', async () => {
-  const directory = freshDirectory('gramme-recover-test-');
-  const server = await start(directory, ...FEW_PARTITIONS, '--enable-debug-command', 'yes');
-  const redis = connectTo(server.port);
-  assert.ok(await usable(redis));
+test('damage is reported and the rest is read; wrong use has its own exit code', async (t) => {
+  const directory = freshDirectory();
+  const server = await startNode(t, { directives: { ...onDisk(directory), 'enable-debug-command': true } });
+  const redis = await server.connect();
   await redis.set('k', 'v');
   // now it is in a row
   await redis.call('DEBUG', 'RELOAD');
-  redis.disconnect();
-  assert.equal(await server.stop(), 0);
+  await server.terminate();
   writeFileSync(join(directory, 'journal.db'), Buffer.alloc(8192, 7));
   const told = await recover(directory);
   assert.equal(told.code, 1);
   assert.match(told.said, /damage: journal.db is damaged.*the rest is read without it/);
   assert.equal(find(told, 'k')?.siblings[0].value, 'v');
   // the state after a server has set a damaged file aside
-  const aside = freshDirectory('gramme-recover-test-');
-  mkdirSync(aside, { recursive: true });
+  const aside = freshDirectory();
   copyFileSync(join(directory, 'data.db'), join(aside, 'data.db.damaged-20260101'));
   const set = await recover(aside);
   assert.match(set.said, /data\.db\.damaged-20260101 is read instead/);
   assert.equal(find(set, 'k')?.siblings[0].value, 'v');
 
-  const empty = freshDirectory('gramme-recover-test-');
+  const empty = freshDirectory();
   assert.match((await recover(empty)).said, /is not a data directory/);
   assert.equal((await recover(join(empty, 'nothing'))).code, 1);
-  assert.equal((await run('recover').done).code, 2);
+  assert.equal((await recover()).code, 2);
   assert.equal((await recover(directory, '--yes')).code, 1);
 });
 
@@ -213,17 +202,18 @@ function itemOutcomes(told: Told, key: string): object {
 }
 
 /** A key that this member is a home of. */
-async function keyAt(m: Member, name: string): Promise<string> {
+async function keyAt(m: TestNode, name: string): Promise<string> {
   for (let i = 0; ; i++) {
     const facts = (await m.call('DYNAMO', 'EXPLAIN', `${name}:${i}`)) as unknown[];
     if ((facts[facts.indexOf('home-replicas') + 1] as string[]).includes(m.id)) return `${name}:${i}`;
   }
 }
 
-test('an expelled node: missing writes come back as siblings, and deleted values only when asked for', async () => {
-  const cluster = await TestCluster.start(4);
-  const [alone, ...others] = cluster.members;
-  try {
+longTest(
+  'an expelled node: missing writes come back as siblings, and deleted values only when asked for',
+  async (t) => {
+    const cluster = await startNodes(t, { count: 4, mode: 'process' });
+    const [alone, ...others] = cluster.nodes;
     const [other] = others;
     const many = Array.from({ length: 1100 }, (_, i) => `member:${i}`);
     const deleted = Array.from({ length: 12 }, (_, i) => `deleted:${i}`);
@@ -239,9 +229,11 @@ test('an expelled node: missing writes come back as siblings, and deleted values
     await other.call('RPUSH', list, 'a', 'popped');
     await other.call('XADD', stream, '5-1', 'f', 'v');
     await other.call('SADD', mixed, 'a');
-    for (const m of others) await alone.call('DYNAMO', 'LINKS', 'CUT', m.id);
-    assert.ok(await eventually(10_000, async () => (await alone.info('cluster')).get('peers_alive') === '0'));
+    await cluster.converged();
+    await cluster.cut([alone]);
+    await cluster.settled();
     const cut = new Date().toISOString();
+    // The writes below must have later timestamps.
     await sleep(20);
     await alone.call('SET', 'both', 'by the one');
     await alone.call('SET', 'only', 'by the one');
@@ -270,33 +262,25 @@ test('an expelled node: missing writes come back as siblings, and deleted values
     await other.call('SADD', 'string here', 'a');
     await other.call('DEL', mixed);
     await other.call('RPUSH', mixed, 'a');
-    await sleep(WRITTEN_MS);
-    await alone.kill();
+    assert.equal(((await alone.call('WAITAOF', 1, 0, 0)) as number[])[0], 1);
+    await cluster.remove(alone);
     for (const m of others) {
       await m.call('CONFIG', 'SET', 'tombstone-grace', '3');
       // the questions below count as clients, and on a busy machine background work would wait for them
       await m.call('CONFIG', 'SET', 'background-latency-ms', '0');
     }
-    const expelled = await eventually(60_000, async () => {
-      const rings = await Promise.all(others.map((m) => m.call('CLUSTER', 'INFO')));
-      return rings.every((text) => /cluster_size:3\b/.test(String(text)));
-    });
-    assert.ok(expelled, other.server.output.slice(-2000));
-    assert.ok(others.some((m) => /it is expelled, and what it alone holds is set aside/.test(m.server.output)));
-    cluster.members = others;
     await cluster.settled();
+    await eventually(() =>
+      assert.match(others.map((m) => m.log).join(), /it is expelled, and what it alone holds is set aside/),
+    );
     // the other tombstones may have been reaped by now; this one stays
     for (const m of others) await m.call('CONFIG', 'SET', 'tombstone-grace', '3600');
     await other.call('DEL', deletedLate);
 
     // it comes back, serves no clients, and sends nothing to the others
     await alone.restart();
-    const refuses = () =>
-      alone.call('GET', 'same').then(
-        () => false,
-        (error) => /CLUSTERDOWN.*expelled/.test(String(error)),
-      );
-    assert.ok(await eventually(10_000, refuses));
+    await eventually(() => assert.rejects(alone.call('GET', 'same'), /CLUSTERDOWN.*expelled/));
+    // If the node were to send its data, it would do so within this time.
     await sleep(1500);
     assert.equal(await other.call('GET', 'only'), null);
     for (const key of deleted) assert.equal(await other.call('GET', key), null);
@@ -368,12 +352,10 @@ test('an expelled node: missing writes come back as siblings, and deleted values
     assert.deepEqual(itemOutcomes(nothing, hash), { ours: 'by hand', raced: 'by hand' });
     // it is unknown what a replica has seen that does not answer
     await others.find((m) => m !== asked)!.kill();
+    await cluster.settled();
     const partly = await recover(alone.directory, ...to);
     assert.equal(partly.code, 1);
     assert.deepEqual(itemOutcomes(partly, hash), { ours: 'unknown', raced: 'unknown' });
     assert.ok(existsSync(join(alone.directory, 'data.db')));
-  } finally {
-    await alone.end();
-    await cluster.end();
-  }
-});
+  },
+);

@@ -8,23 +8,28 @@ import * as fs from 'node:fs';
 import { createServer } from 'node:net';
 import { PassThrough } from 'node:stream';
 import { buffer, text } from 'node:stream/consumers';
-import { after, before, test } from 'node:test';
+import { before, test } from 'node:test';
 import { main } from '../../src/cli/redis-cli/main.ts';
-import { type RunningServer, start } from '../../src/index.ts';
-import { freshDirectory } from '../durability/server.ts';
+import { freshDirectory } from '../harness/directories.ts';
+import type { TestNode } from '../harness/node.ts';
 import { freePort } from '../harness/ports.ts';
-import { hasTool } from '../harness/servers.ts';
+import { needs } from '../harness/programs.ts';
+import { fileScope } from '../harness/scope.ts';
+import { startNode } from '../harness/start.ts';
+import { eventually } from '../harness/waiting.ts';
 
 const directory = freshDirectory('gramme-cli-');
 const socket = `${directory}/socket`;
 const AUTH = { REDISCLI_AUTH: 'secret' };
-let node: RunningServer;
+const scope = fileScope();
+let node: TestNode;
 
 before(async () => {
-  node = await start({ requirepass: 'secret', unixsocket: socket, user: 'app on >p@ss ~* +@all' });
+  node = await startNode(scope, {
+    directives: { requirepass: 'secret', unixsocket: socket, user: 'app on >p@ss ~* +@all' },
+  });
   fs.writeFileSync(`${directory}/echo.lua`, 'return {KEYS, ARGV, {}, 7, false}');
 });
-after(() => node.stop());
 
 type Case = [line: string, env?: Record<string, string>, input?: string];
 
@@ -46,7 +51,7 @@ async function real(...[line, env = AUTH, input = '']: Case) {
   return { line, code, out: out.latin1Slice(), err };
 }
 
-test('health checks and scripts get what they get from the real one', { skip: !hasTool('redis-cli') }, async () => {
+test('health checks and scripts get what they get from the real one', { skip: needs('redis-cli') }, async () => {
   const cases: Case[] = [
     ['ping'],
     ['ping', {}],
@@ -101,7 +106,7 @@ test('with -c a command follows MOVED, and logs in again', async (t) => {
 
 test('a subscriber prints messages until the server stops', async () => {
   const heard = ours('subscribe news');
-  while ((await ours('publish news hello')).out !== '1\n');
+  await eventually(async () => assert.equal((await ours('publish news hello')).out, '1\n'));
   assert.deepEqual(await ours('shutdown'), { line: 'shutdown', code: 0, out: '', err: '' });
   const { code, out } = await heard;
   assert.deepEqual([code, out], [1, 'subscribe\nnews\n1\nmessage\nnews\nhello\n']);

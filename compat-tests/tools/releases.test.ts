@@ -4,25 +4,24 @@
  * releases can load our exports. Snapshots that they have written are in `recorded/snapshots`, for machines without
  * them; `RECORD=1` writes these again.
  */
+
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import * as fs from 'node:fs';
-import * as os from 'node:os';
 import * as path from 'node:path';
-import { after } from 'node:test';
-import { Redis } from 'ioredis';
-import { start as embed } from '../../src/index.ts';
+import type { Redis } from 'ioredis';
 import { cases, scaledTest, test } from '../../src/sim/effort.ts';
-import { killLeftovers } from '../durability/server.ts';
 import { contents } from '../harness/contents.ts';
-import { otherReleases, type Release, startRelease } from '../harness/other-releases.ts';
+import { freshDirectory } from '../harness/directories.ts';
+import type { TestNode } from '../harness/node.ts';
+import { OTHER_RELEASES, type Release } from '../harness/releases.ts';
+import type { Scope } from '../harness/scope.ts';
+import { startNode, startRedis } from '../harness/start.ts';
 import { succeeds } from '../harness/tool-here.ts';
+import { PROMPT } from './support.ts';
 
 const RECORDED = path.join('compat-tests', 'redis', 'recorded', 'snapshots');
 const LATER = Date.UTC(2200, 0);
-const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'gramme-releases-'));
-after(killLeftovers);
-after(() => fs.rmSync(directory, { recursive: true, force: true }));
 
 async function fill(redis: Redis, release: Release): Promise<void> {
   const many = Array.from({ length: 700 }, (_, i) => i);
@@ -57,10 +56,9 @@ function digests(all: Record<string, unknown>): Record<string, string> {
 
 for (const name of ['redis-8.8', 'valkey-9.1'])
   test(`a recorded snapshot of ${name}`, async (t) => {
-    const ours = await embed();
-    const to = new Redis(ours.port);
-    t.after(() => Promise.all([to.disconnect(), ours.stop()]));
-    await succeeds('import', path.join(RECORDED, `${name}.rdb`), '--port', String(ours.port));
+    const ours = await startNode(t);
+    const to = await ours.connect();
+    await succeeds('import', path.join(RECORDED, `${name}.rdb`), ...ours.at);
     assert.deepEqual(
       digests(await contents(to)),
       JSON.parse(fs.readFileSync(path.join(RECORDED, `${name}.json`), 'utf8')),
@@ -68,42 +66,41 @@ for (const name of ['redis-8.8', 'valkey-9.1'])
   });
 
 /** Our keys go to a file that the release loads, and then directly to its running server. */
-async function wayBack(release: Release, port: number, expected: unknown): Promise<void> {
-  const back = fs.mkdtempSync(path.join(directory, 'back-'));
-  await succeeds('export', path.join(back, 'dump.rdb'), '--for', release.name, '--port', String(port));
-  const again = await startRelease(release, back);
-  const copy = new Redis(again.port);
+async function wayBack(scope: Scope, release: Release, ours: TestNode, expected: unknown): Promise<void> {
+  const directory = freshDirectory();
+  await succeeds('export', path.join(directory, 'dump.rdb'), '--for', release.name, ...ours.at);
+  const again = await startRedis(scope, { program: release.program, directory });
+  const copy = await again.connect();
   assert.deepEqual(await contents(copy), expected, 'from a snapshot');
 
   await copy.flushall();
-  await succeeds('import', `redis://127.0.0.1:${port}`, '--port', String(again.port));
+  await succeeds('import', ours.url, ...again.at);
   assert.deepEqual(await contents(copy), expected, 'straight');
-  copy.disconnect();
-  await again.stop();
 }
 
 type Way = 'from its file' | 'key by key' | 'as its replica';
 
-for (const release of otherReleases())
-  for (const way of cases<Way>(['from its file', 'key by key'], ['as its replica']))
-    scaledTest(`from ${release.name}: ${way}, and back`, async (t) => {
-      const theirs = await startRelease(release, undefined, '--repl-diskless-sync-delay', '0');
-      const ours = await embed();
-      const [from, to] = [new Redis(theirs.port), new Redis(ours.port)];
-      t.after(() => Promise.all([from.disconnect(), to.disconnect(), theirs.stop(), ours.stop()]));
-      await fill(from, release);
-      const expected = await contents(from);
-      await from.save();
-      const file = path.join(theirs.directory, 'dump.rdb');
-      if (process.env['RECORD']) {
-        const recorded = path.join(RECORDED, release.name.replace(' ', '-'));
-        fs.copyFileSync(file, `${recorded}.rdb`);
-        fs.writeFileSync(`${recorded}.json`, `${JSON.stringify(digests(expected), null, 2)}\n`);
-      }
-      const url = `redis://127.0.0.1:${theirs.port}`;
-      const source = { 'from its file': [file], 'key by key': [url, '--scan'], 'as its replica': [url] }[way];
-      await succeeds('import', ...source, '--port', String(ours.port));
-      assert.deepEqual(await contents(to), expected);
-      assert.equal(await to.fcall('seven', 0), 7);
-      await wayBack(release, ours.port, expected);
-    });
+const WAYS: Way[] = ['key by key', 'from its file', 'as its replica'];
+const MOVES = OTHER_RELEASES.flatMap((release) => WAYS.map((way) => ({ release, way })));
+
+for (const { release, way } of cases(MOVES.slice(0, 1), MOVES.slice(1)))
+  scaledTest(`from ${release.name}: ${way}, and back`, async (t) => {
+    const theirs = await startRedis(t, { program: release.program, directives: PROMPT });
+    const ours = await startNode(t);
+    const [from, to] = [await theirs.connect(), await ours.connect()];
+    await fill(from, release);
+    const expected = await contents(from);
+    await from.save();
+    const file = path.join(theirs.directory, 'dump.rdb');
+    if (process.env['RECORD']) {
+      const recorded = path.join(RECORDED, release.name.replace(' ', '-'));
+      fs.copyFileSync(file, `${recorded}.rdb`);
+      fs.writeFileSync(`${recorded}.json`, `${JSON.stringify(digests(expected), null, 2)}\n`);
+    }
+    const { url } = theirs;
+    const source = { 'from its file': [file], 'key by key': [url, '--scan'], 'as its replica': [url] }[way];
+    await succeeds('import', ...source, ...ours.at);
+    assert.deepEqual(await contents(to), expected);
+    assert.equal(await to.fcall('seven', 0), 7);
+    await wayBack(t, release, ours, expected);
+  });

@@ -1,43 +1,38 @@
-// @isolation process
+// @isolation shared
 /** The tools against the limits of a server: all keys arrive, in parts if need be, or the tool fails and says why. */
 
 import assert from 'node:assert/strict';
 import * as net from 'node:net';
 import { join } from 'node:path';
-import { after } from 'node:test';
-import { Redis } from 'ioredis';
+import type { Redis } from 'ioredis';
 import { ToolConnection } from '../../src/cli/client/connection.ts';
 import { KeyReader } from '../../src/cli/migrate/key-reader.ts';
 import { TargetWriter } from '../../src/cli/migrate/target-writer.ts';
-import { type Directives, start } from '../../src/index.ts';
+import type { Directives } from '../../src/index.ts';
 import { longTest, test } from '../../src/sim/effort.ts';
-import { freshDirectory, killLeftovers } from '../durability/server.ts';
 import { contents } from '../harness/contents.ts';
-import { hasRedisServer, startRedis } from '../harness/servers.ts';
-import { runHere, succeeds } from '../harness/tool-here.ts';
+import { freshDirectory } from '../harness/directories.ts';
+import type { TestNode } from '../harness/node.ts';
+import { noRedis } from '../harness/releases.ts';
+import type { Scope } from '../harness/scope.ts';
+import { startNode, startRedis } from '../harness/start.ts';
+import { fails, succeeds } from '../harness/tool-here.ts';
+import { FEW_PARTITIONS, onDisk } from './support.ts';
 
 const FAR = Date.now() + 3_600_000;
-const ends: (() => unknown)[] = [killLeftovers];
-after(async () => {
-  for (const end of ends.reverse()) await end();
-});
 
 interface Node {
   redis: Redis;
   port: string;
 }
 
-function connected(server: { port: number; stop(): unknown }): Node {
-  const redis = new Redis(server.port);
-  ends.push(
-    () => server.stop(),
-    () => redis.disconnect(),
-  );
-  return { redis, port: String(server.port) };
-}
-
-const node = async (more: Directives = {}) => connected(await start({ 'cluster-partitions': 4, ...more }));
-const onDisk = (more: Directives = {}) => node({ engine: 'sqlite', dir: freshDirectory(), ...more });
+const connected = async (server: TestNode): Promise<Node> => ({
+  redis: await server.connect(),
+  port: String(server.port),
+});
+const node = async (scope: Scope, more: Directives = {}) =>
+  connected(await startNode(scope, { directives: { ...FEW_PARTITIONS, ...more } }));
+const diskNode = (scope: Scope, more: Directives = {}) => node(scope, { ...onDisk(), ...more });
 
 async function run(redis: Redis, commands: (string | number | Buffer)[][]): Promise<void> {
   await Promise.all(commands.map(([name, ...args]) => redis.call(String(name), ...args)));
@@ -77,12 +72,6 @@ async function allOf({ redis }: Node): Promise<unknown> {
   return [await contents(redis), facts, next];
 }
 
-async function fails(why: RegExp, ...args: string[]): Promise<void> {
-  const { code, said } = await runHere(...args);
-  assert.match(said, why);
-  assert.notEqual(code, 0);
-}
-
 /** Paths of a backup and of a snapshot. */
 async function saved({ port }: Node): Promise<{ backup: string; snapshot: string }> {
   const [backup, snapshot] = ['backup', 'dump.rdb'].map((name) => join(freshDirectory(), name));
@@ -110,15 +99,15 @@ async function copyInParts(from: Node, to: Node): Promise<void> {
   }
 }
 
-test('keys of all types are read in pages and written in parts', async () => {
-  const [from, to] = [await node(), await node()];
+test('keys of all types are read in pages and written in parts', async (t) => {
+  const [from, to] = [await node(t), await node(t)];
   await fill(from.redis, 40, 8);
   await copyInParts(from, to);
   assert.deepEqual(await allOf(to), await allOf(from));
 });
 
-test('restore --match brings back the keys that match, and fails if there is none', async () => {
-  const { redis, port } = await onDisk();
+test('restore --match brings back the keys that match, and fails if there is none', async (t) => {
+  const { redis, port } = await diskNode(t);
   const binary = Buffer.from([255, 42]);
   await redis.mset('user:7', 'old', 'user:8', 'old', 'grüß', 'x', 'other', 'x', binary, 'x', Buffer.of(255, 1), 'x');
   const backup = join(freshDirectory(), 'backup');
@@ -132,16 +121,20 @@ test('restore --match brings back the keys that match, and fails if there is non
   assert.equal(await redis.get('user:8'), 'old');
 });
 
-longTest('so are those of Redis, and back', { skip: !hasRedisServer() && 'no redis-server' }, async () => {
-  const [from, ours, back] = [connected(await startRedis()), await node(), connected(await startRedis())];
+longTest('keys of Redis are read in pages and written in parts, and back', { skip: noRedis }, async (t) => {
+  const [from, ours, back] = [
+    await connected(await startRedis(t)),
+    await node(t),
+    await connected(await startRedis(t)),
+  ];
   await fill(from.redis, 2100, 70, false);
   await copyInParts(from, ours);
   await copyInParts(ours, back);
   for (const copy of [ours, back]) assert.deepEqual(await allOf(copy), await allOf(from));
 });
 
-longTest('keys go into a server that takes only short commands', async () => {
-  const from = await onDisk();
+longTest('keys go into a server that takes only short commands', async (t) => {
+  const from = await diskNode(t);
   await fill(from.redis, 1200, 500);
   await from.redis.append('string', 'x'.repeat(1_000_000));
   const { backup, snapshot } = await saved(from);
@@ -157,7 +150,7 @@ longTest('keys go into a server that takes only short commands', async () => {
       ['import', snapshot],
       ['import', `redis://127.0.0.1:${from.port}`],
     ]) {
-      const to = await node(limit);
+      const to = await node(t, limit);
       await succeeds(...tool, '--port', to.port);
       await to.redis.config('SET', 'maxmemory-clients', '0');
       if (limit['linearizable-keys'] === undefined) assert.deepEqual(await allOf(to), expected);
@@ -165,8 +158,8 @@ longTest('keys go into a server that takes only short commands', async () => {
     }
 });
 
-longTest('a limit that keys can not pass is named, and nothing is left in part', async () => {
-  const from = await onDisk();
+longTest('a limit that keys can not pass is named, and nothing is left in part', async (t) => {
+  const from = await diskNode(t);
   const long = 'x'.repeat(1_100_000);
   await run(from.redis, [
     ['SET', 'string', long],
@@ -183,7 +176,7 @@ longTest('a limit that keys can not pass is named, and nothing is left in part',
     ['import', snapshot, '--replace'],
   ]) {
     const refuses = async (why: RegExp, limit: Directives, setUp: string[][] = [], ...more: string[]) => {
-      const to = await onDisk(limit);
+      const to = await diskNode(t, limit);
       await run(to.redis, [['SET', 'string', 'mine'], ...setUp]);
       await fails(why, ...tool, '--port', to.port, ...more);
       return to.redis;
@@ -197,15 +190,15 @@ longTest('a limit that keys can not pass is named, and nothing is left in part',
     const blind = [['ACL', 'SETUSER', 'tool', 'on', '>pw', '~*', '+@all', '-config']];
     await refuses(/client-query-buffer-limit/, { 'client-query-buffer-limit': '1mb' }, blind, ...login);
   }
-  const few = await node({ 'max-siblings': 2 });
+  const few = await node(t, { 'max-siblings': 2 });
   await fails(/DSET cart: .*siblings/, 'restore', backup, '--port', few.port);
   assert.equal(await few.redis.get('cart'), 'three');
   await from.redis.call('ACL', 'SETUSER', 'tool', 'on', '>pw', '~key:*', '+@all');
   await fails(/NOPERM/, 'export', snapshot, '--port', from.port, ...login);
 });
 
-longTest('a key whose parts break off expires, and is not kept as if it were whole', async () => {
-  const [from, to] = [await onDisk(), await node({ 'client-query-buffer-limit': '1mb' })];
+longTest('a key whose parts break off expires, and is not kept as if it were whole', async (t) => {
+  const [from, to] = [await diskNode(t), await node(t, { 'client-query-buffer-limit': '1mb' })];
   await from.redis.rpush('list', ...Array.from({ length: 3000 }, (_, i) => `${i}`.padEnd(1000)));
   const { backup } = await saved(from);
   const breaking = net.createServer((client) => {
@@ -216,7 +209,7 @@ longTest('a key whose parts break off expires, and is not kept as if it were who
     for (const socket of [client, server]) socket.on('error', () => {});
   });
   await new Promise<void>((resolve) => breaking.listen(0, '127.0.0.1', resolve));
-  ends.push(() => breaking.close());
+  t.after(() => breaking.close());
   await fails(
     /"list" is unfinished/,
     'restore',

@@ -1,0 +1,41 @@
+/** What the tests of the tool share: servers with files, and imports from a running Redis. */
+import assert from 'node:assert/strict';
+import type { Directives } from '../../src/index.ts';
+import type { Child } from '../harness/child.ts';
+import { freshDirectory } from '../harness/directories.ts';
+import type { TestNode } from '../harness/node.ts';
+import type { Scope } from '../harness/scope.ts';
+import { launchTool } from '../harness/tool-process.ts';
+import { eventually } from '../harness/waiting.ts';
+
+/** Each partition costs time at every start, backup and restore. */
+export const FEW_PARTITIONS: Directives = { 'cluster-partitions': 4 };
+
+/** Directives that make an embedded server keep its data in files. */
+export const onDisk = (dir = freshDirectory()): Directives => ({ engine: 'sqlite', dir, ...FEW_PARTITIONS });
+
+/**
+ * Directives that keep a Redis from delaying a test. By default it waits 5 s before it sends a snapshot, and looks at
+ * child processes and blocked clients every 100 ms. An import of an idle Redis is up to date only after the next ping.
+ */
+export const PROMPT: Directives = { 'repl-diskless-sync-delay': 0, 'repl-ping-replica-period': 1, hz: 200 };
+
+/** Starts `gramme import --follow`. It ends with a signal, so it needs a process of its own. */
+export function follow(scope: Scope, from: { url: string }, to: TestNode, ...options: string[]): Child {
+  return launchTool(scope, ['import', from.url, '--follow', ...to.at, ...options]);
+}
+
+/** Presses ^C, and asserts that the tool ends without an error. */
+export async function interrupt(tool: Child): Promise<void> {
+  tool.signal('SIGINT');
+  const { code, output } = await tool.exited();
+  assert.equal(code, 0, output);
+}
+
+/** Waits until a Redis has finished the rewrite that `BGREWRITEAOF` has asked for. */
+export async function rewritten(redis: TestNode): Promise<void> {
+  await eventually(async () => {
+    const info = await redis.info('persistence');
+    assert.deepEqual([info.get('aof_rewrite_in_progress'), info.get('aof_rewrite_scheduled')], ['0', '0']);
+  });
+}
