@@ -1,50 +1,33 @@
-// @isolation process
+// @isolation shared
 // With `cluster-enabled yes` a cluster client can ask every node and add up the answers, as in a Redis Cluster.
 
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { createServer } from 'node:http';
-import { after, before, test } from 'node:test';
-import { setTimeout as sleep } from 'node:timers/promises';
+import { test } from 'node:test';
 import { promisify } from 'node:util';
 import { createAdapter } from '@socket.io/redis-adapter';
-import { Cluster, type Redis } from 'ioredis';
+import type { Cluster, Redis } from 'ioredis';
 import { Server } from 'socket.io';
-import { killLeftovers } from '../durability/server.ts';
-import { hasTool } from '../harness/servers.ts';
-import { TestCluster } from '../nemesis/cluster.ts';
+import { needs } from '../harness/programs.ts';
+import { sharedNodes } from '../harness/start.ts';
+import { DEADLINE_MS, eventually } from '../harness/waiting.ts';
+import { clusterClient } from './cluster-client.ts';
 
-const KEYS = 500;
+const KEYS = 200;
 
-let servers: TestCluster;
-const open: Cluster[] = [];
-
-function connect(): Cluster {
-  const cluster = new Cluster(servers.members.map(({ port }) => ({ host: '127.0.0.1', port })));
-  open.push(cluster);
-  return cluster;
-}
-
-before(async () => {
-  servers = await TestCluster.start(3, '--cluster-enabled', 'yes');
-});
-after(async () => {
-  // socket.io does not wait for its last commands, so they may still be running
-  await Promise.all(open.map((cluster) => cluster.quit()));
-  await servers?.end();
-  await killLeftovers();
-});
+const three = sharedNodes({ count: 3, directives: { 'cluster-enabled': true } });
 
 const ofAll = async <T>(cluster: Cluster, ask: (node: Redis) => Promise<T>) =>
   Promise.all(cluster.nodes('master').map((node) => ask(node)));
 
-test('every key is counted and listed by exactly one node', async () => {
-  const cluster = connect();
+test('every key is counted and listed by exactly one node', async (t) => {
+  const cluster = clusterClient(t, (await three()).ports);
   const names = Array.from({ length: KEYS }, (_, i) => `key:${i}`).sort();
   await Promise.all(names.map((name) => cluster.set(name, 'x')));
   const scanned = await ofAll(cluster, async (node) => {
     const found: string[] = [];
-    for await (const page of node.scanStream({ count: 50 })) found.push(...page);
+    for await (const page of node.scanStream({ count: 20 })) found.push(...page);
     return found;
   });
   assert.equal(scanned.length, 3);
@@ -61,21 +44,27 @@ test('every key is counted and listed by exactly one node', async () => {
   );
 });
 
-test('redis-cli --cluster check', { skip: !hasTool('redis-cli') && 'no redis-cli installed' }, async () => {
-  const check = promisify(execFile)('redis-cli', ['--cluster', 'check', `127.0.0.1:${servers.members[0].port}`]);
+test('redis-cli --cluster check', { skip: needs('redis-cli') }, async () => {
+  const check = promisify(execFile)('redis-cli', ['--cluster', 'check', `127.0.0.1:${(await three()).node(0).port}`]);
   assert.match((await check).stdout, /All 16384 slots covered/);
 });
 
-test("socket.io's adapter counts its servers, and reaches them", async () => {
-  const sites = [1, 2].map(() => {
-    return new Server(createServer(), { adapter: createAdapter(connect(), connect(), { requestsTimeout: 5000 }) });
-  });
+test("socket.io's adapter counts its servers, and reaches them", async (t) => {
+  const { ports } = await three();
+  const clients = Array.from({ length: 4 }, () => clusterClient(t, ports));
+  const sites = [0, 2].map(
+    (i) =>
+      new Server(createServer(), {
+        adapter: createAdapter(clients[i], clients[i + 1], { requestsTimeout: DEADLINE_MS }),
+      }),
+  );
   const [here, there] = sites;
-  // an adapter does not report when it has subscribed
+  // An adapter does not report when it has subscribed.
   const { adapter } = here.of('/');
-  while ((await adapter.serverCount()) < 2) await sleep(10);
-  assert.equal(await adapter.serverCount(), 2);
+  await eventually(async () => assert.equal(await adapter.serverCount(), 2));
   there.on('question', (answer: (text: string) => void) => answer('here'));
   assert.deepEqual(await here.serverSideEmitWithAck('question'), ['here']);
   for (const server of sites) await server.close();
+  // socket.io does not wait for its last commands, so they may still be running.
+  await Promise.all(clients.map((client) => client.quit()));
 });

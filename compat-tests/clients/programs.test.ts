@@ -6,7 +6,6 @@ import './programs/client-side-cache.ts';
 import './programs/elsewhere.ts';
 import './programs/feature-flags.ts';
 import './programs/ioredis.ts';
-import './programs/langchain.ts';
 import './programs/locks.ts';
 import './programs/node-redis.ts';
 import './programs/queues.ts';
@@ -16,3 +15,10 @@ import './programs/redis-om.ts';
 import './programs/sessions.ts';
 import './programs/socket-io.ts';
 import './programs/wide-scripts.ts';
+import { cases } from '../../src/sim/effort.ts';
+import { definePrograms } from './programs/targets.ts';
+
+// LangChain takes longer to load than its tests take, so only the long run loads it.
+for (const load of cases([], [() => import('./programs/langchain.ts')])) await load();
+
+definePrograms();

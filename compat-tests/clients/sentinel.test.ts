@@ -5,35 +5,38 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Redis } from 'ioredis';
-import { NODES, ThreeNodes } from '../harness/three-nodes.ts';
-import { eventually } from '../nemesis/cluster.ts';
+import { sharedNodes } from '../harness/start.ts';
+import { arrival } from '../harness/waiting.ts';
 
 const NAME = 'mymaster';
 
-const nodes = new ThreeNodes({ 'sentinel-master-name': NAME });
+const three = sharedNodes({ count: 3, directives: { 'sentinel-master-name': NAME } });
 
 test('each node names itself as master, and the others as Sentinels', async () => {
-  for (const node of NODES) {
-    const address = ['127.0.0.1', String(nodes.ports[node])];
-    assert.deepEqual(await nodes.call(node, 'SENTINEL', 'get-master-addr-by-name', NAME), address);
-    assert.equal(await nodes.call(node, 'SENTINEL', 'get-master-addr-by-name', 'another'), null);
-    const others = (await nodes.call(node, 'SENTINEL', 'sentinels', NAME)) as string[][];
+  const cluster = await three();
+  for (const node of cluster.nodes) {
+    const address = ['127.0.0.1', String(node.port)];
+    assert.deepEqual(await node.call('SENTINEL', 'get-master-addr-by-name', NAME), address);
+    assert.equal(await node.call('SENTINEL', 'get-master-addr-by-name', 'another'), null);
+    const others = (await node.call('SENTINEL', 'sentinels', NAME)) as string[][];
     const named = others.map((fields) => Number(fields[fields.indexOf('port') + 1]));
-    assert.deepEqual([nodes.ports[node], ...named].sort(), nodes.ports.sort());
-    await assert.rejects(nodes.call(node, 'SENTINEL', 'master', 'another'), /No such master with that name/);
+    assert.deepEqual([node.port, ...named].sort(), cluster.ports.sort());
+    await assert.rejects(node.call('SENTINEL', 'master', 'another'), /No such master with that name/);
   }
 });
 
 test('ioredis finds its master through Sentinels, and another one when it dies', async () => {
-  const sentinels = nodes.ports.map((port) => ({ host: '127.0.0.1', port }));
+  const cluster = await three();
+  const sentinels = cluster.ports.map((port) => ({ host: '127.0.0.1', port }));
   const redis = new Redis({ sentinels, name: NAME, sentinelRetryStrategy: () => 50, maxRetriesPerRequest: null });
   redis.on('error', () => {});
   try {
     await redis.set('before', '1');
     const port = () => redis.client('INFO').then((line) => Number(/ laddr=\S+:(\d+)/.exec(String(line))?.[1]));
     const first = await port();
-    nodes.cluster.kill(nodes.ports.indexOf(first));
-    assert.ok(await eventually(20_000, async () => (await redis.get('before')) === '1'));
+    await cluster.node(cluster.ports.indexOf(first)).kill();
+    await cluster.settled();
+    assert.equal(await arrival('a new master', redis.get('before')), '1');
     assert.notEqual(await port(), first);
   } finally {
     redis.disconnect();

@@ -4,11 +4,11 @@ import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { gunzipSync, gzipSync } from 'node:zlib';
 import { scaledTest } from '../../../src/sim/effort.ts';
-import { CLIENTS } from './clients.ts';
+import { clientCases } from './clients.ts';
 import { onEveryServer } from './targets.ts';
 
 onEveryServer('binary values', (target) => {
-  for (const [name, connect] of CLIENTS) {
+  for (const [name, connect] of clientCases('node-redis')) {
     scaledTest(`over ${name}`, async () => {
       const client = await connect(target);
       try {

@@ -3,8 +3,12 @@
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { scaledTest } from '../../../src/sim/effort.ts';
-import { CLIENTS, type Client } from './clients.ts';
-import { onEveryServer, sleep } from './targets.ts';
+import { DEADLINE_MS, sleep } from '../../harness/waiting.ts';
+import { type Client, clientCases } from './clients.ts';
+import { onEveryServer } from './targets.ts';
+
+/** Values and locks outlive any test. */
+const TTL_MS = 3_600_000;
 
 interface Product {
   id: number;
@@ -24,18 +28,18 @@ class Cache {
 
   async product(id: number): Promise<Product> {
     const key = `product:${id}`;
-    for (let tries = 0; tries < 200; tries++) {
+    for (const deadline = Date.now() + DEADLINE_MS; Date.now() < deadline; ) {
       const cached = await this.client.get(key);
       if (cached !== null) return JSON.parse(cached) as Product;
       const token = randomUUID();
-      if (await this.client.set(`lock:${key}`, token, { onlyIfNew: true, milliseconds: 2000 })) {
+      if (await this.client.set(`lock:${key}`, token, { onlyIfNew: true, milliseconds: TTL_MS })) {
         try {
           // Another client may have loaded it between the miss and the lock.
           const meanwhile = await this.client.get(key);
           if (meanwhile !== null) return JSON.parse(meanwhile) as Product;
           this.loads++;
           const loaded = await this.source(id);
-          await this.client.set(key, JSON.stringify(loaded), { seconds: 60 });
+          await this.client.set(key, JSON.stringify(loaded), { seconds: TTL_MS / 1000 });
           return loaded;
         } finally {
           if ((await this.client.get(`lock:${key}`)) === token) await this.client.del(`lock:${key}`);
@@ -52,7 +56,7 @@ class Cache {
 }
 
 onEveryServer('cache-aside', (target) => {
-  for (const [name, connect] of CLIENTS) {
+  for (const [name, connect] of clientCases('node-redis')) {
     scaledTest(`over ${name}`, async () => {
       const clients = await Promise.all([connect(target), connect(target), connect(target)]);
       try {
@@ -69,7 +73,7 @@ onEveryServer('cache-aside', (target) => {
         assert.equal(all[0].name, 'Größe 7 😀');
         assert.equal(loads(), 1, 'one load, however many asked at once');
         const ttl = await clients[0].pttl('product:7');
-        assert.ok(ttl > 55_000 && ttl <= 60_000, `TTL is ${ttl}`);
+        assert.ok(ttl > TTL_MS - DEADLINE_MS && ttl <= TTL_MS, `TTL is ${ttl}`);
         assert.equal(await clients[1].get('lock:product:7'), null);
 
         price = 11;
@@ -79,8 +83,9 @@ onEveryServer('cache-aside', (target) => {
         assert.equal(loads(), 2);
 
         // The TTL frees a lock whose owner has died.
-        assert.equal(await clients[0].set('lock:product:9', 'dead', { onlyIfNew: true, milliseconds: 40 }), true);
-        assert.equal(await clients[1].set('lock:product:9', 'me', { onlyIfNew: true, milliseconds: 40 }), false);
+        assert.equal(await clients[0].set('lock:product:9', 'dead', { onlyIfNew: true, milliseconds: TTL_MS }), true);
+        assert.equal(await clients[1].set('lock:product:9', 'me', { onlyIfNew: true, milliseconds: TTL_MS }), false);
+        assert.equal(await clients[0].pexpire('lock:product:9', 40), true);
         assert.equal((await caches[2].product(9)).id, 9);
       } finally {
         await Promise.all(clients.map((client) => client.close()));

@@ -2,14 +2,13 @@
 
 import assert from 'node:assert/strict';
 import { afterEach } from 'node:test';
-import { createClient, createClientPool } from 'redis';
-import { scaled, scaledTest } from '../../../src/sim/effort.ts';
-import { onEveryServer, sleep } from './targets.ts';
+import { type BasicClientSideCache, createClient, createClientPool } from 'redis';
+import { longTest, scaled, scaledTest } from '../../../src/sim/effort.ts';
+import { eventually, sleep } from '../../harness/waiting.ts';
+import { onEveryServer } from './targets.ts';
 
-/** Time after which all caching clients have heard of a change, also on a busy machine, in ms. */
-const HEARD_MS = 300;
-const OWN_WRITES = scaled(40, 200);
-const ROUNDS = scaled(10, 30);
+const OWN_WRITES = scaled(16, 200);
+const ROUNDS = 30;
 
 onEveryServer('client-side caching', (target) => {
   const left: (() => void)[] = [];
@@ -33,6 +32,8 @@ onEveryServer('client-side caching', (target) => {
   scaledTest('a value is read once until it changes', async () => {
     const [reader, writer] = [await connect(true), await connect(false)];
     const stats = () => reader.clientSideCache!.stats();
+    const holds = (entries: number) =>
+      eventually(() => assert.equal((reader.clientSideCache as BasicClientSideCache).size(), entries));
     await writer.mSet({ a: '1', b: '1' });
     await writer.hSet('h', { f: '1' });
     const read = () => Promise.all([reader.get('a'), reader.get('b'), reader.hGet('h', 'f'), reader.get('none')]);
@@ -41,11 +42,11 @@ onEveryServer('client-side caching', (target) => {
     await writer.set('a', '2');
     await writer.hIncrBy('h', 'f', 1);
     await writer.set('none', 'some');
-    await sleep(HEARD_MS);
+    await holds(1);
     assert.deepEqual(await read(), ['2', '1', '2', 'some']);
     assert.equal(stats().hitCount, 37);
     await writer.flushAll();
-    await sleep(HEARD_MS);
+    await holds(0);
     assert.deepEqual(await read(), [null, null, null, null]);
   });
 
@@ -66,7 +67,7 @@ onEveryServer('client-side caching', (target) => {
     }
   });
 
-  scaledTest('many clients read while many write', async () => {
+  longTest('many clients read while many write', async () => {
     const readers = await Promise.all(Array.from({ length: 4 }, () => connect(true)));
     const writers = await Promise.all([0, 1].map((other) => connect(false, other)));
     let done = false;
@@ -80,8 +81,11 @@ onEveryServer('client-side caching', (target) => {
       await Promise.all(Array.from({ length: 20 }, (_, i) => writers[(i + round) % 2].set(`k${i}`, `${round}`)));
     done = true;
     await Promise.all(reading);
-    await sleep(HEARD_MS);
-    for (const reader of readers) for (let i = 0; i < 20; i++) assert.equal(await reader.get(`k${i}`), String(ROUNDS));
+    // A client that has missed an invalidation would keep its old value for ever.
+    await eventually(async () => {
+      for (const reader of readers)
+        for (let i = 0; i < 20; i++) assert.equal(await reader.get(`k${i}`), String(ROUNDS));
+    });
   });
 
   scaledTest('the connections of a pool share their cache', async () => {
@@ -96,7 +100,6 @@ onEveryServer('client-side caching', (target) => {
     await writer.set('shared', '1');
     assert.deepEqual([...new Set(await Promise.all(Array.from({ length: 30 }, () => pool.get('shared'))))], ['1']);
     await writer.set('shared', '2');
-    await sleep(HEARD_MS);
-    assert.equal(await pool.get('shared'), '2');
+    await eventually(async () => assert.equal(await pool.get('shared'), '2'));
   });
 });

@@ -4,6 +4,7 @@
 import { Redis as Redis6 } from 'ioredis';
 import { Redis as Redis5 } from 'ioredis5';
 import { createClient, RESP_TYPES } from 'redis';
+import { cases } from '../../../src/sim/effort.ts';
 import type { Target } from './targets.ts';
 
 export interface SetOptions {
@@ -116,3 +117,15 @@ export const CLIENTS: readonly [string, (target: Target) => Promise<Client>][] =
   ...IOREDIS.map(([name, Redis]): [string, (target: Target) => Promise<Client>] => [name, overIoredis(Redis)]),
   ['node-redis', overNodeRedis],
 ];
+
+/** The clients of a `scaledTest`: the named one in `npm test`, and all in `npm run test:long`, on its other servers. */
+export function clientCases(usual: 'ioredis 6' | 'ioredis 5' | 'node-redis'): (typeof CLIENTS)[number][] {
+  return [
+    ...new Set(
+      cases(
+        CLIENTS.filter(([name]) => name === usual),
+        CLIENTS,
+      ),
+    ),
+  ];
+}

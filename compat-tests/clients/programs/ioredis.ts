@@ -3,12 +3,17 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { afterEach } from 'node:test';
-import { scaledTest } from '../../../src/sim/effort.ts';
+import { cases, scaled, scaledTest } from '../../../src/sim/effort.ts';
+import { sleep } from '../../harness/waiting.ts';
 import { IOREDIS } from './clients.ts';
-import { onEveryServer, sleep } from './targets.ts';
+import { onEveryServer } from './targets.ts';
+
+const PIPELINED = scaled(50, 500);
+const BATCHED = scaled(30, 300);
+const SCANNED = scaled(250, 1000);
 
 onEveryServer('ioredis', (target) => {
-  for (const [name, Redis] of IOREDIS) {
+  for (const [name, Redis] of new Set(cases([IOREDIS[0]], IOREDIS))) {
     const open: InstanceType<typeof Redis>[] = [];
     const connect = (options: object = {}) => {
       const redis = new Redis({ host: target.host, port: target.port, ...options });
@@ -23,16 +28,16 @@ onEveryServer('ioredis', (target) => {
     scaledTest(`${name}: replies of a pipeline are in order, errors included`, async () => {
       const redis = connect();
       const pipeline = redis.pipeline();
-      for (let i = 0; i < 500; i++) pipeline.set(`key:${i}`, i).incr(`key:${i}`);
+      for (let i = 0; i < PIPELINED; i++) pipeline.set(`key:${i}`, i).incr(`key:${i}`);
       pipeline.set('text', 'abc').incr('text').get('text').get('missing');
       const results = (await pipeline.exec()) ?? [];
-      assert.equal(results.length, 1004);
-      for (let i = 0; i < 500; i++) {
+      assert.equal(results.length, 2 * PIPELINED + 4);
+      for (let i = 0; i < PIPELINED; i++) {
         assert.deepEqual(results[2 * i], [null, 'OK']);
         assert.deepEqual(results[2 * i + 1], [null, i + 1]);
       }
-      assert.match(String(results[1001][0]), /value is not an integer or out of range/);
-      assert.deepEqual(results.slice(1002), [
+      assert.match(String(results[2 * PIPELINED + 1][0]), /value is not an integer or out of range/);
+      assert.deepEqual(results.slice(2 * PIPELINED + 2), [
         [null, 'abc'],
         [null, null],
       ]);
@@ -41,8 +46,8 @@ onEveryServer('ioredis', (target) => {
 
     scaledTest(`${name}: automatic pipelining`, async () => {
       const redis = connect({ enableAutoPipelining: true });
-      await Promise.all(Array.from({ length: 300 }, (_, i) => redis.set(`auto:${i}`, `v${i}`)));
-      const values = await Promise.all(Array.from({ length: 300 }, (_, i) => redis.get(`auto:${i}`)));
+      await Promise.all(Array.from({ length: BATCHED }, (_, i) => redis.set(`auto:${i}`, `v${i}`)));
+      const values = await Promise.all(Array.from({ length: BATCHED }, (_, i) => redis.get(`auto:${i}`)));
       values.forEach((value, i) => {
         assert.equal(value, `v${i}`);
       });
@@ -51,12 +56,12 @@ onEveryServer('ioredis', (target) => {
 
     scaledTest(`${name}: scanStream sees every key`, async () => {
       const redis = connect();
-      await redis.mset(Object.fromEntries(Array.from({ length: 1000 }, (_, i) => [`item:${i}`, i])));
+      await redis.mset(Object.fromEntries(Array.from({ length: SCANNED }, (_, i) => [`item:${i}`, i])));
       await redis.mset({ 'else:1': 1, 'else:2': 2 });
       const seen = new Set<string>();
       const stream = redis.scanStream({ match: 'item:*', count: 100 });
       for await (const page of stream) for (const key of page as string[]) seen.add(key);
-      assert.equal(seen.size, 1000);
+      assert.equal(seen.size, SCANNED);
       await redis.quit();
     });
 
@@ -89,7 +94,7 @@ onEveryServer('ioredis', (target) => {
 
     scaledTest(`${name}: database, name and multiple arguments`, async () => {
       const redis = connect({ db: 5, connectionName: 'worker-1' });
-      await redis.set('k', 'v', 'EX', 100, 'NX');
+      await redis.set('k', 'v', 'EX', 1000, 'NX');
       assert.equal(await redis.client('GETNAME'), 'worker-1');
       const other = connect();
       assert.equal(await other.get('k'), null);

@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict';
 import { afterEach } from 'node:test';
 import { createClient } from 'redis';
-import { scaledTest } from '../../../src/sim/effort.ts';
+import { cases, longTest, scaledTest } from '../../../src/sim/effort.ts';
 import { onEveryServer } from './targets.ts';
 
 onEveryServer('node-redis', (target) => {
@@ -14,7 +14,7 @@ onEveryServer('node-redis', (target) => {
     for (const destroy of left.splice(0)) destroy();
   });
 
-  for (const protocol of [2, 3] as const) {
+  for (const protocol of new Set(cases<2 | 3>([3], [2, 3]))) {
     const connect = async () => {
       const client = createClient({ RESP: protocol, socket: { ...target, reconnectStrategy: 20 } });
       client.on('error', () => {});
@@ -25,10 +25,10 @@ onEveryServer('node-redis', (target) => {
 
     scaledTest(`RESP${protocol}: strings, counters, expiry`, async () => {
       const client = await connect();
-      assert.equal(await client.set('k', 'v', { expiration: { type: 'EX', value: 100 } }), 'OK');
+      assert.equal(await client.set('k', 'v', { expiration: { type: 'EX', value: 1000 } }), 'OK');
       assert.equal(await client.set('k', 'w', { condition: 'NX' }), null);
       assert.equal(await client.set('k', 'w', { condition: 'XX', GET: true, expiration: 'KEEPTTL' }), 'v');
-      assert.ok((await client.ttl('k')) > 90);
+      assert.ok((await client.ttl('k')) > 900);
       assert.equal(await client.getEx('k', { type: 'PERSIST' }), 'w');
       assert.equal(await client.ttl('k'), -1);
       assert.equal(await client.incrBy('n', 41), 41);
@@ -41,7 +41,7 @@ onEveryServer('node-redis', (target) => {
       await client.close();
     });
 
-    scaledTest(`RESP${protocol}: a thousand commands at once`, async () => {
+    longTest(`RESP${protocol}: a thousand commands at once`, async () => {
       const client = await connect();
       await Promise.all(Array.from({ length: 1000 }, (_, i) => client.set(`key:${i}`, String(i))));
       const values = await Promise.all(Array.from({ length: 1000 }, (_, i) => client.get(`key:${i}`)));

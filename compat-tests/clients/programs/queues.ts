@@ -5,11 +5,11 @@ import assert from 'node:assert/strict';
 import type { TestContext } from 'node:test';
 import BeeQueue from 'bee-queue';
 import { FlowProducer, type Job, Queue, QueueEvents, Worker } from 'bullmq';
-import { scaledTest } from '../../../src/sim/effort.ts';
-import { until } from '../../../src/sim/world/until.ts';
+import { longTest, scaled, scaledTest } from '../../../src/sim/effort.ts';
+import { eventually } from '../../harness/waiting.ts';
 import { onEveryServer, type Target } from './targets.ts';
 
-const JOBS = 60;
+const JOBS = scaled(12, 60);
 
 /** Closes what a test has opened, even if it fails: an open queue would keep the process running. */
 function closing<Q extends { close(): Promise<unknown> }>(t: TestContext, queue: Q): Q {
@@ -35,8 +35,8 @@ onEveryServer('queues', (target: Target) => {
     };
     for (const i of [0, 1, 2]) closing(t, new Worker('mail', work, { connection: at(i), concurrency: 4 }));
     await queue.addBulk(Array.from({ length: JOBS }, (_, n) => ({ name: `job ${n}`, data: { n } })));
-    await until('all jobs are done', () => done.length >= JOBS);
-    await until('all are counted', async () => (await queue.getCompletedCount()) === JOBS);
+    await eventually(() => assert.ok(done.length >= JOBS, `${done.length} jobs are done`));
+    await eventually(async () => assert.equal(await queue.getCompletedCount(), JOBS));
     assert.deepEqual(done.sort(), Array.from({ length: JOBS }, (_, n) => `job ${n}`).sort());
     const [some] = await queue.getCompleted(0, 0);
     assert.equal(some.returnvalue, some.data.n * 2);
@@ -45,7 +45,7 @@ onEveryServer('queues', (target: Target) => {
 
   scaledTest('BullMQ: delays, priorities, retries and events', async (t) => {
     const queue = closing(t, new Queue('later', { connection: at(0) }));
-    const events = closing(t, new QueueEvents('later', { connection: at(1) }));
+    const events = closing(t, new QueueEvents('later', { connection: at(1), lastEventId: '0-0' }));
     await events.waitUntilReady();
     const heard: string[] = [];
     events.on('completed', ({ jobId }) => heard.push(jobId));
@@ -71,14 +71,14 @@ onEveryServer('queues', (target: Target) => {
         { connection: at(2) },
       ),
     );
-    await until('all four are done', () => done.length === 4);
+    await eventually(() => assert.equal(done.length, 4));
     assert.ok(done.indexOf('high') < done.indexOf('low'), done.join());
     assert.ok(delayedFor >= 395, `after ${delayedFor} ms`);
     assert.equal(tried.get('flaky'), 3);
-    await until('their events are heard', () => heard.length === 4);
+    await eventually(() => assert.equal(heard.length, 4));
   });
 
-  scaledTest(
+  longTest(
     'BullMQ: a flow waits for its children, a schedule repeats, and another worker takes over a stalled job',
     async (t) => {
       const flow = closing(t, new FlowProducer({ connection: at(0) }));
@@ -100,7 +100,7 @@ onEveryServer('queues', (target: Target) => {
           { connection: at(2) },
         ),
       );
-      await until('the parent is done', () => order.includes('parent'));
+      await eventually(() => assert.ok(order.includes('parent'), 'the parent is not done'));
       assert.equal(order.length, 4);
       assert.equal(order.at(-1), 'parent');
 
@@ -108,45 +108,41 @@ onEveryServer('queues', (target: Target) => {
       let ticks = 0;
       await queue.upsertJobScheduler('every', { every: 100 }, { name: 'tick' });
       closing(t, new Worker('ticks', async () => void ticks++, { connection: at(1) }));
-      await until('it has ticked', () => ticks >= 3);
+      await eventually(() => assert.ok(ticks >= 3, `${ticks} ticks`));
       await queue.removeJobScheduler('every');
 
       const slow = closing(t, new Queue('slow', { connection: at(0) }));
       await slow.add('stalls', {});
-      const options = { lockDuration: 300, stalledInterval: 300 };
       let begun = false;
       const first = new Worker('slow', () => new Promise(() => (begun = true)), {
         connection: at(1),
-        ...options,
+        lockDuration: 300,
+        skipStalledCheck: true,
         skipLockRenewal: true,
       });
       t.after(() => first.close(true));
-      await until('the first has it', () => begun);
+      await eventually(() => assert.ok(begun, 'the first worker has not got the job'));
       await first.close(true);
       let saved = false;
-      closing(t, new Worker('slow', async () => void (saved = true), { connection: at(2), ...options }));
-      await until('the second does it', () => saved);
+      closing(t, new Worker('slow', async () => void (saved = true), { connection: at(2), stalledInterval: 300 }));
+      await eventually(() => assert.ok(saved, 'the second worker has not got the job'));
     },
   );
 
-  scaledTest('bee-queue: jobs with replies, over several workers', async (t) => {
+  longTest('bee-queue: jobs with replies, over several workers', async (t) => {
     const settings = (i: number) => ({ redis: { host: at(i).host, port: at(i).port }, activateDelayedJobs: true });
     const producer = closing(t, new BeeQueue('sums', { ...settings(0), isWorker: false }));
     const workers = [0, 1].map((i) => closing(t, new BeeQueue('sums', settings(i))));
-    // a producer misses events that come before it listens, or before it knows that its job is saved
+    // A producer misses the events that come before it listens, or before it knows that its job is saved.
     await producer.ready();
-    for (const worker of workers)
-      worker.process(3, async (job: { data: { x: number } }) => {
-        await new Promise((resolve) => setTimeout(resolve, 20));
-        return job.data.x + 1;
-      });
     const results: number[] = [];
     for (let x = 0; x < 20; x++) {
       const job = producer.createJob({ x });
       job.on('succeeded', (result: number) => results.push(result));
       await job.save();
     }
-    await until('all replies are there', () => results.length === 20);
+    for (const worker of workers) worker.process(3, async (job: { data: { x: number } }) => job.data.x + 1);
+    await eventually(() => assert.equal(results.length, 20));
     assert.deepEqual(
       results.sort((a, b) => a - b),
       Array.from({ length: 20 }, (_, x) => x + 1),

@@ -2,8 +2,9 @@
 
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
-import { scaled, scaledTest } from '../../../src/sim/effort.ts';
-import { hasTool } from '../../harness/servers.ts';
+import { longTest, scaled, scaledTest } from '../../../src/sim/effort.ts';
+import { needs } from '../../harness/programs.ts';
+import { DEADLINE_MS } from '../../harness/waiting.ts';
 import { onEveryServer, type Target } from './targets.ts';
 
 interface Outcome {
@@ -16,7 +17,7 @@ function run(tool: string, target: Target, args: string[], input = ''): Promise<
   return new Promise((resolve, reject) => {
     const child = spawn(tool, ['-h', target.host, '-p', String(target.port), ...args]);
     const outcome: Outcome = { code: null, stdout: '', stderr: '' };
-    const killer = setTimeout(() => child.kill('SIGKILL'), 30_000);
+    const killer = setTimeout(() => child.kill('SIGKILL'), DEADLINE_MS);
     child.stdout.on('data', (chunk: Buffer) => {
       outcome.stdout += chunk.toString();
     });
@@ -33,10 +34,11 @@ function run(tool: string, target: Target, args: string[], input = ''): Promise<
   });
 }
 
-const REQUESTS = String(scaled(800, 5000));
+const REQUESTS = String(scaled(160, 5000));
+const INSERTED = scaled(500, 5000);
 
-const noCli = !hasTool('redis-cli') && 'no redis-cli installed';
-const noBenchmark = !hasTool('redis-benchmark') && 'no redis-benchmark installed';
+const noCli = needs('redis-cli');
+const noBenchmark = needs('redis-benchmark');
 
 onEveryServer('redis-cli', (target) => {
   const cli = (args: string[], input?: string) => run('redis-cli', target, args, input);
@@ -79,20 +81,20 @@ onEveryServer('redis-cli', (target) => {
 
   scaledTest('mass insertion', { skip: noCli }, async () => {
     let commands = '';
-    for (let i = 0; i < 5000; i++) {
+    for (let i = 0; i < INSERTED; i++) {
       const key = `mass:${i}`;
       commands += `*3\r\n$3\r\nSET\r\n$${key.length}\r\n${key}\r\n$5\r\nvalue\r\n`;
     }
     const outcome = await cli(['--pipe'], commands);
     assert.equal(outcome.code, 0, outcome.stderr);
-    assert.match(outcome.stdout, /errors: 0, replies: 5000/);
-    await says(['DBSIZE'], '5000\n');
-    await says(['GET', 'mass:4999'], 'value\n');
+    assert.match(outcome.stdout, new RegExp(`errors: 0, replies: ${INSERTED}\\b`));
+    await says(['DBSIZE'], `${INSERTED}\n`);
+    await says(['GET', `mass:${INSERTED - 1}`], 'value\n');
     const inline = await cli(['--pipe'], 'SET inline:1 a\r\nSET inline:2 b\r\nINCR inline:1\r\n');
     assert.match(inline.stdout + inline.stderr, /errors: 1, replies: 3/);
   });
 
-  scaledTest('--scan and --bigkeys', { skip: noCli }, async () => {
+  longTest('--scan and --bigkeys', { skip: noCli }, async () => {
     const keys = Array.from({ length: 300 }, (_, i) => `scan:${i}`);
     await says(['MSET', ...keys.flatMap((key, i) => [key, 'x'.repeat(i)])], 'OK\n');
     await says(['SET', 'other', 'v'], 'OK\n');
@@ -108,7 +110,7 @@ onEveryServer('redis-cli', (target) => {
   });
 
   scaledTest('redis-benchmark', { skip: noBenchmark }, async () => {
-    const args = ['-t', 'set,get,incr,mset', '-P', '16', '-n', REQUESTS, '-q'];
+    const args = ['-t', 'set,get,incr,mset', '-P', '16', '-c', String(scaled(2, 50)), '-n', REQUESTS, '-q'];
     const outcome = await run('redis-benchmark', target, args);
     assert.equal(outcome.code, 0, outcome.stderr);
     assert.doesNotMatch(outcome.stdout + outcome.stderr, /error|warning/i);
@@ -117,7 +119,7 @@ onEveryServer('redis-cli', (target) => {
     }
   });
 
-  scaledTest('redis-benchmark in RESP3, with random keys', { skip: noBenchmark }, async () => {
+  longTest('redis-benchmark in RESP3, with random keys', { skip: noBenchmark }, async () => {
     const outcome = await run('redis-benchmark', target, [
       '-3',
       '-t',

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { createClient as createLatest } from 'redis';
 import { type RedisConnection, Repository, Schema, type Search } from 'redis-om';
 import { createClient } from 'redis4';
-import { scaledTest } from '../../../src/sim/effort.ts';
+import { cases, scaledTest } from '../../../src/sim/effort.ts';
 import { onEveryShape, urlOf } from './targets.ts';
 
 const FIELDS = {
@@ -42,7 +42,7 @@ onEveryShape('search with node-redis', (target) => {
 });
 
 onEveryShape('Redis OM', (target) => {
-  for (const dataStructure of ['JSON', 'HASH'] as const)
+  for (const dataStructure of new Set(cases<'JSON' | 'HASH'>(['JSON'], ['JSON', 'HASH'])))
     scaledTest(`saves and finds objects as ${dataStructure}`, async (t) => {
       const open = async (url: string) => {
         const client = await createClient({ url }).connect();

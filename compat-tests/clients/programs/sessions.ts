@@ -7,7 +7,8 @@ import { RedisStore } from 'connect-redis';
 import express from 'express';
 import session from 'express-session';
 import { createClient } from 'redis';
-import { scaledTest } from '../../../src/sim/effort.ts';
+import { longTest, scaledTest } from '../../../src/sim/effort.ts';
+import { DEADLINE_MS, sleep } from '../../harness/waiting.ts';
 import { onEveryServer, type Target } from './targets.ts';
 
 const COOKIE_MS = 600_000;
@@ -110,11 +111,11 @@ onEveryServer('sessions', (target) => {
       await browser.send('POST', '/login', { user: 'grace' });
       const [key] = await app.client.keys('sess:*');
       const fresh = await app.client.pTTL(key);
-      assert.ok(fresh > COOKIE_MS - 5000 && fresh <= COOKIE_MS, `TTL is ${fresh}`);
-      await app.client.expire(key, 30);
+      assert.ok(fresh > COOKIE_MS - DEADLINE_MS && fresh <= COOKIE_MS, `TTL is ${fresh}`);
+      await app.client.expire(key, COOKIE_MS / 2000);
       assert.deepEqual((await browser.send('GET', '/peek')).body, { user: 'grace' });
       const touched = await app.client.pTTL(key);
-      assert.ok(touched > COOKIE_MS - 5000, `TTL is ${touched}`);
+      assert.ok(touched > COOKIE_MS - DEADLINE_MS, `TTL is ${touched}`);
     }),
   );
 
@@ -124,12 +125,12 @@ onEveryServer('sessions', (target) => {
       await browser.send('POST', '/login', { user: 'alan' });
       const [key] = await app.client.keys('sess:*');
       await app.client.pExpire(key, 1);
-      await new Promise((resolve) => setTimeout(resolve, 20));
+      await sleep(20);
       assert.deepEqual((await browser.send('GET', '/peek')).body, { user: null });
     }),
   );
 
-  scaledTest('many browsers at once, over two application servers', () =>
+  longTest('many browsers at once, over two application servers', () =>
     withApp((one) =>
       withApp(async (two) => {
         const visitors = Array.from({ length: 8 }, (_, i) => ({ name: `user-${i}`, browser: new Browser(one.url) }));

@@ -9,13 +9,14 @@ import { Redis } from 'ioredis';
 import { Server } from 'socket.io';
 import { io, type Socket } from 'socket.io-client';
 import { scaledTest } from '../../../src/sim/effort.ts';
+import { arrival, DEADLINE_MS } from '../../harness/waiting.ts';
 import { onEveryServer, type Target } from './targets.ts';
 
 /** A server with a browser that is connected to it. */
 async function site(address: { host: string; port: number }, room: string) {
   const clients = [new Redis(address), new Redis(address)];
   const http = createServer();
-  const server = new Server(http, { adapter: createAdapter(clients[0], clients[1], { requestsTimeout: 5000 }) });
+  const server = new Server(http, { adapter: createAdapter(clients[0], clients[1], { requestsTimeout: DEADLINE_MS }) });
   // the adapter does not wait for its subscriptions, so this does
   await clients[1].ping();
   server.on('connection', (socket) => {
@@ -38,7 +39,7 @@ async function site(address: { host: string; port: number }, room: string) {
 }
 
 const heard = (browser: Socket, event: string) =>
-  new Promise<unknown>((resolve) => browser.once(event, (value: unknown) => resolve(value)));
+  arrival(`the event ${event}`, new Promise<unknown>((resolve) => browser.once(event, resolve)));
 
 onEveryServer('socket.io', (target: Target) => {
   scaledTest('two servers reach all browsers, a room, and each other', async () => {

@@ -1,12 +1,13 @@
-// Runs the tests of a program against three nodes within this process. `npm run test:long` runs them against one and
-// three processes of Gramme, and against a real Redis, which shows that the program itself is right.
-
-import { after, before, beforeEach, describe } from 'node:test';
-import { start, startCluster } from '../../../src/index.ts';
+/**
+ * The servers on which the programs run. `npm test` uses embedded nodes. `npm run test:long` uses one and three
+ * processes of Gramme, and a real Redis, which shows that the programs themselves are right.
+ */
+import { beforeEach, describe } from 'node:test';
 import { cases } from '../../../src/sim/effort.ts';
-import { emptied } from '../../harness/sequences/play.ts';
-import { hasRedisServer, type RunningServer, startGramme, startRedis } from '../../harness/servers.ts';
-import { TestCluster } from '../../nemesis/cluster.ts';
+import type { TestNode } from '../../harness/node.ts';
+import { noRedis } from '../../harness/releases.ts';
+import { type Scope, shared } from '../../harness/scope.ts';
+import { AS_REDIS_8, startNode, startNodes, startRedis } from '../../harness/start.ts';
 
 export interface Target {
   host: string;
@@ -15,68 +16,55 @@ export interface Target {
   others: readonly { host: string; port: number }[];
 }
 
-type Started = RunningServer & Partial<Target>;
-
-/** A cluster that is used like one server. */
-function asServer(nodes: readonly { port: number }[], stop: () => Promise<void>): Started {
-  const [first, ...others] = nodes.map(({ port }) => ({ host: '127.0.0.1', port }));
-  return { ...first, name: 'a cluster', others, stop };
-}
-
-const STARTS: Record<string, () => Promise<Started>> = {
-  'three embedded nodes': () => startCluster(3).then((cluster) => asServer(cluster.nodes, () => cluster.stop())),
-  'five embedded nodes': () => startCluster(5).then((cluster) => asServer(cluster.nodes, () => cluster.stop())),
-  'one embedded node': () => start().then((server) => asServer([server, server], () => server.stop())),
-  'one of two sites': () =>
-    startCluster({ nodes: 3, sites: 2 }).then((all) => asServer(all.nodes.slice(0, 3), () => all.stop())),
-  'gramme-server': startGramme,
-  'three nodes': () => TestCluster.start(3).then((cluster) => asServer(cluster.members, () => cluster.end())),
-  'redis-server': startRedis,
+/** Each function starts a server or a cluster, and resolves with the nodes that programs may use. */
+const STARTS: Record<string, (scope: Scope) => Promise<TestNode[]>> = {
+  'one embedded node': async (scope) => [await startNode(scope)],
+  'three embedded nodes': async (scope) => (await startNodes(scope, { count: 3 })).nodes,
+  'five embedded nodes': async (scope) => (await startNodes(scope, { count: 5 })).nodes,
+  'one of two sites': async (scope) => (await startNodes(scope, { count: 3, sites: ['a', 'b'] })).site('a'),
+  'gramme-server': async (scope) => [
+    await startNode(scope, { mode: 'process', directives: { ...AS_REDIS_8, 'cluster-partitions': 32 } }),
+  ],
+  'three nodes': async (scope) => (await startNodes(scope, { count: 3, mode: 'process' })).nodes,
+  'redis-server': async (scope) => [await startRedis(scope, { directives: { hz: 100 } })],
 };
 
-/** PROGRAMS_ON=redis-server runs the programs only on that server, to check the programs themselves. */
+/** `PROGRAMS_ON=redis-server` runs the programs only on that server, to check the programs themselves. */
 const ONLY = process.env['PROGRAMS_ON'];
-const SERVERS = ONLY ? [ONLY] : cases(['three embedded nodes'], ['gramme-server', 'three nodes', 'redis-server']);
 
-/** The servers that run, by name. Programs of the same process use them one after the other. */
-const running = new Map<string, Promise<Started>>();
-after(async () => {
-  for (const server of running.values()) await (await server).stop();
-});
+type Body = (target: Target) => void;
+const programs: { name: string; servers: string[]; body: Body }[] = [];
 
 /**
- * Defines the tests for each server. `body` gets an object whose address is set before the first test runs.
+ * Registers a program for each server. `body` defines its tests, and gets an address that is set before each test.
  * @param more further servers for `npm run test:long`
  */
-export function onEveryServer(program: string, body: (target: Target) => void, more: string[] = []): void {
-  onServers([...SERVERS, ...cases([], more)], program, body);
+export function onEveryServer(name: string, body: Body, more: string[] = []): void {
+  const servers = cases(['three embedded nodes'], ['gramme-server', 'three nodes', 'redis-server', ...more]);
+  programs.push({ name, servers, body });
 }
 
-/** The same for a program that needs JSON or search, which the Redis of the tests lacks. */
-export function onEveryShape(program: string, body: (target: Target) => void): void {
-  onServers(cases(['one embedded node'], ['three nodes', 'five embedded nodes', 'one of two sites']), program, body);
+/** Registers a program that needs JSON or search, which the Redis of the tests lacks. */
+export function onEveryShape(name: string, body: Body): void {
+  const servers = cases(['one embedded node'], ['three nodes', 'five embedded nodes', 'one of two sites']);
+  programs.push({ name, servers, body });
 }
 
 export const urlOf = ({ host, port }: Target['others'][number]) => `redis://${host}:${port}`;
 
-function onServers(names: string[], program: string, body: (target: Target) => void): void {
-  for (const name of ONLY ? [ONLY] : names) {
-    const skip = name === 'redis-server' && !hasRedisServer() && 'no redis-server installed';
-    describe(`${program} on ${name}`, { skip, timeout: 120_000 }, () => {
-      const target: Target = { host: '127.0.0.1', port: 0, others: [] };
-      before(async () => {
-        const starting = running.get(name) ?? STARTS[name]();
-        running.set(name, starting);
-        const { port, others } = await starting;
-        target.port = port;
-        target.others = others ?? [{ host: target.host, port }];
+/** Defines the tests of all registered programs, one server after the other, so that only one runs at a time. */
+export function definePrograms(): void {
+  for (const server of ONLY ? [ONLY] : new Set(programs.flatMap(({ servers }) => servers)))
+    describe(server, { skip: server === 'redis-server' && noRedis }, () => {
+      const started = shared(STARTS[server]);
+      const target: Target = { host: '', port: 0, others: [] };
+      beforeEach(async () => {
+        const nodes = await started();
+        const [first, ...others] = nodes.map(({ host, port }) => ({ host, port }));
+        Object.assign(target, first, { others: others.length > 0 ? others : [first] });
+        await nodes[0].call('FLUSHALL');
       });
-      beforeEach(() => emptied(target));
-      body(target);
+      for (const { name, servers, body } of programs)
+        if (ONLY || servers.includes(server)) describe(name, () => body(target));
     });
-  }
-}
-
-export function sleep(ms: number): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, ms));
 }

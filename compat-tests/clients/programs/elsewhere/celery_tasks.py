@@ -30,7 +30,7 @@ def flaky(self):
 
 def main():
     def get(result):
-        return result.get(timeout=30)
+        return result.get(timeout=60)
 
     results = [add.delay(i, i) for i in range(50)]
     print(

@@ -27,5 +27,5 @@ while ($page = $redis->hScan('fields', $cursor, '*', 100)) {
     $found += $page;
 }
 $redis->setOption(Redis::OPT_SERIALIZER, Redis::SERIALIZER_PHP);
-$redis->set('basket', ['apple' => 2], ['nx', 'ex' => 10]);
+$redis->set('basket', ['apple' => 2], ['nx', 'ex' => 1000]);
 echo json_encode(['visits' => $_SESSION['visits'], 'fields' => count($found), 'basket' => $redis->get('basket')]), "\n";

@@ -29,7 +29,7 @@ if __FILE__ == $PROGRAM_NAME
   require 'sidekiq/api'
   50.times { |i| Add.perform_async(i) }
   Fail.perform_async
-  ended = Time.now + 30
+  ended = Time.now + 60
   sum = -> { Sidekiq.redis { |redis| redis.get('sum') }.to_i }
   sleep 0.1 until (sum.call == 1225 && Sidekiq::RetrySet.new.size == 1) || Time.now > ended
   puts({ sum: sum.call, retries: Sidekiq::RetrySet.new.size, waiting: Sidekiq::Queue.new.size }.to_json)
