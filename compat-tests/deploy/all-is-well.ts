@@ -1,8 +1,7 @@
 /** When a cluster of containers has come to rest, by the word of the operator's tool. */
 import assert from 'node:assert/strict';
-import { CLIENT_PORT, type Container } from './container.ts';
+import { CLIENT_PORT, type Container, whileRunning } from './container.ts';
 import { withClient } from './load.ts';
-import { eventually } from './waiting.ts';
 
 interface NodeStatus {
   address: string;
@@ -19,10 +18,10 @@ async function assertCalm({ address, spec }: Container, size: number): Promise<v
 
 /** Waits until `gramme status` says that all is well, and that the members are these and no others. */
 export function allIsWell(containers: Container[]): Promise<void> {
-  return eventually(async () => {
+  return whileRunning(containers, async () => {
     for (const container of containers) await assertCalm(container, containers.length);
     const nodes: NodeStatus[] = JSON.parse(await containers[0].succeeds('gramme', 'status', '--check', '--json')).nodes;
     const members = nodes.filter((node) => node.member).map((node) => node.address.split(':')[0]);
     assert.deepEqual(members.sort(), containers.map((container) => container.address).sort());
-  }, containers);
+  });
 }

@@ -4,13 +4,14 @@
 import assert from 'node:assert/strict';
 import * as fs from 'node:fs';
 import { cases, longTest, scaledTest } from '../../src/sim/effort.ts';
+import { needs } from '../harness/programs.ts';
 import { allIsWell } from './all-is-well.ts';
 import { ComposeProject } from './compose.ts';
-import { CLIENT_PORT, Container, FEWER_PARTITIONS, newVolume } from './container.ts';
+import { CLIENT_PORT, Container, newVolume } from './container.ts';
 import { buildImage, type Image } from './image.ts';
 import { assertHas, Load, ownCopy, withClient } from './load.ts';
 import { machine, skip } from './machine.ts';
-import { ALL_STEPS, type Story, stepsOf } from './steps.ts';
+import { ALL_STEPS, stepsOf } from './steps.ts';
 
 longTest('the image alone becomes healthy, and keeps its data in its volume', { skip }, async (t) => {
   const { image, network } = machine();
@@ -65,7 +66,7 @@ const userOfServer = async (container: Container) =>
 
 scaledTest(
   'only the image changes: the volume and the commands of a Redis',
-  { skip: skip || !fs.existsSync(REDIS) },
+  { skip: skip || needs(REDIS, fs.existsSync(REDIS)) },
   async () => {
     const image = buildImage('drop-in');
     const { entrypoint, user } = image;
@@ -106,13 +107,14 @@ longTest('a directory that Docker has made for root goes to user 1000', { skip }
   );
 });
 
-scaledTest('the default image is user 1000 and keeps its data in /data, whatever the command', { skip }, async () => {
+longTest('the default image is user 1000 and keeps its data in /data, whatever the command', { skip }, async () => {
   const { image } = machine();
   const { entrypoint, user } = image;
-  const commands = cases(
-    [[...entrypoint, '--include', 'conf/container.conf']],
-    [[...entrypoint, 'sh', '-c', 'exec redis-server --dir ./ "$@"', 'sh'], ['redis-server']],
-  );
+  const commands = [
+    [...entrypoint, '--include', 'conf/container.conf'],
+    [...entrypoint, 'sh', '-c', 'exec redis-server --dir ./ "$@"', 'sh'],
+    ['redis-server'],
+  ];
   for (const command of commands)
     await inContainer(
       image,
@@ -126,42 +128,36 @@ scaledTest('the default image is user 1000 and keeps its data in /data, whatever
     );
 });
 
-const STORIES = cases<Story>(
-  [{ name: 'containers take writes', directives: FEWER_PARTITIONS, steps: 1 }],
-  [{ name: 'containers of the file as it is lose nothing', directives: [], steps: ALL_STEPS }],
-);
+longTest('containers of the file as it is lose nothing', { skip }, async (t) => {
+  const { image, network } = machine();
+  const project = new ComposeProject(image, network);
+  const load = new Load(() => project.endpoints());
+  t.after(() => Promise.all([load.stop(), project.killAll()]));
+  const step = stepsOf(t, ALL_STEPS);
+  const nothingIsLost = async () => {
+    assert.equal(project.containers.length, 3);
+    await allIsWell(project.containers);
+    await load.check();
+  };
 
-for (const { name, directives, steps } of STORIES)
-  scaledTest(name, { skip }, async (t) => {
-    const { image, network } = machine();
-    const project = new ComposeProject(image, network, directives);
-    const load = new Load(() => project.endpoints());
-    t.after(() => Promise.all([load.stop(), project.killAll()]));
-    const step = stepsOf(t, steps, () => project.containers);
-    const nothingIsLost = async () => {
-      assert.equal(project.containers.length, 3);
-      await allIsWell(project.containers);
-      await load.check();
-    };
-
-    await step('three services become a cluster', async () => {
-      await project.up();
-      await nothingIsLost();
-    });
-
-    await step("after down and up they have each other's addresses", async () => {
-      network.reusesAddresses = true;
-      await project.down();
-      await project.up();
-      await nothingIsLost();
-    });
-
-    await step('a service with a new volume is healthy when it has its data again', async () => {
-      const before = await load.acknowledged();
-      await project.down(['gramme-1']);
-      project.removeVolume('data-1');
-      await project.up();
-      await assertHas(project.endpointOf('gramme-1'), before, ownCopy);
-      await nothingIsLost();
-    });
+  await step('three services become a cluster', async () => {
+    await project.up();
+    await nothingIsLost();
   });
+
+  await step("after down and up they have each other's addresses", async () => {
+    network.reusesAddresses = true;
+    await project.down();
+    await project.up();
+    await nothingIsLost();
+  });
+
+  await step('a service with a new volume is healthy when it has its data again', async () => {
+    const before = await load.acknowledged();
+    await project.down(['gramme-1']);
+    project.removeVolume('data-1');
+    await project.up();
+    await assertHas(project.endpointOf('gramme-1'), before, ownCopy);
+    await nothingIsLost();
+  });
+});

@@ -47,8 +47,6 @@ export class ComposeProject {
   constructor(
     private readonly image: Image,
     private readonly network: Network,
-    /** Beside those of the file. */
-    private readonly directives: readonly string[],
   ) {
     network.zones.push((name) =>
       [...this.running]
@@ -120,7 +118,7 @@ export class ComposeProject {
       hostname,
       ownNames: [hostname],
       resolver: ['options ndots:0'],
-      command: [...service.entrypoint, ...service.command, ...this.directives],
+      command: [...service.entrypoint, ...service.command],
       env: service.environment,
       user: this.image.user,
       isReadOnly: service.read_only === true,

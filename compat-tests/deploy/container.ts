@@ -11,14 +11,18 @@ import { connect } from 'node:net';
 import * as path from 'node:path';
 import type { Readable } from 'node:stream';
 import { text } from 'node:stream/consumers';
+import { showOnFailure } from '../harness/logs.ts';
+import { DEADLINE_MS, eventually, GiveUp } from '../harness/waiting.ts';
 import type { Image } from './image.ts';
 import { scratchDirectory } from './isolation.ts';
 import { GATEWAY, type Link } from './network.ts';
-import { eventually } from './waiting.ts';
 
 export const CLIENT_PORT = 6379;
 /** Moving a thousand partitions takes its time even when they are empty. */
 export const FEWER_PARTITIONS = ['--cluster-partitions', '32'];
+
+/** Containers that start together may have to move a thousand partitions, so they get more time than other waits. */
+const CONTAINERS_MS = 2 * DEADLINE_MS;
 
 export interface ContainerSpec {
   hostname: string;
@@ -77,11 +81,14 @@ function entry(image: Image, spec: ContainerSpec, address: string): string {
 
 export class Container {
   readonly address: string;
+  /** What failures call it. */
+  readonly name: string;
   /** All that it has printed. */
   log = '';
   isRunning = true;
   isStopping = false;
   private readonly env: Record<string, string>;
+  private readonly hideLog = showOnFailure(this);
   private readonly child: ChildProcess;
   private readonly pid: Promise<string>;
   private readonly ended: Promise<number | null>;
@@ -92,6 +99,7 @@ export class Container {
     readonly spec: ContainerSpec,
   ) {
     this.address = link.address;
+    this.name = `${spec.ownNames[0]} at ${link.address}`;
     this.env = { ...image.env, ...spec.env };
     const namespaces = [`--net=${link.namespace}`, 'unshare', '--mount', '--uts', '--pid', '--kill-child'];
     const shell = ['sh', '-ec', entry(image, spec, link.address), 'sh', ...spec.command];
@@ -128,11 +136,11 @@ export class Container {
 
   /** Repeats a health check until it succeeds. Each costs a start of the tool, so it begins when the port is open. */
   async becomesHealthy(check: string[]): Promise<void> {
-    await eventually(() => {
+    await whileRunning([this], async () => {
       const socket = connect(CLIENT_PORT, this.address);
-      return once(socket, 'connect').finally(() => socket.destroy());
-    }, [this]);
-    await eventually(() => this.succeeds(...check), [this]);
+      await once(socket, 'connect').finally(() => socket.destroy());
+    });
+    await whileRunning([this], () => this.succeeds(...check));
   }
 
   /** Ends it, and takes its address away. Resolves with its exit code. */
@@ -141,6 +149,15 @@ export class Container {
     if (this.isRunning) process.kill(Number(await this.pid), signal);
     const code = await this.ended;
     this.link.remove();
+    this.hideLog();
     return code;
   }
+}
+
+/** Waits like `eventually`, but fails at once if one of these containers ends. */
+export async function whileRunning(containers: readonly Container[], check: () => unknown): Promise<void> {
+  await eventually(() => {
+    for (const { isRunning, name } of containers) if (!isRunning) throw new GiveUp(`${name} has ended`);
+    return check();
+  }, CONTAINERS_MS);
 }

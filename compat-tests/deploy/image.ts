@@ -2,12 +2,14 @@
  * An image that the Dockerfile describes, as a directory. The machine's own system and Node.js stand in
  * for the base image, and the checkout's `dist` and `node_modules` for what the first stage builds.
  */
+
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
+import { ROOT } from '../harness/project.ts';
 import { scratchDirectory } from './isolation.ts';
-import { ROOT, read } from './project.ts';
+import { read } from './project.ts';
 
 export interface Image {
   root: string;

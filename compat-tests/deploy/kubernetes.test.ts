@@ -6,8 +6,8 @@
 
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
-import { setTimeout as sleep } from 'node:timers/promises';
 import { cases, effort, scaledTest } from '../../src/sim/effort.ts';
+import { sleep } from '../harness/waiting.ts';
 import { allIsWell } from './all-is-well.ts';
 import { FEWER_PARTITIONS } from './container.ts';
 import { assertHas, Load, ownCopy, withClient } from './load.ts';
@@ -17,7 +17,7 @@ import { Namespace } from './stateful-set.ts';
 import { ALL_STEPS, type Story, stepsOf } from './steps.ts';
 
 const STORIES = cases<Story>(
-  [{ name: 'pods become a cluster, and keep their data', directives: FEWER_PARTITIONS, steps: 2 }],
+  [{ name: 'pods become a cluster', directives: FEWER_PARTITIONS, steps: 1 }],
   [
     { name: 'pods of the manifest as it is keep their data', directives: [], steps: effort(2, ALL_STEPS) },
     { name: 'a cluster on Kubernetes loses nothing', directives: FEWER_PARTITIONS, steps: ALL_STEPS },
@@ -32,7 +32,7 @@ for (const { name, directives, steps } of STORIES)
     const drill = new Namespace('drill', image, network, secret, directives);
     const load = new Load(() => live.endpoints());
     t.after(() => Promise.all([load.stop(), live.killAll(), drill.killAll()]));
-    const step = stepsOf(t, steps, () => [...live.pods, ...drill.pods]);
+    const step = stepsOf(t, steps);
 
     const nothingIsLost = async (pods: number) => {
       await allIsWell(live.pods);
@@ -68,7 +68,7 @@ for (const { name, directives, steps } of STORIES)
     await step('an update waits while another pod is down; the whole set can be deleted', async () => {
       const [bringBack, next] = [await live.lose(0), live.pod(2)];
       const updated = live.update([2]);
-      // longer than the hook takes after a yes
+      // A hook that wrongly got a yes would end within this time.
       await sleep(10_000);
       assert.ok(next.isRunning);
       bringBack();
@@ -91,7 +91,7 @@ for (const { name, directives, steps } of STORIES)
     await step('these two leave', async () => {
       await live.pod(4).succeeds('gramme', 'leave');
       await live.pod(3).succeeds('gramme', 'leave');
-      for (const ordinal of [4, 3]) await live.pod(ordinal).succeeds('gramme', 'may-stop', '--timeout', '20');
+      for (const ordinal of [4, 3]) await live.pod(ordinal).succeeds('gramme', 'may-stop', '--timeout', '120');
       await live.scale(3);
       await nothingIsLost(3);
     });

@@ -1,9 +1,9 @@
 /** Clients that write all the time, through whichever nodes are offered to them, and remember what was acknowledged. */
+
 import assert from 'node:assert/strict';
-import { setTimeout as sleep } from 'node:timers/promises';
 import { Redis } from 'ioredis';
 import { effort } from '../../src/sim/effort.ts';
-import { eventually } from './waiting.ts';
+import { DEADLINE_MS, eventually, sleep } from '../harness/waiting.ts';
 
 export interface Endpoint {
   host: string;
@@ -12,6 +12,8 @@ export interface Endpoint {
 }
 
 const WRITERS = 2;
+/** A writer whose container has vanished gets no answer, and turns to the next node after this time. */
+const WRITER_TIMEOUT_MS = 3000;
 const WRITES_PER_CONNECTION = 10;
 /** Every check reads all writes so far, so a long story pays for each of them many times. */
 const PAUSE_MS = effort(100, 5);
@@ -23,8 +25,12 @@ const SETS = 8;
 const PROGRESS = 10;
 
 /** A client that gives up at the first failure, and so never sends a command twice. */
-export async function withClient<T>(endpoint: Endpoint, use: (client: Redis) => Promise<T>): Promise<T> {
-  const once = { retryStrategy: null, enableReadyCheck: false, connectTimeout: 2000, commandTimeout: 20_000 };
+export async function withClient<T>(
+  endpoint: Endpoint,
+  use: (client: Redis) => Promise<T>,
+  timeoutMs = DEADLINE_MS,
+): Promise<T> {
+  const once = { retryStrategy: null, enableReadyCheck: false, connectTimeout: timeoutMs, commandTimeout: timeoutMs };
   const client = new Redis({ ...endpoint, ...once, lazyConnect: true });
   // the command that it concerns fails too
   client.on('error', () => {});
@@ -116,9 +122,11 @@ export class Load {
     while (!this.isStopped) {
       const offered = this.endpoints();
       if (offered.length > 0)
-        await withClient(offered[this.turn++ % offered.length], (client) => this.writeSome(client)).catch((error) =>
-          this.failures.push(error.message),
-        );
+        await withClient(
+          offered[this.turn++ % offered.length],
+          (client) => this.writeSome(client),
+          WRITER_TIMEOUT_MS,
+        ).catch((error) => this.failures.push(error.message));
       await sleep(PAUSE_MS);
     }
   }

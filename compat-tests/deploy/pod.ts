@@ -1,8 +1,9 @@
 /** What a kubelet does for one pod: it starts the container as the pod's spec says, and probes it. */
+
 import assert from 'node:assert/strict';
 import * as fs from 'node:fs';
 import { get } from 'node:http';
-import { setTimeout as sleep } from 'node:timers/promises';
+import { sleep } from '../harness/waiting.ts';
 import { Container, type Outcome } from './container.ts';
 import type { Image } from './image.ts';
 import { scratchDirectory } from './isolation.ts';

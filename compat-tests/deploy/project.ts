@@ -1,10 +1,9 @@
 /** The project's files to deploy with, and the commands in their headers that make the secrets. */
+
 import assert from 'node:assert/strict';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
-
-/** The project itself, not the copy of it in which compiled tests run. */
-export const ROOT = path.dirname(fs.realpathSync(path.join(import.meta.dirname, '..', '..', 'package.json')));
+import { ROOT } from '../harness/project.ts';
 
 export function read(file: string): string {
   return fs.readFileSync(path.join(ROOT, file), 'utf8');

@@ -1,12 +1,11 @@
 /** What Kubernetes does with conf/kubernetes.yaml in one namespace: it keeps pods, their volumes and their names. */
 import assert from 'node:assert/strict';
-import { newVolume } from './container.ts';
+import { newVolume, whileRunning } from './container.ts';
 import type { Image } from './image.ts';
 import type { Endpoint } from './load.ts';
 import { objectsOf, type Secret, type Service, type StatefulSet } from './manifest.ts';
 import type { Network } from './network.ts';
 import { DOMAIN, Pod } from './pod.ts';
-import { eventually } from './waiting.ts';
 
 /** With more pods than this, some share a machine. */
 const MACHINES = 3;
@@ -92,9 +91,9 @@ export class Namespace {
   }
 
   private ready(): Promise<void> {
-    return eventually(() => {
+    return whileRunning(this.pods, () => {
       for (const pod of this.pods) assert.ok(pod.isReady, `${pod.spec.hostname} is not ready`);
-    }, this.pods);
+    });
   }
 
   private async remove(ordinals: number[]): Promise<void> {

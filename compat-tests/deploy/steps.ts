@@ -1,8 +1,7 @@
 /** Steps of a story that build on each other. When one fails, the containers' logs are shown and the rest is skipped. */
-import type { TestContext } from 'node:test';
-import type { Container } from './container.ts';
 
-const LOG_LINES = 40;
+import type { TestContext } from 'node:test';
+import { recentLogs } from '../harness/logs.ts';
 
 export const ALL_STEPS = Number.POSITIVE_INFINITY;
 
@@ -16,7 +15,7 @@ export interface Story {
 
 type Step = (name: string, action: () => Promise<void>) => Promise<void>;
 
-export function stepsOf(t: TestContext, steps: number, containers: () => Container[]): Step {
+export function stepsOf(t: TestContext, steps: number): Step {
   let hasFailed = false;
   let taken = 0;
   return async (name, action) => {
@@ -26,8 +25,7 @@ export function stepsOf(t: TestContext, steps: number, containers: () => Contain
         await action();
       } catch (error) {
         hasFailed = true;
-        for (const { spec, address, log } of containers())
-          console.error(`--- ${spec.ownNames[0]} at ${address}\n${log.split('\n').slice(-LOG_LINES).join('\n')}`);
+        console.error(recentLogs());
         throw error;
       }
     });

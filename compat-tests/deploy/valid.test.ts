@@ -1,4 +1,4 @@
-// @isolation process
+// @isolation shared
 /**
  * The files to deploy with are valid by the word of their own tools: Compose, and a real API server of Kubernetes on
  * loopback. Without these on the PATH the tests are skipped; conda-forge has them as docker-compose, kubernetes-server,
@@ -6,30 +6,28 @@
  */
 
 import assert from 'node:assert/strict';
-import { exec, spawn, spawnSync } from 'node:child_process';
+import { exec, spawnSync } from 'node:child_process';
 import { generateKeyPairSync, randomUUID } from 'node:crypto';
-import { once } from 'node:events';
 import * as fs from 'node:fs';
-import * as os from 'node:os';
 import * as path from 'node:path';
-import { after, type TestContext } from 'node:test';
 import { promisify } from 'node:util';
 import { longTest, test } from '../../src/sim/effort.ts';
+import { Child } from '../harness/child.ts';
+import { freshDirectory } from '../harness/directories.ts';
 import { freePort } from '../harness/ports.ts';
-import { hasTool } from '../harness/servers.ts';
+import { needs } from '../harness/programs.ts';
+import { ROOT } from '../harness/project.ts';
+import type { Scope } from '../harness/scope.ts';
+import { DEADLINE_MS, eventually } from '../harness/waiting.ts';
 import { COMPOSE_FILE, newVariables, servicesWith } from './compose.ts';
 import { copiesOf, stages } from './image.ts';
 import { MANIFEST, objectsOf, type StatefulSet } from './manifest.ts';
-import { commandInHeader, ROOT, read } from './project.ts';
-import { eventually } from './waiting.ts';
+import { commandInHeader, read } from './project.ts';
 
-const work = fs.mkdtempSync(path.join(os.tmpdir(), 'gramme-valid-'));
-after(() => fs.rmSync(work, { recursive: true, force: true }));
+const work = freshDirectory();
 
-function needs(...tools: string[]) {
-  const missing = tools.filter((tool) => !hasTool(tool));
-  return { skip: missing.length > 0 && `not installed: ${missing.join(', ')}` };
-}
+const noCompose = needs('docker-compose');
+const noKubernetes = needs('kube-apiserver') || needs('etcd') || needs('kubectl');
 
 function write(name: string, content: string): string {
   fs.writeFileSync(path.join(work, name), content);
@@ -72,7 +70,7 @@ function composeConfig(variables: Record<string, string>) {
   return spawnSync('docker-compose', args, { cwd: ROOT, env, encoding: 'utf8' });
 }
 
-test('Compose reads its file as the other tests do', needs('docker-compose'), () => {
+test('Compose reads its file as the other tests do', { skip: noCompose }, () => {
   const variables = newVariables();
   const { status, stdout, stderr } = composeConfig(variables);
   assert.deepEqual({ status, stderr }, { status: 0, stderr: '' });
@@ -87,7 +85,7 @@ test('Compose reads its file as the other tests do', needs('docker-compose'), ()
   }
 });
 
-test('Compose refuses to start without either secret', needs('docker-compose'), () => {
+test('Compose refuses to start without either secret', { skip: noCompose }, () => {
   for (const name of ['GRAMME_PASSWORD', 'GRAMME_CLUSTER_SECRET']) {
     const { status, stderr } = composeConfig({ ...newVariables(), [name]: '' });
     assert.notEqual(status, 0);
@@ -95,24 +93,19 @@ test('Compose refuses to start without either secret', needs('docker-compose'), 
   }
 });
 
-function daemon(t: TestContext, program: string, options: Record<string, string | number>): void {
+function daemon(scope: Scope, program: string, options: Record<string, string | number>): void {
   const args = Object.entries(options).map(([name, value]) => `--${name}=${value}`);
-  const child = spawn(program, args, { stdio: 'ignore' });
-  const ended = once(child, 'exit');
-  t.after(() => {
-    child.kill('SIGKILL');
-    return ended;
-  });
+  new Child(scope, [program, ...args]);
 }
 
 /** Starts an API server. Resolves with a shell whose `kubectl` knows this server and no other. */
-async function startApiServer(t: TestContext): Promise<(command: string) => Promise<string>> {
+async function startApiServer(scope: Scope): Promise<(command: string) => Promise<string>> {
   const port = await freePort(3);
   const [server, store, peers] = [`https://127.0.0.1:${port}`, ...[1, 2].map((i) => `http://127.0.0.1:${port + i}`)];
   const token = randomUUID();
   const { privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' });
   const key = write('accounts.key', String(privateKey.export({ type: 'sec1', format: 'pem' })));
-  daemon(t, 'etcd', {
+  daemon(scope, 'etcd', {
     'data-dir': path.join(work, 'etcd'),
     'listen-client-urls': store,
     'advertise-client-urls': store,
@@ -120,7 +113,7 @@ async function startApiServer(t: TestContext): Promise<(command: string) => Prom
     'initial-advertise-peer-urls': peers,
     'initial-cluster': `default=${peers}`,
   });
-  daemon(t, 'kube-apiserver', {
+  daemon(scope, 'kube-apiserver', {
     'etcd-servers': store,
     'bind-address': '127.0.0.1',
     'advertise-address': '127.0.0.1',
@@ -141,34 +134,30 @@ async function startApiServer(t: TestContext): Promise<(command: string) => Prom
   };
   const env = { PATH: process.env['PATH'], HOME: work, KUBECONFIG: write('kubeconfig', JSON.stringify(config)) };
   const shell = async (command: string) => (await promisify(exec)(command, { cwd: ROOT, env })).stdout;
-  await eventually(() => shell('kubectl get --raw /readyz'));
+  await eventually(() => shell('kubectl get --raw /readyz'), 2 * DEADLINE_MS);
   return shell;
 }
 
-longTest(
-  'Kubernetes takes the manifest, under its strictest rules',
-  needs('kube-apiserver', 'etcd', 'kubectl'),
-  async (t) => {
-    const shell = await startApiServer(t);
-    await shell('kubectl create namespace live');
-    await shell('kubectl label namespace live pod-security.kubernetes.io/warn=restricted');
-    const applied = await shell(`${commandInHeader(MANIFEST, 'kubectl apply')} --validate=strict --warnings-as-errors`);
-    assert.deepEqual(applied.trim().split('\n'), [
-      'service/gramme created',
-      'service/gramme-nodes created',
-      'poddisruptionbudget.policy/gramme created',
-      'statefulset.apps/gramme created',
-    ]);
+longTest('Kubernetes takes the manifest, under its strictest rules', { skip: noKubernetes }, async (t) => {
+  const shell = await startApiServer(t);
+  await shell('kubectl create namespace live');
+  await shell('kubectl label namespace live pod-security.kubernetes.io/warn=restricted');
+  const applied = await shell(`${commandInHeader(MANIFEST, 'kubectl apply')} --validate=strict --warnings-as-errors`);
+  assert.deepEqual(applied.trim().split('\n'), [
+    'service/gramme created',
+    'service/gramme-nodes created',
+    'poddisruptionbudget.policy/gramme created',
+    'statefulset.apps/gramme created',
+  ]);
 
-    // the pods need a secret that only the operator can make
-    const [set] = objectsOf<StatefulSet>('StatefulSet');
-    const wanted = set.spec.template.spec.containers[0].env.flatMap(({ valueFrom }) => valueFrom.secretKeyRef ?? []);
-    const secret = JSON.parse(await shell(`${commandInHeader(MANIFEST, 'kubectl create secret')} --output json`));
-    assert.deepEqual(
-      wanted.map(({ name, key }) => `${name}/${key}`).sort(),
-      Object.keys(secret.data).map((key) => `${secret.metadata.name}/${key}`),
-    );
-    const [budget] = objectsOf<{ spec: { selector: unknown } }>('PodDisruptionBudget');
-    assert.deepEqual(budget.spec.selector, { matchLabels: set.spec.template.metadata.labels });
-  },
-);
+  // the pods need a secret that only the operator can make
+  const [set] = objectsOf<StatefulSet>('StatefulSet');
+  const wanted = set.spec.template.spec.containers[0].env.flatMap(({ valueFrom }) => valueFrom.secretKeyRef ?? []);
+  const secret = JSON.parse(await shell(`${commandInHeader(MANIFEST, 'kubectl create secret')} --output json`));
+  assert.deepEqual(
+    wanted.map(({ name, key }) => `${name}/${key}`).sort(),
+    Object.keys(secret.data).map((key) => `${secret.metadata.name}/${key}`),
+  );
+  const [budget] = objectsOf<{ spec: { selector: unknown } }>('PodDisruptionBudget');
+  assert.deepEqual(budget.spec.selector, { matchLabels: set.spec.template.metadata.labels });
+});
