@@ -10,7 +10,7 @@ import { freePort } from '../harness/ports.ts';
 import { RawConnection } from '../harness/raw-connection.ts';
 import { atEnd } from '../harness/scope.ts';
 import { launchNode, startNode } from '../harness/start.ts';
-import { launchTool } from '../harness/tool-process.ts';
+import { launchTool } from '../harness/tool.ts';
 
 const JOINING = { 'cluster-auto-join': true, 'cluster-secret': 's', 'cluster-partitions': 32 };
 

@@ -12,7 +12,7 @@ import type { Redis } from 'ioredis';
 import { Relay } from '../../src/cli/relay.ts';
 import type { Directives } from '../../src/index.ts';
 import { cases, longTest, scaledTest, test } from '../../src/sim/effort.ts';
-import { Certificates, hasOpenssl } from '../harness/certificates.ts';
+import { Certificates, noOpenssl } from '../harness/certificates.ts';
 import { connected, connectTo, HOST } from '../harness/clients.ts';
 import type { TestCluster } from '../harness/cluster.ts';
 import { freshDirectory, removeDirectory } from '../harness/directories.ts';
@@ -21,8 +21,8 @@ import { BUS_OFFSET, freePort } from '../harness/ports.ts';
 import { needs } from '../harness/programs.ts';
 import { atEnd, type Scope, shared } from '../harness/scope.ts';
 import { launchNode, nodePort, sharedNodes, startNode, startNodes } from '../harness/start.ts';
+import { launchTool } from '../harness/tool.ts';
 import { runHere } from '../harness/tool-here.ts';
-import { launchTool } from '../harness/tool-process.ts';
 import { DEADLINE_MS, eventually } from '../harness/waiting.ts';
 
 const SECRET = { 'cluster-secret': 'sites' };
@@ -284,7 +284,7 @@ const CATCHES_UP = 'a node that was killed catches up, and no increment counts t
 
 /** Starts two sites of one node, which reach each other only through relays. Only west has a seed in the other site. */
 async function startBehindRelays(scope: Scope) {
-  const tls = hasOpenssl() ? tlsOfNewAuthority(scope) : {};
+  const tls = noOpenssl ? {} : tlsOfNewAuthority(scope);
   const ports = [await nodePort(), await nodePort()];
   const relays = ports.map((port) => new Relay(sitePortOf(port)));
   for (const relay of relays) atEnd(scope, () => relay.close());

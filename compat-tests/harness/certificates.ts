@@ -8,7 +8,6 @@ const NEW_KEY = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256'];
 
 /** The `skip` option of a test that makes certificates. */
 export const noOpenssl = needs('openssl');
-export const hasOpenssl = () => !noOpenssl;
 
 export class Certificates {
   private readonly directory: string;

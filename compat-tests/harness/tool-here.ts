@@ -1,5 +1,5 @@
 /**
- * Runs the tool within the test's process, one command at a time. Its own process (`tool-process.ts`) takes longer to
+ * Runs the tool within the test's process, one command at a time. Its own process (`tool.ts`) takes longer to
  * start than most commands take, and is for tests of signals, of the environment, and of commands that go on until ^C.
  */
 import assert from 'node:assert/strict';

@@ -15,8 +15,8 @@ import { busAddressOf } from '../harness/node.ts';
 import { BUS_OFFSET, freePort } from '../harness/ports.ts';
 import { fileScope } from '../harness/scope.ts';
 import { startNode } from '../harness/start.ts';
+import { launchTool } from '../harness/tool.ts';
 import { runHere } from '../harness/tool-here.ts';
-import { launchTool } from '../harness/tool-process.ts';
 import { eventually } from '../harness/waiting.ts';
 
 describe('nodes with TLS', { skip: noOpenssl }, () => {

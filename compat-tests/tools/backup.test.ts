@@ -13,8 +13,8 @@ import type { TestNode } from '../harness/node.ts';
 import { ROOT } from '../harness/project.ts';
 import { type Scope, shared } from '../harness/scope.ts';
 import { startNode, startNodes } from '../harness/start.ts';
+import { launchTool } from '../harness/tool.ts';
 import { fails, succeeds } from '../harness/tool-here.ts';
-import { launchTool } from '../harness/tool-process.ts';
 import { eventually } from '../harness/waiting.ts';
 import { onDisk } from './support.ts';
 

@@ -9,8 +9,8 @@ import { connected, connectTo } from '../harness/clients.ts';
 import { freshDirectory } from '../harness/directories.ts';
 import { freePort } from '../harness/ports.ts';
 import { atEnd } from '../harness/scope.ts';
+import { launchTool } from '../harness/tool.ts';
 import { runHere, succeeds } from '../harness/tool-here.ts';
-import { launchTool } from '../harness/tool-process.ts';
 
 /** As Redis writes a script's effects: the database is selected within the transaction. */
 const AOF = ['MULTI', 'SELECT 0', 'SET balance:a 5', 'RPUSH ledger:a 5', 'EXEC', 'SET other 1']

@@ -5,7 +5,7 @@ import type { Child } from '../harness/child.ts';
 import { freshDirectory } from '../harness/directories.ts';
 import type { TestNode } from '../harness/node.ts';
 import type { Scope } from '../harness/scope.ts';
-import { launchTool } from '../harness/tool-process.ts';
+import { launchTool } from '../harness/tool.ts';
 import { eventually } from '../harness/waiting.ts';
 
 /** Each partition costs time at every start, backup and restore. */

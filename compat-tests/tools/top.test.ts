@@ -10,8 +10,8 @@ import type { Top } from '../../src/cli/top/gather.ts';
 import { longTest, test } from '../../src/sim/effort.ts';
 import type { TestNode } from '../harness/node.ts';
 import { startNode, startNodes } from '../harness/start.ts';
+import { launchTool } from '../harness/tool.ts';
 import { runHere } from '../harness/tool-here.ts';
-import { launchTool } from '../harness/tool-process.ts';
 import { eventually } from '../harness/waiting.ts';
 import { onDisk } from './support.ts';
 
