@@ -1,5 +1,5 @@
 /**
- * Plays many seeds of `lib/simulated-order`, and reports those that fail:
+ * Plays many seeds of `simulated-order.ts`, and reports those that fail:
  *   npm run sim:order -- --seeds 1-500 [--faults pause,kill,stutter] [--mean MS] [--nodes N] [--together SHARE]
  */
 import { parseArgs } from 'node:util';

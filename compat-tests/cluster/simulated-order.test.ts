@@ -1,5 +1,5 @@
 // @isolation simulated
-/** The order of a connection's commands on a simulated cluster (`lib/simulated-order`). */
+/** The order of a connection's commands on a simulated cluster (`simulated-order.ts`). */
 import assert from 'node:assert/strict';
 import { longTest, seeds } from '../../src/sim/effort.ts';
 import { findDisorder, IN_DOUBT, type Trouble } from './simulated-order.ts';

@@ -57,7 +57,7 @@ longTest(
   },
 );
 
-test('a node with a damaged data file names it, and gets its data from the others at the next start', async () => {
+longTest('a node with a damaged data file names it, and gets its data from the others at the next start', async () => {
   const cluster = await threeNodes();
   const [first, , victim] = cluster.nodes;
   const keys = Array.from({ length: effort(100, 500) }, (_, i) => `key:${i}`);

@@ -6,8 +6,12 @@ import { exec } from 'node:child_process';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { promisify } from 'node:util';
+import { build } from 'esbuild';
 
 const COMPILED = '.tests';
+const FOLDERS = ['src', 'compat-tests', 'scripts'];
+/** A relative import in esbuild's output. Replacing its extension keeps the source map valid. */
+const IMPORTED_TS = /((?:from |import |import\()"\.[^"]*)\.ts"/g;
 
 /** The absolute path of a source file's compiled form. */
 export const compiled = (file: string) => path.resolve(COMPILED, file.replace(/\.ts$/, '.js'));
@@ -30,18 +34,33 @@ function isBuilt(): boolean {
   return inputs.every((file) => changedAt(file) < builtAt);
 }
 
+/** Compiles each TypeScript file by itself, without checking types. */
+async function transpile(): Promise<void> {
+  const below = (folder: string) =>
+    (fs.readdirSync(folder, { recursive: true }) as string[]).map((file) => path.join(folder, file));
+  const { outputFiles } = await build({
+    entryPoints: FOLDERS.flatMap(below).filter((file) => /(?<!\.d)\.ts$/.test(file)),
+    outbase: '.',
+    outdir: COMPILED,
+    target: 'node20',
+    sourcemap: true,
+    sourcesContent: false,
+    write: false,
+    logLevel: 'silent',
+  });
+  for (const { path: file, text } of outputFiles)
+    fs.writeFileSync(file, file.endsWith('.js') ? text.replace(IMPORTED_TS, '$1.js"') : text);
+}
+
 /**
- * Compiles the tests with all that they import, beside a copy of the sources and links to the project's other files.
+ * Compiles the tests and the sources beside a copy of their folders, and links to the project's other files.
  * @param needsBuild some test may start `bin/gramme-server`, which runs `dist`
  */
 export async function compile(needsBuild: boolean): Promise<void> {
   fs.rmSync(COMPILED, { recursive: true, force: true });
-  const commands = ['npx tsc -p tsconfig.tests.json --noCheck'];
-  if (needsBuild && !isBuilt()) commands.push('npm run --silent build');
-  await Promise.all(commands.map(shell));
-  for (const name of fs.readdirSync('.')) {
-    const copy = path.join(COMPILED, name);
-    if (fs.existsSync(copy)) fs.cpSync(name, copy, { recursive: true });
-    else if (!name.startsWith('.')) fs.symlinkSync(path.join('..', name), copy);
-  }
+  for (const folder of FOLDERS) fs.cpSync(folder, path.join(COMPILED, folder), { recursive: true });
+  await Promise.all([transpile(), needsBuild && !isBuilt() && shell('npm run --silent build')]);
+  for (const name of fs.readdirSync('.'))
+    if (!FOLDERS.includes(name) && !name.startsWith('.'))
+      fs.symlinkSync(path.join('..', name), path.join(COMPILED, name));
 }

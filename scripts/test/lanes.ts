@@ -97,7 +97,7 @@ export async function runFiles(files: readonly TestFile[], options: RunOptions, 
   await lanes.apart(queueOf('exclusive'));
 
   // Whole clusters take longest, so they begin first.
-  const isCluster = (file: TestFile) => Number(file.path.startsWith('src/sim/'));
+  const isCluster = (file: TestFile) => Number(/^(src\/sim|compat-tests)\//.test(file.path));
   const simulated = queueOf('simulated').sort((a, b) => isCluster(b) - isCluster(a));
   const shared = queueOf('shared');
   const apart = queueOf('process');

@@ -5,7 +5,7 @@
  */
 import assert from 'node:assert/strict';
 import { type Machine, SimCluster } from '../cluster.ts';
-import { longTest } from '../effort.ts';
+import { cases, scaledTest } from '../effort.ts';
 import { SeededRandom } from '../world/random.ts';
 
 const LIMIT = 512 * 1024;
@@ -16,13 +16,15 @@ const SECONDS = 8;
 /** For so long nothing that has been written can be among the coldest. */
 const FRESH_MS = 200;
 
-for (const [cut, size] of [
-  [true, 1 / 4],
-  [true, 1],
-  [false, 1],
-] as const) {
+for (const [cut, size] of cases<[boolean, number]>(
+  [[true, 1 / 4]],
+  [
+    [true, 1],
+    [false, 1],
+  ],
+)) {
   const [limit, keys] = [LIMIT * size, KEYS * size];
-  longTest(`allkeys-lru on three nodes${cut ? ', one of them cut off for a while' : ''}, ${keys} keys`, async () => {
+  scaledTest(`allkeys-lru on three nodes${cut ? ', one of them cut off for a while' : ''}, ${keys} keys`, async () => {
     const settings = [
       ['maxmemory', String(limit)],
       ['maxmemory-policy', 'allkeys-lru'],

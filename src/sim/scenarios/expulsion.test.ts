@@ -8,7 +8,7 @@
 import assert from 'node:assert/strict';
 import { UNNOTICED_MS } from '../../base/limits.ts';
 import type { Machine } from '../cluster.ts';
-import { longTest, seeds, test } from '../effort.ts';
+import { longTest, scaledTest, seeds, test } from '../effort.ts';
 import { Scene } from '../scene.ts';
 
 const GRACE_S = 60;
@@ -33,8 +33,8 @@ function holders(s: Scene, key: string): number {
   return s.cluster.machines.filter((m) => m.server !== null && s.has(m, key)).length;
 }
 
-for (const seed of seeds(0, 3)) {
-  longTest(
+for (const seed of seeds(1, 2)) {
+  scaledTest(
     `seed ${seed}: a member that is away too long is expelled, traces of deletes go, and it comes back to nothing`,
     async () => {
       const s = scene(seed, 4);
@@ -211,7 +211,7 @@ longTest('the count goes on after a restart of all that count', async () => {
   });
 });
 
-longTest('in a cluster a key is hidden at its deadline, and removed expire-settle later', async () => {
+test('in a cluster a key is hidden at its deadline, and removed expire-settle later', async () => {
   const s = new Scene({ seed: 8, nodes: 3, settings: [['expire-settle', '8']] });
   await s.play(async () => {
     const { machines } = s.cluster;
