@@ -16,6 +16,8 @@ export interface Release {
   program: string;
   isValkey: boolean;
   version: number;
+  /** The `skip` option of a test that needs this release. */
+  skip: string | false;
 }
 
 /** With `COMPAT_REFERENCE=recorded`, tests behave as if no Redis were installed. */
@@ -30,14 +32,28 @@ function releaseOf(program: string): Release {
   const found = /^(Redis|Valkey) server v=(\d+\.\d+)/.exec(text);
   if (found === null) throw new Error(`${program} is neither Redis nor Valkey`);
   const [, kind, version] = found;
-  return { name: `${kind.toLowerCase()} ${version}`, program, isValkey: kind === 'Valkey', version: Number(version) };
+  return {
+    name: `${kind.toLowerCase()} ${version}`,
+    program,
+    isValkey: kind === 'Valkey',
+    version: Number(version),
+    skip: false,
+  };
 }
 
+/** Replaces an empty list with one release that is skipped, so that the summary of a run shows its tests. */
+function orMissing(releases: Release[], what: string): Release[] {
+  const missing = { name: 'Redis', program: '', isValkey: false, version: 0, skip: needs(what, false) };
+  return releases.length > 0 ? releases : [missing];
+}
+
+const others = (process.env['OTHER_SERVERS'] ?? '').split(':').filter(Boolean).map(releaseOf);
+
 /** The releases in `OTHER_SERVERS`. */
-export const OTHER_RELEASES = (process.env['OTHER_SERVERS'] ?? '').split(':').filter(Boolean).map(releaseOf);
+export const OTHER_RELEASES = orMissing(others, 'Redis 8 or Valkey in OTHER_SERVERS');
 
 /** The installed release, and then the others. */
-export const ALL_RELEASES = [...(hasRedis ? [releaseOf('redis-server')] : []), ...OTHER_RELEASES];
+export const ALL_RELEASES = orMissing([...(hasRedis ? [releaseOf('redis-server')] : []), ...others], 'redis-server');
 
 /**
  * The releases for a `scaledTest`: one of them in `npm test`, and the rest in `npm run test:long`.

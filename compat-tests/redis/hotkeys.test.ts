@@ -69,8 +69,8 @@ test('HOTKEYS counts commands, transactions and scripts by their keys', async (t
   await behavesAsRedis(t, server.port);
 });
 
-for (const release of OTHER_RELEASES.filter(({ isValkey, version }) => !isValkey && version >= 8.6))
-  longTest(`${release.name} does the same`, async (t) => {
+for (const release of OTHER_RELEASES.filter(({ isValkey, version, skip }) => skip || (!isValkey && version >= 8.6)))
+  longTest(`${release.name} does the same`, { skip: release.skip }, async (t) => {
     const server = await startRedis(t, { program: release.program });
     await behavesAsRedis(t, server.port);
   });

@@ -80,8 +80,8 @@ async function move(scope: Scope, source: TestNode, target: TestNode, random: Pr
   assert.deepEqual(await contents(to), await contents(from));
 }
 
-for (const { name, program, version } of ALL_RELEASES)
-  longTest(`from ${name} and back, while a program writes`, async (t) => {
+for (const { name, program, version, skip } of ALL_RELEASES)
+  longTest(`from ${name} and back, while a program writes`, { skip }, async (t) => {
     const theirs = await startRedis(t, { program, directives: { ...PROMPT, ...SMALL_NODES } });
     const ours = await startNode(t);
     const random = new Prng(effort(1, SEED));
@@ -92,26 +92,35 @@ for (const { name, program, version } of ALL_RELEASES)
     await move(t, ours, theirs, random);
   });
 
-for (const { name, program } of releaseCases(1))
-  scaledTest(`the append-only files of ${name} after random commands, also when they are rewritten`, async (t) => {
-    const files = { appendonly: true, appendfsync: 'no', 'aof-use-rdb-preamble': false, 'enable-debug-command': true };
-    const source = await startRedis(t, { program, directives: { ...files, ...PROMPT, ...SMALL_NODES } });
-    const target = await startNode(t);
-    const [theirs, ours] = [await connect(source), await connect(target)];
-    const random = new Prng(effort(2, SEED));
-    const assertSame = async () => {
-      await ours.flushall();
-      await succeeds('import', `${source.directory}/appendonlydir`, ...target.at);
-      // A server does not log all that it does, so the import is compared with what the server itself loads. Releases
-      // differ in whether a claim of a deleted entry creates a consumer.
-      await theirs.call('DEBUG', 'LOADAOF');
-      assert.deepEqual(await contents(ours, false), await contents(theirs, false));
-    };
-    for (let round = 0; round < REWRITES; round++) {
-      await write(theirs, random, WRITES_PER_REWRITE);
-      await assertSame();
-      await theirs.bgrewriteaof();
-      await rewritten(source);
-      await assertSame();
-    }
-  });
+for (const { name, program, skip } of releaseCases(1))
+  scaledTest(
+    `the append-only files of ${name} after random commands, also when they are rewritten`,
+    { skip },
+    async (t) => {
+      const files = {
+        appendonly: true,
+        appendfsync: 'no',
+        'aof-use-rdb-preamble': false,
+        'enable-debug-command': true,
+      };
+      const source = await startRedis(t, { program, directives: { ...files, ...PROMPT, ...SMALL_NODES } });
+      const target = await startNode(t);
+      const [theirs, ours] = [await connect(source), await connect(target)];
+      const random = new Prng(effort(2, SEED));
+      const assertSame = async () => {
+        await ours.flushall();
+        await succeeds('import', `${source.directory}/appendonlydir`, ...target.at);
+        // A server does not log all that it does, so the import is compared with what the server itself loads. Releases
+        // differ in whether a claim of a deleted entry creates a consumer.
+        await theirs.call('DEBUG', 'LOADAOF');
+        assert.deepEqual(await contents(ours, false), await contents(theirs, false));
+      };
+      for (let round = 0; round < REWRITES; round++) {
+        await write(theirs, random, WRITES_PER_REWRITE);
+        await assertSame();
+        await theirs.bgrewriteaof();
+        await rewritten(source);
+        await assertSame();
+      }
+    },
+  );

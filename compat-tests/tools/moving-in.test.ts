@@ -159,29 +159,33 @@ test('the first start takes the files that Redis would load, and refuses in doub
 });
 
 for (const release of ALL_RELEASES)
-  longTest(`values at the limits of a listpack's lengths come from ${release.name}, and go back`, async (t) => {
-    const { program } = release;
-    const directives = { 'hash-max-listpack-value': 20_000 };
-    const source = await startRedis(t, { program, directives });
-    const target = await startNode(t, { directives });
-    const [theirs, ours] = [await connect(source), await connect(target)];
-    for (const n of [63, 64, 125, 126, 4095, 4096, 16_377, 16_378, 16_379, 2_097_146]) {
-      const value = 'x'.repeat(n);
-      await theirs.rpush(`list ${n}`, 'a', value, 'b');
-      await theirs.xadd(`stream ${n}`, '1-1', 'f', value, 'g', 'h');
-      if (n < 20_000) await theirs.hset(`hash ${n}`, 'f', value, 'g', 'h');
-    }
-    await theirs.save();
-    const expected = await contents(theirs);
-    await succeeds('import', `${source.directory}/dump.rdb`, ...target.at);
-    assert.deepEqual(await contents(ours), expected);
-    await theirs.flushall();
-    await succeeds('import', target.url, ...source.at);
-    assert.deepEqual(await contents(theirs), expected);
-    const back = directoryWith({ other: '' });
-    await succeeds('export', `${back}/dump.rdb`, '--for', release.name, ...target.at);
-    assert.deepEqual(await contents(await connect(await startRedis(t, { program, directory: back }))), expected);
-  });
+  longTest(
+    `values at the limits of a listpack's lengths come from ${release.name}, and go back`,
+    { skip: release.skip },
+    async (t) => {
+      const { program } = release;
+      const directives = { 'hash-max-listpack-value': 20_000 };
+      const source = await startRedis(t, { program, directives });
+      const target = await startNode(t, { directives });
+      const [theirs, ours] = [await connect(source), await connect(target)];
+      for (const n of [63, 64, 125, 126, 4095, 4096, 16_377, 16_378, 16_379, 2_097_146]) {
+        const value = 'x'.repeat(n);
+        await theirs.rpush(`list ${n}`, 'a', value, 'b');
+        await theirs.xadd(`stream ${n}`, '1-1', 'f', value, 'g', 'h');
+        if (n < 20_000) await theirs.hset(`hash ${n}`, 'f', value, 'g', 'h');
+      }
+      await theirs.save();
+      const expected = await contents(theirs);
+      await succeeds('import', `${source.directory}/dump.rdb`, ...target.at);
+      assert.deepEqual(await contents(ours), expected);
+      await theirs.flushall();
+      await succeeds('import', target.url, ...source.at);
+      assert.deepEqual(await contents(theirs), expected);
+      const back = directoryWith({ other: '' });
+      await succeeds('export', `${back}/dump.rdb`, '--for', release.name, ...target.at);
+      assert.deepEqual(await contents(await connect(await startRedis(t, { program, directory: back }))), expected);
+    },
+  );
 
 // The tool notices the silence after 5 s.
 longTest('a source that falls silent is not called up to date', { skip: noRedis }, async (t) => {

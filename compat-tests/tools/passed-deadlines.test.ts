@@ -83,8 +83,8 @@ async function startProxy(scope: Scope, redis: TestNode) {
   };
 }
 
-for (const { name, program } of releaseCases(1))
-  scaledTest(`${name}: keys whose first deadlines have passed, and were prolonged in time`, async (t) => {
+for (const { name, program, skip } of releaseCases(1))
+  scaledTest(`${name}: keys whose first deadlines have passed, and were prolonged in time`, { skip }, async (t) => {
     const files = { appendonly: true, appendfsync: 'always', rdbchecksum: false, rdbcompression: false };
     const source = await startRedis(t, { program, directives: { ...files, ...PROMPT } });
     const target = await startNode(t);

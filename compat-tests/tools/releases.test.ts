@@ -84,7 +84,7 @@ const WAYS: Way[] = ['key by key', 'from its file', 'as its replica'];
 const MOVES = OTHER_RELEASES.flatMap((release) => WAYS.map((way) => ({ release, way })));
 
 for (const { release, way } of cases(MOVES.slice(0, 1), MOVES.slice(1)))
-  scaledTest(`from ${release.name}: ${way}, and back`, async (t) => {
+  scaledTest(`from ${release.name}: ${way}, and back`, { skip: release.skip }, async (t) => {
     const theirs = await startRedis(t, { program: release.program, directives: PROMPT });
     const ours = await startNode(t);
     const [from, to] = [await theirs.connect(), await ours.connect()];
