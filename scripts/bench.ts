@@ -5,7 +5,7 @@
  *   npm run bench                       everything (about 20 minutes); `npm run build` comes first
  *   npm run bench -- --quick            about a minute: fewer requests, one round, no long runs
  *   npm run bench -- --only set,get     some of: set get incr mix costs sizes always programs collections cold
- *                                       sustained restart cluster-costs cold-costs room sites json search
+ *                                       sustained restart idle cluster-costs cold-costs room sites json search
  *   npm run bench -- --rounds 5         rounds of the rate rows (default 3)
  *   npm run bench -- --sustained 60     seconds of the sustained run
  *   npm run bench -- --cold-mb 1000     size of the data that doesn't fit into memory
@@ -20,6 +20,7 @@ import { sleep } from '../compat-tests/harness/waiting.ts';
 import { clusterCostTable } from './bench/cluster-costs.ts';
 import { coldTable } from './bench/cold.ts';
 import { costTable } from './bench/costs.ts';
+import { waitBesideIdle } from './bench/idle.ts';
 import { jsonTable } from './bench/json.ts';
 import { fill, filled, type LoadOptions, type Measured, OWN_TESTS, run, runOwn, type Workload } from './bench/load.ts';
 import { PROGRAMS } from './bench/programs.ts';
@@ -375,6 +376,19 @@ async function restartRows(): Promise<void> {
   );
 }
 
+// ---------------------------------------------------------------------- idle connections
+
+const MAX_WAIT_BESIDE_IDLE_MS = 100;
+
+async function idleRow(): Promise<void> {
+  const idle = quick ? 2000 : 10_000;
+  const ours = await waitBesideIdle('gramme', idle);
+  const theirs = await waitBesideIdle('redis', idle);
+  const what = `a new client beside ${thousands(idle)} idle ones`;
+  row(what, `${ours.toFixed(2)} ms`, `${theirs.toFixed(2)} ms`, (theirs / ours).toFixed(2));
+  if (ours > MAX_WAIT_BESIDE_IDLE_MS) missed.push(`${what} waits more than ${MAX_WAIT_BESIDE_IDLE_MS} ms`);
+}
+
 // ---------------------------------------------------------------------- all of it
 
 for (const tool of ['redis-server', 'redis-benchmark']) {
@@ -416,6 +430,7 @@ if (wants('collections')) {
 if (wants('cold')) await cold();
 if (wants('sustained')) await sustainedRows();
 if (wants('restart')) await restartRows();
+if (wants('idle')) await idleRow();
 await ownTable('cluster-costs', () => clusterCostTable(quick ? 2000 : undefined));
 await ownTable('cold-costs', () => coldTable(quick ? 10_000 : undefined));
 await ownTable('room', () => roomTable(quick ? 10_000 : undefined));
