@@ -240,7 +240,9 @@ const converge = () =>
     await fill(others[0].port, quick ? 20_000 : 100_000, 100);
     await cluster.converged(CONVERGE_LIMIT_MS);
     const began = performance.now();
-    for (const m of others) await alone.call('DYNAMO', 'LINKS', 'CUT', m.id);
+    await cluster.cut([alone]);
+    // A write that is forwarded before the cut is noticed would be in doubt.
+    await cluster.settled();
     const half = Array.from({ length: DIVERGENT_KEYS / 2 }, (_, i) => i);
     const value = 'y'.repeat(100);
     for (const [port, side] of [
@@ -257,7 +259,7 @@ const converge = () =>
       );
     }
     await sleep(CUT_MS - (performance.now() - began));
-    for (const m of others) await alone.call('DYNAMO', 'LINKS', 'HEAL', m.id);
+    await cluster.heal();
     const healedAt = performance.now();
     await cluster.agreed(CONVERGE_LIMIT_MS);
     const ms = performance.now() - healedAt;
