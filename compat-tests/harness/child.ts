@@ -2,14 +2,13 @@
  * A child process: a server, the tool or a client program. It is killed when its scope ends, and at the latest when this
  * process exits. No other process ever gets a signal.
  */
-import assert from 'node:assert/strict';
 import { type ChildProcess, type SpawnOptions, spawn } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { basename } from 'node:path';
 import { showOnFailure } from './logs.ts';
 import { ROOT } from './project.ts';
 import { atEnd, type Scope } from './scope.ts';
-import { arrival, eventually, GiveUp } from './waiting.ts';
+import { arrival } from './waiting.ts';
 
 /** Only the last so many characters of the output are kept. */
 const MAX_OUTPUT = 1_000_000;
@@ -91,11 +90,20 @@ export class Child {
 
   /** Waits until it has printed this text. Fails at once if it ends without it. */
   async printed(text: string | RegExp, timeoutMs?: number): Promise<void> {
-    await eventually(() => {
-      const isThere = typeof text === 'string' ? this.log.includes(text) : text.test(this.log);
-      if (!isThere && this.hasEnded) throw new GiveUp(`${this.name} has ended without printing ${text}:\n${this.log}`);
-      assert.ok(isThere, `${this.name} has not printed ${text}`);
-    }, timeoutMs);
+    const streams = [this.process.stdout!, this.process.stderr!];
+    let look = () => {};
+    // This does not poll, because benchmarks measure how long a start takes.
+    const seen = new Promise<void>((resolve, reject) => {
+      look = () => (typeof text === 'string' ? this.log.includes(text) : text.test(this.log)) && resolve();
+      void this.ended.then(() => reject(new Error(`${this.name} has ended without printing ${text}:\n${this.log}`)));
+    });
+    for (const stream of streams) stream.on('data', look);
+    look();
+    try {
+      await arrival(`${this.name} to print ${text}`, seen, timeoutMs);
+    } finally {
+      for (const stream of streams) stream.off('data', look);
+    }
   }
 
   /** Waits until it ends by itself. */
