@@ -2,8 +2,8 @@
 import { formatDouble } from '../../base/double.ts';
 import { HASH } from '../../crdt/core/kinds.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
-import type { Indexer } from '../../search/indexer.ts';
-import type { Field } from '../../search/schema.ts';
+import type { Indexer } from '../../search/index/indexer.ts';
+import type { Field } from '../../search/index/schema.ts';
 import type { Result } from '../../services/search/searches.ts';
 
 const MB = 1024 * 1024;

@@ -5,8 +5,8 @@
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
-import type { Indexer } from '../../search/indexer.ts';
-import { parseSchema } from '../../search/schema.ts';
+import type { Indexer } from '../../search/index/indexer.ts';
+import { parseSchema } from '../../search/index/schema.ts';
 import type { Server } from '../../services/context.ts';
 import { indexId, nameOfId } from '../../services/metadata/index-definitions.ts';
 import type { Access, Question } from '../../services/search/messages.ts';

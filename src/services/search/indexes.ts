@@ -8,9 +8,9 @@ import type { UncommittedWrites } from '../../cluster/replication/uncommitted.ts
 import type { Timers } from '../../ports/clock.ts';
 import type { Host } from '../../ports/host.ts';
 import type { Log } from '../../ports/log.ts';
-import { BUILDING, Indexer, type IndexerDeps } from '../../search/indexer.ts';
-import { KeyReader } from '../../search/key-reader.ts';
-import { parseSchema } from '../../search/schema.ts';
+import { BUILDING, Indexer, type IndexerDeps } from '../../search/index/indexer.ts';
+import { KeyReader } from '../../search/index/key-reader.ts';
+import { parseSchema } from '../../search/index/schema.ts';
 import type { Database } from '../../store/keyspace/database.ts';
 import type { KeyWatcher } from '../../store/keyspace/keyspace-listener.ts';
 import type { RecordAddress } from '../../store/memory/slab.ts';

@@ -1,8 +1,8 @@
 /** The request and response by which one node searches another node's share of an index (docs/BUS.md). */
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { ReplyError } from '../../base/errors.ts';
-import type { Hit } from '../../search/hits.ts';
-import type { Found } from '../../search/local-search.ts';
+import type { Hit } from '../../search/query/hits.ts';
+import type { Found } from '../../search/query/local-search.ts';
 
 /** The keys that a user may use. */
 export interface Access {

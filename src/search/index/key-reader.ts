@@ -2,14 +2,14 @@
  * Reads keys for indexing and for the replies of searches. It loads keys from disk if necessary, and never shows a
  * write that may still be rolled back. Such a read does not count as an access for LRU or LFU.
  */
-import { PIECE_KEYS, type Task } from '../background/task.ts';
-import { ReplyError } from '../base/errors.ts';
-import type { UncommittedWrites } from '../cluster/replication/uncommitted.ts';
-import { itemsShown } from '../crdt/collections/field-expiry.ts';
-import { type Database, type KeyPlace, NO_LEAVES } from '../store/keyspace/database.ts';
-import { NOT_PACKED } from '../store/memory/slab.ts';
-import { COUNTED_EXPIRES } from '../store/memory/stored-key.ts';
-import type { Store } from '../store/store.ts';
+import { PIECE_KEYS, type Task } from '../../background/task.ts';
+import { ReplyError } from '../../base/errors.ts';
+import type { UncommittedWrites } from '../../cluster/replication/uncommitted.ts';
+import { itemsShown } from '../../crdt/collections/field-expiry.ts';
+import { type Database, type KeyPlace, NO_LEAVES } from '../../store/keyspace/database.ts';
+import { NOT_PACKED } from '../../store/memory/slab.ts';
+import { COUNTED_EXPIRES } from '../../store/memory/stored-key.ts';
+import type { Store } from '../../store/store.ts';
 import type { LiveKey } from './doc.ts';
 
 /** Most consecutive rounds in which none of the keys can be read. */

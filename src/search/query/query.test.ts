@@ -2,14 +2,14 @@
 /** Queries beside a plain filter over all documents; the work that they take; and texts that are no queries. */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
-import { ReplyError } from '../base/errors.ts';
-import { cases, runs, scaled, scaledTest, test } from '../sim/effort.ts';
-import { type Line, playSearch } from '../sim/scenarios/search-client.ts';
+import { ReplyError } from '../../base/errors.ts';
+import { cases, runs, scaled, scaledTest, test } from '../../sim/effort.ts';
+import { type Line, playSearch } from '../../sim/scenarios/search-client.ts';
+import { Doc } from '../index/doc.ts';
+import { InvertedIndex, isIn } from '../index/inverted-index.ts';
+import { parseSchema } from '../index/schema.ts';
 import { Meter } from './conditions.ts';
-import { Doc } from './doc.ts';
-import { InvertedIndex, isIn } from './inverted-index.ts';
 import { parseRequest } from './request.ts';
-import { parseSchema } from './schema.ts';
 
 type Plain = { t?: string[]; n?: number; w?: string[]; v?: number };
 type Filter = [text: string, test: (d: Plain) => boolean];

@@ -3,12 +3,12 @@
  * docs from the index, which include all of its matches. Only the test decides whether a doc matches; the candidates
  * just save testing most docs.
  */
-import { ReplyError } from '../base/errors.ts';
-import { METERS_PER_DEGREE, metersBetween } from './distances.ts';
-import { type Doc, isGap, type Term } from './doc.ts';
-import type { InvertedIndex } from './inverted-index.ts';
-import type { Field } from './schema.ts';
-import { decoded, isWithinEdits } from './words.ts';
+import { ReplyError } from '../../base/errors.ts';
+import { METERS_PER_DEGREE, metersBetween } from '../core/distances.ts';
+import { decoded, isWithinEdits } from '../core/words.ts';
+import { type Doc, isGap, type Term } from '../index/doc.ts';
+import type { InvertedIndex } from '../index/inverted-index.ts';
+import type { Field } from '../index/schema.ts';
 
 /** Most steps for testing one doc, which can't be interrupted. A step is about one comparison. */
 const MAX_STEPS_AT_ONCE = 10_000_000;

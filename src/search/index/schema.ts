@@ -1,11 +1,11 @@
 /** Parses the schema that `FT.CREATE` defines: which keys an index covers, and which of their fields. */
-import { parseDouble } from '../base/double.ts';
-import { ReplyError } from '../base/errors.ts';
-import { DOCUMENT, HASH } from '../crdt/core/kinds.ts';
-import { type Path, parsePath } from '../json/path.ts';
-import { Arguments, badValue, notBuilt, shown } from './arguments.ts';
-import { METRICS, type VectorSpace } from './distances.ts';
-import { lowerCase, STOP_WORDS } from './words.ts';
+import { parseDouble } from '../../base/double.ts';
+import { ReplyError } from '../../base/errors.ts';
+import { DOCUMENT, HASH } from '../../crdt/core/kinds.ts';
+import { type Path, parsePath } from '../../json/path.ts';
+import { Arguments, badValue, notBuilt, shown } from '../core/arguments.ts';
+import { METRICS, type VectorSpace } from '../core/distances.ts';
+import { lowerCase, STOP_WORDS } from '../core/words.ts';
 
 export const MAX_FIELDS = 1024;
 const MAX_PREFIXES = 64;

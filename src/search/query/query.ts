@@ -5,15 +5,15 @@
  * words is one term, and `|` binds tighter than a blank. Redis does not document how far `-` and `@field:` extend in
  * dialect 1, so a query whose meaning depends on that is refused.
  */
-import { ReplyError } from '../base/errors.ts';
-import { notBuilt, shown, wholeNumber } from './arguments.ts';
+import { ReplyError } from '../../base/errors.ts';
+import { notBuilt, shown, wholeNumber } from '../core/arguments.ts';
+import { isPlace, type Vector, vectorOfBytes } from '../core/distances.ts';
+import { lowerCase, unescaped, WORD, wordsOf } from '../core/words.ts';
+import { tagOf } from '../index/doc.ts';
+import type { Field, FieldType, Schema } from '../index/schema.ts';
 import type { Bound, Condition } from './conditions.ts';
 import * as is from './conditions.ts';
-import { isPlace, type Vector, vectorOfBytes } from './distances.ts';
-import { tagOf } from './doc.ts';
 import type { QueryText } from './query-text.ts';
-import type { Field, FieldType, Schema } from './schema.ts';
-import { lowerCase, unescaped, WORD, wordsOf } from './words.ts';
 
 /** Of `KNN`, and of offset and count of `LIMIT` together. */
 export const MAX_HITS = 1_000_000;

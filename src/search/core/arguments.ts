@@ -1,5 +1,5 @@
 /** Reads the arguments of `FT.CREATE` and `FT.SEARCH`. They are plain strings, so other nodes can parse them too. */
-import { ReplyError } from '../base/errors.ts';
+import { ReplyError } from '../../base/errors.ts';
 
 /** An error quotes at most this many bytes of a client's text. */
 const SHOWN_BYTES = 64;

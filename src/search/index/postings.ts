@@ -5,8 +5,8 @@
  * while the index changes, and removing a doc needs no search.
  */
 import sortedBtree from 'sorted-btree';
+import { detached } from '../core/words.ts';
 import type { Doc, Term } from './doc.ts';
-import { detached } from './words.ts';
 
 /** Terms that are taken from the tree at once. It may change between two such steps. */
 const STEP_TERMS = 64;

@@ -1,8 +1,8 @@
 /** A cursor over the text of a search query. It substitutes parameters and enforces the limits on a query's size. */
-import { parseDouble } from '../base/double.ts';
-import { ReplyError } from '../base/errors.ts';
-import { shown } from './arguments.ts';
-import { isBlank } from './words.ts';
+import { parseDouble } from '../../base/double.ts';
+import { ReplyError } from '../../base/errors.ts';
+import { shown } from '../core/arguments.ts';
+import { isBlank } from '../core/words.ts';
 
 /** A query, with the parameters that it uses for words, tags and numbers. */
 const MAX_QUERY_BYTES = 256 * 1024;

@@ -1,18 +1,18 @@
 /** Orders the hits of a search query in the same way on every node, and selects the content that the reply shows. */
-import { formatDouble } from '../base/double.ts';
-import type { Work } from '../base/time-slices.ts';
-import { inOrderOfArrival } from '../crdt/collections/hash.ts';
-import { nameIn } from '../crdt/core/hashed-fields.ts';
-import type { Items } from '../crdt/core/items.ts';
-import { HASH } from '../crdt/core/kinds.ts';
-import { parsePath } from '../json/path.ts';
-import { isString, unquote } from '../json/text.ts';
+import { formatDouble } from '../../base/double.ts';
+import type { Work } from '../../base/time-slices.ts';
+import { inOrderOfArrival } from '../../crdt/collections/hash.ts';
+import { nameIn } from '../../crdt/core/hashed-fields.ts';
+import type { Items } from '../../crdt/core/items.ts';
+import { HASH } from '../../crdt/core/kinds.ts';
+import { parsePath } from '../../json/path.ts';
+import { isString, unquote } from '../../json/text.ts';
+import { vectorDistance } from '../core/distances.ts';
+import { type Doc, type Term, Values } from '../index/doc.ts';
+import { compareTerms } from '../index/postings.ts';
+import type { Schema, Source } from '../index/schema.ts';
 import type { Meter } from './conditions.ts';
-import { vectorDistance } from './distances.ts';
-import { type Doc, type Term, Values } from './doc.ts';
-import { compareTerms } from './postings.ts';
 import type { Request } from './request.ts';
-import type { Schema, Source } from './schema.ts';
 
 const DISTANCE_DIGITS = 12;
 const ROOT: Source = { identifier: '$', name: '$', path: parsePath('$') };

@@ -5,15 +5,15 @@
  * A key that has changed in between is tested again, so a reply never shows content that does not match. A few spare
  * hits are selected to replace those that drop out.
  */
-import { PIECE_KEYS } from '../background/task.ts';
-import { longReply, ReplyError } from '../base/errors.ts';
-import type { Work } from '../base/time-slices.ts';
+import { PIECE_KEYS } from '../../background/task.ts';
+import { longReply, ReplyError } from '../../base/errors.ts';
+import type { Work } from '../../base/time-slices.ts';
+import { type Doc, docOf, type LiveKey } from '../index/doc.ts';
+import type { Indexer, IndexerDeps } from '../index/indexer.ts';
+import { isIn, type Snapshot } from '../index/inverted-index.ts';
+import { type Pace, RESTLESS } from '../index/key-reader.ts';
 import { Meter } from './conditions.ts';
-import { type Doc, docOf, type LiveKey } from './doc.ts';
 import { contentOf, type Hit, hitOf, selectionOf, TopHits } from './hits.ts';
-import type { Indexer, IndexerDeps } from './indexer.ts';
-import { isIn, type Snapshot } from './inverted-index.ts';
-import { type Pace, RESTLESS } from './key-reader.ts';
 import type { Request } from './request.ts';
 
 /** The spare hits of each try. */

@@ -5,10 +5,10 @@
  * does not matter what changed them, or how often. The first pass also scans all keys. Passes run one at a time. A
  * query waits for a pass that begins after the query has arrived, and so sees all earlier writes.
  */
-import { ReplyError } from '../base/errors.ts';
-import type { Timer, Timers } from '../ports/clock.ts';
-import type { Database } from '../store/keyspace/database.ts';
-import type { Store } from '../store/store.ts';
+import { ReplyError } from '../../base/errors.ts';
+import type { Timer, Timers } from '../../ports/clock.ts';
+import type { Database } from '../../store/keyspace/database.ts';
+import type { Store } from '../../store/store.ts';
 import { docOf } from './doc.ts';
 import { InvertedIndex, isIn, type Snapshot } from './inverted-index.ts';
 import type { KeyReader } from './key-reader.ts';

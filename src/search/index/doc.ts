@@ -2,16 +2,16 @@
  * A *doc* is what a search index keeps of one version of a key. It holds enough to match and sort the key without
  * reading it from disk.
  */
-import { parseDouble } from '../base/double.ts';
-import { ReplyError } from '../base/errors.ts';
-import { hashField } from '../crdt/collections/hash.ts';
-import type { Items } from '../crdt/core/items.ts';
-import { Document } from '../crdt/documents/document.ts';
-import { Selection } from '../json/select.ts';
-import { isArray, isString, membersOf, unquote } from '../json/text.ts';
-import { isPlace, VECTOR_TYPES, type Vector, vectorOfBytes } from './distances.ts';
+import { parseDouble } from '../../base/double.ts';
+import { ReplyError } from '../../base/errors.ts';
+import { hashField } from '../../crdt/collections/hash.ts';
+import type { Items } from '../../crdt/core/items.ts';
+import { Document } from '../../crdt/documents/document.ts';
+import { Selection } from '../../json/select.ts';
+import { isArray, isString, membersOf, unquote } from '../../json/text.ts';
+import { isPlace, VECTOR_TYPES, type Vector, vectorOfBytes } from '../core/distances.ts';
+import { lowerCase, trimmed, wordsOf } from '../core/words.ts';
 import type { Field, Schema, Source } from './schema.ts';
-import { lowerCase, trimmed, wordsOf } from './words.ts';
 
 /** The indexed fields of one key together. A key is indexed in one step, while nobody else is served. */
 export const MAX_INDEXED_BYTES = 1024 * 1024;

@@ -1,11 +1,11 @@
 /** Parses the arguments of `FT.SEARCH`: the query, and which hits and fields the reply is to contain. */
-import { ReplyError } from '../base/errors.ts';
-import { HASH } from '../crdt/core/kinds.ts';
-import { parsePath } from '../json/path.ts';
-import { Arguments, notBuilt, shown } from './arguments.ts';
+import { ReplyError } from '../../base/errors.ts';
+import { HASH } from '../../crdt/core/kinds.ts';
+import { parsePath } from '../../json/path.ts';
+import { Arguments, notBuilt, shown } from '../core/arguments.ts';
+import { type Field, MAX_FIELDS, type Schema, type Source, skipLanguage } from '../index/schema.ts';
 import { MAX_HITS, parseQuery, type Query } from './query.ts';
 import { QueryText } from './query-text.ts';
-import { type Field, MAX_FIELDS, type Schema, type Source, skipLanguage } from './schema.ts';
 
 const DEFAULT_HITS = 10;
 const MAX_PARAMETERS = 4096;

@@ -4,10 +4,11 @@
  * A long query runs in time slices on a snapshot of the index (MVCC). A doc is immutable, and a replaced doc stays in
  * the posting lists until all queries that may see it have ended.
  */
+
+import { detached } from '../core/words.ts';
 import type { Doc, Failure } from './doc.ts';
 import { PostingList, Postings } from './postings.ts';
 import type { Field, Schema } from './schema.ts';
-import { detached } from './words.ts';
 
 /** One map of a million keys would stop the node whenever it grows. */
 const KEY_MAPS = 64;
