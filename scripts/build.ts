@@ -19,7 +19,7 @@ execSync(`tsc -p tsconfig.build.json --outDir ${MODULES} --emitDeclarationOnly`,
 execSync(`tsc -p tsconfig.build.json --outDir ${MODULES} --removeComments --declaration false --noCheck`, {
   stdio: 'inherit',
 });
-const threads = ['platform/sqlite/thread', 'platform/net/beacon-thread'];
+const threads = ['platform/sqlite/thread', 'platform/net/beacon-thread', 'platform/vectors/graph-thread'];
 const entries = ['main', 'index', 'cli/main', 'cli/parent-guard', 'cli/redis-cli/main', ...threads];
 const bundle = await rollup({
   input: Object.fromEntries(entries.map((name) => [name.replace('platform/', ''), `${MODULES}/${name}.js`])),

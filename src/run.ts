@@ -24,6 +24,7 @@ import {
   systemRandom,
   systemTimers,
 } from './platform/os/system.ts';
+import { vectorLibraryLoader } from './platform/vectors/library.ts';
 import { engineOf, ready, type Serving, serve } from './serve.ts';
 import { planMemory } from './server/memory-plan.ts';
 import type { GrammeServer } from './server/server.ts';
@@ -185,6 +186,7 @@ async function untilStopped(config: Config, log: OpenLog, signals: Signals): Pro
       host: { ...systemHost, startCommand: ownStartCommand(process.argv.slice(2)) },
       log,
       scripts: new LuaVM(systemClock),
+      vectors: vectorLibraryLoader(log),
     };
     listening = serve(
       ports,

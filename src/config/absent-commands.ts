@@ -9,8 +9,7 @@ const ARRAYS = `arcount ardel ardelrange arget argetrange argrep arinfo arinsert
 const VECTOR_SETS = `vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr
   vsim`.split(/\s+/);
 
-const SEARCH =
-  /^ft\.(aggregate|alias|alter|config|cursor|dict|drop$|explain|hybrid|profile|spellcheck|sug|syn|tagvals)/;
+const SEARCH = /^ft\.(config|dict|drop$|explain|hybrid|profile|spellcheck|sug|syn)/;
 
 const COMMANDS = new Set([
   ...'clusterscan commandlog failover migrate psync replconf sflush sync trimslots'.split(' '),

@@ -8,6 +8,7 @@ import { LuaVM } from '../lua/vm.ts';
 import { ThreadBeacon } from '../platform/net/beacon.ts';
 import { TcpTransport } from '../platform/net/tcp.ts';
 import { PassingTime, systemHost, systemRandom } from '../platform/os/system.ts';
+import { vectorLibraryLoader } from '../platform/vectors/library.ts';
 import type { Engine } from '../ports/engine.ts';
 import type { Log } from '../ports/log.ts';
 import { PausableTime } from '../ports/pausable-time.ts';
@@ -51,6 +52,7 @@ export class HostedNode {
       host: systemHost,
       log,
       scripts: new LuaVM(time),
+      vectors: vectorLibraryLoader(log),
     };
     try {
       this.serving = await serve(ports, config, () => this.kill());

@@ -56,7 +56,7 @@ export interface Waits {
 export interface Server {
   readonly config: Config;
   /** Memory budgets in bytes: `command` for one command's input or writes, and `objects` for objects on the heap. */
-  readonly memory: { readonly command: number; readonly objects: number };
+  readonly memory: { readonly command: number; readonly objects: number; readonly reply: number };
   readonly stats: Stats;
   readonly hotKeys: HotKeys;
   readonly clock: Clock;

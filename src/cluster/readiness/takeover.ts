@@ -5,7 +5,8 @@
  * coordinate its partitions if they can (`cluster/replication/routes`). Once it has caught up, and its peers find that
  * it responds as fast as the others, it takes over its partitions in steps. Each step waits until the node is in sync
  * with the partitions of the previous steps, so that few commands at a time need a quorum read. The node takes over all
- * partitions at once if there is no client load, or if a node of the cluster still runs 0.4.0.
+ * partitions at once if there is no client load, or if a node of the cluster still runs 0.4.0. After a start, it
+ * takes over none until it has built its search indexes, because only a partition's coordinator searches it.
  *
  * A warming node announces its progress as one number, `upTo`, and coordinates only partitions below that number.
  * Nodes may briefly disagree about it. `handover` hides that disagreement from clients.
@@ -65,6 +66,8 @@ export class Takeover {
   /** True if this node is about to stop. */
   isLeaving = false;
   private isWarming = true;
+  /** True while `holdUntil` keeps this node from taking over its partitions. */
+  private isHeld = false;
   private skippedSteps = 0;
   private nextStepAt = 0;
   private nextPollAt = NEVER;
@@ -104,6 +107,14 @@ export class Takeover {
     let pattern = '';
     for (const upTo of this.progressByNode.values()) pattern += partition < upTo ? '+' : '-';
     return pattern;
+  }
+
+  /** Keeps this node warming until `work` has ended, even without client load. Call it before the node has links. */
+  holdUntil(work: Promise<unknown>): void {
+    this.isHeld = true;
+    void work.finally(() => {
+      this.isHeld = false;
+    });
   }
 
   onLinkUp(peer: Peer): void {
@@ -153,7 +164,7 @@ export class Takeover {
 
   /** Returns true if this step may take more partitions. Counts the step as skipped if this node does not keep up. */
   private decideToAdvance(): boolean {
-    if (this.cluster.trees.readyCount !== this.partitions) return false;
+    if (this.isHeld || this.cluster.trees.readyCount !== this.partitions) return false;
     if (this.keepsUp) return true;
     this.skippedSteps++;
     return this.skippedSteps > MAX_SKIPPED_STEPS;
@@ -195,11 +206,11 @@ export class Takeover {
     return this.cluster.rpc.call(peer, TELL_TAKEOVER, fill, HANDOVER_MS);
   }
 
-  /** True if this node or a peer is under client load, and all nodes run a release that supports warming nodes. */
+  /** True if this node is held or any node is under client load, and all nodes' releases support warming nodes. */
   private get needsGradualTakeover(): boolean {
     const { keys, scheduler } = this.store;
     if (!keys.areAllUpgraded || this.cluster.status.isAlone || breaks.takesOverAtOnce) return false;
-    return scheduler.isAsked || (this.isWarming && this.countResponses(HAS_CLIENTS) > 0);
+    return this.isHeld || scheduler.isAsked || (this.isWarming && this.countResponses(HAS_CLIENTS) > 0);
   }
 
   /**

@@ -1,97 +1,95 @@
-/** The replies of `FT.SEARCH` and `FT.INFO`. */
+/** The replies of `FT.SEARCH`, `FT.AGGREGATE` and `FT.CURSOR`, in RESP2 and RESP3. */
 import { formatDouble } from '../../base/double.ts';
-import { HASH } from '../../crdt/core/kinds.ts';
+import { longReply } from '../../base/errors.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
-import type { Indexer } from '../../search/index/indexer.ts';
-import type { Field } from '../../search/index/schema.ts';
+import type { Columns } from '../../search/aggregation/columns.ts';
+import { bytesOf, formatComputed, isList, type Row, type Value } from '../../search/core/values.ts';
+import type { Table } from '../../services/search/cursors.ts';
 import type { Result } from '../../services/search/searches.ts';
 
-const MB = 1024 * 1024;
+/** A number is written as an integer, and an object as a map. */
+export type Reply =
+  | null
+  | string
+  | number
+  | ((out: ReplyWriter) => void)
+  | readonly Reply[]
+  | { readonly [name: string]: Reply };
 
-type Value = string | number | ((out: ReplyWriter) => void) | readonly Value[] | { readonly [name: string]: Value };
-
-function write(out: ReplyWriter, value: Value): void {
-  if (typeof value === 'string') out.bulk(value);
-  else if (typeof value === 'number') out.int(value);
-  else if (typeof value === 'function') value(out);
-  else if (Array.isArray(value)) {
-    out.array(value.length);
-    for (const element of value) write(out, element);
-  } else pairs(Object.entries(value).flat())(out);
+export function write(out: ReplyWriter, reply: Reply): void {
+  if (reply === null) out.nil();
+  else if (typeof reply === 'string') out.bulk(reply);
+  else if (typeof reply === 'number') out.int(reply);
+  else if (typeof reply === 'function') reply(out);
+  else if (Array.isArray(reply)) {
+    out.array(reply.length);
+    for (const element of reply) write(out, element);
+  } else pairs(Object.entries(reply).flat())(out);
 }
 
-const double = (n: number) => (out: ReplyWriter) => out.double(formatDouble(n));
+export const double = (n: number) => (out: ReplyWriter) => out.double(formatDouble(n));
 
-/** A map of names and values in turn. */
-const pairs = (list: readonly Value[]) => (out: ReplyWriter) => {
+/** Returns a map of names and values, which follow one another in `list`. */
+export const pairs = (list: readonly Reply[]) => (out: ReplyWriter) => {
   out.map(list.length / 2);
-  for (const value of list) write(out, value);
+  for (const reply of list) write(out, reply);
 };
 
-export function replyHits(out: ReplyWriter, { total, hits, request: { hasContent } }: Result): void {
-  if (!out.resp3) {
-    write(out, [total, ...hits.flatMap(({ key, content }) => (hasContent ? [key, content!] : key))]);
+export const setOf = (names: readonly string[]) => (out: ReplyWriter) => {
+  out.set(names.length);
+  for (const name of names) out.bulk(name);
+};
+
+const resp3Results = (total: number, results: readonly Reply[]): Reply => ({
+  attributes: [],
+  format: 'STRING',
+  results,
+  total_results: total,
+  warning: [],
+});
+
+export function replyHits(out: ReplyWriter, { total, hits, request: { hasContent, hasScores } }: Result): void {
+  if (out.resp3) {
+    const results = hits.map(({ key, score, content }) => ({
+      id: key,
+      ...(hasScores && { score: double(score) }),
+      ...(hasContent && { extra_attributes: pairs(content) }),
+      values: [],
+    }));
+    write(out, resp3Results(total, results));
     return;
   }
-  const results = hits.map(({ key, content }) => ({
-    id: key,
-    ...(hasContent && { extra_attributes: pairs(content!) }),
-    values: [],
-  }));
-  write(out, { attributes: [], format: 'STRING', results, total_results: total, warning: [] });
-}
-
-function attributeOf({ identifier, name, type, weight, separator, space, flags }: Field, isResp3: boolean): Value {
-  const facts: Value[] = ['identifier', identifier, 'attribute', name, 'type', type];
-  if (type === 'TEXT') facts.push('WEIGHT', double(weight));
-  if (type === 'TAG') facts.push('SEPARATOR', separator);
-  if (space !== null) {
-    facts.push('algorithm', space.algorithm, 'data_type', space.type);
-    facts.push('dim', space.dimensions, 'distance_metric', space.metric);
+  out.array(1 + hits.length * (1 + Number(hasScores) + Number(hasContent)));
+  out.int(total);
+  for (const { key, score, content } of hits) {
+    out.bulk(key);
+    if (hasScores) write(out, double(score));
+    if (hasContent) write(out, content);
   }
-  const words = [...new Set(type === 'TEXT' ? [...flags, 'NOSTEM'] : flags)];
-  return isResp3 ? pairs([...facts, 'flags', words]) : [...facts, ...words];
 }
 
-/**
- * Clients read the entries by their positions, so those that mean nothing here are there too, as 0. Documents are
- * counted in the whole cluster; sizes are those of this node.
- */
-export function replyInfo(out: ReplyWriter, name: string, { schema, index }: Indexer, counted: Result): void {
-  write(out, {
-    index_name: name,
-    index_options: schema.options,
-    index_definition: {
-      key_type: schema.keyType === HASH ? 'HASH' : 'JSON',
-      prefixes: schema.prefixes,
-      default_score: double(1),
-    },
-    attributes: schema.fields.map((field) => attributeOf(field, out.resp3)),
-    num_docs: counted.total,
-    max_doc_id: counted.total,
-    num_terms: index.termCount,
-    num_records: 0,
-    inverted_sz_mb: double(index.heapBytes / MB),
-    vector_index_sz_mb: double(index.vectorBytes / MB),
-    total_inverted_index_blocks: 0,
-    offset_vectors_sz_mb: double(0),
-    doc_table_size_mb: double(0),
-    sortable_values_size_mb: double(0),
-    key_table_size_mb: double(0),
-    records_per_doc_avg: double(0),
-    bytes_per_record_avg: double(0),
-    offsets_per_term_avg: double(0),
-    offset_bits_per_record_avg: double(0),
-    hash_indexing_failures: counted.failures,
-    // the count has waited for that
-    indexing: 0,
-    percent_indexed: double(1),
-    gc_stats: {},
-    cursor_stats: {},
-    stopwords_list: [...schema.stopWords],
-    total_index_memory_sz_mb: double((index.heapBytes + index.vectorBytes) / MB),
-    stemming: 'none: words match as with NOSTEM',
-    ranking: 'none: without SORTBY or KNN, hits are in the order of their keys',
-    vector_search: 'exact, also with HNSW',
+function printed(value: Value, isLoaded: boolean): Reply {
+  if (typeof value === 'number') return isLoaded ? formatDouble(value) : formatComputed(value);
+  return isList(value) ? value.map((element) => printed(element, isLoaded)) : value;
+}
+
+/** Returns the names and values that a reply shows of a row. No name comes twice. */
+function propertiesOf(row: Row, { shown, wholeKeySlot }: Columns): Reply[] {
+  const list: Reply[] = [];
+  const whole = wholeKeySlot === null ? [] : (row[wholeKeySlot] as string[]);
+  for (let i = 0; i < whole.length; i += 2) if (!shown.has(whole[i])) list.push(whole[i], whole[i + 1]);
+  for (const { name, slot, isLoaded, showsNull } of shown.values())
+    if (row[slot] !== null || showsNull) list.push(name, printed(row[slot], isLoaded));
+  return list;
+}
+
+/** Returns the reply with some rows of an aggregation. Throws if it would be longer than `maxBytes`. */
+export function rowsReply({ total, columns }: Table, rows: readonly Row[], maxBytes: number): Reply {
+  const nameBytes = [...columns.shown.keys()].reduce((sum, name) => sum + name.length, 0);
+  if (rows.reduce((sum, row) => sum + nameBytes + bytesOf(row), 0) > maxBytes) throw longReply(maxBytes);
+  const results = rows.map((row) => (out: ReplyWriter) => {
+    const properties = propertiesOf(row, columns);
+    write(out, out.resp3 ? { extra_attributes: pairs(properties), values: [] } : properties);
   });
+  return (out) => write(out, out.resp3 ? resp3Results(total, results) : [total, ...results]);
 }

@@ -1,16 +1,25 @@
-/** Reads the arguments of `FT.CREATE` and `FT.SEARCH`. They are plain strings, so other nodes can parse them too. */
+/** Reads the arguments of the search commands. They are plain strings, so other nodes can parse them too. */
+import { parseDouble } from '../../base/double.ts';
 import { ReplyError } from '../../base/errors.ts';
 
 /** An error quotes at most this many bytes of a client's text. */
 const SHOWN_BYTES = 64;
 
 export const shown = (text: string) => text.slice(0, SHOWN_BYTES).replace(/[\r\n]/g, ' ');
-export const notBuilt = (what: string) => new ReplyError(`ERR ${what} is not built into Gramme's search`);
+const NOT_BUILT = "is not built into Gramme's search";
+export const notBuilt = (what: string) => new ReplyError(`ERR ${what} ${NOT_BUILT}`);
+export const isNotBuilt = ({ message }: ReplyError) => message.endsWith(NOT_BUILT);
 export const badValue = (what: string, value: string) => new ReplyError(`ERR bad value for ${what}: '${shown(value)}'`);
 
 export function wholeNumber(what: string, text: string, least: number, most: number): number {
   if (/^\d+$/.test(text) && Number(text) >= least && Number(text) <= most) return Number(text);
   throw new ReplyError(`ERR ${what} must be a whole number from ${least} to ${most}`);
+}
+
+export function finiteNumber(what: string, text: string, least = -Infinity): number {
+  const n = parseDouble(text);
+  if (!Number.isFinite(n) || n < least) throw badValue(what, text);
+  return n;
 }
 
 export class Arguments {
@@ -43,6 +52,15 @@ export class Arguments {
 
   integer(what: string, least: number, most: number): number {
     return wholeNumber(what, this.next(what), least, most);
+  }
+
+  number(what: string, least = -Infinity): number {
+    return finiteNumber(what, this.next(what), least);
+  }
+
+  /** Takes `ASC` or `DESC` if that comes next. Returns -1 for `DESC`, and otherwise 1. */
+  direction(): number {
+    return !this.take('ASC') && this.take('DESC') ? -1 : 1;
   }
 
   /** Reads a count, and then that many arguments. */

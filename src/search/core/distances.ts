@@ -1,14 +1,17 @@
 /** Parses vectors, and computes vector distances and geographic distances for search queries. */
+import { parseDouble } from '../../base/double.ts';
+import type { Metric, Vector } from '../../ports/vectors.ts';
 
-export type Vector = Float32Array | Float64Array;
 export const VECTOR_TYPES = { FLOAT32: Float32Array, FLOAT64: Float64Array };
-export const METRICS = ['L2', 'IP', 'COSINE'] as const;
+export const METRICS = ['L2', 'IP', 'COSINE'] as const satisfies Metric[];
 
 export interface VectorSpace {
   readonly algorithm: string;
   readonly type: keyof typeof VECTOR_TYPES;
   readonly dimensions: number;
-  readonly metric: (typeof METRICS)[number];
+  readonly metric: Metric;
+  /** The options that tune an HNSW graph, such as `M`, as far as `FT.CREATE` has named them. */
+  readonly tuning: ReadonlyMap<string, number>;
 }
 
 /** Null unless the bytes are one vector of finite numbers. */
@@ -16,7 +19,8 @@ export function vectorOfBytes({ type, dimensions }: VectorSpace, bytes: string):
   if (bytes.length !== dimensions * VECTOR_TYPES[type].BYTES_PER_ELEMENT) return null;
   const vector = new VECTOR_TYPES[type](dimensions);
   Buffer.from(vector.buffer).write(bytes, 'latin1');
-  return vector.every(Number.isFinite) ? vector : null;
+  for (let i = 0; i < dimensions; i++) if (!Number.isFinite(vector[i])) return null;
+  return vector;
 }
 
 function distanceAt({ metric }: VectorSpace, query: Vector, vectors: Vector, at: number): number {
@@ -53,7 +57,21 @@ const MAX_LATITUDE = 85.05112878;
 const RADIANS = Math.PI / 180;
 export const METERS_PER_DEGREE = EARTH_RADIUS_METERS * RADIANS;
 
+const UNITS = new Map(Object.entries({ m: 1, km: 1000, mi: 1609.34, ft: 0.3048 }));
+
+/** Returns a radius in meters, or null if it is negative or its unit is unknown. */
+export function metersOf(radius: number, unit: string): number | null {
+  const meters = radius * (UNITS.get(unit.toLowerCase()) ?? Number.NaN);
+  return meters >= 0 ? meters : null;
+}
+
 export const isPlace = (lon: number, lat: number) => Math.abs(lon) <= 180 && Math.abs(lat) <= MAX_LATITUDE;
+
+/** Parses "longitude,latitude". Returns null if the text is not a place. */
+export function placeOf(text: string): [lon: number, lat: number] | null {
+  const [lon, lat, more] = text.split(/, ?| /, 3).map(parseDouble);
+  return more === undefined && isPlace(lon, lat) ? [lon, lat] : null;
+}
 
 export function metersBetween(lon1: number, lat1: number, lon2: number, lat2: number): number {
   const haversine = (degrees: number) => Math.sin((degrees * RADIANS) / 2) ** 2;

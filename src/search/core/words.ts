@@ -10,13 +10,20 @@ export const STOP_WORDS =
 
 /** Letters, digits, the underscore, all that is not ASCII, and any character behind a backslash. */
 export const WORD = /(?:[\w\x80-\xff]+|\\[\s\S])+/g;
-const NOT_ASCII = /[\x80-\xff]/;
+const NOT_ASCII = /[^\0-\x7f]/;
+/** V8 copies a part of a string that is shorter than this. A longer part refers to the whole string. */
+const MIN_SLICE_BYTES = 13;
+
+export const isAscii = (text: string) => !NOT_ASCII.test(text);
 
 export const unescaped = (text: string) => (text.includes('\\') ? text.replace(/\\([\s\S])/g, '$1') : text);
+/** Removes only the backslashes before punctuation and blanks, so that a text such as `C:\temp` stays as it is. */
+export const withoutEscapes = (text: string) => text.replace(/\\([\t-\r -/:-@[-`{-~])/g, '$1');
 export const decoded = (text: string) => (NOT_ASCII.test(text) ? Buffer.from(text, 'latin1').toString() : text);
 
 /** A copy that does not keep the longer text in memory from which it was cut. */
-export const detached = (text: string) => Buffer.from(text, 'latin1').latin1Slice();
+export const detached = (text: string) =>
+  text.length < MIN_SLICE_BYTES ? text : Buffer.from(text, 'latin1').latin1Slice();
 
 export function lowerCase(text: string): string {
   if (!NOT_ASCII.test(text)) return text.toLowerCase();
@@ -26,8 +33,16 @@ export function lowerCase(text: string): string {
   return Buffer.from(bytes.toString().toLowerCase().replaceAll('ς', 'σ')).latin1Slice();
 }
 
+export function upperCase(text: string): string {
+  const bytes = Buffer.from(text, 'latin1');
+  if (!isUtf8(bytes)) return text.replace(/[a-z]+/g, (letters) => letters.toUpperCase());
+  return Buffer.from(bytes.toString().toUpperCase()).latin1Slice();
+}
+
 export function wordsOf(text: string, stopWords: ReadonlySet<string>): string[] {
-  return (text.match(WORD) ?? []).map((word) => lowerCase(unescaped(word))).filter((word) => !stopWords.has(word));
+  const isPlain = isAscii(text) && !text.includes('\\');
+  const words = isPlain ? text.toLowerCase().match(WORD) : text.match(WORD)?.map((word) => lowerCase(unescaped(word)));
+  return words?.filter((word) => !stopWords.has(word)) ?? [];
 }
 
 export const isBlank = (character: string) => character === ' ' || (character >= '\t' && character <= '\r');

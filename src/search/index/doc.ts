@@ -6,21 +6,25 @@ import { parseDouble } from '../../base/double.ts';
 import { ReplyError } from '../../base/errors.ts';
 import { hashField } from '../../crdt/collections/hash.ts';
 import type { Items } from '../../crdt/core/items.ts';
+import { HASH } from '../../crdt/core/kinds.ts';
 import { Document } from '../../crdt/documents/document.ts';
 import { Selection } from '../../json/select.ts';
 import { isArray, isString, membersOf, unquote } from '../../json/text.ts';
-import { isPlace, VECTOR_TYPES, type Vector, vectorOfBytes } from '../core/distances.ts';
-import { lowerCase, trimmed, wordsOf } from '../core/words.ts';
-import type { Field, Schema, Source } from './schema.ts';
+import type { Vector } from '../../ports/vectors.ts';
+import { placeOf, VECTOR_TYPES, vectorOfBytes } from '../core/distances.ts';
+import { Meter } from '../core/meter.ts';
+import { isTrue, numberOf, type Value } from '../core/values.ts';
+import { detached, lowerCase, trimmed, wordsOf } from '../core/words.ts';
+import { type Field, isField, KEY_PROPERTY, type KeyFilter, type Schema, type Source } from './schema.ts';
 
 /** The indexed fields of one key together. A key is indexed in one step, while nobody else is served. */
 export const MAX_INDEXED_BYTES = 1024 * 1024;
+const EXACT_DIGITS = 15;
 
 /** A word, a tag, a number or a latitude. */
 export type Term = string | number;
 /** Stands between the texts of an array, so that no phrase runs from one into the next. No word has a capital. */
-const GAP = 'G';
-export const isGap = (field: Field, term: Term) => term === GAP && field.type === 'TEXT';
+export const GAP = 'G';
 
 /** A field's indexed content. A single term is stored without an array around it, to save memory. */
 type Cell = Term | Term[] | Vector | undefined;
@@ -31,8 +35,15 @@ function isSameCell(a: Cell, b: Cell): boolean {
   return a.length === b.length && a.every((x, i) => x === b[i]);
 }
 
-/** Why a key is not indexed: a value has the wrong type for its field (as in Redis), or it exceeds Gramme's limits. */
-export type Failure = 'mistyped' | 'too large';
+/**
+ * Why a key is not indexed.
+ *
+ * - `mistyped`: a value has the wrong type for its field. Redis leaves such a key out too.
+ * - `too large`: the key belongs to the index, but exceeds Gramme's limits.
+ * - `undecided`: the index's `FILTER` fails on the key, so it is unknown whether the key belongs to the index.
+ * - `filtered`: the `FILTER` leaves the key out, but that may change when one of its fields expires.
+ */
+export type Failure = 'mistyped' | 'too large' | 'undecided' | 'filtered';
 
 export class Doc {
   readonly key: string;
@@ -42,6 +53,8 @@ export class Doc {
   /** Two for each field: its terms or vectors; and what it sorts by, or its longitudes. */
   cells: Cell[];
   failure: Failure | null = null;
+  /** The number of its words, each multiplied by the weight of its field. */
+  length = 0;
   /** A small number while it is in an index, otherwise -1. */
   id = -1;
   /** The versions of the index that have added it and removed it; 0 for none. */
@@ -74,8 +87,24 @@ export class Doc {
     this.cells[2 * number] = terms.length === 1 ? terms[0] : terms;
   }
 
+  /** Replaces each term of the field with the equal copy that `shared` returns, which saves memory. */
+  shareTerms({ number }: Field, shared: (term: Term) => Term): void {
+    const cell = this.cells[2 * number] as Term | Term[] | undefined;
+    if (typeof cell === 'object') this.cells[2 * number] = cell.map(shared);
+    else if (cell !== undefined) this.cells[2 * number] = shared(cell);
+  }
+
+  detachSortKey({ number }: Field): void {
+    const sortKey = this.cells[2 * number + 1];
+    if (typeof sortKey === 'string') this.cells[2 * number + 1] = detached(sortKey);
+  }
+
   vectors({ number }: Field): Vector | undefined {
     return this.cells[2 * number] as Vector | undefined;
+  }
+
+  setVectors({ number }: Field, vectors: Vector): void {
+    this.cells[2 * number] = vectors;
   }
 
   longitudes({ number }: Field): number[] {
@@ -90,9 +119,11 @@ export class Doc {
 /** Reads the values of one key. All its paths together may take as much work as those of one command. */
 export class Values {
   private readonly items: Items;
+  private readonly keyType: number;
   private json: ReturnType<typeof openDocument> | null = null;
 
-  constructor(items: Items) {
+  constructor(items: Items, keyType: number) {
+    this.keyType = keyType;
     this.items = items;
   }
 
@@ -110,6 +141,27 @@ export class Values {
       bytes += texts[texts.push(document.print(value)) - 1].length;
     }
     return texts;
+  }
+
+  /** Returns a field as replies show it, or null if it is missing. From dialect 3 on, JSON shows all matches. */
+  text(source: Source, dialect: number, maxBytes: number): string | null {
+    if (this.keyType !== HASH && source.path === null) return null;
+    const texts = this.at(source, dialect >= 3 ? maxBytes : 0);
+    if (texts.length === 0 || source.path === null) return texts[0] ?? null;
+    if (dialect >= 3) return `[${texts.join()}]`;
+    return isString(texts[0]) ? unquote(texts[0]) : texts[0];
+  }
+
+  /** Returns a field for an expression. Numeric fields and short JSON numbers are numbers, and all else is text. */
+  value(source: Source, dialect: number, maxBytes: number): Value {
+    if (source.path !== null && dialect < 3) {
+      const [json = 'null'] = this.at(source, 0);
+      if (json === 'null' || isString(json)) return json === 'null' ? null : unquote(json);
+      // A double would round a longer integer.
+      if (json.length <= EXACT_DIGITS || json.includes('.')) return numberOf(json) ?? json;
+    }
+    const text = this.text(source, dialect, maxBytes);
+    return isField(source) && source.type === 'NUMERIC' ? (numberOf(text) ?? text) : text;
   }
 }
 
@@ -162,14 +214,16 @@ function fill(doc: Doc, field: Field, found: string[], schema: Schema): boolean 
     return !doc.terms(field).some(Number.isNaN);
   }
   if (type === 'GEO') {
-    const places = values.map((value) => value.split(/, ?| /, 3).map(parseDouble));
+    const places = values.map(placeOf);
+    if (!places.every((place) => place !== null)) return false;
     doc.cells[2 * number] = places.map(([, lat]) => lat);
     doc.cells[2 * number + 1] = places.map(([lon]) => lon);
-    return places.every((place) => place.length === 2 && isPlace(place[0], place[1]));
+    return true;
   }
   const lists = values.map((value) => termsOf(field, value, schema));
   const terms = lists.length === 1 ? lists[0] : lists.flatMap((list) => (type === 'TEXT' ? [...list, GAP] : list));
   doc.setTerms(field, terms);
+  if (type === 'TEXT' && !flags.has('NOINDEX')) for (const list of lists) doc.length += list.length * field.weight;
   const sortKey = flags.has('SORTABLE') && !flags.has('UNF') ? tagOf(field, values[0]) : values[0];
   if (sortKey !== terms[0]) doc.cells[2 * number + 1] = sortKey;
   return true;
@@ -183,12 +237,22 @@ export interface LiveKey {
   readonly items: Items;
 }
 
-export function docOf(schema: Schema, { key, slot, due, items }: LiveKey): Doc {
+function passes({ sources, expression }: KeyFilter, key: string, all: Values): boolean {
+  const row = sources.map((source) => (source.name === KEY_PROPERTY ? key : all.value(source, 1, 0)));
+  return isTrue(expression(row, new Meter()));
+}
+
+/** Returns the doc of a key, or null if the index's `FILTER` leaves the key out. */
+export function docOf(schema: Schema, { key, slot, due, items }: LiveKey): Doc | null {
   const doc = new Doc(key, slot, due, schema.fields.length);
-  const all = new Values(items);
+  const all = new Values(items, schema.keyType);
   const failed = (failure: Failure) => Object.assign(doc, { failure, cells: [] });
   let bytes = 0;
+  let belongs = false;
   try {
+    belongs = schema.filter === null || passes(schema.filter, key, all);
+    // A key with a field that expires may pass the filter later, so the index must be told when that happens.
+    if (!belongs) return due === 0 ? null : failed('filtered');
     for (const field of schema.fields) {
       const values = all.at(field, MAX_INDEXED_BYTES);
       for (const value of values) bytes += value.length;
@@ -196,8 +260,8 @@ export function docOf(schema: Schema, { key, slot, due, items }: LiveKey): Doc {
       if (!fill(doc, field, values, schema)) return failed('mistyped');
     }
   } catch (error) {
-    // a path needs too much work
-    if (error instanceof ReplyError) return failed('too large');
+    // A path or the filter needs too much work.
+    if (error instanceof ReplyError) return failed(belongs ? 'too large' : 'undecided');
     throw error;
   }
   return doc;

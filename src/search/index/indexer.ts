@@ -13,6 +13,7 @@ import { docOf } from './doc.ts';
 import { InvertedIndex, isIn, type Snapshot } from './inverted-index.ts';
 import type { KeyReader } from './key-reader.ts';
 import type { Schema } from './schema.ts';
+import type { VectorDeps } from './vector-store.ts';
 
 /** The delay of a pass after a write, which may be followed by more writes to the key, and after a failed pass. */
 const PASS_DELAY_MS = 50;
@@ -29,7 +30,7 @@ const CLOCK_SLACK_MS = 1000;
 /** A query that gets this error retries, and then uses the indexer that has replaced this one. */
 export const BUILDING = new ReplyError('TRYAGAIN the index is being built');
 
-export interface IndexerDeps {
+export interface IndexerDeps extends VectorDeps {
   readonly store: Store;
   readonly timers: Timers;
   readonly reader: KeyReader;
@@ -48,6 +49,9 @@ export class Indexer {
   stopped: ReplyError | null = null;
   /** Queries that wait for a pass. */
   waiting = 0;
+  /** Resolves when the first pass has ended in any way, or the indexer has stopped. */
+  readonly firstPass: Promise<void>;
+  private endFirstPass!: () => void;
   private readonly deps: IndexerDeps;
   private noted = new Set<string>();
   /** The noted keys that the present pass has taken and not indexed yet. */
@@ -64,7 +68,10 @@ export class Indexer {
     this.deps = deps;
     this.db = db;
     this.schema = schema;
-    this.index = new InvertedIndex(schema);
+    this.index = new InvertedIndex(schema, deps);
+    this.firstPass = new Promise((resolve) => {
+      this.endFirstPass = resolve;
+    });
     this.planPass(PASS_DELAY_MS);
   }
 
@@ -109,8 +116,10 @@ export class Indexer {
 
   stop(why: ReplyError): void {
     this.stopped = why;
+    this.endFirstPass();
     this.timer?.cancel();
-    this.index = new InvertedIndex(this.schema);
+    this.index.close();
+    this.index = new InvertedIndex(this.schema, this.deps);
     this.noted.clear();
     this.taken.clear();
   }
@@ -131,7 +140,7 @@ export class Indexer {
     if (this.nextPass !== null) return this.nextPass;
     this.nextPass = this.lastPass.then(() => {
       this.nextPass = null;
-      return this.pass();
+      return this.pass().finally(this.endFirstPass);
     });
     // queries get the error, and the store logs what is wrong with its disk
     this.lastPass = this.nextPass.catch(() => this.planPass(RETRY_MS));

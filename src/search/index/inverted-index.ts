@@ -5,10 +5,11 @@
  * the posting lists until all queries that may see it have ended.
  */
 
-import { detached } from '../core/words.ts';
 import type { Doc, Failure } from './doc.ts';
 import { PostingList, Postings } from './postings.ts';
 import type { Field, Schema } from './schema.ts';
+import { TextIndex } from './text-index.ts';
+import { type VectorDeps, VectorStore } from './vector-store.ts';
 
 /** One map of a million keys would stop the node whenever it grows. */
 const KEY_MAPS = 64;
@@ -27,39 +28,79 @@ export interface Snapshot {
 export const isIn = ({ version }: Snapshot, { added, removed }: Doc) =>
   added <= version && (removed === 0 || removed > version);
 
+function bytesOf({ key, cells }: Doc): number {
+  let bytes = DOC_BYTES + key.length + cells.length * CELL_BYTES;
+  for (let i = 0; i < cells.length; i++) {
+    const cell = cells[i];
+    if (Array.isArray(cell)) bytes += ARRAY_BYTES + cell.length * USE_BYTES;
+    else if (typeof cell === 'object') bytes += VECTOR_BYTES;
+    else if (typeof cell === 'string' && i % 2 === 1) bytes += TEXT_BYTES + cell.length;
+    else if (cell !== undefined) bytes += USE_BYTES;
+  }
+  return bytes;
+}
+
 export class InvertedIndex {
   readonly all = new PostingList('', []);
-  readonly failed: Record<Failure, Set<Doc>> = { mistyped: new Set(), 'too large': new Set() };
+  readonly failed: Record<Failure, Set<Doc>> = {
+    mistyped: new Set(),
+    'too large': new Set(),
+    undecided: new Set(),
+    filtered: new Set(),
+  };
+  readonly text: TextIndex;
+  /** The docs that have been replaced, but that a running query may still see, with the oldest first. */
+  readonly replaced = new Set<Doc>();
   /** All ids of docs are below this. */
   idLimit = 0;
-  /** Vectors are outside of the heap. */
-  vectorBytes = 0;
   private docBytes = 0;
   private version = 0;
   private readonly schema: Schema;
   private readonly byKey: Map<string, Doc>[] = [];
-  private readonly byField: Postings[];
+  /** The postings of the fields with tags, numbers or places. */
+  private readonly byField = new Map<Field, Postings>();
+  private readonly vectorStores = new Map<Field, VectorStore>();
   private readonly byDue = new Postings();
   private readonly freeIds: number[] = [];
-  /** Both have the oldest first. */
+  /** The snapshots of the running queries, with the oldest first. */
   private readonly snapshots = new Set<Snapshot>();
-  private readonly replaced = new Set<Doc>();
 
-  constructor(schema: Schema) {
+  constructor(schema: Schema, deps: VectorDeps) {
     this.schema = schema;
-    this.byField = schema.fields.map(() => new Postings());
+    this.text = new TextIndex(schema);
+    for (const field of schema.fields)
+      if (field.type === 'VECTOR') this.vectorStores.set(field, new VectorStore(field, deps));
+      else if (field.type !== 'TEXT') this.byField.set(field, new Postings());
   }
 
   get heapBytes(): number {
-    return this.byField.reduce((sum, { bytes }) => sum + bytes, this.docBytes + this.byDue.bytes);
+    let bytes = this.docBytes + this.byDue.bytes + this.text.words.bytes + this.text.stems.bytes;
+    for (const postings of this.byField.values()) bytes += postings.bytes;
+    return bytes;
+  }
+
+  /** The memory of vectors and their graphs, which is outside of the heap. */
+  get vectorBytes(): number {
+    let bytes = 0;
+    for (const store of this.vectorStores.values()) bytes += store.bytes;
+    return bytes;
   }
 
   get termCount(): number {
-    return this.byField.reduce((sum, { size }) => sum + size, 0);
+    return [...this.byField.values()].reduce((sum, { size }) => sum + size, this.text.words.size);
   }
 
   postingsOf(field: Field): Postings {
-    return this.byField[field.number];
+    return this.byField.get(field)!;
+  }
+
+  vectorsOf(field: Field): VectorStore {
+    return this.vectorStores.get(field)!;
+  }
+
+  /** Releases what the garbage collector can't. The index must not be changed afterwards. */
+  close(): void {
+    for (const store of this.vectorStores.values()) store.close();
   }
 
   get(key: string, slot: number): Doc | undefined {
@@ -72,16 +113,17 @@ export class InvertedIndex {
     const old = docs.get(key);
     if (doc !== null && old?.equals(doc)) return;
     this.version++;
-    if (old !== undefined) {
-      docs.delete(key);
-      old.removed = this.version;
-      if (old.failure !== null) this.failed[old.failure].delete(old);
-      if (this.snapshots.size === 0) this.drop(old);
-      else this.replaced.add(old);
+    if (doc === null) docs.delete(key);
+    else {
+      docs.set(key, doc);
+      this.add(doc, old);
     }
-    if (doc === null) return;
-    docs.set(key, doc);
-    this.add(doc);
+    if (old === undefined) return;
+    old.removed = this.version;
+    if (old.failure !== null) this.failed[old.failure].delete(old);
+    else this.text.count(old, -1);
+    if (this.snapshots.size === 0) this.drop(old);
+    else this.replaced.add(old);
   }
 
   /** The keys of which something has expired since they were indexed. */
@@ -110,46 +152,37 @@ export class InvertedIndex {
     }
   }
 
-  private add(doc: Doc): void {
+  private add(doc: Doc, old: Doc | undefined): void {
     doc.id = this.freeIds.pop() ?? this.idLimit++;
     doc.added = this.version;
-    if (doc.failure === null) this.all.docs.push(doc);
-    else this.failed[doc.failure].add(doc);
     if (doc.due !== 0) this.byDue.add(doc.due, doc);
-    for (const field of this.schema.fields) {
-      const terms = doc.terms(field).map((term) => this.postingsOf(field).add(term, doc));
-      if (terms.length > 0) doc.setTerms(field, terms);
-      const sortKey = doc.cells[2 * field.number + 1];
-      if (typeof sortKey === 'string') doc.cells[2 * field.number + 1] = detached(sortKey);
+    if (doc.failure !== null) this.failed[doc.failure].add(doc);
+    else {
+      this.all.docs.push(doc);
+      this.text.add(doc);
+      this.text.count(doc, 1);
+      for (const [field, postings] of this.byField) doc.shareTerms(field, (term) => postings.add(term, doc));
+      for (const store of this.vectorStores.values()) store.add(doc, old);
+      for (const field of this.schema.fields) doc.detachSortKey(field);
     }
-    this.account(doc, 1);
+    this.docBytes += bytesOf(doc);
   }
 
   private drop(doc: Doc): void {
     this.freeIds.push(doc.id);
     doc.id = -1;
-    if (doc.failure === null) this.all.countDead();
     if (doc.due !== 0) this.byDue.remove(doc.due);
-    for (const field of this.schema.fields) {
-      const terms = doc.terms(field);
-      for (const term of terms.length > 1 ? new Set(terms) : terms) this.postingsOf(field).remove(term);
+    if (doc.failure === null) {
+      this.all.countDead();
+      this.text.remove(doc);
+      for (const [field, postings] of this.byField) {
+        const terms = doc.terms(field);
+        for (const term of terms.length > 1 ? new Set(terms) : terms) postings.remove(term);
+      }
+      for (const store of this.vectorStores.values()) store.remove(doc);
     }
-    this.account(doc, -1);
-    // lists may name it for a while
+    this.docBytes -= bytesOf(doc);
+    // Posting lists may refer to the doc for a while, and must not keep its content in memory.
     doc.cells.length = 0;
-  }
-
-  private account({ key, cells }: Doc, sign: number): void {
-    let bytes = DOC_BYTES + key.length + cells.length * CELL_BYTES;
-    for (let i = 0; i < cells.length; i++) {
-      const cell = cells[i];
-      if (Array.isArray(cell)) bytes += ARRAY_BYTES + cell.length * USE_BYTES;
-      else if (typeof cell === 'object') {
-        bytes += VECTOR_BYTES;
-        this.vectorBytes += sign * cell.byteLength;
-      } else if (typeof cell === 'string' && i % 2 === 1) bytes += TEXT_BYTES + cell.length;
-      else if (cell !== undefined) bytes += USE_BYTES;
-    }
-    this.docBytes += sign * bytes;
   }
 }

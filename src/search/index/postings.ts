@@ -1,5 +1,5 @@
 /**
- * The posting lists of one field: its terms in order, each with the docs that contain the term.
+ * The posting lists of one field, or of all text: the terms in order, each with the docs that contain the term.
  *
  * A posting list is append-only, and is replaced when half of its docs are dead. So a query can keep reading a list
  * while the index changes, and removing a doc needs no search.
@@ -25,6 +25,11 @@ export class PostingList {
   constructor(term: Term, docs: Doc[]) {
     this.term = term;
     this.docs = docs;
+  }
+
+  /** The number of its docs that are still in the index. */
+  get size(): number {
+    return this.docs.length - this.dead;
   }
 
   /** One of its docs has left the index. */
@@ -79,6 +84,11 @@ export class Postings {
 
   private find(term: Term): Doc | PostingList | undefined {
     return this.frequent.get(term) ?? this.tree.get(term);
+  }
+
+  countWith(term: Term): number {
+    const found = this.find(term);
+    return found instanceof PostingList ? found.size : Number(found !== undefined);
   }
 
   docsWith(term: Term): readonly Doc[] {

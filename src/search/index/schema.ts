@@ -1,11 +1,12 @@
 /** Parses the schema that `FT.CREATE` defines: which keys an index covers, and which of their fields. */
-import { parseDouble } from '../../base/double.ts';
 import { ReplyError } from '../../base/errors.ts';
 import { DOCUMENT, HASH } from '../../crdt/core/kinds.ts';
 import { type Path, parsePath } from '../../json/path.ts';
 import { Arguments, badValue, notBuilt, shown } from '../core/arguments.ts';
 import { METRICS, type VectorSpace } from '../core/distances.ts';
+import { DEFAULT_LANGUAGE, isLanguage, type Stemmer, stemmerOf } from '../core/stemmers.ts';
 import { lowerCase, STOP_WORDS } from '../core/words.ts';
+import { type Expression, parseExpression } from '../expressions/expression.ts';
 
 export const MAX_FIELDS = 1024;
 const MAX_PREFIXES = 64;
@@ -23,9 +24,18 @@ const FLAGS = {
 } as const;
 export type FieldType = keyof typeof FLAGS;
 
-/** They save memory in Redis, or tune its graph of vectors, and change no answer here. */
+/** These options save memory in Redis, and have no effect here. */
 const SAVING_OPTIONS = ['MAXTEXTFIELDS', 'NOOFFSETS', 'NOHL', 'NOFIELDS', 'NOFREQS'];
 const VECTOR_TUNING = ['INITIAL_CAP', 'BLOCK_SIZE', 'M', 'EF_CONSTRUCTION', 'EF_RUNTIME', 'EPSILON'];
+
+/** The property that stands for the name of a key. */
+export const KEY_PROPERTY = '__key';
+
+/**
+ * The arguments of `FT.CREATE` after the index's name, followed by one list for each `FT.ALTER`. The lists stay apart
+ * because the name of a field, such as `weight`, could be taken for an option of the field before it.
+ */
+export type Definition = readonly (string | readonly string[])[];
 
 /** Where a value is: the field of a hash, or a path into a JSON document. */
 export interface Source {
@@ -45,24 +55,47 @@ export interface Field extends Source {
   weight: number;
 }
 
+/** The `FILTER` of an index. Its expression takes a row with the values of `sources`. */
+export interface KeyFilter {
+  readonly text: string;
+  readonly sources: readonly Source[];
+  readonly expression: Expression;
+}
+
 export interface Schema {
   keyType: number;
   prefixes: string[];
+  filter: KeyFilter | null;
+  /** The language in lower case, or null if the definition names none. */
+  language: string | null;
+  stemmer: Stemmer;
+  /** The factor of every document's score. */
+  score: number;
   stopWords: Set<string>;
+  hasOwnStopWords: boolean;
   readonly options: string[];
   readonly fields: Field[];
+  /** The `TEXT` fields that queries can search. */
+  readonly textFields: Field[];
   readonly byName: Map<string, Field>;
 }
 
-function readNumber(args: Arguments, what: string): number {
-  const text = args.next(what);
-  if (!Number.isFinite(parseDouble(text))) throw badValue(what, text);
-  return parseDouble(text);
+export const isStemmed = ({ flags }: Field) => !flags.has('NOSTEM');
+
+/** Returns where the value is that a request calls `identifier`: in a field of the schema, or elsewhere in the key. */
+export function sourceOf({ byName, keyType }: Schema, identifier: string, name = identifier): Source | Field {
+  const field = byName.get(identifier);
+  if (field !== undefined) return { ...field, name };
+  return { identifier, name, path: keyType !== HASH && identifier.startsWith('$') ? parsePath(identifier) : null };
 }
 
-/** A language only chooses a stemmer, except the one that has no blanks between words. */
-export function skipLanguage(args: Arguments): void {
-  if (args.keyword('LANGUAGE') === 'CHINESE') throw notBuilt('LANGUAGE chinese');
+export const isField = (source: Source): source is Field => 'type' in source;
+
+export function checkLanguage(language: string): string {
+  // Chinese has no blanks between its words, and would need a tokenizer of its own.
+  if (language === 'chinese') throw notBuilt('LANGUAGE chinese');
+  if (!isLanguage(language)) throw new ReplyError(`Invalid language '${shown(language)}'`);
+  return language;
 }
 
 function readSpace(outer: Arguments): VectorSpace {
@@ -70,19 +103,20 @@ function readSpace(outer: Arguments): VectorSpace {
   if (algorithm !== 'FLAT' && algorithm !== 'HNSW') throw notBuilt(`the vector algorithm ${algorithm}`);
   const args = new Arguments(outer.counted(algorithm, MAX_VECTOR_ARGUMENTS));
   let [type, metricName, dimensions] = ['', '', 0];
+  const tuning = new Map<string, number>();
   while (!args.isDone) {
     const option = args.keyword('VECTOR');
     if (option === 'TYPE') type = args.keyword(option);
     else if (option === 'DIM') dimensions = args.integer(option, 1, MAX_DIMENSIONS);
     else if (option === 'DISTANCE_METRIC') metricName = args.keyword(option);
-    else if (VECTOR_TUNING.includes(option)) readNumber(args, option);
+    else if (VECTOR_TUNING.includes(option)) tuning.set(option, args.number(option));
     else throw notBuilt(`the vector option ${option}`);
   }
   if (!type || !metricName || !dimensions) throw new ReplyError('ERR a vector needs TYPE, DIM and DISTANCE_METRIC');
   if (type !== 'FLOAT32' && type !== 'FLOAT64') throw notBuilt(`the vector type ${type}`);
   const metric = METRICS.find((name) => name === metricName);
   if (metric === undefined) throw badValue('DISTANCE_METRIC', metricName);
-  return { algorithm, type, dimensions, metric };
+  return { algorithm, type, dimensions, metric, tuning };
 }
 
 function readField(args: Arguments, { keyType, fields }: Schema): Field {
@@ -104,7 +138,7 @@ function readField(args: Arguments, { keyType, fields }: Schema): Field {
   for (;;) {
     const flag = FLAGS[type].find((word) => args.take(word));
     if (flag !== undefined) field.flags.add(flag);
-    else if (type === 'TEXT' && args.take('WEIGHT')) field.weight = readNumber(args, 'WEIGHT');
+    else if (type === 'TEXT' && args.take('WEIGHT')) field.weight = Math.max(0, args.number('WEIGHT'));
     else if (type === 'TEXT' && args.take('PHONETIC')) throw notBuilt('PHONETIC');
     else if (type === 'TAG' && args.take('SEPARATOR')) {
       field.separator = args.next('SEPARATOR');
@@ -113,30 +147,66 @@ function readField(args: Arguments, { keyType, fields }: Schema): Field {
   }
 }
 
-/** @param list the arguments behind the name of the index */
-export function parseSchema(list: readonly string[]): Schema {
-  const args = new Arguments(list);
-  const stopWords = new Set(STOP_WORDS);
-  const schema: Schema = { keyType: HASH, prefixes: [], stopWords, options: [], fields: [], byName: new Map() };
+function readFields(args: Arguments, schema: Schema): void {
+  do {
+    const field = readField(args, schema);
+    if (schema.byName.has(field.name)) throw new ReplyError(`Duplicate field in schema - ${shown(field.name)}`);
+    if (schema.fields.push(field) > MAX_FIELDS) throw new ReplyError(`ERR an index has at most ${MAX_FIELDS} fields`);
+    schema.byName.set(field.name, field);
+    if (field.type === 'TEXT' && !field.flags.has('NOINDEX')) schema.textFields.push(field);
+  } while (!args.isDone);
+}
+
+function parseFilter(text: string, schema: Schema): KeyFilter {
+  const sources: Source[] = [];
+  const expression = parseExpression(text, {
+    slotOf: (property) => sources.push(sourceOf(schema, property)) - 1,
+    parameter: () => {
+      throw new ReplyError('ERR the FILTER of an index cannot have parameters');
+    },
+  });
+  return { text, sources, expression };
+}
+
+/** Parses a definition. Any word passes as a language, because 0.5.0 has stored definitions without checking it. */
+export function parseSchema(definition: Definition): Schema {
+  const args = new Arguments(definition.filter((part) => typeof part === 'string'));
+  const schema: Schema = {
+    keyType: HASH,
+    prefixes: [],
+    filter: null,
+    language: null,
+    stemmer: stemmerOf(DEFAULT_LANGUAGE),
+    score: 1,
+    stopWords: new Set(STOP_WORDS),
+    hasOwnStopWords: false,
+    options: [],
+    fields: [],
+    textFields: [],
+    byName: new Map(),
+  };
+  let filter: string | null = null;
   while (!args.take('SCHEMA')) {
     const option = args.keyword('SCHEMA');
     if (option === 'ON') {
       const type = args.keyword(option);
       if (type !== 'HASH' && type !== 'JSON') throw badValue(option, type);
       schema.keyType = type === 'HASH' ? HASH : DOCUMENT;
+    } else if (option === 'STOPWORDS') {
+      schema.stopWords = new Set(args.counted(option, MAX_STOP_WORDS).map(lowerCase));
+      schema.hasOwnStopWords = true;
+    } else if (option === 'LANGUAGE') {
+      schema.language = args.keyword(option).toLowerCase();
+      schema.stemmer = stemmerOf(schema.language);
     } else if (option === 'PREFIX') schema.prefixes = args.counted(option, MAX_PREFIXES);
-    else if (option === 'STOPWORDS') schema.stopWords = new Set(args.counted(option, MAX_STOP_WORDS).map(lowerCase));
-    else if (option === 'LANGUAGE') skipLanguage(args);
-    else if (option === 'SCORE') readNumber(args, option);
+    else if (option === 'FILTER') filter = args.next(option);
+    else if (option === 'SCORE') schema.score = args.number(option);
     else if (SAVING_OPTIONS.includes(option)) schema.options.push(option);
     else throw notBuilt(`the option ${option} of FT.CREATE`);
   }
   if (schema.prefixes.length === 0) schema.prefixes = [''];
-  do {
-    const field = readField(args, schema);
-    if (schema.byName.has(field.name)) throw new ReplyError(`Duplicate field in schema - ${shown(field.name)}`);
-    if (schema.fields.push(field) > MAX_FIELDS) throw new ReplyError(`ERR an index has at most ${MAX_FIELDS} fields`);
-    schema.byName.set(field.name, field);
-  } while (!args.isDone);
+  readFields(args, schema);
+  for (const added of definition) if (typeof added !== 'string') readFields(new Arguments(added), schema);
+  if (filter !== null) schema.filter = parseFilter(filter, schema);
   return schema;
 }

@@ -2,40 +2,44 @@
  * The conditions of a search query. Each condition can test a *doc* (the indexed form of a key), and can list candidate
  * docs from the index, which include all of its matches. Only the test decides whether a doc matches; the candidates
  * just save testing most docs.
+ *
+ * This file has the logical operators, and the conditions on tags, numbers and places. Those on text and on vectors are
+ * in `text-conditions.ts` and `vector-conditions.ts`.
  */
-import { ReplyError } from '../../base/errors.ts';
 import { METERS_PER_DEGREE, metersBetween } from '../core/distances.ts';
-import { decoded, isWithinEdits } from '../core/words.ts';
-import { type Doc, isGap, type Term } from '../index/doc.ts';
+import type { Meter } from '../core/meter.ts';
+import type { Doc, Term } from '../index/doc.ts';
 import type { InvertedIndex } from '../index/inverted-index.ts';
+import type { Postings } from '../index/postings.ts';
 import type { Field } from '../index/schema.ts';
 
-/** Most steps for testing one doc, which can't be interrupted. A step is about one comparison. */
-const MAX_STEPS_AT_ONCE = 10_000_000;
-const TOO_COSTLY = new ReplyError('ERR the query needs too much work for one document: use fewer terms');
 /** The cost in steps of a lookup in the tree of terms, and of computing a geographic distance. */
-const LOOKUP_STEPS = 16;
+export const LOOKUP_STEPS = 16;
 /** Most candidate lists that a query keeps while it looks for its most selective part. Then it uses the best so far. */
 const MAX_KEPT_LISTS = 200_000;
 /** Sorts behind every byte. */
-const LAST = '\u0100';
+export const LAST = '\u0100';
 const NO_DOCS: readonly Doc[] = [];
 
-/** Counts the work since others last had a chance to run. */
-export class Meter {
-  steps = 0;
-  keptLists = 0;
-
-  spend(steps: number): void {
-    this.steps += steps;
-    if (this.steps > MAX_STEPS_AT_ONCE) throw TOO_COSTLY;
-  }
+/** A scoring function, applied to the statistics of one index. */
+export interface Scorer {
+  /** Returns the score of a word or stem that occurs in the doc with this weighted frequency. */
+  ofTerm(doc: Doc, term: string, frequency: number): number;
+  /** Combines the scores of two alternatives that both match. */
+  ofUnion(a: number, b: number): number;
 }
 
 export interface Condition {
   test(doc: Doc, meter: Meter): boolean;
-  /** An empty list is a chance for a break. */
+  /** Yields lists of candidates. An empty list is a chance for a break. */
   candidates(index: InvertedIndex, meter: Meter): IterableIterator<readonly Doc[]>;
+  /** Returns the score of a doc that has passed the test. A condition without this method scores 0. */
+  score?(doc: Doc, meter: Meter, scorer: Scorer): number;
+  /** Returns the ascending positions of the matching words in a doc that has passed the test. */
+  positions?(doc: Doc, meter: Meter): readonly number[];
+  /** The operands, if this is a union or an intersection. */
+  readonly parts?: readonly Condition[];
+  readonly isIntersection?: boolean;
 }
 
 const amongAll = (test: Condition['test']): Condition => ({ test, candidates: (index) => [index.all.docs].values() });
@@ -44,9 +48,34 @@ export const EVERYTHING = amongAll(() => true);
 export const not = (inner: Condition) => amongAll((doc, meter) => !inner.test(doc, meter));
 export const lacks = (field: Field) => amongAll((doc) => !doc.has(field));
 
+/** Returns the positions of the parts that match the doc and have any, with one list for each part. */
+export function positionsOfEach(parts: readonly Condition[], doc: Doc, meter: Meter): (readonly number[])[] {
+  const lists = parts.map((part) => (part.positions && part.test(doc, meter) ? part.positions(doc, meter) : []));
+  for (const list of lists) meter.spend(1 + list.length);
+  return lists.filter((list) => list.length > 0);
+}
+
+const mergedPositions = (parts: readonly Condition[]) => (doc: Doc, meter: Meter) =>
+  [...new Set(positionsOfEach(parts, doc, meter).flat())].sort((a, b) => a - b);
+
+/** Builds a condition that every doc passes, and that only raises the score of those that match `inner`. */
+export function optional(inner: Condition): Condition {
+  return {
+    ...EVERYTHING,
+    score: (doc, meter, scorer) => (inner.score && inner.test(doc, meter) ? inner.score(doc, meter, scorer) : 0),
+    positions: mergedPositions([inner]),
+  };
+}
+
+export function weighted(inner: Condition, weight: number): Condition {
+  const { score } = inner;
+  return score === undefined ? inner : { ...inner, score: (doc, meter, scorer) => weight * score(doc, meter, scorer) };
+}
+
 export function anyOf(parts: readonly Condition[]): Condition {
   if (parts.length === 1) return parts[0];
   return {
+    parts,
     test(doc, meter) {
       meter.spend(parts.length);
       return parts.some((part) => part.test(doc, meter));
@@ -54,6 +83,13 @@ export function anyOf(parts: readonly Condition[]): Condition {
     *candidates(index, meter) {
       for (const part of parts) yield* part.candidates(index, meter);
     },
+    score(doc, meter, scorer) {
+      let score = 0;
+      for (const part of parts)
+        if (part.score && part.test(doc, meter)) score = scorer.ofUnion(score, part.score(doc, meter, scorer));
+      return score;
+    },
+    positions: mergedPositions(parts),
   };
 }
 
@@ -62,6 +98,8 @@ export const NOTHING = anyOf([]);
 export function allOf(parts: readonly Condition[]): Condition {
   if (parts.length === 1) return parts[0];
   return {
+    parts,
+    isIntersection: true,
     test(doc, meter) {
       meter.spend(parts.length);
       return parts.every((part) => part.test(doc, meter));
@@ -85,6 +123,8 @@ export function allOf(parts: readonly Condition[]): Condition {
         yield NO_DOCS;
       }
     },
+    score: (doc, meter, scorer) => parts.reduce((sum, part) => sum + (part.score?.(doc, meter, scorer) ?? 0), 0),
+    positions: mergedPositions(parts),
   };
 }
 
@@ -107,20 +147,30 @@ export function hasOneOf(field: Field, terms: readonly Term[]): Condition {
   };
 }
 
-/** Builds the condition that a doc has a matching term. All matching terms lie between `low` and `high`. */
-function hasFitting<T extends Term>(
-  field: Field,
-  low: T,
-  high: T,
-  fits: (term: T, meter: Meter) => boolean,
-): Condition {
+/** A set of terms, all of which lie between `low` and `high`. */
+export interface Pattern<T extends Term> {
+  readonly low: T;
+  readonly high: T;
+  fits(term: T, meter: Meter): boolean;
+}
+
+/** Yields the terms between a pattern's limits with their docs. A term that does not fit comes with no docs. */
+export function* postingsIn<T extends Term>(
+  postings: Postings,
+  { low, high, fits }: Pattern<T>,
+  meter: Meter,
+): Generator<[T, readonly Doc[]]> {
+  for (const [term, docs] of postings.range(low, high)) {
+    meter.spend(LOOKUP_STEPS);
+    yield [term as T, fits(term as T, meter) ? docs : NO_DOCS];
+  }
+}
+
+export function hasFitting<T extends Term>(field: Field, pattern: Pattern<T>): Condition {
   return {
-    test: (doc, meter) => termsIn(doc, field, meter).some((term) => !isGap(field, term) && fits(term as T, meter)),
+    test: (doc, meter) => termsIn(doc, field, meter).some((term) => pattern.fits(term as T, meter)),
     *candidates(index, meter) {
-      for (const [term, docs] of index.postingsOf(field).range(low, high)) {
-        meter.spend(LOOKUP_STEPS);
-        yield fits(term as T, meter) ? docs : NO_DOCS;
-      }
+      for (const [, docs] of postingsIn(index.postingsOf(field), pattern, meter)) yield docs;
     },
   };
 }
@@ -133,40 +183,24 @@ export interface Bound {
 export function inRange(field: Field, low: Bound, high: Bound): Condition {
   const fits = (n: number) =>
     (low.isOpen ? n > low.value : n >= low.value) && (high.isOpen ? n < high.value : n <= high.value);
-  return hasFitting(field, low.value, high.value, fits);
+  return hasFitting(field, { low: low.value, high: high.value, fits });
 }
 
-/** `part*`, `*part` or `*part*`. */
-export function hasPart(field: Field, part: string, anyBefore: boolean, anyAfter: boolean): Condition {
-  const start = anyBefore ? '' : part;
-  return hasFitting(field, start, start + LAST, (term, meter) => {
-    meter.spend(anyBefore && anyAfter ? term.length : Math.min(term.length, part.length));
-    return !anyBefore ? term.startsWith(part) : anyAfter ? term.includes(part) : term.endsWith(part);
-  });
-}
-
-export function hasSimilar(field: Field, word: string, edits: number): Condition {
-  const letters = decoded(word);
-  return hasFitting<string>(field, '', LAST, (term, meter) => {
-    meter.spend(term.length + 3 ** edits);
-    return isWithinEdits(letters, decoded(term), edits);
-  });
-}
-
-export function hasPhrase(field: Field, words: readonly string[]): Condition {
+/** Returns the pattern of `part*`, `*part` or `*part*`. */
+export function containing(part: string, anyBefore: boolean, anyAfter: boolean): Pattern<string> {
+  const low = anyBefore ? '' : part;
   return {
-    test: (doc, meter) =>
-      termsIn(doc, field, meter).some((term, at, terms) => {
-        if (term !== words[0]) return false;
-        meter.spend(words.length);
-        return words.every((word, i) => terms[at + i] === word);
-      }),
-    candidates: allOf(words.map((word) => hasOneOf(field, [word]))).candidates,
+    low,
+    high: low + LAST,
+    fits(term, meter) {
+      meter.spend(anyBefore && anyAfter ? term.length : Math.min(term.length, part.length));
+      return !anyBefore ? term.startsWith(part) : anyAfter ? term.includes(part) : term.endsWith(part);
+    },
   };
 }
 
 export function isNear(field: Field, lon: number, lat: number, meters: number): Condition {
-  // a meter more, against rounding
+  // One meter is added against rounding.
   const degrees = (meters + 1) / METERS_PER_DEGREE;
   return {
     test: (doc, meter) =>
@@ -174,6 +208,6 @@ export function isNear(field: Field, lon: number, lat: number, meters: number): 
         meter.spend(LOOKUP_STEPS);
         return metersBetween(lon, lat, doc.longitudes(field)[i], term as number) <= meters;
       }),
-    candidates: hasFitting(field, lat - degrees, lat + degrees, () => true).candidates,
+    candidates: hasFitting(field, { low: lat - degrees, high: lat + degrees, fits: () => true }).candidates,
   };
 }

@@ -1,175 +1,223 @@
 /**
- * Runs one search query on one node, in time slices. It selects hits from a snapshot of the index, and then reads their
+ * Runs one query on one node, in time slices. It finds the matches in a snapshot of the index, and then reads their
  * keys.
  *
  * A key that has changed in between is tested again, so a reply never shows content that does not match. A few spare
  * hits are selected to replace those that drop out.
  */
 import { PIECE_KEYS } from '../../background/task.ts';
-import { longReply, ReplyError } from '../../base/errors.ts';
 import type { Work } from '../../base/time-slices.ts';
+import type { Items } from '../../crdt/core/items.ts';
+import { Meter } from '../core/meter.ts';
+import { Top } from '../core/top.ts';
+import type { Value } from '../core/values.ts';
 import { type Doc, docOf, type LiveKey } from '../index/doc.ts';
 import type { Indexer, IndexerDeps } from '../index/indexer.ts';
-import { isIn, type Snapshot } from '../index/inverted-index.ts';
-import { type Pace, RESTLESS } from '../index/key-reader.ts';
-import { Meter } from './conditions.ts';
-import { contentOf, type Hit, hitOf, selectionOf, TopHits } from './hits.ts';
-import type { Request } from './request.ts';
+import { type InvertedIndex, isIn, type Snapshot } from '../index/inverted-index.ts';
+import { RESTLESS } from '../index/key-reader.ts';
+import type { Hit, Selection } from './hits.ts';
+import { gatherNearest } from './nearest.ts';
+import type { Search } from './options.ts';
+import { QueryPace } from './pace.ts';
+import { type Counts, type Ranking, rankingOf, statisticsOf } from './scoring.ts';
 
 /** The spare hits of each try. */
 const SPARE_HITS = [16, 1024, 65_536];
-/** Long queries together run for about `SLICE_MS` before they yield. Each reads the clock every `CLOCK_STEPS` steps. */
-const SLICE_MS = 2;
-const CLOCK_STEPS = 8192;
 /** The steps for a doc, beside those of the query's conditions. */
 const DOC_STEPS = 16;
-/** What a hit or a field takes in a reply beside its texts. */
-const FRAME_BYTES = 16;
-const TIMED_OUT = new ReplyError('Timeout limit was reached');
+const NO_CONTENT: Value[] = [];
+
+/** The keys that one node searches. */
+export interface Scope {
+  /** Returns true if this node is responsible for the key in this query, and the user may read it. */
+  isWanted(doc: Doc): boolean;
+  /** The statistics of the whole index, if this node's own do not cover it. */
+  readonly counts?: Counts;
+}
+
+/** A hit on the node that has found it. Its doc is valid only while the query runs. */
+export interface Match extends Hit {
+  readonly doc: Doc;
+}
+
+/** Makes the content of hits. */
+export interface Content {
+  /** True if the content needs the key's items, and not only its doc. */
+  readonly readsKeys: boolean;
+  /** Returns the content. It must have no other effect, because a result may be discarded. */
+  of(match: Match, items: Items | null, meter: Meter): Value[];
+}
 
 export interface Found {
+  /** The number of all matches. With `KNN` it may be lower, but not below the number of hits that were asked for. */
   total: number;
   hits: Hit[];
 }
 
-export interface Sought {
-  readonly request: Request;
-  /** Returns true if this node is responsible for the key in this query, and the user may read it. */
-  isWanted(doc: Doc): boolean;
-  readonly maxBytes: number;
-}
-
-export class LocalSearch implements Pace {
+export class LocalSearch {
+  readonly pace: QueryPace;
   private readonly deps: IndexerDeps;
   private readonly indexer: Indexer;
-  private readonly sought: Sought;
-  /** In monotonic ms. */
-  private readonly deadline: number;
-  private sliceEnd: number;
-  private bytes = 0;
+  private readonly index: InvertedIndex;
+  private readonly search: Search;
+  private readonly scope: Scope;
+  private readonly ranking: Ranking | null;
 
-  constructor(deps: IndexerDeps, indexer: Indexer, sought: Sought) {
+  /** Prepares a query. The indexer must have caught up. */
+  constructor(deps: IndexerDeps, indexer: Indexer, search: Search, scope: Scope) {
+    const { index, schema } = indexer;
     this.deps = deps;
     this.indexer = indexer;
-    this.sought = sought;
-    this.deadline = deps.store.time.monotonic() + sought.request.timeoutMs;
-    this.sliceEnd = deps.store.time.monotonic() + SLICE_MS;
+    this.index = index;
+    this.search = search;
+    this.scope = scope;
+    this.pace = new QueryPace(deps, indexer, search.timeoutMs);
+    this.ranking =
+      search.scorer && rankingOf(search.scorer, search.condition, schema, statisticsOf(index.text, scope.counts));
   }
 
-  mustYield(): boolean {
-    return this.deps.store.time.monotonic() >= this.sliceEnd;
-  }
-
-  async turn(): Promise<void> {
-    this.deps.longQueries++;
-    await new Promise<void>((resolve) => this.deps.timers.endOfTick(resolve));
-    const sliceMs = SLICE_MS / this.deps.longQueries--;
-    this.indexer.mustRun();
-    const now = this.deps.store.time.monotonic();
-    if (now > this.deadline) throw TIMED_OUT;
-    this.sliceEnd = now + sliceMs;
-  }
-
-  /** The indexer must have caught up. */
-  async run(): Promise<Found> {
-    const { indexer } = this;
-    const { index } = indexer;
-    const { request } = this.sought;
-    const { most } = selectionOf(request);
-    const readsKeys = request.hasContent && most > 0;
+  /** Finds the first hits in the order of `selection`. */
+  async best(selection: Selection, content: Content | null): Promise<Found> {
+    const { most, order } = selection;
     for (const spare of SPARE_HITS) {
-      const snapshot = index.openSnapshot();
-      this.bytes = 0;
-      try {
-        const work = this.select(snapshot, readsKeys ? most + spare : most);
-        let step = work.next();
-        for (; !step.done; step = work.next()) if (this.mustYield()) await this.turn();
-        const found = readsKeys ? await this.withContent(step.value, snapshot) : step.value;
-        indexer.mustRun();
-        for (const { key, sortKey } of found?.hits ?? []) this.count(key, typeof sortKey === 'string' ? sortKey : '');
-        if (found !== null) return found;
-      } finally {
-        index.closeSnapshot(snapshot);
-      }
-      await indexer.catchUp();
+      const found = await this.inSnapshot(async (snapshot) => {
+        const room = content?.readsKeys && most > 0 ? most + spare : most;
+        const { total, matches } = await this.select(snapshot, selection, room);
+        const hits: Hit[] = [];
+        // These many hits come before all that have not been read yet.
+        let certain = 0;
+        let at = 0;
+        while (certain < most && at < matches.length) {
+          const some = matches.slice(at, at + Math.min(PIECE_KEYS, most - certain));
+          at += some.length;
+          await this.fill(some, snapshot, content, selection, (hit, old) => {
+            hits.push(hit);
+            if (order(hit, old) <= 0) certain++;
+          });
+        }
+        // A `KNN` does not count all matches, so it must assume that there are more.
+        const mayHaveMore = matches.length < total || (this.search.knn !== null && matches.length >= most);
+        if (certain < most && mayHaveMore) return null;
+        return { total: total - (at - hits.length), hits: hits.sort(order).slice(0, most) };
+      });
+      if (found !== null) return found;
+      await this.indexer.catchUp();
     }
     throw RESTLESS;
   }
 
-  private *select(snapshot: Snapshot, most: number): Work<Found> {
-    const { index } = this.indexer;
-    const { request, isWanted } = this.sought;
+  /** Passes all hits to `use`, in no particular order. The query must have no `KNN`. */
+  each(content: Content, use: (hit: Hit) => void): Promise<void> {
+    return this.inSnapshot(async (snapshot) => {
+      const meter = new Meter();
+      const matches: Match[] = [];
+      const visit = this.visitor(snapshot, meter, undefined, (match) => matches.push(match));
+      for (const _ of visit(this.candidates(meter))) {
+        if (matches.length >= PIECE_KEYS) await this.fill(matches.splice(0), snapshot, content, undefined, use);
+        if (this.pace.mustYield()) await this.pace.turn();
+      }
+      await this.fill(matches, snapshot, content, undefined, use);
+    });
+  }
+
+  private async inSnapshot<T>(work: (snapshot: Snapshot) => Promise<T>): Promise<T> {
+    const snapshot = this.index.openSnapshot();
+    try {
+      const result = await work(snapshot);
+      this.indexer.mustRun();
+      return result;
+    } finally {
+      this.index.closeSnapshot(snapshot);
+    }
+  }
+
+  private candidates(meter: Meter): Iterable<readonly Doc[]> {
+    const { index, search } = this;
     const { groups } = this.deps.store.keys;
-    const top = new TopHits(most, selectionOf(request).order);
-    const seen = new Uint8Array((index.idLimit >> 3) + 1);
+    if (search.keys === null) return search.condition.candidates(index, meter);
+    return [search.keys.flatMap((key) => index.get(key, groups.slotOf(key)) ?? [])];
+  }
+
+  private async select(snapshot: Snapshot, selection: Selection, room: number) {
+    const { index, pace } = this;
+    const { knn, keys, condition } = this.search;
     const meter = new Meter();
-    const named = request.keys?.flatMap((key) => index.get(key, groups.slotOf(key)) ?? []);
-    let total = 0;
+    const top = new Top<Match>(room, selection.order);
+    const gatherer = {
+      total: 0,
+      limit: () => top.worst?.distance ?? Infinity,
+      visit: this.visitor(snapshot, meter, selection, (match) => {
+        gatherer.total++;
+        top.offer(match);
+      }),
+    };
+    if (knn !== null && keys === null && room > 0) await gatherNearest(knn, condition, index, gatherer, pace, meter);
+    else await pace.run(gatherer.visit(this.candidates(meter)));
+    return { total: gatherer.total, matches: await pace.run(top.sorted()) };
+  }
+
+  /** Returns a function that tests lists of candidates. It passes each match to `use` once, however often it is listed. */
+  private visitor(snapshot: Snapshot, meter: Meter, selection: Selection | undefined, use: (match: Match) => void) {
+    const seen = new Uint8Array((this.index.idLimit >> 3) + 1);
     const visit = (doc: Doc) => {
       if (!isIn(snapshot, doc) || seen[doc.id >> 3] & (1 << (doc.id & 7))) return;
       seen[doc.id >> 3] |= 1 << (doc.id & 7);
-      const hit = isWanted(doc) ? hitOf(request, doc, meter) : null;
-      if (hit === null) return;
-      total++;
-      top.offer(hit);
+      const match = this.scope.isWanted(doc) ? this.matchOf(doc, meter, selection) : null;
+      if (match !== null) use(match);
     };
-    // an empty list takes a round too
-    for (const docs of named ? [named] : request.condition.candidates(index, meter))
-      for (let i = 0, { length } = docs; i < length || i === 0; i++) {
-        if (i < length) visit(docs[i]);
-        meter.steps += DOC_STEPS;
-        if (meter.steps < CLOCK_STEPS) continue;
-        meter.steps = 0;
-        yield;
-      }
-    return { total, hits: yield* top.sorted() };
+    return function* (lists: Iterable<readonly Doc[]>): Work<void> {
+      // An empty list takes a round too.
+      for (const docs of lists)
+        for (let i = 0, { length } = docs; i < length || i === 0; i++) {
+          if (i < length) visit(docs[i]);
+          if (meter.isDueAfter(DOC_STEPS)) yield;
+        }
+    };
   }
 
-  /** Adds the content to the selected hits. Returns null if more hits dropped out than there were spares. */
-  private async withContent(selected: Found, snapshot: Snapshot): Promise<Found | null> {
+  private matchOf(doc: Doc, meter: Meter, selection: Selection | undefined): Match | null {
+    const { condition, knn } = this.search;
+    if (doc.failure !== null || !condition.test(doc, meter)) return null;
+    const distance = knn === null ? 0 : knn.query.distanceOf(doc, meter);
+    if (distance === null) return null;
+    const score = this.ranking?.(doc, meter) ?? 0;
+    const sortKey = selection?.sortKeyOf?.(doc, meter) ?? null;
+    return { key: doc.key, distance, score, sortKey, content: NO_CONTENT, doc };
+  }
+
+  /** Adds the content to matches, and passes those that still match to `use`. */
+  private async fill(
+    matches: Match[],
+    snapshot: Snapshot,
+    content: Content | null,
+    selection: Selection | undefined,
+    use: (hit: Hit, old: Match) => void,
+  ): Promise<void> {
     const { db, schema } = this.indexer;
-    const { most, order } = selectionOf(this.sought.request);
-    const hits: Hit[] = [];
-    let { total } = selected;
-    // hits that come before all that are not read yet
-    let certain = 0;
-    for (let at = 0; certain < most && at < selected.hits.length; ) {
-      const some = selected.hits.slice(at, at + Math.min(PIECE_KEYS, most - certain));
-      const byKey = new Map(some.map((hit) => [hit.key, hit]));
-      at += some.length;
-      await this.deps.reader.read([...byKey.keys()], {
-        db,
-        keyType: schema.keyType,
-        pace: this,
-        look: (live) => this.present(byKey.get(live.key)!, live, snapshot),
-        use: ({ key }, hit) => {
-          if (hit === null) total--;
-          else hits.push(hit);
-          if (hit !== null && order(hit, byKey.get(key)!) <= 0) certain++;
-        },
-      });
+    if (!content?.readsKeys) {
+      for (const [i, match] of matches.entries()) {
+        if (content !== null) match.content = content.of(match, null, new Meter());
+        use(match, match);
+        if (i % DOC_STEPS === 0 && this.pace.mustYield()) await this.pace.turn();
+      }
+      return;
     }
-    if (certain < most && selected.hits.length < selected.total) return null;
-    return { total, hits: hits.sort(order).slice(0, most) };
-  }
-
-  /** A hit as its key is now; null if that no longer matches. */
-  private present(old: Hit, live: LiveKey, snapshot: Snapshot): Hit | null {
-    const { schema } = this.indexer;
-    const { request } = this.sought;
-    const isUnchanged = this.indexer.isUnchanged(live.key, live.slot, snapshot);
-    const hit = isUnchanged ? old : hitOf(request, docOf(schema, live), new Meter());
-    if (hit === null) return null;
-    hit.content = [];
-    for (const [name, value] of contentOf(request, schema, hit, live.items, this.sought.maxBytes)) {
-      this.count(name, value);
-      hit.content.push(name, value);
-    }
-    return hit;
-  }
-
-  private count(name: string, value: string): void {
-    this.bytes += name.length + value.length + FRAME_BYTES;
-    if (this.bytes > this.sought.maxBytes) throw longReply(this.sought.maxBytes);
+    const byKey = new Map(matches.map((match) => [match.key, match]));
+    const present = (live: LiveKey): Hit | null => {
+      const meter = new Meter();
+      let match: Match | null = byKey.get(live.key)!;
+      if (!this.indexer.isUnchanged(live.key, live.slot, snapshot)) {
+        const doc = docOf(schema, live);
+        match = doc && this.matchOf(doc, meter, selection);
+      }
+      return match && { ...match, content: content.of(match, live.items, meter) };
+    };
+    await this.deps.reader.read([...byKey.keys()], {
+      db,
+      keyType: schema.keyType,
+      pace: this.pace,
+      look: present,
+      use: ({ key }, hit) => hit !== null && use(hit, byKey.get(key)!),
+    });
   }
 }

@@ -2,12 +2,14 @@
 import { parseDouble } from '../../base/double.ts';
 import { ReplyError } from '../../base/errors.ts';
 import { shown } from '../core/arguments.ts';
-import { isBlank } from '../core/words.ts';
+import { isBlank, unescaped, withoutEscapes } from '../core/words.ts';
 
 /** A query, with the parameters that it uses for words, tags and numbers. */
 const MAX_QUERY_BYTES = 256 * 1024;
-/** A word counts once for each field in which it is sought, and a list of whole tags once. */
+/** Each word counts once, and so does a whole list of tags. */
 const MAX_CONDITIONS = 4096;
+
+export const NAME = /(?:[\w.\x80-\xff]|\\[\s\S])+/y;
 
 export class QueryText {
   readonly dialect: number;
@@ -62,6 +64,11 @@ export class QueryText {
   /** The value of `$name`; any other token stands for itself. */
   resolve(token: string): string {
     return token.startsWith('$') ? this.countBytes(this.parameter(token.slice(1))) : token;
+  }
+
+  /** Returns what a word or tag stands for: the token itself or the parameter that it names, without escapes. */
+  literal(token: string): string {
+    return /^\$\w+$/.test(token) ? withoutEscapes(this.resolve(token)) : unescaped(token);
   }
 
   number(): number {

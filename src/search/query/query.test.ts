@@ -5,10 +5,10 @@ import fc from 'fast-check';
 import { ReplyError } from '../../base/errors.ts';
 import { cases, runs, scaled, scaledTest, test } from '../../sim/effort.ts';
 import { type Line, playSearch } from '../../sim/scenarios/search-client.ts';
+import { Meter } from '../core/meter.ts';
 import { Doc } from '../index/doc.ts';
 import { InvertedIndex, isIn } from '../index/inverted-index.ts';
 import { parseSchema } from '../index/schema.ts';
-import { Meter } from './conditions.ts';
 import { parseRequest } from './request.ts';
 
 type Plain = { t?: string[]; n?: number; w?: string[]; v?: number };
@@ -94,6 +94,7 @@ for (const nodes of cases([1], [5]))
   );
 
 const schema = parseSchema(`SCHEMA ${FIELDS.join(' ')}`.split(' '));
+const deps = { vectors: () => null, log: console };
 const candidatesOf = (index: InvertedIndex, query: string) =>
   parseRequest([query], schema).condition.candidates(index, new Meter());
 
@@ -105,7 +106,7 @@ function put(index: InvertedIndex, id: number, n: number): void {
 }
 
 test('a query looks only at the docs of its narrowest part', () => {
-  const index = new InvertedIndex(schema);
+  const index = new InvertedIndex(schema, deps);
   for (let id = 0; id < 10_000; id++) put(index, id, id);
   for (const query of ['@t:{t7}', '@n:[1 10]', '@t:{all} @n:[1 10]', '@n:[0 inf] @t:{t777*} -@t:{x}']) {
     const lists = [...candidatesOf(index, query)];
@@ -115,7 +116,7 @@ test('a query looks only at the docs of its narrowest part', () => {
 });
 
 test('a query sees each doc once while all are replaced, and nothing is left of them afterwards', () => {
-  const index = new InvertedIndex(schema);
+  const index = new InvertedIndex(schema, deps);
   for (let id = 0; id < 500; id++) put(index, id, id);
   const snapshot = index.openSnapshot();
   const seen: number[] = [];

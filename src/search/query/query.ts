@@ -1,26 +1,27 @@
 /**
- * Parses the query language of `FT.SEARCH`.
+ * Parses the query language of `FT.SEARCH` and `FT.AGGREGATE`.
  *
  * From dialect 2 on, `-` and `@field:` apply to one term, and `|` has the lowest precedence. In dialect 1 a sequence of
  * words is one term, and `|` binds tighter than a blank. Redis does not document how far `-` and `@field:` extend in
  * dialect 1, so a query whose meaning depends on that is refused.
  */
 import { ReplyError } from '../../base/errors.ts';
-import { notBuilt, shown, wholeNumber } from '../core/arguments.ts';
-import { isPlace, type Vector, vectorOfBytes } from '../core/distances.ts';
+import { notBuilt, shown } from '../core/arguments.ts';
+import { isPlace, metersOf } from '../core/distances.ts';
+import type { Stemmer } from '../core/stemmers.ts';
 import { lowerCase, unescaped, WORD, wordsOf } from '../core/words.ts';
 import { tagOf } from '../index/doc.ts';
 import type { Field, FieldType, Schema } from '../index/schema.ts';
+import { readAttributes, readKnn, readVector, withAttributes } from './attributes.ts';
 import type { Bound, Condition } from './conditions.ts';
 import * as is from './conditions.ts';
-import type { QueryText } from './query-text.ts';
+import { PHRASE, type Proximity, together } from './proximity.ts';
+import { NAME, type QueryText } from './query-text.ts';
+import { QueryWords, similarTo } from './text-conditions.ts';
+import { isWithinRadius, type Knn, type VectorQuery } from './vector-conditions.ts';
 
-/** Of `KNN`, and of offset and count of `LIMIT` together. */
-export const MAX_HITS = 1_000_000;
 const MAX_DEPTH = 128;
-const METERS: Record<string, number> = { m: 1, km: 1000, mi: 1609.34, ft: 0.3048 };
 
-const NAME = /(?:[\w.\x80-\xff]|\\[\s\S])+/y;
 const TERM = new RegExp(String.raw`(\*?)(\$\w+|-\d+\b|${WORD.source})(\*?)`, 'y');
 const TAG = /(\*?)((?:[\t-\r ]*(?:[^\t-\r \\|{}*]|\\[\s\S]))+)(\*?)/y;
 const QUOTED = /"((?:[^"\\]|\\[\s\S])*)"|'((?:[^'\\]|\\[\s\S])*)'/y;
@@ -28,17 +29,12 @@ const END_OF_GROUP = /$|\)|=>/y;
 const NEGATION = /-(?!\d+\b)/y;
 const AMBIGUOUS = 'this is ambiguous in DIALECT 1: put what comes before in parentheses, or use DIALECT 2';
 
-export interface Knn {
-  readonly count: number;
-  readonly field: Field;
-  readonly vector: Vector;
-  /** What the reply calls the distance. */
-  readonly name: string;
-}
-
 export interface Query {
   readonly condition: Condition;
   readonly knn: Knn | null;
+  readonly words: QueryWords;
+  /** The vectors whose distances have names, by which a command can show them or sort by them. */
+  readonly distances: readonly VectorQuery[];
 }
 
 /** The fields that `@field:` has named; null outside of it. */
@@ -54,21 +50,39 @@ function joined(parts: Part[], join: (parts: Condition[]) => Condition): Part {
 class Parser {
   private readonly text: QueryText;
   private readonly schema: Schema;
-  private readonly textFields: Field[];
+  private readonly stemmer: Stemmer | null;
+  private readonly proximity: Proximity;
+  private readonly words: QueryWords;
+  private readonly ranges = new Map<Condition, VectorQuery>();
   private depth = 0;
 
-  constructor(text: QueryText, schema: Schema) {
+  constructor(text: QueryText, schema: Schema, stemmer: Stemmer | null, proximity: Proximity) {
     this.text = text;
     this.schema = schema;
-    this.textFields = schema.fields.filter(({ type, flags }) => type === 'TEXT' && !flags.has('NOINDEX'));
+    this.stemmer = stemmer;
+    this.proximity = proximity;
+    this.words = new QueryWords(schema);
   }
 
   query(): Query {
-    const { text } = this;
+    const { text, words } = this;
     const condition = (this.sees(/$/y) ? null : this.group(null)) ?? is.NOTHING;
-    const knn = text.take(/=>/y) ? this.knn() : null;
+    const knn = text.take(/=>/y) ? readKnn(text, () => this.field()[0]) : null;
     text.expect(/$/y, 'the end of the query');
-    return { condition, knn };
+    const distances = [...(knn === null ? [] : [knn.query]), ...this.ranges.values()].filter(
+      ({ name }) => name !== null,
+    );
+    const names = new Set<string>();
+    for (const { name } of distances) {
+      if (this.schema.byName.has(name!)) throw new ReplyError(`Property \`${shown(name!)}\` already exists in schema`);
+      if (names.has(name!)) throw new ReplyError(`Property \`${shown(name!)}\` specified more than once`);
+      names.add(name!);
+    }
+    return { condition, knn, words, distances };
+  }
+
+  private allOf(parts: Part[]): Part {
+    return joined(parts, (written) => together(written, this.proximity));
   }
 
   /** Punctuation without a meaning only separates words. */
@@ -86,7 +100,7 @@ class Parser {
     const intersection = (read: () => Part) => {
       const parts = [read()];
       while (!this.sees(END_OF_GROUP) && !this.sees(/\|/y)) parts.push(read());
-      return joined(parts, is.allOf);
+      return this.allOf(parts);
     };
     const [outer, inner] = this.text.dialect === 1 ? [intersection, union] : [union, intersection];
     return outer(() => inner(() => this.term(scope)));
@@ -95,14 +109,18 @@ class Parser {
   private term(scope: Scope): Part {
     if (++this.depth > MAX_DEPTH) throw new ReplyError(`ERR a query has at most ${MAX_DEPTH} levels`);
     const part = this.bareTerm(scope);
-    if (this.sees(/=>\s*\{/y)) throw notBuilt('a list of attributes, =>{...},');
+    const attributes = this.sees(/=>\s*\{/y) ? readAttributes(this.text) : null;
     this.depth--;
-    return part;
+    return part && attributes ? withAttributes(part, attributes, this.ranges.get(part), this.proximity) : part;
   }
 
   private bareTerm(scope: Scope): Part {
     const { text } = this;
-    if (this.sees(/~/y)) throw notBuilt('an optional term, ~,');
+    if (this.sees(/~/y) && text.take(/~/y)) {
+      text.countConditions(1);
+      const part = this.term(scope);
+      return part && is.optional(part);
+    }
     if (text.take(/\(/y)) {
       const part = this.group(scope);
       text.expect(/\)/y, ')');
@@ -122,7 +140,7 @@ class Parser {
     if (text.sees(/%/y) || text.sees(TERM)) {
       const words = [this.word(scope)];
       while (text.dialect === 1 && (this.sees(/%/y) || this.sees(TERM))) words.push(this.word(scope));
-      return joined(words, is.allOf);
+      return this.allOf(words);
     }
     if (scope !== null || !text.take(/\*/y)) text.fail('expected a term');
     text.countConditions(1);
@@ -151,13 +169,18 @@ class Parser {
     return part;
   }
 
-  /** A match in any of the fields is enough. */
-  private inAny(scope: Scope, type: FieldType, make: (field: Field) => Condition, terms = 1): Condition {
-    const fields = scope ?? this.textFields;
-    this.text.countConditions(Math.max(1, fields.length) * terms);
+  /** Returns the fields in which a term is sought, after checking their type. */
+  private fieldsOf(scope: Scope, type: FieldType): readonly Field[] {
+    const fields = scope ?? this.schema.textFields;
     const other = fields.find((field) => field.type !== type);
     if (other !== undefined) this.text.fail(`${shown(other.name)} is a ${other.type} field, and this is for ${type}`);
-    return is.anyOf(fields.map(make));
+    return fields;
+  }
+
+  /** Builds a condition for each field. A match in any of the fields is enough. */
+  private inAny(scope: readonly Field[], type: FieldType, make: (field: Field) => Condition): Condition {
+    this.text.countConditions(Math.max(1, scope.length));
+    return is.anyOf(this.fieldsOf(scope, type).map(make));
   }
 
   private refuseWildcards(): void {
@@ -165,35 +188,40 @@ class Parser {
   }
 
   private needFlag(scope: Scope, flag: 'INDEXEMPTY' | 'INDEXMISSING'): void {
-    if (scope?.some(({ flags }) => !flags.has(flag))) this.text.fail(`this needs a field with ${flag}`);
-  }
-
-  private valueOf(token: string): string {
-    return /^\$\w+$/.test(token) ? this.text.resolve(token) : unescaped(token);
+    // Clients look for the second half of this text.
+    if (scope?.some(({ flags }) => !flags.has(flag)))
+      this.text.fail(`this needs a field with ${flag}. Use \`${flag}\` in field creation`);
   }
 
   private word(scope: Scope): Part {
-    const { text } = this;
+    const { text, words } = this;
     this.refuseWildcards();
     if (text.sees(/\*?\w+\*\w/y)) throw notBuilt('a * inside a word');
     const edits = text.take(/%{1,3}/y)?.[0].length ?? 0;
     const [, before, token, after] = text.expect(TERM, 'a word');
-    const word = lowerCase(this.valueOf(token));
+    const word = lowerCase(text.literal(token));
+    const fields = this.fieldsOf(scope, 'TEXT');
+    text.countConditions(1);
     if (edits > 0) {
       if (before || after || text.take(/%+/y)?.[0].length !== edits) text.fail('expected one word between as many %');
-      return this.inAny(scope, 'TEXT', (field) => is.hasSimilar(field, word, edits));
+      return words.pattern(fields, similarTo(word, edits));
     }
-    if (before || after) return this.inAny(scope, 'TEXT', (field) => is.hasPart(field, word, !!before, !!after));
-    const condition = this.inAny(scope, 'TEXT', (field) => is.hasOneOf(field, [word]));
-    return this.schema.stopWords.has(word) ? null : condition;
+    if (before || after) return words.pattern(fields, is.containing(word, !!before, !!after));
+    if (word === '') this.needFlag(scope, 'INDEXEMPTY');
+    return this.schema.stopWords.has(word) ? null : words.word(fields, word, this.stemmer);
   }
 
+  /** Reads a phrase. As in Redis, its words are not stemmed. */
   private phrase(scope: Scope): Part {
     const [, double, phrase = double] = this.text.expect(QUOTED, 'a closing quote');
     if (this.text.sees(/(?<=["'])\*/y)) throw notBuilt('a * behind a phrase');
     if (phrase === '') this.needFlag(scope, 'INDEXEMPTY');
     const words = phrase === '' ? [''] : wordsOf(phrase, this.schema.stopWords);
-    return words.length === 0 ? null : this.inAny(scope, 'TEXT', (field) => is.hasPhrase(field, words), words.length);
+    if (words.length === 0) return null;
+    const fields = this.fieldsOf(scope, 'TEXT');
+    this.text.countConditions(words.length);
+    const parts = words.map((word) => this.words.word(fields, word, null));
+    return together(parts, PHRASE);
   }
 
   private tags(scope: readonly Field[]): Condition {
@@ -205,14 +233,23 @@ class Parser {
       this.refuseWildcards();
       const quoted = text.take(QUOTED);
       const [, before, token, after] = quoted === null ? text.expect(TAG, 'a tag') : [];
-      const tag = quoted === null ? this.valueOf(token!) : unescaped(quoted[1] ?? quoted[2]);
+      const tag = quoted === null ? this.tagText(token!) : unescaped(quoted[1] ?? quoted[2]);
       if (tag === '') this.needFlag(scope, 'INDEXEMPTY');
       if (!before && !after) whole.push(tag);
-      else parts.push(this.inAny(scope, 'TAG', (field) => is.hasPart(field, tagOf(field, tag), !!before, !!after)));
+      else {
+        const patternFor = (field: Field) => is.containing(tagOf(field, tag), !!before, !!after);
+        parts.push(this.inAny(scope, 'TAG', (field) => is.hasFitting(field, patternFor(field))));
+      }
     } while (text.take(/\|/y));
     text.expect(/\}/y, '}');
     const tagsFor = (field: Field) => whole.map((tag) => tagOf(field, tag));
     return is.anyOf([this.inAny(scope, 'TAG', (field) => is.hasOneOf(field, tagsFor(field))), ...parts]);
+  }
+
+  /** Returns the text of an unquoted tag. From dialect 2 on, each of its words may be a parameter. */
+  private tagText(token: string): string {
+    if (this.text.dialect === 1) return this.text.literal(token);
+    return token.replace(/(?:[^\t-\r \\]|\\[\s\S])+/g, (word) => this.text.literal(word));
   }
 
   private bound(): Bound {
@@ -221,21 +258,36 @@ class Parser {
     return bound;
   }
 
-  private range(scope: Scope): Condition {
+  private vectorRange(scope: readonly Field[]): Condition {
     const { text } = this;
-    const other = text.sees(/VECTOR_RANGE|WITHIN|CONTAINS|INTERSECTS|DISJOINT/iy);
+    text.needDialect2('VECTOR_RANGE');
+    if (scope.length > 1) text.fail('vectors are compared in one field');
+    const radius = text.number();
+    if (radius < 0) text.fail('the radius must not be negative');
+    const query = readVector(text, scope[0], radius);
+    text.expect(/\]/y, ']');
+    text.countConditions(1);
+    const condition = isWithinRadius(query);
+    this.ranges.set(condition, query);
+    return condition;
+  }
+
+  private range(scope: readonly Field[]): Condition {
+    const { text } = this;
+    if (text.take(/VECTOR_RANGE\b/iy)) return this.vectorRange(scope);
+    const other = text.sees(/WITHIN|CONTAINS|INTERSECTS|DISJOINT/iy);
     if (other !== null) throw notBuilt(other[0].toUpperCase());
     const low = this.bound();
     const high = !low.isOpen && text.sees(/\]/y) ? low : this.bound();
     if (text.take(/\]/y)) return this.inAny(scope, 'NUMERIC', (field) => is.inRange(field, low, high));
-    const radius = text.number();
-    const meters = radius * METERS[text.resolve(text.expect(/\$?\w+/y, 'a unit')[0]).toLowerCase()];
-    if (!(meters >= 0) || !isPlace(low.value, high.value)) text.fail('expected longitude, latitude, radius and unit');
+    const meters = metersOf(text.number(), text.resolve(text.expect(/\$?\w+/y, 'a unit')[0]));
+    if (meters === null || !isPlace(low.value, high.value))
+      return text.fail('expected longitude, latitude, radius and unit');
     text.expect(/\]/y, ']');
     return this.inAny(scope, 'GEO', (field) => is.isNear(field, low.value, high.value, meters));
   }
 
-  private comparison(scope: Scope, operator: string): Condition {
+  private comparison(scope: readonly Field[], operator: string): Condition {
     this.text.needDialect2(operator);
     const bound = { value: this.text.number(), isOpen: operator.length === 1 };
     const low = operator[0] === '<' ? { value: -Infinity, isOpen: false } : bound;
@@ -251,32 +303,13 @@ class Parser {
     this.text.expect(/\)/y, ')');
     return this.inAny(fields, fields[0].type, is.lacks);
   }
-
-  private knn(): Knn {
-    const { text } = this;
-    const value = (what: string) => this.valueOf((text.take(/\$\w+/y) ?? text.expect(NAME, what))[0]);
-    text.needDialect2('KNN');
-    text.expect(/\[\s*KNN\b/iy, '[KNN');
-    const count = wholeNumber('the count of KNN', value('a count'), 0, MAX_HITS);
-    text.expect(/@/y, 'a field');
-    const [field] = this.field();
-    const space = field.space ?? text.fail(`${shown(field.name)} is no VECTOR field`);
-    const vector = vectorOfBytes(space, text.parameter(text.expect(/\$(\w+)/y, 'a parameter')[1]));
-    if (vector === null)
-      throw new ReplyError(`ERR the vector of the query must be ${space.dimensions} finite numbers of ${space.type}`);
-    let name = `__${field.name}_score`;
-    const option = (word: string) => {
-      const given = value('a value');
-      if (/^(AS|YIELD_DISTANCE_AS)$/i.test(word)) name = given;
-      // these tune a search that is not exact
-      else if (!/^(EF_RUNTIME|EPSILON|HYBRID_POLICY|BATCH_SIZE)$/i.test(word)) throw notBuilt(`${shown(word)} of KNN`);
-    };
-    while (!text.take(/\]/y)) option(text.expect(/\w+/y, ']')[0]);
-    if (text.take(/=>\s*\{/y))
-      while (!text.take(/;?\s*\}/y)) option(text.expect(/;?\s*\$(\w+)\s*:/y, 'an attribute')[1]);
-    if (this.schema.byName.has(name)) throw new ReplyError(`Property \`${shown(name)}\` already exists in schema`);
-    return { count, field, vector, name };
-  }
 }
 
-export const parseQuery = (text: QueryText, schema: Schema): Query => new Parser(text, schema).query();
+/**
+ * Parses a query.
+ * @param stemmer finds the other forms of the query's words; null for `VERBATIM`
+ * @param proximity applies to each sequence of words without attributes of its own
+ */
+export function parseQuery(text: QueryText, schema: Schema, stemmer: Stemmer | null, proximity: Proximity): Query {
+  return new Parser(text, schema, stemmer, proximity).query();
+}

@@ -1,71 +1,98 @@
 /** Parses the arguments of `FT.SEARCH`: the query, and which hits and fields the reply is to contain. */
+import { parseDouble } from '../../base/double.ts';
 import { ReplyError } from '../../base/errors.ts';
-import { HASH } from '../../crdt/core/kinds.ts';
-import { parsePath } from '../../json/path.ts';
-import { Arguments, notBuilt, shown } from '../core/arguments.ts';
-import { type Field, MAX_FIELDS, type Schema, type Source, skipLanguage } from '../index/schema.ts';
-import { MAX_HITS, parseQuery, type Query } from './query.ts';
-import { QueryText } from './query-text.ts';
+import { Arguments, badValue, notBuilt, shown } from '../core/arguments.ts';
+import { isPlace, metersOf } from '../core/distances.ts';
+import { type Field, type FieldType, MAX_FIELDS, type Schema, type Source, sourceOf } from '../index/schema.ts';
+import { MAX_HITS } from './attributes.ts';
+import { allOf, type Bound, type Condition, inRange, isNear } from './conditions.ts';
+import { QueryOptions, type Search } from './options.ts';
+import type { Query } from './query.ts';
+import type { VectorQuery } from './vector-conditions.ts';
 
 const DEFAULT_HITS = 10;
-const MAX_PARAMETERS = 4096;
 export const MAX_NAMED_KEYS = 10_000;
-const LAST_DIALECT = 4;
-/** How long a node works on a query, unless `TIMEOUT` says otherwise; and at most. */
-const DEFAULT_TIMEOUT_MS = 10_000;
-const MAX_TIMEOUT_MS = 60_000;
+const MAX_FILTERS = 1024;
 
 interface Options {
   offset: number;
   count: number;
   isDescending: boolean;
   hasContent: boolean;
-  /** Null for the whole key. */
+  hasScores: boolean;
+  /** The fields of `RETURN`, or null for the whole key. */
   returned: Source[] | null;
-  /** `INKEYS`; null for all. */
   keys: readonly string[] | null;
-  dialect: number;
-  timeoutMs: number;
 }
 
-export interface Request extends Query, Readonly<Options> {
-  /** Null for the order of distances, or else of keys. */
-  readonly sortBy: Field | null;
+export interface Request extends Search, Readonly<Options> {
+  /** The field or distance of `SORTBY`. Without it, hits are ordered by the distance of `KNN`, or else by score. */
+  readonly sortBy: Field | VectorQuery | null;
 }
 
-function readReturned(args: Arguments, { byName, keyType }: Schema): Source[] {
+function readReturned(args: Arguments, schema: Schema): Source[] {
   const sources = new Map<string, Source>();
   while (!args.isDone) {
     const identifier = args.next('RETURN');
     const name = args.take('AS') ? args.next('AS') : identifier;
-    const path = keyType !== HASH && identifier.startsWith('$') ? parsePath(identifier) : null;
-    sources.set(name, { ...(byName.get(identifier) ?? { identifier, path }), name });
+    sources.set(name, sourceOf(schema, identifier, name));
   }
   return [...sources.values()];
 }
 
-function sortField(name: string, { byName }: Schema): Field {
-  const field = byName.get(name) ?? byName.get(name.replace(/^@/, ''));
-  if (field === undefined) throw new ReplyError(`Property \`${shown(name)}\` not loaded nor in schema`);
-  if (field.type === 'VECTOR' || field.type === 'GEO') throw notBuilt(`SORTBY a ${field.type} field`);
+function sortSource(given: string, { byName }: Schema, { distances }: Query): Field | VectorQuery {
+  const find = (name: string) => distances.find((distance) => distance.name === name) ?? byName.get(name);
+  const source = find(given) ?? find(given.replace(/^@/, ''));
+  if (source === undefined) throw new ReplyError(`Property \`${shown(given)}\` not loaded nor in schema`);
+  if ('type' in source && (source.type === 'VECTOR' || source.type === 'GEO'))
+    throw notBuilt(`SORTBY a ${source.type} field`);
+  return source;
+}
+
+function readFilterField(option: string, type: FieldType, args: Arguments, { byName }: Schema): Field {
+  const name = args.next(option);
+  const field = byName.get(name);
+  if (field?.type !== type || field.flags.has('NOINDEX'))
+    throw new ReplyError(`ERR ${option} needs an indexed ${type} field, and '${shown(name)}' is none`);
   return field;
 }
 
-/** @param list the arguments behind the name of the index */
-export function parseRequest(list: readonly string[], schema: Schema): Request {
+function readBound(args: Arguments): Bound {
+  const text = args.next('FILTER');
+  const bound = { isOpen: text.startsWith('('), value: parseDouble(text.replace(/^\(/, '')) };
+  if (Number.isNaN(bound.value)) throw badValue('FILTER', text);
+  return bound;
+}
+
+function readFilter(option: string, args: Arguments, schema: Schema): Condition {
+  if (option === 'FILTER')
+    return inRange(readFilterField(option, 'NUMERIC', args, schema), readBound(args), readBound(args));
+  const field = readFilterField(option, 'GEO', args, schema);
+  const [lon, lat] = [args.number(option), args.number(option)];
+  const meters = metersOf(args.number(option), args.next(option));
+  if (meters === null || !isPlace(lon, lat)) throw new ReplyError('ERR GEOFILTER needs a place, a radius and a unit');
+  return isNear(field, lon, lat, meters);
+}
+
+/**
+ * Parses the arguments that follow the index's name.
+ * @param isPlain true to neither stem nor rank, as a node of 0.5.0 does
+ */
+export function parseRequest(list: readonly string[], schema: Schema, isPlain = false): Request {
   const args = new Arguments(list);
   const text = args.next('the query');
-  const parameters = new Map<string, string>();
+  const common = new QueryOptions();
+  common.isVerbatim = isPlain;
+  const filters: Condition[] = [];
   let sortName: string | null = null;
   const options: Options = {
     offset: 0,
     count: DEFAULT_HITS,
     isDescending: false,
     hasContent: true,
+    hasScores: false,
     returned: null,
     keys: null,
-    dialect: 1,
-    timeoutMs: DEFAULT_TIMEOUT_MS,
   };
   while (!args.isDone) {
     const option = args.keyword('FT.SEARCH');
@@ -74,22 +101,28 @@ export function parseRequest(list: readonly string[], schema: Schema): Request {
       options.count = args.integer('the count of LIMIT', 0, MAX_HITS - options.offset);
     } else if (option === 'SORTBY') {
       sortName = args.next(option);
-      options.isDescending = !args.take('ASC') && args.take('DESC');
-    } else if (option === 'PARAMS') {
-      const pairs = new Arguments(args.counted(option, 2 * MAX_PARAMETERS));
-      while (!pairs.isDone) parameters.set(pairs.next(option), pairs.next(option));
+      options.isDescending = args.direction() < 0;
+    } else if (option === 'FILTER' || option === 'GEOFILTER') {
+      if (filters.push(readFilter(option, args, schema)) > MAX_FILTERS)
+        throw new ReplyError(`ERR a search has at most ${MAX_FILTERS} filters`);
     } else if (option === 'RETURN')
       options.returned = readReturned(new Arguments(args.counted(option, MAX_FIELDS)), schema);
-    else if (option === 'TIMEOUT')
-      options.timeoutMs = Math.min(args.integer(option, 0, Number.MAX_SAFE_INTEGER) || Infinity, MAX_TIMEOUT_MS);
     else if (option === 'NOCONTENT') options.hasContent = false;
+    else if (option === 'WITHSCORES') options.hasScores = true;
     else if (option === 'INKEYS') options.keys = args.counted(option, MAX_NAMED_KEYS);
-    else if (option === 'DIALECT') options.dialect = args.integer(option, 1, LAST_DIALECT);
-    else if (option === 'LANGUAGE') skipLanguage(args);
-    else if (option !== 'VERBATIM' && option !== 'WITHCOUNT') throw notBuilt(`the option ${option} of FT.SEARCH`);
+    else if (!common.read(option, args)) throw notBuilt(`the option ${option} of FT.SEARCH`);
   }
   if (options.returned?.length === 0) options.hasContent = false;
-  const query = parseQuery(new QueryText(text, options.dialect, parameters), schema);
-  const sortBy = sortName === null || sortName === query.knn?.name ? null : sortField(sortName, schema);
-  return { ...options, ...query, sortBy };
+  const query = common.parse(text, schema);
+  const sortBy = sortName === null ? null : sortSource(sortName, schema, query);
+  const isRanked = sortBy === null && query.knn === null && !query.words.isEmpty && !isPlain;
+  const scorer = options.count > 0 && (isRanked || options.hasScores) ? common.scorer : null;
+  // The filters change neither a score, nor how close together the query's words stand.
+  const condition = { ...query.condition, ...(filters.length > 0 && filtered(query.condition, filters)) };
+  return { ...options, ...query, condition, sortBy, scorer, dialect: common.dialect, timeoutMs: common.timeoutMs };
+}
+
+function filtered(condition: Condition, filters: Condition[]): Pick<Condition, 'test' | 'candidates'> {
+  const { test, candidates } = allOf([condition, ...filters]);
+  return { test, candidates };
 }

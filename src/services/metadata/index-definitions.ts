@@ -1,6 +1,6 @@
 /**
- * The definitions of the search indexes that `FT.CREATE` has created. They are a `ReplicatedMap` that reaches every
- * node of every site.
+ * The definitions of the search indexes and of their aliases. They are a `ReplicatedMap` that reaches every node of
+ * every site.
  *
  * A definition belongs to a database and has a timestamp like a write, so a flush of the database deletes it, as in
  * Redis.
@@ -26,6 +26,8 @@ const YIELDED_TIMESTAMP = 1;
 export const indexId = (db: Database, name: string) => `${db.index} ${name}`;
 export const databaseOfId = (id: string) => Number.parseInt(id, 10);
 export const nameOfId = (id: string) => id.slice(id.indexOf(' ') + 1);
+/** Returns the id of another name in the same database. */
+export const siblingId = (id: string, name: string) => `${databaseOfId(id)} ${name}`;
 
 interface Deps {
   readonly store: Store;
@@ -34,7 +36,7 @@ interface Deps {
 }
 
 export class Definitions {
-  /** The definitions by index id. A value is a JSON array of the arguments of `FT.CREATE` after the index's name. */
+  /** The indexes and aliases by their ids. A value is JSON: a `Definition`, or for an alias the name of its index. */
   readonly map: ReplicatedMap<SettingEntry>;
   private readonly deps: Deps;
   private readonly onChange: (id: string, value: string | null) => void;
@@ -73,14 +75,17 @@ export class Definitions {
   }
 
   /**
-   * Creates or drops an index. Resolves when the change is on disk on this node and on the peers that respond.
+   * Defines or drops an index or alias. Resolves when the change is on disk on this node and on the peers that respond.
    * @param value the definition; null drops the index
    */
   async change(id: string, value: string | null, by: string): Promise<void> {
     const { map } = this;
     const { store, log } = this.deps;
     const changes = map.merge(new Map([[id, changeOf(map.entries.get(id), value, by, store.hlc.next())]]));
-    log.info({ index: nameOfId(id), by }, value === null ? 'an index was dropped' : 'an index was created');
+    log.info(
+      { index: nameOfId(id), by },
+      value === null ? 'an index or alias was dropped' : 'an index or alias was defined',
+    );
     await map.publish(changes);
   }
 

@@ -8,14 +8,15 @@ import type { UncommittedWrites } from '../../cluster/replication/uncommitted.ts
 import type { Timers } from '../../ports/clock.ts';
 import type { Host } from '../../ports/host.ts';
 import type { Log } from '../../ports/log.ts';
+import type { LoadVectorLibrary } from '../../ports/vectors.ts';
 import { BUILDING, Indexer, type IndexerDeps } from '../../search/index/indexer.ts';
 import { KeyReader } from '../../search/index/key-reader.ts';
-import { parseSchema } from '../../search/index/schema.ts';
+import { type Definition, parseSchema } from '../../search/index/schema.ts';
 import type { Database } from '../../store/keyspace/database.ts';
 import type { KeyWatcher } from '../../store/keyspace/keyspace-listener.ts';
 import type { RecordAddress } from '../../store/memory/slab.ts';
 import type { Store } from '../../store/store.ts';
-import { databaseOfId, nameOfId } from '../metadata/index-definitions.ts';
+import { databaseOfId, nameOfId, siblingId } from '../metadata/index-definitions.ts';
 
 /** Indexes may fill this share of the heap, and with their vectors this share of the machine's memory. */
 const HEAP_SHARE = 1 / 4;
@@ -31,12 +32,17 @@ export interface IndexesDeps {
   readonly timers: Timers;
   readonly host: Host;
   readonly log: Log;
+  readonly vectors: LoadVectorLibrary;
 }
 
 export class Indexes implements IndexerDeps, KeyWatcher {
   readonly store: Store;
   readonly timers: Timers;
   readonly reader: KeyReader;
+  readonly log: Log;
+  readonly vectors: LoadVectorLibrary;
+  /** The id of each alias's index, by the id of the alias. The index may have been dropped concurrently. */
+  readonly aliases = new Map<string, string>();
   longQueries = 0;
   private readonly deps: IndexesDeps;
   private readonly byId = new Map<string, Indexer>();
@@ -51,6 +57,8 @@ export class Indexes implements IndexerDeps, KeyWatcher {
     this.deps = deps;
     this.store = deps.store;
     this.timers = deps.timers;
+    this.log = deps.log;
+    this.vectors = deps.vectors;
     this.reader = new KeyReader(deps.store, uncommitted);
     deps.store.scheduler.tasks.search.backlog = () => this.backlog();
     deps.store.keys.wholeDatabases.onFlushed.push((db) => {
@@ -66,19 +74,35 @@ export class Indexes implements IndexerDeps, KeyWatcher {
     return this.ids.filter((id) => databaseOfId(id) === index).map(nameOfId);
   }
 
+  /** Returns the id of the index that has this id or alias, or null if there is none. */
+  resolve(named: string): string | null {
+    const id = this.aliases.get(named) ?? named;
+    return this.byId.has(id) ? id : null;
+  }
+
+  aliasesOf(id: string): string[] {
+    return [...this.aliases].flatMap(([alias, target]) => (target === id ? alias : []));
+  }
+
+  /** Resolves when the present indexes have been built, or have failed or been replaced. */
+  whenBuilt(): Promise<unknown> {
+    return Promise.all(this.all.map((indexer) => indexer.firstPass));
+  }
+
   get(id: string): Indexer | undefined {
     const indexer = this.byId.get(id);
     if (indexer?.stopped === NO_ROOM && this.store.time.monotonic() >= this.rebuildAt) this.onSpoiled(indexer);
     return this.byId.get(id);
   }
 
-  /**
-   * Creates, replaces or drops an index. `value` is its definition as `Definitions` stores it; null drops the index.
-   */
+  /** Creates, replaces or drops an index or an alias. `value` is what `Definitions` stores; null drops. */
   define(id: string, value: string | null): void {
     const db = this.store.keys.databases[databaseOfId(id)];
+    this.aliases.delete(id);
     try {
-      this.put(id, value === null ? null : new Indexer(this, db, parseSchema(JSON.parse(value))));
+      const definition: Definition | string | null = JSON.parse(value ?? 'null');
+      if (typeof definition === 'string') this.aliases.set(id, siblingId(id, definition));
+      this.put(id, Array.isArray(definition) ? new Indexer(this, db, parseSchema(definition)) : null);
     } catch (error) {
       this.put(id, null);
       this.deps.log.error(

@@ -1,8 +1,10 @@
 /** The request and response by which one node searches another node's share of an index (docs/BUS.md). */
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { ReplyError } from '../../base/errors.ts';
+import { isList, type Value } from '../../search/core/values.ts';
 import type { Hit } from '../../search/query/hits.ts';
 import type { Found } from '../../search/query/local-search.ts';
+import type { Counts } from '../../search/query/scoring.ts';
 
 /** The keys that a user may use. */
 export interface Access {
@@ -16,7 +18,12 @@ export interface Access {
 
 export interface Question {
   readonly id: string;
-  /** The arguments of `FT.SEARCH` after the index's name. */
+  /**
+   * The command: `FT.SEARCH`, `FT.AGGREGATE` or `FT.TAGVALS`. A question without a task is a search in the manner of
+   * 0.5.0, which neither stems nor ranks, and whose answer has no scores and no parts.
+   */
+  readonly task?: 'search' | 'aggregate' | 'tags';
+  /** The arguments of the command after the index's name. */
   readonly args: readonly string[];
   /** Restricts the search to the keys that a user may use; null for no restriction. */
   readonly access: Access | null;
@@ -24,16 +31,44 @@ export interface Question {
   readonly after?: string;
   /** True to count the keys that could not be indexed, instead of failing on a key that is too large. */
   readonly countsFailures?: boolean;
+  /** True to add the keys that are too large to the hits. It needs `countsFailures`. */
+  readonly listsTooLarge?: boolean;
+  /** True to answer only with the statistics that the query's scores need. */
+  readonly countsTerms?: boolean;
+  /** The sum of those statistics, for the scores. Without it, each node uses its own. */
+  readonly counts?: Counts;
 }
 
 export interface Answer extends Found {
   failures: number;
+  /** What is not a hit: the state of an aggregation's first stage, tags, or statistics. */
+  parts: readonly Value[];
 }
+
+export const NO_ANSWER: Readonly<Answer> = { total: 0, failures: 0, hits: [], parts: [] };
 
 type Outcome = Answer | ReplyError;
 
 const [ANSWERED, FAILED] = [0, 1];
-const [NO_SORT_KEY, NUMBER, TEXT] = [0, 1, 2];
+const [NULL, NUMBER, TEXT, LIST] = [0, 1, 2, 3];
+
+function writeValue(w: ByteWriter, value: Value): void {
+  w.u8(value === null ? NULL : isList(value) ? LIST : typeof value === 'number' ? NUMBER : TEXT);
+  if (typeof value === 'number') w.f64(value);
+  else if (typeof value === 'string') w.str(value);
+  else if (value !== null) {
+    w.varint(value.length);
+    for (const element of value) writeValue(w, element);
+  }
+}
+
+function readValue(r: ByteReader): Value {
+  const form = r.u8();
+  if (form !== LIST) return form === NULL ? null : form === NUMBER ? r.f64() : r.str();
+  const list: Value[] = [];
+  for (let n = r.varint(); n > 0; n--) list.push(readValue(r));
+  return list;
+}
 
 function writeTexts(w: ByteWriter, texts: readonly string[]): void {
   w.varint(texts.length);
@@ -53,31 +88,31 @@ export function writeQuestion(w: ByteWriter, { args, ...rest }: Question): void 
 
 export const readQuestion = (r: ByteReader): Question => ({ ...JSON.parse(r.str()), args: readTexts(r) });
 
-export function writeOutcome(w: ByteWriter, outcome: Outcome): void {
+export function writeOutcome(w: ByteWriter, { task }: Question, outcome: Outcome): void {
   w.u8(outcome instanceof ReplyError ? FAILED : ANSWERED);
   if (outcome instanceof ReplyError) w.str(outcome.message);
   else {
     w.varint(outcome.total);
     w.varint(outcome.failures);
-    for (const { key, distance, sortKey, content } of outcome.hits) {
+    if (task !== undefined) writeValue(w, outcome.parts);
+    for (const { key, distance, score, sortKey, content } of outcome.hits) {
       w.str(key);
       w.f64(distance);
-      w.u8(sortKey === null ? NO_SORT_KEY : typeof sortKey === 'number' ? NUMBER : TEXT);
-      if (typeof sortKey === 'number') w.f64(sortKey);
-      else if (sortKey !== null) w.str(sortKey);
-      writeTexts(w, content ?? []);
+      if (task !== undefined) w.f64(score);
+      writeValue(w, sortKey);
+      writeTexts(w, content as string[]);
     }
   }
 }
 
-export function readOutcome(r: ByteReader): Outcome {
+export function readOutcome(r: ByteReader, { task }: Question): Outcome {
   if (r.u8() === FAILED) return new ReplyError(r.str());
   const [total, failures] = [r.varint(), r.varint()];
+  const parts = task === undefined ? [] : (readValue(r) as Value[]);
   const hits: Hit[] = [];
   while (!r.done) {
-    const [key, distance, form] = [r.str(), r.f64(), r.u8()];
-    const sortKey = form === NO_SORT_KEY ? null : form === NUMBER ? r.f64() : r.str();
-    hits.push({ key, distance, sortKey, content: readTexts(r) });
+    const [key, distance, score] = [r.str(), r.f64(), task === undefined ? 0 : r.f64()];
+    hits.push({ key, distance, score, sortKey: readValue(r) as Hit['sortKey'], content: readTexts(r) });
   }
-  return { total, failures, hits };
+  return { total, failures, hits, parts };
 }

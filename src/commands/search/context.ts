@@ -1,0 +1,55 @@
+/** What all search commands need from their context: their arguments, the user's rights, and the index that they name. */
+import { ReplyError } from '../../base/errors.ts';
+import type { Indexer } from '../../search/index/indexer.ts';
+import { indexId } from '../../services/metadata/index-definitions.ts';
+import type { Access } from '../../services/search/messages.ts';
+import { informed } from '../core/barrier-replies.ts';
+import type { CommandContext } from '../core/command.ts';
+import { type Reply, write } from './replies.ts';
+
+/** Libraries compare this text. */
+export const UNKNOWN_INDEX = new ReplyError('Unknown index name');
+
+/** Returns the arguments after the name of the index. All arguments together may have `maxBytes`. */
+export function argumentsOf({ argv }: CommandContext, maxBytes: number): string[] {
+  let bytes = argv.argc;
+  for (let i = 1; i < argv.argc; i++) bytes += argv.len(i);
+  if (bytes > maxBytes) throw new ReplyError(`ERR the arguments of this command may have ${maxBytes} bytes`);
+  return argv.strings(2);
+}
+
+export function accessOf({ client, table, argv }: CommandContext, needs: number): Access | null {
+  if (client.hasAllRights) return null;
+  const command = table.resolve(argv)!;
+  const selectors = client.user!.selectors.flatMap((selector, i) => (selector.mayCall(command, argv) ? i : []));
+  return { user: client.user!.encode(), selectors, needs };
+}
+
+/** Sends the reply of `work` when it is ready. */
+export function deferReply(c: CommandContext, work: Promise<Reply>): void {
+  c.defer(work.then((reply) => (out) => write(out, reply)));
+}
+
+/**
+ * Runs `work` on the index that has this name or alias. If the name is unknown, first waits for the peers, because its
+ * definition may still be in flight.
+ */
+export function withIndex(
+  c: CommandContext,
+  name: string,
+  missing: ReplyError,
+  work: (id: string, indexer: Indexer) => Reply | Promise<Reply>,
+): void {
+  c.server.allKeys.mustHaveJoined();
+  const { indexes } = c.server.searches;
+  const named = indexId(c.db, name);
+  const heard = indexes.resolve(named) === null ? informed(c) : null;
+  deferReply(
+    c,
+    Promise.resolve(heard).then(() => {
+      const id = indexes.resolve(named);
+      if (id === null) throw missing;
+      return work(id, indexes.get(id)!);
+    }),
+  );
+}

@@ -1,0 +1,173 @@
+/** The commands that create, change and drop search indexes and their aliases. */
+import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { Argv } from '../../resp/argv.ts';
+import type { ReplyWriter } from '../../resp/reply.ts';
+import { Arguments, notBuilt } from '../../search/core/arguments.ts';
+import { checkLanguage, type Definition, parseSchema } from '../../search/index/schema.ts';
+import type { Server } from '../../services/context.ts';
+import { indexId, nameOfId } from '../../services/metadata/index-definitions.ts';
+import type { Access, Question } from '../../services/search/messages.ts';
+import { NEEDS_UPGRADE, OLD_RELEASE } from '../../services/search/scatter.ts';
+import { WRITE } from '../../session/acl-rules.ts';
+import type { Database } from '../../store/keyspace/database.ts';
+import { informed, replyInformed } from '../core/barrier-replies.ts';
+import { whoIs } from '../core/client-line.ts';
+import type { CommandContext } from '../core/command.ts';
+import { accessOf, argumentsOf, deferReply, UNKNOWN_INDEX, withIndex } from './context.ts';
+import { setOf } from './replies.ts';
+
+const MAX_INDEXES = 256;
+const MAX_ALIASES = 1024;
+/** The limit for the arguments of one command, and for the fields that `FT.ALTER` adds to an index in all. */
+const MAX_DEFINITION_BYTES = 64 * 1024;
+/** The option `DD` finds up to FOUND_KEYS keys per search, and deletes DELETED_KEYS keys concurrently. */
+const FOUND_KEYS = 20_000;
+const DELETED_KEYS = 256;
+export const COUNT_ALL = ['*', 'LIMIT', '0', '0'];
+
+// Libraries compare these texts. Redis has the capital letter only in the error of FT.DROPINDEX.
+const EXISTS = new ReplyError('Index already exists');
+const NOTHING_TO_DROP = new ReplyError('Unknown Index name');
+const ALIAS_EXISTS = new ReplyError('Alias already exists');
+const NO_SUCH_ALIAS = new ReplyError('Alias does not exist');
+const NO_TARGET = new ReplyError('Unknown index name (or name is an alias itself)');
+const NAME_OF_INDEX = new ReplyError('Alias conflicts with an existing index name');
+
+const ok = (out: ReplyWriter) => out.ok();
+
+/**
+ * Changes a definition, after this node has heard of the changes that were made at its peers.
+ * @param decide returns the new definition, the name of an alias's index, or null to delete; it may throw
+ */
+function change(c: CommandContext, decide: () => [id: string, value: Definition | string | null]): void {
+  const { allKeys, routing, searches } = c.server;
+  const by = whoIs(c.client);
+  allKeys.mustHaveJoined();
+  routing?.cluster.status.mustBeMember();
+  const work = async () => {
+    const [id, value] = decide();
+    await searches.definitions.change(id, value === null ? null : JSON.stringify(value), by);
+    return ok;
+  };
+  deferReply(c, Promise.resolve(informed(c)).then(work));
+}
+
+/** Throws unless every node of every site can read the definitions that 0.6.0 has introduced. */
+function mustBeUpgraded({ keys }: Server): void {
+  if (!keys.areAllOnVersion8) throw NEEDS_UPGRADE;
+}
+
+export function create(c: CommandContext): void {
+  const { server } = c;
+  const { indexes } = server.searches;
+  const args = argumentsOf(c, MAX_DEFINITION_BYTES);
+  const id = indexId(c.db, c.argv.str(1));
+  // Some programs try to create their index before each write.
+  if (indexes.resolve(id) !== null) throw EXISTS;
+  const { language, filter } = parseSchema(args);
+  if (language !== null) checkLanguage(language);
+  change(c, () => {
+    if (indexes.resolve(id) !== null) throw EXISTS;
+    if (!server.keys.areAllUpgraded) throw OLD_RELEASE;
+    if (filter !== null) mustBeUpgraded(server);
+    if (indexes.ids.length >= MAX_INDEXES) throw new ReplyError(`ERR there can be at most ${MAX_INDEXES} indexes`);
+    return [id, args];
+  });
+}
+
+export function alter(c: CommandContext): void {
+  const { server } = c;
+  const { indexes, definitions } = server.searches;
+  const list = argumentsOf(c, MAX_DEFINITION_BYTES);
+  const args = new Arguments(list);
+  if (args.take('SKIPINITIALSCAN')) throw notBuilt('the option SKIPINITIALSCAN of FT.ALTER');
+  if (!args.take('SCHEMA') || !args.take('ADD')) throw new ReplyError('ERR FT.ALTER needs SCHEMA ADD and then fields');
+  const named = indexId(c.db, c.argv.str(1));
+  change(c, () => {
+    const id = indexes.resolve(named);
+    if (id === null) throw UNKNOWN_INDEX;
+    const definition: Definition = [...JSON.parse(definitions.map.entries.get(id)!.value!), list.slice(2)];
+    if (definition.filter(Array.isArray).join().length > MAX_DEFINITION_BYTES)
+      throw new ReplyError(`ERR the fields that are added to an index may have ${MAX_DEFINITION_BYTES} bytes in all`);
+    parseSchema(definition);
+    mustBeUpgraded(server);
+    return [id, definition];
+  });
+}
+
+function setAlias(c: CommandContext, mayExist: boolean): void {
+  const { server } = c;
+  const { indexes } = server.searches;
+  const [name] = argumentsOf(c, MAX_DEFINITION_BYTES);
+  const [id, target] = [indexId(c.db, c.argv.str(1)), indexId(c.db, name)];
+  change(c, () => {
+    const present = indexes.resolve(id);
+    if (indexes.resolve(target) !== target) throw NO_TARGET;
+    if (present === id) throw NAME_OF_INDEX;
+    if (present !== null && !mayExist) throw ALIAS_EXISTS;
+    if (!indexes.aliases.has(id) && indexes.aliases.size >= MAX_ALIASES)
+      throw new ReplyError(`ERR there can be at most ${MAX_ALIASES} aliases`);
+    mustBeUpgraded(server);
+    return [id, name];
+  });
+}
+
+export const aliasadd = (c: CommandContext) => setAlias(c, false);
+export const aliasupdate = (c: CommandContext) => setAlias(c, true);
+
+export function aliasdel(c: CommandContext): void {
+  const { indexes } = c.server.searches;
+  const id = indexId(c.db, c.argv.str(1));
+  change(c, () => {
+    if (!indexes.aliases.has(id)) throw NO_SUCH_ALIAS;
+    return [id, null];
+  });
+}
+
+export function aliaslist(c: CommandContext): void {
+  const { indexes } = c.server.searches;
+  withIndex(c, c.argv.str(1), UNKNOWN_INDEX, (id) => setOf(indexes.aliasesOf(id).map(nameOfId).sort()));
+}
+
+export function list(c: CommandContext): void {
+  const { db, server } = c;
+  server.allKeys.mustHaveJoined();
+  replyInformed(c, (out) => setOf(server.searches.indexes.namesIn(db).sort())(out));
+}
+
+/** Deletes the keys of an index, also those that are too large for it. Deletes none unless the user may delete all. */
+async function deleteDocuments(server: Server, db: Database, id: string, access: Access | null): Promise<void> {
+  const { searches, keys } = server;
+  // A node of 0.5.0 does not list the keys that are too large, so it must fail on them.
+  const all = { id, access, countsFailures: keys.areAllOnVersion8, listsTooLarge: true };
+  const forbidden =
+    access && (await searches.search({ ...all, args: COUNT_ALL, access: { ...access, isInverted: true } }));
+  if (forbidden?.total) throw new ReplyError('NOPERM No permissions to access a key');
+  const remove = async ({ key }: { key: string }) => {
+    const reply = (await server.ask(Argv.from(['DEL', key]), keys.databasesByNumber.indexOf(db), 2)).latin1Slice();
+    if (reply.startsWith('-'))
+      throw new ReplyError(`${reply.slice(1, -2)}; the index stays, and some of its keys may be deleted`);
+  };
+  for (let question: Question = { ...all, args: ['*', 'NOCONTENT', 'LIMIT', '0', String(FOUND_KEYS)] }; ; ) {
+    const { hits } = await searches.search(question);
+    for (let at = 0; at < hits.length; at += DELETED_KEYS)
+      await Promise.all(hits.slice(at, at + DELETED_KEYS).map(remove));
+    if (hits.length < FOUND_KEYS) return;
+    question = { ...question, after: hits[hits.length - 1].key };
+  }
+}
+
+export function dropindex(c: CommandContext): void {
+  const { argv, db, server } = c;
+  const { indexes, definitions } = server.searches;
+  // redis-py sends an empty argument in place of DD.
+  const deletes = argv.argc === 3 && argv.len(2) > 0;
+  if (argv.argc > 3 || (deletes && argv.lower(2) !== 'dd')) throw SYNTAX_ERROR;
+  server.routing?.cluster.status.mustBeMember();
+  const [access, by] = [accessOf(c, WRITE), whoIs(c.client)];
+  withIndex(c, argv.str(1), NOTHING_TO_DROP, async (id) => {
+    if (deletes) await deleteDocuments(server, db, id, access);
+    await Promise.all([...indexes.aliasesOf(id), id].map((one) => definitions.change(one, null, by)));
+    return ok;
+  });
+}

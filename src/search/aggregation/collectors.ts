@@ -1,0 +1,156 @@
+/**
+ * The steps of an aggregation that must see all rows before they can pass any on: `GROUPBY`, `SORTBY` and `LIMIT`.
+ *
+ * The first such step runs on every node, and the client's node merges what the nodes have collected. So nodes send
+ * only their groups or their best rows, and not all rows.
+ */
+import type { Work } from '../../base/time-slices.ts';
+import type { Meter } from '../core/meter.ts';
+import { Top } from '../core/top.ts';
+import { bytesOf, compareForSort, compareValues, identityOf, isList, type Row, type Value } from '../core/values.ts';
+import { type Columns, RANK } from './columns.ts';
+import type { Accumulator, Reducer, Resources } from './reducers.ts';
+
+/** Estimates of what a group and each of its reducers take beside their values, in bytes. */
+const GROUP_BYTES = 160;
+const REDUCER_BYTES = 400;
+/** The steps for finding a row's group. */
+const GROUP_STEPS = 64;
+
+export interface Collector {
+  add(row: Row, meter: Meter): void;
+  /** Yields the state in parts. */
+  save(): Iterable<Value>;
+  /** Takes in one part of what another collector of the same step has saved. */
+  merge(part: Value): void;
+  /** Returns the rows in their order. */
+  finish(): Work<Row[]>;
+}
+
+export interface Sort {
+  readonly kind: 'sort';
+  /** Each key's `sign` is -1 for a descending order. Without keys, the rows keep their order. */
+  keys: readonly { slot: number; sign: number }[];
+  offset: number;
+  count: number;
+}
+
+export interface Grouping {
+  readonly kind: 'group';
+  readonly slots: readonly number[];
+  readonly reducers: readonly Reducer[];
+  /** The properties of the rows that it makes: the rank, the group's values, the results, and those of later steps. */
+  readonly output: Columns;
+}
+
+class SortedRows implements Collector {
+  private readonly top: Top<Row>;
+  private readonly offset: number;
+  private readonly resources: Resources;
+
+  constructor({ keys, offset, count }: Sort, resources: Resources) {
+    this.offset = offset;
+    this.resources = resources;
+    this.top = new Top(count === 0 ? 0 : offset + count, (a, b) => {
+      for (const { slot, sign } of keys) {
+        const order = compareForSort(a[slot], b[slot], sign);
+        if (order !== 0) return order;
+      }
+      return compareValues(a[RANK], b[RANK]);
+    });
+  }
+
+  add(row: Row): void {
+    const dropped = this.top.offer(row);
+    if (dropped !== row) this.resources.allowance.take(bytesOf(row) - (dropped === undefined ? 0 : bytesOf(dropped)));
+  }
+
+  save(): Iterable<Value> {
+    return this.top.items;
+  }
+
+  merge(part: Value): void {
+    this.add(part as Row);
+  }
+
+  *finish(): Work<Row[]> {
+    return (yield* this.top.sorted()).slice(this.offset);
+  }
+}
+
+interface Group {
+  /** The lowest rank of its rows. */
+  rank: Value;
+  readonly values: readonly Value[];
+  readonly accumulators: readonly Accumulator[];
+}
+
+class Groups implements Collector {
+  private readonly grouping: Grouping;
+  private readonly resources: Resources;
+  private readonly groups = new Map<string, Group>();
+
+  constructor(grouping: Grouping, resources: Resources) {
+    this.grouping = grouping;
+    this.resources = resources;
+  }
+
+  add(row: Row, meter: Meter): void {
+    const values = this.grouping.slots.map((slot) => row[slot]);
+    this.addToEach(row, values, meter);
+  }
+
+  /** Adds a row to its group. As in Redis, a row with a list belongs to one group for each element. */
+  private addToEach(row: Row, values: readonly Value[], meter: Meter): void {
+    const at = values.findIndex(isList);
+    meter.spend(GROUP_STEPS * (1 + values.length));
+    if (at >= 0) {
+      const list = values[at] as readonly Value[];
+      for (const element of list.length === 0 ? [null] : list)
+        this.addToEach(row, [...values.slice(0, at), element, ...values.slice(at + 1)], meter);
+    } else for (const accumulator of this.groupOf(values, row[RANK]).accumulators) accumulator.add(row);
+  }
+
+  *save(): Iterable<Value> {
+    for (const { rank, values, accumulators } of this.groups.values())
+      yield [rank, values, accumulators.map((accumulator) => accumulator.save())];
+  }
+
+  merge(part: Value): void {
+    const [rank, values, states] = part as [Value, Value[], Value[]];
+    for (const [i, accumulator] of this.groupOf(values, rank).accumulators.entries()) accumulator.merge(states[i]);
+  }
+
+  /** Returns the groups in the order of their first rows. */
+  *finish(): Work<Row[]> {
+    const { width } = this.grouping.output;
+    const top = new Top<Group>(Infinity, (a, b) => compareValues(a.rank, b.rank) || compareValues(a.values, b.values));
+    for (const group of this.groups.values()) {
+      top.offer(group);
+      yield;
+    }
+    const rows: Row[] = [];
+    for (const { rank, values, accumulators } of yield* top.sorted()) {
+      const row = [rank, ...values, ...accumulators.map((accumulator) => accumulator.result())];
+      while (row.length < width) row.push(null);
+      rows.push(row);
+      yield;
+    }
+    return rows;
+  }
+
+  private groupOf(values: readonly Value[], rank: Value): Group {
+    const { reducers } = this.grouping;
+    const id = identityOf(values);
+    let group = this.groups.get(id);
+    if (group === undefined) {
+      this.resources.allowance.take(GROUP_BYTES + id.length + bytesOf(values) + reducers.length * REDUCER_BYTES);
+      group = { rank, values, accumulators: reducers.map((reducer) => reducer(this.resources)) };
+      this.groups.set(id, group);
+    } else if (compareValues(rank, group.rank) < 0) group.rank = rank;
+    return group;
+  }
+}
+
+export const collectorOf = (step: Sort | Grouping, resources: Resources): Collector =>
+  step.kind === 'sort' ? new SortedRows(step, resources) : new Groups(step, resources);

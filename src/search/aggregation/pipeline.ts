@@ -1,0 +1,134 @@
+/**
+ * Runs the plan of an aggregation. Every node runs the first stage on its share of the keys (`collectShare`). The
+ * client's node then merges what they have collected, and runs the other stages (`finishRows`).
+ */
+import type { Work } from '../../base/time-slices.ts';
+import { Meter } from '../core/meter.ts';
+import { bytesOf, type Row, type Value } from '../core/values.ts';
+import { nearestFirst } from '../query/hits.ts';
+import type { LocalSearch } from '../query/local-search.ts';
+import { Allowance, type RowMemory } from './allowance.ts';
+import { type Collector, collectorOf } from './collectors.ts';
+import { RANK } from './columns.ts';
+import type { Plan, Stage } from './plan.ts';
+
+/** The steps for passing on one row. */
+const ROW_STEPS = 64;
+
+export interface PipelineDeps {
+  readonly rowMemory: RowMemory;
+  random(): number;
+}
+
+/** What one node has collected in the first stage. */
+export interface Collected {
+  /** The number of rows that have reached the stage's collector. */
+  readonly total: number;
+  readonly parts: readonly Value[];
+}
+
+export interface Rows {
+  /** The number of rows, or the number before `LIMIT` if the aggregation ends with that. */
+  readonly total: number;
+  readonly rows: Row[];
+  /** The memory of the rows, which their owner must release. */
+  readonly allowance: Allowance;
+}
+
+/** Runs the steps of a stage on a row, and collects it. Returns false if a step has dropped the row. */
+function pass({ steps }: Stage, row: Row, collector: Collector, meter: Meter): boolean {
+  if (!steps.every((step) => step(row, meter))) return false;
+  collector.add(row, meter);
+  return true;
+}
+
+/** Returns how many documents the first stage needs at most, if the index can select them without their rows. */
+function neededDocs({ knn, stages: [{ filters, collector }] }: Plan): number {
+  if (knn !== null) return knn.count;
+  const isLimit = !filters && collector.kind === 'sort' && collector.keys.length === 0;
+  return isLimit ? collector.offset + collector.count : Infinity;
+}
+
+export async function collectShare(plan: Plan, search: LocalSearch, deps: PipelineDeps): Promise<Collected> {
+  const [stage] = plan.stages;
+  const allowance = new Allowance(deps.rowMemory);
+  try {
+    const collector = collectorOf(stage.collector, { allowance, random: deps.random });
+    const most = neededDocs(plan);
+    let total = 0;
+    if (most === Infinity)
+      await search.each(plan.content, ({ content }) => {
+        if (pass(stage, content, collector, new Meter())) total++;
+      });
+    else {
+      const found = await search.best({ most, order: nearestFirst }, charged(plan, allowance));
+      total = found.total;
+      allowance.release();
+      await search.pace.run(
+        passAll(
+          stage,
+          found.hits.map(({ content }) => content),
+          collector,
+        ),
+      );
+    }
+    return { total, parts: [...collector.save()] };
+  } finally {
+    allowance.release();
+  }
+}
+
+/** Returns the plan's way of making rows, which also counts their memory. */
+function charged({ content }: Plan, allowance: Allowance): Plan['content'] {
+  return {
+    readsKeys: content.readsKeys,
+    of(match, items, meter) {
+      const row = content.of(match, items, meter);
+      allowance.take(bytesOf(row));
+      return row;
+    },
+  };
+}
+
+/** Returns how many of the rows have reached the collector. */
+function* passAll(stage: Stage, rows: readonly Row[], collector: Collector): Work<number> {
+  const meter = new Meter();
+  let passed = 0;
+  for (const row of rows) {
+    if (pass(stage, row, collector, meter)) passed++;
+    if (meter.isDueAfter(ROW_STEPS)) yield;
+  }
+  return passed;
+}
+
+export function* finishRows({ stages }: Plan, collected: readonly Collected[], deps: PipelineDeps): Work<Rows> {
+  let result: Rows | null = null;
+  const allowance = new Allowance(deps.rowMemory);
+  try {
+    let rows: Row[] = [];
+    let total = 0;
+    for (const [i, stage] of stages.entries()) {
+      // The rows of the stage before pass into this stage, which counts their memory anew.
+      allowance.release();
+      const collector = collectorOf(stage.collector, { allowance, random: deps.random });
+      const reached = i === 0 ? yield* mergeAll(collected, collector) : yield* passAll(stage, rows, collector);
+      rows = yield* collector.finish();
+      for (const [rank, row] of rows.entries()) row[RANK] = rank;
+      const isLastOfPage = i === stages.length - 1 && !stage.filters && stages[i - 1]?.isPage;
+      if (!isLastOfPage) total = stage.isPage ? reached : rows.length;
+    }
+    return (result = { total, rows, allowance });
+  } finally {
+    if (result === null) allowance.release();
+  }
+}
+
+function* mergeAll(collected: readonly Collected[], collector: Collector): Work<number> {
+  const meter = new Meter();
+  for (const { parts } of collected)
+    for (const part of parts) {
+      collector.merge(part);
+      if (meter.isDueAfter(ROW_STEPS)) yield;
+    }
+  return collected.reduce((sum, { total }) => sum + total, 0);
+}

@@ -1,0 +1,145 @@
+/** Answers a question about an index from this node's own keys, for the client's node or for a peer. */
+import { longReply, ReplyError } from '../../base/errors.ts';
+import type { Random } from '../../ports/clock.ts';
+import { RowMemory } from '../../search/aggregation/allowance.ts';
+import { collectShare, type PipelineDeps } from '../../search/aggregation/pipeline.ts';
+import { type Plan, parsePlan } from '../../search/aggregation/plan.ts';
+import { shown } from '../../search/core/arguments.ts';
+import type { Value } from '../../search/core/values.ts';
+import { type Doc, MAX_INDEXED_BYTES } from '../../search/index/doc.ts';
+import type { Indexer } from '../../search/index/indexer.ts';
+import type { Field, Schema } from '../../search/index/schema.ts';
+import { contentOf, type Hit, selectionOf } from '../../search/query/hits.ts';
+import { type Content, type Found, LocalSearch, type Scope } from '../../search/query/local-search.ts';
+import { DEFAULT_TIMEOUT_MS } from '../../search/query/options.ts';
+import { QueryPace } from '../../search/query/pace.ts';
+import { parseRequest, type Request } from '../../search/query/request.ts';
+import { countTerms, listTags } from '../../search/query/term-counts.ts';
+import type { Indexes, IndexesDeps } from './indexes.ts';
+import { type Access, type Answer, NO_ANSWER, type Question } from './messages.ts';
+
+/** The rows of aggregations and cursors may fill this share of the heap. */
+const ROWS_HEAP_SHARE = 1 / 8;
+/** What a hit or a field takes in a reply beside its texts, in bytes. */
+export const FRAME_BYTES = 16;
+
+const tooLarge = ({ key, failure }: Doc) =>
+  new ReplyError(
+    failure === 'undecided'
+      ? `ERR the FILTER of the index fails on the key '${shown(key)}'`
+      : `ERR the key '${shown(key)}' is too large to be indexed: its fields may have at most ${MAX_INDEXED_BYTES} bytes`,
+  );
+
+export interface AnswersDeps extends IndexesDeps {
+  readonly random: Random;
+  readonly users: { decode(text: string): { selectors: readonly { mayUse(key: string, needs: number): boolean }[] } };
+  readonly memory: { readonly reply: number };
+}
+
+/** The arguments of a question, parsed. */
+export type Job = { readonly timeoutMs: number } & (
+  | { readonly task: 'search'; readonly search: Request }
+  | { readonly task: 'aggregate'; readonly search: Plan }
+  | { readonly task: 'tags'; readonly field: Field }
+);
+
+function tagField({ byName }: Schema, name: string): Field {
+  const field = byName.get(name);
+  if (field?.type !== 'TAG') throw new ReplyError(field === undefined ? 'No such field' : 'Not a tag field');
+  return field;
+}
+
+export class Answers implements PipelineDeps {
+  readonly rowMemory: RowMemory;
+  readonly random: () => number;
+  private readonly deps: AnswersDeps;
+  private readonly indexes: Indexes;
+
+  constructor(deps: AnswersDeps, indexes: Indexes) {
+    this.deps = deps;
+    this.indexes = indexes;
+    this.random = () => deps.random.next();
+    this.rowMemory = new RowMemory(() => deps.host.heapLimitBytes() * ROWS_HEAP_SHARE);
+  }
+
+  parse({ task, args }: Question, schema: Schema): Job {
+    if (task === 'tags') return { task, field: tagField(schema, args[0]), timeoutMs: DEFAULT_TIMEOUT_MS };
+    if (task === 'aggregate') {
+      const plan = parsePlan(args, schema, this.deps.memory.reply);
+      return { task, search: plan, timeoutMs: plan.timeoutMs };
+    }
+    const request = parseRequest(args, schema, task === undefined);
+    return { task: 'search', search: request, timeoutMs: request.timeoutMs };
+  }
+
+  /**
+   * Answers for the keys of some hash slots. The indexer must have caught up.
+   * @param hasSlot returns true for the slots of this node's share
+   */
+  async answer(indexer: Indexer, question: Question, job: Job, hasSlot: (slot: number) => boolean): Promise<Answer> {
+    const { index } = indexer;
+    const { after, counts } = question;
+    const pace = () => new QueryPace(this.indexes, indexer, job.timeoutMs);
+    if (question.countsTerms && job.task !== 'tags')
+      return { ...NO_ANSWER, parts: await pace().run(countTerms(index, job.search.words, hasSlot)) };
+
+    const isAllowed = this.testOf(question.access);
+    const isWanted = (doc: Doc) => hasSlot(doc.slot) && (after === undefined || doc.key > after) && isAllowed(doc.key);
+    const { failed } = index;
+    const unread = [...failed['too large'], ...failed.undecided].filter(isWanted);
+    if (unread.length > 0 && !question.countsFailures) throw tooLarge(unread[0]);
+
+    if (job.task === 'tags') {
+      const tags: Value[] = [];
+      await pace().run(listTags(index, job.field, isWanted, (tag) => tags.push(tag)));
+      return { ...NO_ANSWER, parts: tags };
+    }
+    const scope: Scope = { isWanted, counts };
+    const search = new LocalSearch(this.indexes, indexer, job.search, scope);
+    if (job.task === 'aggregate') return { ...NO_ANSWER, ...(await collectShare(job.search, search, this)) };
+    const found = await this.findHits(job.search, search, indexer.schema);
+    if (question.listsTooLarge)
+      addKeys(
+        found,
+        unread.filter(({ failure }) => failure === 'too large'),
+      );
+    const failures = question.countsFailures ? unread.length + [...failed.mistyped].filter(isWanted).length : 0;
+    return { ...NO_ANSWER, ...found, failures };
+  }
+
+  private async findHits(request: Request, search: LocalSearch, schema: Schema): Promise<Found> {
+    const maxBytes = this.deps.memory.reply;
+    let bytes = 0;
+    const count = (name: string, value: string) => {
+      bytes += name.length + value.length + FRAME_BYTES;
+      if (bytes > maxBytes) throw longReply(maxBytes);
+    };
+    const content: Content = {
+      readsKeys: true,
+      of({ doc }, items, meter) {
+        const texts: string[] = [];
+        for (const [name, value] of contentOf(request, schema, doc, items!, meter, maxBytes)) {
+          count(name, value);
+          texts.push(name, value);
+        }
+        return texts;
+      },
+    };
+    const found = await search.best(selectionOf(request), request.hasContent ? content : null);
+    for (const { key, sortKey } of found.hits) count(key, typeof sortKey === 'string' ? sortKey : '');
+    return found;
+  }
+
+  private testOf(access: Access | null): (key: string) => boolean {
+    if (access === null) return () => true;
+    const { user, needs, isInverted = false } = access;
+    const selectors = this.deps.users.decode(user).selectors.filter((_, i) => access.selectors.includes(i));
+    return (key) => selectors.some((selector) => selector.mayUse(key, needs)) !== isInverted;
+  }
+}
+
+function addKeys(found: Found, docs: readonly Doc[]): void {
+  const hits = docs.map(({ key }): Hit => ({ key, distance: 0, score: 0, sortKey: null, content: [] }));
+  found.hits = found.hits.concat(hits);
+  found.total += hits.length;
+}

@@ -1,0 +1,190 @@
+/**
+ * Runs a search query across the cluster by scatter-gather. The client's node sends the query to every node with a
+ * share of the keys (`shares.ts`), and collects the answers. The result is complete or an error, never partial: while a
+ * node builds its index or catches up, the query waits and retries.
+ */
+import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { EXPELLED, longReply, ReplyError } from '../../base/errors.ts';
+import { SEARCH_TASKS_VERSION } from '../../cluster/bus/handshake.ts';
+import type { Peer } from '../../cluster/bus/peers.ts';
+import { ASK_SEARCH, type CallError } from '../../cluster/bus/rpc.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
+import type { Config } from '../../config/config.ts';
+import { isNotBuilt } from '../../search/core/arguments.ts';
+import { BUILDING, type Indexer } from '../../search/index/indexer.ts';
+import type { Definitions } from '../metadata/index-definitions.ts';
+import { readEntries, writeEntries } from '../metadata/setting-entries.ts';
+import type { Answers, AnswersDeps, Job } from './answers.ts';
+import type { Indexes } from './indexes.ts';
+import {
+  type Answer,
+  NO_ANSWER,
+  type Question,
+  readOutcome,
+  readQuestion,
+  writeOutcome,
+  writeQuestion,
+} from './messages.ts';
+import { Shares } from './shares.ts';
+
+/**
+ * How long a query waits for nodes that are building their indexes or catching up, in ms. `NODES_PATIENCE_MS` applies
+ * while too many nodes are unreachable.
+ */
+const BUILD_PATIENCE_MS = 60_000;
+const NODES_PATIENCE_MS = 5000;
+/** How long a node waits for its index to catch up before it responds that the index is being built, in ms. */
+const CATCH_UP_MS = 1000;
+/** The time that is added to the query's own timeout for an RPC to a peer, in ms. */
+const ANSWER_MS = 3000;
+/** The pause before a query is retried, and the interval at which a queried peer's health is checked, in ms. */
+const REST_MS = 50;
+
+const INCOMPLETE = new ReplyError(
+  'TRYAGAIN nodes are unreachable or catching up, so the search might not find all keys',
+);
+export const OLD_RELEASE = new ReplyError('ERR search needs every node to run release 0.5.0 or later');
+export const NEEDS_UPGRADE = new ReplyError('ERR this part of search needs every node to run release 0.6.0 or later');
+
+/** Compares errors by their messages, because an error from another node is a different object. */
+const is = (error: unknown, known: ReplyError) => error instanceof ReplyError && error.message === known.message;
+const isOld = ({ link }: Peer) => link !== null && link.version < SEARCH_TASKS_VERSION;
+
+interface Deps extends AnswersDeps {
+  readonly config: Config;
+}
+
+export class Scatter {
+  private readonly deps: Deps;
+  private readonly cluster: Cluster | null;
+  private readonly shares: Shares | null;
+  private readonly definitions: Definitions;
+  private readonly indexes: Indexes;
+  private readonly answers: Answers;
+  private isStopped = false;
+
+  constructor(deps: Deps, cluster: Cluster | null, definitions: Definitions, indexes: Indexes, answers: Answers) {
+    this.deps = deps;
+    this.cluster = cluster;
+    this.shares = cluster && new Shares(cluster, deps.store);
+    this.definitions = definitions;
+    this.indexes = indexes;
+    this.answers = answers;
+    cluster?.rpc.on(ASK_SEARCH, (peer, r, w) => this.onQuestion(peer, r, w));
+  }
+
+  /** True if a peer runs 0.5.0, and so knows only questions without a task. */
+  get hasOldPeer(): boolean {
+    return [...(this.cluster?.peers.byId.values() ?? [])].some(isOld);
+  }
+
+  /** True if every node has a copy of every key. */
+  get holdsAllKeys(): boolean {
+    const { cluster } = this;
+    if (cluster === null || cluster.ring.layout === null) return true;
+    return cluster.ring.owners.size <= cluster.ring.homes(0).length && cluster.ring.movingPartitions().length === 0;
+  }
+
+  stop(): void {
+    this.isStopped = true;
+  }
+
+  /** Runs `attempt`, and repeats it for a while if it fails because nodes are not ready to answer. */
+  async persevere<T>(attempt: () => Promise<T>): Promise<T> {
+    const { time } = this.deps.store;
+    const began = time.monotonic();
+    for (let heardAt = began; ; ) {
+      try {
+        return await attempt();
+      } catch (error) {
+        const now = time.monotonic();
+        if (!is(error, BUILDING) && !is(error, INCOMPLETE)) throw error;
+        if (this.shares?.reachesHomes(this.deps.config.num('cluster-r')) ?? true) heardAt = now;
+        if (this.isStopped || now - began > BUILD_PATIENCE_MS || now - heardAt > NODES_PATIENCE_MS) throw error;
+      }
+      await new Promise<void>((resolve) => this.deps.timers.after(REST_MS, resolve));
+    }
+  }
+
+  /** Resolves with the answers of all nodes. Each key is covered by exactly one of them. */
+  async gather(indexer: Indexer, question: Question, job: Job): Promise<Answer[]> {
+    const { cluster } = this;
+    if (cluster?.status.isExpelled) throw EXPELLED;
+    if (cluster === null || cluster.status.isAlone) return [await this.answer(indexer, question, job, null)];
+    indexer.mustRun();
+    const shares = this.shares!.divide();
+    if (shares === null || !this.shares!.mayAnswer(shares.get(null)!)) throw INCOMPLETE;
+    // All nodes are awaited, so that none of them works on two tries of one query.
+    const outcomes = await Promise.allSettled(
+      [...shares].map(([peer, share]) =>
+        peer === null ? this.answer(indexer, question, job, share) : this.ask(peer, question, job, share),
+      ),
+    );
+    const answers = outcomes.map((outcome) => {
+      if (outcome.status === 'rejected') throw outcome.reason;
+      return outcome.value;
+    });
+    // Check again, because this node may have stalled, which it detects only when a timer runs.
+    if (!this.shares!.mayAnswer(shares.get(null)!)) throw INCOMPLETE;
+    return answers;
+  }
+
+  private async ask(peer: Peer, question: Question, { timeoutMs }: Job, share: Buffer): Promise<Answer> {
+    // The peer may have connected since the task was chosen.
+    if (isOld(peer) && question.task !== undefined) throw INCOMPLETE;
+    const fill = (w: ByteWriter) => {
+      w.str(share.latin1Slice());
+      writeEntries(w, new Map([[question.id, this.definitions.map.entries.get(question.id)!]]));
+      writeQuestion(w, question);
+    };
+    const call = this.cluster!.rpc.call(peer, ASK_SEARCH, fill, timeoutMs + ANSWER_MS).catch((error: CallError) => {
+      throw error.isUnknown ? OLD_RELEASE : INCOMPLETE;
+    });
+    const outcome = readOutcome(await this.unless(call, REST_MS, () => (peer.isHealthy ? null : INCOMPLETE)), question);
+    if (outcome instanceof ReplyError) throw isOld(peer) && isNotBuilt(outcome) ? NEEDS_UPGRADE : outcome;
+    return outcome;
+  }
+
+  private async onQuestion(peer: Peer, r: ByteReader, w: ByteWriter): Promise<void> {
+    const { definitions } = this;
+    const [share, theirs, question] = [Buffer.from(r.str(), 'latin1'), readEntries(r), readQuestion(r)];
+    const start = w.pos;
+    try {
+      if (this.cluster!.rpc.isMember(peer.id)) await definitions.map.take(theirs);
+      const indexer = this.indexes.get(question.id);
+      if (indexer === undefined || definitions.map.entries.get(question.id)?.value !== theirs.get(question.id)?.value) {
+        definitions.map.remindPeer(peer);
+        throw INCOMPLETE;
+      }
+      if (!this.shares!.mayAnswer(share)) throw INCOMPLETE;
+      const answer = await this.answer(indexer, question, this.answers.parse(question, indexer.schema), share);
+      if (!this.shares!.mayAnswer(share)) throw INCOMPLETE;
+      writeOutcome(w, question, answer);
+      if (w.pos > this.deps.memory.reply) throw longReply(this.deps.memory.reply);
+    } catch (error) {
+      w.pos = start;
+      writeOutcome(w, question, error instanceof ReplyError ? error : new ReplyError(`ERR ${error}`));
+    }
+  }
+
+  /** Answers for this node's share, or for all keys if `share` is null. */
+  private async answer(indexer: Indexer, question: Question, job: Job, share: Buffer | null): Promise<Answer> {
+    if (share?.every((byte) => byte === 0)) return NO_ANSWER;
+    if (share !== null) await this.shares!.hearLeaseHolders().catch(() => Promise.reject(INCOMPLETE));
+    await this.unless(indexer.catchUp(), CATCH_UP_MS, () => BUILDING);
+    return this.answers.answer(indexer, question, job, (slot) => share === null || this.shares!.has(share, slot));
+  }
+
+  /** Waits for `work`, but calls `reason` every `everyMs` and rejects as soon as that returns an error. */
+  private unless<T>(work: Promise<T>, everyMs: number, reason: () => ReplyError | null): Promise<T> {
+    return new Promise((resolve, reject) => {
+      const timer = this.deps.timers.every(everyMs, () => {
+        const error = this.isStopped ? INCOMPLETE : reason();
+        if (error === null) return;
+        timer.cancel();
+        reject(error);
+      });
+      void work.then(resolve, reject).then(() => timer.cancel());
+    });
+  }
+}
