@@ -130,6 +130,24 @@ for (const nodes of cases([1], [3, 5]))
     }),
   );
 
+test('unsigned integers keep their digits in RESP3, and through DUMP and RESTORE', (t) =>
+  withServer(t, 1, async (call, port) => {
+    const text = '[18446744073709551614,-9223372036854775808,1e20]';
+    await call('JSON.SET', 'k', '$', text);
+    await call('EVAL', "return redis.call('RESTORE', KEYS[2], 0, redis.call('DUMP', KEYS[1]))", '2', 'k', 'copy');
+    assert.equal(await call('JSON.GET', 'copy'), text);
+    const raw = await Pipeline.connect(port);
+    try {
+      await raw.call('HELLO', '3');
+      assert.equal(
+        await raw.call('JSON.NUMINCRBY', 'k', '$[:2]', '1'),
+        '*2\r\n,18446744073709551615\r\n:-9223372036854775807\r\n',
+      );
+    } finally {
+      raw.close();
+    }
+  }));
+
 test('what is too deep, or multiplies, is refused and changes nothing', (t) =>
   withServer(t, 1, async (call) => {
     const deep = `${'[1,'.repeat(128)}"${'a'.repeat(40)}!"${']'.repeat(128)}`;

@@ -4,7 +4,7 @@
  */
 import { INT64_MIN } from '../base/integer.ts';
 
-const UINT64_MAX = 2n ** 64n - 1n;
+export const UINT64_MAX = 2n ** 64n - 1n;
 /** A double holds the sum of two integers of this length. */
 const EXACT_DIGITS = 15;
 const MAX_INTEGER_DIGITS = 20;

@@ -46,6 +46,20 @@ const LITERAL = /-?\d+(\.\d+)?([eE][-+]?\d+)?|true|false|null/y;
 const COMPARISON = /==|!=|<=|>=|=~|<|>/y;
 const ESCAPE = /\\(u[\da-fA-F]{4}|.)|[^ !#-\xff]/gs;
 
+/**
+ * The syntax of Redis 8.10 that Gramme lacks, with its name. Each pattern is tried at the position where parsing has
+ * failed. For a call such as `$.a.length()`, that position is behind the function's name.
+ */
+const UNSUPPORTED: readonly [RegExp, (found: RegExpExecArray) => string][] = [
+  [/(n?in|subsetof|anyof|noneof|sizeof|size|empty)\b/y, ([word]) => `the operator \`${word}\``],
+  [/([a-z]{1,16})\(|(?<=\b([a-z]{1,16}))\(/y, ([, ahead, behind]) => `the function \`${ahead ?? behind}()\``],
+  [/!(?!=)|~|[-+*/%](?=[ @$(])/y, ([sign]) => `the operator \`${sign}\``],
+  [/(?<=[=<>?(&|] *)[[{]/y, () => 'an array or object literal'],
+  [/\(/y, () => 'an expression in parentheses'],
+];
+
+export const unsupportedInPath = (what: string) => new ReplyError(`ERR ${what} is not supported in a path`);
+
 class Parser {
   private readonly text: string;
   private at = 0;
@@ -65,8 +79,19 @@ class Parser {
     return { text, isLegacy, steps };
   }
 
+  /** Throws an error that names the unsupported syntax at this position, or else says what was expected. */
   private fail(expected: string): never {
-    throw new ReplyError(`ERR Error occurred on position ${this.at + 1} of the path, expected ${expected}`);
+    for (const [pattern, nameOf] of UNSUPPORTED) {
+      pattern.lastIndex = this.at;
+      const found = pattern.exec(this.text);
+      if (found !== null) throw unsupportedInPath(nameOf(found));
+    }
+    return this.invalid(expected);
+  }
+
+  /** Throws the error of a malformed path. As in Redis, its text has no error code. */
+  private invalid(expected: string): never {
+    throw new ReplyError(`Error occurred on position ${this.at + 1} of the path, expected ${expected}`);
   }
 
   private skipBlanks(): void {
@@ -143,7 +168,7 @@ class Parser {
   }
 
   private test(): Test {
-    if (++this.nesting > MAX_NESTING) this.fail(`at most ${MAX_NESTING} levels of filters`);
+    if (++this.nesting > MAX_NESTING) this.invalid(`at most ${MAX_NESTING} levels of filters`);
     const test = this.joined('any', '||', () => this.joined('every', '&&', () => this.comparison()));
     this.nesting--;
     return test;

@@ -76,12 +76,13 @@ class Scanner {
     return this.made + input.slice(this.copied);
   }
 
+  /** Throws the error of malformed JSON. As in Redis, its text has no error code. */
   private fail(what: string): never {
     const { input, at } = this;
     let line = 1;
     let start = 0;
     for (let i = input.indexOf('\n'); i >= 0 && i < at; i = input.indexOf('\n', start), line++) start = i + 1;
-    throw new ReplyError(`ERR ${what} at line ${line} column ${at - start + 1}`);
+    throw new ReplyError(`${what} at line ${line} column ${at - start + 1}`);
   }
 
   private replace(start: number, by: string): void {

@@ -68,6 +68,7 @@ export class Selection<N extends Node> {
     return node === null ? [] : [node];
   }
 
+  /** Returns the matches. A value is first listed before any match inside it, which writes rely on. */
   *select(steps: readonly Step[], from = this.tree.root): Work<N[]> {
     let nodes = [from];
     for (let i = 0; i < steps.length && nodes.length > 0; i++) {

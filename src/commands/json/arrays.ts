@@ -5,6 +5,7 @@ import type { CommandContext } from '../core/command.ts';
 import { checkReply } from '../core/size-limits.ts';
 import { inputsIn } from './input.ts';
 import { changeEach, LEGACY_ROOT, OUT_OF_BOUNDS, pathIn, replyEach } from './matches.ts';
+import { refuseFormat } from './unsupported.ts';
 
 /** Inserts the arguments from `first` on. @param index null for the end */
 function insert(c: CommandContext, first: number, index: number | null): void {
@@ -29,6 +30,7 @@ export function jsonArrInsert(c: CommandContext): void {
 }
 
 export function jsonArrPop(c: CommandContext): void {
+  for (let i = 2; i < c.argv.argc; i++) refuseFormat(c.argv, i);
   const path = pathIn(c, 2, 4);
   const index = c.argv.argc > 3 ? integer(c.argv, 3) : -1;
   let bytes = 0;

@@ -73,8 +73,8 @@ export class Editor {
     return (this.known ??= new Document(this.change.items!));
   }
 
-  /** A path may match a container, and also what is inside it. */
-  private isGone(value: Value | null): boolean {
+  /** True if this command has removed or replaced a container that is the value, or that encloses it. */
+  isGone(value: Value | null): boolean {
     return value !== null && this.gone !== null && (this.gone.has(value.field) || this.isGone(value.parent));
   }
 

@@ -15,6 +15,7 @@ import type { CommandContext } from '../core/command.ts';
 import { replyParts } from '../core/long-replies.ts';
 import { checkRepeats } from '../core/size-limits.ts';
 import { documentIn, LEGACY_ROOT, noSuchPath, pathIn, select } from './matches.ts';
+import { refuseFormat, refuseProjection } from './unsupported.ts';
 
 /** Pieces of text are joined whenever this many have been collected. */
 const JOINED_PIECES = 128;
@@ -64,6 +65,7 @@ function* print(document: Document, paths: readonly Path[], output: Output): Wor
     if (printed?.has(path.text)) continue;
     if (printed !== null) output.write(`${printed.add(path.text).size === 1 ? '{' : ','}${quote(path.text)}:`);
     const matches = yield* selection.select(path.steps);
+    if (matches.length === 0) refuseProjection(path);
     if (isLegacy && matches.length === 0) throw noSuchPath(path);
     if (!isLegacy) output.write('[');
     for (let i = 0; i < (isLegacy ? 1 : matches.length); i++) {
@@ -81,6 +83,7 @@ function readOptions(c: CommandContext): { paths: Path[]; indentation: Indentati
   const paths: Path[] = [];
   let indentation: Indentation | null = null;
   for (let i = 2; i < argv.argc; i++) {
+    refuseFormat(argv, i);
     const word = argv.lower(i);
     if (word === 'indent' || word === 'newline' || word === 'space') {
       if (++i === argv.argc) throw SYNTAX_ERROR;
@@ -118,8 +121,11 @@ export function jsonMget(c: CommandContext): void {
   out.array(last - 1);
   for (let i = 1; i < last; i++) {
     const document = documentOrNothing(c, i);
-    if (document === null || (path.isLegacy && select(document, path.steps).length === 0)) out.nil();
-    else out.bulk(atOnce(print(document, [path], new Output(out.limit, null))).text());
+    if (document === null) out.nil();
+    else if (path.isLegacy && select(document, path.steps).length === 0) {
+      refuseProjection(path);
+      out.nil();
+    } else out.bulk(atOnce(print(document, [path], new Output(out.limit, null))).text());
   }
 }
 

@@ -100,8 +100,10 @@ export function jsonArrIndex(c: CommandContext): void {
   });
 }
 
+/** Replies with a JSON number. RESP's integers are signed, so a larger one is sent as a double with all its digits. */
 export function replyNumber(out: ReplyWriter, text: string): void {
-  if (isFloat(text) || BigInt(text) > INT64_MAX) out.double(formatDouble(Number(text)));
+  if (isFloat(text)) out.double(formatDouble(Number(text)));
+  else if (BigInt(text) > INT64_MAX) out.double(text);
   else out.bigint(BigInt(text));
 }
 

@@ -4,8 +4,9 @@ import { container, helpCommand } from '../core/help.ts';
 import { jsonArrAppend, jsonArrInsert, jsonArrPop, jsonArrTrim } from './arrays.ts';
 import { jsonGet, jsonMget } from './get.ts';
 import { jsonArrIndex, jsonDebugMemory, jsonObjKeys, jsonResp, jsonType, lengthCommand } from './inspect.ts';
+import { jsonMerge } from './merge.ts';
 import { jsonStrAppend, jsonToggle, numberCommand } from './scalars.ts';
-import { jsonClear, jsonDel, jsonMerge, jsonMset, jsonSet } from './set.ts';
+import { jsonClear, jsonDel, jsonMset, jsonSet } from './set.ts';
 
 const since = '1.0.0';
 const READS = { since, flags: ['readonly'], keys: RO_ACCESS } as const;

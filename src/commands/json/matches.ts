@@ -61,6 +61,8 @@ export function hasKind({ text }: Value, wanted: Kind): boolean {
 
 /** The error of a legacy path that has found no value of this kind. */
 export function mismatch(path: Path, first: Value | undefined, wanted: Kind): ReplyError {
+  // Clients look for these words in the error of `JSON.TOGGLE`.
+  if (wanted === 'boolean') return new ReplyError(`${noSuchPath(path).message} or not a bool`);
   if (first === undefined) return noSuchPath(path);
   return new ReplyError(`WRONGTYPE wrong type of path value - expected ${wanted} but found ${kindOf(first.text)}`);
 }

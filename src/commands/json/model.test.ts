@@ -30,8 +30,9 @@ const below = (place: Place): Place[] => [place, ...inside(at(place)).flatMap(be
 function patched(target: any, patch: any): any {
   if (!isObject(patch)) return structuredClone(patch);
   const result = isObject(target) ? target : {};
+  // An undefined member is not printed, but keeps its place if the patch of an outer match sets it again.
   for (const [name, value] of Object.entries(patch))
-    if (value === null) delete result[name];
+    if (value === null) result[name] = undefined;
     else result[name] = patched(result[name], value);
   return result;
 }
@@ -80,13 +81,13 @@ class Maker extends SeededRandom {
     }
   }
 
-  path(root: Place, isStatic: boolean, mayBeDeep = true): [string, Place[]] {
+  path(root: Place, isStatic: boolean): [string, Place[]] {
     let [path, places] = ['$', [root]];
     for (let steps = this.int(4); steps > 0; steps--) {
       const sample = places.map(at).find((x) => inside(x).length > 0);
       if (sample === undefined) break;
       const [step, takes] = this.step(sample, isStatic);
-      const isDeep = !isStatic && mayBeDeep && !path.includes('..') && this.int(4) === 0;
+      const isDeep = !isStatic && !path.includes('..') && this.int(4) === 0;
       path += (isDeep ? '..' : '') + step;
       places = (isDeep ? places.flatMap(below) : places).flatMap((place) => inside(at(place)).filter(takes));
     }
@@ -96,7 +97,7 @@ class Maker extends SeededRandom {
   /** Changes the model. Returns the command that should do the same, and its reply if that is checked. */
   command(root: Place): [string, unknown?] {
     const kind = this.int(14);
-    const [path, places] = this.path(root, kind < 2 || this.int(2) === 0, kind !== 3);
+    const [path, places] = this.path(root, kind < 2 || this.int(2) === 0);
     const [value, n, m] = [this.value(this.int(3)), this.int(7) - 3, this.int(20) - 3];
     const found = places.map(at);
     const arrays = (change: (array: any[]) => unknown) => found.map((x) => (Array.isArray(x) ? change(x) : null));
@@ -116,6 +117,8 @@ class Maker extends SeededRandom {
       return [`SET k ${path} ${text(value)} XX`, places.length > 0 ? 'OK' : null];
     }
     if (kind === 3 && places.length > 0 && (path !== '$' || isObject(value))) {
+      // Inner matches are patched first.
+      places.reverse();
       replace((old) => patched(old, value));
       return [`MERGE k ${path} ${text(value)}`, 'OK'];
     }
@@ -285,6 +288,7 @@ scaledTest('a damaged path gets an answer or an error', async () => {
     for (let n = 0; n <= i % 3; n++)
       path.splice(maker.int(path.length + 1), maker.int(2), maker.pick([...'$@.[]()?*:,\'"\\-09=~!&|a\0\xff']));
     const reply = side.run(`JSON.GET k ${path.join('')}`) as string;
-    if (!reply.startsWith('ERR ')) assert.equal(canonical(reply), reply);
+    if (!/^(ERR |Error occurred on position )|^[^[{"].* at line 1 column \d+$/.test(reply))
+      assert.equal(canonical(reply), reply);
   }
 });

@@ -35,6 +35,10 @@ const IN_ANY_ORDER = [
   ['NUMINCRBY $.f 0.25', 'NUMINCRBY $.f 1.25', '$.f', '[2.0]'],
   ['NUMINCRBY $.l[*] 5; NUMINCRBY $.l[*] 1', 'NUMINCRBY $.l[1:] 3', '$.l', '[[16,20,21]]'],
   ['NUMINCRBY $.a -9223372036854775807', 'NUMINCRBY $.a -9223372036854775807', '$.a', '[-1.8446744073709552e19]'],
+  ['NUMINCRBY $.a 9223372036854775807', 'NUMINCRBY $.a 9223372036854775806', '$.a', '[18446744073709551613]'],
+  ['NUMINCRBY $.a 18446744073709551615', 'NUMINCRBY $.a -2', '$.a', '[18446744073709551613]'],
+  ['NUMINCRBY $.a 18446744073709551615', 'NUMINCRBY $.a 1', '$.a', '[1.8446744073709552e19]'],
+  ['SET $.n 18446744073709551610', 'NUMINCRBY $.n 5', '$.n', '[18446744073709551615]'],
   ['NUMINCRBY $.f 1e308', 'NUMINCRBY $.f 1e308', '$.f', '[1.7976931348623157e308]'],
   ['SET $.n 100', 'NUMINCRBY $.n 5', '$.n', '[105]'],
   ['SET $.n {"x":1}', 'NUMINCRBY $.n 5', '$.n', '[{"x":1}]'],
@@ -84,6 +88,14 @@ for (const [name, before] of cases(BEGINNINGS.slice(0, 1), BEGINNINGS.slice(1)))
       ),
     }),
   );
+
+test('a merge into matches inside one another keeps concurrent writes to each of them', () =>
+  race({
+    before: commands('SET $ {"re":{"re":{}}}'),
+    one: commands('MERGE $..re {"read":true}'),
+    other: commands('SET $.re.re.by 1'),
+    after: { 'JSON.GET k': '{"re":{"re":{"read":true,"by":1},"read":true}}' },
+  }));
 
 test('two sides that make an empty document fill the same one', () =>
   race({

@@ -4,7 +4,7 @@
  */
 import { ReplyError } from '../../base/errors.ts';
 import { INT64_MAX, INT64_MIN } from '../../base/integer.ts';
-import { floatText, isFloat, isNumber } from '../../json/numbers.ts';
+import { floatText, isFloat, isNumber, UINT64_MAX } from '../../json/numbers.ts';
 import { canonical } from '../../json/scanner.ts';
 import { isString, kindOf, unquote } from '../../json/text.ts';
 import type { CommandContext, Handler } from '../core/command.ts';
@@ -29,7 +29,9 @@ function calculate(a: string, operator: Operator, b: string): string {
   const [x, y] = [BigInt(a), BigInt(b)];
   // only 0, 1 and -1 have a power of 64 or more that fits
   const n = operator === '+' ? x + y : operator === '*' ? x * y : x ** (y < 64n ? y : 64n + (y % 2n));
-  if (n < INT64_MIN || n > INT64_MAX) throw OVERFLOW;
+  // Signed integers overflow at 2^63. An operand from 2^63 on is unsigned, so the result may be unsigned too.
+  const most = x > INT64_MAX || y > INT64_MAX ? UINT64_MAX : INT64_MAX;
+  if (n < INT64_MIN || n > most) throw OVERFLOW;
   return String(n);
 }
 

@@ -4,24 +4,22 @@ import { DOCUMENT, eventClassOf } from '../../crdt/core/kinds.ts';
 import type { Value } from '../../crdt/documents/value.ts';
 import { isNumber } from '../../json/numbers.ts';
 import { isStatic, type Path } from '../../json/path.ts';
-import { canonical } from '../../json/scanner.ts';
-import { isArray, isContainer, isObject, membersOf } from '../../json/text.ts';
+import { isArray, isContainer, isObject } from '../../json/text.ts';
 import type { CommandContext } from '../core/command.ts';
 import { Editor } from './editor.ts';
 import { type Input, inputOf, inputsIn } from './input.ts';
 import { NO_KEY, OUT_OF_BOUNDS, outermost, pathIn, select } from './matches.ts';
+import { NO_FPHA, refuseFormat } from './unsupported.ts';
 
-const NOT_AT_ROOT = new ReplyError('ERR new objects must be created at the root');
+export const NOT_AT_ROOT = new ReplyError('ERR new objects must be created at the root');
 const NOT_STATIC = new ReplyError('ERR wrong static path');
 const NO_PARENT = new ReplyError('ERR a path of JSON.MSET does not exist, and no object is there to add it to');
-const NO_FPHA = new ReplyError('ERR FPHA is not supported: numbers are kept as doubles');
 /** From this many items on, it is cheaper to replace the key than its items. */
 const MANY_ITEMS = 64;
-const EMPTY_OBJECT = inputOf('{}');
 const ZERO = inputOf('0');
 
 /** Where a path without matches would add a member; null if it leads to no object. */
-function placeToAdd({ document }: Editor, { steps }: Path): { object: Value; name: string } | null {
+export function placeToAdd({ document }: Editor, { steps }: Path): { object: Value; name: string } | null {
   if (!steps.every(isStatic)) throw NOT_STATIC;
   const [last] = steps.at(-1)!.selectors;
   const [parent] = select(document, steps.slice(0, -1));
@@ -62,6 +60,7 @@ export function jsonSet(c: CommandContext): void {
   let only = '';
   for (let i = 4; i < argv.argc; i++) {
     if (argv.is(i, 'FPHA')) throw NO_FPHA;
+    refuseFormat(argv, i);
     if (only !== '' || !(argv.is(i, 'NX') || argv.is(i, 'XX'))) throw SYNTAX_ERROR;
     only = argv.lower(i);
   }
@@ -88,61 +87,6 @@ export function jsonMset(c: CommandContext): void {
     keys.listener.notify = notify;
   }
   for (const event of events) notify!(...event);
-  c.out.ok();
-}
-
-// ---------------------------------------------------------------------- merge patches (RFC 7396)
-
-function withoutNulls(patch: string): string {
-  if (!isObject(patch) || !patch.includes(':null')) return patch;
-  const kept = [...membersOf(patch)].filter(([, value]) => value !== 'null');
-  return `{${kept.map(([name, value]) => `${name}:${withoutNulls(value)}`).join()}}`;
-}
-
-/** Writes a value where none was. In a cluster an object is written member by member, so that two merges both count. */
-function create(c: CommandContext, editor: Editor, text: string, write: (input: Input) => Value): void {
-  if (c.keys.isSoleMember || !isObject(text)) {
-    write(inputOf(text));
-    return;
-  }
-  const object = write(EMPTY_OBJECT);
-  for (const [name, value] of membersOf(text)) create(c, editor, value, (input) => editor.add(object, name, input));
-}
-
-function merge(c: CommandContext, editor: Editor, target: Value, patch: string): void {
-  if (!isObject(patch) || !isObject(target.text)) {
-    editor.replace(target, inputOf(withoutNulls(patch)));
-    return;
-  }
-  const removed: Value[] = [];
-  for (const [name, value] of membersOf(patch)) {
-    const member = editor.document.member(target, name);
-    if (value === 'null') {
-      if (member !== null) removed.push(member);
-    } else if (member !== null) merge(c, editor, member, value);
-    else create(c, editor, withoutNulls(value), (input) => editor.add(target, name, input));
-  }
-  editor.remove(removed);
-}
-
-export function jsonMerge(c: CommandContext): void {
-  const path = pathIn(c, 2);
-  const editor = new Editor(c, 1);
-  editor.makesWeak = true;
-  const patch = canonical(c.argv.str(3));
-  const matches = editor.exists ? outermost(select(editor.document, path.steps)) : [];
-  if (matches.length > 0) editor.forEach(matches, (value) => merge(c, editor, value, patch), patch.length);
-  else if (path.steps.length === 0) create(c, editor, patch, (input) => editor.setRoot(input));
-  else if (!editor.exists) throw NOT_AT_ROOT;
-  else {
-    const place = placeToAdd(editor, path);
-    if (place === null) {
-      c.out.nil();
-      return;
-    }
-    create(c, editor, patch, (input) => editor.add(place.object, place.name, input));
-  }
-  editor.done('json.merge');
   c.out.ok();
 }
 

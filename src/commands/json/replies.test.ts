@@ -1,0 +1,160 @@
+// @isolation simulated
+/**
+ * The corners of the JSON commands: unsupported syntax, matches inside one another, missing values, and long integers.
+ * Each case runs on a single node and on a member of a cluster, which store their writes differently.
+ */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { ReplyError } from '../../base/errors.ts';
+import { DOCUMENT } from '../../crdt/core/kinds.ts';
+import { Document } from '../../crdt/documents/document.ts';
+import { orphansOf } from '../../crdt/documents/leftovers.ts';
+import { parsePath } from '../../json/path.ts';
+import { Side } from '../../sim/sides.ts';
+import { VirtualTime } from '../../sim/world/time.ts';
+
+/** A command without its prefix `JSON.`, its reply, and the document afterwards if the command changes it. */
+type Case = [command: string, reply: unknown, after?: string];
+
+/** Runs each case on a new copy of the document, in the key `k`. */
+async function check(document: string, cases: readonly Case[]): Promise<void> {
+  for (const isSole of [true, false]) {
+    const side = await Side.open(1, new VirtualTime(), isSole);
+    for (const [command, reply, after = document] of cases) {
+      side.run(`JSON.SET k $ ${document}`);
+      const replied = side.run(`JSON.${command}`);
+      if (reply instanceof RegExp) assert.match(replied as string, reply, command);
+      else assert.deepEqual(replied, reply, command);
+      assert.equal(side.run('JSON.GET k'), after, command);
+      assert.deepEqual(
+        orphansOf(new Document(side.state('k').itemsOf(DOCUMENT)!), () => true),
+        [],
+        command,
+      );
+    }
+  }
+}
+
+test('an unsupported option gets an error that names it, and a member of that name stays readable', () =>
+  check('{"format":[1],"FORMAT":2,"o":{},"b~":3}', [
+    ['GET k FORMAT STRING $.o', /^ERR FORMAT is not supported/],
+    ['GET k $.o format expand', /^ERR FORMAT is not supported/],
+    ['GET none FORMAT other', /^ERR FORMAT is not supported/],
+    ['ARRPOP k FORMAT EXPAND1 $.format 0', /^ERR FORMAT is not supported/],
+    ['SET k $ 1 FORMAT JSON', /^ERR FORMAT is not supported/],
+    ['SET k $ [1] XX FPHA FP16', /^ERR FPHA is not supported/],
+    ['GET k $.o~', /operator `~` is not supported/],
+    ['MGET k $~', /operator `~` is not supported/],
+    ['GET k -$.FORMAT', /operator `-` is not supported/],
+    ['GET k FORMAT', '2'],
+    ['GET k format .FORMAT', '{"format":[1],".FORMAT":2}'],
+    ['GET k SPACE FORMAT NOESCAPE o', '{}'],
+    ['GET k $.b~', '[3]'],
+    ['ARRPOP k format 0', '1', '{"format":[],"FORMAT":2,"o":{},"b~":3}'],
+  ]));
+
+test('unsupported syntax in a path gets an error that names it', () => {
+  const operators = ['in', 'nin', 'subsetof', 'anyof', 'noneof', 'size', 'sizeof', 'empty', '+', '-', '*', '/', '%'];
+  for (const [path, name] of [
+    ...operators.map((word) => [`$.l[?(@.n ${word} $.m)]`, `the operator \`${word}\``]),
+    ['$.n * 2', 'the operator `*`'],
+    ['$[?!@.n]', 'the operator `!`'],
+    ['$[?-@.n > 0]', 'the operator `-`'],
+    ['$.l[0]~', 'the operator `~`'],
+    ['$.l.length()', 'the function `length()`'],
+    ['sum($.l)', 'the function `sum()`'],
+    ['$[?index(@, 0) == 1]', 'the function `index()`'],
+    ['$[?@.l.first() == 1]', 'the function `first()`'],
+    ['$[?@ == [7]]', 'an array or object literal'],
+    ['$[?({"n":7} != @)]', 'an array or object literal'],
+    ['($.n + 1) / 2', 'an expression in parentheses'],
+    ['$.l[(@.length-1)]', 'an expression in parentheses'],
+  ])
+    assert.throws(
+      () => parsePath(path),
+      (error) => error instanceof ReplyError && error.message === `ERR ${name} is not supported in a path`,
+      path,
+    );
+});
+
+test('JSON.MERGE patches matches that lie inside one another, the inner one first', async () => {
+  await check('{"r":{"n":1,"r":{"n":2,"r":3}}}', [
+    ['MERGE k $..r {"x":0}', 'OK', '{"r":{"n":1,"r":{"n":2,"r":{"x":0},"x":0},"x":0}}'],
+    ['MERGE k $..r {"n":null}', 'OK', '{"r":{"r":{"r":{}}}}'],
+    ['MERGE k $..r {"r":null}', 'OK', '{"r":{"n":1}}'],
+    ['MERGE k $..r {"r":7}', 'OK', '{"r":{"n":1,"r":7}}'],
+    ['MERGE k $..r {"r":{"n":7}}', 'OK', '{"r":{"n":1,"r":{"n":7,"r":{"r":{"n":7},"n":7}}}}'],
+    ['MERGE k $..r {"n":0,"r":{"n":null}}', 'OK', '{"r":{"n":0,"r":{"r":{"r":{}}}}}'],
+    ['MERGE k $..r [7]', 'OK', '{"r":[7]}'],
+  ]);
+  await check('{"r":{"l":[{"r":{}}]}}', [
+    ['MERGE k $..r {"x":0}', 'OK', '{"r":{"l":[{"r":{"x":0}}],"x":0}}'],
+    ['MERGE k $..r {"l":{"x":0}}', 'OK', '{"r":{"l":{"x":0}}}'],
+    ['MERGE k $..r {"l":null,"x":0}', 'OK', '{"r":{"x":0}}'],
+  ]);
+});
+
+test('the other writes reach matches that lie inside one another', () =>
+  check('{"l":[1,[2,[3]]]}', [
+    ['SET k $..* [0]', 'OK', '{"l":[0]}'],
+    ['DEL k $..[1]', 1, '{"l":[1]}'],
+    ['DEL k $..[0]', 3, '{"l":[[[]]]}'],
+    ['CLEAR k $.l..*', 2, '{"l":[0,[]]}'],
+    ['NUMINCRBY k $..*..[0] 1', '[2,3,4]', '{"l":[2,[3,[4]]]}'],
+    ['ARRAPPEND k $..[1] 0', [3, 2], '{"l":[1,[2,[3,0],0]]}'],
+    ['ARRINSERT k $..[1] 0 0', [3, 2], '{"l":[1,[0,2,[0,3]]]}'],
+    ['ARRINSERT k $..[1] 2 0', 'ERR index out of bounds'],
+    ['ARRPOP k $..[1] 0', ['2', '3'], '{"l":[1,[[]]]}'],
+    ['ARRPOP k $..[1]', ['[3]', '3'], '{"l":[1,[2]]}'],
+    ['ARRTRIM k $..[1] 1 1', [1, 0], '{"l":[1,[[]]]}'],
+  ]));
+
+test('a missing key, a missing path and a wrong type get the replies that clients expect', () => {
+  const noKey = /key that doesn't exist$/;
+  const noPath = "ERR Path '$.x' does not exist";
+  const wrongType = /^WRONGTYPE .* but found null$/;
+  /** A command, and its replies to a legacy path with a missing key, a missing member and a wrong type. */
+  const legacy: [string, unknown, unknown, unknown][] = [
+    ['STRLEN %', null, noPath, wrongType],
+    ['ARRLEN %', null, noPath, wrongType],
+    ['OBJLEN %', null, null, wrongType],
+    ['OBJKEYS %', null, null, wrongType],
+    ['TOGGLE %', noKey, /does not exist/, /not a bool$/],
+    ...['STRAPPEND % "a"', 'ARRAPPEND % 1', 'ARRINSERT % 0 1', 'ARRINDEX % 1', 'ARRPOP %', 'ARRTRIM % 0 0'].map(
+      (command): [string, unknown, unknown, unknown] => [command, noKey, noPath, wrongType],
+    ),
+  ];
+  return check('{"z":null}', [
+    ...legacy.flatMap(([command, ...replies]) =>
+      ['none .', 'k .x', 'k .z', 'none $', 'k $.x', 'k $.z'].map(
+        (where, i): Case => [command.replace('%', where), [...replies, noKey, [], [null]][i]],
+      ),
+    ),
+    ['SET k $ nothing', 'expected value at line 1 column 1'],
+    ['SET k $[ 1', /^Error occurred on position 3 .* expected /],
+    ['MERGE k $.x.y 1', null],
+  ]);
+});
+
+test('integers are exact up to 2^64 - 1, and larger ones are doubles', () => {
+  const [signed, unsigned] = ['9223372036854775807', '18446744073709551614'];
+  const document = (s = signed, u = unsigned) => `{"s":${s},"u":${u}}`;
+  return check(document(), [
+    ['TYPE k $.*', ['integer', 'integer']],
+    ['RESP k u', unsigned],
+    [`GET k $[?@>${signed}]`, `[${unsigned}]`],
+    ['GET k $[?@==18446744073709551615]', '[]'],
+    ['GET k $[?@<18446744073709551616]', `[${signed},${unsigned}]`],
+    ['NUMINCRBY k u 1', '18446744073709551615', document(signed, '18446744073709551615')],
+    ['NUMINCRBY k u 2', 'ERR numeric overflow'],
+    ['NUMINCRBY k u -9223372036854775808', '9223372036854775806', document(signed, '9223372036854775806')],
+    ['NUMINCRBY k u 0.5', '1.8446744073709552e19', document(signed, '1.8446744073709552e19')],
+    ['NUMINCRBY k s 1', 'ERR numeric overflow'],
+    ['NUMINCRBY k s 9223372036854775808', '18446744073709551615', document('18446744073709551615')],
+    ['NUMMULTBY k u 1', unsigned],
+    ['NUMMULTBY k u -1', 'ERR numeric overflow'],
+    ['NUMMULTBY k s 2', 'ERR numeric overflow'],
+    ['SET k u 18446744073709551616', 'OK', document(signed, '1.8446744073709552e19')],
+    ['SET k s -9223372036854775809', 'OK', document('-9.223372036854776e18')],
+  ]);
+});
