@@ -109,7 +109,7 @@ test("a snapshot of Redis 8.8 gives its filters, and another module's key is nam
   assert.deepEqual(await to.ask('BF.MEXISTS sparse a b'), [1, 0]);
 });
 
-test("an append-only file: Valkey's filters and search indexes are named, and producers arrive", async (t) => {
+test("an append-only file: Valkey's filters and a snapshot's indexes are named, and producers arrive", async (t) => {
   const type = (name: string, version: number) =>
     `\x81${Buffer.from(`${name}AA`, 'base64url').latin1Slice(0, 7)}${String.fromCharCode(version)}`;
   const snapshot = [
@@ -128,10 +128,11 @@ test("an append-only file: Valkey's filters and search indexes are named, and pr
   const to = await node(t);
   const { code, said } = await runHere('import', file, ...to.at);
   assert.equal(code, 1);
-  for (const line of [/snapshot's search indexes/, /index "later"/, /"theirs": .*Valkey/, /"seeded"/])
+  for (const line of [/search indexes are left out.*private format/, /"theirs": .*Valkey/, /"seeded"/])
     assert.match(said, line);
   assert.deepEqual(((await to.ask('KEYS *')) as string[]).sort(), ['doc', 'ours', 's']);
   assert.equal(await to.ask('JSON.GET doc'), '{"n":3}');
+  assert.deepEqual(await to.ask('FT._LIST'), ['later']);
 
   await to.ask('DEL doc ours');
   assert.match((await runHere('export', file, '--for', '7.0', ...to.at)).said, /"s" may not recognize/);

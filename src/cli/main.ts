@@ -108,7 +108,7 @@ export async function main(argv: string[]): Promise<number> {
   onNode('import', 'take over what is in a Redis or Valkey server, which may go on serving meanwhile')
     .argument('<source>', `${URL_FORM}; or a file: dump.rdb, appendonly.aof, or the folder appendonlydir`)
     .option('--follow', 'go on with what changes there until ^C, so that programs can be moved without downtime')
-    .option('--replace', 'replace keys that are there already')
+    .option('--replace', 'replace keys, search indexes and aliases that are there already')
     .option('--scan', 'read the keys one by one: for servers that take no replicas')
     .option('--source-cacert <file>', "--cacert for the source, if it differs; '' for the system's authorities")
     .option('--source-cert <file>', '--cert for the source, if it differs')

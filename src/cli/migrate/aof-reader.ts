@@ -72,7 +72,8 @@ async function check(one: RedisFile, how: AofOptions, isLast: boolean): Promise<
 async function importFile(one: RedisFile, targetWriter: TargetWriter, how: AofOptions): Promise<void> {
   let hasBegun = false;
   for await (const part of partsOf(one, how)) {
-    if ('key' in part || 'code' in part || 'index' in part) await targetWriter.writeItem(part);
+    if ('key' in part || 'code' in part || 'indexes' in part || 'whyUnlisted' in part)
+      await targetWriter.writeItem(part);
     else if ('cutAt' in part)
       targetWriter.say(
         `${one.file} ends in the middle of a command or transaction: its last ${part.size - part.cutAt} bytes are left out, as Redis would`,

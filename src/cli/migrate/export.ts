@@ -16,6 +16,7 @@ import {
   withoutProducers,
 } from '../redis-files/rdb-formats.ts';
 import { SnapshotFile } from '../redis-files/rdb-writer.ts';
+import { indexTitle } from './index-writer.ts';
 import { askForAllKeys, KeyReader } from './key-reader.ts';
 
 export interface ExportOptions extends Target {
@@ -28,6 +29,7 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
   const node = await connectTo(options, undefined, true);
   const began = performance.now();
   let keys = 0;
+  let indexes = 0;
   let timed = 0;
   let padded = 0;
   let idempotent = 0;
@@ -45,8 +47,14 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
           file.library(read.code);
           continue;
         }
-        if ('index' in read) {
-          omissions.noteIndex(read.index);
+        if ('whyUnlisted' in read) {
+          omissions.noteUnlistedIndexes(read.whyUnlisted);
+          continue;
+        }
+        if ('indexes' in read) {
+          file.indexes(read.indexes);
+          indexes = read.indexes.length;
+          for (const index of read.unread) omissions.noteIndex(indexTitle(index), index.why);
           continue;
         }
         const unfit = format === null ? null : whyUnfit(read, format);
@@ -89,9 +97,14 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
     printProgress(`${ofModules} keys need modules, such as JSON and Bloom: a server without them refuses the file`);
   if (padded > 0)
     printProgress(`${padded} keys have values that crash Redis 8.8 and Valkey 9.1 in this form: for these use --for`);
+  if (indexes > 0)
+    printProgress(
+      `Redis and Valkey load the file without its ${indexes} search indexes. To create them there, keep a copy of the file, and run gramme import with it before programs use that server`,
+    );
   const lost = format !== null && format.timed === null && timed > 0;
   print(options, {
     keys,
+    ...(indexes > 0 ? { indexes } : {}),
     ...(lost ? { 'hashes without the TTLs of their fields': timed } : {}),
     ...omissions.counts(),
     seconds: ((performance.now() - began) / 1000).toFixed(1),

@@ -21,9 +21,10 @@ import {
 } from '../client/node-options.ts';
 import { filesIn } from '../redis-files/manifest.ts';
 import { formatOf } from '../redis-files/rdb-formats.ts';
-import { readSnapshot, UnknownTypeError } from '../redis-files/rdb-reader.ts';
+import { readSnapshot, type SnapshotPart, UnknownTypeError } from '../redis-files/rdb-reader.ts';
 import { importFiles } from './aof-reader.ts';
 import { ChangeStream } from './change-stream.ts';
+import { readIndexes } from './index-reader.ts';
 import { askForAllKeys, KeyReader, login } from './key-reader.ts';
 import { type Position, RedisReplica, SourceRefusalError } from './redis-replica.ts';
 import { Followers, isOf, nameOf, type Source, sourcesAt } from './sources.ts';
@@ -143,6 +144,7 @@ async function importFromServers(address: Address, options: ImportOptions): Prom
   const take = (source: Source) =>
     withTargetWriter(options, async (targetWriter) => {
       followers.writers.push(targetWriter);
+      if (source !== sources[0]) targetWriter.indexes = null;
       const changes = options.follow ? new ChangeStream(targetWriter, followers, source, () => open(options)) : null;
       if (!options.scan && (await beReplica(source, targetWriter, changes).finally(() => changes?.end()))) return;
       if (options.follow) await mirror(source, targetWriter, followers, options);
@@ -191,6 +193,23 @@ async function hasOthers(source: Source, copy: KeyReader): Promise<boolean> {
   return false;
 }
 
+/**
+ * Yields the snapshot that a replica receives. The snapshot has the search indexes in a private format, so they are
+ * read over another connection. They are read after the snapshot has begun, so that no change of them is missed.
+ */
+async function* snapshotOf({ address }: Source, replica: RedisReplica): AsyncGenerator<SnapshotPart> {
+  const listed = await login(address).then(
+    (server) => readIndexes(server).finally(() => server.close()),
+    (error: Error) => ({ whyUnlisted: error.message }),
+  );
+  if ('indexes' in listed) yield listed;
+  for await (const part of readSnapshot(replica.input))
+    if (!('whyUnlisted' in part)) yield part;
+    // A user who may only replicate cannot list indexes. That matters only if the snapshot has some.
+    else if ('whyUnlisted' in listed) yield listed;
+    else if (listed.indexes.length + listed.unread.length === 0) yield part;
+}
+
 /** Copies a server as its replica. Returns false if it takes none. @param changes null if they are not followed */
 async function beReplica(source: Source, targetWriter: TargetWriter, changes: ChangeStream | null): Promise<boolean> {
   let replica: RedisReplica;
@@ -203,7 +222,7 @@ async function beReplica(source: Source, targetWriter: TargetWriter, changes: Ch
   }
   await changes?.fallBehind();
   try {
-    await targetWriter.writeAll(readSnapshot(replica.input));
+    await targetWriter.writeAll(snapshotOf(source, replica));
   } catch (error) {
     replica.close();
     if (!(error instanceof UnknownTypeError)) throw error;
@@ -260,7 +279,7 @@ async function resyncFully(replica: RedisReplica, targetWriter: TargetWriter, so
   const there = new Set<string>();
   targetWriter.replaces = targetWriter.isMirror = true;
   async function* noted() {
-    for await (const part of readSnapshot(replica.input)) {
+    for await (const part of snapshotOf(source, replica)) {
       if ('key' in part) there.add(`${part.db} ${part.key}`);
       yield part;
     }

@@ -4,6 +4,7 @@ import { FRAME_BYTES, RDB_VERSION, versionOf } from '../../rdb/encoding.ts';
 import { type Reply, ToolConnection } from '../client/connection.ts';
 import { type Address, CONNECT_MS, infoFields, printProgress } from '../client/node-options.ts';
 import type { SnapshotKey, SnapshotPart } from '../redis-files/rdb-reader.ts';
+import { readIndexes } from './index-reader.ts';
 import { readLargeValue } from './large-values.ts';
 
 const SCAN_KEYS = 500;
@@ -77,7 +78,10 @@ export class KeyReader {
     }
   }
 
-  /** All libraries and keys. This is no snapshot: a key that changes meanwhile is given in its old or its new state. */
+  /**
+   * Yields all libraries, indexes and keys. This is no snapshot: a key that changes meanwhile is given in its old or its
+   * new state.
+   */
   async *readAll(): AsyncGenerator<SnapshotPart> {
     const libraries = await this.server.call('FUNCTION', 'LIST', 'WITHCODE').catch((error: Error) => {
       // FUNCTION exists since Redis 7.0
@@ -85,8 +89,7 @@ export class KeyReader {
       return [];
     });
     for (const library of libraries as Reply[][]) yield { code: String(library[library.indexOf('library_code') + 1]) };
-    // most servers have no search
-    for (const index of (await this.server.call('FT._LIST').catch(() => [])) as string[]) yield { index };
+    yield await readIndexes(this.server);
     for (const db of await this.databases())
       for await (const names of this.names(db))
         for await (const key of this.values(db, names)) if (key.value !== null) yield key;

@@ -13,10 +13,11 @@ import { moduleTypeOf } from '../../rdb/modules.ts';
 import { RDB } from '../../rdb/values.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { printProgress } from '../client/node-options.ts';
-import { forClients, isOfSearch, makesIndex, makesValkeyFilter, messageIn } from '../redis-files/command-rewrites.ts';
+import { forClients, isOfSearch, makesValkeyFilter, messageIn } from '../redis-files/command-rewrites.ts';
 import { keyName, Omissions } from '../redis-files/omissions.ts';
 import { type Format, fitToFormat, NO_PRODUCERS, takesProducers, whyUnfit } from '../redis-files/rdb-formats.ts';
 import type { SnapshotKey, SnapshotPart } from '../redis-files/rdb-reader.ts';
+import { IndexWriter } from './index-writer.ts';
 import { type KeyParts, type PartRules, partsOfValue } from './key-parts.ts';
 import { KeyReader } from './key-reader.ts';
 import {
@@ -92,6 +93,8 @@ export class TargetWriter implements PartsConnection {
   /** Keys that have not arrived, each behind its database. `BF.ADD` would make a filter there that misses items. */
   private readonly leftOut = new Set<string>();
   readonly ttlShift = new TtlShift();
+  /** Null if another writer copies the indexes, which all masters of a Redis Cluster have in common. */
+  indexes: IndexWriter | null;
   private readonly node: CommandSink;
   /** Replace keys that exist already? */
   replaces: boolean;
@@ -124,6 +127,14 @@ export class TargetWriter implements PartsConnection {
     this.replaces = replaces;
     this.format = format;
     this.say = say;
+    this.indexes = new IndexWriter(
+      {
+        ask: (db, ...args) => this.askIn(db, ...args),
+        say,
+        leaveOut: (what, why) => this.omissions.noteIndex(what, why),
+      },
+      replaces,
+    );
   }
 
   /** Sends a command, and resolves when there is room for another. Throws if the connection to the server is lost. */
@@ -172,6 +183,20 @@ export class TargetWriter implements PartsConnection {
     );
     await this.idle();
     return answer;
+  }
+
+  /** Does the same as `ask` in another database. Later changes still go to the database that the source has selected. */
+  async askIn(db: number, ...args: string[]): Promise<Reply> {
+    const selected = this.db;
+    try {
+      await this.select(db);
+      return await this.ask(...args);
+    } catch (error) {
+      if (!(error instanceof NoDatabaseError)) throw error;
+      return new Error(`the target has no database ${db}`);
+    } finally {
+      if (db !== selected) await this.selectAgain(selected);
+    }
   }
 
   /** Runs a transaction. Resolves with the reply of `EXEC`, or with the error that has prevented it. */
@@ -406,11 +431,12 @@ export class TargetWriter implements PartsConnection {
     await this.send(['UNLINK', ...keys], (why) => this.reportFailure(`${keys.length} keys to be removed`, why));
   }
 
-  /** One master of a Redis Cluster has been flushed: removes only the keys that belong to it. */
+  /** One master of a Redis Cluster has been flushed: removes only the keys that belong to it, and its indexes. */
   async flush(isTheirs: (key: string) => boolean): Promise<void> {
     await this.idle();
     for await (const names of new KeyReader(this.node).names(this.db))
       await this.remove(this.db, names.filter(isTheirs));
+    await this.indexes?.copy({ indexes: [], unread: [] });
     this.changes++;
   }
 
@@ -441,7 +467,8 @@ export class TargetWriter implements PartsConnection {
       this.changes++;
       return;
     }
-    for (const change of this.toSend(args)) await this.sendChange(change);
+    if (isOfSearch(args)) await this.indexes?.replay(this.db, args);
+    else for (const change of this.toSend(args)) await this.sendChange(change);
   }
 
   private sendChange([args, failed]: Change): Promise<void> {
@@ -472,8 +499,16 @@ export class TargetWriter implements PartsConnection {
     }
     await this.change(['MULTI']);
     const sent: Change[] = [];
+    // Gramme allows no search command in a transaction, so these follow it, unless a flush has undone them by then.
+    let ofSearch: { db: number; args: string[] }[] = [];
     for (const args of commands) {
       if (isSelect(args)) this.db = Number(args[1]);
+      else if (/^flushall$/i.test(args[0])) ofSearch = [];
+      else if (/^flushdb$/i.test(args[0])) ofSearch = ofSearch.filter((one) => one.db !== this.db);
+      else if (isOfSearch(args)) {
+        ofSearch.push({ db: this.db, args });
+        continue;
+      }
       for (const change of this.toSend(args)) {
         sent.push(change);
         await this.sendChange(change);
@@ -486,13 +521,12 @@ export class TargetWriter implements PartsConnection {
     });
     // if the transaction is refused, its SELECT is too
     if (commands.some(isSelect)) await this.selectAgain(this.db);
+    for (const one of ofSearch) await this.indexes?.replay(one.db, one.args);
   }
 
   private toSend(args: string[]): Change[] {
     const { db, format, omissions } = this;
     const [name, key] = args;
-    if (makesIndex(args)) omissions.noteIndex(key);
-    if (isOfSearch(args)) return [];
     if ((makesValkeyFilter(args) && !format?.isValkey) || (/^bf\./i.test(name) && this.leftOut.has(`${db} ${key}`))) {
       this.leaveOut({ db, key: key ?? '' }, `${name} is left out, since its Bloom filter can't be copied`);
       return [];
@@ -528,10 +562,12 @@ export class TargetWriter implements PartsConnection {
 
   summary(): Record<string, number> {
     const { keys, there, libraries, changes, lostFieldTtls, failed } = this;
+    const indexes = this.indexes?.count ?? 0;
     return {
       keys,
       ...(there > 0 ? { 'left alone, for they were there': there } : {}),
       ...(libraries > 0 ? { libraries } : {}),
+      ...(indexes > 0 ? { indexes } : {}),
       ...(changes > 0 ? { changes } : {}),
       ...(lostFieldTtls > 0 ? { 'hashes without the TTLs of their fields': lostFieldTtls } : {}),
       ...this.omissions.counts(),
@@ -542,7 +578,8 @@ export class TargetWriter implements PartsConnection {
   /** Takes this, unless it is a key that has expired for good. */
   async writeItem(part: SnapshotPart): Promise<void> {
     if ('code' in part) await this.library(part.code);
-    else if ('index' in part) this.omissions.noteIndex(part.index);
+    else if ('indexes' in part) await this.indexes?.copy(part);
+    else if ('whyUnlisted' in part) this.omissions.noteUnlistedIndexes(part.whyUnlisted);
     else if (part.deadline === 0 || part.deadline > (this.ttlShift.isOn ? 0 : Date.now())) await this.key(part);
   }
 

@@ -3,10 +3,11 @@
  *
  * The source reports the names of changed keys (`CLIENT TRACKING ... BCAST`, since Redis 6), and each such key is read
  * in its current state. After a flush or a broken connection all keys are compared, so a copy that has fallen behind
- * repairs itself.
+ * repairs itself. The source reports no changes of search indexes, so those are polled.
  */
 import type { ToolConnection } from '../client/connection.ts';
 import { printProgress, sleep } from '../client/node-options.ts';
+import { readIndexes } from './index-reader.ts';
 import { KeyReader, login } from './key-reader.ts';
 import { type Followers, isOf, type Source } from './sources.ts';
 import { NoDatabaseError, type TargetWriter } from './target-writer.ts';
@@ -16,6 +17,8 @@ const ROUND_MS = 100;
 /** A source that sends nothing for ANSWER_MS counts as unreachable. AGAIN_MS is the pause before reconnecting. */
 const ANSWER_MS = 10_000;
 const AGAIN_MS = 1000;
+/** The pause between two readings of the search indexes, in ms. It is long because `FT.INFO` may count documents. */
+const INDEXES_MS = 10_000;
 
 export class TrackingMirror {
   private readonly source: Source;
@@ -76,6 +79,7 @@ export class TrackingMirror {
   private async follow(source: ToolConnection, listener: ToolConnection): Promise<void> {
     const { targetWriter, changed, followers } = this;
     const there = new KeyReader(source);
+    let indexesReadAt = performance.now();
     for (; !followers.isStopped; await sleep(ROUND_MS)) {
       const askedAt = performance.now();
       // what has changed before this is named before the listener's answer
@@ -85,12 +89,17 @@ export class TrackingMirror {
         continue;
       }
       if (changed.size > 0) await this.copyChangedKeys(there);
+      if (askedAt - indexesReadAt > INDEXES_MS) {
+        await targetWriter.writeItem(await readIndexes(source));
+        indexesReadAt = performance.now();
+      }
       await targetWriter.idle();
       if (!this.isAdded) followers.add(() => {});
       this.isAdded = true;
       if (!this.isUnsure) followers.onCaughtUp(this.source, askedAt);
     }
     await this.copyChangedKeys(there);
+    await targetWriter.writeItem(await readIndexes(source));
   }
 
   /** Copies all keys, and removes those that the source does not have. */

@@ -24,7 +24,8 @@ import { decodeObject, readEntries } from '../../store/disk/rows.ts';
 import { refreshView } from '../../store/memory/simple-forms.ts';
 import { StoredKey } from '../../store/memory/stored-key.ts';
 import { groupsOfRows } from '../../store/regroup.ts';
-import { indexesOf, type SavedIndex } from './restored-indexes.ts';
+import type { SearchIndex } from '../redis-files/search-indexes.ts';
+import { indexesOf } from './restored-indexes.ts';
 import { openCopy } from './salvage.ts';
 
 /** The size of a page of one backup's rows. Larger collections have rows of their own, and are read one at a time. */
@@ -113,7 +114,7 @@ export class JoinedBackups {
     return all;
   }
 
-  indexes(): Promise<SavedIndex[]> {
+  indexes(): Promise<SearchIndex[]> {
     return indexesOf(this.nodes);
   }
 

@@ -16,6 +16,7 @@ import { dumpValue, RDB } from '../../rdb/values.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { connectTo, infoFields, listOf, printProgress, type Target } from '../client/node-options.ts';
+import { IndexWriter } from '../migrate/index-writer.ts';
 import { partsOfElements } from '../migrate/key-parts.ts';
 import { askForAllKeys } from '../migrate/key-reader.ts';
 import { limitsOf, watchEvictions } from '../migrate/target-limits.ts';
@@ -25,7 +26,6 @@ import { verifiedNodeBackups } from './backup-directory.ts';
 import { clusterViewOf } from './cluster-backup.ts';
 import { siblingCommand } from './item-kinds.ts';
 import { JoinedBackups } from './joined-backups.ts';
-import { createIndexes } from './restored-indexes.ts';
 import { type SalvagedCollection, type SalvagedString, salvageKey } from './salvage.ts';
 
 /** Sets of up to this many integers are written compactly, as by a server with the usual configuration. */
@@ -147,7 +147,12 @@ export async function restoreLive(
         throw new Error(`the backup needs ${backups.databases} databases, and the target has ${databases}`);
       const libraries = choice.isAll ? await librariesToLoad(node, backups.libraries, options) : [];
       const fail = (what: string, why: string) => targetWriter.reportFailure(what, why);
-      if (choice.isAll) await createIndexes(node, await backups.indexes(), options.replace === true, fail);
+      // A restore must be complete, so an index that is left out counts as a failure here, unlike in an import.
+      const indexWriter = new IndexWriter(
+        { ask: (db, ...args) => targetWriter.askIn(db, ...args), say: printProgress, leaveOut: fail },
+        options.replace === true,
+      );
+      if (choice.isAll) await indexWriter.copy({ indexes: await backups.indexes(), unread: [] });
       for (const code of libraries) await targetWriter.library(code);
       const writer = new KeyWriter(targetWriter);
       const damaged = (key: string, why: string) => targetWriter.reportFailure(keyName(key), why);

@@ -1,7 +1,7 @@
 /**
  * Rewrites replicated commands that an ordinary client may not send. Servers replicate some stream commands in forms
  * that only a master may use, and these become ordinary commands that produce the same entries. Also recognises the
- * module commands that an import does not pass on.
+ * module commands that an import does not pass on as they are.
  */
 import { nameOfContent } from '../../commands/streams/producers.ts';
 import { Argv } from '../../resp/argv.ts';
@@ -49,9 +49,8 @@ export function makesValkeyFilter(args: readonly string[]): boolean {
   return /^seed$/i.test(args.slice(2).find((word) => /^(seed|items)$/i.test(word)) ?? '');
 }
 
-/** The commands of search only define indexes. */
+/** True for the commands of search, which `index-writer` replays. */
 export const isOfSearch = (args: readonly string[]) => /^_?ft\./i.test(args[0]);
-export const makesIndex = (args: readonly string[]) => args.length > 1 && /^_?ft\._?create/i.test(args[0]);
 
 /**
  * Redis passes `MAXLEN ~ n LIMIT m` on as `MAXLEN = n LIMIT m`, with the length that was left. It ignores that limit,

@@ -1,12 +1,12 @@
 /**
- * Records what a migration leaves out although the keys were copied, such as search indexes. The tool prints these
- * omissions and counts them in its report.
+ * Records what a migration leaves out although the keys were copied, such as a search index that the target
+ * refuses. The tool prints these omissions and counts them in its report.
  */
 
 const PRODUCERS = 'streams without their idempotent producers';
-const SNAPSHOTS = 'snapshots whose search indexes are left out';
+const UNLISTED = 'sources whose search indexes are left out';
 const FULL_FILTERS = 'full Bloom filters that have refused items';
-const INDEXES = 'search indexes left out';
+const INDEXES = 'search indexes, aliases or their changes left out';
 
 /** At most this many omissions of a kind are printed. Further ones are only counted. */
 const MAX_NAMED = 20;
@@ -22,15 +22,14 @@ export class Omissions {
     this.say = say;
   }
 
-  /**
-   * Records that a search index is left out.
-   * @param name the index's name, or null for all indexes of a snapshot. Only their module can distinguish the indexes
-   *   in a snapshot, so they are not counted
-   */
-  noteIndex(name: string | null): void {
-    if (name === null)
-      this.note(SNAPSHOTS, '', "the snapshot's search indexes are left out: make them again with FT.CREATE");
-    else this.note(INDEXES, name, `the search index ${keyName(name)} is left out: make it again with FT.CREATE`);
+  /** Records that a search index, an alias or a change of one is left out. `what` begins the sentence. */
+  noteIndex(what: string, why: string): void {
+    this.note(INDEXES, what, `${what} is left out: ${why}`);
+  }
+
+  /** Records that all search indexes of the source are left out. Their names and their number are unknown. */
+  noteUnlistedIndexes(why: string): void {
+    this.note(UNLISTED, '', `the source's search indexes are left out, so make them again with FT.CREATE: ${why}`);
   }
 
   noteProducers(db: number, key: string, why: string): void {

@@ -20,6 +20,13 @@ import { ELEMENT, OF_MODULE, readModuleType, whyUnreadable } from '../../rdb/mod
 import { readProducers } from '../../rdb/streams.ts';
 import { kindOf, RDB } from '../../rdb/values.ts';
 import type { ByteStream } from './byte-stream.ts';
+import {
+  IN_PRIVATE_FORMAT,
+  INDEXES_FIELD,
+  indexesIn,
+  type SourceIndexes,
+  type UnlistedIndexes,
+} from './search-indexes.ts';
 
 /** The RDB opcodes. An opcode appears in the position of a value's type byte. */
 const KEY_NOTES = 243;
@@ -28,7 +35,7 @@ export const LIBRARY = 245;
 const MODULE = 247;
 const IDLE = 248;
 const FREQUENCY = 249;
-const NOTE = 250;
+export const NOTE = 250;
 const SIZES = 251;
 export const DEADLINE_MS = 252;
 const DEADLINE_SECONDS = 253;
@@ -73,12 +80,7 @@ export interface SnapshotLibrary {
   code: string;
 }
 
-/** A search index, which is not copied. A null name means all indexes of a snapshot. */
-export interface SnapshotIndex {
-  index: string | null;
-}
-
-export type SnapshotPart = SnapshotKey | SnapshotLibrary | SnapshotIndex;
+export type SnapshotPart = SnapshotKey | SnapshotLibrary | SourceIndexes | UnlistedIndexes;
 
 /** The version in the first bytes of a snapshot; null when this is no snapshot. */
 export function versionIn(head: string): number | null {
@@ -89,7 +91,7 @@ export function versionIn(head: string): number | null {
 /** How many bytes `versionIn` looks at. */
 export const HEAD_BYTES = 9;
 
-/** Gives all keys and libraries. @param input starts at the snapshot, and is right behind it afterwards */
+/** Gives all keys, libraries and indexes. @param input starts at the snapshot, and is right behind it afterwards */
 export async function* readSnapshot(input: ByteStream): AsyncGenerator<SnapshotPart> {
   const head = await input.parse((r) => r.rawStr(HEAD_BYTES));
   const version = versionIn(head);
@@ -113,7 +115,7 @@ export async function* readSnapshot(input: ByteStream): AsyncGenerator<SnapshotP
     }
     if ('db' in part) db = part.db;
     else if ('deadline' in part) deadline = part.deadline;
-    else if ('code' in part || 'index' in part) yield part;
+    else if ('code' in part || 'indexes' in part || 'whyUnlisted' in part) yield part;
     else if ('key' in part) {
       yield { db, deadline, version: Math.max(version, RDB_VERSION), ...part };
       deadline = 0;
@@ -132,7 +134,8 @@ type RdbItem =
   | { db: number }
   | { deadline: number }
   | { code: string }
-  | SnapshotIndex
+  | SourceIndexes
+  | UnlistedIndexes
   | { key: string; value: Buffer | null; why?: string }
   | Record<never, never>;
 
@@ -153,7 +156,8 @@ function readPart(r: ByteReader, version: number): RdbItem | null {
     case LIBRARY:
       return { code: readString(r) };
     case NOTE:
-      repeat(2, () => skipString(r));
+      if (readString(r) === INDEXES_FIELD) return indexesIn(readString(r));
+      skipString(r);
       return NOTHING;
     case SIZES:
     case SLOT_SIZES:
@@ -168,7 +172,7 @@ function readPart(r: ByteReader, version: number): RdbItem | null {
     case MODULE: {
       const { name } = readModuleType(r);
       // an index has at least a name
-      return skipModule(r) > 0 && INDEX_TYPES.includes(name) ? { index: null } : NOTHING;
+      return skipModule(r) > 0 && INDEX_TYPES.includes(name) ? IN_PRIVATE_FORMAT : NOTHING;
     }
     case KEY_NOTES:
       // Valkey uses this opcode for something else, which it only sends to nodes of its own cluster

@@ -3,7 +3,8 @@ import * as fs from 'node:fs';
 import type { FileHandle } from 'node:fs/promises';
 import { ByteWriter } from '../../base/bytes.ts';
 import { crc64, VALKEY_RDB_VERSION, writeLength, writeString } from '../../rdb/encoding.ts';
-import { DATABASE, DEADLINE_MS, END, LIBRARY, type SnapshotKey } from './rdb-reader.ts';
+import { DATABASE, DEADLINE_MS, END, LIBRARY, NOTE, type SnapshotKey } from './rdb-reader.ts';
+import { INDEXES_FIELD, type SearchIndex } from './search-indexes.ts';
 
 const WRITE_BYTES = 1024 * 1024;
 
@@ -48,6 +49,14 @@ export class SnapshotFile {
   library(code: string): void {
     this.w.u8(LIBRARY);
     writeString(this.w, code);
+  }
+
+  /** Adds all search indexes, in one AUX field. */
+  indexes(indexes: readonly SearchIndex[]): void {
+    if (indexes.length === 0) return;
+    this.w.u8(NOTE);
+    writeString(this.w, INDEXES_FIELD);
+    writeString(this.w, JSON.stringify(indexes));
   }
 
   private async flush(): Promise<void> {

@@ -1,0 +1,48 @@
+/** Reads the search indexes of a running server with `FT._LIST`, `FT.INFO` and `FT.ALIASLIST`. */
+import type { ToolConnection } from '../client/connection.ts';
+import { infoFields } from '../client/node-options.ts';
+import type { SourceIndexes, UnlistedIndexes } from '../redis-files/search-indexes.ts';
+import { definitionIn } from './index-info.ts';
+
+type Server = Pick<ToolConnection, 'call'>;
+
+export const isUnknownCommand = (error: Error) => /unknown command/i.test(error.message);
+
+/** Selects each database that may have indexes, and yields its number. */
+async function* selectDatabases(server: Server): AsyncGenerator<number> {
+  const info = infoFields(String(await server.call('INFO', 'server').catch(() => '')));
+  // Redis has indexes only in database 0, but lists them in every database.
+  const hasMore = info['gramme_version'] !== undefined || info['valkey_version'] !== undefined;
+  for (let db = 0; db === 0 || hasMore; db++) {
+    try {
+      await server.call('SELECT', String(db));
+    } catch (error) {
+      if (!/out of range|not allowed in cluster mode/.test((error as Error).message)) throw error;
+      return;
+    }
+    yield db;
+  }
+}
+
+/**
+ * Returns the indexes of all databases. This function never rejects, because the keys are copied in any case.
+ * @param server a connection whose selected database may be changed
+ */
+export async function readIndexes(server: Server): Promise<SourceIndexes | UnlistedIndexes> {
+  const found: SourceIndexes = { indexes: [], unread: [] };
+  try {
+    for await (const db of selectDatabases(server))
+      for (const name of (await server.call('FT._LIST')) as string[])
+        try {
+          const definition = definitionIn(await server.call('FT.INFO', name));
+          const aliases = (await server.call('FT.ALIASLIST', name).catch(() => null)) as string[] | null;
+          found.indexes.push({ db, name, definition, aliases });
+        } catch (error) {
+          found.unread.push({ db, name, why: (error as Error).message });
+        }
+  } catch (error) {
+    // Most servers have no search.
+    if (!isUnknownCommand(error as Error)) return { whyUnlisted: (error as Error).message };
+  }
+  return found;
+}
