@@ -128,9 +128,9 @@ export class Values {
   }
 
   /** The value of a hash's field, or the JSON text of each match of a path. It stops when they have more bytes. */
-  at({ identifier, path }: Source, maxBytes: number): string[] {
+  at({ identifier, path, itemField }: Source, maxBytes: number): string[] {
     if (path === null) {
-      const item = this.items.get(hashField(identifier));
+      const item = this.items.get(itemField ?? hashField(identifier));
       return item === null ? [] : [item.data];
     }
     const { document, selection } = (this.json ??= openDocument(this.items));
@@ -194,6 +194,10 @@ export const tagOf = ({ flags }: Field, text: string) => (flags.has('CASESENSITI
 function termsOf(field: Field, value: string, { stopWords }: Schema): string[] {
   const keepsEmpty = field.flags.has('INDEXEMPTY');
   if (field.type === 'TEXT') return value === '' && keepsEmpty ? [''] : wordsOf(value, stopWords);
+  if (field.separator !== '' && !value.includes(field.separator)) {
+    const tag = trimmed(value);
+    return keepsEmpty || tag !== '' ? [tagOf(field, tag)] : [];
+  }
   const tags = field.separator === '' ? [value] : value.split(field.separator).map(trimmed);
   return tags.filter((tag) => keepsEmpty || tag !== '').map((tag) => tagOf(field, tag));
 }
@@ -210,8 +214,9 @@ function fill(doc: Doc, field: Field, found: string[], schema: Schema): boolean 
     return doc.has(field);
   }
   if (type === 'NUMERIC') {
-    doc.setTerms(field, values.map(parseDouble));
-    return !doc.terms(field).some(Number.isNaN);
+    const numbers = values.map(parseDouble);
+    doc.setTerms(field, numbers);
+    return !numbers.includes(Number.NaN);
   }
   if (type === 'GEO') {
     const places = values.map(placeOf);

@@ -6,6 +6,7 @@
  * query waits for a pass that begins after the query has arrived, and so sees all earlier writes.
  */
 import { ReplyError } from '../../base/errors.ts';
+import type { Work } from '../../base/time-slices.ts';
 import type { Timer, Timers } from '../../ports/clock.ts';
 import type { Database } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
@@ -72,6 +73,7 @@ export class Indexer {
     this.firstPass = new Promise((resolve) => {
       this.endFirstPass = resolve;
     });
+    void this.firstPass.then(() => deps.store.scheduler.tasks.search.runInSlices(this.sortTerms()));
     this.planPass(PASS_DELAY_MS);
   }
 
@@ -194,6 +196,13 @@ export class Indexer {
         },
       });
     this.latestNow = Math.max(this.latestNow, store.keys.scope.now);
+  }
+
+  private *sortTerms(): Work<void> {
+    for (const _ of this.index.sortTerms()) {
+      if (this.stopped !== null) return;
+      yield;
+    }
   }
 
   private checkGrowth(): void {

@@ -5,6 +5,7 @@
  * the posting lists until all queries that may see it have ended.
  */
 
+import type { Work } from '../../base/time-slices.ts';
 import type { Doc, Failure } from './doc.ts';
 import { PostingList, Postings } from './postings.ts';
 import type { Field, Schema } from './schema.ts';
@@ -58,8 +59,9 @@ export class InvertedIndex {
   private readonly schema: Schema;
   private readonly byKey: Map<string, Doc>[] = [];
   /** The postings of the fields with tags, numbers or places. */
-  private readonly byField = new Map<Field, Postings>();
-  private readonly vectorStores = new Map<Field, VectorStore>();
+  private readonly byField: { field: Field; postings: Postings }[] = [];
+  private readonly vectorStores: { field: Field; store: VectorStore }[] = [];
+  private readonly allPostings: Postings[];
   private readonly byDue = new Postings();
   private readonly freeIds: number[] = [];
   /** The snapshots of the running queries, with the oldest first. */
@@ -69,38 +71,44 @@ export class InvertedIndex {
     this.schema = schema;
     this.text = new TextIndex(schema);
     for (const field of schema.fields)
-      if (field.type === 'VECTOR') this.vectorStores.set(field, new VectorStore(field, deps));
-      else if (field.type !== 'TEXT') this.byField.set(field, new Postings());
+      if (field.type === 'VECTOR') this.vectorStores.push({ field, store: new VectorStore(field, deps) });
+      else if (field.type !== 'TEXT') this.byField.push({ field, postings: new Postings() });
+    this.allPostings = [...this.byField.map(({ postings }) => postings), this.byDue, this.text.words, this.text.stems];
   }
 
   get heapBytes(): number {
-    let bytes = this.docBytes + this.byDue.bytes + this.text.words.bytes + this.text.stems.bytes;
-    for (const postings of this.byField.values()) bytes += postings.bytes;
+    let bytes = this.docBytes;
+    for (const postings of this.allPostings) bytes += postings.bytes;
     return bytes;
   }
 
   /** The memory of vectors and their graphs, which is outside of the heap. */
   get vectorBytes(): number {
     let bytes = 0;
-    for (const store of this.vectorStores.values()) bytes += store.bytes;
+    for (const { store } of this.vectorStores) bytes += store.bytes;
     return bytes;
   }
 
   get termCount(): number {
-    return [...this.byField.values()].reduce((sum, { size }) => sum + size, this.text.words.size);
+    return this.byField.reduce((sum, { postings }) => sum + postings.size, this.text.words.size);
   }
 
   postingsOf(field: Field): Postings {
-    return this.byField.get(field)!;
+    return this.byField.find((one) => one.field === field)!.postings;
   }
 
   vectorsOf(field: Field): VectorStore {
-    return this.vectorStores.get(field)!;
+    return this.vectorStores.find((one) => one.field === field)!.store;
+  }
+
+  /** Sorts the terms that the first pass has collected, which makes ranges and prefixes faster to find. */
+  *sortTerms(): Work<void> {
+    for (const postings of this.allPostings) yield* postings.sort();
   }
 
   /** Releases what the garbage collector can't. The index must not be changed afterwards. */
   close(): void {
-    for (const store of this.vectorStores.values()) store.close();
+    for (const { store } of this.vectorStores) store.close();
   }
 
   get(key: string, slot: number): Doc | undefined {
@@ -161,8 +169,8 @@ export class InvertedIndex {
       this.all.docs.push(doc);
       this.text.add(doc);
       this.text.count(doc, 1);
-      for (const [field, postings] of this.byField) doc.shareTerms(field, (term) => postings.add(term, doc));
-      for (const store of this.vectorStores.values()) store.add(doc, old);
+      for (const { field, postings } of this.byField) doc.shareTerms(field, (term) => postings.add(term, doc));
+      for (const { store } of this.vectorStores) store.add(doc, old);
       for (const field of this.schema.fields) doc.detachSortKey(field);
     }
     this.docBytes += bytesOf(doc);
@@ -175,11 +183,11 @@ export class InvertedIndex {
     if (doc.failure === null) {
       this.all.countDead();
       this.text.remove(doc);
-      for (const [field, postings] of this.byField) {
+      for (const { field, postings } of this.byField) {
         const terms = doc.terms(field);
         for (const term of terms.length > 1 ? new Set(terms) : terms) postings.remove(term);
       }
-      for (const store of this.vectorStores.values()) store.remove(doc);
+      for (const { store } of this.vectorStores) store.remove(doc);
     }
     this.docBytes -= bytesOf(doc);
     // Posting lists may refer to the doc for a while, and must not keep its content in memory.

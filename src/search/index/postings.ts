@@ -5,6 +5,7 @@
  * while the index changes, and removing a doc needs no search.
  */
 import sortedBtree from 'sorted-btree';
+import type { Work } from '../../base/time-slices.ts';
 import { detached } from '../core/words.ts';
 import type { Doc, Term } from './doc.ts';
 
@@ -15,6 +16,9 @@ const TERM_BYTES = 48;
 const LIST_BYTES = 160;
 /** A term with at least this many docs counts as frequent. */
 const FREQUENT_DOCS = 8;
+/** Unsorted terms are spread over several maps of a limited size, because a large map stops the node when it grows. */
+const NEW_TERM_MAPS = 16;
+const MAX_NEW_TERMS = 200_000;
 
 export class PostingList {
   docs: Doc[];
@@ -41,19 +45,26 @@ export class PostingList {
 }
 
 const bytesOf = (term: Term) => TERM_BYTES + (typeof term === 'string' ? term.length : 0);
-const docsOf = (found: Doc | PostingList) => (found instanceof PostingList ? found.docs : [found]);
+const docsOf = (found: Entry) => (found instanceof PostingList ? found.docs : [found]);
 export const compareTerms = (a: Term, b: Term) => (a < b ? -1 : a === b ? 0 : 1);
+
+/** A term's docs. Most ids and times belong to one doc, which needs no list. */
+type Entry = Doc | PostingList;
+
+const mapOf = (term: Term) =>
+  (typeof term === 'number' ? term : term.charCodeAt(term.length - 1)) & (NEW_TERM_MAPS - 1);
 
 export class Postings {
   bytes = 0;
-  /** Most ids and times belong to one doc, which needs no list. */
-  private readonly tree = new sortedBtree.default<Term, Doc | PostingList>(undefined, compareTerms);
+  size = 0;
+  private readonly tree = new sortedBtree.default<Term, Entry>(undefined, compareTerms);
   /** Finds most words of a text several times faster than the tree. */
   private readonly frequent = new Map<Term, PostingList>();
-
-  get size(): number {
-    return this.tree.size;
-  }
+  /**
+   * The terms that are not in the tree yet. While an index is built, it collects its terms in hash tables, which is much
+   * faster. `sort` then moves them to the tree, while queries already run.
+   */
+  private unsorted: Map<Term, Entry>[] | null = [];
 
   /** Returns the copy of the term that the doc should keep. All terms of a doc are added before those of the next. */
   add(term: Term, doc: Doc): Term {
@@ -64,12 +75,16 @@ export class Postings {
       return found.term;
     }
     const own = typeof term === 'string' ? detached(term) : term;
-    this.tree.set(own, found === undefined ? doc : new PostingList(own, found === doc ? [doc] : [found, doc]));
+    const entry = found === undefined ? doc : new PostingList(own, found === doc ? [doc] : [found, doc]);
+    const map = this.unsorted && (this.unsorted[mapOf(own)] ??= new Map());
+    if (map !== null && (found === undefined ? map.size < MAX_NEW_TERMS : map.has(own))) map.set(own, entry);
+    else this.tree.set(own, entry);
+    if (found === undefined) this.size++;
     this.bytes += found === undefined ? bytesOf(term) : LIST_BYTES;
     return own;
   }
 
-  /** A doc with this term has left the index. */
+  /** Notes that a doc with this term has left the index. */
   remove(term: Term): void {
     const found = this.find(term);
     if (found instanceof PostingList) {
@@ -78,12 +93,24 @@ export class Postings {
       this.bytes -= LIST_BYTES;
       this.frequent.delete(term);
     }
-    this.tree.delete(term);
+    if (!this.unsorted?.[mapOf(term)]?.delete(term)) this.tree.delete(term);
+    this.size--;
     this.bytes -= bytesOf(term);
   }
 
-  private find(term: Term): Doc | PostingList | undefined {
-    return this.frequent.get(term) ?? this.tree.get(term);
+  /** Moves all terms to the tree, where new terms go from then on. */
+  *sort(): Work<void> {
+    for (let map: Map<Term, Entry> | undefined; (map = this.unsorted?.find((one) => one?.size > 0)); )
+      for (const [term, entry] of map) {
+        this.tree.set(term, entry);
+        map.delete(term);
+        yield;
+      }
+    this.unsorted = null;
+  }
+
+  private find(term: Term): Entry | undefined {
+    return this.frequent.get(term) ?? this.unsorted?.[mapOf(term)]?.get(term) ?? this.tree.get(term);
   }
 
   countWith(term: Term): number {
@@ -96,8 +123,18 @@ export class Postings {
     return found === undefined ? [] : docsOf(found);
   }
 
-  /** From one term to another, with both. */
+  /**
+   * Yields the terms from `low` to `high`, both included, with their docs. Until `sort` has ended, a term may come twice,
+   * and terms outside of the range come with no docs, as a chance for a break.
+   */
   *range(low: Term, high: Term): Generator<[Term, readonly Doc[]]> {
+    // The tree comes last, so that a term that `sort` moves meanwhile is not missed.
+    for (const map of this.unsorted ?? []) {
+      let passed = 0;
+      for (const term of map?.keys() ?? [])
+        if (term >= low && term <= high) yield [term, docsOf(map.get(term)!)];
+        else if (++passed % STEP_TERMS === 0) yield [term, []];
+    }
     for (let from: Term | undefined = low; from !== undefined && from <= high; ) {
       const pairs = this.tree.getRange(from, high, true, STEP_TERMS);
       for (const [term, found] of pairs) yield [term, docsOf(found)];

@@ -1,5 +1,6 @@
 /** Parses the schema that `FT.CREATE` defines: which keys an index covers, and which of their fields. */
 import { ReplyError } from '../../base/errors.ts';
+import { hashField } from '../../crdt/collections/hash.ts';
 import { DOCUMENT, HASH } from '../../crdt/core/kinds.ts';
 import { type Path, parsePath } from '../../json/path.ts';
 import { Arguments, badValue, notBuilt, shown } from '../core/arguments.ts';
@@ -41,6 +42,8 @@ export type Definition = readonly (string | readonly string[])[];
 export interface Source {
   readonly identifier: string;
   readonly path: Path | null;
+  /** The field of a hash in the form in which the store finds it. Only the fields of a schema have it ready. */
+  readonly itemField?: string;
   /** What queries and replies call it. */
   readonly name: string;
 }
@@ -130,6 +133,7 @@ function readField(args: Arguments, { keyType, fields }: Schema): Field {
     type,
     number: fields.length,
     path: keyType === HASH ? null : parsePath(identifier),
+    itemField: hashField(identifier),
     flags: new Set(),
     space: type === 'VECTOR' ? readSpace(args) : null,
     separator: keyType === HASH ? ',' : '',
