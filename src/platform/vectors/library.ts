@@ -28,6 +28,7 @@ class ThreadGraph implements VectorGraph {
     });
     this.thread.on('message', (answer) => this.calls.shift()?.resolve(answer as never));
     this.thread.on('error', (error) => this.fail(error));
+    this.thread.on('exit', () => this.fail(new Error('the thread of the graph has ended')));
   }
 
   change(removed: readonly number[], added: readonly number[], vectors: Float32Array): Promise<void> {

@@ -23,6 +23,9 @@ export function vectorOfBytes({ type, dimensions }: VectorSpace, bytes: string):
   return vector;
 }
 
+/** The square of a smaller number loses digits in a double. */
+const MIN_ROOT = 1e-150;
+
 function distanceAt({ metric }: VectorSpace, query: Vector, vectors: Vector, at: number): number {
   let sum = 0;
   if (metric === 'L2') {
@@ -38,7 +41,10 @@ function distanceAt({ metric }: VectorSpace, query: Vector, vectors: Vector, at:
     querySquare += a * a;
     square += b * b;
   }
-  return 1 - (metric === 'IP' || sum === 0 ? sum : sum / Math.sqrt(querySquare * square));
+  if (metric === 'IP' || sum === 0) return 1 - sum;
+  // One root gives exactly 0 for equal vectors, but the product of two extreme squares may be beyond a double's range.
+  const lengths = Math.sqrt(querySquare * square);
+  return 1 - sum / (lengths > MIN_ROOT && lengths < Infinity ? lengths : Math.sqrt(querySquare) * Math.sqrt(square));
 }
 
 /** To the nearest of a document's vectors, which follow one another. As in Redis, L2 is the square of the distance. */

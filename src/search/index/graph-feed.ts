@@ -23,7 +23,7 @@ const within = (n: number, least: number, most: number) => Math.min(most, Math.m
 export class GraphFeed {
   readonly rowBytes: number;
   /** The graph, or null after it has failed or been closed. */
-  private graph: VectorGraph | null;
+  private graph: VectorGraph | null = null;
   private readonly field: Field;
   private readonly log: Log;
   private readonly vectorAt: (id: number) => Vector;
@@ -39,11 +39,16 @@ export class GraphFeed {
     const links = within(tuning.get('M') ?? GRAPH_DEFAULTS.M, MIN_LINKS, MAX_LINKS);
     const breadth = tuning.get('EF_CONSTRUCTION') ?? GRAPH_DEFAULTS.EF_CONSTRUCTION;
     const buildBreadth = within(breadth, MIN_BUILD_BREADTH, MAX_BUILD_BREADTH);
-    this.graph = library.openGraph({ dimensions, metric, links, buildBreadth });
     this.rowBytes = dimensions * Float32Array.BYTES_PER_ELEMENT + links * LINK_BYTES + NODE_BYTES;
     this.field = field;
     this.log = log;
     this.vectorAt = vectorAt;
+    // The caller is in the middle of indexing a doc, and must go on if the graph's thread cannot be started.
+    try {
+      this.graph = library.openGraph({ dimensions, metric, links, buildBreadth });
+    } catch (error) {
+      this.warn(error);
+    }
   }
 
   /** The number of rows that the graph does not have yet. It is infinite if the graph has failed. */
@@ -114,10 +119,14 @@ export class GraphFeed {
 
   private onFailure(error: unknown): void {
     if (this.graph === null) return;
+    this.warn(error);
+    this.close();
+  }
+
+  private warn(error: unknown): void {
     this.log.warn(
       { field: this.field.name, error: String(error) },
       'the HNSW graph of a vector field has failed, so its searches are exact and slower. Restart the node to rebuild it',
     );
-    this.close();
   }
 }

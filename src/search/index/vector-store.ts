@@ -26,6 +26,8 @@ const MIN_NORM = 1e-9;
 const MAX_NORM = 1e9;
 /** With fewer vectors, a scan is about as fast as a graph, and exact. */
 const MIN_GRAPH_ROWS = 10_000;
+/** A graph keeps the nodes of removed rows for reuse. It is built anew when the store has shrunk to this share. */
+const MIN_GRAPH_FILL = 1 / 4;
 /** A graph is used if it lacks at most this share of the rows. */
 const MAX_LAG = 1 / 20;
 
@@ -66,6 +68,8 @@ export class VectorStore {
   private readonly withRoom = new Set<Block>();
   private ownBytes = 0;
   private greatestNorm = 0;
+  /** The most rows that the store has had since the graph was opened. */
+  private graphRows = 0;
 
   constructor(field: Field, deps: VectorDeps) {
     this.field = field;
@@ -75,7 +79,7 @@ export class VectorStore {
   }
 
   get bytes(): number {
-    return this.ownBytes + this.size * (this.graph?.rowBytes ?? 0);
+    return this.ownBytes + this.graphRows * (this.graph?.rowBytes ?? 0);
   }
 
   /** True if there is a graph, and testing the rows that it lacks takes less time than a scan. */
@@ -210,18 +214,29 @@ export class VectorStore {
       this.blocks[block.number] = null;
       this.ownBytes -= block.values.byteLength;
     }
-    if (--this.size < MIN_GRAPH_ROWS / 2) this.close();
-    this.graph?.remove(id);
+    this.size--;
+    if (this.graph === null) return;
+    if (this.size >= Math.max(MIN_GRAPH_ROWS / 2, this.graphRows * MIN_GRAPH_FILL)) this.graph.remove(id);
+    else {
+      this.close();
+      this.openGraphIfDue();
+    }
   }
 
   private addToGraph(id: number): void {
-    if (this.graph !== null) this.graph.add(id);
-    else if (this.space.algorithm === 'HNSW' && this.library !== null && this.size >= MIN_GRAPH_ROWS) {
-      this.graph = new GraphFeed(this.library, this.field, this.deps.log, (row) => this.vectorAt(row));
-      for (const block of this.blocks)
-        block?.owners.forEach((doc, row) => {
-          if (doc !== null) this.graph!.add(block.number * MAX_ROWS + row);
-        });
-    }
+    this.graphRows = Math.max(this.graphRows, this.size);
+    if (this.graph === null) this.openGraphIfDue();
+    else this.graph.add(id);
+  }
+
+  private openGraphIfDue(): void {
+    if (this.space.algorithm !== 'HNSW' || this.library === null || this.size < MIN_GRAPH_ROWS) return;
+    const graph = new GraphFeed(this.library, this.field, this.deps.log, (id) => this.vectorAt(id));
+    this.graph = graph;
+    this.graphRows = this.size;
+    for (const block of this.blocks)
+      block?.owners.forEach((doc, row) => {
+        if (doc !== null) graph.add(block.number * MAX_ROWS + row);
+      });
   }
 }

@@ -3,15 +3,15 @@ import { ReplyError } from '../../base/errors.ts';
 import { badValue, finiteNumber, notBuilt, shown, wholeNumber } from '../core/arguments.ts';
 import { vectorOfBytes } from '../core/distances.ts';
 import type { Field } from '../index/schema.ts';
-import { type Condition, weighted } from './conditions.ts';
-import { type Proximity, slopOf, together } from './proximity.ts';
+import { type Condition, type Proximity, weighted } from './conditions.ts';
+import { slopOf } from './proximity.ts';
 import { NAME, type QueryText } from './query-text.ts';
 import { type Knn, VectorQuery } from './vector-conditions.ts';
 
 /** The limit for the count of `KNN`, and for the offset and count of `LIMIT` together. */
 export const MAX_HITS = 1_000_000;
 /** Redis tunes an approximate search with these attributes. Gramme chooses its own strategy. */
-const TUNING = ['EPSILON', 'HYBRID_POLICY', 'BATCH_SIZE', 'SHARD_K_RATIO'];
+const TUNING = ['EPSILON', 'BATCH_SIZE', 'SHARD_K_RATIO'];
 
 /** The values of attributes by their names in capitals. */
 export type Attributes = Map<string, string>;
@@ -42,22 +42,20 @@ export function withAttributes(
   condition: Condition,
   attributes: Attributes,
   range: VectorQuery | undefined,
-  inherited: Proximity,
 ): Condition {
-  const proximity = { ...inherited };
+  let proximity: Partial<Proximity> | undefined;
   let weight = 1;
   for (const [name, value] of attributes) {
     if (name === 'WEIGHT') weight = finiteNumber('$weight', value, 0);
-    else if (name === 'SLOP') proximity.slop = slopOf(finiteNumber('$slop', value));
-    else if (name === 'INORDER') proximity.isInOrder = booleanOf(name, value);
+    else if (name === 'SLOP') proximity = { ...proximity, slop: slopOf(finiteNumber('$slop', value)) };
+    else if (name === 'INORDER') proximity = { ...proximity, isInOrder: booleanOf(name, value) };
     else if (name === 'PHONETIC') {
       if (booleanOf(name, value)) throw notBuilt('PHONETIC');
     } else if (range !== undefined && name === 'YIELD_DISTANCE_AS') range.name = value;
     else if (range !== undefined && name === 'EPSILON') finiteNumber('$epsilon', value, 0);
     else throw new ReplyError(`Invalid attribute ${shown(name).toLowerCase()}`);
   }
-  const hasProximity = condition.isIntersection && (attributes.has('SLOP') || attributes.has('INORDER'));
-  const near = hasProximity ? together(condition.parts!, proximity) : condition;
+  const near = (proximity && condition.withProximity?.(proximity)) ?? condition;
   return weight === 1 ? near : weighted(near, weight);
 }
 
@@ -81,10 +79,14 @@ export function readKnn(text: QueryText, readField: () => Field): Knn {
   while (!text.take(/\]/y)) options.push([text.expect(/\w+/y, ']')[0].toUpperCase(), readValue(text, 'a value')]);
   query.name = `__${query.field.name}_score`;
   let breadth = query.field.space!.tuning.get('EF_RUNTIME') ?? 0;
+  let isExact = false;
   for (const [name, value] of [...options, ...readAttributes(text)]) {
     if (name === 'AS' || name === 'YIELD_DISTANCE_AS') query.name = value;
-    else if (name === 'EF_RUNTIME') breadth = finiteNumber(name, value);
-    else if (!TUNING.includes(name)) throw notBuilt(`${shown(name)} of KNN`);
+    else if (name === 'EF_RUNTIME') breadth = finiteNumber(name, value, 0);
+    else if (name === 'HYBRID_POLICY') {
+      if (!/^(ADHOC_BF|BATCHES)$/i.test(value)) throw badValue(name, value);
+      isExact = /^ADHOC_BF$/i.test(value);
+    } else if (!TUNING.includes(name)) throw notBuilt(`${shown(name)} of KNN`);
   }
-  return { query, count, breadth };
+  return { query, count, breadth: isExact ? Infinity : breadth };
 }

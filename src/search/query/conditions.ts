@@ -29,6 +29,12 @@ export interface Scorer {
   ofUnion(a: number, b: number): number;
 }
 
+export interface Proximity {
+  /** The most other words between the first and the last word of a match. It may be infinite. */
+  readonly slop: number;
+  readonly isInOrder: boolean;
+}
+
 export interface Condition {
   test(doc: Doc, meter: Meter): boolean;
   /** Yields lists of candidates. An empty list is a chance for a break. */
@@ -37,9 +43,10 @@ export interface Condition {
   score?(doc: Doc, meter: Meter, scorer: Scorer): number;
   /** Returns the ascending positions of the matching words in a doc that has passed the test. */
   positions?(doc: Doc, meter: Meter): readonly number[];
-  /** The operands, if this is a union or an intersection. */
+  /** The operands, if this is a union, an intersection or an optional part. */
   readonly parts?: readonly Condition[];
-  readonly isIntersection?: boolean;
+  /** Returns the same sequence of words with another proximity. Other conditions lack this method. */
+  withProximity?(changes: Partial<Proximity>): Condition;
 }
 
 const amongAll = (test: Condition['test']): Condition => ({ test, candidates: (index) => [index.all.docs].values() });
@@ -62,14 +69,21 @@ const mergedPositions = (parts: readonly Condition[]) => (doc: Doc, meter: Meter
 export function optional(inner: Condition): Condition {
   return {
     ...EVERYTHING,
+    parts: [inner],
     score: (doc, meter, scorer) => (inner.score && inner.test(doc, meter) ? inner.score(doc, meter, scorer) : 0),
     positions: mergedPositions([inner]),
   };
 }
 
 export function weighted(inner: Condition, weight: number): Condition {
-  const { score } = inner;
-  return score === undefined ? inner : { ...inner, score: (doc, meter, scorer) => weight * score(doc, meter, scorer) };
+  const { score, withProximity } = inner;
+  if (score === undefined) return inner;
+  return {
+    ...inner,
+    // Huge weights can make a score infinite, and 0 times that is not a number.
+    score: (doc, meter, scorer) => weight * score(doc, meter, scorer) || 0,
+    withProximity: withProximity && ((changes) => weighted(withProximity(changes), weight)),
+  };
 }
 
 export function anyOf(parts: readonly Condition[]): Condition {
@@ -99,7 +113,6 @@ export function allOf(parts: readonly Condition[]): Condition {
   if (parts.length === 1) return parts[0];
   return {
     parts,
-    isIntersection: true,
     test(doc, meter) {
       meter.spend(parts.length);
       return parts.every((part) => part.test(doc, meter));

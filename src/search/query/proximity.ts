@@ -4,13 +4,7 @@
  */
 import type { Meter } from '../core/meter.ts';
 import type { Doc } from '../index/doc.ts';
-import { allOf, type Condition, positionsOfEach } from './conditions.ts';
-
-export interface Proximity {
-  /** The greatest slop, which may be infinite. */
-  readonly slop: number;
-  readonly isInOrder: boolean;
-}
+import { allOf, type Condition, type Proximity, positionsOfEach } from './conditions.ts';
 
 export const ANYWHERE: Proximity = { slop: Infinity, isInOrder: false };
 export const PHRASE: Proximity = { slop: 0, isInOrder: true };
@@ -50,9 +44,11 @@ function leastSpan(lists: Lists, meter: Meter): number {
 }
 
 /** Builds the intersection of `parts`, whose words must stand as close together as `proximity` says. */
-export function together(parts: readonly Condition[], { slop, isInOrder }: Proximity): Condition {
-  const all = allOf(parts);
-  if (parts.length === 1 || (slop === Infinity && !isInOrder)) return all;
+export function together(parts: readonly Condition[], proximity: Proximity): Condition {
+  if (parts.length === 1) return parts[0];
+  const { slop, isInOrder } = proximity;
+  const all: Condition = { ...allOf(parts), withProximity: (changes) => together(parts, { ...proximity, ...changes }) };
+  if (slop === Infinity && !isInOrder) return all;
   return {
     ...all,
     test(doc, meter) {
@@ -64,9 +60,15 @@ export function together(parts: readonly Condition[], { slop, isInOrder }: Proxi
   };
 }
 
+/** Returns the positions of each word through which a doc matches, in the order of the query. */
+function positionsOfWords(condition: Condition, doc: Doc, meter: Meter): Lists {
+  if (condition.parts === undefined) return positionsOfEach([condition], doc, meter);
+  return condition.test(doc, meter) ? condition.parts.flatMap((part) => positionsOfWords(part, doc, meter)) : [];
+}
+
 /** Returns the root of the sum of the squared distances between consecutive words of a query, and at least 1. */
-export function spreadOf({ parts = [] }: Condition, doc: Doc, meter: Meter): number {
-  const lists = positionsOfEach(parts, doc, meter);
+export function spreadOf(condition: Condition, doc: Doc, meter: Meter): number {
+  const lists = positionsOfWords(condition, doc, meter);
   let sum = 0;
   for (let i = 1; i < lists.length; i++) sum += (leastSpan([lists[i - 1], lists[i]], meter) - 1) ** 2;
   return Math.max(1, Math.sqrt(sum));

@@ -9,7 +9,8 @@ import { Meter } from '../core/meter.ts';
 import { Doc } from '../index/doc.ts';
 import { InvertedIndex, isIn } from '../index/inverted-index.ts';
 import { parseSchema } from '../index/schema.ts';
-import { parseRequest } from './request.ts';
+import { parseRequest, type Request } from './request.ts';
+import { rankingOf, statisticsOf } from './scoring.ts';
 
 type Plain = { t?: string[]; n?: number; w?: string[]; v?: number };
 type Filter = [text: string, test: (d: Plain) => boolean];
@@ -81,7 +82,8 @@ for (const nodes of cases([1], [5]))
         const rank = ({ n }: Plain) => (n === undefined ? 99 : sign * n);
         if (sign !== 0) hits.sort((a, b) => rank(a) - rank(b));
         const query = nearest === null ? filter[0] : `${filter[0]}=>[KNN ${nearest} @v $v]`;
-        const order = sign === 0 ? '' : `SORTBY n ${sign > 0 ? 'ASC' : 'DESC'} `;
+        // DOCSCORE gives all hits the same score, so they come in the order of their keys.
+        const order = sign === 0 ? 'SCORER DOCSCORE ' : `SORTBY n ${sign > 0 ? 'ASC' : 'DESC'} `;
         const options = `${order}LIMIT ${offset} ${count} RETURN 1 n DIALECT 2 PARAMS 2 v`.split(' ');
         for (const index of 'hj') {
           const page = hits.slice(offset, offset + count);
@@ -132,15 +134,50 @@ test('a query sees each doc once while all are replaced, and nothing is left of 
   assert.deepEqual([index.heapBytes, index.termCount, index.all.docs], [0, 0, []]);
 });
 
-scaledTest('any text is a query or gets an error reply', () => {
-  const tokens = [...'()[]{}|-*%"\'\\ ,:~1x\xff', '@t:', '@n', '@w:', '@v', '$p', '=>', '[KNN 1', 'ismissing(', '>='];
-  const text = fc.string({ unit: fc.constantFrom(...tokens), maxLength: 12 });
-  const property = fc.property(text, fc.constantFrom('1', '2'), (query, dialect) => {
+scaledTest('any text gets an error reply, or is a query whose candidates include its matches', () => {
+  const index = new InvertedIndex(schema, deps);
+  for (const [id, text] of ['x', 'x runs 1 x', 'running', ''].entries()) {
+    const doc = new Doc(`${id}`, id, 0, FIELDS.length);
+    const terms = text.match(/\w+/g) ?? [];
+    doc.setTerms(schema.fields[0], [...terms]);
+    doc.setTerms(schema.fields[1], [id]);
+    doc.setTerms(schema.fields[2], [...terms]);
+    if (id > 0) doc.setVectors(schema.fields[3], Float32Array.of(id));
+    doc.length = terms.length;
+    index.put(doc.key, id, doc);
+  }
+  const tokens = [
+    ...'()[]{}|-*%"\'\\ ,:;~1x\xff',
+    ...['@t:', '@n', '@w:', '@v', '$p', '=>', '[KNN 1', 'ismissing(', '>=', '[VECTOR_RANGE', '=>{', '$slop:'],
+  ];
+  const clauses = [
+    ...['x ', 'run ', '"x run" ', 'ru* ', '%x% ', '(x 1)', '(x|runs)', '~', '-', '|', '@t:{x}', '@n:[1 2]'],
+    ...['@v:[VECTOR_RANGE 4 $p]', '=>{$yield_distance_as:d}', '=>[KNN 1 @v $p]'],
+    ...['=>{$weight:0}', '=>{$slop:1;$inorder:true}'],
+  ];
+  const texts = (units: string[], maxLength: number) => fc.string({ unit: fc.constantFrom(...units), maxLength });
+  const text = fc.oneof(texts(tokens, 12), texts([...tokens, ...clauses], 6), texts(clauses, 6));
+  const option = fc.constantFrom('VERBATIM', 'SLOP 0', 'INORDER', 'SCORER TFIDF', 'FILTER n (0 2', 'LANGUAGE german');
+  let matches = 0;
+  const property = fc.property(text, fc.constantFrom('1', '2'), option, (query, dialect, more) => {
+    let request: Request;
     try {
-      parseRequest([query, 'DIALECT', dialect, 'PARAMS', '2', 'p', '1234'], schema);
+      const options = `DIALECT ${dialect} PARAMS 2 p 1234 WITHSCORES ${more}`;
+      request = parseRequest([query, ...options.split(' ')], schema);
     } catch (error) {
-      if (!(error instanceof ReplyError)) throw error;
+      if (error instanceof ReplyError) return;
+      throw error;
+    }
+    const { condition, scorer } = request;
+    const ranking = rankingOf(scorer!, condition, schema, statisticsOf(index.text, undefined));
+    const candidates = [...condition.candidates(index, new Meter())].flat();
+    for (const doc of index.all.docs) {
+      if (!condition.test(doc, new Meter())) continue;
+      const score = ranking(doc, new Meter());
+      assert.ok(candidates.includes(doc) && score >= 0 && score < Infinity);
+      matches++;
     }
   });
   fc.assert(property, { numRuns: runs(30_000) });
+  assert.ok(matches > 100);
 });

@@ -2,8 +2,8 @@
  * Parses the query language of `FT.SEARCH` and `FT.AGGREGATE`.
  *
  * From dialect 2 on, `-` and `@field:` apply to one term, and `|` has the lowest precedence. In dialect 1 a sequence of
- * words is one term, and `|` binds tighter than a blank. Redis does not document how far `-` and `@field:` extend in
- * dialect 1, so a query whose meaning depends on that is refused.
+ * words is one term, and `|` binds tighter than a blank. Redis does not document how far `-`, `~` and `@field:` extend
+ * in dialect 1, so a query whose meaning depends on that is refused.
  */
 import { ReplyError } from '../../base/errors.ts';
 import { notBuilt, shown } from '../core/arguments.ts';
@@ -13,9 +13,9 @@ import { lowerCase, unescaped, WORD, wordsOf } from '../core/words.ts';
 import { tagOf } from '../index/doc.ts';
 import type { Field, FieldType, Schema } from '../index/schema.ts';
 import { readAttributes, readKnn, readVector, withAttributes } from './attributes.ts';
-import type { Bound, Condition } from './conditions.ts';
+import type { Bound, Condition, Proximity } from './conditions.ts';
 import * as is from './conditions.ts';
-import { PHRASE, type Proximity, together } from './proximity.ts';
+import { PHRASE, together } from './proximity.ts';
 import { NAME, type QueryText } from './query-text.ts';
 import { QueryWords, similarTo } from './text-conditions.ts';
 import { isWithinRadius, type Knn, type VectorQuery } from './vector-conditions.ts';
@@ -25,6 +25,7 @@ const MAX_DEPTH = 128;
 const TERM = new RegExp(String.raw`(\*?)(\$\w+|-\d+\b|${WORD.source})(\*?)`, 'y');
 const TAG = /(\*?)((?:[\t-\r ]*(?:[^\t-\r \\|{}*]|\\[\s\S]))+)(\*?)/y;
 const QUOTED = /"((?:[^"\\]|\\[\s\S])*)"|'((?:[^'\\]|\\[\s\S])*)'/y;
+const QUOTED_TAG = new RegExp(String.raw`(\*?)(?:${QUOTED.source})(\*?)`, 'y');
 const END_OF_GROUP = /$|\)|=>/y;
 const NEGATION = /-(?!\d+\b)/y;
 const AMBIGUOUS = 'this is ambiguous in DIALECT 1: put what comes before in parentheses, or use DIALECT 2';
@@ -111,7 +112,7 @@ class Parser {
     const part = this.bareTerm(scope);
     const attributes = this.sees(/=>\s*\{/y) ? readAttributes(this.text) : null;
     this.depth--;
-    return part && attributes ? withAttributes(part, attributes, this.ranges.get(part), this.proximity) : part;
+    return part && attributes ? withAttributes(part, attributes, this.ranges.get(part)) : part;
   }
 
   private bareTerm(scope: Scope): Part {
@@ -119,6 +120,7 @@ class Parser {
     if (this.sees(/~/y) && text.take(/~/y)) {
       text.countConditions(1);
       const part = this.term(scope);
+      if (text.dialect === 1 && !this.sees(END_OF_GROUP) && !this.sees(/~/y)) text.fail(AMBIGUOUS);
       return part && is.optional(part);
     }
     if (text.take(/\(/y)) {
@@ -142,6 +144,7 @@ class Parser {
       while (text.dialect === 1 && (this.sees(/%/y) || this.sees(TERM))) words.push(this.word(scope));
       return this.allOf(words);
     }
+    if (text.sees(/\*["']/y)) throw notBuilt('a * before a phrase');
     if (scope !== null || !text.take(/\*/y)) text.fail('expected a term');
     text.countConditions(1);
     return is.EVERYTHING;
@@ -196,9 +199,9 @@ class Parser {
   private word(scope: Scope): Part {
     const { text, words } = this;
     this.refuseWildcards();
-    if (text.sees(/\*?\w+\*\w/y)) throw notBuilt('a * inside a word');
     const edits = text.take(/%{1,3}/y)?.[0].length ?? 0;
     const [, before, token, after] = text.expect(TERM, 'a word');
+    if (after && text.sees(/(?<=\*)[\w\x80-\xff\\$]/y)) throw notBuilt('a * inside a word');
     const word = lowerCase(text.literal(token));
     const fields = this.fieldsOf(scope, 'TEXT');
     text.countConditions(1);
@@ -231,9 +234,11 @@ class Parser {
     const parts: Condition[] = [];
     do {
       this.refuseWildcards();
-      const quoted = text.take(QUOTED);
-      const [, before, token, after] = quoted === null ? text.expect(TAG, 'a tag') : [];
-      const tag = quoted === null ? this.tagText(token!) : unescaped(quoted[1] ?? quoted[2]);
+      const quoted = text.take(QUOTED_TAG);
+      const match = quoted ?? text.expect(TAG, 'a tag');
+      const [before, after] = [match[1], match.at(-1)];
+      if (after && text.sees(/[^|}]/y)) throw notBuilt('a * inside a tag');
+      const tag = quoted === null ? this.tagText(match[2]) : unescaped(quoted[2] ?? quoted[3]);
       if (tag === '') this.needFlag(scope, 'INDEXEMPTY');
       if (!before && !after) whole.push(tag);
       else {

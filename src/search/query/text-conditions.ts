@@ -17,6 +17,8 @@ import { type Condition, LAST, LOOKUP_STEPS, type Pattern, postingsIn } from './
 const ARRAY_GAP = 100;
 /** A query remembers for this many words of documents which conditions they match, and then starts afresh. */
 const KNOWN_WORDS = 100_000;
+/** The steps for noting one match of a word, which takes far longer than a comparison. */
+const MATCH_STEPS = 16;
 /** Marks a term as a stem. No word has a capital letter. */
 const STEM = 'S';
 
@@ -166,8 +168,9 @@ export class QueryWords {
           else
             for (const { occurrences, term, needsStems } of this.usesOf(words[i], meter)) {
               meter.spend(1);
-              if (occurrences.matcher.fields.has(field) && (!needsStems || isStemmed(field)))
-                occurrences.add(reading, position + i, term, field.weight);
+              if (!occurrences.matcher.fields.has(field) || (needsStems && !isStemmed(field))) continue;
+              meter.spend(MATCH_STEPS);
+              occurrences.add(reading, position + i, term, field.weight);
             }
         }
       }

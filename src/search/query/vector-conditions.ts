@@ -60,6 +60,9 @@ export function isWithinRadius(query: VectorQuery): Condition {
 export interface Knn {
   readonly query: VectorQuery;
   readonly count: number;
-  /** The number of neighbours that a search of an HNSW graph should examine (`EF_RUNTIME`), or 0 for the default. */
+  /**
+   * The number of neighbours that a search of an HNSW graph should examine (`EF_RUNTIME`). It is 0 for the default, and
+   * infinite if the client asks for an exact search.
+   */
   readonly breadth: number;
 }
