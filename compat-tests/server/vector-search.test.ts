@@ -14,6 +14,7 @@ import { eventually } from '../harness/waiting.ts';
 const DOCS = 10_000;
 /** These options make the graph take many seconds to build. */
 const SCHEMA = 'v VECTOR HNSW 10 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2 M 128 EF_CONSTRUCTION 1024'.split(' ');
+const AS_PROCESS = { mode: 'process', client: { protocol: 2 } } as const;
 const vectorOf = (id: number) => Buffer.from(Float32Array.of(id % 100, 1 + Math.floor(id / 100)).buffer);
 
 async function fill(node: TestNode): Promise<void> {
@@ -47,7 +48,7 @@ test('in RESP3 the hits are maps, with a score and fields only if these are aske
 });
 
 longTest('a server exits although one graph was dropped during its build, and another is being built', async (t) => {
-  const node = await startNode(t, { mode: 'process' });
+  const node = await startNode(t, AS_PROCESS);
   await fill(node);
   assert.equal(await createAndSearch(node), 'exact, while an HNSW graph is being built');
   await node.call('FT.DROPINDEX', 'i');
@@ -66,7 +67,7 @@ longTest('a server without usearch warns once, and searches exactly', async (t) 
       return load.call(this, name === 'usearch' ? './absent' : name);
     };`,
   );
-  const node = await startNode(t, { mode: 'process', command: [GRAMME[0], '--require', hook, ...GRAMME.slice(1)] });
+  const node = await startNode(t, { ...AS_PROCESS, command: [GRAMME[0], '--require', hook, ...GRAMME.slice(1)] });
   await fill(node);
   assert.equal(await createAndSearch(node), 'exact');
   await eventually(() => assert.equal(node.log.match(/usearch cannot be loaded/g)?.length, 1));

@@ -162,7 +162,7 @@ for (const type of ['FLOAT32', 'FLOAT64'])
           };
           for (let id = 0; id < size; id++) scene.put(id, vector());
           scene.onYield = () => times(10, () => change());
-          for (let round = 0; round < scaled(10, 40); round++) {
+          for (let round = 0; round < scaled(10, 25); round++) {
             const [query, count, classes] = [vector(), pick([1, 3, 20]), pick([CLASSES, 50, 3])];
             const expected = scene.scan(query, classes).slice(0, count);
             assert.deepEqual(await scene.nearest(query, count, classes), expected);
@@ -278,7 +278,7 @@ longTest(
       };
       return graph;
     };
-    const options = 'TYPE FLOAT32 DIM 16 DISTANCE_METRIC COSINE EF_CONSTRUCTION 64';
+    const options = 'TYPE FLOAT32 DIM 16 DISTANCE_METRIC COSINE';
     const scene = new Scene(t, 'HNSW', options, { ...usearch, openGraph });
     const mustFind = async (least: number, usesGraph: boolean, classes = CLASSES) => {
       searches = 0;

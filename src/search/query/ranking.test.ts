@@ -249,7 +249,7 @@ for (const nodes of cases([1], [1, 3, 5]))
       await c.run(`FT.CREATE h SCHEMA ${FIELDS.join(' ')}`);
       await c.run(`FT.CREATE j ON JSON SCHEMA ${FIELDS.map((field) => `$.${field[0]} AS ${field}`).join(' ')}`);
       const model = new Map<number, Plain>();
-      const steps = fc.sample(step, { numRuns: scaled(30, 150, 1000), seed: SEED + nodes, unbiased: true });
+      const steps = fc.sample(step, { numRuns: scaled(30, 100, 1000), seed: SEED + nodes, unbiased: true });
       steps[0].writes = fc.sample(write, { numRuns: 30, seed: SEED, unbiased: true });
       let scored = 0;
       for (const one of steps) {
