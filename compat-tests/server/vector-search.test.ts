@@ -1,5 +1,5 @@
 // @isolation shared
-/** What the simulator cannot show of search: the replies in RESP3, the threads of HNSW graphs, and a missing `usearch`. */
+/** Search on real servers: the replies in RESP3, the threads of HNSW graphs, and a missing `usearch`. */
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';

@@ -6,6 +6,7 @@
 import assert from 'node:assert/strict';
 import type { TestContext } from 'node:test';
 import { setImmediate, setTimeout } from 'node:timers/promises';
+import { formatDouble } from '../../base/double.ts';
 import { vectorLibraryLoader } from '../../platform/vectors/library.ts';
 import type { Log } from '../../ports/log.ts';
 import type { VectorGraph, VectorLibrary } from '../../ports/vectors.ts';
@@ -168,7 +169,7 @@ for (const type of ['FLOAT32', 'FLOAT64'])
             assert.deepEqual(await scene.nearest(query, count, classes), expected);
             const all = scene.scan(query, classes);
             const radius = Math.max(0, all[count]?.[1] ?? 0);
-            const range = `@n<${classes} @v:[VECTOR_RANGE ${radius === Infinity ? 'inf' : radius} $v]=>{$YIELD_DISTANCE_AS: d}`;
+            const range = `@n<${classes} @v:[VECTOR_RANGE ${formatDouble(radius)} $v]=>{$YIELD_DISTANCE_AS: d}`;
             assert.deepEqual(
               await scene.search(range, query),
               all.filter(([, distance]) => distance <= radius),
