@@ -39,6 +39,38 @@ onEveryShape('search with node-redis', (target) => {
       const { num_docs, attributes } = await client.ft.info('bikes');
       assert.deepEqual([num_docs, attributes[0]['type'], await client.ft._list()], [1, 'NUMERIC', ['bikes']]);
     });
+
+  for (const RESP of [2, 3] as const)
+    scaledTest(`aggregates, reads a cursor and gets scores in RESP${RESP}`, async (t) => {
+      const client = await createLatest({ url: urlOf(target), RESP }).connect();
+      t.after(() => client.close());
+      await client.ft.create('bikes', { maker: 'TAG', story: 'TEXT', price: 'NUMERIC' });
+      for (const [key, { maker, story, price }] of Object.entries(BIKES))
+        await client.hSet(key, { maker, story, price });
+      const rowsOf = ({ results }: { results: object[] }) => results.map((row) => ({ ...row }));
+
+      const sums = await client.ft.aggregate('bikes', '*', {
+        STEPS: [
+          { type: 'GROUPBY', properties: '@maker', REDUCE: { type: 'SUM', property: '@price', AS: 'sum' } },
+          { type: 'SORTBY', BY: { BY: '@sum', DIRECTION: 'DESC' }, MAX: 1 },
+        ],
+      });
+      assert.deepEqual(rowsOf(sums), [{ maker: 'Fjell', sum: '1550.5' }]);
+
+      const first = await client.ft.aggregateWithCursor('bikes', '*', { LOAD: '@price', COUNT: 2 });
+      const last = await client.ft.cursorRead('bikes', first.cursor);
+      assert.deepEqual([rowsOf(first), rowsOf(last)], [[{ price: '300' }, { price: '900.5' }], [{ price: '650' }]]);
+      assert.equal(Number(last.cursor), 0);
+
+      const { documents } = await client.ft.search('bikes', 'light', { WITHSCORES: true, SCORER: 'DOCSCORE' });
+      assert.deepEqual(
+        documents.map(({ id, score, value }) => [id, score, value['price']]),
+        [
+          ['a', 1, '300'],
+          ['b', 1, '900.5'],
+        ],
+      );
+    });
 });
 
 onEveryShape('Redis OM', (target) => {

@@ -26,8 +26,8 @@ export interface GroupDeps {
   /** Applies a flush. `floors` holds, for each database, the timestamp up to which writes are deleted. */
   adoptFloors: (floors: readonly number[]) => Promise<void>;
   /**
-   * Returns true if the given node should give up coordinating, because it has missed many writes, has a dead link, or
-   * has a slow disk.
+   * Returns true if the given node should give up coordinating, because it has missed many writes, has a dead link, has
+   * a slow disk, or still builds its search indexes.
    */
   stepsAside: (id: string) => boolean;
   isExpelled: () => boolean;

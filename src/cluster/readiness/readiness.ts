@@ -116,10 +116,11 @@ export class Readiness {
 
   /**
    * Returns true if the node should leave the coordination of key groups to another voter. For this node itself, only a
-   * slow disk or a dead link counts.
+   * slow disk, a dead link or the first build of its search indexes counts.
    */
   isAvoidedForGroups(id: string): boolean {
-    const { peers, deadLinks } = this.parts;
+    const { peers, deadLinks, takeover } = this.parts;
+    if (takeover.isHeldLike(id)) return true;
     return id === peers.self ? this.journal.isSlow || deadLinks.hasAny : this.isAvoided(id);
   }
 

@@ -117,6 +117,14 @@ export class Takeover {
     });
   }
 
+  /**
+   * Returns true if this node is held, and the given node has taken over no partition. A held node passes its key
+   * groups to a node for which this is false. Held nodes therefore do not pass a group back and forth.
+   */
+  isHeldLike(id: string): boolean {
+    return this.isHeld && this.upTo === 0 && this.progressOf(id) === 0;
+  }
+
   onLinkUp(peer: Peer): void {
     if (this.isWarming) this.cluster.startupGate.waitFor(this.announceTo(peer).then(() => this.holdBackIfNeeded()));
   }

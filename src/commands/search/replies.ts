@@ -2,7 +2,6 @@
 import { formatDouble } from '../../base/double.ts';
 import { longReply } from '../../base/errors.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
-import type { Columns } from '../../search/aggregation/columns.ts';
 import { bytesOf, formatComputed, isList, type Row, type Value } from '../../search/core/values.ts';
 import type { Table } from '../../services/search/cursors.ts';
 import type { Result } from '../../services/search/searches.ts';
@@ -74,7 +73,7 @@ function printed(value: Value, isLoaded: boolean): Reply {
 }
 
 /** Returns the names and values that a reply shows of a row. No name comes twice. */
-function propertiesOf(row: Row, { shown, wholeKeySlot }: Columns): Reply[] {
+function propertiesOf(row: Row, { shown, wholeKeySlot }: Table['columns']): Reply[] {
   const list: Reply[] = [];
   const whole = wholeKeySlot === null ? [] : (row[wholeKeySlot] as string[]);
   for (let i = 0; i < whole.length; i += 2) if (!shown.has(whole[i])) list.push(whole[i], whole[i + 1]);

@@ -33,6 +33,11 @@ export class Allowance {
     if (bytes > 0 && this.memory.usedBytes > this.limitBytes) throw NO_ROOM_FOR_ROWS;
   }
 
+  /** Counts fewer bytes, but never fewer than none. */
+  giveBack(bytes: number): void {
+    this.take(-Math.min(bytes, this.bytes));
+  }
+
   release(): void {
     this.take(-this.bytes);
   }

@@ -7,15 +7,29 @@
 import type { Work } from '../../base/time-slices.ts';
 import type { Meter } from '../core/meter.ts';
 import { Top } from '../core/top.ts';
-import { bytesOf, compareForSort, compareValues, identityOf, isList, type Row, type Value } from '../core/values.ts';
+import {
+  bytesOf,
+  compareForSort,
+  compareValues,
+  identityOf,
+  isList,
+  type Row,
+  STEP_BYTES,
+  type Value,
+} from '../core/values.ts';
 import { type Columns, RANK } from './columns.ts';
 import type { Accumulator, Reducer, Resources } from './reducers.ts';
 
 /** Estimates of what a group and each of its reducers take beside their values, in bytes. */
 const GROUP_BYTES = 160;
-const REDUCER_BYTES = 400;
+const REDUCER_BYTES = 600;
+const SLOT_BYTES = 8;
 /** The steps for finding a row's group. */
 const GROUP_STEPS = 64;
+/** The steps for passing a value to a reducer. Each element of a list counts as a value. */
+const VALUE_STEPS = 16;
+
+const stepsOf = (value: Value) => VALUE_STEPS * (isList(value) ? 1 + value.length : 1) + bytesOf(value) / STEP_BYTES;
 
 export interface Collector {
   add(row: Row, meter: Meter): void;
@@ -79,9 +93,9 @@ class SortedRows implements Collector {
 }
 
 interface Group {
-  /** The lowest rank of its rows. */
+  /** The lowest rank of its rows, and the values of that row. Equal values can look different, as 0 and -0 do. */
   rank: Value;
-  readonly values: readonly Value[];
+  values: readonly Value[];
   readonly accumulators: readonly Accumulator[];
 }
 
@@ -108,17 +122,29 @@ class Groups implements Collector {
       const list = values[at] as readonly Value[];
       for (const element of list.length === 0 ? [null] : list)
         this.addToEach(row, [...values.slice(0, at), element, ...values.slice(at + 1)], meter);
-    } else for (const accumulator of this.groupOf(values, row[RANK]).accumulators) accumulator.add(row);
+      return;
+    }
+    meter.spend(bytesOf(values) / STEP_BYTES);
+    const { accumulators } = this.groupOf(values, row[RANK]);
+    for (const [i, { slots }] of this.grouping.reducers.entries()) {
+      meter.spend(slots.reduce((steps, slot) => steps + stepsOf(row[slot]), VALUE_STEPS));
+      accumulators[i].add(row);
+    }
   }
 
+  /** Yields one part for each group, or several if a reducer has several pieces. */
   *save(): Iterable<Value> {
-    for (const { rank, values, accumulators } of this.groups.values())
-      yield [rank, values, accumulators.map((accumulator) => accumulator.save())];
+    for (const { rank, values, accumulators } of this.groups.values()) {
+      const states = accumulators.map((accumulator) => accumulator.save());
+      for (let i = 0; i === 0 || states.some((pieces) => i < pieces.length); i++)
+        yield [rank, values, states.map((pieces) => pieces[i] ?? null)];
+    }
   }
 
   merge(part: Value): void {
-    const [rank, values, states] = part as [Value, Value[], Value[]];
-    for (const [i, accumulator] of this.groupOf(values, rank).accumulators.entries()) accumulator.merge(states[i]);
+    const [rank, values, pieces] = part as [Value, Value[], Value[]];
+    const { accumulators } = this.groupOf(values, rank);
+    for (const [i, piece] of pieces.entries()) if (piece !== null) accumulators[i].merge(piece);
   }
 
   /** Returns the groups in the order of their first rows. */
@@ -131,7 +157,8 @@ class Groups implements Collector {
     }
     const rows: Row[] = [];
     for (const { rank, values, accumulators } of yield* top.sorted()) {
-      const row = [rank, ...values, ...accumulators.map((accumulator) => accumulator.result())];
+      const row = [rank, ...values];
+      for (const accumulator of accumulators) row.push(yield* accumulator.result());
       while (row.length < width) row.push(null);
       rows.push(row);
       yield;
@@ -140,14 +167,15 @@ class Groups implements Collector {
   }
 
   private groupOf(values: readonly Value[], rank: Value): Group {
-    const { reducers } = this.grouping;
+    const { reducers, output } = this.grouping;
     const id = identityOf(values);
     let group = this.groups.get(id);
     if (group === undefined) {
-      this.resources.allowance.take(GROUP_BYTES + id.length + bytesOf(values) + reducers.length * REDUCER_BYTES);
-      group = { rank, values, accumulators: reducers.map((reducer) => reducer(this.resources)) };
+      const rowBytes = bytesOf(rank) + bytesOf(values) + output.width * SLOT_BYTES;
+      this.resources.allowance.take(GROUP_BYTES + id.length + rowBytes + reducers.length * REDUCER_BYTES);
+      group = { rank, values, accumulators: reducers.map(({ start }) => start(this.resources)) };
       this.groups.set(id, group);
-    } else if (compareValues(rank, group.rank) < 0) group.rank = rank;
+    } else if (compareValues(rank, group.rank) < 0) Object.assign(group, { rank, values });
     return group;
   }
 }

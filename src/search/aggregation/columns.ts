@@ -7,11 +7,12 @@ import type { Items } from '../../crdt/core/items.ts';
 import { HASH } from '../../crdt/core/kinds.ts';
 import { shown } from '../core/arguments.ts';
 import type { Meter } from '../core/meter.ts';
-import type { Row, Value } from '../core/values.ts';
+import { bytesOf, type Row, type Value } from '../core/values.ts';
 import { Values } from '../index/doc.ts';
 import { type Field, isField, KEY_PROPERTY, type Schema, type Source, sourceOf } from '../index/schema.ts';
 import { wholeKey } from '../query/hits.ts';
 import type { Content, Match } from '../query/local-search.ts';
+import { NO_ROOM_FOR_ROWS } from './allowance.ts';
 
 /**
  * Every row has its *rank* in this slot: at first its key, and later its position. Ranks decide all ties, so a result
@@ -117,7 +118,13 @@ export class DocumentColumns extends Columns {
       of: (match, items, meter) => {
         const row: Row = new Array(this.width).fill(null);
         const key = items && { items, values: new Values(items, this.schema.keyType) };
-        for (const [slot, loader] of loaders) row[slot] = loader(match, key!, meter);
+        let bytes = 0;
+        for (const [slot, loader] of loaders) {
+          row[slot] = loader(match, key!, meter);
+          // A row is counted only when it is complete, and may load one large value under many names.
+          bytes += bytesOf(row[slot]);
+          if (bytes > this.maxBytes) throw NO_ROOM_FOR_ROWS;
+        }
         return row;
       },
     };

@@ -4,7 +4,7 @@
  */
 import type { Work } from '../../base/time-slices.ts';
 import { Meter } from '../core/meter.ts';
-import { bytesOf, type Row, type Value } from '../core/values.ts';
+import { bytesOf, type Row, STEP_BYTES, type Value } from '../core/values.ts';
 import { nearestFirst } from '../query/hits.ts';
 import type { LocalSearch } from '../query/local-search.ts';
 import { Allowance, type RowMemory } from './allowance.ts';
@@ -24,7 +24,7 @@ export interface PipelineDeps {
 export interface Collected {
   /** The number of rows that have reached the stage's collector. */
   readonly total: number;
-  readonly parts: readonly Value[];
+  readonly parts: Value[];
 }
 
 export interface Rows {
@@ -51,7 +51,7 @@ function neededDocs({ knn, stages: [{ filters, collector }] }: Plan): number {
 
 export async function collectShare(plan: Plan, search: LocalSearch, deps: PipelineDeps): Promise<Collected> {
   const [stage] = plan.stages;
-  const allowance = new Allowance(deps.rowMemory);
+  const [input, allowance] = [new Allowance(deps.rowMemory), new Allowance(deps.rowMemory)];
   try {
     const collector = collectorOf(stage.collector, { allowance, random: deps.random });
     const most = neededDocs(plan);
@@ -61,21 +61,26 @@ export async function collectShare(plan: Plan, search: LocalSearch, deps: Pipeli
         if (pass(stage, content, collector, new Meter())) total++;
       });
     else {
-      const found = await search.best({ most, order: nearestFirst }, charged(plan, allowance));
+      const found = await search.best({ most, order: nearestFirst }, charged(plan, input));
       total = found.total;
-      allowance.release();
-      await search.pace.run(
-        passAll(
-          stage,
-          found.hits.map(({ content }) => content),
-          collector,
-        ),
-      );
+      const rows = found.hits.splice(0).map(({ content }) => content);
+      await search.pace.run(passAll(stage, rows, input, collector));
     }
-    return { total, parts: [...collector.save()] };
+    return { total, parts: await search.pace.run(partsOf(collector)) };
   } finally {
+    input.release();
     allowance.release();
   }
+}
+
+function* partsOf(collector: Collector): Work<Value[]> {
+  const meter = new Meter();
+  const parts: Value[] = [];
+  for (const part of collector.save()) {
+    parts.push(part);
+    if (meter.isDueAfter(ROW_STEPS)) yield;
+  }
+  return parts;
 }
 
 /** Returns the plan's way of making rows, which also counts their memory. */
@@ -90,28 +95,50 @@ function charged({ content }: Plan, allowance: Allowance): Plan['content'] {
   };
 }
 
-/** Returns how many of the rows have reached the collector. */
-function* passAll(stage: Stage, rows: readonly Row[], collector: Collector): Work<number> {
+/**
+ * Empties a list into `use`, and gives each item's memory back to `input`. The list must not keep its rows, because
+ * `APPLY` adds values to them that nobody counts if the rows are then dropped.
+ */
+function* drain<T extends Value>(items: T[], input: Allowance, use: (item: T, meter: Meter) => void): Work<void> {
   const meter = new Meter();
-  let passed = 0;
-  for (const row of rows) {
-    if (pass(stage, row, collector, meter)) passed++;
-    if (meter.isDueAfter(ROW_STEPS)) yield;
+  while (items.length > 0) {
+    const item = items.pop()!;
+    const bytes = bytesOf(item);
+    input.giveBack(bytes);
+    use(item, meter);
+    if (meter.isDueAfter(ROW_STEPS + bytes / STEP_BYTES)) yield;
   }
+}
+
+/** Empties the rows into a stage. Returns how many of them have reached the collector. */
+function* passAll(stage: Stage, rows: Row[], input: Allowance, collector: Collector): Work<number> {
+  let passed = 0;
+  yield* drain(rows, input, (row, meter) => {
+    if (pass(stage, row, collector, meter)) passed++;
+  });
   return passed;
 }
 
-export function* finishRows({ stages }: Plan, collected: readonly Collected[], deps: PipelineDeps): Work<Rows> {
+/**
+ * Merges what the nodes have collected, and runs the other stages.
+ * @param arrived the memory of the collected parts, which this function uses up
+ */
+export function* finishRows(
+  { stages }: Plan,
+  collected: readonly Collected[],
+  arrived: Allowance,
+  deps: PipelineDeps,
+): Work<Rows> {
   let result: Rows | null = null;
-  const allowance = new Allowance(deps.rowMemory);
+  let [input, allowance] = [arrived, arrived];
   try {
     let rows: Row[] = [];
     let total = 0;
     for (const [i, stage] of stages.entries()) {
-      // The rows of the stage before pass into this stage, which counts their memory anew.
-      allowance.release();
+      [input, allowance] = [allowance, new Allowance(deps.rowMemory)];
       const collector = collectorOf(stage.collector, { allowance, random: deps.random });
-      const reached = i === 0 ? yield* mergeAll(collected, collector) : yield* passAll(stage, rows, collector);
+      const reached = yield* i === 0 ? mergeAll(collected, input, collector) : passAll(stage, rows, input, collector);
+      input.release();
       rows = yield* collector.finish();
       for (const [rank, row] of rows.entries()) row[RANK] = rank;
       const isLastOfPage = i === stages.length - 1 && !stage.filters && stages[i - 1]?.isPage;
@@ -119,16 +146,12 @@ export function* finishRows({ stages }: Plan, collected: readonly Collected[], d
     }
     return (result = { total, rows, allowance });
   } finally {
+    input.release();
     if (result === null) allowance.release();
   }
 }
 
-function* mergeAll(collected: readonly Collected[], collector: Collector): Work<number> {
-  const meter = new Meter();
-  for (const { parts } of collected)
-    for (const part of parts) {
-      collector.merge(part);
-      if (meter.isDueAfter(ROW_STEPS)) yield;
-    }
+function* mergeAll(collected: readonly Collected[], input: Allowance, collector: Collector): Work<number> {
+  for (const { parts } of collected) yield* drain(parts, input, (part) => collector.merge(part));
   return collected.reduce((sum, { total }) => sum + total, 0);
 }

@@ -3,6 +3,7 @@
  * result therefore must not depend on the order in which it gets rows or states.
  */
 import { ReplyError } from '../../base/errors.ts';
+import type { Work } from '../../base/time-slices.ts';
 import { Arguments, badValue, notBuilt, shown } from '../core/arguments.ts';
 import { Top } from '../core/top.ts';
 import {
@@ -17,19 +18,23 @@ import {
 } from '../core/values.ts';
 import type { Allowance } from './allowance.ts';
 import { type Columns, RANK } from './columns.ts';
+import { ExactSum } from './exact-sum.ts';
 
 /** As in Redis, `RANDOM_SAMPLE` takes at most this many values. */
 const MAX_SAMPLE = 1000;
 /** An estimate of what an entry of a map takes beside its key and value, in bytes. */
 const ENTRY_BYTES = 64;
+/** A large state is saved in pieces of this many values, so that merging one piece does not block the node. */
+const PIECE_VALUES = 256;
 
 /** The state of one reducer for one group. */
 export interface Accumulator {
   add(row: Row): void;
-  save(): Value;
-  /** Takes in what another accumulator of the same reducer has saved. */
-  merge(saved: Value): void;
-  result(): Value;
+  /** Returns the state in pieces, none of which is null. */
+  save(): Value[];
+  /** Takes in one piece of what another accumulator of the same reducer has saved. */
+  merge(piece: Value): void;
+  result(): Work<Value>;
 }
 
 export interface Resources {
@@ -38,7 +43,27 @@ export interface Resources {
   random(): number;
 }
 
-export type Reducer = (resources: Resources) => Accumulator;
+type Start = (resources: Resources) => Accumulator;
+
+export interface Reducer {
+  /** The slots of a row that it reads. */
+  readonly slots: readonly number[];
+  readonly start: Start;
+}
+
+/** Returns a result that needs only one step. */
+function* inOneStep(value: Value): Work<Value> {
+  yield;
+  return value;
+}
+
+function inPieces(values: Iterable<Value>): Value[] {
+  const pieces: Value[][] = [];
+  for (const value of values)
+    if ((pieces.at(-1)?.length ?? PIECE_VALUES) < PIECE_VALUES) pieces[pieces.length - 1].push(value);
+    else pieces.push([value]);
+  return pieces;
+}
 
 /**
  * Builds a reducer whose state is a single value.
@@ -49,44 +74,72 @@ function folding<S extends Value>(
   stateOf: (row: Row) => S | null,
   combine: (a: S, b: S) => S,
   resultOf: (state: S | null) => Value,
-): Reducer {
+): Start {
   return ({ allowance }) => {
     let state: S | null = null;
     const merge = (other: Value) => {
       if (other === null) return;
-      const before = bytesOf(state);
+      const before = state;
       state = state === null ? (other as S) : combine(state, other as S);
-      allowance.take(bytesOf(state) - before);
+      if (state !== before) allowance.take(bytesOf(state) - bytesOf(before));
     };
-    return { add: (row) => merge(stateOf(row)), save: () => state, merge, result: () => resultOf(state) };
+    return {
+      add: (row) => merge(stateOf(row)),
+      save: () => (state === null ? [] : [state]),
+      merge,
+      result: () => inOneStep(resultOf(state)),
+    };
   };
 }
 
 const elementsOf = (value: Value) => (isList(value) ? value : value === null ? [] : [value]);
-const sum = (stateOf: (row: Row) => number | null) =>
-  folding(
-    stateOf,
-    (a, b) => a + b,
-    (n) => n ?? 0,
-  );
 
-/** A count of numbers, their sum, and the sum of their squared distances from the mean. */
-type Moments = readonly [count: number, sum: number, squares: number];
+const rowCount = folding<number>(
+  () => 1,
+  (a, b) => a + b,
+  (n) => n,
+);
 
-function moments(slot: number, resultOf: (moments: Moments) => number): Reducer {
+function summing(slot: number, resultOf: (sum: number, count: number) => number): Start {
+  return () => {
+    const sum = new ExactSum();
+    let count = 0;
+    return {
+      add(row) {
+        const n = numberOf(row[slot]);
+        if (n === null) return;
+        sum.add(n);
+        count++;
+      },
+      save: () => [[count, ...sum.parts]],
+      merge(piece) {
+        const [more, ...parts] = piece as number[];
+        for (const part of parts) sum.add(part);
+        count += more;
+      },
+      result: () => inOneStep(resultOf(sum.value, count)),
+    };
+  };
+}
+
+/** A count of numbers, their mean, and the sum of their squared distances from the mean. */
+type Moments = readonly [count: number, mean: number, squares: number];
+
+/** Builds `STDDEV`. Its last bits may depend on the order of the rows, but a reply does not show that many digits. */
+function deviation(slot: number): Start {
   return folding<Moments>(
     (row) => {
       const n = numberOf(row[slot]);
-      return n === null ? null : [1, n, 0];
+      return n === null ? null : [1, n, Number.isFinite(n) ? 0 : Number.NaN];
     },
     // This is the parallel form of Welford's algorithm, which keeps its precision if the numbers are large and close.
-    ([m, a, p], [n, b, q]) => [m + n, a + b, p + q + ((a / m - b / n) ** 2 * m * n) / (m + n)],
-    (state) => resultOf(state ?? [0, 0, 0]),
+    ([m, a, p], [n, b, q]) => [m + n, a + ((b - a) * n) / (m + n), p + q + ((b - a) ** 2 * m * n) / (m + n)],
+    (state) => (state === null || state[0] < 2 ? 0 : Math.sqrt(state[2] / (state[0] - 1))),
   );
 }
 
 /** Builds `MIN` or, if `sign` is -1, `MAX`. A text counts only if the group has no number. */
-function extreme(slot: number, sign: number): Reducer {
+function extreme(slot: number, sign: number): Start {
   const isBetter = (a: Value, b: Value) =>
     (typeof a === typeof b ? sign * compareValues(a, b) : compareValues(a, b)) < 0;
   return folding<Value>(
@@ -96,7 +149,7 @@ function extreme(slot: number, sign: number): Reducer {
   );
 }
 
-function firstValue(slot: number, bySlot: number, sign: number): Reducer {
+function firstValue(slot: number, bySlot: number, sign: number): Start {
   return folding<readonly Value[]>(
     (row) => [row[bySlot], row[RANK], row[slot]],
     (a, b) => ((compareForSort(a[0], b[0], sign) || compareValues(a[1], b[1])) <= 0 ? a : b),
@@ -107,7 +160,7 @@ function firstValue(slot: number, bySlot: number, sign: number): Reducer {
 /** A value, and where it was first found: the rank of the row, and the position within a list. */
 type Sighting = readonly [rank: Value, position: number, value: Value];
 
-function distinct(slot: number, resultOf: (sightings: Sighting[]) => Value): Reducer {
+function distinct(slot: number, resultOf: (firsts: ReadonlyMap<string, Sighting>) => Work<Value>): Start {
   return ({ allowance }) => {
     const firsts = new Map<string, Sighting>();
     const note = (sighting: Sighting) => {
@@ -120,14 +173,23 @@ function distinct(slot: number, resultOf: (sightings: Sighting[]) => Value): Red
       add(row) {
         for (const [i, value] of elementsOf(row[slot]).entries()) note([row[RANK], i, value]);
       },
-      save: () => [...firsts.values()],
+      save: () => inPieces(firsts.values()),
       merge: (saved) => (saved as Sighting[]).forEach(note),
-      result: () => resultOf([...firsts.values()]),
+      result: () => resultOf(firsts),
     };
   };
 }
 
-function quantile(slot: number, fraction: number): Reducer {
+function* inOrderOfSighting(firsts: ReadonlyMap<string, Sighting>): Work<Value> {
+  const top = new Top<Sighting>(Infinity, compareValues);
+  for (const sighting of firsts.values()) {
+    top.offer(sighting);
+    if (top.items.length % PIECE_VALUES === 0) yield;
+  }
+  return (yield* top.sorted()).map(([, , value]) => value);
+}
+
+function quantile(slot: number, fraction: number): Start {
   return ({ allowance }) => {
     const numbers: number[] = [];
     const note = (n: number | null) => {
@@ -137,15 +199,19 @@ function quantile(slot: number, fraction: number): Reducer {
     };
     return {
       add: (row) => note(numberOf(row[slot])),
-      save: () => numbers,
+      save: () => inPieces(numbers),
       merge: (saved) => (saved as number[]).forEach(note),
-      result: () => new Float64Array(numbers).sort()[Math.max(0, Math.ceil(fraction * numbers.length) - 1)] ?? null,
+      result() {
+        // The product may be rounded up, as 0.07 * 100 is.
+        const rank = Math.ceil(fraction * numbers.length * (1 - Number.EPSILON));
+        return inOneStep(new Float64Array(numbers).sort()[Math.max(0, rank - 1)] ?? null);
+      },
     };
   };
 }
 
 /** Gives each value a random number, and keeps the values with the lowest ones. Such samples can be merged. */
-function sample(slot: number, size: number): Reducer {
+function sample(slot: number, size: number): Start {
   type Draw = readonly [lot: number, value: Value];
   return ({ allowance, random }) => {
     const kept = new Top<Draw>(size, (a, b) => a[0] - b[0]);
@@ -155,25 +221,25 @@ function sample(slot: number, size: number): Reducer {
     };
     return {
       add: (row) => row[slot] !== null && note([random(), row[slot]]),
-      save: () => kept.items,
+      save: () => inPieces(kept.items),
       merge: (saved) => (saved as Draw[]).forEach(note),
-      result: () => kept.items.map(([, value]) => value),
+      result: () => inOneStep(kept.items.map(([, value]) => value)),
     };
   };
 }
 
-type Build = (property: () => number, args: Arguments) => Reducer;
+type Build = (property: () => number, args: Arguments) => Start;
 
-const countDistinct: Build = (property) => distinct(property(), (sightings) => sightings.length);
+const countDistinct: Build = (property) => distinct(property(), ({ size }) => inOneStep(size));
 
 const REDUCERS: Record<string, Build> = {
-  COUNT: () => sum(() => 1),
+  COUNT: () => rowCount,
   COUNT_DISTINCT: countDistinct,
   COUNT_DISTINCTISH: countDistinct,
-  TOLIST: (property) => distinct(property(), (sightings) => sightings.sort(compareValues).map(([, , value]) => value)),
-  SUM: (property) => moments(property(), ([, total]) => total),
-  AVG: (property) => moments(property(), ([count, total]) => total / count),
-  STDDEV: (property) => moments(property(), ([count, , squares]) => (count < 2 ? 0 : Math.sqrt(squares / (count - 1)))),
+  TOLIST: (property) => distinct(property(), inOrderOfSighting),
+  SUM: (property) => summing(property(), (sum) => sum),
+  AVG: (property) => summing(property(), (sum, count) => sum / count),
+  STDDEV: (property) => deviation(property()),
   MIN: (property) => extreme(property(), 1),
   MAX: (property) => extreme(property(), -1),
   QUANTILE(property, args) {
@@ -196,7 +262,8 @@ export function parseReducer(name: string, list: readonly string[], columns: Col
   if (name === 'COLLECT') throw notBuilt(`the reducer ${name}`);
   if (!Object.hasOwn(REDUCERS, name)) throw new ReplyError(`No such reducer: ${shown(name)}`);
   const args = new Arguments(list);
-  const reducer = REDUCERS[name](() => columns.use(args.next(name)).slot, args);
+  const slots: number[] = [];
+  const start = REDUCERS[name](() => slots[slots.push(columns.use(args.next(name)).slot) - 1], args);
   if (!args.isDone) throw new ReplyError(`ERR too many arguments for the reducer ${name}`);
-  return reducer;
+  return { slots, start };
 }

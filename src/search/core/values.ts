@@ -10,6 +10,8 @@ const PRINTED_DIGITS = 12;
 /** Estimates of what a value takes on the heap beside its text, in bytes. */
 const VALUE_BYTES = 24;
 const LIST_BYTES = 48;
+/** Comparing or copying this many bytes counts as one step of a `Meter`. */
+export const STEP_BYTES = 8;
 
 export const isList = (value: Value): value is readonly Value[] => Array.isArray(value);
 

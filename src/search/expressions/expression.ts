@@ -7,14 +7,12 @@ import { parseDouble } from '../../base/double.ts';
 import { ReplyError } from '../../base/errors.ts';
 import { notBuilt, shown } from '../core/arguments.ts';
 import type { Meter } from '../core/meter.ts';
-import { bytesOf, compareValues, isList, isTrue, numberOf, textOf, type Value } from '../core/values.ts';
+import { bytesOf, compareValues, isList, isTrue, numberOf, STEP_BYTES, textOf, type Value } from '../core/values.ts';
 import { isBlank, withoutEscapes } from '../core/words.ts';
 import { FUNCTIONS } from './functions.ts';
 
 const MAX_TOKENS = 4096;
 const MAX_DEPTH = 128;
-/** Comparing or copying this many bytes counts as one step. */
-const STEP_BYTES = 8;
 
 export type Expression = (row: readonly Value[], meter: Meter) => Value;
 

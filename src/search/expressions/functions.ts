@@ -3,11 +3,13 @@ import { ReplyError } from '../../base/errors.ts';
 import { isPlace, metersBetween, placeOf } from '../core/distances.ts';
 import type { Meter } from '../core/meter.ts';
 import { isTrue, numberOf, textOf, type Value } from '../core/values.ts';
-import { lowerCase, upperCase } from '../core/words.ts';
+import { detached, lowerCase, upperCase } from '../core/words.ts';
 import { dateOf, dayOfYear, formatTime, ISO_FORMAT, parseTime } from './times.ts';
 
 /** The steps that a function spends for each byte if it handles its text byte by byte. */
 const BYTE_STEPS = 4;
+/** The steps for each byte of a time's format, in which two bytes may stand for seven conversions. */
+const TIME_FORMAT_STEPS = 256;
 
 interface Builtin {
   /** The least and the most arguments. */
@@ -60,7 +62,7 @@ function substr([value, ...numbers]: readonly Value[]): Value {
   const [text, offset, count] = [textOf(value), ...numbers.map(numberOf)] as [string | null, ...(number | null)[]];
   if (text === null || offset === null || count === null) return null;
   const rest = text.slice(offset);
-  return rest.slice(0, count < 0 ? Math.max(0, rest.length + count + 1) : count);
+  return detached(rest.slice(0, count < 0 ? Math.max(0, rest.length + count + 1) : count));
 }
 
 function format([pattern, ...values]: readonly Value[], meter: Meter): Value {
@@ -84,7 +86,7 @@ function split(text: string, separators = ',', stripped = ' '): Value {
     let to = at;
     while (from < to && blanks.has(text[from])) from++;
     while (from < to && blanks.has(text[to - 1])) to--;
-    if (from < to) parts.push(text.slice(from, to));
+    if (from < to) parts.push(detached(text.slice(from, to)));
     from = at + 1;
   }
   return parts;
@@ -101,8 +103,15 @@ function geodistance(args: readonly Value[]): Value {
 function timefmt([time, pattern = ISO_FORMAT]: readonly Value[], meter: Meter): Value {
   const date = dateOf(numberOf(time) ?? Number.NaN);
   if (date === null || typeof pattern !== 'string') return null;
-  meter.spend(pattern.length * BYTE_STEPS * BYTE_STEPS);
+  meter.spend(pattern.length * TIME_FORMAT_STEPS);
   return formatTime(date, pattern);
+}
+
+function parsetime([value, pattern = ISO_FORMAT]: readonly Value[], meter: Meter): Value {
+  const text = textOf(value);
+  if (text === null || typeof pattern !== 'string') return null;
+  meter.spend(pattern.length * TIME_FORMAT_STEPS);
+  return parseTime(text, pattern);
 }
 
 export const FUNCTIONS: Record<string, Builtin> = {
@@ -138,6 +147,6 @@ export const FUNCTIONS: Record<string, Builtin> = {
   dayofyear: ofDate(dayOfYear),
   monthofyear: ofDate((date) => date.getUTCMonth()),
   year: ofDate((date) => date.getUTCFullYear()),
-  parsetime: ofTexts(1, 2, (text, pattern = ISO_FORMAT) => parseTime(text, pattern)),
+  parsetime: { least: 1, most: 2, compute: parsetime },
   timefmt: { least: 1, most: 2, compute: timefmt },
 };

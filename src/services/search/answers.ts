@@ -81,7 +81,7 @@ export class Answers implements PipelineDeps {
     const { after, counts } = question;
     const pace = () => new QueryPace(this.indexes, indexer, job.timeoutMs);
     if (question.countsTerms && job.task !== 'tags')
-      return { ...NO_ANSWER, parts: await pace().run(countTerms(index, job.search.words, hasSlot)) };
+      return { ...NO_ANSWER, parts: [...(await pace().run(countTerms(index, job.search.words, hasSlot)))] };
 
     const isAllowed = this.testOf(question.access);
     const isWanted = (doc: Doc) => hasSlot(doc.slot) && (after === undefined || doc.key > after) && isAllowed(doc.key);

@@ -16,7 +16,7 @@ const MAX_ID = 2 ** 31 - 1;
 const TOO_MANY = new ReplyError(`ERR too many cursors: an index has at most ${MAX_CURSORS} on each node`);
 
 export interface Table extends Rows {
-  readonly columns: Columns;
+  readonly columns: Pick<Columns, 'shown' | 'wholeKeySlot'>;
 }
 
 export interface Cursor {

@@ -84,9 +84,15 @@ export class Indexes implements IndexerDeps, KeyWatcher {
     return [...this.aliases].flatMap(([alias, target]) => (target === id ? alias : []));
   }
 
-  /** Resolves when the present indexes have been built, or have failed or been replaced. */
-  whenBuilt(): Promise<unknown> {
-    return Promise.all(this.all.map((indexer) => indexer.firstPass));
+  /**
+   * Resolves when all indexes have been built or have failed. It also waits for those that come meanwhile, because a
+   * node that has been down learns only now which definitions have changed.
+   */
+  async whenBuilt(): Promise<void> {
+    for (let awaited: Indexer[] = []; awaited !== this.all; ) {
+      awaited = this.all;
+      await Promise.all(awaited.map((indexer) => indexer.firstPass));
+    }
   }
 
   get(id: string): Indexer | undefined {

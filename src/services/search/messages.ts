@@ -42,7 +42,7 @@ export interface Question {
 export interface Answer extends Found {
   failures: number;
   /** What is not a hit: the state of an aggregation's first stage, tags, or statistics. */
-  parts: readonly Value[];
+  parts: Value[];
 }
 
 export const NO_ANSWER: Readonly<Answer> = { total: 0, failures: 0, hits: [], parts: [] };

@@ -106,18 +106,21 @@ export class Scatter {
     }
   }
 
-  /** Resolves with the answers of all nodes. Each key is covered by exactly one of them. */
-  async gather(indexer: Indexer, question: Question, job: Job): Promise<Answer[]> {
+  /**
+   * Resolves with the answers of all nodes. Each key is covered by exactly one of them.
+   * @param admit gets each answer as it arrives, and may throw to refuse it
+   */
+  async gather(indexer: Indexer, question: Question, job: Job, admit = (answer: Answer) => answer): Promise<Answer[]> {
     const { cluster } = this;
     if (cluster?.status.isExpelled) throw EXPELLED;
-    if (cluster === null || cluster.status.isAlone) return [await this.answer(indexer, question, job, null)];
+    if (cluster === null || cluster.status.isAlone) return [admit(await this.answer(indexer, question, job, null))];
     indexer.mustRun();
     const shares = this.shares!.divide();
     if (shares === null || !this.shares!.mayAnswer(shares.get(null)!)) throw INCOMPLETE;
     // All nodes are awaited, so that none of them works on two tries of one query.
     const outcomes = await Promise.allSettled(
       [...shares].map(([peer, share]) =>
-        peer === null ? this.answer(indexer, question, job, share) : this.ask(peer, question, job, share),
+        (peer === null ? this.answer(indexer, question, job, share) : this.ask(peer, question, job, share)).then(admit),
       ),
     );
     const answers = outcomes.map((outcome) => {

@@ -3,11 +3,15 @@
  * and merges the parts.
  */
 import { ReplyError } from '../../base/errors.ts';
+import type { Work } from '../../base/time-slices.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Config } from '../../config/config.ts';
+import { Allowance } from '../../search/aggregation/allowance.ts';
 import { finishRows } from '../../search/aggregation/pipeline.ts';
 import type { Plan } from '../../search/aggregation/plan.ts';
 import { shown } from '../../search/core/arguments.ts';
+import { Top } from '../../search/core/top.ts';
+import { bytesOf, compareValues } from '../../search/core/values.ts';
 import type { Indexer } from '../../search/index/indexer.ts';
 import { type Hit, pageOf } from '../../search/query/hits.ts';
 import { QueryPace } from '../../search/query/pace.ts';
@@ -23,6 +27,8 @@ import { NEEDS_UPGRADE, Scatter } from './scatter.ts';
 
 /** From this offset on, the keys of a page are found first, so that the hits before the page are not read. */
 const FAR_OFFSET = 64;
+/** The merge of tags yields after this many. */
+const STEP_TAGS = 256;
 
 export const noSuchIndex = (name: string) => new ReplyError(`ERR ${shown(name)}: no such index`);
 
@@ -42,7 +48,7 @@ export class Searches {
   readonly definitions: Definitions;
   readonly indexes: Indexes;
   readonly cursors: Cursors;
-  private readonly answers: Answers;
+  readonly answers: Answers;
   private readonly scatter: Scatter;
   private readonly cluster: Cluster | null;
 
@@ -95,9 +101,21 @@ export class Searches {
       const job = this.answers.parse(question, indexer.schema) as Job & { task: 'aggregate' };
       const plan = job.search;
       if (this.scatter.hasOldPeer) throw NEEDS_UPGRADE;
-      const collected = await this.scatter.gather(indexer, await this.withCounts(indexer, question, job), job);
-      const pace = new QueryPace(this.indexes, indexer, plan.timeoutMs);
-      return { plan, table: { ...(await pace.run(finishRows(plan, collected, this.answers))), columns: plan.columns } };
+      const arrived = new Allowance(this.answers.rowMemory);
+      try {
+        const counted = await this.withCounts(indexer, question, job);
+        const collected = await this.scatter.gather(indexer, counted, job, (answer) => {
+          arrived.take(bytesOf(answer.parts));
+          return answer;
+        });
+        const pace = new QueryPace(this.indexes, indexer, plan.timeoutMs);
+        const rows = await pace.run(finishRows(plan, collected, arrived, this.answers));
+        // A cursor must not keep the parsed query alive, which the plan's own columns refer to.
+        const { shown, wholeKeySlot } = plan.columns;
+        return { plan, table: { ...rows, columns: { shown, wholeKeySlot } } };
+      } finally {
+        arrived.release();
+      }
     });
   }
 
@@ -108,7 +126,7 @@ export class Searches {
       const job = this.answers.parse(question, indexer.schema);
       if (this.scatter.hasOldPeer) throw NEEDS_UPGRADE;
       const answers = await this.scatter.gather(indexer, question, job);
-      return [...new Set(answers.flatMap(({ parts }) => parts as string[]))].sort();
+      return new QueryPace(this.indexes, indexer, job.timeoutMs).run(sortedTags(answers));
     });
   }
 
@@ -135,6 +153,16 @@ export class Searches {
     const job = this.answers.parse(question, indexer.schema) as Job & { task: 'search' };
     return resultOf(job.search, await this.scatter.gather(indexer, question, job));
   }
+}
+
+function* sortedTags(answers: readonly Answer[]): Work<string[]> {
+  const top = new Top<string>(Infinity, compareValues);
+  for (const { parts } of answers)
+    for (const tag of parts) {
+      top.offer(tag as string);
+      if (top.items.length % STEP_TAGS === 0) yield;
+    }
+  return (yield* top.sorted()).filter((tag, i, all) => tag !== all[i - 1]);
 }
 
 function resultOf(request: Request, answers: readonly Answer[]): Result {
