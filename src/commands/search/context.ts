@@ -1,4 +1,6 @@
-/** What all search commands need from their context: their arguments, the user's rights, and the index that they name. */
+/**
+ * What all search commands need from their context: their arguments, the user's rights, and the index that they name.
+ */
 import { ReplyError } from '../../base/errors.ts';
 import type { Indexer } from '../../search/index/indexer.ts';
 import { indexId } from '../../services/metadata/index-definitions.ts';

@@ -1,5 +1,7 @@
 // @isolation simulated
-/** The kinds of commands on which libraries for language models and object mappers rely, and what they read of replies. */
+/**
+ * The kinds of commands on which libraries for language models and object mappers rely, and what they read of replies.
+ */
 import assert from 'node:assert/strict';
 import { cases, scaledTest } from '../../sim/effort.ts';
 import { playSearch, type SearchClient } from '../../sim/scenarios/search-client.ts';

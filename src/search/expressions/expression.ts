@@ -33,7 +33,9 @@ const arithmetic =
     return a === null || b === null ? null : compute(a, b);
   };
 
-/** Returns the order of two values, or NaN if they have none. A text beside a number is read as a number if it is one. */
+/**
+ * Returns the order of two values, or NaN if they have none. A text beside a number is read as a number if it is one.
+ */
 function orderOf(a: Value, b: Value): number {
   if (isList(a) || isList(b) || typeof a === typeof b)
     return Number.isNaN(a) || Number.isNaN(b) ? Number.NaN : compareValues(a, b);

@@ -92,7 +92,9 @@ function split(text: string, separators = ',', stripped = ' '): Value {
   return parts;
 }
 
-/** Each of the two places is either a text "longitude,latitude" or two numbers. The result is rounded to centimeters. */
+/**
+ * Each of the two places is either a text "longitude,latitude" or two numbers. The result is rounded to centimeters.
+ */
 function geodistance(args: readonly Value[]): Value {
   const degrees = args.flatMap((value) => numberOf(value) ?? (typeof value === 'string' ? placeOf(value) : null) ?? []);
   const [lon1, lat1, lon2, lat2] = degrees;

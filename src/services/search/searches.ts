@@ -64,7 +64,9 @@ export class Searches {
     this.scatter = new Scatter(deps, cluster, this.definitions, this.indexes, this.answers);
   }
 
-  /** Loads the definitions. Until their indexes are built, other replicas coordinate this node's keys and search them. */
+  /**
+   * Loads the definitions. Until their indexes are built, other replicas coordinate this node's keys and search them.
+   */
   async open(): Promise<void> {
     await this.definitions.open();
     if (this.indexes.ids.length > 0) this.cluster?.takeover.holdUntil(this.indexes.whenBuilt());
@@ -139,7 +141,9 @@ export class Searches {
     });
   }
 
-  /** Adds the statistics of the whole index to a question, if it needs scores and the nodes hold only some keys each. */
+  /**
+   * Adds the statistics of the whole index to a question, if it needs scores and the nodes hold only some keys each.
+   */
   private async withCounts(indexer: Indexer, question: Question, job: Job): Promise<Question> {
     const needsCounts = job.task !== 'tags' && job.search.scorer !== null && !job.search.words.isEmpty;
     if (!needsCounts || question.task === undefined || this.scatter.holdsAllKeys) return question;
