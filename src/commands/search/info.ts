@@ -5,7 +5,7 @@
 import { HASH } from '../../crdt/core/kinds.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import type { VectorSpace } from '../../search/core/distances.ts';
-import { DEFAULT_LANGUAGE } from '../../search/core/stemmers.ts';
+import { DEFAULT_LANGUAGE, hasStemmer } from '../../search/core/stemmers.ts';
 import { GRAPH_DEFAULTS } from '../../search/index/graph-feed.ts';
 import type { Indexer } from '../../search/index/indexer.ts';
 import type { Field } from '../../search/index/schema.ts';
@@ -16,6 +16,7 @@ import type { Result } from '../../services/search/searches.ts';
 import { double, pairs, type Reply, write } from './replies.ts';
 
 const MB = 1024 * 1024;
+const FLAG_ORDER = 'CASESENSITIVE SORTABLE UNF NOSTEM NOINDEX WITHSUFFIXTRIE INDEXEMPTY INDEXMISSING'.split(' ');
 
 function factsOfSpace({ algorithm, type, dimensions, metric, tuning }: VectorSpace): Reply[] {
   const facts: Reply[] = ['algorithm', algorithm, 'data_type', type, 'dim', dimensions, 'distance_metric', metric];
@@ -33,7 +34,8 @@ function attributeOf({ identifier, name, type, weight, separator, space, flags }
   if (type === 'TEXT') facts.push('WEIGHT', double(weight));
   if (type === 'TAG') facts.push('SEPARATOR', separator);
   if (space !== null) facts.push(...factsOfSpace(space));
-  return isResp3 ? pairs([...facts, 'flags', [...flags]]) : [...facts, ...flags];
+  const words = [...flags].sort((a, b) => FLAG_ORDER.indexOf(a) - FLAG_ORDER.indexOf(b));
+  return isResp3 ? pairs([...facts, 'flags', words]) : [...facts, ...words];
 }
 
 /** Returns how this node searches the index's vectors at present. */
@@ -50,6 +52,7 @@ function vectorSearchOf({ schema, index }: Indexer): string {
  */
 export function replyInfo(out: ReplyWriter, id: string, indexer: Indexer, counted: Result, cursors: Cursors): void {
   const { schema, index } = indexer;
+  const language = schema.language ?? DEFAULT_LANGUAGE;
   write(out, {
     index_name: nameOfId(id),
     index_options: schema.options,
@@ -89,7 +92,7 @@ export function replyInfo(out: ReplyWriter, id: string, indexer: Indexer, counte
     },
     ...(schema.hasOwnStopWords && { stopwords_list: [...schema.stopWords] }),
     total_index_memory_sz_mb: double((index.heapBytes + index.vectorBytes) / MB),
-    stemming: schema.language ?? DEFAULT_LANGUAGE,
+    stemming: hasStemmer(language) ? language : 'none',
     ranking: DEFAULT_SCORER,
     vector_search: vectorSearchOf(indexer),
   });

@@ -18,7 +18,8 @@ const MAX_WORD_BYTES = 64;
 /** A stemmer remembers this many words, and then starts afresh. */
 const CACHED_WORDS = 65_536;
 
-export const isLanguage = (name: string) => STEMMED_LANGUAGES.includes(name) || OTHER_LANGUAGES.includes(name);
+export const hasStemmer = (language: string) => STEMMED_LANGUAGES.includes(language);
+export const isLanguage = (name: string) => hasStemmer(name) || OTHER_LANGUAGES.includes(name);
 
 const endsInDigit = (word: string) => word[word.length - 1] <= '9';
 
@@ -62,7 +63,7 @@ function load(language: string): Stemmer {
 
 /** Returns the stemmer of a language. For a language without one, the stemmer leaves all words as they are. */
 export function stemmerOf(language: string): Stemmer {
-  if (!STEMMED_LANGUAGES.includes(language)) return NO_STEMMER;
+  if (!hasStemmer(language)) return NO_STEMMER;
   if (!loaded.has(language)) loaded.set(language, load(language));
   return loaded.get(language)!;
 }

@@ -195,10 +195,10 @@ export class LocalSearch {
   ): Promise<void> {
     const { db, schema } = this.indexer;
     if (!content?.readsKeys) {
-      for (const [i, match] of matches.entries()) {
+      for (const match of matches) {
         if (content !== null) match.content = content.of(match, null, new Meter());
         use(match, match);
-        if (i % DOC_STEPS === 0 && this.pace.mustYield()) await this.pace.turn();
+        if (this.pace.mustYield()) await this.pace.turn();
       }
       return;
     }

@@ -28,7 +28,7 @@ export class QueryOptions {
   dialect = 1;
   timeoutMs = DEFAULT_TIMEOUT_MS;
   scorer: ScorerName = DEFAULT_SCORER;
-  isVerbatim = false;
+  private isVerbatim = false;
   private language: string | null = null;
   private readonly proximity = { ...ANYWHERE };
 
@@ -50,8 +50,10 @@ export class QueryOptions {
     return true;
   }
 
-  parse(text: string, schema: Schema): Query {
-    const stemmer = this.isVerbatim ? null : this.language === null ? schema.stemmer : stemmerOf(this.language);
-    return parseQuery(new QueryText(text, this.dialect, this.parameters), schema, stemmer, this.proximity);
+  /** @param isPlain true to read the query as 0.5.0 does, which does not stem */
+  parse(text: string, schema: Schema, isPlain = false): Query {
+    const ofLanguage = this.language === null ? schema.stemmer : stemmerOf(this.language);
+    const stemmer = this.isVerbatim || isPlain ? null : ofLanguage;
+    return parseQuery(new QueryText(text, this.dialect, this.parameters, isPlain), schema, stemmer, this.proximity);
   }
 }

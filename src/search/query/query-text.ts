@@ -15,11 +15,14 @@ export class QueryText {
   readonly dialect: number;
   private readonly text: string;
   private readonly parameters: ReadonlyMap<string, string>;
+  private readonly isPlain: boolean;
   private at = 0;
   private bytes = 0;
   private conditions = 0;
 
-  constructor(text: string, dialect: number, parameters: ReadonlyMap<string, string>) {
+  /** @param isPlain true to read parameters as 0.5.0 does, so that all nodes find the same during an upgrade */
+  constructor(text: string, dialect: number, parameters: ReadonlyMap<string, string>, isPlain: boolean) {
+    this.isPlain = isPlain;
     this.text = text;
     this.dialect = dialect;
     this.parameters = parameters;
@@ -68,7 +71,14 @@ export class QueryText {
 
   /** Returns what a word or tag stands for: the token itself or the parameter that it names, without escapes. */
   literal(token: string): string {
-    return /^\$\w+$/.test(token) ? withoutEscapes(this.resolve(token)) : unescaped(token);
+    if (!/^\$\w+$/.test(token)) return unescaped(token);
+    return this.isPlain ? this.resolve(token) : withoutEscapes(this.resolve(token));
+  }
+
+  /** Returns what an unquoted tag stands for. From dialect 2 on, each of its words may be a parameter. */
+  tag(token: string): string {
+    if (this.dialect === 1 || this.isPlain) return this.literal(token);
+    return token.replace(/(?:[^\t-\r \\]|\\[\s\S])+/g, (word) => this.literal(word));
   }
 
   number(): number {

@@ -238,7 +238,7 @@ class Parser {
       const match = quoted ?? text.expect(TAG, 'a tag');
       const [before, after] = [match[1], match.at(-1)];
       if (after && text.sees(/[^|}]/y)) throw notBuilt('a * inside a tag');
-      const tag = quoted === null ? this.tagText(match[2]) : unescaped(quoted[2] ?? quoted[3]);
+      const tag = quoted === null ? text.tag(match[2]) : unescaped(quoted[2] ?? quoted[3]);
       if (tag === '') this.needFlag(scope, 'INDEXEMPTY');
       if (!before && !after) whole.push(tag);
       else {
@@ -249,12 +249,6 @@ class Parser {
     text.expect(/\}/y, '}');
     const tagsFor = (field: Field) => whole.map((tag) => tagOf(field, tag));
     return is.anyOf([this.inAny(scope, 'TAG', (field) => is.hasOneOf(field, tagsFor(field))), ...parts]);
-  }
-
-  /** Returns the text of an unquoted tag. From dialect 2 on, each of its words may be a parameter. */
-  private tagText(token: string): string {
-    if (this.text.dialect === 1) return this.text.literal(token);
-    return token.replace(/(?:[^\t-\r \\]|\\[\s\S])+/g, (word) => this.text.literal(word));
   }
 
   private bound(): Bound {

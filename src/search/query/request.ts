@@ -82,7 +82,6 @@ export function parseRequest(list: readonly string[], schema: Schema, isPlain = 
   const args = new Arguments(list);
   const text = args.next('the query');
   const common = new QueryOptions();
-  common.isVerbatim = isPlain;
   const filters: Condition[] = [];
   let sortName: string | null = null;
   const options: Options = {
@@ -113,7 +112,7 @@ export function parseRequest(list: readonly string[], schema: Schema, isPlain = 
     else if (!common.read(option, args)) throw notBuilt(`the option ${option} of FT.SEARCH`);
   }
   if (options.returned?.length === 0) options.hasContent = false;
-  const query = common.parse(text, schema);
+  const query = common.parse(text, schema, isPlain);
   const sortBy = sortName === null ? null : sortSource(sortName, schema, query);
   const isRanked = sortBy === null && query.knn === null && !query.words.isEmpty && !isPlain;
   const scorer = options.count > 0 && (isRanked || options.hasScores) ? common.scorer : null;
