@@ -1,6 +1,7 @@
 /** Connects the real platform to the server, in a process of its own: arguments, log, signals and exit code. */
 import * as fs from 'node:fs';
 import * as path from 'node:path';
+import { Metronome } from './background/metronome.ts';
 import { GrammeError } from './base/errors.ts';
 import { globMatch, isPattern } from './base/glob.ts';
 import { VERSION } from './base/version.ts';
@@ -176,12 +177,13 @@ async function untilStopped(config: Config, log: OpenLog, signals: Signals): Pro
   });
   let removePidFile = () => {};
   const start = async () => {
+    const beacon = new ThreadBeacon(log);
     const ports = {
       engine: await engineOf(config, log),
       transport: new TcpTransport(),
-      beacon: new ThreadBeacon(log),
+      beacon,
       clock: systemClock,
-      timers: systemTimers,
+      timers: new Metronome(systemClock, systemTimers, beacon),
       random: systemRandom,
       host: { ...systemHost, startCommand: ownStartCommand(process.argv.slice(2)) },
       log,

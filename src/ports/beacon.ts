@@ -5,9 +5,9 @@
  * quickly as they would without a beacon.
  *
  * `Beacon` is the main thread's interface. `BeaconLoop` runs beside the main thread, in `platform/net/beacon-thread`
- * and in the simulator. The two communicate through three integers in shared memory, the *cells*.
+ * and in the simulator. The two communicate through four integers in shared memory, the *cells*.
  */
-import type { Clock, Timers } from './clock.ts';
+import { type Clock, DOZE_MS, type Timers } from './clock.ts';
 import { type Connection, NOBODY, type TlsOptions, type Transport } from './transport.ts';
 
 /** How often the beacon checks the main thread, and signals if that is blocked, in ms. */
@@ -20,12 +20,13 @@ const RECONNECT_MS = 200;
 
 /**
  * Indexes of the shared cells. `PULSES` is a counter that the main thread increments. `COVERED_MS` accumulates the
- * result of `Beacon.takeCoveredMs`. `IS_PAUSED` is 1 while the node is paused.
+ * result of `Beacon.takeCoveredMs`. `IS_PAUSED` is 1 while the node is paused, and `IS_DOZING` while it is idle.
  */
 export const PULSES = 0;
 export const COVERED_MS = 1;
 export const IS_PAUSED = 2;
-export const CELL_COUNT = 3;
+export const IS_DOZING = 3;
+export const CELL_COUNT = 4;
 
 export interface BeaconTarget {
   readonly host: string;
@@ -46,6 +47,8 @@ export interface Beacon {
   setPlan(plan: BeaconPlan): void;
   /** Reports that the main thread makes progress. It must be called more often than every `BEACON_MS`. */
   pulse(): void;
+  /** Says whether the main thread is idle. It then pulses only every `DOZE_MS`. A change counts as a pulse. */
+  setDozing(isDozing: boolean): void;
   /** Returns for how many ms since the last call the beacon was running and ready to signal. */
   takeCoveredMs(): number;
   stop(): void;
@@ -100,10 +103,12 @@ export class BeaconLoop {
     const now = this.clock.monotonic();
     const gapMs = now - this.checkedAt;
     const pulses = Atomics.load(this.cells, PULSES);
-    const isBlocked = pulses === this.pulses;
+    const hasPulsed = pulses !== this.pulses;
+    const isAsleep = Atomics.load(this.cells, IS_DOZING) === 1 && now - this.pulsedAt < DOZE_MS + BEACON_MS / 2;
+    const isBlocked = !hasPulsed && !isAsleep;
     this.checkedAt = now;
     this.pulses = pulses;
-    if (!isBlocked) this.pulsedAt = now;
+    if (hasPulsed) this.pulsedAt = now;
     if (Atomics.load(this.cells, IS_PAUSED) === 1 || now - this.pulsedAt > this.plan.limitMs) return;
     if (gapMs <= MAX_CHECK_GAP_MS) Atomics.add(this.cells, COVERED_MS, Math.round(gapMs));
     if (isBlocked) for (const channel of this.channels.values()) this.signal(channel, now);

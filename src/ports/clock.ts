@@ -21,9 +21,16 @@ export interface Timer {
   cancel(): void;
 }
 
+/** While timers doze, periodic work runs at most once in this many ms (`background/metronome`). */
+export const DOZE_MS = 100;
+
 export interface Timers {
   after(ms: number, run: () => void): Timer;
   every(ms: number, run: () => void): Timer;
   /** Calls `run` once at the end of the current tick, after the event loop has handled the pending I/O. */
   endOfTick(run: () => void): void;
+  /** True if the node is idle, so that the next periodic run may be `DOZE_MS` away. Plain timers never doze. */
+  readonly isDozing?: boolean;
+  /** Makes periodic work run on time for a while. It is cheap enough to be called for every message. */
+  stir?(): void;
 }

@@ -304,6 +304,8 @@ export class Store {
         this.keys.scope.now = clock.now();
         this.keys.scope.seconds = Math.floor(this.keys.scope.now / 1000);
         this.keyCache.evict();
+        // Each step frees only a little memory, so the steps must not slow down until the limit is met.
+        if (this.keys.accounts.bytes > this.keyCache.limit) timers.stir?.();
         this.keyCache.pack();
         this.checkpointer.startIfDue();
       }),

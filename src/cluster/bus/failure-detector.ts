@@ -216,12 +216,15 @@ export class FailureDetector {
 
   // ------------------------------------------------------------------ queries
 
-  /** Returns the ids of the peers that are due for a heartbeat or a retry, and schedules the next probe of each. */
-  dueProbes(now: number, ids: Iterable<string> = this.peers.keys()): string[] {
+  /**
+   * Returns the ids of the peers that are due for a heartbeat or a retry, and schedules the next probe of each.
+   * @param aheadMs also returns those that are due within this many ms
+   */
+  dueProbes(now: number, ids: Iterable<string> = this.peers.keys(), aheadMs = 0): string[] {
     const due: string[] = [];
     for (const id of ids) {
       const p = this.peers.get(id);
-      if (p === undefined || now < p.nextProbe) continue;
+      if (p === undefined || now + aheadMs < p.nextProbe) continue;
       due.push(id);
       if (p.state === 'alive') p.nextProbe = now + HEARTBEAT_MS;
       else {

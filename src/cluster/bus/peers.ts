@@ -9,7 +9,7 @@
 
 import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { BEACON_MS, type Beacon } from '../../ports/beacon.ts';
-import type { Clock, Timer, Timers } from '../../ports/clock.ts';
+import { type Clock, DOZE_MS, type Timer, type Timers } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
 import { FailureDetector, type PeerState, type StateChange } from './failure-detector.ts';
 import { BUSY_VERSION } from './handshake.ts';
@@ -155,7 +155,7 @@ export interface PeersListener {
   onChange(peer: Peer, wasHealthy: boolean): void;
   /** Called when this node notices that it has stalled. */
   onStall(stall: Stall): void;
-  /** Called every `SWEEP_MS`, with the monotonic time. */
+  /** Called every `SWEEP_MS`, or every `DOZE_MS` while the node is idle, with the monotonic time. */
   onSweep(now: number): void;
 }
 
@@ -168,6 +168,7 @@ export class Peers {
   epoch = 0;
   private listener: PeersListener | null = null;
   private readonly clock: Clock;
+  private readonly timers: Timers;
   private readonly log: Log;
   private readonly w = new ByteWriter(64);
   private timer: Timer | null = null;
@@ -178,6 +179,7 @@ export class Peers {
   constructor(deps: { self: string; clock: Clock; timers: Timers; log: Log; beacon: Beacon }) {
     this.self = deps.self;
     this.clock = deps.clock;
+    this.timers = deps.timers;
     this.log = deps.log;
     this.watchList = new WatchList(deps.self, this.byId, (peer, now) => this.detector.onRest(peer.id, now));
     this.clocks = new WaitingClocks(deps.beacon, deps.clock.monotonic());
@@ -438,7 +440,10 @@ export class Peers {
 
   private sweep(): void {
     const now = this.clock.monotonic();
-    const stall = this.clocks.sweep(now, this.sweepBusyPeers(now));
+    // An idle node's heartbeats are answered long before its next check. Otherwise their timeouts must be checked often.
+    if (this.pings.size > 0 || this.busyPeers.size > 0) this.timers.stir?.();
+    const sleepMs = this.timers.isDozing ? DOZE_MS - SWEEP_MS : 0;
+    const stall = this.clocks.sweep(now, this.sweepBusyPeers(now), sleepMs);
     this.applyChanges(this.detector.tick(now, this.watchedIds()));
     if (stall !== null) this.listener?.onStall(stall);
     for (const [id, at] of this.pings) {
@@ -450,13 +455,15 @@ export class Peers {
       }
     }
     this.watchList.update(now, this.epoch, this.pings);
-    for (const id of this.detector.dueProbes(now, this.watchedIds())) {
+    // A heartbeat that falls due while the node dozes is sent ahead of time.
+    for (const id of this.detector.dueProbes(now, this.watchedIds(), sleepMs)) {
       const peer = this.byId.get(id);
       if (peer === undefined || peer.link === null || this.pings.has(id)) continue;
       if (this.ping(peer, now)) this.pings.set(id, this.listeningTime(now));
     }
     for (const peer of this.watchList.watched) {
       peer.isSilent = this.detector.isSilent(peer.id, now);
+      if (peer.state === 'suspect') this.timers.stir?.();
       if (peer.link?.isResting === false && now - peer.lastPing > CLOCK_MS) this.ping(peer, now);
       if (peer.refusesUntil === 0 || now < peer.refusesUntil) continue;
       peer.refusesUntil = 0;

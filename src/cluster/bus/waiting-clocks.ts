@@ -35,6 +35,8 @@ export interface Stall {
 export class WaitingClocks {
   private readonly beacon: Beacon;
   private sweptAt: number;
+  /** The longest time from the last periodic check to the next one that is no sign of a stall, in ms. */
+  private maxGapMs = MAX_LISTENED_MS;
   private listeningAtSweep = 0;
   private patienceAtSweep = 0;
   private isPatienceStopped = false;
@@ -50,24 +52,26 @@ export class WaitingClocks {
   }
 
   listening(now: number): number {
-    return this.listeningAtSweep + Math.min(now - this.sweptAt, MAX_LISTENED_MS);
+    return this.listeningAtSweep + Math.min(now - this.sweptAt, this.maxGapMs);
   }
 
   patience(now: number): number {
-    return this.patienceAtSweep + (this.isPatienceStopped ? 0 : Math.min(now - this.sweptAt, MAX_LISTENED_MS));
+    return this.patienceAtSweep + (this.isPatienceStopped ? 0 : Math.min(now - this.sweptAt, this.maxGapMs));
   }
 
   /**
    * Advances both clocks. Returns the stall that has just ended, or null if there was none.
    * @param stopsPatience if true, the patience clock is paused until the next call
+   * @param sleepMs by how much the next call may come later than usual, because the node is idle
    */
-  sweep(now: number, stopsPatience: boolean): Stall | null {
+  sweep(now: number, stopsPatience: boolean, sleepMs = 0): Stall | null {
     const ms = now - this.sweptAt;
     const wasBusy = this.accountForGap(now);
     this.listeningAtSweep = this.listening(now);
     this.patienceAtSweep = this.patience(now);
     this.isPatienceStopped = stopsPatience;
     this.sweptAt = now;
+    this.maxGapMs = MAX_LISTENED_MS + sleepMs;
     this.coveredMs = 0;
     this.beacon.pulse();
     return ms > STALL_NOTICE_MS ? { ms, wasBusy } : null;
@@ -95,7 +99,7 @@ export class WaitingClocks {
   private accountForGap(now: number): boolean {
     const ms = now - this.sweptAt;
     this.coveredMs += this.beacon.takeCoveredMs();
-    if (ms <= MAX_LISTENED_MS) return false;
+    if (ms <= this.maxGapMs) return false;
     const wasBusy = ms - this.coveredMs < MAX_UNCOVERED_MS;
     if (wasBusy) this.noteBusy(this.sweptAt, now);
     else this.busyUntil = Number.NEGATIVE_INFINITY;

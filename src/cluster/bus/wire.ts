@@ -234,9 +234,11 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
   send(kind: number, buf: Buffer, start: number, end: number, mayLinger = false): boolean {
     if (this.phase !== UP) return false;
     assert(kind >= FIRST_MESSAGE_KIND && kind < 256, 'a message kind is a byte that no control frame uses');
-    if (!this.hasCarriedWork && isWork(kind)) {
+    if (isWork(kind)) {
+      this.bus.options.timers.stir?.();
+      const endsRest = this.isResting && !this.hasCarriedWork;
       this.hasCarriedWork = true;
-      if (this.isResting) this.bus.listener.onWork(this);
+      if (endsRest) this.bus.listener.onWork(this);
     }
     const { stats } = this.bus;
     if (this.isMuted) {
@@ -432,6 +434,7 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
   onFrame(kind: number, buf: Buffer, start: number, end: number): void {
     if (this.isMuted) return;
     if (this.phase === UP) {
+      if (kind === KIND_PART || (kind >= FIRST_MESSAGE_KIND && isWork(kind))) this.bus.options.timers.stir?.();
       if (kind >= FIRST_MESSAGE_KIND) {
         this.bus.stats.framesIn++;
         this.bus.listener.onFrame(this, kind, buf, start, end);

@@ -6,7 +6,15 @@
 import * as path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { Worker } from 'node:worker_threads';
-import { type Beacon, type BeaconPlan, CELL_COUNT, COVERED_MS, IS_PAUSED, PULSES } from '../../ports/beacon.ts';
+import {
+  type Beacon,
+  type BeaconPlan,
+  CELL_COUNT,
+  COVERED_MS,
+  IS_DOZING,
+  IS_PAUSED,
+  PULSES,
+} from '../../ports/beacon.ts';
 import type { Log } from '../../ports/log.ts';
 import { BEACON_THREAD, type BeaconOrder } from './beacon-thread.ts';
 
@@ -62,6 +70,11 @@ export class ThreadBeacon implements Beacon {
 
   pulse(): void {
     Atomics.add(this.cells, PULSES, 1);
+  }
+
+  setDozing(isDozing: boolean): void {
+    this.pulse();
+    Atomics.store(this.cells, IS_DOZING, isDozing ? 1 : 0);
   }
 
   takeCoveredMs(): number {

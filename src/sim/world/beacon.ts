@@ -2,7 +2,15 @@
  * The beacon of a simulated process. It runs the real `BeaconLoop` on the world's time, which goes on while the process
  * is busy. The loop runs only then: a process that is not blocked has nothing to signal, and the checks would cost time.
  */
-import { type Beacon, BeaconLoop, type BeaconPlan, CELL_COUNT, COVERED_MS, PULSES } from '../../ports/beacon.ts';
+import {
+  type Beacon,
+  BeaconLoop,
+  type BeaconPlan,
+  CELL_COUNT,
+  COVERED_MS,
+  IS_DOZING,
+  PULSES,
+} from '../../ports/beacon.ts';
 import type { Clock, Timers } from '../../ports/clock.ts';
 import { PausableTime } from '../../ports/pausable-time.ts';
 import type { SimNetwork } from './network.ts';
@@ -30,6 +38,11 @@ export class SimBeacon implements Beacon {
 
   pulse(): void {
     this.cells[PULSES]++;
+  }
+
+  setDozing(isDozing: boolean): void {
+    this.pulse();
+    this.cells[IS_DOZING] = isDozing ? 1 : 0;
   }
 
   takeCoveredMs(): number {
