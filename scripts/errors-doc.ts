@@ -97,7 +97,7 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
         'TRYAGAIN the keys of the index change faster than they can be read',
         'TRYAGAIN nodes are unreachable or catching up, so the search might not find all keys',
       ],
-      advice: 'Gramme refuses a [search](JSON.md) that might miss keys. Send it again later.',
+      advice: 'Gramme refuses a [search](SEARCH.md#when-a-search-fails) that might miss keys. Send it again later.',
     },
   ],
   'Nodes are missing': [
@@ -270,7 +270,17 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
     {
       title: 'A search index is too large',
       quotes: ['OOM the index does not fit into the memory of a node: index fewer keys or fields'],
-      advice: 'Queries of the largest [index](JSON.md) fail while the indexes do not fit. Shrink them, or add memory.',
+      advice: `Queries of the largest [index](SEARCH.md#limits) fail while the indexes do not fit. Shrink them, or add
+        memory.`,
+    },
+    {
+      title: 'Aggregations or cursors take too much',
+      quotes: [
+        'OOM the rows of aggregations and cursors exceed their memory: narrow the query, or use LIMIT or GROUPBY',
+        'ERR too many cursors: an index has at most <n> on each node',
+      ],
+      advice: `A [cursor](SEARCH.md#cursors) keeps its rows in memory. Read each cursor to its end, or delete it with
+        \`FT.CURSOR DEL\`.`,
     },
   ],
 };
