@@ -6,8 +6,9 @@ WORKDIR /opt/gramme
 COPY package.json package-lock.json tsconfig.json tsconfig.build.json ./
 COPY src ./src
 COPY scripts/build.ts scripts/constant-names.ts ./scripts/
-# no C++ is compiled: Node.js brings its own SQLite
-RUN npm ci --ignore-scripts && npm run build && npm prune --omit=dev --omit=optional --ignore-scripts
+# No C++ is compiled: Node.js brings its own SQLite, and the optional package `usearch` comes prebuilt.
+RUN npm ci --ignore-scripts && npm run build
+RUN npm pkg delete optionalDependencies.sqlite3 optionalDependencies.net-ping && npm prune --omit=dev --ignore-scripts
 
 # `--target drop-in`: it begins as root in /data, as the images of Redis and Valkey do, and so takes their volumes.
 FROM node:24-bookworm-slim AS drop-in

@@ -62,6 +62,8 @@ longTest("the Dockerfile's first stage builds from the files that it copies", as
     encoding: 'utf8',
   });
   assert.equal(stdout, 'it runs\n', stderr);
+  const has = (name: string) => fs.existsSync(path.join(stage, 'node_modules', name));
+  assert.deepEqual(['usearch', 'sqlite3', 'net-ping'].map(has), [true, false, false]);
 });
 
 function composeConfig(variables: Record<string, string>) {
