@@ -4,7 +4,7 @@
  *
  *   npm run bench:cluster                      everything (some 15 minutes); `npm run build` comes first
  *   npm run bench:cluster -- --quick           about two minutes: fewer requests and keys, one round
- *   npm run bench:cluster -- --only rates      some of: rates sizes latency converge faults split join tail scale
+ *   npm run bench:cluster -- --only rates      some of: rates sizes latency converge faults split join quiet tail scale
  *   npm run bench:cluster -- --rounds 5        rounds of the rate rows (default 3)
  *   npm run bench:cluster -- --check           exit code 1 when a floor is missed
  *
@@ -20,6 +20,7 @@ import { sleep } from '../compat-tests/harness/waiting.ts';
 import { Crowd, type Stretch } from './bench/crowd.ts';
 import { fill, type Measured, run, type Workload } from './bench/load.ts';
 import { paced } from './bench/paced.ts';
+import { quietTable } from './bench/quiet.ts';
 import { scaleTable } from './bench/scale.ts';
 import { endServer, isInstalled, startProcesses, startServer } from './bench/servers.ts';
 import { machine, markdown, median, middleRound, type Row, thousands, updatePage, withP99 } from './bench/table.ts';
@@ -430,6 +431,7 @@ if (wants('converge')) await converge();
 if (wants('faults')) await faults();
 if (wants('split')) await split();
 if (wants('join')) await join();
+if (wants('quiet')) showTable('quiet', await quietTable(quick ? 3 : 10));
 if (wants('tail')) showTable('tail', await tailTable(quick ? 15 : 40));
 if (wants('scale')) showTable('scale', await scaleTable());
 const notes = [

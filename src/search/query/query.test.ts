@@ -110,6 +110,7 @@ function put(index: InvertedIndex, id: number, n: number): void {
 test('a query looks only at the docs of its narrowest part', () => {
   const index = new InvertedIndex(schema, deps);
   for (let id = 0; id < 10_000; id++) put(index, id, id);
+  Array.from(index.sortTerms());
   for (const query of ['@t:{t7}', '@n:[1 10]', '@t:{all} @n:[1 10]', '@n:[0 inf] @t:{t777*} -@t:{x}']) {
     const lists = [...candidatesOf(index, query)];
     assert.equal(lists.flat().length, 10, query);
@@ -117,9 +118,26 @@ test('a query looks only at the docs of its narrowest part', () => {
   }
 });
 
+test('a range misses no doc while the terms of a new index are being sorted', () => {
+  for (const termsPerList of [0, 1, 7]) {
+    const index = new InvertedIndex(schema, deps);
+    for (let id = 0; id < 3000; id++) put(index, id, id >> 1);
+    const sorting = index.sortTerms();
+    const seen = new Set<Doc>();
+    for (const docs of candidatesOf(index, '@n:[100 1099]')) {
+      for (const doc of docs) seen.add(doc);
+      for (let i = 0; i < termsPerList; i++) sorting.next();
+    }
+    assert.equal(seen.size, 2000);
+    for (let id = 0; id < 3000; id++) index.put(`${id}`, id, null);
+    assert.deepEqual([index.heapBytes, index.termCount], [0, 0]);
+  }
+});
+
 test('a query sees each doc once while all are replaced, and nothing is left of them afterwards', () => {
   const index = new InvertedIndex(schema, deps);
   for (let id = 0; id < 500; id++) put(index, id, id);
+  Array.from(index.sortTerms());
   const snapshot = index.openSnapshot();
   const seen: number[] = [];
   for (const docs of candidatesOf(index, '@n:[0 inf]'))

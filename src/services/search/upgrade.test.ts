@@ -23,6 +23,9 @@ longTest('beside a node of 0.5.0, searches neither stem nor rank, and new comman
     await c.run('FT.CREATE i SCHEMA w TEXT t TAG', ['HSET', 'a', 'w', 'paint a big wall'], 'HSET b w paint');
     await c.finds('paint', 'a b', 'HSET c w painting');
     assert.match(String(await c.run('FT.INFO i')), /num_docs,3/);
+    // A node of 0.5.0 keeps the backslashes of a parameter, so the others must keep them too.
+    await c.run('HSET e1 t a\\-b', 'HSET e2 t a-b');
+    assert.deepEqual(await c.run('FT.SEARCH i @t:{$p} NOCONTENT PARAMS 2 p a\\-b DIALECT 2'), [1, 'e1']);
     for (const line of NEWER) await c.fails(line, /needs every node to run release 0\.6\.0/);
     await c.run('FT.CREATE d PREFIX 1 d SCHEMA t TAG', 'HSET d1 t x', 'FT.DROPINDEX d DD');
     isOld = false;
