@@ -18,6 +18,12 @@ export const PACK_IDLE_SECONDS = 10;
 const PACK_MANY_IDLE_SECONDS = 2;
 const MANY_OBJECTS_BYTES = 64 * 1024 * 1024;
 
+/**
+ * After a round over all objects, the walk rests for this share of the idle time. Objects that can never be packed,
+ * such as tombstones, would otherwise be examined over and over, with several cache misses each.
+ */
+const REST_SHARE = 1 / 2;
+
 /** Unloads an object that can't be packed, or some of its leaves. */
 type MakeRoom = (db: Database, shard: Shard, o: StoredKey, isIdle: boolean) => void;
 
@@ -28,6 +34,8 @@ export class Packer {
   private packShard: Shard | null = null;
   /** The last second in which compacting the packed records had nothing left to do. It rests until the next second. */
   private tidySeconds = 0;
+  /** The second in which the walk last returned to the first partition. */
+  private roundSeconds = 0;
   private readonly keys: Keyspace;
   private readonly makeRoom: MakeRoom;
 
@@ -53,6 +61,7 @@ export class Packer {
     const isMany = keys.accounts.objectBytes > Math.min(MANY_OBJECTS_BYTES, objectLimit / 2);
     const isTooMany = keys.accounts.objectBytes > objectLimit;
     const idleSeconds = isTooMany ? 0 : isMany ? Math.min(PACK_MANY_IDLE_SECONDS, packIdleSeconds) : packIdleSeconds;
+    if (Math.abs(keys.scope.seconds - this.roundSeconds) < idleSeconds * REST_SHARE) return;
     const most = (isTooMany ? 4 : isMany ? 2 : 1) * PACK_STEP_OBJECTS;
     let looked = 0;
     // The bound keeps one step from examining the same objects repeatedly when there are few partitions.
@@ -60,7 +69,7 @@ export class Packer {
     for (let n = 0; n < shards && looked < most; ) {
       const db = databases[Math.floor(this.packHand / partitions) % databases.length];
       if (db.keys === 0) {
-        this.packHand = (Math.floor(this.packHand / partitions + 1) * partitions) % (databases.length * partitions);
+        this.moveHand(Math.floor(this.packHand / partitions + 1) * partitions);
         n++;
         continue;
       }
@@ -88,8 +97,15 @@ export class Packer {
       }
       this.packIterator = null;
       this.packShard = null;
-      this.packHand = (this.packHand + 1) % (databases.length * partitions);
+      this.moveHand(this.packHand + 1);
       n++;
     }
+  }
+
+  /** Moves the walk to a shard, which is numbered across all databases. The round ends after the last shard. */
+  private moveHand(shard: number): void {
+    const { databases, partitions, scope } = this.keys;
+    this.packHand = shard % (databases.length * partitions);
+    if (this.packHand === 0) this.roundSeconds = scope.seconds;
   }
 }

@@ -625,6 +625,18 @@ test('a collection with a long item is not packed, written or not', async () => 
   assert.deepEqual([keys.shard(d, slotOf('short')).recordOf('short') !== 0, keys.packed.size], [true, 1]);
 });
 
+test('the packer rests between its rounds, and still packs a string soon after it has become idle', async () => {
+  const { keys, keyCache } = await open(new StoppingEngine(), new VirtualTime(), true);
+  keyCache.packIdleSeconds = 10;
+  const o = keys.strings.set(keys.databasesByNumber[0], null, 'k', slotOf('k'), 'v', 0);
+  const packAfter = (seconds: number) => {
+    keys.scope.seconds = o.used + seconds;
+    for (let i = 0; i < 10; i++) keyCache.pack();
+    return keys.packed.size;
+  };
+  assert.deepEqual([9, 13, 14].map(packAfter), [0, 0, 1]);
+});
+
 longTest('hashes that are written again and again between two checkpoints do not use up memory', async () => {
   const { keys, keyCache } = await open(new StoppingEngine(), new VirtualTime(), false);
   const d = keys.databasesByNumber[0];
