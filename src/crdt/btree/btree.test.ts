@@ -132,6 +132,26 @@ scaledTest('it does what an array does that is kept in order', () => {
   );
 });
 
+test('a leaf that is compacted after removals keeps its records, and leaves its snapshots unchanged', () => {
+  const tree = new BTree(THINGS, new Cursor());
+  const thing = (i: number) => ({ field: `thing ${String(i).padStart(4, '0')}`, n: i * FILL.length });
+  const things = (from: number) => Array.from({ length: 150 }, (_, i) => thing(from + i));
+  const replace = (from: number, to: number) => {
+    for (let i = from; i < to; i++) {
+      tree.delete(thing(i).field);
+      tree.put(thing(i + 150));
+    }
+  };
+  for (const x of things(0)) tree.put(x);
+  replace(0, 200);
+  const { buffer } = tree.onlyLeaf!;
+  replace(200, 400);
+  assert.equal(tree.onlyLeaf!.buffer, buffer);
+  const snapshot = new BTree(THINGS, new Cursor(), tree.onlyLeaf!.share());
+  replace(400, 600);
+  assert.deepEqual([[...snapshot.all()], [...tree.all()]], [things(400), things(600)]);
+});
+
 test('things that come in any order and go in another', () => {
   let seed = 1;
   const next = () => (seed = (Math.imul(seed, 1103515245) + 12345) >>> 0);

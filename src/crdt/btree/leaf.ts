@@ -409,7 +409,25 @@ export class Leaf {
       // A buffer this large uses 4-byte offsets, but `need` may have been computed with 2-byte offsets.
       if (room > MAX_NARROW) room += 2 * (this.count + more);
     }
-    this.rebuild(room, without);
+    const { length } = this.bytes;
+    const isRightSize = room <= length && length < 2 * room && length <= LEAF_BYTES;
+    if (isRightSize && !this.isShared) this.compact(without);
+    else this.rebuild(room, without);
+  }
+
+  /**
+   * Closes the gaps between the records, omitting the bytes of record `without`. It keeps the buffer, because a leaf of
+   * a score index needs this every few writes, and a new buffer would cost more than the copying.
+   */
+  private compact(without: number): void {
+    const { bytes, count } = this;
+    const offsets = count * this.offsetBytes;
+    compacted.count = compacted.usedBytes = 0;
+    this.copyTo(compacted, 0, count, without);
+    this.usedBytes = copyBytes(bytes, 0, compacted.bytes, 0, compacted.usedBytes);
+    copyBytes(bytes, bytes.length - offsets, compacted.bytes, LEAF_BYTES - offsets, LEAF_BYTES);
+    this.deadBytes = 0;
+    this.isDirty = true;
   }
 
   /** Compacts the records into a new buffer of `room` bytes, omitting the bytes of record `without`. */
@@ -588,6 +606,9 @@ export class Leaf {
     return leaf;
   }
 }
+
+/** The scratch leaf through which `Leaf.compact` copies the records. */
+const compacted = Leaf.withRoom();
 
 /** Bulk-loads records that arrive in sorted order into a sequence of full leaves. */
 export class LeafFiller {
