@@ -125,6 +125,13 @@ export function putText(dst: Buffer, at: number, text: string): number {
   return at + n;
 }
 
+/** Returns a string's bytes. For a short string this is faster than `Buffer.from`, which calls into C++. */
+export function bytesOfText(text: string): Buffer {
+  const bytes = Buffer.allocUnsafe(text.length);
+  putText(bytes, 0, text);
+  return bytes;
+}
+
 /** A list of character codes for each length of a short text. */
 const CODES = Array.from({ length: SHORT_TEXT_BYTES + 1 }, (_, n) => Array.from({ length: n }, () => 0));
 
@@ -173,6 +180,20 @@ export function putF64(buf: Buffer, at: number, v: number): number {
   if (words === undefined) buf.writeDoubleLE(v, at);
   else words.setFloat64(at, v, true);
   return at + 8;
+}
+
+/** Four bytes, the lowest first. They must be within the buffer. */
+export function u32At(buf: Buffer, at: number): number {
+  return (buf[at] | (buf[at + 1] << 8) | (buf[at + 2] << 16) | (buf[at + 3] << 24)) >>> 0;
+}
+
+/** Writes what `u32At` reads; returns where it ends. There must be room. */
+export function putU32(buf: Buffer, at: number, v: number): number {
+  buf[at] = v;
+  buf[at + 1] = v >>> 8;
+  buf[at + 2] = v >>> 16;
+  buf[at + 3] = v >>> 24;
+  return at + 4;
 }
 
 /** Seven bytes, as `ByteWriter.u53` writes them. */
@@ -236,7 +257,7 @@ export class ByteWriter {
 
   u32(v: number): void {
     this.ensure(4);
-    this.pos = this.buf.writeUInt32LE(v, this.pos);
+    this.pos = putU32(this.buf, this.pos, v);
   }
 
   /** A 53-bit integer in seven bytes. */
@@ -332,7 +353,7 @@ export class ByteReader {
   }
 
   static latin1(s: string): ByteReader {
-    return new ByteReader(Buffer.from(s, 'latin1'));
+    return new ByteReader(bytesOfText(s));
   }
 
   get done(): boolean {
@@ -349,10 +370,7 @@ export class ByteReader {
   }
 
   u32(): number {
-    this.need(4);
-    const v = this.buf.readUInt32LE(this.pos);
-    this.pos += 4;
-    return v;
+    return u32At(this.buf, this.skip(4));
   }
 
   u53(): number {

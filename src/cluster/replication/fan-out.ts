@@ -8,6 +8,7 @@
  */
 
 import { assert } from '../../base/assert.ts';
+import { u32At } from '../../base/bytes.ts';
 import { Context } from '../../causality/context.ts';
 import type { Log } from '../../ports/log.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
@@ -92,7 +93,7 @@ export class FanOut {
     const name = more === null || request === null ? request : { ...request, reply: UNSURE, piggyback: null };
     for (let i = 0; i < count; i++) {
       const at = outbox.starts[i];
-      const end = at + 4 + w.buf.readUInt32LE(at);
+      const end = at + 4 + u32At(w.buf, at);
       const slot = outbox.slots[i];
       const replicas = more === null ? first : routes.of(keys.partitionOf(slot))[kind];
       for (let k = 0; k < replicas.targets.length; k++)

@@ -8,7 +8,7 @@
  * behind or has newer state. A conditional write is rejected if this replica has seen a write that is not in its basis.
  */
 
-import { ByteReader, TruncatedError } from '../../base/bytes.ts';
+import { ByteReader, bytesOfText, TruncatedError } from '../../base/bytes.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { intervalHash } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
@@ -121,7 +121,7 @@ export function basisOf(buf: Buffer, start: number, before: Basis): Basis {
  */
 export function isStale(keys: WritableKeyspace, { db, key, slot }: RecordKey, basis: Basis, exactly: boolean): boolean {
   if (typeof basis === 'number' || breaks.takesStale) return false;
-  const name = Buffer.from(key, 'latin1');
+  const name = bytesOfText(key);
   if (keys.contextHashOf(db, name, 0, name.length, slot, false) === basis.hash()) return false;
   return exactly || !basis.covers(keys.objectOf(db, key, slot)?.context() ?? NOTHING_SEEN);
 }
@@ -278,7 +278,7 @@ export function withValue(
   base: number,
 ): Buffer | null {
   const place = keyOfRecord(keys, buf, start);
-  const name = Buffer.from(place.key, 'latin1');
+  const name = bytesOfText(place.key);
   if (keys.contextHashOf(place.db, name, 0, name.length, place.slot, false) !== base) return null;
   const value = plainValueOf(keys, place);
   if (value === null) return null;
