@@ -507,7 +507,13 @@ export class PackedRecords {
     const flags = this.flags(address);
     if (flags & COLLECTION)
       return new RemovedCollection(copyOf(this.bytes(address), start, end), this.deadline(address));
-    return flags & HAS_ENTRIES ? [...this.toObject(address).toState().entries()] : [this.onlyEntry(address)];
+    if ((flags & HAS_ENTRIES) === 0) return [this.onlyEntry(address)];
+    const entriesAt = this.entriesAt(address);
+    const copy = copyOf(this.bytes(address), start, entriesAt + packedEntriesBytes(this.bytes(address), entriesAt));
+    const entries = () => [
+      ...unpackEntries(copy, entriesAt - start, new Context(), textOf(copy, 0, end - start)).entries(),
+    ];
+    return { isEmpty: false, entries };
   }
 
   /** Returns the only CRDT entry of a plain string or counter, that is, of a string record without HAS_ENTRIES. */
