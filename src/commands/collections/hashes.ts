@@ -65,7 +65,7 @@ function prepareFieldWrite(
 }
 
 function prepareFieldWriteByName(c: CommandContext, hash: CollectionChange, field: string, valueBytes: number): number {
-  return prepareFieldWrite(c, hash, hash.get(field)?.num ?? null, nameIn(field).length, valueBytes);
+  return prepareFieldWrite(c, hash, hash.get(field)?.num ?? null, field.length - PREFIX_BYTES, valueBytes);
 }
 
 /** @param keeps an existing field keeps its deadline */

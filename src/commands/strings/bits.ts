@@ -61,8 +61,6 @@ function bitOffset(c: CommandContext, i: number, width = 0): number {
 
 // ------------------------------------------------------------------ SETBIT, GETBIT
 
-const ONE_BIT = { kind: 'set', signed: false, width: 1, overflow: 'wrap' } as const;
-
 function setbit(c: CommandContext): void {
   const { argv, keys, db } = c;
   const offset = bitOffset(c, 2);
@@ -82,7 +80,14 @@ function setbit(c: CommandContext): void {
   if (at >= size || was !== on) {
     const byte = on === 1 ? old | mask : old & ~mask;
     if (!patchBytes(c, address, slot, at, byte)) {
-      const operation: FieldOperation = { ...ONE_BIT, offset, operand: BigInt(on) };
+      const operation: FieldOperation = {
+        kind: 'set',
+        signed: false,
+        width: 1,
+        overflow: 'wrap',
+        offset,
+        operand: BigInt(on),
+      };
       keys.strings.patch(db, argv.str(1), slot, at, String.fromCharCode(byte), [{ kind: 'bits', operation }]);
     }
     keys.listener.notify?.(db, 'setbit', argv.str(1), '$');

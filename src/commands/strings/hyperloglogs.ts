@@ -54,6 +54,7 @@ function writeHll({ argv, keys, db }: CommandContext, i: number, hll: HyperLogLo
 
 /** Writes only what has been raised of it. Returns false where the result must be written. */
 function writeRaised(c: CommandContext, i: number, hll: HyperLogLog, makesDense: boolean): boolean {
+  if (!c.keys.writesChanges) return false;
   const sparseBytes = Math.min(c.server.config.num('hll-sparse-max-bytes'), MAX_HLL_BYTES);
   const edit: Edit = { kind: 'raise', registers: hll.raised, sparseBytes, makesDense };
   return c.keys.stringEdits.write(c.db, c.argv.str(i), c.slot(i), [edit]) !== null;

@@ -2,6 +2,7 @@
  * Arithmetic on the sums of counters, which are stored as decimal text. Integers are added exactly. Other numbers are
  * added as long doubles, to match Redis's `INCRBYFLOAT`.
  */
+import { parseSafeInteger } from '../../base/integer.ts';
 import {
   addLongDouble,
   formatLongDouble,
@@ -13,6 +14,8 @@ import {
 const INTEGER = /^-?(0|[1-9]\d*)$/;
 
 export function addDecimals(a: string, b: string): string {
+  const sum = parseSafeInteger(a) + parseSafeInteger(b);
+  if (Number.isSafeInteger(sum)) return String(sum);
   if (INTEGER.test(a) && INTEGER.test(b)) return (BigInt(a) + BigInt(b)).toString();
   return formatLongDouble(addLongDouble(parseDecimal(a), parseDecimal(b)));
 }

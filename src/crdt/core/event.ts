@@ -283,7 +283,8 @@ function readEvent(
       break;
     }
     const field = r.str();
-    adds.push({ field, ...decodePayload(r) });
+    const { data, num, aux } = decodePayload(r);
+    adds.push({ field, data, num, aux });
     hasItems ||= isItem(field);
   }
   return event;

@@ -60,7 +60,7 @@ interface Sums {
    * Present if the entry is a step (the sum of one run). It holds the run's name, the fingerprint of the entry's
    * siblings (`basisOf`), and the result that the command returned.
    */
-  step?: { run: string; basis: string; result: string };
+  step: { run: string; basis: string; result: string } | undefined;
 }
 
 /** The writer of an increment. */
@@ -133,8 +133,9 @@ function isBound({ field, data }: Entry): boolean {
   return data !== '' && isScored(field);
 }
 
-function noSums(): Sums {
-  return { actor: 0, hlc: 0, base: '0', runs: new Map() };
+/** Returns counter data that has no base value, and only these runs. */
+function noSums(runs = new Map<string, Run>()): Sums {
+  return { actor: 0, hlc: 0, base: '0', runs, step: undefined };
 }
 
 /** Encodes the counter data as an entry's `aux`. The parts that version 0.4.0 does not read come last. */
@@ -167,7 +168,7 @@ function encodeSums(sums: Sums, form: number): string {
 function decodeSums(e: Entry): Sums {
   const { actor, hlc } = e;
   const base = isScored(e.field) ? String(e.num) : e.data;
-  const sums: Sums = isOnlyRecords(e) || isBound(e) ? noSums() : { actor, hlc, base, runs: new Map() };
+  const sums: Sums = isOnlyRecords(e) || isBound(e) ? noSums() : { actor, hlc, base, runs: new Map(), step: undefined };
   if (isMark(e) && !isOnlyRecords(e)) sums.hlc = MARK_TIMESTAMP;
   if (e.aux === '') return sums;
   const r = ByteReader.latin1(e.aux);
@@ -189,7 +190,7 @@ function decodeSums(e: Entry): Sums {
 /** Merges the counter data of all siblings: the latest base value, and the latest sum and record of each run. */
 function mergeSiblings(head: Entry): Sums {
   const all = decodeSums(head);
-  delete all.step;
+  all.step = undefined;
   for (let e = head.next; e !== null; e = e.next) {
     const one = decodeSums(e);
     if (laterDot(one.actor, one.hlc, all.actor, all.hlc)) {
@@ -239,8 +240,9 @@ export function listOf(head: Entry | null): Entry[] {
 
 /** Returns a fingerprint of a set of entries, computed from their dots and independent of their order. */
 function basisOf(entries: readonly Entry[]): string {
+  if (entries.length === 0) return '';
   const dots = entries.map(({ actor, hlc }) => hlc + actorName(actor));
-  return entries.length === 0 ? '' : hash32(dots.sort().join()).toString(36);
+  return hash32(dots.sort().join()).toString(36);
 }
 
 function sumOf(head: Entry, all: readonly Entry[]): string {
@@ -297,7 +299,9 @@ export function withoutIncrement(
 
 /** Returns the start timestamp in a run's name. No increment of the run is older. */
 function startOf(name: string): number {
-  return ByteReader.latin1(name.slice(ACTOR_BYTES)).u53();
+  let start = 0;
+  for (let i = ACTOR_BYTES + TIMESTAMP_BYTES - 1; i >= ACTOR_BYTES; i--) start = start * 256 + name.charCodeAt(i);
+  return start;
 }
 
 /**
@@ -353,21 +357,27 @@ function hasSuccessor(name: string, { at }: Run, runs: Map<string, Run>, { actor
 /** Returns the `aux` for a value that overwrites these entries: the records that cancel the increments it has seen. */
 export function auxOfReset(head: Entry | null, by: Writer): string {
   const runs = recordsOf(head, by);
-  return runs.size === 0 ? '' : encodeSums({ ...noSums(), runs }, OWN_BASE);
+  return runs.size === 0 ? '' : encodeSums(noSums(runs), OWN_BASE);
 }
 
 /** Returns the records-only entry that a removal leaves to cancel the increments it saw, or null if none is needed. */
 export function recordsOfRemoval(head: Entry | null, by: Writer): Addition | null {
   const runs = recordsOf(head, by);
   if (runs.size === 0) return null;
-  return { field: head!.field, data: '', num: 0, aux: encodeSums({ ...noSums(), runs }, ONLY_RECORDS) };
+  return { field: head!.field, data: '', num: 0, aux: encodeSums(noSums(runs), ONLY_RECORDS) };
 }
 
 /** Returns the entry that holds the sum of the writer's current run, or null if the writer must begin a new run. */
-export function ownStep(head: Entry | null, { actor, runsSince }: Writer): Entry | null {
-  for (const e of listOf(head)) {
-    const run = e.actor === actor ? decodeSums(e).step?.run : undefined;
-    if (run?.startsWith(actorName(actor)) && startOf(run) > runsSince) return e;
+export function ownStep(head: Entry | null, by: Writer): Entry | null {
+  return decodeOwnStep(head, by)?.entry ?? null;
+}
+
+function decodeOwnStep(head: Entry | null, { actor, runsSince }: Writer): { entry: Entry; sums: Sums } | null {
+  for (let entry = head; entry !== null; entry = entry.next) {
+    if (entry.actor !== actor) continue;
+    const sums = decodeSums(entry);
+    const run = sums.step?.run;
+    if (run?.startsWith(actorName(actor)) && startOf(run) > runsSince) return { entry, sums };
   }
   return null;
 }
@@ -386,8 +396,9 @@ export function stepOf(
   isAnew: boolean,
 ): { step: Addition; replaces: Entry[] } {
   const { field } = result;
-  const own = isAnew ? null : ownStep(head, by);
-  const sums = own === null ? { ...noSums(), runs: recordsOf(isAnew ? head : null, by) } : decodeSums(own);
+  const found = isAnew ? null : decodeOwnStep(head, by);
+  const own = found?.entry ?? null;
+  const sums = found === null ? noSums(recordsOf(isAnew ? head : null, by)) : found.sums;
   const others = isAnew ? [] : listOf(head).filter((e) => e !== own);
   const shown = isScored(field) ? String(result.num) : result.data;
   const name = sums.step?.run ?? runName(by.actor, by.hlc);
@@ -414,7 +425,7 @@ export function stepOf(
 export function stepBeside({ field, num }: Entry, sum: string, { actor, hlc }: Author): Addition {
   const run = runName(actor, hlc);
   const runs = new Map([[run, { at: hlc, sum, seenAt: 0, seen: '0', born: 0 }]]);
-  const aux = encodeSums({ ...noSums(), runs, step: { run, basis: '-', result: '' } }, GIVEN_BASE);
+  const aux = encodeSums({ ...noSums(runs), step: { run, basis: '-', result: '' } }, GIVEN_BASE);
   return isScored(field) ? { field, data: '', num: Number(sum), aux } : { field, data: sum, num, aux };
 }
 

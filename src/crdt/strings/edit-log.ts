@@ -10,6 +10,7 @@
  * The first edit of a string also writes an *anchor*, an empty entry that `DEL` and `SET` remove. A folded chunk is
  * ignored once its anchor is removed, so a fold cannot bring back a value that was concurrently deleted or replaced.
  */
+import { copyBytes } from '../../base/bytes.ts';
 import { CHUNK_BYTES } from '../../base/limits.ts';
 import { laterDot, sortableDot, timestampOfSortable } from '../../causality/dot.ts';
 import type { Entry } from '../core/entry.ts';
@@ -96,9 +97,9 @@ export class WholeString implements EditedString {
   }
 
   read(start: number, end: number): Buffer {
-    const copy = Buffer.alloc(end - start);
-    if (start < this.length) this.bytes.copy(copy, 0, start, Math.min(end, this.length));
-    return copy;
+    const copy = Buffer.allocUnsafe(end - start);
+    const copied = start < this.length ? copyBytes(copy, 0, this.bytes, start, Math.min(end, this.length)) : 0;
+    return copied < copy.length ? copy.fill(0, copied) : copy;
   }
 
   write(offset: number, bytes: Buffer): void {
@@ -108,7 +109,7 @@ export class WholeString implements EditedString {
       this.bytes.copy(larger, 0, 0, this.length);
       this.bytes = larger;
     } else if (offset > this.length) this.bytes.fill(0, this.length, offset);
-    bytes.copy(this.bytes, offset);
+    copyBytes(this.bytes, offset, bytes, 0, bytes.length);
     this.length = Math.max(this.length, end);
   }
 }

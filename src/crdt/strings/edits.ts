@@ -81,8 +81,11 @@ const SIGNED = 1;
 const INCREMENTS = 2;
 const OVERFLOW_SHIFT = 2;
 
+const scratch = new ByteWriter();
+
 export function encodeEdits(edits: readonly Edit[]): string {
-  const w = new ByteWriter(64);
+  const w = scratch;
+  w.clear();
   for (const edit of edits) {
     w.u8(KINDS.indexOf(edit.kind));
     if (edit.kind === 'put') w.varint(edit.offset);

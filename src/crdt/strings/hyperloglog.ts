@@ -110,8 +110,8 @@ export class DamagedHllError extends Error {}
 
 export class HyperLogLog {
   bytes: Buffer;
-  /** The new values of the registers that this object has raised, by register index. */
-  readonly raised = new Map<number, number>();
+  /** The index and the new value of each register that this object has raised. A single node seldom needs them. */
+  private readonly raises: [index: number, value: number][] = [];
   private readonly sparseBytes: number;
 
   /** @param sparseBytes The size in bytes beyond which the sparse encoding is converted to the dense encoding. */
@@ -129,6 +129,11 @@ export class HyperLogLog {
     return this.bytes[FORM] === DENSE;
   }
 
+  /** The new values of the registers that this object has raised, by register index. */
+  get raised(): ReadonlyMap<number, number> {
+    return new Map(this.raises);
+  }
+
   /** Adds the element buf[start, end). Returns true if a register has changed. */
   add(buf: Uint8Array, start: number, end: number): boolean {
     murmur64(buf, start, end, 0, SEED);
@@ -140,7 +145,7 @@ export class HyperLogLog {
     const changed = this.isDense ? this.raiseDense(index, value) : this.raiseSparse(index, value);
     if (!changed) return false;
     this.invalidateCount();
-    this.raised.set(index, value);
+    this.raises.push([index, value]);
     return true;
   }
 

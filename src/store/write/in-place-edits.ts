@@ -763,7 +763,8 @@ export class InPlaceEdits {
     }
     const field = textOf(buf, added.fieldAt, added.fieldEnd);
     const before = removals === 0 ? null : { actor: actorAt(buf, dotAt), hlc: u53At(buf, dotAt + ACTOR_BYTES) };
-    return { added: { field, ...decodePayload(new ByteReader(buf, added.payloadAt, added.end)) }, before };
+    const { data, num, aux } = decodePayload(new ByteReader(buf, added.payloadAt, added.end));
+    return { added: { field, data, num, aux }, before };
   }
 
   /**
