@@ -58,6 +58,8 @@ const HOOK = 68;
 const ERROR_JUMP = 112;
 /** Offset in the global state: allocated bytes. */
 const TOTAL_BYTES = 68;
+/** Offset in a call: the end of the stack space that the call may use. */
+const CALL_TOP = 8;
 /** Offsets in a call: its function, whose first upvalue is the number of the host function. */
 const CALLED = 4;
 const C_FUNCTION = 16;
@@ -81,6 +83,8 @@ const SCRATCH_BYTES = 64 * 1024;
 const MAX_ALLOCATION = 2 ** 31;
 /** Instructions between two safe points. */
 const HOOK_INSTRUCTIONS = 100_000;
+/** In place of a time. It is no integer, because V8 would discard all code that uses the machine at the first time. */
+const NOT_BUSY = Number.NEGATIVE_INFINITY;
 
 /** Thrown for a Lua error. The error's value is on top of the stack on which it was raised. */
 export const LUA_ERROR = { name: 'a Lua error' };
@@ -112,8 +116,8 @@ export class Machine {
   /** The state that is running, and the coroutine of the script itself. */
   private running: number;
   private script = 0;
-  /** When loops in C code were first reported since the last safe point; 0 for not yet. */
-  private busySince = 0;
+  /** When loops in C code were first reported since the last safe point, in ms. */
+  private busySince = NOT_BUSY;
   private turns = 0;
   /** The exception that `leave` has let through. */
   private passingException: unknown = null;
@@ -146,7 +150,8 @@ export class Machine {
       const called = this.u32[(this.u32[(L + CALL_INFO) >> 2] + CALLED) >> 2];
       return this.functions[this.f64[(this.u32[called >> 2] + UPVALUES) >> 3]](L);
     };
-    this.ex = new WebAssembly.Instance(module, { a }).exports as unknown as LuaExports;
+    // The exports are copied, because V8 keeps the original as a hash table and would search it at each call.
+    this.ex = Object.fromEntries(Object.entries(new WebAssembly.Instance(module, { a }).exports)) as LuaExports;
     this.view();
     this.ex.G();
     this.jump = this.ex.pa(JUMP_BYTES);
@@ -226,7 +231,7 @@ export class Machine {
   }
 
   private hook(L: number): void {
-    this.busySince = 0;
+    this.busySince = NOT_BUSY;
     const { u8, u32 } = this;
     const mayPause = L === this.script && u8.readUInt16LE(L + C_CALLS) === u8.readUInt16LE(L + BASE_C_CALLS) + 1;
     let pause = false;
@@ -246,7 +251,7 @@ export class Machine {
   private loopsCounted(): number {
     this.ex.loops.value = LUA_LOOP_TURNS;
     const now = this.now();
-    if (this.busySince === 0) this.busySince = now;
+    if (this.busySince === NOT_BUSY) this.busySince = now;
     else if (now - this.busySince > LUA_CALL_MS) {
       this.broken = true;
       throw new StuckCallError();
@@ -285,7 +290,7 @@ export class Machine {
    */
   resume(thread: number, args: number): number {
     this.paused = false;
-    this.busySince = 0;
+    this.busySince = NOT_BUSY;
     this.script = thread;
     this.passingException = null;
     this.ex.loops.value = LUA_LOOP_TURNS;
@@ -333,7 +338,7 @@ export class Machine {
     const at = this.scratchAddress(source.length + 1);
     this.u8.set(source, at);
     this.ex.loops.value = LUA_LOOP_TURNS;
-    this.busySince = 0;
+    this.busySince = NOT_BUSY;
     const ok = this.ex.Z(this.L, at, source.length, this.text(name)) === 0;
     this.freeScratch();
     return ok;
@@ -347,7 +352,12 @@ export class Machine {
   }
 
   count(L: number): number {
-    return (this.u32[(L + TOP) >> 2] - this.u32[(L + BASE) >> 2]) / VALUE;
+    return ((this.u32[(L + TOP) >> 2] - this.u32[(L + BASE) >> 2]) / VALUE) | 0;
+  }
+
+  /** Removes all values of the running function from the stack. */
+  clear(L: number): void {
+    this.u32[(L + TOP) >> 2] = this.u32[(L + BASE) >> 2];
   }
 
   type(value: number): number {
@@ -474,6 +484,11 @@ export class Machine {
     return true;
   }
 
+  /** True if all values of a table are in its array part, so that it has no named fields. */
+  hasOnlyElements(table: number): boolean {
+    return this.u8[table + NODES_LOG2] === 0 && this.type(this.u32[(table + NODES) >> 2]) === NIL;
+  }
+
   readOnly(table: number, on: boolean): void {
     if (on) this.u8[table + MARKED] |= READ_ONLY_BIT;
     else this.u8[table + MARKED] &= ~READ_ONLY_BIT;
@@ -539,6 +554,8 @@ export class Machine {
     return this.f64[(this.u32[called >> 2] + UPVALUES + VALUE * i) >> 3];
   }
   reserve(L: number, values: number, what = 'too many values'): void {
+    const { u32 } = this;
+    if (u32[(L + TOP) >> 2] + VALUE * values <= u32[(u32[(L + CALL_INFO) >> 2] + CALL_TOP) >> 2]) return;
     if (this.ex.checkstack(L, values) === 0) this.fail(L, `stack overflow (${what})`);
   }
 

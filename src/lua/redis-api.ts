@@ -86,7 +86,7 @@ export class RedisApi {
       return 1;
     }
     const reply: ScriptBytes = m.leave(() => host.call(this.args, this.resp3));
-    m.ex.I(L, 0);
+    m.clear(L);
     const failed = reply.buf[reply.start] === ERROR;
     replies.push(L, reply, this.resp3);
     return failed && raise ? m.raise(L) : 1;

@@ -223,6 +223,10 @@ export class Replies {
       out.error('ERR reached lua stack limit');
       return;
     }
+    if (m.hasOnlyElements(table)) {
+      this.writeList(out, table, resp3, depth);
+      return;
+    }
     const field = (name: string, wanted: number, of = table): number => {
       const value = m.field(of, name);
       return value !== 0 && m.type(value) === wanted ? value : 0;

@@ -299,7 +299,7 @@ export class LuaVM implements ScriptVM {
       this.place = null;
       return;
     }
-    m.ex.I(m.L, 0);
+    m.clear(m.L);
     m.freeScratch();
   }
 

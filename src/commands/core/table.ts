@@ -70,6 +70,10 @@ export class Command implements RuledCommand {
   readonly arity: number;
   readonly handler: Handler;
   readonly write: boolean;
+  /** True if the command writes, or reaches the replicas in another way, as PUBLISH does. */
+  readonly mayReplicate: boolean;
+  /** The same as `CommandSpec.listsKeys`. Specs have many shapes, which makes reading their fields slow. */
+  readonly listsKeys: boolean;
   /** True if the command may need more memory and disk space than it frees. It is refused when the disk is full. */
   readonly addsData: boolean;
   /** True if the command is fast regardless of the key's size. Only a sample of such calls is timed. */
@@ -124,6 +128,8 @@ export class Command implements RuledCommand {
     this.handler = writesInTurn ? (c) => c.keys.undo.allOrNothing(() => spec.handler(c)) : spec.handler;
     const has = (flag: (typeof spec.flags)[number]) => spec.flags.includes(flag);
     this.write = has('write') || spec.alsoWrites === true;
+    this.mayReplicate = this.write || has('may_replicate');
+    this.listsKeys = spec.listsKeys === true;
     this.addsData = has('denyoom');
     // Redis does not flag SET as fast, because SET may free a large value.
     this.brief = has('fast') || spec.name === 'set';

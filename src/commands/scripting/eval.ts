@@ -114,15 +114,19 @@ function asSent({ server }: CommandContext, argv: Argv): Argv {
 function keysOfBody(argv: Argv): number[] {
   const fixed = fixedAt(argv);
   const positions: number[] = [];
-  const databases = new Map<number, number>();
-  const add = (db: number, i: number) => {
-    positions.push(i);
-    databases.set(i, db);
-  };
-  for (let i = 2; i < fixed; i += 2) add(argv.int(i), i + 1);
   const first = fixed + FIRST_KEY;
-  for (let i = first; i < first + argv.int(fixed + KEYS); i++) add(argv.int(fixed + DB), i);
-  argv.databases = databases;
+  const end = first + argv.int(fixed + KEYS);
+  // Routing asks for the keys several times, and a list is filled much faster than a map.
+  const databases = new Array<number | undefined>(end);
+  for (let i = 3; i < fixed; i += 2) {
+    positions.push(i);
+    databases[i] = argv.int(i - 1);
+  }
+  for (let i = first, db = argv.int(fixed + DB); i < end; i++) {
+    positions.push(i);
+    databases[i] = db;
+  }
+  argv.databases = { get: (i) => databases[i] };
   return positions;
 }
 
@@ -322,13 +326,12 @@ class Run implements ScriptHost {
     const { c, part, reply } = this;
     const command = this.commandOf(args);
     if (command === null || command.internal) return this.reject(null, UNKNOWN);
-    const { name, spec } = command;
+    const { name } = command;
     if (!hasArity(command, part)) return this.reject(command, WRONG_NUMBER);
     if (command.noScript && !c.server.scripts.mayRunAll) return this.reject(command, NOT_ALLOWED);
     const forbidden = this.forbids(command) ?? c.table.siteOwners?.refusalOf(command, part, c.table) ?? null;
     if (forbidden !== null) return this.reject(command, Buffer.from(`-${forbidden}\r\n`, 'latin1'));
-    if (this.readOnly && (command.write || spec.flags.includes('may_replicate')))
-      return this.reject(command, READ_ONLY);
+    if (this.readOnly && command.mayReplicate) return this.reject(command, READ_ONLY);
     // As in Redis when memory is full, a script that has written may go on. Otherwise a job that it moves could be lost.
     if (command.addsData && !this.hasWritten && c.refusesNewData) return this.reject(command, DISK_IS_FULL);
     if (name === 'time') return this.answer(this.time());
@@ -345,8 +348,8 @@ class Run implements ScriptHost {
     const known = madeUp ?? (waitedFor?.size ? waitedFor.get(this.nameOf()) : undefined);
     if (known !== undefined) return this.answer(known);
     // Only a run's changes to keys and its pub/sub messages can be undone, so any other command ends the lookahead.
-    if (c.lookahead !== null && !command.keyed && !command.publishes && !spec.listsKeys) throw new RunAgain();
-    if (command.write || spec.flags.includes('may_replicate')) this.countWrite(command);
+    if (c.lookahead !== null && !command.keyed && !command.publishes && !command.listsKeys) throw new RunAgain();
+    if (command.mayReplicate) this.countWrite(command);
     if (command.write) this.hasWritten = true;
     const { out } = c;
     const was = out.resp3;

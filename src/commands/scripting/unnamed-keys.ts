@@ -94,7 +94,7 @@ export class UnnamedKeys {
   /** A call has run. */
   onReply(command: Command, { buf, start, end }: ScriptBytes): void {
     const { c, examples } = this;
-    if (end - start >= LIST_BYTES || command.spec.listsKeys) {
+    if (end - start >= LIST_BYTES || command.listsKeys) {
       this.readBytes += end - start;
       c.lookahead?.onRead(end - start);
     }

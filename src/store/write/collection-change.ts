@@ -144,7 +144,8 @@ export class CollectionChange implements KeyPlace {
   private readonly removes: EntryRef[] = [];
   private bulk: BulkItems | null = null;
   private removals: BulkRemovals | undefined = undefined;
-  private to = 0;
+  /** The timestamp that was drawn last. It begins as NaN and not as 0, so that V8 stores a double from the start. */
+  private to = Number.NaN;
   private increments: ItemIncrement[] | null = null;
   /** For each incremented field that keeps other entries, the entries that the increment replaces. */
   private stepReplaces: Map<string, Entry[]> | null = null;
