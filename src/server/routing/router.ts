@@ -495,9 +495,15 @@ export class Router {
     hasQuorumRead: boolean,
   ): boolean {
     const { keys } = this.runner;
-    const slots = positions.map((i) => argv.slot(i, this.runner.keys.groups));
     this.current.routes = this.cluster.majorityKeys.routesFor(argv, positions);
-    const routes = slots.map((slot) => this.current.routes.of(keys.partitionOf(slot)));
+    // Once it is optimized, `map` returns another kind of array, and V8 would compile all users of these lists again.
+    const slots: number[] = [];
+    const routes: Route[] = [];
+    for (const i of positions) {
+      const slot = argv.slot(i, keys.groups);
+      slots.push(slot);
+      routes.push(this.current.routes.of(keys.partitionOf(slot)));
+    }
     const [first] = routes;
     const isOwn = routes.every(isOwnRoute);
     const hasOneCoordinator = routes.every(

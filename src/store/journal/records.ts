@@ -404,9 +404,11 @@ export class CompactRecord {
     if (kind === FLUSH || kind === SWAP) return false;
     p = this.varint(buf, p, end);
     this.keyStart = p;
-    p += this.length;
+    if (this.length > end - p) throw new TruncatedError();
+    // V8 stores `length` as a double, because it also holds expiry times. Without `| 0` the key's end would be a double
+    // too, and so would every offset that is computed from it, in all readers and collections of the process.
+    p += this.length | 0;
     this.keyEnd = p;
-    if (p > end) throw new TruncatedError();
     if (kind !== OVERWRITE && kind !== STEP) return false;
     p += ACTOR_BYTES;
     if (p + TIMESTAMPS_BYTES > end) throw new TruncatedError();
