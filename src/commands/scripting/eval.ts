@@ -117,7 +117,7 @@ function keysOfBody(argv: Argv): number[] {
   const first = fixed + FIRST_KEY;
   const end = first + argv.int(fixed + KEYS);
   // Routing asks for the keys several times, and a list is filled much faster than a map.
-  const databases = new Array<number | undefined>(end);
+  const databases = new Array<number | undefined>(argv.argc);
   for (let i = 3; i < fixed; i += 2) {
     positions.push(i);
     databases[i] = argv.int(i - 1);
