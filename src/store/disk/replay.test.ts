@@ -111,6 +111,8 @@ const op: fc.Arbitrary<Op> = fc.record({
   value: fc.integer({ min: 1, max: 99 }),
 });
 const ops = fc.array(op, { maxLength: 120, size: 'max' });
+/** Leaves all partitions with something to replay, which a few random runs may fail to do. */
+const everyKey = Array.from({ length: KEYS }, (_, key): Op => ({ op: 'set', key, value: 1 }));
 
 scaledTest(
   'commands between a start and the end of its replay see all that was acknowledged, and so does the start after',
@@ -160,7 +162,7 @@ scaledTest(
           assert.equal((await disk.size()).journal, 0, 'it is folded in the end');
         },
       ),
-      { numRuns: runs(50) },
+      { numRuns: runs(50), examples: [[[], everyKey, everyKey.slice(0, 9), false, false]] },
     );
     assert.ok(everBehind > 8, 'partitions were behind while commands ran');
   },

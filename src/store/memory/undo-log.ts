@@ -120,6 +120,8 @@ export class UndoRecord {
    * entry and is undone, the entry returns under a new timestamp but still belongs to this write.
    */
   restoredAs: Set<string> | null = null;
+  /** For some fields, the timestamp up to which this node's entries are old values that an undo has restored. */
+  restoredUpTo: Map<string, number> | null = null;
   undone = false;
   /**
    * True if this change only records that the key is new, in preparation for the write that fills the key
@@ -184,6 +186,12 @@ export class UndoRecord {
   noteRestored(e: EntryRef): void {
     this.restoredAs ??= new Set();
     this.restoredAs.add(nameOf(e));
+  }
+
+  /** Records that none of these entries of a field stems from a write that has followed this one. */
+  noteRestoredUpTo(field: string, siblings: readonly Entry[], me: number): void {
+    const latest = siblings.reduce((hlc, e) => (e.actor === me ? Math.max(hlc, e.hlc) : hlc), this.to);
+    if (latest > this.to) (this.restoredUpTo ??= new Map()).set(field, latest);
   }
 
   /** Returns a predicate that is true for an entry that this write would have removed, had the entry still existed. */

@@ -226,6 +226,8 @@ const onHash: fc.Arbitrary<OnHash> = fc.oneof(
   { weight: 1, arbitrary: fc.record({ op: fc.constant('expire' as const), deadline }) },
 );
 
+const onField = (...ops: ('put' | 'increment' | 'date')[]): OnHash[] => ops.map((op) => ({ op, field: 'a' }));
+
 scaledTest('all that has been done to a collection since some moment is undone, the latest first', async () => {
   const writes = fc.array(onHash, { maxLength: 8 });
   await fc.assert(
@@ -275,7 +277,15 @@ scaledTest('all that has been done to a collection since some moment is undone, 
       for (const c of changes) undo(c);
       assert.deepEqual(shown(), expected);
     }),
-    { numRuns: scaled(15, 419, 1000) },
+    {
+      numRuns: scaled(15, 419, 1000),
+      examples: [
+        [onField('put'), onField('date', 'increment'), 'one by one'],
+        [onField('put'), onField('date', 'increment', 'increment'), 'one by one'],
+        [onField('put', 'increment'), [...onField('increment'), { op: 'del' }], 'whole'],
+        [onField('put', 'increment'), [...onField('increment'), { op: 'del' }], 'doomed'],
+      ],
+    },
   );
 });
 

@@ -7,6 +7,7 @@
  */
 
 import { assert } from '../../base/assert.ts';
+import { deadlineField } from '../../crdt/collections/field-expiry.ts';
 import { subtractDecimals } from '../../crdt/core/decimals.ts';
 import { compareWrites, Entry } from '../../crdt/core/entry.ts';
 import type { Addition, EntryRef } from '../../crdt/core/event.ts';
@@ -14,6 +15,7 @@ import {
   DEADLINE,
   FOUND,
   INCREMENT,
+  isItem,
   isModuleType,
   NONE,
   RECORD,
@@ -85,7 +87,10 @@ export class Undo {
     const subtracted = new Set<string>();
     for (const x of change.increments) if (undoItemIncrement(keys, db, o, change, x, isLatest)) subtracted.add(x.field);
     // Except in JSON and Bloom filters, whatever else an increment has written is housekeeping and is not undone.
-    if (subtracted.size > 0 && !isModuleType(typeOfField(change.increments[0].field))) return true;
+    if (subtracted.size > 0 && !isModuleType(typeOfField(change.increments[0].field))) {
+      for (const field of subtracted) this.passOnCopy(o, change, deadlineField(field), makerOf);
+      return true;
+    }
     const me = keys.actor;
     const s = o.toState();
     const removes: EntryRef[] = [];
@@ -95,11 +100,14 @@ export class Undo {
     // An entry is not restored if this node has written a newer value to the same field since.
     const isCovered = (e: Entry) => {
       if (e.field === REGISTER || e.field.charAt(0) === INCREMENT) return false;
+      const since = change.restoredUpTo?.get(e.field) ?? change.to;
       for (let x = s.get(e.field); x !== null; x = x.next)
-        if (x.actor === me && x.hlc > change.to && !change.hasAdded(x, me) && !isMarkOfNewKey(x)) return true;
+        if (x.actor === me && x.hlc > since && !change.hasAdded(x, me) && !isMarkOfNewKey(x)) return true;
       return false;
     };
-    const released = change.release(me, makerOf);
+    const earlierMakerOf = makerOf ?? makerLookupOf(change.earlier, me);
+    const ofEarlier = change.displaced.filter((e) => isItem(e.field) && earlierMakerOf(e) !== null && !isCovered(e));
+    const released = change.release(me, earlierMakerOf);
     // The expiry time of an overwritten tombstone is not restored, because it would apply to later writes.
     const wasTombstone = change.replacedAll && released.every((e) => typeOfField(e.field) === NONE);
     const isStale = (e: Entry) => isVoid(e, e.hlc, db.floor) || (wasTombstone && e.field === DEADLINE);
@@ -109,7 +117,25 @@ export class Undo {
     if (back.some((e) => e.field === DEADLINE && !isLeftByRemoval(e)))
       removes.push(...s.siblings(DEADLINE).filter((e) => isMarkOfNewKey(e) && !change.hasAdded(e, me)));
     if (removes.length > 0 || back.length > 0) this.restore(db, o, removes, back, makerOf);
+    // Restored entries have new timestamps. An earlier write that is undone next must not take them for newer values.
+    for (const e of ofEarlier) earlierMakerOf(e)!.noteRestoredUpTo(e.field, o.toState().siblings(e.field), me);
     return isAdded || change.fields.length === 0;
+  }
+
+  /**
+   * An increment of a hash field rewrites the field's expiry time, and that copy stays when the increment is undone. This
+   * makes the copy count as the work of the write that has set the expiry time, which may be undone next.
+   */
+  private passOnCopy(o: StoredKey, change: UndoRecord, field: string, makerOf?: MakerOf): void {
+    const me = this.keys.actor;
+    const siblings = o.toState().siblings(field);
+    const copy = siblings.find((e) => change.hasAdded(e, me));
+    if (copy === undefined) return;
+    makerOf ??= makerLookupOf(o.changes, me);
+    // A copy replaces an earlier copy, but stands beside an expiry time that a client has set.
+    for (const original of [...siblings, ...change.displaced])
+      if (original !== copy && original.field === field && original.num === copy.num)
+        makerOf(original)?.noteRestored(copy);
   }
 
   /** Runs a command, or a part of a transaction or script. If it throws, what it has written is undone. */
