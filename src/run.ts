@@ -10,21 +10,14 @@ import { fileBytes } from './config/file-text.ts';
 import { LuaVM } from './lua/vm.ts';
 import { ThreadBeacon } from './platform/net/beacon.ts';
 import { TcpTransport } from './platform/net/tcp.ts';
+import { inlineByLoad, inlineMore, putCompilerBehind } from './platform/os/compiler.ts';
 import { type OpenLog, openLog } from './platform/os/log.ts';
 import { LOSS_FILE } from './platform/os/loss-file.ts';
 import { writePidFile } from './platform/os/pid-file.ts';
 import { replaceFile } from './platform/os/replace-file.ts';
 import type { Signals } from './platform/os/signals.ts';
 import { ownStartCommand } from './platform/os/start-command.ts';
-import {
-  inlineMore,
-  keepHeapTight,
-  putCompilerBehind,
-  systemClock,
-  systemHost,
-  systemRandom,
-  systemTimers,
-} from './platform/os/system.ts';
+import { keepHeapTight, systemClock, systemHost, systemRandom, systemTimers } from './platform/os/system.ts';
 import { vectorLibraryLoader } from './platform/vectors/library.ts';
 import { engineOf, ready, type Serving, serve } from './serve.ts';
 import { planMemory } from './server/memory-plan.ts';
@@ -199,8 +192,11 @@ async function untilStopped(config: Config, log: OpenLog, signals: Signals): Pro
       },
     );
     const serving = await listening;
-    inlineMore();
-    if (serving.server.routing !== null) putCompilerBehind();
+    if (serving.server.routing === null) inlineMore();
+    else {
+      inlineByLoad(ports.timers, () => serving.server.store.scheduler.rate);
+      putCompilerBehind();
+    }
     void done.then(() => serving.pages?.close());
     const pidFile = config.get('pidfile');
     if (pidFile !== '') removePidFile = writePidFile(path.resolve(config.get('dir'), pidFile), log);

@@ -15,40 +15,6 @@ export function keepHeapTight(): void {
   v8.setFlagsFromString('--heap-growing-percent=25');
 }
 
-/** Lets V8 compile about twice as much into one function, since a command passes through many small ones. */
-export function inlineMore(): void {
-  v8.setFlagsFromString('--max-inlined-bytecode-size=700 --max-inlined-bytecode-size-cumulative=2000');
-}
-
-/** Linux: the threads of this process, oldest first. Node starts V8's workers as the third to the sixth. */
-const THREADS = '/proc/self/task';
-const V8_WORKERS = [2, 6];
-/** How much the niceness of V8's workers is raised. With more, garbage collection would stall on a busy machine. */
-const V8_NICENESS = 10;
-
-/**
- * Lowers the priority of V8's worker threads, so that commands run before the compiler. When a node joins or leaves,
- * all nodes compile for seconds, on four threads each. Parallel collection of the young generation is turned off,
- * because it would have to wait for these threads.
- */
-export function putCompilerBehind(): void {
-  if (/v8.pool.size/.test(`${process.execArgv} ${process.env['NODE_OPTIONS']}`)) return;
-  try {
-    const threads: number[] = [];
-    const directory = fs.opendirSync(THREADS);
-    for (let entry = directory.readSync(); entry !== null; entry = directory.readSync())
-      threads.push(Number(entry.name));
-    directory.closeSync();
-    // If the first thread is not this process, `/proc` shows the IDs of another PID namespace.
-    if (threads[0] !== process.pid) return;
-    const niceness = Math.min(os.constants.priority.PRIORITY_LOW, os.getPriority() + V8_NICENESS);
-    for (const thread of threads.slice(...V8_WORKERS)) os.setPriority(thread, niceness);
-    v8.setFlagsFromString('--no-parallel-scavenge');
-  } catch {
-    // Other systems than Linux don't offer priorities for single threads.
-  }
-}
-
 export const systemClock: Clock = {
   now: () => Date.now(),
   monotonic: () => performance.now(),
