@@ -10,7 +10,7 @@ import { fileBytes } from './config/file-text.ts';
 import { LuaVM } from './lua/vm.ts';
 import { ThreadBeacon } from './platform/net/beacon.ts';
 import { TcpTransport } from './platform/net/tcp.ts';
-import { inlineByLoad, inlineMore, putCompilerBehind } from './platform/os/compiler.ts';
+import { putCompilerBehind, setInliningBudget } from './platform/os/compiler.ts';
 import { type OpenLog, openLog } from './platform/os/log.ts';
 import { LOSS_FILE } from './platform/os/loss-file.ts';
 import { writePidFile } from './platform/os/pid-file.ts';
@@ -192,11 +192,8 @@ async function untilStopped(config: Config, log: OpenLog, signals: Signals): Pro
       },
     );
     const serving = await listening;
-    if (serving.server.routing === null) inlineMore();
-    else {
-      inlineByLoad(ports.timers, () => serving.server.store.scheduler.rate);
-      putCompilerBehind();
-    }
+    setInliningBudget(serving.server.routing !== null);
+    if (serving.server.routing !== null) putCompilerBehind();
     void done.then(() => serving.pages?.close());
     const pidFile = config.get('pidfile');
     if (pidFile !== '') removePidFile = writePidFile(path.resolve(config.get('dir'), pidFile), log);

@@ -67,8 +67,6 @@ const CALM_DRIFT = 1.02;
 export class Scheduler implements Allowance {
   foreground: Foreground = { operations: () => 0, latencyMs: () => 0, ceilingMs: () => 0, idleShare: () => 1 };
   share = 1;
-  /** The clients' operations per second at the last check. */
-  rate = 0;
   stepsPerSlice = 2048;
   /** Number of tasks that worked between the last two checks of the load; at least 1. */
   activeTasks = 1;
@@ -126,7 +124,6 @@ export class Scheduler implements Allowance {
     const operations = foreground.operations();
     const rate = (1000 * (operations - this.operations)) / Math.max(LOOK_MS, now - this.lookedAt);
     this.activeTasks = Math.max(1, this.all.filter((task) => task.workedAt > this.lookedAt).length);
-    this.rate = rate;
     this.operations = operations;
     this.lookedAt = now;
     this.looks++;

@@ -5,39 +5,23 @@
 import * as fs from 'node:fs';
 import * as os from 'node:os';
 import * as v8 from 'node:v8';
-import type { Timers } from '../../ports/clock.ts';
-
-/** From this many operations a second on, the speed of the code matters more than the cost of compiling it. */
-const HEAVY_RATE = 5000;
-/** How often the rate is checked, in ms, and for how many checks after heavy load the compiler stays thorough. */
-const LOOK_MS = 100;
-const HEAVY_LOOKS = 20;
-
-function setInlining(bytecodes: number, cumulative: number): void {
-  v8.setFlagsFromString(
-    `--max-inlined-bytecode-size=${bytecodes} --max-inlined-bytecode-size-cumulative=${cumulative}`,
-  );
-}
-
-/** Lets V8 compile about twice as much into one function as usual, since a command passes through many small ones. */
-export const inlineMore = () => setInlining(700, 2000);
-/** Makes compiling about three times as cheap as `inlineMore`, and the code up to a fifth slower at full load. */
-const inlineLess = () => setInlining(120, 300);
 
 /**
- * Inlines much only under heavy load. At a low rate, a member of a cluster would otherwise spend a quarter of its time
- * on compiling, and far more while another member joins or restarts. Code that is compiled already stays as it is.
- * @param rate returns the node's operations per second
+ * Lets V8 inline larger functions than usual. Call it before any code is hot: Node.js 24 aborts if this limit changes
+ * while a function is being compiled.
  */
-export function inlineByLoad(timers: Timers, rate: () => number): void {
-  let looksLeft = 0;
-  inlineLess();
-  timers.every(LOOK_MS, () => {
-    if (rate() >= HEAVY_RATE) {
-      if (looksLeft === 0) inlineMore();
-      looksLeft = HEAVY_LOOKS;
-    } else if (looksLeft > 0 && --looksLeft === 0) inlineLess();
-  });
+export function inlineLargerFunctions(): void {
+  v8.setFlagsFromString('--max-inlined-bytecode-size=700');
+}
+
+/**
+ * Sets how much V8 may inline into one function in all. A single node allows twice the usual amount, since a command
+ * passes through many small functions. A member of a cluster runs several times as much code, and allows a third of the
+ * usual amount. That makes compiling about three times as cheap, and so shortens the waits after a start and during a
+ * join. The price is up to a fifth of the speed at full load.
+ */
+export function setInliningBudget(isMember: boolean): void {
+  v8.setFlagsFromString(`--max-inlined-bytecode-size-cumulative=${isMember ? 300 : 2000}`);
 }
 
 /** Linux: the threads of this process, oldest first. Node starts V8's workers as the third to the sixth. */
