@@ -88,8 +88,11 @@ async function hashRows(count: number): Promise<Row[]> {
     await call(port, 'SAVE');
     const plain = await writeTime('other:');
     await call(port, ...'FT.CREATE i PREFIX 1 doc: SCHEMA tag TAG n NUMERIC text TEXT'.split(' '));
+    const built = await untilIndexed();
+    // A new index goes on to sort its terms in the background, which slows queries for about half as long again.
+    await sleep(built.ms);
     const rows: Row[] = [
-      ['first answer after `FT.CREATE`', `${thousands((await untilIndexed()).ms)} ms`],
+      ['first answer after `FT.CREATE`', `${thousands(built.ms)} ms`],
       ['memory of the index for each hash', await bytesEach(port, 'i', count)],
       [`a tag with ${MATCHES} matches`, await queryTime(port, MATCHES, 'i', '@tag:{t7}')],
       [
