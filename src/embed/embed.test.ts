@@ -222,6 +222,24 @@ longTest('a client of Redis Cluster finds its way', async (t) => {
   assert.deepEqual(await Promise.all(['a', 'b', 'c', 'd'].map((key) => redis.get(key))), ['a', 'b', 'c', 'd']);
 });
 
+test('a write from before `settled` stays on every node if a cut follows at once', async (t) => {
+  const nodes = await startCluster(3);
+  t.after(() => nodes.stop());
+  const clients = nodes.nodes.map((node) => connect(t, node));
+  await Promise.all(clients.map((redis) => redis.ping()));
+  // A node that has forwarded a write can reply before the coordinator has read an acknowledgement. A cut at that
+  // moment makes the coordinator drop its copy.
+  for (let round = 0; round < 6; round++) {
+    await clients[round % 3].incr('forwarded');
+    await nodes.settled();
+    nodes.cut([0], [1], [2]);
+    await nodes.settled();
+    assert.deepEqual(await Promise.all(clients.map((redis) => redis.get('forwarded'))), Array(3).fill(`${round + 1}`));
+    nodes.heal();
+    await nodes.settled();
+  }
+});
+
 test('others are served while a large collection is copied; in a transaction it is copied once', async (t) => {
   const server = await start();
   t.after(() => server.stop());

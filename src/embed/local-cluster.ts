@@ -214,10 +214,12 @@ export class LocalCluster implements RunningCluster {
   private unsettled(): string | null {
     const up = this.places.filter((p) => p.state === 'up');
     for (const a of up) {
-      const { readiness, peers, ring } = a.cluster;
+      const { readiness, peers, ring, uncommitted } = a.cluster;
       const name = `node ${this.places.indexOf(a)}`;
       if (readiness.isStarting || !ring.isMember(a.id)) return `${name} is starting`;
       if (ring.movingPartitions().length > 0) return `${name} sees ${ring.movingPartitions().length} partitions moving`;
+      // The client may already have its reply from another replica, but a cut would still make this node drop its copy.
+      if (uncommitted.isAnyOpen()) return `${name} waits for replicas to accept a write`;
       for (const b of this.places) {
         if (b === a || b.site !== a.site) continue;
         const reaches = b.state === 'up' && !this.areCut(a, b);

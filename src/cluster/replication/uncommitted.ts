@@ -92,6 +92,11 @@ export class UncommittedWrites {
     return this.undecidedWriteBatch(slot) !== 0 || this.isSettling(slot) || this.inLog?.(slot)?.hasWrites === true;
   }
 
+  /** Returns true if this node has any write outside the key groups that may still be undone. */
+  isAnyOpen(): boolean {
+    return this.settling.size > 0 || this.openUntil.some((n) => n > this.decidedUpTo);
+  }
+
   /** Returns true if a write to a key of the slot has been refused and is not undone yet. */
   isSettling(slot: number): boolean {
     return this.settling.size > 0 && this.settling.has(slot);
