@@ -6,7 +6,7 @@ import { GRAPH_DEFAULTS } from '../../src/search/index/graph-feed.ts';
 import { SeededRandom } from '../../src/sim/world/random.ts';
 import { type Operation, operate, processorUs } from './processes.ts';
 import { endServer, startServer } from './servers.ts';
-import { machine, markdown, median, type Row, thousands } from './table.ts';
+import { machine, markdown, median, middleRound, type Row, thousands } from './table.ts';
 
 const DEPTH = 500;
 const DIMENSIONS = 384;
@@ -14,6 +14,8 @@ const QUERY_ROUNDS = 9;
 /** The vectors have this many degrees of freedom. */
 const FREEDOM = 24;
 const VECTOR_QUERIES = 300;
+/** The server's graph and the library's take turns for this many rounds of all queries. */
+const GRAPH_ROUNDS = 3;
 /** The number of vectors, as a share of the number of hashes. */
 const VECTORS_SHARE = 0.4;
 /** A graph is used before it has its last vectors. Adding them takes at most this share of the time so far. */
@@ -130,7 +132,12 @@ function embeddings(): () => Float32Array {
   };
 }
 
-/** Returns the median time of a search, and its results. */
+/** The median time of a search, and the keys that each query has found. */
+interface Timed {
+  ms: number;
+  found: string[][];
+}
+
 async function timed(queries: Float32Array[], search: (query: Float32Array) => Promise<string[]> | string[]) {
   const [times, found]: [number[], string[][]] = [[], []];
   for (const query of queries) {
@@ -141,7 +148,7 @@ async function timed(queries: Float32Array[], search: (query: Float32Array) => P
   return { ms: median(times), found };
 }
 
-function withRecall({ ms, found }: { ms: number; found: string[][] }, exact: string[][]): string {
+function withRecall({ ms, found }: Timed, exact: string[][]): string {
   const right = found.flatMap((keys, i) => keys.filter((key) => exact[i].includes(key))).length;
   return `${ms.toFixed(2)} ms at a recall of ${(right / exact.flat().length).toFixed(2)}`;
 }
@@ -188,14 +195,19 @@ async function vectorRows(count: number): Promise<Row[]> {
     const alone = libraryAlone(vectors);
     while ((await call(port, 'FT.INFO', 'graph')).reply.includes('being built')) await sleep(POLL_MS);
     await sleep((performance.now() - began) * LAST_VECTORS_SHARE);
-    const graph = await timed(queries, knn('graph'));
+    const [ours, theirs]: Timed[][] = [[], []];
+    for (let round = 0; round < GRAPH_ROUNDS; round++) {
+      ours.push(await timed(queries, knn('graph')));
+      theirs.push(await timed(queries, alone));
+    }
+    const [graph, library] = middleRound(ours, theirs, ({ ms }) => 1 / ms);
     client.close();
     return [
       [`memory of a \`FLAT\` index for a vector of ${DIMENSIONS} floats`, flatBytes],
       ['the same with `HNSW`', await bytesEach(port, 'graph', count)],
       [`\`KNN 10\` among ${thousands(count)} of them, \`FLAT\``, `${exact.ms.toFixed(1)} ms`],
       ['the same with `HNSW`', withRecall(graph, exact.found)],
-      ['the same by `usearch` alone, without a server', withRecall(await timed(queries, alone), exact.found)],
+      ['the same by `usearch` alone, without a server', withRecall(library, exact.found)],
     ];
   } finally {
     await endServer(started);
