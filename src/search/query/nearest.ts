@@ -19,7 +19,7 @@ import type { Knn } from './vector-conditions.ts';
 /** JavaScript compares this share of the vectors in the time in which the library compares all. */
 const FEW = 1 / 10;
 /** A search of a graph examines at least this many neighbours. Redis's default of 10 misses too many. */
-const MIN_BREADTH = 96;
+const MIN_BREADTH = 64;
 const BREADTH_GROWTH = 4;
 /** Asking a graph for more than this share of its vectors takes longer than comparing all. */
 const MAX_BREADTH = 1 / 20;
