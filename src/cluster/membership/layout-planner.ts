@@ -17,6 +17,10 @@ export interface Planned {
   plan: Plan;
 }
 
+function isSameMember(a: Member, b: Member): boolean {
+  return (Object.keys(a) as (keyof Member)[]).every((field) => a[field] === b[field]);
+}
+
 export class LayoutPlanner {
   private readonly deps: MembershipDeps;
   private readonly options: MembershipOptions;
@@ -66,7 +70,7 @@ export class LayoutPlanner {
     const same =
       layout !== null &&
       layout.members.length === next.members.length &&
-      layout.members.every((m, i) => JSON.stringify(m) === JSON.stringify(next.members[i]));
+      layout.members.every((m, i) => isSameMember(m, next.members[i]));
     this.planned = same ? null : { next, plan: planMoves(layout, next, this.options.n) };
     return this.planned;
   }

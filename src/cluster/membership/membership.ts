@@ -566,10 +566,14 @@ export class Membership {
     this.gossip.change({ layout: this.ring.name });
   }
 
-  /** Announces through gossip that this node wants to leave, so that the next planned layout omits it. */
+  /**
+   * Announces that this node wants to leave, so that the next planned layout omits it. The entry itself is sent, and not
+   * a digest, so that a peer which has asked this node to leave has the news before it gets the response.
+   */
   leave(): void {
     this.gossip.change({ leaving: true });
-    for (const link of this.links()) this.beginGossip(link);
+    const bytes = this.gossip.messageAbout(this.self)!;
+    for (const link of this.links()) link.send(GOSSIP, bytes, 0, bytes.length);
   }
 
   /** Contacts the node at this bus address. */
