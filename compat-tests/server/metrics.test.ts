@@ -156,36 +156,41 @@ longTest(
       });
     const scrape = () => Promise.all(cluster.nodes.map((m) => read(`${m.pages}/metrics`)));
     await calm();
-    const before = await scrape();
-    for (const page of before) {
+    for (const page of await scrape()) {
       assert.equal(sample(page, 'gramme_members'), 3);
       assert.equal(sample(page, 'gramme_peers_alive'), 2);
       assert.equal(sample(page, 'gramme_peers_down'), 0);
       assert.equal(sample(page, 'gramme_partitions_moving'), 0);
     }
-    for (let i = 0; i < 60; i++) await first.call('SET', `k${i}`, 'v'.repeat(100));
-    let afterwards = before;
-    const grown = (i: number, name: string) => sample(afterwards[i], name) - sample(before[i], name);
-    // a write waits for two copies; the third may come later
-    await eventually(async () => {
-      afterwards = await scrape();
-      for (const i of [0, 1, 2]) assert.equal(grown(i, 'gramme_writes_total'), 60, "others' writes are counted too");
-    });
-    const sentOn = grown(0, 'gramme_commands_forwarded_total');
-    assert.ok(sentOn > 20 && sentOn < 60, `two thirds of the keys are coordinated elsewhere: ${sentOn}`);
-    assert.equal(grown(0, 'gramme_commands_answered_by_writes_total'), sentOn, 'each write has brought its own reply');
-    assert.equal(grown(1, 'gramme_commands_forwarded_total') + grown(2, 'gramme_commands_forwarded_total'), 0);
-    for (const i of [0, 1, 2]) {
-      assert.ok(grown(i, 'gramme_bus_bytes_in_total') > 6000, 'each has a copy of each key');
-      assert.ok(grown(i, 'gramme_bus_bytes_out_total') > 0);
-      assert.equal(grown(i, 'gramme_writes_failed_total'), 0);
-    }
+    // A command that a stalled node returns is forwarded, and counted, once more. Such a measurement is repeated.
+    const assertCounted = (command: string) =>
+      eventually(async () => {
+        const before = await scrape();
+        for (let i = 0; i < 60; i++) await first.call(command, `k${i}`, 'v'.repeat(100));
+        let afterwards = before;
+        const grown = (i: number, name: string) => sample(afterwards[i], name) - sample(before[i], name);
+        // A write waits for two copies, and the third may come later.
+        await eventually(async () => {
+          afterwards = await scrape();
+          for (const i of [0, 1, 2]) assert.ok(grown(i, 'gramme_writes_total') >= 60);
+        });
+        for (const i of [0, 1, 2]) assert.equal(grown(i, 'gramme_writes_total'), 60, "others' writes are counted too");
+        const sentOn = grown(0, 'gramme_commands_forwarded_total');
+        assert.ok(sentOn > 20 && sentOn < 60, `two thirds of the keys are coordinated elsewhere: ${sentOn}`);
+        assert.equal(grown(0, 'gramme_commands_answered_by_writes_total'), sentOn, 'each write has brought its reply');
+        assert.equal(grown(1, 'gramme_commands_forwarded_total') + grown(2, 'gramme_commands_forwarded_total'), 0);
+        for (const i of [0, 1, 2]) {
+          assert.ok(grown(i, 'gramme_bus_bytes_in_total') > 6000, 'each has a copy of each key');
+          assert.ok(grown(i, 'gramme_bus_bytes_out_total') > 0);
+          assert.equal(sample(afterwards[i], 'gramme_writes_failed_total'), 0);
+        }
+      });
+    await assertCounted('SET');
+    // A write that depends on the old value brings its reply too.
+    await assertCounted('APPEND');
 
-    // so does a write that depends on the old value; one that must be on disk first is answered by the coordinator
+    // A write that must be on disk first is answered by the coordinator.
     const rode = async () => sample(await read(`${first.pages}/metrics`), 'gramme_commands_answered_by_writes_total');
-    for (let i = 0; i < 60; i++) await first.call('APPEND', `k${i}`, 'v');
-    const rodeBefore = await rode();
-    assert.equal(rodeBefore - sample(afterwards[0], 'gramme_commands_answered_by_writes_total'), sentOn);
     const policy = (to: string, ...members: ProcessNode[]) =>
       Promise.all(members.map((m) => m.call('CONFIG', 'SET', 'appendfsync', to)));
     // The setting applies after it has reached the files.
