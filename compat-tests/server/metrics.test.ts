@@ -162,29 +162,29 @@ longTest(
       assert.equal(sample(page, 'gramme_peers_down'), 0);
       assert.equal(sample(page, 'gramme_partitions_moving'), 0);
     }
-    // A command that a stalled node returns is forwarded, and counted, once more. Such a measurement is repeated.
-    const assertCounted = (command: string) =>
-      eventually(async () => {
-        const before = await scrape();
-        for (let i = 0; i < 60; i++) await first.call(command, `k${i}`, 'v'.repeat(100));
-        let afterwards = before;
-        const grown = (i: number, name: string) => sample(afterwards[i], name) - sample(before[i], name);
-        // A write waits for two copies, and the third may come later.
-        await eventually(async () => {
-          afterwards = await scrape();
-          for (const i of [0, 1, 2]) assert.ok(grown(i, 'gramme_writes_total') >= 60);
-        });
-        for (const i of [0, 1, 2]) assert.equal(grown(i, 'gramme_writes_total'), 60, "others' writes are counted too");
-        const sentOn = grown(0, 'gramme_commands_forwarded_total');
-        assert.ok(sentOn > 20 && sentOn < 60, `two thirds of the keys are coordinated elsewhere: ${sentOn}`);
-        assert.equal(grown(0, 'gramme_commands_answered_by_writes_total'), sentOn, 'each write has brought its reply');
-        assert.equal(grown(1, 'gramme_commands_forwarded_total') + grown(2, 'gramme_commands_forwarded_total'), 0);
-        for (const i of [0, 1, 2]) {
-          assert.ok(grown(i, 'gramme_bus_bytes_in_total') > 6000, 'each has a copy of each key');
-          assert.ok(grown(i, 'gramme_bus_bytes_out_total') > 0);
-          assert.equal(sample(afterwards[i], 'gramme_writes_failed_total'), 0);
-        }
+    async function assertCounted(command: string, triesLeft = 2): Promise<void> {
+      const before = await scrape();
+      for (let i = 0; i < 60; i++) await first.call(command, `k${i}`, 'v'.repeat(100));
+      let afterwards = before;
+      const grown = (i: number, name: string) => sample(afterwards[i], name) - sample(before[i], name);
+      // A write waits for two copies, and the third may come later.
+      await eventually(async () => {
+        afterwards = await scrape();
+        for (const i of [0, 1, 2]) assert.ok(grown(i, 'gramme_writes_total') >= 60);
       });
+      // A command that is sent again, as after a stall, counts as forwarded twice.
+      if (grown(0, 'gramme_commands_retried_total') > 0 && triesLeft > 0) return assertCounted(command, triesLeft - 1);
+      const sentOn = grown(0, 'gramme_commands_forwarded_total');
+      assert.ok(sentOn > 20 && sentOn < 60, `two thirds of the keys are coordinated elsewhere: ${sentOn}`);
+      assert.equal(grown(0, 'gramme_commands_answered_by_writes_total'), sentOn, 'each write has brought its reply');
+      assert.equal(grown(1, 'gramme_commands_forwarded_total') + grown(2, 'gramme_commands_forwarded_total'), 0);
+      for (const i of [0, 1, 2]) {
+        assert.equal(grown(i, 'gramme_writes_total'), 60, "others' writes are counted too");
+        assert.ok(grown(i, 'gramme_bus_bytes_in_total') > 6000, 'each has a copy of each key');
+        assert.ok(grown(i, 'gramme_bus_bytes_out_total') > 0);
+        assert.equal(sample(afterwards[i], 'gramme_writes_failed_total'), 0);
+      }
+    }
     await assertCounted('SET');
     // A write that depends on the old value brings its reply too.
     await assertCounted('APPEND');
