@@ -7,10 +7,13 @@
  */
 import { parseArgs } from 'node:util';
 import { show } from './checkers/history.ts';
+import { mix } from './cluster.ts';
+import { drawLimits, type Limits } from './limits.ts';
 import { FAULTS, type Fault, NAMED_FAULTS, SITE_FAULTS, USUAL_FAULTS } from './nemesis.ts';
 import { runOperators } from './operators.ts';
 import { type RunOptions, type RunResult, runSeed } from './run.ts';
 import { USUAL, type WorkloadOptions, withShare } from './workload.ts';
+import { SeededRandom } from './world/random.ts';
 
 const USAGE = `Usage: npm run sim -- --seed N [--nodes M | --sites M,M,...] [--seconds S] [--faults a,b,...|none|all] [--strict] [--linearizable] [--mixed] [--direct SHARE] [--bursts SHARE] [--multi SHARE] [--transfers SHARE] [--messages SHARE] [--jobs SHARE] [--groups SHARE] [--json SHARE] [--parts BYTES] [--trace] [--history KEY]
        npm run sim:soak -- --seeds A-B [--nodes M,... | --sites M,M,... ...] [--seconds S] [--faults ...] [--linearizable] [--mixed] [--bursts SHARE] [--multi SHARE] [--transfers SHARE] [--messages SHARE] [--jobs SHARE] [--groups SHARE] [--json SHARE] [--parts BYTES]
@@ -47,6 +50,8 @@ interface Asked {
   classes: WorkloadOptions['classes'];
   /** Messages between nodes are fragmented into parts of this many bytes. */
   parts: number | null;
+  /** Null if each seed draws its own. */
+  limits: Limits | null;
   operators: number | null;
   trace: boolean;
   history: string | null;
@@ -74,6 +79,7 @@ function read(argv: string[]): Asked | null {
       jobs: { type: 'string' },
       groups: { type: 'string' },
       parts: { type: 'string' },
+      limits: { type: 'string', default: 'drawn' },
       operators: { type: 'string' },
       trace: { type: 'boolean', default: false },
       history: { type: 'string' },
@@ -108,10 +114,17 @@ function read(argv: string[]): Asked | null {
     bursts: values.bursts === undefined ? null : Number(values.bursts),
     classes,
     parts: values.parts === undefined ? null : Number(values.parts),
+    limits: readLimits(values.limits),
     operators: values.operators === undefined ? null : Number(values.operators),
     trace: values.trace,
     history: values.history ?? null,
   };
+}
+
+function readLimits(text: string): Limits | null {
+  if (text === 'drawn') return null;
+  const pairs = text === 'usual' ? [] : text.split(',').map((pair) => pair.split('='));
+  return Object.fromEntries(pairs.map(([name, value]) => [name, Number(value)]));
 }
 
 function report(result: RunResult): string {
@@ -156,6 +169,7 @@ async function main(argv: string[]): Promise<number> {
     }
     const nodes = asked.nodes[seed % asked.nodes.length];
     const options: RunOptions = { seed, nodes, seconds: asked.seconds, faults: asked.faults, print, hasDigest: true };
+    options.limits = asked.limits ?? drawLimits(new SeededRandom(mix(seed, 7)));
     if (asked.strict) options.strict = true;
     if (asked.linearizable) options.linearizable = true;
     if (asked.mixed) options.mixed = true;
@@ -173,6 +187,7 @@ async function main(argv: string[]): Promise<number> {
     const ms = performance.now() - began;
     if (from === to || !result.passed) console.log(`${report(result)}\n  took ${(ms / 1000).toFixed(1)} s`);
     else console.log(`seed ${seed}  digest ${result.digest}  ok  ${(ms / 1000).toFixed(1)} s`);
+    if (!result.passed) console.log(`  --limits ${Object.entries(options.limits).map((pair) => pair.join('='))}`);
     if (asked.history !== null) for (const o of result.history) if (o.key === asked.history) console.log(show(o));
   }
   if (from !== to) {

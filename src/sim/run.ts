@@ -21,6 +21,7 @@ import { checkSiblingReads, checkSiblings } from './checkers/siblings.ts';
 import { checkNothingUndead } from './checkers/undead.ts';
 import { type Verdict, verdict } from './checkers/verdict.ts';
 import { type ClusterOptions, type Ground, mix, SimCluster, START_STEP_MS } from './cluster.ts';
+import { type Limits, withLimits } from './limits.ts';
 import { type Fault, Nemesis, ORDERLY } from './nemesis.ts';
 import { SiteFaults } from './site-faults.ts';
 import { SiteWatch } from './site-watch.ts';
@@ -43,6 +44,8 @@ export interface RunOptions {
   linearizable?: boolean;
   /** Nodes join and leave while other things go wrong, and not by themselves. */
   mixed?: boolean;
+  /** Values that replace those of a real server's limits. */
+  limits?: Limits;
   print?: (line: string) => void;
   /** The result has a digest of the trace. That costs some percent of a run's time. */
   hasDigest?: boolean;
@@ -84,7 +87,11 @@ const FLOORS: Gauges = {
   'bytes waiting from a site': 0,
 };
 
-export async function runSeed(options: RunOptions): Promise<RunResult> {
+export function runSeed(options: RunOptions): Promise<RunResult> {
+  return withLimits(options.limits ?? {}, () => run(options));
+}
+
+async function run(options: RunOptions): Promise<RunResult> {
   const { seed } = options;
   const dice = new SeededRandom(mix(seed, 3));
   const appendfsync = options.cluster?.appendfsync ?? (dice.next() < 0.5 ? 'always' : 'everysec');
