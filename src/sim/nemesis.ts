@@ -5,13 +5,16 @@
  * It injects only faults that Gramme promises to survive. Under `appendfsync everysec` a write is acknowledged before
  * it is on any disk. So a process or machine dies only while all others are healthy, and not soon after another death:
  * W copies were then in memory, and all but one survive. Under `always` anything may die at any time. A disk is lost
- * only while everything else is healthy.
+ * or rolled back only while all other disks and processes are healthy.
+ *
+ * One fault goes beyond the promises: a rollback that no reachable node can detect (docs/GROUPS.md, "Restoring a
+ * volume"). It sets `mayHaveLostWrites`.
  *
  * With several sites each fault strikes one of them, and a fault between sites may be added to any episode.
  */
 import type { Ground, Machine, SimCluster } from './cluster.ts';
 import type { SiteFaults } from './site-faults.ts';
-import { FAST_DISK, SLOW_DISK } from './world/disk.ts';
+import { DISK_PARTS, FAST_DISK, SLOW_DISK } from './world/disk.ts';
 import { CALM } from './world/network.ts';
 import type { SeededRandom } from './world/random.ts';
 
@@ -39,7 +42,7 @@ export const FAULTS = [
 export const SITE_FAULTS = ['site-cut', 'thin', 'site-lost', 'address'] as const;
 
 /** With those that a run has only if it names them: seeds that tests rely on draw from the list above. */
-export const NAMED_FAULTS = [...FAULTS, 'link', 'busy', ...SITE_FAULTS] as const;
+export const NAMED_FAULTS = [...FAULTS, 'link', 'busy', 'hungdisk', 'rollback', 'outage', ...SITE_FAULTS] as const;
 
 export type Fault = (typeof NAMED_FAULTS)[number];
 
@@ -47,9 +50,9 @@ export type Fault = (typeof NAMED_FAULTS)[number];
 export const USUAL_FAULTS: Fault[] = FAULTS.filter((f) => !['join', 'leave', 'wipe'].includes(f));
 
 /** Faults in which a process loses its memory. The header explains when they are allowed. */
-const DEADLY: ReadonlySet<Fault> = new Set<Fault>(['kill', 'power', 'wipe', 'address']);
-/** Faults that change the ring. They come one at a time, with enough time for the data to move. */
-const MOVING: ReadonlySet<Fault> = new Set<Fault>(['join', 'leave', 'wipe', 'site-lost', 'address']);
+const DEADLY: ReadonlySet<Fault> = new Set<Fault>(['kill', 'power', 'wipe', 'address', 'rollback', 'outage']);
+/** Faults that change the ring or take data from a node. They come one at a time, with enough time for the data to move. */
+const MOVING: ReadonlySet<Fault> = new Set<Fault>(['join', 'leave', 'wipe', 'site-lost', 'address', 'rollback']);
 /** Faults that the clients of a site must not notice. */
 const BETWEEN: ReadonlySet<Fault> = new Set<Fault>(['site-cut', 'thin']);
 /** Faults under which order still holds (`cluster/readiness/sync-state`). */
@@ -67,7 +70,17 @@ export const ORDERLY: ReadonlySet<Fault> = new Set<Fault>([
 /** Faults that leave a majority together, unless another comes on top. */
 const SINGLE: ReadonlySet<Fault> = new Set<Fault>(['link', 'kill', 'power', 'address']);
 /** Faults that need several nodes. */
-const SOCIAL: ReadonlySet<Fault> = new Set<Fault>(['cut', 'clog', 'swizzle', 'join', 'leave', 'wipe', 'link']);
+const SOCIAL: ReadonlySet<Fault> = new Set<Fault>([
+  'cut',
+  'clog',
+  'swizzle',
+  'join',
+  'leave',
+  'wipe',
+  'link',
+  'rollback',
+  'outage',
+]);
 
 /** How long all nodes must have been healthy before a deadly fault, in ms. */
 const REST_MS = 4000;
@@ -79,12 +92,19 @@ const CLOCK_LEAPS_MS = [1, 24, 365 * 24].map((hours) => hours * 3_600_000);
 const MAX_EXTRA_NODES = 2;
 /** Longest time for which a stuttering node stalls, and for which it then runs, in ms. */
 const STUTTER_MS = 400;
+/** The shortest and the longest time of a fault that must outlast the timeouts of commands, in ms. */
+const LONG_MS = [10_000, 40_000] as const;
 
 export class Nemesis {
   /** Every fault with its times. */
   readonly episodes: { faults: Fault[]; fromMs: number; toMs: number }[] = [];
   /** Wall clocks were wrong by up to this. */
   clockErrorMs = 0;
+  /**
+   * True if a key group may have lost acknowledged writes, in a way that the manual allows. No process may fail even
+   * then, the group must serve again, and its replicas must converge.
+   */
+  mayHaveLostWrites = false;
   private readonly ground: Ground;
   private readonly siteFaults: SiteFaults | null;
   private readonly random: SeededRandom;
@@ -112,6 +132,8 @@ export class Nemesis {
   /** The sites that this fault may strike. */
   private sitesFor(fault: Fault): SimCluster[] {
     if (this.siteFaults === null && SITE_FAULTS.some((f) => f === fault)) return [];
+    // With acknowledgements from memory, two deaths may lose data.
+    if (fault === 'outage' && !this.safe) return [];
     // alone, and with acknowledgements from memory, a death may lose data
     const suitsOne = !SOCIAL.has(fault) && (this.safe || !DEADLY.has(fault));
     return this.ground.sites.filter((site) => site.clustered || suitsOne);
@@ -159,6 +181,8 @@ export class Nemesis {
         ? []
         : this.faults.filter((f) => BETWEEN.has(f));
       if (onTop.length > 0 && this.random.next() < 0.5) faults.push(this.pick(onTop));
+      // Timeouts matter most during an outage, and a busy node is what suspends them.
+      if (faults.join() === 'outage' && this.faults.includes('busy') && this.random.next() < 0.5) faults.push('busy');
       await this.time.sleep(faults.some(alone) ? this.between(REST_MS, REST_MS + 2000) : this.between(200, 2500));
       if (this.time.monotonic() >= untilMs) return;
       const episode = { faults, fromMs: this.time.monotonic(), toMs: Number.POSITIVE_INFINITY };
@@ -189,6 +213,7 @@ export class Nemesis {
       for (const m of cluster.machines) {
         m.disk.failing = null;
         m.disk.times = FAST_DISK;
+        m.disk.endHang();
         cluster.skew(m, 0);
         cluster.resume(m);
         if (m.state === 'down' && m.member) void cluster.start(m);
@@ -309,6 +334,25 @@ export class Nemesis {
         await time.sleep(ms);
         victim.disk.times = FAST_DISK;
         return;
+      case 'hungdisk': {
+        const { disk } = random.next() < 0.5 ? victim : this.voters(cluster, victims)[0];
+        const parts = random.next() < 0.6 ? DISK_PARTS : [this.pick(DISK_PARTS)];
+        disk.hang = { parts, onlySyncs: random.next() < 0.5 };
+        cluster.trace.note(`a disk hangs: ${JSON.stringify(disk.hang)}`);
+        await time.sleep(random.next() < 0.6 ? this.between(...LONG_MS) : ms);
+        disk.endHang();
+        return;
+      }
+      case 'outage': {
+        const voters = this.shuffled(this.voters(cluster, victims));
+        const majority = voters.slice(0, (voters.length >> 1) + 1);
+        for (const m of majority) cluster.kill(m);
+        await time.sleep(ms + LONG_MS[0]);
+        await Promise.all(majority.map((m) => this.restart(cluster, m)));
+        return;
+      }
+      case 'rollback':
+        return this.rollBack(cluster, victims, ms);
       case 'join':
         if (cluster.machines.length >= MAX_EXTRA_NODES + 3 && random.next() < 0.8) return;
         void cluster.join();
@@ -334,6 +378,63 @@ export class Nemesis {
         return;
       }
     }
+  }
+
+  /**
+   * Returns those of the machines that vote in one of the key groups, with its coordinator first. Without a group, it
+   * returns as many machines as a key has replicas.
+   */
+  private voters(cluster: SimCluster, machines: Machine[]): Machine[] {
+    const groups = machines[0].server?.routing?.cluster.groups.all ?? [];
+    const group = groups.length === 0 ? null : this.pick(groups);
+    const ids = group === null ? [] : [group.holderId, ...group.log.head.configuration.voters.map(({ id }) => id)];
+    const voters = [...new Set(ids)].flatMap((id) => machines.filter((m) => m.server?.nodeId === id));
+    return voters.length > 0 ? voters : machines.slice(0, cluster.n);
+  }
+
+  /**
+   * Puts a volume back to a snapshot. In some cases a second node is cut off for a while before, and afterwards the two
+   * are cut off together from the nodes that have what both lack.
+   */
+  private async rollBack(cluster: SimCluster, machines: Machine[], ms: number): Promise<void> {
+    const { random, time } = this;
+    const { network } = cluster;
+    if (cluster.n < 3 || cluster.members.length < 3 || !(await cluster.ready(MENDING_MS))) return;
+    const [restored, behind] = this.shuffled(this.voters(cluster, machines));
+    if (behind === undefined) return;
+    const hasGroups = restored.server!.keys.groups.list.length > 0;
+    const [hasCuts, deletesLogs] = [random.next() < 0.6, random.next() < 0.3];
+    const isCutAtSnapshot = hasCuts && random.next() < 0.7;
+    const hosts = cluster.machines.map((m) => m.host);
+    const cutOff = (...side: Machine[]) => {
+      const inside = side.map((m) => m.host);
+      for (const a of hosts)
+        for (const b of hosts) {
+          if (inside.includes(a) === inside.includes(b)) network.heal(a, b);
+          else network.cut(a, b);
+        }
+    };
+
+    const snapshot = restored.disk.snapshot();
+    cluster.trace.note(`snapshot of ${restored.name}${hasCuts ? `; ${behind.name} will be cut off` : ''}`);
+    // The peers need a moment to learn that the node has written something since its snapshot.
+    if (!isCutAtSnapshot) await time.sleep(this.between(1000, 2000));
+    if (hasCuts) cutOff(behind);
+    await time.sleep(ms);
+    cluster.kill(restored);
+    restored.disk.copy(snapshot);
+    if (deletesLogs) restored.disk.logs = [];
+    cluster.trace.note(`${restored.name} is rolled back ${deletesLogs ? 'without' : 'with'} its logs`);
+    if (hasCuts) cutOff(restored, behind);
+    this.mayHaveLostWrites ||= hasGroups && isCutAtSnapshot && !deletesLogs;
+    await this.restart(cluster, restored);
+    if (hasCuts) {
+      await time.sleep(this.between(500, 8000));
+      cutOff();
+    }
+    await cluster.ready(MOVE_LIMIT_MS);
+    // Until the node has caught up, some writes have a single copy, which a wipe could take.
+    if (this.faults.includes('wipe')) await time.sleep(MOVE_LIMIT_MS);
   }
 
   /** Pauses for a moment again and again, like a process that has just started or shares its processor. */

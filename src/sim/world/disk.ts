@@ -7,7 +7,8 @@
  * Committed rows are durable after `syncRows`, and an uncommitted transaction is lost with its process.
  *
  * Every call takes a time drawn from the seed, and the calls on one file run in order. If the process dies during a
- * call, the call may have taken effect without ever resolving.
+ * call, the call may have taken effect without ever resolving. While the disk hangs, the affected calls neither take
+ * effect nor resolve, and neither do the calls behind them.
  */
 
 import { assert } from '../../base/assert.ts';
@@ -38,6 +39,23 @@ export interface DiskTimes {
 export const FAST_DISK: DiskTimes = { call: { min: 0.02, mean: 0.1 }, sync: { min: 0.5, mean: 3 } };
 export const SLOW_DISK: DiskTimes = { call: { min: 0.5, mean: 5 }, sync: { min: 10, mean: 120 } };
 
+/** The parts of a disk that can hang by themselves. `reads` are those of rows and hints, and `logs` is `groups.db`. */
+export const DISK_PARTS = ['journal', 'rows', 'reads', 'logs', 'hints', 'node'] as const;
+export type DiskPart = (typeof DISK_PARTS)[number];
+
+/** The calls that do not finish. */
+export interface Hang {
+  readonly parts: readonly DiskPart[];
+  readonly onlySyncs: boolean;
+}
+
+/** Calls that run one after another. */
+interface CallQueue {
+  readonly part: DiskPart;
+  /** When the calls that are queued are through, by the process's monotonic clock. */
+  freeAtMs: number;
+}
+
 class JournalFile {
   readonly rows = new Map<number, Buffer>();
 
@@ -65,8 +83,10 @@ class SimFile<T extends { clone(): T }> {
   private changes: ((content: T) => void)[] = [];
   /** When the calls that are queued on it are through, by the process's monotonic clock. */
   freeAtMs = 0;
+  readonly part: DiskPart;
 
-  constructor(empty: T) {
+  constructor(part: DiskPart, empty: T) {
+    this.part = part;
     this.cached = empty;
     this.durable = empty.clone();
   }
@@ -86,7 +106,7 @@ class SimFile<T extends { clone(): T }> {
   }
 
   copy(): SimFile<T> {
-    return new SimFile(this.cached.clone());
+    return new SimFile(this.part, this.cached.clone());
   }
 
   /** Keeps the first `kept` of the changes that were not synced. */
@@ -99,9 +119,9 @@ class SimFile<T extends { clone(): T }> {
 
 /** What survives the process. */
 export class SimDisk {
-  data = new SimFile(new Rows());
-  journal = new SimFile(new JournalFile());
-  hints = new SimFile(new HintFile());
+  data = new SimFile('rows', new Rows());
+  journal = new SimFile('journal', new JournalFile());
+  hints = new SimFile('hints', new HintFile());
   /** `node.db`: each write is synced. */
   values = new Map<string, Buffer>();
   /** `groups.db`: so is each of these. */
@@ -109,12 +129,21 @@ export class SimDisk {
   times: DiskTimes = FAST_DISK;
   /** Why writes fail, as a full disk or a broken one says it; null when they don't. */
   failing: string | null = null;
+  /** The calls that hang until `endHang`, or null. */
+  hang: Hang | null = null;
+  /** What `endHang` calls. */
+  readonly onHangEnd: (() => void)[] = [];
   /** The engine that has it open. */
   owner: SimEngine | null = null;
   readonly random: SeededRandom;
 
   constructor(random: SeededRandom) {
     this.random = random;
+  }
+
+  endHang(): void {
+    this.hang = null;
+    for (const resume of this.onHangEnd.splice(0)) resume();
   }
 
   /** The process that had it is dead: the system closes its files. */
@@ -138,12 +167,19 @@ export class SimDisk {
     this.logs = other.logs;
   }
 
+  /** Returns a copy of what the system shows, as a snapshot of the volume does. */
+  snapshot(): SimDisk {
+    const snapshot = new SimDisk(this.random);
+    snapshot.copy(this);
+    return snapshot;
+  }
+
   /** A new disk. */
   wipe(): void {
     this.release();
-    this.data = new SimFile(new Rows());
-    this.journal = new SimFile(new JournalFile());
-    this.hints = new SimFile(new HintFile());
+    this.data = new SimFile('rows', new Rows());
+    this.journal = new SimFile('journal', new JournalFile());
+    this.hints = new SimFile('hints', new HintFile());
     this.values = new Map();
     this.logs = [];
   }
@@ -157,9 +193,11 @@ export class SimEngine implements Engine {
   private readonly time: PausableTime;
   private policy: SyncPolicy = 'everysec';
   private staged: RowsChange[] | null = null;
-  private readonly reader = { freeAtMs: 0 };
-  private readonly logs = { freeAtMs: 0 };
-  private readonly node = { freeAtMs: 0 };
+  private readonly reader: CallQueue = { part: 'reads', freeAtMs: 0 };
+  private readonly logs: CallQueue = { part: 'logs', freeAtMs: 0 };
+  private readonly node: CallQueue = { part: 'node', freeAtMs: 0 };
+  /** For each queue whose first call hangs, the calls that wait. */
+  private readonly hanging = new Map<CallQueue, (() => void)[]>();
 
   constructor(disk: SimDisk, time: PausableTime) {
     this.disk = disk;
@@ -171,7 +209,7 @@ export class SimEngine implements Engine {
   /**
    * Simulates one call. It waits for earlier calls on the same file, takes effect part-way through, and then resolves.
    */
-  private call<T>(file: { freeAtMs: number }, syncs: boolean, effect: () => T): Promise<T> {
+  private call<T>(file: CallQueue, syncs: boolean, effect: () => T): Promise<T> {
     const { random, times } = this.disk;
     const { min, mean } = syncs ? times.sync : times.call;
     const takes = min - Math.log(1 - random.next()) * (mean - min) + this.delayMs();
@@ -180,7 +218,7 @@ export class SimEngine implements Engine {
     const start = Math.max(now, file.freeAtMs);
     file.freeAtMs = start + takes;
     return new Promise<T>((resolve, reject) => {
-      this.time.after(start + takes * share - now, () => {
+      const finish = (restMs: number) => {
         let tell: () => void;
         try {
           const value = effect();
@@ -188,12 +226,32 @@ export class SimEngine implements Engine {
         } catch (error) {
           tell = () => reject(error);
         }
-        this.time.after(takes * (1 - share), tell);
+        this.time.after(restMs, tell);
+      };
+      this.time.after(start + takes * share - now, () => {
+        const waiting = this.waitingCalls(file, syncs);
+        if (waiting === undefined) finish(takes * (1 - share));
+        else waiting.push(() => finish(0));
       });
     });
   }
 
-  private write<T>(file: { freeAtMs: number }, syncs: boolean, effect: () => T): Promise<T> {
+  /** Returns the list in which a call must wait for the end of a hang, or undefined if the call can finish. */
+  private waitingCalls(file: CallQueue, syncs: boolean): (() => void)[] | undefined {
+    const { hang, onHangEnd } = this.disk;
+    if (!this.hanging.has(file) && hang?.parts.includes(file.part) && (syncs || !hang.onlySyncs)) {
+      const calls: (() => void)[] = [];
+      this.hanging.set(file, calls);
+      const resume = () => {
+        this.hanging.delete(file);
+        for (const finish of calls) finish();
+      };
+      onHangEnd.push(() => this.time.after(0, resume));
+    }
+    return this.hanging.get(file);
+  }
+
+  private write<T>(file: CallQueue, syncs: boolean, effect: () => T): Promise<T> {
     return this.call(file, syncs, () => {
       if (this.disk.failing !== null) throw new Error(this.disk.failing);
       return effect();
@@ -253,7 +311,7 @@ export class SimEngine implements Engine {
   async syncJournal(): Promise<void> {
     const { journal } = this.disk;
     // beside the connection's own queue, as the real one's fdatasync is
-    if (this.policy !== 'always') await this.write({ freeAtMs: 0 }, true, () => journal.sync());
+    if (this.policy !== 'always') await this.write({ part: 'journal', freeAtMs: 0 }, true, () => journal.sync());
   }
 
   async readJournal(each: (row: JournalRow) => Promise<void>): Promise<void> {
@@ -308,7 +366,7 @@ export class SimEngine implements Engine {
 
   async syncRows(): Promise<void> {
     const { data } = this.disk;
-    await this.write({ freeAtMs: 0 }, true, () => data.sync());
+    await this.write({ part: 'rows', freeAtMs: 0 }, true, () => data.sync());
   }
 
   async rollbackRows(): Promise<void> {
