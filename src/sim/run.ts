@@ -21,6 +21,7 @@ import { checkSiblingReads, checkSiblings } from './checkers/siblings.ts';
 import { checkNothingUndead } from './checkers/undead.ts';
 import { type Verdict, verdict } from './checkers/verdict.ts';
 import { type ClusterOptions, type Ground, mix, SimCluster, START_STEP_MS } from './cluster.ts';
+import { GroupWatch } from './group-watch.ts';
 import { type Limits, withLimits } from './limits.ts';
 import { type Fault, Nemesis, ORDERLY } from './nemesis.ts';
 import { SiteFaults } from './site-faults.ts';
@@ -113,6 +114,7 @@ async function run(options: RunOptions): Promise<RunResult> {
     mixed: options.mixed ?? false,
     siteFaults,
   });
+  const groupWatch = linearizable ? new GroupWatch(cluster, nemesis, 'watched') : null;
   const verdicts: Verdict[] = [];
   const alive = verdict('no process fails');
   const same = verdict('same context, same state');
@@ -127,6 +129,7 @@ async function run(options: RunOptions): Promise<RunResult> {
     cluster.trace.note('ready');
     workload.start();
     watch?.traveller.start();
+    groupWatch?.start();
     await cluster.time.sleep(CALM_MS);
     const troubleMs = cluster.time.monotonic();
     const sampler = cluster.time.every(SAMPLE_MS, () => {
@@ -145,6 +148,7 @@ async function run(options: RunOptions): Promise<RunResult> {
     const travelling = watch?.traveller.stop();
     await workload.stop();
     if (travelling) await travelling;
+    if (groupWatch) verdicts.push(...(await groupWatch.stop()));
     if (!(await cluster.ready(READY_MS + cluster.network.backlogMs())))
       alive.problems.push(`not whole ${READY_MS} ms after healing: ${cluster.unready()}`);
 
@@ -172,6 +176,8 @@ async function run(options: RunOptions): Promise<RunResult> {
       else final.set(key, values);
     }
     verdicts.push(readable);
+    // The remaining checkers rely on every acknowledged write.
+    if (nemesis.mayHaveLostWrites) return void verdicts.push(checkBounded(cluster.gauges(), FLOORS), same, times);
     const past = [...workload.history];
     verdicts.push(
       judgeFinal(past, final, calmMs, nemesis.clockErrorMs, options.faults.length === 0 && linked === null),
