@@ -8,6 +8,7 @@
  */
 
 import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { tunable } from '../../base/tunable.ts';
 import { BEACON_MS, type Beacon } from '../../ports/beacon.ts';
 import { type Clock, DOZE_MS, type Timer, type Timers } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
@@ -19,7 +20,7 @@ import { type Stall, SWEEP_MS, WaitingClocks } from './waiting-clocks.ts';
 import { SMALL_CLUSTER_NODES, WatchList } from './watch-list.ts';
 
 /** Once this many bytes are queued for other nodes, they are sent without waiting for the end of the tick. */
-export const PUSH_BYTES = 32 * 1024;
+export const PUSH_BYTES = tunable('push-bytes', 32 * 1024, 32);
 
 /** A replication frame that was sent to a peer and is not acknowledged yet. */
 export interface UnackedFrame {
@@ -217,7 +218,7 @@ export class Peers {
    */
   countAndFlush(bytes: number): void {
     this.unsentBytes += bytes;
-    if (this.unsentBytes < PUSH_BYTES) return;
+    if (!PUSH_BYTES.isReachedBy(this.unsentBytes)) return;
     this.unsentBytes = 0;
     this.flush();
   }

@@ -2,6 +2,7 @@
  * Applies the decided (committed) entries of a key group's log to the store, in order. It also fsyncs the store
  * periodically and reports that to the log, because an entry may leave the log only once stores have it on disk.
  */
+import { tunable } from '../../base/tunable.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
 import { applyRecord, keyOfRecord } from '../../store/write/replica-check.ts';
@@ -12,7 +13,7 @@ import type { Entry } from './protocol.ts';
 /** How often the store's journal is fsynced while entries are being applied, in ms. This keeps the log short. */
 const STORE_MS = 200;
 /** When an entry needs a key from disk, the keys of up to this many following entries are loaded with it. */
-const READ_AHEAD = 256;
+const READ_AHEAD = tunable('group-read-ahead-entries', 256, 1);
 
 /** Calls `visit` with the start and end offsets of each journal record in an entry's bytes. */
 export function eachRecord(bytes: Buffer, visit: (start: number, end: number) => void): void {
@@ -76,7 +77,7 @@ export class Applier {
     while (log.applied < log.decided && !this.isWaiting && deps.store.journal.acceptsRemovals) {
       const index = log.applied + 1;
       const next = () =>
-        Array.from({ length: Math.min(READ_AHEAD, log.decided - index) }, (_, i) => log.entryAt(index + 1 + i));
+        Array.from({ length: READ_AHEAD.cap(log.decided - index) }, (_, i) => log.entryAt(index + 1 + i));
       const first = applyEntry(deps, log.entryAt(index), next);
       if (first === null) {
         log.onApplied(index);

@@ -188,7 +188,7 @@ export class Group implements Surroundings {
 
   /** True if the log has reached its size limit, so that commands must wait until entries are settled. */
   get isFull(): boolean {
-    return this.log.bytes > this.voterDisks.maxLogBytes;
+    return this.voterDisks.isLogFull(this.log.bytes);
   }
 
   /**

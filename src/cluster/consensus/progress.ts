@@ -2,6 +2,7 @@
  * Tracks how far the leader of a key group's log has replicated to one voter, like `Progress` in etcd's raft. It also
  * does the flow control for that voter. Like `log.ts`, it does no I/O and reads no clock.
  */
+import { tunable } from '../../base/tunable.ts';
 import { transferMs } from '../bus/fragments.ts';
 import { NO_INDEX } from './protocol.ts';
 
@@ -12,7 +13,7 @@ export const WHOLE_LOG = 0;
  * A voter gets no more entries while more than this many bytes sent to it are not on its disk yet. If entries leave the
  * log meanwhile, the voter catches up by anti-entropy.
  */
-const MAX_UNSAVED_BYTES = 16 * 1024 * 1024;
+const MAX_UNSAVED_BYTES = tunable('group-unsaved-bytes', 16 * 1024 * 1024, 256);
 
 export class Progress {
   /**
@@ -44,7 +45,7 @@ export class Progress {
 
   /** True if the leader must send this voter no further entries for now. */
   get isFull(): boolean {
-    return this.isSpared || this.unsavedBytes > MAX_UNSAVED_BYTES;
+    return this.isSpared || MAX_UNSAVED_BYTES.isExceededBy(this.unsavedBytes);
   }
 
   /**

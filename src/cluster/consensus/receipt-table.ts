@@ -8,13 +8,14 @@
  * settled without this voter, and when an entry's receipts are unknown. A new configuration begins with an empty table.
  */
 import { breaks } from '../../base/planted-bugs.ts';
+import { tunable } from '../../base/tunable.ts';
 import type { GroupLog } from './log.ts';
 import { bytesOfReceipts, type CommandId, type Receipt } from './protocol.ts';
 
 /** How long a receipt is kept, in ms. */
 export const KEEP_RECEIPTS_MS = 30_000;
 /** The most memory that the receipts of one group may use. */
-export const MAX_TABLE_BYTES = 32 * 1024 * 1024;
+const MAX_TABLE_BYTES = tunable('group-receipt-table-bytes', 32 * 1024 * 1024, 512);
 /** The lookup index is discarded this long after it was built, in ms. Until then it also retains evicted receipts. */
 const KEEP_INDEX_MS = 2000;
 
@@ -60,7 +61,8 @@ export class ReceiptTable {
   private now = 0;
   private readonly maxBytes: number;
 
-  constructor(maxBytes = MAX_TABLE_BYTES) {
+  /** @param maxBytes a lower limit than `MAX_TABLE_BYTES` */
+  constructor(maxBytes = Number.POSITIVE_INFINITY) {
     this.maxBytes = maxBytes;
   }
 
@@ -123,7 +125,7 @@ export class ReceiptTable {
     this.rows.push(row);
     this.bytes += bytesOfReceipts(row.receipts);
     if (this.index !== null) this.addToIndex(row);
-    while (this.bytes > this.maxBytes) this.evict();
+    while (MAX_TABLE_BYTES.isExceededBy(this.bytes) || this.bytes > this.maxBytes) this.evict();
   }
 
   private addToIndex({ receipts }: Row): void {

@@ -15,17 +15,18 @@
  * A first attempt needs no lookup, so a gap in the table never affects a healthy group.
  */
 import { breaks } from '../../base/planted-bugs.ts';
+import { tunable } from '../../base/tunable.ts';
 import type { GroupLog } from './log.ts';
 import { bytesOfReceipts, type CommandId, type Receipt } from './protocol.ts';
 import { type Missing, ReceiptTable } from './receipt-table.ts';
 
 /** The size of the longest reply that a receipt records. It also limits the total size of the riders on one entry. */
-export const MAX_RECEIPT_BYTES = 1024 * 1024;
+export const MAX_RECEIPT_BYTES = tunable('group-receipt-bytes', 1024 * 1024, 16);
 /**
  * The most riders that one connection may have. A *rider* is the receipt of a command that wrote nothing, which is
  * attached to the next log entry of the same connection.
  */
-const MAX_RIDERS = 4096;
+const MAX_RIDERS = tunable('group-riders', 4096, 1);
 
 /**
  * The state of the group that a request is addressed to, as the sender knows it from the coordinator's announcement.
@@ -94,7 +95,7 @@ export class Requests {
     const riders = this.riders.get(name) ?? [];
     // If the command has run before under this ballot, its new result replaces the riders from that command on.
     while (riders.length > 0 && riders.at(-1)!.sequence >= receipt.sequence) riders.pop();
-    if (riders.length < MAX_RIDERS) riders.push(receipt);
+    if (!MAX_RIDERS.isReachedBy(riders.length)) riders.push(receipt);
     this.riders.set(name, riders);
   }
 
@@ -115,7 +116,7 @@ export class Requests {
     const riders = this.riders.get(name) ?? [];
     this.riders.delete(name);
     let bytes = 0;
-    const fits = (rider: Receipt) => (bytes += bytesOfReceipts([rider])) <= MAX_RECEIPT_BYTES;
+    const fits = (rider: Receipt) => !MAX_RECEIPT_BYTES.isExceededBy((bytes += bytesOfReceipts([rider])));
     // Riders without a reply are left out. They would make a repeat report "it may have run" for a command that is
     // known to have changed nothing.
     return [...riders.filter((rider) => rider.sequence < own.sequence && rider.reply !== null && fits(rider)), own];

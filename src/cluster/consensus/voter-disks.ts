@@ -3,6 +3,7 @@
  * majority, so the coordinator stops accepting writes while those disks still have their reserves. Otherwise an entry
  * could stay undecided for good, and reads, deletes and elections would wait behind it.
  */
+import { tunable } from '../../base/tunable.ts';
 import type { Journal } from '../../store/journal/journal.ts';
 
 /** The levels of writes that a disk accepts, from worst to best. A full disk accepts only commands that free memory. */
@@ -40,7 +41,7 @@ const LOG_SHARE = 1 / 16;
  */
 const SMALL_ENTRY_BYTES = 64 * 1024;
 /** The size of the log above which commands wait for entries to leave it, however much disk space is free. */
-const MAX_LOG_BYTES = 64 * 1024 * 1024;
+const MAX_LOG_BYTES = tunable('group-log-bytes', 64 * 1024 * 1024, 4096);
 
 /**
  * Returns the state of this node's disk.
@@ -108,8 +109,10 @@ export class VoterDisks {
     return this.hasMajority && this.majority.takes === TAKES_ALL && this.of(peerId).takes !== TAKES_ALL;
   }
 
-  /** The present size limit of the log. Above it, commands wait until entries have left the log. */
-  get maxLogBytes(): number {
-    return Math.min(MAX_LOG_BYTES, Math.max(SMALL_ENTRY_BYTES, this.majority.freeBytes * LOG_SHARE));
+  /** Returns true if a log of this size is so large that commands must wait until entries have left it. */
+  isLogFull(bytes: number): boolean {
+    return (
+      MAX_LOG_BYTES.isExceededBy(bytes) || bytes > Math.max(SMALL_ENTRY_BYTES, this.majority.freeBytes * LOG_SHARE)
+    );
   }
 }

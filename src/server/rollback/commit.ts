@@ -307,7 +307,7 @@ export class Commit {
    * nodes work while this node continues. Called between commands.
    */
   pushIfLarge(): void {
-    if (this.cluster.replicator.frameBytes < PUSH_BYTES) return;
+    if (!PUSH_BYTES.isReachedBy(this.cluster.replicator.frameBytes)) return;
     this.runner.output.flush();
     this.cluster.peers.flush();
   }

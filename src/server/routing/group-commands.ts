@@ -178,10 +178,10 @@ export class GroupCommands {
     const { publisher, effects } = this.runner;
     // A command that was undone has no effects, and its messages are not sent.
     const hasPublished = publisher.hasPublished && effects !== null;
-    if (reply !== null && reply.length <= MAX_RECEIPT_BYTES) {
+    if (reply !== null && !MAX_RECEIPT_BYTES.isExceededBy(reply.length)) {
       const messages = hasPublished ? publisher.published : NOTHING_PUBLISHED;
       const receipt = { tag, sequence, connection, reply: reply.latin1Slice(), published: messages };
-      if (!hasPublished || bytesOfReceipts([receipt]) <= MAX_RECEIPT_BYTES) return receipt;
+      if (!hasPublished || !MAX_RECEIPT_BYTES.isExceededBy(bytesOfReceipts([receipt]))) return receipt;
     }
     return { tag, sequence, connection, reply: null, published: NOTHING_PUBLISHED };
   }

@@ -206,7 +206,7 @@ longTest('a write whose reply has no receipt is in doubt, and does not run again
   Failover.run(async (s) => {
     await s.send('RPUSH ledger:ids 1');
     s.loseReplies();
-    const long = `redis.call('INCR', KEYS[1]) return string.rep('x', ${MAX_RECEIPT_BYTES})`;
+    const long = `redis.call('INCR', KEYS[1]) return string.rep('x', ${MAX_RECEIPT_BYTES.value})`;
     const replies = Promise.all([
       s.call(s.sender, 'EVAL', long, 1, 'balance:n'),
       s.call(s.sender, 'SORT', 'ledger:ids', 'GET', 'ledger:*', 'STORE', 'ledger:sorted'),
