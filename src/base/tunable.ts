@@ -42,6 +42,11 @@ export class Tunable {
     return this.isReachedBy(n) ? this.value : n;
   }
 
+  /** Returns `isReached`, which the caller has computed with a bound that it has derived from the limit. */
+  countIf(isReached: boolean): boolean {
+    return isReached && this.count();
+  }
+
   private count(): true {
     this.timesReached++;
     return true;
