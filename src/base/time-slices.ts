@@ -14,7 +14,11 @@ export function atOnce<T>(work: Work<T>): T {
 }
 
 /** Calls `run` for consecutive ranges [from, to) of `count` items, and yields between the ranges. */
-export function* inSlices(count: number, run: (from: number, to: number) => void, most = AHEAD_ITEMS): Work<void> {
+export function* inSlices(
+  count: number,
+  run: (from: number, to: number) => void,
+  most = AHEAD_ITEMS.value,
+): Work<void> {
   for (let from = 0; from < count; from += most) {
     if (from > 0) yield;
     run(from, Math.min(count, from + most));
@@ -49,7 +53,7 @@ export function* concatInSlices(parts: readonly Buffer[]): Work<Buffer> {
   for (const part of parts) {
     all.set(part, at);
     at += part.length;
-    if (at - rested < AHEAD_BYTES) continue;
+    if (!AHEAD_BYTES.isReachedBy(at - rested)) continue;
     rested = at;
     yield;
   }

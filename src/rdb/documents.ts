@@ -26,7 +26,7 @@ export function* writeDocument(w: ByteWriter, pieces: readonly string[]): Work<v
   for (const piece of pieces) {
     w.rawStr(piece);
     bytes += piece.length;
-    if (bytes < AHEAD_BYTES) continue;
+    if (!AHEAD_BYTES.isReachedBy(bytes)) continue;
     bytes = 0;
     yield;
   }

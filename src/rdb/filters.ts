@@ -42,7 +42,7 @@ const NONSCALING = 8;
 const ALL_OPTIONS = 15;
 /** The highest capacity and count of a layer. Sums of them stay exact. */
 const MAX_COUNT = 2 ** 39;
-const SLICE_BYTES = AHEAD_ITEMS * PAGE_BYTES;
+const SLICE_BYTES = AHEAD_ITEMS.usual * PAGE_BYTES;
 
 const SHORT_HASHES = new ReplyError('ERR the Bloom filter has hashes of 32 bits, which are not supported');
 

@@ -84,9 +84,6 @@ class Traveller {
   }
 }
 
-const MAX_BYTES = WINDOW_BYTES + 2 * PART_BYTES;
-const CEILINGS = { 'bytes in flight to a site': MAX_BYTES, 'bytes waiting from a site': MAX_BYTES };
-
 export class SiteWatch {
   readonly traveller: Traveller;
   private readonly queues = verdict('queues between sites');
@@ -99,7 +96,9 @@ export class SiteWatch {
   }
 
   sampleQueues(): void {
-    add(this.queues, checkBounded(this.linked.gauges(), CEILINGS));
+    const most = WINDOW_BYTES.value + 2 * PART_BYTES;
+    const ceilings = { 'bytes in flight to a site': most, 'bytes waiting from a site': most };
+    add(this.queues, checkBounded(this.linked.gauges(), ceilings));
   }
 
   /** Compares the sites if all nodes report being in step. A hinted write has not reached its home replicas yet. */

@@ -245,7 +245,7 @@ export function ranksOf(c: CommandContext, i: number, found: ItemLookup): ScoreO
   if (found instanceof EncodedItems) return ScoreOrder.of(found);
   const items = found as Items;
   if (items.order === null) items.requireAllLeaves();
-  if (items.order === null && items.size > COPY_AT_ONCE && c.whole === c.argv)
+  if (items.order === null && COPY_AT_ONCE.isExceededBy(items.size) && c.whole === c.argv)
     c.keys.scope.miss({ db: c.db, key: c.argv.str(i), slot: c.slot(i), preparation: new ScoreOrderBuilder(items) });
   return scoreOrderOf(items);
 }

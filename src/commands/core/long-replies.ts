@@ -16,7 +16,7 @@ const SLICE_BYTES = 65_536;
 
 /** Returns true if a reply with `count` items should be built in slices. Always false for a nested command. */
 export function isLong(c: CommandContext, count: number): boolean {
-  return count > COPY_AT_ONCE && c.whole === c.argv;
+  return COPY_AT_ONCE.isExceededBy(count) && c.whole === c.argv;
 }
 
 /**

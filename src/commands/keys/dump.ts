@@ -66,7 +66,7 @@ function* readPayload(argv: () => Argv, place: RestoreTarget): Work<Payload> {
   const value = yield* readValue(bytes, place);
   if (value === null) throw new ReplyError('ERR Bad data format');
   const items = 'items' in value && value.items instanceof BulkItems ? value.items : null;
-  if (items === null || items.count <= COPY_AT_ONCE) return { value, eventBytes: 0 };
+  if (items === null || !COPY_AT_ONCE.isExceededBy(items.count)) return { value, eventBytes: 0 };
   const made = yield* loadLeaves(items, dotOf(place.actor, 0));
   return { value: { ...(value as CollectionValue), items: made }, eventBytes: made.eventBytes };
 }

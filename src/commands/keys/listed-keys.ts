@@ -61,7 +61,7 @@ function fetchAndRunAgain(c: CommandContext, fetch: (listing: KeyListing) => Pro
 async function fill(server: Server, listing: KeyListing, stretch: Stretch, most: number, portion: Portion | null) {
   const { allKeys, keys, memory } = server;
   const { search } = stretch;
-  const count = Math.min(most, PAGE_KEYS);
+  const count = PAGE_KEYS.cap(most);
   let [cursor, passed] = [stretch.from, 0];
   do {
     const typed = search.type === null ? null : await allKeys.typed(search.db, cursor, count, portion);
@@ -120,7 +120,7 @@ export function listAll(c: CommandContext, search: Search, portionOf: PortionOf)
   const pages: string[][] = [];
   let cursor = 0;
   do {
-    const step = listStep(c, search, cursor, areAllAtHand(c) ? PAGE_KEYS : ALL, portionOf);
+    const step = listStep(c, search, cursor, areAllAtHand(c) ? PAGE_KEYS.value : ALL, portionOf);
     pages.push(step.keys);
     cursor = step.cursor;
   } while (cursor !== 0);

@@ -273,7 +273,7 @@ function* listOf({ count, at }: SortResult, actor: number, timestamp: number): W
     for (let i = from; i < to; i++) list.add(at(i) ?? '');
   });
   const items = list.toBulk();
-  return count > COPY_AT_ONCE ? yield* loadLeaves(items, dotOf(actor, 0)) : items;
+  return COPY_AT_ONCE.isExceededBy(count) ? yield* loadLeaves(items, dotOf(actor, 0)) : items;
 }
 
 /**

@@ -29,7 +29,7 @@ export function* buildLeaves(
   for (;;) {
     const members = gather();
     resumeCursors(sets);
-    let left = AHEAD_ITEMS;
+    let left = AHEAD_ITEMS.value;
     run((leaf, score) => {
       members.add(leaf, score);
       return --left > 0;
@@ -43,14 +43,14 @@ export function* buildLeaves(
 /** Builds leaves, in time slices, from items that are already encoded in `bulk`. */
 export function* loadLeaves(bulk: BulkItems, dot: Buffer): Work<BulkItems> {
   const pieces: CopiedLeaf[] = [];
-  let next = AHEAD_ITEMS;
+  let next = AHEAD_ITEMS.value;
   let count = 0;
   for (const part of bulk.parts)
     for (const piece of cutIntoLeaves(part, dot)) {
       pieces.push(piece);
       count += piece.leaf.count;
       if (count < next) continue;
-      next = count + AHEAD_ITEMS;
+      next = count + AHEAD_ITEMS.value;
       yield;
     }
   return bulkOf(pieces);

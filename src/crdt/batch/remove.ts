@@ -40,7 +40,7 @@ export function* collectRemovals(
   const others: EntryRef[] = [];
   let count = 0;
   for (;;) {
-    let left = AHEAD_ITEMS;
+    let left = AHEAD_ITEMS.value;
     run((leaf) => {
       count++;
       if (!removals.add(leaf))

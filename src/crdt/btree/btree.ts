@@ -355,11 +355,11 @@ export class BTree<T> {
     const { buf } = fields.w;
     const all: LeafRemainder[] = [];
     let next = 0;
-    let slice = AHEAD_ITEMS;
+    let slice = AHEAD_ITEMS.value;
     for (const leaf of this.leaves()) {
       if (slice <= 0) {
         yield;
-        slice = AHEAD_ITEMS;
+        slice = AHEAD_ITEMS.value;
       }
       const places: number[] = [];
       // Skip the leaf if its last record sorts before the next field to remove, which is the common case.
@@ -506,7 +506,7 @@ export class BTree<T> {
     for (const leaf of this.leaves()) {
       const [first, last] = [Math.max(0, from - before), Math.min(leaf.count, to - before)];
       before += leaf.count;
-      if (first < last) parts.push([to - from > AHEAD_ITEMS ? leaf.share() : leaf, first, last]);
+      if (first < last) parts.push([to - from > AHEAD_ITEMS.value ? leaf.share() : leaf, first, last]);
     }
     return eachOf(backwards ? parts.reverse() : parts, backwards, visit);
   }
@@ -558,11 +558,11 @@ type LeafRemainder = [leaf: Leaf, left: Leaf, first: string];
 type LeafRange = [leaf: Leaf, from: number, to: number];
 
 function* eachOf(parts: readonly LeafRange[], backwards: boolean, visit: (leaf: Leaf) => void): Work<void> {
-  let left = AHEAD_ITEMS;
+  let left = AHEAD_ITEMS.value;
   for (const [leaf, from, to] of parts) {
     if (left <= 0) {
       yield;
-      left = AHEAD_ITEMS;
+      left = AHEAD_ITEMS.value;
     }
     left -= to - from;
     for (let i = from; i < to; i++) {

@@ -237,7 +237,7 @@ export class BulkItems {
    * returns null and leaves the reader's position unchanged.
    */
   static read(r: ByteReader, count: number): BulkItems | null {
-    if (count < BULK_ITEMS) return null;
+    if (!BULK_ITEMS.isReachedBy(count)) return null;
     const { buf, pos: start } = r;
     const known = BulkReader.readAheadAt(r)?.bulk ?? null;
     if (known !== null) return known;
@@ -258,7 +258,7 @@ export class BulkItems {
 
   /** Sorts and encodes the items. Returns null if there are fewer than `BULK_ITEMS`, or if a field occurs twice. */
   static of(items: readonly Addition[]): BulkItems | null {
-    if (items.length < BULK_ITEMS) return null;
+    if (!BULK_ITEMS.isReachedBy(items.length)) return null;
     const all = new BulkCollector(items.length);
     for (const item of items) all.add(item);
     return all.toBulk();
@@ -381,7 +381,7 @@ export class BulkRemovals {
    * returns null and leaves the reader's position unchanged.
    */
   static read(r: ByteReader, count: number): BulkRemovals | null {
-    if (count < BULK_ITEMS) return null;
+    if (!BULK_ITEMS.isReachedBy(count)) return null;
     const { buf, pos: start } = r;
     const removals = new BulkRemovals(count);
     const { fields } = removals;

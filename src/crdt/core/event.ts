@@ -240,7 +240,7 @@ export function decodeEvent(r: ByteReader): KeyEvent {
 export function itemsOfEvent(r: ByteReader): BulkReader | null {
   let found: BulkReader | null = null;
   readEvent(r, (at, count, { actor, to }) => {
-    if (count < BULK_ITEMS) return null;
+    if (!BULK_ITEMS.isReachedBy(count)) return null;
     found = new BulkReader(at, count, dotOf(actor, to));
     return new BulkItems([], 0);
   });

@@ -46,7 +46,7 @@ export class ItemSteps {
     const kind = items.kind.charCodeAt(0);
     const removals = event.readRemovalCount();
     // A large removal is faster on the bulk path, which works leaf by leaf.
-    if (removals >= BULK_ITEMS && !event.hasAdditions) return false;
+    if (BULK_ITEMS.isReachedBy(removals) && !event.hasAdditions) return false;
     for (this.count = 0; this.count < removals; ) {
       const { fieldAt, fieldEnd, dotAt } = this.addStep(event.readRemoval(), false);
       const found = buf[fieldAt] === kind ? items.leaves.find(buf, fieldAt, fieldEnd) : null;

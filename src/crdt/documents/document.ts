@@ -198,7 +198,7 @@ export class Document implements Tree<Value> {
       const beneath = this.beneath(container, head.field);
       if (value !== null) values.push(value);
       if (beneath !== null) hidden.push(beneath.position);
-      if ((rank - from + 1) % AHEAD_ITEMS === 0) yield;
+      if ((rank - from + 1) % AHEAD_ITEMS.value === 0) yield;
     }
     return { values: values.sort((a, b) => a.position - b.position), hidden: Uint32Array.from(hidden).sort() };
   }
@@ -208,13 +208,13 @@ export class Document implements Tree<Value> {
     const values: Value[] = [];
     const hidden: number[] = [];
     for (const rank of allAdditions(this, container))
-      if (values.push(this.shown(container, this.items.leaves.at(rank)!)!) % AHEAD_ITEMS === 0) yield;
+      if (values.push(this.shown(container, this.items.leaves.at(rank)!)!) % AHEAD_ITEMS.value === 0) yield;
     for (const [i, suffix] of writtenSuffixes(this, container).entries()) {
       const value = joinedMember(this, container, suffix);
       const beneath = this.beneath(container, container.prefix + MEMBER + suffix);
       if (value !== null) values.push(value);
       if (beneath !== null) hidden.push(beneath.position);
-      if ((i + 1) % AHEAD_ITEMS === 0) yield;
+      if ((i + 1) % AHEAD_ITEMS.value === 0) yield;
     }
     return { values: values.sort((a, b) => a.position - b.position), hidden: Uint32Array.from(hidden).sort() };
   }

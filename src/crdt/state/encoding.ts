@@ -118,7 +118,7 @@ function encodeOthers(s: KeyState, w: ByteWriter): void {
 /** Reads the output of `encodeEntries` into an empty state. */
 function decodeEntries(s: KeyState, r: ByteReader, count: number): void {
   const all = s.count + count;
-  if (count >= BULK_ITEMS) {
+  if (BULK_ITEMS.isReachedBy(count)) {
     let items = BulkReader.readAheadAt(r);
     if (items === null) {
       items = new BulkReader(r, count);
@@ -205,7 +205,7 @@ export function itemsOfState(r: ByteReader): BulkReader | null {
   decodeRefs(r);
   r.u53();
   const count = r.varint();
-  return count < BULK_ITEMS ? null : new BulkReader(r, count);
+  return BULK_ITEMS.isReachedBy(count) ? new BulkReader(r, count) : null;
 }
 
 /** Returns a state's canonical encoding as a latin1 string. Two states are equal exactly if these strings are equal. */

@@ -28,7 +28,7 @@ export function joinInto(own: KeyState, other: KeyState): void {
         })
       : [];
   // If `other` has seen everything that `own` has and many items differ, copying is faster than merging.
-  if (there.length >= BULK_ITEMS && there.length > other.count >> 3 && other.context.covers(own.context)) {
+  if (BULK_ITEMS.isReachedBy(there.length) && there.length > other.count >> 3 && other.context.covers(own.context)) {
     own.clear();
     own.rememberedRemovals = null;
     own.copyFrom(other);

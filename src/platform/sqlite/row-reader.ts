@@ -144,7 +144,7 @@ export class RowReader {
     } catch (error) {
       if (!isTooBig(error) || limit < 2) throw this.reported(error);
       // The result is too large for a blob, so it is read in two parts.
-      const most = Math.min(limit, ENTRY_PAGE_ROWS);
+      const most = ENTRY_PAGE_ROWS.cap(limit);
       const first = await this.entries(db, pos, key, after, most >> 1);
       if (first.length < most >> 1) return first;
       return [...first, ...(await this.entries(db, pos, key, first[first.length - 1], limit - first.length))];
