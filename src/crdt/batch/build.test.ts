@@ -79,7 +79,7 @@ scaledTest('what is made in slices is what is made at once, and nothing when its
       });
       const expected = members.toBulk();
       if (expected.count === 0) return;
-      assert.ok(slices >= expected.count / AHEAD_ITEMS);
+      assert.ok(slices >= expected.count / AHEAD_ITEMS.value);
       const [made, plain] = [ahead.takeResult(), expected].map(holds);
       assert.equal(fingerprint(made), fingerprint(plain));
       assert.deepEqual([made.bytes, made.itemsOf(ZSET)!.size], [plain.bytes, expected.count]);
@@ -95,7 +95,7 @@ test('so are the leaves of items that are bytes', () => {
     let slices = 1;
     let step = work.next();
     for (; !step.done; step = work.next()) slices++;
-    assert.ok(slices >= count / (AHEAD_ITEMS + 200));
+    assert.ok(slices >= count / (AHEAD_ITEMS.value + 200));
     const [loaded, plain] = [step.value, bulk].map(holds);
     assert.equal(fingerprint(loaded), fingerprint(plain));
     assert.deepEqual([loaded.bytes, loaded.itemsOf(SET)!.size], [plain.bytes, count]);

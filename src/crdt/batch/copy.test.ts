@@ -46,8 +46,8 @@ scaledTest('what has changed since it was copied is copied again', () => {
       let slices = 0;
       for (let more = true; more; slices++) {
         const before = copying.eventBytes;
-        more = copying.step(AHEAD_ITEMS);
-        assert.ok(copying.eventBytes - before < (AHEAD_ITEMS + MAX_LEAF) * 30, 'one slice copied too many bytes');
+        more = copying.step(AHEAD_ITEMS.value);
+        assert.ok(copying.eventBytes - before < (AHEAD_ITEMS.value + MAX_LEAF) * 30, 'one slice copied too many bytes');
         for (const { at, i, gone } of changes) {
           if (at !== slices) continue;
           const { field } = item(i, '');
@@ -56,7 +56,7 @@ scaledTest('what has changed since it was copied is copied again', () => {
           s.apply({ ...event(to++, gone ? [] : [item(i, `changed ${to}`)]), removes });
         }
       }
-      assert.ok(slices >= COUNT / (AHEAD_ITEMS + MAX_LEAF));
+      assert.ok(slices >= COUNT / (AHEAD_ITEMS.value + MAX_LEAF));
       assert.ok(copying.findUncopied() <= changes.length * MAX_LEAF, 'only changed leaves may remain uncopied');
       const copy = new KeyState();
       copy.apply({ ...event(100, [], new Context()), bulk: copying.toBulk(new Context()) });
@@ -78,14 +78,14 @@ test('a large state is written and read a slice at a time, and is the same', () 
   const w = new ByteWriter();
   const encoder = new StateEncoder(w, s);
   let slices = 1;
-  while (encoder.step(AHEAD_ITEMS)) slices++;
-  assert.ok(slices >= COUNT / (AHEAD_ITEMS + MAX_LEAF));
+  while (encoder.step(AHEAD_ITEMS.value)) slices++;
+  assert.ok(slices >= COUNT / (AHEAD_ITEMS.value + MAX_LEAF));
   const bytes = w.toBuffer();
   assert.ok(bytes.equals(whole.toBuffer()));
   const items: BulkReader = itemsOfState(new ByteReader(bytes))!;
   slices = 1;
-  while (items.step(AHEAD_ITEMS)) slices++;
-  assert.ok(slices >= COUNT / AHEAD_ITEMS);
+  while (items.step(AHEAD_ITEMS.value)) slices++;
+  assert.ok(slices >= COUNT / AHEAD_ITEMS.value);
   items.offerToNextReader();
   const r = new ByteReader(bytes);
   const read = decodeState(r);

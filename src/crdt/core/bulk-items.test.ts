@@ -50,64 +50,75 @@ function additions(type: number, count: number, lengths: readonly number[], time
 
 scaledTest('an event of many items, read or made in one go, is the same as one of single ones', () => {
   fc.assert(
-    fc.property(kind, fc.integer({ min: 1, max: 3 * BULK_ITEMS }), sizes, fc.boolean(), (type, n, lengths, own) => {
-      const adds = additions(type, n, lengths, own ? TIMESTAMP : TIMESTAMP - 9);
-      const head: Addition = { field: `h${adds[0].field.charAt(0)}`, data: '', num: 0, aux: '' };
-      const plain = new KeyState();
-      plain.apply(event(B, 5, [{ ...adds[0], data: 'old' }]));
-      const covers = plain.context.clone();
-      const other = plain.clone();
-      const third = plain.clone();
-      plain.apply(event(A, TIMESTAMP, [head, ...adds], covers));
-      const bulk = BulkItems.of(adds);
-      assert.equal(bulk !== null, n >= BULK_ITEMS);
-      if (bulk === null) return;
-      const whole: KeyEvent = { ...event(A, TIMESTAMP, [head], covers), bulk };
-      other.apply(whole);
-      assert.equal(fingerprint(other), fingerprint(plain));
-      assert.equal(other.bytes, plain.bytes);
-      const read = roundTrip(whole);
-      assert.equal(read.bulk?.count, n);
-      third.apply(read);
-      assert.equal(fingerprint(third), fingerprint(plain));
-      // Both states must also stay equal after a further write.
-      const last = adds[n - 1].field;
-      for (const s of [plain, third])
-        s.apply({
-          ...event(B, 9, [{ field: last, data: 'y'.repeat(300), num: 0, aux: '' }]),
-          removes: [{ field: last, actor: A, hlc: TIMESTAMP }],
-        });
-      assert.equal(fingerprint(third), fingerprint(plain));
-    }),
+    fc.property(
+      kind,
+      fc.integer({ min: 1, max: 3 * BULK_ITEMS.value }),
+      sizes,
+      fc.boolean(),
+      (type, n, lengths, own) => {
+        const adds = additions(type, n, lengths, own ? TIMESTAMP : TIMESTAMP - 9);
+        const head: Addition = { field: `h${adds[0].field.charAt(0)}`, data: '', num: 0, aux: '' };
+        const plain = new KeyState();
+        plain.apply(event(B, 5, [{ ...adds[0], data: 'old' }]));
+        const covers = plain.context.clone();
+        const other = plain.clone();
+        const third = plain.clone();
+        plain.apply(event(A, TIMESTAMP, [head, ...adds], covers));
+        const bulk = BulkItems.of(adds);
+        assert.equal(bulk !== null, n >= BULK_ITEMS.value);
+        if (bulk === null) return;
+        const whole: KeyEvent = { ...event(A, TIMESTAMP, [head], covers), bulk };
+        other.apply(whole);
+        assert.equal(fingerprint(other), fingerprint(plain));
+        assert.equal(other.bytes, plain.bytes);
+        const read = roundTrip(whole);
+        assert.equal(read.bulk?.count, n);
+        third.apply(read);
+        assert.equal(fingerprint(third), fingerprint(plain));
+        // Both states must also stay equal after a further write.
+        const last = adds[n - 1].field;
+        for (const s of [plain, third])
+          s.apply({
+            ...event(B, 9, [{ field: last, data: 'y'.repeat(300), num: 0, aux: '' }]),
+            removes: [{ field: last, actor: A, hlc: TIMESTAMP }],
+          });
+        assert.equal(fingerprint(third), fingerprint(plain));
+      },
+    ),
     { numRuns: runs(60) },
   );
 });
 
 scaledTest('a state of many items comes back as it was, versions of one field beside each other', () => {
   fc.assert(
-    fc.property(kind, fc.integer({ min: BULK_ITEMS - 5, max: 3 * BULK_ITEMS }), sizes, (type, n, lengths) => {
-      const s = new KeyState();
-      const adds = additions(type, n, lengths, TIMESTAMP);
-      s.apply(event(A, TIMESTAMP, [...adds, { field: 's', data: 'a string as well', num: 0, aux: '' }]));
-      s.apply(
-        event(
-          B,
-          7,
-          adds.filter((_, i) => i % 11 === 0),
-        ),
-      );
-      const w = new ByteWriter();
-      encodeState(w, s, false);
-      const back = decodeState(new ByteReader(w.toBuffer()));
-      assert.equal(fingerprint(back), fingerprint(s));
-      assert.equal(back.bytes, s.bytes);
-    }),
+    fc.property(
+      kind,
+      fc.integer({ min: BULK_ITEMS.value - 5, max: 3 * BULK_ITEMS.value }),
+      sizes,
+      (type, n, lengths) => {
+        const s = new KeyState();
+        const adds = additions(type, n, lengths, TIMESTAMP);
+        s.apply(event(A, TIMESTAMP, [...adds, { field: 's', data: 'a string as well', num: 0, aux: '' }]));
+        s.apply(
+          event(
+            B,
+            7,
+            adds.filter((_, i) => i % 11 === 0),
+          ),
+        );
+        const w = new ByteWriter();
+        encodeState(w, s, false);
+        const back = decodeState(new ByteReader(w.toBuffer()));
+        assert.equal(fingerprint(back), fingerprint(s));
+        assert.equal(back.bytes, s.bytes);
+      },
+    ),
     { numRuns: runs(60) },
   );
 });
 
 scaledTest('many that are removed at once leave what is left when they go one by one', () => {
-  const names = fc.uniqueArray(fc.nat(2000), { minLength: BULK_ITEMS, maxLength: 1200, size: 'max' });
+  const names = fc.uniqueArray(fc.nat(2000), { minLength: BULK_ITEMS.value, maxLength: 1200, size: 'max' });
   fc.assert(
     fc.property(kind, fc.nat(1000), names, fc.boolean(), fc.boolean(), (type, n, picked, inOrder, indexed) => {
       const adds = additions(type, n + 1, [0, 15], TIMESTAMP);

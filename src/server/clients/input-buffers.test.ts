@@ -23,7 +23,7 @@ test('a buffer is used again, until none has been needed for a while; not all ar
   inputs.trim();
   inputs.trim();
   assert.notEqual(inputs.acquire(100_000, 0), first);
-  const large = inputs.acquire(INPUT_KEPT_BYTES + 1, 0);
+  const large = inputs.acquire(INPUT_KEPT_BYTES.value + 1, 0);
   inputs.recycle(large);
-  assert.notEqual(inputs.acquire(INPUT_KEPT_BYTES + 1, 0), large);
+  assert.notEqual(inputs.acquire(INPUT_KEPT_BYTES.value + 1, 0), large);
 });

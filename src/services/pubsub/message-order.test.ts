@@ -38,6 +38,6 @@ test('a message without its announcement waits for a limited time, and within li
   assert.deepEqual(heard, []);
   order.sweep(HOLD_MS + 1);
   assert.deepEqual(heard, [1]);
-  publish(2, MAX_HELD_BYTES);
+  publish(2, MAX_HELD_BYTES.value);
   assert.deepEqual([heard, order.isHolding], [[1, 2], false]);
 });

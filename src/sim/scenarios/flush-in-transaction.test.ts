@@ -118,7 +118,7 @@ test('a transaction with a late reply that replicas refuse is answered by its se
 
 longTest('WATCH sees no conflict in a transaction whose script finds very many keys', () =>
   play(3, async (cluster) => {
-    const wide = script(`for i = 0, ${MAX_FORWARDED_KEYS} do R('GET', 'k' .. i) end return 7`);
+    const wide = script(`for i = 0, ${MAX_FORWARDED_KEYS.value} do R('GET', 'k' .. i) end return 7`);
     assert.deepEqual(
       await send(cluster, cluster.homes('a')[1], 'SET a 1', 'WATCH a', 'MULTI', 'INCR a', wide, 'EXEC'),
       [2, 7],

@@ -7,7 +7,7 @@ import { COPY_AT_ONCE } from '../../base/limits.ts';
 import { longTest, test } from '../effort.ts';
 import { Scene } from '../scene.ts';
 
-const MEMBERS = 2 * COPY_AT_ONCE;
+const MEMBERS = 2 * COPY_AT_ONCE.value;
 const AT_ONCE = 2048;
 /** Longer than a forwarded command may wait to be begun. */
 const SLICES_MS = 1000;

@@ -99,7 +99,7 @@ for (const nodes of [1, 3, 5]) {
         "redis.call('DECR', 'item:7') return redis.call('SORT', 'tag', 'BY', '*', 'GET', '*', 'LIMIT', 0, 2)";
       assert.deepEqual(await send(script(sort)), ['0', '1']);
       // with so many it goes back to its client's node, and the commands behind it still follow it
-      await send(['SADD', 'tag', ...names('gone:', MAX_FORWARDED_KEYS - items.length)]);
+      await send(['SADD', 'tag', ...names('gone:', MAX_FORWARDED_KEYS.value - items.length)]);
       const origin = cluster.machines.findLast((m) => nodes === 1 || m !== cluster.homes('tag')[0])!;
       const behind = await connect(cluster, origin.index)(
         script(DROP_TAGGED, 'tag'),

@@ -356,8 +356,8 @@ test('recent remote changes are known by slot, and older ones only by their rang
   assert.ok(!since(near[1], then));
   assert.ok(since(far, then));
   const before = keys.remoteEvents.remoteChangeCount;
-  for (let i = 0; i < RECENT_REMOTE_CHANGES; i++) give(far);
-  assert.equal(keys.remoteEvents.remoteChangeCount, before + RECENT_REMOTE_CHANGES);
+  for (let i = 0; i < RECENT_REMOTE_CHANGES.value; i++) give(far);
+  assert.equal(keys.remoteEvents.remoteChangeCount, before + RECENT_REMOTE_CHANGES.value);
   assert.ok(!since(near[1], before) && since(far, before));
   assert.ok(since(near[1], then), 'it might have been this one');
   assert.ok(!since(near[1], then + 1), 'nothing of the stretch');

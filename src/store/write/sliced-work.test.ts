@@ -19,7 +19,7 @@ import { MISS } from '../keyspace/command-scope.ts';
 import { CollectionChange } from './collection-change.ts';
 import { readItems } from './collections.ts';
 
-const COUNT = 3 * COPY_AT_ONCE;
+const COUNT = 3 * COPY_AT_ONCE.value;
 /** The most times that the command may run: once to load the key, once to copy it, and once to spare. */
 const MAX_RUNS = 4;
 

@@ -107,7 +107,7 @@ async function twoWithOldEdits(): Promise<[Side, Side]> {
   const time = new VirtualTime();
   const [a, b] = [await Side.open(1, time), await Side.open(2, time)];
   a.run('SET k base');
-  for (let i = 0; i < EDITS_BEFORE_FOLD; i++) a.run('APPEND k .');
+  for (let i = 0; i < EDITS_BEFORE_FOLD.value; i++) a.run('APPEND k .');
   send(a, b);
   exchangeUpTo([a, b], time.now());
   await time.advance(5);
