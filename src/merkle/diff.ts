@@ -26,12 +26,13 @@
  */
 import { ByteReader, ByteWriter, TruncatedError } from '../base/bytes.ts';
 import { addHash } from '../base/hash.ts';
+import { tunable } from '../base/tunable.ts';
 import { leafTerm, type MerkleTree, TREE_FANOUT } from './tree.ts';
 
 /** A range with at most this many keys is sent as a list of keys, because 16 sums cost as much as 4 or 5 keys. */
-export const LIST_KEYS = 5;
+export const LIST_KEYS = tunable('merkle-list-keys', 5, 1);
 /** No further items are added to a message once it has this many bytes. */
-export const MAX_EXCHANGE_BYTES = 64 * 1024;
+export const MAX_EXCHANGE_BYTES = tunable('merkle-message-bytes', 64 * 1024, 32);
 /** Most keys in a list from a peer. Lists can be long, because the finest ranges are always listed in full. */
 export const MAX_LIST_KEYS = 65536;
 
@@ -209,7 +210,7 @@ export class Exchange {
       this.pendingAnswers.push({ kind: 'list', range, rows: [] });
       return;
     }
-    const parts = count > LIST_KEYS && range.level < this.maxLevel ? this.subRangeSums(range) : null;
+    const parts = LIST_KEYS.isExceededBy(count) && range.level < this.maxLevel ? this.subRangeSums(range) : null;
     if (parts !== null) this.pendingAnswers.push({ kind: 'sums', range, sums: parts.map((p) => p.sum) });
     else this.jobs.push({ kind: 'answer', range, count: 0, rows: [], sums: zeros() });
   }
@@ -244,7 +245,7 @@ export class Exchange {
   ): void {
     into.count++;
     into.sums[i] = addHash(into.sums[i], term);
-    if (into.count <= LIST_KEYS || range.level >= this.maxLevel) into.rows.push(row);
+    if (!LIST_KEYS.isExceededBy(into.count) || range.level >= this.maxLevel) into.rows.push(row);
   }
 
   private finish(job: Job, effects: ExchangeEffect[]): void {
@@ -260,7 +261,7 @@ export class Exchange {
   }
 
   private queueDescription(range: Range, found: { count: number; rows: TreeRow[]; sums: number[] }): void {
-    if (found.count <= LIST_KEYS || range.level >= this.maxLevel)
+    if (!LIST_KEYS.isExceededBy(found.count) || range.level >= this.maxLevel)
       this.pendingAnswers.push({ kind: 'list', range, rows: found.rows });
     else this.pendingAnswers.push({ kind: 'sums', range, sums: found.sums });
   }
@@ -289,7 +290,8 @@ export class Exchange {
     w.u8(EXCHANGE_FORMAT);
     w.u8(flags);
     w.varint(this.tree.partition);
-    while (this.pendingAnswers.length > 0 && w.pos < MAX_EXCHANGE_BYTES) encodeItem(w, this.pendingAnswers.pop()!);
+    while (this.pendingAnswers.length > 0 && !MAX_EXCHANGE_BYTES.isReachedBy(w.pos))
+      encodeItem(w, this.pendingAnswers.pop()!);
     if (this.pendingAnswers.length === 0) w.buf[1] |= IDLE;
     return w.toBuffer();
   }

@@ -7,6 +7,7 @@
  */
 import { ByteWriter, TruncatedError } from '../base/bytes.ts';
 import { breaks } from '../base/planted-bugs.ts';
+import { tunable } from '../base/tunable.ts';
 import type { QuorumBatch } from '../cluster/quorum/quorum-batch.ts';
 import type { Timer } from '../ports/clock.ts';
 import { CompactRecord } from '../store/journal/records.ts';
@@ -20,7 +21,7 @@ import type { RemoteNode } from './remote-site.ts';
 /** The interval at which a frame is retried while the disk is overloaded or refuses writes, in ms. */
 const RETRY_MS = 50;
 /** This many bytes of a frame are applied before the receiver checks whether it must yield to other work. */
-const STEP_BYTES = 4096;
+const STEP_BYTES = tunable('site-feed-step-bytes', 4096, 16);
 
 export class FeedReceiver {
   readonly stats = { taken: 0 };
@@ -83,7 +84,7 @@ export class FeedReceiver {
     }
     const task = store.scheduler.tasks.feed;
     for (; at < buf.length; at = record.end) {
-      if (at - from > STEP_BYTES && task.mustYield()) {
+      if (STEP_BYTES.isExceededBy(at - from) && task.mustYield()) {
         void task.turn().then(again);
         return false;
       }

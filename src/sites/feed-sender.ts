@@ -7,6 +7,7 @@
  */
 import { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { breaks } from '../base/planted-bugs.ts';
+import { tunable } from '../base/tunable.ts';
 import { PART_BYTES } from '../cluster/bus/fragments.ts';
 import type { QuorumBatch } from '../cluster/events/other-sites.ts';
 import type { Timer } from '../ports/clock.ts';
@@ -17,10 +18,10 @@ import { ALWAYS, type RemoteNode, type RemoteSite } from './remote-site.ts';
 /** Records are collected for this long before they are sent, in ms. */
 export const GATHER_MS = 2;
 /** The flow-control window. Records for a remote node are dropped while more bytes than this are unacknowledged. */
-export const WINDOW_BYTES = 4 * 1024 * 1024;
+export const WINDOW_BYTES = tunable('site-window-bytes', 4 * 1024 * 1024, 256);
 /** A frame is sent once it has this many bytes. A larger record is left to `resync.ts`, which works in slices. */
 const FRAME_BYTES = PART_BYTES / 2;
-const SPARE_WRITERS = 64;
+const SPARE_WRITERS = tunable('site-spare-buffers', 64, 1);
 
 /**
  * The records that wait for one quorum batch (the replica acknowledgements of one tick). In `w`, each record is
@@ -98,7 +99,7 @@ export class FeedSender {
       const batch = batches.shift()!;
       this.distribute(batch);
       batch.w.reset();
-      if (spare.length < SPARE_WRITERS && batch.w.buf.length <= PART_BYTES) spare.push(batch.w);
+      if (!SPARE_WRITERS.isReachedBy(spare.length) && batch.w.buf.length <= PART_BYTES) spare.push(batch.w);
     }
     for (const node of this.filled) this.send(node);
     if (batches.length > 0) this.flushSoon();
@@ -117,7 +118,7 @@ export class FeedSender {
       const p = keys.partitionOf(slot);
       for (const site of this.sites.values()) {
         const node = breaks.feedsReplica ? anotherThan(site.coordinators[p], site) : site.coordinators[p];
-        if (!isCommitted || node === null || node.unackedBytes > WINDOW_BYTES) {
+        if (!isCommitted || node === null || WINDOW_BYTES.isExceededBy(node.unackedBytes)) {
           this.drop(site, p, since);
           continue;
         }

@@ -10,6 +10,7 @@
 
 import type { ByteWriter } from '../base/bytes.ts';
 import { breaks } from '../base/planted-bugs.ts';
+import { tunable } from '../base/tunable.ts';
 import { CallError } from '../cluster/bus/rpc.ts';
 import { isVoid } from '../crdt/flush-floor.ts';
 import type { Database } from '../store/keyspace/database.ts';
@@ -25,7 +26,7 @@ const CONSENT_MS = 10_000;
 /** The result of a search for endangered keys is cached for this long, in ms, because every new link requests it. */
 const SEARCH_MS = 10_000;
 /** The number of keys that a search reads at once. */
-const SLICE_KEYS = 256;
+const SLICE_KEYS = tunable('site-meeting-keys', 256, 1);
 
 export class FirstMeeting {
   private readonly deps: SiteDeps;
@@ -113,8 +114,8 @@ export class FirstMeeting {
     const { keys, keyCache } = store;
     for (let p = 0; p < keys.partitions; p++) {
       const names = await cluster.trees.keysOf(db, p);
-      for (let at = 0; at < names.length; at += SLICE_KEYS) {
-        const places = names.slice(at, at + SLICE_KEYS).map((key) => store.placeOf(db, key));
+      for (let at = 0; at < names.length; at += SLICE_KEYS.value) {
+        const places = names.slice(at, at + SLICE_KEYS.cap(names.length - at)).map((key) => store.placeOf(db, key));
         await new Promise<void>((resolve) => timers.endOfTick(resolve));
         while (places.some(({ key, slot }) => !keys.isResident(db, key, slot))) await keyCache.load(places);
         for (const { key, slot } of places) {

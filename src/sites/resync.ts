@@ -16,6 +16,7 @@
  */
 import type { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { breaks } from '../base/planted-bugs.ts';
+import { tunable } from '../base/tunable.ts';
 import type { Peer } from '../cluster/bus/peers.ts';
 import type { MerkleExchange } from '../cluster/repair/merkle-exchange.ts';
 import type { SiteDeps } from './deps.ts';
@@ -24,7 +25,7 @@ import { hasPartition, type PartitionBits, type RemoteNode, type RemoteSite } fr
 
 export const ROUND_MS = 60_000;
 /** The most partitions whose keys are exchanged concurrently with one remote node. */
-const AT_ONCE = 128;
+const AT_ONCE = tunable('site-resync-partitions', 128, 1);
 /** The pause after a successful comparison, in ms. `RETRY_MS` is the pause after a failed one. */
 const REST_MS = 100;
 const RETRY_MS = 1000;
@@ -172,7 +173,7 @@ export class Resync {
         else ok = false;
       }
     };
-    await Promise.all(Array.from({ length: Math.min(AT_ONCE, queue.length) }, work));
+    await Promise.all(Array.from({ length: AT_ONCE.cap(queue.length) }, work));
     return ok;
   }
 }

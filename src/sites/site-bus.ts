@@ -7,6 +7,7 @@
  * here: a remote node counts as healthy until its link closes.
  */
 import { createHash } from 'node:crypto';
+import { tunable } from '../base/tunable.ts';
 import { Bus } from '../cluster/bus/bus.ts';
 import { SITE_BUS } from '../cluster/bus/handshake.ts';
 import type { Link } from '../cluster/bus/link.ts';
@@ -27,7 +28,7 @@ import { ASK_ADMISSION, ASK_SITE_FACTS, HEARTBEAT, PATIENCE_MS } from './message
 import { RemoteNode } from './remote-site.ts';
 
 /** The most keys that are fetched from other sites at a time. The responses queue on a link that may be slow. */
-const MAX_FETCHES = 2048;
+const MAX_FETCHES = tunable('site-fetches', 2048, 1);
 /** The offset of the byte in a `CALL` message that names the RPC. It follows the number of the call. */
 const RPC_KIND_OFFSET = 7;
 

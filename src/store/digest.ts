@@ -8,6 +8,7 @@
 
 import { createHash } from 'node:crypto';
 import { RANGE_PAGE_ROWS } from '../base/limits.ts';
+import { tunable } from '../base/tunable.ts';
 import { itemsShown, orNone } from '../crdt/collections/field-expiry.ts';
 import { STRING, ZSET } from '../crdt/core/kinds.ts';
 import { liveSiblings } from '../crdt/strings/register.ts';
@@ -22,7 +23,7 @@ import { deadlineOf } from './write/collections.ts';
 
 const DIGEST_BYTES = 20;
 /** After about this many keys, the digest pauses between partitions so that clients can run. */
-const SLICE_KEYS = 2000;
+const SLICE_KEYS = tunable('digest-slice-keys', 2000, 1);
 
 function text(parts: (string | number)[]): string {
   return parts.map((p) => `${String(p).length}:${p}`).join('');
@@ -73,12 +74,12 @@ export function digestOfValue(store: Store, o: StoredKey | null): string {
 /** Returns the hash of the live keys of these partitions as 40 hex digits, or zeros if there are none. */
 export async function digestOf(store: Store, timers: Timers, partitions: readonly number[]): Promise<string> {
   const digest = new Digest(store);
-  let slice = SLICE_KEYS;
+  let keysAtPause = 0;
   for (const p of partitions) {
     for (let i = 0; i < store.keys.databasesByNumber.length; i++)
       await addPartition(store, digest, i, store.keys.databasesByNumber[i], p);
-    if (digest.keys < slice) continue;
-    slice = digest.keys + SLICE_KEYS;
+    if (!SLICE_KEYS.isReachedBy(digest.keys - keysAtPause)) continue;
+    keysAtPause = digest.keys;
     await new Promise<void>((resolve) => timers.after(1, resolve));
   }
   return digest.sum.toString('hex');
@@ -93,7 +94,7 @@ async function addPartition(store: Store, digest: Digest, name: number, db: Data
     const { first, span } = partitionRange(p, keys.partitions);
     const end = first + span;
     for (let from = first; from < end; ) {
-      const rows = await engine.range(db.index, from, end, RANGE_PAGE_ROWS);
+      const rows = await engine.range(db.index, from, end, RANGE_PAGE_ROWS.value);
       for (const row of store.damage.withoutDeletedRows(rows)) {
         if (seen.has(row.key)) continue;
         let o = shard.peek(row.key);
@@ -105,7 +106,7 @@ async function addPartition(store: Store, digest: Digest, name: number, db: Data
         seen.add(row.key);
         digest.add(name, o);
       }
-      from = rows.length < RANGE_PAGE_ROWS ? end : rows[rows.length - 1].pos + 1;
+      from = RANGE_PAGE_ROWS.isReachedBy(rows.length) ? rows[rows.length - 1].pos + 1 : end;
     }
   }
   const partial: KeyPlace[] = [];

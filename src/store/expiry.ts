@@ -21,6 +21,7 @@ import type { Task } from '../background/task.ts';
 import { assert } from '../base/assert.ts';
 import { EXPIRE_LOOK_MS, EXPIRE_STEP_KEYS } from '../base/limits.ts';
 import { breaks } from '../base/planted-bugs.ts';
+import { tunable } from '../base/tunable.ts';
 import { NONE } from '../crdt/core/kinds.ts';
 import type { Clock, Timer, Timers } from '../ports/clock.ts';
 import type { DueRow, Engine } from '../ports/engine.ts';
@@ -46,10 +47,10 @@ const PASS_REST = 4;
 /** When removal has had due keys for this many ms without a break, it gets the scheduler's highest urgency. */
 const BEHIND_MS = 1000;
 /** After this many removals, expiry waits for the replicas to acknowledge them. */
-const AHEAD_KEYS = 512;
+const AHEAD_KEYS = tunable('expiry-unreplicated-keys', 512, 1);
 const TTL_SAMPLES = 1000;
 /** The number of rows that one query reads when overdue keys are counted. */
-const COUNT_ROWS = 10_000;
+const COUNT_ROWS = tunable('expiry-count-rows', 10_000, 1);
 
 export class Expiry {
   active = true;
@@ -123,7 +124,7 @@ export class Expiry {
 
   /** Returns a promise for the replicas' acknowledgements if the next slice must wait for them, otherwise null. */
   private nextSliceWait(): Promise<void> | null {
-    if (this.unreplicatedRemovals < AHEAD_KEYS) return null;
+    if (!AHEAD_KEYS.isReachedBy(this.unreplicatedRemovals)) return null;
     this.unreplicatedRemovals = 0;
     return this.keys.removalRules.whenReplicated();
   }
@@ -151,7 +152,7 @@ export class Expiry {
       if (typeof x === 'number') packed.setMark(x, 0);
       else x.wheelMark = 0;
       this.unreplicatedRemovals += this.checkKey(x);
-    } while (this.unreplicatedRemovals < AHEAD_KEYS && !this.task.mustYield());
+    } while (!AHEAD_KEYS.isReachedBy(this.unreplicatedRemovals) && !this.task.mustYield());
     return true;
   }
 
@@ -305,7 +306,7 @@ export class Expiry {
       const until = this.clock.now() - keys.removalRules.settleMs();
       let after: DueRow | null = null;
       while (this.mayGoOn && !this.keyCache.isAllResident) {
-        const rows: DueRow[] = await this.engine.due(until, EXPIRE_STEP_KEYS, after);
+        const rows: DueRow[] = await this.engine.due(until, EXPIRE_STEP_KEYS.value, after);
         const places: KeyPlace[] = [];
         keys.scope.now = this.clock.now();
         for (const { db: index, pos, key, deadline } of rows) {
@@ -324,7 +325,7 @@ export class Expiry {
           const o = keys.shard(db, slot).get(key);
           if (o !== undefined && this.mayGoOn) this.unreplicatedRemovals += this.checkKey(o);
         }
-        if (rows.length < EXPIRE_STEP_KEYS) break;
+        if (!EXPIRE_STEP_KEYS.isReachedBy(rows.length)) break;
         after = rows[rows.length - 1];
         await this.nextSliceWait();
       }
@@ -359,10 +360,10 @@ export class Expiry {
     let n = 0;
     let rows: DueRow[] = [];
     while (!this.keyCache.isAllResident) {
-      rows = await this.engine.due(this.clock.now(), COUNT_ROWS, rows[rows.length - 1]);
+      rows = await this.engine.due(this.clock.now(), COUNT_ROWS.value, rows[rows.length - 1]);
       for (const { db: index, pos, key } of rows)
         if (isAsked(index, slotOfPosition(pos)) && !keys.shard(db, slotOfPosition(pos)).has(key)) n++;
-      if (rows.length < COUNT_ROWS) break;
+      if (!COUNT_ROWS.isReachedBy(rows.length)) break;
     }
     const now = this.clock.now();
     const lastCheckAt = Math.max(this.lastCheckAt, now + Math.max(keys.removalRules.settleMs(), AGAIN_MS));

@@ -8,6 +8,7 @@
  * Otherwise its rows are read and merged with the keys in memory, which may be newer.
  */
 import { SCAN_DISK_ROWS, SCAN_MAX_PARTITIONS } from '../base/limits.ts';
+import { tunable } from '../base/tunable.ts';
 import { REGISTER, STRING } from '../crdt/core/kinds.ts';
 import type { SpreadState } from '../crdt/state/encoding.ts';
 import { liveSiblings } from '../crdt/strings/register.ts';
@@ -24,7 +25,7 @@ import { NOT_PACKED } from './memory/slab.ts';
 import { StoredKey } from './memory/stored-key.ts';
 
 /** A partition's sorted list of names is discarded after a scan if it is longer than this, to save memory. */
-const MAX_KEPT_NAMES = 2000;
+const MAX_KEPT_NAMES = tunable('scan-kept-names', 2000, 1);
 
 /** A starting point for reading entry rows, which sorts directly before the rows of a string's siblings. */
 const BEFORE_VERSIONS: EntryRow = { field: REGISTER, actor: '', hlc: -1, payload: Buffer.alloc(0) };
@@ -77,7 +78,7 @@ export class Scanner {
     const progress: Progress = { found, looked: 0 };
     if (cursor < 0 || cursor >= POSITIONS) return { keys: found, cursor: 0 };
     let at = cursor;
-    for (let steps = 0; steps < SCAN_MAX_PARTITIONS; steps++) {
+    for (let steps = 0; !SCAN_MAX_PARTITIONS.isReachedBy(steps); steps++) {
       const partition = this.keys.partitionOf(slotOfPosition(at));
       const shard = db.shards[partition];
       if (wanted !== undefined && !wanted(partition)) {
@@ -130,7 +131,7 @@ export class Scanner {
       if (isLive && this.isSought(shard, name, sought)) progress.found.push(name);
       return true;
     });
-    if (next < 0 && sorted.size > MAX_KEPT_NAMES) shard.discardOrder();
+    if (next < 0 && MAX_KEPT_NAMES.isExceededBy(sorted.size)) shard.discardOrder();
     return next;
   }
 
@@ -149,11 +150,11 @@ export class Scanner {
     // could be missing from both the rows and the names.
     const sorted = shard.inOrder();
     // A disk read costs more than a few extra keys, so a small `count` is raised.
-    const most = Math.max(count, SCAN_DISK_ROWS);
+    const most = Math.max(count, SCAN_DISK_ROWS.value);
     const rows = await this.engine.range(db.index, at, end, most);
     if (db.shards[partition] !== shard || this.damage.fileDamage !== null)
       return this.step(db, at, count, wanted, sought);
-    const upTo = rows.length >= most ? rows[rows.length - 1].pos + 1 : end;
+    const upTo = SCAN_DISK_ROWS.countIf(rows.length >= most) ? rows[rows.length - 1].pos + 1 : end;
     const found = new Set<string>();
     const inMemory = (name: string) => keys.isLiveIn(shard, name) && this.isSought(shard, name, sought);
     const onDisk = (row: KeyRow) => (sought === 'live' ? this.rowLives(row) : this.rowHasSiblings(row));

@@ -6,6 +6,7 @@
  * upgrade of rows from 0.3.0 or older starts only after the scrub has found the file's structure sound.
  */
 import { BYTE_DATABASES, SCRUB_MS, SCRUB_PAGE_ROWS } from '../base/limits.ts';
+import { tunable } from '../base/tunable.ts';
 import type { Clock, Timer, Timers } from '../ports/clock.ts';
 import type { KeyRow } from '../ports/engine.ts';
 import type { Log } from '../ports/log.ts';
@@ -18,7 +19,7 @@ import type { Store } from './store.ts';
 
 /** The interval in ms at which damaged keys are requested from other replicas, and the most keys in each round. */
 const HEAL_MS = 1000;
-const HEAL_KEYS = 256;
+const HEAL_KEYS = tunable('scrub-heal-keys', 256, 1);
 
 type Deps = Pick<Store, 'engine' | 'keys' | 'keyCache' | 'checkpointer' | 'damage' | 'scheduler'>;
 
@@ -68,7 +69,7 @@ export class Scrub {
     if (!damage.canFetchCopies) return;
     const open = damage.unreplacedRows();
     // The damaged keys are tried round-robin, so that keys which no replica has don't starve the others.
-    for (let i = 0; i < Math.min(HEAL_KEYS, open.length); i++) {
+    for (let i = 0; i < HEAL_KEYS.cap(open.length); i++) {
       const { db, name: key } = open[this.healed++ % open.length];
       keyCache.load([{ db: keys.databases[db], key, slot: keys.groups.slotOf(key) }]).catch(() => {});
     }
@@ -103,7 +104,7 @@ export class Scrub {
     const { engine, damage } = this.store;
     const task = this.store.scheduler.tasks.scrub;
     for (let at = 0; at < POSITIONS && !this.stopped && damage.fileDamage === null; ) {
-      const most = task.pieceOf(SCRUB_PAGE_ROWS);
+      const most = task.pieceOf(SCRUB_PAGE_ROWS.value);
       const rows = await task.runPiece(() => engine.range(db.index, at, POSITIONS, most));
       for (const row of rows) {
         if (this.timer !== null && task.mustYield()) await task.turn();
@@ -111,7 +112,7 @@ export class Scrub {
         at = row.pos;
         if (!(await this.isSound(row))) await this.confirmDamage(db, row.pos);
       }
-      at = rows.length < most ? POSITIONS : at + 1;
+      at = SCRUB_PAGE_ROWS.countIf(rows.length >= most) ? at + 1 : POSITIONS;
     }
   }
 

@@ -215,7 +215,7 @@ export class Store {
     for (const list of [meta.keys, meta.expires, meta.floors]) while (list.length < options.databases) list.push(0);
     const store = new Store({ ...options, groups }, identity, lease, meta, await engine.isEmpty());
     store.replay.lastActor = actorOf(lastActor);
-    if (!options.isSalvage && (await engine.size()).data <= SCRUB_FIRST_BYTES) await store.scrub.runPass();
+    if (!options.isSalvage && !SCRUB_FIRST_BYTES.isExceededBy((await engine.size()).data)) await store.scrub.runPass();
     await store.loss.open();
     await store.readJournal(meta);
     if (options.sole !== false) store.loss.tell();
@@ -463,8 +463,11 @@ export class Store {
     this.keyCache.limit = bytes;
     this.keyCache.objectLimit = objects;
     const later = Math.min(CHECKPOINT_LATEST_BYTES, bytes - CHECKPOINT_LATER_ABOVE_BYTES);
-    this.checkpointer.startBytes = Math.max(1024 * 1024, later, Math.min(CHECKPOINT_START_BYTES, bytes / 8));
-    this.checkpointer.politeBytes = Math.max(1.75 * later, Math.min(CHECKPOINT_POLITE_BYTES, bytes / 4));
+    this.checkpointer.startBytes = Math.max(
+      later,
+      Math.min(CHECKPOINT_START_BYTES.value, Math.max(1024 * 1024, bytes / 8)),
+    );
+    this.checkpointer.politeBytes = Math.max(1.75 * later, Math.min(CHECKPOINT_POLITE_BYTES.value, bytes / 4));
   }
 
   /**
@@ -472,13 +475,14 @@ export class Store {
    */
   isOverloaded(): boolean {
     // Clients don't wait for a checkpoint that keeps failing, since their writes are refused instead.
-    if (this.journal.checkpointFailure !== null) return this.journal.unwrittenBytes > JOURNAL_UNWRITTEN_BYTES;
+    if (this.journal.checkpointFailure !== null)
+      return JOURNAL_UNWRITTEN_BYTES.isExceededBy(this.journal.unwrittenBytes);
     // The limit stays above `startBytes` even with little memory, or clients would wait for a checkpoint that is not
     // due.
-    const most = Math.max(2 * this.checkpointer.startBytes, Math.min(JOURNAL_LIMIT_BYTES, this.keyCache.limit));
+    const most = Math.max(2 * this.checkpointer.startBytes, Math.min(JOURNAL_LIMIT_BYTES.value, this.keyCache.limit));
     return (
-      this.journal.unwrittenBytes > JOURNAL_UNWRITTEN_BYTES ||
-      this.journal.backlogBytes > most ||
+      JOURNAL_UNWRITTEN_BYTES.isExceededBy(this.journal.unwrittenBytes) ||
+      JOURNAL_LIMIT_BYTES.countIf(this.journal.backlogBytes > most) ||
       // When the disk is filling up, clients wait for a checkpoint to make room, unless checkpoints fail too.
       (this.journal.failure === null &&
         this.checkpointer.failure === null &&

@@ -6,6 +6,7 @@
  * pages for as long as it keeps finding tombstones.
  */
 
+import { tunable } from '../base/tunable.ts';
 import { isTombstone } from '../crdt/collections/head.ts';
 import { NONE } from '../crdt/core/kinds.ts';
 import { partitionRange } from '../merkle/tree.ts';
@@ -16,8 +17,8 @@ import { StoredKey } from './memory/stored-key.ts';
 import type { Store } from './store.ts';
 
 /** The sizes of the first and of the largest page of rows that one call reads. */
-const FEW_ROWS = 32;
-const MAX_ROWS = 2048;
+const FEW_ROWS = tunable('tombstone-first-page-rows', 32, 1);
+const MAX_ROWS = tunable('tombstone-page-rows', 2048, 1);
 
 export interface Tombstone extends KeyPlace {
   /** The hash of the tombstone's causal context. */
@@ -58,9 +59,9 @@ export class Tombstones {
     const { engine, keys } = this.store;
     const { first, span } = partitionRange(p, keys.partitions);
     const hand = `${db.index}:${p}`;
-    for (let most = FEW_ROWS; most <= MAX_ROWS; most *= 2) {
+    for (let most = Math.min(FEW_ROWS.value, MAX_ROWS.value); !MAX_ROWS.isExceededBy(most); most *= 2) {
       const rows = await engine.range(db.index, this.scanPositions.get(hand) ?? first, first + span, most);
-      const isLast = rows.length < most;
+      const isLast = !FEW_ROWS.countIf(rows.length >= most);
       this.scanPositions.set(hand, isLast ? first : rows[most - 1].pos + 1);
       const before = found.length;
       for (const row of rows) {

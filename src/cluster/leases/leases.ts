@@ -23,6 +23,7 @@
  */
 import { assert } from '../../base/assert.ts';
 import { type ByteReader, ByteWriter, TruncatedError } from '../../base/bytes.ts';
+import { tunable } from '../../base/tunable.ts';
 import { hlcOfMs } from '../../causality/clock.ts';
 import { Context } from '../../causality/context.ts';
 import { MissedEvents } from '../../crdt/core/recent-events.ts';
@@ -54,14 +55,14 @@ export const COMMIT_MS = 1500;
 /** How long a transaction waits for its leases to be granted, in ms. */
 export const ASK_MS = 1000;
 /** The most leases that a node has granted or queued at one time. It refuses further requests. */
-export const MAX_GRANTS = 4096;
+export const MAX_GRANTS = tunable('lease-grants', 4096, 2);
 /**
  * How long a node of 0.5.0 or older, which cannot report that it is busy, may be silent during a transaction with many
  * keys before it is suspected, in ms.
  */
 const OLD_NODE_BUSY_MS = 8000;
 /** How many keys of one lease a grantor reads from their replicas concurrently. */
-const READS_AT_ONCE = 256;
+const READS_AT_ONCE = tunable('lease-reads', 256, 1);
 
 /** A flag of ASK_LEASE: the lease is pinned as soon as it is granted. */
 const PINS = 1;
@@ -201,7 +202,7 @@ export class Leases {
       holderContexts.push(Context.decode(r));
     }
     const mayGrantAll = places.every((place) => this.deps.mayGrant(keys.partitionOf(place.slot)));
-    if (!mayGrantAll || this.grants.size >= MAX_GRANTS) {
+    if (!mayGrantAll || MAX_GRANTS.isReachedBy(this.grants.size)) {
       this.refuse(peer, number);
       return;
     }
@@ -255,8 +256,8 @@ export class Leases {
       if (pendingWrites !== null) await pendingWrites;
       if (claim.isOver) return;
     }
-    for (let at = 0; at < claim.places.length; at += READS_AT_ONCE) {
-      const batch = claim.places.slice(at, at + READS_AT_ONCE);
+    for (let at = 0; at < claim.places.length; at += READS_AT_ONCE.value) {
+      const batch = claim.places.slice(at, at + READS_AT_ONCE.cap(claim.places.length - at));
       const unsure = batch.filter((place) => !isInSync(keys.partitionOf(place.slot)));
       if (unsure.length > 0) await Promise.all(unsure.map(read));
       if (claim.isOver) return;

@@ -7,12 +7,14 @@
  * counts towards the quorum. Writes of forwarded commands never linger, because their client reads at another replica
  * and would often find the third replica behind.
  */
+
+import { tunable } from '../../base/tunable.ts';
 import { LINGER_MS } from '../bus/link.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
 import type { Quota, ReplicaSet } from './quorum-batch.ts';
 
 /** A frame of at least this size is worth a socket write of its own, and never lingers. */
-const FULL_FRAME_BYTES = 8 * 1024;
+const FULL_FRAME_BYTES = tunable('lingering-frame-bytes', 8 * 1024, 32);
 /** A peer whose frame leaves at once is relied on unless it is this many times slower than a lingering peer. */
 const SLOW_FACTOR = 1.5;
 
@@ -26,7 +28,8 @@ export function chooseLingering(
   for (const peer of receivers) {
     // Send at once if no frame has been sent promptly for `LINGER_MS`. On a quiet link no other frame would join this
     // one. On a busy link this frame flushes the lingering ones and provides a latency sample.
-    if (now - peer.promptFrameAt >= LINGER_MS || peer.frame!.pos >= FULL_FRAME_BYTES) peer.frameLingers = false;
+    if (now - peer.promptFrameAt >= LINGER_MS || FULL_FRAME_BYTES.isReachedBy(peer.frame!.pos))
+      peer.frameLingers = false;
   }
   for (const { quotas } of replicaSets) for (const quota of quotas) hurryEnough(quota, peers, now);
   for (const peer of receivers) if (!peer.frameLingers) peer.promptFrameAt = now;

@@ -11,6 +11,7 @@
  */
 import type { ByteReader } from '../../base/bytes.ts';
 import { ByteWriter } from '../../base/bytes.ts';
+import { tunable } from '../../base/tunable.ts';
 import { OWES } from '../bus/messages.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
 
@@ -32,8 +33,8 @@ interface Deps {
 }
 
 /** A node is avoided once it is owed `MANY_HINTS` hints, and until it is owed fewer than `FEW_HINTS`. */
-const MANY_HINTS = 1000;
-const FEW_HINTS = 100;
+const MANY_HINTS = tunable('lagging-many-hints', 1000, 4);
+const FEW_HINTS = tunable('lagging-few-hints', 100, 1);
 
 export class LaggingPeers {
   private readonly deps: Deps;
@@ -65,7 +66,7 @@ export class LaggingPeers {
     const report = readiness.localReasonsToAvoid();
     for (const [id, count] of hints.byOwner()) {
       const threshold = previous.has(id) ? FEW_HINTS : MANY_HINTS;
-      if (count >= threshold && !report.has(id)) report.set(id, 'many-hints');
+      if (threshold.isReachedBy(count) && !report.has(id)) report.set(id, 'many-hints');
     }
     const hasSameNodes = report.size === previous.size && [...report.keys()].every((id) => previous.has(id));
     if (hasSameNodes) return;

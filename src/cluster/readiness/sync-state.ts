@@ -14,6 +14,7 @@
  */
 
 import { assert } from '../../base/assert.ts';
+import { tunable } from '../../base/tunable.ts';
 import type { Store } from '../../store/store.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
 import type { Ring } from '../membership/ring-state.ts';
@@ -41,7 +42,7 @@ interface Exchanges {
 const OUT_OF_SYNC = 0;
 const IN_SYNC = 1;
 /** At most this many partitions are fetched from fallback nodes at the same time. */
-const MAX_CONCURRENT_FETCHES = 32;
+const MAX_CONCURRENT_FETCHES = tunable('sync-fetches', 32, 1);
 
 /** Fetches all the data that a peer has of a partition, and rejects if any of it is missing. */
 type FetchPartition = (peer: Peer, partition: number) => Promise<void>;
@@ -198,7 +199,8 @@ export class SyncState {
       this.provisional.add(partition);
     };
     const outOfSync = this.outOfSyncPartitions().filter((partition) => this.fallbacksOf(partition).length > 0);
-    while (outOfSync.length > 0) await Promise.all(outOfSync.splice(0, MAX_CONCURRENT_FETCHES).map(gain));
+    while (outOfSync.length > 0)
+      await Promise.all(outOfSync.splice(0, MAX_CONCURRENT_FETCHES.cap(outOfSync.length)).map(gain));
   }
 
   /**

@@ -15,6 +15,7 @@
 
 import type { Task } from '../../background/task.ts';
 import type { ByteReader } from '../../base/bytes.ts';
+import { tunable } from '../../base/tunable.ts';
 import type { Timer } from '../../ports/clock.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
 import type { Ring } from '../membership/ring-state.ts';
@@ -32,7 +33,7 @@ export const ROUND_MS = 10_000;
 /** The interval at which this node checks whether any repair job is due, in ms. */
 const STEP_MS = 200;
 /** The maximum number of partitions that one round repairs concurrently. */
-const MAX_SESSIONS = 4;
+const MAX_SESSIONS = tunable('anti-entropy-sessions', 4, 1);
 const STRAY_MS = 1000;
 /**
  * While a busy node defers updating its Merkle trees, the interval between rounds is multiplied by this factor. A round
@@ -256,7 +257,7 @@ export class AntiEntropy {
         });
       }
     };
-    await Promise.all(Array.from({ length: MAX_SESSIONS }, worker));
+    await Promise.all(Array.from({ length: MAX_SESSIONS.cap(queue.length) }, worker));
   }
 
   /**

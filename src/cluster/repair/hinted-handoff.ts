@@ -12,6 +12,7 @@
 
 import { CATCHING_UP, type Task } from '../../background/task.ts';
 import { breaks } from '../../base/planted-bugs.ts';
+import { tunable } from '../../base/tunable.ts';
 import type { Clock, Timer, Timers } from '../../ports/clock.ts';
 import type { Engine, HintRow } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
@@ -21,10 +22,10 @@ import type { Peer, Peers } from '../bus/peers.ts';
 import type { StateTransfer } from '../replication/state-transfer.ts';
 
 /** The maximum number of hints for one node. Further writes that the node misses are left to anti-entropy. */
-export const MAX_HINTS = 1_000_000;
+export const MAX_HINTS = tunable('hints-per-node', 1_000_000, 2);
 const FLUSH_MS = 50;
 /** The maximum number of hinted keys in flight to one node. */
-const WINDOW = 2048;
+const WINDOW = tunable('hints-in-flight', 2048, 1);
 const RETRY_MS = 500;
 
 /** The hints for one node that has missed writes, and the state of their delivery. */
@@ -70,7 +71,7 @@ export class HintedHandoff {
     limit?: number;
   }) {
     this.isOwner = deps.isOwner;
-    this.limit = deps.limit ?? MAX_HINTS;
+    this.limit = deps.limit ?? MAX_HINTS.value;
     this.store = deps.store;
     this.engine = deps.store.engine;
     this.peers = deps.peers;
@@ -142,7 +143,7 @@ export class HintedHandoff {
     // If the key is being delivered, that delivery lacks the new write, so the key must be sent again.
     o.underWay.delete(name);
     if (o.keys.has(name)) return;
-    if (o.keys.size >= this.limit) {
+    if (MAX_HINTS.countIf(o.keys.size >= this.limit)) {
       if (!o.hasOverflowed)
         this.log.warn(
           { owner: owner.slice(0, 8) },
@@ -207,9 +208,9 @@ export class HintedHandoff {
   }
 
   private deliverTo(peer: Peer, o: Owner, now: number): void {
-    const window = this.task.pieceOf(WINDOW);
+    const window = this.task.pieceOf(WINDOW.value);
     for (const [name, place] of o.keys) {
-      if (o.underWay.size >= window) break;
+      if (WINDOW.countIf(o.underWay.size >= window)) break;
       if (o.underWay.has(name)) continue;
       const delivery = ++this.deliveries;
       o.underWay.set(name, delivery);
@@ -226,7 +227,7 @@ export class HintedHandoff {
           if (!current) return;
           this.stats.delivered++;
           if (o.keys.delete(name)) this.toDrop.push({ owner: peer.id, db: place.db.index, key: place.key });
-          if (o.underWay.size === 0 && window < WINDOW) this.deliver(this.clock.monotonic());
+          if (o.underWay.size === 0 && window < WINDOW.value) this.deliver(this.clock.monotonic());
         },
       });
     }

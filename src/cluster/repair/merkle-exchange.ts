@@ -9,6 +9,7 @@
 
 import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { breaks } from '../../base/planted-bugs.ts';
+import type { Tunable } from '../../base/tunable.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import { Exchange, type ExchangeEffect } from '../../merkle/diff.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
@@ -34,11 +35,11 @@ interface Limits {
   callMs: number;
   /** An exchange is aborted after this many ms without progress. */
   sessionMs: number;
-  /** The maximum number of keys that are fetched concurrently. */
-  fetches: number;
+  /** The maximum number of keys that are fetched concurrently, or null if there is no limit. */
+  fetches: Tunable | null;
 }
 
-const WITHIN_A_CLUSTER: Limits = { callMs: CALL_MS, sessionMs: 8_000, fetches: Number.POSITIVE_INFINITY };
+const WITHIN_A_CLUSTER: Limits = { callMs: CALL_MS, sessionMs: 8_000, fetches: null };
 
 /**
  * The first byte of an EXCHANGE frame identifies the initiator of the exchange: YOURS is the frame's receiver, and MINE
@@ -265,7 +266,9 @@ export class MerkleExchange {
   /** Fetches and merges the peer's state of a key, and sends back what the peer lacks. Returns false on failure. */
   private async pull(peer: Peer, place: KeyPlace, damaged: boolean): Promise<boolean> {
     const { fetcher, stateTransfer, passOn } = this.deps;
-    if (++this.fetches > this.limits.fetches) await new Promise<void>((turn) => this.waitingFetches.push(turn));
+    this.fetches++;
+    if (this.limits.fetches?.isExceededBy(this.fetches))
+      await new Promise<void>((turn) => this.waitingFetches.push(turn));
     const theirs = await fetcher.fetchDelta(peer, place, { isWhole: damaged }).finally(() => {
       this.fetches--;
       this.waitingFetches.pop()?.();

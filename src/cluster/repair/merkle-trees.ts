@@ -11,6 +11,7 @@ import type { Scheduler } from '../../background/scheduler.ts';
 import { CATCHING_UP, type Task } from '../../background/task.ts';
 import { ByteReader } from '../../base/bytes.ts';
 import { RANGE_PAGE_ROWS } from '../../base/limits.ts';
+import { tunable } from '../../base/tunable.ts';
 import { Entry, hashEntry } from '../../crdt/core/entry.ts';
 import { REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import { summaryOf } from '../../crdt/state/encoding.ts';
@@ -33,13 +34,13 @@ type Summary = ReturnType<typeof summaryOf>;
 const NOTHING: Summary = { contextHash: 0, checksum: 0 };
 
 /** The number of changed keys that are rehashed between two chances to yield to clients. */
-const STEP_OBJECTS = 64;
+const STEP_OBJECTS = tunable('merkle-step-keys', 64, 1);
 /** The interval at which changed keys are rehashed in the background, in ms. */
 const LOOK_MS = 50;
 /** A busy node defers rehashing up to this many changed keys, since many will change again before a tree is needed. */
-const LAZY_OBJECTS = 1_000_000;
+const LAZY_OBJECTS = tunable('merkle-deferred-keys', 1_000_000, 2);
 /** Up to this many changed keys are rehashed at once, because deferring so little work or slicing it gains nothing. */
-const FEW_OBJECTS = 128;
+const FEW_OBJECTS = tunable('merkle-few-keys', 128, 1);
 
 /** Returns the checksum of a key's live entries, which equals `KeyState.checksum` of the same key. */
 export function checksumOf(o: StoredKey): number {
@@ -81,7 +82,7 @@ export class MerkleTrees {
     this.log = deps.log;
     this.scheduler = deps.scheduler;
     this.task = deps.scheduler.tasks.trees;
-    this.task.backlog = () => (this.waiters > 0 || this.pendingTerms > LAZY_OBJECTS ? 1 : CATCHING_UP);
+    this.task.backlog = () => (this.waiters > 0 || LAZY_OBJECTS.isExceededBy(this.pendingTerms) ? 1 : CATCHING_UP);
     const q = this.keys.partitions;
     for (let p = 0; p < q; p++) this.trees.push(new MerkleTree(p, q));
     this.built = new Uint8Array(q);
@@ -126,7 +127,7 @@ export class MerkleTrees {
 
   /** True if rehashing of changed keys is being deferred because the node is busy with clients. */
   get isPuttingOff(): boolean {
-    return this.scheduler.isBusy && this.scheduler.isAsked && this.pendingTerms > FEW_OBJECTS;
+    return this.scheduler.isBusy && this.scheduler.isAsked && FEW_OBJECTS.isExceededBy(this.pendingTerms);
   }
 
   private async refreshInBackground(): Promise<void> {
@@ -134,16 +135,16 @@ export class MerkleTrees {
     this.keys.packed.listNewRecords();
     if (this.isRefreshing) return;
     this.isRefreshing = true;
-    await this.refreshDownTo(this.isPuttingOff ? LAZY_OBJECTS : 0);
+    await this.refreshDownTo(this.isPuttingOff ? LAZY_OBJECTS.value : 0);
     this.isRefreshing = false;
   }
 
   /** Brings all trees up to date. The work runs in time slices but is not throttled, since clients may be waiting. */
   async refreshAll(): Promise<void> {
-    if (this.pendingTerms > FEW_OBJECTS) {
+    if (FEW_OBJECTS.isExceededBy(this.pendingTerms)) {
       this.waiters++;
       this.task.endRest();
-      await this.refreshDownTo(FEW_OBJECTS);
+      await this.refreshDownTo(FEW_OBJECTS.value);
       this.waiters--;
     }
     this.refresh(Number.MAX_SAFE_INTEGER);
@@ -157,10 +158,10 @@ export class MerkleTrees {
     for (
       let n = 2 * (this.pendingTerms - left);
       n > 0 && this.pendingTerms > left && !this.isStopped;
-      n -= STEP_OBJECTS
+      n -= STEP_OBJECTS.value
     ) {
       if (this.task.mustYield()) await this.task.turn();
-      this.refresh(STEP_OBJECTS);
+      this.refresh(STEP_OBJECTS.cap(this.pendingTerms));
     }
   }
 
@@ -356,10 +357,10 @@ export class MerkleTrees {
     this.buildingDb = db.index;
     this.builtTo = first;
     for (;;) {
-      const most = this.task.pieceOf(RANGE_PAGE_ROWS);
+      const most = this.task.pieceOf(RANGE_PAGE_ROWS.value);
       const rows = await this.engine.range(db.index, from, end, most);
       if (this.isStopped || run !== this.builds) return;
-      const next = rows.length < most ? end : rows[rows.length - 1].pos + 1;
+      const next = RANGE_PAGE_ROWS.countIf(rows.length >= most) ? rows[rows.length - 1].pos + 1 : end;
       for (const row of rows) {
         if (shard.has(row.key)) continue;
         const { contextHash, checksum } = this.summaryOf(row);

@@ -11,6 +11,7 @@
 
 import { CATCHING_UP, type Task } from '../../background/task.ts';
 import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { type Tunable, tunable } from '../../base/tunable.ts';
 import type { LayoutName } from '../../ring/layout.ts';
 import { positionOf } from '../../ring/position.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
@@ -24,12 +25,12 @@ import type { MerkleExchange } from './merkle-exchange.ts';
 import type { MerkleTrees } from './merkle-trees.ts';
 
 /** The maximum number of partitions that are fetched concurrently. */
-const MAX_FETCHES = 16;
+const MAX_FETCHES = tunable('transfer-fetches', 16, 1);
 /** The lower limit on concurrent fetches that applies while background work is throttled in favor of clients. */
-const FEW_FETCHES = 4;
+const FEW_FETCHES = tunable('transfer-throttled-fetches', 4, 1);
 const TRANSFER_MS = 600_000;
 /** The maximum number of keys that a transfer sends in one batch. */
-const TRANSFER_KEYS = 4096;
+const TRANSFER_KEYS = tunable('transfer-batch-keys', 4096, 1);
 /** An interrupted transfer is retried after this many ms. */
 const RETRY_MS = 500;
 /** While fetches are running, finished transfers are confirmed in batches at least this many ms apart. */
@@ -102,7 +103,7 @@ export class PartitionTransfer {
         }
       }
     }
-    while (this.workers < Math.min(this.fetches, this.queue.length)) this.runWorker();
+    while (this.workers < this.fetches.cap(this.queue.length)) this.runWorker();
     await this.confirmWhole(moves);
   }
 
@@ -181,7 +182,7 @@ export class PartitionTransfer {
     return Math.min(fewestWithAll(homes.length, this.deps.w), left.length);
   }
 
-  private get fetches(): number {
+  private get fetches(): Tunable {
     return this.deps.store.scheduler.share === 1 ? MAX_FETCHES : FEW_FETCHES;
   }
 
@@ -192,7 +193,7 @@ export class PartitionTransfer {
   private runWorker(): void {
     this.workers++;
     const run = async (): Promise<void> => {
-      while (this.workers <= this.fetches) {
+      while (this.workers <= this.fetches.value) {
         const m = this.queue.pop();
         if (m === undefined) return;
         try {
@@ -320,7 +321,7 @@ export class PartitionTransfer {
       }
       const all = buckets.flat();
       for (let i = 0; i < all.length; ) {
-        const some = all.slice(i, i + task.pieceOf(TRANSFER_KEYS));
+        const some = all.slice(i, i + task.pieceOf(TRANSFER_KEYS.cap(all.length - i)));
         i += some.length;
         await sendAll(some);
       }

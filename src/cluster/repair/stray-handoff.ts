@@ -13,6 +13,7 @@ import { CATCHING_UP, type Task } from '../../background/task.ts';
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { subtractHash } from '../../base/hash.ts';
 import { breaks } from '../../base/planted-bugs.ts';
+import { tunable } from '../../base/tunable.ts';
 import { leafTerm, TREE_BUCKETS } from '../../merkle/tree.ts';
 import { positionOf } from '../../ring/position.ts';
 import type { Database, KeyPlace } from '../../store/keyspace/database.ts';
@@ -25,11 +26,11 @@ import { CALL_MS, type RepairDeps, type RepairStats } from './deps.ts';
 import { checksumOf, type MerkleTrees } from './merkle-trees.ts';
 
 /** The maximum number of stray keys that are handed off in one batch. */
-const STRAY_KEYS = 2000;
+const STRAY_KEYS = tunable('stray-batch-keys', 2000, 1);
 /** The maximum number of partitions whose Merkle bucket sums are sent in one request, at about 1.8 KiB each. */
-const ASKED_PARTITIONS = 64;
+const ASKED_PARTITIONS = tunable('stray-asked-partitions', 64, 1);
 /** A key with a longer name is sent without asking whether the replica has it, as a request must fit in one frame. */
-const ASKED_KEY_BYTES = 1024;
+const ASKED_KEY_BYTES = tunable('stray-asked-key-bytes', 1024, 2);
 
 /** The handoff state of a partition of which this node holds keys without being a replica. */
 interface Stray {
@@ -130,8 +131,8 @@ export class StrayHandoff {
       if (homes.length === 0 || owners.length < homes.length) continue;
       list.push({ p, homes, owners, sums: new Float64Array(TREE_BUCKETS), lacks: [] });
     }
-    for (let i = 0; i < list.length; i += ASKED_PARTITIONS) {
-      const some = list.slice(i, i + ASKED_PARTITIONS);
+    for (let i = 0; i < list.length; i += ASKED_PARTITIONS.value) {
+      const some = list.slice(i, i + ASKED_PARTITIONS.cap(list.length - i));
       await this.task.runPiece(() => this.askBuckets(some));
       while (some.length > 0) await Promise.all(some.splice(0, this.sideBySide).map((s) => this.handOver(s)));
     }
@@ -142,7 +143,7 @@ export class StrayHandoff {
    * scheduler and the replicas' disks. A node that has left the cluster compensates by running several at once.
    */
   private get sideBySide(): number {
-    return this.ring.isMember(this.peers.self) ? 1 : Math.floor(STRAY_KEYS / this.task.pieceOf(STRAY_KEYS));
+    return this.ring.isMember(this.peers.self) ? 1 : Math.floor(STRAY_KEYS.value / this.task.pieceOf(STRAY_KEYS.value));
   }
 
   /** Returns true if the partition still has the replicas that were queried, and its keys here are still stray keys. */
@@ -155,7 +156,7 @@ export class StrayHandoff {
     for (const db of this.keys.databases) {
       const keys = await this.trees.keysOf(db, s.p);
       for (let i = 0; i < keys.length && this.isCurrent(s); ) {
-        const some = keys.slice(i, i + this.task.pieceOf(STRAY_KEYS));
+        const some = keys.slice(i, i + this.task.pieceOf(STRAY_KEYS.cap(keys.length - i)));
         i += some.length;
         await this.task.runPiece(() => this.handKeysOver(s, db, some));
       }
@@ -265,7 +266,7 @@ export class StrayHandoff {
 
   /** Asks a replica which of the keys it lacks, and removes it from `lacking` for each key that it has on disk. */
   private async askKeys(peer: Peer, rest: readonly UnconfirmedKey[]): Promise<void> {
-    const list = rest.filter((x) => x.place.key.length <= ASKED_KEY_BYTES && x.lacking.includes(peer));
+    const list = rest.filter((x) => !ASKED_KEY_BYTES.isExceededBy(x.place.key.length) && x.lacking.includes(peer));
     if (list.length === 0) return;
     const fill = (w: ByteWriter) => {
       w.varint(list.length);

@@ -16,6 +16,7 @@
 import type { Task } from '../../background/task.ts';
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { breaks } from '../../base/planted-bugs.ts';
+import { tunable } from '../../base/tunable.ts';
 import { hlcOfMs } from '../../causality/clock.ts';
 import type { Keyspace } from '../../store/keyspace/keyspace.ts';
 import type { Store } from '../../store/store.ts';
@@ -33,11 +34,11 @@ export const REAP_PARTS = 64;
 /** The minimum age of a tombstone before it is collected, in ms. */
 export const REAP_AGE_MS = 20_000;
 /** The maximum number of partitions with tombstones that one round handles. */
-const REAP_ASKS = 32;
+const REAP_ASKS = tunable('tombstone-round-partitions', 32, 1);
 /** The maximum number of tombstones in one request. */
-const ROUND_KEYS = 2048;
+const ROUND_KEYS = tunable('tombstone-request-keys', 2048, 1);
 /** Once a round has this many candidate tombstones, it finishes collecting them before it scans for more. */
-const CENSUS_KEYS = 8192;
+const CENSUS_KEYS = tunable('tombstone-round-keys', 8192, 1);
 
 /**
  * Returns how many slices of the partitions one round covers. A round's census of stray keys queries every node, so a
@@ -78,7 +79,7 @@ export class TombstoneGc {
     this.peers = deps.peers;
     this.ring = deps.ring;
     this.task = deps.store.scheduler.tasks.tombstones;
-    this.task.backlog = () => Math.min(1, this.lastFound / ROUND_KEYS);
+    this.task.backlog = () => Math.min(1, this.lastFound / ROUND_KEYS.value);
     this.syncState = syncState;
     this.stats = stats;
     this.census = new StrayCensus(deps);
@@ -98,19 +99,19 @@ export class TombstoneGc {
     const round: Candidates[] = [];
     let asks = 0;
     try {
-      for (let i = 0; i < count && asks < REAP_ASKS; i++) {
+      for (let i = 0; i < count && !REAP_ASKS.isReachedBy(asks); i++) {
         const p = this.cursor++ % q;
         if (!this.leads(p) || this.attendance(p) === null) continue;
         await this.task.runPiece(async () => {
           const found = await this.tombstones.listUpTo(p, horizon);
           this.lastFound = found.length;
           if (found.length > 0) asks++;
-          for (let at = 0; at < found.length; at += ROUND_KEYS) {
-            const candidates = await this.begin(p, found.slice(at, at + ROUND_KEYS));
+          for (let at = 0; at < found.length; at += ROUND_KEYS.value) {
+            const candidates = await this.begin(p, found.slice(at, at + ROUND_KEYS.cap(found.length - at)));
             if (candidates !== null) round.push(candidates);
             // Batching partitions saves only census requests, and few are needed if every member is a replica of every
             // key.
-            const isFull = round.reduce((n, x) => n + x.list.length, 0) >= CENSUS_KEYS;
+            const isFull = CENSUS_KEYS.isReachedBy(round.reduce((n, x) => n + x.list.length, 0));
             if (isFull || this.ring.members.length <= this.ring.n) await this.finish(round.splice(0));
           }
         });

@@ -5,6 +5,7 @@
  */
 import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { NO_HOMES_TO_READ } from '../../base/errors.ts';
+import { tunable } from '../../base/tunable.ts';
 import { Context } from '../../causality/context.ts';
 import { MissedEvents } from '../../crdt/core/recent-events.ts';
 import { decodeState } from '../../crdt/state/encoding.ts';
@@ -42,7 +43,7 @@ const SUSPECT_MS = 40;
 /** The timeout for a key that was announced as COMING, in ms. By then its sender has given up the transfer. */
 const COMING_MS = 15_000;
 /** The maximum number of timed-out requests that are remembered, so that late responses can still be merged. */
-const MAX_LATE = 1024;
+const MAX_LATE = tunable('late-fetches', 1024, 1);
 const NOTHING_SEEN = new Context();
 
 interface PendingFetch {
@@ -322,7 +323,7 @@ export class KeyFetcher {
       if (mayCome || (request.peer.isHealthy && request.peer.link!.isReceiving(FETCHED))) continue;
       this.pendingFetches.delete(id);
       this.abandonedFetches.set(id, request);
-      if (this.abandonedFetches.size > MAX_LATE)
+      if (MAX_LATE.isExceededBy(this.abandonedFetches.size))
         this.abandonedFetches.delete(this.abandonedFetches.keys().next().value!);
       if (!request.isComing && now - request.at > this.peers.timeoutMs(request.peer))
         this.peers.onTimeout(request.peer, now, request.at);

@@ -15,6 +15,7 @@
 import type { Task } from '../../background/task.ts';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { AHEAD_ITEMS } from '../../base/limits.ts';
+import { tunable } from '../../base/tunable.ts';
 import { Context } from '../../causality/context.ts';
 import { MissedEvents } from '../../crdt/core/recent-events.ts';
 import { decodeState, encodeState } from '../../crdt/state/encoding.ts';
@@ -36,11 +37,11 @@ import type { UncommittedWrites } from './uncommitted.ts';
 /**
  * The target size of a frame in bytes, which a single key may exceed. The window limits what is in flight to a peer.
  */
-const FRAME_BYTES = 128 * 1024;
-const WINDOW_FRAMES = 4;
-const WINDOW_BYTES = 2 * WINDOW_FRAMES * FRAME_BYTES;
+const FRAME_BYTES = tunable('state-frame-bytes', 128 * 1024, 32);
+const WINDOW_FRAMES = tunable('state-window-frames', 4, 1);
+const WINDOW_BYTES = tunable('state-window-bytes', 1024 * 1024, 64);
 /** The maximum number of keys in one frame. */
-const FRAME_KEYS = 512;
+const FRAME_KEYS = tunable('state-frame-keys', 512, 1);
 /** The time after which an unacknowledged frame is given up and its keys fail, in ms. Large frames get more time. */
 const RETRY_MS = 5000;
 
@@ -106,14 +107,14 @@ interface Queue {
 function hasRoom(queue: Queue): boolean {
   let bytes = 0;
   for (const f of queue.frames.values()) bytes += f.bytes;
-  return queue.frames.size < WINDOW_FRAMES && bytes < WINDOW_BYTES;
+  return !WINDOW_FRAMES.isReachedBy(queue.frames.size) && !WINDOW_BYTES.isReachedBy(bytes);
 }
 
 /** Takes the keys for the next frame from the queue, and marks them as in flight. */
 function nextOf(queue: Queue): KeyToSend[] {
-  const batch = queue.ready.splice(0, FRAME_KEYS);
+  const batch = queue.ready.splice(0, FRAME_KEYS.value);
   for (const want of queue.waitingKeys.values()) {
-    if (batch.length >= FRAME_KEYS) break;
+    if (FRAME_KEYS.isReachedBy(batch.length)) break;
     if (queue.inFlight.has(want.name)) continue;
     queue.waitingKeys.delete(want.name);
     queue.inFlight.set(want.name, want);
@@ -272,7 +273,7 @@ export class StateTransfer {
   private async sendBatch(peer: Peer, queue: Queue, batch: readonly KeyToSend[], pace: number): Promise<void> {
     // Size the buffer by the number of keys. Most frames have one key, and large buffers trigger full collections in
     // V8.
-    const w = new ByteWriter((batch.length * FRAME_BYTES) / FRAME_KEYS);
+    const w = new ByteWriter(Math.ceil((batch.length * FRAME_BYTES.value) / FRAME_KEYS.value));
     const id = ++this.lastId;
     w.u53(id);
     const flagAt = w.pos;
@@ -284,7 +285,7 @@ export class StateTransfer {
       // The link may have closed since the key was taken from the queue.
       if (!isInFlight(queue, want)) continue;
       const { db, key, slot } = want.place;
-      if (w.pos > FRAME_BYTES || !this.keys.isResident(db, key, slot)) {
+      if (FRAME_BYTES.isExceededBy(w.pos) || !this.keys.isResident(db, key, slot)) {
         queue.ready.push(want);
         continue;
       }
@@ -324,7 +325,7 @@ export class StateTransfer {
 
   private async sendLong(peer: Peer, queue: Queue, want: KeyToSend): Promise<void> {
     const state = want.lacking as KeyState;
-    const w = new ByteWriter(FRAME_BYTES);
+    const w = new ByteWriter(FRAME_BYTES.value);
     const id = ++this.lastId;
     w.u53(id);
     w.u8(want.durable ? DURABLE : 0);
@@ -542,7 +543,7 @@ export class StateTransfer {
 }
 
 function isLong(state: KeyState): boolean {
-  return state.count > AHEAD_ITEMS || state.bytes > PART_BYTES;
+  return AHEAD_ITEMS.isExceededBy(state.count) || state.bytes > PART_BYTES;
 }
 
 function writeName(w: ByteWriter, { place }: KeyToSend, form: number): void {

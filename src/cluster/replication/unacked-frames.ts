@@ -16,6 +16,7 @@
 import { assert } from '../../base/assert.ts';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { breaks } from '../../base/planted-bugs.ts';
+import { tunable } from '../../base/tunable.ts';
 import type { Clock } from '../../ports/clock.ts';
 import { SILENT_MS } from '../bus/failure-detector.ts';
 import { transferMs } from '../bus/fragments.ts';
@@ -26,19 +27,19 @@ import { dependsOnDisk } from '../quorum/write-quorum.ts';
 import { namesKey, readBasis, skipOperation, skipRecord, skipRequest } from './replicate-frame.ts';
 
 /** The limit on unacknowledged bytes for a peer that is not healthy. Further writes for the peer become hints. */
-const MAX_UNACKED_BYTES = 32 * 1024 * 1024;
+const MAX_UNACKED_BYTES = tunable('unacked-bytes', 32 * 1024 * 1024, 64);
 /**
  * The limit on unacknowledged bytes for a healthy peer. It is higher than `MAX_UNACKED_BYTES` because the peer is
  * making progress, and because a single frame may exceed that limit.
  */
-const MAX_UNACKED_HEALTHY_BYTES = 512 * 1024 * 1024;
+const MAX_UNACKED_HEALTHY_BYTES = tunable('unacked-healthy-bytes', 512 * 1024 * 1024, 256);
 /**
  * The timeout for a replica's fsync, in ms, if a command would fail without the fsync. It is long because a busy disk
  * can take seconds even though the network is fine. It is shorter than the timeout of a forwarded command.
  */
 export const FSYNC_TIMEOUT_MS = 10_000;
 /** The maximum number of frame buffers that are kept for reuse. */
-const SPARE_WRITERS = 64;
+const SPARE_WRITERS = tunable('replication-spare-buffers', 64, 1);
 /** The initial size of a frame buffer. */
 const WRITER_BYTES = 16 * 1024;
 /** A frame buffer that has grown beyond this size is not reused. */
@@ -61,7 +62,10 @@ export interface UnackedFrameEvents {
 export function canSend(peer: Peer): boolean {
   const { unackedBytes } = peer;
   if (peer.link === null) return false;
-  return unackedBytes < MAX_UNACKED_BYTES || (peer.isHealthy && unackedBytes < MAX_UNACKED_HEALTHY_BYTES);
+  return (
+    !MAX_UNACKED_BYTES.isReachedBy(unackedBytes) ||
+    (peer.isHealthy && !MAX_UNACKED_HEALTHY_BYTES.isReachedBy(unackedBytes))
+  );
 }
 
 export class UnackedFrames {
@@ -117,7 +121,8 @@ export class UnackedFrames {
   private recycle(peer: Peer, w: ByteWriter): void {
     peer.unackedBytes -= w.pos;
     assert(peer.unackedBytes >= 0, 'a frame is acknowledged or given up only once');
-    if (this.spareWriters.length < SPARE_WRITERS && w.buf.length <= MAX_SPARE_WRITER_BYTES) this.spareWriters.push(w);
+    if (!SPARE_WRITERS.isReachedBy(this.spareWriters.length) && w.buf.length <= MAX_SPARE_WRITER_BYTES)
+      this.spareWriters.push(w);
   }
 
   /**

@@ -157,7 +157,7 @@ export class Connections {
 
   private onDrain(client: Client): void {
     client.lastMs = this.server.clock.now();
-    if (!client.input.isPaused || client.connection.pending() > OUTPUT_PAUSE_BYTES / 2) return;
+    if (!client.input.isPaused || client.connection.pending() > OUTPUT_PAUSE_BYTES.value / 2) return;
     client.input.isPaused = false;
     this.resumeReading(client);
     this.resumeInput(client);
@@ -357,7 +357,7 @@ export class Connections {
     // Stop reading from a client that keeps pipelining while its command waits, so that its buffer stays bounded.
     if (
       client.suspension.isWaiting &&
-      client.input.end - client.input.start > OUTPUT_PAUSE_BYTES &&
+      OUTPUT_PAUSE_BYTES.isExceededBy(client.input.end - client.input.start) &&
       !client.input.isPaused
     ) {
       client.input.isPaused = true;
@@ -439,7 +439,7 @@ export class Connections {
   /** Pauses a client's input if too many of its replies are unsent. Returns true if the client was paused. */
   private pausesForOutput(client: Client): boolean {
     this.output.flushIfLarge();
-    if (client.connection.pending() <= OUTPUT_PAUSE_BYTES) return false;
+    if (!OUTPUT_PAUSE_BYTES.isExceededBy(client.connection.pending())) return false;
     client.input.isPaused = true;
     client.connection.pause();
     return true;
@@ -475,7 +475,7 @@ export class Connections {
   /** Continues with a client's buffered input after its suspended command has finished. */
   onClientResumed(client: Client): void {
     if (client.isClosed) return;
-    if (client.input.isPaused && client.connection.pending() <= OUTPUT_PAUSE_BYTES) {
+    if (client.input.isPaused && !OUTPUT_PAUSE_BYTES.isExceededBy(client.connection.pending())) {
       client.input.isPaused = false;
       this.resumeReading(client);
     }

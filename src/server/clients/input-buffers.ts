@@ -4,13 +4,14 @@
  * are reused.
  */
 import { INPUT_KEPT_BYTES } from '../../base/limits.ts';
+import { tunable } from '../../base/tunable.ts';
 
-const MIN_BYTES = 4096;
+const MIN_BYTES = tunable('input-buffer-least-bytes', 4096, 8);
 /**
  * The most memory that is allocated for a command on the basis of its declared length, in bytes. A longer command's
  * buffer grows as the bytes arrive, so that a RESP header alone can't reserve much memory.
  */
-const MAX_TRUSTED_BYTES = 1024 * 1024;
+const MAX_TRUSTED_BYTES = tunable('input-trusted-bytes', 1024 * 1024, 16);
 
 export class InputBuffers {
   /** The free buffers. The list at index n holds buffers of 2^n bytes. */
@@ -23,7 +24,8 @@ export class InputBuffers {
    * @param wanted The length that the command declares, in bytes. It is honoured only up to `MAX_TRUSTED_BYTES`.
    */
   acquire(atLeast: number, wanted: number): Buffer {
-    const n = Math.max(MIN_BYTES, atLeast, Math.min(wanted, MAX_TRUSTED_BYTES));
+    const needed = Math.max(atLeast, MAX_TRUSTED_BYTES.cap(wanted));
+    const n = MIN_BYTES.isExceededBy(needed) ? needed : MIN_BYTES.value;
     const power = Math.ceil(Math.log2(n));
     this.isUsed = true;
     const kept = this.spare[power].pop();
@@ -34,7 +36,7 @@ export class InputBuffers {
 
   /** Returns a buffer to the pool, unless the pool is full. The caller must not use the buffer afterwards. */
   recycle(buf: Buffer): void {
-    if (this.bytes + buf.length > INPUT_KEPT_BYTES) return;
+    if (INPUT_KEPT_BYTES.isExceededBy(this.bytes + buf.length)) return;
     this.bytes += buf.length;
     this.spare[Math.log2(buf.length)].push(buf);
   }

@@ -5,22 +5,24 @@
  * many misses if the addresses are touched in one short loop. Prefetching only reads memory, so mistaking an argument
  * for a key wastes a little time and does no harm.
  */
+
+import { tunable } from '../../base/tunable.ts';
 import { Argv } from '../../resp/argv.ts';
 import { RequestParser } from '../../resp/parser.ts';
 import { secretHashOfBytes } from '../../store/memory/key-map.ts';
 import type { PackedKeys } from '../../store/memory/packed-keys.ts';
 
 /** The most commands that are prefetched together. `MAX_BYTES` limits how much input is parsed to find them. */
-const COMMANDS = 16;
-const MAX_BYTES = 8192;
+const COMMANDS = tunable('cpu-prefetch-commands', 16, 2);
+const MAX_BYTES = tunable('cpu-prefetch-bytes', 8192, 32);
 /** A keyspace with fewer keys than this fits into the CPU cache, so prefetching is skipped. */
-const MANY_KEYS = 10_000;
+const MANY_KEYS = tunable('cpu-prefetch-keys', 10_000, 1);
 
 export class Prefetch {
   private readonly packed: PackedKeys;
   private readonly parser = new RequestParser();
   private readonly argv = new Argv();
-  private readonly hashes = new Int32Array(COMMANDS);
+  private readonly hashes = new Int32Array(COMMANDS.usual);
 
   constructor(packed: PackedKeys) {
     this.packed = packed;
@@ -32,12 +34,12 @@ export class Prefetch {
    */
   scanAhead(buf: Buffer, start: number, end: number): number {
     const { argv, parser, hashes, packed } = this;
-    if (packed.size < MANY_KEYS) return end;
-    const stop = Math.min(end, start + MAX_BYTES);
+    if (!MANY_KEYS.isReachedBy(packed.size)) return end;
+    const stop = start + MAX_BYTES.cap(end - start);
     let count = 0;
     let at = start;
     parser.reset();
-    while (count < COMMANDS && at < stop) {
+    while (!COMMANDS.isReachedBy(count) && at < stop) {
       at = parser.next(argv, buf, at, stop);
       if (at < 0) at = stop;
       else if (argv.argc > 1) {

@@ -9,6 +9,7 @@
  * A command is in flight from its admission until its reply may be sent. A forwarded command is in flight until the
  * other node has answered. A large command counts as several commands.
  */
+import { tunable } from '../../base/tunable.ts';
 
 /**
  * The target time for finishing all commands in flight, in ms. It is well below the deadline by which a forwarded
@@ -19,8 +20,8 @@ const INTAKE_MS = 80;
  * The smallest window, in commands. With distant nodes, few commands finish within `INTAKE_MS`, and a window based on
  * that rate alone would be too small.
  */
-const MIN_WINDOW = 512;
-const MAX_WINDOW = 32_768;
+const MIN_WINDOW = tunable('intake-least-commands', 512, 4);
+const MAX_WINDOW = tunable('intake-commands', 32_768, 4);
 /** Reading resumes when this share of the window is free. Resuming after every finished command would cost too much. */
 const FREE_SHARE = 0.25;
 /** The interval at which the throughput is sampled, in ms. The previous average counts half as much as a new sample. */
@@ -41,7 +42,7 @@ export class Backpressure {
   released = 0;
   /** The number of times that a client's input was held back because the window was full. */
   timesHeld = 0;
-  private window = MIN_WINDOW;
+  private window = MIN_WINDOW.value;
   private perMs = 0;
   private sampledAt = 0;
   private releasedAtSample = 0;
@@ -59,7 +60,7 @@ export class Backpressure {
 
   /** True if the window is full, so that no more commands may be admitted. */
   get isFull(): boolean {
-    return this.underWay >= this.window;
+    return MIN_WINDOW.countIf(this.underWay >= this.window);
   }
 
   /** True if enough of the window is free to resume reading from clients. */
@@ -74,6 +75,6 @@ export class Backpressure {
     this.perMs = (this.perMs + (2 * (this.released - this.releasedAtSample)) / ms) / 3;
     this.sampledAt = now;
     this.releasedAtSample = this.released;
-    this.window = Math.min(MAX_WINDOW, Math.max(MIN_WINDOW, Math.floor(this.perMs * INTAKE_MS)));
+    this.window = MAX_WINDOW.cap(Math.max(MIN_WINDOW.value, Math.floor(this.perMs * INTAKE_MS)));
   }
 }

@@ -8,6 +8,7 @@
  */
 import { ReplyError } from '../../base/errors.ts';
 import { PREFETCH_COMMANDS } from '../../base/limits.ts';
+import { tunable } from '../../base/tunable.ts';
 import { leavesNamedBy, usesLeaves } from '../../commands/collections/by-leaves.ts';
 import type { Command } from '../../commands/core/table.ts';
 import { BODY } from '../../commands/scripting/transactions.ts';
@@ -20,16 +21,16 @@ import { type KeyPlace, NO_LEAVES } from '../../store/keyspace/database.ts';
 import type { Runner } from './runner.ts';
 
 /** The number of keys in the first disk read of a command that names many keys. */
-const FETCH_KEYS = 64;
+const FETCH_KEYS = tunable('load-first-keys', 64, 1);
 /** The most keys in one disk read. `KEEP_MS` is how long each read keeps a script's keys from being evicted, in ms. */
-const MAX_FETCH_KEYS = 4096;
+const MAX_FETCH_KEYS = tunable('load-keys', 4096, 1);
 const KEEP_MS = 2000;
 /**
  * After this many misses, a command loads whole keys and no longer single leaves. Scripts and transactions have the
  * lower limit `MAX_MISSES_OF_NESTED`, because each miss undoes their work.
  */
-const MAX_MISSES = 128;
-const MAX_MISSES_OF_NESTED = 32;
+const MAX_MISSES = tunable('leaf-misses', 128, 1);
+const MAX_MISSES_OF_NESTED = tunable('nested-leaf-misses', 32, 1);
 
 /** A `Runner` that also exposes the client of the current command. */
 export type LoadingRunner = Runner & { readonly client: Client };
@@ -94,9 +95,9 @@ export class KeyLoader {
     // keys to stay in memory.
     const worksAhead = keys.scope.missing!.preparation !== undefined;
     this.collectKeys(command, argv, places, worksAhead);
-    if (!worksAhead && !keys.partialKeys.isEmpty && places.length <= FETCH_KEYS)
+    if (!worksAhead && !keys.partialKeys.isEmpty && !FETCH_KEYS.isExceededBy(places.length))
       return this.loadWithEarlier(command, places);
-    if (places.length <= FETCH_KEYS || worksAhead) return store.keyCache.loadForUse(places, command.write);
+    if (!FETCH_KEYS.isExceededBy(places.length) || worksAhead) return store.keyCache.loadForUse(places, command.write);
     // The memory limit covers all keys of the command, so the list includes those that are already in memory.
     const all: KeyPlace[] = [keys.scope.missing!, ...keys.scope.alsoMissing];
     this.collectKeys(command, argv, all, true);
@@ -111,7 +112,7 @@ export class KeyLoader {
     const { client, store, timers } = this.runner;
     const known = this.missed.get(client);
     const earlier = known?.command === client.commands ? known.places : [];
-    const isTooOften = earlier.length >= (hasParts(command) ? MAX_MISSES_OF_NESTED : MAX_MISSES);
+    const isTooOften = (hasParts(command) ? MAX_MISSES_OF_NESTED : MAX_MISSES).isReachedBy(earlier.length);
     const missed = {
       command: client.commands,
       places: [isTooOften ? { ...place, leaves: undefined } : place, ...earlier],
@@ -132,7 +133,7 @@ export class KeyLoader {
     const { output, store } = this.runner;
     const most = maxBytes(command, output.w.limit, store.keyCache);
     let bytes = 0;
-    let step = FETCH_KEYS;
+    let step = FETCH_KEYS.value;
     for (let at = 0; at < places.length; ) {
       const some = places.slice(at, at + step);
       at += step;
@@ -141,7 +142,7 @@ export class KeyLoader {
       for (const place of some) bytes += this.sizeOf(place);
       if (bytes > most) throw tooMuch(most);
       // While the keys are small, the step size doubles.
-      if (bytes < most / 16) step = Math.min(2 * step, MAX_FETCH_KEYS);
+      if (bytes < most / 16) step = MAX_FETCH_KEYS.cap(2 * step);
     }
     // The first keys may have been evicted meanwhile, and the command needs all of its keys at once.
     await store.keyCache.load([...places]);
@@ -188,7 +189,7 @@ export class KeyLoader {
     const places: KeyPlace[] = [];
     let writes = false;
     let at = start;
-    for (let n = 0; n < PREFETCH_COMMANDS && at < end; n++) {
+    for (let n = 0; !PREFETCH_COMMANDS.isReachedBy(n) && at < end; n++) {
       at = parser.next(argv, buf, at, end);
       if (at < 0) break;
       const command = argv.argc === 0 ? null : runner.table.resolve(argv);

@@ -13,6 +13,7 @@
  * on two nodes.
  */
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { tunable } from '../../base/tunable.ts';
 import { ASK_COPIES } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { CALL_MS } from '../../cluster/repair/deps.ts';
@@ -30,7 +31,7 @@ type ClusterView = Pick<Cluster, 'self' | 'options' | 'peers' | 'rpc' | 'ring' |
 const VOUCH = 0;
 const COMPARE = 1;
 /** The most partitions in one COMPARE request. The response has up to 1.8 KiB for each partition. */
-const COMPARED_AT_ONCE = 128;
+const COMPARED_AT_ONCE = tunable('wait-compared-partitions', 128, 1);
 /**
  * For this many ms, WAIT also waits for replicas beyond the requested number. After that time it returns as soon as it
  * has enough, and asks all members to vouch.
@@ -269,7 +270,7 @@ export class WaitForReplicas {
       await trees.refreshAll();
       this.expectBuilt(partitions);
       const held = partitions.filter((p) => trees.tree(p).count() > 0);
-      while (held.length > 0) await this.bringUp(home, held.splice(0, COMPARED_AT_ONCE), onDisk);
+      while (held.length > 0) await this.bringUp(home, held.splice(0, COMPARED_AT_ONCE.cap(held.length)), onDisk);
     } else if (onDisk) await this.syncToDisk();
     const now = this.runner.clock.monotonic();
     return [now - this.startedAt, now - this.unnamedKeyUsedAt];

@@ -12,6 +12,7 @@
  */
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { KEYS_INCOMPLETE, PARTS_CHANGED, WAITING_TO_JOIN } from '../../base/errors.ts';
+import { tunable } from '../../base/tunable.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import { ASK_COUNT, ASK_COUNT_OF, ASK_SCAN_OF, ASK_SIBLINGS_OF, ASK_TIME, CallError } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
@@ -37,8 +38,8 @@ const LEASE_HOLDER_MS = SCAN_MS / 2;
 /** The pause before a retry when no node can serve some partition, in ms. */
 const SCAN_REST_MS = 250;
 /** If counts by partition are unavailable, a database with fewer keys than this is counted by scanning it. */
-const FEW_KEYS = 10_000;
-export const PAGE_KEYS = 4096;
+const FEW_KEYS = tunable('count-by-scan-keys', 10_000, 1);
+export const PAGE_KEYS = tunable('all-keys-page-keys', 4096, 1);
 
 /** A step of a walk, with each key's type. */
 export interface TypedStep extends ScanStep {
@@ -393,7 +394,7 @@ export class AllKeys {
   async *all(db: Database, portion: Portion | null = null): AsyncIterableIterator<string[]> {
     let cursor = 0;
     do {
-      const step = await this.step(db, cursor, PAGE_KEYS, portion);
+      const step = await this.step(db, cursor, PAGE_KEYS.value, portion);
       yield step.keys;
       cursor = step.cursor;
     } while (cursor !== 0);
@@ -497,7 +498,7 @@ export class AllKeys {
     const portion = await this.portion(client);
     const count = await this.countShares(db, portion);
     if (count !== null) return count;
-    if (db.keys < FEW_KEYS) return this.walked(db, portion);
+    if (!FEW_KEYS.isReachedBy(db.keys)) return this.walked(db, portion);
     const share = db.shards.filter((_, p) => portion.has(p)).length / db.shards.length;
     return Math.round(share * (await this.estimate(db)));
   }

@@ -12,6 +12,7 @@
 
 import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { FLUSH_UNCONFIRMED } from '../../base/errors.ts';
+import { tunable } from '../../base/tunable.ts';
 import { COUNTS_PER_MS } from '../../causality/clock.ts';
 import { FLOORS } from '../../cluster/bus/messages.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
@@ -26,7 +27,7 @@ type ClusterView = Pick<Cluster, 'messages' | 'status' | 'peers' | 'rpc' | 'memb
 
 const FLUSH_MS = 2000;
 /** A database with fewer keys than this is loaded from disk in one step. */
-const FEW_KEYS = 10_000;
+const FEW_KEYS = tunable('flush-load-keys', 10_000, 1);
 
 export class Flushes {
   private readonly store: Store;
@@ -173,7 +174,7 @@ export class Flushes {
       const floor = floors[db.index] ?? 0;
       if (db.floor >= floor) continue;
       // A flush deletes all rows on disk, so the keys that are newer than the floor must be in memory first.
-      if (db.keys < FEW_KEYS) await keyCache.loadPartitions(db, 0, db.shards.length);
+      if (!FEW_KEYS.isReachedBy(db.keys)) await keyCache.loadPartitions(db, 0, db.shards.length);
       for (let p = 0; p < db.shards.length; p++) if (!db.shards[p].complete) await keyCache.loadPartition(db, p);
       const partial = () => keys.wholeDatabases.partialAbove(db, floor).map((o) => keys.partialKeys.placeOf(o));
       while (partial().length > 0) await keyCache.load(partial());

@@ -9,11 +9,12 @@
  *
  * Messages may be lost, so every wait is bounded. This class does no I/O and reads no clock.
  */
+import { tunable } from '../../base/tunable.ts';
 
 /** The longest time that an announcement delays other commands, or a begin marker waits for its announcement, in ms. */
 export const HOLD_MS = 2000;
 /** With more bytes of messages waiting than this, nothing waits any longer. */
-export const MAX_HELD_BYTES = 32 * 1024 * 1024;
+export const MAX_HELD_BYTES = tunable('held-message-bytes', 32 * 1024 * 1024, 256);
 /** What a waiting message takes beside its text, in bytes. */
 const HELD_BYTES = 128;
 
@@ -80,7 +81,7 @@ export class MessageOrder {
     }
     steps.push({ run, bytes });
     this.heldBytes += bytes + HELD_BYTES;
-    if (this.heldBytes > MAX_HELD_BYTES) this.sweep(Number.POSITIVE_INFINITY);
+    if (MAX_HELD_BYTES.isExceededBy(this.heldBytes)) this.sweep(Number.POSITIVE_INFINITY);
   }
 
   /** Removes a command's announcement, because its messages have been delivered or will never arrive. */

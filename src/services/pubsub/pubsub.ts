@@ -176,7 +176,7 @@ export class Channels {
       // An unresponsive peer that still has a link is sent the message too, and receives it when it resumes.
       if (peer.link === null || (isMarker ? !message.includes(peer.id) : heardBy(counts, kind, channel) === 0))
         continue;
-      if (this.sitePeers.has(peer) && peer.link.pending() > WINDOW_BYTES) continue;
+      if (this.sitePeers.has(peer) && WINDOW_BYTES.isExceededBy(peer.link.pending())) continue;
       if (w === null) {
         w = new ByteWriter(channel.length + message.length + 16);
         writeMessage(w, kind, channel, isMarker ? '' : message);

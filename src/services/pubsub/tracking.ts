@@ -11,6 +11,7 @@
  * on other nodes.
  */
 
+import { tunable } from '../../base/tunable.ts';
 import type { Config } from '../../config/config.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import type { Client } from '../../session/client.ts';
@@ -22,7 +23,7 @@ const CHANNEL_NAME = '__redis__:invalidate';
  * When changes may have been missed, up to this many tracked keys are invalidated by name. With more, clients are sent
  * an invalidation of their whole cache.
  */
-const MAX_NAMED = 20_000;
+const MAX_NAMED = tunable('tracking-named-keys', 20_000, 1);
 
 export interface TrackingDeps extends Omit<InvalidationDeps, 'onRemoteChange' | 'onMissedChanges'> {
   config: Config;
@@ -207,7 +208,7 @@ export class Tracking {
    * misses that key's next change.
    */
   private onMissedChanges(): void {
-    if (this.items > MAX_NAMED) {
+    if (MAX_NAMED.isExceededBy(this.items)) {
       this.invalidateAll();
       return;
     }

@@ -4,6 +4,7 @@
  */
 import { ReplyError } from '../../base/errors.ts';
 import type { Work } from '../../base/time-slices.ts';
+import { tunable } from '../../base/tunable.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Config } from '../../config/config.ts';
 import { Allowance } from '../../search/aggregation/allowance.ts';
@@ -26,9 +27,9 @@ import type { Answer, Question } from './messages.ts';
 import { NEEDS_UPGRADE, Scatter } from './scatter.ts';
 
 /** From this offset on, the keys of a page are found first, so that the hits before the page are not read. */
-const FAR_OFFSET = 64;
+const FAR_OFFSET = tunable('search-far-offset', 64, 1);
 /** The merge of tags yields after this many. */
-const STEP_TAGS = 256;
+const STEP_TAGS = tunable('search-step-tags', 256, 1);
 
 export const noSuchIndex = (name: string) => new ReplyError(`ERR ${shown(name)}: no such index`);
 
@@ -84,7 +85,7 @@ export class Searches {
       const first = this.answers.parse({ ...asked, task }, indexer.schema) as Job & { task: 'search' };
       const question = await this.withCounts(indexer, { ...asked, task }, first);
       const { hasContent, offset, count } = first.search;
-      if (hasContent && offset >= FAR_OFFSET && count <= MAX_NAMED_KEYS) {
+      if (hasContent && FAR_OFFSET.isReachedBy(offset) && count <= MAX_NAMED_KEYS) {
         const { total, hits } = await this.pageWith(indexer, question, ['NOCONTENT']);
         const size = String(hits.length);
         const keys = hits.map(({ key }) => key);
@@ -164,7 +165,7 @@ function* sortedTags(answers: readonly Answer[]): Work<string[]> {
   for (const { parts } of answers)
     for (const tag of parts) {
       top.offer(tag as string);
-      if (top.items.length % STEP_TAGS === 0) yield;
+      if (STEP_TAGS.countIf(top.items.length % STEP_TAGS.value === 0)) yield;
     }
   return (yield* top.sorted()).filter((tag, i, all) => tag !== all[i - 1]);
 }

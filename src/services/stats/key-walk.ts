@@ -5,6 +5,8 @@
  * A scan has no side effects: no key is cached, unpacked or counted as used. It works in slices of one millisecond, so
  * a key that changes its form between slices may be missed or visited twice.
  */
+
+import { tunable } from '../../base/tunable.ts';
 import type { SpreadState } from '../../crdt/state/encoding.ts';
 import type { Clock, Random, Timers } from '../../ports/clock.ts';
 import type { KeyRow } from '../../ports/engine.ts';
@@ -19,9 +21,9 @@ import type { Store } from '../../store/store.ts';
 /** The length of a slice of work, and of the pause after it, in ms. */
 const SLICE_MS = 1;
 /** While keys in memory are scanned, the clock is checked once for this many keys. */
-const SLICE_KEYS = 128;
+const SLICE_KEYS = tunable('key-walk-slice-keys', 128, 1);
 /** Rows that are read at once; each has at most 8 KiB. */
-const PAGE_ROWS = 128;
+const PAGE_ROWS = tunable('key-walk-page-rows', 128, 1);
 
 export interface WalkDeps {
   readonly store: Store;
@@ -57,11 +59,11 @@ export abstract class KeyWalk {
     let n = 0;
     for (const address of shard.records.values()) {
       if (keys.isLiveRecord(address)) this.addRecord(address);
-      if (++n % SLICE_KEYS === 0 && !(await goesOn())) return false;
+      if (SLICE_KEYS.countIf(++n % SLICE_KEYS.value === 0) && !(await goesOn())) return false;
     }
     for (const o of shard.objects.values()) {
       if (keys.isLive(o)) this.addObject(o, null);
-      if (++n % SLICE_KEYS === 0 && !(await goesOn())) return false;
+      if (SLICE_KEYS.countIf(++n % SLICE_KEYS.value === 0) && !(await goesOn())) return false;
     }
     if (!shard.complete) return this.walkRows(db, p, shard);
     await this.rest();
@@ -73,7 +75,7 @@ export abstract class KeyWalk {
     const [first, end] = [p, p + 1].map((x) => firstPositionOfSlot((x * SLOTS) / keys.partitions));
     for (let at = first; ; ) {
       if (damage.fileError !== null) throw damage.fileError;
-      const rows = await engine.range(db.index, at, end, PAGE_ROWS);
+      const rows = await engine.range(db.index, at, end, PAGE_ROWS.value);
       for (const row of damage.withoutDeletedRows(rows)) {
         if (db.shards[p] !== shard) return false;
         if (shard.has(row.key)) continue;
@@ -81,7 +83,7 @@ export abstract class KeyWalk {
         else this.addRow(row);
         if (this.deps.clock.monotonic() >= this.restAt && !(await this.rest())) return false;
       }
-      if (rows.length < PAGE_ROWS) return true;
+      if (!PAGE_ROWS.isReachedBy(rows.length)) return true;
       if (!(await this.rest())) return false;
       at = rows[rows.length - 1].pos + 1;
     }

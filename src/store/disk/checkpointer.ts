@@ -29,6 +29,7 @@ import {
   CHECKPOINT_WRITE_ROWS,
   INLINE_STATE_BYTES,
 } from '../../base/limits.ts';
+import { tunable } from '../../base/tunable.ts';
 import { isTombstone } from '../../crdt/collections/head.ts';
 import { NONE } from '../../crdt/core/kinds.ts';
 import type { Clock } from '../../ports/clock.ts';
@@ -65,9 +66,9 @@ const ROW_ROOM_BYTES = 2 * 4096;
 /** The flags that describe a key's row on disk. */
 const ROW_FLAGS = ROW_EXISTS | ROW_LIVE | ROW_EXPIRES;
 /** The number of keys that the sort handles before it checks whether clients should get a turn. */
-const CHECKPOINT_SORT_OBJECTS = 1024;
+const CHECKPOINT_SORT_OBJECTS = tunable('checkpoint-sort-keys', 1024, 1);
 /** The most entry rows in one write to the engine. */
-const ENTRY_ROWS = 2048;
+const ENTRY_ROWS = tunable('checkpoint-entry-rows', 2048, 1);
 /** The interval in ms between checks whether large collections are due for a checkpoint. */
 const LARGE_CHECK_MS = 250;
 
@@ -113,11 +114,11 @@ export class Checkpointer {
   failure: string | null = null;
   meta: RowsMeta;
   /** A checkpoint starts when the journal's backlog reaches this many bytes. `Store.setMemoryLimit` adjusts it. */
-  startBytes = CHECKPOINT_START_BYTES;
+  startBytes = CHECKPOINT_START_BYTES.value;
   /** While the journal's backlog is well below this many bytes, a checkpoint pauses in favour of clients. */
-  politeBytes = CHECKPOINT_POLITE_BYTES;
+  politeBytes = CHECKPOINT_POLITE_BYTES.value;
   /** The usual number of keys in one transaction. */
-  transactionRows = CHECKPOINT_TRANSACTION_ROWS;
+  transactionRows = CHECKPOINT_TRANSACTION_ROWS.value;
   readonly large: LargeCheckpoints;
 
   private listener: CheckpointListener | null = null;
@@ -214,7 +215,9 @@ export class Checkpointer {
     const maxWaitMs = this.scheduler.isBusy ? CHECKPOINT_START_BUSY_MS : CHECKPOINT_START_MS;
     // On a small disk the journal must leave room for the rows.
     const maxBytes = Math.min(this.startBytes, this.journal.room.free * FREE_SPACE_SHARE);
-    return this.journal.backlogBytes >= maxBytes || now - this.firstDirtyMs >= maxWaitMs;
+    return (
+      CHECKPOINT_START_BYTES.countIf(this.journal.backlogBytes >= maxBytes) || now - this.firstDirtyMs >= maxWaitMs
+    );
   }
 
   private areExpiredKeysDue(now: number): boolean {
@@ -396,7 +399,7 @@ export class Checkpointer {
         await this.checkpointTransaction(list, done, end, clears);
         clears = [];
         done = end;
-      } while (done < list.length);
+      } while (CHECKPOINT_TRANSACTION_ROWS.countIf(done < list.length));
     } catch (error) {
       // At a shutdown the keys are not listed again: there may be millions, and no further checkpoint will run.
       if (this.stopped) throw error;
@@ -408,7 +411,9 @@ export class Checkpointer {
 
   private rowsOfNextTransaction(freeBytes: number): number {
     // A long commit delays all clients, but with a large backlog they have to wait anyway.
-    const factor = this.journal.backlogBytes > this.politeBytes ? BACKLOG_ROWS_FACTOR : 1;
+    const factor = CHECKPOINT_POLITE_BYTES.countIf(this.journal.backlogBytes > this.politeBytes)
+      ? BACKLOG_ROWS_FACTOR
+      : 1;
     const rowsThatFit = Math.ceil((freeBytes * FREE_SPACE_SHARE) / ROW_ROOM_BYTES);
     return Math.min(this.transactionRows * factor, rowsThatFit);
   }
@@ -479,7 +484,7 @@ export class Checkpointer {
     const sorted = new Array<ListedKey>(list.length);
     const inSteps = async (step: (listed: ListedKey) => void): Promise<void> => {
       for (let at = 0; at < list.length; ) {
-        const end = Math.min(list.length, at + CHECKPOINT_SORT_OBJECTS);
+        const end = at + CHECKPOINT_SORT_OBJECTS.cap(list.length - at);
         for (; at < end; at++) step(list[at]);
         if (this.task.mustYield()) await this.task.turn();
       }
@@ -525,9 +530,9 @@ export class Checkpointer {
       for (let at = start; at < end; ) {
         const batch = this.newBatch();
         // Each call to the engine costs as much as a few hundred rows, so a busy node always writes full batches.
-        const rows = this.scheduler.isBusy ? CHECKPOINT_WRITE_ROWS : this.task.pieceOf(CHECKPOINT_WRITE_ROWS);
-        const last = Math.min(end, at + rows);
-        while (at < last && this.writer.pos < CHECKPOINT_WRITE_BYTES) {
+        const rows = CHECKPOINT_WRITE_ROWS.cap(end - at);
+        const last = at + (this.scheduler.isBusy ? rows : this.task.pieceOf(rows));
+        while (at < last && !CHECKPOINT_WRITE_BYTES.isReachedBy(this.writer.pos)) {
           if (this.task.mustYield()) await this.task.turn();
           rowFlags.push(this.encodeNext(list, at++, batch));
         }
@@ -685,7 +690,7 @@ export class Checkpointer {
       if (state !== null) distrustRows(state);
     }
     const wasSpread = state !== null && state.rowChanges !== null;
-    const isSpread = isPartial || (state !== null && state.count > 1 && state.bytes > INLINE_STATE_BYTES);
+    const isSpread = isPartial || (state !== null && state.count > 1 && INLINE_STATE_BYTES.isExceededBy(state.bytes));
     if (wasSpread && !isSpread) {
       batch.entryClears.push(rowName);
       state.rowChanges = null;
@@ -736,9 +741,9 @@ export class Checkpointer {
       for (let at = 0; at < rows.count; ) {
         const batch = this.newBatch();
         writer.rawStr(object.key);
-        const end = Math.min(rows.count, at + ENTRY_ROWS);
+        const end = at + ENTRY_ROWS.cap(rows.count - at);
         do rows.encode(at, writer, key, batch);
-        while (++at < end && writer.pos < CHECKPOINT_WRITE_BYTES);
+        while (++at < end && !CHECKPOINT_WRITE_BYTES.isReachedBy(writer.pos));
         await this.write(batch);
       }
     }

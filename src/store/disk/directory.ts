@@ -7,6 +7,7 @@
  */
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { crcOf } from '../../base/hash.ts';
+import { tunable } from '../../base/tunable.ts';
 import { AbsentLeaves } from '../../crdt/btree/absent-leaves.ts';
 import { Leaf } from '../../crdt/btree/leaf.ts';
 import type { LeafRows } from '../../crdt/state/encoding.ts';
@@ -16,7 +17,7 @@ import type { EntryRow } from '../../ports/engine.ts';
 import { numberOfRow } from './leaf-rows.ts';
 
 /** A collection with fewer leaves than this has no directory, and is loaded and unloaded as a whole. */
-export const LEAST_LISTED_LEAVES = 8;
+export const LEAST_LISTED_LEAVES = tunable('directory-least-leaves', 8, 2);
 /**
  * A new page begins at each leaf whose row number is a multiple of this, and takes that leaf's number. So a new leaf
  * does not shift the contents of the other pages.
@@ -52,7 +53,7 @@ export function updateDirectory(state: KeyState, trees: readonly Leaf[][]): { ch
   const changed: Page[] = [];
   const count = trees.reduce((n, leaves) => n + leaves.length, 0);
   let room = count * MAX_FIELD_BYTES;
-  if (state.isOneCollection && count >= LEAST_LISTED_LEAVES) {
+  if (state.isOneCollection && LEAST_LISTED_LEAVES.isReachedBy(count)) {
     const { kind } = state.collections().find((items) => items.size > 0)!;
     for (const leaves of trees)
       for (let from = 0, to = 1; from < leaves.length && room >= 0; from = to++) {

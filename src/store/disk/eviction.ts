@@ -6,13 +6,15 @@
  * if it is as cold as the coldest in a large sample of recently visited keys. So an unlucky small sample can't evict a
  * hot key. A key's *warmth* is its rank under the policy, and the lowest goes first.
  */
+
+import { tunable } from '../../base/tunable.ts';
 import { msOfHlc } from '../../causality/clock.ts';
 import { NONE } from '../../crdt/core/kinds.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { type StoredKey, USES, USES_SHIFT } from '../memory/stored-key.ts';
 
 /** The number of keys in the sample from which `warmthBound` is computed. */
-const SAMPLE_KEYS = 512;
+const SAMPLE_KEYS = tunable('eviction-sample-keys', 512, 2);
 
 /** The initial LFU counter of a new key, as in Redis. It gives the key time to be used again before it is evicted. */
 const NEW_USES = 5;
@@ -45,7 +47,7 @@ export class Eviction {
   private coldestOneIn = 5;
   /** Keys whose warmth is at or below this bound are evicted. */
   private warmthBound = Number.NEGATIVE_INFINITY;
-  private readonly sample = new Float64Array(SAMPLE_KEYS);
+  private readonly sample = new Float64Array(SAMPLE_KEYS.value);
   private sampled = 0;
   /** True if no sample has been completed during the current round over all keys. */
   private needsFirstSample = true;
@@ -100,7 +102,7 @@ export class Eviction {
     if (++this.passed >= this.stride) {
       this.passed = 0;
       this.sample[this.sampled++] = warmth;
-      if (this.sampled === SAMPLE_KEYS) this.setBound();
+      if (SAMPLE_KEYS.isReachedBy(this.sampled)) this.setBound();
     }
     return warmth <= this.warmthBound;
   }
@@ -116,7 +118,7 @@ export class Eviction {
     const seen = this.sample.subarray(0, this.sampled).sort();
     this.warmthBound = seen[Math.min(seen.length - 1, Math.floor(seen.length / this.coldestOneIn))];
     this.sampled = 0;
-    this.stride = Math.ceil(this.keys.packed.size / this.keys.partitions / SAMPLE_KEYS);
+    this.stride = Math.ceil(this.keys.packed.size / this.keys.partitions / SAMPLE_KEYS.value);
   }
 
   private warmth(x: StoredKey | number): number {

@@ -9,6 +9,7 @@
 import { CATCHING_UP, type Task } from '../../background/task.ts';
 import { ByteReader, type ByteWriter } from '../../base/bytes.ts';
 import { AHEAD_BYTES, AHEAD_ITEMS, AHEAD_KEPT_MS, EVICT_PATIENCE, RANGE_PAGE_ROWS } from '../../base/limits.ts';
+import { tunable } from '../../base/tunable.ts';
 import { msOfHlc } from '../../causality/clock.ts';
 import { NONE } from '../../crdt/core/kinds.ts';
 import { encodeState, itemsOfState, type SpreadState, StateEncoder } from '../../crdt/state/encoding.ts';
@@ -41,9 +42,9 @@ import { decodeObject, leafSummaryOfRow, readEntries, readWithoutLeaves, rowDead
 import { Unloader } from './unloader.ts';
 
 /** The number of keys that one query reads for the replay of a partition. */
-const FETCH_KEYS = 4096;
+const FETCH_KEYS = tunable('replay-fetch-keys', 4096, 1);
 /** When `unloadedDuringReads` has more entries than this, the entries that no running read needs are removed. */
-const MAX_DROPPED = 100_000;
+const MAX_DROPPED = tunable('unloaded-during-reads', 100_000, 1);
 
 /** Keys that no command has requested are loaded only until memory reaches this share of the limit. */
 const WARM_SHARE = 0.7;
@@ -260,12 +261,12 @@ export class KeyCache {
 
   /** Runs a long computation in slices, and lets clients run between the slices. */
   async inSlices(work: { step(most: number): boolean }): Promise<void> {
-    while (work.step(AHEAD_ITEMS)) await this.pause();
+    while (work.step(AHEAD_ITEMS.value)) await this.pause();
   }
 
   /** Encodes a state, in slices if it is large. The state must not change until the promise resolves. */
   async encode(w: ByteWriter, state: KeyState): Promise<void> {
-    if (state.count <= AHEAD_ITEMS) encodeState(w, state, false);
+    if (!AHEAD_ITEMS.isExceededBy(state.count)) encodeState(w, state, false);
     else await this.inSlices(new StateEncoder(w, state));
   }
 
@@ -283,9 +284,9 @@ export class KeyCache {
 
   /** Gives the journal a buffer for this many bytes. The buffer is touched in slices first, so that no write stalls. */
   async makeRoom(bytes: number): Promise<void> {
-    const room = Buffer.allocUnsafeSlow(bytes + AHEAD_BYTES);
-    for (let at = 0; at < room.length; at += AHEAD_BYTES) {
-      room.fill(0, at, Math.min(at + AHEAD_BYTES, room.length));
+    const room = Buffer.allocUnsafeSlow(bytes + AHEAD_BYTES.value);
+    for (let at = 0; at < room.length; at += AHEAD_BYTES.value) {
+      room.fill(0, at, Math.min(at + AHEAD_BYTES.value, room.length));
       await this.pause();
     }
     this.keys.journal.offerBuffer(room);
@@ -372,7 +373,7 @@ export class KeyCache {
     } finally {
       this.reads.delete(read);
       if (this.reads.size === 0) this.unloadedDuringReads.clear();
-      else if (this.unloadedDuringReads.size > MAX_DROPPED) this.forgetUnloaded();
+      else if (MAX_DROPPED.isExceededBy(this.unloadedDuringReads.size)) this.forgetUnloaded();
     }
   }
 
@@ -477,9 +478,9 @@ export class KeyCache {
     journalPositions: Map<string, JournalPosition>,
   ): Promise<StoredKey[]> {
     const found: StoredKey[] = [];
-    for (let at = 0; at < places.length; at += FETCH_KEYS) {
+    for (let at = 0; at < places.length; at += FETCH_KEYS.value) {
       const flat: number[] = [];
-      for (const pos of places.subarray(at, at + FETCH_KEYS)) flat.push(db.index, pos);
+      for (const pos of places.subarray(at, at + FETCH_KEYS.cap(places.length - at))) flat.push(db.index, pos);
       for (const row of await this.rowsAt(flat)) {
         const o = this.objectOf(row, slotOfPosition(row.pos), await readEntries(this.engine, row));
         if (o === null || isMisplaced(row, this.keys.groups)) this.damage.noteDamagedRow(row);
@@ -534,7 +535,7 @@ export class KeyCache {
     let from = firstPositionOfSlot(first);
     return this.trackRead(async (read) => {
       for (;;) {
-        const most = task?.pieceOf(RANGE_PAGE_ROWS) ?? RANGE_PAGE_ROWS;
+        const most = task?.pieceOf(RANGE_PAGE_ROWS.value) ?? RANGE_PAGE_ROWS.value;
         const rows = await this.engine.range(db.index, from, end, most);
         for (const row of rows) {
           if (task?.mustYield()) await task.turn();
@@ -543,7 +544,7 @@ export class KeyCache {
           if (row.spread && !isMisplaced(row, this.keys.groups) && shard.has(row.key)) await this.completeIfRoom(row);
           else if (!shard.complete) await this.install(row, read, this.hasRoomFor(row), this.eviction.appliesToAllKeys);
         }
-        if (rows.length < most) break;
+        if (!RANGE_PAGE_ROWS.countIf(rows.length >= most)) break;
         from = rows[rows.length - 1].pos + 1;
       }
     });

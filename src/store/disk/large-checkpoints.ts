@@ -3,17 +3,19 @@
  * replay as they took to execute, and the replay must first read all their leaves. Their changed leaves also can't
  * leave memory before a checkpoint.
  */
+
+import { tunable } from '../../base/tunable.ts';
 import type { Journal } from '../journal/journal.ts';
 import { LARGE_KEY_BYTES } from '../keyspace/key-accounts.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { CHECKPOINTING, contentBytes, DIRTY, type StoredKey } from '../memory/stored-key.ts';
 
 /** The journal must have grown by at least this many bytes since large collections were last checkpointed. */
-const DUE_BYTES = 8 * 1024 * 1024;
+const DUE_BYTES = tunable('large-checkpoint-bytes', 8 * 1024 * 1024, 256);
 /** The journal must also have grown by this share of the collections' size, since all of it may be written again. */
 const DUE_SHARE = 1 / 4;
 /** If at most this many keys are dirty, a full checkpoint runs instead, since only that can truncate the journal. */
-const FEW_KEYS = 20_000;
+const FEW_KEYS = tunable('large-checkpoint-few-keys', 20_000, 1);
 
 export class LargeCheckpoints {
   /** Returns true if memory is so short that a checkpoint must make room. */
@@ -46,13 +48,13 @@ export class LargeCheckpoints {
     if (this.isMemoryShort() || states.some((s) => s.absent?.isDamaged)) return true;
     const bytes = states.reduce((sum, s) => sum + contentBytes(s), 0);
     const grown = this.journal.backlogBytes - this.backlogBytes;
-    return bytes >= LARGE_KEY_BYTES && grown >= Math.max(DUE_BYTES, bytes * DUE_SHARE);
+    return LARGE_KEY_BYTES.isReachedBy(bytes) && grown >= bytes * DUE_SHARE && DUE_BYTES.isReachedBy(grown);
   }
 
   /** True if so few keys are dirty that a full checkpoint takes hardly longer. */
   get takesOthersAlong(): boolean {
     const { dirty, dirtyRecords } = this.keys.dirtyLists;
-    return dirty.length + dirtyRecords.length <= FEW_KEYS;
+    return !FEW_KEYS.isExceededBy(dirty.length + dirtyRecords.length);
   }
 
   /**

@@ -7,6 +7,7 @@
  */
 import { ByteWriter } from '../../base/bytes.ts';
 import { ENTRY_PAGE_ROWS } from '../../base/limits.ts';
+import { tunable } from '../../base/tunable.ts';
 import { AbsentLeaves } from '../../crdt/btree/absent-leaves.ts';
 import { LEAF_BYTES, type Leaf } from '../../crdt/btree/leaf.ts';
 import { mayBePartial } from '../../crdt/state/needed-leaves.ts';
@@ -25,7 +26,7 @@ const LEAF_OBJECT_BYTES = 320;
 /** If more than one leaf in this many is absent, a whole key is loaded by a range query instead of leaf by leaf. */
 const FEW_ABSENT = 8;
 /** The most reads of single leaves that one load has in flight. */
-const READ_LEAVES = 64;
+const READ_LEAVES = tunable('leaf-reads', 64, 1);
 
 const scratch = new ByteWriter();
 
@@ -130,7 +131,7 @@ export class LeafCache {
       const byRow = new Map(leaves.map((leaf) => [leaf.row, leaf]));
       const pos = positionOf(o.slot, o.key);
       for (let last: EntryRow | null = null; this.isCurrent(o, absent); ) {
-        const page: EntryRow[] = await this.engine.entries(o.db, pos, o.key, last, ENTRY_PAGE_ROWS);
+        const page: EntryRow[] = await this.engine.entries(o.db, pos, o.key, last, ENTRY_PAGE_ROWS.value);
         if (!this.isCurrent(o, absent)) return;
         for (const row of page) {
           const leaf = isLeafRow(row) ? byRow.get(numberOfRow(row)) : undefined;
@@ -138,7 +139,7 @@ export class LeafCache {
         }
         this.afterRead(o, absent);
         last = page[page.length - 1];
-        if (page.length < ENTRY_PAGE_ROWS || !isLeafRow(last)) break;
+        if (!ENTRY_PAGE_ROWS.isReachedBy(page.length) || !isLeafRow(last)) break;
       }
     }
     await this.readEach(o, absent, leaves);
@@ -146,8 +147,10 @@ export class LeafCache {
 
   private async readEach(o: StoredKey, absent: AbsentLeaves, leaves: readonly Leaf[]): Promise<void> {
     const wanted = leaves.filter((leaf) => leaf.absentFrom === absent);
-    for (let at = 0; at < wanted.length && !absent.isDamaged && this.isCurrent(o, absent); at += READ_LEAVES) {
-      const some = wanted.slice(at, at + READ_LEAVES).filter((leaf) => leaf.absentFrom === absent);
+    for (let at = 0; at < wanted.length && !absent.isDamaged && this.isCurrent(o, absent); at += READ_LEAVES.value) {
+      const some = wanted
+        .slice(at, at + READ_LEAVES.cap(wanted.length - at))
+        .filter((leaf) => leaf.absentFrom === absent);
       await Promise.all(some.map((leaf) => this.share(leaf, () => this.readLeaf(o, absent, leaf))));
     }
   }
@@ -180,7 +183,7 @@ export class LeafCache {
   /** Returns true if the key is a collection whose leaves can be unloaded one by one. */
   hasLeavesToShed({ state }: StoredKey): boolean {
     if (state === null || state.absent !== null) return state !== null;
-    return state.bytes >= LEAST_LISTED_LEAVES * LEAF_BYTES && mayBePartial(state);
+    return state.bytes >= LEAST_LISTED_LEAVES.value * LEAF_BYTES && mayBePartial(state);
   }
 
   /**

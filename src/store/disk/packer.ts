@@ -2,21 +2,23 @@
  * Converts idle keys from JavaScript objects into *packed records*, which are bytes outside of the heap. This runs in
  * the background, and keeps the heap small and garbage collection short.
  */
+
+import { tunable } from '../../base/tunable.ts';
 import type { Database } from '../keyspace/database.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import type { Shard } from '../memory/shard.ts';
 import type { StoredKey } from '../memory/stored-key.ts';
 
 /** One step of packing normally examines this many objects, in at most this many partitions. */
-const PACK_STEP_OBJECTS = 500;
-const PACK_STEP_SHARDS = 64;
+const PACK_STEP_OBJECTS = tunable('pack-step-keys', 500, 1);
+const PACK_STEP_SHARDS = tunable('pack-step-shards', 64, 2);
 /**
  * An object is packed after `PACK_IDLE_SECONDS` without a use. The shorter time applies while all objects together take
  * more than `MANY_OBJECTS_BYTES`.
  */
 export const PACK_IDLE_SECONDS = 10;
 const PACK_MANY_IDLE_SECONDS = 2;
-const MANY_OBJECTS_BYTES = 64 * 1024 * 1024;
+const MANY_OBJECTS_BYTES = tunable('pack-many-bytes', 64 * 1024 * 1024, 1024);
 
 /**
  * After a round over all objects, the walk rests for this share of the idle time. Objects that can never be packed,
@@ -58,15 +60,16 @@ export class Packer {
     keys.dirtyLists.freeDeadRecords();
     if (keys.scope.seconds !== this.tidySeconds && !keys.packed.compact()) this.tidySeconds = keys.scope.seconds;
     const { databases, partitions } = keys;
-    const isMany = keys.accounts.objectBytes > Math.min(MANY_OBJECTS_BYTES, objectLimit / 2);
+    const isMany =
+      MANY_OBJECTS_BYTES.isExceededBy(keys.accounts.objectBytes) || keys.accounts.objectBytes > objectLimit / 2;
     const isTooMany = keys.accounts.objectBytes > objectLimit;
     const idleSeconds = isTooMany ? 0 : isMany ? Math.min(PACK_MANY_IDLE_SECONDS, packIdleSeconds) : packIdleSeconds;
     if (Math.abs(keys.scope.seconds - this.roundSeconds) < idleSeconds * REST_SHARE) return;
-    const most = (isTooMany ? 4 : isMany ? 2 : 1) * PACK_STEP_OBJECTS;
+    const most = (isTooMany ? 4 : isMany ? 2 : 1) * PACK_STEP_OBJECTS.value;
     let looked = 0;
     // The bound keeps one step from examining the same objects repeatedly when there are few partitions.
-    const shards = Math.min(PACK_STEP_SHARDS, partitions + databases.length);
-    for (let n = 0; n < shards && looked < most; ) {
+    const shards = PACK_STEP_SHARDS.cap(partitions + databases.length);
+    for (let n = 0; n < shards && !PACK_STEP_OBJECTS.countIf(looked >= most); ) {
       const db = databases[Math.floor(this.packHand / partitions) % databases.length];
       if (db.keys === 0) {
         this.moveHand(Math.floor(this.packHand / partitions + 1) * partitions);

@@ -15,6 +15,7 @@
 
 import { ByteReader, TruncatedError } from '../../base/bytes.ts';
 import { GrammeError } from '../../base/errors.ts';
+import { tunable } from '../../base/tunable.ts';
 import type { HybridClock } from '../../causality/clock.ts';
 import type { KeyEvent } from '../../crdt/core/event.ts';
 import { NONE } from '../../crdt/core/kinds.ts';
@@ -33,14 +34,14 @@ import type { KeyCache } from './key-cache.ts';
 import { isInPackedRow, replayOntoUnmarked } from './unmarked-rows.ts';
 
 /** Small batches are copied into shared blocks of this many bytes, so that there are fewer buffers. */
-const BLOCK_BYTES = 1024 * 1024;
+const BLOCK_BYTES = tunable('replay-block-bytes', 1024 * 1024, 128);
 /** After this many ms of replay, clients get a turn. */
 const SLICE_MS = 4;
 /** The wait in ms before the replay of a partition is tried again after a failure. */
 const RETRY_MS = 1000;
 
 /** The initial capacity of the arrays `places` and `owners`. */
-const FIRST_PLACES = 65_536;
+const FIRST_PLACES = tunable('replay-first-places', 65_536, 1);
 const NO_PLACES = new Float64Array(0);
 
 interface ReplayWaiter {
@@ -195,15 +196,15 @@ export class Replay {
 
   /** Keeps a batch's bytes until its records have been applied. */
   private storeBatch(bytes: Buffer): { buf: Buffer; from: number; end: number } {
-    if (bytes.length > BLOCK_BYTES / 2) {
+    if (bytes.length > BLOCK_BYTES.value / 2) {
       this.openBlock = null;
       this.addBlock(bytes, bytes.length);
       return { buf: bytes, from: 0, end: bytes.length };
     }
-    if (this.openBlock === null || this.openBlockUsed + bytes.length > BLOCK_BYTES) {
-      this.openBlock = Buffer.allocUnsafeSlow(BLOCK_BYTES);
+    if (this.openBlock === null || BLOCK_BYTES.isExceededBy(this.openBlockUsed + bytes.length)) {
+      this.openBlock = Buffer.allocUnsafeSlow(BLOCK_BYTES.value);
       this.openBlockUsed = 0;
-      this.addBlock(this.openBlock, BLOCK_BYTES);
+      this.addBlock(this.openBlock, BLOCK_BYTES.value);
     }
     const from = this.openBlockUsed;
     bytes.copy(this.openBlock, from);
@@ -242,7 +243,7 @@ export class Replay {
   }
 
   private grow(): void {
-    const size = Math.max(FIRST_PLACES, this.notedCount * 2);
+    const size = FIRST_PLACES.isReachedBy(this.notedCount) ? this.notedCount * 2 : FIRST_PLACES.value;
     const places = new Float64Array(size);
     const owners = new Int32Array(size);
     places.set(this.places);

@@ -97,7 +97,7 @@ export async function readEntries(engine: Engine, row: KeyRow): Promise<SpreadSt
   const read = { state, leaves: { count: 0, sum: 0 } };
   let last: EntryRow | null = null;
   for (;;) {
-    const page: EntryRow[] = await engine.entries(row.db, row.pos, row.key, last, ENTRY_PAGE_ROWS);
+    const page: EntryRow[] = await engine.entries(row.db, row.pos, row.key, last, ENTRY_PAGE_ROWS.value);
     for (const e of page) {
       if (isLeafRow(e)) {
         const leaf = decodeLeaf(e);
@@ -115,7 +115,7 @@ export async function readEntries(engine: Engine, row: KeyRow): Promise<SpreadSt
       // The read stops at a damaged entry. The state's checksum then reveals that entries are missing.
       else if (!insertEntry(state, e)) return read;
     }
-    if (page.length < ENTRY_PAGE_ROWS) break;
+    if (!ENTRY_PAGE_ROWS.isReachedBy(page.length)) break;
     last = page[page.length - 1];
   }
   // In a leaf of the order by score, each record starts with its item's field, whose first byte gives the kind.
@@ -130,14 +130,14 @@ export async function readEntries(engine: Engine, row: KeyRow): Promise<SpreadSt
  */
 export async function readWithoutLeaves(engine: Engine, row: KeyRow): Promise<SpreadState | null> {
   const summary = leafSummaryOfRow(row);
-  if (summary === null || summary.count < LEAST_LISTED_LEAVES) return null;
+  if (summary === null || !LEAST_LISTED_LEAVES.isReachedBy(summary.count)) return null;
   const state = new KeyState();
   const directory = new DirectoryReader(state);
   for (let last = rowBefore(DIRECTORY); ; ) {
-    const page = await engine.entries(row.db, row.pos, row.key, last, ENTRY_PAGE_ROWS);
+    const page = await engine.entries(row.db, row.pos, row.key, last, ENTRY_PAGE_ROWS.value);
     for (const e of page)
       if (!(e.field.charAt(0) === DIRECTORY ? directory.add(e) : insertEntry(state, e))) return null;
-    if (page.length < ENTRY_PAGE_ROWS) break;
+    if (!ENTRY_PAGE_ROWS.isReachedBy(page.length)) break;
     last = page[page.length - 1];
   }
   const leaves = directory.finish();

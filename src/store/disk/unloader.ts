@@ -96,9 +96,9 @@ export class Unloader {
     const total = databases.length * shards;
     // If only deleted keys keep memory above the limit, little can be freed before the next checkpoint, so the step is
     // shortened.
-    let looked = eviction.appliesToAllKeys && !this.isFull ? EVICT_STEP_OBJECTS * 0.9 : 0;
+    let looked = eviction.appliesToAllKeys && !this.isFull ? EVICT_STEP_OBJECTS.value * 0.9 : 0;
     let visited = 0;
-    while (looked < EVICT_STEP_OBJECTS && visited <= total && keys.accounts.bytes > this.cache.limit) {
+    while (!EVICT_STEP_OBJECTS.isReachedBy(looked) && visited <= total && keys.accounts.bytes > this.cache.limit) {
       const db = databases[Math.floor(this.hand / shards) % databases.length];
       const shard: Shard = db.shards[this.hand % shards];
       if (this.handIterator === null || this.handShard !== shard) {

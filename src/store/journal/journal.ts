@@ -13,6 +13,7 @@ import { assert } from '../../base/assert.ts';
 import { ByteWriter } from '../../base/bytes.ts';
 import { GrammeError } from '../../base/errors.ts';
 import { JOURNAL_BATCH_BYTES, JOURNAL_FLUSH_MS, JOURNAL_SYNC_MS } from '../../base/limits.ts';
+import { tunable } from '../../base/tunable.ts';
 import type { Clock, Timer, Timers } from '../../ports/clock.ts';
 import type { Engine, JournalPosition, Room, SyncPolicy } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
@@ -25,8 +26,8 @@ const SLOW_FOR_MS = 10_000;
 const SLOW_BYTES_PER_MS = 20_000;
 const FULL = 'the disk is full: only commands that free memory are accepted until there is room';
 /** The initial size of a batch's buffer, and the size above which a buffer is not reused. */
-const FIRST_BYTES = 16 * 1024;
-const MAX_KEPT_BYTES = 64 * 1024 * 1024;
+const FIRST_BYTES = tunable('journal-first-buffer-bytes', 16 * 1024, 16);
+const MAX_KEPT_BYTES = tunable('journal-kept-buffer-bytes', 64 * 1024 * 1024, 64);
 
 interface Batch {
   w: ByteWriter;
@@ -64,7 +65,7 @@ const IDLE_LISTENER: JournalListener = {
 
 export class Journal {
   /** The buffer of the open batch, to which commands append their records. */
-  w = new ByteWriter(FIRST_BYTES);
+  w = new ByteWriter(FIRST_BYTES.value);
   policy: SyncPolicy;
   /** The bytes of all sealed batches that no checkpoint has deleted yet. */
   backlogBytes = 0;
@@ -88,7 +89,7 @@ export class Journal {
 
   /** The reason why the disk accepts no writes, or null. */
   private refusal: string | null = null;
-  private spare: ByteWriter | null = new ByteWriter(FIRST_BYTES);
+  private spare: ByteWriter | null = new ByteWriter(FIRST_BYTES.value);
   /** The size of the largest batch since the buffers were last checked. */
   private largestBatchBytes = 0;
   private inFlight: Batch | null = null;
@@ -230,7 +231,7 @@ export class Journal {
       return this.sealed > this.committed ? this.sealed : 0;
     }
     this.isSyncRequired &&= this.w.pos > 0;
-    if (this.isSyncRequired || this.w.pos >= JOURNAL_BATCH_BYTES) this.flushIfIdle();
+    if (this.isSyncRequired || JOURNAL_BATCH_BYTES.isReachedBy(this.w.pos)) this.flushIfIdle();
     if (this.isSyncRequired) return this.sealed + 1;
     if (this.inFlight?.needsSync) return this.inFlight.seq;
     // Replies go out before their batch is stored only while the unwritten bytes fit safely into the disk's reserve.
@@ -260,7 +261,7 @@ export class Journal {
 
   private seal(): void {
     const w = this.w;
-    this.w = this.spare ?? new ByteWriter(FIRST_BYTES);
+    this.w = this.spare ?? new ByteWriter(FIRST_BYTES.value);
     this.spare = null;
     const batch = { w, seq: ++this.sealed, needsSync: this.isSyncRequired };
     this.isSyncRequired = false;
@@ -303,10 +304,10 @@ export class Journal {
    * allocating one costs more than the write.
    */
   private trimBuffers(): void {
-    const isLarge = (w: ByteWriter | null) => w !== null && w.buf.length > 8 * JOURNAL_BATCH_BYTES;
-    if (this.largestBatchBytes <= JOURNAL_BATCH_BYTES) {
+    const isLarge = (w: ByteWriter | null) => w !== null && w.buf.length > 8 * JOURNAL_BATCH_BYTES.value;
+    if (!JOURNAL_BATCH_BYTES.isExceededBy(this.largestBatchBytes)) {
       if (isLarge(this.spare)) this.spare = null;
-      if (isLarge(this.w) && this.w.pos === 0) this.w = new ByteWriter(FIRST_BYTES);
+      if (isLarge(this.w) && this.w.pos === 0) this.w = new ByteWriter(FIRST_BYTES.value);
     }
     this.largestBatchBytes = 0;
   }
@@ -355,7 +356,8 @@ export class Journal {
     this.committed = batch.seq;
     this.unsynced ||= !batch.needsSync;
     batch.w.reset();
-    this.spare = batch.w.buf.length > MAX_KEPT_BYTES ? null : batch.w;
+    FIRST_BYTES.countIf(batch.w.buf.length > FIRST_BYTES.value);
+    this.spare = MAX_KEPT_BYTES.isExceededBy(batch.w.buf.length) ? null : batch.w;
     this.listener.onCommitted(batch.seq);
     while (this.waiters.length > 0 && this.waiters[0].seq <= batch.seq) this.waiters.shift()!.resolve();
     if (this.waiters.length > 0 && this.policy !== 'always') this.flushIfIdle();

@@ -55,8 +55,8 @@ export function fadedRecords(keys: Keyspace, state: KeyState, timestamp: number)
   const by = writerOf(keys, timestamp, context);
   const heads: Entry[] = [];
   // Start at a varying index, so that successive writes examine different items.
-  const first = removedItems.size <= FADED_ITEMS ? 0 : keys.stats.events % removedItems.size;
-  removedItems.leaves.walk(first, 1, (head) => heads.push(head) < FADED_ITEMS);
+  const first = FADED_ITEMS.isExceededBy(removedItems.size) ? keys.stats.events % removedItems.size : 0;
+  removedItems.leaves.walk(first, 1, (head) => !FADED_ITEMS.isReachedBy(heads.push(head)));
   const faded = heads.filter((head) => keys.isSoleMember || recordsOfRemoval(head, by) === null);
   return faded.flatMap(({ field }) => state.siblings(field));
 }

@@ -3,6 +3,8 @@
  * these totals at any time, so they are adjusted with each change. A key's COUNTED flags record which counts include
  * the key at present, so that no key is counted twice.
  */
+
+import { tunable } from '../../base/tunable.ts';
 import { NONE } from '../../crdt/core/kinds.ts';
 import type { PackedKeys } from '../memory/packed-keys.ts';
 import {
@@ -20,7 +22,7 @@ import type { KeyspaceListener } from './keyspace-listener.ts';
  * The estimated size in bytes from which a key counts as *large*. Replaying journal records of such a key slows a start
  * noticeably, so large keys are checkpointed earlier.
  */
-export const LARGE_KEY_BYTES = 1024 * 1024;
+export const LARGE_KEY_BYTES = tunable('large-key-bytes', 1024 * 1024, 1024);
 
 export class KeyAccounts {
   readonly largeKeys = new Set<StoredKey>();
@@ -50,7 +52,7 @@ export class KeyAccounts {
     const cost = o.estimateBytes();
     this.objectBytes += cost - o.cost;
     if ((o.flags & COUNTED) === 0) this.goneBytes += cost - o.cost;
-    if (cost >= LARGE_KEY_BYTES !== o.cost >= LARGE_KEY_BYTES) {
+    if (LARGE_KEY_BYTES.isReachedBy(cost) !== LARGE_KEY_BYTES.isReachedBy(o.cost)) {
       if (cost > o.cost) this.largeKeys.add(o);
       else this.largeKeys.delete(o);
     }
@@ -70,7 +72,7 @@ export class KeyAccounts {
   releaseBytes(o: StoredKey): void {
     this.objectBytes -= o.cost;
     if (o.flags & COUNTED_FIELDS) this.toggleExpiringHash(o);
-    if (o.cost >= LARGE_KEY_BYTES) this.largeKeys.delete(o);
+    if (LARGE_KEY_BYTES.isReachedBy(o.cost)) this.largeKeys.delete(o);
     if ((o.flags & COUNTED) === 0) this.goneBytes -= o.cost;
   }
 

@@ -35,11 +35,11 @@ export interface Task<T> {
  */
 export function runSliced<T>(keys: Keyspace, place: KeyPlace, task: Task<T>): T {
   const { waiter, most, sources, begin } = task;
-  if (waiter === null || most <= COPY_AT_ONCE) return atOnce(begin());
+  if (waiter === null || !COPY_AT_ONCE.isExceededBy(most)) return atOnce(begin());
   const before = waiter.ahead as SlicedWork<T> | null;
   if (before?.isValidFor(sources)) return before.takeResult();
   const passes = (before?.passes ?? 0) + 1;
-  if (passes > COPY_PASSES) return atOnce(begin());
+  if (COPY_PASSES.isExceededBy(passes)) return atOnce(begin());
   const ahead = new SlicedWork(sources, begin(), passes);
   waiter.ahead = ahead;
   return keys.scope.miss({ ...place, preparation: ahead });

@@ -5,8 +5,9 @@
  * no false negatives. Each full layer adds about 0.25% of false positives.
  */
 import { hash52 } from '../../base/hash.ts';
+import { tunable } from '../../base/tunable.ts';
 
-const FIRST_LAYER_KEYS = 64;
+const FIRST_LAYER_KEYS = tunable('bloom-first-layer-keys', 64, 1);
 /** The minimum number of bits per key. A layer's size is rounded up to a power of two, which gives 16 bits. */
 const BITS_PER_KEY = 10;
 const PROBES = 4;
@@ -21,7 +22,8 @@ export class BloomFilter {
   private layers: Layer[] = [];
 
   private grow(): Layer {
-    const keys = FIRST_LAYER_KEYS << Math.min(20, this.layers.length);
+    FIRST_LAYER_KEYS.countIf(this.layers.length > 0);
+    const keys = FIRST_LAYER_KEYS.value << Math.min(20, this.layers.length);
     let size = 1024;
     while (size < keys * BITS_PER_KEY) size *= 2;
     const layer = { bits: new Uint32Array(size / 32), mask: size - 1, room: keys };

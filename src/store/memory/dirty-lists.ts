@@ -8,6 +8,7 @@
  * is skipped: a replaced object has its `DIRTY` and `STALE` flags cleared, and a replaced record is marked `DEAD`.
  */
 
+import { tunable } from '../../base/tunable.ts';
 import type { PackedKeys } from './packed-keys.ts';
 import { DEAD, LISTED, LISTED_DIRTY, LISTED_STALE } from './packed-records.ts';
 import type { RecordAddress } from './slab.ts';
@@ -17,7 +18,7 @@ import { DIRTY, STALE, type StoredKey } from './stored-key.ts';
  * Objects with no work left are filtered out of the lists once there are this many, provided that they also make up
  * half of the dirty list.
  */
-const MANY_HUSKS = 16_384;
+const MANY_HUSKS = tunable('dirty-list-husks', 16_384, 1);
 
 /**
  * How many list entries `freeDeadRecords` checks for each listed record that has become DEAD. At this rate about half
@@ -25,7 +26,7 @@ const MANY_HUSKS = 16_384;
  */
 const LOOKS_FOR_DEAD = 2;
 /** The maximum number of entries of each list that one call of `freeDeadRecords` checks. */
-const MAX_LOOKS_FOR_DEAD = 20_000;
+const MAX_LOOKS_FOR_DEAD = tunable('dirty-list-looks', 20_000, 1);
 
 export class DirtyLists {
   /** The objects and the packed records that the next checkpoint must write to disk. */
@@ -98,7 +99,7 @@ export class DirtyLists {
    * and a busy server checkpoints only every few minutes. Called every few milliseconds.
    */
   freeDeadRecords(): void {
-    const looks = Math.min(LOOKS_FOR_DEAD * this.deadRecords, MAX_LOOKS_FOR_DEAD);
+    const looks = MAX_LOOKS_FOR_DEAD.cap(LOOKS_FOR_DEAD * this.deadRecords);
     if (looks === 0) return;
     this.deadRecords -= looks / LOOKS_FOR_DEAD;
     this.freeDeadIn(this.dirtyRecords, LISTED_DIRTY, looks);
@@ -125,7 +126,7 @@ export class DirtyLists {
   /** Records that `n` more listed objects have no work left, and filters the lists once there are many such objects. */
   countEmptied(n: number): void {
     this.emptiedObjects += n;
-    if (this.emptiedObjects < MANY_HUSKS || this.emptiedObjects < this.dirty.length >> 1) return;
+    if (!MANY_HUSKS.isReachedBy(this.emptiedObjects) || this.emptiedObjects < this.dirty.length >> 1) return;
     this.emptiedObjects = 0;
     this.dirty = this.dirty.filter((x) => x.flags & DIRTY);
     if (this.stale !== null) this.stale = this.stale.filter((x) => x.flags & STALE);

@@ -153,11 +153,12 @@ export function replaceOlderInterval(
 export function canPackCollection({ type, state, deadline }: StoredKey): boolean {
   if (COLLECTIONS[type] === undefined || state === null || !state.isOneCollection) return false;
   // A state larger than INLINE_STATE_BYTES is not packed, because a checkpoint will spread it over several rows.
-  if (state.rememberedRemovals !== null || state.rowChanges !== null || state.bytes > INLINE_STATE_BYTES) return false;
+  if (state.rememberedRemovals !== null || state.rowChanges !== null || INLINE_STATE_BYTES.isExceededBy(state.bytes))
+    return false;
   const items = state.itemsOf(type);
   if (items === null || items.leaves.onlyLeaf === null || state.get(headField(type))?.next !== null) return false;
   if (state.count !== items.size + 1 && !COUNTING_TYPES.includes(type)) return false;
-  return state.context.size <= MAX_PACKED_INTERVALS && state.get(headField(type))?.num === deadline;
+  return !MAX_PACKED_INTERVALS.isExceededBy(state.context.size) && state.get(headField(type))?.num === deadline;
 }
 
 /**

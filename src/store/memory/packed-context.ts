@@ -10,6 +10,7 @@
  */
 import { ByteReader, type ByteWriter, putU53, u53At } from '../../base/bytes.ts';
 import { addHash, subtractHash } from '../../base/hash.ts';
+import { tunable } from '../../base/tunable.ts';
 import { ACTOR_BYTES, actorName, intervalHash } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import { HLC_BYTES } from '../../crdt/core/entry.ts';
@@ -21,9 +22,10 @@ export const ENCODING_AT = 9;
  * The limit on the intervals in a packed string's context, whose count must fit one byte. A string beyond the limit is
  * not packed.
  */
-export const MAX_STRING_INTERVALS = 64;
+export const MAX_STRING_INTERVALS = tunable('packed-string-intervals', 64, 2);
 const MAX_VARINT_BYTES = 8;
-export const MAX_CONTEXT_BYTES = ENCODING_AT + 1 + MAX_STRING_INTERVALS * (ACTOR_BYTES + HLC_BYTES + MAX_VARINT_BYTES);
+export const MAX_CONTEXT_BYTES =
+  ENCODING_AT + 1 + MAX_STRING_INTERVALS.usual * (ACTOR_BYTES + HLC_BYTES + MAX_VARINT_BYTES);
 
 export function packContext(w: ByteWriter, context: Context): void {
   const at = w.pos;

@@ -20,6 +20,7 @@
 import { ByteReader, ByteWriter, compareBytes, f64At, u53At } from '../../base/bytes.ts';
 import { hash32OfBytes } from '../../base/hash.ts';
 import { parseInteger } from '../../base/integer.ts';
+import { tunable } from '../../base/tunable.ts';
 import { ACTOR_BYTES } from '../../causality/actors.ts';
 import { msOfHlc } from '../../causality/clock.ts';
 import type { Context } from '../../causality/context.ts';
@@ -34,8 +35,8 @@ import { isActorAt, MAX_STRING_INTERVALS } from './packed-context.ts';
  * The limits on the number and total size of a packed string's entries. A string beyond them is not packed, because
  * each write copies all of its entries.
  */
-export const MAX_ENTRIES = 64;
-export const MAX_ENTRIES_BYTES = 4096;
+export const MAX_ENTRIES = tunable('packed-string-entries', 64, 1);
+export const MAX_ENTRIES_BYTES = tunable('packed-string-entry-bytes', 4096, 128);
 /** The maximum length of an entry's field or note (`aux`), chosen so that the length fits a one-byte varint. */
 export const MAX_SHORT_BYTES = 127;
 const REGISTERS_AT = 2;
@@ -74,10 +75,10 @@ function registerWithValue(entries: readonly Entry[]): Entry | null {
  */
 export function canPackEntries(s: KeyState): boolean {
   if (s.hasItems || s.rememberedRemovals !== null || s.rowChanges !== null) return false;
-  if (s.count > MAX_ENTRIES) return false;
+  if (MAX_ENTRIES.isExceededBy(s.count)) return false;
   const bytes = s.bytes - (registerWithValue([...s.nonItemEntries()])?.data.length ?? 0);
-  if (bytes + s.count * ENTRY_ROOM > MAX_ENTRIES_BYTES) return false;
-  if (s.context.size >= MAX_STRING_INTERVALS) return false;
+  if (MAX_ENTRIES_BYTES.isExceededBy(bytes + s.count * ENTRY_ROOM)) return false;
+  if (MAX_STRING_INTERVALS.isReachedBy(s.context.size)) return false;
   const register = s.get(REGISTER);
   if (register !== null && s.count === 1) return false;
   for (const { field, actor, hlc, num, aux } of s.nonItemEntries()) {
@@ -174,8 +175,8 @@ export function runStartAt(buf: Buffer, at: number): number {
 
 /** Scratch space for `writeBasis`: one name per entry, the names' offsets in sorted order, and the joined names. */
 const names = new ByteWriter();
-const nameStarts = new Int32Array(MAX_ENTRIES);
-const nameEnds = new Int32Array(MAX_ENTRIES);
+const nameStarts = new Int32Array(MAX_ENTRIES.usual);
+const nameEnds = new Int32Array(MAX_ENTRIES.usual);
 const joined = new ByteWriter();
 /** Scratch space for the bytes that an entry's note (`aux`) is expected to contain. */
 const expected = new ByteWriter();
@@ -188,8 +189,8 @@ export class PackedEntries {
   buf: Buffer = Buffer.alloc(0);
   count = 0;
   /** The offset of each entry in `buf`, followed by the offset at which the last entry ends. */
-  readonly starts = new Int32Array(MAX_ENTRIES + 1);
-  private readonly dataStarts = new Int32Array(MAX_ENTRIES);
+  readonly starts = new Int32Array(MAX_ENTRIES.usual + 1);
+  private readonly dataStarts = new Int32Array(MAX_ENTRIES.usual);
 
   read(buf: Buffer, at: number): void {
     const end = at + packedEntriesBytes(buf, at);

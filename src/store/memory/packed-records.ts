@@ -15,6 +15,7 @@
 
 import { ByteWriter, copyBytes, copyOf, f64At, putF64, textOf, u53At } from '../../base/bytes.ts';
 import { addHash, subtractHash } from '../../base/hash.ts';
+import { tunable } from '../../base/tunable.ts';
 import { intervalHash } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import { EncodedItems } from '../../crdt/core/encoded-items.ts';
@@ -108,13 +109,13 @@ const TERM = 12;
 export const HEADER_BYTES = 14 * 4;
 /** The size of the expiry time, which is stored between key and value only if COUNTED_EXPIRES is set. */
 const DEADLINE_BYTES = 8;
-const MAX_KEY_BYTES = 1024;
+const MAX_KEY_BYTES = tunable('packed-key-bytes', 1024, 2);
 const KEY_MASK = 0xffff;
 
 /**
  * A record larger than this many bytes is replaced by a smaller record if a new value would leave half of it unused.
  */
-const SPACIOUS_BYTES = 4096;
+const SPACIOUS_BYTES = tunable('packed-spacious-bytes', 4096, 32);
 
 /** The bytes that a packed key takes besides its record: an entry in a half-empty hash table and one in a list. */
 export const PLACE_BYTES = 28;
@@ -126,7 +127,9 @@ const scratch = new ByteWriter();
 
 /** Returns true if a string key with a name and a value of these lengths fits into a record. */
 export function isPackable(keyBytes: number, valueBytes: number): boolean {
-  return keyBytes <= MAX_KEY_BYTES && HEADER_BYTES + keyBytes + DEADLINE_BYTES + valueBytes <= MAX_RECORD_BYTES;
+  return (
+    !MAX_KEY_BYTES.isExceededBy(keyBytes) && HEADER_BYTES + keyBytes + DEADLINE_BYTES + valueBytes <= MAX_RECORD_BYTES
+  );
 }
 
 function deadlineBytes(flags: number): number {
@@ -135,12 +138,12 @@ function deadlineBytes(flags: number): number {
 
 /** Returns true if the object's type, size and CRDT state allow it to be stored as a packed record. */
 export function canPack(o: StoredKey): boolean {
-  if (o.key.length > MAX_KEY_BYTES) return false;
+  if (MAX_KEY_BYTES.isExceededBy(o.key.length)) return false;
   if (o.state !== null && o.type !== STRING) return canPackCollection(o);
   if (o.state !== null)
-    return isPackable(o.key.length, o.size() + MAX_CONTEXT_BYTES + MAX_ENTRIES_BYTES) && canPackEntries(o.state);
+    return isPackable(o.key.length, o.size() + MAX_CONTEXT_BYTES + MAX_ENTRIES_BYTES.usual) && canPackEntries(o.state);
   return (
-    (o.olderContext === null || o.olderContext.size < MAX_STRING_INTERVALS) &&
+    (o.olderContext === null || !MAX_STRING_INTERVALS.isReachedBy(o.olderContext.size)) &&
     o.bytes === null &&
     o.type === STRING &&
     o.to > 0 &&
@@ -407,7 +410,7 @@ export class PackedRecords {
   fits(address: RecordAddress, deadline: number, valueBytes: number): boolean {
     const bytes = HEADER_BYTES + this.keyLength(address) + (deadline === 0 ? 0 : DEADLINE_BYTES) + valueBytes;
     const room = this.slab.room(address);
-    return bytes <= room && (room <= SPACIOUS_BYTES || 2 * bytes > room);
+    return bytes <= room && (!SPACIOUS_BYTES.isExceededBy(room) || 2 * bytes > room);
   }
 
   /**

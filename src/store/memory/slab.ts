@@ -11,6 +11,7 @@
  */
 import { assert } from '../../base/assert.ts';
 import { workBuffer } from '../../base/bytes.ts';
+import { tunable } from '../../base/tunable.ts';
 
 /** The address of a record in the slab. Addresses are positive, so lookups use 0 and -1 as special results. */
 export type RecordAddress = number;
@@ -42,7 +43,7 @@ const KEPT_ROOM = 2048;
 /** A size class is defragmented when the free space in its chunks exceeds this fraction by at least one chunk. */
 const SPARSE_SHARE = 0.3;
 /** The slab is not defragmented while its chunks have fewer than this many free bytes in total. */
-const SPARSE_BYTES = 4 * CHUNK_BYTES;
+const SPARSE_BYTES = tunable('slab-sparse-bytes', 4 * CHUNK_BYTES, 1024);
 
 /**
  * The record capacity of each size class, in bytes. The classes are spaced so that at most an eighth of a record is
@@ -202,7 +203,7 @@ export class Slab {
    * defragmenting. Closed chunks are ignored.
    */
   sparsestChunk(): number {
-    if (this.chunkBytes - this.recordBytes < SPARSE_BYTES) return 0;
+    if (!SPARSE_BYTES.isReachedBy(this.chunkBytes - this.recordBytes)) return 0;
     const used = new Float64Array(ROOMS.length);
     const size = new Float64Array(ROOMS.length);
     for (let c = 1; c < this.words.length; c++) {

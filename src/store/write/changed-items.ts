@@ -3,15 +3,16 @@
  * `collection-change.ts` turns them into one event.
  */
 import { compareBytes } from '../../base/bytes.ts';
+import { tunable } from '../../base/tunable.ts';
 import { type Arguments, REMOVED_ITEM } from '../../crdt/collections/argv-fields.ts';
 import type { Addition } from '../../crdt/core/event.ts';
 import { LIST } from '../../crdt/core/kinds.ts';
 import type { InPlaceEdits } from './in-place-edits.ts';
 
 /** `mayInclude` compares at most this many items. With more items it assumes a match. */
-const MAX_COMPARED_ITEMS = 32;
+const MAX_COMPARED_ITEMS = tunable('compared-items', 32, 1);
 /** `FieldItems` searches up to this many fields linearly. With more fields it builds a map. */
-const FEW_FIELDS = 8;
+const FEW_FIELDS = tunable('linear-search-fields', 8, 1);
 
 /**
  * Changed items, stored as indexes into the command's arguments, so that a typical `HSET`, `SADD` or `LPUSH` allocates
@@ -59,7 +60,7 @@ export class ArgvItems {
    * items it returns true without comparing.
    */
   mayInclude({ buf, offsets }: Arguments, i: number): boolean {
-    if (this.count > MAX_COMPARED_ITEMS) return true;
+    if (MAX_COMPARED_ITEMS.isExceededBy(this.count)) return true;
     for (let k = 0; k < this.count; k++) {
       const at = 2 * this.nameAt(k);
       if (compareBytes(buf, offsets[at], offsets[at + 1], buf, offsets[2 * i], offsets[2 * i + 1]) === 0) return true;
@@ -116,7 +117,7 @@ export class FieldItems {
   /** Returns the index of the change to `field`, or -1 if there is none. */
   indexOf(field: string): number {
     const { count } = this;
-    if (count <= FEW_FIELDS) {
+    if (!FEW_FIELDS.isExceededBy(count)) {
       for (let i = 0; i < count; i++) if (this.fieldAt(i) === field) return i;
       return -1;
     }

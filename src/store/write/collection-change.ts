@@ -267,14 +267,14 @@ export class CollectionChange implements KeyPlace {
     // In a cluster, a field that has expired only recently may have been given a later expiry time on another node, so
     // it is not removed yet.
     const until = keys.isSoleMember ? now : keys.removableUpTo(this.slot);
-    let left = EXPIRE_WRITE_FIELDS;
+    let left = EXPIRE_WRITE_FIELDS.value;
     eachDue(old, until, (field) => {
       if (left-- === 0) return false;
       if (keys.listener.wantsFields && this.get(field) !== null) (timed.expiredNames ??= []).push(nameIn(field));
       this.remove(field);
       return true;
     });
-    timed.hasMoreExpired = left < 0 || (until < now && firstDue(old) <= now);
+    timed.hasMoreExpired = EXPIRE_WRITE_FIELDS.countIf(left < 0) || (until < now && firstDue(old) <= now);
     timed.expiredCount = this.fieldItems?.count ?? 0;
     timed.isIdle = true;
   }
@@ -469,7 +469,7 @@ export class CollectionChange implements KeyPlace {
    */
   buildMembers(sets: readonly MemberCursor[], most: number, run: MemberSource, waiter: Waiter | null): BulkItems {
     const { keys, db, key, slot } = this;
-    if (waiter !== null && most > COPY_AT_ONCE) {
+    if (waiter !== null && COPY_AT_ONCE.isExceededBy(most)) {
       // In a cluster the old members are an input too, because replacing a member must record its increments.
       const all = keys.isSoleMember ? sets : [...sets, new MemberCursor(this.oldItems)];
       return runSliced(
@@ -628,7 +628,7 @@ export class CollectionChange implements KeyPlace {
       this.removals ??= new BulkRemovals(0);
       return;
     }
-    if (count > COPY_AT_ONCE) items.requireAllLeaves();
+    if (COPY_AT_ONCE.isExceededBy(count)) items.requireAllLeaves();
     if (waiter !== null && keys.isSoleMember && this.prepareBulkRemoval(count)) {
       const begin = () => collectRemovals(items, sets, run, count);
       const gone = runSliced(keys, { db, key, slot }, { waiter, most: count, sources: [items], begin });
@@ -648,7 +648,7 @@ export class CollectionChange implements KeyPlace {
    * off, or if the collection is packed or only partly in memory.
    */
   private prepareBulkRemoval(count: number): boolean {
-    if (this.isPacked || count < BULK_ITEMS || count < this.items!.size / SWEPT_ITEMS) return false;
+    if (this.isPacked || !BULK_ITEMS.isReachedBy(count) || count < this.items!.size / SWEPT_ITEMS) return false;
     if (this.items!.isPartial) return false;
     this.removals ??= new BulkRemovals(this.items!.size);
     return true;

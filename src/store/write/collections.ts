@@ -170,13 +170,13 @@ export function expireFields(keys: WritableKeyspace, db: Database, o: StoredKey,
   const removes: EntryRef[] = [];
   const timed: EntryRef[] = [];
   const fields: string[] = [];
-  let left = EXPIRE_ROUND_FIELDS;
+  let due = 0;
   eachDue(deadlines, until, (field) => {
     const head = items.entry(field);
     if (head !== null) fields.push(field);
     for (let e = head; e !== null; e = e.next) removes.push(refOf(e));
     for (let e = deadlines.entry(deadlineField(field)); e !== null; e = e.next) timed.push(refOf(e));
-    return --left > 0;
+    return !EXPIRE_ROUND_FIELDS.isReachedBy(++due);
   });
   if (fields.length === items.size) {
     keys.writer.expire(db, o);
@@ -313,7 +313,12 @@ export function copyCollection(
   const items = state.itemsOf(type)!;
   const copying =
     unfinishedCopies.get(items) ?? new SlicedCopy(items, keys.actor, COLLECTIONS[type].copiedContent ?? null);
-  if (mayWait && items.size > COPY_AT_ONCE && copying.passes < COPY_PASSES && copying.findUncopied() > COPY_AT_ONCE) {
+  if (
+    mayWait &&
+    COPY_AT_ONCE.isExceededBy(items.size) &&
+    !COPY_PASSES.isReachedBy(copying.passes) &&
+    COPY_AT_ONCE.isExceededBy(copying.findUncopied())
+  ) {
     unfinishedCopies.set(items, copying);
     copying.passes++;
     keys.scope.miss({ db: keys.databases[source.db], key, slot, preparation: copying });

@@ -69,14 +69,14 @@ export class PackedCounters {
    */
   private readonly added = new ByteWriter();
   private readonly note = new ByteWriter();
-  private readonly isRemoved = new Uint8Array(MAX_ENTRIES);
+  private readonly isRemoved = new Uint8Array(MAX_ENTRIES.usual);
   /** The key's encoded context and entries after the event. `value` holds the key's new visible value. */
   private readonly next = new ByteWriter();
   private readonly nextEntries = new PackedEntries();
   private readonly value = new ByteWriter();
   /** The parser for the event that `apply` is given. `removalStarts` holds the offset of each of its removals. */
   private readonly event = new EventCursor();
-  private readonly removalStarts = new Int32Array(MAX_ENTRIES);
+  private readonly removalStarts = new Int32Array(MAX_ENTRIES.usual);
   /** The index of the entry whose sum the next increment continues, or -1 for a new entry. `canIncrement` sets it. */
   private run = -1;
 
@@ -222,7 +222,7 @@ export class PackedCounters {
     const event = this.event.open(buf, keyEnd, end);
     if (event.hasCovers) return false;
     const removes = event.readRemovalCount();
-    if (removes > MAX_ENTRIES) return false;
+    if (MAX_ENTRIES.isExceededBy(removes)) return false;
     for (let i = 0; i < removes; i++) {
       const removed = event.readRemoval();
       if (!hasShortField(removed)) return false;
@@ -331,7 +331,7 @@ export class PackedCounters {
     const { entries, simple, isRemoved } = this;
     const { packed } = this.keys;
     const flags = packed.flags(address);
-    const most = packed.valueBytes(address) + MAX_VALUE_BYTES + MAX_CONTEXT_BYTES + MAX_ENTRIES_BYTES;
+    const most = packed.valueBytes(address) + MAX_VALUE_BYTES + MAX_CONTEXT_BYTES + MAX_ENTRIES_BYTES.usual;
     if (flags & COLLECTION || !isPackable(packed.keyLength(address), most)) return false;
     let buf = packed.bytes(address);
     let at = packed.valueEnd(address);
@@ -344,8 +344,9 @@ export class PackedCounters {
     }
     this.contextAt = at;
     entries.read(buf, at + packedContextBytes(buf, at));
-    if (entries.count === MAX_ENTRIES || entries.bytes + MAX_ADDED_BYTES > MAX_ENTRIES_BYTES) return false;
-    if (buf[at + ENCODING_AT] + 1 >= MAX_STRING_INTERVALS) return false;
+    if (MAX_ENTRIES.isReachedBy(entries.count) || MAX_ENTRIES_BYTES.isExceededBy(entries.bytes + MAX_ADDED_BYTES))
+      return false;
+    if (MAX_STRING_INTERVALS.isReachedBy(buf[at + ENCODING_AT] + 1)) return false;
     this.hasInterval = this.interval.find(buf, at, actor);
     for (let i = 0; i < entries.count; i++) isRemoved[i] = 0;
     this.added.reset();

@@ -7,6 +7,7 @@
  */
 
 import { breaks } from '../../base/planted-bugs.ts';
+import { tunable } from '../../base/tunable.ts';
 import { Entry } from '../../crdt/core/entry.ts';
 import { type KeyEvent, removalTestOf } from '../../crdt/core/event.ts';
 import { NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';
@@ -27,7 +28,7 @@ import { TwinWatch } from './twin-watch.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
 /** The slots of this many recent changes from other nodes are remembered. That covers a few ms at peak load. */
-export const RECENT_REMOTE_CHANGES = 4096;
+export const RECENT_REMOTE_CHANGES = tunable('recent-remote-changes', 4096, 2);
 
 export class RemoteEvents {
   /** The number of changes that other nodes' writes have made here. It also serves as their sequence number. */
@@ -37,7 +38,7 @@ export class RemoteEvents {
    * `remoteChangeSlots` is a ring buffer with the exact slots of the most recent changes.
    */
   private readonly remoteChangeAt = new Float64Array(STRETCHES);
-  private readonly remoteChangeSlots = new Uint16Array(RECENT_REMOTE_CHANGES);
+  private readonly remoteChangeSlots = new Uint16Array(RECENT_REMOTE_CHANGES.usual);
   /** Called with the key's slot just before a write from another node changes a key. */
   onRemoteChange: ((slot: number) => void) | null = null;
   readonly twins = new TwinWatch();
@@ -54,7 +55,7 @@ export class RemoteEvents {
   noteRemoteChange(slot: number): void {
     const n = ++this.remoteChangeCount;
     this.remoteChangeAt[stretchOf(slot)] = n;
-    this.remoteChangeSlots[n % RECENT_REMOTE_CHANGES] = slot;
+    this.remoteChangeSlots[n % RECENT_REMOTE_CHANGES.usual] = slot;
     if (this.onRemoteChange !== null) this.onRemoteChange(slot);
   }
 
@@ -63,10 +64,11 @@ export class RemoteEvents {
    * of `remoteChangeCount`. For older changes only the range of slots is known, so false positives are possible.
    */
   hadRemoteChange(slot: number, since: number, until = this.remoteChangeCount): boolean {
-    const oldest = this.remoteChangeCount - RECENT_REMOTE_CHANGES;
+    const oldest = this.remoteChangeCount - RECENT_REMOTE_CHANGES.value;
     let n = Math.min(until, this.remoteChangeAt[stretchOf(slot)]);
-    for (; n > since && n > oldest; n--) if (this.remoteChangeSlots[n % RECENT_REMOTE_CHANGES] === slot) return true;
-    return n > since;
+    for (; n > since && n > oldest; n--)
+      if (this.remoteChangeSlots[n % RECENT_REMOTE_CHANGES.usual] === slot) return true;
+    return RECENT_REMOTE_CHANGES.countIf(n > since);
   }
 
   /**

@@ -10,6 +10,7 @@
 
 import { ByteReader, bytesOfText, TruncatedError } from '../../base/bytes.ts';
 import { breaks } from '../../base/planted-bugs.ts';
+import { tunable } from '../../base/tunable.ts';
 import { intervalHash } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import type { Leaf } from '../../crdt/btree/leaf.ts';
@@ -55,15 +56,16 @@ export function leavesOfRecord(o: StoredKey, buf: Buffer, start: number): readon
  * only the context. Plain strings have the higher limit below, because two copies of a string differ entirely, while
  * two copies of a collection usually differ by a few items.
  */
-const MAX_TOLD_BYTES = 4 * 1024;
-const MAX_TOLD_VALUE_BYTES = 64 * 1024;
+const MAX_TOLD_BYTES = tunable('ack-state-bytes', 4 * 1024, 16);
+const MAX_TOLD_VALUE_BYTES = tunable('ack-value-bytes', 64 * 1024, 2);
 
 /** What a diverged replica sends to the coordinator: its state of the key, or only the context if that is large. */
 export type ReplicaDifference = KeyState | Context;
 
 export function differenceOf(o: StoredKey | null): ReplicaDifference {
   if (o === null) return new KeyState();
-  const isLarge = o.state === null ? o.size() > MAX_TOLD_VALUE_BYTES : o.state.bytes > MAX_TOLD_BYTES;
+  const isLarge =
+    o.state === null ? MAX_TOLD_VALUE_BYTES.isExceededBy(o.size()) : MAX_TOLD_BYTES.isExceededBy(o.state.bytes);
   return isLarge || o.state?.absent ? o.context() : o.copyState();
 }
 

@@ -93,11 +93,11 @@ export class StringEdits {
   private fold(db: Database, o: StoredKey, s: KeyState, anchor: string): void {
     const { keys } = this;
     const items = editsOf(s);
-    if (items === null || items.size < EDITS_BEFORE_FOLD) return;
+    if (items === null || !EDITS_BEFORE_FOLD.isReachedBy(items.size)) return;
     const isForced = items.size > MANY_EDITS && keys.removalRules.leads(o.slot);
     const until = isForced ? Number.POSITIVE_INFINITY : keys.removalRules.exchangedUpTo();
     // With many edits a fold costs other nodes more, so wait for a larger batch.
-    const least = Math.max(EDITS_BEFORE_FOLD, Math.min(FOLD_CHUNKS, items.size >> 3));
+    const least = Math.max(EDITS_BEFORE_FOLD.value, Math.min(FOLD_CHUNKS.value, items.size >> 3));
     if (msOfHlc(timestampOfEdit(items.at(least - 1)!)) > until) return;
     const fold = new Fold(s, baseOf(s, keys.scope.now));
     const removes: EntryRef[] = [];
@@ -105,7 +105,7 @@ export class StringEdits {
       if (msOfHlc(timestampOfEdit(item)) > until) return false;
       fold.add(item);
       removes.push(...s.siblings(item.field).map(refOf));
-      return removes.length < FOLD_EDITS && fold.size < FOLD_CHUNKS;
+      return !FOLD_EDITS.isReachedBy(removes.length) && !FOLD_CHUNKS.isReachedBy(fold.size);
     });
     const adds = fold.entries(anchor);
     for (const { field } of adds) removes.push(...s.siblings(field).map(refOf));

@@ -529,7 +529,7 @@ export class StringWriter {
   raiseRegisters(db: Database, o: StoredKey, raised: ReadonlyMap<number, number>, shown: string): boolean {
     const { keys } = this;
     const s = expandToState(o);
-    if (s.fields.size + raised.size > MAX_RAISED || hasChunks(s) || isEdited(s)) return false;
+    if (MAX_RAISED.isExceededBy(s.fields.size + raised.size) || hasChunks(s) || isEdited(s)) return false;
     const removes: EntryRef[] = [];
     const adds: Addition[] = [];
     for (const [i, num] of raised) {
