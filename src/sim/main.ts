@@ -1,25 +1,28 @@
 /**
- * The simulator's command line:
- *   npm run sim -- --seed 7 --nodes 5 [--seconds 20] [--faults cut,pause] [--trace] [--history KEY]
- *   npm run sim -- --seed 7 --sites 3,3
- *   npm run sim:soak -- --seeds 1-500 [--nodes 3,5] [--seconds 20] [--faults ...]
- * A run is a function of its arguments and of the code: the same ones give the same digest.
+ * The simulator's command line. A seed draws everything that the options leave open (`plan`). A run is a function of its
+ * arguments and of the code: the same ones give the same digest.
  */
 import { parseArgs } from 'node:util';
+import { TUNABLES } from '../base/tunable.ts';
 import { show } from './checkers/history.ts';
-import { mix } from './cluster.ts';
-import { drawLimits, type Limits } from './limits.ts';
-import { FAULTS, type Fault, NAMED_FAULTS, SITE_FAULTS, USUAL_FAULTS } from './nemesis.ts';
+import type { Limits } from './limits.ts';
+import { FAULTS, type Fault, NAMED_FAULTS, SITE_FAULTS } from './nemesis.ts';
 import { runOperators } from './operators.ts';
+import { drawPlan, FEATURES, type Feature, type Wishes } from './plan.ts';
 import { type RunOptions, type RunResult, runSeed } from './run.ts';
-import { USUAL, type WorkloadOptions, withShare } from './workload.ts';
-import { SeededRandom } from './world/random.ts';
+import { USUAL, withShare } from './workload.ts';
 
-const USAGE = `Usage: npm run sim -- --seed N [--nodes M | --sites M,M,...] [--seconds S] [--faults a,b,...|none|all] [--strict] [--linearizable] [--mixed] [--direct SHARE] [--bursts SHARE] [--multi SHARE] [--transfers SHARE] [--messages SHARE] [--jobs SHARE] [--groups SHARE] [--json SHARE] [--parts BYTES] [--trace] [--history KEY]
-       npm run sim:soak -- --seeds A-B [--nodes M,... | --sites M,M,... ...] [--seconds S] [--faults ...] [--linearizable] [--mixed] [--bursts SHARE] [--multi SHARE] [--transfers SHARE] [--messages SHARE] [--jobs SHARE] [--groups SHARE] [--json SHARE] [--parts BYTES]
+const USAGE = `Usage: npm run sim -- (--seed N | --seeds A-B) [--nodes M,... | --sites M,M,... ...] [--seconds S]
+         [--faults a,b,...|none|all] [--features a,b,...|all] [--limits usual|name=value,...]
+         [--strict] [--linearizable] [--mixed] [--parts BYTES]
+         [--direct SHARE] [--bursts SHARE] [--multi SHARE] [--transfers SHARE] [--messages SHARE]
+         [--jobs SHARE] [--groups SHARE] [--json SHARE] [--trace] [--history KEY] [--reached]
        npm run sim -- --operators ACTIONS (--seed N | --seeds A-B) [--trace]
 Faults: ${NAMED_FAULTS.join(' ')}
-`;
+Features:
+${Object.entries(FEATURES)
+  .map(([name, meaning]) => `  ${name.padEnd(12)}${meaning}\n`)
+  .join('')}`;
 
 const MAX_PROBLEMS_SHOWN = 12;
 /** The options that add a class of keys. */
@@ -35,102 +38,93 @@ const CLASSES = [
 
 interface Asked {
   seeds: [number, number];
-  /** The seeds take these in turn. */
+  /** The seeds take these in turn. Without any, each seed draws its own. */
   nodes: RunOptions['nodes'][];
-  seconds: number;
-  faults: Fault[];
-  strict: boolean;
-  /** All keys are in one group, and are judged as strictly under every fault. */
-  linearizable: boolean;
-  mixed: boolean;
-  /** Share of operations that go straight to the key's first home replica. */
-  direct: number | null;
-  /** Share of increments that come as pipelines. */
-  bursts: number | null;
-  classes: WorkloadOptions['classes'];
-  /** Messages between nodes are fragmented into parts of this many bytes. */
-  parts: number | null;
-  /** Null if each seed draws its own. */
-  limits: Limits | null;
+  wishes: Wishes;
   operators: number | null;
   trace: boolean;
   history: string | null;
+  /** True if the limits that no run has reached are to be listed. */
+  listsLimits: boolean;
 }
 
 function read(argv: string[]): Asked | null {
+  const [text, flag] = [{ type: 'string' }, { type: 'boolean', default: false }] as const;
   const { values } = parseArgs({
     args: argv,
     options: {
-      seed: { type: 'string' },
-      seeds: { type: 'string' },
-      nodes: { type: 'string', default: '3' },
-      sites: { type: 'string', multiple: true },
-      seconds: { type: 'string', default: '20' },
-      faults: { type: 'string' },
-      strict: { type: 'boolean', default: false },
-      linearizable: { type: 'boolean', default: false },
-      mixed: { type: 'boolean', default: false },
-      direct: { type: 'string' },
-      bursts: { type: 'string' },
-      multi: { type: 'string' },
-      json: { type: 'string' },
-      transfers: { type: 'string' },
-      messages: { type: 'string' },
-      jobs: { type: 'string' },
-      groups: { type: 'string' },
-      parts: { type: 'string' },
-      limits: { type: 'string', default: 'drawn' },
-      operators: { type: 'string' },
-      trace: { type: 'boolean', default: false },
-      history: { type: 'string' },
+      ...{ seed: text, seeds: text, nodes: text, sites: { ...text, multiple: true }, seconds: text },
+      ...{ faults: text, features: text, limits: text, strict: flag, linearizable: flag, mixed: flag, parts: text },
+      ...{ direct: text, bursts: text, multi: text, json: text, transfers: text, messages: text, jobs: text },
+      ...{ groups: text, operators: text, trace: flag, history: text, reached: flag },
     },
   });
   const range = /^(\d+)(?:-(\d+))?$/.exec(values.seeds ?? values.seed ?? '');
   if (range === null) return null;
-  const named = values.faults;
   const sites = values.sites?.map((sizes) => sizes.split(',').map(Number));
   if (sites?.some((sizes) => sizes.length < 2 || !sizes.every((size) => size >= 1))) return null;
-  const usual = sites ? [...USUAL_FAULTS, 'site-cut', 'thin'] : USUAL_FAULTS;
-  const list =
-    named === undefined
-      ? usual
-      : named === 'all'
-        ? [...FAULTS, ...(sites ? SITE_FAULTS : [])]
-        : named === 'none'
-          ? []
-          : named.split(',');
-  for (const f of list) if (!(NAMED_FAULTS as readonly string[]).includes(f)) return null;
-  let { classes } = USUAL;
-  for (const [name, kind] of CLASSES) if (values[name]) classes = withShare(kind, Number(values[name]), classes);
+
+  const wishes: Wishes = {};
+  if (values.seconds !== undefined) wishes.seconds = Number(values.seconds);
+  if (values.faults !== undefined)
+    wishes.faults = listOf<Fault>(values.faults, [...FAULTS, ...(sites ? SITE_FAULTS : [])]);
+  if (values.features !== undefined) wishes.features = listOf(values.features, Object.keys(FEATURES) as Feature[]);
+  if (values.limits !== undefined) wishes.limits = readLimits(values.limits);
+  if (values.parts !== undefined) wishes.cluster = { partBytes: Number(values.parts) };
+  for (const name of ['strict', 'linearizable', 'mixed'] as const) if (values[name]) wishes[name] = true;
+  for (const name of ['direct', 'bursts'] as const)
+    if (values[name] !== undefined) (wishes.workload ??= {})[name] = Number(values[name]);
+  for (const [name, kind] of CLASSES)
+    if (values[name])
+      (wishes.workload ??= {}).classes = withShare(
+        kind,
+        Number(values[name]),
+        wishes.workload.classes ?? USUAL.classes,
+      );
+  if (wishes.faults?.some((fault) => !NAMED_FAULTS.includes(fault))) return null;
+  if (wishes.features?.some((feature) => !(feature in FEATURES))) return null;
   return {
     seeds: [Number(range[1]), Number(range[2] ?? range[1])],
-    nodes: sites ?? values.nodes.split(',').map(Number),
-    seconds: Number(values.seconds),
-    faults: list as Fault[],
-    strict: values.strict,
-    linearizable: values.linearizable,
-    mixed: values.mixed,
-    direct: values.direct === undefined ? null : Number(values.direct),
-    bursts: values.bursts === undefined ? null : Number(values.bursts),
-    classes,
-    parts: values.parts === undefined ? null : Number(values.parts),
-    limits: readLimits(values.limits),
+    nodes: sites ?? values.nodes?.split(',').map(Number) ?? [],
+    wishes,
     operators: values.operators === undefined ? null : Number(values.operators),
     trace: values.trace,
     history: values.history ?? null,
+    listsLimits: values.reached,
   };
 }
 
-function readLimits(text: string): Limits | null {
-  if (text === 'drawn') return null;
+function listOf<T extends string>(text: string, all: readonly T[]): readonly T[] {
+  return text === 'all' ? all : text === 'none' ? [] : (text.split(',') as T[]);
+}
+
+function readLimits(text: string): Limits {
   const pairs = text === 'usual' ? [] : text.split(',').map((pair) => pair.split('='));
   return Object.fromEntries(pairs.map(([name, value]) => [name, Number(value)]));
+}
+
+/** Describes a plan, mostly in the form of the options with which a part of it can be changed. */
+function describe({
+  nodes,
+  linearizable,
+  faults,
+  features,
+  limits = {},
+  cluster,
+}: ReturnType<typeof drawPlan>): string {
+  const shape = `--${typeof nodes === 'number' ? 'nodes' : 'sites'} ${nodes}${linearizable ? ' --linearizable' : ''}`;
+  const values = Object.entries(limits).map(([name, value]) => `${name}=${value}`);
+  return [
+    `  ${shape} --faults ${faults.join() || 'none'} --features ${features.join()}`,
+    `  --limits ${values.join() || 'usual'}`,
+    `  directives: ${cluster?.settings?.map((words) => words.join(' ')).join(', ') || 'none'}`,
+  ].join('\n');
 }
 
 function report(result: RunResult): string {
   const { stats } = result;
   const lines = [
-    `seed ${result.seed}  digest ${result.digest}  ${stats.operations} operations (${stats.acknowledged} acknowledged, ${stats.unknown} unknown), ` +
+    `seed ${result.seed}  ${result.digest === null ? '' : `digest ${result.digest}  `}${stats.operations} operations (${stats.acknowledged} acknowledged, ${stats.unknown} unknown), ` +
       `${stats.episodes} episodes, ${stats.messages} messages, ${(stats.virtualMs / 1000).toFixed(1)} s of virtual time, ` +
       `converged after ${(stats.convergedAfterMs / 1000).toFixed(1)} s`,
   ];
@@ -167,33 +161,27 @@ async function main(argv: string[]): Promise<number> {
       console.log(`seed ${seed}  ${problem === null ? 'ok' : `FAIL ${problem}`}`);
       continue;
     }
-    const nodes = asked.nodes[seed % asked.nodes.length];
-    const options: RunOptions = { seed, nodes, seconds: asked.seconds, faults: asked.faults, print, hasDigest: true };
-    options.limits = asked.limits ?? drawLimits(new SeededRandom(mix(seed, 7)));
-    if (asked.strict) options.strict = true;
-    if (asked.linearizable) options.linearizable = true;
-    if (asked.mixed) options.mixed = true;
-    if (asked.parts !== null) options.cluster = { partBytes: asked.parts };
-    options.workload = {
-      ...(asked.direct !== null && { direct: asked.direct }),
-      ...(asked.bursts !== null && { bursts: asked.bursts }),
-      classes: asked.classes,
-    };
+    const shape = asked.nodes.length === 0 ? {} : { nodes: asked.nodes[seed % asked.nodes.length] };
+    const plan = drawPlan(seed, { ...asked.wishes, ...shape, print, hasDigest: from === to });
     const began = performance.now();
-    const result = await runSeed(options);
+    const result = await runSeed(plan);
     runs++;
     for (const v of result.verdicts) if (v.problems.length > 0) kinds.set(v.checker, (kinds.get(v.checker) ?? 0) + 1);
-    if (!result.passed) failed.push(`${seed} (${nodes} nodes)`);
-    const ms = performance.now() - began;
-    if (from === to || !result.passed) console.log(`${report(result)}\n  took ${(ms / 1000).toFixed(1)} s`);
-    else console.log(`seed ${seed}  digest ${result.digest}  ok  ${(ms / 1000).toFixed(1)} s`);
-    if (!result.passed) console.log(`  --limits ${Object.entries(options.limits).map((pair) => pair.join('='))}`);
+    if (!result.passed) failed.push(String(seed));
+    const took = `${((performance.now() - began) / 1000).toFixed(1)} s`;
+    if (from === to || !result.passed) console.log(`${report(result)}\n${describe(plan)}\n  took ${took}`);
+    else console.log(`seed ${seed}  ok  ${took}`);
     if (asked.history !== null) for (const o of result.history) if (o.key === asked.history) console.log(show(o));
   }
   if (from !== to) {
     console.log(`${runs} runs in ${((performance.now() - started) / 1000).toFixed(0)} s, ${failed.length} failed`);
     for (const [checker, count] of kinds) console.log(`  ${checker}: ${count} seeds`);
     if (failed.length > 0) console.log(`  seeds: ${failed.join(', ')}`);
+  }
+  if (asked.listsLimits) {
+    const missed = [...TUNABLES.values()].filter(({ timesReached }) => timesReached === 0).map(({ name }) => name);
+    console.log(`The runs have reached ${TUNABLES.size - missed.length} of ${TUNABLES.size} limits.`);
+    for (const name of missed.sort()) console.log(`  not reached: ${name}`);
   }
   return failed.length === 0 ? 0 : 1;
 }

@@ -21,6 +21,8 @@ import { checkSiblingReads, checkSiblings } from './checkers/siblings.ts';
 import { checkNothingUndead } from './checkers/undead.ts';
 import { type Verdict, verdict } from './checkers/verdict.ts';
 import { type ClusterOptions, type Ground, mix, SimCluster, START_STEP_MS } from './cluster.ts';
+import { type CommandOptions, CommandWorkload, DATABASES } from './command-workload.ts';
+import { GROUP_PREFIX } from './contest.ts';
 import { GroupWatch } from './group-watch.ts';
 import { type Limits, withLimits } from './limits.ts';
 import { type Fault, Nemesis, ORDERLY } from './nemesis.ts';
@@ -39,6 +41,8 @@ export interface RunOptions {
   faults: readonly Fault[];
   cluster?: Partial<ClusterOptions>;
   workload?: Partial<WorkloadOptions>;
+  /** Clients that send generated commands, beside those of `workload`. */
+  commands?: CommandOptions;
   /** Judge order over the whole run, whatever the faults; by default only where it is promised. */
   strict?: boolean;
   /** All keys are in one group. That is judged strictly, and anything may die at any time. */
@@ -88,18 +92,32 @@ const FLOORS: Gauges = {
   'bytes waiting from a site': 0,
 };
 
-export function runSeed(options: RunOptions): Promise<RunResult> {
-  return withLimits(options.limits ?? {}, () => run(options));
+export async function runSeed(options: RunOptions): Promise<RunResult> {
+  const { result, judgeContests } = await withLimits(options.limits ?? {}, () => run(options));
+  // The model of this checker has the limits of a real server.
+  if (judgeContests !== null) result.verdicts.push(await judgeContests());
+  return { ...result, passed: result.verdicts.every((v) => v.problems.length === 0) };
 }
 
-async function run(options: RunOptions): Promise<RunResult> {
+/** Returns the directives that the options imply. */
+function directivesOf({ nodes, linearizable, commands }: RunOptions): string[][] {
+  const directives = commands === undefined ? [] : [['databases', String(DATABASES)]];
+  if (linearizable) directives.push(['linearizable-keys', 'all', '*']);
+  else if (commands?.placements.includes('group')) {
+    directives.push(['linearizable-keys', 'contests', GROUP_PREFIX]);
+    if (typeof nodes !== 'number') directives.push(['site-owner', `${GROUP_PREFIX}*`, 'a']);
+  }
+  return directives;
+}
+
+async function run(options: RunOptions) {
   const { seed } = options;
   const dice = new SeededRandom(mix(seed, 3));
   const appendfsync = options.cluster?.appendfsync ?? (dice.next() < 0.5 ? 'always' : 'everysec');
   const { nodes, linearizable = false, print, hasDigest } = options;
   const strict = linearizable || options.strict;
   const settings = { seed, print, hasDigest, startStepMs: START_STEP_MS, ...options.cluster, appendfsync };
-  if (linearizable) settings.settings = [...(settings.settings ?? []), ['linearizable-keys', 'all', '*']];
+  settings.settings = [...(settings.settings ?? []), ...directivesOf(options)];
   const cluster: Ground =
     typeof nodes === 'number'
       ? new SimCluster({ nodes, ...settings })
@@ -114,7 +132,12 @@ async function run(options: RunOptions): Promise<RunResult> {
     mixed: options.mixed ?? false,
     siteFaults,
   });
-  const groupWatch = linearizable ? new GroupWatch(cluster, nemesis, 'watched') : null;
+  const commands = options.commands && new CommandWorkload(cluster, seed, options.commands);
+  const hasGroup = linearizable || options.commands?.placements.includes('group');
+  const groupWatch = hasGroup ? new GroupWatch(cluster, nemesis, `${GROUP_PREFIX}watched`) : null;
+  const allKeys = () => [...workload.keys(), ...(commands?.keys() ?? [])];
+  /** When nothing was wrong. It is known at the end of the run. */
+  let calm: Window[] = [];
   const verdicts: Verdict[] = [];
   const alive = verdict('no process fails');
   const same = verdict('same context, same state');
@@ -128,12 +151,15 @@ async function run(options: RunOptions): Promise<RunResult> {
     }
     cluster.trace.note('ready');
     workload.start();
+    commands?.start();
     watch?.traveller.start();
     groupWatch?.start();
     await cluster.time.sleep(CALM_MS);
     const troubleMs = cluster.time.monotonic();
     const sampler = cluster.time.every(SAMPLE_MS, () => {
-      const one = checkSameContextSameState(cluster.residentCopies(workload.keys()));
+      const one = checkSameContextSameState(
+        cluster.residentCopies([...workload.keys(), ...(commands?.keys().slice(-8) ?? [])]),
+      );
       same.judged += one.judged;
       watch?.sampleQueues();
       judgeTimes(times, cluster, nemesis.clockErrorMs);
@@ -146,7 +172,7 @@ async function run(options: RunOptions): Promise<RunResult> {
     const healedMs = cluster.time.monotonic();
     // clients that wait for a command get its answer, or give up
     const travelling = watch?.traveller.stop();
-    await workload.stop();
+    await Promise.all([workload.stop(), commands?.stop()]);
     if (travelling) await travelling;
     if (groupWatch) verdicts.push(...(await groupWatch.stop()));
     if (!(await cluster.ready(READY_MS + cluster.network.backlogMs())))
@@ -155,8 +181,8 @@ async function run(options: RunOptions): Promise<RunResult> {
     // all replicas must agree in time
     let converged: Verdict;
     for (;;) {
-      if (watch) await watch.compare(workload.keys());
-      converged = checkConvergence(await cluster.copies(workload.keys()));
+      if (watch) await watch.compare(allKeys());
+      converged = checkConvergence(await cluster.copies(allKeys()));
       if (converged.problems.length === 0) convergedAfterMs = cluster.time.monotonic() - healedMs;
       if (converged.problems.length === 0 || cluster.time.monotonic() > healedMs + CONVERGE_MS) break;
       await cluster.time.sleep(1000);
@@ -204,8 +230,9 @@ async function run(options: RunOptions): Promise<RunResult> {
     // afterwards it is calm again; registers are only read, so that what was judged stays
     const { m, t, p } = workload.options.classes;
     workload.start({ r: 10, c: 20, x: 40, d: 20, a: 5, ...(m && { m }), ...(t && { t }), ...(p && { p }) }, ['r']);
+    commands?.start();
     await cluster.time.sleep(CALM_MS);
-    await workload.stop();
+    await Promise.all([workload.stop(), commands?.stop()]);
     const endMs = cluster.time.monotonic();
     const firstFaultMs = nemesis.episodes.length === 0 ? troubleMs : Math.min(nemesis.firstLocalMs, healedMs);
     const { faults } = options;
@@ -222,10 +249,11 @@ async function run(options: RunOptions): Promise<RunResult> {
         windows,
       ),
     );
-    const calm: Window[] = [
+    calm = [
       { fromMs: 0, toMs: options.faults.length === 0 ? healedMs : firstFaultMs },
       { fromMs: calmMs, toMs: endMs },
     ];
+    if (commands) verdicts.push(commands.judgeErrors(calm));
     if (m || t) verdicts.push(checkIsolation(workload.families, calm));
     if (p) {
       const { told, heard, listening } = workload.messages;
@@ -255,11 +283,10 @@ async function run(options: RunOptions): Promise<RunResult> {
   alive.problems.push(...cluster.problems);
   verdicts.unshift(alive);
   const { history } = workload;
-  return {
+  const result: Omit<RunResult, 'passed'> = {
     seed,
     digest: cluster.trace.digest(),
     verdicts,
-    passed: verdicts.every((v) => v.problems.length === 0),
     stats: {
       operations: history.length,
       acknowledged: history.filter((o) => o.result === 'ok').length,
@@ -272,6 +299,10 @@ async function run(options: RunOptions): Promise<RunResult> {
     },
     history,
   };
+  const always = nemesis.mayHaveLostWrites ? [] : [{ fromMs: 0, toMs: Number.POSITIVE_INFINITY }];
+  const judgeContests =
+    commands && (() => commands.judgeOrder((placement) => (linearizable || placement === 'group' ? always : calm)));
+  return { result, judgeContests: judgeContests ?? null };
 }
 
 /** Checks that no node's agreed time is further off than the clocks of a majority may have been. */

@@ -199,10 +199,10 @@ test('a peer that takes nothing has a bounded queue, and gets all of it in the e
   for (let i = 0; i < 2000; i++) {
     if (!more(i % 10 === 0 ? 200_000 : 500)) break;
     if (i % 50 === 0) await sleep(1);
-    assert.ok(link.pending() <= MAX_LINK_QUEUE_BYTES);
+    assert.ok(link.pending() <= MAX_LINK_QUEUE_BYTES.value);
   }
-  while (more(200_000)) assert.ok(link.pending() <= MAX_LINK_QUEUE_BYTES);
-  assert.ok(link.pending() > MAX_LINK_QUEUE_BYTES - 300_000, `${link.pending()}`);
+  while (more(200_000)) assert.ok(link.pending() <= MAX_LINK_QUEUE_BYTES.value);
+  assert.ok(link.pending() > MAX_LINK_QUEUE_BYTES.value - 300_000, `${link.pending()}`);
   assert.equal(link.send(20, payload, 0, 200_000), false);
   assert.ok(a.bus.stats.full > 1);
   held[0].resume();

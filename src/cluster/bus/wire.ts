@@ -9,6 +9,7 @@
 import { assert } from '../../base/assert.ts';
 import { TruncatedError } from '../../base/bytes.ts';
 import { MAX_MESSAGE_BYTES } from '../../base/limits.ts';
+import { tunable } from '../../base/tunable.ts';
 import type { Timer } from '../../ports/clock.ts';
 import type { Connection, ConnectionHandler } from '../../ports/transport.ts';
 import { Backlog } from './backlog.ts';
@@ -30,7 +31,7 @@ import { isWork } from './messages.ts';
 import type { BusOptions, BusStats } from './options.ts';
 
 /** `send` refuses a message if more than this many bytes would then be queued for the peer. */
-export const MAX_LINK_QUEUE_BYTES = 64 * 1024 * 1024;
+export const MAX_LINK_QUEUE_BYTES = tunable('link-queue-bytes', 64 * 1024 * 1024, 2048);
 /** The size of a send buffer, in bytes. A full buffer is written without waiting for the end of the tick. */
 export const LINK_BUFFER_BYTES = 64 * 1024;
 /** While the connection has this many unsent bytes, new frames are held back and later written together. */
@@ -252,7 +253,7 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
         return false;
       }
     } else {
-      if (this.unsentBytes + this.used + n > MAX_LINK_QUEUE_BYTES && !this.hasRoom(n)) {
+      if (MAX_LINK_QUEUE_BYTES.isExceededBy(this.unsentBytes + this.used + n) && !this.hasRoom(n)) {
         stats.full++;
         return false;
       }
@@ -374,7 +375,7 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
   private hasRoom(n: number): boolean {
     this.updateUnsent();
     const queued = this.unsentBytes + this.used;
-    return queued === 0 || queued + n <= MAX_LINK_QUEUE_BYTES;
+    return queued === 0 || queued + n <= MAX_LINK_QUEUE_BYTES.value;
   }
 
   /** Refreshes `unsentBytes`. If the connection has sent everything, its buffers are returned to the pool. */

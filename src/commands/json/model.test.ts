@@ -38,10 +38,6 @@ function patched(target: any, patch: any): any {
 }
 
 class Maker extends SeededRandom {
-  pick<T>(list: readonly T[]): T {
-    return list[this.int(list.length)];
-  }
-
   name(): string {
     return this.pick(['a', 'b', 'ab', 'q"\\,}', `m${this.int(30)}`]);
   }

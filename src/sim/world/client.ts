@@ -26,7 +26,7 @@ export type Outcome =
  * what some replica holds.
  */
 const CERTAIN =
-  /^(ERR (?!internal)|WRONGTYPE|BADCONTEXT|TOOMANYSIBLINGS|MISCONF|NOAUTH|LOADING|CLUSTERDOWN|NOPERM|DENIED)/;
+  /^(ERR (?!internal)|WRONGTYPE|BADCONTEXT|TOOMANYSIBLINGS|MISCONF|NOAUTH|LOADING|CLUSTERDOWN|NOPERM|DENIED|BUSY )/;
 
 interface Waiting {
   settle(outcome: Outcome): void;

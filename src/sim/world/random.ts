@@ -19,6 +19,24 @@ export class SeededRandom implements Random {
     return Math.floor(this.next() * n);
   }
 
+  pick<T>(list: readonly T[]): T {
+    return list[this.int(list.length)];
+  }
+
+  /** Returns the items in their order, each with the given probability. */
+  subset<T>(list: readonly T[], share: number): T[] {
+    return list.filter(() => this.next() < share);
+  }
+
+  shuffled<T>(list: readonly T[]): T[] {
+    const copy = [...list];
+    for (let i = copy.length - 1; i > 0; i--) {
+      const j = this.int(i + 1);
+      [copy[i], copy[j]] = [copy[j], copy[i]];
+    }
+    return copy;
+  }
+
   bytes(n: number): Buffer {
     const b = Buffer.alloc(n);
     for (let i = 0; i < n; i++) b[i] = this.int(256);

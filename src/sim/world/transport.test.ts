@@ -110,7 +110,7 @@ test('whoever does not read holds up who writes', async () => {
   const seen = record(connection);
   const far = accepted[0];
   far.connection.pause();
-  const chunk = 'x'.repeat(SOCKET_BUFFER_BYTES / 2);
+  const chunk = 'x'.repeat(SOCKET_BUFFER_BYTES.value / 2);
   assert.equal(write(connection, chunk), true);
   assert.equal(write(connection, chunk), true);
   assert.equal(write(connection, 'y'), false);
@@ -119,7 +119,7 @@ test('whoever does not read holds up who writes', async () => {
   assert.deepEqual([far.seen.text.length, seen.events.length], [0, 0]);
   far.connection.resume();
   await base.advance(10);
-  assert.equal(far.seen.text.length, SOCKET_BUFFER_BYTES + 1);
+  assert.equal(far.seen.text.length, SOCKET_BUFFER_BYTES.value + 1);
   assert.deepEqual(seen.events, ['drain']);
 });
 

@@ -6,8 +6,11 @@
  * slice of the buffer or relies on message boundaries. Bytes that the other process has not read yet count against a
  * send buffer, as with TCP's window.
  */
+import { assert } from '../../base/assert.ts';
 import { copyBytes } from '../../base/bytes.ts';
 import { GrammeError } from '../../base/errors.ts';
+import { tunable } from '../../base/tunable.ts';
+import type { Timers } from '../../ports/clock.ts';
 import type { PausableTime } from '../../ports/pausable-time.ts';
 import {
   type Connection,
@@ -22,7 +25,7 @@ import type { Session, SimNetwork } from './network.ts';
 import type { SeededRandom } from './random.ts';
 
 /** Bytes that the systems of both ends hold together; more are `pending`. */
-export const SOCKET_BUFFER_BYTES = 256 * 1024;
+export const SOCKET_BUFFER_BYTES = tunable('socket-buffer-bytes', 256 * 1024, 256);
 /** Share of messages that arrive in two pieces. */
 const SPLIT_SHARE = 0.1;
 /** What the bytes of a buffer become once `onData` has returned. */
@@ -46,6 +49,8 @@ class SimConnection implements Connection {
   /** Written and not yet taken by the other process. */
   private untaken = 0;
   private full = false;
+  /** The bytes that a real socket would still have to read from their writer's buffer, each with its copy. */
+  private readonly lent: [bytes: Buffer, copy: Buffer][] = [];
   private paused = false;
   private inbox: Buffer[] = [];
   private ended = false;
@@ -72,18 +77,21 @@ class SimConnection implements Connection {
     copyBytes(frame, 1, buf, start, end);
     this.untaken += end - start;
     this.session.send(frame);
-    if (this.untaken <= SOCKET_BUFFER_BYTES) return true;
+    if (!SOCKET_BUFFER_BYTES.isExceededBy(this.untaken)) return true;
+    this.lent.push([buf.subarray(start, end), frame.subarray(1)]);
     this.full = true;
     return false;
   }
 
   pending(): number {
-    return Math.max(0, this.untaken - SOCKET_BUFFER_BYTES);
+    return Math.max(0, this.untaken - SOCKET_BUFFER_BYTES.value);
   }
 
   private taken(bytes: number): void {
     this.untaken -= bytes;
-    if (!this.full || this.untaken > SOCKET_BUFFER_BYTES) return;
+    if (!this.full || this.untaken > SOCKET_BUFFER_BYTES.value) return;
+    for (const [bytes, copy] of this.lent.splice(0))
+      assert(this.closed || bytes.equals(copy), 'a buffer stays unchanged until the socket has taken it');
     this.full = false;
     // The process is notified when it next runs.
     this.transport.time.endOfTick(() => {
@@ -225,6 +233,12 @@ export class SimSockets {
       this.unread.shift()!();
     };
     this.time.after(0, readNext);
+  }
+
+  /** Unblocks the thread, and lets it read all that has arrived before any of its timers runs. */
+  readAll(world: Timers): void {
+    this.isBlocked = false;
+    for (const event of this.unread.splice(0)) world.after(0, () => this.deliver(event));
   }
 
   /** @internal */

@@ -1,0 +1,121 @@
+/**
+ * The part of a random run that sends generated commands: one contest after another (`contest`), and chatter beside them
+ * (`chatter`). It also gives the verdicts on what these clients have seen.
+ */
+import { Chatter } from './chatter.ts';
+import { findOneOrder } from './checkers/one-order.ts';
+import type { Window } from './checkers/order.ts';
+import { type Verdict, verdict } from './checkers/verdict.ts';
+import { type Ground, mix } from './cluster.ts';
+import { LIBRARY, SCRIPT } from './commands/scripts.ts';
+import { Contest, GROUP_PREFIX, type Placement, type Rudeness } from './contest.ts';
+import { SingleNode } from './single-node.ts';
+import { SeededRandom } from './world/random.ts';
+import type { StrictClient, Words } from './world/strict-client.ts';
+
+export interface CommandOptions extends Rudeness {
+  /** Where the keys of contests may be. Without any, there are no contests. */
+  placements: readonly Placement[];
+  /** The number of clients that chatter. */
+  chatters: number;
+  /** The run's directives for compact encodings. They can show in a reply, so the model gets them too. */
+  encodings: readonly Words[];
+}
+
+/** The databases that these clients need: two for contests, and two that chatter may flush and swap. */
+export const DATABASES = 4;
+
+const MAX_CONTENDERS = 4;
+/** The mean pause between two contests, in ms. */
+const PAUSE_MS = 350;
+
+export class CommandWorkload {
+  private readonly ground: Ground;
+  private readonly options: CommandOptions;
+  private readonly random: SeededRandom;
+  private readonly contenders: StrictClient[];
+  private readonly chatters: Chatter[];
+  private readonly contests: { contest: Contest; beganMs: number }[] = [];
+  private running: Promise<void>[] = [];
+  private isStopped = false;
+
+  constructor(ground: Ground, seed: number, options: CommandOptions) {
+    this.ground = ground;
+    this.options = options;
+    this.random = new SeededRandom(mix(seed, 6000));
+    this.contenders = Array.from({ length: MAX_CONTENDERS }, () => ground.sites[0].strictClient());
+    const prefixes = ['w:', 'w:{a}', ...(options.placements.includes('group') ? [`${GROUP_PREFIX}w:`] : [])];
+    this.chatters = Array.from(
+      { length: options.chatters },
+      (_, i) => new Chatter(ground, new SeededRandom(mix(seed, 6001 + i)), prefixes, options),
+    );
+  }
+
+  start(): void {
+    this.isStopped = false;
+    const repeat = async (work: () => Promise<void>) => {
+      while (!this.isStopped) await work();
+    };
+    this.running = this.chatters.map((chatter) => repeat(() => chatter.visit()));
+    if (this.options.placements.length > 0) this.running.push(repeat(() => this.playContest()));
+  }
+
+  /** Resolves when each client has had its last reply. */
+  async stop(): Promise<void> {
+    this.isStopped = true;
+    await Promise.all(this.running);
+  }
+
+  /** The keys of all contests. */
+  keys(): string[] {
+    return this.contests.flatMap(({ contest }) => contest.keys);
+  }
+
+  private async playContest(): Promise<void> {
+    const { ground, random, contenders, options } = this;
+    // Chatter deletes scripts and functions.
+    await contenders[0].connect(random.pick(ground.sites[0].members).address);
+    await contenders[0].send([
+      ['script', 'load', SCRIPT],
+      ['function', 'load', LIBRARY],
+    ]);
+    const contest = new Contest(ground, random, `${this.contests.length}`, random.pick(options.placements), options);
+    this.contests.push({ contest, beganMs: ground.time.monotonic() });
+    await contest.play(contenders.slice(0, 2 + random.int(MAX_CONTENDERS - 1)));
+    for (const client of contenders) client.close();
+    await ground.time.sleep(random.next() * 2 * PAUSE_MS);
+  }
+
+  /** Checks that no client got an error of the cluster at a time when nothing was wrong. */
+  judgeErrors(healthy: readonly Window[]): Verdict {
+    const v = verdict('a healthy cluster gives no errors');
+    v.judged = this.contests.length + this.chatters.reduce((sum, { sent }) => sum + sent, 0);
+    for (const { refusals } of [...this.contests.map(({ contest }) => contest), ...this.chatters])
+      for (const { atMs, text } of refusals)
+        if (healthy.some(({ fromMs, toMs }) => fromMs <= atMs && atMs < toMs))
+          v.problems.push(`at ${atMs.toFixed(1)} ${text}`);
+    return v;
+  }
+
+  /**
+   * Searches for one order of each contest. The run's own time must have stopped, because the model has its own.
+   * @param windowsOf returns when an order was promised for keys in this place
+   */
+  async judgeOrder(windowsOf: (placement: Placement) => readonly Window[]): Promise<Verdict> {
+    const v = verdict('one order of all commands');
+    const [site] = this.ground.sites;
+    await SingleNode.use([...this.options.encodings, ['databases', String(DATABASES)]], async (node) => {
+      for (const { contest, beganMs } of this.contests) {
+        const window = windowsOf(contest.placement).find(({ fromMs, toMs }) => fromMs <= beganMs && beganMs < toMs);
+        if (window === undefined) continue;
+        const steps = contest.steps(window.toMs, site.machines.length > site.n);
+        node.keys = contest.keys;
+        const found = await findOneOrder(steps, node);
+        if (found === 'undecided') v.undecided++;
+        else v.judged += steps.filter((step) => step.seen !== null).length;
+        if (found !== null && found !== 'undecided') v.problems.push(found);
+      }
+    });
+    return v;
+  }
+}
