@@ -10,6 +10,7 @@ import { FAULTS, type Fault, NAMED_FAULTS, SITE_FAULTS } from './nemesis.ts';
 import { runOperators } from './operators.ts';
 import { drawPlan, FEATURES, type Feature, type Wishes } from './plan.ts';
 import { type RunOptions, type RunResult, runSeed } from './run.ts';
+import { startWatchdog } from './watchdog.ts';
 import { USUAL, withShare } from './workload.ts';
 
 const USAGE = `Usage: npm run sim -- (--seed N | --seeds A-B) [--nodes M,... | --sites M,M,... ...] [--seconds S]
@@ -150,7 +151,9 @@ async function main(argv: string[]): Promise<number> {
   const kinds = new Map<string, number>();
   let runs = 0;
   const started = performance.now();
+  const watch = startWatchdog();
   for (let seed = from; seed <= to; seed++) {
+    watch(seed);
     if (asked.operators !== null) {
       const problem = await runOperators(seed, asked.operators, print).then(
         () => null,

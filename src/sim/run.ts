@@ -135,6 +135,8 @@ async function run(options: RunOptions) {
   const commands = options.commands && new CommandWorkload(cluster, seed, options.commands);
   const hasGroup = linearizable || options.commands?.placements.includes('group');
   const groupWatch = hasGroup ? new GroupWatch(cluster, nemesis, `${GROUP_PREFIX}watched`) : null;
+  /** True if small limits or other clients may delay a command, so that its latency proves nothing. */
+  const isSlowedDown = Object.keys(options.limits ?? {}).length > 0 || (options.commands?.longScripts ?? 0) > 0;
   const allKeys = () => [...workload.keys(), ...(commands?.keys() ?? [])];
   /** When nothing was wrong. It is known at the end of the run. */
   let calm: Window[] = [];
@@ -187,7 +189,7 @@ async function run(options: RunOptions) {
       if (converged.problems.length === 0 || cluster.time.monotonic() > healedMs + CONVERGE_MS) break;
       await cluster.time.sleep(1000);
     }
-    verdicts.push(converged, ...(watch?.verdicts(workload.history, nemesis, healedMs) ?? []));
+    verdicts.push(converged, ...(watch?.verdicts(isSlowedDown ? [] : workload.history, nemesis, healedMs) ?? []));
     siteFaults?.doubtLost(workload.history);
     // Waits a little longer, so that every clock has passed all expiry times and checkpoints have finished.
     await cluster.time.sleep(15_000 + nemesis.clockErrorMs);

@@ -35,6 +35,8 @@ const START_MS = 1_780_000_000_000;
 const STEPS_A_TURN = 4096;
 /** Work that is not done after this many steps of `during` counts as hanging. */
 const MAX_STEPS = 10_000;
+/** More steps than this at one moment are taken for an endless chain of callbacks. */
+const MAX_STEPS_AT_ONCE = 500_000;
 /** A heap with more cancelled timers than this, and than live ones, is swept. */
 const SWEEP_AT = 1024;
 /** Its `then` queues a microtask. `queueMicrotask` does the same, but makes an `AsyncResource` each time. */
@@ -47,6 +49,8 @@ export class VirtualTime implements Clock, Timers {
   private heap: Due[] = [];
   private cancelled = 0;
   private running = false;
+  /** The value of `steps` when the time last advanced. */
+  private stepsBefore = 0;
   /** Added to the wall clock: a clock that jumps. */
   skewMs = 0;
   /** Things that ran so far. */
@@ -141,6 +145,7 @@ export class VirtualTime implements Clock, Timers {
           if (next === null) {
             this.running = false;
             if (!done()) this.ms = untilMs;
+            this.stepsBefore = this.steps;
             resolve();
             return;
           }
@@ -168,8 +173,12 @@ export class VirtualTime implements Clock, Timers {
         continue;
       }
       if (top.at > untilMs) return null;
-      if (top.at > this.ms) this.ms = top.at;
-      this.steps++;
+      if (top.at > this.ms) {
+        this.ms = top.at;
+        this.stepsBefore = this.steps;
+      }
+      if (++this.steps - this.stepsBefore > MAX_STEPS_AT_ONCE)
+        throw new Error(`time does not pass after ${this.ms} ms`);
       const { run } = top;
       if (top.every > 0) {
         top.at += top.every;
