@@ -74,7 +74,7 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
       bus_bytes_out: 'Bytes sent to other nodes.',
       bus_frames_in: 'Frames (messages) received from other nodes.',
       bus_frames_out: 'Frames sent to other nodes.',
-      bus_queue_full: "Frames that did not fit into a slow peer's queue. Such writes become hints.",
+      bus_queue_full: "Times that a message did not fit into a slow peer's queue, and had to wait.",
     },
   },
   {

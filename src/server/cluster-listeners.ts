@@ -4,6 +4,7 @@
  * them.
  */
 
+import { sweepCongestion } from '../cluster/bus/congestion.ts';
 import type { Connections } from './clients/connections.ts';
 import type { Runner } from './execution/runner.ts';
 import type { ClusterRouting } from './routing/cluster-routing.ts';
@@ -47,7 +48,7 @@ export function listenToCluster(
   events.sweep.add(
     () => output.drainDelayed(),
     (now) => forwardSender.sweep(now),
-    (now) => backpressure.sweep(now),
+    (now) => backpressure.sweep(now, sweepCongestion(routing.cluster.peers)),
     (now) => blocking.sweep(now),
     (now) => invalidation.sweep(now),
     () => server.channels.sweep(),

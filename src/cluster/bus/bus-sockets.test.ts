@@ -171,7 +171,7 @@ test('an address where nobody is yet is dialled until somebody is', async () => 
   await close(a, c);
 });
 
-test('a peer that takes nothing has a bounded queue, and gets all of it in the end', async () => {
+test('a peer that takes nothing congests its link, and gets every message in the end', async () => {
   const held: Connection[] = [];
   const slow: Transport = {
     connect: (o) => tcp.connect(o),
@@ -191,26 +191,41 @@ test('a peer that takes nothing has a bounded queue, and gets all of it in the e
   const payload = Buffer.alloc(200_000);
   let sent = 0;
   const more = (size: number) => {
-    payload.writeUInt32LE(sent);
-    if (!link.send(20, payload, 0, size)) return false;
-    sent++;
-    return true;
+    payload.writeUInt32LE(sent++);
+    return link.send(20, payload, 0, size);
   };
-  for (let i = 0; i < 2000; i++) {
-    if (!more(i % 10 === 0 ? 200_000 : 500)) break;
+  for (let i = 0; link.pending() < MAX_LINK_QUEUE_BYTES.value - 300_000; i++) {
+    assert.ok(more(i % 10 === 0 ? 500 : 200_000) && !link.isCongested);
     if (i % 50 === 0) await sleep(1);
-    assert.ok(link.pending() <= MAX_LINK_QUEUE_BYTES.value);
   }
-  while (more(200_000)) assert.ok(link.pending() <= MAX_LINK_QUEUE_BYTES.value);
-  assert.ok(link.pending() > MAX_LINK_QUEUE_BYTES.value - 300_000, `${link.pending()}`);
-  assert.equal(link.send(20, payload, 0, 200_000), false);
-  assert.ok(a.bus.stats.full > 1);
+  for (let i = 0; i < 200; i++) assert.ok(more(i % 2 === 0 ? 500 : 200_000));
+  assert.ok(link.isCongested);
+  assert.ok(a.bus.stats.full > 0);
   held[0].resume();
   await soon('all of it', () => got.length === sent);
   assert.ok(got.every((n, i) => n === i));
   await soon('an empty queue', () => link.pending() === 0);
   assert.ok(more(500));
   await soon('one more', () => got.length === sent);
+  await close(a, b);
+});
+
+test('a link that has no memory for a message sends no later one, and is closed at both ends', async (t) => {
+  const [a, b] = [await node(1), await node(2)];
+  const got: number[] = [];
+  b.listener.onFrame = (_l, _kind, _buf, start, end) => void got.push(end - start);
+  a.bus.dialer.want(b.address);
+  await linked(a, b);
+  const [near, far] = [a.bus.link(b.id)!, b.bus.link(a.id)!];
+  const payload = Buffer.alloc(1_000_000);
+  const allocation = t.mock.method(Buffer, 'allocUnsafeSlow', () => {
+    throw new RangeError('Array buffer allocation failed');
+  });
+  const isQueued = near.send(20, payload, 0, payload.length);
+  allocation.mock.restore();
+  assert.deepEqual([isQueued, near.send(20, payload, 0, 1)], [false, false]);
+  await soon('the end of the link', () => a.bus.link(b.id) !== near && b.bus.link(a.id) !== far);
+  assert.deepEqual(got, []);
   await close(a, b);
 });
 

@@ -267,11 +267,13 @@ export class Bus {
   }
 
   /** @internal Logs that a message could not be queued for lack of memory. */
-  onOutOfMemory(wire: Wire, kind: number, bytes: number): void {
+  /** Closes a link that could not queue a message. Its sender may be in the middle of a command, so not at once. */
+  onOverflow(wire: Wire, kind: number, bytes: number): void {
     this.options.log.error(
-      { node: wire.nodeId, kind, bytes },
-      'not enough memory to send a large message to another node, so it was not sent. Give this node more memory',
+      { node: wire.nodeId, kind, bytes, queued: wire.pending() },
+      'a message to another node could not be queued, so the link is closed and opened again. Give this node more memory, or use smaller values',
     );
+    this.options.timers.endOfTick(() => this.end(wire));
   }
 
   /** @internal Counts and logs a failed connection attempt or handshake, and notifies the listener. */

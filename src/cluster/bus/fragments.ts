@@ -8,6 +8,7 @@
  */
 import { ByteReader, ByteWriter, copyBytes, TruncatedError } from '../../base/bytes.ts';
 import { MAX_MESSAGE_BYTES } from '../../base/limits.ts';
+import { tunable } from '../../base/tunable.ts';
 import { FIRST_MESSAGE_KIND, FRAME_HEADER_BYTES, writeFrame } from './frames.ts';
 import { laneOf } from './messages.ts';
 
@@ -30,7 +31,7 @@ export function transferMs(bytes: number): number {
 const HEAD_BYTES = 5;
 
 /** Small frames that must wait behind a large message are collected in buffers of this size. */
-const GATHER_BYTES = 64 * 1024;
+const GATHER_BYTES = tunable('link-gather-bytes', 64 * 1024, 32);
 const ALL = Number.POSITIVE_INFINITY;
 
 /** A buffer whose first `end` bytes hold consecutive frames to send. The bytes before `at` are already written. */
@@ -42,10 +43,12 @@ interface Frames {
   at: number;
 }
 
-/** A link's queue of large outgoing messages, and of the small messages that must wait behind them. */
+/** A link's queue of large outgoing messages, and of the small ones that wait behind them or for a congested link. */
 export class Fragmenter {
   /** The total size of the queued messages. A large message counts in full until its last part is written. */
   bytes = 0;
+  /** The part of `bytes` that belongs to small messages. */
+  smallBytes = 0;
   /** The queued frames by lane. Lanes are served round-robin, and the first lane in the map is next. */
   private readonly lanes = new Map<number, Frames[]>();
   private readonly partBytes: number;
@@ -76,11 +79,17 @@ export class Fragmenter {
       const n = FRAME_HEADER_BYTES + end - start;
       let frames = list.at(-1);
       if (frames === undefined || frames.stride !== ALL || frames.end + n > frames.buf.length) {
-        frames = { buf: Buffer.allocUnsafeSlow(Math.max(GATHER_BYTES, n)), end: 0, stride: ALL, at: 0 };
+        frames = {
+          buf: Buffer.allocUnsafeSlow(GATHER_BYTES.isExceededBy(n) ? n : GATHER_BYTES.value),
+          end: 0,
+          stride: ALL,
+          at: 0,
+        };
         list.push(frames);
       }
       frames.end = writeFrame(frames.buf, frames.end, kind, payload, start, end);
       this.bytes += n;
+      this.smallBytes += n;
     }
     this.lanes.set(lane, list);
   }
@@ -116,6 +125,7 @@ export class Fragmenter {
       if (frames.at === frames.end) {
         list.shift();
         this.bytes -= frames.end;
+        if (frames.stride === ALL) this.smallBytes -= frames.end;
       }
       if (list.length > 0) this.lanes.set(lane, list);
       write(frames.buf, start, frames.at);

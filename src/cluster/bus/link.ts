@@ -23,10 +23,15 @@ export interface Link {
   hasCarriedWork: boolean;
   /** True if the link gets no heartbeats at the moment (`watch-list`), so its silence does not indicate a failure. */
   isResting: boolean;
+  /** True while more than `MAX_LINK_QUEUE_BYTES` of small messages wait, so that the node should begin no new work. */
+  readonly isCongested: boolean;
   /**
    * Queues one message, which is copied before this method returns and is sent at the end of the tick. A large message
-   * is sent in parts, and messages of other lanes (`laneOf`) may overtake it. Returns false, and queues nothing, if the
-   * link is down, its queue is full or the message is too long.
+   * is sent in parts, and messages of other lanes (`laneOf`) may overtake it. They may also overtake a message that has
+   * to wait because the link is congested.
+   *
+   * Returns false if the link is down. A link that can't queue a message at all also returns false, and then closes. A
+   * caller may therefore ignore the result: both nodes learn of every lost message as the loss of their link.
    * @param mayLinger if true, the message waits for the next urgent message, but for at most `LINGER_MS`
    */
   send(kind: number, buf: Buffer, start: number, end: number, mayLinger?: boolean): boolean;

@@ -9,6 +9,7 @@
 import { assert } from '../../base/assert.ts';
 import { TruncatedError } from '../../base/bytes.ts';
 import { MAX_MESSAGE_BYTES } from '../../base/limits.ts';
+import { Pool, spoilBytes } from '../../base/pool.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Timer } from '../../ports/clock.ts';
 import type { Connection, ConnectionHandler } from '../../ports/transport.ts';
@@ -30,16 +31,16 @@ import type { BusListener } from './listener.ts';
 import { isWork } from './messages.ts';
 import type { BusOptions, BusStats } from './options.ts';
 
-/** `send` refuses a message if more than this many bytes would then be queued for the peer. */
+/** Beyond this many queued bytes a link is congested. Further messages wait in their lanes, which take turns. */
 export const MAX_LINK_QUEUE_BYTES = tunable('link-queue-bytes', 64 * 1024 * 1024, 2048);
 /** The size of a send buffer, in bytes. A full buffer is written without waiting for the end of the tick. */
-export const LINK_BUFFER_BYTES = 64 * 1024;
+export const LINK_BUFFER_BYTES = tunable('link-buffer-bytes', 64 * 1024, 128);
 /** While the connection has this many unsent bytes, new frames are held back and later written together. */
-const LINK_HOLD_BYTES = 64 * 1024;
+const LINK_HOLD_BYTES = tunable('link-hold-bytes', 64 * 1024, 64);
 /** A write of fewer bytes than this is copied if it has to queue, so that it does not tie up a whole send buffer. */
-const LINK_COPY_BYTES = 16 * 1024;
+const LINK_COPY_BYTES = tunable('link-copy-bytes', 16 * 1024, 16);
 /** The most bytes of large messages that one flush writes, even on a fast connection, so that other work can run. */
-const PARTS_TURN_BYTES = 1024 * 1024;
+const PARTS_TURN_BYTES = tunable('link-turn-bytes', 1024 * 1024, 256);
 
 /** A message of at least this many bytes may be slow to handle, so the link's time budget is checked after it. */
 const LARGE_MESSAGE_BYTES = 4096;
@@ -69,19 +70,19 @@ export interface DialTarget {
   timer: Timer | null;
 }
 
-const MAX_SPARE_BUFFERS = 64;
+const MAX_SPARE_BUFFERS = tunable('link-spare-buffers', 64, 1);
 
 /** A pool of send buffers that all links share, so that sending allocates nothing. */
 export class WireBuffers {
-  private readonly spare: Buffer[] = [];
+  private readonly pool = new Pool(MAX_SPARE_BUFFERS, spoilBytes);
 
   acquire(n: number): Buffer {
-    if (n > LINK_BUFFER_BYTES) return Buffer.allocUnsafeSlow(n);
-    return this.spare.pop() ?? Buffer.allocUnsafeSlow(LINK_BUFFER_BYTES);
+    if (LINK_BUFFER_BYTES.isExceededBy(n)) return Buffer.allocUnsafeSlow(n);
+    return this.pool.take() ?? Buffer.allocUnsafeSlow(LINK_BUFFER_BYTES.value);
   }
 
   recycle(buf: Buffer): void {
-    if (buf.length === LINK_BUFFER_BYTES && this.spare.length < MAX_SPARE_BUFFERS) this.spare.push(buf);
+    if (buf.length === LINK_BUFFER_BYTES.value) this.pool.recycle(buf);
   }
 }
 
@@ -102,7 +103,7 @@ export interface WireOwner {
   onClosedByPeer(wire: Wire): void;
   onMalformedFrame(wire: Wire): void;
   onHandlerError(wire: Wire, error: unknown): void;
-  onOutOfMemory(wire: Wire, kind: number, bytes: number): void;
+  onOverflow(wire: Wire, kind: number, bytes: number): void;
 }
 
 export class Wire implements Link, ConnectionHandler, FrameSink {
@@ -113,6 +114,8 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
   phase = HANDSHAKING;
   /** True if all traffic is dropped on purpose, to simulate a network partition (`Bus.cut`). */
   isMuted = false;
+  /** True if a message could not be queued. The link sends no later message, and is about to be closed. */
+  private hasOverflowed = false;
   hasCarriedWork = false;
   isResting = false;
   /** The number of the bus's periodic checks (one a second) since any data arrived. */
@@ -148,7 +151,7 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
   private unsentBytes = 0;
   /** Send buffers that the connection is still writing from. They return to the pool once it has sent everything. */
   private buffersInUse: Buffer[] = [];
-  /** The large messages that are being sent in parts, or null if there are none. */
+  /** The messages that wait in their lanes, because they are large or the link is congested. Null if there are none. */
   private outgoing: Fragmenter | null = null;
   private readonly incoming = new Reassembler();
 
@@ -181,6 +184,10 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
 
   get address(): string {
     return this.want?.address ?? (this.handshake.peer?.bus || this.connection.remote);
+  }
+
+  get isCongested(): boolean {
+    return this.outgoing !== null && this.outgoing.smallBytes + this.unsentBytes > MAX_LINK_QUEUE_BYTES.value;
   }
 
   get version(): number {
@@ -233,7 +240,7 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
   // ---------------------------------------------------------------- sending
 
   send(kind: number, buf: Buffer, start: number, end: number, mayLinger = false): boolean {
-    if (this.phase !== UP) return false;
+    if (this.phase !== UP || this.hasOverflowed) return false;
     assert(kind >= FIRST_MESSAGE_KIND && kind < 256, 'a message kind is a byte that no control frame uses');
     if (isWork(kind)) {
       this.bus.options.timers.stir?.();
@@ -247,17 +254,12 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
       return true;
     }
     const n = end - start + FRAME_HEADER_BYTES;
-    if (n > this.bus.partBytes || this.outgoing?.isBusy(kind) === true) {
-      if (!this.queueFragments(kind, buf, start, end)) {
-        stats.full++;
-        return false;
-      }
-    } else {
-      if (MAX_LINK_QUEUE_BYTES.isExceededBy(this.unsentBytes + this.used + n) && !this.hasRoom(n)) {
-        stats.full++;
-        return false;
-      }
+    if (n <= this.bus.partBytes && this.outgoing?.isBusy(kind) !== true && this.hasRoom(n))
       this.appendFrame(kind, buf, start, end);
+    else if (!this.queueInLane(kind, buf, start, end)) {
+      this.hasOverflowed = true;
+      this.bus.onOverflow(this, kind, end - start);
+      return false;
     }
     stats.framesOut++;
     if (!mayLinger) this.isDue = true;
@@ -283,7 +285,7 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
     }
     if (this.unsentBytes > 0) this.updateUnsent();
     // Small writes are expensive, so the frames stay queued until `onDrain` sends them together.
-    if (this.unsentBytes >= LINK_HOLD_BYTES) return;
+    if (LINK_HOLD_BYTES.isReachedBy(this.unsentBytes)) return;
     this.write();
     if (this.outgoing !== null) this.writeFragments();
   }
@@ -321,14 +323,14 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
     const n = end - start + FRAME_HEADER_BYTES;
     if (this.used + n > this.out.length) this.makeRoom(n);
     this.used = writeFrame(this.out, this.used, kind, buf, start, end);
-    if (this.used > LINK_BUFFER_BYTES) this.write();
+    if (LINK_BUFFER_BYTES.isExceededBy(this.used)) this.write();
   }
 
   /**
-   * Queues a message that is too large for one frame, or that must wait behind such a message. Returns false if the
-   * queue is full or memory has run out.
+   * Queues a message that is too large for one frame, that does not fit into the send queue, or that must wait behind
+   * such a message. Returns false if the lanes are full too, or memory has run out.
    */
-  private queueFragments(kind: number, buf: Buffer, start: number, end: number): boolean {
+  private queueInLane(kind: number, buf: Buffer, start: number, end: number): boolean {
     const queued = this.outgoing?.bytes ?? 0;
     if (queued + end - start > MAX_MESSAGE_BYTES) return false;
     const outgoing = this.outgoing ?? new Fragmenter(this.bus.partBytes);
@@ -336,7 +338,6 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
       outgoing.add(kind, buf, start, end);
     } catch (error) {
       if (!(error instanceof RangeError)) throw error;
-      this.bus.onOutOfMemory(this, kind, end - start);
       return false;
     }
     this.outgoing = outgoing;
@@ -346,14 +347,14 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
   /** Writes parts of large messages until the connection is congested or `PARTS_TURN_BYTES` have been written. */
   private writeFragments(): void {
     const { stats } = this.bus;
-    let left = PARTS_TURN_BYTES;
-    while (this.outgoing !== null && this.unsentBytes < LINK_HOLD_BYTES) {
-      if (left <= 0) {
+    let written = 0;
+    while (this.outgoing !== null && !LINK_HOLD_BYTES.isReachedBy(this.unsentBytes)) {
+      if (PARTS_TURN_BYTES.isReachedBy(written)) {
         if (!this.isScheduled) this.schedule();
         return;
       }
       this.outgoing.writeNext((buf, start, end) => {
-        left -= end - start;
+        written += end - start;
         stats.writes++;
         stats.bytesOut += end - start;
         this.connection.write(buf, start, end);
@@ -373,9 +374,12 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
 
   /** Returns true if `n` more bytes fit into the send queue. An empty queue accepts a frame of any size. */
   private hasRoom(n: number): boolean {
+    if (this.unsentBytes + this.used + n <= MAX_LINK_QUEUE_BYTES.value) return true;
     this.updateUnsent();
     const queued = this.unsentBytes + this.used;
-    return queued === 0 || queued + n <= MAX_LINK_QUEUE_BYTES.value;
+    if (queued === 0 || !MAX_LINK_QUEUE_BYTES.isExceededBy(queued + n)) return true;
+    this.bus.stats.full++;
+    return false;
   }
 
   /** Refreshes `unsentBytes`. If the connection has sent everything, its buffers are returned to the pool. */
@@ -395,13 +399,14 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
     this.bus.stats.writes++;
     this.bus.stats.bytesOut += n;
     const buf = this.out;
-    if (this.unsentBytes > 0 && n < LINK_COPY_BYTES) this.connection.write(Buffer.from(buf.subarray(0, n)), 0, n);
+    if (this.unsentBytes > 0 && !LINK_COPY_BYTES.isReachedBy(n))
+      this.connection.write(Buffer.from(buf.subarray(0, n)), 0, n);
     else {
       this.out = NO_BUFFER;
       if (this.connection.write(buf, 0, n)) {
         this.bus.buffers.recycle(buf);
         if (this.unsentBytes === 0) return;
-      } else if (buf.length === LINK_BUFFER_BYTES) this.buffersInUse.push(buf);
+      } else if (buf.length === LINK_BUFFER_BYTES.value) this.buffersInUse.push(buf);
     }
     this.updateUnsent();
   }

@@ -43,6 +43,7 @@ export class Backpressure {
   /** The number of times that a client's input was held back because the window was full. */
   timesHeld = 0;
   private window = MIN_WINDOW.value;
+  private isCongested = false;
   private perMs = 0;
   private sampledAt = 0;
   private releasedAtSample = 0;
@@ -60,16 +61,20 @@ export class Backpressure {
 
   /** True if the window is full, so that no more commands may be admitted. */
   get isFull(): boolean {
-    return MIN_WINDOW.countIf(this.underWay >= this.window);
+    return MIN_WINDOW.countIf(this.underWay >= this.window) || this.isCongested;
   }
 
   /** True if enough of the window is free to resume reading from clients. */
   get hasRoom(): boolean {
-    return this.underWay <= this.window * (1 - FREE_SHARE);
+    return this.underWay <= this.window * (1 - FREE_SHARE) && !this.isCongested;
   }
 
-  /** Measures the throughput and resizes the window. The cluster's periodic check calls this every few ms. */
-  sweep(now: number): void {
+  /**
+   * Measures the throughput and resizes the window. The cluster's periodic check calls this every few ms.
+   * @param isCongested true if a link to a peer is congested (`cluster/bus/congestion`), which closes the window
+   */
+  sweep(now: number, isCongested = false): void {
+    this.isCongested = isCongested;
     const ms = now - this.sampledAt;
     if (ms < SAMPLE_MS) return;
     this.perMs = (this.perMs + (2 * (this.released - this.releasedAtSample)) / ms) / 3;
