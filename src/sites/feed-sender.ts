@@ -7,6 +7,7 @@
  */
 import { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { breaks } from '../base/planted-bugs.ts';
+import { Pool, spoilBytes } from '../base/pool.ts';
 import { tunable } from '../base/tunable.ts';
 import { PART_BYTES } from '../cluster/bus/fragments.ts';
 import type { QuorumBatch } from '../cluster/events/other-sites.ts';
@@ -38,7 +39,7 @@ export class FeedSender {
   private readonly deps: SiteDeps;
   private readonly sites: ReadonlyMap<string, RemoteSite>;
   private readonly batches: Batch[] = [];
-  private readonly spare: ByteWriter[] = [];
+  private readonly spare = new Pool<ByteWriter>(SPARE_WRITERS, (w) => spoilBytes(w.buf));
   private readonly filled = new Set<RemoteNode>();
   private timer: Timer | null = null;
 
@@ -61,7 +62,7 @@ export class FeedSender {
     }
     let last = this.batches[this.batches.length - 1];
     if (last?.quorumBatch !== quorumBatch) {
-      last = { quorumBatch, since: clock.monotonic(), w: this.spare.pop() ?? new ByteWriter(1024) };
+      last = { quorumBatch, since: clock.monotonic(), w: this.spare.take() ?? new ByteWriter(1024) };
       this.batches.push(last);
       this.flushSoon();
     }
@@ -99,7 +100,7 @@ export class FeedSender {
       const batch = batches.shift()!;
       this.distribute(batch);
       batch.w.reset();
-      if (!SPARE_WRITERS.isReachedBy(spare.length) && batch.w.buf.length <= PART_BYTES) spare.push(batch.w);
+      if (batch.w.buf.length <= PART_BYTES) spare.recycle(batch.w);
     }
     for (const node of this.filled) this.send(node);
     if (batches.length > 0) this.flushSoon();

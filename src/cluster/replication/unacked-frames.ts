@@ -16,6 +16,7 @@
 import { assert } from '../../base/assert.ts';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { breaks } from '../../base/planted-bugs.ts';
+import { Pool, spoilBytes } from '../../base/pool.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Clock } from '../../ports/clock.ts';
 import { SILENT_MS } from '../bus/failure-detector.ts';
@@ -69,7 +70,7 @@ export function canSend(peer: Peer): boolean {
 }
 
 export class UnackedFrames {
-  private readonly spareWriters: ByteWriter[] = [];
+  private readonly spareWriters = new Pool<ByteWriter>(SPARE_WRITERS, (w) => spoilBytes(w.buf));
   private readonly peers: Peers;
   private readonly clock: Clock;
   private readonly events: UnackedFrameEvents;
@@ -90,7 +91,7 @@ export class UnackedFrames {
 
   /** Returns a writer that holds the header of a new frame. Reuses the buffer of an earlier frame if possible. */
   begin(seq: number, batchNumber: number): ByteWriter {
-    const w = this.spareWriters.pop() ?? new ByteWriter(WRITER_BYTES);
+    const w = this.spareWriters.take() ?? new ByteWriter(WRITER_BYTES);
     w.reset();
     w.u53(seq);
     w.u53(batchNumber);
@@ -121,8 +122,7 @@ export class UnackedFrames {
   private recycle(peer: Peer, w: ByteWriter): void {
     peer.unackedBytes -= w.pos;
     assert(peer.unackedBytes >= 0, 'a frame is acknowledged or given up only once');
-    if (!SPARE_WRITERS.isReachedBy(this.spareWriters.length) && w.buf.length <= MAX_SPARE_WRITER_BYTES)
-      this.spareWriters.push(w);
+    if (w.buf.length <= MAX_SPARE_WRITER_BYTES) this.spareWriters.recycle(w);
   }
 
   /**

@@ -43,6 +43,11 @@ const TOO_LONG = new ReplyError('ERR the script took too long in code where it c
 const KILLED = new ReplyError('ERR Script killed by user with SCRIPT KILL...');
 /** A long script runs in slices of this many ms. */
 const SLICE_MS = 20;
+/**
+ * A script whose pause has ended in a restart this many times runs without pauses, like one that has written. A node of
+ * a cluster keeps receiving writes, so the script would otherwise restart for ever.
+ */
+const MAX_LOST_PAUSES = 3;
 
 /** The suffix of the command that EVAL and its relatives become. */
 const BODY = '|body';
@@ -248,6 +253,7 @@ class Run implements ScriptHost {
   /** When it began, and when it continued after a pause, in ms of the monotonic clock. */
   readonly began: number;
   private wentOn: number;
+  private readonly mayPause: boolean;
   private hasWritten = false;
   /** The bytes that it has put into the journal, or published. */
   private written = 0;
@@ -276,7 +282,8 @@ class Run implements ScriptHost {
     this.isPart = c.whole !== c.argv;
     this.unnamedKeys = new UnnamedKeys(c);
     this.wentOn = c.server.clock.monotonic();
-    this.began = before?.began ?? c.client.progress?.began ?? this.wentOn;
+    this.mayPause = (c.client.progress?.lostPauses ?? 0) < MAX_LOST_PAUSES;
+    this.began = (this.mayPause ? (before?.began ?? c.client.progress?.began) : null) ?? this.wentOn;
     this.rights = rights === null ? null : c.server.users.decode(rights);
     this.names = names === null ? null : CommandNames.decode(names);
     this.seed = seed;
@@ -454,7 +461,7 @@ class Run implements ScriptHost {
     if (this.c.lookahead !== null) return false;
     const busyAfter = config.num('busy-reply-threshold');
     if (busyAfter === 0 || now - this.began < busyAfter) return false;
-    if (mayPause && !this.hasWritten && !this.isPart) return now - this.wentOn > SLICE_MS;
+    if (mayPause && this.mayPause && !this.hasWritten && !this.isPart) return now - this.wentOn > SLICE_MS;
     if (now - this.began > busyAfter + SCRIPT_OVERRUN_MS) throw TOO_LONG;
     return false;
   }
@@ -465,6 +472,10 @@ class Run implements ScriptHost {
     if (client.origin !== 'connection') return;
     if (this.counted === null || !error.startsWith(this.counted)) server.stats.countErrorReply(error);
     if (whole === argv) table.find(argv)!.stat.failed++;
+  }
+
+  get hasCalled(): boolean {
+    return this.calls > 0;
   }
 
   /** Continues after a pause. */
@@ -543,7 +554,7 @@ function body(c: CommandContext): void {
     const reply = paused?.isFresh ? scripts.vm.resume() : scripts.vm.run(known.script, how, run);
     if (reply === null) {
       const call = isFunction ? [argv.str(0).slice(0, -BODY.length), sha, ...argv.strings(fixed + KEYS)] : null;
-      scripts.pause(c.client, run, call, run.began, keys.stats.events);
+      scripts.pause(c.client, run, call, run.began, run.hasCalled ? keys.stats.events : null);
       throw new RunAgain(nextTick());
     }
     if (isTentative(c)) return;

@@ -4,6 +4,7 @@
  * are reused.
  */
 import { INPUT_KEPT_BYTES } from '../../base/limits.ts';
+import { spoilBytes } from '../../base/pool.ts';
 import { tunable } from '../../base/tunable.ts';
 
 const MIN_BYTES = tunable('input-buffer-least-bytes', 4096, 8);
@@ -36,6 +37,7 @@ export class InputBuffers {
 
   /** Returns a buffer to the pool, unless the pool is full. The caller must not use the buffer afterwards. */
   recycle(buf: Buffer): void {
+    spoilBytes(buf);
     if (INPUT_KEPT_BYTES.isExceededBy(this.bytes + buf.length)) return;
     this.bytes += buf.length;
     this.spare[Math.log2(buf.length)].push(buf);

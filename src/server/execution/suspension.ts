@@ -48,7 +48,7 @@ export class Suspension {
   }
 
   suspend(client: Client, argv: Argv): void {
-    client.suspension.isWaiting = true;
+    client.suspension.isWaiting = client.suspension.hasWaited = true;
     client.suspension.beginsAnew = false;
     if (client.suspension.since === 0) client.suspension.since = this.sla.now();
     client.suspension.argv = argv.copy();
@@ -63,7 +63,11 @@ export class Suspension {
     executor.beginTick();
     client.commands--;
     executor.server.stats.commands--;
+    const { scripts } = executor.server;
+    const paused = scripts.busy;
     executor.execute(client, argv);
+    // The command may have been refused, forwarded or suspended before it got to its paused script.
+    if (paused !== null && scripts.busy === paused) scripts.abandon(client);
     if (!client.suspension.isWaiting) this.resume(client);
   }
 
@@ -95,9 +99,10 @@ export class Suspension {
   runAgain(client: Client, argv: Argv, after: Promise<unknown> | null): void {
     this.undoWrites();
     this.commandStats.discardLines();
-    // A forwarded command that lists keys loses its deadline. If it were sent back as late and then resent, listing the
-    // keys would take just as long again.
-    if (isInternal(client) && client.progress?.listing) client.deadline = 0;
+    // A forwarded command that lists keys or is paused loses its deadline. If it were sent back as late and then resent,
+    // it would take just as long again.
+    const isLong = client.progress?.listing || this.executor.server.scripts.busy?.client === client;
+    if (isInternal(client) && isLong) client.deadline = 0;
     this.suspend(client, argv);
     client.suspension.beginsAnew = true;
     const retry = () => this.retry(client);
@@ -145,7 +150,7 @@ export class Suspension {
   replyLater(later: Promise<Reply>, client: Client, command: Command, argv: Argv, started: number | null): void {
     const { errors, executor, commandStats } = this;
     const own = argv.copy();
-    client.suspension.isWaiting = true;
+    client.suspension.isWaiting = client.suspension.hasWaited = true;
     client.suspension.argv = null;
     const settle = (reply: Reply) => {
       commandStats.recordDuration(client, command, own, started ?? executor.clock.monotonic());

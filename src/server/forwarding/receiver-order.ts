@@ -8,11 +8,12 @@
  * Each command carries its connection's *turn*, a retry epoch. A refusal applies to the rest of that turn. The sender
  * increments the turn and sends all refused commands again in order.
  */
+import { tunable } from '../../base/tunable.ts';
 
 /** How long a refused turn is remembered at least, in ms. After this time none of its commands can be in flight. */
 const REFUSED_MS = 15_000;
 /** Expired entries are removed from `refusedTurns` once it has this many entries. */
-const MANY_REFUSED = 1024;
+const MANY_REFUSED = tunable('refused-turns', 1024, 1);
 
 /** Returns a cluster-wide name for a connection, from the forwarding process's tag and the connection's id there. */
 const nameOf = (tag: number, connection: number) => `${tag}:${connection}`;
@@ -56,7 +57,7 @@ export class ReceiverOrder {
 
   /** Records that a command was refused, so that the remaining commands of its turn are refused as well. */
   refuseTurn(tag: number, connection: number, turn: number, now: number): void {
-    if (this.refusedTurns.size >= MANY_REFUSED)
+    if (MANY_REFUSED.isReachedBy(this.refusedTurns.size))
       for (const [name, { at }] of this.refusedTurns) if (now - at > REFUSED_MS) this.refusedTurns.delete(name);
     if (!this.isTurnRefused(tag, connection, turn)) this.refusedTurns.set(nameOf(tag, connection), { turn, at: now });
   }

@@ -21,6 +21,8 @@
 
 import { assert } from '../../base/assert.ts';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { Pool, spoilBytes } from '../../base/pool.ts';
+import { tunable } from '../../base/tunable.ts';
 import type { QuorumBatch, ReplicaSet } from '../../cluster/quorum/quorum-batch.ts';
 import type { CommandTable } from '../../commands/core/table.ts';
 import { Argv } from '../../resp/argv.ts';
@@ -33,8 +35,8 @@ import { type CurrentCommand, type Effects, NO_PARTITION } from './current-comma
 import type { LateReply } from './late-reply.ts';
 
 /** The largest numbers of unused operations and tables that the pools keep. */
-const SPARE_OPERATIONS = 65_536;
-const SPARE_TABLES = 4096;
+const SPARE_OPERATIONS = tunable('spare-operations', 65_536, 1);
+const SPARE_TABLES = tunable('spare-operation-tables', 4096, 1);
 /** Tables whose arguments took more bytes than this are not reused. */
 const MAX_SPARE_BYTES = 32 * 1024;
 /** The value of `Operation.argsAt` if the command's arguments were not kept. */
@@ -164,8 +166,8 @@ export class Operations {
   private readonly store: Store;
   private readonly commands: CommandTable;
   private readonly current: CurrentCommand;
-  private readonly spareOps: Operation[] = [];
-  private readonly spareTables: Table[] = [];
+  private readonly spareOps = new Pool<Operation>(SPARE_OPERATIONS, (op) => Object.assign(op, blankOperation()));
+  private readonly spareTables = new Pool<Table>(SPARE_TABLES, ({ args }) => spoilBytes(args.buf));
   private lastOrder = 0;
 
   constructor(store: Store, commands: CommandTable, current: CurrentCommand) {
@@ -195,10 +197,10 @@ export class Operations {
     const { current, store } = this;
     let table = quorumBatch.table as Table | null;
     if (table === null) {
-      table = this.spareTables.pop() ?? { ops: [], args: new ByteWriter(1024) };
+      table = this.spareTables.take() ?? { ops: [], args: new ByteWriter(1024) };
       quorumBatch.table = table;
     }
-    const op = this.spareOps.pop() ?? blankOperation();
+    const op = this.spareOps.take() ?? blankOperation();
     const internal = isInternal(client);
     op.n = opNumber;
     op.kind = kindOf(hasWritten, current, replicaSet);
@@ -245,12 +247,11 @@ export class Operations {
       transition(op, ANSWERED);
       op.lateReply?.confirm();
       op.lateReply = null;
-      if (this.spareOps.length < SPARE_OPERATIONS) this.spareOps.push(op);
+      this.spareOps.recycle(op);
     }
     table.ops.length = 0;
     table.args.reset();
-    if (this.spareTables.length < SPARE_TABLES && table.args.buf.length <= MAX_SPARE_BYTES)
-      this.spareTables.push(table);
+    if (table.args.buf.length <= MAX_SPARE_BYTES) this.spareTables.recycle(table);
   }
 
   /** Returns the keys that a command names in its arguments, each with its database and slot. */

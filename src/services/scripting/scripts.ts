@@ -5,8 +5,8 @@
  * script is available everywhere, even on a node that was down, and is lost only if all nodes lose it.
  *
  * A script that runs for longer than `busy-reply-threshold` is paused periodically, as long as it has not written.
- * During a pause other clients get `-BUSY`, and may kill the script. If any write happens during the pause, the script
- * restarts from the beginning.
+ * During a pause other clients get `-BUSY`, and may kill the script. A script that has read something restarts from
+ * its beginning if any write happens during a pause. After `MAX_LOST_PAUSES` such restarts it is no longer paused.
  */
 import { hash } from 'node:crypto';
 import { ReplyError } from '../../base/errors.ts';
@@ -82,8 +82,8 @@ interface PausedScript {
   readonly call: readonly string[] | null;
   /** When it began, in ms of the monotonic clock. */
   readonly beganAt: number;
-  /** The number of this node's writes when the pause began. */
-  readonly events: number;
+  /** The number of this node's writes when the pause began. Null if the script has read nothing that could change. */
+  readonly events: number | null;
   isKilled: boolean;
   /** True if no write has happened during the pause, so the script can continue. Otherwise it restarts. */
   isFresh: boolean;
@@ -168,7 +168,7 @@ export class Scripts {
 
   // ------------------------------------------------------------------ one that takes long
 
-  pause(client: Client, run: ScriptHost, call: readonly string[] | null, began: number, events: number): void {
+  pause(client: Client, run: ScriptHost, call: readonly string[] | null, began: number, events: number | null): void {
     this.busy = { client, run, call, beganAt: began, events, isKilled: false, isFresh: true };
   }
 
@@ -187,8 +187,10 @@ export class Scripts {
     const { busy } = this;
     if (busy === null || busy.client !== client) return null;
     this.busy = null;
-    busy.isFresh = busy.events === events && !busy.isKilled;
-    if (!busy.isFresh) this.vm.abandon();
+    busy.isFresh = (busy.events ?? events) === events && !busy.isKilled;
+    if (busy.isFresh) return busy;
+    client.keepProgress().lostPauses++;
+    this.vm.abandon();
     return busy;
   }
 
@@ -201,10 +203,11 @@ export class Scripts {
     busy.isKilled = true;
   }
 
-  /** Abandons the paused script of a client that has disconnected. */
-  onClientGone(client: Client): void {
+  /** Ends this client's paused script, if it has one, because the client has disconnected or its command has moved on. */
+  abandon(client: Client): void {
     if (this.busy?.client !== client) return;
     this.busy = null;
+    if (client.suspension.isWaiting) client.keepProgress().lostPauses++;
     this.vm.abandon();
   }
 

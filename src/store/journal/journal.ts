@@ -13,6 +13,7 @@ import { assert } from '../../base/assert.ts';
 import { ByteWriter } from '../../base/bytes.ts';
 import { GrammeError } from '../../base/errors.ts';
 import { JOURNAL_BATCH_BYTES, JOURNAL_FLUSH_MS, JOURNAL_SYNC_MS } from '../../base/limits.ts';
+import { spoilBytes } from '../../base/pool.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Clock, Timer, Timers } from '../../ports/clock.ts';
 import type { Engine, JournalPosition, Room, SyncPolicy } from '../../ports/engine.ts';
@@ -356,6 +357,7 @@ export class Journal {
     this.committed = batch.seq;
     this.unsynced ||= !batch.needsSync;
     batch.w.reset();
+    spoilBytes(batch.w.buf);
     FIRST_BYTES.countIf(batch.w.buf.length > FIRST_BYTES.value);
     this.spare = MAX_KEPT_BYTES.isExceededBy(batch.w.buf.length) ? null : batch.w;
     this.listener.onCommitted(batch.seq);
