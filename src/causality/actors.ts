@@ -6,6 +6,7 @@
  * are stored or sent. The table gains one row for each actor that the process encounters and never shrinks. It holds no
  * state of any node.
  */
+import { assert } from '../base/assert.ts';
 import { hash52 } from '../base/hash.ts';
 
 export const ACTOR_BYTES = 8;
@@ -47,7 +48,9 @@ export function intervalHash(actor: number, from: number, to: number): number {
 }
 
 export function actorName(n: number): string {
-  return names[n];
+  const name = names[n];
+  assert(name !== undefined, "an actor's number comes from the table of this process");
+  return name;
 }
 
 /** Returns the actor's name as sixteen hex digits, for display. */

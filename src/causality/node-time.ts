@@ -5,6 +5,7 @@
  * the voting nodes agree (`cluster/health/clock-vote`), so one wrong wall clock has no effect. A node without peers
  * follows its wall clock, as Redis does.
  */
+import { assert } from '../base/assert.ts';
 import { CLOCK_DOUBT_MS, CLOCK_LEAP_MS, CLOCK_TOLERANCE_MS } from '../base/limits.ts';
 import type { Clock } from '../ports/clock.ts';
 
@@ -74,7 +75,9 @@ export class NodeTime implements Clock {
   ownVote(): Vote {
     const { wall } = this;
     const before = wall.monotonic();
-    return voteOf(wall.now(), before, wall.monotonic());
+    const vote = voteOf(wall.now(), before, wall.monotonic());
+    assert(vote.least < vote.most, 'the monotonic clock never goes back');
+    return vote;
   }
 
   /** The trusted offset from the monotonic clock, in ms. It excludes a recent forward jump of the wall clock. */

@@ -24,6 +24,7 @@
  * bytes and its hashes, and 2.6 MB with values of 100 bytes. A fan-out of 4 would save a third of the bytes for twice
  * the round trips, and a fan-out of 64 would double the bytes.
  */
+import { assert } from '../base/assert.ts';
 import { ByteReader, ByteWriter, TruncatedError } from '../base/bytes.ts';
 import { addHash } from '../base/hash.ts';
 import { tunable } from '../base/tunable.ts';
@@ -115,6 +116,7 @@ export class Exchange {
 
   /** Begins the exchange on the initiator's side, by sending the root hash. */
   start(): ExchangeEffect[] {
+    assert(!this.myTurn && !this.finished, 'an exchange is started before anything else happens in it');
     this.pendingAnswers.push({ kind: 'root', sum: this.tree.root() });
     this.myTurn = true;
     return this.proceed();
@@ -142,6 +144,7 @@ export class Exchange {
   onRowsScanned(rows: readonly TreeRow[], last: boolean): ExchangeEffect[] {
     const job = this.jobs.at(-1);
     if (job === undefined) return [];
+    assert(this.myTurn, 'rows are scanned only while the peer waits for our message');
     const effects: ExchangeEffect[] = [];
     for (const row of rows) this.feedRows(job, row, effects);
     if (!last) return effects;
@@ -261,9 +264,10 @@ export class Exchange {
   }
 
   private queueDescription(range: Range, found: { count: number; rows: TreeRow[]; sums: number[] }): void {
-    if (!LIST_KEYS.isExceededBy(found.count) || range.level >= this.maxLevel)
+    if (!LIST_KEYS.isExceededBy(found.count) || range.level >= this.maxLevel) {
+      assert(found.rows.length === found.count, 'a list names every key of its range');
       this.pendingAnswers.push({ kind: 'list', range, rows: found.rows });
-    else this.pendingAnswers.push({ kind: 'sums', range, sums: found.sums });
+    } else this.pendingAnswers.push({ kind: 'sums', range, sums: found.sums });
   }
 
   /** Requests the next scan. If no scan is left and it is this side's turn, sends the next message. */

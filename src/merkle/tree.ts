@@ -13,6 +13,7 @@
  * TREE_FANOUT and TREE_DEPTH are chosen for 1024 partitions with a few thousand keys each: 256 buckets take 3 KiB for
  * each partition, and hold a few keys each. The header of `diff` gives the cost of an exchange.
  */
+import { assert } from '../base/assert.ts';
 import type { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { addHash, subtractHash } from '../base/hash.ts';
 import { POSITIONS } from '../ring/position.ts';
@@ -83,6 +84,10 @@ export class MerkleTree {
     return Math.floor((pos - this.first) / this.bucketSpan);
   }
 
+  private holds(pos: number): boolean {
+    return pos >= this.first && pos < this.first + this.span;
+  }
+
   private shift(pos: number, term: number, added: boolean): void {
     this.sums ??= new Float64Array(TREE_BUCKETS);
     this.counts ??= new Uint32Array(TREE_BUCKETS);
@@ -99,12 +104,14 @@ export class MerkleTree {
 
   /** Removes a key, after its tombstone was reaped or its partition was handed off. */
   remove(pos: number, term: number): void {
+    assert(this.holds(pos), 'a key is removed from the tree of its own partition');
     this.shift(pos, term, false);
   }
 
   /** Replaces the term of a key whose context or state has changed. */
   replace(pos: number, oldTerm: number, newTerm: number): void {
-    const sums = this.sums!;
+    const { sums } = this;
+    assert(sums !== null && this.holds(pos), 'a term is replaced in the tree to which it was added');
     const b = this.bucketOf(pos);
     sums[b] = addHash(subtractHash(sums[b], oldTerm), newTerm);
     this.dirty |= 1 << Math.floor(b / TREE_FANOUT);
@@ -152,6 +159,7 @@ export class MerkleTree {
    */
   range(from: number, span: number): { sum: number; count: number } | null {
     if (span < this.bucketSpan) return null;
+    assert(this.holds(from) && (from - this.first) % span === 0, 'a range is one of the equal parts of its partition');
     if (span === this.span) return { sum: this.root(), count: this.count() };
     const b = this.bucketOf(from);
     if (span === this.bucketSpan) return { sum: this.sums?.[b] ?? 0, count: this.counts?.[b] ?? 0 };

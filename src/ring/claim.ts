@@ -13,6 +13,7 @@
  *    far preference lists must walk along the ring. Swaps that move no additional tokens are tried first, and other
  *    swaps only while some node is still out of balance.
  */
+import { assert } from '../base/assert.ts';
 import { atOnce, type Work } from '../base/time-slices.ts';
 import { fairShares } from './balance.ts';
 import { canonicalMembers, checkPartitions, DEFAULT_PARTITIONS, type Layout, type Member } from './layout.ts';
@@ -218,6 +219,7 @@ function layFirstRing(owners: Int32Array, shape: RingShape, quota: readonly numb
         pickCrowd = crowd;
       }
     }
+    assert(pick >= 0, 'the quotas add up to the number of tokens');
     owners[token] = pick;
     credit[pick] -= q;
     left[pick]--;
@@ -260,6 +262,7 @@ function moveSurplusTokens(owners: Int32Array, shape: RingShape, quota: readonly
         pickScore = score;
       }
     }
+    assert(pick >= 0, 'a token is free or surplus while a member is below its quota');
     if (owners[pick] >= 0) held[owners[pick]]--;
     owners[pick] = member;
     held[member]++;
@@ -339,5 +342,11 @@ export function* claiming(old: Layout | null, members: readonly Member[], option
     const fair = fairShares(sorted, partitions, n);
     yield* improveByExchanges(new DraftRing(owners, shape, fair, Math.min(n, shape.weighted)), before);
   }
+  const tokens = quota.map(() => 0);
+  for (const owner of owners) tokens[owner]++;
+  assert(
+    quota.every((x, m) => x === tokens[m]),
+    'each member owns exactly its quota of tokens',
+  );
   return { version: (old?.version ?? 0) + 1, partitions, members: sorted, owners: Array.from(owners) };
 }

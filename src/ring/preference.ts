@@ -9,6 +9,7 @@
  * priority over distinct zones. If there are more members than tokens, the walk continues over the members without a
  * token, starting at a different one for each partition. Members of weight 0 come last and are never home replicas.
  */
+import { assert } from '../base/assert.ts';
 import type { Layout, Member } from './layout.ts';
 
 /** The members' hosts and zones as small integers, which keeps the many thousands of ring walks fast. */
@@ -204,6 +205,7 @@ export class Preferences {
   private walkFor(partition: number, n: number): number[] {
     const out = new Int32Array(n);
     this.walk.fill(this.layout.owners, partition, n, out, 0, Number.MAX_SAFE_INTEGER);
+    assert(!out.includes(-1), 'a walk around the whole ring finds every member that has a weight');
     return Array.from(out);
   }
 

@@ -5,6 +5,7 @@
  * No write waits for the feed, and no backlog is kept for a slow or unreachable site. A record that cannot be sent is
  * dropped, and its partition gets a dirty flag, so that anti-entropy delivers the write later (`resync.ts`).
  */
+import { assert } from '../base/assert.ts';
 import { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import { tunable } from '../base/tunable.ts';
@@ -79,6 +80,7 @@ export class FeedSender {
 
   onTaken(node: RemoteNode, r: ByteReader): void {
     for (const { bytes } of node.unacked.splice(0, r.varint())) node.unackedBytes -= bytes;
+    assert(node.unacked.length > 0 === node.unackedBytes > 0, 'the bytes in flight are those of the frames in flight');
   }
 
   /** Sends the committed writes and stops. A resync delivers the other writes after the next start. */
@@ -140,7 +142,8 @@ export class FeedSender {
 
   private send(node: RemoteNode): void {
     const { frame, link } = node;
-    this.filled.delete(node);
+    const wasFilled = this.filled.delete(node);
+    assert(wasFilled && frame.pos > 0, 'a frame is sent once, and has a record');
     node.unacked.push({ since: node.frameSince, bytes: frame.pos });
     node.unackedBytes += frame.pos;
     // Closing the link sets the dirty flags for the records that were in flight.

@@ -6,6 +6,7 @@
  * flag*. The flag stays until the partition's coordinators in both sites have compared their data (`resync.ts`), or
  * until this node has handed the flag to its own site's coordinator.
  */
+import { assert } from '../base/assert.ts';
 import { ByteWriter } from '../base/bytes.ts';
 import type { Link } from '../cluster/bus/link.ts';
 import { Peer } from '../cluster/bus/peers.ts';
@@ -128,6 +129,7 @@ export class RemoteSite {
 
   /** Clears the partition's dirty flag after a successful repair, unless it was set again since `beginRepair`. */
   endRepair(p: number): void {
+    assert(this.upTo[p] <= this.upToSinceRepair[p], 'a dirty flag covers the writes missed since the repair began');
     this.upTo[p] = this.upToSinceRepair[p];
   }
 

@@ -14,6 +14,7 @@
  *
  * All partitions are also compared once a minute. This lets writes bypass a broken link by way of a third site.
  */
+import { assert } from '../base/assert.ts';
 import type { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import { tunable } from '../base/tunable.ts';
@@ -97,6 +98,7 @@ export class Resync {
         if (isRound) turn.nextRound = now + ROUND_MS;
         turn.next = Number.POSITIVE_INFINITY;
         void this.compare(site, node, isRound).then((ok) => {
+          assert(turn.next === Number.POSITIVE_INFINITY, 'one comparison with a remote node runs at a time');
           turn.next = this.deps.clock.monotonic() + (ok ? REST_MS : RETRY_MS);
         });
       }

@@ -11,6 +11,7 @@
  */
 
 import { CATCHING_UP, type Task } from '../../background/task.ts';
+import { assert } from '../../base/assert.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Clock, Timer, Timers } from '../../ports/clock.ts';
@@ -226,7 +227,9 @@ export class HintedHandoff {
           }
           if (!current) return;
           this.stats.delivered++;
-          if (o.keys.delete(name)) this.toDrop.push({ owner: peer.id, db: place.db.index, key: place.key });
+          const wasHinted = o.keys.delete(name);
+          assert(wasHinted, 'a hint is kept until its delivery is confirmed');
+          this.toDrop.push({ owner: peer.id, db: place.db.index, key: place.key });
           if (o.underWay.size === 0 && window < WINDOW.value) this.deliver(this.clock.monotonic());
         },
       });

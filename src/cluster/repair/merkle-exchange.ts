@@ -7,6 +7,7 @@
  * succeeds only when both sides have received what they lacked.
  */
 
+import { assert } from '../../base/assert.ts';
 import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import type { Tunable } from '../../base/tunable.ts';
@@ -242,6 +243,7 @@ export class MerkleExchange {
     const place = this.deps.store.placeOf(db, key);
     s.openRepairs++;
     const done = (ok: boolean) => {
+      assert(s.openRepairs > 0, 'the repair of a key ends once');
       s.hasFailed ||= !ok;
       s.at = this.deps.clock.monotonic();
       s.openRepairs--;
@@ -270,6 +272,7 @@ export class MerkleExchange {
     if (this.limits.fetches?.isExceededBy(this.fetches))
       await new Promise<void>((turn) => this.waitingFetches.push(turn));
     const theirs = await fetcher.fetchDelta(peer, place, { isWhole: damaged }).finally(() => {
+      assert(this.fetches > this.waitingFetches.length, 'a fetch that ends was not waiting for its turn');
       this.fetches--;
       this.waitingFetches.pop()?.();
     });

@@ -7,8 +7,10 @@
  * is in memory, and otherwise by its row on disk. After a start the trees are built in the background, and a partition
  * takes part in no exchange until its tree is complete.
  */
+
 import type { Scheduler } from '../../background/scheduler.ts';
 import { CATCHING_UP, type Task } from '../../background/task.ts';
+import { assert } from '../../base/assert.ts';
 import { ByteReader } from '../../base/bytes.ts';
 import { RANGE_PAGE_ROWS } from '../../base/limits.ts';
 import { tunable } from '../../base/tunable.ts';
@@ -346,6 +348,7 @@ export class MerkleTrees {
         this.updateRecord(a);
       }
     }
+    assert(this.built[p] === 0, "a partition's rows are added to its tree once");
     this.buildingPartition = -1;
     this.built[p] = 1;
   }

@@ -10,6 +10,7 @@
  */
 
 import { CATCHING_UP, type Task } from '../../background/task.ts';
+import { assert } from '../../base/assert.ts';
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { subtractHash } from '../../base/hash.ts';
 import { breaks } from '../../base/planted-bugs.ts';
@@ -205,6 +206,8 @@ export class StrayHandoff {
   }
 
   private drop(s: Stray, place: KeyPlace, o: StoredKey): void {
+    assert(this.keys.partitionOf(place.slot) === s.p, 'only keys of the stray partition are deleted');
+    assert(!s.homes.includes(this.peers.self), 'a home replica never deletes a key as a stray');
     const b = this.trees.tree(s.p).bucketOf(positionOf(place.slot, place.key));
     s.sums[b] = subtractHash(s.sums[b], o.term);
     this.stats.strays++;

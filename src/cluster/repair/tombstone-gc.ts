@@ -14,6 +14,7 @@
  */
 
 import type { Task } from '../../background/task.ts';
+import { assert } from '../../base/assert.ts';
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { tunable } from '../../base/tunable.ts';
@@ -144,7 +145,9 @@ export class TombstoneGc {
     if (!this.leads(p) || this.attendance(p) === null || this.deps.hasWork(p)) return null;
     const sites = this.deps.otherSites();
     const [{ epoch }, { listHash }] = [this.ring, sites];
-    const [here, elsewhere] = await Promise.all([this.askAll(this.ring.homes(p), p, all), sites.askTombstones(p, all)]);
+    const homes = this.ring.homes(p);
+    assert(homes.length > 0, 'some replica is asked before a tombstone is collected');
+    const [here, elsewhere] = await Promise.all([this.askAll(homes, p, all), sites.askTombstones(p, all)]);
     const list = all.filter((_, i) => here[i] && elsewhere[i]);
     return list.length === 0 ? null : { p, list, epoch, listHash };
   }
