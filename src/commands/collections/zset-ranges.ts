@@ -10,7 +10,7 @@ import { MemberCursor, membersInRange } from '../../crdt/batch/set-algebra.ts';
 import type { ScoreOrder } from '../../crdt/collections/zset.ts';
 import type { BulkItems } from '../../crdt/core/bulk-items.ts';
 import { nameIn } from '../../crdt/core/hashed-fields.ts';
-import type { Item, Items } from '../../crdt/core/items.ts';
+import { type Item, Items } from '../../crdt/core/items.ts';
 import { ZSET } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
@@ -154,9 +154,10 @@ function zrange(form: RangeForm): Handler {
     const items = form.store ? c.read(source, ZSET) : c.look(source, ZSET);
     const order = items === null ? null : ranksOf(c, source, items);
     const [from, to] = order === null ? [0, 0] : selectRanks(order, range, query);
-    if (isLong(c, to - from)) (items as Items).requireAllLeaves();
-    if (!form.store && isLong(c, to - from))
-      replyLong(c, source, items as Items, (out) =>
+    const isSliced = items instanceof Items && isLong(c, to - from);
+    if (isSliced) items.requireAllLeaves();
+    if (!form.store && isSliced)
+      replyLong(c, source, items, (out) =>
         order!.each(memberWriter(c, out, to - from, query.withScores), query.reverse, from, to),
       );
     else if (!form.store) replyRange(c, order, from, to, query);

@@ -245,7 +245,9 @@ export function ranksOf(c: CommandContext, i: number, found: ItemLookup): ScoreO
   if (found instanceof EncodedItems) return ScoreOrder.of(found);
   const items = found as Items;
   if (items.order === null) items.requireAllLeaves();
-  if (items.order === null && COPY_AT_ONCE.isExceededBy(items.size) && c.whole === c.argv)
+  // A set of one leaf may be a temporary copy of a packed key, whose order would be gone when the command runs again.
+  const mayPrepare = items.order === null && items.leaves.onlyLeaf === null && c.whole === c.argv;
+  if (mayPrepare && COPY_AT_ONCE.isExceededBy(items.size))
     c.keys.scope.miss({ db: c.db, key: c.argv.str(i), slot: c.slot(i), preparation: new ScoreOrderBuilder(items) });
   return scoreOrderOf(items);
 }
