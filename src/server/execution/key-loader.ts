@@ -22,6 +22,8 @@ import type { Runner } from './runner.ts';
 
 /** The number of keys in the first disk read of a command that names many keys. */
 const FETCH_KEYS = tunable('load-first-keys', 64, 1);
+/** A command with at most this many keys is never refused for their size. */
+const UNCHECKED_KEYS = 64;
 /** The most keys in one disk read. `KEEP_MS` is how long each read keeps a script's keys from being evicted, in ms. */
 const MAX_FETCH_KEYS = tunable('load-keys', 4096, 1);
 const KEEP_MS = 2000;
@@ -140,7 +142,7 @@ export class KeyLoader {
       if (hasParts(command)) store.keyCache.unloader.keepAll(KEEP_MS);
       await store.keyCache.loadForUse(some, command.write);
       for (const place of some) bytes += this.sizeOf(place);
-      if (bytes > most) throw tooMuch(most);
+      if (bytes > most && places.length > UNCHECKED_KEYS) throw tooMuch(most);
       // While the keys are small, the step size doubles.
       if (bytes < most / 16) step = MAX_FETCH_KEYS.cap(2 * step);
     }
