@@ -221,6 +221,11 @@ export class Connections {
     else this.resumeReading(client);
   }
 
+  /** True if reading from clients is paused because writes have arrived faster than the disk stores them. */
+  get waitsForDisk(): boolean {
+    return this.overloadedAt !== null;
+  }
+
   /**
    * Pauses or resumes reading from all clients.
    * @param isOverloaded True if writes arrive faster than the disk can store them.
