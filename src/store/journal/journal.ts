@@ -95,6 +95,8 @@ export class Journal {
   /** When the engine was given the batch in flight, and until when the disk counts as slow, both in monotonic ms. */
   private appendingSince = Number.POSITIVE_INFINITY;
   private slowUntil = Number.NEGATIVE_INFINITY;
+  /** When the running fsync began, in monotonic ms. */
+  private syncingSince = 0;
   /** True if the open batch must be fsynced before it counts as stored (`requireSync`). */
   private isSyncRequired = false;
   /** The sizes of the batches that `backlogBytes` counts, oldest first. */
@@ -145,6 +147,14 @@ export class Journal {
     if (now - this.appendingSince > SLOW_MS + (this.inFlight?.w.pos ?? 0) / SLOW_BYTES_PER_MS)
       this.slowUntil = now + SLOW_FOR_MS;
     return now < this.slowUntil;
+  }
+
+  /** How long the running append or fsync has taken, in ms, less the time allowed for its size. */
+  get diskWaitMs(): number {
+    if (!this.acceptsRemovals) return 0;
+    const appendFrom = this.appendingSince + (this.inFlight?.w.pos ?? 0) / SLOW_BYTES_PER_MS;
+    const from = this.syncing === null ? appendFrom : Math.min(appendFrom, this.syncingSince);
+    return Math.max(0, this.clock.monotonic() - from);
   }
 
   /** The reason why writes are refused, or null if they are accepted. */
@@ -403,6 +413,7 @@ export class Journal {
   private async syncNow(): Promise<void> {
     this.unsynced = false;
     const started = this.clock.monotonic();
+    this.syncingSince = started;
     try {
       await this.engine.syncJournal();
       this.syncs++;
