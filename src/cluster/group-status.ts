@@ -4,6 +4,7 @@
  */
 import type { KeyGroup, KeyGroups } from '../ring/key-groups.ts';
 import type { Cluster } from './cluster.ts';
+import type { HungPart } from './consensus/disk-watch.ts';
 import type { Group } from './consensus/group.ts';
 import type { Voter } from './consensus/protocol.ts';
 
@@ -17,7 +18,7 @@ export type VoterState = 'up' | 'down' | 'replaced';
 export interface GroupStatus extends KeyGroup {
   readonly state: GroupState;
   readonly configuration: number;
-  readonly voters: readonly { readonly id: string; readonly state: VoterState }[];
+  readonly voters: readonly { readonly id: string; readonly state: VoterState; readonly hangs: HungPart }[];
   /** The id of the coordinator, or '' if no coordinator is reachable. */
   readonly coordinator: string;
   readonly hasMajority: boolean;
@@ -40,13 +41,22 @@ function voterState(cluster: Cluster, group: Group, { id, disk }: Voter): VoterS
   return (group.diskOf(id) || disk) === disk ? 'up' : 'replaced';
 }
 
+function hungPart(cluster: Cluster, group: Group, { id }: Voter): HungPart {
+  if (id === cluster.self) return group.diskWatch.hang.part;
+  return answers(cluster, id) ? group.voterDisks.hangOf(id).part : '';
+}
+
 export function groupStatuses(cluster: Cluster, { list, hash }: KeyGroups): GroupStatus[] {
   const { groups, ring } = cluster;
   return list.map((declared) => {
     const group = groups.named(declared.name)!;
     const { log, holderId } = group;
     const { configuration } = log.head;
-    const voters = configuration.voters.map((voter) => ({ id: voter.id, state: voterState(cluster, group, voter) }));
+    const voters = configuration.voters.map((voter) => ({
+      id: voter.id,
+      state: voterState(cluster, group, voter),
+      hangs: hungPart(cluster, group, voter),
+    }));
     const coordinator = holderId !== '' && answers(cluster, holderId) ? holderId : '';
     const hasBegun = configuration.list === hash;
     const hasMajority =

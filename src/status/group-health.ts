@@ -2,12 +2,13 @@
  * Describes what is wrong with a key group and what an operator can do, for `gramme status`, the console and the status
  * page.
  */
+import type { HungPart } from '../cluster/consensus/disk-watch.ts';
 import type { GroupState, VoterState } from '../cluster/group-status.ts';
 
 export interface SeenGroup {
   readonly name: string;
   readonly state: GroupState;
-  readonly voters: readonly { readonly address: string; readonly state: VoterState }[];
+  readonly voters: readonly { readonly address: string; readonly state: VoterState; readonly hangs: HungPart }[];
   readonly votersAreHomes: boolean;
 }
 
@@ -28,13 +29,30 @@ interface Problem {
 const OR_REMOVE = 'or remove a node that is lost for good: gramme plan --remove ID';
 
 export function groupProblems(groups: readonly SeenGroup[], around: AroundGroups): Problem[] {
-  if (!around.isListChanging) return groups.flatMap((group) => problemOf(group, around) ?? []);
+  if (!around.isListChanging)
+    return [...groups.flatMap((group) => problemOf(group, around) ?? []), ...hungDisks(groups)];
   return [
     {
       what: 'linearizable-keys has changed, and no key is served until all members are up with the new list',
       advice: waitForAll(around),
     },
   ];
+}
+
+const HUNG_CALLS: Record<Exclude<HungPart, ''>, string> = {
+  reads: 'a read of data.db',
+  checkpoints: 'a checkpoint',
+  journal: 'a write or an fsync of the journal',
+  log: 'a write of groups.db',
+};
+
+function hungDisks(groups: readonly SeenGroup[]): Problem[] {
+  const voters = groups.flatMap((group) => group.voters);
+  const calls = new Map(voters.flatMap(({ address, hangs }) => (hangs === '' ? [] : [[address, HUNG_CALLS[hangs]]])));
+  return [...calls].map(([address, call]) => ({
+    what: `${address} has a disk that hangs: ${call} does not finish`,
+    advice: 'check its disk. Meanwhile other voters coordinate its groups, if a majority of their disks works',
+  }));
 }
 
 function waitForAll({ absent }: AroundGroups): string {

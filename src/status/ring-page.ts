@@ -170,7 +170,7 @@ function problemsOfGroups({ ring, groups = [], isListChanging = false }: RingVie
   return groupProblems(
     groups.map((group) => ({
       ...group,
-      voters: group.voters.map(({ id, state }) => ({ address: addressOf(id), state })),
+      voters: group.voters.map(({ id, state, hangs }) => ({ address: addressOf(id), state, hangs })),
     })),
     { absent, isListChanging, isMoving: ring.moving > 0 },
   );

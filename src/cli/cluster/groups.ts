@@ -1,4 +1,5 @@
 /** Collects each member's report on the key groups, and combines the reports for `gramme status` and the console. */
+import type { HungPart } from '../../cluster/consensus/disk-watch.ts';
 import { GROUP_STATES, type GroupState, type VoterState } from '../../cluster/group-status.ts';
 import { groupProblems } from '../../status/group-health.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
@@ -72,10 +73,11 @@ export function groupsOf(members: readonly MemberGroups[], nodes: readonly NodeS
       slot: Number(row['slot']),
       state: row['state'] as GroupState,
       term: Number(row['term']),
-      voters: listOf(row['voters']).map(({ id, state }) => ({
+      voters: listOf(row['voters']).map(({ id, state, hangs }) => ({
         id: String(id),
         address: addressOf(String(id)),
         state: state as VoterState,
+        hangs: (hangs ?? '') as HungPart,
       })),
       coordinator: row['coordinator'] === '' ? '' : addressOf(String(row['coordinator'])),
       hasMajority: row['majority'] === 1,

@@ -1,5 +1,6 @@
 /** The types that describe a cluster's status in `gramme status` and `gramme console`. */
 
+import type { HungPart } from '../../cluster/consensus/disk-watch.ts';
 import type { GroupState, VoterState } from '../../cluster/group-status.ts';
 import type { DiskRoom } from '../../commands/admin/vitals.ts';
 import type { Cause, Lately } from '../../services/stats/delays.ts';
@@ -97,7 +98,7 @@ export interface ListedGroup {
   slot: number;
   state: GroupState;
   term: number;
-  voters: { id: string; address: string; state: VoterState }[];
+  voters: { id: string; address: string; state: VoterState; hangs: HungPart }[];
   /** Its address, or ''. */
   coordinator: string;
   hasMajority: boolean;

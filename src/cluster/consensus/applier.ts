@@ -7,6 +7,7 @@ import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
 import { applyRecord, keyOfRecord } from '../../store/write/replica-check.ts';
 import type { GroupDeps } from './deps.ts';
+import type { DiskWatch } from './disk-watch.ts';
 import type { GroupLog } from './log.ts';
 import type { Entry } from './protocol.ts';
 
@@ -61,12 +62,14 @@ export async function syncStore({ journal }: Store): Promise<void> {
 export class Applier {
   private readonly deps: GroupDeps;
   private readonly log: GroupLog;
+  private readonly diskWatch: DiskWatch;
   /** Is called when a load, a flush or an fsync has finished, so that the group can continue. */
   private readonly advance: () => void;
   private isWaiting = false;
   private nextStoreAt = 0;
 
-  constructor(deps: GroupDeps, log: GroupLog, advance: () => void) {
+  constructor(deps: GroupDeps, log: GroupLog, diskWatch: DiskWatch, advance: () => void) {
+    this.diskWatch = diskWatch;
     this.deps = deps;
     this.log = log;
     this.advance = advance;
@@ -82,7 +85,7 @@ export class Applier {
       if (first === null) {
         log.onApplied(index);
         deps.tick.wake();
-      } else void this.waitFor(first);
+      } else void this.waitFor(this.diskWatch.timeLoad(first));
     }
   }
 

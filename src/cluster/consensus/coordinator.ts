@@ -5,7 +5,7 @@
  *     from        to          when
  *     preparing   serving     the adopted log is decided and applied, and the store has all settled entries
  *     serving     pausing     the voters are about to change, another node is about to lead, or a flush is coming
- *     pausing     serving     the flush is done, or the new voters could not be given the keys
+ *     pausing     serving     the flush is done, or the change of voters or the handover is called off
  *     any         over        the ballot has ended
  *
  * Commands run only in the `serving` phase. A pause lets the commands in flight finish and returns new commands to
@@ -19,6 +19,7 @@ import { assert } from '../../base/assert.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import type { Copies } from './copies.ts';
 import type { GroupDeps } from './deps.ts';
+import type { DiskWatch } from './disk-watch.ts';
 import type { GroupLog } from './log.ts';
 import type { Voter } from './protocol.ts';
 import { askGroup, type Report, readReport, TAKE_KEYS } from './questions.ts';
@@ -59,6 +60,7 @@ export interface Surroundings {
   readonly copies: Copies;
   readonly undecided: Undecided;
   readonly voterDisks: VoterDisks;
+  readonly diskWatch: DiskWatch;
   /** Returns the id of a node's log, as given in that node's latest message, or 0 if the id is unknown. */
   diskOf(id: string): number;
   /** Resolves when this node's copy of the group's keys is on disk, together with its promise to keep them. */
@@ -201,11 +203,13 @@ export class Coordinator {
    * @param mustLeave true if this node is shutting down, or has been expelled from the cluster
    */
   sweep(now: number, mustLeave: boolean): void {
-    const { log } = this;
-    if (this.phase !== 'serving') return;
-    // A new ballot lets a voter that has promised a higher one rejoin, and makes an incomplete store catch up.
-    const needsNewBallot = log.isOutvoted || !log.head.isWhole;
-    if (this.successor(mustLeave) !== undefined || needsNewBallot) {
+    if (this.phase !== 'serving') {
+      // The work of this phase may itself be waiting for the disk.
+      const successor = this.group.undecided.count === 0 ? this.successorForHang : undefined;
+      if (successor !== undefined) this.stepDown(successor);
+      return;
+    }
+    if (this.successor(mustLeave) !== undefined || this.needsNewBallot) {
       void this.inBackground(this.handOver(mustLeave));
       return;
     }
@@ -215,18 +219,36 @@ export class Coordinator {
 
   // ------------------------------------------------------------------ handing over
 
+  /** A new ballot lets a voter that has promised a higher one rejoin, and makes an incomplete store catch up. */
+  private get needsNewBallot(): boolean {
+    return this.log.isOutvoted || !this.log.head.isWhole;
+  }
+
   /** The other voters that could take over now. Those whose disks accept the most kinds of writes come first. */
   private get candidates(): string[] {
     const { log, deps } = this;
     const takes = (id: string) => this.group.voterDisks.of(id).takes;
     const reachable = log.holdersOf(log.head.first - 1).filter((id) => deps.peers.isHealthy(id));
-    return reachable.filter((id) => takes(id) !== TAKES_NOTHING).sort((a, b) => takes(b) - takes(a));
+    const isAble = (id: string) => takes(id) !== TAKES_NOTHING && this.group.voterDisks.hangOf(id).part === '';
+    return reachable.filter(isAble).sort((a, b) => takes(b) - takes(a));
+  }
+
+  /** The voter to hand over to because this node's disk hangs, if any. */
+  private get successorForHang(): string | undefined {
+    const { diskWatch, voterDisks } = this.group;
+    if (!diskWatch.mustHandOver) return undefined;
+    const { candidates } = this;
+    // An election needs a write at a majority. Without one, this node can at least go on serving reads.
+    if (diskWatch.hang.part !== 'reads' && candidates.length < this.log.majority) return undefined;
+    return candidates.find((id) => !voterDisks.hangOf(id).isRecent);
   }
 
   /** Returns the voter that should coordinate in place of this node, or undefined if there is no better one. */
   private successor(mustLeave: boolean): string | undefined {
     const { stepsAside } = this.deps;
     const disks = this.group.voterDisks;
+    const { successorForHang } = this;
+    if (successorForHang !== undefined) return successorForHang;
     const shouldGiveUp = stepsAside(this.log.self);
     if (!mustLeave && !shouldGiveUp && disks.own.takes === TAKES_ALL) return undefined;
     const better = this.candidates.filter((id) => {
@@ -255,7 +277,10 @@ export class Coordinator {
 
   private async handOver(mustLeave: boolean): Promise<void> {
     await this.pause();
-    this.stepDown(this.successor(mustLeave) ?? this.log.self);
+    const successor = this.successor(mustLeave);
+    // The successor may have dropped out during the pause, and an election on slow disks takes long.
+    if (successor === undefined && !this.needsNewBallot) this.enter('serving');
+    else this.stepDown(successor ?? this.log.self);
   }
 
   // ------------------------------------------------------------------ changing the voters

@@ -3,6 +3,7 @@
  * readers throw `TruncatedError` for any malformed input.
  */
 import { type ByteReader, type ByteWriter, TruncatedError } from '../../base/bytes.ts';
+import { type Hang, HUNG_PARTS, NO_HANG } from './disk-watch.ts';
 import type { Body, Configuration, Entry, Message, Receipt, Save } from './protocol.ts';
 import type { CountReport, SaveCount } from './save-counts.ts';
 import { type DiskState, TAKES_ALL } from './voter-disks.ts';
@@ -206,6 +207,19 @@ export function readDiskReport(r: ByteReader): DiskReport {
   const state = { takes: r.u8(), freeBytes: r.u53(), isWhole: r.u8() === 1 };
   if (state.takes > TAKES_ALL) throw new TruncatedError();
   return { ...saves, state };
+}
+
+export function writeHang(w: ByteWriter, { part, isRecent }: Hang): void {
+  w.u8(HUNG_PARTS.indexOf(part));
+  w.u8(Number(isRecent));
+}
+
+/** Reads what follows a disk report. A node of 0.6.0 sends nothing there, and ignores what it gets. */
+export function readHang(r: ByteReader): Hang {
+  if (r.done) return NO_HANG;
+  const part = HUNG_PARTS[r.u8()];
+  if (part === undefined) throw new TruncatedError();
+  return { part, isRecent: r.u8() === 1 };
 }
 
 export function writeSave(w: ByteWriter, { head, start, entries }: Save): void {

@@ -22,10 +22,11 @@ import { Applier, eachRecord, keysOf, syncStore } from './applier.ts';
 import { Coordinator, type Surroundings } from './coordinator.ts';
 import { Copies, reportOf } from './copies.ts';
 import { ANSWER_MS, type GroupDeps, STALLED_MS } from './deps.ts';
-import { type DiskReport, writeDiskReport, writeMessage } from './encoding.ts';
+import { type DiskWatch, type Hang, NO_HANG } from './disk-watch.ts';
+import { type DiskReport, writeDiskReport, writeHang, writeMessage } from './encoding.ts';
 import type { GroupLog } from './log.ts';
 import type { LogFile } from './log-file.ts';
-import type { Message, Receipt, Save } from './protocol.ts';
+import { bytesOf, type Message, type Receipt, type Save } from './protocol.ts';
 import { askGroup, RENEW_CONFIGURATION, type Report } from './questions.ts';
 import { type Position, Requests } from './requests.ts';
 import type { SaveCounts } from './save-counts.ts';
@@ -62,6 +63,7 @@ export class Group implements Surroundings {
   readonly requests: Requests;
   readonly saveCounts: SaveCounts;
   readonly voterDisks = new VoterDisks();
+  readonly diskWatch: DiskWatch;
   /** The route that the group's commands take: to this node, to a peer, or nowhere while no node serves. */
   route: Route;
   /** The coordinator's state while this node leads the group's log; otherwise null. */
@@ -84,6 +86,7 @@ export class Group implements Surroundings {
   private announcedConfigurationNumber: number;
   /** When this node last broadcast an announcement, on the listening clock. */
   private announcedAt = 0;
+  private announcedHang = NO_HANG;
   /** The id of each peer's log, as given in the peer's latest message. */
   private readonly disks = new Map<string, number>();
   private waits: { is: () => boolean; resolve: () => void }[] = [];
@@ -104,7 +107,9 @@ export class Group implements Surroundings {
     file: LogFile,
     saveCounts: SaveCounts,
     clusterId: string,
+    diskWatch: DiskWatch,
   ) {
+    this.diskWatch = diskWatch;
     this.deps = deps;
     this.name = name;
     this.slot = slot;
@@ -117,7 +122,7 @@ export class Group implements Surroundings {
     this.copies = new Copies(deps, log, name, this.partition);
     this.undecided = new Undecided(deps.store.keys, deps.log);
     this.requests = new Requests(log);
-    this.applier = new Applier(deps, log, () => this.advance());
+    this.applier = new Applier(deps, log, diskWatch, () => this.advance());
     this.route = loggedRoute(null, this.patience);
   }
 
@@ -192,6 +197,16 @@ export class Group implements Surroundings {
   }
 
   /**
+   * Loads the keys of a command. Resolves early if this node stops serving, so that the command can go to the next
+   * coordinator while this node's disk hangs.
+   */
+  load(places: KeyPlace[]): Promise<void> {
+    let isOver = false;
+    const loaded = this.diskWatch.timeLoad(this.deps.store.keyCache.load(places)).finally(() => (isOver = true));
+    return Promise.race([loaded, this.until(() => isOver || !this.isServing)]);
+  }
+
+  /**
    * Registers a command that has just run at this coordinator. The journal records in the keyspace's outbox, if any,
    * become the log's next entry. A command without writes waits for a majority to confirm the ballot instead.
    * @param changes the undo record of the command's writes; null if it wrote nothing
@@ -230,7 +245,7 @@ export class Group implements Surroundings {
    * Handles a peer's message about this group.
    * @param report the state of the sender's disk; null if the sender is older than `DISK_REPORTS_VERSION`
    */
-  onMessage(peer: Peer, message: Message, report: DiskReport | null): void {
+  onMessage(peer: Peer, message: Message, report: DiskReport | null, hang: Hang): void {
     const { log } = this;
     const { configuration, disk, body } = message;
     if (report !== null && this.saveCounts.isSenderRolledBack(disk, report)) {
@@ -239,7 +254,7 @@ export class Group implements Surroundings {
       this.announceTo(peer);
       return;
     }
-    this.voterDisks.onReport(peer.id, report?.state ?? null);
+    this.voterDisks.onReport(peer.id, report?.state ?? null, hang);
     this.disks.set(peer.id, disk);
     if (keepsReceipts(peer)) this.olderPeers.delete(peer.id);
     else this.olderPeers.add(peer.id);
@@ -283,6 +298,7 @@ export class Group implements Surroundings {
 
   private announce(): void {
     this.announcedAt = this.now;
+    this.announcedHang = this.diskWatch.hang;
     for (const peer of this.deps.peers.byId.values()) this.announceTo(peer);
   }
 
@@ -299,6 +315,7 @@ export class Group implements Surroundings {
     );
     this.voterDisks.update(
       diskState,
+      this.diskWatch.hang,
       answering.map(({ id }) => id),
       log.majority,
     );
@@ -315,6 +332,7 @@ export class Group implements Surroundings {
     log.tick();
     // Forwarding nodes treat an announcement as a sign that their commands are still being worked on.
     if ((this.isServing || this.undecided.count > 0) && now - this.announcedAt >= ANNOUNCEMENT_MS) this.announce();
+    if (this.diskWatch.hang !== this.announcedHang) this.announce();
     this.requests.table.sweep(now);
     this.advance();
     this.applier.sweep(now);
@@ -377,8 +395,10 @@ export class Group implements Surroundings {
       const w = new ByteWriter(512);
       w.str(this.name);
       writeMessage(w, message, keepsReceipts(peer));
-      if (peer.link.version >= DISK_REPORTS_VERSION)
+      if (peer.link.version >= DISK_REPORTS_VERSION) {
         writeDiskReport(w, { ...this.saveCounts.report, state: this.diskState });
+        writeHang(w, this.diskWatch.hang);
+      }
       peer.link.send(GROUP, w.buf, 0, w.pos);
     }
     const save = log.takeSave();
@@ -388,8 +408,8 @@ export class Group implements Surroundings {
   private async save(save: Save): Promise<void> {
     const { deps } = this;
     for (let tries = 0; !this.isStopped; tries++) {
-      const failure = await this.file
-        .save(this.clusterId, save, this.saveCounts.ofOthers)
+      const failure = await this.diskWatch
+        .timeSave(bytesOf(save.entries), this.file.save(this.clusterId, save, this.saveCounts.ofOthers))
         .catch((error) => String(error));
       this.canSave = failure === undefined;
       if (this.canSave) {

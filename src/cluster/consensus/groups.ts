@@ -17,7 +17,8 @@ import type { Route } from '../replication/routes.ts';
 import { applyEntry, syncStore } from './applier.ts';
 import { Copies, reportOf } from './copies.ts';
 import { ANSWER_MS, type GroupDeps } from './deps.ts';
-import { readDiskReport, readFloors, readMessage, writeFloors } from './encoding.ts';
+import { DiskWatch, NO_HANG } from './disk-watch.ts';
+import { readDiskReport, readFloors, readHang, readMessage, writeFloors } from './encoding.ts';
 import { Group } from './group.ts';
 import { GroupLog } from './log.ts';
 import { LogFile } from './log-file.ts';
@@ -64,6 +65,7 @@ export class Groups {
    */
   readonly isFed: (group: KeyGroup) => boolean;
   private readonly deps: GroupDeps;
+  private readonly diskWatch: DiskWatch;
   private readonly files = new Map<string, LogFile>();
   /** The id of the cluster that the logs belong to, or null while the logs are being created. */
   private clusterId: string | null = null;
@@ -71,6 +73,7 @@ export class Groups {
 
   constructor(deps: GroupDeps, messages: MessageHandlers) {
     this.deps = deps;
+    this.diskWatch = new DiskWatch(deps);
     this.isFed = deps.isOwnedElsewhere;
     messages.on(GROUP, (peer, r) => this.onMessage(peer, r));
     deps.rpc.on(ASK_GROUP, (peer, r, w) => this.answer(peer, r, w));
@@ -132,7 +135,8 @@ export class Groups {
       // Save a new log before any peer learns its id. Otherwise a crash could lose a log that peers count as a voter.
       if (saved === null) await file.save(clusterId, { head, start: 1, entries });
       const counts = new SaveCounts(head.disk, randomId(), file.saves, saved === null ? [] : file.foundCounts);
-      groups.push(new Group(this.deps, declared, new GroupLog(peers.self, head, entries), file, counts, clusterId));
+      const log = new GroupLog(peers.self, head, entries);
+      groups.push(new Group(this.deps, declared, log, file, counts, clusterId, this.diskWatch));
     }
     this.all = groups;
     this.clusterId = clusterId;
@@ -230,7 +234,7 @@ export class Groups {
     const message = readMessage(r);
     const report = r.done || breaks.votesAfterRollback ? null : readDiskReport(r);
     if (report === null || !group.saveCounts.isRolledBack(report)) {
-      group.onMessage(peer, message, report);
+      group.onMessage(peer, message, report, report === null ? NO_HANG : readHang(r));
       return;
     }
     this.deps.log.warn(
@@ -252,6 +256,7 @@ export class Groups {
   sweep(now: number): void {
     const { store, peers, ring } = this.deps;
     if (this.all.length === 0) return;
+    this.diskWatch.sweep(peers.listeningTime(now));
     if (this.clusterId !== store.identity.clusterId) void this.beginAnew();
     else if (ring.layout !== null) for (const group of this.all) group.sweep(peers.listeningTime(now));
   }

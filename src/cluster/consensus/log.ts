@@ -711,7 +711,7 @@ export class GroupLog {
     });
   }
 
-  /** Sets which voters get only heartbeats from this leader, because their disks are full (`Progress.isSpared`). */
+  /** Sets which voters get only heartbeats from this leader, because of their disks (`Progress.isSpared`). */
   spare(isSpared: (id: string) => boolean): void {
     for (const [id, progress] of this.progress) progress.isSpared = isSpared(id);
   }

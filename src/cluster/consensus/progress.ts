@@ -27,8 +27,8 @@ export class Progress {
   /** True if the voter has promised a higher ballot than the leader's. */
   hasOutvoted = false;
   /**
-   * True if the voter's disk is full and a majority has room without it. The voter then gets only heartbeats, so that
-   * it keeps its reserve of disk space.
+   * True if the voter's disk is full or hangs, and a majority can do without it. The voter then gets only heartbeats
+   * (`VoterDisks.isSpared`).
    */
   isSpared = false;
   heardAt: number;

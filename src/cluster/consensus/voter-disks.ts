@@ -1,10 +1,12 @@
 /**
  * Tracks the free disk space of a key group's voters, for admission control. Every write must reach the disks of a
  * majority, so the coordinator stops accepting writes while those disks still have their reserves. Otherwise an entry
- * could stay undecided for good, and reads, deletes and elections would wait behind it.
+ * could stay undecided for good, and reads, deletes and elections would wait behind it. It also tracks whose disks
+ * hang (`disk-watch.ts`).
  */
 import { tunable } from '../../base/tunable.ts';
 import type { Journal } from '../../store/journal/journal.ts';
+import { type Hang, NO_HANG } from './disk-watch.ts';
 
 /** The levels of writes that a disk accepts, from worst to best. A full disk accepts only commands that free memory. */
 export const TAKES_NOTHING = 0;
@@ -62,7 +64,14 @@ export class VoterDisks {
    */
   private majority = UNKNOWN;
   private hasMajority = false;
+  /** True if a majority of the voters has disks that have room and do not hang. */
+  private hasSoundMajority = false;
   private readonly reported = new Map<string, DiskState>();
+  private readonly hangs = new Map<string, Hang>();
+
+  hangOf(peerId: string): Hang {
+    return this.hangs.get(peerId) ?? NO_HANG;
+  }
 
   of(peerId: string): DiskState {
     return this.reported.get(peerId) ?? UNKNOWN;
@@ -72,7 +81,8 @@ export class VoterDisks {
    * Records the disk state from a peer's message.
    * @param state null if the message carries none
    */
-  onReport(peerId: string, state: DiskState | null): void {
+  onReport(peerId: string, state: DiskState | null, hang: Hang): void {
+    this.hangs.set(peerId, hang);
     this.reported.set(peerId, state ?? UNKNOWN);
   }
 
@@ -81,7 +91,10 @@ export class VoterDisks {
    * @param peerIds the other voters that are responding
    * @param majority how many voters make a majority
    */
-  update(own: DiskState, peerIds: readonly string[], majority: number): void {
+  update(own: DiskState, ownHang: Hang, peerIds: readonly string[], majority: number): void {
+    const isSound = ({ takes }: DiskState, { part }: Hang) => takes === TAKES_ALL && part === '';
+    const soundPeers = peerIds.filter((id) => isSound(this.of(id), this.hangOf(id)));
+    this.hasSoundMajority = soundPeers.length + Number(isSound(own, ownHang)) >= majority;
     const states = [own, ...peerIds.map((id) => this.of(id))];
     const best = states.sort((a, b) => b.takes - a.takes || b.freeBytes - a.freeBytes);
     this.own = own;
@@ -102,10 +115,11 @@ export class VoterDisks {
   }
 
   /**
-   * Returns true if the peer should be sent no entries, because its disk is full while a majority has room. Further
-   * entries would use up the peer's reserve.
+   * Returns true if the peer should be sent no entries, because its disk is full or hangs while a majority can do
+   * without it. Further entries would use up the peer's reserve, or pile up in its memory.
    */
   isSpared(peerId: string): boolean {
+    if (this.hasSoundMajority && this.hangOf(peerId).part !== '') return true;
     return this.hasMajority && this.majority.takes === TAKES_ALL && this.of(peerId).takes !== TAKES_ALL;
   }
 

@@ -21,7 +21,7 @@ export function groupsOf(server: Server): GroupStatus[] {
   return server.keys.groups.list.map((declared) => ({
     ...declared,
     state: serves ? 'serving' : 'no-majority',
-    voters: serves ? [{ id: server.nodeId, state: 'up' }] : [],
+    voters: serves ? [{ id: server.nodeId, state: 'up', hangs: '' }] : [],
     coordinator: serves ? server.nodeId : '',
     ...{ hasMajority: serves, votersAreHomes: serves, isVoter: serves },
     ...{ configuration: 0, ballots: 0, isMoving: false, isFed: false },

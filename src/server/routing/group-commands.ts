@@ -80,7 +80,7 @@ export class GroupCommands {
         this.retryAfter(
           client,
           argv,
-          isCold ? store.keyCache.load(places) : group.until(() => !group.isFull || !group.isServing),
+          isCold ? group.load(places) : group.until(() => !group.isFull || !group.isServing),
         );
         return false;
       }
