@@ -5,7 +5,8 @@
  *
  * - The *listening* clock stops while this node's event loop is stalled. Failure detection uses it.
  * - The *patience* clock also stops while any peer is busy. The timeouts of whole commands use it, because a command
- *   may be waiting for a busy node indirectly, through a third node.
+ *   may be waiting for a busy node indirectly, through a third node. A key group waits only for its voters, and so has
+ *   a clock of its own (`Group.patience`).
  */
 import type { Beacon } from '../../ports/beacon.ts';
 

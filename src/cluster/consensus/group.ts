@@ -78,7 +78,7 @@ export class Group implements Surroundings {
   private readonly clusterId: string;
   private readonly applier: Applier;
   private holder: Holder = { id: '', ballot: 0 };
-  /** When each peer's latest announcement arrived, on the `patience` clock. */
+  /** When each peer's latest announcement arrived, on the clock of `Peers.patienceTime`. */
   private readonly announcementTimes = new Map<string, number>();
   /** The peers whose latest message came over a link without `RECEIPTS_VERSION`. */
   private readonly olderPeers = new Set<string>();
@@ -95,6 +95,8 @@ export class Group implements Surroundings {
   private hasChore = false;
   private nextChoreAt = 0;
   private sweptAt = 0;
+  /** For how many ms the `patience` clock has stopped for busy voters. */
+  private excusedMs = 0;
   private isAdvancing = false;
   private mustAdvance = false;
   private isStopped = false;
@@ -132,11 +134,18 @@ export class Group implements Surroundings {
   }
 
   /**
-   * The time on the clock for command timeouts, in ms. Unlike the log's clock, it also stops while a peer reports that
-   * it is busy, so that commands wait for a busy voter.
+   * The time on the clock for the group's timeouts of commands, in ms. Unlike the log's clock, it also stops while a
+   * voter is busy, provided that a majority can be had with that voter. No other busy node delays a decision or an
+   * election.
    */
   private get patience(): number {
-    return this.deps.peers.patienceTime(this.deps.clock.monotonic());
+    return this.now - this.excusedMs;
+  }
+
+  /** How long no node has served, on the `patience` clock, or null if one serves. */
+  get unservedMs(): number | null {
+    const { unservedSince } = this.route.logged!;
+    return unservedSince === null ? null : this.patience - unservedSince;
   }
 
   /** True if this node coordinates the group and may run its commands now. */
@@ -159,7 +168,7 @@ export class Group implements Surroundings {
     return { configuration: this.announcedConfigurationNumber, ballot, after: Math.max(decided, this.log.decided) };
   }
 
-  /** Returns when the peer's latest announcement arrived, on the `patience` clock, or 0 if none has arrived. */
+  /** Returns when the peer's latest announcement arrived, on the clock of `Peers.patienceTime`, or 0 if never. */
   lastAnnouncementAt(id: string): number {
     return this.announcementTimes.get(id) ?? 0;
   }
@@ -267,7 +276,7 @@ export class Group implements Surroundings {
     if (isOusted && log.role === 'leading') log.stepDown('');
     this.advance();
     if (body.kind !== 'announcement' || configuration.n !== log.head.configuration.n) return;
-    this.announcementTimes.set(peer.id, this.patience);
+    this.announcementTimes.set(peer.id, this.deps.peers.patienceTime(this.deps.clock.monotonic()));
     if (body.serves > 0 && body.serves >= this.holder.ballot) this.setHolder(peer.id, body.serves, body.decided);
     else if (body.serves === 0 && peer.id === this.holder.id) this.setHolder('');
   }
@@ -321,11 +330,15 @@ export class Group implements Surroundings {
     );
     log.spare((id) => this.voterDisks.isSpared(id));
     log.setTime(now);
+    let hasBusyVoter = false;
     for (const { id } of log.head.configuration.voters) {
       const peer = deps.peers.byId.get(id);
       const isBusy = peer?.isBusy === true && peer.excusedUntil >= this.sweptAt;
       if (isBusy || peer?.link?.isReceiving(GROUP)) log.onSignOfLife(id);
+      hasBusyVoter ||= peer?.isBusy === true;
     }
+    const canWait = hasBusyVoter && answering.length + Number(log.isVoter) >= log.majority;
+    if (canWait && this.sweptAt > 0) this.excusedMs += now - this.sweptAt;
     this.sweptAt = now;
     // A node with a full disk may be elected, because all disks may be full. It hands over if another voter has room.
     log.mayStand = !mustLeave && diskState.takes !== TAKES_NOTHING && deps.store.isTimestamping;

@@ -70,7 +70,7 @@ export interface Route {
   read: ReplicaSet;
   /**
    * Null unless this is the route of a key group. `unservedSince` is the time since which the group has had no
-   * coordinator (see `Peers.patienceTime`), or null while it has one.
+   * coordinator (see `Group.patience`), or null while it has one.
    */
   logged: { unservedSince: number | null } | null;
 }

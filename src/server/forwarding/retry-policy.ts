@@ -83,5 +83,10 @@ export function isLate(ms: number, bytes: number, wasServed: boolean): boolean {
  */
 export function isLateForGroup(waitedMs: number, unservedMs: number | null, isAble: boolean): boolean {
   if (unservedMs === null) return waitedMs > (isAble ? STALLED_MS : ANSWER_MS);
-  return (waitedMs > ANSWER_MS && unservedMs > ELECTION_MS) || (unservedMs > ANSWER_MS && waitedMs > MIN_FORWARD_MS);
+  return (waitedMs > ANSWER_MS && unservedMs > ELECTION_MS) || isGroupDown(waitedMs, unservedMs);
+}
+
+/** Returns true if a group has had no coordinator for so long that a command fails after a brief wait. */
+export function isGroupDown(waitedMs: number, unservedMs: number): boolean {
+  return unservedMs > ANSWER_MS && waitedMs > MIN_FORWARD_MS;
 }
