@@ -31,6 +31,8 @@ export interface GroupStatus extends KeyGroup {
   readonly ballots: number;
   /** True if another site owns the group, and this site only receives its writes. */
   readonly isFed: boolean;
+  /** True if this node has seen that the group may have lost acknowledged writes, and no operator has accepted that. */
+  readonly hasLostWrites: boolean;
 }
 
 const answers = ({ self, peers }: Cluster, id: string) => id === self || peers.isHealthy(id);
@@ -74,6 +76,7 @@ export function groupStatuses(cluster: Cluster, { list, hash }: KeyGroups): Grou
       isVoter: log.isVoter,
       ballots: group.ballots,
       isFed: groups.isFed(declared),
+      hasLostWrites: groups.lostWrites.has(declared.name),
     };
   });
 }

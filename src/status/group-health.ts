@@ -10,6 +10,8 @@ export interface SeenGroup {
   readonly state: GroupState;
   readonly voters: readonly { readonly address: string; readonly state: VoterState; readonly hangs: HungPart }[];
   readonly votersAreHomes: boolean;
+  /** The addresses of the nodes which report that the group may have lost acknowledged writes. */
+  readonly lossReportedAt: readonly string[];
 }
 
 /** What is known of the rest of the cluster. */
@@ -30,7 +32,11 @@ const OR_REMOVE = 'or remove a node that is lost for good: gramme plan --remove 
 
 export function groupProblems(groups: readonly SeenGroup[], around: AroundGroups): Problem[] {
   if (!around.isListChanging)
-    return [...groups.flatMap((group) => problemOf(group, around) ?? []), ...hungDisks(groups)];
+    return [
+      ...groups.flatMap((group) => problemOf(group, around) ?? []),
+      ...hungDisks(groups),
+      ...groups.flatMap(lossOf),
+    ];
   return [
     {
       what: 'linearizable-keys has changed, and no key is served until all members are up with the new list',
@@ -53,6 +59,16 @@ function hungDisks(groups: readonly SeenGroup[]): Problem[] {
     what: `${address} has a disk that hangs: ${call} does not finish`,
     advice: 'check its disk. Meanwhile other voters coordinate its groups, if a majority of their disks works',
   }));
+}
+
+function lossOf({ name, lossReportedAt }: SeenGroup): Problem[] {
+  if (lossReportedAt.length === 0) return [];
+  return [
+    {
+      what: `the group ${name} may have lost acknowledged writes, because a voter's disk was rolled back`,
+      advice: `check the group's keys, and then run DYNAMO ACCEPT-LOSS at ${lossReportedAt.join(', ')} (docs/GROUPS.md)`,
+    },
+  ];
 }
 
 function waitForAll({ absent }: AroundGroups): string {

@@ -170,6 +170,7 @@ function problemsOfGroups({ ring, groups = [], isListChanging = false }: RingVie
   return groupProblems(
     groups.map((group) => ({
       ...group,
+      lossReportedAt: group.hasLostWrites ? ['this node'] : [],
       voters: group.voters.map(({ id, state, hangs }) => ({ address: addressOf(id), state, hangs })),
     })),
     { absent, isListChanging, isMoving: ring.moving > 0 },

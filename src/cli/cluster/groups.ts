@@ -82,6 +82,7 @@ export function groupsOf(members: readonly MemberGroups[], nodes: readonly NodeS
       coordinator: row['coordinator'] === '' ? '' : addressOf(String(row['coordinator'])),
       hasMajority: row['majority'] === 1,
       votersAreHomes: row['voters-are-homes'] === 1,
+      lossReportedAt: all.filter((x) => x.row['lost-writes'] === 1).map(({ address }) => address),
       notServedAt: all.filter((x) => x.row['state'] !== 'serving').map(({ address }) => address),
     };
   });

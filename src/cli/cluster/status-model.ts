@@ -105,6 +105,8 @@ export interface ListedGroup {
   votersAreHomes: boolean;
   /** The addresses of members that are up and know no coordinator. */
   notServedAt: string[];
+  /** The addresses of members which report that the group may have lost acknowledged writes. */
+  lossReportedAt: string[];
 }
 
 /** A suggestion to declare a key group. It does not indicate a fault. */

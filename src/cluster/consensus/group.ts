@@ -26,7 +26,8 @@ import { type DiskWatch, type Hang, NO_HANG } from './disk-watch.ts';
 import { type DiskReport, writeDiskReport, writeHang, writeMessage } from './encoding.ts';
 import type { GroupLog } from './log.ts';
 import type { LogFile } from './log-file.ts';
-import { bytesOf, type Message, type Receipt, type Save } from './protocol.ts';
+import type { LostWrites } from './lost-writes.ts';
+import { areRivals, bytesOf, type Message, type Receipt, type Save } from './protocol.ts';
 import { askGroup, RENEW_CONFIGURATION, type Report } from './questions.ts';
 import { type Position, Requests } from './requests.ts';
 import type { SaveCounts } from './save-counts.ts';
@@ -74,6 +75,7 @@ export class Group implements Surroundings {
   ballots = 0;
 
   private readonly deps: GroupDeps;
+  private readonly lostWrites: LostWrites;
   private readonly file: LogFile;
   private readonly clusterId: string;
   private readonly applier: Applier;
@@ -87,6 +89,10 @@ export class Group implements Surroundings {
   /** When this node last broadcast an announcement, on the listening clock. */
   private announcedAt = 0;
   private announcedHang = NO_HANG;
+  /** The value of `GroupLog.forks` that this node has reported. */
+  private reportedForks = 0;
+  /** The processes of other voters that were found to run on rolled-back disks. */
+  private readonly rolledBackRuns = new Set<number>();
   /** The id of each peer's log, as given in the peer's latest message. */
   private readonly disks = new Map<string, number>();
   private waits: { is: () => boolean; resolve: () => void }[] = [];
@@ -110,7 +116,9 @@ export class Group implements Surroundings {
     saveCounts: SaveCounts,
     clusterId: string,
     diskWatch: DiskWatch,
+    lostWrites: LostWrites,
   ) {
+    this.lostWrites = lostWrites;
     this.diskWatch = diskWatch;
     this.deps = deps;
     this.name = name;
@@ -261,8 +269,14 @@ export class Group implements Surroundings {
       // The sender's disk was rolled back, so ignore the message. The response carries the save count from which the
       // sender learns of the rollback and gives up its vote.
       this.announceTo(peer);
+      // The sender may have decided entries with other voters, at indexes at which this node has applied other ones.
+      if (log.isVoter && !this.rolledBackRuns.has(report.run)) log.doubt();
+      this.rolledBackRuns.add(report.run);
       return;
     }
+    // The log ignores a rival configuration. A later one replaces both.
+    if (this.coordinator !== null && areRivals(configuration, log.head.configuration))
+      this.coordinator.wantsNewConfiguration = true;
     this.voterDisks.onReport(peer.id, report?.state ?? null, hang);
     this.disks.set(peer.id, disk);
     if (keepsReceipts(peer)) this.olderPeers.delete(peer.id);
@@ -388,6 +402,11 @@ export class Group implements Surroundings {
     if (this.coordinator === null && log.role === 'leading') {
       this.ballots++;
       this.coordinator = new Coordinator(this.deps, this);
+    }
+    if (log.forks !== this.reportedForks) {
+      this.reportedForks = log.forks;
+      this.requests.table.clear();
+      this.lostWrites.note(this.name, "another voter's log contradicts entries that were decided");
     }
     // The receipt table must see an entry before the entry is applied, since an applied entry may leave the log.
     this.requests.table.follow(log, log.decided);

@@ -22,9 +22,10 @@ import { readDiskReport, readFloors, readHang, readMessage, writeFloors } from '
 import { Group } from './group.ts';
 import { GroupLog } from './log.ts';
 import { LogFile } from './log-file.ts';
+import { LostWrites } from './lost-writes.ts';
 import { type Entry, newHead, type Save } from './protocol.ts';
 import * as q from './questions.ts';
-import { SaveCounts } from './save-counts.ts';
+import { type CountReport, SaveCounts } from './save-counts.ts';
 
 /** The pause between two polls of the members after `linearizable-keys` has changed, in ms. */
 const SURVEY_MS = 100;
@@ -64,6 +65,12 @@ export class Groups {
    * through the log, and its keys are read like ordinary keys.
    */
   readonly isFed: (group: KeyGroup) => boolean;
+  readonly lostWrites: LostWrites;
+  /**
+   * The save counts of the logs that this node has given up after a rollback, although they had already taken part in a
+   * majority. A group whose peers know a higher count may have lost writes.
+   */
+  private readonly usedLogs = new Map<string, SaveCounts>();
   private readonly deps: GroupDeps;
   private readonly diskWatch: DiskWatch;
   private readonly files = new Map<string, LogFile>();
@@ -74,6 +81,7 @@ export class Groups {
   constructor(deps: GroupDeps, messages: MessageHandlers) {
     this.deps = deps;
     this.diskWatch = new DiskWatch(deps);
+    this.lostWrites = new LostWrites(deps);
     this.isFed = deps.isOwnedElsewhere;
     messages.on(GROUP, (peer, r) => this.onMessage(peer, r));
     deps.rpc.on(ASK_GROUP, (peer, r, w) => this.answer(peer, r, w));
@@ -111,6 +119,7 @@ export class Groups {
     // list hash of the saved configurations.
     this.isListChanging =
       identity.hasNewGroups === true || configurations.some(({ list }) => list !== 0 && list !== keys.groups.hash);
+    if (keys.groups.list.length > 0) await this.lostWrites.open();
     await this.makeGroups(true);
     if (trouble !== null) this.doubtStore();
   }
@@ -136,7 +145,7 @@ export class Groups {
       if (saved === null) await file.save(clusterId, { head, start: 1, entries });
       const counts = new SaveCounts(head.disk, randomId(), file.saves, saved === null ? [] : file.foundCounts);
       const log = new GroupLog(peers.self, head, entries);
-      groups.push(new Group(this.deps, declared, log, file, counts, clusterId, this.diskWatch));
+      groups.push(new Group(this.deps, declared, log, file, counts, clusterId, this.diskWatch, this.lostWrites));
     }
     this.all = groups;
     this.clusterId = clusterId;
@@ -230,13 +239,23 @@ export class Groups {
 
   private onMessage(peer: Peer, r: ByteReader): void {
     const group = this.named(r.str());
-    if (group === undefined || this.clusterId === null) return;
+    if (group === undefined) return;
     const message = readMessage(r);
     const report = r.done || breaks.votesAfterRollback ? null : readDiskReport(r);
-    if (report === null || !group.saveCounts.isRolledBack(report)) {
-      group.onMessage(peer, message, report, report === null ? NO_HANG : readHang(r));
-      return;
-    }
+    if (report !== null) this.checkForRollback(peer, group, report);
+    if (this.clusterId !== null) group.onMessage(peer, message, report, report === null ? NO_HANG : readHang(r));
+  }
+
+  /** Checks a peer's save counts for proof that this node's disk was rolled back. */
+  private checkForRollback(peer: Peer, group: Group, report: CountReport): void {
+    if (this.clusterId !== null && group.saveCounts.isRolledBack(report)) this.onRollback(peer, group);
+    if (!this.usedLogs.get(group.name)?.isRolledBack(report)) return;
+    this.usedLogs.delete(group.name);
+    this.lostWrites.note(group.name, 'this node has voted with a log that was rolled back');
+  }
+
+  private onRollback(peer: Peer, group: Group): void {
+    for (const { name, log, saveCounts } of this.all) if (log.hasHadLeader) this.usedLogs.set(name, saveCounts);
     this.deps.log.warn(
       { group: group.name, peer: peer.id.slice(0, 8) },
       "this node's disk was rolled back, since a peer knows of later saves of a key group's log. The node is starting new logs, and has no vote in any group until the other voters add it again, which they do automatically",

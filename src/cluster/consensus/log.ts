@@ -22,12 +22,18 @@
  *
  * Replicas exchange only decided writes, so merging any two stores gives a valid state. The log therefore needs no
  * snapshots. A voter that has missed settled entries clears `isWhole`, and catches up by anti-entropy (`copies.ts`).
+ *
+ * All this assumes that no voter forgets what it has saved. After an undetected rollback of a disk, two majorities may
+ * have decided different entries, which is a *fork*. What another voter sends is therefore never asserted to agree with
+ * this log. A voter that finds a fork takes the leader's log, and merges the stores by anti-entropy.
  */
 import { assert } from '../../base/assert.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { Progress, WHOLE_LOG } from './progress.ts';
 import {
   type Append,
+  areAlike,
+  areRivals,
   type Body,
   bytesOf,
   type Configuration,
@@ -102,6 +108,10 @@ export class GroupLog {
    * count when it begins, and its result is ignored if the count has changed meanwhile.
    */
   gaps = 0;
+  /** Counts the times that another voter's log has contradicted what this voter knew to be decided. */
+  forks = 0;
+  /** True if this voter has led or followed a leader since its process started. */
+  hasHadLeader = false;
 
   private entries: Entry[];
   private now = 0;
@@ -371,6 +381,7 @@ export class GroupLog {
   }
 
   step(from: string, { configuration, disk, body }: Message): void {
+    if (areRivals(configuration, this.head.configuration)) return;
     if (configuration.n > this.head.configuration.n) this.beginConfiguration(configuration);
     if (configuration.n < this.head.configuration.n) this.send(from, { kind: 'announcement', serves: 0 });
     else if (this.isVoter && this.hasVote(from, disk)) this.stepAmongVoters(from, body);
@@ -516,6 +527,7 @@ export class GroupLog {
     const otherTails = [...this.votes.values()].filter((vote) => vote !== null);
     const { first, entries } = mostRecentOf([this.tail, ...otherTails]);
     this.become('leading');
+    this.hasHadLeader = true;
     this.install({ ballot: this.head.promised, first, entries });
     this.progress = new Map(this.head.configuration.voters.map((voter) => [voter.id, new Progress(this.now)]));
     this.adopted = this.last;
@@ -523,11 +535,14 @@ export class GroupLog {
     this.mustReplicate = true;
   }
 
-  /** Replaces this node's log with the complete log of a leader or voter. Both logs agree on all decided entries. */
-  private install({ ballot, first, entries }: Tail): void {
+  /** Replaces this node's log with the complete log of a leader or voter. */
+  private install(tail: Tail): void {
+    const { ballot, first, entries } = tail;
     const { head } = this;
-    const from = Math.max(first, head.first);
-    if (first > this.decided + 1) {
+    const isFork = this.contradicts(tail);
+    const from = isFork ? first : Math.max(first, head.first);
+    if (isFork) this.forks++;
+    if (isFork || first > this.decided + 1) {
       this.doubt();
       this.entries = [];
       head.first = first;
@@ -537,7 +552,15 @@ export class GroupLog {
     this.bytes = bytesOf(this.entries);
     head.ballot = ballot;
     this.change(from);
-    assert(this.last >= this.decided, 'the log of a later ballot contains every decided entry');
+    assert(this.last >= this.decided, 'an installed log reaches to the last decided entry');
+  }
+
+  /** Returns true if the log of a later ballot lacks an entry that this voter knows to be decided. */
+  private contradicts({ first, entries }: Tail): boolean {
+    if (first + entries.length - 1 < this.decided) return true;
+    for (let index = Math.max(first, this.head.first); index <= this.decided; index++)
+      if (!areAlike(this.entryAt(index), entries[index - first])) return true;
+    return false;
   }
 
   private onOutvoted(from: string, promised: number): void {
@@ -566,6 +589,7 @@ export class GroupLog {
       this.become('following');
       this.promise(append.ballot);
       this.leader = from;
+      this.hasHadLeader = true;
       this.round = 0;
     }
     this.heardAt = this.now;
@@ -739,6 +763,12 @@ export class GroupLog {
   }
 
   private onAppendResponse(from: string, response: Extract<Body, { kind: 'appended' | 'gap' }>): void {
+    if (response.kind === 'appended' && response.last > this.last) {
+      // This node has led under the same ballot before its disk was rolled back.
+      this.forks++;
+      this.stepDown(this.self);
+      return;
+    }
     const progress = this.progress.get(from)!;
     progress.heardAt = this.now;
     if (response.kind === 'appended') progress.onAppended(response.round, response.last, response.stored);

@@ -34,6 +34,13 @@ export const NO_INDEX = -1;
 
 export const NO_CONFIGURATION: Configuration = { n: 0, voters: [], list: 0 };
 
+/** Returns true if two configurations have the same number but other voters, which takes an undetected rollback. */
+export function areRivals(a: Configuration, b: Configuration): boolean {
+  if (a.n !== b.n) return false;
+  const differs = ({ id, disk }: Voter, i: number) => id !== b.voters[i].id || disk !== b.voters[i].disk;
+  return a.voters.length !== b.voters.length || a.voters.some(differs);
+}
+
 /** Identifies a forwarded command. It stays the same when the command is sent again. */
 export interface CommandId {
   /** The number that identifies the process which forwarded the command. */
@@ -82,6 +89,12 @@ export type Entry =
   /** A FLUSHDB or FLUSHALL. It holds each database's flush floor: the timestamp up to which writes are deleted. */
   | { readonly kind: 'floors'; readonly floors: readonly number[] }
   | { readonly kind: 'configuration'; readonly configuration: Configuration };
+
+/** Returns false if two entries are of different kinds, or hold different writes. */
+export function areAlike(a: Entry, b: Entry): boolean {
+  if (a === b) return true;
+  return a.kind === 'records' && b.kind === 'records' ? a.bytes.equals(b.bytes) : a.kind === b.kind;
+}
 
 export function bytesOf(entries: readonly Entry[]): number {
   let bytes = 0;

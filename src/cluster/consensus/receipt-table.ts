@@ -79,6 +79,11 @@ export class ReceiptTable {
     this.decided = Math.min(log.decided, this.last);
   }
 
+  /** Forgets all receipts, because other entries have replaced theirs. */
+  clear(): void {
+    this.restart(-1, 0);
+  }
+
   /** Removes the undecided entries when their ballot has ended. The next ballot may put others in their place. */
   dropUndecided(): void {
     while (this.rows.length > this.evicted && this.rows.at(-1)!.index > this.decided)

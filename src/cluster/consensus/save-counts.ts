@@ -36,18 +36,23 @@ export class SaveCounts {
    */
   private own: SaveCount | null = null;
   private readonly others = new Map<number, SaveCount>();
+  /**
+   * The counts that a higher count of another process has replaced in `others`. That process may have started from a
+   * rolled-back disk and saved often since, so the replaced count is kept until the log's owner has been checked by it.
+   */
+  private readonly replaced = new Map<number, SaveCount>();
 
   /** @param stored the other voters' counts, as found in the log's last save */
   constructor(disk: number, run: number, savesAtStart: number, stored: readonly SaveCount[]) {
     this.disk = disk;
     this.run = run;
     this.savesAtStart = savesAtStart;
-    for (const count of stored) this.others.set(count.disk, count);
+    for (const count of stored) this.keep(count);
   }
 
   /** The counts of other voters, which the next save stores. */
   get ofOthers(): SaveCount[] {
-    return [...this.others.values()];
+    return [...this.replaced.values(), ...this.others.values()];
   }
 
   get report(): CountReport {
@@ -66,24 +71,35 @@ export class SaveCounts {
    * with the count at startup, so that the saves of this process can't hide a rollback.
    */
   isRolledBack({ counts }: CountReport): boolean {
-    const known = counts.find(({ disk }) => disk === this.disk);
-    if (known === undefined) return false;
-    return known.saves > (known.run === this.run && this.own !== null ? this.own.saves : this.savesAtStart);
+    const savesOf = (run: number) => (run === this.run && this.own !== null ? this.own.saves : this.savesAtStart);
+    return counts.some(({ disk, run, saves }) => disk === this.disk && saves > savesOf(run));
   }
 
   /**
    * Returns true if the report's sender started with a lower save count than this node knows from an earlier process.
    */
   isSenderRolledBack(disk: number, { run, savesAtStart }: CountReport): boolean {
-    const known = this.others.get(disk);
-    return known !== undefined && known.run !== run && known.saves > savesAtStart;
+    const proves = (known?: SaveCount) => known !== undefined && known.run !== run && known.saves > savesAtStart;
+    if (proves(this.replaced.get(disk))) return true;
+    this.replaced.delete(disk);
+    return proves(this.others.get(disk));
+  }
+
+  private keep(count: SaveCount): void {
+    const known = this.others.get(count.disk);
+    if (count.disk === this.disk || count.saves <= (known?.saves ?? 0)) return;
+    if (known !== undefined && known.run !== count.run && !this.replaced.has(count.disk))
+      this.replaced.set(count.disk, known);
+    this.others.set(count.disk, count);
   }
 
   /** Keeps the highest known count of each other voter in the configuration, and drops the counts of all other logs. */
   learn({ counts }: CountReport, { voters }: Configuration): void {
-    for (const count of counts)
-      if (count.disk !== this.disk && count.saves > (this.others.get(count.disk)?.saves ?? 0))
-        this.others.set(count.disk, count);
-    for (const disk of this.others.keys()) if (!voters.some((voter) => voter.disk === disk)) this.others.delete(disk);
+    for (const count of counts) this.keep(count);
+    for (const disk of this.others.keys()) {
+      if (voters.some((voter) => voter.disk === disk)) continue;
+      this.others.delete(disk);
+      this.replaced.delete(disk);
+    }
   }
 }

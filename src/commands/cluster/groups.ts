@@ -24,7 +24,7 @@ export function groupsOf(server: Server): GroupStatus[] {
     voters: serves ? [{ id: server.nodeId, state: 'up', hangs: '' }] : [],
     coordinator: serves ? server.nodeId : '',
     ...{ hasMajority: serves, votersAreHomes: serves, isVoter: serves },
-    ...{ configuration: 0, ballots: 0, isMoving: false, isFed: false },
+    ...{ configuration: 0, ballots: 0, isMoving: false, isFed: false, hasLostWrites: false },
   }));
 }
 
@@ -41,6 +41,7 @@ function list({ out, server }: CommandContext): void {
     'voters-are-homes': Number(group.votersAreHomes),
     ballots: group.ballots,
     fed: Number(group.isFed),
+    'lost-writes': Number(group.hasLostWrites),
   }));
   replyValue(out, rows);
 }
