@@ -20,14 +20,18 @@ const NOTHING_LOST = new ReplyError('ERR this node has no loss of data to accept
 
 function acceptLoss(c: CommandContext): void {
   const { loss, journal } = c.server.store;
-  if (!loss.isOpen) throw NOTHING_LOST;
+  const lostWrites = c.server.routing?.cluster.groups.lostWrites;
+  if (!loss.isOpen && !lostWrites?.isOpen) throw NOTHING_LOST;
   const failed = (why: unknown) =>
     new ReplyError(
       `ERR the loss of data is not accepted, because this node could not write to its disk: ${String(why)}`,
     );
   if (!journal.acceptsRemovals) throw failed(journal.failure);
   c.defer(
-    loss.end(`client ${c.client.id} has accepted the loss of data: this node serves what is left`).then(
+    Promise.all([
+      loss.end(`client ${c.client.id} has accepted the loss of data: this node serves what is left`),
+      lostWrites?.accept(),
+    ]).then(
       () => (out: ReplyWriter) => out.ok(),
       (error) => Promise.reject(failed(error)),
     ),
