@@ -100,11 +100,14 @@ export class GroupRequests {
   }
 
   /**
-   * Returns true if no reply can be expected: the link that carried the command has closed, or the peer is silent and
-   * no longer coordinates the group.
+   * Returns true if no reply can be expected: the link that carried the command has closed, the peer is silent and no
+   * longer coordinates the group, or another node serves in place of a peer whose disk hangs. Under `appendfsync
+   * always`, such a peer holds back even the replies of decided commands.
    */
   isLost({ peer, loggedLink, group }: PendingCommand): boolean {
-    return peer!.link !== loggedLink || (peer!.isSilent && group?.route.coordinator !== peer);
+    if (peer!.link !== loggedLink) return true;
+    if (group?.route.coordinator === peer) return false;
+    return peer!.isSilent || (group?.route.isUnreachable === false && group.voterDisks.hangOf(peer!.id).part !== '');
   }
 
   /**
