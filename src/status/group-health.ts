@@ -2,13 +2,16 @@
  * Describes what is wrong with a key group and what an operator can do, for `gramme status`, the console and the status
  * page.
  */
+import type { HungPart } from '../cluster/consensus/disk-watch.ts';
 import type { GroupState, VoterState } from '../cluster/group-status.ts';
 
 export interface SeenGroup {
   readonly name: string;
   readonly state: GroupState;
-  readonly voters: readonly { readonly address: string; readonly state: VoterState }[];
+  readonly voters: readonly { readonly address: string; readonly state: VoterState; readonly hangs: HungPart }[];
   readonly votersAreHomes: boolean;
+  /** The addresses of the nodes which report that the group may have lost acknowledged writes. */
+  readonly lossReportedAt: readonly string[];
 }
 
 /** What is known of the rest of the cluster. */
@@ -28,11 +31,42 @@ interface Problem {
 const OR_REMOVE = 'or remove a node that is lost for good: gramme plan --remove ID';
 
 export function groupProblems(groups: readonly SeenGroup[], around: AroundGroups): Problem[] {
-  if (!around.isListChanging) return groups.flatMap((group) => problemOf(group, around) ?? []);
+  if (!around.isListChanging)
+    return [
+      ...groups.flatMap((group) => problemOf(group, around) ?? []),
+      ...hungDisks(groups),
+      ...groups.flatMap(lossOf),
+    ];
   return [
     {
       what: 'linearizable-keys has changed, and no key is served until all members are up with the new list',
       advice: waitForAll(around),
+    },
+  ];
+}
+
+const HUNG_CALLS: Record<Exclude<HungPart, ''>, string> = {
+  reads: 'a read of data.db',
+  checkpoints: 'a checkpoint',
+  journal: 'a write or an fsync of the journal',
+  log: 'a write of groups.db',
+};
+
+function hungDisks(groups: readonly SeenGroup[]): Problem[] {
+  const voters = groups.flatMap((group) => group.voters);
+  const calls = new Map(voters.flatMap(({ address, hangs }) => (hangs === '' ? [] : [[address, HUNG_CALLS[hangs]]])));
+  return [...calls].map(([address, call]) => ({
+    what: `${address} has a disk that hangs: ${call} does not finish`,
+    advice: 'check its disk. Meanwhile other voters coordinate its groups, if a majority of their disks works',
+  }));
+}
+
+function lossOf({ name, lossReportedAt }: SeenGroup): Problem[] {
+  if (lossReportedAt.length === 0) return [];
+  return [
+    {
+      what: `the group ${name} may have lost acknowledged writes, because a voter's disk was rolled back`,
+      advice: `check the group's keys, and then run DYNAMO ACCEPT-LOSS at ${lossReportedAt.join(', ')} (docs/GROUPS.md)`,
     },
   ];
 }

@@ -22,10 +22,12 @@ import { Applier, eachRecord, keysOf, syncStore } from './applier.ts';
 import { Coordinator, type Surroundings } from './coordinator.ts';
 import { Copies, reportOf } from './copies.ts';
 import { ANSWER_MS, type GroupDeps, STALLED_MS } from './deps.ts';
-import { type DiskReport, writeDiskReport, writeMessage } from './encoding.ts';
+import { type DiskWatch, type Hang, NO_HANG } from './disk-watch.ts';
+import { type DiskReport, writeDiskReport, writeHang, writeMessage } from './encoding.ts';
 import type { GroupLog } from './log.ts';
 import type { LogFile } from './log-file.ts';
-import type { Message, Receipt, Save } from './protocol.ts';
+import type { LostWrites } from './lost-writes.ts';
+import { areRivals, bytesOf, type Message, type Receipt, type Save } from './protocol.ts';
 import { askGroup, RENEW_CONFIGURATION, type Report } from './questions.ts';
 import { type Position, Requests } from './requests.ts';
 import type { SaveCounts } from './save-counts.ts';
@@ -62,6 +64,7 @@ export class Group implements Surroundings {
   readonly requests: Requests;
   readonly saveCounts: SaveCounts;
   readonly voterDisks = new VoterDisks();
+  readonly diskWatch: DiskWatch;
   /** The route that the group's commands take: to this node, to a peer, or nowhere while no node serves. */
   route: Route;
   /** The coordinator's state while this node leads the group's log; otherwise null. */
@@ -72,11 +75,12 @@ export class Group implements Surroundings {
   ballots = 0;
 
   private readonly deps: GroupDeps;
+  private readonly lostWrites: LostWrites;
   private readonly file: LogFile;
   private readonly clusterId: string;
   private readonly applier: Applier;
   private holder: Holder = { id: '', ballot: 0 };
-  /** When each peer's latest announcement arrived, on the `patience` clock. */
+  /** When each peer's latest announcement arrived, on the clock of `Peers.patienceTime`. */
   private readonly announcementTimes = new Map<string, number>();
   /** The peers whose latest message came over a link without `RECEIPTS_VERSION`. */
   private readonly olderPeers = new Set<string>();
@@ -84,6 +88,11 @@ export class Group implements Surroundings {
   private announcedConfigurationNumber: number;
   /** When this node last broadcast an announcement, on the listening clock. */
   private announcedAt = 0;
+  private announcedHang = NO_HANG;
+  /** The value of `GroupLog.forks` that this node has reported. */
+  private reportedForks = 0;
+  /** The processes of other voters that were found to run on rolled-back disks. */
+  private readonly rolledBackRuns = new Set<number>();
   /** The id of each peer's log, as given in the peer's latest message. */
   private readonly disks = new Map<string, number>();
   private waits: { is: () => boolean; resolve: () => void }[] = [];
@@ -92,6 +101,8 @@ export class Group implements Surroundings {
   private hasChore = false;
   private nextChoreAt = 0;
   private sweptAt = 0;
+  /** For how many ms the `patience` clock has stopped for busy voters. */
+  private excusedMs = 0;
   private isAdvancing = false;
   private mustAdvance = false;
   private isStopped = false;
@@ -104,7 +115,11 @@ export class Group implements Surroundings {
     file: LogFile,
     saveCounts: SaveCounts,
     clusterId: string,
+    diskWatch: DiskWatch,
+    lostWrites: LostWrites,
   ) {
+    this.lostWrites = lostWrites;
+    this.diskWatch = diskWatch;
     this.deps = deps;
     this.name = name;
     this.slot = slot;
@@ -117,7 +132,7 @@ export class Group implements Surroundings {
     this.copies = new Copies(deps, log, name, this.partition);
     this.undecided = new Undecided(deps.store.keys, deps.log);
     this.requests = new Requests(log);
-    this.applier = new Applier(deps, log, () => this.advance());
+    this.applier = new Applier(deps, log, diskWatch, () => this.advance());
     this.route = loggedRoute(null, this.patience);
   }
 
@@ -127,11 +142,18 @@ export class Group implements Surroundings {
   }
 
   /**
-   * The time on the clock for command timeouts, in ms. Unlike the log's clock, it also stops while a peer reports that
-   * it is busy, so that commands wait for a busy voter.
+   * The time on the clock for the group's timeouts of commands, in ms. Unlike the log's clock, it also stops while a
+   * voter is busy, provided that a majority can be had with that voter. No other busy node delays a decision or an
+   * election.
    */
   private get patience(): number {
-    return this.deps.peers.patienceTime(this.deps.clock.monotonic());
+    return this.now - this.excusedMs;
+  }
+
+  /** How long no node has served, on the `patience` clock, or null if one serves. */
+  get unservedMs(): number | null {
+    const { unservedSince } = this.route.logged!;
+    return unservedSince === null ? null : this.patience - unservedSince;
   }
 
   /** True if this node coordinates the group and may run its commands now. */
@@ -154,7 +176,7 @@ export class Group implements Surroundings {
     return { configuration: this.announcedConfigurationNumber, ballot, after: Math.max(decided, this.log.decided) };
   }
 
-  /** Returns when the peer's latest announcement arrived, on the `patience` clock, or 0 if none has arrived. */
+  /** Returns when the peer's latest announcement arrived, on the clock of `Peers.patienceTime`, or 0 if never. */
   lastAnnouncementAt(id: string): number {
     return this.announcementTimes.get(id) ?? 0;
   }
@@ -189,6 +211,16 @@ export class Group implements Surroundings {
   /** True if the log has reached its size limit, so that commands must wait until entries are settled. */
   get isFull(): boolean {
     return this.voterDisks.isLogFull(this.log.bytes);
+  }
+
+  /**
+   * Loads the keys of a command. Resolves early if this node stops serving, so that the command can go to the next
+   * coordinator while this node's disk hangs.
+   */
+  load(places: KeyPlace[]): Promise<void> {
+    let isOver = false;
+    const loaded = this.diskWatch.timeLoad(this.deps.store.keyCache.load(places)).finally(() => (isOver = true));
+    return Promise.race([loaded, this.until(() => isOver || !this.isServing)]);
   }
 
   /**
@@ -230,16 +262,22 @@ export class Group implements Surroundings {
    * Handles a peer's message about this group.
    * @param report the state of the sender's disk; null if the sender is older than `DISK_REPORTS_VERSION`
    */
-  onMessage(peer: Peer, message: Message, report: DiskReport | null): void {
+  onMessage(peer: Peer, message: Message, report: DiskReport | null, hang: Hang): void {
     const { log } = this;
     const { configuration, disk, body } = message;
     if (report !== null && this.saveCounts.isSenderRolledBack(disk, report)) {
       // The sender's disk was rolled back, so ignore the message. The response carries the save count from which the
       // sender learns of the rollback and gives up its vote.
       this.announceTo(peer);
+      // The sender may have decided entries with other voters, at indexes at which this node has applied other ones.
+      if (log.isVoter && !this.rolledBackRuns.has(report.run)) log.doubt();
+      this.rolledBackRuns.add(report.run);
       return;
     }
-    this.voterDisks.onReport(peer.id, report?.state ?? null);
+    // The log ignores a rival configuration. A later one replaces both.
+    if (this.coordinator !== null && areRivals(configuration, log.head.configuration))
+      this.coordinator.wantsNewConfiguration = true;
+    this.voterDisks.onReport(peer.id, report?.state ?? null, hang);
     this.disks.set(peer.id, disk);
     if (keepsReceipts(peer)) this.olderPeers.delete(peer.id);
     else this.olderPeers.add(peer.id);
@@ -252,7 +290,7 @@ export class Group implements Surroundings {
     if (isOusted && log.role === 'leading') log.stepDown('');
     this.advance();
     if (body.kind !== 'announcement' || configuration.n !== log.head.configuration.n) return;
-    this.announcementTimes.set(peer.id, this.patience);
+    this.announcementTimes.set(peer.id, this.deps.peers.patienceTime(this.deps.clock.monotonic()));
     if (body.serves > 0 && body.serves >= this.holder.ballot) this.setHolder(peer.id, body.serves, body.decided);
     else if (body.serves === 0 && peer.id === this.holder.id) this.setHolder('');
   }
@@ -283,6 +321,7 @@ export class Group implements Surroundings {
 
   private announce(): void {
     this.announcedAt = this.now;
+    this.announcedHang = this.diskWatch.hang;
     for (const peer of this.deps.peers.byId.values()) this.announceTo(peer);
   }
 
@@ -299,22 +338,28 @@ export class Group implements Surroundings {
     );
     this.voterDisks.update(
       diskState,
+      this.diskWatch.hang,
       answering.map(({ id }) => id),
       log.majority,
     );
     log.spare((id) => this.voterDisks.isSpared(id));
     log.setTime(now);
+    let hasBusyVoter = false;
     for (const { id } of log.head.configuration.voters) {
       const peer = deps.peers.byId.get(id);
       const isBusy = peer?.isBusy === true && peer.excusedUntil >= this.sweptAt;
       if (isBusy || peer?.link?.isReceiving(GROUP)) log.onSignOfLife(id);
+      hasBusyVoter ||= peer?.isBusy === true;
     }
+    const canWait = hasBusyVoter && answering.length + Number(log.isVoter) >= log.majority;
+    if (canWait && this.sweptAt > 0) this.excusedMs += now - this.sweptAt;
     this.sweptAt = now;
     // A node with a full disk may be elected, because all disks may be full. It hands over if another voter has room.
     log.mayStand = !mustLeave && diskState.takes !== TAKES_NOTHING && deps.store.isTimestamping;
     log.tick();
     // Forwarding nodes treat an announcement as a sign that their commands are still being worked on.
     if ((this.isServing || this.undecided.count > 0) && now - this.announcedAt >= ANNOUNCEMENT_MS) this.announce();
+    if (this.diskWatch.hang !== this.announcedHang) this.announce();
     this.requests.table.sweep(now);
     this.advance();
     this.applier.sweep(now);
@@ -358,6 +403,11 @@ export class Group implements Surroundings {
       this.ballots++;
       this.coordinator = new Coordinator(this.deps, this);
     }
+    if (log.forks !== this.reportedForks) {
+      this.reportedForks = log.forks;
+      this.requests.table.clear();
+      this.lostWrites.note(this.name, "another voter's log contradicts entries that were decided");
+    }
     // The receipt table must see an entry before the entry is applied, since an applied entry may leave the log.
     this.requests.table.follow(log, log.decided);
     this.announceChanges();
@@ -377,8 +427,10 @@ export class Group implements Surroundings {
       const w = new ByteWriter(512);
       w.str(this.name);
       writeMessage(w, message, keepsReceipts(peer));
-      if (peer.link.version >= DISK_REPORTS_VERSION)
+      if (peer.link.version >= DISK_REPORTS_VERSION) {
         writeDiskReport(w, { ...this.saveCounts.report, state: this.diskState });
+        writeHang(w, this.diskWatch.hang);
+      }
       peer.link.send(GROUP, w.buf, 0, w.pos);
     }
     const save = log.takeSave();
@@ -388,8 +440,8 @@ export class Group implements Surroundings {
   private async save(save: Save): Promise<void> {
     const { deps } = this;
     for (let tries = 0; !this.isStopped; tries++) {
-      const failure = await this.file
-        .save(this.clusterId, save, this.saveCounts.ofOthers)
+      const failure = await this.diskWatch
+        .timeSave(bytesOf(save.entries), this.file.save(this.clusterId, save, this.saveCounts.ofOthers))
         .catch((error) => String(error));
       this.canSave = failure === undefined;
       if (this.canSave) {

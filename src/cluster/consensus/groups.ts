@@ -17,13 +17,15 @@ import type { Route } from '../replication/routes.ts';
 import { applyEntry, syncStore } from './applier.ts';
 import { Copies, reportOf } from './copies.ts';
 import { ANSWER_MS, type GroupDeps } from './deps.ts';
-import { readDiskReport, readFloors, readMessage, writeFloors } from './encoding.ts';
+import { DiskWatch, NO_HANG } from './disk-watch.ts';
+import { readDiskReport, readFloors, readHang, readMessage, writeFloors } from './encoding.ts';
 import { Group } from './group.ts';
 import { GroupLog } from './log.ts';
 import { LogFile } from './log-file.ts';
+import { LostWrites } from './lost-writes.ts';
 import { type Entry, newHead, type Save } from './protocol.ts';
 import * as q from './questions.ts';
-import { SaveCounts } from './save-counts.ts';
+import { type CountReport, SaveCounts } from './save-counts.ts';
 
 /** The pause between two polls of the members after `linearizable-keys` has changed, in ms. */
 const SURVEY_MS = 100;
@@ -63,7 +65,14 @@ export class Groups {
    * through the log, and its keys are read like ordinary keys.
    */
   readonly isFed: (group: KeyGroup) => boolean;
+  readonly lostWrites: LostWrites;
+  /**
+   * The save counts of the logs that this node has given up after a rollback, although they had already taken part in a
+   * majority. A group whose peers know a higher count may have lost writes.
+   */
+  private readonly usedLogs = new Map<string, SaveCounts>();
   private readonly deps: GroupDeps;
+  private readonly diskWatch: DiskWatch;
   private readonly files = new Map<string, LogFile>();
   /** The id of the cluster that the logs belong to, or null while the logs are being created. */
   private clusterId: string | null = null;
@@ -71,6 +80,8 @@ export class Groups {
 
   constructor(deps: GroupDeps, messages: MessageHandlers) {
     this.deps = deps;
+    this.diskWatch = new DiskWatch(deps);
+    this.lostWrites = new LostWrites(deps);
     this.isFed = deps.isOwnedElsewhere;
     messages.on(GROUP, (peer, r) => this.onMessage(peer, r));
     deps.rpc.on(ASK_GROUP, (peer, r, w) => this.answer(peer, r, w));
@@ -108,6 +119,7 @@ export class Groups {
     // list hash of the saved configurations.
     this.isListChanging =
       identity.hasNewGroups === true || configurations.some(({ list }) => list !== 0 && list !== keys.groups.hash);
+    if (keys.groups.list.length > 0) await this.lostWrites.open();
     await this.makeGroups(true);
     if (trouble !== null) this.doubtStore();
   }
@@ -132,7 +144,8 @@ export class Groups {
       // Save a new log before any peer learns its id. Otherwise a crash could lose a log that peers count as a voter.
       if (saved === null) await file.save(clusterId, { head, start: 1, entries });
       const counts = new SaveCounts(head.disk, randomId(), file.saves, saved === null ? [] : file.foundCounts);
-      groups.push(new Group(this.deps, declared, new GroupLog(peers.self, head, entries), file, counts, clusterId));
+      const log = new GroupLog(peers.self, head, entries);
+      groups.push(new Group(this.deps, declared, log, file, counts, clusterId, this.diskWatch, this.lostWrites));
     }
     this.all = groups;
     this.clusterId = clusterId;
@@ -226,13 +239,23 @@ export class Groups {
 
   private onMessage(peer: Peer, r: ByteReader): void {
     const group = this.named(r.str());
-    if (group === undefined || this.clusterId === null) return;
+    if (group === undefined) return;
     const message = readMessage(r);
     const report = r.done || breaks.votesAfterRollback ? null : readDiskReport(r);
-    if (report === null || !group.saveCounts.isRolledBack(report)) {
-      group.onMessage(peer, message, report);
-      return;
-    }
+    if (report !== null) this.checkForRollback(peer, group, report);
+    if (this.clusterId !== null) group.onMessage(peer, message, report, report === null ? NO_HANG : readHang(r));
+  }
+
+  /** Checks a peer's save counts for proof that this node's disk was rolled back. */
+  private checkForRollback(peer: Peer, group: Group, report: CountReport): void {
+    if (this.clusterId !== null && group.saveCounts.isRolledBack(report)) this.onRollback(peer, group);
+    if (!this.usedLogs.get(group.name)?.isRolledBack(report)) return;
+    this.usedLogs.delete(group.name);
+    this.lostWrites.note(group.name, 'this node has voted with a log that was rolled back');
+  }
+
+  private onRollback(peer: Peer, group: Group): void {
+    for (const { name, log, saveCounts } of this.all) if (log.hasHadLeader) this.usedLogs.set(name, saveCounts);
     this.deps.log.warn(
       { group: group.name, peer: peer.id.slice(0, 8) },
       "this node's disk was rolled back, since a peer knows of later saves of a key group's log. The node is starting new logs, and has no vote in any group until the other voters add it again, which they do automatically",
@@ -252,6 +275,7 @@ export class Groups {
   sweep(now: number): void {
     const { store, peers, ring } = this.deps;
     if (this.all.length === 0) return;
+    this.diskWatch.sweep(peers.listeningTime(now));
     if (this.clusterId !== store.identity.clusterId) void this.beginAnew();
     else if (ring.layout !== null) for (const group of this.all) group.sweep(peers.listeningTime(now));
   }

@@ -21,10 +21,10 @@ export function groupsOf(server: Server): GroupStatus[] {
   return server.keys.groups.list.map((declared) => ({
     ...declared,
     state: serves ? 'serving' : 'no-majority',
-    voters: serves ? [{ id: server.nodeId, state: 'up' }] : [],
+    voters: serves ? [{ id: server.nodeId, state: 'up', hangs: '' }] : [],
     coordinator: serves ? server.nodeId : '',
     ...{ hasMajority: serves, votersAreHomes: serves, isVoter: serves },
-    ...{ configuration: 0, ballots: 0, isMoving: false, isFed: false },
+    ...{ configuration: 0, ballots: 0, isMoving: false, isFed: false, hasLostWrites: false },
   }));
 }
 
@@ -41,6 +41,7 @@ function list({ out, server }: CommandContext): void {
     'voters-are-homes': Number(group.votersAreHomes),
     ballots: group.ballots,
     fed: Number(group.isFed),
+    'lost-writes': Number(group.hasLostWrites),
   }));
   replyValue(out, rows);
 }
