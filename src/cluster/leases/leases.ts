@@ -373,7 +373,7 @@ export class Leases {
 
   /** Starts acquiring all keys of a transaction in parallel. The outcome is reported later, through a callback. */
   acquireKeys(plan: LeasePlan, callbacks: AcquireCallbacks): void {
-    assert(plan.grantedKeys.size > 0, 'a command acquires leases only if another node coordinates one of its keys');
+    assert(plan.grantedKeys.size > 0 || plan.own.length > 0, 'a command acquires leases only if it can lock a key');
     const age = plan.age || hlcOfMs(this.deps.clock.now());
     const request = new LeaseRequest(++this.lastRequestNumber, plan, age, callbacks, this.now + ASK_MS);
     this.transactions.set(request.number, request);

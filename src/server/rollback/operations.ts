@@ -156,7 +156,7 @@ export function argumentsOf(quorumBatch: QuorumBatch, op: Operation): Argv {
   assert(op.argsAt !== NO_ARGUMENTS, 'an operation that may run again has kept its arguments');
   const { args } = quorumBatch.table as Table;
   const argv = new Argv();
-  argv.read(new ByteReader(args.buf, op.argsAt, args.pos));
+  argv.readWithExtraKeys(new ByteReader(args.buf, op.argsAt, args.pos));
   return argv.copy();
 }
 
@@ -212,7 +212,7 @@ export class Operations {
     op.number = internal ? client.number : 0;
     if (op.kind !== PLAIN_WRITE) {
       op.argsAt = table.args.pos;
-      argv.write(table.args);
+      argv.writeWithExtraKeys(table.args);
     }
     op.replicaSet = replicaSet;
     op.replicaSets = replicaSets;
