@@ -140,14 +140,6 @@ export function dumpValue(o: StoredKey, maxIntegers: number, now: number): Work<
   );
 }
 
-export function dumpList(elements: readonly string[]): Buffer {
-  const each = (add: (element: string) => void) =>
-    inSlices(elements.length, (from, to) => {
-      for (let i = from; i < to; i++) add(elements[i]);
-    });
-  return Buffer.concat(atOnce(framePayloadInSlices((w) => writeList(w, each))));
-}
-
 function* writeList(w: ByteWriter, each: (add: (element: string) => void) => Work<void>): Work<void> {
   const pieces: ListpackWriter[] = [];
   let count = 0;

@@ -256,8 +256,11 @@ export type NeededKey = readonly [db: number, key: string];
 /** Thrown by a handler to have its writes undone and to run again, either at once or when `after` has settled. */
 export class RunAgain {
   readonly after: Promise<unknown> | null;
-  constructor(after: Promise<unknown> | null = null) {
+  /** The arguments of the next run, or null if they stay the same. */
+  readonly argv: Argv | null;
+  constructor(after: Promise<unknown> | null = null, argv: Argv | null = null) {
     this.after = after;
+    this.argv = argv;
   }
 }
 
@@ -319,6 +322,13 @@ export interface CommandContext {
   readonly refusesNewData: boolean;
   /** True if a script has called the command. */
   readonly isScripted: boolean;
+  /** True if the command has run before, and was rolled back because a replica had newer state. */
+  readonly isRerun: boolean;
+  /**
+   * Delays other clients' writes to the key in argument i until the command's next run. The handler must then throw
+   * `MISS` or `RunAgain`.
+   */
+  holdWrites(i: number): void;
   /** Returns true if the current command may use, on this node and in this run, a key that it has not named. */
   mayAlsoUse(db: Database, key: string, slot: number): boolean;
   /**

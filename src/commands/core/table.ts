@@ -335,7 +335,8 @@ export class CommandTable {
       for (const i of positions) flags.set(i, settledFlags(spec, argv, k.flags));
     }
     // A key that only `getKeys` finds, because options moved it, gets the flags of the last key specification.
-    for (const i of spec.getKeys?.(argv, this) ?? []) if (!flags.has(i)) flags.set(i, spec.keys?.at(-1)?.flags ?? []);
+    for (const i of spec.getKeys?.(argv, this) ?? [])
+      if (i < argv.argc && !flags.has(i)) flags.set(i, spec.keys?.at(-1)?.flags ?? []);
     return flags;
   }
 

@@ -1,41 +1,32 @@
 /**
  * Implements SORT and SORT_RO (https://redis.io/docs/latest/commands/sort/).
  *
- * The keys that BY and GET refer to depend on the elements. Their names are therefore collected first and requested in
- * batches: first the keys of BY, then the keys of GET. A single node reads these keys itself, and loads those on disk
- * together. In a cluster the keys may be on any node, and are requested as a client would request them. Each read is
- * correct, but the reads do not form one snapshot. Inside a script or transaction, the keys are added to its other
- * keys, and the script or transaction runs again.
+ * The keys that BY and GET refer to depend on the elements. Their names are therefore collected first and looked up in
+ * two batches: first the keys of BY, then the keys of GET (`sort-patterns`).
  */
 
-import RedisParser from 'redis-parser';
 import { INFINITY } from '../../base/double.ts';
-import { ReplyError, SYNTAX_ERROR, sortsTooMuch, WRONG_TYPE } from '../../base/errors.ts';
+import { ReplyError, SYNTAX_ERROR, WRONG_TYPE } from '../../base/errors.ts';
 import { COPY_AT_ONCE, SORT_VALUE_BYTES } from '../../base/limits.ts';
 import { Texts, textsOf } from '../../base/sorting.ts';
 import { atOnce, inSlices, type Work } from '../../base/time-slices.ts';
 import { collate, collatorOf } from '../../config/collation.ts';
 import { loadLeaves } from '../../crdt/batch/build.ts';
-import { itemsShown } from '../../crdt/collections/field-expiry.ts';
-import { hashField } from '../../crdt/collections/hash.ts';
 import { COLLECTIONS } from '../../crdt/collections/index.ts';
 import { ListWriter } from '../../crdt/collections/list.ts';
 import { putScore, scoreOrderOf } from '../../crdt/collections/zset.ts';
 import { type BulkItems, dotOf } from '../../crdt/core/bulk-items.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
-import { HASH, LIST, NONE, SET, STRING, ZSET } from '../../crdt/core/kinds.ts';
-import { dumpList } from '../../rdb/values.ts';
-import { Argv } from '../../resp/argv.ts';
+import { LIST, NONE, SET, ZSET } from '../../crdt/core/kinds.ts';
+import type { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
-import type { Server } from '../../services/context.ts';
-import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { RAW } from '../../store/memory/stored-key.ts';
 import { replaceCollection } from '../../store/write/collections.ts';
 import { ranksOf } from '../collections/zsets.ts';
 import { integer, workOutOf } from '../core/args.ts';
 import type { CommandContext, CommandSpec, Handler, KeySpec } from '../core/command.ts';
 import { isLong, replyLong } from '../core/long-replies.ts';
-import { needKeys } from '../scripting/transactions.ts';
+import { lookUpValues, MemoryBudget, type ValueRef, type Values, valueRefOf } from './sort-patterns.ts';
 
 const NOT_NUMBERS = new ReplyError("ERR One or more scores can't be converted into double");
 
@@ -86,49 +77,7 @@ function readOptions(argv: Argv, reads: boolean): Options {
   return options;
 }
 
-// ---------------------------------------------------------------------- what is looked up
-
-/** The value of a string, or of a hash's field. */
-interface ValueRef {
-  key: string;
-  field: string | null;
-}
-
-type Values = readonly (string | null)[];
-
-/** The value that a pattern means for an element; null for none. */
-function valueRefOf(pattern: string, element: string): ValueRef | null {
-  const star = pattern.indexOf('*');
-  if (star < 0) return null;
-  const arrow = pattern.indexOf('->', star + 1);
-  const hasField = arrow >= 0 && arrow + 2 < pattern.length;
-  const end = hasField ? arrow : pattern.length;
-  return {
-    key: pattern.slice(0, star) + element + pattern.slice(star + 1, end),
-    field: hasField ? pattern.slice(arrow + 2) : null,
-  };
-}
-
-/** Counts the memory that BY and GET take. It grows with the product of elements and patterns, whatever is stored. */
-class MemoryBudget {
-  private readonly most: number;
-  private used = 0;
-
-  constructor({ memory }: Server) {
-    this.most = memory.objects;
-  }
-
-  charge(bytes: number): void {
-    this.used += bytes;
-    if (this.used > this.most) throw sortsTooMuch(this.most);
-  }
-
-  /** Counts a value that was looked up, and returns it. */
-  chargeValue(value: string | null): string | null {
-    this.charge(value?.length ?? 0);
-    return value;
-  }
-}
+// ---------------------------------------------------------------------- the order
 
 /** A number of values. */
 interface SortResult {
@@ -209,7 +158,7 @@ function numberOf(weight: string | null): number {
   return n;
 }
 
-// ---------------------------------------------------------------------- on this node
+// ---------------------------------------------------------------------- the command
 
 const SORTED = [LIST, SET, ZSET];
 
@@ -233,29 +182,8 @@ function* elementsOf(items: Items, type: number, options: Options, isScripted: b
   return textsOf(Array.from(order, (i) => elements.at(i)));
 }
 
-/** Looks values up on this node. Those on disk are first read together. */
-function lookUpValues(c: CommandContext, wanted: readonly (ValueRef | null)[], budget: MemoryBudget): Values {
-  const { keys, db } = c;
-  if (!c.server.allKeys.isAlone)
-    needKeys(
-      c,
-      wanted.flatMap((w) => (w === null ? [] : [w.key])),
-    );
-  const places: KeyPlace[] = [];
-  for (const w of wanted)
-    if (w !== null && !keys.isResident(db, w.key, keys.groups.slotOf(w.key)))
-      places.push({ db, key: w.key, slot: keys.groups.slotOf(w.key) });
-  if (places.length > 0) keys.scope.miss(places[0], places);
-  return wanted.map((w) => {
-    const o = w === null ? null : keys.find(db, w.key, keys.groups.slotOf(w.key));
-    if (o === null || o.type !== (w!.field === null ? STRING : HASH)) return null;
-    if (w!.field === null) return budget.chargeValue(o.text());
-    return budget.chargeValue(itemsShown(o.state!, HASH, c.now)?.get(hashField(w!.field))?.data ?? null);
-  });
-}
-
-/** The result for these elements, with values from this node. */
-function* sortLocally(c: CommandContext, elements: Texts, options: Options): Work<SortResult> {
+/** Returns the result for these elements. */
+function* resultOf(c: CommandContext, elements: Texts, options: Options): Work<SortResult> {
   const budget = new MemoryBudget(c.server);
   const steps = sortElements(elements, options, budget);
   let step = steps.next([]);
@@ -319,10 +247,6 @@ function sort(reads: boolean): Handler {
     const options = readOptions(argv, reads);
     if (options.alpha && options.store === 0) options.collator = collatorOf(server.config.get('locale-collate'));
     const looksUp = options.gets.some((get) => get !== '#') || (options.by !== null && !options.unsorted);
-    if (looksUp && !server.allKeys.isAlone && c.whole === argv) {
-      c.defer(sortAnywhere(c, options));
-      return;
-    }
     const o = keys.find(c.db, argv.str(1), c.slot(1));
     const type = o?.type ?? LIST;
     if (!SORTED.includes(type)) throw WRONG_TYPE;
@@ -335,7 +259,7 @@ function sort(reads: boolean): Handler {
     const { isScripted } = c;
     const find = function* () {
       const elements = items === null ? new Texts(0) : yield* elementsOf(items, type, options, isScripted);
-      return yield* sortLocally(c, elements, options);
+      return yield* resultOf(c, elements, options);
     };
     // all looked up values must be from the same moment
     const isAhead = !looksUp && items !== null && isLong(c, items.size);
@@ -357,73 +281,6 @@ function sort(reads: boolean): Handler {
   };
 }
 
-// ---------------------------------------------------------------------- in a cluster
-
-/** Asks like a client. */
-async function askAsClient(server: Server, db: number, ...args: string[]): Promise<unknown> {
-  const bytes = await server.ask(Argv.from(args), db, 2);
-  let reply: unknown;
-  const parser = new RedisParser({
-    returnReply: (r: unknown) => (reply = r),
-    returnError: (e: Error) => (reply = new ReplyError(e.message)),
-    returnBuffers: true,
-  });
-  parser.execute(bytes);
-  return reply;
-}
-
-function textOf(reply: unknown): string | null {
-  return reply instanceof Buffer ? reply.latin1Slice() : null;
-}
-
-async function sortAnywhere(c: CommandContext, options: Options): Promise<(out: ReplyWriter) => void> {
-  const { argv, client, server } = c;
-  const [key, target] = [argv.str(1), argv.str(options.store)];
-  const { db } = client;
-  // after the present command, which may be part of another one
-  await null;
-  const order = options.unsorted && options.descending ? ['DESC'] : [];
-  const elements = await askAsClient(server, db, 'SORT_RO', key, 'BY', 'nosort', ...order);
-  if (elements instanceof ReplyError) throw elements;
-  const budget = new MemoryBudget(server);
-  const steps = sortElements(textsOf((elements as Buffer[]).map((e) => e.latin1Slice())), options, budget);
-  let step = steps.next([]);
-  while (!step.done) {
-    const wanted = step.value ?? [];
-    const values: (string | null)[] = wanted.map(() => null);
-    const strings = [...wanted.keys()].filter((i) => wanted[i]?.field === null);
-    const found = strings.length === 0 ? [] : askAsClient(server, db, 'MGET', ...strings.map((i) => wanted[i]!.key));
-    await Promise.all(
-      wanted.map(async (w, i) => {
-        if (w !== null && w.field !== null)
-          values[i] = budget.chargeValue(textOf(await askAsClient(server, db, 'HGET', w.key, w.field)));
-      }),
-    );
-    const texts = await found;
-    if (texts instanceof ReplyError) throw texts;
-    (texts as unknown[]).forEach((value, i) => {
-      values[strings[i]] = budget.chargeValue(textOf(value));
-    });
-    step = steps.next(values);
-  }
-  const values = step.value;
-  if (options.store === 0) return (out) => atOnce(writeValues(out, values));
-  const stored =
-    values.count === 0
-      ? await askAsClient(server, db, 'DEL', target)
-      : await askAsClient(
-          server,
-          db,
-          'RESTORE',
-          target,
-          '0',
-          dumpList(Array.from({ length: values.count }, (_, i) => values.at(i) ?? '')).latin1Slice(),
-          'REPLACE',
-        );
-  if (stored instanceof ReplyError) throw stored;
-  return (out) => out.int(values.count);
-}
-
 // ---------------------------------------------------------------------- the table's part
 
 const SOURCE: KeySpec = { flags: ['RO', 'access'], begin: 1, range: { last: 0, step: 1 } };
@@ -443,7 +300,7 @@ const SYNTAX = 'key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern 
 const COMPLEXITY =
   'O(N+M*log(M)) where N is the number of elements in the list or set to sort, and M the number of returned elements. When the elements are not sorted, complexity is O(N).';
 
-/** The source, and the last target that is named. */
+/** Returns the positions of the source, of the last target that is named, and of the extra keys. */
 function keysOfSort(argv: Argv): number[] {
   let target = 0;
   for (let i = 2; i < argv.argc; i++) {
@@ -451,7 +308,7 @@ function keysOfSort(argv: Argv): number[] {
     else if (argv.is(i, 'GET') || argv.is(i, 'BY')) i++;
     else if (argv.is(i, 'STORE') && i + 1 < argv.argc) target = ++i;
   }
-  return target === 0 ? [1] : [1, target];
+  return [1, ...(target === 0 ? [] : [target]), ...argv.extraPositions()];
 }
 
 /** The first option that names keys by a pattern, if everything before it is valid. */
@@ -495,7 +352,7 @@ export const sortCommands: CommandSpec[] = [
     findsKeys: true,
     categories: ['set', 'sortedset', 'list', 'dangerous'],
     keys: [SOURCE, PATTERNS],
-    getKeys: () => [1],
+    getKeys: (argv) => [1, ...argv.extraPositions()],
     readsByPattern: patternOption,
     summary: 'Sorts as SORT does, and never writes.',
     since: '7.0.0',

@@ -63,8 +63,10 @@ export class Suspension {
     executor.beginTick();
     client.commands--;
     executor.server.stats.commands--;
+    const release = client.progress?.release;
     executor.execute(client, argv);
     if (!client.suspension.isWaiting) this.resume(client);
+    release?.();
   }
 
   private resume(client: Client): void {
@@ -87,17 +89,19 @@ export class Suspension {
     if (client.isClosed) return;
     this.executor.beginTick();
     this.errors.replyFailed(client, command, this.executor.output.select(client), message);
+    const release = client.progress?.release;
     client.endCommand();
     this.resume(client);
+    release?.();
   }
 
   /** Undoes the current command's writes, and runs the command again from its start when `after` has settled. */
   runAgain(client: Client, argv: Argv, after: Promise<unknown> | null): void {
     this.undoWrites();
     this.commandStats.discardLines();
-    // A forwarded command that lists keys loses its deadline. If it were sent back as late and then resent, listing the
-    // keys would take just as long again.
-    if (isInternal(client) && client.progress?.listing) client.deadline = 0;
+    // A forwarded command that lists keys or fetches values loses its deadline. If it were sent back as late and then
+    // resent, that work would take just as long again.
+    if (isInternal(client) && (client.progress?.listing || client.progress?.fetched)) client.deadline = 0;
     this.suspend(client, argv);
     client.suspension.beginsAnew = true;
     const retry = () => this.retry(client);

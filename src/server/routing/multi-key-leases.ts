@@ -23,6 +23,7 @@ import type { Client } from '../../session/client.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { isInternal } from '../execution/internal-client.ts';
 import type { Runner } from '../execution/runner.ts';
+import { releaseAfterRetry } from '../execution/write-holds.ts';
 
 type ClusterView = Pick<Cluster, 'singleCoordinator' | 'locks' | 'leases' | 'readiness' | 'peers'>;
 
@@ -65,7 +66,7 @@ export class MultiKeyLeases {
   private leaseRequest: LeaseRequest | null = null;
   private attempt: Attempt | null = null;
   private committed: Committed[] = [];
-  /** The retry state of commands that start again in this turn of the event loop, because they need more keys. */
+  /** The retry state of commands that are about to start again, because they need more keys. */
   private readonly restartedAttempts = new Map<Client, Attempt>();
 
   constructor(runner: Runner, cluster: ClusterView) {
@@ -104,7 +105,7 @@ export class MultiKeyLeases {
   /**
    * Suspends a command, acquires leases on its keys, and then runs it again. Returns false without suspending if none
    * of the keys has a healthy coordinator on another node. The command then runs without leases, and the replicas
-   * accept or reject its writes as usual.
+   * accept or reject its writes as usual. A command that keeps its keys between runs locks this node's keys anyway.
    * @param read Makes a quorum read of the given keys for this command.
    * @param readAll True if all keys need a quorum read, even those that a grantor has supplied.
    */
@@ -132,7 +133,7 @@ export class MultiKeyLeases {
       else if (grantedKeys.has(coordinator)) grantedKeys.get(coordinator)!.push(place);
       else grantedKeys.set(coordinator, [place]);
     });
-    if (grantedKeys.size === 0) return false;
+    if (grantedKeys.size === 0 && !(own.length > 0 && client.progress?.keepsKeys)) return false;
     const toRead = (unleased: readonly KeyPlace[]): readonly KeyPlace[] => {
       if (readAll) return [...own, ...others, ...[...grantedKeys.values()].flat()];
       const missed = own.filter(
@@ -193,7 +194,8 @@ export class MultiKeyLeases {
    */
   private onNotRun(client: Client, attempt: Attempt, request: LeaseRequest): void {
     const { leases } = this.cluster;
-    if (!client.suspension.isWaiting || !client.suspension.beginsAnew) {
+    const { progress, suspension } = client;
+    if (!suspension.isWaiting || !(suspension.beginsAnew || progress?.keepsKeys)) {
       leases.giveBack(request);
       return;
     }
@@ -201,9 +203,20 @@ export class MultiKeyLeases {
     // the new ones. Otherwise the values could change in between, and each run could need different keys.
     attempt.age = request.age;
     this.restartedAttempts.set(client, attempt);
-    this.runner.timers.endOfTick(() => {
-      this.restartedAttempts.delete(client);
-      leases.giveBack(request);
+    const { timers } = this.runner;
+    const forget = () => this.restartedAttempts.delete(client);
+    if (!progress?.keepsKeys) {
+      timers.endOfTick(() => {
+        forget();
+        leases.giveBack(request);
+      });
+      return;
+    }
+    // The command may wait for a disk or for other nodes first. That time does not use up its patience.
+    attempt.began = this.now;
+    releaseAfterRetry(progress, timers, () => {
+      forget();
+      timers.endOfTick(() => leases.giveBack(request));
     });
   }
 

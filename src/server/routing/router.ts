@@ -517,7 +517,8 @@ export class Router {
     if (isOwn) facts |= placement.OWN;
     if (hasOneCoordinator) facts |= placement.TOGETHER;
     if (isSplittable) facts |= placement.PARTS;
-    if (!isOwn && !isSplittable && !hasKeys) facts |= placement.LACKS_KEYS;
+    // A command that keeps its keys between runs needs a lease even if this node coordinates them all.
+    if ((!isOwn || client.progress?.keepsKeys) && !isSplittable && !hasKeys) facts |= placement.LACKS_KEYS;
     if (slots.every((slot) => this.isInSync(keys.partitionOf(slot)))) facts |= placement.IN_SYNC;
     // A replica can't serve a read that needs an atomic view of keys with different coordinators.
     const suitsReplica =
