@@ -26,6 +26,7 @@
  */
 
 import { breaks } from '../../base/planted-bugs.ts';
+import { tunable } from '../../base/tunable.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { QuorumBatch } from '../../cluster/quorum/quorum-batch.ts';
 import type { Command } from '../../commands/core/table.ts';
@@ -38,7 +39,7 @@ import type { Runner } from '../execution/runner.ts';
  * The most keys that are tracked for one connection's commands in flight. Beyond this limit, the connection's next
  * command waits until all earlier commands are answered.
  */
-const MAX_LISTED_KEYS = 4096;
+const MAX_LISTED_KEYS = tunable('connection-listed-keys', 4096, 1);
 
 type ClusterView = Pick<Cluster, 'routes' | 'groups' | 'singleCoordinator'>;
 
@@ -113,7 +114,7 @@ export class ConnectionOrder {
     routing.runsBeside = mayRunBeside(client, command) && this.laneOf(command, argv) === SEVERAL;
     underWay.keys ??= new Map();
     for (const key of this.keysOf(command, argv)) underWay.keys.set(key, routing.runsBeside);
-    if (underWay.keys.size > MAX_LISTED_KEYS) underWay.hasBarrier = true;
+    if (MAX_LISTED_KEYS.isExceededBy(underWay.keys.size)) underWay.hasBarrier = true;
   }
 
   /** Returns the names of the command's keys, without regard to their databases. */
