@@ -8,6 +8,7 @@
  */
 import { breaks } from '../../base/planted-bugs.ts';
 import { transferMs } from '../../cluster/bus/fragments.ts';
+import { ATOMIC_SORT_VERSION } from '../../cluster/bus/handshake.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import { ANSWER_MS, STALLED_MS } from '../../cluster/consensus/deps.ts';
 import { ANNOUNCEMENT_MS, type Group } from '../../cluster/consensus/group.ts';
@@ -41,7 +42,8 @@ export class GroupRequests {
     if (command.group !== null && command.isWrite && connection !== null) {
       const { underWay } = connection;
       underWay.lastGroupWrite = Math.max(underWay.lastGroupWrite, order);
-      if (command.writesIndirectly) underWay.lastIndirectWrite = Math.max(underWay.lastIndirectWrite, order);
+      const isOld = (route.coordinator?.link?.version ?? ATOMIC_SORT_VERSION) < ATOMIC_SORT_VERSION;
+      if (command.writesIndirectly && isOld) underWay.lastIndirectWrite = Math.max(underWay.lastIndirectWrite, order);
     }
     if (position === null) {
       command.request = null;
@@ -77,8 +79,8 @@ export class GroupRequests {
    */
   mayRepeat({ request, group, connection, order }: PendingCommand, route: Route): boolean {
     if (request === null || group?.route !== route) return false;
-    // An indirect write (`SORT` with `STORE`) leaves no receipt, so the coordinator can't check a repeat of that write
-    // or of the connection's earlier commands.
+    // An indirect write (`SORT` with `STORE` at a node of 0.6.0) leaves no receipt, so the coordinator can't check a
+    // repeat of that write or of the connection's earlier commands.
     if ((connection?.underWay.lastIndirectWrite ?? 0) >= order) return false;
     if (route.isUnreachable) return true;
     return group.position === null

@@ -204,18 +204,16 @@ longTest(
 
 longTest('a write whose reply has no receipt is in doubt, and does not run again', () =>
   Failover.run(async (s) => {
-    await s.send('RPUSH ledger:ids 1');
     s.loseReplies();
     const long = `redis.call('INCR', KEYS[1]) return string.rep('x', ${MAX_RECEIPT_BYTES})`;
     const replies = Promise.all([
       s.call(s.sender, 'EVAL', long, 1, 'balance:n'),
-      s.call(s.sender, 'SORT', 'ledger:ids', 'GET', 'ledger:*', 'STORE', 'ledger:sorted'),
       s.send('MULTI', INCREMENT, 'SCRIPT EXISTS 0123456789012345678901234567890123456789', 'EXEC').then((x) => x[3]),
     ]);
     await s.failOver();
     for (const reply of await replies) assert.match(String(reply).slice(0, 200), MAY_HAVE_RUN);
     assert.equal(await s.counter(), '2');
-    assert.equal(s.sender.server!.routing!.stats.inDoubt, 3);
+    assert.equal(s.sender.server!.routing!.stats.inDoubt, 2);
   }),
 );
 

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { Operator } from '../../../compat-tests/harness/simulated-operator.ts';
 import { listOf } from '../../cli/client/node-options.ts';
-import { BUS_VERSION, MIN_BUS_VERSION } from '../../cluster/bus/handshake.ts';
+import { CONCURRENT_FORMS_VERSION, MIN_BUS_VERSION } from '../../cluster/bus/handshake.ts';
 import type { Machine } from '../cluster.ts';
 import { longTest, seeds, test } from '../effort.ts';
 import { Scene } from '../scene.ts';
@@ -167,7 +167,7 @@ longTest('users have no histories while a member speaks an older version of the 
     partitions: 4,
     appendfsync: 'everysec',
     tamper: (ports, { index }) => {
-      if (index === 2 && !isUpgraded) ports.busVersions = [MIN_BUS_VERSION, BUS_VERSION - 1];
+      if (index === 2 && !isUpgraded) ports.busVersions = [MIN_BUS_VERSION, CONCURRENT_FORMS_VERSION - 1];
     },
   });
   await s.play(async () => {
