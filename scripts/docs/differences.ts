@@ -71,7 +71,9 @@ export const CORNERS: Topics = {
     'Commands on a leased key wait. If the lease holder is paused, they wait for up to three seconds.',
     'When two commands need the same leases, the older one goes first. A command that has to give way again and again gets `TRYAGAIN`.',
     'Of several `MSETNX` on the same keys, the first wins. While nodes fail, at most one wins on each side of a network partition.',
-    '`SORT` with `BY` or `GET` reads its keys one by one, except inside a script or transaction.',
+    '`SORT` always reads its source and writes its target in one step. It leases the keys of its `BY` and `GET` patterns too, and is then atomic. So is a `SORT` whose keys all lie in one [group](GROUPS.md), however many they are.',
+    "Outside of scripts and transactions, `SORT` reads two kinds of pattern keys at slightly earlier moments, so that they are no snapshot: keys across a group's border from the source, and ordinary keys if there are more than 10,000.",
+    'Writes to the source of a `SORT` wait while the command reads its pattern keys, for up to 1.5 seconds at a time.',
     '`SWAPDB` is refused.',
   ],
   Reads: [
