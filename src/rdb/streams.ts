@@ -1,6 +1,7 @@
 /** Streams in Redis's dump format: the entries (`stream-nodes`), then ids, counts, groups and producers. */
 
 import { type ByteReader, type ByteWriter, TruncatedError } from '../base/bytes.ts';
+import { pushAll } from '../base/lists.ts';
 import { Context } from '../causality/context.ts';
 import {
   bottomId,
@@ -276,7 +277,7 @@ export function readStream(r: ByteReader, edition: number): (place: RestoreTarge
   }
   if (producers !== null) {
     items.push(limitsItem(producers.limits), countsItem(producers.counts));
-    for (const message of producers.messages) items.push(...itemsOfMessage(message));
+    for (const message of producers.messages) pushAll(items, itemsOfMessage(message));
   }
   // a group's progress can only be written at the end
   return ({ actor, to }) => [

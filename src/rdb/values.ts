@@ -10,7 +10,8 @@ import { type ByteReader, type ByteWriter, TruncatedError } from '../base/bytes.
 import { INFINITY } from '../base/double.ts';
 import { parseInt64 } from '../base/integer.ts';
 import { MAX_TIMED_MS } from '../base/limits.ts';
-import { atOnce, inSlices, type Work } from '../base/time-slices.ts';
+import { pushAll } from '../base/lists.ts';
+import { inSlices, type Work } from '../base/time-slices.ts';
 import { deadlineField, deadlineOfField, firstDue, itemsShown, NEVER_DUE } from '../crdt/collections/field-expiry.ts';
 import { hashField, inOrderOfArrival } from '../crdt/collections/hash.ts';
 import { COLLECTIONS } from '../crdt/collections/index.ts';
@@ -339,7 +340,7 @@ export const hasFieldDeadlines = (kind: number): boolean => TIMED.includes(kind)
 /** Returns the fields of a hash as a flat list of name, value and expiry time; 0 means no expiry. */
 export function readTimedFields(r: ByteReader, kind: number): string[] {
   const parts: string[] = [];
-  for (const field of eachTimedField(r, kind)) parts.push(...field);
+  for (const field of eachTimedField(r, kind)) pushAll(parts, field);
   return parts;
 }
 

@@ -4,7 +4,7 @@
  * and keeps all digits of an integer.
  */
 import type { Socket } from 'node:net';
-import type { Reply } from './connection.ts';
+import type { Reply, Words } from './connection.ts';
 import { inWords } from './dial.ts';
 
 /** How much of a reply is read: bytes, values in it, and arrays within one another. */
@@ -116,8 +116,8 @@ export class BoundedConnection {
   }
 
   /** For commands that only have to succeed, as at the login. */
-  async ask(timeoutMs: number, ...args: string[]): Promise<Reply> {
-    const { value } = await this.send(timeoutMs, args);
+  async ask(timeoutMs: number, ...args: Words[]): Promise<Reply> {
+    const { value } = await this.send(timeoutMs, args.flat());
     if (value.kind === 'error') throw new Error(value.text);
     return null;
   }

@@ -8,6 +8,9 @@ import type * as net from 'node:net';
 import RedisParser from 'redis-parser';
 import { type DialTarget, dial, inWords } from './dial.ts';
 
+/** One argument of a command, or a list of any number of them. */
+export type Words = string | readonly string[];
+
 export type Reply = string | number | null | Error | Reply[];
 
 /** Turns the buffers of a reply into strings of one character a byte. */
@@ -77,7 +80,7 @@ export class ToolConnection {
     try {
       const words = login?.map((word) => (bytes ? Buffer.from(word).latin1Slice() : word));
       if (words !== undefined)
-        await (timeoutMs > 0 ? connection.ask(timeoutMs, 'AUTH', ...words) : connection.call('AUTH', ...words));
+        await (timeoutMs > 0 ? connection.ask(timeoutMs, 'AUTH', words) : connection.call('AUTH', words));
       return connection;
     } catch (error) {
       // an open connection would keep the process from ending
@@ -87,23 +90,23 @@ export class ToolConnection {
   }
 
   /** Sends one command; rejects on an error reply. */
-  call(...args: string[]): Promise<Reply> {
+  call(...args: Words[]): Promise<Reply> {
     if (this.failure !== null) return Promise.reject(this.failure);
     return new Promise((resolve, reject) => {
       this.waiting.push({ resolve, reject });
       const encoding = this.bytes ? 'latin1' : 'utf8';
-      const parts = args.map((a) => `$${Buffer.byteLength(a, encoding)}\r\n${a}\r\n`);
+      const parts = args.flat().map((a) => `$${Buffer.byteLength(a, encoding)}\r\n${a}\r\n`);
       // commands of one tick leave in one write
       if (this.socket.writableCorked === 0) {
         this.socket.cork();
         process.nextTick(() => this.socket.uncork());
       }
-      this.socket.write(`*${args.length}\r\n${parts.join('')}`, encoding);
+      this.socket.write(`*${parts.length}\r\n${parts.join('')}`, encoding);
     });
   }
 
   /** As `call`, but without an answer in time it rejects and the connection is closed. */
-  async ask(timeoutMs: number, ...args: string[]): Promise<Reply> {
+  async ask(timeoutMs: number, ...args: Words[]): Promise<Reply> {
     const timer = setTimeout(() => this.socket.destroy(new Error('no answer in time')), timeoutMs);
     try {
       return await this.call(...args);

@@ -2,7 +2,9 @@
  * Shared parts of all `gramme` commands: the options that select a node, and functions that parse the node's replies
  * and print them as tables or JSON.
  */
+
 import { type Command, Option } from 'commander';
+import { maxOf } from '../../base/lists.ts';
 import { hostAndPort } from '../../services/keyspace/endpoints.ts';
 import { type Reply, ToolConnection } from './connection.ts';
 import type { DialTarget, TlsChoices } from './dial.ts';
@@ -189,7 +191,7 @@ export function print(target: Target, fields: Record<string, unknown>): void {
     sayJson(fields);
     return;
   }
-  const width = Math.max(...Object.keys(fields).map((name) => name.length));
+  const width = maxOf(Object.keys(fields).map((name) => name.length));
   for (const [name, value] of Object.entries(fields)) {
     const text = Array.isArray(value) ? value.join(' ') : String(value);
     printLine(`${name.padEnd(width)}  ${text}`.trimEnd());
@@ -198,7 +200,7 @@ export function print(target: Target, fields: Record<string, unknown>): void {
 
 /** A table with numbers aligned to the right. */
 export function table(head: readonly string[], rows: readonly (readonly (string | number)[])[]): string {
-  const widths = head.map((h, i) => Math.max(h.length, ...rows.map((r) => String(r[i]).length)));
+  const widths = head.map((h, i) => Math.max(h.length, maxOf(rows.map((r) => String(r[i]).length))));
   const line = (cells: readonly (string | number)[]) =>
     cells
       .map((cell, i) => (typeof cell === 'number' ? String(cell).padStart(widths[i]) : cell.padEnd(widths[i])))

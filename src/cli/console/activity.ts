@@ -70,7 +70,7 @@ export async function activity(nodes: Nodes, observer: Observer): Promise<Activi
         try {
           // the node that was named is asked where it was found
           const at = observer.isEntry(id) ? nodes.entry : address;
-          return read(await ask(await nodes.at(at, 'activity'), ...command), node);
+          return read(await ask(await nodes.at(at, 'activity'), command), node);
         } catch (error) {
           const why = error instanceof Error ? error.message : String(error);
           refused.set(why, [...(refused.get(why) ?? []), address]);

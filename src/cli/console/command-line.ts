@@ -6,9 +6,11 @@
  * Commands that need a lasting connection are refused with an explanation, and the server decides about all other
  * commands.
  */
+
 import type { Socket } from 'node:net';
 import { splitInline } from '../../resp/parser.ts';
 import { BoundedConnection } from '../client/bounded-connection.ts';
+import type { Words } from '../client/connection.ts';
 import { Refused } from './http.ts';
 import type { Nodes } from './nodes.ts';
 import type { OwnWork } from './own-work.ts';
@@ -73,8 +75,8 @@ class LineConnection extends BoundedConnection {
     this.ownWork = ownWork;
   }
 
-  override ask(timeoutMs: number, ...args: string[]) {
-    return this.ownWork.count(args, super.ask(timeoutMs, ...args));
+  override ask(timeoutMs: number, ...args: Words[]) {
+    return this.ownWork.count(args.flat(), super.ask(timeoutMs, ...args));
   }
 }
 

@@ -4,6 +4,7 @@
  *
  * Keys and values are binary strings with one character per byte, both here and in the responses to the page.
  */
+import { pushAll } from '../../base/lists.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { KeyReader } from '../migrate/key-reader.ts';
 import { Refused } from './http.ts';
@@ -132,7 +133,10 @@ async function scanned(
       string[],
     ];
     const those = type === 'set' ? found.map((member) => item(member)) : inPairs(found);
-    items.push(...those.filter((i) => i.name !== first));
+    pushAll(
+      items,
+      those.filter((i) => i.name !== first),
+    );
     cursor = next;
   } while (cursor !== '0' && items.length < PAGE_ITEMS && Date.now() < until);
   return { items, next: cursor === '0' ? '' : cursor };
@@ -230,14 +234,14 @@ async function unlessChanged(
   write: string[],
 ): Promise<void> {
   await ask(node, 'WATCH', key);
-  if ((await ask(node, ...read)) !== old)
+  if ((await ask(node, read)) !== old)
     throw new Refused(old === null ? 'there is a field of that name already: edit that field' : CHANGED);
   await transact(node, [write], CHANGED);
 }
 
 /** @param conflict the words for a watched key that has changed */
 async function transact(node: ToolConnection, commands: string[][], conflict: string): Promise<void> {
-  for (const command of [['MULTI'], ...commands]) await ask(node, ...command);
+  for (const command of [['MULTI'], ...commands]) await ask(node, command);
   const replies = (await ask(node, 'EXEC')) as Reply[] | null;
   if (replies === null) throw new Refused(conflict);
   const failed = replies.find((reply) => reply instanceof Error);
@@ -261,7 +265,7 @@ export function create(nodes: Nodes, db: number, key: string, { type, name, valu
   return nodes.alone(nodes.entry, db, forBytes, async (node) => {
     if (type === 'string') {
       const expiry = seconds === 0 ? [] : ['EX', String(seconds)];
-      if ((await ask(node, 'SET', key, value, 'NX', ...expiry)) === null) throw new Refused(EXISTS);
+      if ((await ask(node, 'SET', key, value, 'NX', expiry)) === null) throw new Refused(EXISTS);
       return;
     }
     const write = {

@@ -5,7 +5,7 @@
 
 import type { Socket } from 'node:net';
 import { addressOf } from '../../services/keyspace/endpoints.ts';
-import { type Reply, ToolConnection } from '../client/connection.ts';
+import { type Reply, ToolConnection, type Words } from '../client/connection.ts';
 import { dial } from '../client/dial.ts';
 import { type Address, CONNECT_MS, splitAddress } from '../client/node-options.ts';
 import { askForAllKeys } from '../migrate/key-reader.ts';
@@ -26,11 +26,11 @@ export function textOf(reply: Reply): Reply {
 }
 
 /** Sends one command, whose strings are bytes. */
-export const ask = (node: Asked, ...args: string[]): Promise<Reply> => node.ask(ANSWER_MS, ...args);
+export const ask = (node: Asked, ...args: Words[]): Promise<Reply> => node.ask(ANSWER_MS, ...args);
 
 /** A connection whose strings are bytes. It rejects with an error that the node replies. */
 interface Asked {
-  ask(timeoutMs: number, ...args: string[]): Promise<Reply>;
+  ask(timeoutMs: number, ...args: Words[]): Promise<Reply>;
   close(): void;
 }
 
@@ -39,7 +39,12 @@ async function opened<T extends Asked>(address: Address, over: (socket: Socket) 
   const node = over(await dial(address, CONNECT_MS));
   try {
     // a user without a password logs in too, or the connection would have the rights of the default user
-    if (login.join('') !== '') await ask(node, 'AUTH', ...login.map((word) => Buffer.from(word).latin1Slice()));
+    if (login.join('') !== '')
+      await ask(
+        node,
+        'AUTH',
+        login.map((word) => Buffer.from(word).latin1Slice()),
+      );
     // only a name, which some users may not give
     await ask(node, 'CLIENT', 'SETNAME', CLIENT_NAME).catch(() => null);
     await askForAllKeys({ call: (...args) => ask(node, ...args) });
@@ -60,8 +65,8 @@ class CountingConnection extends ToolConnection {
     this.work = work;
   }
 
-  override call(...args: string[]): Promise<Reply> {
-    return this.work.count(args, super.call(...args));
+  override call(...args: Words[]): Promise<Reply> {
+    return this.work.count(args.flat(), super.call(...args));
   }
 }
 

@@ -42,7 +42,7 @@ export async function rightsOf(node: ToolConnection, user: string): Promise<Righ
 /** Who may not ask about rights finds out: by commands that have nothing to change. */
 async function tried(node: ToolConnection, command: string[]): Promise<boolean> {
   try {
-    await ask(node, ...command);
+    await ask(node, command);
     return true;
   } catch (error) {
     const { message } = error as Error;

@@ -61,5 +61,5 @@ export async function search(nodes: Nodes, asked: Search): Promise<Found> {
 }
 
 async function step(node: ToolConnection, siblings: boolean, args: string[]): Promise<[string, string[]]> {
-  return (await ask(node, ...(siblings ? ['DYNAMO', 'SIBLINGS'] : ['SCAN']), ...args)) as [string, string[]];
+  return (await ask(node, ...(siblings ? ['DYNAMO', 'SIBLINGS'] : ['SCAN']), args)) as [string, string[]];
 }

@@ -77,7 +77,7 @@ export class Versions {
   async settle(db: number, key: string, value: string, context: string, deadline: number): Promise<ShownKey> {
     const node = await this.nodes.database(db);
     const left = deadline === 0 ? [] : ['PX', String(Math.max(1, deadline - Date.now()))];
-    await ask(node, 'DSET', key, value, ...(context === '' ? [] : ['CONTEXT', context]), ...left);
+    await ask(node, 'DSET', key, value, ...(context === '' ? [] : ['CONTEXT', context]), left);
     return this.read(db, key);
   }
 

@@ -4,6 +4,7 @@
  * The definition keeps options that Gramme lacks. The target then refuses the index and names the reason, which is
  * better than an index that silently gives other answers.
  */
+import { pushAll } from '../../base/lists.ts';
 import type { Definition } from '../../search/index/schema.ts';
 import type { Reply } from '../client/connection.ts';
 
@@ -91,9 +92,9 @@ function fieldIn(attribute: Reply): { type: string; words: string[] } {
   const { facts, flags } = splitAttribute(listIn(attribute));
   const [identifier, type] = [required(facts, 'identifier'), required(facts, 'type').toUpperCase()];
   const words = [identifier, ...option(facts, 'attribute', 'AS', identifier), type];
-  if (type === 'VECTOR') words.push(...vectorOptions(facts));
+  if (type === 'VECTOR') pushAll(words, vectorOptions(facts));
   if (facts.has('coord_system')) words.push(required(facts, 'coord_system'));
-  words.push(...option(facts, 'weight', 'WEIGHT', '1'), ...option(facts, 'separator', 'SEPARATOR'));
+  pushAll(words, [...option(facts, 'weight', 'WEIGHT', '1'), ...option(facts, 'separator', 'SEPARATOR')]);
   return { type, words: [...words, ...option(facts, 'phonetic', 'PHONETIC'), ...flags] };
 }
 
@@ -106,7 +107,7 @@ function fieldLists(attributes: readonly Reply[]): string[][] {
   let options: string[] = [];
   for (const { type, words } of attributes.map(fieldIn)) {
     if (options.includes(words[0].toUpperCase())) lists.push([]);
-    lists[lists.length - 1].push(...words);
+    pushAll(lists[lists.length - 1], words);
     options = [...COMMON_FLAGS, ...(OPTIONS_OF_TYPE[type] ?? [])];
   }
   return lists;

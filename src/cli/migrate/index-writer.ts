@@ -5,7 +5,7 @@
  * A running source's indexes are read later than its snapshot begins, so a replayed command may find its work done.
  */
 import type { Definition } from '../../search/index/schema.ts';
-import type { Reply } from '../client/connection.ts';
+import type { Reply, Words } from '../client/connection.ts';
 import { keyName } from '../redis-files/omissions.ts';
 import type { IndexName, SearchIndex, SourceIndexes } from '../redis-files/search-indexes.ts';
 import { definitionIn } from './index-info.ts';
@@ -13,7 +13,7 @@ import { isUnknownCommand } from './index-reader.ts';
 
 export interface IndexTarget {
   /** Runs a command in a database, and resolves with its reply or its error. Rejects if the connection is lost. */
-  ask(db: number, ...args: string[]): Promise<Reply>;
+  ask(db: number, ...args: Words[]): Promise<Reply>;
   say(line: string): void;
   /** Reports that an index, an alias or a change is not at the target. `what` begins a sentence. */
   leaveOut(what: string, why: string): void;
@@ -84,7 +84,7 @@ export class IndexWriter {
     else this.target.leaveOut(`${command} ${keyName(name)}`, 'the tool copies only indexes and their aliases');
   }
 
-  private async call(db: number, ...args: string[]): Promise<Reply> {
+  private async call(db: number, ...args: Words[]): Promise<Reply> {
     const reply = await this.target.ask(db, ...args);
     if (!(reply instanceof Error)) return reply;
     const lacks = args[0] === 'FT._LIST' ? 'search' : args[0];
@@ -150,10 +150,15 @@ export class IndexWriter {
 
   /** Creates an index with all its fields, or leaves none. */
   private async create({ db, name }: IndexName, definition: Definition): Promise<void> {
-    await this.call(db, 'FT.CREATE', name, ...definition.filter((part) => typeof part === 'string'));
+    await this.call(
+      db,
+      'FT.CREATE',
+      name,
+      definition.filter((part) => typeof part === 'string'),
+    );
     try {
       for (const added of definition)
-        if (typeof added !== 'string') await this.call(db, 'FT.ALTER', name, 'SCHEMA', 'ADD', ...added);
+        if (typeof added !== 'string') await this.call(db, 'FT.ALTER', name, 'SCHEMA', 'ADD', added);
     } catch (error) {
       await this.call(db, 'FT.DROPINDEX', name);
       throw error;
@@ -184,7 +189,7 @@ export class IndexWriter {
     if (!(await this.exists(index))) throw new RefusalError('the target does not have the index');
     if (!this.mayChange(index)) return;
     this.given.delete(idOf(index));
-    await this.call(index.db, 'FT.ALTER', index.name, ...args).catch((error: Error) => {
+    await this.call(index.db, 'FT.ALTER', index.name, args).catch((error: Error) => {
       if (!/duplicate field/i.test(error.message)) throw error;
     });
   }

@@ -189,7 +189,7 @@ class Pages {
   private async deadlinesOf(page: readonly Element[]): Promise<number[]> {
     if (page.length === 0) return [];
     const names = page.map(({ name }) => name);
-    const times = (await this.call('HPEXPIRETIME', this.key, 'FIELDS', String(names.length), ...names)) as number[];
+    const times = (await this.call('HPEXPIRETIME', this.key, 'FIELDS', String(names.length), names)) as number[];
     return times.map((at) => (at === -1 ? 0 : Math.max(1, at)));
   }
 

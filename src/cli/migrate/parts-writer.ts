@@ -10,7 +10,7 @@
 
 import { randomBytes } from 'node:crypto';
 import { slotOf } from '../../ring/slots.ts';
-import type { Reply } from '../client/connection.ts';
+import type { Reply, Words } from '../client/connection.ts';
 import type { KeyParts } from './key-parts.ts';
 import { bytesOfCommand, type Limit } from './target-limits.ts';
 
@@ -30,7 +30,7 @@ export interface PartsConnection {
   /** Sends a command without waiting for its reply. */
   send(args: string[], failed: (why: string) => void): Promise<void>;
   /** Sends a command and waits for all replies. An error reply is returned, not thrown. */
-  ask(...args: string[]): Promise<Reply>;
+  ask(...args: Words[]): Promise<Reply>;
   /** Runs a transaction. Resolves with the reply of `EXEC`, or with the error that has prevented it. */
   askAtomically(commands: readonly string[][]): Promise<Reply>;
 }
@@ -128,7 +128,7 @@ export class PartsWriter {
 
   /** Changes the TTL. The reply is 1 only if the key still has the TTL that it was created with. */
   private async confirm(args: string[]): Promise<Error | null> {
-    const reply = await this.connection.ask(...args);
+    const reply = await this.connection.ask(args);
     return reply === 1 ? null : (errorIn(reply) ?? new Error(VANISHED));
   }
 }

@@ -2,6 +2,7 @@
  * Finds the servers that `gramme import` copies together (a single server, or all masters of a Redis Cluster), and
  * tracks whether the copy is up to date with them.
  */
+import { maxOf } from '../../base/lists.ts';
 import { SLOTS, slotOf } from '../../ring/slots.ts';
 import type { Reply } from '../client/connection.ts';
 import { type Address, infoFields, printProgress } from '../client/node-options.ts';
@@ -82,7 +83,7 @@ export class Followers {
     copied.set(source, { since: copied.get(source)?.since ?? askedAt, upTo: askedAt });
     if (this.isUpToDate || this.isStopped || copied.size < this.sources.length) return;
     // the others may have fallen silent while this one caught up
-    const last = Math.max(...[...copied.values()].map(({ since }) => since));
+    const last = maxOf([...copied.values()].map(({ since }) => since));
     if ([...copied.values()].some(({ upTo }) => upTo < last)) return;
     this.isUpToDate = true;
     const failed = this.writers.reduce((sum, writer) => sum + writer.failed, 0);

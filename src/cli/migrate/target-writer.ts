@@ -11,7 +11,7 @@ import { DOCUMENT } from '../../crdt/core/kinds.ts';
 import { FRAME_BYTES, framePayload, RDB_VERSION } from '../../rdb/encoding.ts';
 import { moduleTypeOf } from '../../rdb/modules.ts';
 import { RDB } from '../../rdb/values.ts';
-import type { Reply, ToolConnection } from '../client/connection.ts';
+import type { Reply, ToolConnection, Words } from '../client/connection.ts';
 import { printProgress } from '../client/node-options.ts';
 import { forClients, isOfSearch, makesValkeyFilter, messageIn } from '../redis-files/command-rewrites.ts';
 import { keyName, Omissions } from '../redis-files/omissions.ts';
@@ -152,7 +152,7 @@ export class TargetWriter implements PartsConnection {
       for (const look of this.waiting.splice(0)) look();
     };
     this.answered = this.node
-      .call(...args)
+      .call(args)
       .then(done, (error: Error) => this.isGone || failed(error.message))
       .then(over);
     await this.until(() => this.underWay < MAX_UNDER_WAY);
@@ -174,10 +174,10 @@ export class TargetWriter implements PartsConnection {
   }
 
   /** Sends a command and waits for all replies. An error is returned. */
-  async ask(...args: string[]): Promise<Reply> {
+  async ask(...args: Words[]): Promise<Reply> {
     let answer: Reply = null;
     await this.send(
-      args,
+      args.flat(),
       (why) => (answer = new Error(why)),
       (reply) => (answer = reply),
     );
@@ -186,7 +186,7 @@ export class TargetWriter implements PartsConnection {
   }
 
   /** Does the same as `ask` in another database. Later changes still go to the database that the source has selected. */
-  async askIn(db: number, ...args: string[]): Promise<Reply> {
+  async askIn(db: number, ...args: Words[]): Promise<Reply> {
     const selected = this.db;
     try {
       await this.select(db);
@@ -204,7 +204,7 @@ export class TargetWriter implements PartsConnection {
     const begun = await this.ask('MULTI');
     if (begun instanceof Error) return begun;
     for (const args of commands) {
-      const queued = await this.ask(...args);
+      const queued = await this.ask(args);
       if (!(queued instanceof Error)) continue;
       // If DISCARD is refused, that has spoilt the transaction, and EXEC only ends it.
       if ((await this.ask('DISCARD')) instanceof Error) await this.ask('EXEC');
@@ -287,7 +287,7 @@ export class TargetWriter implements PartsConnection {
     const failed = (why: string) => (why.startsWith('BUSYKEY') ? this.there++ : this.leaveOut(given, why));
     if (isSurelyTaken(value)) await this.send(args, failed, () => this.countKey(fits));
     else {
-      const reply = await this.ask(...args);
+      const reply = await this.ask(args);
       if (!(reply instanceof Error)) this.countKey(fits);
       else if (TOO_LARGE.test(reply.message)) return inParts(reply.message);
       else if (reply.message.startsWith('BUSYKEY')) await this.keepLargeKey(key);
@@ -393,7 +393,7 @@ export class TargetWriter implements PartsConnection {
       const parts = make({ key: name, partBytes, fieldDeadline, hasLatestStreams: takesProducers(format) });
       if (parts === null) return await this.remove(db, this.replaces ? [key] : []).then(() => null);
       const seed = restoreCommand(name, parts.seed, RDB_VERSION, String(UNFINISHED_MS), this.isMirror);
-      const made = this.whyNoString(parts, refusal) ?? (await this.ask(...seed));
+      const made = this.whyNoString(parts, refusal) ?? (await this.ask(seed));
       if (made instanceof Error) return made;
       isMade = true;
       error = await writer.addParts(parts, partBytes, isStaged ? limits.rename : null);

@@ -9,7 +9,7 @@ import { decodeParts, idIn, idText, makeId } from '../../crdt/collections/stream
 import { nameIn } from '../../crdt/core/hashed-fields.ts';
 import type { Item } from '../../crdt/core/items.ts';
 import { BLOOM, DOCUMENT, HASH, LIST, SET, STREAM, ZSET } from '../../crdt/core/kinds.ts';
-import type { Reply } from '../client/connection.ts';
+import type { Reply, Words } from '../client/connection.ts';
 import { pairs } from '../client/node-options.ts';
 
 /** Elements of a list that are read at once. */
@@ -21,7 +21,7 @@ const PAGE_ELEMENTS = 1000;
  */
 export type Comparison = 'same' | 'nothing' | 'beside' | 'instead';
 
-export type Ask = (...args: string[]) => Promise<Reply>;
+export type Ask = (...args: Words[]) => Promise<Reply>;
 
 interface ItemKind {
   /** The item for printing; strings are bytes. */
@@ -56,7 +56,11 @@ export const KINDS: Readonly<Record<number, ItemKind>> = {
   [HASH]: {
     describe: ({ field, data }) => ({ field: nameIn(field), value: data }),
     readFromCluster: async (ask, key) => async (items) => {
-      const values = (await ask('HMGET', key, ...items.map(({ field }) => nameIn(field)))) as Reply[];
+      const values = (await ask(
+        'HMGET',
+        key,
+        items.map(({ field }) => nameIn(field)),
+      )) as Reply[];
       return items.map(({ data }, i) => compareValues(values[i], data));
     },
     addCommand: (key, { field, data }, deadline) =>
@@ -68,7 +72,11 @@ export const KINDS: Readonly<Record<number, ItemKind>> = {
   [SET]: {
     describe: ({ field }) => ({ member: nameIn(field) }),
     readFromCluster: async (ask, key) => async (items) => {
-      const are = (await ask('SMISMEMBER', key, ...items.map(({ field }) => nameIn(field)))) as number[];
+      const are = (await ask(
+        'SMISMEMBER',
+        key,
+        items.map(({ field }) => nameIn(field)),
+      )) as number[];
       return are.map((is) => (is === 1 ? 'same' : 'nothing'));
     },
     addCommand: (key, { field }) => ['SADD', key, nameIn(field)],
@@ -77,7 +85,11 @@ export const KINDS: Readonly<Record<number, ItemKind>> = {
   [ZSET]: {
     describe: ({ field, num }) => ({ member: nameIn(field), score: Number.isFinite(num) ? num : formatDouble(num) }),
     readFromCluster: async (ask, key) => async (items) => {
-      const scores = (await ask('ZMSCORE', key, ...items.map(({ field }) => nameIn(field)))) as Reply[];
+      const scores = (await ask(
+        'ZMSCORE',
+        key,
+        items.map(({ field }) => nameIn(field)),
+      )) as Reply[];
       // a node of 0.4.0 prints more digits
       const texts = scores.map((score) => (score === null ? null : formatDouble(parseDouble(String(score)))));
       return items.map(({ num }, i) => compareValues(texts[i], formatDouble(num)));

@@ -8,6 +8,7 @@
  */
 
 import { ByteReader } from '../../base/bytes.ts';
+import { maxOf, minOf } from '../../base/lists.ts';
 import { Ring } from '../../cluster/membership/ring-state.ts';
 import { dropBelowFloor } from '../../crdt/flush-floor.ts';
 import { joinInto } from '../../crdt/state/join.ts';
@@ -127,7 +128,10 @@ export class JoinedBackups {
 
   /** How many databases a server needs for the keys. */
   get databases(): number {
-    return Math.max(0, ...this.nodes.flatMap((node) => node.databases.map((db) => (db.keys > 0 ? db.number + 1 : 0))));
+    return Math.max(
+      0,
+      maxOf(this.nodes.flatMap((node) => node.databases.map((db) => (db.keys > 0 ? db.number + 1 : 0)))),
+    );
   }
 
   /**
@@ -144,7 +148,7 @@ export class JoinedBackups {
     if (others.some(({ text }) => text !== groups.text))
       throw new Error('the backups were made with different linearizable-keys');
     for (const [index, { number }] of databases.entries()) {
-      const floor = Math.max(...this.nodes.map((node) => node.databases[index]?.floor ?? 0));
+      const floor = maxOf(this.nodes.map((node) => node.databases[index]?.floor ?? 0));
       for await (const page of this.pages(index))
         for (const copies of page) {
           if (!wants(copies[0].row.key)) continue;
@@ -159,7 +163,7 @@ export class JoinedBackups {
     for (let from = 0; ; ) {
       const ends = await Promise.all(engines.map((engine) => engine.pageEnd(db, from, PAGE_ROWS, PAGE_BYTES)));
       if (ends.every((end) => end === null)) return;
-      const to = Math.min(...ends.filter((end) => end !== null));
+      const to = minOf(ends.filter((end) => end !== null));
       const page = new Map<string, Copies>();
       for (const engine of engines)
         for (const row of await engine.range(db, from, to, PAGE_ROWS))

@@ -7,6 +7,7 @@
  */
 
 import { globMatch } from '../../base/glob.ts';
+import { pushAll } from '../../base/lists.ts';
 import { atOnce } from '../../base/time-slices.ts';
 import { nameIn } from '../../crdt/core/hashed-fields.ts';
 import { HASH, isModuleType, LIST, STREAM, ZSET } from '../../crdt/core/kinds.ts';
@@ -53,7 +54,7 @@ async function withBackups(
   use: (backups: JoinedBackups) => Promise<RestoreCounts>,
 ): Promise<RestoreCounts> {
   const nodes: string[] = [];
-  for (const directory of directories) nodes.push(...(await verifiedNodeBackups(directory)));
+  for (const directory of directories) pushAll(nodes, await verifiedNodeBackups(directory));
   const backups = await JoinedBackups.open(nodes, options.work);
   try {
     const missing = backups.missingMembers.map((id) => id.slice(0, 8)).join(', ');

@@ -24,7 +24,7 @@ import { intervalsOf } from '../../commands/cluster/agreement.ts';
 import type { Item } from '../../crdt/core/items.ts';
 import { NONE, TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import { addressOf } from '../../services/keyspace/endpoints.ts';
-import type { Reply, ToolConnection } from '../client/connection.ts';
+import type { Reply, ToolConnection, Words } from '../client/connection.ts';
 import { addressIn, connectTo, listOf, pairs, splitAddress, type Target, targetIn } from '../client/node-options.ts';
 import { askForAllKeys } from '../migrate/key-reader.ts';
 import { type Comparison, KINDS, siblingCommand } from './item-kinds.ts';
@@ -196,12 +196,12 @@ class ClusterConnection {
     this.db = db;
   }
 
-  readonly ask = (...args: string[]): Promise<Reply> => this.node.ask(BATCH_MS, ...args);
+  readonly ask = (...args: Words[]): Promise<Reply> => this.node.ask(BATCH_MS, ...args);
 
   /** Runs commands in one transaction, which is a single write for the cluster, and returns their replies. */
   async transact(commands: readonly string[][]): Promise<Reply[]> {
     const all = [['MULTI'], ...commands, ['EXEC']];
-    return (await Promise.all(all.map((command) => this.ask(...command)))).at(-1) as Reply[];
+    return (await Promise.all(all.map((command) => this.ask(command)))).at(-1) as Reply[];
   }
 
   /** A busy replica may miss the second that it has to answer, so it is asked once more. */

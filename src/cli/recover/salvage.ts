@@ -13,6 +13,7 @@ import * as path from 'node:path';
 import { ByteReader } from '../../base/bytes.ts';
 import { GrammeError } from '../../base/errors.ts';
 import { MAX_SHARDS } from '../../base/limits.ts';
+import { pushAll } from '../../base/lists.ts';
 import { atOnce } from '../../base/time-slices.ts';
 import { msOfHlc } from '../../causality/clock.ts';
 import type { Dot } from '../../causality/dot.ts';
@@ -248,7 +249,7 @@ export async function openCopy(directory: string, work: string = os.tmpdir()): P
         const store = await openStore(copy, log);
         // Report missing files too, which no error has named. `node.db` is left out because it holds no keys.
         const gone = store.engine.losses!.findings.filter((finding) => /^(?!node).* was missing/.test(finding));
-        damage.push(...gone);
+        pushAll(damage, gone);
         return { store, directory: copy, damage, remove };
       } catch (error) {
         if (!(error instanceof GrammeError) || error.code !== 'DATA_DAMAGED' || tries === MAX_OPENS) throw error;

@@ -4,6 +4,7 @@
  * Each node measures its own keys (`DYNAMO TOP`), and this file adds up the results. `notes` lists what is missing or
  * estimated.
  */
+import { maxOf, pushAll } from '../../base/lists.ts';
 import { MAX_ROWS } from '../../services/stats/top-limits.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { type Fields, pairs } from '../client/node-options.ts';
@@ -115,7 +116,7 @@ export async function gatherTop(nodes: readonly TopNode[], partitions: number, o
 async function askAll(nodes: readonly TopNode[], notes: string[], ms: number, args: string[]): Promise<Part[]> {
   const ask = async (node: TopNode): Promise<Part> => {
     if (node.connection instanceof Error) throw node.connection;
-    return { node, fields: pairs(await node.connection.ask(ms + ANSWER_MS, 'DYNAMO', 'TOP', ...args)) };
+    return { node, fields: pairs(await node.connection.ask(ms + ANSWER_MS, 'DYNAMO', 'TOP', args)) };
   };
   const answers = await Promise.allSettled(nodes.map(ask));
   const parts = answers.flatMap((answer) => (answer.status === 'fulfilled' ? [answer.value] : []));
@@ -126,7 +127,7 @@ async function askAll(nodes: readonly TopNode[], notes: string[], ms: number, ar
     return [`${nodes[i].address} is left out: ${why.replace(/[^ -~]/g, '?')}`];
   });
   if (parts.length === 0) throw new Error(failures.join('; ') || 'the node belongs to no cluster yet');
-  notes.push(...failures);
+  pushAll(notes, failures);
   return parts;
 }
 
@@ -150,8 +151,7 @@ function hotKeysOf(parts: readonly Part[], count: number): HotKeys {
     hot.cpuMicroseconds += us;
     hot.netBytes += bytes;
   }
-  const share = (x: HotKey) =>
-    Math.max(...[x.calls, x.cpuMicroseconds, x.netBytes].map((n, i) => n / (totals[i] || 1)));
+  const share = (x: HotKey) => maxOf([x.calls, x.cpuMicroseconds, x.netBytes].map((n, i) => n / (totals[i] || 1)));
   return {
     seconds: sum(parts.map(({ fields }) => Number(fields['ms']))) / parts.length / 1000,
     calls: totals[0],

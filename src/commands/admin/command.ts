@@ -4,6 +4,7 @@
 
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { globMatch } from '../../base/glob.ts';
+import { pushAll } from '../../base/lists.ts';
 import { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import { CATEGORIES } from '../../session/acl-rules.ts';
@@ -258,7 +259,7 @@ function docs(c: CommandContext): void {
   const { argv, out } = c;
   const { table } = c;
   const specs: CommandSpec[] = [];
-  if (argv.argc === 2) specs.push(...table.offered);
+  if (argv.argc === 2) pushAll(specs, table.offered);
   for (let i = 2; i < argv.argc; i++) {
     const spec = find(c, argv.str(i));
     if (spec !== undefined) specs.push(spec);

@@ -1,5 +1,6 @@
 /** Builds `INFO dynamo`, the section with Gramme's own fields about replication, key groups, sites and the store. */
 
+import { maxOf, pushAll } from '../../base/lists.ts';
 import { countMoving } from '../../cluster/group-status.ts';
 import { SLOTS } from '../../ring/slots.ts';
 import type { Server } from '../../services/context.ts';
@@ -110,7 +111,7 @@ function siteFields({ sites, config }: Server): Fields {
     ['sites_in_step', linked.filter(({ state }) => state === 'in-step').length],
     ['sites_unreachable', linked.filter(({ state }) => state === 'unreachable').length],
     ['site_nodes_refused', links?.refusals().length ?? 0],
-    ['site_lag_ms', Math.max(0, ...linked.map(({ lagMs }) => lagMs))],
+    ['site_lag_ms', Math.max(0, maxOf(linked.map(({ lagMs }) => lagMs)))],
     ['site_records_sent', links?.sender.stats.sent ?? 0],
     ['site_records_taken', links?.receiver.stats.taken ?? 0],
     ['site_records_dropped', links?.sender.stats.dropped ?? 0],
@@ -134,7 +135,7 @@ export function dynamoSection({ server }: CommandContext): Fields {
       keys.stats.siblings[n],
     ]);
   }
-  fields.push(
+  pushAll(fields, [
     ['members', cluster === null ? 1 : cluster.ring.members.length],
     ['partitions', keys.partitions],
     ['slots', SLOTS],
@@ -184,6 +185,6 @@ export function dynamoSection({ server }: CommandContext): Fields {
     ...delayFields(server),
     ...backgroundFields(server),
     ['history_events', server.history.noted],
-  );
+  ]);
   return fields;
 }

@@ -1,5 +1,7 @@
 /** Implements the commands that observe a running server: SLOWLOG, LATENCY, MEMORY and MONITOR. */
+
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { maxOf, minOf } from '../../base/lists.ts';
 import type { LatencyEvent } from '../../services/stats/stats.ts';
 import { integer } from '../core/args.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
@@ -81,8 +83,8 @@ const GRAPH_ROWS = 5;
 
 /** Draws bars for the samples, the oldest on the left, with their ages below. */
 function drawLatency(e: LatencyEvent, nowSeconds: number): string {
-  const low = Math.min(...e.samples.map((s) => s.ms));
-  const high = Math.max(...e.samples.map((s) => s.ms));
+  const low = minOf(e.samples.map((s) => s.ms));
+  const high = maxOf(e.samples.map((s) => s.ms));
   const heights = e.samples.map((s) =>
     high === low ? 1 : 1 + Math.round(((s.ms - low) / (high - low)) * (GRAPH_ROWS - 1)),
   );
@@ -93,7 +95,7 @@ function drawLatency(e: LatencyEvent, nowSeconds: number): string {
       .join('')
       .trimEnd()}\n`;
   const ages = e.samples.map((s) => age(Math.max(0, nowSeconds - s.time)));
-  const longest = Math.max(...ages.map((a) => a.length));
+  const longest = maxOf(ages.map((a) => a.length));
   text += '\n';
   for (let i = 0; i < longest; i++)
     text += `${ages

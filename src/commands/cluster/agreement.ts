@@ -6,6 +6,7 @@
  * - A voter applies a committed write only with the coordinator's next message, so it always lags while the key is
  *   being written. A second reading then shows that it has caught up with the first reading.
  */
+import { maxOf } from '../../base/lists.ts';
 import type { Holding } from '../../cluster/admin-rpc.ts';
 
 type Copy = Pick<Holding, 'context' | 'contextHash' | 'checksum'>;
@@ -39,7 +40,7 @@ export function latestWriteOf(context: string): number {
 export function doVotersAgree(copies: readonly Copy[], first: readonly Copy[]): boolean {
   if (copies.every((copy) => copy.checksum === copies[0].checksum)) return true;
   const latest = copies.map(({ context }) => latestWriteOf(context));
-  const required = Math.max(...first.map(({ context }) => latestWriteOf(context)));
+  const required = maxOf(first.map(({ context }) => latestWriteOf(context)));
   // Voters that have applied the same writes must have the same contents.
   return copies.every(
     (copy, i) => latest[i] >= required && copy.checksum === copies[latest.indexOf(latest[i])].checksum,

@@ -2,6 +2,7 @@
  * The reply of `FT.INFO`. Libraries rebuild a schema from it and compare that with their own at each start, so the reply
  * shows an option only if `FT.CREATE` has named it, or if Redis always shows it.
  */
+import { pushAll } from '../../base/lists.ts';
 import { HASH } from '../../crdt/core/kinds.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import type { VectorSpace } from '../../search/core/distances.ts';
@@ -33,7 +34,7 @@ function attributeOf({ identifier, name, type, weight, separator, space, flags }
   const facts: Reply[] = ['identifier', identifier, 'attribute', name, 'type', type];
   if (type === 'TEXT') facts.push('WEIGHT', double(weight));
   if (type === 'TAG') facts.push('SEPARATOR', separator);
-  if (space !== null) facts.push(...factsOfSpace(space));
+  if (space !== null) pushAll(facts, factsOfSpace(space));
   const words = [...flags].sort((a, b) => FLAG_ORDER.indexOf(a) - FLAG_ORDER.indexOf(b));
   return isResp3 ? pairs([...facts, 'flags', words]) : [...facts, ...words];
 }

@@ -9,6 +9,7 @@ import { copyBytes } from '../../base/bytes.ts';
 import { NOT_AN_INTEGER, ReplyError, STRING_TOO_LONG, SYNTAX_ERROR } from '../../base/errors.ts';
 import { parseInt64 } from '../../base/integer.ts';
 import { CHUNK_BYTES, MAX_STRING_BYTES } from '../../base/limits.ts';
+import { maxOf, minOf } from '../../base/lists.ts';
 import {
   ByteWindow,
   endByteOf,
@@ -375,15 +376,15 @@ function bitfieldOf(c: CommandContext, readonly: boolean): void {
   const replies: (bigint | null)[] = [];
   let changes = 0;
   const runAll = (list: FieldOperation[]) => {
-    const start = Math.min(...list.map(firstByteOf));
-    const w = windowOf(o, start, Math.max(...list.map(endByteOf)));
+    const start = minOf(list.map(firstByteOf));
+    const w = windowOf(o, start, maxOf(list.map(endByteOf)));
     for (const op of list) replies.push(runOperation(op, w));
     if (!w.changed) return;
     changes++;
     // reading beyond the last written field does not extend the string
     const size = o === null ? 0 : o.size();
     const written = Math.max(
-      ...list.filter((op) => op.kind !== 'get').map(endByteOf),
+      maxOf(list.filter((op) => op.kind !== 'get').map(endByteOf)),
       Math.min(size, start + w.bytes.length),
     );
     const edits = list.filter((op) => op.kind !== 'get').map((operation): Edit => ({ kind: 'bits', operation }));
@@ -391,7 +392,7 @@ function bitfieldOf(c: CommandContext, readonly: boolean): void {
     o = keys.objectOf(db, key, slot);
   };
   if (operations.length > 0) {
-    const span = Math.max(...operations.map(endByteOf)) - Math.min(...operations.map(firstByteOf));
+    const span = maxOf(operations.map(endByteOf)) - minOf(operations.map(firstByteOf));
     if (span <= WINDOW_BYTES) runAll(operations);
     else for (const op of operations) runAll([op]);
   }

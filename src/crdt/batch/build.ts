@@ -3,8 +3,10 @@
  * runs. This keeps the command from blocking the event loop: it only has to fill in the write's timestamp. The items
  * come from other collections, or are already encoded.
  */
+
 import { ByteReader } from '../../base/bytes.ts';
 import { AHEAD_ITEMS } from '../../base/limits.ts';
+import { pushAll } from '../../base/lists.ts';
 import type { Work } from '../../base/time-slices.ts';
 import { LEAF_BYTES } from '../btree/leaf.ts';
 import { type BulkItems, ItemOffsets } from '../core/bulk-items.ts';
@@ -34,7 +36,7 @@ export function* buildLeaves(
       members.add(leaf, score);
       return --left > 0;
     });
-    for (const part of members.toBulk().parts) pieces.push(...cutIntoLeaves(Buffer.from(part), dot));
+    for (const part of members.toBulk().parts) pushAll(pieces, cutIntoLeaves(Buffer.from(part), dot));
     if (left > 0) return bulkOf(pieces);
     yield;
   }

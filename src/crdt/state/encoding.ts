@@ -8,6 +8,7 @@
 
 import { type ByteReader, ByteWriter, TruncatedError } from '../../base/bytes.ts';
 import { BULK_ITEMS } from '../../base/limits.ts';
+import { pushAll } from '../../base/lists.ts';
 import { Context } from '../../causality/context.ts';
 import type { Leaf } from '../btree/leaf.ts';
 import { BulkReader } from '../core/bulk-items.ts';
@@ -56,7 +57,7 @@ export class StateEncoder {
     this.s = s;
     encodeHead(w, s, false, null);
     w.ensure(s.bytes + s.count * ENTRY_ROOM);
-    for (const items of collectionsInOrder(s)) this.leaves.push(...items.leaves.leaves());
+    for (const items of collectionsInOrder(s)) pushAll(this.leaves, items.leaves.leaves());
     this.leaves.reverse();
   }
 

@@ -2,6 +2,7 @@
  * Tests how close together the words of a query stand in a doc, for phrases, `SLOP` and `INORDER`. The *slop* of a match
  * is the number of other words between its first word and its last.
  */
+import { maxOf, minOf } from '../../base/lists.ts';
 import type { Meter } from '../core/meter.ts';
 import type { Doc } from '../index/doc.ts';
 import { allOf, type Condition, type Proximity, positionsOfEach } from './conditions.ts';
@@ -36,8 +37,8 @@ function leastSpan(lists: Lists, meter: Meter): number {
   for (let least = Infinity; ; ) {
     meter.spend(lists.length);
     const positions = lists.map((list, i) => list[next[i]]);
-    const first = Math.min(...positions);
-    least = Math.min(least, Math.max(...positions) - first + 1);
+    const first = minOf(positions);
+    least = Math.min(least, maxOf(positions) - first + 1);
     const i = positions.indexOf(first);
     if (++next[i] === lists[i].length) return least;
   }

@@ -5,7 +5,9 @@
  * words is one term, and `|` binds tighter than a blank. Redis does not document how far `-`, `~` and `@field:` extend
  * in dialect 1, so a query whose meaning depends on that is refused.
  */
+
 import { ReplyError } from '../../base/errors.ts';
+import { pushAll } from '../../base/lists.ts';
 import { notBuilt, shown } from '../core/arguments.ts';
 import { isPlace, metersOf } from '../core/distances.ts';
 import type { Stemmer } from '../core/stemmers.ts';
@@ -162,7 +164,7 @@ class Parser {
   private inFields(): Part {
     const { text } = this;
     const fields = this.field();
-    while (text.take(/\|/y)) fields.push(...this.field());
+    while (text.take(/\|/y)) pushAll(fields, this.field());
     const operator = text.take(/[=!]=|[<>]=?/y);
     if (operator !== null) return this.comparison(fields, operator[0]);
     text.expect(/:/y, ':');

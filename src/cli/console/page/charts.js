@@ -1,11 +1,11 @@
 // Draws the charts of the last few minutes, for the whole cluster or for one node.
-import { el } from './dom.js';
+import { el, fragment } from './dom.js';
 import uPlot from './uPlot.js';
 import { short, size } from './words.js';
 
 const sum = (numbers) => numbers.reduce((a, b) => a + b, 0);
-const most = (numbers) => Math.max(0, ...numbers);
-const least = (numbers) => Math.min(...numbers);
+const most = (numbers) => numbers.reduce((a, b) => Math.max(a, b), 0);
+const least = (numbers) => numbers.reduce((a, b) => Math.min(a, b), Infinity);
 const ms = (n) => (n >= 1000 ? `${(n / 1000).toFixed(1)} s` : `${n >= 10 ? Math.round(n) : n.toFixed(1)} ms`);
 
 /** Steps of an axis: whole numbers, and for bytes those that are round in KB, MB and GB. */
@@ -48,7 +48,7 @@ export function showCharts(section, state) {
     const chosen = select.value;
     select.replaceChildren(
       el('option', { value: '' }, 'the whole cluster'),
-      ...nodes.map((n) => el('option', { value: n.id }, n.address)),
+      fragment(nodes.map((n) => el('option', { value: n.id }, n.address))),
     );
     select.value = nodes.some((n) => n.id === chosen) ? chosen : '';
     select.names = names;

@@ -1,6 +1,6 @@
 // Shows hashes, lists, sets, sorted sets and streams, one page of items at a time.
 import { api } from './api.js';
-import { ask, el, table } from './dom.js';
+import { ask, el, fragment, table } from './dom.js';
 import { bytesOf, count, formattedJson, fromHex, hexOf, nameOf, size, textOf } from './words.js';
 
 /** Steps that are taken in search of one item before somebody has to ask for more. */
@@ -51,7 +51,7 @@ export function showCollection(section, shown) {
         from = page.next;
         if (page.items.length > 0 || from === '') break;
       }
-      body.append(...page.items.map((item) => row(shown, type, item)));
+      body.append(fragment(page.items.map((item) => row(shown, type, item))));
       const n = body.childElementCount;
       status.textContent =
         from === ''

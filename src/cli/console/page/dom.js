@@ -17,8 +17,15 @@ function filled(node, attributes, children) {
     else if (name === 'value') node.value = value;
     else node.setAttribute(name, value === true ? '' : String(value));
   }
-  node.append(...children.flat(2).filter((child) => child !== null && child !== undefined));
+  node.append(fragment(children.flat(2)));
   return node;
+}
+
+/** Joins any number of elements and texts, so that they can be inserted as one. Null is left out. */
+export function fragment(children) {
+  const all = document.createDocumentFragment();
+  for (const child of children) if (child !== null && child !== undefined) all.append(child);
+  return all;
 }
 
 const SVG = 'http://www.w3.org/2000/svg';
@@ -31,7 +38,7 @@ export function drawn(picture) {
   if (!DRAWN.includes(tag)) throw new Error(`no picture has <${tag}>`);
   const node = document.createElementNS(SVG, tag);
   for (const [name, value] of Object.entries(attributes)) if (!name.startsWith('on')) node.setAttribute(name, value);
-  node.append(...children.map(drawn));
+  node.append(fragment(children.map(drawn)));
   return node;
 }
 
@@ -40,7 +47,7 @@ export function show(node, facts, make) {
   const text = JSON.stringify(facts);
   if (node.shownFacts === text) return;
   node.shownFacts = text;
-  node.replaceChildren(...[make(facts)].flat().filter((child) => child !== null));
+  node.replaceChildren(fragment([make(facts)].flat()));
 }
 
 /** Text with a button that copies it. */

@@ -1,7 +1,7 @@
 // Shows the keys that a search has found as a tree. Only open folders are drawn, and details are requested only for
 // their keys.
 import { api } from './api.js';
-import { el } from './dom.js';
+import { el, fragment } from './dom.js';
 import { contentOf } from './tree.js';
 import { count, lasts, shortName, size, typeName } from './words.js';
 
@@ -110,7 +110,7 @@ export class KeyList {
     for (let at = from; at < to; at += PAGE_ROWS) {
       const page = content.slice(at, Math.min(to, at + PAGE_ROWS));
       this.#askAbout(page.filter((x) => typeof x === 'string'));
-      list.append(...page.map((x) => (typeof x === 'string' ? this.#key(prefix, x) : this.#folder(prefix, x))));
+      list.append(fragment(page.map((x) => (typeof x === 'string' ? this.#key(prefix, x) : this.#folder(prefix, x)))));
     }
     if (to === content.length) return;
     const showMore = () => {

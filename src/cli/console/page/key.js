@@ -3,7 +3,7 @@ import { api } from './api.js';
 import { showFilter } from './bloom.js';
 import { showCollection } from './collection.js';
 import { showDocument } from './document.js';
-import { ask, el, table } from './dom.js';
+import { ask, el, fragment, table } from './dom.js';
 import { showString } from './string.js';
 import { count, DOCUMENT, FILTER, lasts, moment, shortName, size, typeName } from './words.js';
 
@@ -172,11 +172,13 @@ async function locate(section, db, key) {
     section.replaceChildren(
       el('p', {}, words),
       table('Where it is', ['Node', 'Role', 'Holds'], rows),
-      ...hints.map((h) =>
-        el(
-          'p',
-          {},
-          `${h.heldBy} keeps a hint for ${h.owner}, and delivers the write when that node is reachable again.`,
+      fragment(
+        hints.map((h) =>
+          el(
+            'p',
+            {},
+            `${h.heldBy} keeps a hint for ${h.owner}, and delivers the write when that node is reachable again.`,
+          ),
         ),
       ),
       el('p', { class: 'muted' }, `Partition ${partition}, looked at ${moment(Date.now())}`),

@@ -55,7 +55,7 @@ async function look() {
   try {
     state.about ??= await api('about');
     const overview = await api('overview', { after: state.samples.at(-1)?.at ?? 0 });
-    state.samples.push(...overview.samples);
+    for (const sample of overview.samples) state.samples.push(sample);
     while (state.samples.length > 0 && state.samples[0].at < overview.now - 15 * 60_000) state.samples.shift();
     state.overview = overview;
     lost.hidden = true;

@@ -1,7 +1,7 @@
 // Shows a string. If concurrent writes have left siblings, shows them side by side until the user resolves them.
 import { api } from './api.js';
 import { compared } from './diff.js';
-import { el } from './dom.js';
+import { el, fragment } from './dom.js';
 import { bytesOf, formattedJson, fromHex, hexLines, hexOf, moment, size, textOf } from './words.js';
 
 /** Longest value that is set out as JSON or as hex, in bytes. */
@@ -21,7 +21,7 @@ function readable(bytes) {
 export function showString(section, shown) {
   const { found } = shown;
   if (found.versions.length > 1) {
-    section.append(...siblings(shown));
+    section.append(fragment(siblings(shown)));
     return;
   }
   const [version] = found.versions;

@@ -1,7 +1,7 @@
 // Shows the cluster's hot keys, large keys and sizes by prefix. Measuring puts load on the nodes, so it starts only on
 // a click.
 import { api } from './api.js';
-import { el, table } from './dom.js';
+import { el, fragment, table } from './dom.js';
 import { count, moment, shortName, size, typeName } from './words.js';
 
 export function showTop(section) {
@@ -17,7 +17,7 @@ async function measure(button, result) {
   result.replaceChildren(muted('Measuring …'));
   try {
     const { hot, sizes, notes } = await api('top');
-    result.replaceChildren(...notes.map(notice), hotCard(hot), largeCard(sizes), prefixCard(sizes));
+    result.replaceChildren(fragment(notes.map(notice)), hotCard(hot), largeCard(sizes), prefixCard(sizes));
   } catch (error) {
     result.replaceChildren(notice(error.message));
   }

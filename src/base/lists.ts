@@ -1,0 +1,23 @@
+/**
+ * Functions on lists of any length. Spreading a list into the arguments of a call, as in `Math.max(...list)`, overflows
+ * the stack from about 120,000 elements on. `spreads.test.ts` checks that the server and the tool never do that.
+ */
+
+/** Appends the items to the list. */
+export function pushAll<T>(list: T[], items: Iterable<T>): void {
+  for (const item of items) list.push(item);
+}
+
+/** Returns the least of the numbers, or infinity if there is none. */
+export function minOf(numbers: Iterable<number>): number {
+  let least = Number.POSITIVE_INFINITY;
+  for (const n of numbers) least = Math.min(least, n);
+  return least;
+}
+
+/** Returns the greatest of the numbers, or minus infinity if there is none. */
+export function maxOf(numbers: Iterable<number>): number {
+  let most = Number.NEGATIVE_INFINITY;
+  for (const n of numbers) most = Math.max(most, n);
+  return most;
+}
