@@ -29,7 +29,7 @@ export class Operator {
     return statusOf(pairs(await this.call(at, 'DYNAMO', 'RING')), at.address, async (address) => {
       const machine = this.cluster.machines.find((m) => m.address === address);
       if (machine?.state !== 'up') throw REFUSED;
-      const answers = await askNode({ ask: (_, ...args) => this.call(machine, ...args) }).catch(() =>
+      const answers = await askNode({ ask: (_, ...args) => this.call(machine, ...args.flat()) }).catch(() =>
         Promise.reject(REFUSED),
       );
       // the tool goes by the real time

@@ -7,6 +7,7 @@
 
 import { GrammeError } from '../base/errors.ts';
 import { globMatch, isPattern } from '../base/glob.ts';
+import { pushAll } from '../base/lists.ts';
 import { splitInline } from '../resp/parser.ts';
 import { splitGroups } from '../ring/key-groups.ts';
 import { DIRECTIVES } from './directives.ts';
@@ -313,13 +314,13 @@ export class Config {
       const name = words?.[0]?.toLowerCase() ?? '';
       const directive = BY_NAME.get(RENAMED[name] ?? name);
       if (name === USER) {
-        out.push(...users);
+        pushAll(out, users);
         users = [];
       } else if (directive === undefined) out.push(line);
       // what an included file sets as well must come after it
       else if (!written.has(directive) && !this.included.has(directive)) {
         written.add(directive);
-        out.push(...this.linesFor(directive));
+        pushAll(out, this.linesFor(directive));
       }
     }
     const added = DIRECTIVES.filter(
@@ -328,8 +329,8 @@ export class Config {
     );
     if (added.length + users.length > 0) {
       if (!lines.includes(REWRITE_MARK)) out.push(REWRITE_MARK);
-      for (const directive of added) out.push(...this.linesFor(directive));
-      out.push(...users);
+      for (const directive of added) pushAll(out, this.linesFor(directive));
+      pushAll(out, users);
     }
     return out.join(end) + end;
   }
@@ -476,7 +477,7 @@ export function parseConfigText(
       } catch (error) {
         throw problem(where, `can't read it: ${error instanceof Error ? error.message : String(error)}`);
       }
-      for (const [name, text] of included) settings.push(...parseConfigText(text, include, name, depth + 1));
+      for (const [name, text] of included) pushAll(settings, parseConfigText(text, include, name, depth + 1));
       continue;
     }
     settings.push({ name, values: words.slice(1), where, depth });

@@ -9,6 +9,7 @@
  */
 
 import type { ByteWriter } from '../base/bytes.ts';
+import { maxOf } from '../base/lists.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import { CallError } from '../cluster/bus/rpc.ts';
 import { isVoid } from '../crdt/flush-floor.ts';
@@ -55,7 +56,7 @@ export class FirstMeeting {
       id === cluster.self
         ? this.voidedDatabase(floors)
         : (await this.ask(id, ASK_VOIDED, (w) => writeFloors(w, floors), PATIENCE_MS)) - 1;
-    const db = Math.max(...(await Promise.all(members.map(voidedAt))));
+    const db = maxOf(await Promise.all(members.map(voidedAt)));
     if (db >= 0 && !breaks.takesStrangersFloors) throw new Error(FirstMeeting.wouldVoid(name, db));
     let until = Number.POSITIVE_INFINITY;
     // Every node requests consent in the same order, so the first member decides between two competing sites.

@@ -8,6 +8,7 @@
  */
 
 import { ReplyError } from '../base/errors.ts';
+import { minOf } from '../base/lists.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import type { Link } from '../cluster/bus/link.ts';
 import type { Peer } from '../cluster/bus/peers.ts';
@@ -257,7 +258,7 @@ export class Sites implements OtherSites {
     this.links?.sweep(now);
     if (list.isEmpty && list.isSaved) return;
     for (const site of this.sites.values()) site.lastHeardUpTo = Math.max(site.lastHeardUpTo, site.heardUpTo);
-    this.heardUpTo = Math.min(...[...this.sites.values()].map((site) => site.heardUpTo));
+    this.heardUpTo = minOf([...this.sites.values()].map((site) => site.heardUpTo));
     for (const peer of this.unconfirmedPeers())
       if (now >= (this.listDeliveries.get(peer.link!)?.next ?? 0)) void this.sendList(peer);
     if (list.isSaved || now < this.nextSave) return;

@@ -3,6 +3,8 @@
  * summarises one node's view, and `gramme console` summarises the reports of all nodes.
  */
 
+import { maxOf, minOf } from '../base/lists.ts';
+
 /** A node, as far as the sentence needs it. */
 export interface SeenNode {
   readonly id: string;
@@ -129,7 +131,7 @@ export function allWell(seen: Seen, now: number): AllWell {
 
 function nobody(down: readonly SeenNode[], { target }: Seen, now: number): AllWell {
   const times = down.flatMap((x) => (x.heardAt === null ? [] : [x.heardAt]));
-  const since = times.length === 0 ? '' : ` since ${clockTime(Math.max(...times), now)}`;
+  const since = times.length === 0 ? '' : ` since ${clockTime(maxOf(times), now)}`;
   const who = down.length === 1 ? 'The only node does not answer' : `None of the ${count(down.length)} nodes answers`;
   const advice = down.slice(0, MAX_ADVISED).map((x) => adviceFor(x, target)[0]);
   return {
@@ -153,7 +155,7 @@ function whoIsDown(down: readonly SeenNode[], members: number, now: number): str
   const times = down.flatMap((x) => (x.heardAt === null ? [] : [x.heardAt]));
   const who = `${count(down.length)} of ${plural(members, 'node', 'nodes')}`;
   if (times.length === 0) return `${who} ${down.length === 1 ? 'is' : 'are'} down`;
-  const since = clockTime(Math.min(...times), now);
+  const since = clockTime(minOf(times), now);
   return down.length === 1 ? `${who} has been down since ${since}` : `${who} are down, the first since ${since}`;
 }
 

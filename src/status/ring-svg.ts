@@ -6,6 +6,7 @@
  * The positions of individual partitions are not drawn. Partitions are assigned to the nodes in turn, so such a drawing
  * would be 1,024 stripes.
  */
+import { pushAll } from '../base/lists.ts';
 import { count, duration } from './health.ts';
 import type { Drawn } from './markup.ts';
 
@@ -109,7 +110,7 @@ export function drawRing({ nodes, partitions, moving, secondsLeft }: RingDrawing
     arcs.push(nodeArc(x, from + gap / 2, to - gap / 2, `c${colour}`));
     const middle = (from + to) / 2;
     if (!x.up && isFree(middle)) {
-      marks.push(...outside(middle, [`node ${x.number}`, 'is down'], 'mark'));
+      pushAll(marks, outside(middle, [`node ${x.number}`, 'is down'], 'mark'));
       marked.push(middle);
     }
     borders.set(x.zone, [borders.get(x.zone)?.[0] ?? from, to]);
@@ -117,7 +118,7 @@ export function drawRing({ nodes, partitions, moving, secondsLeft }: RingDrawing
   });
   if (isMany && zones.length > 1 && marks.length === 0)
     for (const [zone, [a, b]] of borders)
-      marks.push(...outside((a + b) / 2, [(zone || 'no zone').slice(0, ZONE_CHARS)], 'zone'));
+      pushAll(marks, outside((a + b) / 2, [(zone || 'no zone').slice(0, ZONE_CHARS)], 'zone'));
   const label = owners.map((x) => `${x.number}: ${x.address} ${percent(x.share)}${x.up ? '' : ', down'}`).join('; ');
   return [
     'svg',

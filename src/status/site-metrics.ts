@@ -1,4 +1,5 @@
 /** Defines the Prometheus metrics about other sites. */
+import { maxOf } from '../base/lists.ts';
 import type { Metrics } from '../ports/metrics.ts';
 import type { Sites } from '../sites/sites.ts';
 
@@ -17,7 +18,7 @@ export function registerSiteMetrics(sites: Sites, metrics: Metrics): void {
   gauge(
     'sites_lag_seconds',
     'Largest lag of any other site: all sites have the writes of this node that are older than this.',
-    () => Math.max(0, ...linked().map(({ lagMs }) => lagMs)) / 1000,
+    () => Math.max(0, maxOf(linked().map(({ lagMs }) => lagMs))) / 1000,
   );
   // two sites may have one name
   metrics.gauges('gramme_site_state', '1 for the state that a site is in.', ['site', 'id', 'state'], () =>

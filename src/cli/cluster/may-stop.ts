@@ -34,7 +34,7 @@ export async function whyNotStop(target: Target): Promise<StopReason[]> {
     Promise.all([
       node.ask(ANSWER_MS, 'DYNAMO', 'RING').then(pairs),
       // CONFIG may be renamed, or beyond this user's rights
-      node.ask(ANSWER_MS, 'CONFIG', 'GET', ...QUORUM_SETTINGS).then(pairs, () => ({})),
+      node.ask(ANSWER_MS, 'CONFIG', 'GET', QUORUM_SETTINGS).then(pairs, () => ({})),
     ]),
   );
   const id = String(listOf(ring['nodes']).find((node) => node['state'] === 'self')?.['id']);

@@ -27,7 +27,7 @@ function planObject(p: Fields): Record<string, unknown> {
 export async function plan(target: Target & { remove?: string[] }): Promise<void> {
   await withNode(target, async (node) => {
     const remove = target.remove ?? [];
-    const reply = await node.call('DYNAMO', 'PLAN', ...(remove.length > 0 ? ['REMOVE', ...remove] : []));
+    const reply = await node.call('DYNAMO', 'PLAN', remove.length > 0 ? ['REMOVE', ...remove] : []);
     if (reply === null) {
       if (target.json) sayJson({ change: false });
       else printLine('nothing to change: every known node has its share');

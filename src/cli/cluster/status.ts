@@ -3,6 +3,7 @@
  * has its own view of the others.
  */
 
+import { pushAll } from '../../base/lists.ts';
 import { warningCount } from '../../status/health.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import {
@@ -188,7 +189,7 @@ export async function statusOf(
   if (views.some(({ view }) => view !== null)) {
     status.site = views.map(({ view }) => view?.name).find(Boolean) ?? '';
     status.sites = worstOf(views);
-    status.warnings.push(...siteWarningsOf(views));
+    pushAll(status.warnings, siteWarningsOf(views));
   }
   const groupViews = heard.map(({ address, groups }) => ({ address, ...groups }));
   const groups = groupsOf(groupViews, nodes);
@@ -197,8 +198,8 @@ export async function statusOf(
   status.advice = groupAdviceOf(leased, groups);
   status.problems = [...problemsOf(status), ...groupProblemsOf(groupViews, status), ...siteProblemsOf(views)];
   const findings = settingFindingsOf(heard);
-  status.problems.push(...findings.problems);
-  status.warnings.push(...findings.warnings);
+  pushAll(status.problems, findings.problems);
+  pushAll(status.warnings, findings.warnings);
   status.ok &&= status.problems.length === 0;
   return status;
 }

@@ -5,6 +5,7 @@
  * A problem of the node itself does not forbid the stop, because a restart may fix it. Warnings, clocks and other sites
  * do not forbid it either, because a stop makes none of them worse.
  */
+import { pushAll } from '../../base/lists.ts';
 import { whyNotReady } from './ping.ts';
 import type { ClusterStatus, ListedGroup, NodeStatus } from './status-model.ts';
 
@@ -50,7 +51,10 @@ export function reasonsNotToStop(facts: StopFacts): StopReason[] {
   // a node that has left is no member while its partitions are still on their way
   if (status.moving > 0 && (self.member || self.leaving || self.keys > 0))
     reasons.push(forNow(`${counted(status.moving, 'partition')} in transfer`));
-  reasons.push(...(status.groups ?? []).flatMap((group) => ofGroup(group, id)));
+  pushAll(
+    reasons,
+    (status.groups ?? []).flatMap((group) => ofGroup(group, id)),
+  );
   if (Number(info['groups'] ?? 0) > 0 && status.groups === undefined && self.member)
     reasons.push(lasting('there are groups of keys, and this user may not run DYNAMO GROUPS to see their voters'));
   if (!self.member) return reasons;

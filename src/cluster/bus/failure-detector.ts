@@ -14,6 +14,8 @@
  * The detector itself sends nothing and sets no timers.
  */
 
+import { pushAll } from '../../base/lists.ts';
+
 /** The lower and the upper bound of the adaptive request timeout, in ms. */
 export const MIN_TIMEOUT_MS = 250;
 export const MAX_TIMEOUT_MS = 1000;
@@ -194,7 +196,7 @@ export class FailureDetector {
       if (p === undefined) continue;
       const since = Math.max(p.failingSince, this.excusedBefore);
       if (p.state === 'suspect' && p.failures >= DOWN_AFTER_FAILURES && now - since >= DOWN_AFTER_MS)
-        changes.push(...this.changeState(id, p, 'down'));
+        pushAll(changes, this.changeState(id, p, 'down'));
     }
     return changes;
   }

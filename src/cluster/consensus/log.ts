@@ -23,7 +23,9 @@
  * Replicas exchange only decided writes, so merging any two stores gives a valid state. The log therefore needs no
  * snapshots. A voter that has missed settled entries clears `isWhole`, and catches up by anti-entropy (`copies.ts`).
  */
+
 import { assert } from '../../base/assert.ts';
+import { pushAll } from '../../base/lists.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { Progress, WHOLE_LOG } from './progress.ts';
 import {
@@ -250,7 +252,7 @@ export class GroupLog {
     if (this.isPromising && this.leader === '') this.heardAt = this.now;
     this.saving = null;
     this.saved = { configurationNumber: configuration.n, promised, ballot, last: save.start + save.entries.length - 1 };
-    this.outbox.push(...thenSend);
+    pushAll(this.outbox, thenSend);
     const isLatestPromise = configuration === this.head.configuration && promised === this.head.promised;
     const hasNewEntries = before.last !== this.saved.last || before.ballot !== this.saved.ballot;
     if (this.role === 'leading') this.advance();

@@ -6,7 +6,9 @@
  * before the command runs. Only the commands that need the key then wait. Replicas load the contents (leaves) of a
  * large collection only if the coordinator needs all of them for a write.
  */
+
 import { type ByteReader, type ByteWriter, TruncatedError } from '../../base/bytes.ts';
+import { maxOf } from '../../base/lists.ts';
 import type { Clock, Timers } from '../../ports/clock.ts';
 import { type KeyPlace, NO_LEAVES } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
@@ -50,7 +52,7 @@ export class ColdKeys {
     await store.keyCache.load(places).finally(() => slow.cancel());
     if (asked === undefined || asked.size === 0) return;
     const answers = [...asked.values()];
-    const roundTripMs = Math.max(...[...asked.keys()].map((peer) => this.deps.timeoutMs(peer)));
+    const roundTripMs = maxOf([...asked.keys()].map((peer) => this.deps.timeoutMs(peer)));
     const waitMs = PATIENCE * (clock.monotonic() - began) + roundTripMs;
     await store.keyCache.withPinned(
       places,

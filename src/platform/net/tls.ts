@@ -3,12 +3,14 @@
  *
  * As in Redis, certificates are checked against the CA, but not against a host name.
  */
+
 import * as constants from 'node:constants';
 import { X509Certificate } from 'node:crypto';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import * as tls from 'node:tls';
 import { GrammeError } from '../../base/errors.ts';
+import { maxOf, minOf } from '../../base/lists.ts';
 import type { TlsOptions } from '../../ports/transport.ts';
 
 /** How long a TLS handshake may take, in ms. */
@@ -78,8 +80,8 @@ function protocols(text: string): tls.SecureContextOptions {
   if (chosen.length === 0 || chosen.includes(-1)) {
     throw new GrammeError('CONFIG', `tls-protocols: '${text}' is not a list of ${PROTOCOLS.join(', ')}`);
   }
-  const first = Math.min(...chosen);
-  const last = Math.max(...chosen);
+  const first = minOf(chosen);
+  const last = maxOf(chosen);
   let secureOptions = 0;
   for (let i = first; i < last; i++) if (!chosen.includes(i)) secureOptions |= OFF[i];
   return { minVersion: PROTOCOLS[first], maxVersion: PROTOCOLS[last], secureOptions };

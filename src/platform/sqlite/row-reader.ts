@@ -5,6 +5,7 @@
  */
 
 import { ENTRY_PAGE_ROWS } from '../../base/limits.ts';
+import { pushAll } from '../../base/lists.ts';
 import type { DueRow, EntryRow, KeyRow } from '../../ports/engine.ts';
 import { confirmed, type Handle, isCorrupt } from './files.ts';
 import {
@@ -91,7 +92,7 @@ export class RowReader {
       const last = rows[rows.length - 1].pos;
       const whole = await this.load([db, last]);
       while (rows.length > 0 && rows[rows.length - 1].pos === last) rows.pop();
-      rows.push(...whole);
+      pushAll(rows, whole);
     }
     return rows;
   }

@@ -12,7 +12,9 @@
  * unreachable or has restarted, all other members together may vouch in its place, because a forwarded write is stored
  * on two nodes.
  */
+
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { pushAll } from '../../base/lists.ts';
 import { ASK_COPIES } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import { CALL_MS } from '../../cluster/repair/deps.ts';
@@ -124,7 +126,7 @@ export class WaitForReplicas {
         if (round !== ledger.round || epoch !== ledger.epoch) inquiries = this.inquiriesOf(ledger, onDisk);
         ({ round, epoch } = ledger);
         const holders = [...(ledger.open.holders?.keys() ?? [])];
-        if (isLate || !holders.every((node) => this.isUp(node))) holders.push(...this.cluster.ring.owners);
+        if (isLate || !holders.every((node) => this.isUp(node))) pushAll(holders, this.cluster.ring.owners);
         for (const [home, inquiry] of inquiries)
           for (const holder of [...this.vouchersNeeded(ledger, home, onDisk), ...holders]) {
             if (inquiry.asked.has(holder) || !this.isUp(holder)) continue;

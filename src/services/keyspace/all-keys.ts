@@ -10,8 +10,10 @@
  * Redis Cluster clients send these commands to every node and combine the replies. For them (`cluster-enabled`) a node
  * scans only its *portion* of the partitions, in the same way. `scan-owners.ts` assigns the portions.
  */
+
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { KEYS_INCOMPLETE, PARTS_CHANGED, WAITING_TO_JOIN } from '../../base/errors.ts';
+import { minOf } from '../../base/lists.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import { ASK_COUNT, ASK_COUNT_OF, ASK_SCAN_OF, ASK_SIBLINGS_OF, ASK_TIME, CallError } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
@@ -109,7 +111,7 @@ class Partitions {
 
 /** Merges the results of all nodes in ring order, up to the position that every node has reached. */
 function together(parts: readonly Part[]): TypedStep {
-  const upTo = Math.min(...parts.map((p) => p.upTo));
+  const upTo = minOf(parts.map((p) => p.upTo));
   const seen = new Map<string, Found>();
   for (const part of parts) for (const f of part.found) if (f.pos < upTo) seen.set(f.key, f);
   const list = [...seen.values()].sort((a, b) => a.pos - b.pos);
@@ -119,7 +121,7 @@ function together(parts: readonly Part[]): TypedStep {
 /** Returns those of the home replicas that have been up longest. A replica that has just returned may lack writes. */
 function longestThere(homes: string[], division: Division | null): string[] {
   if (division === null || division.isCalm) return homes;
-  const first = Math.min(...homes.map(division.missed));
+  const first = minOf(homes.map(division.missed));
   return homes.filter((id) => division.missed(id) === first);
 }
 

@@ -14,9 +14,11 @@
  * A client's map may still lack a lister, if the client was idle while all masters that it knows restarted. So the last
  * map given to each client machine is kept too, and such a client gets an error that makes it fetch a new map.
  */
+
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { OLD_MAP, PARTS_UNSETTLED } from '../../base/errors.ts';
 import { MAX_MAPPED_HOSTS } from '../../base/limits.ts';
+import { maxOf, minOf } from '../../base/lists.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import { ASK_LISTERS, CallError } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
@@ -81,7 +83,7 @@ export class ScanOwners {
     const isNewer = missed.length > 0 || this.maps.get(host)?.masters.join() !== names.join();
     if (!isNewer) return;
     // The new map's time exceeds the recorded absences and the host's previous map, even if clocks are skewed.
-    const at = Math.max(now, (this.maps.get(host)?.at ?? 0) + 1, ...[...this.missedAt.values()].map((t) => t + 1));
+    const at = Math.max(now, (this.maps.get(host)?.at ?? 0) + 1, maxOf([...this.missedAt.values()].map((t) => t + 1)));
     this.firstMapAt = Math.min(this.firstMapAt, at);
     for (const id of missed) this.missedAt.set(id, at);
     this.keep(host, { at, masters: names });
@@ -149,7 +151,7 @@ export class ScanOwners {
   private get ids(): string[] {
     const { healthy } = this;
     const missed = healthy.map((id) => this.missed(id));
-    const first = Math.min(...missed);
+    const first = minOf(missed);
     return healthy.filter((_, i) => missed[i] === first);
   }
 

@@ -15,7 +15,9 @@
  * An entry without a history begins a new epoch. Such an entry comes from a deletion, a changed line in a file, or a
  * change in the format of 0.5.0. Between two such entries, the later one wins as a whole.
  */
+
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { maxOf } from '../../base/lists.ts';
 import { replaces, type SettingEntry } from './setting-entries.ts';
 
 /** A user's history keeps the latest revocations of this many passwords. */
@@ -123,7 +125,7 @@ export function mergeUser(theirs: UserEntry, own: UserEntry | undefined): UserEn
 
 /** Returns the highest timestamp in the entry, including its revocations. A new change must exceed it. */
 export function latestTimestampOf(entry: UserEntry | undefined): number {
-  return Math.max(entry?.timestamp ?? 0, ...(entry?.history?.revoked.values() ?? []));
+  return Math.max(entry?.timestamp ?? 0, maxOf(entry?.history?.revoked.values() ?? []));
 }
 
 /**
@@ -147,7 +149,7 @@ export function withHistory(change: SettingEntry, old: UserEntry, words: readonl
   const hasChanged = old.value === null || String(passwordsOf(value)) !== String(passwordsOf(old.value));
   if (hasChanged || says('reset', 'resetpass', NO_PASSWORD)) {
     const removals = [...revoked].filter(([grant]) => grant !== ON).map(([, at]) => at);
-    const lastRemoval = Math.max(passwords.lastRemoval, ...removals);
+    const lastRemoval = Math.max(passwords.lastRemoval, maxOf(removals));
     passwords = { value, timestamp, seen: seenOf(passwordsOf(value)), lastRemoval };
   }
   return { ...change, history: { epoch: before.epoch, rules, passwords, revoked } };

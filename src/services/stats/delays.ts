@@ -6,6 +6,7 @@
  * during which at least one command waited, which is comparable between causes. A stall of this node is never
  * attributed to disks or peers. Replies that wait together are counted once for each tick, and nothing is allocated.
  */
+import { maxOf } from '../../base/lists.ts';
 import { Durations } from './durations.ts';
 
 export const CAUSES = ['stall', 'disk', 'replicas', 'borrowing'] as const;
@@ -50,7 +51,7 @@ export class Delay {
 
   lately(now: number): Lately {
     const slots = this.slots.filter(({ number }) => number > now / SLOT_MS - SLOTS);
-    const longestMs = Math.max(0, ...slots.map((slot) => slot.longestMs));
+    const longestMs = Math.max(0, maxOf(slots.map((slot) => slot.longestMs)));
     // a long wait may have begun before shorter ones that ended first
     const ms = slots.reduce((sum, slot) => sum + slot.ms, 0);
     return { count: slots.reduce((sum, slot) => sum + slot.count, 0), ms: Math.max(ms, longestMs), longestMs };

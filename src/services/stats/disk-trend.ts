@@ -6,6 +6,8 @@
  * from one span to the next. Short spans detect rapid growth within a minute, and long spans slow growth over a day.
  */
 
+import { minOf } from '../../base/lists.ts';
+
 const SPANS_MS = [15_000, 300_000, 7_200_000];
 const FALLS = 3;
 /** A prediction reaches at most this many times as far ahead as the trend has been observed. */
@@ -35,7 +37,7 @@ class Scale {
     const { spans } = this;
     if (spans.length <= FALLS) return Number.POSITIVE_INFINITY;
     const fall = (span: Span, i: number) => (spans[i].mostFree - span.mostFree) / (span.began - spans[i].began);
-    const bytesPerMs = Math.min(...spans.slice(1).map(fall));
+    const bytesPerMs = minOf(spans.slice(1).map(fall));
     const isInSight = roomBytes < bytesPerMs * FORESIGHT * FALLS * this.spanMs;
     return isInSight ? roomBytes / bytesPerMs : Number.POSITIVE_INFINITY;
   }
@@ -51,7 +53,7 @@ export class DiskTrend {
 
   /** Returns the seconds until `roomBytes` more are used, or null if no trend predicts that. */
   secondsLeft(roomBytes: number): number | null {
-    const ms = Math.min(...this.scales.map((scale) => scale.msLeft(Math.max(0, roomBytes))));
+    const ms = minOf(this.scales.map((scale) => scale.msLeft(Math.max(0, roomBytes))));
     return Number.isFinite(ms) ? Math.round(ms / 1000) : null;
   }
 }

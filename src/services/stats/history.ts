@@ -6,6 +6,7 @@
  * and accepts writes.
  */
 
+import { maxOf } from '../../base/lists.ts';
 import type { Clock } from '../../ports/clock.ts';
 import type { HistoryFile } from '../../ports/history-file.ts';
 import type { Log } from '../../ports/log.ts';
@@ -94,7 +95,7 @@ export class History {
     if (events.push(event) <= MAX_EVENTS) return;
     const counts = new Map<string, number>();
     for (const { kind } of events) counts.set(kind, (counts.get(kind) ?? 0) + 1);
-    const most = Math.max(...counts.values());
+    const most = maxOf(counts.values());
     const oldest = events.findIndex(({ kind }) => counts.get(kind) === most);
     events.splice(oldest, 1);
   }

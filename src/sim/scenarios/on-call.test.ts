@@ -23,7 +23,7 @@ async function status(cluster: SimCluster): Promise<ClusterStatus> {
     // after any other error the tool would ping the address, in the real network
     const refuse = () => Promise.reject(new Error('ECONNREFUSED'));
     if (machine?.state !== 'up') return refuse();
-    return askNode({ ask: (_, ...args) => call(cluster, machine, ...args) }).catch(refuse);
+    return askNode({ ask: (_, ...args) => call(cluster, machine, ...args.flat()) }).catch(refuse);
   });
 }
 

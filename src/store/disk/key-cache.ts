@@ -6,9 +6,11 @@
  *
  * A key with changes that are not checkpointed never leaves memory, so a key that is not in memory has a current row.
  */
+
 import { CATCHING_UP, type Task } from '../../background/task.ts';
 import { ByteReader, type ByteWriter } from '../../base/bytes.ts';
 import { AHEAD_BYTES, AHEAD_ITEMS, AHEAD_KEPT_MS, EVICT_PATIENCE, RANGE_PAGE_ROWS } from '../../base/limits.ts';
+import { minOf } from '../../base/lists.ts';
 import { msOfHlc } from '../../causality/clock.ts';
 import { NONE } from '../../crdt/core/kinds.ts';
 import { encodeState, itemsOfState, type SpreadState, StateEncoder } from '../../crdt/state/encoding.ts';
@@ -378,7 +380,7 @@ export class KeyCache {
 
   /** Forgets the keys that left memory before the oldest running read began. */
   private forgetUnloaded(): void {
-    const oldest = Math.min(...this.reads);
+    const oldest = minOf(this.reads);
     for (const [name, at] of this.unloadedDuringReads) if (at < oldest) this.unloadedDuringReads.delete(name);
   }
 

@@ -15,6 +15,7 @@
 
 import { ByteReader, TruncatedError } from '../../base/bytes.ts';
 import { GrammeError } from '../../base/errors.ts';
+import { pushAll } from '../../base/lists.ts';
 import type { HybridClock } from '../../causality/clock.ts';
 import type { KeyEvent } from '../../crdt/core/event.ts';
 import { NONE } from '../../crdt/core/kinds.ts';
@@ -372,7 +373,7 @@ export class Replay {
       began = this.clock.monotonic();
     }
     this.ms += this.clock.monotonic() - began;
-    this.pendingPartitions.push(...all);
+    pushAll(this.pendingPartitions, all);
     this.running = false;
     this.release();
     for (const w of this.waitingForAll.splice(0)) {

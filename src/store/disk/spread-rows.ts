@@ -102,7 +102,8 @@ export class SpreadRows {
     const { state: s } = this;
     if (s.absent === null) return;
     const [items] = s.collections();
-    s.rowChanges!.removed.unshift(...this.removed);
+    const { removed } = s.rowChanges!;
+    for (const row of this.removed.concat(removed.splice(0))) removed.push(row);
     for (const { prefix, row } of this.obsolete) {
       if (prefix === DIRECTORY) (s.directory ??= new Map()).set(row, NO_CHECKSUM);
       else (prefix === ORDER ? items.obsoleteOrderRows : items.leaves.obsoleteRows).push(row);

@@ -16,6 +16,7 @@ import { assert } from '../../base/assert.ts';
 import { textOf } from '../../base/bytes.ts';
 import { WRONG_TYPE } from '../../base/errors.ts';
 import { BULK_ITEMS, COPY_AT_ONCE, EXPIRE_WRITE_FIELDS, SWEPT_ITEMS } from '../../base/limits.ts';
+import { pushAll } from '../../base/lists.ts';
 import { parseLongDouble } from '../../base/longdouble.ts';
 import { textsOf } from '../../base/sorting.ts';
 import { Context } from '../../causality/context.ts';
@@ -449,7 +450,7 @@ export class CollectionChange implements KeyPlace {
    */
   private removeEntriesOf(field: string): void {
     const replaced = this.stepReplaces?.get(field);
-    if (replaced !== undefined) this.removes.push(...replaced.map(refOf));
+    if (replaced !== undefined) pushAll(this.removes, replaced.map(refOf));
     else for (let e = this.entry(field); e !== null; e = e.next) this.removes.push(refOf(e));
   }
 
@@ -797,7 +798,7 @@ export class CollectionChange implements KeyPlace {
     } else if (size === 0 && keys.isSoleMember) keys.writer.remove(db, o);
     else {
       const shows = this.settleHead(state, adds) && fieldDeadlines === null;
-      if (fieldDeadlines !== null) adds.push(...this.deadlineEntries(fieldDeadlines, this.removes));
+      if (fieldDeadlines !== null) pushAll(adds, this.deadlineEntries(fieldDeadlines, this.removes));
       keys.writer.commit(db, o, { removes: this.removes, removals: this.removals, adds, shows }, to);
     }
     return true;

@@ -9,6 +9,7 @@
 
 import { TOO_MANY_EDITS } from '../../base/errors.ts';
 import { EDITS_BEFORE_FOLD, FOLD_CHUNKS, FOLD_EDITS, MANY_EDITS, MAX_EDITS } from '../../base/limits.ts';
+import { pushAll } from '../../base/lists.ts';
 import { msOfHlc } from '../../causality/clock.ts';
 import type { Addition, EntryRef, KeyEvent } from '../../crdt/core/event.ts';
 import { DEADLINE, EDITS, FOLDED, NONE, REGISTER, STRING, typeOfField } from '../../crdt/core/kinds.ts';
@@ -104,11 +105,11 @@ export class StringEdits {
     items.walk(0, 1, (item) => {
       if (msOfHlc(timestampOfEdit(item)) > until) return false;
       fold.add(item);
-      removes.push(...s.siblings(item.field).map(refOf));
+      pushAll(removes, s.siblings(item.field).map(refOf));
       return removes.length < FOLD_EDITS && fold.size < FOLD_CHUNKS;
     });
     const adds = fold.entries(anchor);
-    for (const { field } of adds) removes.push(...s.siblings(field).map(refOf));
+    for (const { field } of adds) pushAll(removes, s.siblings(field).map(refOf));
     keys.writer.commit(db, o, { removes, adds, shows: true });
   }
 }

@@ -7,6 +7,7 @@
  */
 
 import { assert } from '../../base/assert.ts';
+import { pushAll } from '../../base/lists.ts';
 import { deadlineField } from '../../crdt/collections/field-expiry.ts';
 import { subtractDecimals } from '../../crdt/core/decimals.ts';
 import { compareWrites, Entry } from '../../crdt/core/entry.ts';
@@ -115,7 +116,10 @@ export class Undo {
     const isAdded = removes.length > 0 || subtracted.size > 0;
     // If the old key's expiry time is restored, remove the "no expiry time" entry that marked the key as new.
     if (back.some((e) => e.field === DEADLINE && !isLeftByRemoval(e)))
-      removes.push(...s.siblings(DEADLINE).filter((e) => isMarkOfNewKey(e) && !change.hasAdded(e, me)));
+      pushAll(
+        removes,
+        s.siblings(DEADLINE).filter((e) => isMarkOfNewKey(e) && !change.hasAdded(e, me)),
+      );
     if (removes.length > 0 || back.length > 0) this.restore(db, o, removes, back, makerOf);
     // Restored entries have new timestamps. An earlier write that is undone next must not take them for newer values.
     for (const e of ofEarlier) earlierMakerOf(e)!.noteRestoredUpTo(e.field, o.toState().siblings(e.field), me);
