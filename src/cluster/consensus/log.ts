@@ -27,7 +27,9 @@
  * have decided different entries, which is a *fork*. What another voter sends is therefore never asserted to agree with
  * this log. A voter that finds a fork takes the leader's log, and merges the stores by anti-entropy.
  */
+
 import { assert } from '../../base/assert.ts';
+import { pushAll } from '../../base/lists.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { Progress, WHOLE_LOG } from './progress.ts';
 import {
@@ -260,7 +262,7 @@ export class GroupLog {
     if (this.isPromising && this.leader === '') this.heardAt = this.now;
     this.saving = null;
     this.saved = { configurationNumber: configuration.n, promised, ballot, last: save.start + save.entries.length - 1 };
-    this.outbox.push(...thenSend);
+    pushAll(this.outbox, thenSend);
     const isLatestPromise = configuration === this.head.configuration && promised === this.head.promised;
     const hasNewEntries = before.last !== this.saved.last || before.ballot !== this.saved.ballot;
     if (this.role === 'leading') this.advance();

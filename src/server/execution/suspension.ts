@@ -65,10 +65,12 @@ export class Suspension {
     executor.server.stats.commands--;
     const { scripts } = executor.server;
     const paused = scripts.busy;
+    const release = client.progress?.release;
     executor.execute(client, argv);
     // The command may have been refused, forwarded or suspended before it got to its paused script.
     if (paused !== null && scripts.busy === paused) scripts.abandon(client);
     if (!client.suspension.isWaiting) this.resume(client);
+    release?.();
   }
 
   private resume(client: Client): void {
@@ -91,18 +93,20 @@ export class Suspension {
     if (client.isClosed) return;
     this.executor.beginTick();
     this.errors.replyFailed(client, command, this.executor.output.select(client), message);
+    const release = client.progress?.release;
     client.endCommand();
     this.resume(client);
+    release?.();
   }
 
   /** Undoes the current command's writes, and runs the command again from its start when `after` has settled. */
   runAgain(client: Client, argv: Argv, after: Promise<unknown> | null): void {
     this.undoWrites();
     this.commandStats.discardLines();
-    // A forwarded command that lists keys or is paused loses its deadline. If it were sent back as late and then resent,
-    // it would take just as long again.
-    const isLong = client.progress?.listing || this.executor.server.scripts.busy?.client === client;
-    if (isInternal(client) && isLong) client.deadline = 0;
+    // A forwarded command that lists keys, fetches values or is paused loses its deadline. If it were sent back as late
+    // and then resent, that work would take just as long again.
+    const isPaused = this.executor.server.scripts.busy?.client === client;
+    if (isInternal(client) && (client.progress?.listing || client.progress?.fetched || isPaused)) client.deadline = 0;
     this.suspend(client, argv);
     client.suspension.beginsAnew = true;
     const retry = () => this.retry(client);
