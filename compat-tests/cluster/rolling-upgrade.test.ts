@@ -19,8 +19,8 @@ import { GRAMME, startNodes } from '../harness/start.ts';
 import { succeeds } from '../harness/tool-here.ts';
 import { DEADLINE_MS, eventually } from '../harness/waiting.ts';
 
-/** The commit of 0.5.0. */
-const OLD = 'b351f228';
+/** The commit of 0.6.0. */
+const OLD = 'e1a29dda';
 const KEYS = Array.from({ length: 60 }, (_, i) => `h${i}`);
 
 const hasHistory = spawnSync('git', ['cat-file', '-e', `${OLD}^{commit}`], { cwd: ROOT }).status === 0;
