@@ -1,11 +1,22 @@
-/** Seeded randomness (splitmix-like, 32 bits of state): the same seed, the same numbers. */
+/**
+ * Seeded randomness (splitmix-like, 32 bits of state): the same seed, the same numbers.
+ *
+ * All chance in the simulator comes from this generator. The generator therefore applies `TEST_SEED`, so that a search
+ * varies every seed, including those that a test states as a literal.
+ */
 import type { Random } from '../../ports/clock.ts';
+
+/** The number that is added to every seed. The factor keeps neighbouring values of `TEST_SEED` far apart. */
+const SEED_SHIFT = Math.imul(Number(process.env['TEST_SEED'] ?? 0), 0x9e3779b1);
+
+/** Returns the seed that takes the place of `seed` under `TEST_SEED`. Without that variable, it is `seed` itself. */
+export const varied = (seed: number) => (seed + SEED_SHIFT) | 0;
 
 export class SeededRandom implements Random {
   private state: number;
 
   constructor(seed: number) {
-    this.state = seed | 0;
+    this.state = varied(seed);
   }
 
   next(): number {
