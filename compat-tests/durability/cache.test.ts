@@ -9,6 +9,7 @@ import { statSync } from 'node:fs';
 import { join } from 'node:path';
 import type { TestContext } from 'node:test';
 import { longTest, test } from '../../src/sim/effort.ts';
+import { varied } from '../../src/sim/world/random.ts';
 import { temporaryDirectory } from '../harness/directories.ts';
 import { info, type Pipeline, sendAll } from '../harness/pipeline.ts';
 import { Prng } from '../harness/prng.ts';
@@ -194,7 +195,7 @@ async function compareHitRates(t: TestContext, policy: string): Promise<void> {
   );
   const used = (await info(other, 'memory')).get('used_memory')!;
   await other.call('CONFIG', 'SET', 'maxmemory', used, 'maxmemory-policy', policy);
-  const keys = zipf(new Prng(7), KEYS);
+  const keys = zipf(new Prng(varied(7)), KEYS);
   const hits = [0, 0];
   for (let round = 0; round < 20; round++) {
     const asked = Array.from({ length: 2000 }, () => keys.next().value as string);

@@ -9,6 +9,7 @@ import assert from 'node:assert/strict';
 import { existsSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { longTest, test } from '../../src/sim/effort.ts';
+import { varied } from '../../src/sim/world/random.ts';
 import type { TestNode } from '../harness/node.ts';
 import { info, Pipeline, sendAll } from '../harness/pipeline.ts';
 import { Prng } from '../harness/prng.ts';
@@ -27,7 +28,7 @@ const ALWAYS = { appendfsync: 'always' };
 const skip = noSmallDisk;
 
 /** Scatters the keys over the pages of the rows. */
-const random = new Prng(1);
+const random = new Prng(varied(1));
 
 /** Writes unique keys until the server refuses them. Resolves with the acknowledged keys and the error. */
 async function fill(server: TestNode, acknowledged: Set<string>): Promise<string> {

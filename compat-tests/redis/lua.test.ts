@@ -11,6 +11,7 @@ import { systemClock } from '../../src/platform/os/system.ts';
 import type { ScriptHost } from '../../src/ports/script-vm.ts';
 import { Argv } from '../../src/resp/argv.ts';
 import { scaled, scaledTest, test } from '../../src/sim/effort.ts';
+import { varied } from '../../src/sim/world/random.ts';
 import type { TestNode } from '../harness/node.ts';
 import { Prng } from '../harness/prng.ts';
 import { type Argument, encodeCommand, RawConnection } from '../harness/raw-connection.ts';
@@ -423,7 +424,7 @@ test("the library has the same functions as Redis's", { skip }, async () => {
 });
 
 scaledTest('numbers are written as in C', { skip }, async () => {
-  const random = new Prng(1);
+  const random = new Prng(varied(1));
   const number = () => {
     const kind = random.int(8);
     if (kind === 0) return String(random.int(1000) - 500);
@@ -454,7 +455,7 @@ scaledTest('numbers are written as in C', { skip }, async () => {
 });
 
 scaledTest('bit and struct', { skip }, async () => {
-  const random = new Prng(2);
+  const random = new Prng(varied(2));
   const cases: Case[] = [];
   const x = () =>
     random.pick([
@@ -562,7 +563,7 @@ function text(random: Prng): string {
 }
 
 scaledTest('cjson and cmsgpack: encoding', { skip }, async () => {
-  const random = new Prng(3);
+  const random = new Prng(varied(3));
   const cases: Case[] = [];
   for (let i = 0; i < scaled(200, 4000); i++) {
     const v = value(random, 0);
@@ -575,7 +576,7 @@ scaledTest('cjson and cmsgpack: encoding', { skip }, async () => {
 });
 
 scaledTest('cjson and cmsgpack: decoding whole and damaged input', { skip }, async () => {
-  const random = new Prng(4);
+  const random = new Prng(varied(4));
   const json = (depth: number): string => {
     const blank = random.pick(['', '', '', ' ', '\n\t', '\r']);
     const kind = random.int(depth > 3 ? 6 : 9);

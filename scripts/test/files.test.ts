@@ -2,7 +2,7 @@
 /** Every test is in `npm test` or in `npm run test:long`, and only in one of them. */
 import assert from 'node:assert/strict';
 import { test } from '../../src/sim/effort.ts';
-import { type Isolation, readTestFile, testFiles } from './files.ts';
+import { belongsTo, type Isolation, readTestFile, type TestFile, testFiles } from './files.ts';
 
 const texts = testFiles().filter(({ path }) => !path.startsWith('scripts/'));
 
@@ -29,6 +29,22 @@ test('a file with `cases`, `seeds` or `scaled` has a `scaledTest` or a `longTest
     return ['cases', 'seeds', 'scaled'].some((name) => names.includes(name)) && !/\b(longTest|scaledTest)\b/.test(text);
   };
   assert.deepEqual(filesWhere(neverRuns), []);
+});
+
+test('a search runs every file that has a seed, also where only a helper of the file states it', () => {
+  const searched = new Set(texts.filter((file) => belongsTo('search', file)).map(({ path }) => path));
+  const hasSeed = ({ path, text }: TestFile) => path.startsWith('src/sim/scenarios/') || /\bseed: \d/.test(text);
+  assert.deepEqual(
+    texts.filter((file) => hasSeed(file) && !searched.has(file.path)).map(({ path }) => path),
+    [],
+  );
+  assert.ok(!searched.has('src/layers.test.ts'));
+});
+
+test('a literal seed goes to `SeededRandom` or through `varied`, or a search would not vary it', () => {
+  const staysFixed = (text: string) =>
+    /new Prng\(\d|\blet seed = \d+;\n|\bseed: \d+, numRuns|numRuns: [^{}]*\bseed: \d/.test(text);
+  assert.deepEqual(filesWhere(staysFixed), []);
 });
 
 test('files in simulated time have no suites and no hooks', () => {

@@ -50,11 +50,35 @@ export function testFiles(): TestFile[] {
 
 export const hasProperties = ({ text }: TestFile) => text.includes("from 'fast-check'");
 
+/** The generator that applies `TEST_SEED` to every seed. */
+const GENERATOR = path.normalize('src/sim/world/random.ts');
+const RELATIVE_IMPORT = /^(?:import|export) (?!type )(?:[^;']*from )?'(\.[^']+\.ts)';/gm;
+const importsByFile = new Map<string, string[]>();
+
+function importsOf(file: string): string[] {
+  if (!importsByFile.has(file)) {
+    const found = [...fs.readFileSync(file, 'utf8').matchAll(RELATIVE_IMPORT)];
+    importsByFile.set(
+      file,
+      found.map(([, name]) => path.join(path.dirname(file), name)),
+    );
+  }
+  return importsByFile.get(file)!;
+}
+
+/** True if the file imports the simulator's generator, directly or by way of other files. */
+function usesGenerator(file: TestFile): boolean {
+  const reached = new Set([file.path]);
+  for (const next of reached) for (const imported of importsOf(next)) reached.add(imported);
+  return reached.has(GENERATOR);
+}
+
 /** Says whether the file has any test for a run of this effort (`src/sim/effort.ts`). */
 export function belongsTo(effort: Effort, file: TestFile): boolean {
   const { text } = file;
   if (effort === 'long') return /\b(longTest|scaledTest)\b/.test(text);
-  if (effort === 'search') return hasProperties(file) || /\b(seeds|scaled|effort)\(/.test(text);
+  if (effort === 'search')
+    return hasProperties(file) || /\bSEED\b|\b(seeds|scaled|effort)\(/.test(text) || usesGenerator(file);
   // The hooks of a file that has only long tests would start servers for nothing.
   return !/\blongTest\b/.test(text) || /^import .*\b(test|scaledTest)\b.*effort\.ts/m.test(text);
 }

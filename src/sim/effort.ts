@@ -1,7 +1,7 @@
 /**
  * Assigns tests to the three suites, and scales their seeds and sizes. `npm test` has a test of every feature, and `npm
  * run test:long` has only what `npm test` leaves out; both use fixed seeds. `npm run test:search` tries new seeds, more
- * rounds and larger sizes.
+ * rounds and larger sizes. `TEST_SEED` also varies the seeds that tests state as literals (`world/random.ts`).
  *
  * A file that uses `longTest` or `scaledTest` must import `test` from here too, so that no test runs in two suites.
  */

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import type { ByteWriter } from '../../base/bytes.ts';
 import { scaled, scaledTest, test } from '../../sim/effort.ts';
+import { varied } from '../../sim/world/random.ts';
 import { BTree, type Codec, Cursor } from './btree.ts';
 
 interface Thing {
@@ -153,7 +154,7 @@ test('a leaf that is compacted after removals keeps its records, and leaves its 
 });
 
 test('things that come in any order and go in another', () => {
-  let seed = 1;
+  let seed = varied(1);
   const next = () => (seed = (Math.imul(seed, 1103515245) + 12345) >>> 0);
   const sorted = new BTree(THINGS, new Cursor());
   const fields = Array.from({ length: 40_000 }, () => next().toString(36));
@@ -171,7 +172,7 @@ test('things that come in any order and go in another', () => {
 });
 
 scaledTest('fields are found however they are spread, and whatever was looked for before', () => {
-  let seed = 1;
+  let seed = varied(1);
   const below = (n: number) => Math.floor(((seed = (Math.imul(seed, 1103515245) + 12345) >>> 0) / 2 ** 32) * n);
   const word = (n: number) => String.fromCharCode(n >>> 24, (n >>> 16) & 255, (n >>> 8) & 255, n & 255);
   const spreads = [
