@@ -1,9 +1,11 @@
 /**
  * Runs the unit tests in `src` and the black-box tests in `compat-tests`. The exit code is 1 if any test has failed.
+ * Under `CI=true`, a test that is skipped for an unexpected reason has failed too (`test/expected-skips.ts`).
  *
  *   npm test                     a test of every feature
  *   npm run test:long            the variants and larger sizes that `npm test` leaves out
  *   npm run test:search          new seeds, more rounds and larger sizes; TEST_SEED repeats a search
+ *   TEST_SEED=7 npm test         other seeds, at the usual sizes
  *   npm run test:quick           the files of `npm test` that take a moment
  *   npm test -- src/store        only files whose path contains one of the words
  *   npm test -- --name 'a TTL'   only tests whose name contains the text
@@ -12,6 +14,7 @@
 import { randomInt } from 'node:crypto';
 import { parseArgs } from 'node:util';
 import { compile } from './test/compile.ts';
+import { expectedSkips, thisMachine } from './test/expected-skips.ts';
 import { belongsTo, type Effort, type TestFile, testFiles } from './test/files.ts';
 import { runFiles } from './test/lanes.ts';
 import { Output } from './test/output.ts';
@@ -38,7 +41,12 @@ async function main(): Promise<boolean> {
   const files = selectFiles(effort, words, flags.quick === true);
   console.log(`Running ${files.length} test file${files.length === 1 ? '' : 's'} on Node.js ${process.versions.node}`);
   await compile(files.some(({ isolation }) => isolation !== 'simulated'));
-  const output = new Output(process.stdout, { effort, total: files.length, isVerbose: flags.verbose === true });
+  const output = new Output(process.stdout, {
+    effort,
+    total: files.length,
+    isVerbose: flags.verbose === true,
+    allowedSkips: process.env['CI'] === 'true' ? expectedSkips(thisMachine()) : undefined,
+  });
   await runFiles(files, { effort, name: flags.name }, output);
   return output.summarise();
 }

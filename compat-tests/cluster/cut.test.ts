@@ -26,8 +26,6 @@ const RATE_SHARE = 0.35;
 const FIRST_WAIT_MS = 900;
 const P99_MS = 150;
 const TURNS = 4;
-/** If calm clients wait longer than this, in ms, the machine is too busy and the test is skipped. */
-const CALM_P99_MS = 250;
 
 const fiveNodes = sharedNodes({ count: 5, mode: 'process', directives: { 'cluster-partitions': 64 } });
 
@@ -54,11 +52,6 @@ async function compare(t: TestContext, sides: readonly TestNode[][], wrong: () =
   try {
     await sleep(RAMP_UP_MS);
     calm = await Promise.all(watches.map((w) => laps(w, LAPS)));
-    if (calm.some((list) => median(list.map((x) => x.p99)) > CALM_P99_MS)) {
-      t.diagnostic(calm.map(shown).join('; '));
-      t.skip('needs a machine that is less busy');
-      return;
-    }
     await wrong();
     then = await Promise.all(watches.map((w) => laps(w, 1 + LAPS)));
   } finally {

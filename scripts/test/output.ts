@@ -24,6 +24,8 @@ export interface OutputOptions {
   /** The number of files. */
   total: number;
   isVerbose: boolean;
+  /** The only reasons for which a test may be skipped. If absent, any reason will do. */
+  allowedSkips?: readonly string[];
 }
 
 const plural = (n: number, word: string) => `${n} ${word}${n === 1 ? '' : 's'}`;
@@ -67,7 +69,20 @@ export class Output implements RunListener {
     this.running.set(file, performance.now());
   }
 
-  onResult(file: string, result: Result): void {
+  /** Returns the result with each skip that is not allowed turned into a failure. */
+  private judgeSkips(result: Result): Result {
+    const { allowedSkips } = this.options;
+    if (allowedSkips === undefined) return result;
+    const tests = result.tests.map((test) => {
+      if (test.outcome !== 'skipped' || allowedSkips.includes(test.why)) return test;
+      const why = `The test was skipped (${test.why}), which scripts/test/expected-skips.ts does not allow in CI.`;
+      return { ...test, outcome: 'failed' as const, why };
+    });
+    return { ...result, tests };
+  }
+
+  onResult(file: string, reported: Result): void {
+    const result = this.judgeSkips(reported);
     const seconds = (performance.now() - (this.running.get(file) ?? performance.now())) / 1000;
     this.running.delete(file);
     this.results.set(file, result);
