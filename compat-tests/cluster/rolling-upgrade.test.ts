@@ -38,8 +38,9 @@ async function buildOldServer(t: TestContext): Promise<string> {
   await run(ROOT, 'git', 'archive', '--output', archive, OLD, 'bin', 'src', 'package.json', 'tsconfig.json');
   await run(directory, 'tar', '-xf', archive);
   fs.symlinkSync(path.join(ROOT, 'node_modules'), path.join(directory, 'node_modules'));
-  // The bundle looks for the script of its disk thread in `../sqlite`.
-  const entries = ['dist/main=src/main.ts', 'sqlite/thread=src/platform/sqlite/thread.ts'];
+  // The bundle looks for the scripts of its threads in folders beside its own, such as `../sqlite`.
+  const threads = ['sqlite/thread', 'net/beacon-thread'].map((name) => `${name}=src/platform/${name}.ts`);
+  const entries = ['dist/main=src/main.ts', ...threads];
   const options = ['--bundle', '--platform=node', '--format=esm', '--packages=external', '--outdir=.'];
   await run(directory, path.join(ROOT, 'node_modules/.bin/esbuild'), ...entries, ...options);
   return path.join(directory, 'bin/gramme-server');
