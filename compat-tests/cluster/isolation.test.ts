@@ -19,8 +19,6 @@ const PATIENCE = 100;
 const ROUNDS = scaled(15, 150);
 /** MSETNX has to borrow its keys. From round to round it gets a lead of up to this many round trips. */
 const MAX_LEAD = 14;
-/** Errors after which a command is repeated: it timed out before it began, or collided with others too often. */
-const AGAIN = /^(TRYAGAIN|CLUSTERDOWN)/;
 
 // A single coordinator would not have to borrow any keys.
 const threeNodes = sharedNodes({ count: 3, directives: { 'cluster-coordinators': 'each' } });
@@ -51,7 +49,7 @@ scaledTest('a token that is renamed from key to key is always on exactly one of 
   const keys = await family(cluster, 'token');
   await clients[0].set(keys[0], 'token');
   const seen: string[] = [];
-  const counts = { moved: 0, missed: 0, looked: 0, set: 0, again: 0 };
+  const counts = { moved: 0, missed: 0, looked: 0, set: 0 };
   const few = () => counts.moved <= ENOUGH || counts.looked <= ENOUGH;
   const one = async (redis: Redis, n: number): Promise<void> => {
     const from = random.pick(keys);
@@ -90,14 +88,7 @@ scaledTest('a token that is renamed from key to key is always on exactly one of 
   };
   await Promise.all(
     clients.map(async (redis, n) => {
-      for (let step = 0; few() && step < PATIENCE * ENOUGH; step++) {
-        try {
-          await one(redis, n);
-        } catch (error) {
-          if (!AGAIN.test(reasonOf(error))) throw error;
-          counts.again++;
-        }
-      }
+      for (let step = 0; few() && step < PATIENCE * ENOUGH; step++) await one(redis, n);
     }),
   );
   t.diagnostic(JSON.stringify(counts));
@@ -119,18 +110,13 @@ scaledTest(
     for (; round < ROUNDS || (wins === 0 && round < PATIENCE * ROUNDS); round++) {
       const [a, b, c] = names.map((k) => `{${k}}${round}`);
       const asked = clients.map(async (redis, n) => {
-        try {
-          if (n % CLIENTS_PER_NODE === 0) {
-            const value = String(1000 * (n + 1));
-            return { what: 'msetnx', value, reply: await redis.msetnx(a, value, b, value, c, value) };
-          }
-          for (let i = 0; i < round % (MAX_LEAD + 1); i++) await redis.ping();
-          if (n % CLIENTS_PER_NODE === 1) return { what: 'incr', value: '', reply: await redis.incr(a) };
-          return { what: 'append', value: 'x', reply: await redis.append(b, 'x') };
-        } catch (error) {
-          if (!AGAIN.test(reasonOf(error))) throw error;
-          return { what: 'nothing', value: '', reply: 0 };
+        if (n % CLIENTS_PER_NODE === 0) {
+          const value = String(1000 * (n + 1));
+          return { what: 'msetnx', value, reply: await redis.msetnx(a, value, b, value, c, value) };
         }
+        for (let i = 0; i < round % (MAX_LEAD + 1); i++) await redis.ping();
+        if (n % CLIENTS_PER_NODE === 1) return { what: 'incr', value: '', reply: await redis.incr(a) };
+        return { what: 'append', value: 'x', reply: await redis.append(b, 'x') };
       });
       const done = await Promise.all(asked);
       const won = done.filter((x) => x.what === 'msetnx' && x.reply === 1);
@@ -147,7 +133,7 @@ scaledTest(
       );
       // all nodes must give the same value
       const values = await Promise.all([a, b, c].map((k, i) => clients[i * CLIENTS_PER_NODE].get(k)));
-      const incremented = of('incr').length === 0 ? base : String(Number(base) + of('incr').length);
+      const incremented = String(Number(base) + of('incr').length);
       assert.deepEqual(
         values,
         [incremented, base + 'x'.repeat(of('append').length), won.length === 0 ? null : base],

@@ -9,12 +9,10 @@ import { SEED, scaled, scaledTest, test } from '../../src/sim/effort.ts';
 import type { TestNode } from '../harness/node.ts';
 import { Prng } from '../harness/prng.ts';
 import { sharedNodes } from '../harness/start.ts';
-import { eventually, reasonOf } from '../harness/waiting.ts';
+import { eventually } from '../harness/waiting.ts';
 
 /** The transfers of each of four clients. */
 const TRANSFERS = scaled(6, 60);
-/** The clients give up after this many transfers have failed. */
-const MAX_ERRORS = 100;
 const JOBS = scaled(12, 60);
 
 const threeNodes = sharedNodes({ count: 3, directives: { 'cluster-coordinators': 'each' } });
@@ -74,7 +72,7 @@ test('scripts see all keys, on whatever nodes they are', async () => {
   assert.deepEqual(await evaluate(any(), late, ['late']), ['late']);
 });
 
-scaledTest('transfers between accounts keep the sum, and nobody sees half of one', async (t) => {
+scaledTest('transfers between accounts keep the sum, and nobody sees half of one', async () => {
   const { nodes, any } = await started();
   const accounts = Array.from({ length: 10 }, (_, i) => `account:${i}`);
   for (const a of accounts) await any().call('SET', a, '100');
@@ -84,7 +82,6 @@ scaledTest('transfers between accounts keep the sum, and nobody sees half of one
   await any().call('RPUSH', 'accounts', ...accounts.map((_, i) => String(i)));
   const sort = ['accounts', 'BY', 'account:*', 'GET', 'account:*'];
   const sumOfSorted = "local n = 0 for _, v in ipairs(redis.call('SORT', unpack(ARGV))) do n = n + v end return n";
-  const errors: string[] = [];
   const worker = async (any: () => Redis) => {
     for (let i = 0, done = 0; done < TRANSFERS; i++) {
       const from = random.pick(accounts);
@@ -92,13 +89,8 @@ scaledTest('transfers between accounts keep the sum, and nobody sees half of one
       if (from === to) continue;
       const transfer =
         i % 2 === 0 ? evaluate(any(), named, [from, to], ['3']) : evaluate(any(), unnamed, [], ['3', from, to]);
-      // A transfer that times out has taken effect as a whole, or not at all.
-      const reply = await transfer.catch((error) => {
-        errors.push(reasonOf(error));
-        assert.match(reasonOf(error), /NOREPLICAS|TRYAGAIN|CLUSTERDOWN/);
-        assert.ok(errors.length < MAX_ERRORS, errors.join('\n'));
-      });
-      if (reply === 'done') done++;
+      assert.equal(await transfer, 'done');
+      done++;
     }
   };
   const reader = async (any: () => Redis) => {
@@ -120,7 +112,6 @@ scaledTest('transfers between accounts keep the sum, and nobody sees half of one
   await Promise.all(
     [worker, worker, worker, worker, reader, reader, sorter].map((work) => withConnections(nodes, work)),
   );
-  for (const error of errors) t.diagnostic(error);
   assert.equal(await evaluate(any(), sum, accounts), 1000);
 });
 

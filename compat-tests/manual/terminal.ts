@@ -19,6 +19,8 @@ const NODES = 3;
 const EXAMPLE_VALUE = /((?<=pid )\d+|g1\.\w+\.\.\.)/;
 /** These commands change nothing, so they are repeated until their output is right. */
 const READ = /^(bin\/gramme status|redis-cli -p \d+ (get|dget|smembers)) /;
+/** These commands kill a node or cut it off. */
+const FAULT = /^kill | dynamo links cut /;
 
 /** Turns shown output into a pattern that has one group for each example value. */
 function patternOf(shown: string): RegExp {
@@ -45,6 +47,8 @@ export class Terminal {
   /** The real values of the page's example values. */
   private readonly values = new Map<string, string>();
   private cluster: Child | null = null;
+  /** True if the reader has caused a fault since the cluster started. */
+  private hasHadFault = false;
 
   private constructor(scope: Scope, firstPort: number) {
     this.scope = scope;
@@ -84,9 +88,11 @@ export class Terminal {
       const isSet = command.includes(' smembers ');
       if (isSet ? membersOf(output) === membersOf(shown) : this.matches(output, shown)) return;
       const problem = `$ ${command}\n${output}but the page shows\n${shown}`;
-      // TRYAGAIN has changed nothing either. A slow machine can cause it during an election.
-      throw READ.test(command) || output.includes('TRYAGAIN') ? new Error(problem) : new GiveUp(problem);
+      // After a fault, a group may answer TRYAGAIN until it has elected a coordinator. That has changed nothing either.
+      const isElecting = this.hasHadFault && output.includes('TRYAGAIN');
+      throw READ.test(command) || isElecting ? new Error(problem) : new GiveUp(problem);
     });
+    this.hasHadFault ||= FAULT.test(command);
   }
 
   private shell(command: string): Child {
@@ -105,6 +111,7 @@ export class Terminal {
   private async startCluster(command: string, shown: string): Promise<void> {
     const cluster = this.shell(`exec ${command}`);
     this.cluster = cluster;
+    this.hasHadFault = false;
     // SIGKILL would leave the nodes running for a moment, while their directory is removed.
     atEnd(this.scope, () => cluster.terminate());
     await cluster.printed('cluster ready\n');
