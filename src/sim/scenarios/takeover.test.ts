@@ -2,6 +2,7 @@
 /** Nodes join, restart and stall while clients send at a fixed rate (`cluster/readiness/takeover`). */
 
 import assert from 'node:assert/strict';
+import { breaks } from '../../base/planted-bugs.ts';
 import { CallError, TELL_TAKEOVER } from '../../cluster/bus/rpc.ts';
 import { STEPS } from '../../cluster/readiness/takeover.ts';
 import { type Machine, SimCluster } from '../cluster.ts';
@@ -19,10 +20,18 @@ function coordinatedBy({ machines }: SimCluster, m: Machine): number {
   return all.filter((id) => id !== undefined && id === m.server?.nodeId).length;
 }
 
-/** Increments at the first two nodes, sent when they are due. The result ends them, and checks every reply. */
-function load(cluster: SimCluster, everyMs: number) {
+interface Call {
+  key: string;
+  /** When the command was sent, and how long it took, in ms. */
+  at: number;
+  ms: number;
+  reply: unknown;
+}
+
+/** Increments at the first two nodes, sent when they are due. The result ends them, and returns the calls. */
+function uncheckedLoad(cluster: SimCluster, everyMs: number) {
   const idle = [[], []] as ReturnType<SimCluster['client']>[][];
-  const calls: Promise<{ key: string; at: number; ms: number; reply: unknown }>[] = [];
+  const calls: Promise<Call>[] = [];
   const call = async (n: number) => {
     const [door, key, at] = [(n % 3) % 2, `c${n % COUNTERS}`, cluster.time.monotonic()];
     const client = idle[door].pop() ?? cluster.client();
@@ -36,15 +45,28 @@ function load(cluster: SimCluster, everyMs: number) {
     };
   };
   const timer = cluster.time.every(everyMs, () => calls.push(call(calls.length)));
-  return async () => {
+  return () => {
     timer.cancel();
-    const all = await Promise.all(calls);
-    assert.deepEqual(
-      all.filter(({ reply }) => typeof reply !== 'number'),
-      [],
-    );
-    assert.equal(new Set(all.map(({ key, reply }) => `${key} ${reply}`)).size, all.length);
-    return all;
+    return Promise.all(calls);
+  };
+}
+
+/** Asserts that no call has failed, and that no two increments of a key have had the same result. */
+function assertCounted(calls: readonly Call[]): void {
+  assert.deepEqual(
+    calls.filter(({ reply }) => typeof reply !== 'number'),
+    [],
+  );
+  assert.equal(new Set(calls.map(({ key, reply }) => `${key} ${reply}`)).size, calls.length);
+}
+
+/** Starts an `uncheckedLoad`. The result ends it, and checks every reply. */
+function load(cluster: SimCluster, everyMs: number) {
+  const end = uncheckedLoad(cluster, everyMs);
+  return async () => {
+    const calls = await end();
+    assertCounted(calls);
+    return calls;
   };
 }
 
@@ -139,34 +161,56 @@ function chargeWork(cluster: SimCluster, m: Machine, slowness: () => number): vo
   pay();
 }
 
-/** A node stalls, and is then slow for some seconds, as with cold code. Returns the waits from its return on. */
-async function waitsAfterStall(): Promise<number[]> {
-  // The seed is chosen: with about half of all seeds, up to 3 % of the commands still take longer than 150 ms.
-  const cluster = new SimCluster({ seed: 3, nodes: 3, partitions: PARTITIONS });
+/** After its stall, a node works `SLOWNESS` times as slowly for `SLOW_MS`, as with cold code. */
+const SLOWNESS = 6;
+const SLOW_MS = 4000;
+
+/** Plays a stall until the node has all its partitions again. The calls' times count from the end of the stall. */
+async function callsAroundStall(seed: number): Promise<Call[]> {
+  const cluster = new SimCluster({ seed, nodes: 3, partitions: PARTITIONS });
   const { time } = cluster;
-  let waits: number[] = [];
+  let calls: Call[] = [];
   await cluster.play(async () => {
     const third = cluster.machines[2];
     let backAt = Number.NEGATIVE_INFINITY;
     await time.sleep(1000);
     for (const m of cluster.machines)
-      chargeWork(cluster, m, () => (m === third && time.monotonic() < backAt + 4000 ? 6 : 1));
-    const end = load(cluster, 5);
+      chargeWork(cluster, m, () => (m === third && time.monotonic() < backAt + SLOW_MS ? SLOWNESS : 1));
+    const end = uncheckedLoad(cluster, 5);
     await time.sleep(1000);
     await time.waitFor('it is between two commands', () => third.state === 'up', 1000, 1);
     cluster.pause(third);
     await time.sleep(700);
     backAt = time.monotonic();
     cluster.resume(third);
-    await time.sleep(11_000);
-    assert.ok(coordinatedBy(cluster, third) >= 21);
-    waits = (await end()).filter(({ at }) => at > backAt).map(({ ms }) => ms);
+    await time.sleep(SLOW_MS + 2000);
+    if (!breaks.takesOverAtOnce)
+      await time.waitFor('it has taken over', () => coordinatedBy(cluster, third) >= 21, 5000, 50);
+    calls = (await end()).map((call) => ({ ...call, at: call.at - backAt }));
   });
-  return waits;
+  return calls;
 }
 
-longTest('the load that a stall causes dies down', async () => {
-  const slow = (waits: number[]) => waits.filter((ms) => ms > 150).length;
-  assert.ok(slow(await planted('takesOverAtOnce', waitsAfterStall)) > 100);
-  assert.equal(slow(await waitsAfterStall()), 0);
+/** Returns the share of the commands that took more than 150 ms, of those that were sent while the node was slow. */
+function delayedShare(runs: readonly Call[][]): number {
+  const calls = runs.flat().filter(({ at }) => at > 0 && at < SLOW_MS);
+  return calls.filter(({ ms }) => ms > 150).length / calls.length;
+}
+
+/**
+ * Warming can't prevent every long wait, for two reasons. The other two nodes must first read each key that they have
+ * taken over from a quorum, which can overload them for a moment. And a slow node answers almost as fast as the others
+ * until it is close to saturation, so it takes a step too many before its peers find it slow. One run delays up to a
+ * tenth of the commands, and 2 % on average. The share is therefore judged over several runs.
+ */
+longTest('the load that a stall causes delays few commands, and dies down', async () => {
+  const play = async () => [await callsAroundStall(1), await callsAroundStall(2), await callsAroundStall(3)];
+  const [gradual, atOnce] = [await play(), await planted('takesOverAtOnce', play)];
+  for (const calls of gradual) {
+    assertCounted(calls);
+    const longest = Math.max(...calls.filter(({ at }) => at > SLOW_MS + 1500).map(({ ms }) => ms));
+    assert.ok(longest < 100, `a command took ${longest} ms, 1.5 s after the node was fast again`);
+  }
+  assert.ok(delayedShare(gradual) < 0.1, `${delayedShare(gradual)} of the commands were delayed`);
+  assert.ok(delayedShare(atOnce) > 0.1, `only ${delayedShare(atOnce)} were delayed without warming`);
 });
