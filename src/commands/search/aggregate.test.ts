@@ -173,7 +173,9 @@ for (const nodes of cases([1], [3]))
       const queries = ['*', '*', '-@t:{x}', '*=>[KNN 2 @v $v AS n]', '@v:[VECTOR_RANGE 9 $v]=>{$YIELD_DISTANCE_AS:t}'];
       const [rounds, words] = [scaled(100, 800), [...PIECES.flat(), '', '-1', '__proto__']];
       let answered = 0;
-      for (let i = 0; i < rounds; i++) {
+      // Most random commands are refused, so the test goes on until enough of them have run.
+      for (let i = 0; i < rounds || answered <= rounds / 3; i++) {
+        assert.ok(i < 3 * rounds, `only ${answered} commands have given rows`);
         const args = Array.from({ length: random.int(5) }, () => pick(PIECES)).flat();
         if (i % 3 === 0) args.splice(random.int(args.length + 1), random.int(2), ...(i % 2 ? [pick(words)] : []));
         const start = ['FT.AGGREGATE', pick(['i', 'j']), pick(queries), ...'DIALECT 2 PARAMS 2 v abcd'.split(' ')];
@@ -181,7 +183,6 @@ for (const nodes of cases([1], [3]))
         if (Array.isArray(reply)) answered++;
         else assert.doesNotMatch(String(reply), /\wError|internal|undefined/, args.join(' '));
       }
-      assert.ok(answered > rounds / 3);
       await c.run('FLUSHALL');
       assert.equal(usedBytes(cluster), 0);
     }),

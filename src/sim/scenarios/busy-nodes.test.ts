@@ -182,7 +182,10 @@ longTest('a command waits for a busy node that it needs as a replica or as a len
   await s.run('k', async ([first, busy, third]) => {
     const grantedKeys = Array.from({ length: 40 }, (_, i) => `k${i}`).find((key) => s.cluster.homes(key)[0] === busy)!;
     const work = s.block(busy, 9000);
-    const replies = await Promise.all([s.send(first, 'SET', 'k', '5'), s.script(third, 0, 'k', grantedKeys), work]);
+    const set = s.send(first, 'SET', 'k', '5');
+    // The script comes second, while the write still waits for the busy node.
+    await s.sleep(100);
+    const replies = await Promise.all([set, s.script(third, 0, 'k', grantedKeys), work]);
     assert.deepEqual([replies[0].text, replies[1].text], ['OK', '1']);
     assert.equal((await s.send(busy, 'MGET', 'k', grantedKeys)).text, '6,1');
     assert.equal(s.changesOfOpinion, 0);

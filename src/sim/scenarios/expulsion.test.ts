@@ -166,7 +166,10 @@ longTest(
   'of two plans that are committed at once one holds, and in either case the one who was expelled is no member',
   async () => {
     const versions = new Set<number>();
-    for (const seed of [1, 2]) {
+    // The plan with the higher hash holds, and the hashes follow from the nodes' random ids. So the scene is played
+    // with new ids until each plan has held.
+    for (let seed = 1; versions.size < 2; seed++) {
+      assert.ok(seed <= 30, 'the same plan holds every time');
       const s = scene(seed, 5);
       await s.play(async () => {
         const [one, another, leaver, gone] = s.cluster.machines;
@@ -188,7 +191,6 @@ longTest(
         versions.add(s.parts(one).ring.name.version);
       });
     }
-    assert.ok(versions.size > 1, 'each of the two has held once');
   },
 );
 

@@ -121,25 +121,25 @@ const op: fc.Arbitrary<Op> = fc.oneof(
 const ops = fc.array(op, { maxLength: 60, size: 'max' });
 
 /**
- * The model of one key: the text that was written last, and the increments since then. A flush deletes each of the two
- * by the timestamp at which it began, so a counter that began before the flush floor is deleted with all its later
- * increments.
+ * The model of one key: the text that was written last, and the patches and increments since then. A flush deletes each
+ * of these by the timestamp at which it began, so a counter that began before the flush floor is deleted with all its
+ * later increments. A patch that outlasts its text keeps its offset, like a `SETRANGE` of a missing key.
  */
 interface Seen {
   text: string | null;
   writtenAt: number;
+  patches?: { offset: number; value: string; at: number }[];
   counted: number;
   countedFrom: number;
   /** For a hash, the value of each field and the timestamp at which the field was written. */
   fields?: Map<string, { value: string; at: number }>;
 }
 
-const shownOf = ({ text, counted, countedFrom, fields }: Seen) =>
-  fields !== undefined
-    ? shownFields(Array.from(fields, ([field, { value }]) => [field, value]))
-    : countedFrom === 0
-      ? (text ?? '')
-      : String(Number(text ?? 0) + counted);
+function shownOf({ text, patches = [], counted, countedFrom, fields }: Seen): string {
+  if (fields !== undefined) return shownFields(Array.from(fields, ([field, { value }]) => [field, value]));
+  const patched = patches.reduce((before, { offset, value }) => before.padEnd(offset, '\0') + value, text ?? '');
+  return countedFrom === 0 ? patched : String(Number(patched) + counted);
+}
 
 const shownFields = (fields: [string, string][]) => JSON.stringify(fields.sort(([a], [b]) => (a < b ? -1 : 1)));
 
@@ -208,9 +208,11 @@ class Driver {
       for (const [name, seen] of this.model) {
         if (!name.startsWith(`${o.db}:`)) continue;
         if (seen.writtenAt <= floor) seen.text = null;
+        seen.patches = seen.patches?.filter(({ at }) => at > floor);
         if (seen.countedFrom <= floor) seen.counted = seen.countedFrom = 0;
         for (const [field, { at }] of seen.fields ?? []) if (at <= floor) seen.fields!.delete(field);
-        if (seen.text === null && seen.countedFrom === 0 && !seen.fields?.size) this.model.delete(name);
+        if (seen.text === null && seen.countedFrom === 0 && !seen.patches?.length && !seen.fields?.size)
+          this.model.delete(name);
       }
     } else {
       for (;;) {
@@ -324,8 +326,12 @@ class Driver {
         if (o.size === 0) return;
         const value = this.fresh(o.size);
         keys.strings.patch(d, name, slot, found?.size() ?? 0, value);
-        const before = this.model.get(id);
-        this.wrote(o.db, name, (before === undefined ? '' : shownOf(before)) + value);
+        const seen = this.model.get(id) ?? { text: null, writtenAt: 0, counted: 0, countedFrom: 0 };
+        const before = shownOf(seen);
+        const patch = { offset: before.length, value, at: this.store.hlc.current() };
+        // A patch of a counter is stored as its result.
+        if (seen.countedFrom !== 0) this.wrote(o.db, name, before + value);
+        else this.model.set(id, { ...seen, patches: [...(seen.patches ?? []), patch] });
         return;
       }
       case 'incr': {
@@ -567,6 +573,14 @@ const CHECKPOINTED_AND_GONE: Op[] = [
   { op: 'assign', db: 0, key: 2, size: 0, expires: false },
 ];
 
+/** A flush deletes a text, and leaves the patch that came after the flush floor. */
+const PATCHED_AFTER_FLUSH: Op[] = [
+  { op: 'set', db: 0, key: 2, size: 1, expires: false },
+  { op: 'mark' },
+  { op: 'append', db: 0, key: 2, size: 20, expires: false },
+  { op: 'flushBelow', db: 0 },
+];
+
 for (const sole of [true, false]) {
   const where = sole ? 'a store that is alone' : 'a store of a cluster';
 
@@ -583,7 +597,10 @@ for (const sole of [true, false]) {
           await driver.checkSettled();
           assert.deepEqual(await driver.visible(), driver.expected());
         }),
-        { numRuns: scaled(12, 118, 300), examples: [[CHECKPOINTED_AND_GONE], [WRITTEN_AND_FAILED]] },
+        {
+          numRuns: scaled(12, 118, 300),
+          examples: [[CHECKPOINTED_AND_GONE], [WRITTEN_AND_FAILED], [PATCHED_AFTER_FLUSH]],
+        },
       );
     },
   );
