@@ -312,9 +312,10 @@ longTest('the next voters are given what was written since they fetched the part
     });
   };
   // Only in some histories does a write fall between the fetch and the change of voters.
-  const story = async () => {
-    for (const seed of [1, 2, 3]) await storyWith(seed);
+  let seed = 0;
+  const search = async () => {
+    while (seed < 100) await storyWith(++seed);
   };
-  await story();
-  await assert.rejects(planted('changesVotersUncopied', story), /deep-equal/);
+  await assert.rejects(planted('changesVotersUncopied', search), /deep-equal/);
+  for (const next of [seed, seed + 1, seed + 2]) await storyWith(next);
 });
