@@ -5,6 +5,7 @@
  */
 import assert from 'node:assert/strict';
 import { afterEach, before, describe, test } from 'node:test';
+import { varied } from '../../src/sim/world/random.ts';
 import type { TestNode } from '../harness/node.ts';
 import { Prng } from '../harness/prng.ts';
 import { encodeCommand } from '../harness/raw-connection.ts';
@@ -28,7 +29,7 @@ describe('hostile bytes', () => {
 
   test('random bytes', async () => {
     for (let seed = 1; seed <= 300; seed++) {
-      const random = new Prng(seed);
+      const random = new Prng(varied(seed));
       const bytes = Buffer.from(Array.from({ length: 1 + random.int(400) }, () => random.int(256)));
       if (seed % 3 === 0) bytes[0] = 42;
       const attacker = await Attacker.connect(server.port);

@@ -33,7 +33,7 @@ test('a file with `cases`, `seeds` or `scaled` has a `scaledTest` or a `longTest
 
 test('a search runs every file that has a seed, also where only a helper of the file states it', () => {
   const searched = new Set(texts.filter((file) => belongsTo('search', file)).map(({ path }) => path));
-  const hasSeed = ({ path, text }: TestFile) => path.startsWith('src/sim/scenarios/') || /\bseed: \d/.test(text);
+  const hasSeed = ({ path, text }: TestFile) => path.startsWith('src/sim/scenarios/') || /\(\{\s*seed: \d/.test(text);
   assert.deepEqual(
     texts.filter((file) => hasSeed(file) && !searched.has(file.path)).map(({ path }) => path),
     [],

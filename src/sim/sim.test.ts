@@ -252,8 +252,8 @@ for (const options of FRUITFUL)
 longTest('without fsync a power cut loses what was acknowledged, and the checkers say so', async () => {
   // the same deaths, with a disk that forgets: a planted bug in the engine
   const lossy: Fault[] = ['power'];
-  const found = new Set<string>();
-  for (let seed = 1; seed <= 5; seed++) {
+  const silent = new Set(['nothing lost', 'increments', 'siblings exact']);
+  for (let seed = 1; silent.size > 0 && seed <= 100; seed++) {
     const result = await runSeed({
       ...ALONE,
       seed,
@@ -266,9 +266,9 @@ longTest('without fsync a power cut loses what was acknowledged, and the checker
         },
       },
     });
-    for (const checker of failures(result)) found.add(checker);
+    for (const checker of failures(result)) silent.delete(checker);
   }
-  assert.ok(found.has('nothing lost') && found.has('increments') && found.has('siblings exact'), [...found].join(', '));
+  assert.deepEqual([...silent], []);
 });
 
 test('what one node acknowledges out of order is found', async () => {

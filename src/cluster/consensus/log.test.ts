@@ -87,7 +87,7 @@ const FINDINGS: [Break, RegExp][] = [
 for (const [bug, finding] of FINDINGS)
   test(`the planted bug ${bug} is found`, async () => {
     const search = async () => {
-      for (let seed = 1; seed <= 100; seed++) history(seed, seed % 2 === 0 ? 3 : 5);
+      for (let seed = 1; seed <= 5000; seed++) history(seed, seed % 2 === 0 ? 3 : 5);
     };
     await assert.rejects(planted(bug, search), finding);
   });

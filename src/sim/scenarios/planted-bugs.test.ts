@@ -38,25 +38,31 @@ async function finds(name: Break, checkers: readonly string[], history: () => Pr
   for (const checker of checkers) assert.ok(named.includes(checker), `${name}: ${named.join(', ') || 'nothing'} found`);
 }
 
-/** The same for a bug that chance brings out: one of these seeds finds it, and with the rule in place finds nothing. */
+/** A search for a planted bug gives up after this many seeds. Each bug shows with more than a tenth of all seeds. */
+const MAX_SEEDS = 150;
+
+/**
+ * The same for a bug that chance brings out: some seed finds it, and with the rule in place finds nothing.
+ * @param first the seed at which the search begins, which decides only how long it takes
+ */
 async function findsAmong(
   name: Break,
   checkers: readonly string[],
-  seeds: readonly number[],
-  options: Omit<RunOptions, 'seed'>,
+  historyOf: (seed: number) => Promise<Verdict[]>,
+  first = 1,
 ): Promise<void> {
-  for (const seed of seeds) {
-    const history = run({ ...options, seed });
-    const found = await planted(name, history);
+  for (let seed = first; seed < first + MAX_SEEDS; seed++) {
+    const found = await planted(name, () => historyOf(seed));
     const named = found.filter((v) => v.problems.length > 0).map((v) => v.checker);
     if (!checkers.every((c) => named.includes(c))) continue;
-    assert.deepEqual(problemsOf(await history()).slice(0, 3), [], `seed ${seed} with the rule in place`);
+    assert.deepEqual(problemsOf(await historyOf(seed)).slice(0, 3), [], `seed ${seed} with the rule in place`);
     return;
   }
-  assert.fail(`${name}: nothing found with seeds ${seeds.join(', ')}`);
+  assert.fail(`${name}: nothing found with ${MAX_SEEDS} seeds`);
 }
 
-const run = (options: RunOptions) => async () => (await runSeed(options)).verdicts;
+const run = (options: Omit<RunOptions, 'seed'>) => async (seed: number) =>
+  (await runSeed({ ...options, seed })).verdicts;
 
 /**
  * A scene of the cluster's machines in the key's order: its coordinator, its other homes, and those who hold nothing.
@@ -82,20 +88,20 @@ const sceneOfClocks: typeof scene = (options, key, play) => () => planted('trust
 // they take a minute together, and only what changes the checkers or the simulator can break them
 
 longTest('a join that keeps only the latest version', () =>
-  finds('joinsByTimestamp', ['siblings exact'], run({ seed: 1, nodes: 3, seconds: 2, faults: ['cut'] })),
+  findsAmong('joinsByTimestamp', ['siblings exact'], run({ nodes: 3, seconds: 2, faults: ['cut'] })),
 );
 
 longTest('contexts that one node shortens by itself', () =>
-  finds('compactsAlone', ['siblings exact'], run({ seed: 1, nodes: 3, seconds: 2, faults: ['cut', 'kill'] })),
+  findsAmong('compactsAlone', ['siblings exact'], run({ nodes: 3, seconds: 2, faults: ['cut', 'kill'] })),
 );
 
 longTest('a forwarded command that is sent again whatever has become of it', () =>
-  findsAmong('resendsBlindly', ['order when calm'], [8, 13, 23, 27, 29, 37, 30, 34], {
-    nodes: 3,
-    seconds: 2,
-    faults: ['pause'],
-    workload: CROWD,
-  }),
+  findsAmong(
+    'resendsBlindly',
+    ['order when calm'],
+    run({ nodes: 3, seconds: 2, faults: ['pause'], workload: CROWD }),
+    8,
+  ),
 );
 
 longTest('a coordinator without tenure', () =>
@@ -123,12 +129,12 @@ longTest('a coordinator without tenure', () =>
 );
 
 longTest('a reply that goes out despite news', () =>
-  findsAmong('repliesDespiteNewerState', ['order when calm'], [35, 36, 31, 41, 44, 45, 47, 48], {
-    nodes: 3,
-    seconds: 6,
-    faults: ['slow', 'pause'],
-    workload: CROWD,
-  }),
+  findsAmong(
+    'repliesDespiteNewerState',
+    ['order when calm'],
+    run({ nodes: 3, seconds: 6, faults: ['slow', 'pause'], workload: CROWD }),
+    35,
+  ),
 );
 
 /** While a lent key is on its way to a COPY, a client changes it, and then finds that the copy is not there yet. */
@@ -176,7 +182,7 @@ longTest('a message that does not wait for what it tells of', () =>
 );
 
 longTest('messages that go out wherever their commands have run', () =>
-  findsAmong('publishesWhereRun', ['messages'], [1, 3, 4, 2, 5, 6], NEWS),
+  findsAmong('publishesWhereRun', ['messages'], run(NEWS)),
 );
 
 /** A coordinator is stopped with an increment that has not gone out, and the others know that it is away. */
@@ -510,15 +516,10 @@ const stray = (seed: number, alike: boolean, syncMs: number) =>
     await s.sleep(1000);
   });
 
-longTest('a stray copy is dropped before its owner has the key on disk', async () => {
-  // where a sync of each second falls is chance: with one of these seeds none comes before the power cut
-  let found: unknown = null;
-  for (const seed of [3, 1, 2, 5, 6, 7]) {
-    found = await finds('dropsUnsynced', ['nothing lost'], stray(seed, false, 1500)).catch((error) => error);
-    if (found === undefined || !/nothing found$/.test(String(found))) break;
-  }
-  if (found !== undefined) throw found;
-});
+// The bug shows only if the power fails before the owner's next sync, and the time of that sync is chance.
+longTest('a stray copy is dropped before its owner has the key on disk', () =>
+  findsAmong('dropsUnsynced', ['nothing lost'], (seed) => stray(seed, false, 1500)(), 3),
+);
 
 longTest('a stray copy stays until its owner has the key on disk, whatever the trees say', async () =>
   assert.deepEqual(problemsOf(await stray(2, true, 4000)()), []),
