@@ -5,7 +5,7 @@
  *     npm run sim:compare -- HEAD~3 HEAD~1   two commits
  *
  * It makes the same simulator runs on both trees and compares their digests. A digest covers every message, reply and
- * log line of a run. The runs send no `FUNCTION`, `FT.*`, `ACL` or `CONFIG` commands, so only tests cover those.
+ * log line of a run.
  */
 import { execFile, execFileSync } from 'node:child_process';
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
@@ -22,6 +22,7 @@ const RUNS = [
   '--seed 2 --seconds 8 --nodes 5 --faults all --mixed --multi 0.1 --jobs 0.1',
   '--seed 3 --seconds 8 --nodes 3 --linearizable --groups 0.1',
   '--seed 4 --seconds 8 --sites 2,1',
+  '--seed 5 --seconds 4 --nodes 3 --features contests,group,chatter,scripts',
 ];
 
 type Digests = Record<string, string>;

@@ -113,7 +113,7 @@ export class Chatter {
       ],
       [
         ['set', key, value],
-        ['publish', 'news', value],
+        ['publish', 'chat', value],
       ],
     ]);
     const rounds = 1 + random.int(FLOOD_COMMANDS / each.length);

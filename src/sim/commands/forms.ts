@@ -19,7 +19,7 @@ function forms(...texts: string[]): Form[] {
 }
 
 function scriptForms(command: string): Form[] {
-  const calls = (key: string) => [['incr', key], ['get', key], ['publish', 'news', key], ['dbsize'], ['keys', 'w*']];
+  const calls = (key: string) => [['incr', key], ['get', key], ['publish', 'chat', key], ['dbsize'], ['keys', 'w*']];
   const form: Form = ({ random, keys }) => {
     const key = random.pick(keys);
     const commands = [random.pick(calls(key)), random.pick(calls(random.pick(keys)))];

@@ -62,7 +62,7 @@ const COMMON: Vocabulary = {
   ...alike('member member1 member2 field pivot item', NAMES),
   ...alike('value element message', text),
   ...alike('start stop end index', RANKS),
-  ...alike('channel shardchannel', words('news sport')),
+  ...alike('channel shardchannel', words('chat sport')),
   ...alike('sha1', [SCRIPT_SHA]),
   ...alike('script', [SCRIPT, 'return 1', 'return (']),
   ...alike('command command-name', words('get set sort eval xadd client nothing')),
@@ -85,7 +85,7 @@ const COMMON: Vocabulary = {
   latitude: words('38.115556 37.502669 37.316667'),
   ...alike('radius width height', words('100 300 100000')),
   ...alike('username', words('guest visitor')),
-  rule: words('on off nopass >secret ~w:* %R~g:* &news +@read -@dangerous +get -config|set (+set~x) reset allkeys'),
+  rule: words('on off nopass >secret ~w:* %R~g:* &chat +@read -@dangerous +get -config|set (+set~x) reset allkeys'),
   password: words('secret wrong'),
   protover: words('2 3'),
   // No connection has such an id or address, so that the other clients of a run stay connected.
