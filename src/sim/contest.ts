@@ -99,8 +99,10 @@ export class Contest {
     this.rudeness = rudeness;
     const prefix = { group: `${GROUP_PREFIX}${name}:`, tagged: `k{${name}}:`, spread: `k${name}:` }[placement];
     this.keys = [1, 2, 3, 4].map((n) => prefix + n);
-    this.theme = random.pick(Object.keys(THEMES));
-    this.entries = this.drawEntries();
+    // With several sites, a Bloom filter outside of a group grows earlier than on one node (JSON.md).
+    const allows = (group: string) => group !== 'bf' || placement === 'group' || ground.sites.length === 1;
+    this.theme = random.pick(Object.keys(THEMES).filter(allows));
+    this.entries = this.drawEntries().filter(({ spec }) => allows(spec.group));
     // No two TTLs are equal, or the options `GT` and `LT` would depend on the time.
     const steps = random.shuffled(Array.from({ length: 1000 }, (_, i) => i + 1));
     this.scope = {

@@ -183,7 +183,7 @@ async function run(options: RunOptions) {
     // all replicas must agree in time
     let converged: Verdict;
     for (;;) {
-      if (watch) await watch.compare(allKeys());
+      if (watch) await watch.compare(workload.keys());
       converged = checkConvergence(await cluster.copies(allKeys()));
       if (converged.problems.length === 0) convergedAfterMs = cluster.time.monotonic() - healedMs;
       if (converged.problems.length === 0 || cluster.time.monotonic() > healedMs + CONVERGE_MS) break;
@@ -309,10 +309,10 @@ async function run(options: RunOptions) {
 
 /** Checks that no node's agreed time is further off than the clocks of a majority may have been. */
 function judgeTimes(times: Verdict, { machines, time }: Ground, clockErrorMs: number): void {
-  for (const { name, server } of machines) {
+  for (const { name, server, time: own } of machines) {
     if (server === null || server.store.time.followsWall) continue;
     times.judged++;
-    const offMs = server.clock.now() - time.now();
+    const offMs = server.clock.now() - time.now() - own!.aheadMs;
     if (Math.abs(offMs) > clockErrorMs + CLOCK_TOLERANCE_MS) times.problems.push(`${name} is off by ${offMs} ms`);
   }
 }

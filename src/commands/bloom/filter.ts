@@ -163,9 +163,11 @@ export class Filter {
     return found instanceof ReplyError ? (layers.find(hasRoom) ?? found) : found;
   }
 
-  /** Half of a small layer is always left to other sites. */
+  /** Half of a small layer is left to other sites, unless the key is in a key group, which only one site writes. */
   private hasFilledHalf({ own, shape: { capacity } }: Layer): boolean {
-    return capacity <= QUICKLY_FILLED_ITEMS && 2 * own >= capacity && this.c.server.sites?.mayExist === true;
+    const { c } = this;
+    if (capacity > QUICKLY_FILLED_ITEMS || 2 * own < capacity) return false;
+    return c.server.sites?.mayExist === true && !c.keys.isLogged(c.slot(1));
   }
 
   /**

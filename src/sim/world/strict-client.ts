@@ -93,9 +93,9 @@ export class StrictClient {
       (words) => `*${words.length}\r\n${words.map((w) => `$${w.length}\r\n${w}\r\n`).join('')}`,
     );
     const bytes = Buffer.from(text.join(''), 'latin1');
-    connection.write(bytes, 0, bytes.length - unsentBytes);
     await new Promise<void>((end) => {
       this.pipeline = { commands, manners, received, end };
+      connection.write(bytes, 0, bytes.length - unsentBytes);
     });
     for (const timer of timers) timer.cancel();
     return received;
