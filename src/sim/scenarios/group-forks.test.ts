@@ -16,13 +16,16 @@ interface Fork {
   leads?: boolean;
   /** The witness reaches the lagging voter a second before it reaches the restored one. */
   meetsLater?: boolean;
+  /** The witness still has the lost entries in its log, because it is cut off before they are settled. */
+  isAbrupt?: boolean;
   /** The operator deletes `groups.db`, so nothing is lost. */
   deletesLogs?: boolean;
 }
 
 const FORKS = cases<Fork>(
-  [{ writes: 1, meetsLater: true }],
+  [{ writes: 1, meetsLater: true, isAbrupt: true }],
   [
+    { writes: 1, meetsLater: true },
     { writes: 0 },
     { writes: 40 },
     { writes: 40, meetsLater: true },
@@ -53,7 +56,7 @@ for (const fork of FORKS)
       const { disk } = groupAt(restored).log.head;
       network.partition(hosts(behind), hosts(witness, restored));
       for (let i = 1; i <= 10; i++) assert.equal(await served(witness, 'INCR', 'balance:before'), i);
-      await time.sleep(1000);
+      if (!fork.isAbrupt) await time.sleep(1000);
 
       cluster.kill(restored);
       restored.disk.copy(snapshot);
