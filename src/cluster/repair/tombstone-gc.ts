@@ -100,7 +100,7 @@ export class TombstoneGc {
     const round: Candidates[] = [];
     let asks = 0;
     try {
-      for (let i = 0; i < count && !REAP_ASKS.isReachedBy(asks); i++) {
+      for (let i = 0; !REAP_ASKS.isReachedBy(asks) && i < count; i++) {
         const p = this.cursor++ % q;
         if (!this.leads(p) || this.attendance(p) === null) continue;
         await this.task.runPiece(async () => {

@@ -397,7 +397,7 @@ export class AllKeys {
       const step = await this.step(db, cursor, PAGE_KEYS.value, portion);
       yield step.keys;
       cursor = step.cursor;
-    } while (cursor !== 0);
+    } while (PAGE_KEYS.countIf(cursor !== 0));
   }
 
   /**
