@@ -312,10 +312,10 @@ longTest('the next voters are given what was written since they fetched the part
     });
   };
   // Only in some histories does a write fall between the fetch and the change of voters.
-  let seed = 0;
+  let tried = 0;
   const search = async () => {
-    while (seed < 100) await storyWith(++seed);
+    while (tried < 100) await storyWith(++tried);
   };
   await assert.rejects(planted('changesVotersUncopied', search), /deep-equal/);
-  for (const next of [seed, seed + 1, seed + 2]) await storyWith(next);
+  for (const seed of [tried, tried + 1, tried + 2]) await storyWith(seed);
 });
