@@ -178,7 +178,7 @@ longTest('a lender that goes on serving what it has lent', () =>
 const NEWS: Omit<RunOptions, 'seed'> = { nodes: 3, seconds: 0.5, faults: [], workload: { classes: { p: 95, r: 5 } } };
 
 longTest('a message that does not wait for what it tells of', () =>
-  findsAmong('overtakesWrites', ['heard, and there', 'messages'], [1, 2, 3], NEWS),
+  findsAmong('overtakesWrites', ['heard, and there', 'messages'], run(NEWS)),
 );
 
 longTest('messages that go out wherever their commands have run', () =>
