@@ -38,7 +38,7 @@ async function finds(name: Break, checkers: readonly string[], history: () => Pr
   for (const checker of checkers) assert.ok(named.includes(checker), `${name}: ${named.join(', ') || 'nothing'} found`);
 }
 
-/** A search for a planted bug gives up after this many seeds. Each bug shows with more than a tenth of all seeds. */
+/** A search for a planted bug gives up after this many seeds. */
 const MAX_SEEDS = 150;
 
 /**
