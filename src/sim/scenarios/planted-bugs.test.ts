@@ -38,7 +38,7 @@ async function finds(name: Break, checkers: readonly string[], history: () => Pr
   for (const checker of checkers) assert.ok(named.includes(checker), `${name}: ${named.join(', ') || 'nothing'} found`);
 }
 
-/** A search for a planted bug gives up after this many seeds. Each bug shows with more than a tenth of all seeds. */
+/** A search for a planted bug gives up after this many seeds. */
 const MAX_SEEDS = 150;
 
 /**
@@ -178,7 +178,7 @@ longTest('a lender that goes on serving what it has lent', () =>
 const NEWS: Omit<RunOptions, 'seed'> = { nodes: 3, seconds: 0.5, faults: [], workload: { classes: { p: 95, r: 5 } } };
 
 longTest('a message that does not wait for what it tells of', () =>
-  findsAmong('overtakesWrites', ['heard, and there', 'messages'], [1, 2, 3], NEWS),
+  findsAmong('overtakesWrites', ['heard, and there', 'messages'], run(NEWS)),
 );
 
 longTest('messages that go out wherever their commands have run', () =>
