@@ -1,17 +1,18 @@
 /**
  * Bounds the memory of the messages that wait on congested links. A link never drops a message (`Link.send`), so a node
- * must stop making more of them. While a peer reads too slowly, the node therefore stops reading from its clients. A
- * peer that does not answer at all must not hold the clients up, and loses its link instead.
+ * must stop making more of them. While a healthy peer reads too slowly, the node therefore stops reading from its
+ * clients. Any other peer must not hold the clients up. Its writes become hints (`replication/unacked-frames`), and it
+ * loses its link if it does not answer at all.
  */
 import type { Peers } from './peers.ts';
 
-/** Closes the congested links of silent peers, and returns true if any other link is congested. */
+/** Closes the congested links of silent peers, and returns true if the link of a healthy peer is congested. */
 export function sweepCongestion(peers: Pick<Peers, 'byId'>): boolean {
   let isCongested = false;
-  for (const { link, isSilent } of peers.byId.values()) {
+  for (const { link, isSilent, isHealthy } of peers.byId.values()) {
     if (link?.isCongested !== true) continue;
     if (isSilent) link.destroy();
-    else isCongested = true;
+    else isCongested ||= isHealthy;
   }
   return isCongested;
 }

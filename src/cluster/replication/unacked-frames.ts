@@ -65,7 +65,7 @@ export interface UnackedFrameEvents {
 /** Returns true if the peer has a link, and its backlog of unacknowledged frames leaves room for more. */
 export function canSend(peer: Peer): boolean {
   const { unackedBytes } = peer;
-  if (peer.link === null) return false;
+  if (peer.link === null || (peer.link.isCongested && !peer.isHealthy)) return false;
   return !MAX_UNACKED_BYTES.isReachedBy(unackedBytes) || (peer.isHealthy && unackedBytes < MAX_UNACKED_HEALTHY_BYTES);
 }
 
