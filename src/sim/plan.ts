@@ -85,6 +85,7 @@ export function drawPlan(seed: number, wishes: Wishes = {}): RunOptions & { feat
   const workload = {
     classes: { ...USUAL.classes, ...Object.fromEntries(more) },
     bursts: forKeys.pick([0, 0.3]),
+    thinkMs: forKeys.pick([USUAL.thinkMs, 60, 100, 200]),
     ...wishes.workload,
   };
   return {

@@ -333,15 +333,15 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
   private queueInLane(kind: number, buf: Buffer, start: number, end: number): boolean {
     const queued = this.outgoing?.bytes ?? 0;
     if (queued + end - start > MAX_MESSAGE_BYTES) return false;
-    const outgoing = this.outgoing ?? new Fragmenter(this.bus.partBytes);
     try {
+      const outgoing = this.outgoing ?? new Fragmenter(this.bus.partBytes);
       outgoing.add(kind, buf, start, end);
+      this.outgoing = outgoing;
+      return true;
     } catch (error) {
       if (!(error instanceof RangeError)) throw error;
       return false;
     }
-    this.outgoing = outgoing;
-    return true;
   }
 
   /** Writes parts of large messages until the connection is congested or `PARTS_TURN_BYTES` have been written. */

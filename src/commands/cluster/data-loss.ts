@@ -43,7 +43,7 @@ export const acceptLossSubcommand: CommandSpec = {
   arity: 2,
   flags: ['admin', 'noscript', 'no_multi'],
   categories: [],
-  summary: 'Lets a node that has lost data serve what is left.',
+  summary: 'Lets a node that has lost data serve what is left, and ends a report of lost writes.',
   since: '0.5.0',
   group: 'dynamo',
   complexity: 'O(1)',

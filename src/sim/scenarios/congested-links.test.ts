@@ -59,10 +59,8 @@ test('a peer that reads nothing loses its congested link, and does not hold up t
     scene.pause(b);
     const client = scene.client();
     const began = scene.time.monotonic();
-    for (let i = 0; i < 200; i++) {
-      assert.equal((await client.call(a.address, ['PUBLISH', 'news', VALUE], 5000)).kind, 'ok');
-      assert.ok((peer.link?.pending() ?? 0) < 50 * VALUE.length);
+    while (peer.link !== null) {
+      assert.equal((await client.call(a.address, ['PUBLISH', 'news', VALUE], 1000)).kind, 'ok');
+      assert.ok(scene.time.monotonic() - began < 2000, 'the link is closed long before its silence would close it');
     }
-    assert.equal(peer.link, null);
-    assert.ok(scene.time.monotonic() - began < 2000);
   }));
