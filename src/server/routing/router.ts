@@ -529,7 +529,8 @@ export class Router {
     const writesHere = command.write && (runsAsCoordinator(where) || where === placement.ACQUIRE);
     if (writesHere && slots.some((slot) => this.waitForRelease(client, argv, keys.partitionOf(slot)))) return false;
     if (where === placement.ACQUIRE) {
-      if (command.usesAnyKey && this.forwardReceiver.returnIfTooWide(client, positions.length)) return false;
+      const findsKeys = command.usesAnyKey || argv.extraKeys > 0;
+      if (findsKeys && this.forwardReceiver.returnIfTooWide(client, positions.length)) return false;
       if (this.acquireLeases(client, command, argv, positions, routes)) return false;
       // No other node can grant a lease, so the command falls back to a quorum read of its keys.
       where = placementOf(facts & ~placement.LACKS_KEYS);

@@ -6,11 +6,15 @@
 
 import assert from 'node:assert/strict';
 import { ATOMIC_SORT_VERSION, MIN_BUS_VERSION } from '../../cluster/bus/handshake.ts';
+import { HANDOVER_MS } from '../../cluster/readiness/handover.ts';
 import { MAX_LEASED_KEYS } from '../../commands/keys/sort-patterns.ts';
+import { Argv } from '../../resp/argv.ts';
 import { HOLD_MS } from '../../server/execution/write-holds.ts';
+import { MAX_FORWARDED_KEYS } from '../../server/forwarding/forward-frame.ts';
 import type { Machine } from '../cluster.ts';
 import { cases, longTest, scaledTest, test } from '../effort.ts';
-import { GroupScene } from './group-scene.ts';
+import { SiteScene } from '../site-scene.ts';
+import { GROUPS, GroupScene } from './group-scene.ts';
 
 const range = (count: number, from = 0) => Array.from({ length: count }, (_, i) => String(from + i));
 
@@ -197,6 +201,74 @@ longTest('SORT fails, and stores nothing, if it can not read a field', () =>
       /^-TRYAGAIN/,
     );
     assert.deepEqual(await s.send(cutOff, 'LRANGE ids 0 -1'), ['a']);
+  }),
+);
+
+longTest('SORT in a group logs the removal of a pattern key that has expired', () =>
+  Sorting.run(3, true, async (s) => {
+    for (const m of s.machines) m.server!.store.expiry.active = false;
+    const [coordinator, other] = s.roles();
+    await s.send(other, 'RPUSH ledger:ids a', 'SET ledger:a 1 PX 50');
+    await s.time.sleep(100);
+    const contextOf = async () => (await s.object(other, 'ledger:a'))?.contextHash();
+    const before = await contextOf();
+    assert.deepEqual(await s.send(coordinator, 'SORT_RO ledger:ids BY nosort GET ledger:*'), [null]);
+    await s.time.sleep(1000);
+    assert.notEqual(await contextOf(), before);
+  }),
+);
+
+longTest('a SORT runs again if its coordinator has missed a write to the source or to a pattern key', () =>
+  Sorting.run(3, false, async (s) => {
+    const [first, second] = s.homes('{t}');
+    const afterMissing = async (write: string, sort: string) => {
+      const { dispatch } = second.server!;
+      const before = first.server!.routing!.stats.reruns;
+      s.network.clog(second.host, first.host);
+      await new Promise((resolve) => {
+        const client = dispatch.internalClients.acquire(0, 2, true);
+        client.sink = resolve;
+        dispatch.internalClients.run(client, Argv.from(write.split(' ')));
+      });
+      s.time.after(20, () => s.network.unclog(second.host, first.host));
+      const reply = await s.send(first, sort);
+      assert.ok(first.server!.routing!.stats.reruns > before);
+      return reply;
+    };
+    await s.time.sleep(HANDOVER_MS);
+    await s.send(first, 'RPUSH {t}ids 1', 'MSET {t}w:1 old {t}w:2 added');
+    assert.deepEqual(await afterMissing('SET {t}w:1 new', 'SORT {t}ids GET {t}w:*'), ['new']);
+    assert.equal(await afterMissing('RPUSH {t}ids 2', 'SORT {t}ids GET {t}w:* STORE {t}ids'), 2);
+    assert.deepEqual(await s.send(second, 'LRANGE {t}ids 0 -1'), ['new', 'added']);
+  }),
+);
+
+longTest('SORT reads pattern keys that another site owns', () => {
+  const settings = [...GROUPS, ['site-owner', 'balance:*', 'a', 'ledger:*', 'a', 'w:*', 'a']];
+  const s = new SiteScene({ seed: 1, sizes: [1, 3], partitions: 16, settings });
+  const [a, b] = s.sites;
+  return s.play(async () => {
+    await s.startAll();
+    await s.call(a, 'MSET', 'w:1', 2, 'w:2', 1, 'ledger:1', 'x', 'ledger:2', 'y');
+    await s.call(a, 'RPUSH', 'ledger:ids', 1, 2);
+    await s.call(b, 'RPUSH', 'ids', 1, 2);
+    await s.time.sleep(1000);
+    await s.expectEverywhere(['y', 'x'], 'SORT_RO', 'ledger:ids', 'BY', 'w:*', 'GET', 'ledger:*');
+    for (const m of b.machines)
+      assert.equal(await s.call(m, 'SORT', 'ids', 'BY', 'w:*', 'GET', 'ledger:*', 'STORE', 'sorted'), 2);
+    assert.deepEqual(await s.call(b, 'LRANGE', 'sorted', 0, -1), ['y', 'x']);
+    assert.match(String(await s.call(b, 'SORT', 'ids', 'BY', 'w:*', 'STORE', 'w:sorted')), /^-READONLY/);
+  });
+});
+
+longTest('a forwarded SORT that needs many leases runs at the node of its client', () =>
+  Sorting.run(3, false, async (s) => {
+    const ids = range(MAX_FORWARDED_KEYS);
+    const at = s.homes('ids')[1];
+    await s.send(at, ['MSET', ...ids.flatMap((id) => [`w:${id}`, `-${id}`])], ['RPUSH', 'ids', ...ids]);
+    const before = at.server!.routing!.cluster.leases.stats.taken;
+    assert.deepEqual(await s.send(at, 'SORT ids BY w:*'), ids.toReversed());
+    assert.ok(at.server!.routing!.cluster.leases.stats.taken > before);
   }),
 );
 
