@@ -529,7 +529,7 @@ test('a node of 0.3.0 is refused whoever dials, and the log says how to upgrade'
     if (oldDials) old.bus.dialer.want(now.address);
     else now.bus.dialer.want(old.address);
     await soon('the refusals', () => now.refusals.length > 0 && old.refusals.length > 0);
-    const why = /it speaks versions 1 to 5, this node versions 6 to 8\. Upgrade all nodes from one/;
+    const why = /it speaks versions 1 to 5, this node versions 6 to 9\. Upgrade all nodes from one/;
     assert.match(now.refusals[0], why);
     assert.match(JSON.stringify(now.log.lines.filter((l) => l.level === 'warn')), why);
     assert.equal(now.bus.link(old.id), null);
