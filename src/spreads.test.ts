@@ -82,7 +82,7 @@ test('the search finds each way to pass a list as arguments', () => {
 });
 
 test('only short lists are spread into arguments', () => {
-  const root = path.dirname(new URL(import.meta.url).pathname);
+  const root = import.meta.dirname;
   const found = (fs.readdirSync(root, { recursive: true }) as string[])
     .filter((file) => /\.(c?ts|js)$/.test(file) && !/^sim\/|\.(test|d)\.ts$/.test(file))
     .flatMap((file) => {

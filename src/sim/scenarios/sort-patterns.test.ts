@@ -45,11 +45,6 @@ class Sorting extends GroupScene {
     };
     await Promise.all([...Array.from({ length: loops }, repeat), work().finally(() => (isOver = true))]);
   }
-
-  async restartAll(): Promise<void> {
-    for (const m of this.machines) await this.stop(m);
-    await this.heal();
-  }
 }
 
 /** The number of nodes, the source, and the prefix of the weights. `ledger:` and `lock:` are two groups. */
@@ -165,11 +160,13 @@ for (const layout of [
       const total = 2000;
       await s.send(s.at(0), ['MSET', ...range(total).flatMap((id) => [weights + id, `-${id}`])]);
       for (const { disk } of s.machines) disk.times = { ...disk.times, call: { min: 20, mean: 20 } };
-      await s.restartAll();
+      await s.time.sleep(1000);
+      for (const { server } of s.machines) await server!.store.reload();
       let count = 0;
       const push = (loop: number) => s.send(s.at(loop), `RPUSH ${source} ${count++}`).then(() => s.time.sleep(2));
       await push(0);
       await s.during(2, push, async () => {
+        await s.time.sleep(100);
         const values = (await s.send(s.at(1), `SORT ${source} BY ${weights}* GET ${weights}*`)) as string[];
         assert.ok(count < total / 4, `SORT finished only after ${count} pushes`);
         assert.equal(values.at(-1), '-0');
