@@ -82,7 +82,8 @@ test('the search finds each way to pass a list as arguments', () => {
 });
 
 test('only short lists are spread into arguments', () => {
-  const root = import.meta.dirname;
+  // The tests run from a compiled copy, so the sources are found from the working directory.
+  const root = path.resolve('src');
   const found = (fs.readdirSync(root, { recursive: true }) as string[])
     .filter((file) => /\.(c?ts|js)$/.test(file) && !/^sim\/|\.(test|d)\.ts$/.test(file))
     .flatMap((file) => {
