@@ -83,6 +83,8 @@ export class Messages {
       // A write that has not succeeded is not announced.
       if (isPiped || outcomes[0].kind === 'ok') continue;
       for (const { told } of messages) this.forget(told.key);
+      // The connection may be within a transaction.
+      sim.drop();
       break;
     }
   }
