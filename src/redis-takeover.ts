@@ -7,7 +7,7 @@ import * as fs from 'node:fs';
 import * as path from 'node:path';
 import RedisParser from 'redis-parser';
 import { GrammeError } from './base/errors.ts';
-import { latin1, type Reply } from './cli/client/connection.ts';
+import { latin1, type Reply, type Words } from './cli/client/connection.ts';
 import { importFiles } from './cli/migrate/aof-reader.ts';
 import { NO_LIMITS } from './cli/migrate/target-limits.ts';
 import { TargetWriter } from './cli/migrate/target-writer.ts';
@@ -213,7 +213,8 @@ class LocalConnection {
     this.server = server;
   }
 
-  call(...args: string[]): Promise<Reply> {
+  call(...words: Words[]): Promise<Reply> {
+    const args = words.flat();
     const name = args[0].toLowerCase();
     if (name === 'select') {
       this.db = Number(args[1]);

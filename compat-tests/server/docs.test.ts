@@ -91,7 +91,7 @@ test('the pages that sources and configuration files name are there', () => {
   );
 });
 
-const SOURCES = FILES.filter((file) => /^(src|compat-tests)\/.*\.ts$/.test(file));
+const SOURCES = FILES.filter((file) => /^(src|compat-tests|scripts)\/.*\.ts$/.test(file));
 
 test('the example of a command in CONTRIBUTING.md is the real one', () => {
   const [, file, example] = /```ts\n\/\/ (\S+)\n(.*?)```/s.exec(read('CONTRIBUTING.md'))!;

@@ -8,6 +8,7 @@ import { joinGroups, KeyGroups, NO_GROUPS } from '../../ring/key-groups.ts';
 import { type AllWell, allWell, type Seen, type SeenNode } from '../../status/health.ts';
 import type { Drawn } from '../../status/markup.ts';
 import { byAddress, drawRing } from '../../status/ring-svg.ts';
+import type { Words } from '../client/connection.ts';
 import { type Address, type Fields, listOf, pairs, splitAddress } from '../client/node-options.ts';
 import { eventWords, mergeEvents, type NodeEvents } from '../cluster/events.ts';
 import { prefixWord } from '../cluster/group-advice.ts';
@@ -146,7 +147,7 @@ export class Observer {
     const answered = new Map<string, Record<string, string>>();
     const status = await statusOf(ring, entry, async (address) => {
       const node = await this.nodes.at(address, 'watch');
-      const asker = { ask: async (ms: number, ...args: string[]) => textOf(await node.ask(ms, ...args)) };
+      const asker = { ask: async (ms: number, ...args: Words[]) => textOf(await node.ask(ms, ...args)) };
       const answers = await askNode(asker, {
         events: this.eventsByNode,
         onInfo: (info) =>

@@ -260,7 +260,7 @@ longTest('SORT reads pattern keys that another site owns', () => {
 
 longTest('a forwarded SORT that needs many leases runs at the node of its client', () =>
   Sorting.run(3, false, async (s) => {
-    const ids = range(MAX_FORWARDED_KEYS);
+    const ids = range(MAX_FORWARDED_KEYS.value);
     const at = s.homes('ids')[1];
     await s.send(at, ['MSET', ...ids.flatMap((id) => [`w:${id}`, `-${id}`])], ['RPUSH', 'ids', ...ids]);
     const before = at.server!.routing!.cluster.leases.stats.taken;

@@ -30,7 +30,7 @@ function record(connection: Connection): Seen {
 function write(connection: Connection, text: string): boolean {
   const bytes = Buffer.from(`..${text}..`, 'latin1');
   const taken = connection.write(bytes, 2, bytes.length - 2);
-  bytes.fill(0);
+  if (taken) bytes.fill(0);
   return taken;
 }
 
