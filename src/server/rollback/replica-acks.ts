@@ -363,14 +363,12 @@ export class ReplicaAcks implements QuorumBatchOwner {
   }
 
   /**
-   * Retracts a stale read and runs it again. On the coordinator, the commands that depend on the read are rolled back
-   * too, so that the second run does not see its connection's later writes.
+   * Retracts a stale read and runs it again. The commands that depend on the read run again too. The second run then
+   * does not see its connection's later writes, and the connection's later reads do not show an older state.
    */
   private readAgain(quorumBatch: QuorumBatch, op: Operation): void {
     const run = this.retract(quorumBatch, op);
-    if (run === null) return;
-    if (op.kind === REPLICA_READ) this.runAgain(run.op, run.placeholder, run.argv, true);
-    else this.rerun(this.retractDependents([run]), true);
+    if (run !== null) this.rerun(this.retractDependents([run]), true);
   }
 
   /** Returns an operation's replica sets, or null if the operation no longer waits for replicas. */
@@ -620,6 +618,7 @@ export class ReplicaAcks implements QuorumBatchOwner {
     client.setName(op.tag, op.number);
     client.routing.written = op.client.routing.written;
     if (isInternal(op.client)) client.inheritFrom(op.client);
+    else if (op.kind === REPLICA_READ) client.inOrderOf = op.client;
     client.replyPlaceholder = isInternal(op.client) ? op.client.replyPlaceholder : placeholder;
     client.order = op.order;
     client.reruns = op.reruns + 1;
