@@ -84,6 +84,7 @@ export function drawPlan(seed: number, wishes: Wishes = {}): RunOptions & { feat
   const more = forKeys.subset(MORE_CLASSES, 0.25).map((kind) => [kind, 20]);
   const workload = {
     classes: { ...USUAL.classes, ...Object.fromEntries(more) },
+    awaitsLateReplies: true,
     bursts: forKeys.pick([0, 0.3]),
     thinkMs: forKeys.pick([USUAL.thinkMs, 60, 100, 200]),
     ...wishes.workload,

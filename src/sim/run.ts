@@ -204,6 +204,7 @@ async function run(options: RunOptions) {
       else final.set(key, values);
     }
     verdicts.push(readable);
+    for (const command of workload.overdue) alive.problems.push(`a client has never got its reply from ${command}`);
     // The remaining checkers rely on every acknowledged write.
     if (nemesis.mayHaveLostWrites) return void verdicts.push(checkBounded(cluster.gauges(), FLOORS), same, times);
     const past = [...workload.history];

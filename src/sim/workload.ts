@@ -66,6 +66,8 @@ export interface WorkloadOptions {
   direct: number;
   /** Share of increments that come as several at once, in a pipeline. */
   bursts: number;
+  /** After a timeout a client keeps its connection open, so that a reply which never comes is noticed. */
+  awaitsLateReplies?: boolean;
 }
 
 export const USUAL: WorkloadOptions = {
@@ -122,6 +124,8 @@ export class Workload {
   readonly history: Op[] = [];
   /** Commands on families. */
   readonly families: FamilyOp[] = [];
+  /** The commands that have had neither a reply nor the end of their connection (`awaitsLateReplies`). */
+  readonly overdue = new Set<string>();
   /** What others were told of. */
   readonly messages: Messages;
   /** Families from before this start are not used again: their content is not known for certain. */
@@ -141,9 +145,12 @@ export class Workload {
     this.messages = new Messages(cluster.sites[0], seed);
     for (let i = 0; i < options.clients; i++) {
       const random = new SeededRandom(mix(seed, 5000 + i));
+      const sim = cluster.client();
+      sim.overdue = options.awaitsLateReplies ? this.overdue : null;
+      sim.onMessage = (reply) => cluster.problems.push(`client ${i} got a reply too many: ${JSON.stringify(reply)}`);
       this.clients.push({
         index: i,
-        sim: cluster.client(),
+        sim,
         random,
         machine: cluster.machines[0],
         reads: new Map(),

@@ -43,8 +43,15 @@ export class SimClient {
   /** Called for messages that were not requested, and when the connection is lost. */
   onMessage: (message: Reply) => void = () => {};
   onLost: () => void = () => {};
+  /**
+   * If this is set, a connection stays open after a timeout until its late replies have come. The set holds a
+   * description of each pipeline that still waits.
+   */
+  overdue: Set<string> | null = null;
   /** The commands whose replies will come, in this order. */
   private waiting: Waiting[] = [];
+  /** The late replies of the present connection. `end` is null while the connection is in use. */
+  private late: { missing: number; end: (() => void) | null } = { missing: 0, end: null };
 
   constructor(network: SimNetwork, time: VirtualTime, name: string, seed: number) {
     this.name = name;
@@ -72,6 +79,7 @@ export class SimClient {
     }
     const left = timeoutMs - (this.time.monotonic() - started);
     const timer = this.time.after(Math.max(1, left), () => {
+      if (this.overdue !== null) this.awaitLateReplies(`${address} at ${started.toFixed(1)}: ${commands[0][0]}`);
       this.settleAll({ kind: 'unknown', message: 'no reply in time' });
       // a later reply would be taken for that of the next command
       this.drop();
@@ -83,6 +91,19 @@ export class SimClient {
     return Promise.all(outcomes).finally(() => timer.cancel());
   }
 
+  /** Gives the connection up, but keeps it open until the replies that are missing now have come. */
+  private awaitLateReplies(description: string): void {
+    const { connection, overdue, late } = this;
+    if (connection === null) return;
+    this.connection = null;
+    overdue!.add(description);
+    late.missing = this.waiting.length;
+    late.end = () => {
+      overdue!.delete(description);
+      connection.destroy();
+    };
+  }
+
   /** Ends all waits without replies of their own. */
   private settleAll(outcome: Outcome): void {
     for (const { settle } of this.waiting.splice(0)) settle(outcome);
@@ -92,20 +113,24 @@ export class SimClient {
     this.connection = connection;
     this.connections++;
     this.target = address;
+    const late: typeof this.late = { missing: 0, end: null };
+    this.late = late;
+    const onOutcome = (outcome: Outcome) => {
+      if (late.end !== null) {
+        if (--late.missing === 0) late.end();
+      } else if (this.waiting.length > 0) this.waiting.shift()!.settle(outcome);
+      else if (outcome.kind === 'ok') this.onMessage(outcome.reply);
+    };
     const parser = new RedisParser({
-      returnReply: (reply: Reply) => {
-        const asked = this.waiting.shift();
-        if (asked === undefined) this.onMessage(reply);
-        else asked.settle({ kind: 'ok', reply });
-      },
-      returnError: ({ message }: Error) =>
-        this.waiting.shift()?.settle({ kind: CERTAIN.test(message) ? 'error' : 'unknown', message }),
+      returnReply: (reply: Reply) => onOutcome({ kind: 'ok', reply }),
+      returnError: ({ message }: Error) => onOutcome({ kind: CERTAIN.test(message) ? 'error' : 'unknown', message }),
       returnFatalError: (error: Error) => {
         this.settleAll({ kind: 'unknown', message: `not RESP: ${error.message}` });
         this.drop();
       },
     });
     const lost = () => {
+      if (late.end !== null) return late.end();
       if (this.connection === connection) this.connection = null;
       this.settleAll({ kind: 'unknown', message: 'connection lost' });
       this.onLost();
