@@ -63,7 +63,8 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
       ],
       effect: 'The setting has changed.',
       advice: `A member that does not answer may still be running with the old value, so reconnect it or stop it
-        ([SETTINGS.md](SETTINGS.md)). After the last of these errors, repair this node's disk and set the value again.`,
+        ([SETTINGS.md](SETTINGS.md)). After the last of these errors, repair this node's disk and set the value again.
+        A change to a library of functions, a search index or the list of sites can get that error too.`,
     },
   ],
   'Try again': [

@@ -7,7 +7,7 @@
  * Only a node with `site-seeds` also has links to other sites (`site-links.ts`).
  */
 
-import { ReplyError } from '../base/errors.ts';
+import { failToKeep, ReplyError } from '../base/errors.ts';
 import { minOf } from '../base/lists.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import type { Link } from '../cluster/bus/link.ts';
@@ -224,7 +224,7 @@ export class Sites implements OtherSites {
       'a site was forgotten, and can never be linked again with its present data',
     );
     list.merge([{ ...named[0], isForgotten: true }]);
-    await Promise.all([list.save(), ...this.unconfirmedPeers().map((peer) => this.sendList(peer))]);
+    await Promise.all([list.save().catch(failToKeep), ...this.unconfirmedPeers().map((peer) => this.sendList(peer))]);
   }
 
   // ------------------------------------------------------------------ the list

@@ -33,21 +33,16 @@ export function replyShared(
   const shared = names.length === 0 ? undefined : c.server.sharedSettings?.share(names, whoIs(c.client), words);
   // A client that has closed its own connection cannot wait for the reply.
   if (shared === undefined || c.client.isClosing) {
-    shared?.catch((error) => c.server.log.error({ error: String(error) }, 'the settings could not be saved'));
+    shared?.catch((error) => c.server.log.error({ error: error.message }, 'the settings could not be saved'));
     reply(c.out);
     return;
   }
   const { membership } = c.server.routing!.cluster;
   c.defer(
-    shared.then(
-      (untold) => {
-        const refusal = refusalOf(untold, isGuard, membership.isMember);
-        if (refusal !== null) throw new ReplyError(refusal);
-        return reply;
-      },
-      (error: Error) => {
-        throw new ReplyError(`ERR set, but not kept on the disk of this node: ${error.message}`);
-      },
-    ),
+    shared.then((untold) => {
+      const refusal = refusalOf(untold, isGuard, membership.isMember);
+      if (refusal !== null) throw new ReplyError(refusal);
+      return reply;
+    }),
   );
 }

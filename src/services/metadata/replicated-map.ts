@@ -8,6 +8,7 @@
  * a tombstone, which is an entry whose value is null.
  */
 import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { failToKeep } from '../../base/errors.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { CallError, Rpc } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
@@ -17,7 +18,7 @@ import { forgetDeletions, type SettingEntry } from './setting-entries.ts';
 
 /** The timeout for a peer to save a change and respond, in ms. */
 export const ANSWER_MS = 2000;
-/** The pause before a failed call is repeated, in ms. A call fails at once while its link's queue is full. */
+/** The pause before a failed call is repeated, in ms. */
 export const RETRY_MS = 250;
 
 export type Entries<E> = Map<string, E>;
@@ -158,7 +159,7 @@ export class ReplicatedMap<E extends SettingEntry> {
    */
   async publish(changes: ReadonlyMap<string, E>): Promise<Deliveries> {
     const sent = this.spec.sends === 'all' ? this.entries : changes;
-    const [, deliveries] = await Promise.all([this.save(), this.broadcast(sent)]);
+    const [, deliveries] = await Promise.all([this.save().catch(failToKeep), this.broadcast(sent)]);
     return deliveries;
   }
 
