@@ -11,6 +11,8 @@ import type { Tunable } from './tunable.ts';
 /** Only the simulator turns the checks on, because spoiling a buffer takes as long as filling it. */
 export const poolChecks = { areOn: false };
 
+/** A recycled object is compared with this many of the latest ones, to find out whether it was recycled before. */
+const MAX_COMPARED = 32;
 const SPOILT = 0xdb;
 /** Spoiling ends after this many bytes, which cover what simulated commands write into a buffer. */
 const MAX_SPOILT_BYTES = 4096;
@@ -41,7 +43,7 @@ export class Pool<T> {
 
   recycle(item: T): void {
     if (poolChecks.areOn) {
-      assert(!this.spare.includes(item), 'an object is recycled only once');
+      assert(!this.spare.includes(item, -MAX_COMPARED), 'an object is recycled only once');
       this.spoil(item);
     }
     if (!this.limit.isReachedBy(this.spare.length)) this.spare.push(item);

@@ -317,7 +317,8 @@ function replyMatches(c: CommandContext, found: readonly GeoMatch[], search: Sea
     if (details > 0) out.array(details + 1);
     out.bulk(nameIn(item.field));
     if (withDistance) out.bulk(formatDistance(distance / search.unit));
-    if (withHash) out.int(item.num);
+    // Any sorted set can be searched, and its scores may have a fraction.
+    if (withHash) out.int(Math.trunc(item.num));
     if (withPosition) replyPosition(c, position);
   }
 }
