@@ -17,4 +17,5 @@ test('generated commands fit one order, in a group and in a healthy cluster', as
   assert.ok(order.judged > 100, `${order.judged} commands were judged`);
 });
 
-for (const seed of seeds(0, 5, 200)) scaledTest(`the plan of seed ${seed} passes`, async () => void (await play(seed, {})));
+for (const seed of seeds(0, 5, 200))
+  scaledTest(`the plan of seed ${seed} passes`, async () => void (await play(seed, {})));
