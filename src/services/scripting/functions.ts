@@ -85,7 +85,7 @@ export class Functions {
   readonly map: ReplicatedMap<SettingEntry>;
   /** By their names in lower case: FCALL ignores case. */
   private readonly byName = new Map<string, { library: Library; f: ScriptFunction }>();
-  private readonly vm: ScriptVM;
+  private readonly vm: Pick<ScriptVM, 'library'>;
   private readonly log: Log;
   private readonly nextTimestamp: () => number;
   private readonly cluster: ClusterView | null;
@@ -93,7 +93,7 @@ export class Functions {
   private askedBy = '';
 
   constructor(
-    vm: ScriptVM,
+    vm: Pick<ScriptVM, 'library'>,
     log: Log,
     nextTimestamp: () => number,
     cluster: ClusterView | null,

@@ -187,11 +187,18 @@ export class Scripts {
     const { busy } = this;
     if (busy === null || busy.client !== client) return null;
     this.busy = null;
-    busy.isFresh = (busy.events ?? events) === events && !busy.isKilled;
+    busy.isFresh = busy.isFresh && (busy.events ?? events) === events && !busy.isKilled;
     if (busy.isFresh) return busy;
     client.keepProgress().lostPauses++;
     this.vm.abandon();
     return busy;
+  }
+
+  /** Frees the VM for other code, such as a library that a peer has sent. A paused script then starts again. */
+  vacate(): void {
+    if (this.busy === null) return;
+    this.busy.isFresh = false;
+    this.vm.abandon();
   }
 
   /** SCRIPT KILL and FUNCTION KILL: each ends only its own kind. */

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Machine } from '../cluster.ts';
-import { scriptWords } from '../commands/scripts.ts';
+import { LIBRARY, scriptWords } from '../commands/scripts.ts';
 import { ErrorReply } from '../world/resp-reader.ts';
 import { GROUPS, GroupScene } from './group-scene.ts';
 
@@ -44,6 +44,19 @@ for (const prefix of ['{t}', 'balance:'])
         assert.deepEqual(reply, ['report', 'figures']);
       });
     });
+
+test('a library that arrives during a pause is loaded, and the script gets its reply', async () => {
+  const scene = newScene();
+  await scene.play(async () => {
+    const [coordinator, other] = scene.homes('k');
+    const send = await connected(scene, coordinator);
+    const reply = send(script('k', 'get', 'report', [1, 0]));
+    await scene.time.sleep(500);
+    assert.equal(await scene.call(other, 'FUNCTION', 'LOAD', LIBRARY), 'runs');
+    assert.deepEqual(await reply, ['report', null]);
+    assert.deepEqual(await send(['fcall', 'run', '1', 'k', 'token', '0', '0']), ['token']);
+  });
+});
 
 test('a paused script whose group goes to another node leaves no node busy', async () => {
   const scene = newScene();
