@@ -170,3 +170,16 @@ test('a power cut, or a cut cable: nobody says anything until the system gives u
   await base.advance(200);
   assert.deepEqual(seen.events, ['close']);
 });
+
+test('a reader that pauses after any piece of a message still frees the whole send buffer', async () => {
+  const { base, accepted, connect } = await setup();
+  const connection = await connect();
+  const reader = accepted[0].connection;
+  reader.handler = { ...reader.handler, onData: (buf, _, end) => buf[end - 1] === '!'.charCodeAt(0) && reader.pause() };
+  for (let i = 0; i < 100; i++) {
+    write(connection, 'a message!');
+    await base.advance(10);
+    reader.resume();
+  }
+  assert.equal(write(connection, 'x'.repeat(SOCKET_BUFFER_BYTES.value)), true);
+});

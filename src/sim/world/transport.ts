@@ -166,10 +166,12 @@ class SimConnection implements Connection {
     this.read(frame, 0, split);
     if (split < length) {
       if (this.closed) return;
-      if (this.paused) this.inbox.unshift(Buffer.concat([Buffer.from([DATA]), frame.subarray(1 + split)]));
-      else this.read(frame, split, length);
-      this.session.take(this.paused ? split : length);
-      return;
+      if (this.paused) {
+        this.inbox.unshift(Buffer.concat([Buffer.from([DATA]), frame.subarray(1 + split)]));
+        this.session.take(split);
+        return;
+      }
+      this.read(frame, split, length);
     }
     this.session.take(length);
   }
