@@ -26,7 +26,9 @@ export function generate(entry: Entry, scope: Scope): string[] {
   const forms = FORMS[entry.name];
   if (forms !== undefined) return [...name, ...random.pick(forms)(scope)];
   if (!parsed.has(entry)) parsed.set(entry, parseSyntax(entry.spec.syntax, entry.spec.keys?.length ?? 0));
-  const words = [...name, ...new Sentence(entry, scope).all(parsed.get(entry)!)];
+  let words = [...name, ...new Sentence(entry, scope).all(parsed.get(entry)!)];
+  // Like `$`, the id `+` fixes a starting point before the wait. Such a command does not happen at one moment.
+  if (entry.name === 'xread' && words.includes('BLOCK')) words = words.map((word) => (word === '+' ? '0' : word));
   if (words.length === name.length || random.next() >= JUNK_SHARE) return words;
   const spoilt = words.with(name.length + random.int(words.length - name.length), 'junk');
   return keysOf(spoilt).join() === keysOf(words).join() ? spoilt : words;
