@@ -175,9 +175,9 @@ export class ProcessNode extends TestNode {
   /** Shuts it down with SIGTERM, and resolves with the exit code. Its data stays. */
   async terminate(): Promise<number | null> {
     this.isReady = false;
-    const code = await this.child.terminate();
+    // A member serves for another second if any client is connected.
     this.forgetConnection();
-    return code;
+    return this.child.terminate();
   }
 
   /** Like `restart`, but does not wait until it serves. @param directives are changed from now on */

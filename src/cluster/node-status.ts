@@ -66,6 +66,7 @@ export class NodeStatus {
   whyNotReady(): string | null {
     const { joining } = this.cluster.membership;
     if (this.isExpelled) return 'it no longer belongs to its cluster';
+    if (this.cluster.stopping.has(this.cluster.self)) return 'it is stopping';
     if (this.cluster.ring.layout === null || joining.awaitsMembership)
       return `it waits to join a cluster${joining.waitReason && `: ${joining.waitReason}`}`;
     if (this.wasReady) return null;

@@ -37,6 +37,7 @@ export class Reactions {
       (peer) => cluster.releases.onLink(peer.id, peer.link!.version),
       (peer) => laggingPeers.onLinkUp(peer),
       (peer) => cluster.takeover.onLinkUp(peer),
+      (peer) => cluster.stopping.onLinkUp(peer),
       (peer) => singleCoordinator.onLinkUp(peer),
       (peer) => this.welcomeBack(peer),
     );

@@ -54,6 +54,9 @@ class NodeConnection implements Connection {
   end(): void {
     this.inner.end();
   }
+  halfClose(): void {
+    this.inner.halfClose();
+  }
   destroy(): void {
     this.inner.destroy();
   }

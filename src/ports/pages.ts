@@ -9,7 +9,7 @@ export interface Page {
   readonly type: string;
   readonly headers?: Readonly<Record<string, string>>;
   /** Returns the reason for responding with status 503, or null if the page is available. Health probes use this. */
-  whyUnavailable?(): string | null;
+  whyUnavailable?(query: URLSearchParams): string | null;
   /** Renders the page's current content. */
   body(): string | Promise<string>;
 }

@@ -23,6 +23,8 @@ export interface Connection {
   resume(): void;
   /** Closes when everything pending has been sent. */
   end(): void;
+  /** Tells the other end that nothing more is sent, after what is pending. Reading goes on. */
+  halfClose(): void;
   /** Closes the connection at once, and discards pending output. */
   destroy(): void;
   handler: ConnectionHandler;

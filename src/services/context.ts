@@ -13,10 +13,12 @@ import type { Users } from '../session/users.ts';
 import type { Sites } from '../sites/sites.ts';
 import type { Store } from '../store/store.ts';
 import type { WritableKeyspace } from '../store/write/writable-keyspace.ts';
+import type { Referral } from './failover/referral.ts';
 import type { AllKeys } from './keyspace/all-keys.ts';
 import type { Endpoints } from './keyspace/endpoints.ts';
 import type { Flushes } from './keyspace/flushes.ts';
 import type { SiteOwnerCheck } from './keyspace/site-owner-check.ts';
+import type { RepeatedChanges } from './metadata/repeated-changes.ts';
 import type { SettingsExchange } from './metadata/settings-exchange.ts';
 import type { Channels } from './pubsub/pubsub.ts';
 import type { Tracking } from './pubsub/tracking.ts';
@@ -51,6 +53,13 @@ export interface Routing {
 export interface Waits {
   readonly keys: number;
   readonly neededKeys: number;
+}
+
+export interface StopOptions {
+  /** The client that has sent `SHUTDOWN`. Its connection ends last, when everything is on disk. */
+  readonly requester?: Client;
+  /** True if clients get no time to move to another node. */
+  readonly isUrgent?: boolean;
 }
 
 export interface Server {
@@ -106,6 +115,10 @@ export interface Server {
   readonly history: History;
   /** Access to the other nodes; null for a node that is configured without any. */
   readonly routing: Routing | null;
+  /** Says whether clients should use another node; null for a node without peers. */
+  readonly referral: Referral | null;
+  /** Null unless `cluster-enabled` is set. */
+  readonly repeatedChanges: RepeatedChanges | null;
   /** Replication with other sites; null for a node without peers. */
   readonly sites: Sites | null;
   readonly sharedSettings: SettingsExchange | null;
@@ -118,5 +131,5 @@ export interface Server {
   /** Descriptions of the safety settings that cannot have their intended effect (docs/SETTINGS.md). */
   readonly weakGuards: readonly string[];
   /** Stops the server cleanly; resolves when everything is on disk. */
-  shutdown(): Promise<void>;
+  shutdown(options?: StopOptions): Promise<void>;
 }

@@ -271,7 +271,7 @@ async function run(options: RunOptions) {
     verdicts.push(reads);
     verdicts.push(same, times);
     for (const m of cluster.machines) if (m.server !== null) options.cluster?.atEnd?.(m);
-    for (const m of cluster.machines) if (m.server !== null) await cluster.stop(m);
+    for (const m of cluster.machines) if (m.server !== null) await cluster.stop(m, { isUrgent: true });
   };
 
   try {

@@ -1,4 +1,5 @@
 /** Several sites in one process: a `SimCluster` each, on one network, with slow links between them. */
+import type { StopOptions } from '../services/context.ts';
 import type { Gauges } from './checkers/bounded.ts';
 import type { Copy } from './checkers/convergence.ts';
 import { BUS_PORT, type ClusterOptions, type Ground, type Machine, SECRET, SimCluster } from './cluster.ts';
@@ -130,7 +131,7 @@ export class SimSites {
   }
 
   async stopAll(): Promise<void> {
-    for (const site of this.sites) for (const machine of site.machines) await site.stop(machine);
+    for (const site of this.sites) for (const machine of site.machines) await site.stop(machine, { isUrgent: true });
   }
 }
 
@@ -178,8 +179,8 @@ export class LinkedSites implements Ground {
     return this.sites[0].client();
   }
 
-  stop(machine: Machine): Promise<void> {
-    return this.sites[0].stop(machine);
+  stop(machine: Machine, options?: StopOptions): Promise<void> {
+    return this.sites[0].stop(machine, options);
   }
 
   /** The site's machines are destroyed with their disks. */

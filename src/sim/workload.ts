@@ -416,7 +416,7 @@ export class Workload {
     this.families.push(op);
     const { machine } = c;
     cluster.trace.note(`c${c.index} > ${machine.name} ${commands.map((words) => words.join(' ')).join('; ')}`);
-    const outcome = (await c.sim.pipeline(machine.address, commands, this.options.timeoutMs)).at(-1)!;
+    const outcome = (await c.sim.persist(machine.address, commands, this.options.timeoutMs)).at(-1)!;
     cluster.trace.note(`c${c.index} < ${machine.name} ${JSON.stringify(outcome)}`);
     op.result = outcome.kind;
     if (outcome.kind === 'unknown' && /internal error/.test(outcome.message))
@@ -449,7 +449,7 @@ export class Workload {
     this.cluster.trace.note(`c${c.index} > ${machine.name} ${BURST} times INCR ${key}`);
     const script = ['EVAL', "return redis.call('incr', KEYS[1])", '1', key];
     const commands = ops.map(({ id }) => (id % 3 === 0 ? script : ['INCR', key]));
-    const outcomes = await c.sim.pipeline(machine.address, commands, this.options.timeoutMs);
+    const outcomes = await c.sim.persist(machine.address, commands, this.options.timeoutMs);
     for (const [i, op] of ops.entries()) this.note(c, [op], ['INCR', key], outcomes[i]);
   }
 
@@ -479,7 +479,8 @@ export class Workload {
     const { cluster } = this;
     const { machine } = c;
     if (cluster.trace.isOn) cluster.trace.note(`c${c.index} > ${machine.name} ${unpadded(args.join(' '))}`);
-    this.note(c, ops, args, await c.sim.call(machine.address, args, this.options.timeoutMs));
+    const [outcome] = await c.sim.persist(machine.address, [args], this.options.timeoutMs);
+    this.note(c, ops, args, outcome);
   }
 
   /** Records the outcome of a command in the history. */
@@ -489,8 +490,8 @@ export class Workload {
     if (cluster.trace.isOn) cluster.trace.note(`c${c.index} < ${machine.name} ${unpadded(JSON.stringify(outcome))}`);
     if (outcome.kind === 'unknown' && /internal error/.test(outcome.message))
       cluster.problems.push(`${machine.name}: ${args[0]}: ${outcome.message}`);
-    // a command on several keys is several writes: when one was refused, others may have been made
-    const sure = ops.length === 1 || outcome.kind === 'ok' || outcome.message.startsWith('not sent');
+    // A command on several keys may run in parts. When one part finds a full disk, the others may have written.
+    const sure = ops.length === 1 || outcome.kind === 'ok' || !outcome.message.startsWith('MISCONF');
     for (const o of ops) {
       o.result = sure ? outcome.kind : 'unknown';
       if (o.result !== 'unknown') o.respondMs = cluster.time.monotonic();

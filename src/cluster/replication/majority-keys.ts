@@ -24,6 +24,11 @@ export class MajorityKeys {
     this.patterns = patterns;
   }
 
+  /** The routes with the lowest minimums that any key has. */
+  get leastStrictRoutes(): Routes {
+    return this.patterns.includes('*') ? this.strict : this.usual;
+  }
+
   routesOf(key: string): Routes {
     return this.patterns.some((pattern) => globMatch(pattern, key)) ? this.strict : this.usual;
   }

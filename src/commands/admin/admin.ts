@@ -61,8 +61,11 @@ function shutdown(c: CommandContext): void {
   }
   if ((options.has('save') && options.has('nosave')) || (options.has('abort') && options.size > 1)) throw SYNTAX_ERROR;
   if (options.has('abort')) throw NO_SHUTDOWN;
-  // there is no reply: the connection ends with the server
-  server.shutdown().catch((error: unknown) => server.log.error({ error: String(error) }, 'SHUTDOWN failed'));
+  server
+    .shutdown({ requester: c.client, isUrgent: options.has('now') })
+    .catch((error: unknown) => server.log.error({ error: String(error) }, 'SHUTDOWN failed'));
+  // There is no reply, and the client's later commands never run. The connection ends with the server.
+  c.defer(new Promise(() => {}));
 }
 
 // ------------------------------------------------------------------ persistence

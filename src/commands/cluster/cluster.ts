@@ -14,7 +14,7 @@ import type { ReplyWriter } from '../../resp/reply.ts';
 import { SLOTS } from '../../ring/slots.ts';
 import type { Server } from '../../services/context.ts';
 import { hostAndPort, preferredHost } from '../../services/keyspace/endpoints.ts';
-import { masterRanges, type SlotRange, slotRanges } from '../../services/keyspace/slot-map.ts';
+import { masterRanges, rangesBeyondCut, type SlotRange, slotRanges } from '../../services/keyspace/slot-map.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
 import { countKeysInSlot, getKeysInSlot, slotStats } from './slot-keys.ts';
@@ -64,6 +64,7 @@ function unlessTurnedOff(spec: CommandSpec): CommandSpec {
 }
 
 function mapOf(server: Server, cluster: Cluster): readonly SlotRange[] {
+  if (server.referral?.reason === 'cut-off') return rangesBeyondCut(cluster);
   return server.allKeys.scanOwners === null ? slotRanges(cluster) : masterRanges(cluster);
 }
 
@@ -244,7 +245,7 @@ function info(c: CommandContext): void {
   const cluster = enabled(c);
   const { layout, name } = cluster.ring;
   const assigned = layout === null ? 0 : SLOTS;
-  const served = slotsServed(cluster);
+  const served = c.server.referral?.reason === 'cut-off' ? 0 : slotsServed(cluster);
   const { stats } = cluster.bus;
   const lines: [string, string | number][] = [
     ['cluster_state', served === SLOTS ? 'ok' : 'fail'],

@@ -1,7 +1,7 @@
 /**
  * Implements `SENTINEL`, for clients that ask Sentinels for their master. Every node answers with its own address. A
  * client that lists several nodes as Sentinels therefore uses the first node that answers, and moves to another when
- * that node is down.
+ * that node is down. A node names another node only while it sends its clients away (`services/failover/referral`).
  *
  * The command is disabled until `sentinel-master-name` is set to the name that clients ask for. The reason is that some
  * tools treat any server that answers `SENTINEL` as a Sentinel, and expect no data there.
@@ -14,16 +14,30 @@ import { containerAlone, helpCommand } from '../core/help.ts';
 const NO_MASTER = new ReplyError('ERR No such master with that name');
 const DOWN_AFTER_MS = 30_000;
 
-/** The address of this node for the client. */
-function ownPlace({ server, client: { connection } }: CommandContext): Endpoint {
-  return server.routing === null
-    ? server.endpoints.ofLoneNode(connection)
-    : server.endpoints.of(server.nodeId, connection);
+/** Returns the id of the node that the client is to use. */
+function masterId({ server }: CommandContext): string {
+  return server.referral?.target ?? server.nodeId;
 }
 
-/** Does this node serve clients? It must have joined its cluster. */
-function isReady({ server }: CommandContext): boolean {
-  return server.routing === null || server.routing.cluster.ring.layout !== null;
+function masterPlace(c: CommandContext): Endpoint {
+  const { routing, endpoints } = c.server;
+  const { connection } = c.client;
+  return routing === null ? endpoints.ofLoneNode(connection) : endpoints.of(masterId(c), connection);
+}
+
+/**
+ * Returns false if this node names no master, so that the client asks the next Sentinel. A node that has not joined its
+ * cluster names none.
+ *
+ * go-redis and redis-py keep asking the same Sentinel for each new connection. They would return here as soon as this
+ * node names itself again, so a node that sends them away makes them change their Sentinel too. After a stop that is
+ * needed only for go-redis, which drops its commands in flight whenever the answer changes.
+ */
+function namesMaster({ server: { routing, referral }, client }: CommandContext): boolean {
+  if (routing === null) return true;
+  if (routing.cluster.ring.layout === null) return false;
+  if (referral!.target === null) return true;
+  return !(referral!.reason === 'cut-off' ? /^(go-redis|redis-py)/ : /^go-redis/).test(client.libName);
 }
 
 /** Other healthy nodes. */
@@ -51,13 +65,13 @@ function reply({ out }: CommandContext, fields: readonly (readonly [string, stri
 }
 
 function replyMaster(c: CommandContext): void {
-  const { host, port } = ownPlace(c);
+  const { host, port } = masterPlace(c);
   const sentinels = others(c).length;
   reply(c, [
     ['name', nameOf(c)],
     ['ip', host],
     ['port', port],
-    ['runid', c.server.nodeId],
+    ['runid', masterId(c)],
     ['flags', 'master'],
     ['link-pending-commands', 0],
     ['link-refcount', 1],
@@ -144,14 +158,13 @@ export const sentinelCommands: CommandSpec[] = [
       sub({
         name: 'get-master-addr-by-name',
         arity: 3,
-        summary: "Names this node's address.",
+        summary: 'Names this node, or its successor while it sends its clients away.',
         handler: (c) => {
-          // a client that gets no address asks the next Sentinel
-          if (c.argv.str(2) !== nameOf(c) || !isReady(c)) {
+          if (c.argv.str(2) !== nameOf(c) || !namesMaster(c)) {
             c.out.nilArray();
             return;
           }
-          const { host, port } = ownPlace(c);
+          const { host, port } = masterPlace(c);
           c.out.array(2);
           c.out.bulk(host);
           c.out.bulk(String(port));
@@ -161,7 +174,7 @@ export const sentinelCommands: CommandSpec[] = [
       sub({
         name: 'master',
         arity: 3,
-        summary: 'Describes this node as the master.',
+        summary: 'Describes the node that GET-MASTER-ADDR-BY-NAME names.',
         handler: (c) => {
           checkName(c);
           replyMaster(c);
@@ -170,11 +183,11 @@ export const sentinelCommands: CommandSpec[] = [
       sub({
         name: 'masters',
         arity: 2,
-        summary: 'Describes this node as the only master.',
+        summary: 'Describes that node as the only master.',
         handler: (c) => {
-          const ready = isReady(c);
-          c.out.array(ready ? 1 : 0);
-          if (ready) replyMaster(c);
+          const hasMaster = namesMaster(c);
+          c.out.array(hasMaster ? 1 : 0);
+          if (hasMaster) replyMaster(c);
         },
       }),
       sub({ name: 'myid', arity: 2, summary: "This node's id.", handler: (c) => c.out.bulk(c.server.nodeId) }),

@@ -7,6 +7,7 @@
  * first run, wherever and however often the script runs.
  */
 
+import { besideWrites, isRepeated } from '../../base/error-codes.ts';
 import {
   errorBytes,
   NOT_AN_INTEGER,
@@ -255,6 +256,10 @@ class Run implements ScriptHost {
   private wentOn: number;
   private readonly mayPause: boolean;
   private hasWritten = false;
+  /** True if a call that writes or publishes has succeeded. */
+  private hasChanged = false;
+  /** The errors of its calls that a client would answer by sending the script again. */
+  private refusals: Set<string> | null = null;
   /** The bytes that it has put into the journal, or published. */
   private written = 0;
   /** The number of calls so far. */
@@ -330,8 +335,27 @@ class Run implements ScriptHost {
   }
 
   call(args: ScriptArguments, resp3: boolean): ScriptBytes {
-    const { c, part, reply } = this;
     const command = this.commandOf(args);
+    const reply = this.replyTo(command, resp3);
+    if (reply.buf[reply.start] !== ERROR) this.hasChanged ||= command!.mayReplicate;
+    else {
+      const error = reply.buf.latin1Slice(reply.start, reply.end - 2);
+      if (isRepeated(error)) (this.refusals ??= new Set()).add(error);
+    }
+    return reply;
+  }
+
+  /**
+   * Returns the error with which the script ends, as its client gets it. If the script passes on the error of a call, and
+   * something was changed, the client must not take it for a reason to send the script again.
+   */
+  forClient(error: string): string {
+    if (this.refusals === null || !(this.hasChanged || this.isPart)) return error;
+    return [...this.refusals].some((refusal) => error.startsWith(refusal)) ? besideWrites(error) : error;
+  }
+
+  private replyTo(command: Command | null, resp3: boolean): ScriptBytes {
+    const { c, part, reply } = this;
     if (command === null || command.internal) return this.reject(null, UNKNOWN);
     const { name } = command;
     if (!hasArity(command, part)) return this.reject(command, WRONG_NUMBER);
@@ -562,7 +586,7 @@ function body(c: CommandContext): void {
       let text = reply.buf.latin1Slice(reply.start, reply.end);
       if (text[1] === ' ') text = NAMELESS + text.slice(1);
       run.replied(text.trimEnd());
-      out.raw(text);
+      out.raw(run.forClient(text));
     } else out.rawBytes(reply.buf, reply.start, reply.end);
   } catch (error) {
     if (error === MISS) run.unnamedKeys.onMiss(keys.scope.missing!);

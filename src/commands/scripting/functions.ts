@@ -5,11 +5,13 @@ import { ReplyError } from '../../base/errors.ts';
 import { globMatch } from '../../base/glob.ts';
 import { framePayload, readString, verifyDump, writeString } from '../../rdb/encoding.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
+import { subjectOf } from '../../services/metadata/repeated-changes.ts';
 import type { Library } from '../../services/scripting/functions.ts';
 import { wrongArguments } from '../core/args.ts';
 import { informed, replyInformed } from '../core/barrier-replies.ts';
 import { whoIs } from '../core/client-line.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { deferChange } from '../core/definition-changes.ts';
 import { container, helpCommand } from '../core/help.ts';
 import { evaluating } from './eval.ts';
 
@@ -19,15 +21,25 @@ const RDB_FUNCTION = 245;
 /** Version and checksum at the end. */
 const DUMP_END_BYTES = 10;
 
-/** Changes the libraries, after this node has learnt those of the others. */
-function change(c: CommandContext, work: (by: string) => Promise<(out: ReplyWriter) => void>): void {
-  c.server.allKeys.mustHaveJoined();
-  c.server.routing?.cluster.status.mustBeMember();
-  const [by, heard] = [whoIs(c.client), informed(c)];
-  c.defer(heard === null ? work(by) : heard.then(() => work(by)));
+/** What a command does to the libraries. `reply` is the name that it replies with, in place of `OK`. */
+interface Plan {
+  kept?: readonly Library[];
+  gone?: readonly string[];
+  reply?: string;
 }
 
-const ok = (out: ReplyWriter) => out.ok();
+/** Changes the libraries, after this node has learnt those of the others. `decide` may throw. */
+function change(c: CommandContext, decide: () => Plan): void {
+  const { allKeys, routing, functions } = c.server;
+  allKeys.mustHaveJoined();
+  routing?.cluster.status.mustBeMember();
+  const by = whoIs(c.client);
+  deferChange(c, 0, informed(c), () => {
+    const { kept = [], gone = [], reply = null } = decide();
+    const subjects = [...kept.map(({ name }) => name), ...gone].map((name) => subjectOf('library', name));
+    return { subjects, reply, saved: functions.keep(kept, gone, by) };
+  });
+}
 
 function load(c: CommandContext): void {
   const { argv, server } = c;
@@ -40,21 +52,19 @@ function load(c: CommandContext): void {
   const source = Buffer.from(argv.str(last), 'latin1');
   const { functions } = server;
   const library = functions.prepare(source);
-  change(c, async (by) => {
+  change(c, () => {
     if (!replace && functions.libraries.has(library.name))
       throw new ReplyError(`ERR Library '${library.name}' already exists`);
-    await functions.keep([library], [], by);
-    return (out) => out.bulk(library.name);
+    return { kept: [library], reply: library.name };
   });
 }
 
 function remove(c: CommandContext): void {
   const name = c.argv.str(2);
   const { functions } = c.server;
-  change(c, async (by) => {
+  change(c, () => {
     if (!functions.libraries.has(name)) throw new ReplyError('ERR Library not found');
-    await functions.keep([], [name], by);
-    return ok;
+    return { gone: [name] };
   });
 }
 
@@ -64,10 +74,7 @@ function flush(c: CommandContext): void {
   if (argv.argc === 3 && !argv.is(2, 'SYNC') && !argv.is(2, 'ASYNC'))
     throw new ReplyError('ERR FUNCTION FLUSH only supports SYNC|ASYNC option');
   const { functions } = server;
-  change(c, async (by) => {
-    await functions.keep([], [...functions.libraries.keys()], by);
-    return ok;
-  });
+  change(c, () => ({ gone: [...functions.libraries.keys()] }));
 }
 
 function list(c: CommandContext): void {
@@ -171,11 +178,10 @@ function restore(c: CommandContext): void {
     if (source === null) throw new ReplyError('ERR failed loading the given functions payload');
     libraries.push(functions.prepare(Buffer.from(source, 'latin1')));
   }
-  change(c, async (by) => {
+  change(c, () => {
     const there = libraries.find((l) => functions.libraries.has(l.name));
     if (how === 'append' && there !== undefined) throw new ReplyError(`ERR Library ${there.name} already exists`);
-    await functions.keep(libraries, how === 'flush' ? [...functions.libraries.keys()] : [], by);
-    return ok;
+    return { kept: libraries, gone: how === 'flush' ? [...functions.libraries.keys()] : [] };
   });
 }
 

@@ -1,11 +1,12 @@
 /** The commands that create, change and drop search indexes and their aliases. */
+import { afterSomeSteps } from '../../base/error-codes.ts';
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { Argv } from '../../resp/argv.ts';
-import type { ReplyWriter } from '../../resp/reply.ts';
 import { Arguments, notBuilt } from '../../search/core/arguments.ts';
 import { checkLanguage, type Definition, parseSchema } from '../../search/index/schema.ts';
 import type { Server } from '../../services/context.ts';
 import { indexId, nameOfId } from '../../services/metadata/index-definitions.ts';
+import { subjectOf } from '../../services/metadata/repeated-changes.ts';
 import type { Access, Question } from '../../services/search/messages.ts';
 import { NEEDS_UPGRADE, OLD_RELEASE } from '../../services/search/scatter.ts';
 import { WRITE } from '../../session/acl-rules.ts';
@@ -13,7 +14,8 @@ import type { Database } from '../../store/keyspace/database.ts';
 import { informed, replyInformed } from '../core/barrier-replies.ts';
 import { whoIs } from '../core/client-line.ts';
 import type { CommandContext } from '../core/command.ts';
-import { accessOf, argumentsOf, deferReply, UNKNOWN_INDEX, withIndex } from './context.ts';
+import { type BegunChange, deferChange } from '../core/definition-changes.ts';
+import { accessOf, argumentsOf, UNKNOWN_INDEX, withIndex } from './context.ts';
 import { setOf } from './replies.ts';
 
 const MAX_INDEXES = 256;
@@ -33,23 +35,25 @@ const NO_SUCH_ALIAS = new ReplyError('Alias does not exist');
 const NO_TARGET = new ReplyError('Unknown index name (or name is an alias itself)');
 const NAME_OF_INDEX = new ReplyError('Alias conflicts with an existing index name');
 
-const ok = (out: ReplyWriter) => out.ok();
+/** Defines or drops indexes and aliases on this node, and begins to save that. */
+function define({ searches }: Server, by: string, ids: readonly string[], value: string | null): BegunChange {
+  const saved = Promise.all(ids.map((id) => searches.definitions.change(id, value, by)));
+  return { subjects: ids.map((id) => subjectOf('index', id)), reply: null, saved };
+}
 
 /**
  * Changes a definition, after this node has heard of the changes that were made at its peers.
  * @param decide returns the new definition, the name of an alias's index, or null to delete; it may throw
  */
 function change(c: CommandContext, decide: () => [id: string, value: Definition | string | null]): void {
-  const { allKeys, routing, searches } = c.server;
+  const { server } = c;
   const by = whoIs(c.client);
-  allKeys.mustHaveJoined();
-  routing?.cluster.status.mustBeMember();
-  const work = async () => {
+  server.allKeys.mustHaveJoined();
+  server.routing?.cluster.status.mustBeMember();
+  deferChange(c, c.db.index, informed(c), () => {
     const [id, value] = decide();
-    await searches.definitions.change(id, value === null ? null : JSON.stringify(value), by);
-    return ok;
-  };
-  deferReply(c, Promise.resolve(informed(c)).then(work));
+    return define(server, by, [id], value === null ? null : JSON.stringify(value));
+  });
 }
 
 /** Throws unless every node of every site can read the definitions that 0.6.0 has introduced. */
@@ -63,7 +67,12 @@ export function create(c: CommandContext): void {
   const args = argumentsOf(c, MAX_DEFINITION_BYTES);
   const id = indexId(c.db, c.argv.str(1));
   // Some programs try to create their index before each write.
-  if (indexes.resolve(id) !== null) throw EXISTS;
+  if (indexes.resolve(id) !== null) {
+    deferChange(c, c.db.index, null, () => {
+      throw EXISTS;
+    });
+    return;
+  }
   const { language, filter } = parseSchema(args);
   if (language !== null) checkLanguage(language);
   change(c, () => {
@@ -145,29 +154,40 @@ async function deleteDocuments(server: Server, db: Database, id: string, access:
   if (forbidden?.total) throw new ReplyError('NOPERM No permissions to access a key');
   const remove = async ({ key }: { key: string }) => {
     const reply = (await server.ask(Argv.from(['DEL', key]), keys.databasesByNumber.indexOf(db), 2)).latin1Slice();
-    if (reply.startsWith('-'))
-      throw new ReplyError(`${reply.slice(1, -2)}; the index stays, and some of its keys may be deleted`);
+    if (reply.startsWith('-')) throw new ReplyError(reply.slice(1, -2));
   };
-  for (let question: Question = { ...all, args: ['*', 'NOCONTENT', 'LIMIT', '0', String(FOUND_KEYS)] }; ; ) {
-    const { hits } = await searches.search(question);
-    for (let at = 0; at < hits.length; at += DELETED_KEYS)
-      await Promise.all(hits.slice(at, at + DELETED_KEYS).map(remove));
-    if (hits.length < FOUND_KEYS) return;
-    question = { ...question, after: hits[hits.length - 1].key };
+  const question: Question = { ...all, args: ['*', 'NOCONTENT', 'LIMIT', '0', String(FOUND_KEYS)] };
+  let { hits } = await searches.search(question);
+  try {
+    for (;;) {
+      for (let at = 0; at < hits.length; at += DELETED_KEYS)
+        await Promise.all(hits.slice(at, at + DELETED_KEYS).map(remove));
+      if (hits.length < FOUND_KEYS) return;
+      ({ hits } = await searches.search({ ...question, after: hits[hits.length - 1].key }));
+    }
+  } catch (error) {
+    if (!(error instanceof ReplyError)) throw error;
+    throw new ReplyError(`${afterSomeSteps(error).message}; the index stays, and some of its keys may be deleted`);
   }
 }
 
 export function dropindex(c: CommandContext): void {
   const { argv, db, server } = c;
-  const { indexes, definitions } = server.searches;
+  const { indexes } = server.searches;
   // redis-py sends an empty argument in place of DD.
   const deletes = argv.argc === 3 && argv.len(2) > 0;
   if (argv.argc > 3 || (deletes && argv.lower(2) !== 'dd')) throw SYNTAX_ERROR;
   server.routing?.cluster.status.mustBeMember();
   const [access, by] = [accessOf(c, WRITE), whoIs(c.client)];
-  withIndex(c, argv.str(1), NOTHING_TO_DROP, async (id) => {
+  server.allKeys.mustHaveJoined();
+  const named = indexId(db, argv.str(1));
+  let id = indexes.resolve(named);
+  const prepare = async () => {
+    // The definition of an unknown index may still be in flight.
+    if (id === null) await informed(c);
+    id ??= indexes.resolve(named);
+    if (id === null) throw NOTHING_TO_DROP;
     if (deletes) await deleteDocuments(server, db, id, access);
-    await Promise.all([...indexes.aliasesOf(id), id].map((one) => definitions.change(one, null, by)));
-    return ok;
-  });
+  };
+  deferChange(c, db.index, prepare(), () => define(server, by, [...indexes.aliasesOf(id!), id!], null));
 }

@@ -38,7 +38,8 @@ export class HttpPages {
   }
 
   private async answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
-    const page = this.pages.get((request.url ?? '').split('?')[0]);
+    const [path, query] = (request.url ?? '').split('?');
+    const page = this.pages.get(path);
     if (page === undefined) {
       send(response, 404, PLAIN, `no such page; there are ${[...this.pages.keys()].join(', ')}\n`);
       return;
@@ -48,7 +49,7 @@ export class HttpPages {
       return;
     }
     try {
-      const why = page.whyUnavailable?.() ?? null;
+      const why = page.whyUnavailable?.(new URLSearchParams(query)) ?? null;
       if (why !== null) send(response, 503, PLAIN, `${why}\n`);
       else send(response, 200, page.type, await page.body(), page.headers);
     } catch (error) {

@@ -174,6 +174,10 @@ class SocketConnection implements Connection {
     if (!this.socket.destroyed) this.socket.end(() => this.socket.destroy());
   }
 
+  halfClose(): void {
+    if (!this.socket.destroyed) this.socket.end();
+  }
+
   destroy(): void {
     this.socket.destroy();
   }

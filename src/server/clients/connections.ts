@@ -5,6 +5,9 @@
  * Backpressure works by not reading from sockets. Reading stops for a client that does not read its replies, for all
  * clients when the disk falls behind, and for clients that send more while too many commands are in flight in the
  * cluster. For fairness, a long pipeline gets only a share of each turn of the event loop (`background/turns`).
+ *
+ * `drain.ts` can also *stop* a client's input. Such input is still read, so that the end of the connection is noticed,
+ * and it is dropped unrun if the connection ends.
  */
 
 import { MAX_STRING_BYTES, OUTPUT_PAUSE_BYTES } from '../../base/limits.ts';
@@ -47,6 +50,8 @@ export class Connections {
   maxClientBytes = Number.POSITIVE_INFINITY;
   private nextClientId = 1;
   private isThrottled = false;
+  /** The number of calls of `holdNewInput` that are not released yet. */
+  private holds = 0;
   private overloadedAt: number | null = null;
   /** Clients whose input is held back until fewer commands are in flight in the cluster. */
   private readonly heldClients = new Set<Client>();
@@ -131,12 +136,32 @@ export class Connections {
   /** Handles a half-close: the client has finished sending, but still gets its pending replies. */
   private onInputEnd(client: Client): void {
     if (client.isClosed) return;
+    if (client.input.isStopped) client.input.buffer = null;
     // A blocked client is closed at once, because nobody may be left to receive the element that it waits for. So is a
     // client held by CLIENT PAUSE, whose abandoned command must not run after the pause.
     if (client.suspension.blockId !== 0 || this.dispatch.clientPause.waiting.has(client)) {
       this.close(client, false);
-    } else if (client.suspension.isWaiting || client.input.isHeld) client.suspension.closesAfterReply = true;
+    } else this.closeWhenAnswered(client);
+  }
+
+  /** Closes a client when the commands that it has begun have their replies. */
+  closeWhenAnswered(client: Client): void {
+    if (client.suspension.isWaiting || client.input.isHeld) client.suspension.closesAfterReply = true;
     else this.close(client, true);
+  }
+
+  /** Stops each client's input at its next request. Returns the function that lets the input run. */
+  holdNewInput(): () => void {
+    this.holds++;
+    return () => {
+      if (--this.holds > 0) return;
+      this.dispatch.beginTick();
+      for (const client of [...this.clients.values()]) {
+        if (!client.input.isStopped || client.input.isDismissed) continue;
+        client.input.isStopped = false;
+        if (!client.suspension.isWaiting) this.onClientResumed(client);
+      }
+    };
   }
 
   /**
@@ -304,9 +329,11 @@ export class Connections {
     this.server.stats.netIn += end - start;
     client.netIn += end - start;
     if (client.reads++ === 0) this.logInByCertificate(client);
-    client.lastMs = this.dispatch.now;
+    const { input } = client;
+    client.lastMs = input.lastMs = this.dispatch.now;
     if (client.isClosing) return;
-    if (client.input.buffer === null && !client.suspension.isWaiting && !client.input.isHeld) {
+    if (this.holds > 0 || input.isDismissed) input.isStopped ||= client.isBetweenRequests;
+    if (input.buffer === null && !client.suspension.isWaiting && !input.isHeld && !input.isStopped) {
       const at = this.executeInput(client, buf, start, end);
       if (at < end) this.bufferInput(client, buf, at, end);
     } else {
@@ -361,7 +388,7 @@ export class Connections {
     client.input.end += n;
     // Stop reading from a client that keeps pipelining while its command waits, so that its buffer stays bounded.
     if (
-      client.suspension.isWaiting &&
+      (client.suspension.isWaiting || client.input.isStopped) &&
       OUTPUT_PAUSE_BYTES.isExceededBy(client.input.end - client.input.start) &&
       !client.input.isPaused
     ) {
@@ -377,7 +404,8 @@ export class Connections {
       client.isClosing ||
       client.isClosed ||
       client.input.isPaused ||
-      client.input.isHeld
+      client.input.isHeld ||
+      client.input.isStopped
     )
       return;
     const {

@@ -2,6 +2,7 @@
  * Runs nested commands: the queued commands of a transaction, and the commands that a script calls. A nested command,
  * also called a *part*, temporarily takes over the context of its outer command.
  */
+import { besideWrites, isRepeated } from '../../base/error-codes.ts';
 import { ReplyError, writesTooMuch } from '../../base/errors.ts';
 import { type CommandContext, RunAgain } from '../../commands/core/command.ts';
 import type { Command } from '../../commands/core/table.ts';
@@ -32,6 +33,8 @@ export interface OuterCommand extends CommandContext, Runner {
   /** The arguments of the outer command while a nested command runs, and null otherwise. */
   parent: Argv | null;
 }
+
+type Parts = readonly (readonly [db: number, argv: Argv])[];
 
 export class NestedCommands {
   /** See `Runner.partsThatAddData`. */
@@ -93,7 +96,7 @@ export class NestedCommands {
     server.random = random;
     c.isScripted = true;
     try {
-      this.run(db, command, part, 'lua');
+      this.run(db, command, part, null);
     } finally {
       c.argv = argv;
       c.db = ownDb;
@@ -106,8 +109,10 @@ export class NestedCommands {
     return deferred;
   }
 
-  private run(db: number, command: Command, part: Argv, from?: string): void {
+  /** @param transaction all commands of the transaction that this one belongs to; null if a script has called it */
+  private run(db: number, command: Command, part: Argv, transaction: Parts | null): void {
     const c = this.whole;
+    const from = transaction === null ? 'lua' : undefined;
     const { client, out } = c;
     c.argv = part;
     c.db = c.keys.databasesByNumber[db];
@@ -128,7 +133,8 @@ export class NestedCommands {
     } catch (error) {
       const waits = error === MISS || error instanceof RunAgain;
       if (waits && !c.hasFlushed) throw error;
-      this.errors.replyThrown(client, command, out, before, waits ? WAITS_AFTER_FLUSH : error);
+      const shown = waits ? WAITS_AFTER_FLUSH : transaction === null ? error : this.errorOf(part, transaction, error);
+      this.errors.replyThrown(client, command, out, before, shown);
     }
     if (isSeen) this.commandStats.addMonitorLine(client, command, part, from);
     if (isTimed && from === undefined && c.server.hotKeys.isOn)
@@ -136,6 +142,15 @@ export class NestedCommands {
     if (c.deferred !== null) return;
     if (isTimed) this.commandStats.recordDuration(client, command, part, started);
     else countCall(client, command.stat);
+  }
+
+  /** Returns the error of a queued command, with a code that no client repeats if the other commands may write. */
+  private errorOf(part: Argv, transaction: Parts, error: unknown): unknown {
+    if (!(error instanceof ReplyError) || !isRepeated(error.message)) return error;
+    const othersWrite = transaction.some(
+      ([, other]) => other !== part && this.whole.table.resolve(other)!.mayReplicate,
+    );
+    return othersWrite ? new ReplyError(besideWrites(error.message)) : error;
   }
 
   /**
@@ -160,7 +175,7 @@ export class NestedCommands {
   }
 
   /** Runs the queued commands of a transaction, and writes their replies in order. */
-  runTransaction(parts: readonly (readonly [db: number, argv: Argv])[], maxBytes: number): void {
+  runTransaction(parts: Parts, maxBytes: number): void {
     const c = this.whole;
     const { argv, client, db, out, replyStart } = c;
     const { journal } = c.keys;
@@ -176,7 +191,7 @@ export class NestedCommands {
         if (c.lookahead !== null && !command.usesAnyKey) continue;
         if (c.isRehearsal && !isRehearsed(command)) continue;
         if (client.tracking !== null) this.trackedReads.trackNested(client, part, argv);
-        this.run(number, command, part);
+        this.run(number, command, part, parts);
         if (journal.w.pos - began > maxBytes && c.mayRunAgain) throw writesTooMuch(maxBytes);
         if (c.deferred === null) continue;
         pieces.push(Buffer.from(out.buf.subarray(replyStart, out.pos)));
@@ -184,6 +199,7 @@ export class NestedCommands {
         const own = part.copy();
         late.push(
           c.deferred
+            .catch((error) => Promise.reject(this.errorOf(part, parts, error)))
             .catch((error) => (w: ReplyWriter) => w.error(error instanceof ReplyError ? error.message : `ERR ${error}`))
             .finally(() => this.commandStats.recordDuration(client, command, own, started)),
         );

@@ -3,9 +3,12 @@
  * node. Redis Cluster clients refresh their slot map only after an error. Without a redirect they would never discover
  * a node that has joined, nor stop using a node that has left.
  *
- * A redirect is only advice, because any node can serve any key. So in case of doubt the command is served. Failure
- * detection never causes a redirect, because nodes can disagree about who is healthy and would send a client back and
- * forth.
+ * A node also redirects while it sends its clients away (`services/failover/referral`). A stopping node redirects all
+ * commands, and a cut-off node redirects the writes that it would refuse.
+ *
+ * A redirect is only advice, because any node can serve any key. So in case of doubt the command is served. The failure
+ * of a single peer never causes a redirect, because nodes can disagree about who is healthy and would send a client back
+ * and forth.
  */
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Argv } from '../../resp/argv.ts';
@@ -13,7 +16,7 @@ import { MAX_PARTITIONS } from '../../ring/layout.ts';
 import { slotOf } from '../../ring/slots.ts';
 import type { Server } from '../../services/context.ts';
 import { preferredHost } from '../../services/keyspace/endpoints.ts';
-import { isMasterOf } from '../../services/keyspace/slot-map.ts';
+import { isMasterOf, masterBeyondCut } from '../../services/keyspace/slot-map.ts';
 import type { Client } from '../../session/client.ts';
 
 export class Redirects {
@@ -46,8 +49,9 @@ export class Redirects {
   /** Returns the MOVED error for a command whose first key is argument `i`, or null if this node serves the command. */
   errorFor(client: Client, argv: Argv, i: number, isWrite: boolean): string | null {
     const { ring, routes, self } = this.cluster;
-    const { keys, allKeys, config, endpoints } = this.server;
+    const { keys, allKeys, referral } = this.server;
     if (ring.layout === null) return null;
+    if (referral!.reason !== null) return this.referralFor(client, slotOf(argv.str(i)), isWrite);
     const slot = argv.slot(i, keys.groups);
     const p = keys.partitionOf(slot);
     const isMember = ring.isMember(self);
@@ -61,7 +65,26 @@ export class Redirects {
     // A READONLY client may read from any home replica, and the slot map lists this node as such a replica.
     if (client.readsReplicas && !isWrite && homes.includes(self)) return null;
     if (allKeys.scanOwners !== null && isMasterOf(this.cluster, slot)) return null;
-    const place = endpoints.of(homes[0], client.connection);
+    if (this.cluster.stopping.has(homes[0])) return null;
+    return this.moved(client, slot, homes[0]);
+  }
+
+  /**
+   * Returns the MOVED error with which this node sends a client away, or null if it serves the command.
+   * @param slot the slot that the client has computed, which ignores key groups
+   */
+  private referralFor(client: Client, slot: number, isWrite: boolean): string | null {
+    const { cluster, server } = this;
+    const p = server.keys.partitionOf(slot);
+    const isCutOff = server.referral!.reason === 'cut-off';
+    if (!this.canFollow(client) || (isCutOff && !isWrite)) return null;
+    const master = isCutOff ? masterBeyondCut(cluster, p) : cluster.routes.of(p).coordinator?.id;
+    return master === undefined || cluster.stopping.has(master) ? null : this.moved(client, slot, master);
+  }
+
+  private moved(client: Client, slot: number, master: string): string {
+    const { config, endpoints } = this.server;
+    const place = endpoints.of(master, client.connection);
     return `MOVED ${slot} ${preferredHost(config.get('cluster-preferred-endpoint-type'), place) ?? ''}:${place.port}`;
   }
 

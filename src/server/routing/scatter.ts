@@ -6,6 +6,7 @@
  * failed part. If that error would wrongly imply that nothing was changed, the client gets `PARTLY_RUN` instead.
  * `Router` never splits a command that must be atomic.
  */
+import { isRepeated } from '../../base/error-codes.ts';
 import { errorBytes, PARTLY_RUN } from '../../base/errors.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { Route } from '../../cluster/replication/routes.ts';
@@ -14,9 +15,6 @@ import { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
 import type { Runner } from '../execution/runner.ts';
 import type { ForwardSender } from '../forwarding/sender.ts';
-
-/** Matches the error replies which promise that the command has changed nothing, so that a client may retry it. */
-const NOTHING_CHANGED = /^-(TRYAGAIN|CLUSTERDOWN|LOADING)|nothing was changed/;
 
 /** Returns the number of arguments for each key, including the key: 1 for MGET, and 2 for MSET. */
 const stepOf = (command: Command) => command.spec.keys![0].range!.step;
@@ -83,7 +81,7 @@ export function scatter(
       (buf, start, end) => {
         if (buf[start] === 45) {
           error ??= Buffer.from(buf.subarray(start, end));
-          if (NOTHING_CHANGED.test(buf.latin1Slice(start, end))) refusals++;
+          if (isRepeated(buf.latin1Slice(start, end))) refusals++;
         } else if (how === 'sum') sum += Number(buf.latin1Slice(start + 1, end - 2));
         else if (how === 'list') splitList(buf, start, list, answers);
         finish();

@@ -4,12 +4,12 @@
  * Redis has masters and replicas, whereas here every node coordinates some partitions and replicates others. So the map
  * names a slot's current coordinator as its master, and the other healthy home replicas as its replicas. The map is
  * this node's view, and changes as soon as a peer's health does. Clients with a stale map are still served, because
- * every node forwards commands.
+ * every node forwards commands. A node that is stopping is left out, unless no other node can coordinate its slots.
  */
 import type { Cluster } from '../../cluster/cluster.ts';
 import { SLOTS } from '../../ring/slots.ts';
 
-type ClusterView = Pick<Cluster, 'self' | 'peers' | 'ring' | 'routes'>;
+type ClusterView = Pick<Cluster, 'self' | 'peers' | 'ring' | 'routes' | 'stopping'>;
 
 /** A range of slots with the same nodes. */
 export interface SlotRange {
@@ -26,7 +26,7 @@ export function slotRanges(cluster: ClusterView): SlotRange[] {
   const epoch = cluster.peers.epoch + cluster.ring.epoch;
   const known = views.get(cluster);
   if (known !== undefined && known.epoch === epoch) return known.ranges;
-  const { ring, peers, self } = cluster;
+  const { ring, peers, self, stopping } = cluster;
   const q = ring.partitions;
   const ranges: SlotRange[] = [];
   let name = '';
@@ -38,7 +38,7 @@ export function slotRanges(cluster: ClusterView): SlotRange[] {
     }
     const coordinator = route.coordinator?.id ?? self;
     // sorted, so that partitions of the same nodes form one range
-    const others = ring.homes(p).filter((id) => id !== coordinator && peers.isHealthy(id));
+    const others = ring.homes(p).filter((id) => id !== coordinator && peers.isHealthy(id) && !stopping.has(id));
     const nodes = [coordinator, ...others.sort()];
     const end = ((p + 1) * SLOTS) / q - 1;
     if (name === nodes.join()) ranges[ranges.length - 1].end = end;
@@ -67,13 +67,34 @@ export function masterRanges(cluster: ClusterView): SlotRange[] {
     else ranges.push({ start, end, nodes: [nodes[0]] });
   }
   for (const id of cluster.ring.members) {
-    if (!cluster.peers.isHealthy(id) || ranges.some((r) => r.nodes[0] === id)) continue;
+    if (!cluster.peers.isHealthy(id) || cluster.stopping.has(id) || ranges.some((r) => r.nodes[0] === id)) continue;
     const i = ranges.findIndex((r) => r.end > r.start);
     if (i < 0) break;
     const slot = ranges[i].end--;
     ranges.splice(i + 1, 0, { start: slot, end: slot, nodes: [id] });
   }
   masterViews.set(served, ranges);
+  return ranges;
+}
+
+/**
+ * Returns the node that probably coordinates a partition on the other side of a network partition: the first node of
+ * its preference list that this node can't reach.
+ */
+export function masterBeyondCut({ ring, peers, stopping }: ClusterView, partition: number): string | undefined {
+  return ring.preferenceList(partition).find((id) => !peers.isHealthy(id) && !stopping.has(id));
+}
+
+/** Returns the slot map with which a node that is cut off sends its clients away (`services/failover/referral`). */
+export function rangesBeyondCut(cluster: ClusterView): SlotRange[] {
+  const width = SLOTS / cluster.ring.partitions;
+  const ranges: SlotRange[] = [];
+  for (let p = 0; p < cluster.ring.partitions; p++) {
+    const master = masterBeyondCut(cluster, p) ?? cluster.self;
+    const last = ranges.at(-1);
+    if (last?.nodes[0] === master) last.end += width;
+    else ranges.push({ start: p * width, end: (p + 1) * width - 1, nodes: [master] });
+  }
   return ranges;
 }
 

@@ -12,6 +12,7 @@ import { failToKeep } from '../../base/errors.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { CallError, Rpc } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
+import { Listeners } from '../../cluster/events/cluster-events.ts';
 import type { Engine } from '../../ports/engine.ts';
 import type { SiteLinks } from '../../sites/site-links.ts';
 import { forgetDeletions, type SettingEntry } from './setting-entries.ts';
@@ -57,6 +58,8 @@ export type Deliveries = Map<Peer, CallError | null>;
 type ClusterView = Pick<Cluster, 'peers' | 'rpc' | 'events'>;
 
 export class ReplicatedMap<E extends SettingEntry> {
+  /** Emitted with each key whose value has changed. A newer timestamp alone is no change. */
+  readonly valueChanged = new Listeners<string>();
   private current: Entries<E> = new Map();
   private readonly spec: MapSpec<E>;
   private engine: Pick<Engine, 'setMeta'> | null = null;
@@ -105,12 +108,21 @@ export class ReplicatedMap<E extends SettingEntry> {
   /** Stores an entry that the caller puts into effect itself. */
   put(key: string, entry: E): void {
     this.spec.refresh?.();
-    this.current.set(key, entry);
+    this.set(key, entry);
   }
 
   /** Replaces all entries, without merging or applying them. */
   reset(entries: Iterable<readonly [string, E]>): void {
+    const old = this.current;
     this.current = new Map(entries);
+    for (const [key, { value }] of old)
+      if (value !== (this.current.get(key)?.value ?? null)) this.valueChanged.emit(key);
+  }
+
+  private set(key: string, entry: E): void {
+    const old = this.current.get(key)?.value ?? null;
+    this.current.set(key, entry);
+    if (entry.value !== old) this.valueChanged.emit(key);
   }
 
   /** Merges and applies entries. Returns the merged entries of the keys that have changed. */
@@ -120,7 +132,7 @@ export class ReplicatedMap<E extends SettingEntry> {
       const old = this.entries.get(key);
       const merged = this.spec.merge(entry, old, key);
       if (merged === null) continue;
-      this.current.set(key, merged);
+      this.set(key, merged);
       changed.set(key, merged);
       this.spec.apply(key, merged, old);
     }

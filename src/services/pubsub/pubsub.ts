@@ -219,6 +219,24 @@ export class Channels {
     }
   }
 
+  /** Returns this node's subscribers of a channel, including those with a matching pattern. */
+  localAudience(channel: string): Client[] {
+    const patterns = [...this.localSubscribers[PATTERN]].filter(([pattern]) => globMatch(pattern, channel));
+    const sets = [this.localSubscribers[CHANNEL].get(channel) ?? [], ...patterns.map(([, clients]) => clients)];
+    return [...new Set(sets.flatMap((clients) => [...clients]))];
+  }
+
+  /** Gives a message of the server's own to the subscribers of this node only. Each may get another text. */
+  tellLocally(channel: string, textFor: (client: Client) => string): void {
+    for (const client of this.localAudience(channel)) {
+      const { names } = client.subscriptions!;
+      const [only, text] = [new Set([client]), textFor(client)];
+      if (names[CHANNEL].has(channel)) this.give(only, CHANNEL, 'message', channel, text);
+      for (const pattern of names[PATTERN])
+        if (globMatch(pattern, channel)) this.give(only, PATTERN, 'pmessage', pattern, channel, text);
+    }
+  }
+
   private give(clients: ReadonlySet<Client>, kind: Kind, ...words: string[]): void {
     const message = new Message(...words);
     const { close, config, give, log, now } = this.deps;

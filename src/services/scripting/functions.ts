@@ -153,11 +153,11 @@ export class Functions {
   }
 
   /**
-   * Keeps libraries, here and on all nodes, in place of those with the same names. Throws if a function's name belongs
-   * to another library.
+   * Keeps libraries, here and on all nodes, in place of those with the same names. Throws at once if a function's
+   * name belongs to another library. Resolves when the change is saved.
    * @param by the client that asks
    */
-  async keep(list: readonly Library[], gone: readonly string[] = [], by = ''): Promise<void> {
+  keep(list: readonly Library[], gone: readonly string[] = [], by = ''): Promise<unknown> {
     const leaves = new Set([...gone, ...list.map((l) => l.name)]);
     const taken = new Set<string>();
     for (const library of this.libraries.values())
@@ -178,7 +178,7 @@ export class Functions {
     };
     for (const name of leaves) change(name, null);
     for (const library of list) change(library.name, library);
-    await this.map.publish(changes);
+    return this.map.publish(changes);
   }
 
   /** Returns null for a deleted library, and for one that this node can't load. */

@@ -9,7 +9,9 @@ import type { Entry } from './catalog.ts';
 export const TTL_STEP_MS = 10_000_000;
 
 /** The errors that a failure explains, and after which the command has changed nothing. */
-const REFUSED = /^(TRYAGAIN|CLUSTERDOWN|LOADING|MISCONF|NOREPLICAS .*can be reached)/;
+const REFUSED = /^(TRYAGAIN|CLUSTERDOWN|LOADING|MISCONF|NOREPLICAS(?! [RW] \d+ asks)) /;
+/** The errors after which the command may have changed something. */
+const IN_DOUBT = /^(NOREPLICAS_INDOUBT|ERR the script or transaction may have written)/;
 /** The errors that other clients of a healthy cluster can cause, and after which the command has changed nothing. */
 const TURNED_AWAY = /^(BUSY |NOSCRIPT|OOM|ERR Function not found|ERR Script killed|ERR the script took too long)/;
 
@@ -21,7 +23,7 @@ export function kindOf(reply: Resp): 'answer' | 'turned-away' | 'refused' | 'in-
   if (!(reply instanceof ErrorReply)) return 'answer';
   if (TURNED_AWAY.test(reply.message)) return 'turned-away';
   if (REFUSED.test(reply.message)) return 'refused';
-  return /^NOREPLICAS(?! [RW] \d+ asks)/.test(reply.message) ? 'in-doubt' : 'answer';
+  return IN_DOUBT.test(reply.message) ? 'in-doubt' : 'answer';
 }
 
 /** Returns all errors in a reply, including those in the arrays of scripts and transactions. */

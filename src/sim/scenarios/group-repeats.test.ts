@@ -17,7 +17,7 @@ import { FAST_DISK } from '../world/disk.ts';
 import { planted } from '../world/planted.ts';
 import { assertCountsUp, GroupScene } from './group-scene.ts';
 
-const MAY_HAVE_RUN = /^-NOREPLICAS .* it may have run$/;
+const MAY_HAVE_RUN = /^-NOREPLICAS_INDOUBT .* it may have run$/;
 /** A command reaches the coordinator and is decided within this time, in ms. */
 const DECIDE_MS = 30;
 const INCREMENT = 'INCR balance:n';

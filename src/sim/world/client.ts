@@ -21,12 +21,15 @@ export type Outcome =
   | { kind: 'error'; message: string }
   | { kind: 'unknown'; message: string };
 
-/**
- * Error replies after which nothing was done and nothing will be. All others (`NOREPLICAS`, `TRYAGAIN` ...) leave open
- * what some replica holds.
- */
+/** Error replies that promise that nothing was done and nothing will be, apart from those that clients repeat. */
 const CERTAIN =
-  /^(ERR (?!internal)|WRONGTYPE|BADCONTEXT|TOOMANYSIBLINGS|MISCONF|NOAUTH|LOADING|CLUSTERDOWN|NOPERM|DENIED|BUSY )/;
+  /^(ERR (?!internal|the script or transaction may)|WRONGTYPE|BADCONTEXT|TOOMANYSIBLINGS|MISCONF|NOAUTH|NOPERM|DENIED|BUSY )/;
+/** The codes after which go-redis sends a command again. The server's own list is not used, because it is under test. */
+const REPEATED = /^(NOREPLICAS|TRYAGAIN|CLUSTERDOWN|LOADING|READONLY|MASTERDOWN|MOVED) /;
+/** `SimClient.persist` repeats a command at most this many times. */
+const MAX_REPEATS = 2;
+
+const isRepeated = (outcome: Outcome) => outcome.kind === 'error' && REPEATED.test(outcome.message);
 
 interface Waiting {
   settle(outcome: Outcome): void;
@@ -91,6 +94,26 @@ export class SimClient {
     return Promise.all(outcomes).finally(() => timer.cancel());
   }
 
+  /**
+   * Sends a pipeline, and then sends those commands again whose errors real clients repeat. A transaction is repeated as
+   * a whole. Returns the last outcome of each command.
+   */
+  async persist(address: string, commands: readonly (readonly string[])[], timeoutMs: number): Promise<Outcome[]> {
+    const outcomes = await this.pipeline(address, commands, timeoutMs);
+    const isTransaction = commands[0][0].toLowerCase() === 'multi';
+    for (let repeats = 0; repeats < MAX_REPEATS; repeats++) {
+      const refused = [...outcomes.keys()].filter((i) => isRepeated(outcomes[isTransaction ? outcomes.length - 1 : i]));
+      if (refused.length === 0) break;
+      const again = await this.pipeline(
+        address,
+        refused.map((i) => commands[i]),
+        timeoutMs,
+      );
+      for (const [k, i] of refused.entries()) outcomes[i] = again[k];
+    }
+    return outcomes;
+  }
+
   /** Gives the connection up, but keeps it open until the replies that are missing now have come. */
   private awaitLateReplies(description: string): void {
     const { connection, overdue, late } = this;
@@ -123,7 +146,8 @@ export class SimClient {
     };
     const parser = new RedisParser({
       returnReply: (reply: Reply) => onOutcome({ kind: 'ok', reply }),
-      returnError: ({ message }: Error) => onOutcome({ kind: CERTAIN.test(message) ? 'error' : 'unknown', message }),
+      returnError: ({ message }: Error) =>
+        onOutcome({ kind: CERTAIN.test(message) || REPEATED.test(message) ? 'error' : 'unknown', message }),
       returnFatalError: (error: Error) => {
         this.settleAll({ kind: 'unknown', message: `not RESP: ${error.message}` });
         this.drop();
@@ -137,7 +161,7 @@ export class SimClient {
     };
     connection.handler = {
       onData: (buf, start, end) => parser.execute(Buffer.from(buf.subarray(start, end))),
-      onEnd: () => {},
+      onEnd: () => connection.destroy(),
       onDrain: () => {},
       onClose: lost,
     };

@@ -71,6 +71,7 @@ export class StrictClient {
     connection.handler = {
       ...NOBODY,
       onData: (buf, start, end) => this.onData(reader, buf.latin1Slice(start, end)),
+      onEnd: () => this.close(),
       onClose: () => this.close(),
     };
     this.connection = connection;

@@ -105,7 +105,6 @@ class SimConnection implements Connection {
     this.destroy();
   }
 
-  /** Sends nothing more, but goes on reading: for clients that do so. */
   halfClose(): void {
     if (this.closed || this.ended) return;
     this.ended = true;

@@ -1,0 +1,59 @@
+/**
+ * Keeps one promise about error codes: an error that clients repeat by themselves means that nothing was changed.
+ *
+ * go-redis, for example, sends a command again after any error with one of the codes in `REPEATED`, because Redis gives
+ * them only before a write has run. Wherever such an error ends a command that has already changed something, the client
+ * must get another code, or the write would count twice.
+ */
+import {
+  errorBytes,
+  FLUSH_IN_DOUBT,
+  FLUSH_UNCONFIRMED,
+  IN_DOUBT,
+  MAY_HAVE_RUN,
+  PARTLY_RUN,
+  ReplyError,
+  TOO_FEW_COPIES,
+} from './errors.ts';
+
+/** Matches the start of an error that clients repeat, with or without the `-` of RESP. */
+const REPEATED = /^(-?)(?:NOREPLICAS|TRYAGAIN|CLUSTERDOWN|LOADING|READONLY|MASTERDOWN|MOVED) /;
+
+/** Returns true if a client may send a command again by itself after this error. */
+export function isRepeated(error: string): boolean {
+  return REPEATED.test(error);
+}
+
+/**
+ * Returns the error for a call that has failed in a script or transaction whose other writes are kept. The old code is
+ * left out of the text, because some clients search the whole text for it.
+ */
+export function besideWrites(error: string): string {
+  return error.replace(REPEATED, '$1ERR the script or transaction may have written, but one of its commands failed: ');
+}
+
+/** Returns the error for a command that runs in steps, of which some may have taken effect before this error. */
+export function afterSomeSteps(error: ReplyError): ReplyError {
+  return new ReplyError(error.message.replace(REPEATED, `${IN_DOUBT} `).replace('; nothing was changed', ''));
+}
+
+/** Returns the code under which `INFO errorstats` counts an error code. */
+export function countedCode(code: string): string {
+  return code === IN_DOUBT ? 'NOREPLICAS' : code;
+}
+
+/** The errors that 0.6.0 gives with the code `NOREPLICAS` although the write may have run, by that release's reply. */
+const RENAMED = new Map(
+  [MAY_HAVE_RUN, PARTLY_RUN, TOO_FEW_COPIES, FLUSH_UNCONFIRMED, FLUSH_IN_DOUBT].map((error) => [
+    `-${error.message.replace(IN_DOUBT, 'NOREPLICAS')}\r\n`,
+    errorBytes(error),
+  ]),
+);
+
+/**
+ * Returns the reply that a client gets in place of an error reply from a node of 0.6.0. Such a node also passes on the
+ * code of a script's failed call, whether or not the script has written.
+ */
+export function fromOlderRelease(reply: string): Buffer {
+  return RENAMED.get(reply) ?? Buffer.from(reply.includes(' script: ') ? besideWrites(reply) : reply, 'latin1');
+}

@@ -1,0 +1,77 @@
+/**
+ * Moves clients to another node when this node stops or is cut off, and tells them when a peer has gone. The rules are in
+ * `services/failover/referral` and `switch-master`. This file carries them out in the right order.
+ */
+import type { Cluster } from '../../cluster/cluster.ts';
+import type { Server } from '../../services/context.ts';
+import type { Referral } from '../../services/failover/referral.ts';
+import { successorOf } from '../../services/failover/standing.ts';
+import type { Client } from '../../session/client.ts';
+import { CHANNEL } from '../../session/subscriptions.ts';
+import { type Drain, FINISH_MS } from '../clients/drain.ts';
+import { SWITCH_MASTER, SwitchMaster } from './switch-master.ts';
+
+/** A stopping node serves for this many ms after it has sent its clients away. */
+export const SERVE_MS = 1000;
+
+export class Failover {
+  private readonly server: Server;
+  private readonly cluster: Cluster;
+  private readonly referral: Referral;
+  private readonly drain: Drain;
+  private readonly switchMaster: SwitchMaster;
+
+  constructor(server: Server, cluster: Cluster, referral: Referral, drain: Drain) {
+    this.server = server;
+    this.cluster = cluster;
+    this.referral = referral;
+    this.drain = drain;
+    this.switchMaster = new SwitchMaster(server, cluster, drain);
+    cluster.stopping.announced.add(() => this.switchMaster.check(server.clock.monotonic()));
+  }
+
+  /** The server calls this every `CRON_MS`, with the monotonic time. */
+  cron(now: number): void {
+    this.switchMaster.check(now);
+    if (this.referral.update(now)) this.onCutOff();
+  }
+
+  /**
+   * Begins a clean stop: hands this node's keys over, sends its clients away, and serves them while they leave. Resolves
+   * with true if clients were sent to another node.
+   * @param hasClients returns true if any client needs time to leave
+   */
+  async leave(hasClients: () => boolean): Promise<boolean> {
+    const { cluster, referral, server } = this;
+    const handOver = async () => {
+      if (!server.keys.groups.isEmpty) await cluster.groups.handOver();
+      await cluster.takeover.handOver();
+    };
+    await Promise.all([cluster.stopping.announce(), handOver()]);
+    if (!hasClients() || successorOf(cluster, cluster.self) === null) return false;
+    await this.switchMaster.publish([cluster.self], () => referral.beginStop());
+    await cluster.sleep(SERVE_MS);
+    return true;
+  }
+
+  private onCutOff(): void {
+    const { server } = this;
+    server.log.warn(
+      { to: this.referral.target?.slice(0, 8) },
+      'this node has lost its peers and refuses all writes, so it sends its clients away. Check the network and the peers',
+    );
+    void this.drain.close(
+      [...server.clients.values()].filter((client) => !this.belongsHere(client)),
+      FINISH_MS,
+    );
+  }
+
+  /**
+   * Returns true if the client has chosen this very node, as the `gramme` tool has. The same holds for a client that
+   * listens to this node as a Sentinel: Jedis would connect again, and follow this node's guess even to a dead node.
+   */
+  private belongsHere(client: Client): boolean {
+    const isListener = client.subscriptions?.names[CHANNEL].has(SWITCH_MASTER) ?? false;
+    return isListener || client.isMonitor || this.server.allKeys.askOnlyHere.has(client);
+  }
+}
