@@ -9,6 +9,7 @@ import type { QuorumBatch } from '../cluster/quorum/quorum-batch.ts';
 import type { Server } from '../services/context.ts';
 import type { Client, ReplyPlaceholder } from '../session/client.ts';
 import type { Connections } from './clients/connections.ts';
+import type { Drain } from './clients/drain.ts';
 import type { Dispatch } from './execution/dispatch.ts';
 import type { OutputListener } from './execution/output.ts';
 import type { ClusterRouting } from './routing/cluster-routing.ts';
@@ -17,12 +18,14 @@ export class TickEnd implements OutputListener {
   private readonly server: Server;
   private readonly dispatch: Dispatch;
   private readonly connections: Connections;
+  private readonly drain: Drain;
   private readonly routing: ClusterRouting | null;
 
-  constructor(dispatch: Dispatch<ClusterRouting>, connections: Connections) {
+  constructor(dispatch: Dispatch<ClusterRouting>, connections: Connections, drain: Drain) {
     this.server = dispatch.server;
     this.dispatch = dispatch;
     this.connections = connections;
+    this.drain = drain;
     this.routing = dispatch.routing;
   }
 
@@ -72,6 +75,7 @@ export class TickEnd implements OutputListener {
       this.routing.cluster.peers.flush();
       this.connections.releaseHeldInput();
     }
+    this.drain.onTickOver();
     const { stats, clock, delays } = this.server;
     const now = clock.monotonic();
     stats.ticks++;

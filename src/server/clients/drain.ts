@@ -12,18 +12,17 @@ import type { Output } from '../execution/output.ts';
 import type { Connections } from './connections.ts';
 
 /** The longest wait for the commands in flight of clients that are sent to another node, in ms. */
-export const FINISH_MS = 5000;
+const FINISH_MS = 5000;
+/** The same wait if no other node takes the clients over. */
+const QUICK_FINISH_MS = 250;
 /** After this many ms a client is stopped even in the middle of a pipeline or transaction. */
-const PIPELINE_MS = 250;
+const PIPELINE_MS = 400;
 /** The longest time for which clients wait until all of them have their replies, in ms. */
 const SETTLE_MS = 500;
-/**
- * Clients get this many ms to read their last replies. A client with a pool may drop all its connections as soon as
- * one of them ends, and unread replies would be lost.
- */
+/** Clients get this many ms to read their last replies, before anything may make them drop their connections. */
 const READ_MS = 50;
 /** A connection is *active* if it has sent or received anything within this many ms. */
-const ACTIVE_MS = 250;
+const ACTIVE_MS = 200;
 /**
  * The longest wait for an active client to close its own end, in ms. Input that arrives at a closed socket causes a
  * reset, and the client could then lose replies that it has not read yet.
@@ -31,7 +30,25 @@ const ACTIVE_MS = 250;
 const LINGER_MS = 1000;
 const POLL_MS = 5;
 
+/**
+ * Returns true if the end of this connection may make its program drop its other connections at once, with their
+ * commands in flight. That holds for go-redis, and for the subscription with which node-redis watches a Sentinel.
+ */
+function endsOthers({ libName, subscriptions }: Client): boolean {
+  return subscriptions !== null || libName.startsWith('go-redis');
+}
+
+/** One call of `Drain.closeAll` or `Drain.sendAway`. */
+interface Closing {
+  /** When the wait ends, in monotonic ms. */
+  readonly until: number;
+  /** For each connection that was ended, a promise that resolves when its socket is closed. */
+  readonly sockets: Promise<void>[];
+}
+
 export class Drain {
+  /** The checks that run at the end of each tick, so that a connection ends directly behind its last reply. */
+  private readonly checks = new Set<() => void>();
   private readonly server: Server;
   private readonly connections: Connections;
   private readonly output: Output;
@@ -45,43 +62,75 @@ export class Drain {
   /** Holds back the new commands of all clients. Resolves, with the function that ends the hold, when all are at rest. */
   async hold(): Promise<() => void> {
     const release = this.connections.holdNewInput();
-    await this.settle([...this.server.clients.values()], SETTLE_MS);
+    await this.settle([...this.server.clients.values()]);
     await this.sleep(READ_MS);
     return release;
   }
 
-  /**
-   * Closes each of these clients between two commands, when all its replies are sent. A client that has not got that
-   * far after `patienceMs` is left to finish by itself, and runs no further command.
-   */
-  async close(clients: readonly Client[], patienceMs: number): Promise<void> {
-    const { clock } = this.server;
-    const until = clock.monotonic() + patienceMs;
-    for (const client of clients) client.input.isDismissed = true;
-    await this.settle(clients, Math.min(SETTLE_MS, patienceMs));
-    const active = new Set(clients.filter((client) => !client.isClosed && clock.now() - client.lastMs < ACTIVE_MS));
-    if (active.size > 0) await this.sleep(READ_MS);
-    const ends: Promise<void>[] = [];
-    let busy = clients;
-    for (;;) {
-      const rest = new Set(this.notAtRest(busy, true));
-      const lingerMs = Math.min(LINGER_MS, until - clock.monotonic());
-      for (const client of busy)
-        if (!rest.has(client) && !client.isClosed)
-          ends.push(this.hangUp(client, active.has(client) || busy !== clients ? lingerMs : 0));
-      busy = [...rest];
-      if (busy.length === 0 || clock.monotonic() >= until) break;
-      await this.sleep(POLL_MS);
-    }
-    for (const client of busy) this.connections.closeWhenAnswered(client);
-    await Promise.all(ends);
+  /** Closes clients that have nowhere else to go, each as soon as it is at rest. */
+  async closeAll(clients: readonly Client[]): Promise<void> {
+    const closing: Closing = { until: this.server.clock.monotonic() + QUICK_FINISH_MS, sockets: [] };
+    await this.closeEach(clients, closing, false);
+    await Promise.all(closing.sockets);
   }
 
-  /** Waits until all these clients are at rest, or for `limitMs`. */
-  private async settle(clients: readonly Client[], limitMs: number): Promise<void> {
+  /** Closes clients that will connect to another node, each at the moment at which it is least likely to see an error. */
+  async sendAway(clients: readonly Client[]): Promise<void> {
+    const closing: Closing = { until: this.server.clock.monotonic() + FINISH_MS, sockets: [] };
+    const last = clients.filter(endsOthers);
+    for (const client of last) client.input.isDismissed = true;
+    const first = this.closeEach(
+      clients.filter((client) => !endsOthers(client)),
+      closing,
+      true,
+    );
+    if (last.length > 0) {
+      await Promise.all([Promise.race([first, this.sleep(SETTLE_MS)]), this.settle(last)]);
+      await this.sleep(READ_MS);
+      await this.closeEach(last, closing, false);
+    }
+    await first;
+    await Promise.all(closing.sockets);
+  }
+
+  onTickOver(): void {
+    if (this.checks.size > 0) for (const check of this.checks) check();
+  }
+
+  /**
+   * Ends each connection when it is at rest. A client that has not got that far in time is left to finish by itself, and
+   * runs no further command.
+   * @param awaitsRequest true if an active client is served once more. Directly after a reply no request can be on its
+   *   way, and a client that checks a pooled connection before its next use sees the end in time.
+   */
+  private async closeEach(clients: readonly Client[], { until, sockets }: Closing, awaitsRequest: boolean) {
     const { clock } = this.server;
     const began = clock.monotonic();
-    for (let ms = 0; ms < limitMs; ms = clock.monotonic() - began) {
+    const isActive = (client: Client) => clock.now() - client.lastMs < ACTIVE_MS;
+    const mayAsk = (client: Client) => isActive(client) && !client.suspension.isWaiting && !client.isBehind;
+    const awaited = new Map((awaitsRequest ? clients.filter(mayAsk) : []).map((client) => [client, client.reads]));
+    let open = clients;
+    const check = () => {
+      const now = clock.monotonic();
+      const due = open.filter((client) => awaited.get(client) !== client.reads || now - began >= ACTIVE_MS);
+      for (const client of due) client.input.isDismissed = true;
+      const busy = new Set(this.notAtRest(due, now - began >= PIPELINE_MS || now >= until));
+      for (const client of due)
+        if (!busy.has(client) && !client.isClosed)
+          sockets.push(this.hangUp(client, isActive(client) ? Math.min(LINGER_MS, until - now) : 0));
+      open = open.filter((client) => !client.isClosed);
+    };
+    this.checks.add(check);
+    for (check(); open.length > 0 && clock.monotonic() < until; check()) await this.sleep(POLL_MS);
+    this.checks.delete(check);
+    for (const client of open) this.connections.closeWhenAnswered(client);
+  }
+
+  /** Waits until all these clients are at rest, or for `SETTLE_MS`. */
+  private async settle(clients: readonly Client[]): Promise<void> {
+    const { clock } = this.server;
+    const began = clock.monotonic();
+    for (let ms = 0; ms < SETTLE_MS; ms = clock.monotonic() - began) {
       if (this.notAtRest(clients, ms >= PIPELINE_MS).length === 0) return;
       await this.sleep(POLL_MS);
     }

@@ -8,7 +8,7 @@ import type { Referral } from '../../services/failover/referral.ts';
 import { successorOf } from '../../services/failover/standing.ts';
 import type { Client } from '../../session/client.ts';
 import { CHANNEL } from '../../session/subscriptions.ts';
-import { type Drain, FINISH_MS } from '../clients/drain.ts';
+import type { Drain } from '../clients/drain.ts';
 import { SWITCH_MASTER, SwitchMaster } from './switch-master.ts';
 
 /** A stopping node serves for this many ms after it has sent its clients away. */
@@ -60,10 +60,7 @@ export class Failover {
       { to: this.referral.target?.slice(0, 8) },
       'this node has lost its peers and refuses all writes, so it sends its clients away. Check the network and the peers',
     );
-    void this.drain.close(
-      [...server.clients.values()].filter((client) => !this.belongsHere(client)),
-      FINISH_MS,
-    );
+    void this.drain.sendAway([...server.clients.values()].filter((client) => !this.belongsHere(client)));
   }
 
   /**
