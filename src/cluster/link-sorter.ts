@@ -55,7 +55,8 @@ export class LinkSorter {
     peer.nextSeq = Math.max(peer.nextSeq, peer.ackedUpTo + 1);
     this.peers.attach(link);
     this.membership.onLinkUp(link);
-    this.events.linkUp.emit(peer);
+    // The first messages may have found the connection broken, and `onLinkDown` has then run already.
+    if (peer.link === link) this.events.linkUp.emit(peer);
   }
 
   onLinkDown(link: Link): void {

@@ -19,7 +19,7 @@ const ANNOUNCE_TIMEOUT_MS = 500;
 
 export class StoppingNodes {
   /** Emitted when a peer has announced its stop. */
-  readonly announced = new Listeners();
+  readonly announced = new Listeners<Peer>();
   private readonly ids = new Set<string>();
   private readonly cluster: ClusterView;
 
@@ -27,7 +27,7 @@ export class StoppingNodes {
     this.cluster = cluster;
     cluster.rpc.on(TELL_STOPPING, (peer) => {
       this.add(peer.id);
-      this.announced.emit();
+      this.announced.emit(peer);
     });
   }
 

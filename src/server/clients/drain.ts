@@ -146,13 +146,15 @@ export class Drain {
     return clients.filter((client) => {
       if (client.isClosed) return false;
       const { input, suspension, output, connection } = client;
-      // These commands have changed nothing, and may wait for ever.
-      const isParked = suspension.isBlocked || pausedClients.has(client) || scripts.busy?.client === client;
+      const isSilent = clock.now() - input.lastMs >= ACTIVE_MS;
+      // These commands have changed nothing, and may wait for ever. A `WAIT` behind a write usually ends at once.
+      const isParked =
+        isSilent && (suspension.isBlocked || pausedClients.has(client) || scripts.busy?.client === client);
       input.isStopped ||= stopsPipelines || isParked || client.isBetweenRequests;
       if (!input.isStopped || (suspension.isWaiting && !isParked) || client.isBehind) return true;
       // A subscriber's messages never stop coming, and may be lost. Only after recent input can replies be among them.
       const isListening = client.subscriptions !== null || client.isMonitor;
-      if (isListening && clock.now() - input.lastMs >= ACTIVE_MS) return false;
+      if (isListening && isSilent) return false;
       return output.queue !== null || unsent.has(client) || connection.pending() > 0;
     });
   }

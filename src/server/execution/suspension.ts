@@ -102,6 +102,7 @@ export class Suspension {
   /** Undoes the current command's writes, and runs the command again from its start when `after` has settled. */
   runAgain(client: Client, argv: Argv, after: Promise<unknown> | null): void {
     this.undoWrites();
+    this.noteProgress(client);
     this.commandStats.discardLines();
     // A forwarded command that lists keys, fetches values or is paused loses its deadline. If it were sent back as late
     // and then resent, that work would take just as long again.
@@ -116,6 +117,7 @@ export class Suspension {
   /** Undoes the current command's writes, loads all of its keys from disk, and then runs the command again. */
   fetchAndRetry(client: Client, command: Command, argv: Argv): void {
     this.undoWrites();
+    this.noteProgress(client);
     // A forwarded command that needs a slow preparation loses its deadline. The command began in time, and after
     // resending it the preparation would take just as long again.
     const worksAhead = this.executor.keys.scope.missing!.preparation !== undefined;
@@ -137,6 +139,14 @@ export class Suspension {
         this.fail(client, command, 'IOERR the key could not be read from disk; see the server log');
       },
     );
+  }
+
+  /**
+   * Keeps the time that a forwarded script has run from making it late. It would be sent again without the keys that it
+   * has found, and would take just as long again.
+   */
+  private noteProgress(client: Client): void {
+    if (isInternal(client) && client.progress !== null) client.askedAt = this.executor.clock.monotonic();
   }
 
   /** Undoes the current command's writes. Keys that were removed because they had expired stay removed. */

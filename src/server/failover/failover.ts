@@ -27,7 +27,6 @@ export class Failover {
     this.referral = referral;
     this.drain = drain;
     this.switchMaster = new SwitchMaster(server, cluster, drain);
-    cluster.stopping.announced.add(() => this.switchMaster.check(server.clock.monotonic()));
   }
 
   /** The server calls this every `CRON_MS`, with the monotonic time. */

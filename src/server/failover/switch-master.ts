@@ -37,6 +37,10 @@ export class SwitchMaster {
     this.server = server;
     this.cluster = cluster;
     this.drain = drain;
+    cluster.stopping.announced.add(({ id }) => {
+      if (cluster.ring.isMember(id)) this.watched.set(id, null);
+      this.check(server.clock.monotonic());
+    });
   }
 
   private get masterName(): string {

@@ -1,7 +1,7 @@
 // @isolation simulated
 /** A link whose queue is full drops nothing. Its messages wait, and the node slows its clients down. */
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
+import { mock, test } from 'node:test';
 import { MAX_LINK_QUEUE_BYTES } from '../../cluster/bus/wire.ts';
 import { withLimits } from '../limits.ts';
 import { GroupScene } from './group-scene.ts';
@@ -64,3 +64,16 @@ test('a peer that reads nothing loses its congested link, and does not hold up t
       assert.ok(scene.time.monotonic() - began < 2000, 'the link is closed long before its silence would close it');
     }
   }));
+
+test('a link that breaks under its first messages is opened again, without an error', async () => {
+  const scene = new GroupScene(3);
+  await scene.play(async () => {
+    const [a, b] = scene.machines;
+    const { membership } = a.server!.routing!.cluster;
+    const greet = mock.method(membership, 'onLinkUp');
+    greet.mock.mockImplementationOnce((link) => link.destroy());
+    scene.kill(b);
+    await scene.heal();
+    assert.ok(greet.mock.callCount() > 1);
+  });
+});

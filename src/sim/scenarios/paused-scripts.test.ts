@@ -72,3 +72,15 @@ test('a paused script whose group goes to another node leaves no node busy', asy
     assert.equal(await scene.call(coordinator, 'ECHO', 'served'), 'served');
   });
 });
+
+test('a forwarded script that computes past its deadline before it finds an unnamed key gets its reply', async () => {
+  const scene = new GroupScene(3, { scriptsTakeTime: true, settings: [] });
+  await scene.play(async () => {
+    const [coordinator, other] = scene.homes('k');
+    const unnamed = ['a', 'b', 'c', 'd', 'e', 'f'].find((key) => scene.homes(key)[0] !== coordinator)!;
+    const send = await connected(scene, other);
+    const commands = [['incr', unnamed]];
+    const words = scriptWords({ command: 'eval', keys: ['k'], token: 'once', commands, seconds: [1.5, 0] });
+    assert.deepEqual(await send(words), ['once', 1]);
+  });
+});

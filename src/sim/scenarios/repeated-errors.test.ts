@@ -1,0 +1,124 @@
+// @isolation simulated
+/** An error that clients repeat by themselves has changed nothing (`base/error-codes`), wherever the error comes from. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { IN_DOUBT_VERSION, MIN_BUS_VERSION } from '../../cluster/bus/handshake.ts';
+import type { Machine } from '../cluster.ts';
+import { SiteScene } from '../site-scene.ts';
+import { ErrorReply } from '../world/resp-reader.ts';
+import { GroupScene } from './group-scene.ts';
+
+const KEYS = Array.from({ length: 200 }, (_, i) => `key${i}`);
+const BESIDE_WRITES = /^-?ERR the script or transaction may have written, but one of its commands failed: [a-z]/;
+
+test('a write without enough copies is in doubt, a refused one is not, and errorstats counts both alike', () => {
+  const scene = new GroupScene(3, { settings: [['write-min-nodes', '2']] });
+  return scene.play(async () => {
+    const [coordinator] = scene.homes('k');
+    scene.isolate(coordinator);
+    assert.match(String(await scene.call(coordinator, 'INCR', 'k')), /^-NOREPLICAS_INDOUBT .* it may /);
+    await scene.time.sleep(1000);
+    assert.match(String(await scene.call(coordinator, 'INCR', 'k')), /^-NOREPLICAS .* nothing was changed$/);
+    const stats = String(await scene.call(coordinator, 'INFO', 'errorstats'));
+    assert.deepEqual(stats.match(/errorstat_.*/g), ['errorstat_NOREPLICAS:count=2']);
+  });
+});
+
+test('a script or transaction passes on TRYAGAIN only if it has written nothing', () => {
+  // With one copy of each key, `KEYS` fails while a node is down.
+  const scene = new GroupScene(2, { n: 1, r: 1, w: 1, settings: [] });
+  return scene.play(async () => {
+    const [node, lost] = scene.machines;
+    const key = KEYS.find((k) => scene.homes(k)[0] === node)!;
+    scene.kill(lost);
+    await scene.time.sleep(1000);
+    const run = async (script: string) => String(await scene.call(node, 'EVAL', script, 1, key));
+    const [write, list] = ["redis.call('incr', KEYS[1])", "redis.pcall('keys', '*')"];
+    assert.match(await run(`redis.call('get', KEYS[1]) return ${list}`), /^-TRYAGAIN /);
+    assert.match(await run(`redis.pcall('lpush', KEYS[1]) return ${list}`), /^-TRYAGAIN /);
+    assert.match(await run(`${write} return redis.call('keys', '*')`), BESIDE_WRITES);
+    assert.match(await run(`local failed = ${list} ${write} return failed`), BESIDE_WRITES);
+    assert.match(await run(`redis.call('publish', 'c', 'm') return ${list}`), BESIDE_WRITES);
+    assert.equal(await run(`${write} return redis.error_reply('TRYAGAIN my own')`), '-TRYAGAIN my own');
+    assert.equal(await scene.call(node, 'GET', key), '3');
+
+    const client = scene.strictClient();
+    await client.connect(node.address);
+    const errorIn = async (...commands: string[][]) => {
+      const replies = (await client.send([['multi'], ...commands, ['exec']])).at(-1)!.reply as unknown[];
+      return replies.find((reply) => reply instanceof ErrorReply)!.message;
+    };
+    assert.match(await errorIn(['get', key], ['keys', '*']), /^TRYAGAIN /);
+    assert.match(await errorIn(['keys', '*'], ['incr', key]), BESIDE_WRITES);
+    assert.match(await errorIn(['incr', key], ['eval', `return ${list}`, '0']), BESIDE_WRITES);
+    assert.equal(await scene.call(node, 'GET', key), '5');
+  });
+});
+
+test('a script passes on READONLY only if it has written nothing', async () => {
+  const scene = new SiteScene({ seed: 1, sizes: [1, 1], partitions: 8, settings: [['site-owner', 'jobs:*', 'b']] });
+  await scene.play(async () => {
+    await scene.startAll();
+    const run = async (script: string) => String(await scene.call(scene.sites[0], 'EVAL', script, 0));
+    assert.match(await run("redis.call('incr', 'jobs:n')"), /^-READONLY /);
+    const error = await run("redis.call('incr', 'n') redis.call('incr', 'jobs:n')");
+    assert.match(error, BESIDE_WRITES);
+    assert.doesNotMatch(error, /READONLY/);
+  });
+});
+
+for (const minimum of ['read-min-nodes', 'write-min-nodes'])
+  test(`a DEL of which one part is refused for ${minimum} is in doubt`, () => {
+    const scene = new GroupScene(5, { partitions: 64, settings: [[minimum, '2']] });
+    return scene.play(async () => {
+      const [node, ...others] = scene.machines;
+      const lost = others.slice(0, 2);
+      const lostHomes = (key: string) => scene.homes(key).filter((home) => lost.includes(home)).length;
+      const refused = KEYS.find((key) => lostHomes(key) === 2 && lost.includes(scene.homes(key)[0]))!;
+      const served = KEYS.find((key) => lostHomes(key) < 2 && !scene.homes(refused).includes(scene.homes(key)[0]))!;
+      assert.equal(await scene.call(node, 'MSET', refused, 1, served, 1), 'OK');
+      for (const machine of lost) scene.kill(machine);
+      await scene.time.sleep(20);
+      assert.match(String(await scene.call(node, 'DEL', served, refused)), /^-NOREPLICAS_INDOUBT some of the keys/);
+      assert.equal(await scene.call(node, 'EXISTS', served), 0);
+    });
+  });
+
+test('FT.DROPINDEX DD is in doubt once it has begun to delete', () => {
+  const scene = new GroupScene(3, { settings: [] });
+  return scene.play(async () => {
+    const [node, , lost] = scene.machines;
+    await scene.call(node, 'FT.CREATE', 'ix', 'PREFIX', 1, 'doc:', 'SCHEMA', 't', 'TEXT');
+    await scene.call(node, 'HSET', 'doc:1', 't', 'text');
+    await scene.call(node, 'CONFIG', 'SET', 'write-min-nodes', 3);
+    scene.kill(lost);
+    await scene.time.sleep(5000);
+    const error = String(await scene.call(node, 'FT.DROPINDEX', 'ix', 'DD'));
+    assert.match(error, /^-NOREPLICAS_INDOUBT .*; the index stays, and some of its keys may be deleted$/);
+    assert.doesNotMatch(error, /nothing was changed/);
+  });
+});
+
+test('the errors of a coordinator that runs 0.6.0 get the new codes', () => {
+  const tamper = (ports: { busVersions?: unknown }, { index }: Machine) => {
+    if (index === 1) ports.busVersions = [MIN_BUS_VERSION, IN_DOUBT_VERSION - 1];
+  };
+  const scene = new GroupScene(2, { settings: [], tamper });
+  return scene.play(async () => {
+    const [node, old] = scene.machines;
+    const key = KEYS.find((k) => scene.homes(k)[0] === old)!;
+    const passOn = async (error: string) =>
+      String(
+        await scene.call(node, 'EVAL', "redis.call('incr', KEYS[1]) return redis.error_reply(ARGV[1])", 1, key, error),
+      );
+    for (const text of [
+      'the nodes that were asked to run the command have not answered; it may have run',
+      'not enough replicas acknowledged the write in time; it may still show up',
+      'some of the keys could not be reached and are unchanged; for the others it may have run',
+    ])
+      assert.equal(await passOn(`NOREPLICAS ${text}`), `-NOREPLICAS_INDOUBT ${text}`);
+    const refusal = 'NOREPLICAS not enough replicas of the key can be reached to read it; start or reconnect them';
+    assert.equal(await passOn(refusal), `-${refusal}`);
+    assert.match(await passOn('TRYAGAIN some nodes did not answer script: 12ab, on @user_script:1.'), BESIDE_WRITES);
+  });
+});
