@@ -39,7 +39,15 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
       quotes: [errors.PARTLY_RUN],
       effect: UNKNOWN,
       advice: `A command such as \`DEL\` runs in parts when its keys have several coordinators, and one part has failed.
-        Repeat the command if that is safe.`,
+        Repeat the command if that is safe. \`FT.DROPINDEX\` with \`DD\` gives the same code if it fails after it has begun
+        to delete keys.`,
+    },
+    {
+      title: 'One command of a script or transaction failed',
+      quotes: ['ERR the script or transaction may have written, but one of its commands failed: <reason>'],
+      effect: 'The other writes are kept.',
+      advice: `The command got an error such as \`TRYAGAIN\` or \`READONLY\`, whose text follows. That code is replaced,
+        because clients would run the whole script or transaction again. Repeat it only if that is safe.`,
     },
     {
       title: 'The write has too few copies',
@@ -299,8 +307,8 @@ export function errorsPage(): string {
     paragraph(`This page lists the errors that Gramme adds to those of Redis. For each one it says whether the command has
       changed anything, and what to do. Errors that Redis also has mean the same here, and errors about the arguments of a
       single command explain themselves.`),
-    paragraph(`A client needs only two rules. After \`TRYAGAIN\`, \`CLUSTERDOWN\` or \`LOADING\`, nothing has changed, and it
-      is safe to send the command again. After \`NOREPLICAS\`, read the text, because the command
+    paragraph(`A client needs only two rules. After \`NOREPLICAS\`, \`TRYAGAIN\`, \`CLUSTERDOWN\` or \`LOADING\`, nothing has
+      changed, and it is safe to send the command again. After \`NOREPLICAS_INDOUBT\`, the command
       [may have taken effect](#the-command-may-have-taken-effect).`),
     paragraph(`The effects below are those of the command that got the error. As in Redis, a script or transaction keeps
       its earlier writes when one of its commands fails, unless the entry says otherwise. In the texts, \`<...>\` marks a

@@ -40,8 +40,13 @@ for (const mode of cases<Exclude<Mode, 'plain'>>([], ['sentinel', 'cluster']))
       await cluster.settled();
       for (const { name, errors, twice } of tallies) {
         // node-redis fails the commands that wait for their MOVED when it drops a node from its map (docs/CLIENTS.md).
-        const isOwnDoing = (error: string) => name.startsWith('node-redis, cluster') && /Disconnects client/.test(error);
-        assert.deepEqual({ errors: errors.filter((error) => !isOwnDoing(error)), twice }, { errors: [], twice: 0 }, name);
+        const isOwnDoing = (error: string) =>
+          name.startsWith('node-redis, cluster') && /Disconnects client/.test(error);
+        assert.deepEqual(
+          { errors: errors.filter((error) => !isOwnDoing(error)), twice },
+          { errors: [], twice: 0 },
+          name,
+        );
       }
 
       await cluster.cut([await busiest()]);

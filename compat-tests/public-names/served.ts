@@ -179,7 +179,7 @@ async function single(survey: Survey): Promise<void> {
   survey.add('directive', entriesOf(await node.call('CONFIG GET *')).keys());
   const api = await node.call('EVAL local~t={}for~k~in~pairs(redis)do~t[#t+1]=k~end~return~t 0');
   survey.add('lua redis', itemsOf(api).map(textOf));
-  for (const page of ['/', '/alive', '/metrics', '/ready', '/ring.json']) {
+  for (const page of ['/', '/alive', '/metrics', '/ready', '/ring.json', '/writable']) {
     const answer = await fetch(node.pages + page);
     const body = await answer.text();
     if (answer.ok) survey.add('page', [page]);

@@ -29,7 +29,11 @@ export function isRepeated(error: string): boolean {
  * left out of the text, because some clients search the whole text for it.
  */
 export function besideWrites(error: string): string {
-  return error.replace(REPEATED, '$1ERR the script or transaction may have written, but one of its commands failed: ');
+  const [start, dash] = REPEATED.exec(error) ?? [];
+  if (start === undefined) return error;
+  const reason = error.slice(start.length);
+  const message = `ERR the script or transaction may have written, but one of its commands failed: ${reason}`;
+  return dash + message;
 }
 
 /** Returns the error for a command that runs in steps, of which some may have taken effect before this error. */

@@ -550,14 +550,14 @@ export const SECTIONS: Record<string, Row[]> = {
       'no',
       'run',
       yesNo,
-      'With yes, the node replies MOVED for slots that have moved to another node. Use this only if all clients are cluster clients.',
+      'With yes, the node replies MOVED for slots that have moved to another node, and when it stops or is cut off. Use this only if all clients are cluster clients.',
     ],
     [
       'sentinel-master-name',
       '',
       'run',
       text,
-      'The master name that Sentinel clients ask for. If it is set, this node acts as a Sentinel and names itself as that master.',
+      'The master name that Sentinel clients ask for. If it is set, this node acts as a Sentinel and names itself as that master. It publishes +switch-master when a node stops or dies.',
     ],
     [
       'cluster-announce-ip',

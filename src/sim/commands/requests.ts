@@ -60,6 +60,9 @@ if #ARGV - 1 ~= math.min(size, ARGV[1]) then return 0 end
 for i = 2, #ARGV do if redis.call('srem', KEYS[1], ARGV[i]) == 0 then return 0 end end
 return 1`;
 
+/** No entry of a contest has a higher id. */
+const LAST_ID = '9999999999999999-0';
+
 const text = (value: unknown) => JSON.stringify(value);
 const writes = ({ entry }: Part) => entry.spec.flags.includes('write');
 
@@ -102,6 +105,11 @@ export function effectsOf(request: Request, reply: Resp | undefined, allKeys: st
       ...effect([[entry.name, key]], [key], mask),
       seen: shareOf(reply, i, keys),
     }));
+  // As in Redis, a reader that blocks is created as a consumer when it begins to wait, and reads at a later moment.
+  if (entry.name === 'xreadgroup' && words.includes('BLOCK') && words.slice(-keys.length).every((id) => id === '>')) {
+    const readsNothing = words.map((word) => (word === '>' ? LAST_ID : word));
+    return [{ ...effect([readsNothing], keys, mask), seen: null }, effect([words], keys, mask)];
+  }
   if (!choosesFreely(part) || reply instanceof ErrorReply) return [effect([words], keys, mask)];
   if (entry.name === 'spop') {
     const popped = reply === null ? [] : ([reply].flat() as string[]);
