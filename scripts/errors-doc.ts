@@ -39,8 +39,8 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
       quotes: [errors.PARTLY_RUN],
       effect: UNKNOWN,
       advice: `A command such as \`DEL\` runs in parts when its keys have several coordinators, and one part has failed.
-        Repeat the command if that is safe. \`FT.DROPINDEX\` with \`DD\` gives the same code if it fails after it has begun
-        to delete keys.`,
+        Repeat the command if that is safe. \`FT.DROPINDEX\` with \`DD\` gives this code, or \`ERR\`, if it fails after it has
+        deleted some keys.`,
     },
     {
       title: 'One command of a script or transaction failed',

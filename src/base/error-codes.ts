@@ -12,7 +12,6 @@ import {
   IN_DOUBT,
   MAY_HAVE_RUN,
   PARTLY_RUN,
-  ReplyError,
   TOO_FEW_COPIES,
 } from './errors.ts';
 
@@ -37,8 +36,9 @@ export function besideWrites(error: string): string {
 }
 
 /** Returns the error for a command that runs in steps, of which some may have taken effect before this error. */
-export function afterSomeSteps(error: ReplyError): ReplyError {
-  return new ReplyError(error.message.replace(REPEATED, `${IN_DOUBT} `).replace('; nothing was changed', ''));
+export function afterSomeSteps(error: string): string {
+  const code = error.startsWith('NOREPLICAS') ? IN_DOUBT : 'ERR';
+  return error.replace(REPEATED, `${code} `).replace('; nothing was changed', '');
 }
 
 /** Returns the code under which `INFO errorstats` counts an error code. */

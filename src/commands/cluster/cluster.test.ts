@@ -17,6 +17,7 @@ function cluster(homes: string[][], ill: string[] = [], self = 'a'): Cluster & {
     self,
     ring: { partitions: homes.length, epoch: 1, homes: (p: number) => homes[p], members: [...new Set(homes.flat())] },
     peers: { epoch: 1, isHealthy },
+    stopping: new Set(),
     routes: {
       of: (p: number) => {
         const first = homes[p].find(isHealthy);

@@ -1,5 +1,5 @@
 /** The commands that create, change and drop search indexes and their aliases. */
-import { afterSomeSteps } from '../../base/error-codes.ts';
+import { afterSomeSteps, isRepeated } from '../../base/error-codes.ts';
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { Argv } from '../../resp/argv.ts';
 import { Arguments, notBuilt } from '../../search/core/arguments.ts';
@@ -152,22 +152,27 @@ async function deleteDocuments(server: Server, db: Database, id: string, access:
   const forbidden =
     access && (await searches.search({ ...all, args: COUNT_ALL, access: { ...access, isInverted: true } }));
   if (forbidden?.total) throw new ReplyError('NOPERM No permissions to access a key');
+  let mayHaveDeleted = false;
   const remove = async ({ key }: { key: string }) => {
     const reply = (await server.ask(Argv.from(['DEL', key]), keys.databasesByNumber.indexOf(db), 2)).latin1Slice();
-    if (reply.startsWith('-')) throw new ReplyError(reply.slice(1, -2));
+    mayHaveDeleted ||= !isRepeated(reply);
+    return reply;
   };
   const question: Question = { ...all, args: ['*', 'NOCONTENT', 'LIMIT', '0', String(FOUND_KEYS)] };
-  let { hits } = await searches.search(question);
   try {
-    for (;;) {
-      for (let at = 0; at < hits.length; at += DELETED_KEYS)
-        await Promise.all(hits.slice(at, at + DELETED_KEYS).map(remove));
+    for (let after: string | undefined; ; ) {
+      const { hits } = await searches.search(after === undefined ? question : { ...question, after });
+      for (let at = 0; at < hits.length; at += DELETED_KEYS) {
+        const replies = await Promise.all(hits.slice(at, at + DELETED_KEYS).map(remove));
+        const failed = replies.find((reply) => reply.startsWith('-'));
+        if (failed !== undefined) throw new ReplyError(failed.slice(1, -2));
+      }
       if (hits.length < FOUND_KEYS) return;
-      ({ hits } = await searches.search({ ...question, after: hits[hits.length - 1].key }));
+      after = hits[hits.length - 1].key;
     }
   } catch (error) {
-    if (!(error instanceof ReplyError)) throw error;
-    throw new ReplyError(`${afterSomeSteps(error).message}; the index stays, and some of its keys may be deleted`);
+    if (!(error instanceof ReplyError) || !mayHaveDeleted) throw error;
+    throw new ReplyError(`${afterSomeSteps(error.message)}; the index stays, and some of its keys may be deleted`);
   }
 }
 

@@ -145,7 +145,7 @@ test('sites share definitions, and DD leaves the keys of another site', () => {
     await scene.heal();
     await scene.time.sleep(3000);
     await scene.expectEverywhere([1, 'k'], 'FT.SEARCH', 'i', '@t:{a} @n:[1 1]', 'NOCONTENT');
-    await b.fails('FT.DROPINDEX i DD', /^-READONLY/);
+    await b.fails('FT.DROPINDEX i DD', /^-ERR this key is written in site a only .* some of its keys may be deleted$/);
     await b.run('FT.DROPINDEX i');
     await scene.time.sleep(1000);
     await scene.expectEverywhere([], 'FT._LIST');

@@ -1,7 +1,7 @@
 // @isolation simulated
 /** A link whose queue is full drops nothing. Its messages wait, and the node slows its clients down. */
 import assert from 'node:assert/strict';
-import { mock, test } from 'node:test';
+import { test } from 'node:test';
 import { MAX_LINK_QUEUE_BYTES } from '../../cluster/bus/wire.ts';
 import { withLimits } from '../limits.ts';
 import { GroupScene } from './group-scene.ts';
@@ -70,10 +70,11 @@ test('a link that breaks under its first messages is opened again, without an er
   await scene.play(async () => {
     const [a, b] = scene.machines;
     const { membership } = a.server!.routing!.cluster;
-    const greet = mock.method(membership, 'onLinkUp');
-    greet.mock.mockImplementationOnce((link) => link.destroy());
+    const greet = membership.onLinkUp.bind(membership);
+    let links = 0;
+    membership.onLinkUp = (link) => (++links === 1 ? link.destroy() : greet(link));
     scene.kill(b);
     await scene.heal();
-    assert.ok(greet.mock.callCount() > 1);
+    assert.ok(links > 1);
   });
 });

@@ -84,18 +84,18 @@ for (const minimum of ['read-min-nodes', 'write-min-nodes'])
     });
   });
 
-test('FT.DROPINDEX DD is in doubt once it has begun to delete', () => {
-  const scene = new GroupScene(3, { settings: [] });
+test('FT.DROPINDEX DD is in doubt only once it has deleted a key', () => {
+  const scene = new GroupScene(4, { settings: [['write-min-nodes', '3']] });
   return scene.play(async () => {
-    const [node, , lost] = scene.machines;
-    await scene.call(node, 'FT.CREATE', 'ix', 'PREFIX', 1, 'doc:', 'SCHEMA', 't', 'TEXT');
-    await scene.call(node, 'HSET', 'doc:1', 't', 'text');
-    await scene.call(node, 'CONFIG', 'SET', 'write-min-nodes', 3);
+    const [node, lost] = scene.machines;
+    await scene.call(node, 'FT.CREATE', 'ix', 'SCHEMA', 't', 'TEXT');
+    for (const isRefused of [true, false])
+      await scene.call(node, 'HSET', KEYS.find((key) => scene.homes(key).includes(lost) === isRefused)!, 't', 'text');
     scene.kill(lost);
     await scene.time.sleep(5000);
-    const error = String(await scene.call(node, 'FT.DROPINDEX', 'ix', 'DD'));
-    assert.match(error, /^-NOREPLICAS_INDOUBT .*; the index stays, and some of its keys may be deleted$/);
-    assert.doesNotMatch(error, /nothing was changed/);
+    const drop = async () => String(await scene.call(node, 'FT.DROPINDEX', 'ix', 'DD'));
+    assert.match(await drop(), /^-NOREPLICAS_INDOUBT [^;]*; the index stays, and some of its keys may be deleted$/);
+    assert.match(await drop(), /^-NOREPLICAS .*nothing was changed$/);
   });
 });
 
