@@ -18,7 +18,7 @@ import type { Context } from '../../causality/context.ts';
 import { addDecimals } from '../../crdt/core/decimals.ts';
 import type { Entry } from '../../crdt/core/entry.ts';
 import type { Addition, EntryRef, KeyEvent } from '../../crdt/core/event.ts';
-import { INCREMENT, NONE, RAISED, RECORD, REGISTER, STRING } from '../../crdt/core/kinds.ts';
+import { DEADLINE, INCREMENT, NONE, RAISED, RECORD, REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import { basisOf, runField, runStart, sumPayload, sumText } from '../../crdt/state/counter.ts';
 import { foundDeadline, registerName } from '../../crdt/state/key-deadline.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
@@ -614,6 +614,9 @@ export class StringWriter {
     const found = keys.objectOf(db, key, slot);
     if (found !== null && keys.isLive(found) && found.type !== STRING) throw WRONG_TYPE;
     keys.writer.clearHidden(db, found);
+    // The TTL that a deletion has left must not apply to increments of the new value, if this write is rolled back.
+    const hasOldTtl = found?.type === NONE && found.state?.siblings(DEADLINE).some(({ num }) => num !== 0);
+    if (hasOldTtl) keys.writer.prepareAddition(db, found);
     if (found !== null && !seen?.context.covers(found.context())) keys.stringEdits.makePlain(db, found);
     const before = found?.toState();
     const covered = coverage(seen);

@@ -144,6 +144,9 @@ function closed(steps: readonly Step[]): Step[] {
     for (let k = i + 1; k < out.length && k < i + undoneIn; k++) {
       if (OVERWRITES.has(out[k].write.op) && out[k].undoneIn === null) break;
       if (BUILDS.has(out[k].write.op)) out[k].undoneIn ??= undoneIn;
+      // Without the bytes before it, an append is no number. A server undoes both at once, so no increment meets that.
+      if (out[k].write.op === 'append' && ['set', 'append'].includes(out[i].write.op))
+        out[k].undoneIn = Math.min(out[k].undoneIn!, i + undoneIn - k);
     }
   }
   return out;
@@ -169,6 +172,15 @@ const DELETED_TWICE: Step[] = [
   { write: { op: 'incr', by: 0 }, undoneIn: null, isNoted: false },
   { write: { op: 'sibling', value: '0' }, undoneIn: null, isNoted: false },
   { write: { op: 'del' }, undoneIn: null, isNoted: false },
+];
+
+/** A regression case: the expiry time that a deletion had left came back when a later `PERSIST` was undone. */
+const LEFT_BY_DELETION: Step[] = [
+  { write: { op: 'set', value: '0', deadline: FAR }, undoneIn: null, isNoted: false },
+  { write: { op: 'del' }, undoneIn: null, isNoted: false },
+  { write: { op: 'set', value: '0', deadline: 0 }, undoneIn: 2, isNoted: false },
+  { write: { op: 'expire', deadline: 0 }, undoneIn: null, isNoted: false },
+  { write: { op: 'incr', by: 0 }, undoneIn: null, isNoted: false },
 ];
 
 scaledTest('what is undone, in whatever order, might as well never have been', async () => {
@@ -204,6 +216,8 @@ scaledTest('what is undone, in whatever order, might as well never have been', a
       examples: [
         [RENAMED_TWICE, false],
         [DELETED_TWICE, true],
+        [LEFT_BY_DELETION, false],
+        [LEFT_BY_DELETION.with(2, { write: { op: 'sibling', value: '0' }, undoneIn: 2, isNoted: false }), false],
       ],
     },
   );

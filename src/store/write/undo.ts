@@ -108,9 +108,13 @@ export class Undo {
     };
     const earlierMakerOf = makerOf ?? makerLookupOf(change.earlier, me);
     const ofEarlier = change.displaced.filter((e) => isItem(e.field) && earlierMakerOf(e) !== null && !isCovered(e));
+    // The expiry time of an overwritten tombstone would apply to later writes. So it is not restored, and is not left
+    // to the undo of a later change either.
+    const isTombstone = (entries: readonly Entry[]) =>
+      change.replacedAll && entries.every((e) => typeOfField(e.field) === NONE);
+    if (isTombstone(change.displaced)) change.displaced = change.displaced.filter((e) => e.field !== DEADLINE);
     const released = change.release(me, earlierMakerOf);
-    // The expiry time of an overwritten tombstone is not restored, because it would apply to later writes.
-    const wasTombstone = change.replacedAll && released.every((e) => typeOfField(e.field) === NONE);
+    const wasTombstone = isTombstone(released);
     const isStale = (e: Entry) => isVoid(e, e.hlc, db.floor) || (wasTombstone && e.field === DEADLINE);
     const back = released.filter((e) => !isCovered(e) && !isStale(e) && !subtracted.has(e.field));
     const isAdded = removes.length > 0 || subtracted.size > 0;
