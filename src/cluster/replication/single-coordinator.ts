@@ -10,9 +10,10 @@
  * then become up to a third slower. Each node switches when it receives the LEADS message. Until then the nodes
  * disagree about coordinators, as they do when one node suspects another.
  *
- * With other sites, the disagreement must not last. Those sites send a partition's writes to the node that claims to
- * coordinate it, and there might be no such node. A node that wants a lead therefore repeats LEADS every second, and
- * the other nodes follow for as long as it does.
+ * With other sites or with search indexes, the disagreement must not last. Those sites send a partition's writes to the
+ * node that claims to coordinate it, and there might be no such node. A search needs all nodes to divide the keys
+ * alike. A node that wants a lead therefore repeats LEADS every second, and the other nodes follow for as long as it
+ * does.
  */
 import { LEADS } from '../bus/messages.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
@@ -49,7 +50,8 @@ export class SingleCoordinator {
   private isWanted = false;
   /** The remaining seconds for which this node follows a peer's request for a lead. */
   private following = 0;
-  private readonly mustAgree: () => boolean;
+  /** Each returns true if all nodes must use the same mode, whatever their directives say. */
+  private readonly reasonsToAgree: (() => boolean)[];
 
   /**
    * @param mode Returns the configured mode.
@@ -57,11 +59,20 @@ export class SingleCoordinator {
    * @param mustAgree Returns true if all nodes must use the same mode, whatever their directives say.
    */
   constructor(ring: Ring, peers: Peers, mode: () => Coordinators, onChange: () => void, mustAgree: () => boolean) {
-    this.mustAgree = mustAgree;
+    this.reasonsToAgree = [mustAgree];
     this.ring = ring;
     this.peers = peers;
     this.mode = mode;
     this.onChange = onChange;
+  }
+
+  /** Adds a condition under which all nodes must use the same mode. */
+  agreeWhile(isNeeded: () => boolean): void {
+    this.reasonsToAgree.push(isNeeded);
+  }
+
+  private mustAgree(): boolean {
+    return this.reasonsToAgree.some((isNeeded) => isNeeded());
   }
 
   /** Records that a command has waited `ms` because its keys, or those of its pipeline, have different coordinators. */

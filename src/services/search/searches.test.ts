@@ -134,6 +134,16 @@ longTest('no index is made while a member runs 0.4.0', () => {
   return playSearch({ nodes: 3, tamper }, (c) => c.fails(CREATE, /every node to run release/));
 });
 
+test('a search is answered although only one node wants a single coordinator', () => {
+  const cluster = { nodes: 3, settings: [['cluster-coordinators', 'each']] };
+  return playSearch(cluster, async (c, { machines }) => {
+    await c.run(CREATE, 'HSET k t a');
+    // This does not reach the other nodes, like a value in the node's own file.
+    machines[1].server!.config.set([['cluster-coordinators', 'one']]);
+    await c.finds('*', 'k');
+  });
+});
+
 test('sites share definitions, and DD leaves the keys of another site', () => {
   const scene = new SiteScene({ seed: 1, sizes: [1, 2], partitions: 16, settings: [['site-owner', 'own*', 'a']] });
   return scene.play(async () => {

@@ -63,6 +63,7 @@ export class Searches {
     });
     this.answers = new Answers(deps, this.indexes);
     this.scatter = new Scatter(deps, cluster, this.definitions, this.indexes, this.answers);
+    cluster?.singleCoordinator.agreeWhile(() => this.indexes.ids.length > 0);
   }
 
   /**
