@@ -1,7 +1,7 @@
 // @isolation shared
 /**
- * ioredis, node-redis and redis-py keep counting while the node that they use is stopped, killed or cut off. The clients
- * have the settings that docs/CLIENTS.md recommends.
+ * ioredis, node-redis and redis-py keep counting while the node that they use is stopped, killed or cut off. The
+ * clients have the settings that docs/CLIENTS.md recommends.
  */
 import assert from 'node:assert/strict';
 import { cases, scaledTest } from '../../src/sim/effort.ts';

@@ -2,8 +2,8 @@
  * Keeps one promise about error codes: an error that clients repeat by themselves means that nothing was changed.
  *
  * go-redis, for example, sends a command again after any error with one of the codes in `REPEATED`, because Redis gives
- * them only before a write has run. Wherever such an error ends a command that has already changed something, the client
- * must get another code, or the write would count twice.
+ * them only before a write has run. Wherever such an error ends a command that has already changed something, the
+ * client must get another code, or the write would count twice.
  */
 import {
   errorBytes,

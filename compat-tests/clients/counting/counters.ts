@@ -30,7 +30,9 @@ export interface Setup {
 
 export class Tally {
   readonly errors: string[] = [];
-  /** The increments that have counted more often than they were asked for, and those that were acknowledged and lost. */
+  /**
+   * The increments that have counted more often than they were asked for, and those that were acknowledged and lost.
+   */
   twice = 0;
   lost = 0;
   /** The longest time in which a counter had no successful increment, in ms. */

@@ -346,8 +346,8 @@ class Run implements ScriptHost {
   }
 
   /**
-   * Returns the error with which the script ends, as its client gets it. If the script passes on the error of a call, and
-   * something was changed, the client must not take it for a reason to send the script again.
+   * Returns the error with which the script ends, as its client gets it. If the script passes on the error of a call,
+   * and something was changed, the client must not take it for a reason to send the script again.
    */
   forClient(error: string): string {
     if (this.refusals === null || !(this.hasChanged || this.isPart)) return error;
@@ -363,7 +363,8 @@ class Run implements ScriptHost {
     const forbidden = this.forbids(command) ?? c.table.siteOwners?.refusalOf(command, part, c.table) ?? null;
     if (forbidden !== null) return this.reject(command, Buffer.from(`-${forbidden}\r\n`, 'latin1'));
     if (this.readOnly && command.mayReplicate) return this.reject(command, READ_ONLY);
-    // As in Redis when memory is full, a script that has written may go on. Otherwise a job that it moves could be lost.
+    // As in Redis when memory is full, a script that has written may go on. Otherwise a job that it moves could be
+    // lost.
     if (command.addsData && !this.hasWritten && c.refusesNewData) return this.reject(command, DISK_IS_FULL);
     if (name === 'time') return this.answer(this.time());
     if (name === 'select') return this.answer(this.select());

@@ -2,8 +2,9 @@
  * Brings client connections to rest, in order to hold them for a moment or to close them (connection draining).
  *
  * Most clients send a command again if its connection ends before the reply. So the invariant is that a command either
- * does not run, or its reply leaves before the connection is closed. A client first finishes the pipeline or transaction
- * that it has begun, because clients also repeat or abort the whole of one that was cut short. Every wait is bounded.
+ * does not run, or its reply leaves before the connection is closed. A client first finishes the pipeline or
+ * transaction that it has begun, because clients also repeat or abort the whole of one that was cut short. Every wait
+ * is bounded.
  */
 import { NOBODY } from '../../ports/transport.ts';
 import type { Server } from '../../services/context.ts';
@@ -59,7 +60,9 @@ export class Drain {
     this.output = output;
   }
 
-  /** Holds back the new commands of all clients. Resolves, with the function that ends the hold, when all are at rest. */
+  /**
+   * Holds back the new commands of all clients. Resolves, with the function that ends the hold, when all are at rest.
+   */
   async hold(): Promise<() => void> {
     const release = this.connections.holdNewInput();
     await this.settle([...this.server.clients.values()]);
@@ -74,7 +77,9 @@ export class Drain {
     await Promise.all(closing.sockets);
   }
 
-  /** Closes clients that will connect to another node, each at the moment at which it is least likely to see an error. */
+  /**
+   * Closes clients that will connect to another node, each at the moment at which it is least likely to see an error.
+   */
   async sendAway(clients: readonly Client[]): Promise<void> {
     const closing: Closing = { until: this.server.clock.monotonic() + FINISH_MS, sockets: [] };
     const last = clients.filter(endsOthers);
@@ -98,8 +103,8 @@ export class Drain {
   }
 
   /**
-   * Ends each connection when it is at rest. A client that has not got that far in time is left to finish by itself, and
-   * runs no further command.
+   * Ends each connection when it is at rest. A client that has not got that far in time is left to finish by itself,
+   * and runs no further command.
    * @param awaitsRequest true if an active client is served once more. Directly after a reply no request can be on its
    *   way, and a client that checks a pooled connection before its next use sees the end in time.
    */

@@ -1,6 +1,6 @@
 /**
- * Moves clients to another node when this node stops or is cut off, and tells them when a peer has gone. The rules are in
- * `services/failover/referral` and `switch-master`. This file carries them out in the right order.
+ * Moves clients to another node when this node stops or is cut off, and tells them when a peer has gone. The rules are
+ * in `services/failover/referral` and `switch-master`. This file carries them out in the right order.
  */
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Server } from '../../services/context.ts';
@@ -36,8 +36,8 @@ export class Failover {
   }
 
   /**
-   * Begins a clean stop: hands this node's keys over, sends its clients away, and serves them while they leave. Resolves
-   * with true if clients were sent to another node.
+   * Begins a clean stop: hands this node's keys over, sends its clients away, and serves them while they leave.
+   * Resolves with true if clients were sent to another node.
    * @param hasClients returns true if any client needs time to leave
    */
   async leave(hasClients: () => boolean): Promise<boolean> {

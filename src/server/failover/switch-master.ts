@@ -6,8 +6,8 @@
  * returns causes no message.
  *
  * Some clients, such as go-redis, close all their connections when the message arrives, and send the commands that were
- * in flight again. So the node first holds back new commands and finishes the others. It runs the held commands a moment
- * after the message, but only on connections that are still open. No write then runs on an abandoned connection.
+ * in flight again. So the node first holds back new commands and finishes the others. It runs the held commands a
+ * moment after the message, but only on connections that are still open. No write then runs on an abandoned connection.
  */
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Server } from '../../services/context.ts';

@@ -7,8 +7,8 @@
  * commands, and a cut-off node redirects the writes that it would refuse.
  *
  * A redirect is only advice, because any node can serve any key. So in case of doubt the command is served. The failure
- * of a single peer never causes a redirect, because nodes can disagree about who is healthy and would send a client back
- * and forth.
+ * of a single peer never causes a redirect, because nodes can disagree about who is healthy and would send a client
+ * back and forth.
  */
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Argv } from '../../resp/argv.ts';

@@ -7,8 +7,8 @@
  * - It is *cut off*: it has lost a majority of the members, and refuses all writes.
  *
  * A node can't tell a network partition from the death of its peers. In the first case its clients should leave, and in
- * the second it is all that they have. So a cut-off node refers them once, for `REFERRAL_MS`, and then serves those that
- * come back. It does so again only after it has been able to write.
+ * the second it is all that they have. So a cut-off node refers them once, for `REFERRAL_MS`, and then serves those
+ * that come back. It does so again only after it has been able to write.
  */
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { KeyGroups } from '../../ring/key-groups.ts';

@@ -74,7 +74,9 @@ export class RepeatedChanges {
     answered.set(digest, { ...change, at });
   }
 
-  /** Resolves with the change that a refused command repeats, and counts it as answered. Otherwise resolves with null. */
+  /**
+   * Resolves with the change that a refused command repeats, and counts it as answered. Otherwise resolves with null.
+   */
   async claim(digest: number): Promise<Change | null> {
     const { peers, rpc } = this.cluster;
     // Some programs try to create their index before each write, and these refusals should cost no request.

@@ -526,10 +526,8 @@ longTest('a stray copy stays until its owner has the key on disk, whatever the t
 );
 
 longTest('rows that each node drops by its own clock', () =>
-  finds(
-    'dropsByOwnClock',
-    ['nothing undead'],
-    sceneOfClocks({ nodes: 3 }, 'e0', async (s, [first, second, third]) => {
+  findsAmong('dropsByOwnClock', ['nothing undead'], (seed) =>
+    sceneOfClocks({ nodes: 3, seed }, 'e0', async (s, [first, second, third]) => {
       await s.ask(first, 'set', ['SET', 'e0', 'old']);
       await s.sleep(200);
       s.cut(first, third);
@@ -541,6 +539,6 @@ longTest('rows that each node drops by its own clock', () =>
       s.cluster.skew(second, 0);
       s.cluster.skew(first, 50_000);
       await s.sleep(5000);
-    }),
+    })(),
   ),
 );

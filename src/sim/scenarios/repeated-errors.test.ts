@@ -1,5 +1,7 @@
 // @isolation simulated
-/** An error that clients repeat by themselves has changed nothing (`base/error-codes`), wherever the error comes from. */
+/**
+ * An error that clients repeat by themselves has changed nothing (`base/error-codes`), wherever the error comes from.
+ */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { IN_DOUBT_VERSION, MIN_BUS_VERSION } from '../../cluster/bus/handshake.ts';

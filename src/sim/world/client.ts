@@ -24,7 +24,9 @@ export type Outcome =
 /** Error replies that promise that nothing was done and nothing will be, apart from those that clients repeat. */
 const CERTAIN =
   /^(ERR (?!internal|the script or transaction may)|WRONGTYPE|BADCONTEXT|TOOMANYSIBLINGS|MISCONF|NOAUTH|NOPERM|DENIED|BUSY )/;
-/** The codes after which go-redis sends a command again. The server's own list is not used, because it is under test. */
+/**
+ * The codes after which go-redis sends a command again. The server's own list is not used, because it is under test.
+ */
 const REPEATED = /^(NOREPLICAS|TRYAGAIN|CLUSTERDOWN|LOADING|READONLY|MASTERDOWN|MOVED) /;
 /** `SimClient.persist` repeats a command at most this many times. */
 const MAX_REPEATS = 2;
@@ -95,8 +97,8 @@ export class SimClient {
   }
 
   /**
-   * Sends a pipeline, and then sends those commands again whose errors real clients repeat. A transaction is repeated as
-   * a whole. Returns the last outcome of each command.
+   * Sends a pipeline, and then sends those commands again whose errors real clients repeat. A transaction is repeated
+   * as a whole. Returns the last outcome of each command.
    */
   async persist(address: string, commands: readonly (readonly string[])[], timeoutMs: number): Promise<Outcome[]> {
     const outcomes = await this.pipeline(address, commands, timeoutMs);
