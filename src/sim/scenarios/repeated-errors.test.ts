@@ -124,3 +124,18 @@ test('the errors of a coordinator that runs 0.6.0 get the new codes', () => {
     assert.match(await passOn('TRYAGAIN some nodes did not answer script: 12ab, on @user_script:1.'), BESIDE_WRITES);
   });
 });
+
+test('a part of a command that was not saved because the disk is full gets an error in doubt', () => {
+  const scene = new GroupScene(3, { settings: [], appendfsync: 'always' });
+  return scene.play(async () => {
+    const [node] = scene.machines;
+    const keys = [true, false].map((isOwn) => KEYS.find((key) => (scene.homes(key)[0] === node) === isOwn)!);
+    for (const key of keys) await scene.call(node, 'SET', key, 1);
+    await scene.time.sleep(100);
+    // The part runs when its key has been read from the replicas, in a tick that has no other output for the client.
+    node.server!.routing!.cluster.repair.markOutOfSync();
+    node.disk.failing = 'SQLITE_FULL: database or disk is full';
+    assert.match(String(await scene.call(node, 'DEL', ...keys)), /^-NOREPLICAS_INDOUBT /);
+    node.disk.failing = null;
+  });
+});
