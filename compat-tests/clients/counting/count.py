@@ -30,6 +30,8 @@ elif mode == "sentinel":
     sentinel_options = {"retry": Retry(NoBackoff(), 0)} if options else None
     client = Sentinel(nodes, sentinel_kwargs=sentinel_options).master_for("mymaster", **options)
 else:
+    # Version 4.3, which Debian has, tries to copy the client when a node is down, and fails on its locks.
+    RedisCluster.__deepcopy__ = lambda self, memo: self
     client = RedisCluster(startup_nodes=[ClusterNode(*node) for node in nodes])
 
 printing = threading.Lock()
