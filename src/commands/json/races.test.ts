@@ -196,6 +196,29 @@ test('a key without its root does not exist, though it has a TTL, and a new docu
     after: { 'TYPE k': 'none', 'JSON.GET k': null, 'JSON.SET k $ {} NX': 'OK', 'JSON.GET k $': '[{}]', 'TTL k': -1 },
   }));
 
+test('a side that creates a document keeps the writes that have overtaken the creation of its twin', async () => {
+  const creations = ['SET $ {"n":0,"l":[]} NX', 'MERGE $ {"n":0,"l":[]}', 'SET $ {}; SET $.n 0 NX; SET $.l [] NX'];
+  for (const create of creations)
+    for (const [ttl, shown] of [
+      [[], '{"n":7,"l":["a","b"],"x":1}'],
+      [['PEXPIRE k 9000'], '{"n":7,"l":["a","b"],"x":1}'],
+      // These writes have expired before the second document is created.
+      [['PEXPIRE k 1'], '{"n":1,"l":["b"]}'],
+    ] as const) {
+      const time = new VirtualTime();
+      const [a, b] = [await Side.open(1, time), await Side.open(2, time)];
+      for (const line of [...commands(`${create}; NUMINCRBY $.n 6; ARRAPPEND $.l "a"; SET $.x 1`), ...ttl]) a.run(line);
+      for (const event of a.made.slice(1)) b.receive(event);
+      await time.advance(5);
+      for (const line of commands(`${create}; NUMINCRBY $.n 1; ARRAPPEND $.l "b"`)) b.run(line);
+      assert.deepEqual([b.run('JSON.GET k'), b.run('PTTL k')], ['{"n":1,"l":["b"]}', -1]);
+      b.receive(a.made[0]);
+      for (const event of b.made) a.receive(event);
+      for (const side of [a, b])
+        assert.deepEqual(JSON.parse(side.run('JSON.GET k') as string), JSON.parse(shown), `${create}, ${ttl}`);
+    }
+});
+
 test('setting the root keeps the TTL, and does not hold it against EXPIRE', async () => {
   for (const text of ['[1]', `[${'1,'.repeat(50_000)}1]`])
     await race({

@@ -70,7 +70,7 @@ import { NEEDS_OBJECT, NOT_PACKED, type RecordAddress } from '../memory/slab.ts'
 import { RAW, type StoredKey } from '../memory/stored-key.ts';
 import type { ItemIncrement } from '../memory/undo-log.ts';
 import { ArgvItems, FieldItems } from './changed-items.ts';
-import { checkTypeIsKnown, overwriteWithItems, refOf, strangersIn } from './collections.ts';
+import { checkTypeIsKnown, entriesBesideOrphans, overwriteWithItems, refOf, strangersIn } from './collections.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
 const EMPTY_CONTEXT = new Context();
@@ -104,6 +104,11 @@ export class CollectionChange implements KeyPlace {
   size: number;
   /** True if the collection is too large for Redis's compact encoding. As in Redis, it never converts back. */
   isLarge: boolean;
+  /**
+   * True if a new collection leaves in place the items that the missing key holds. Such *orphans* may have overtaken
+   * the write that has created their collection on another node. The caller makes sure that they stay invisible.
+   */
+  keepsOrphans = false;
   private readonly keys: WritableKeyspace;
   readonly db: Database;
   readonly slot: number;
@@ -792,7 +797,10 @@ export class CollectionChange implements KeyPlace {
       if (size === 0) return false;
       keys.writer.noteReplaced(db, o);
       // The key is new or is being replaced, so the collection must not inherit any old expiry time.
-      overwriteWithItems(keys, db, o, [makeHead(type, 0, isLarge)], this.bulk ?? adds, to);
+      const head = makeHead(type, 0, isLarge);
+      const removes = this.keepsOrphans && this.bulk === null ? entriesBesideOrphans(keys, o, type) : null;
+      if (removes === null) overwriteWithItems(keys, db, o, [head], this.bulk ?? adds, to);
+      else keys.writer.commit(db, o, { removes, adds: [head, ...adds] }, to);
       const deadlines = fieldDeadlines === null ? [] : this.deadlineEntries(fieldDeadlines, []);
       if (deadlines.length > 0) keys.writer.commit(db, o, { adds: deadlines });
     } else if (size === 0 && keys.isSoleMember) keys.writer.remove(db, o);
