@@ -111,10 +111,9 @@ export class Commit {
       this.current.conditional && command.onlyKey === 0 ? this.keysOnlyRead(argv, client, changes) : NO_KEYS;
     const opNumber = cluster.fanOut.replicate(this.current, request, keysRead);
     runner.keys.scope.isConditional = false;
-    const hasWritten = opNumber >= 0;
-    if (this.leases.hasKeys(client)) this.leases.onCommandRan(hasWritten ? cluster.replicator.quorumBatch() : null);
-    if (hasWritten) {
+    if (opNumber >= 0) {
       const quorumBatch = cluster.replicator.quorumBatch();
+      if (this.leases.hasKeys(client)) this.leases.onCommandRan(quorumBatch);
       assert(!quorumBatch.isDone, 'a write joins a quorum batch that is not done yet');
       const { lastSet, moreSets } = cluster.fanOut;
       const replicaSet = lastSet!;
@@ -144,7 +143,11 @@ export class Commit {
     runner.keys.undoLog.forget(changes);
     const hasReply = end > start;
     // A deferred reply (no bytes yet) is assembled from other commands, whose reads are compared separately.
-    if (hasReply && command.keyed && !command.local) this.compare(client, command, argv, start, end, failed);
+    const comparedIn =
+      hasReply && command.keyed && !command.local ? this.compare(client, command, argv, start, end, failed) : null;
+    // A read keeps its leases until it has been compared. Otherwise a grantor's next write could reach a replica first,
+    // and the read would have to run again behind commands that its connection has already sent to other nodes.
+    if (this.leases.hasKeys(client)) this.leases.onCommandRan(comparedIn);
     // Send a forwarded command's reply before the replicas have compared it (see `forwarding/sender.ts`). This is
     // skipped if the reply is deferred, or if a minimum number of replicas must confirm the read first.
     if (isInternal(client) && client.connectionId > 0 && hasReply && this.current.routes.readMin() === 1)
@@ -234,8 +237,16 @@ export class Commit {
    * run again if that write is rolled back.
    * @param failed True if the command replied with an error. The error may depend on the keys' values, or may have been
    *   raised before the keys were looked up.
+   * @returns The quorum batch that the reply waits for, or null if the reply is final.
    */
-  private compare(client: Client, command: Command, argv: Argv, start: number, end: number, failed: boolean): void {
+  private compare(
+    client: Client,
+    command: Command,
+    argv: Argv,
+    start: number,
+    end: number,
+    failed: boolean,
+  ): QuorumBatch | null {
     const { cluster, runner } = this;
     const { keys } = runner;
     let opNumber = NO_OPERATION;
@@ -267,13 +278,14 @@ export class Commit {
       else cluster.replicator.addReplicaSet(cluster.replicator.quorumBatch(), read);
       cluster.replicator.compare(read, opNumber, db.index, buf, from, to, hash, onlyInspects);
     }
-    if (opNumber === NO_OPERATION && !hasSeenUncommitted) return;
+    if (opNumber === NO_OPERATION && !hasSeenUncommitted) return null;
     replicaSet ??= this.emptyReplicaSet;
     if (opNumber === NO_OPERATION) opNumber = cluster.replicator.beginOperation(replicaSet);
     const quorumBatch = cluster.replicator.quorumBatch();
     this.operations.record(quorumBatch, opNumber, client, argv, start, end, false, replicaSet, null, null);
     this.order.onRanHere(client, quorumBatch, this.current.isReplicaRead, !hasOneKey);
     if (command.usesAnyKey) this.laterCommands.onScriptRan(quorumBatch);
+    return quorumBatch;
   }
 
   /**

@@ -6,7 +6,7 @@
  * The command is suspended until all of its keys are leased and pinned in memory. It then runs synchronously within the
  * `onReady` callback, or else the leases are released. Its writes are replicated in the current quorum batch. When the
  * replicas have acknowledged that batch, the reply is sent and the leases are released. By then the grantors have the
- * writes.
+ * writes. A command that only reads keeps its leases in the same way, until the replicas have compared its keys.
  */
 
 import { assert } from '../../base/assert.ts';
@@ -247,8 +247,8 @@ export class MultiKeyLeases {
   }
 
   /**
-   * Releases the leases of the command that has just run: at once if it wrote nothing, otherwise after replication.
-   * @param quorumBatch The batch that replicates the command's writes, or null if it wrote nothing.
+   * Releases the leases of the command that has just run: at once, or when its quorum batch is done.
+   * @param quorumBatch The batch that replicates the command's writes or compares its reads, or null if none does.
    */
   onCommandRan(quorumBatch: QuorumBatch | null): void {
     const { leaseRequest } = this;
@@ -259,7 +259,7 @@ export class MultiKeyLeases {
     else this.committed.push({ quorumBatch, leaseRequest });
   }
 
-  /** Releases the leases of the commands whose writes were replicated in this finished quorum batch. */
+  /** Releases the leases of the commands that have waited for this finished quorum batch. */
   onQuorumBatchDone(quorumBatch: QuorumBatch): void {
     if (this.committed.length === 0) return;
     const rest: Committed[] = [];

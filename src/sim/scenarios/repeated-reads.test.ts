@@ -31,3 +31,31 @@ test('a read does not show an older value than an earlier read of several keys',
     assert.ok(replica.server!.routing!.stats.reruns > 10, 'the replica has repeated reads');
   });
 });
+
+test('a script that reads leased keys runs once, and the writes behind it in its pipeline succeed', async () => {
+  const cluster = new SimCluster({ seed: 1, nodes: 5 });
+  await cluster.play(async () => {
+    const { network } = cluster;
+    network.faults = { ...network.faults, delay: { kind: 'exponential', min: 0.1, mean: 2 } };
+    const [own, other] = [cluster.homes('a')[0], cluster.homes('b')[0]];
+    assert.notEqual(own, other);
+    let isOver = false;
+    const write = async () => {
+      const client = cluster.client();
+      while (!isOver) await client.call(other.address, ['INCR', 'b'], 1000);
+    };
+    const writers = [write(), write()];
+    const reader = cluster.strictClient();
+    await reader.connect(own.address);
+    for (let i = 0; i < 150; i++) {
+      const [read, written] = await reader.send([
+        ['EVAL_RO', "return redis.call('MGET', KEYS[1], KEYS[2])", '2', 'a', 'b'],
+        ['INCR', 'b'],
+      ]);
+      assert.ok(Number((read.reply as string[])[1]) < Number(written.reply), JSON.stringify([read, written]));
+    }
+    isOver = true;
+    await Promise.all(writers);
+    assert.equal(own.server!.routing!.stats.reruns, 0);
+  });
+});
