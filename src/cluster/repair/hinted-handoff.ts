@@ -26,7 +26,7 @@ import type { StateTransfer } from '../replication/state-transfer.ts';
 export const MAX_HINTS = tunable('hints-per-node', 1_000_000, 2);
 const FLUSH_MS = 50;
 /** The maximum number of hinted keys in flight to one node. */
-const WINDOW = tunable('hints-in-flight', 2048, 1);
+const WINDOW = tunable('hints-in-flight', 2048, 4);
 const RETRY_MS = 500;
 
 /** The hints for one node that has missed writes, and the state of their delivery. */
