@@ -77,7 +77,7 @@ async function makeDurable(c: CommandContext): Promise<void> {
   const { events } = stats;
   await journal.flush();
   await journal.sync(true);
-  stats.saved = Math.max(stats.saved, events);
+  stats.noteSaved(events);
 }
 
 /** Refuses with `engine memory`: callers rely on saved data, and nothing is saved. */

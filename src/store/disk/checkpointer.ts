@@ -320,7 +320,7 @@ export class Checkpointer {
         assert(this.meta.swapsUpTo >= upTo, 'journal batches are deleted only after the rows have caught up with them');
         // If a database was flushed during this checkpoint, the flush is not in the rows yet, so the journal must stay.
         if (this.flushedDatabases.size === 0) await this.journal.dropUpTo(upTo);
-        this.keys.stats.saved = events;
+        this.keys.stats.noteSaved(events);
         this.large.noteCheckpointed(true);
       }
       this.onSuccess();

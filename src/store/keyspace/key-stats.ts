@@ -21,6 +21,11 @@ export class KeyStats {
   /** A histogram of string reads, indexed by the number of siblings that the read found. */
   siblings = new Array<number>(MAX_SIBLINGS + 1).fill(0);
 
+  /** Records that the first `events` changes are on disk. A checkpoint may end after a `SAVE` that began later. */
+  noteSaved(events: number): void {
+    this.saved = Math.max(this.saved, events);
+  }
+
   /** Counts a change in `largeContexts` if the changed key's causal context has unusually many intervals. */
   countIntervals(intervals: number): void {
     if (intervals > LARGE_CONTEXT_INTERVALS) this.largeContexts++;
