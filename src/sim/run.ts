@@ -31,6 +31,7 @@ import { SiteWatch } from './site-watch.ts';
 import { isOwned, LinkedSites, SimSites } from './sites.ts';
 import { isAddedTo, USUAL, Workload, type WorkloadOptions } from './workload.ts';
 import { SeededRandom } from './world/random.ts';
+import { SOCKET_BUFFER_BYTES } from './world/transport.ts';
 
 export interface RunOptions {
   seed: number;
@@ -80,6 +81,11 @@ export interface RunResult {
 const CALM_MS = 2500;
 const READY_MS = 60_000;
 const CONVERGE_MS = 180_000;
+/**
+ * A connection carries one socket buffer per round trip. `READY_MS` holds for sites whose sockets buffer at least this
+ * many bytes. With smaller buffers, the sites need proportionally longer to exchange the same backlog.
+ */
+const SITE_BUFFER_BYTES = 1024;
 /** How often the replicas are compared while things go wrong. */
 const SAMPLE_MS = 1000;
 /** The highest value that each gauge may have in an idle cluster. */
@@ -177,8 +183,10 @@ async function run(options: RunOptions) {
     await Promise.all([workload.stop(), commands?.stop()]);
     if (travelling) await travelling;
     if (groupWatch) verdicts.push(...(await groupWatch.stop()));
-    if (!(await cluster.ready(READY_MS + cluster.network.backlogMs())))
-      alive.problems.push(`not whole ${READY_MS} ms after healing: ${cluster.unready()}`);
+    const slowness = cluster.sites.length > 1 ? Math.max(1, SITE_BUFFER_BYTES / SOCKET_BUFFER_BYTES.value) : 1;
+    const readyMs = Math.ceil(READY_MS * slowness + cluster.network.backlogMs());
+    if (!(await cluster.ready(readyMs)))
+      alive.problems.push(`not whole ${readyMs} ms after healing: ${cluster.unready()}`);
 
     // all replicas must agree in time
     let converged: Verdict;
