@@ -64,7 +64,12 @@ test("socket.io's adapter counts its servers, and reaches them", async (t) => {
   await eventually(async () => assert.equal(await adapter.serverCount(), 2));
   there.on('question', (answer: (text: string) => void) => answer('here'));
   assert.deepEqual(await here.serverSideEmitWithAck('question'), ['here']);
+  // socket.io does not wait for its last commands. They go over another connection than QUIT, which would make them fail.
+  const ends = clients.flatMap((client) => [
+    t.mock.method(client, 'unsubscribe'),
+    t.mock.method(client, 'punsubscribe'),
+  ]);
   for (const server of sites) await server.close();
-  // socket.io does not wait for its last commands, so they may still be running.
+  await Promise.all(ends.flatMap(({ mock }) => mock.calls.map(({ result }) => result)));
   await Promise.all(clients.map((client) => client.quit()));
 });
