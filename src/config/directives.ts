@@ -307,7 +307,7 @@ export const SECTIONS: Record<string, Row[]> = {
       '0',
       'run',
       memoryOrShare,
-      "Memory limit for the input and output buffers of all clients together, in bytes or as a percentage of the memory for keys (5%). Above it the clients that use most are disconnected. 0 means a quarter of the server's memory.",
+      "Memory limit for the buffers, subscriptions and watched keys of all clients together, in bytes or as a percentage of the memory for keys (5%). Above it the clients that use most are disconnected. 0 means a quarter of the server's memory.",
       amount,
     ],
     ['maxmemory-eviction-tenacity', '10', 'run', integer(0n, 100n), 'Accepted; see maxmemory-samples.'],

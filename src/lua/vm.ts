@@ -64,9 +64,12 @@ class Interpreter {
   readonly cjson: Cjson;
   readonly sandbox: Sandbox;
   readonly libraries: FunctionLibraries;
+  /** Tells this machine from the earlier ones of its VM. The first has 1. */
+  readonly generation: number;
   private lastNumber = FIRST_SCRIPT;
 
-  constructor(clock: Clock, maxBytes: () => number) {
+  constructor(clock: Clock, maxBytes: () => number, generation: number) {
+    this.generation = generation;
     const m = (this.m = new Machine(() => clock.monotonic(), maxBytes));
     this.replies = new Replies(m);
     this.api = new RedisApi(m, this.replies);
@@ -106,13 +109,14 @@ class Interpreter {
 /** A library, with the functions that it registered in the machine that loaded it last. */
 interface Library {
   readonly source: Uint8Array;
-  place: Interpreter | null;
+  /** The `generation` of that machine, or 0. A reference to it would keep a discarded machine's memory alive. */
+  place: number;
   numbers: Map<string, number>;
 }
 
 interface CompiledScript extends Script {
-  /** The machine that has compiled it, and its number there. */
-  place: Interpreter | null;
+  /** The `generation` of the machine that has compiled it, or 0, and its number there. */
+  place: number;
   number: number;
   /** For a function: its library, and its name there. */
   library: Library | null;
@@ -123,6 +127,7 @@ export class LuaVM implements ScriptVM {
   private place: Interpreter | null = null;
   private readonly out = new ReplyWriter(REPLY_BYTES);
   private readonly reply: ScriptBytes = { buf: this.out.buf, start: 0, end: 0 };
+  private generations = 0;
   private name = '';
   private memory = LUA_MEMORY_BYTES;
   private readonly clock: Clock;
@@ -141,27 +146,29 @@ export class LuaVM implements ScriptVM {
   }
 
   private ready(): Interpreter {
-    this.place ??= new Interpreter(this.clock, () => this.memory);
+    this.place ??= new Interpreter(this.clock, () => this.memory, ++this.generations);
     return this.place;
   }
 
   compile(source: Uint8Array): Script {
-    const script: CompiledScript = { source, place: null, number: 0, library: null, name: '' };
-    this.load(script);
+    const script: CompiledScript = { source, place: 0, number: 0, library: null, name: '' };
+    const { m } = this.load(script);
+    if (!m.paused && m.size > LUA_KEPT_BYTES) this.place = null;
     return script;
   }
 
   drop(script: Script): void {
-    const { place, number } = script as CompiledScript;
-    if (place === null || place !== this.place) return;
+    const { place } = this;
+    const { place: generation, number } = script as CompiledScript;
+    if (place?.generation !== generation) return;
     place.m.pushNil(place.m.L);
     place.m.ex.rawseti(place.m.L, REGISTRY, number);
   }
 
   library(source: Uint8Array): ScriptFunction[] {
-    const library: Library = { source, place: null, numbers: new Map() };
+    const library: Library = { source, place: 0, numbers: new Map() };
     return this.register(library).map(({ name, description, flags }) => {
-      const script: CompiledScript = { source, place: null, number: 0, library, name };
+      const script: CompiledScript = { source, place: 0, number: 0, library, name };
       return { name, description, flags, script };
     });
   }
@@ -179,7 +186,7 @@ export class LuaVM implements ScriptVM {
       if (sandbox.thread === 0) sandbox.thread = m.newThread(THREAD);
       const failure = () => this.reason(m);
       const registered = libraries.load(library.source, sandbox.thread, failure);
-      library.place = place;
+      library.place = place.generation;
       library.numbers = new Map(registered.map((f) => [f.name, f.number]));
       ended = true;
       return registered;
@@ -193,20 +200,20 @@ export class LuaVM implements ScriptVM {
 
   private load(script: CompiledScript): Interpreter {
     const { library } = script;
-    if (library !== null && (library.place === null || library.place !== this.place)) this.register(library);
+    if (library !== null && library.place !== this.place?.generation) this.register(library);
     const place = this.ready();
     if (library !== null) {
       script.number = library.numbers.get(script.name)!;
       return place;
     }
-    if (script.place === place) return place;
+    if (script.place === place.generation) return place;
     const { m } = place;
     try {
       const ok = m.load(script.source, '@user_script');
       if (!ok) throw new ScriptError(m.string(m.at(m.L, -1)));
       script.number = place.nextNumber();
       m.ex.rawseti(m.L, REGISTRY, script.number);
-      script.place = place;
+      script.place = place.generation;
     } catch (error) {
       if (error instanceof ScriptError) throw error;
       this.place = null;

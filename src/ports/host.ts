@@ -8,6 +8,8 @@ export interface Host {
   residentBytes(): number;
   /** Returns the bytes of the JavaScript heap that are in use. */
   heapUsedBytes(): number;
+  /** Returns the bytes of all buffers, which lie outside of the heap. */
+  bufferBytes(): number;
   heapLimitBytes(): number;
   totalMemoryBytes(): number;
   /** Returns the share of the machine's CPU time that was recently idle, or 1 if that is unknown. */

@@ -13,8 +13,8 @@ export interface Connection {
   /** For an accepted TLS connection, the common name in the peer's verified certificate, as a latin1 string. */
   readonly commonName?: string;
   /**
-   * Writes buf[start, end). Returns true if the operating system has accepted all bytes, so that the buffer may be
-   * reused. Returns false if some bytes are still pending, and the buffer must stay unchanged.
+   * Writes buf[start, end). Returns true if the bytes were sent or copied, so that the buffer may be reused. Returns
+   * false if the connection still refers to the buffer, which must then stay unchanged.
    */
   write(buf: Buffer, start: number, end: number): boolean;
   /** Returns the number of written bytes that the operating system has not accepted yet. */

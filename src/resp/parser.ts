@@ -53,6 +53,7 @@ export class RequestParser {
   private bulk = -1;
   /** Where reading continues, relative to the start of the command. */
   private at = 0;
+  /** The offsets of the arguments that earlier reads have brought, relative to the start of the command. */
   private saved: Int32Array | null = null;
 
   /** Forgets an incomplete command. */
@@ -116,11 +117,6 @@ export class RequestParser {
       this.expected = n;
       this.found = 0;
       this.bulk = -1;
-    } else if (this.saved !== null) {
-      argv.reserve(this.found);
-      const { saved, found } = this;
-      for (let i = 0; i < found * 2; i++) argv.offsets[i] = saved[i] + start;
-      this.saved = null;
     }
     let { bulk, found } = this;
     const { expected } = this;
@@ -171,6 +167,7 @@ export class RequestParser {
       bulk = -1;
     }
     if (found === expected) {
+      if (this.saved !== null) this.restoreOffsets(offsets, start);
       argv.argc = found;
       argv.databases = null;
       this.expected = 0;
@@ -178,13 +175,28 @@ export class RequestParser {
       this.at = 0;
       return at;
     }
+    this.saveOffsets(offsets, start, found);
     this.found = found;
     this.bulk = bulk;
     this.at = at - start;
-    const saved = new Int32Array(found * 2);
-    for (let i = 0; i < found * 2; i++) saved[i] = offsets[i] - start;
-    this.saved = saved;
     return INCOMPLETE;
+  }
+
+  /** Keeps the offsets of the arguments that this read has added, so that a long command is not copied at each read. */
+  private saveOffsets(offsets: Int32Array, start: number, found: number): void {
+    let { saved } = this;
+    if (saved === null || saved.length < found * 2) {
+      saved = new Int32Array(2 * Math.min(this.expected, Math.max(found, 2 * this.found)));
+      if (this.saved !== null) saved.set(this.saved);
+      this.saved = saved;
+    }
+    for (let i = this.found * 2; i < found * 2; i++) saved[i] = offsets[i] - start;
+  }
+
+  private restoreOffsets(offsets: Int32Array, start: number): void {
+    const saved = this.saved!;
+    for (let i = 0; i < this.found * 2; i++) offsets[i] = saved[i] + start;
+    this.saved = null;
   }
 
   /** Position of the CR that ends the line, when the LF behind it is there too; else -1. */

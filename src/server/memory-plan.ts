@@ -59,6 +59,10 @@ export interface MemoryPlan {
   script: number;
   /** The limit for the input and output buffers of all clients together, in bytes (`maxmemory-clients`). */
   clients: number;
+  /** The limit for what all connections hold between commands, such as subscriptions and watched keys, in bytes. */
+  connections: number;
+  /** The limit for each of these, in bytes: cached scripts, libraries of functions, users, and tracked keys. */
+  table: number;
   isTight: boolean;
 }
 
@@ -66,6 +70,10 @@ export interface MemoryPlan {
 const CLIENTS_SHARE = 1 / 4;
 /** The lower limit for the default budget of all clients' buffers, in bytes. */
 const MIN_CLIENTS_BYTES = 64 * MB;
+
+/** The share of the total memory, and of V8's heap limit, that each table which can't move to disk may use. */
+const TABLE_SHARE = 1 / 16;
+const TABLE_HEAP_SHARE = 1 / 8;
 
 type Sizes = Pick<Host, 'heapLimitBytes' | 'totalMemoryBytes'>;
 
@@ -82,6 +90,7 @@ export function planMemory(config: Config, host: Sizes): MemoryPlan {
   const room = Math.max(MIN_KEYS_BYTES, (total - OWN_BYTES) * KEYS_SHARE);
   const asked = config.num('maxmemory');
   const keys = asked > 0 ? asked : Math.min(heap, room);
+  const table = Math.min(total * TABLE_SHARE, host.heapLimitBytes() * TABLE_HEAP_SHARE);
   return {
     keys,
     objects: Math.min(heap, Math.max(room, MIN_KEYS_BYTES)),
@@ -90,6 +99,8 @@ export function planMemory(config: Config, host: Sizes): MemoryPlan {
     command: Math.min(MAX_COMMAND_BYTES, Math.max(MIN_COMMAND_BYTES, (total - OWN_BYTES) * COMMAND_SHARE)),
     script: Math.min(LUA_MEMORY_BYTES, total * LUA_SHARE),
     clients: clientBytes(config, keys) || Math.max(MIN_CLIENTS_BYTES, total * CLIENTS_SHARE),
+    connections: 2 * table,
+    table,
     isTight: Math.min(keys, room) < TIGHT_BELOW_BYTES,
   };
 }

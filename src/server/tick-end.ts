@@ -73,8 +73,8 @@ export class TickEnd implements OutputListener {
     if (this.routing !== null) {
       this.routing.order.resumeWaiting();
       this.routing.cluster.peers.flush();
-      this.connections.releaseHeldInput();
     }
+    this.connections.releaseHeldInput();
     this.drain.onTickOver();
     const { stats, clock, delays } = this.server;
     const now = clock.monotonic();

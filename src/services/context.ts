@@ -9,7 +9,9 @@ import type { Argv } from '../resp/argv.ts';
 import type { ReplyWriter } from '../resp/reply.ts';
 import type { AclLog } from '../session/acl-log.ts';
 import type { Client } from '../session/client.ts';
+import type { ConnectionMemory } from '../session/connection-memory.ts';
 import type { Users } from '../session/users.ts';
+import type { WatchedKeys } from '../session/watched-keys.ts';
 import type { Sites } from '../sites/sites.ts';
 import type { Store } from '../store/store.ts';
 import type { WritableKeyspace } from '../store/write/writable-keyspace.ts';
@@ -49,8 +51,22 @@ export interface Routing {
   };
 }
 
-/** The number of keys that clients are blocked on. `neededKeys` counts those whose deletion unblocks a client. */
+/** Figures about all connected clients, from the latest periodic pass over them. */
+export interface ClientCensus {
+  /** The memory of all clients, in bytes, as `maxmemory-clients` counts it. */
+  readonly bytes: number;
+  /** The number of clients that have recently sent or received data. */
+  readonly active: number;
+  /** The most input that one client had waiting, and the most unsent output, in bytes. */
+  readonly largestInput: number;
+  readonly largestOutput: number;
+}
+
 export interface Waits {
+  /** The number of blocked clients. `timedClients` counts those whose wait has a timeout. */
+  readonly clients: number;
+  readonly timedClients: number;
+  /** The number of keys that clients are blocked on. `neededKeys` counts those whose deletion unblocks a client. */
   readonly keys: number;
   readonly neededKeys: number;
 }
@@ -87,6 +103,9 @@ export interface Server {
   readonly aclLog: AclLog;
   /** Connected clients by id, in order of arrival. */
   readonly clients: Map<number, Client>;
+  readonly census: ClientCensus;
+  readonly connectionMemory: ConnectionMemory;
+  readonly watchedKeys: WatchedKeys;
   /** Clients in MONITOR mode. */
   readonly monitors: Set<Client>;
   /** The id of this run, 40 hex digits that change at each start. `nodeId` is the node's permanent id. */

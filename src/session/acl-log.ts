@@ -1,4 +1,5 @@
 /** The entries of `ACL LOG`: recently denied commands and failed logins. Repeated events share one entry. */
+import { loggedText } from '../base/logged-text.ts';
 import type { Config } from '../config/config.ts';
 
 export type Reason = 'command' | 'key' | 'channel' | 'auth';
@@ -40,7 +41,9 @@ export class AclLog {
     this.config = config;
   }
 
-  add(refusal: Refusal, now: number): void {
+  add(whole: Refusal, now: number): void {
+    const { object, user, client } = whole;
+    const refusal = { ...whole, object: loggedText(object), user: loggedText(user), client: loggedText(client) };
     const { entries } = this;
     const same = entries
       .slice(0, LOOKED_AT)

@@ -96,8 +96,9 @@ export class Selector {
   /** For each command id, the first arguments with which an otherwise denied command may be called. */
   private readonly firstArguments = new Map<number, string[]>();
   private givenRules: readonly string[] = ['-@all'];
-  private keys: KeyPattern[] = [];
-  private channels: string[] = [];
+  /** The patterns of keys, by their text. */
+  private keys = new Map<string, KeyPattern>();
+  private channels = new Set<string>();
 
   constructor(catalogue: Catalogue, allChannels: boolean) {
     this.catalogue = catalogue;
@@ -112,8 +113,8 @@ export class Selector {
     copy.givenRules = this.givenRules;
     copy.commands.set(this.commands);
     for (const [id, list] of this.firstArguments) copy.firstArguments.set(id, [...list]);
-    copy.keys = this.keys.map((key) => ({ ...key }));
-    copy.channels = [...this.channels];
+    for (const [pattern, key] of this.keys) copy.keys.set(pattern, { ...key });
+    copy.channels = new Set(this.channels);
     return copy;
   }
 
@@ -131,7 +132,7 @@ export class Selector {
    */
   mayUse(key: string, needs: number): boolean {
     if (this.allKeys) return true;
-    for (const { pattern, prefix, rights } of this.keys)
+    for (const { pattern, prefix, rights } of this.keys.values())
       if ((rights & needs) === needs && (prefix === null ? globMatch(pattern, key) : key.startsWith(prefix)))
         return true;
     return false;
@@ -139,7 +140,7 @@ export class Selector {
 
   /** True if the selector allows reading every key. */
   get readsAll(): boolean {
-    return this.allKeys || this.keys.some(({ pattern, rights }) => pattern === '*' && (rights & READ) !== 0);
+    return this.allKeys || ((this.keys.get('*')?.rights ?? 0) & READ) !== 0;
   }
 
   /**
@@ -148,7 +149,9 @@ export class Selector {
    */
   mayHear(channel: string, isPattern: boolean): boolean {
     if (this.allChannels) return true;
-    return isPattern ? this.channels.includes(channel) : this.channels.some((pattern) => globMatch(pattern, channel));
+    if (isPattern) return this.channels.has(channel);
+    for (const pattern of this.channels) if (globMatch(pattern, channel)) return true;
+    return false;
   }
 
   // ------------------------------------------------------------------ rules
@@ -183,12 +186,12 @@ export class Selector {
 
   private resetKeys(all: boolean): void {
     this.allKeys = all;
-    this.keys = [];
+    this.keys.clear();
   }
 
   private resetChannels(all: boolean): void {
     this.allChannels = all;
-    this.channels = [];
+    this.channels.clear();
   }
 
   private resetCommands(all: boolean): void {
@@ -203,16 +206,16 @@ export class Selector {
     const [whole, marks, pattern = ''] = /^(?:%(R|W|RW|WR))?(?:~(.*))?$/is.exec(rule) ?? [];
     if (whole === undefined || hasBlanks(pattern)) throw new BadRule(SYNTAX);
     const may = marks === undefined ? READ | WRITE : (/r/i.test(marks) ? READ : 0) | (/w/i.test(marks) ? WRITE : 0);
-    const known = this.keys.find((key) => key.pattern === pattern);
+    const known = this.keys.get(pattern);
     const prefix = /^([^*?[\\]*)\*$/.exec(pattern)?.[1] ?? null;
-    if (known === undefined) this.keys.push({ pattern, prefix, rights: may });
+    if (known === undefined) this.keys.set(pattern, { pattern, prefix, rights: may });
     else known.rights |= may;
   }
 
   private addChannels(pattern: string): void {
     if (this.allChannels) throw new BadRule(AFTER_ALL_CHANNELS);
     if (hasBlanks(pattern)) throw new BadRule(SYNTAX);
-    if (!this.channels.includes(pattern)) this.channels.push(pattern);
+    this.channels.add(pattern);
   }
 
   private find(name: string): RuledCommand {
@@ -261,11 +264,11 @@ export class Selector {
   // ------------------------------------------------------------------ the rules as text
 
   keyRules(): string[] {
-    return this.allKeys ? ['~*'] : this.keys.map(({ pattern, rights }) => `${MARKS[rights]}~${pattern}`);
+    return this.allKeys ? ['~*'] : [...this.keys.values()].map(({ pattern, rights }) => `${MARKS[rights]}~${pattern}`);
   }
 
   channelRules(): string[] {
-    return this.allChannels ? ['&*'] : this.channels.map((pattern) => `&${pattern}`);
+    return this.allChannels ? ['&*'] : [...this.channels].map((pattern) => `&${pattern}`);
   }
 
   /** Returns `+@all` or `-@all`, followed by the command rules that were applied after it. */

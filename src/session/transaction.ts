@@ -35,6 +35,10 @@ export class Transaction {
   reach: Reach = NAMED_KEYS;
   /** The size of the queued commands, in bytes. */
   bytes = 0;
+  /** The memory that the queued commands take on the heap, beside `bytes`. */
+  heapBytes = 0;
+  /** True if an `EVAL` is queued. */
+  hasScript = false;
 
   constructor(db: number) {
     this.db = db;

@@ -6,7 +6,7 @@
  * and again for all clients whenever a user changes.
  */
 import { createHash, timingSafeEqual } from 'node:crypto';
-import { GrammeError } from '../base/errors.ts';
+import { GrammeError, outOfMemory } from '../base/errors.ts';
 import type { Config } from '../config/config.ts';
 import { trimBlanks } from '../config/file-text.ts';
 import type { Log } from '../ports/log.ts';
@@ -27,6 +27,13 @@ const DUPLICATE = 'Duplicate user found. A user can only be defined once in conf
 const NOTHING_CHANGED = 'WARNING: ACL errors detected, no change to the previously active ACL rules was performed';
 const DEFAULT = 'default';
 const EVERYTHING = ['+@all', '~*', '&*', 'on', 'nopass'];
+/** The memory of each selector of a user, and of each of its rules and passwords beside the text, in bytes. */
+const SELECTOR_BYTES = 1200;
+const RULE_BYTES = 100;
+/** A user's rules exist in parsed form, as the description, and in the cluster's settings. */
+const TEXT_COPIES = 3;
+/** A user that exists may always grow to this many bytes, so that a password can be changed when memory is full. */
+const FREE_BYTES = 4096;
 
 function sha256(password: string): string {
   return createHash('sha256').update(password, 'latin1').digest('hex');
@@ -131,6 +138,13 @@ export class User implements Rights {
     return this.text;
   }
 
+  /** The memory that the user takes, in bytes. */
+  get bytes(): number {
+    const text = this.describe();
+    const texts = TEXT_COPIES * (this.name.length + text.length);
+    return SELECTOR_BYTES * this.selectors.length + RULE_BYTES * text.split(' ').length + texts;
+  }
+
   /** Serialises the user's permissions for a node that does not know the user (see `Users.decode`). */
   encode(): string {
     this.encoded ??= JSON.stringify([this.name, ...this.selectors.map((selector) => selector.rules())]);
@@ -167,6 +181,10 @@ export class Users {
   readonly default: User;
   /** The lines of `aclfile` as it was last read or written, each as a user's name followed by its rules. */
   inFile: string[][] = [];
+  /** The most memory that `ACL SETUSER` may let all users take, in bytes. */
+  maxBytes = Number.POSITIVE_INFINITY;
+  /** The memory that all users except the default user take, in bytes. */
+  private bytes = 0;
   private byName = new Map<string, User>();
   private readonly config: Config;
   private readonly catalogue: Catalogue;
@@ -267,7 +285,10 @@ export class Users {
 
   // ------------------------------------------------------------------ changes
 
-  /** Implements `ACL SETUSER`: applies all rules, or none if one is invalid. Throws `BadRule` with the reply's text. */
+  /**
+   * Implements `ACL SETUSER`: applies all rules, or none. Throws `BadRule` with the reply's text if a rule is invalid,
+   * and `-OOM` if the user does not fit.
+   */
   change(name: string, words: readonly string[]): void {
     const user = this.byName.get(name);
     const draft = new User(name, this.empty);
@@ -280,8 +301,16 @@ export class Users {
         throw new BadRule(`Error in ACL SETUSER modifier '${rule}': ${error.message}`);
       }
     }
-    if (user === undefined) this.byName.set(name, draft);
+    const growth = draft.bytes - (user?.bytes ?? 0);
+    if (growth > 0 && this.bytes + growth > this.maxBytes && (user === undefined || draft.bytes > FREE_BYTES))
+      throw outOfMemory('the users', this.maxBytes, 'use ACL DELUSER');
+    if (user === undefined) this.add(draft);
     else this.replace(user, draft);
+  }
+
+  private add(user: User): void {
+    this.byName.set(user.name, user);
+    this.bytes += user.bytes;
   }
 
   /**
@@ -302,13 +331,14 @@ export class Users {
       [draft, refused] = [new User(name, this.empty), error.message];
     }
     const user = this.byName.get(name);
-    if (user === undefined) this.byName.set(name, draft);
+    if (user === undefined) this.add(draft);
     else this.replace(user, draft);
     return refused;
   }
 
   /** Replaces a user's rules. Clients that are logged in as the user get the new permissions at once. */
   private replace(user: User, draft: User): void {
+    if (user !== this.default) this.bytes += draft.bytes - user.bytes;
     user.copyFrom(draft);
     this.closeListeners(user);
     this.updateAllRights();
@@ -319,6 +349,7 @@ export class Users {
     const user = this.byName.get(name);
     if (user === undefined) return false;
     this.byName.delete(name);
+    this.bytes -= user.bytes;
     this.closeClientsOf(user.name);
     return true;
   }
@@ -356,7 +387,7 @@ export class Users {
       if (!user.isOn && !saysOff)
         this.log.warn({ user: name }, "a user is disabled: there is no 'on' in its description");
       if (name === DEFAULT) this.default.copyFrom(user);
-      else this.byName.set(name, user);
+      else this.add(user);
     }
   }
 
@@ -383,6 +414,7 @@ export class Users {
     const former = this.byName;
     const draft = users.get(DEFAULT) ?? this.usualDefault();
     this.byName = users.set(DEFAULT, this.default);
+    this.bytes = [...users.values()].reduce((sum, user) => sum + (user === this.default ? 0 : user.bytes), 0);
     this.replace(this.default, draft);
     for (const user of former.values()) if (user !== this.default) this.closeClientsOf(user.name);
     return null;

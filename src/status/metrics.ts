@@ -70,7 +70,7 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
   counter('writes', 'Writes of keys, those that came from other nodes included.', () => keys.stats.events);
   gauge('keys', 'Keys that this node holds.', () => keys.databasesByNumber.reduce((n, db) => n + db.keys, 0));
   gauge('resident_bytes', 'Estimated bytes of keys and values in memory.', () => keys.accounts.bytes);
-  gauge('memory_used_bytes', 'Heap in use, and the memory of packed keys beside it.', () => memoryUse(server).used);
+  gauge('memory_used_bytes', 'Heap in use, and the buffers and vector graphs beside it.', () => memoryUse(server).used);
   gauge(
     'journal_backlog_bytes',
     'Bytes of the journal that no checkpoint has moved into the data file yet.',

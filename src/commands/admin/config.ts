@@ -43,7 +43,7 @@ function resetstat(c: CommandContext): void {
   keys.stats.siblings.fill(0);
   c.server.hotKeys.slots?.clear();
   c.server.aclLog.resetCounts();
-  c.server.scripts.evicted = 0;
+  c.server.scripts.cache.evicted = 0;
   c.out.ok();
 }
 

@@ -8,15 +8,11 @@ import { REDIS_VERSION, VERSION } from '../../base/version.ts';
 import type { Server } from '../../services/context.ts';
 import { CHANNEL, PATTERN, SHARD } from '../../session/subscriptions.ts';
 import { clusterEnabled, clusterSize, knownNodes } from '../cluster/cluster.ts';
-import { watchedBy } from '../core/client-line.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { MODULE_VERSION, MODULES } from '../core/modules.ts';
 import { dynamoSection } from './info-dynamo.ts';
 import { keysizesSection } from './info-keysizes.ts';
 import { diskFields, eventFields, type Fields } from './vitals.ts';
-
-/** A client counts as active for this many ms after it has sent or received data. */
-const ACTIVE_MS = 512;
 
 /** A number of bytes for people: 1.50M. */
 export function humanBytes(n: number): string {
@@ -32,8 +28,8 @@ export function humanBytes(n: number): string {
 /** The memory figures of INFO and MEMORY STATS. */
 export function memoryUse(server: Server): { used: number; rss: number; peak: number; keys: number } {
   const { stats, keys } = server;
-  // packed keys are outside of the JavaScript heap
-  const used = server.host.heapUsedBytes() + keys.packed.slab.chunkBytes;
+  // Packed keys, the buffers of clients and Lua's memory are outside of the JavaScript heap.
+  const used = server.host.heapUsedBytes() + server.host.bufferBytes();
   if (used > stats.peakMemory) {
     stats.peakMemory = used;
     stats.peakMemoryAt = server.clock.now();
@@ -97,38 +93,24 @@ function serverSection({ server, now }: CommandContext): Fields {
 function clientsSection({ server, now }: CommandContext): Fields {
   const { untilMs, writesOnly } = server.clientPause;
   const pausedMs = Math.max(0, Math.ceil(untilMs - now));
-  let active = 0;
-  let input = 0;
-  let output = 0;
-  let blocked = 0;
-  let timed = 0;
-  let subscribed = 0;
-  let watching = 0;
-  const watched = new Set<string>();
-  for (const client of server.clients.values()) {
-    input = Math.max(input, client.input.unreadBytes);
-    output = Math.max(output, client.connection.pending());
-    if (client.suspension.isBlocked || server.pausedClients.has(client)) blocked++;
-    if (client.suspension.isBlocked && client.suspension.hasTimeout) timed++;
-    if (client.subscriptions !== null) subscribed++;
-    if (client.watched !== null) watching++;
-    if (now - client.lastMs < ACTIVE_MS) active++;
-    for (const name of watchedBy(client)) watched.add(name);
-  }
+  const { census, watchedKeys } = server;
   const waits = server.waits();
+  let blocked = waits.clients;
+  for (const client of server.pausedClients) if (client.origin === 'connection') blocked++;
   return [
     ['connected_clients', server.clients.size],
     ['cluster_connections', server.routing === null ? 0 : [...server.routing.cluster.bus.links()].length],
     ['maxclients', server.config.num('maxclients')],
-    ['client_recent_max_input_buffer', input],
-    ['client_recent_max_output_buffer', output],
+    ['client_recent_max_input_buffer', census.largestInput],
+    ['client_recent_max_output_buffer', census.largestOutput],
     ['blocked_clients', blocked],
     ['tracking_clients', server.tracking.trackingClients.size],
-    ['pubsub_clients', subscribed],
-    ['watching_clients', watching],
-    ['clients_in_timeout_table', timed],
-    ['active_clients', active],
-    ['total_watched_keys', watched.size],
+    ['pubsub_clients', server.channels.clientCount],
+    ['watching_clients', watchedKeys.clientCount],
+    ['clients_in_timeout_table', waits.timedClients],
+    // The client that asks is active, even if it has connected after the census.
+    ['active_clients', Math.max(1, census.active)],
+    ['total_watched_keys', watchedKeys.keyCount],
     ['total_blocking_keys', waits.keys],
     ['total_blocking_keys_on_nokey', waits.neededKeys],
     ['paused_reason', pausedMs === 0 ? 'none' : 'client_pause'],
@@ -144,6 +126,7 @@ function memorySection({ server }: CommandContext): Fields {
   const limit = config.num('maxmemory');
   const percent = (part: number, whole: number) => `${(whole > 0 ? (part / whole) * 100 : 0).toFixed(2)}%`;
   const overhead = Math.max(0, used - keys);
+  const scriptBytes = server.scripts.cache.bytes;
   return [
     ['used_memory', used],
     ['used_memory_human', humanBytes(used)],
@@ -166,16 +149,16 @@ function memorySection({ server }: CommandContext): Fields {
     ['used_memory_lua', 0],
     ['used_memory_vm_eval', 0],
     ['used_memory_lua_human', '0B'],
-    ['used_memory_scripts_eval', 0],
-    ['number_of_cached_scripts', server.scripts.count],
+    ['used_memory_scripts_eval', scriptBytes],
+    ['number_of_cached_scripts', server.scripts.cache.size],
     ['number_of_functions', server.functions.count],
     ['number_of_libraries', server.functions.libraries.size],
     ['used_memory_vm_functions', 0],
     ['used_memory_vm_total', 0],
     ['used_memory_vm_total_human', '0B'],
-    ['used_memory_functions', 0],
-    ['used_memory_scripts', 0],
-    ['used_memory_scripts_human', '0B'],
+    ['used_memory_functions', server.functions.bytes],
+    ['used_memory_scripts', scriptBytes + server.functions.bytes],
+    ['used_memory_scripts_human', humanBytes(scriptBytes + server.functions.bytes)],
     ['maxmemory', config.get('maxmemory')],
     ['maxmemory_human', humanBytes(limit)],
     ['maxmemory_policy', config.get('maxmemory-policy')],
@@ -191,7 +174,7 @@ function memorySection({ server }: CommandContext): Fields {
     ['mem_replication_backlog', 0],
     ['mem_total_replication_buffers', 0],
     ['mem_clients_slaves', 0],
-    ['mem_clients_normal', 0],
+    ['mem_clients_normal', server.census.bytes],
     ['mem_cluster_links', 0],
     ['mem_aof_buffer', 0],
     ['mem_allocator', 'v8'],
@@ -293,14 +276,14 @@ function statsSection({ server, table }: CommandContext): Fields {
     ['expire_cycle_cpu_milliseconds', 0],
     ['evicted_keys', keys.stats.evicted],
     ['evicted_clients', stats.evictedClients],
-    ['evicted_scripts', server.scripts.evicted],
+    ['evicted_scripts', server.scripts.cache.evicted],
     ['total_eviction_exceeded_time', 0],
     ['current_eviction_exceeded_time', 0],
     ['keyspace_hits', keys.stats.hits],
     ['keyspace_misses', keys.stats.misses],
-    ['pubsub_channels', server.channels.subscriberCounts(CHANNEL).size],
-    ['pubsub_patterns', server.channels.subscriberCounts(PATTERN).size],
-    ['pubsubshard_channels', server.channels.subscriberCounts(SHARD).size],
+    ['pubsub_channels', server.channels.nameCount(CHANNEL)],
+    ['pubsub_patterns', server.channels.nameCount(PATTERN)],
+    ['pubsubshard_channels', server.channels.nameCount(SHARD)],
     ['latest_fork_usec', 0],
     ['total_forks', 0],
     ['migrate_cached_sockets', 0],

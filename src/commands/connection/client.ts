@@ -73,7 +73,7 @@ function getname(c: CommandContext): void {
 function setname(c: CommandContext): void {
   const name = c.argv.str(2);
   if (!isClientName(name)) throw BAD_CLIENT_NAME;
-  c.client.name = name;
+  c.client.name = c.server.connectionMemory.rename(c.client, c.client.name, name);
   c.out.ok();
 }
 
@@ -87,8 +87,8 @@ function setinfo(c: CommandContext): void {
   if (!isClientName(value)) {
     throw new ReplyError(`ERR ${attribute} cannot contain spaces, newlines or special characters.`);
   }
-  if (attribute === 'lib-name') client.libName = value;
-  else client.libVersion = value;
+  const field = attribute === 'lib-name' ? 'libName' : 'libVersion';
+  client[field] = c.server.connectionMemory.rename(client, client[field], value);
   c.out.ok();
 }
 

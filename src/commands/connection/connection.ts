@@ -64,7 +64,7 @@ function hello(c: CommandContext): void {
   }
   if (userAt > 0) login(c, argv.str(userAt), argv.str(userAt + 1));
   if (!client.isAuthenticated) throw HELLO_NO_AUTH;
-  if (name !== null) client.name = name;
+  if (name !== null) client.name = server.connectionMemory.rename(client, client.name, name);
   setProtocol(c, version === 3 ? 3 : 2);
   out.map(7);
   out.bulk('server');
@@ -126,11 +126,11 @@ function reset(c: CommandContext): void {
   const { client, server } = c;
   server.monitors.delete(client);
   client.isMonitor = false;
-  endTransaction(client);
+  endTransaction(c);
   server.channels.unsubscribeAll(client);
   if (client.tracking !== null) server.tracking.stop(client);
   client.db = 0;
-  client.name = '';
+  client.name = server.connectionMemory.rename(client, client.name, '');
   client.noEvict = false;
   client.noTouch = false;
   client.readsReplicas = false;

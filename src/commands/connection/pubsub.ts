@@ -22,7 +22,9 @@ const subscribe = (kind: Kind) => (c: CommandContext) => {
   const { argv, client, server } = c;
   const word = argv.lower(0);
   const told: Promise<void>[] = [];
-  const replies = argv.strings(1).map((name) => {
+  const names = argv.strings(1);
+  server.channels.mustFit(client, kind, names);
+  const replies = names.map((name) => {
     const confirmed = server.channels.subscribe(client, kind, name);
     if (confirmed !== null) told.push(confirmed);
     return { name, count: client.subscriptions!.count(kind) };
@@ -57,9 +59,7 @@ const listChannels = (kind: Kind) => (c: CommandContext) => {
   const { channels } = c.server;
   const pattern = c.argv.argc > 2 ? c.argv.str(2) : null;
   replyInformed(c, (out) => {
-    const names = [...channels.subscriberCounts(kind).keys()].filter(
-      (name) => pattern === null || globMatch(pattern, name),
-    );
+    const names = channels.names(kind).filter((name) => pattern === null || globMatch(pattern, name));
     out.array(names.length);
     for (const name of names) out.bulk(name);
   });
@@ -69,18 +69,18 @@ const countSubscribers = (kind: Kind) => (c: CommandContext) => {
   const { channels } = c.server;
   const names = c.argv.strings(2);
   replyInformed(c, (out) => {
-    const all = channels.subscriberCounts(kind);
+    const all = channels.subscriberCounts(kind, names);
     out.array(names.length * 2);
-    for (const name of names) {
+    for (const [i, name] of names.entries()) {
       out.bulk(name);
-      out.int(all.get(name) ?? 0);
+      out.int(all[i]);
     }
   });
 };
 
 function countPatterns(c: CommandContext): void {
   const { channels } = c.server;
-  replyInformed(c, (out) => out.int(channels.subscriberCounts(PATTERN).size));
+  replyInformed(c, (out) => out.int(channels.nameCount(PATTERN)));
 }
 
 const common = { since: '2.0.0', group: 'pubsub', categories: [] } as const;

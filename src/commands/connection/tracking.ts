@@ -48,19 +48,28 @@ function readOptions({ argv, server }: CommandContext): Options {
 
 const overlap = (a: string, b: string) => a.startsWith(b) || b.startsWith(a);
 
+/** Returns the prefixes that overlap with another one of the list. In sorted order, a prefix precedes its extensions. */
+function overlapping(prefixes: string[]): Set<string> {
+  const found = new Set<string>();
+  let shortest: string | null = null;
+  for (const prefix of prefixes.sort())
+    if (shortest !== null && prefix.startsWith(shortest)) found.add(shortest).add(prefix);
+    else shortest = prefix;
+  return found;
+}
+
 /** Each key must match one prefix only. */
 function checkPrefixes(existing: ReadonlySet<string>, given: readonly string[]): void {
-  given.forEach((prefix, i) => {
-    const refuse = (which: string, other: string) => {
-      throw new ReplyError(
-        `ERR Prefix '${prefix}' overlaps with ${which} prefix '${other}'. Prefixes for a single client must not overlap.`,
-      );
-    };
-    const old = [...existing].sort().find((x) => overlap(x, prefix));
-    if (old !== undefined) refuse('an existing', old);
-    const other = given.slice(i + 1).find((x) => overlap(x, prefix));
-    if (other !== undefined) refuse('another provided', other);
-  });
+  const suspects = overlapping([...existing, ...given]);
+  const i = given.findIndex((prefix) => suspects.has(prefix));
+  if (i < 0) return;
+  const prefix = given[i];
+  const old = [...existing].sort().find((x) => overlap(x, prefix));
+  const other = old ?? given.slice(i + 1).find((x) => overlap(x, prefix));
+  const which = old === undefined ? 'another provided' : 'an existing';
+  throw new ReplyError(
+    `ERR Prefix '${prefix}' overlaps with ${which} prefix '${other}'. Prefixes for a single client must not overlap.`,
+  );
 }
 
 export function tracking(c: CommandContext): void {

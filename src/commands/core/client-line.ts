@@ -20,7 +20,7 @@ export function flagsOf(client: Client): string {
   return flags === '' ? 'N' : flags;
 }
 
-/** The memory that is reported for a connection, in bytes, apart from its input and its unsent output. */
+/** The memory that is reported for a connection, in bytes, apart from its buffers and its state. */
 const CLIENT_BYTES = 2048;
 
 /** Returns the size of a request in RESP encoding, in bytes. */
@@ -28,11 +28,6 @@ function requestBytes(argv: Argv): number {
   let bytes = `*${argv.argc}\r\n`.length;
   for (let i = 0; i < argv.argc; i++) bytes += `$${argv.len(i)}\r\n\r\n`.length + argv.len(i);
   return bytes;
-}
-
-/** Returns the distinct keys that a client watches, each as `db:key`. */
-export function watchedBy(client: Client): Set<string> {
-  return new Set(client.watched?.map(({ db, key }) => `${db}:${key}`));
 }
 
 /** Returns a client's line of CLIENT LIST, without the newline. */
@@ -49,8 +44,8 @@ export function describeClient(c: CommandContext, client: Client): string {
   return (
     `id=${client.id} addr=${connection.remote} laddr=${connection.local} fd=${connection.fd} name=${client.name}` +
     ` age=${seconds(client.createdMs)} idle=${seconds(client.lastMs)} flags=${flagsOf(client)} db=${client.db}` +
-    ` sub=${names?.[CHANNEL].size ?? 0} psub=${names?.[PATTERN].size ?? 0} ssub=${names?.[SHARD].size ?? 0} multi=${client.transaction?.commands.length ?? -1} watch=${watchedBy(client).size} qbuf=${input} qbuf-free=${room} argv-mem=${argument} multi-mem=${client.transaction?.bytes ?? 0} rbs=0 rbp=0` +
-    ` obl=0 oll=${unsent > 0 ? 1 : 0} omem=${unsent} omem-shared=0 omem-unshared=${unsent} tot-mem=${CLIENT_BYTES + input + room + unsent}` +
+    ` sub=${names?.[CHANNEL].size ?? 0} psub=${names?.[PATTERN].size ?? 0} ssub=${names?.[SHARD].size ?? 0} multi=${client.transaction?.commands.length ?? -1} watch=${client.watched?.size ?? 0} qbuf=${input} qbuf-free=${room} argv-mem=${argument} multi-mem=${client.transaction?.bytes ?? 0} rbs=0 rbp=0` +
+    ` obl=0 oll=${unsent > 0 ? 1 : 0} omem=${unsent} omem-shared=0 omem-unshared=${unsent} tot-mem=${CLIENT_BYTES + client.bytes + input - client.input.unreadBytes}` +
     ` events=${client.input.isPaused ? '' : 'r'}${unsent > 0 ? 'w' : ''} cmd=${client.lastCommand || 'NULL'}` +
     ` user=${client.user?.name ?? '(superuser)'} redir=${client.tracking?.redirect ?? -1} resp=${client.resp} lib-name=${client.libName} lib-ver=${client.libVersion}` +
     ` io-thread=0 tot-net-in=${client.netIn} tot-net-out=${client.netOut} tot-cmds=${client.calls}` +

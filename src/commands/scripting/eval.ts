@@ -23,7 +23,7 @@ import type { Random } from '../../ports/clock.ts';
 import type { ScriptArguments, ScriptBytes, ScriptHost } from '../../ports/script-vm.ts';
 import { Argv } from '../../resp/argv.ts';
 import { ReplyWriter } from '../../resp/reply.ts';
-import type { KnownScript } from '../../services/scripting/scripts.ts';
+import type { KnownScript } from '../../services/scripting/script-store.ts';
 import { ANY_KEY, widerOf } from '../../session/transaction.ts';
 import type { Rights } from '../../session/users.ts';
 import { MISS } from '../../store/keyspace/command-scope.ts';
@@ -112,7 +112,7 @@ function asSent({ server }: CommandContext, argv: Argv): Argv {
   const name = argv.str(0).slice(0, -BODY.length);
   const which = scriptOf(argv).name;
   const isSource = ['eval', 'eval_ro'].includes(name.toLowerCase());
-  const given = isSource ? (server.scripts.get(which)?.source.toString('latin1') ?? which) : which;
+  const given = isSource ? (server.scripts.cache.sourceOf(which)?.toString('latin1') ?? which) : which;
   const keys = fixedAt(argv) + KEYS;
   return Argv.join([name, given, argv.part(keys, argv.argc - keys)]);
 }
@@ -165,6 +165,8 @@ function bodyOf(c: CommandContext, how: By): Argv {
   if (how === 'sha' && server.scripts.get(sha) === undefined && !SHA1.test(sha)) throw NO_SCRIPT;
   if (how === 'source') {
     const { buf, offsets } = argv;
+    if (!client.transaction?.hasScript) client.scriptSince = server.clock.monotonic();
+    if (client.transaction !== null) client.transaction.hasScript = true;
     sha = server.scripts.add(buf.subarray(offsets[2], offsets[3]), false).sha;
   }
   const known = how === 'function' ? server.functions.libraryOf(sha) : server.scripts.get(sha);
@@ -544,12 +546,13 @@ function body(c: CommandContext): void {
   const sha = called.name;
   const command = c.table.find(argv)!.name;
   const isFunction = command.startsWith('fcall');
-  const known = isFunction ? functionNamed(c, sha) : scripts.get(sha);
+  const isEval = !isFunction && !command.startsWith('evalsha');
+  const known = isFunction ? functionNamed(c, sha) : scripts.cache.use(sha, isEval);
   if (known === undefined) {
     const { client } = c;
     if (scripts.isAlone || client.progress?.soughtScripts.has(sha)) throw NO_SCRIPT;
     client.keepProgress().soughtScripts.add(sha);
-    throw new RunAgain(scripts.fetchFromPeers(sha));
+    throw new RunAgain(scripts.fetchFromPeers(sha, isEval));
   }
   const { flags } = known;
   const asReader = command.endsWith(READER_BODY);

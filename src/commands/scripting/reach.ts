@@ -8,7 +8,7 @@
  * globals, or dynamically loaded code.
  */
 import { Argv } from '../../resp/argv.ts';
-import type { KnownScript } from '../../services/scripting/scripts.ts';
+import type { KnownScript } from '../../services/scripting/script-store.ts';
 import { ANY_KEY, NAMED_KEYS, type Reach, SIGNALS, widerOf } from '../../session/transaction.ts';
 import type { Command, CommandTable } from '../core/table.ts';
 

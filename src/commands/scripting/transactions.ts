@@ -13,6 +13,7 @@ import { READ_ONLY_DISK, ReplyError, TooLargeError, writesTooMuch } from '../../
 import { addHash, hash52 } from '../../base/hash.ts';
 import { NONE, SET, ZSET } from '../../crdt/core/kinds.ts';
 import { Argv } from '../../resp/argv.ts';
+import { bulksOf } from '../../resp/reply.ts';
 import type { Client } from '../../session/client.ts';
 import { ANY_KEY, Transaction, type Watched, widerOf } from '../../session/transaction.ts';
 import { MISS } from '../../store/keyspace/command-scope.ts';
@@ -41,6 +42,10 @@ const AT_ONCE = new Set(['multi', 'exec', 'discard', 'watch', 'quit', 'reset']);
 /** Commands about the connection that any node could answer. */
 const ANYWHERE = new Set(['ping', 'echo']);
 
+/** The heap memory of a queued command, and of each of its arguments, in bytes. */
+const QUEUED_BYTES = 350;
+const QUEUED_ARGUMENT_BYTES = 8;
+
 const BODY_MARK = '|body';
 /** The command that runs in place of EXEC. Its name begins with EXEC as the client wrote it. */
 export const BODY = `exec${BODY_MARK}`;
@@ -64,9 +69,15 @@ export function queue({ client, keys, server }: CommandContext, command: Command
   const transaction = client.transaction!;
   if (command.spec.flags.includes('no_multi')) throw NOT_INSIDE;
   const own = argv.copy();
-  transaction.bytes += own.buf.length;
-  if (transaction.bytes > server.config.num('client-query-buffer-limit')) throw TOO_LARGE;
-  if (transaction.bytes > server.memory.command) throw writesTooMuch(server.memory.command);
+  // A command that is refused takes no memory, and so is not counted.
+  const bytes = transaction.bytes + own.buf.length;
+  if (bytes > server.config.num('client-query-buffer-limit')) throw TOO_LARGE;
+  if (bytes > server.memory.command) throw writesTooMuch(server.memory.command);
+  const heapBytes = QUEUED_BYTES + QUEUED_ARGUMENT_BYTES * own.argc;
+  server.connectionMemory.mustFit(client, heapBytes);
+  server.connectionMemory.add(client, heapBytes);
+  transaction.bytes = bytes;
+  transaction.heapBytes += heapBytes;
   transaction.commands.push({ db: transaction.db, argv: own });
   const { group, name } = command.spec;
   // messages can be published from any node; users belong to this node
@@ -81,14 +92,15 @@ export function queue({ client, keys, server }: CommandContext, command: Command
 }
 
 /** Ends what MULTI has begun. */
-export function endTransaction(client: Client): void {
+export function endTransaction({ client, server }: Pick<CommandContext, 'client' | 'server'>): void {
+  server.connectionMemory.add(client, -(client.transaction?.heapBytes ?? 0));
   client.transaction = null;
-  client.watched = null;
+  server.watchedKeys.clear(client);
 }
 
 /** Drops the transaction because EXEC itself is refused. Returns the error for the client. */
-export function abandonTransaction(client: Client, why: string): string {
-  endTransaction(client);
+export function abandonTransaction(c: Pick<CommandContext, 'client' | 'server'>, why: string): string {
+  endTransaction(c);
   return `EXECABORT Transaction discarded because of: ${why.replace(/^ERR /, '')}`;
 }
 
@@ -136,9 +148,10 @@ function canNotBeSentTwice(
 /** Combines the queued commands into the arguments of one command. Throws if it may not run. */
 export function takeTransaction(c: CommandContext): Argv {
   const { client } = c;
-  const { transaction, watched } = client;
+  const { transaction } = client;
   if (transaction === null) throw NO_MULTI('EXEC');
-  endTransaction(client);
+  const watched = client.watched && [...client.watched.values()];
+  endTransaction(c);
   if (transaction.hasFailed) throw ABORTED;
   const list: (string | Argv)[] = [c.argv.str(0) + BODY_MARK, String(watched?.length ?? 0)];
   for (const { db, key, mark } of watched ?? []) list.push(String(db), key, mark);
@@ -401,11 +414,8 @@ function watch(c: CommandContext): void {
   if (client.transaction !== null) throw WATCH_INSIDE;
   const names = argv.strings(1);
   const number = client.db;
-  const add = (mark: string, i: number) => {
-    const watched: Watched = { db: number, key: names[i], mark };
-    client.watched ??= [];
-    client.watched.push(watched);
-  };
+  server.watchedKeys.mustFit(client, number, names);
+  const add = (mark: string, i: number) => server.watchedKeys.add(client, number, names[i], mark);
   if (server.routing === null || server.routing.cluster.status.isAlone) {
     names.map((key, i) => markOf(keys, db, key, argv.slot(i + 1, keys.groups))).forEach(add);
     c.out.ok();
@@ -413,11 +423,8 @@ function watch(c: CommandContext): void {
   }
   c.defer(
     server.ask(Argv.from([MARKS, ...names]), number, 2).then((reply) => {
-      const text = reply.toString('latin1');
-      if (text.startsWith('-')) throw new ReplyError(text.slice(1, -2));
-      [...text.matchAll(/\$\d+\r\n(.*)\r\n/g)].forEach((m, i) => {
-        add(m[1], i);
-      });
+      if (reply.latin1Slice(0, 1) === '-') throw new ReplyError(reply.latin1Slice(1, reply.length - 2));
+      bulksOf(reply).forEach(add);
       return (out) => out.ok();
     }),
   );
@@ -462,7 +469,7 @@ export const transactionCommands = family({ group: 'transactions', categories: [
     syntax: '',
     handler: (c) => {
       if (c.client.transaction === null) throw NO_MULTI('DISCARD');
-      endTransaction(c.client);
+      endTransaction(c);
       c.out.ok();
     },
   },
@@ -488,7 +495,7 @@ export const transactionCommands = family({ group: 'transactions', categories: [
     complexity: 'O(1)',
     syntax: '',
     handler: (c) => {
-      c.client.watched = null;
+      c.server.watchedKeys.clear(c.client);
       c.out.ok();
     },
   },

@@ -30,6 +30,7 @@ import {
 import { connectToAny, handshakeOf, type OneAddress } from './any-address.ts';
 import { clientTls } from './tls.ts';
 import { TlsAcceptor } from './tls-acceptor.ts';
+import { WriteBacklog } from './write-backlog.ts';
 
 /** One buffer for all sockets: its bytes are processed before the read callback returns. */
 const shared = workBuffer(READ_BUFFER_BYTES);
@@ -88,6 +89,9 @@ class SocketConnection implements Connection {
   private request: WriteRequest | null = null;
   /** Bytes written to the handle that the system has not taken yet. */
   private queued = 0;
+  /** True if output has been pending since the handler was last told of a drain. */
+  private owesDrain = false;
+  private readonly backlog = new WriteBacklog((bytes) => this.send(bytes));
 
   /** @param make makes the socket. If that can't read into the shared buffer, `readData` must be called */
   constructor(make: (onread: OnRead) => net.Socket, keepAliveSeconds: number) {
@@ -102,7 +106,6 @@ class SocketConnection implements Connection {
     socket.setNoDelay(true);
     if (keepAliveSeconds > 0) socket.setKeepAlive(true, keepAliveSeconds * 1000);
     socket.on('end', () => this.handler.onEnd());
-    socket.on('drain', () => this.handler.onDrain());
     const gone = () => {
       const { handler } = this;
       this.handler = NOBODY;
@@ -127,23 +130,38 @@ class SocketConnection implements Connection {
   }
 
   write(buf: Buffer, start: number, end: number): boolean {
-    const { socket, handle } = this;
+    const { socket, backlog } = this;
     if (socket.destroyed || socket.writableEnded) return true;
+    if (this.owesDrain) {
+      if (WriteBacklog.isWorthCopying(buf, end - start)) {
+        backlog.append(buf, start, end);
+        return true;
+      }
+      backlog.flush();
+    }
     // `subarray` allocates an object, so it is only called when needed.
-    const bytes = start === 0 && end === buf.length ? buf : buf.subarray(start, end);
-    if (handle === null || socket.writableLength > 0) {
-      socket.write(bytes);
-      return this.pending() === 0;
+    return this.send(start === 0 && end === buf.length ? buf : buf.subarray(start, end));
+  }
+
+  /** Passes bytes to the socket. Returns true if the system has taken them all. */
+  private send(bytes: Buffer): boolean {
+    const { socket, handle } = this;
+    if (socket.destroyed) return true;
+    if (handle === null) {
+      socket.write(bytes, this.onWritten);
+      if (socket.writableLength === 0) return true;
+    } else {
+      const { WriteWrap, streamBaseState, kLastWriteWasAsync } = streamWrap!;
+      this.request ??= new WriteWrap();
+      if (handle.writeBuffer!(this.request, bytes) !== 0) {
+        socket.destroy();
+        return true;
+      }
+      if (streamBaseState[kLastWriteWasAsync] === 0) return true;
+      this.await(this.request, bytes);
+      this.request = null;
     }
-    const { WriteWrap, streamBaseState, kLastWriteWasAsync } = streamWrap!;
-    this.request ??= new WriteWrap();
-    if (handle.writeBuffer!(this.request, bytes) !== 0) {
-      socket.destroy();
-      return true;
-    }
-    if (streamBaseState[kLastWriteWasAsync] === 0) return true;
-    this.await(this.request, bytes);
-    this.request = null;
+    this.owesDrain = true;
     return false;
   }
 
@@ -154,12 +172,21 @@ class SocketConnection implements Connection {
     request.oncomplete = (status) => {
       this.queued -= bytes.length;
       if (status < 0) this.socket.destroy();
-      else if (this.pending() === 0) this.handler.onDrain();
+      else this.onWritten();
     };
   }
 
+  /** Continues with the backlog when the system has taken all earlier writes, and then reports the drain. */
+  private readonly onWritten = (): void => {
+    if (!this.owesDrain || this.pending() > this.backlog.bytes) return;
+    this.backlog.flush();
+    if (this.pending() > 0 || this.socket.destroyed) return;
+    this.owesDrain = false;
+    this.handler.onDrain();
+  };
+
   pending(): number {
-    return this.socket.writableLength + this.queued;
+    return this.socket.writableLength + this.queued + this.backlog.bytes;
   }
 
   pause(): void {
@@ -171,10 +198,12 @@ class SocketConnection implements Connection {
   }
 
   end(): void {
+    this.backlog.flush();
     if (!this.socket.destroyed) this.socket.end(() => this.socket.destroy());
   }
 
   halfClose(): void {
+    this.backlog.flush();
     if (!this.socket.destroyed) this.socket.end();
   }
 

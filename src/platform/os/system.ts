@@ -179,6 +179,7 @@ export const systemHost: Host = {
   runtime: `node ${process.version}`,
   residentBytes: () => process.memoryUsage.rss(),
   heapUsedBytes: () => process.memoryUsage().heapUsed,
+  bufferBytes: () => process.memoryUsage().external,
   heapLimitBytes: () => v8.getHeapStatistics().heap_size_limit,
   totalMemoryBytes: () => memoryBytes,
   addresses() {

@@ -2,15 +2,19 @@
  * Accepts client connections, parses their input into commands, and buffers input that can't run yet.
  *
  * Input is parsed in place in the socket's read buffer, and is copied only if a command is incomplete or must wait.
- * Backpressure works by not reading from sockets. Reading stops for a client that does not read its replies, for all
- * clients when the disk falls behind, and for clients that send more while too many commands are in flight in the
- * cluster. For fairness, a long pipeline gets only a share of each turn of the event loop (`background/turns`).
+ * Backpressure works by not reading from sockets. Reading stops for all clients when the disk falls behind, and for
+ * clients that send more while too many commands or replies are in flight. For fairness, a long pipeline gets only a
+ * share of each turn of the event loop (`background/turns`).
+ *
+ * A client's commands also stop running while too many of its replies are unread. If the client is reading them, TCP
+ * slows it down. If it is not, it may be waiting for its own write to finish, as most synchronous libraries do. Its
+ * input is then buffered, until the client reads or exceeds a limit.
  *
  * `drain.ts` can also *stop* a client's input. Such input is still read, so that the end of the connection is noticed,
  * and it is dropped unrun if the connection ends.
  */
 
-import { MAX_STRING_BYTES, OUTPUT_PAUSE_BYTES } from '../../base/limits.ts';
+import { MAX_COMMAND_BYTES, MAX_STRING_BYTES, OUTPUT_PAUSE_BYTES } from '../../base/limits.ts';
 import { FRAME_HEADER_BYTES, writeFrame } from '../../cluster/bus/frames.ts';
 import { CLOSE_CODES, KIND_CLOSE } from '../../cluster/bus/handshake.ts';
 import { describeClient } from '../../commands/core/client-line.ts';
@@ -19,11 +23,11 @@ import { Argv } from '../../resp/argv.ts';
 import { BUS, HTTP, INCOMPLETE, INVALID } from '../../resp/parser.ts';
 import type { Server } from '../../services/context.ts';
 import { Client } from '../../session/client.ts';
-import { isTooSlow } from '../../session/output-limit.ts';
 import { weightOf } from '../execution/backpressure.ts';
 import type { Dispatch } from '../execution/dispatch.ts';
 import type { Output } from '../execution/output.ts';
 import type { ClusterRouting } from '../routing/cluster-routing.ts';
+import { ClientLimits } from './client-limits.ts';
 import { InputBuffers } from './input-buffers.ts';
 import { Prefetch } from './prefetch.ts';
 
@@ -46,14 +50,13 @@ const WARNING_MS = 60_000;
 export class Connections {
   /** Clients by id, in order of arrival. */
   readonly clients = new Map<number, Client>();
-  /** The limit for the input and output buffers of all clients together, in bytes (`maxmemory-clients`). */
-  maxClientBytes = Number.POSITIVE_INFINITY;
+  readonly limits: ClientLimits;
   private nextClientId = 1;
   private isThrottled = false;
   /** The number of calls of `holdNewInput` that are not released yet. */
   private holds = 0;
   private overloadedAt: number | null = null;
-  /** Clients whose input is held back until fewer commands are in flight in the cluster. */
+  /** Clients whose input is held back until fewer commands or replies are in flight. */
   private readonly heldClients = new Set<Client>();
   /**
    * Clients whose remaining input waits for the next turn of the event loop. Those that disconnect meanwhile are also
@@ -76,6 +79,7 @@ export class Connections {
   /** @param onGone Called once for each client that has been closed. */
   constructor(dispatch: Dispatch<ClusterRouting>, onGone: (client: Client) => void) {
     this.server = dispatch.server;
+    this.limits = new ClientLimits(dispatch.server);
     this.prefetch = new Prefetch(dispatch.keys.packed);
     this.output = dispatch.output;
     this.dispatch = dispatch;
@@ -130,6 +134,7 @@ export class Connections {
     client.input.buffer = null;
     this.clients.delete(client.id);
     this.heldClients.delete(client);
+    this.output.onClientGone(client);
     this.onGone(client);
   }
 
@@ -146,8 +151,14 @@ export class Connections {
 
   /** Closes a client when the commands that it has begun have their replies. */
   closeWhenAnswered(client: Client): void {
-    if (client.suspension.isWaiting || client.input.isHeld) client.suspension.closesAfterReply = true;
-    else this.close(client, true);
+    client.suspension.closesAfterReply = true;
+    this.closeIfAnswered(client);
+  }
+
+  private closeIfAnswered(client: Client): void {
+    const { suspension, input } = client;
+    const hasMore = suspension.isWaiting || input.isHeld || (input.awaitsOutput && input.buffer !== null);
+    if (suspension.closesAfterReply && !hasMore) this.close(client, true);
   }
 
   /** Stops each client's input at its next request. Returns the function that lets the input run. */
@@ -182,10 +193,42 @@ export class Connections {
 
   private onDrain(client: Client): void {
     client.lastMs = this.server.clock.now();
-    if (!client.input.isPaused || client.connection.pending() > OUTPUT_PAUSE_BYTES.value / 2) return;
+    if (!client.input.awaitsOutput || client.connection.pending() > OUTPUT_PAUSE_BYTES.value / 2) return;
+    client.input.awaitsOutput = false;
+    this.dispatch.beginTick();
+    this.endPause(client);
+    this.resumeInput(client);
+    this.closeIfAnswered(client);
+  }
+
+  /** Stops reading from a client whose commands wait, so that its input stays in its socket. */
+  private pauseReading(client: Client): void {
+    if (client.input.isPaused || client.input.readsOn) return;
+    client.input.isPaused = true;
+    client.input.takenBytes = -1;
+    client.connection.pause();
+  }
+
+  private endPause(client: Client): void {
+    client.input.readsOn = false;
+    if (!client.input.isPaused) return;
     client.input.isPaused = false;
     this.resumeReading(client);
-    this.resumeInput(client);
+  }
+
+  /**
+   * Resumes reading from a paused client whose wait may never end by itself: the client is blocked, or has read none of
+   * its replies since the last call.
+   */
+  private readOnIfStuck(client: Client): void {
+    const { input } = client;
+    const unsent = client.connection.pending();
+    const taken = client.netOut - unsent;
+    const isStuck = client.suspension.isBlocked || (unsent > 0 && taken === input.takenBytes);
+    input.takenBytes = taken;
+    if (!isStuck) return;
+    this.endPause(client);
+    input.readsOn = true;
   }
 
   /** Resumes reading from a client's socket, unless another reason for pausing it still applies. */
@@ -193,21 +236,21 @@ export class Connections {
     if (!this.isThrottled && !client.input.isPaused && !client.input.isHeld) client.connection.resume();
   }
 
-  /** Stops reading from a client because too many commands are in flight in the cluster. */
+  /** Stops reading from a client because too many commands or replies are in flight. */
   private holdInput(client: Client): void {
     client.input.isHeld = true;
     this.heldClients.add(client);
-    this.routing!.backpressure.timesHeld++;
+    if (this.routing !== null) this.routing.backpressure.timesHeld++;
     client.connection.pause();
   }
 
-  /** Resumes the clients that `holdInput` has stopped, until the limit on commands in flight is reached again. */
+  /** Resumes the clients that `holdInput` has stopped, until a limit on what is in flight is reached again. */
   releaseHeldInput(): void {
-    if (this.heldClients.size === 0 || !this.routing!.backpressure.hasRoom) return;
+    if (this.heldClients.size === 0 || this.routing?.backpressure.hasRoom === false) return;
     const clients = [...this.heldClients];
     for (const client of clients) {
-      if (this.routing!.backpressure.isFull) return;
-      if (this.heldClients.delete(client)) this.releaseInput(client);
+      if (this.routing?.backpressure.isFull) return;
+      if (!this.output.holdsTooMuchFor(client) && this.heldClients.delete(client)) this.releaseInput(client);
     }
   }
 
@@ -233,17 +276,21 @@ export class Connections {
    * waiting for the replies.
    */
   private onDisconnect(client: Client): void {
-    if (this.yieldedClients.has(client)) this.disconnectedClients.add(client);
-    else this.onClose(client);
+    this.disconnectedClients.add(client);
+    if (client.input.awaitsOutput && !client.isClosed) {
+      client.input.awaitsOutput = false;
+      this.dispatch.beginTick();
+      this.resumeInput(client);
+    }
+    if (!this.yieldedClients.has(client) && this.disconnectedClients.delete(client)) this.onClose(client);
   }
 
   private releaseInput(client: Client): void {
     client.input.isHeld = false;
     this.dispatch.beginTick();
     this.resumeInput(client);
-    if (client.suspension.closesAfterReply && !client.suspension.isWaiting && !client.input.isHeld)
-      this.close(client, true);
-    else this.resumeReading(client);
+    this.closeIfAnswered(client);
+    if (!client.isClosing) this.resumeReading(client);
   }
 
   /** True if reading from clients is paused because writes have arrived faster than the disk stores them. */
@@ -283,42 +330,12 @@ export class Connections {
    */
   cron(now: number): void {
     this.inputs.trim();
-    this.closeOverLimit(now);
-    const timeoutMs = this.server.config.num('timeout') * 1000;
-    if (timeoutMs === 0) return;
+    this.limits.enforce(now);
+    const timeoutMs = this.server.config.num('timeout') * 1000 || Number.POSITIVE_INFINITY;
     for (const client of this.clients.values()) {
+      if (client.input.isPaused) this.readOnIfStuck(client);
       const waits = client.suspension.isWaiting || client.isMonitor || client.subscriptions !== null;
       if (!waits && now - client.lastMs > timeoutMs) this.close(client, false);
-    }
-  }
-
-  /**
-   * Closes clients whose unsent output exceeds `client-output-buffer-limit`. If the buffers of all clients together
-   * exceed `maxmemory-clients`, also closes the clients with the largest buffers.
-   */
-  private closeOverLimit(now: number): void {
-    const { config, log, stats } = this.server;
-    let bytes = 0;
-    for (const client of this.clients.values()) {
-      bytes += client.bytes;
-      if (!isTooSlow(client, config, now)) continue;
-      const unsent = client.connection.pending();
-      stats.outputLimitDisconnections++;
-      log.warn({ client: client.id, bytes: unsent }, 'closing a client that reached client-output-buffer-limit');
-      this.close(client, false);
-    }
-    if (bytes <= this.maxClientBytes) return;
-    const all = [...this.clients.values()].filter((client) => !client.noEvict).sort((a, b) => b.bytes - a.bytes);
-    for (const client of all) {
-      if (bytes <= this.maxClientBytes) return;
-      const own = client.bytes;
-      bytes -= own;
-      stats.evictedClients++;
-      log.warn(
-        { client: client.id, bytes: own },
-        'closing the client with the largest buffers, because all clients together exceed maxmemory-clients',
-      );
-      this.close(client, false);
     }
   }
 
@@ -331,9 +348,12 @@ export class Connections {
     if (client.reads++ === 0) this.logInByCertificate(client);
     const { input } = client;
     client.lastMs = input.lastMs = this.dispatch.now;
-    if (client.isClosing) return;
+    if (this.limits.isDue) this.limits.enforce(this.dispatch.now);
+    if (client.isClosing || client.isClosed) return;
     if (this.holds > 0 || input.isDismissed) input.isStopped ||= client.isBetweenRequests;
-    if (input.buffer === null && !client.suspension.isWaiting && !input.isHeld && !input.isStopped) {
+    if (!input.isHeld && this.output.holdsTooMuchFor(client)) this.holdInput(client);
+    const mustWait = client.suspension.isWaiting || input.isHeld || input.isStopped || input.awaitsOutput;
+    if (input.buffer === null && !mustWait) {
       const at = this.executeInput(client, buf, start, end);
       if (at < end) this.bufferInput(client, buf, at, end);
     } else {
@@ -365,19 +385,19 @@ export class Connections {
       client.input.buffer = this.inputs.acquire(n, client.input.parser.bytesWanted());
       client.input.start = client.input.end = used = 0;
     }
-    if (used + n > Math.min(this.maxClientBytes, this.server.config.num('client-query-buffer-limit'))) {
+    const own = Math.min(this.server.config.num('client-query-buffer-limit'), MAX_COMMAND_BYTES);
+    if (used + n > Math.min(own, this.limits.maxBytes)) {
+      const limit = used + n > own ? 'client-query-buffer-limit' : 'maxmemory-clients';
       this.server.stats.inputLimitDisconnections++;
-      this.server.log.warn(
-        { client: client.id, bytes: used + n },
-        'closing a client that reached client-query-buffer-limit',
-      );
+      this.server.log.warn({ client: client.id, bytes: used + n }, `closing a client that reached ${limit}`);
       this.close(client, false);
       return;
     }
     if (client.input.end + n > client.input.buffer.length) {
       let target = client.input.buffer;
-      if (used + n > client.input.buffer.length || client.input.start < client.input.buffer.length / 2)
-        target = this.inputs.acquire(Math.max(used + n, client.input.buffer.length), 0);
+      // Moving the input to the front must free a good part of the buffer, or a long pipeline would be moved each time.
+      if (used + n > target.length || client.input.start < target.length / 4)
+        target = this.inputs.acquire(Math.max(used + n, Math.min(target.length + 1, MAX_COMMAND_BYTES)), 0);
       client.input.buffer.copy(target, 0, client.input.start, client.input.end);
       if (target !== client.input.buffer) this.inputs.recycle(client.input.buffer);
       client.input.buffer = target;
@@ -387,14 +407,8 @@ export class Connections {
     buf.copy(client.input.buffer, client.input.end, start, end);
     client.input.end += n;
     // Stop reading from a client that keeps pipelining while its command waits, so that its buffer stays bounded.
-    if (
-      (client.suspension.isWaiting || client.input.isStopped) &&
-      OUTPUT_PAUSE_BYTES.isExceededBy(client.input.end - client.input.start) &&
-      !client.input.isPaused
-    ) {
-      client.input.isPaused = true;
-      client.connection.pause();
-    }
+    if ((client.suspension.isWaiting || client.input.isStopped) && OUTPUT_PAUSE_BYTES.isExceededBy(used + n))
+      this.pauseReading(client);
   }
 
   private resumeInput(client: Client): void {
@@ -403,7 +417,7 @@ export class Connections {
       client.suspension.isWaiting ||
       client.isClosing ||
       client.isClosed ||
-      client.input.isPaused ||
+      client.input.awaitsOutput ||
       client.input.isHeld ||
       client.input.isStopped
     )
@@ -469,12 +483,14 @@ export class Connections {
     return at;
   }
 
-  /** Pauses a client's input if too many of its replies are unsent. Returns true if the client was paused. */
+  /** Stops a client's input if too many replies are unsent: its own, or those that the node holds. Returns true if so. */
   private pausesForOutput(client: Client): boolean {
     this.output.flushIfLarge();
-    if (!OUTPUT_PAUSE_BYTES.isExceededBy(client.connection.pending())) return false;
-    client.input.isPaused = true;
-    client.connection.pause();
+    if (this.output.holdsTooMuchFor(client)) this.holdInput(client);
+    else if (OUTPUT_PAUSE_BYTES.isExceededBy(client.connection.pending()) && !this.disconnectedClients.has(client)) {
+      client.input.awaitsOutput = true;
+      this.pauseReading(client);
+    } else return false;
     return true;
   }
 
@@ -508,16 +524,12 @@ export class Connections {
   /** Continues with a client's buffered input after its suspended command has finished. */
   onClientResumed(client: Client): void {
     if (client.isClosed) return;
-    if (client.input.isPaused && !OUTPUT_PAUSE_BYTES.isExceededBy(client.connection.pending())) {
-      client.input.isPaused = false;
-      this.resumeReading(client);
-    }
+    if (!client.input.awaitsOutput) this.endPause(client);
     // Retried commands can follow one another within a single turn of the event loop, so the client's share of the turn
     // is checked here too.
     if (client.input.buffer !== null && !client.input.isHeld) this.yieldsTurn(client);
     this.resumeInput(client);
-    if (client.suspension.closesAfterReply && !client.suspension.isWaiting && !client.input.isHeld)
-      this.close(client, true);
+    this.closeIfAnswered(client);
     const { onResume } = client.suspension;
     client.suspension.onResume = null;
     onResume?.();

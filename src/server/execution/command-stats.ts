@@ -24,11 +24,18 @@ export function countCall(client: Client, stat: CommandStat): void {
   client.calls++;
 }
 
+/** The memory of a queued MONITOR line beside its text, in bytes. */
+const LINE_BYTES = 120;
+/** More lines than this many bytes are shared by the monitors, and are not copied into the tick's output. */
+const COPIED_LINE_BYTES = 4096;
+
 export class CommandStats {
   private readonly context: CommandContext;
   private readonly output: Output;
   /** The MONITOR lines of the current command that have not been sent yet. */
-  private readonly monitorLines: string[] = [];
+  private readonly monitorLines: Buffer[] = [];
+  /** The memory that these lines would take, in bytes. Lines beyond the reply limit are not kept. */
+  private monitorBytes = 0;
   /**
    * The start time of the tick (turn of the event loop) in which the last command ran. The first command of each tick
    * is timed, so under low load all commands are.
@@ -167,7 +174,7 @@ export class CommandStats {
 
   /** Sends a command such as EVAL to all MONITOR clients in its original form, before it is rewritten. */
   monitorAsSent(client: Client, argv: Argv): void {
-    this.monitorLines.push(formatMonitorLine(this.context.now, client, argv));
+    this.queueLine(formatMonitorLine(this.context.now, client, argv));
     this.feedMonitors(client);
   }
 
@@ -197,7 +204,7 @@ export class CommandStats {
     const isExec = command.spec.name === BODY;
     if (!isExec && command.skipMonitor) return;
     const shown = isExec ? execAsSent(argv) : withoutSecrets(command, argv);
-    this.monitorLines.push(formatMonitorLine(this.context.now, client, shown, from));
+    this.queueLine(formatMonitorLine(this.context.now, client, shown, from));
   }
 
   /**
@@ -207,18 +214,37 @@ export class CommandStats {
   addScriptLine(client: Client, { spec }: Command, argv: Argv): void {
     if (spec.becomes === undefined && spec.asSent === undefined) return;
     const { context } = this;
-    this.monitorLines.push(formatMonitorLine(context.now, client, spec.asSent?.(context, argv) ?? argv));
+    this.queueLine(formatMonitorLine(context.now, client, spec.asSent?.(context, argv) ?? argv));
   }
 
   /** Discards the queued MONITOR lines, because the current command will run again from its start. */
   discardLines(): void {
-    this.monitorLines.length = 0;
+    this.monitorLines.length = this.monitorBytes = 0;
   }
 
+  private queueLine(line: Buffer): void {
+    // A single line is always given, however long it is.
+    const fits = this.monitorBytes <= this.context.server.memory.reply;
+    if (fits) this.monitorLines.push(line);
+    this.monitorBytes = fits ? this.monitorBytes + LINE_BYTES + line.length : Number.POSITIVE_INFINITY;
+  }
+
+  /** Sends the queued lines. If some were not kept, the monitors are closed, so that none misses a line unawares. */
   private feedMonitors(client: Client): void {
-    for (const line of this.monitorLines.splice(0))
-      for (const monitor of this.context.server.monitors)
-        if (monitor !== client) this.output.select(monitor).simple(line);
+    const { server } = this.context;
+    for (const monitor of server.monitors) {
+      if (monitor === client || monitor.isMuted) continue;
+      if (this.monitorBytes === Number.POSITIVE_INFINITY) {
+        server.log.warn(
+          { client: monitor.id },
+          'closing a monitor, because one script or transaction has too many lines',
+        );
+        server.closeClient(monitor, false);
+      } else if (this.monitorBytes <= COPIED_LINE_BYTES)
+        for (const line of this.monitorLines) this.output.select(monitor).rawBytes(line);
+      else for (const line of this.monitorLines) this.output.writeShared(monitor, line);
+    }
+    this.discardLines();
     this.output.select(client);
   }
 }

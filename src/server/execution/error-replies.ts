@@ -4,22 +4,25 @@ import type { Command } from '../../commands/core/table.ts';
 import { abandonTransaction, BODY } from '../../commands/scripting/transactions.ts';
 import type { Log } from '../../ports/log.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
+import type { Server } from '../../services/context.ts';
 import type { Stats } from '../../services/stats/stats.ts';
 import type { Client } from '../../session/client.ts';
 
 export class ErrorReplies {
+  private readonly server: Server;
   private readonly stats: Stats;
   private readonly log: Log;
 
-  constructor(stats: Stats, log: Log) {
-    this.stats = stats;
-    this.log = log;
+  constructor(server: Server) {
+    this.server = server;
+    this.stats = server.stats;
+    this.log = server.log;
   }
 
   /** Rejects a command before it runs. If the command is EXEC, its transaction is also discarded. */
   replyRefused(client: Client, command: Command, out: ReplyWriter, why: string): void {
     const isExec = command.spec.name === 'exec' || command.spec.name === BODY;
-    this.replyRejected(client, command, out, isExec ? abandonTransaction(client, why) : why);
+    this.replyRejected(client, command, out, isExec ? abandonTransaction({ client, server: this.server }, why) : why);
   }
 
   /** Replies with exactly this message to a command that has not run, and counts the call as rejected. */

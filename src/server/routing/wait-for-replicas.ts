@@ -111,7 +111,7 @@ export class WaitForReplicas {
       let [round, epoch, inFlight, isLate] = [-1, -1, 0, false];
       const end = (error?: unknown) => {
         blocking.replicaWaits.delete(client);
-        client.suspension.isBlocked = false;
+        blocking.setBlocked(client, false);
         client.extraMs = began - clock.monotonic();
         timer.cancel();
         limit?.cancel();
@@ -150,8 +150,8 @@ export class WaitForReplicas {
       let timer = timers.after(FIRST_CHECK_MS, again);
       const limit = timeoutMs > 0 ? timers.after(timeoutMs, () => end()) : null;
       blocking.replicaWaits.set(client, end);
-      client.suspension.isBlocked = true;
       client.suspension.hasTimeout = limit !== null;
+      blocking.setBlocked(client, true);
       check();
     });
   }

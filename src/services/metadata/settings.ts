@@ -181,6 +181,14 @@ export class Settings {
     ]);
   }
 
+  /** Returns the value of one setting on this node, or null for a user that does not exist. */
+  private valueInUse(name: string): string | null {
+    const { config, users } = this.deps;
+    const user = userOfSetting(name);
+    if (user !== null) return users.get(user)?.describe() ?? null;
+    return CLUSTER_DIRECTIVES.includes(name) ? config.get(name) : null;
+  }
+
   // ------------------------------------------------------------------ the node's disk
 
   private async load(): Promise<void> {
@@ -287,10 +295,9 @@ export class Settings {
    * @returns the entries to send to other nodes
    */
   record(names: readonly string[], by: string, words: readonly string[] | null = null): Entries {
-    const values = this.valuesInUse();
     const changes: Entries = new Map();
     for (const name of names) {
-      const change = this.changeOf(name, values.get(name) ?? null, `${by}, at ${this.nodeLabel}`);
+      const change = this.changeOf(name, this.valueInUse(name), `${by}, at ${this.nodeLabel}`);
       const needsHistory = !isDirective(name) && change.value !== null && this.deps.store.keys.areAllOnVersion8;
       const entry = needsHistory ? withHistory(change, this.previousUser(name, change, by), words) : change;
       this.put(name, entry);

@@ -21,12 +21,14 @@ import type { Timers } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
 import { ReplyWriter } from '../../resp/reply.ts';
 import type { Client } from '../../session/client.ts';
+import type { ConnectionMemory } from '../../session/connection-memory.ts';
 import { isTooSlow } from '../../session/output-limit.ts';
 import { CHANNEL, KINDS, type Kind, PATTERN, SHARD, Subscriptions } from '../../session/subscriptions.ts';
 import { WINDOW_BYTES } from '../../sites/feed-sender.ts';
 import type { SiteLinks } from '../../sites/site-links.ts';
 import { Announcer } from './announcer.ts';
 import { MessageOrder } from './message-order.ts';
+import { type Counts, RemoteSubscribers } from './remote-subscribers.ts';
 
 type ClusterView = Pick<Cluster, 'messages' | 'status' | 'peers' | 'rpc' | 'ring' | 'self' | 'leases'>;
 
@@ -48,9 +50,14 @@ const CONFIRM_MS = 1000;
  */
 const SILENT_MS = 300_000;
 
-/** Numbers of subscribers by name, by kind. */
-type Counts = readonly [Map<string, number>, Map<string, number>, Map<string, number>];
-const noCounts = (): Counts => [new Map(), new Map(), new Map()];
+/** The memory that a subscription takes beside its name, in bytes. */
+const SUBSCRIPTION_BYTES = 130;
+const bytesOf = (name: string) => SUBSCRIPTION_BYTES + name.length;
+
+/** The subscribers of one name. Most names have a single subscriber, for which a set would triple the memory. */
+type Subscribers = Client | Set<Client>;
+const countOf = (all?: Subscribers) => (all instanceof Set ? all.size : Number(all !== undefined));
+const eachOf = (all?: Subscribers): Iterable<Client> => (all instanceof Set ? all : all === undefined ? [] : [all]);
 
 /** A message in the form of each protocol, made once for all subscribers. */
 class Message {
@@ -79,6 +86,7 @@ export interface ChannelsDeps {
   cluster: ClusterView | null;
   sites: SiteLinks | null;
   config: Config;
+  memory: ConnectionMemory;
   log: Log;
   timers: Timers;
   now: () => number;
@@ -90,13 +98,11 @@ export interface ChannelsDeps {
 export class Channels {
   /** Null on a node without peers. */
   readonly announcer: Announcer | null;
+  /** The number of this node's clients that have a subscription. */
+  clientCount = 0;
   private readonly order = new MessageOrder();
-  private readonly localSubscribers: readonly [
-    Map<string, Set<Client>>,
-    Map<string, Set<Client>>,
-    Map<string, Set<Client>>,
-  ] = [new Map(), new Map(), new Map()];
-  private readonly remoteCounts = new Map<Peer, Counts>();
+  private readonly localSubscribers = KINDS.map(() => new Map<string, Subscribers>());
+  private readonly remote: RemoteSubscribers;
   /** The channels and patterns whose new subscriber counts have not been sent to the other nodes yet. */
   private readonly changedNames: readonly [Set<string>, Set<string>, Set<string>] = [new Set(), new Set(), new Set()];
   private confirmed: Promise<void> | null = null;
@@ -111,6 +117,7 @@ export class Channels {
     this.deps = deps;
     this.cluster = cluster;
     this.sites = sites;
+    this.remote = new RemoteSubscribers((kind, name) => this.localSubscribers[kind].has(name), deps.memory);
     this.announcer = cluster && new Announcer(cluster, this.order, () => this.patienceTime);
     if (cluster !== null) this.listenToMembers(cluster);
     if (sites !== null) this.listenToSites(sites);
@@ -118,18 +125,30 @@ export class Channels {
 
   // ------------------------------------------------------------------ subscribing
 
+  /** Throws `-OOM` if the client may not subscribe to these names too. */
+  mustFit(client: Client, kind: Kind, names: readonly string[]): void {
+    this.forgetAbsentPeers();
+    let bytes = 0;
+    for (const name of names) if (!client.subscriptions?.names[kind].has(name)) bytes += bytesOf(name);
+    this.deps.memory.mustFit(client, bytes);
+  }
+
   /**
    * Subscribes a client. Returns a promise that resolves when all reachable nodes know of the subscription, or null if
    * there is nothing to wait for.
    */
   subscribe(client: Client, kind: Kind, name: string): Promise<void> | null {
+    if (client.subscriptions === null) this.clientCount++;
     client.subscriptions ??= new Subscriptions();
     const { names } = client.subscriptions;
     if (names[kind].has(name)) return null;
     names[kind].add(name);
+    this.deps.memory.add(client, bytesOf(name));
     const clients = this.localSubscribers[kind].get(name);
-    if (clients === undefined) this.localSubscribers[kind].set(name, new Set([client]));
-    else clients.add(client);
+    if (clients === undefined) {
+      this.localSubscribers[kind].set(name, client);
+      this.remote.onChangeHere(kind, name);
+    } else this.localSubscribers[kind].set(name, (clients instanceof Set ? clients : new Set([clients])).add(client));
     const told = this.announceCount(kind, name);
     if (told !== null) client.subscriptions.unanswered.add(`${kind}${name}`);
     return told;
@@ -139,9 +158,16 @@ export class Channels {
     const { subscriptions } = client;
     if (!subscriptions?.names[kind].delete(name)) return;
     const clients = this.localSubscribers[kind].get(name)!;
-    clients.delete(client);
-    if (clients.size === 0) this.localSubscribers[kind].delete(name);
-    if (subscriptions.isEmpty) client.subscriptions = null;
+    if (clients instanceof Set && clients.size > 1) clients.delete(client);
+    else {
+      this.localSubscribers[kind].delete(name);
+      this.remote.onChangeHere(kind, name);
+    }
+    this.deps.memory.add(client, -bytesOf(name));
+    if (subscriptions.isEmpty) {
+      client.subscriptions = null;
+      this.clientCount--;
+    }
     void this.announceCount(kind, name);
   }
 
@@ -156,7 +182,7 @@ export class Channels {
   /** How many clients would receive a message. */
   audience(kind: Kind, channel: string): number {
     let n = this.countHere(kind, channel);
-    for (const [peer, counts] of this.remoteCounts) if (peer.link !== null) n += heardBy(counts, kind, channel);
+    for (const [peer, counts] of this.remote.byPeer) if (peer.link !== null) n += heardBy(counts, kind, channel);
     return n;
   }
 
@@ -164,7 +190,7 @@ export class Channels {
   addListeners(kind: Kind, channel: string, ids: Set<string>): void {
     if (this.cluster === null || this.cluster.status.isAlone) return;
     if (this.countHere(kind, channel) > 0) ids.add(this.cluster.self);
-    for (const [peer, counts] of this.remoteCounts)
+    for (const [peer, counts] of this.remote.byPeer)
       if (peer.link !== null && !this.sitePeers.has(peer) && heardBy(counts, kind, channel) > 0) ids.add(peer.id);
   }
 
@@ -172,7 +198,7 @@ export class Channels {
     const isMarker = kind === BEGIN || kind === END;
     if (!isMarker || message.includes(this.cluster!.self)) this.receive('', connection, kind, channel, message);
     let w: ByteWriter | null = null;
-    for (const [peer, counts] of this.remoteCounts) {
+    for (const [peer, counts] of this.remote.byPeer) {
       // An unresponsive peer that still has a link is sent the message too, and receives it when it resumes.
       if (peer.link === null || (isMarker ? !message.includes(peer.id) : heardBy(counts, kind, channel) === 0))
         continue;
@@ -222,25 +248,25 @@ export class Channels {
   /** Returns this node's subscribers of a channel, including those with a matching pattern. */
   localAudience(channel: string): Client[] {
     const patterns = [...this.localSubscribers[PATTERN]].filter(([pattern]) => globMatch(pattern, channel));
-    const sets = [this.localSubscribers[CHANNEL].get(channel) ?? [], ...patterns.map(([, clients]) => clients)];
-    return [...new Set(sets.flatMap((clients) => [...clients]))];
+    const sets = [this.localSubscribers[CHANNEL].get(channel), ...patterns.map(([, clients]) => clients)];
+    return [...new Set(sets.flatMap((clients) => [...eachOf(clients)]))];
   }
 
   /** Gives a message of the server's own to the subscribers of this node only. Each may get another text. */
   tellLocally(channel: string, textFor: (client: Client) => string): void {
     for (const client of this.localAudience(channel)) {
       const { names } = client.subscriptions!;
-      const [only, text] = [new Set([client]), textFor(client)];
-      if (names[CHANNEL].has(channel)) this.give(only, CHANNEL, 'message', channel, text);
+      const text = textFor(client);
+      if (names[CHANNEL].has(channel)) this.give(client, CHANNEL, 'message', channel, text);
       for (const pattern of names[PATTERN])
-        if (globMatch(pattern, channel)) this.give(only, PATTERN, 'pmessage', pattern, channel, text);
+        if (globMatch(pattern, channel)) this.give(client, PATTERN, 'pmessage', pattern, channel, text);
     }
   }
 
-  private give(clients: ReadonlySet<Client>, kind: Kind, ...words: string[]): void {
+  private give(clients: Subscribers, kind: Kind, ...words: string[]): void {
     const message = new Message(...words);
     const { close, config, give, log, now } = this.deps;
-    for (const client of clients) {
+    for (const client of eachOf(clients)) {
       const { unanswered } = client.subscriptions!;
       if (unanswered.size > 0 && unanswered.has(`${kind}${words[1]}`)) continue;
       if (isTooSlow(client, config, now())) {
@@ -254,24 +280,42 @@ export class Channels {
   // ------------------------------------------------------------------ what there is
 
   private countHere(kind: Kind, channel: string): number {
-    let n = this.localSubscribers[kind].get(channel)?.size ?? 0;
+    let n = countOf(this.localSubscribers[kind].get(channel));
     if (kind === CHANNEL)
       for (const [pattern, clients] of this.localSubscribers[PATTERN])
-        if (globMatch(pattern, channel)) n += clients.size;
+        if (globMatch(pattern, channel)) n += countOf(clients);
     return n;
   }
 
+  /** Returns the names of a kind that have subscribers. */
+  names(kind: Kind): string[] {
+    const here = this.localSubscribers[kind];
+    const there = this.countsOthers() ? [...this.remote.sums[kind].names()] : [];
+    return [...here.keys(), ...there.filter((name) => !here.has(name))];
+  }
+
+  nameCount(kind: Kind): number {
+    return this.localSubscribers[kind].size + (this.countsOthers() ? this.remote.onlyThere[kind] : 0);
+  }
+
+  /** Returns the number of subscribers of each name. */
+  subscriberCounts(kind: Kind, names: readonly string[]): number[] {
+    const there = this.countsOthers() ? this.remote.sums[kind] : null;
+    return names.map((name) => countOf(this.localSubscribers[kind].get(name)) + (there?.get(name) ?? 0));
+  }
+
   /**
-   * Returns the subscriber count for each name of a kind, summed over all nodes. With `cluster-enabled` it counts only
-   * this node, because Redis Cluster clients query each node.
+   * Returns true if the subscribers of other nodes count too, and brings their list up to date. With `cluster-enabled`
+   * they do not count, because Redis Cluster clients query each node.
    */
-  subscriberCounts(kind: Kind): Map<string, number> {
-    const sum = new Map<string, number>();
-    for (const [name, clients] of this.localSubscribers[kind]) sum.set(name, clients.size);
-    if (this.deps.config.bool('cluster-enabled')) return sum;
-    for (const [peer, counts] of this.remoteCounts)
-      if (this.mayBeThere(peer)) for (const [name, n] of counts[kind]) sum.set(name, (sum.get(name) ?? 0) + n);
-    return sum;
+  private countsOthers(): boolean {
+    this.forgetAbsentPeers();
+    return !this.deps.config.bool('cluster-enabled');
+  }
+
+  /** A peer that returns later has a new link, and so reports all its subscribers again. */
+  private forgetAbsentPeers(): void {
+    for (const peer of this.remote.byPeer.keys()) if (!this.mayBeThere(peer)) this.remote.forget(peer);
   }
 
   /** Returns true if the peer may still have the subscribers that it has reported. */
@@ -302,7 +346,7 @@ export class Channels {
     });
     linkDown.add(({ peer }) => {
       this.sitePeers.delete(peer);
-      this.remoteCounts.delete(peer);
+      this.remote.forget(peer);
     });
   }
 
@@ -351,7 +395,7 @@ export class Channels {
         w.varint(names[kind].length);
         for (const name of names[kind]) {
           w.str(name);
-          w.varint(this.localSubscribers[kind].get(name)?.size ?? 0);
+          w.varint(countOf(this.localSubscribers[kind].get(name)));
         }
       }
     };
@@ -361,16 +405,8 @@ export class Channels {
   }
 
   private onCounts(peer: Peer, r: ByteReader): void {
-    const known = r.u8() === 1 ? undefined : this.remoteCounts.get(peer);
-    const counts = known ?? noCounts();
-    this.remoteCounts.set(peer, counts);
-    for (const kind of KINDS)
-      for (let n = r.varint(); n > 0; n--) {
-        const name = r.str();
-        const subscribers = r.varint();
-        if (subscribers > 0) counts[kind].set(name, subscribers);
-        else counts[kind].delete(name);
-      }
+    if (r.u8() === 1) this.remote.forget(peer);
+    for (const kind of KINDS) for (let n = r.varint(); n > 0; n--) this.remote.set(peer, kind, r.str(), r.varint());
   }
 }
 

@@ -15,8 +15,10 @@ import { tunable } from '../../base/tunable.ts';
 import type { Config } from '../../config/config.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import type { Client } from '../../session/client.ts';
+import type { ConnectionMemory } from '../../session/connection-memory.ts';
 import type { TrackingState } from '../../session/tracking-state.ts';
 import { Invalidation, type InvalidationDeps } from './invalidation.ts';
+import { bytesOfPrefixes, Prefixes } from './prefixes.ts';
 
 const CHANNEL_NAME = '__redis__:invalidate';
 /**
@@ -24,9 +26,20 @@ const CHANNEL_NAME = '__redis__:invalidate';
  * an invalidation of their whole cache.
  */
 const MAX_NAMED = tunable('tracking-named-keys', 20_000, 1);
+/** The memory of a tracked key beside its name, and of each of its readers after the first, in bytes. */
+const KEY_BYTES = 80;
+const FURTHER_READER_BYTES = 100;
+/**
+ * A full table drops this share of its keys beyond the excess. Finding the oldest key of a `Map` means skipping those
+ * that were deleted before it, so it must not be done for each key.
+ */
+const DROPPED_SHARE = 1 / 1024;
+/** When a limit is lowered, the table shrinks by this many keys in each turn of the event loop. */
+const DROPPED_AT_ONCE = tunable('tracking-dropped-keys', 4096, 1);
 
 export interface TrackingDeps extends Omit<InvalidationDeps, 'onRemoteChange' | 'onMissedChanges'> {
   config: Config;
+  memory: ConnectionMemory;
   clients: ReadonlyMap<number, Client>;
   /** The client whose command runs now. */
   runningClient: () => Client | null;
@@ -36,14 +49,19 @@ export interface TrackingDeps extends Omit<InvalidationDeps, 'onRemoteChange' | 
 }
 
 export class Tracking {
-  /** Clients in broadcasting mode, by prefix. */
-  private readonly prefixes = new Map<string, Set<Client>>();
+  /** The most memory that the tracked keys may take, in bytes. */
+  maxBytes = Number.POSITIVE_INFINITY;
+  private readonly prefixes = new Prefixes();
   /** The clients that have read a key: a client's number, or several. */
   private readonly readers = new Map<string, number | Set<number>>();
   /** Clients that track anything. */
   readonly trackingClients = new Set<Client>();
   /** The number of (key, reader) pairs in `readers`. */
   items = 0;
+  /** The total length of the keys in `readers`. */
+  private nameBytes = 0;
+  /** The number of pairs that have been added to `readers` since it last shrank to its limit. */
+  private added = 0;
   /** The changed keys, each with the client, if any, that needs no invalidation for it. */
   private changedKeys = new Map<string, Client | null>();
   private spread = new Map<string, Client | null>();
@@ -77,12 +95,15 @@ export class Tracking {
 
   /**
    * Turns tracking on for a client. Returns a promise that resolves when all nodes report their changes, or null if
-   * tracking is already in full effect.
+   * tracking is already in full effect. Throws `-OOM` if the client's prefixes do not fit.
    */
   start(
     client: Client,
     asked: Omit<TrackingState, 'isBroken' | 'cachingOf' | 'cachesAll' | 'deferredKeys'>,
   ): Promise<void> | null {
+    const more = bytesOfPrefixes(asked.prefixes ?? []) - bytesOfPrefixes(client.tracking?.prefixes ?? []);
+    this.deps.memory.mustFit(client, more);
+    this.deps.memory.add(client, more);
     client.tracking = {
       ...asked,
       isBroken: false,
@@ -91,21 +112,15 @@ export class Tracking {
       deferredKeys: client.tracking?.deferredKeys ?? [],
     };
     this.trackingClients.add(client);
-    for (const prefix of asked.prefixes ?? []) {
-      const clients = this.prefixes.get(prefix);
-      if (clients === undefined) this.prefixes.set(prefix, new Set([client]));
-      else clients.add(client);
-    }
+    for (const prefix of asked.prefixes ?? []) this.prefixes.add(prefix, client);
     return this.updateListening();
   }
 
   /** Turns tracking off for a client. Its entries in `readers` are removed lazily, when their keys change. */
   stop(client: Client): void {
-    for (const prefix of client.tracking?.prefixes ?? []) {
-      const clients = this.prefixes.get(prefix)!;
-      clients.delete(client);
-      if (clients.size === 0) this.prefixes.delete(prefix);
-    }
+    const prefixes = client.tracking?.prefixes ?? [];
+    for (const prefix of prefixes) this.prefixes.delete(prefix, client);
+    this.deps.memory.add(client, -bytesOfPrefixes(prefixes));
     client.tracking = null;
     this.trackingClients.delete(client);
     this.updateListening();
@@ -120,7 +135,7 @@ export class Tracking {
 
   private forgetReaders(): void {
     this.readers.clear();
-    this.items = 0;
+    this.items = this.nameBytes = 0;
   }
 
   // ------------------------------------------------------------------ what they read
@@ -133,9 +148,11 @@ export class Tracking {
       if (known === undefined) this.readers.set(key, client.id);
       else if (known instanceof Set) known.add(client.id);
       else this.readers.set(key, new Set([known, client.id]));
+      if (known === undefined) this.nameBytes += key.length;
       this.items++;
+      this.added++;
     }
-    if (this.isFull) this.scheduleInvalidation();
+    if (this.isAbove(1)) this.scheduleInvalidation();
   }
 
   /** Removes the client as a reader of the key. */
@@ -143,8 +160,13 @@ export class Tracking {
     if (!this.hasRead(client, key)) return;
     const readers = this.readers.get(key);
     if (readers instanceof Set && readers.size > 1) readers.delete(client.id);
-    else this.readers.delete(key);
+    else this.forgetKey(key);
     this.items--;
+  }
+
+  private forgetKey(key: string): void {
+    this.readers.delete(key);
+    this.nameBytes -= key.length;
   }
 
   private hasRead(client: Client, key: string): boolean {
@@ -152,9 +174,25 @@ export class Tracking {
     return readers === client.id || (readers instanceof Set && readers.has(client.id));
   }
 
-  private get isFull(): boolean {
+  /** Returns true if the table exceeds this share of either of its limits. */
+  private isAbove(share: number): boolean {
+    const { size } = this.readers;
     const most = this.deps.config.num('tracking-table-max-keys');
-    return most > 0 && this.readers.size > most;
+    const bytes = size * KEY_BYTES + this.nameBytes + (this.items - size) * FURTHER_READER_BYTES;
+    return (most > 0 && size > Math.ceil(most * share)) || bytes > this.maxBytes * share;
+  }
+
+  /** Invalidates the oldest keys of a full table, at least as many as have been added. */
+  private shrink(): void {
+    let left = this.added + DROPPED_AT_ONCE.value;
+    this.added = 0;
+    if (!this.isAbove(1)) return;
+    for (const key of this.readers.keys()) {
+      this.invalidate(key, null);
+      if (!this.isAbove(1 - DROPPED_SHARE)) return;
+      if (DROPPED_AT_ONCE.countIf(--left === 0)) break;
+    }
+    this.deps.timers.endOfTick(() => this.scheduleInvalidation());
   }
 
   // ------------------------------------------------------------------ what changes
@@ -187,7 +225,7 @@ export class Tracking {
     // A blocked command has written nothing yet. Its client gets the invalidation when the write happens.
     if (!isToldWithReply(client.tracking!) || client.suspension.isBlocked) return;
     const { prefixes } = client.tracking!;
-    const isWatched = (key: string) => [...prefixes!].some((prefix) => key.startsWith(prefix));
+    const isWatched = (key: string) => this.prefixes.of(key).some((prefix) => prefixes!.has(prefix));
     const known = [...new Set(keys)].filter(prefixes === null ? (key) => this.hasRead(client, key) : isWatched);
     if (known.length > 0) this.give(client, known);
     // A command that is still waiting may run much later, and other clients may change the keys meanwhile. Its client
@@ -241,7 +279,7 @@ export class Tracking {
       this.changedKeys = new Map();
       for (const [key, spared] of changedKeys) this.invalidate(key, spared);
     }
-    while (this.isFull) this.invalidate(this.readers.keys().next().value!, null);
+    this.shrink();
     this.broadcast();
   };
 
@@ -268,7 +306,7 @@ export class Tracking {
   private invalidate(key: string, spared: Client | null): void {
     const readers = this.readers.get(key);
     if (readers === undefined) return;
-    this.readers.delete(key);
+    this.forgetKey(key);
     const ids = readers instanceof Set ? readers : [readers];
     for (const id of ids) {
       this.items--;
@@ -285,9 +323,15 @@ export class Tracking {
     if (this.spread.size === 0) return;
     const all = [...this.spread].sort(([a], [b]) => (a < b ? -1 : 1));
     this.spread = new Map();
-    for (const prefix of [...this.prefixes.keys()].sort()) {
-      const changed = all.filter(([key]) => key.startsWith(prefix));
-      for (const client of this.prefixes.get(prefix)!) {
+    const byPrefix = new Map<string, typeof all>();
+    for (const change of all)
+      for (const prefix of this.prefixes.of(change[0])) {
+        if (!byPrefix.has(prefix)) byPrefix.set(prefix, []);
+        byPrefix.get(prefix)!.push(change);
+      }
+    for (const prefix of [...byPrefix.keys()].sort()) {
+      const changed = byPrefix.get(prefix)!;
+      for (const client of this.prefixes.clientsOf(prefix)) {
         const keys = changed.filter(([, spared]) => spared !== client).map(([key]) => key);
         if (keys.length > 0) this.give(client, keys);
       }

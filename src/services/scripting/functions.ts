@@ -6,7 +6,7 @@
  */
 
 import { ByteReader, type ByteWriter } from '../../base/bytes.ts';
-import { ReplyError } from '../../base/errors.ts';
+import { outOfMemory, ReplyError } from '../../base/errors.ts';
 import { hash52 } from '../../base/hash.ts';
 import { TELL_FUNCTIONS } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
@@ -17,7 +17,7 @@ import type { LibraryVersion } from '../../sites/deps.ts';
 import type { SiteLinks } from '../../sites/site-links.ts';
 import { type MapSpec, ReplicatedMap } from '../metadata/replicated-map.ts';
 import { changeOf, lastWriterWins, type SettingEntries, type SettingEntry } from '../metadata/setting-entries.ts';
-import { seesAllKeys } from './scripts.ts';
+import { seesAllKeys } from './script-store.ts';
 
 type ClusterView = Pick<Cluster, 'self' | 'peers' | 'rpc' | 'events'>;
 
@@ -25,6 +25,11 @@ type ClusterView = Pick<Cluster, 'self' | 'peers' | 'rpc' | 'events'>;
 const YIELDED_TIMESTAMPS = 2 ** 30;
 /** The metadata key under which the node stores the libraries. */
 const META = 'functions';
+/** The memory of a library, and of each of its functions, beside the library's source, in bytes. */
+const LIBRARY_BYTES = 1000;
+const FUNCTION_BYTES = 500;
+/** A library's source exists as bytes, as the text of its entry in the map, and in compiled form. */
+const SOURCE_COPIES = 3;
 
 export interface Library {
   readonly name: string;
@@ -32,6 +37,14 @@ export interface Library {
   readonly seesAllKeys: boolean;
   readonly functions: readonly ScriptFunction[];
 }
+
+interface Registration {
+  readonly library: Library;
+  readonly f: ScriptFunction;
+}
+
+const bytesOf = (library?: Library | null) =>
+  library ? LIBRARY_BYTES + FUNCTION_BYTES * library.functions.length + SOURCE_COPIES * library.source.length : 0;
 
 /** Unlike settings, libraries are stored without the client that has changed each. */
 function writeLibraries(w: ByteWriter, entries: ReadonlyMap<string, SettingEntry>): void {
@@ -81,10 +94,13 @@ export function readHeader(source: Buffer): { name: string; code: Buffer } {
 
 export class Functions {
   readonly libraries = new Map<string, Library>();
+  /** The memory that the libraries take, and the most that a command may let them take, in bytes. */
+  bytes = 0;
+  maxBytes = Number.POSITIVE_INFINITY;
   /** The source of each library, by its name. */
   readonly map: ReplicatedMap<SettingEntry>;
-  /** By their names in lower case: FCALL ignores case. */
-  private readonly byName = new Map<string, { library: Library; f: ScriptFunction }>();
+  /** The functions by their names in lower case, because FCALL ignores case. See `registrationOf` for duplicates. */
+  private readonly byName = new Map<string, Registration[]>();
   private readonly vm: Pick<ScriptVM, 'library'>;
   private readonly log: Log;
   private readonly nextTimestamp: () => number;
@@ -128,11 +144,11 @@ export class Functions {
   }
 
   find(name: string): ScriptFunction | undefined {
-    return this.byName.get(name.toLowerCase())?.f;
+    return this.registrationOf(name)?.f;
   }
 
   libraryOf(name: string): Library | undefined {
-    return this.byName.get(name.toLowerCase())?.library;
+    return this.registrationOf(name)?.library;
   }
 
   get count(): number {
@@ -154,19 +170,23 @@ export class Functions {
 
   /**
    * Keeps libraries, here and on all nodes, in place of those with the same names. Throws at once if a function's
-   * name belongs to another library. Resolves when the change is saved.
+   * name belongs to another library, or if the libraries do not fit. Resolves when the change is saved.
    * @param by the client that asks
    */
   keep(list: readonly Library[], gone: readonly string[] = [], by = ''): Promise<unknown> {
     const leaves = new Set([...gone, ...list.map((l) => l.name)]);
     const taken = new Set<string>();
-    for (const library of this.libraries.values())
-      if (!leaves.has(library.name)) for (const f of library.functions) taken.add(f.name.toLowerCase());
+    const staysElsewhere = (name: string) => this.byName.get(name)?.some(({ library }) => !leaves.has(library.name));
     for (const { functions } of list)
       for (const { name } of functions) {
-        if (taken.has(name.toLowerCase())) throw new ReplyError(`ERR Function ${name} already exists`);
+        if (taken.has(name.toLowerCase()) || staysElsewhere(name.toLowerCase()))
+          throw new ReplyError(`ERR Function ${name} already exists`);
         taken.add(name.toLowerCase());
       }
+    let growth = list.reduce((sum, library) => sum + bytesOf(library), 0);
+    for (const name of leaves) growth -= bytesOf(this.libraries.get(name));
+    if (growth > 0 && this.bytes + growth > this.maxBytes)
+      throw outOfMemory('the libraries of functions', this.maxBytes, 'use FUNCTION DELETE');
     const author = this.cluster === null ? by : `${by}, at node ${this.cluster.self.slice(0, 8)}`;
     const changes: SettingEntries = new Map();
     const change = (name: string, library: Library | null) => {
@@ -200,23 +220,31 @@ export class Functions {
     if (before !== undefined && value !== before.source.latin1Slice())
       this.log.info({ library: name, by }, 'a library of functions was deleted or replaced');
     this.libraries.delete(name);
-    if (library !== null) this.libraries.set(name, library);
-    this.indexFunctions();
+    this.bytes += bytesOf(library) - bytesOf(before);
+    for (const f of before?.functions ?? []) {
+      const key = f.name.toLowerCase();
+      const others = this.byName.get(key)?.filter((one) => one.library !== before) ?? [];
+      if (others.length === 0) this.byName.delete(key);
+      else this.byName.set(key, others);
+    }
+    if (library === null) return;
+    this.libraries.set(name, library);
+    for (const f of library.functions) {
+      const key = f.name.toLowerCase();
+      this.byName.set(key, [...(this.byName.get(key) ?? []), { library, f }]);
+    }
   }
 
   /**
    * Libraries that were loaded at two nodes at the same time may register the same function. Every node then calls that
    * of the later library, in whatever order the two have arrived.
    */
-  private indexFunctions(): void {
-    const { entries } = this.map;
-    const timestampOf = ({ name }: Library) => entries.get(name)!.timestamp;
-    const oldestFirst = [...this.libraries.values()].sort(
-      (a, b) => timestampOf(a) - timestampOf(b) || (a.name < b.name ? -1 : 1),
-    );
-    this.byName.clear();
-    for (const library of oldestFirst)
-      for (const f of library.functions) this.byName.set(f.name.toLowerCase(), { library, f });
+  private registrationOf(name: string): Registration | undefined {
+    const all = this.byName.get(name.toLowerCase());
+    if (all === undefined || all.length === 1) return all?.[0];
+    const timestampOf = ({ name }: Library) => this.map.entries.get(name)!.timestamp;
+    const isEarlier = (a: Library, b: Library) => (timestampOf(a) - timestampOf(b) || (a.name <= b.name ? -1 : 1)) < 0;
+    return all.reduce((latest, one) => (isEarlier(latest.library, one.library) ? one : latest));
   }
 
   /**
@@ -226,7 +254,6 @@ export class Functions {
   async yield(): Promise<void> {
     if (this.map.entries.size === 0) return;
     this.map.demote();
-    this.indexFunctions();
     await this.map.save();
   }
 

@@ -1,5 +1,5 @@
 /**
- * The cache of Lua scripts, by their SHA1, and the VM that runs them.
+ * Shares Lua scripts (`script-store.ts`) between the nodes, and pauses a script that runs for long.
  *
  * The node that loads a script sends it to all members, and a node that lacks a script requests it from them. So a
  * script is available everywhere, even on a node that was down, and is lost only if all nodes lose it.
@@ -9,12 +9,14 @@
  * its beginning if any write happens during a pause. After `MAX_LOST_PAUSES` such restarts it is no longer paused.
  */
 import { hash } from 'node:crypto';
+import type { ByteWriter } from '../../base/bytes.ts';
 import { ReplyError } from '../../base/errors.ts';
-import { MAX_EVAL_SCRIPTS } from '../../base/limits.ts';
 import { ASK_SCRIPT, FORGET_SCRIPTS, TELL_SCRIPT } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
-import { type Script, ScriptError, type ScriptHost, type ScriptVM } from '../../ports/script-vm.ts';
+import type { Clock } from '../../ports/clock.ts';
+import type { ScriptHost, ScriptVM } from '../../ports/script-vm.ts';
 import type { Client } from '../../session/client.ts';
+import { type KnownScript, ScriptStore } from './script-store.ts';
 
 type ClusterView = Pick<Cluster, 'status' | 'peers' | 'rpc'>;
 
@@ -28,51 +30,8 @@ const NOT_BUSY = new ReplyError('NOTBUSY No scripts in execution right now.');
 
 /** Time for a peer to answer, in ms. */
 const ANSWER_MS = 1000;
-
-/** What a script says about itself in its first line (`#!lua flags=...`). */
-export interface ScriptFlags {
-  /** True if the script has no such line, so it is not known in advance whether the script writes. */
-  readonly none: boolean;
-  readonly noWrites: boolean;
-  readonly noCluster: boolean;
-}
-
-export interface KnownScript {
-  readonly sha: string;
-  readonly source: Buffer;
-  readonly script: Script;
-  readonly flags: ScriptFlags;
-  readonly seesAllKeys: boolean;
-  /** True if the script came from SCRIPT LOAD. Such a script is never evicted, and stays until SCRIPT FLUSH. */
-  loaded: boolean;
-}
-
-const FLAGS = ['no-writes', 'allow-oom', 'allow-stale', 'no-cluster', 'allow-cross-slot-keys'];
-
-/** The flags in the first line, and the length of that line without its end. */
-function readFlags(source: Buffer): { flags: ScriptFlags; length: number } {
-  if (source[0] !== 35 || source[1] !== 33)
-    return { flags: { none: true, noWrites: false, noCluster: false }, length: 0 };
-  const length = source.indexOf(10);
-  if (length < 0) throw new ReplyError('ERR Invalid script shebang');
-  const [engine, ...options] = source.latin1Slice(0, length).trim().split(/\s+/);
-  if (engine !== '#!lua') throw new ReplyError(`ERR Unexpected engine in script shebang: ${engine}`);
-  const flags = new Set<string>();
-  for (const option of options) {
-    if (!option.startsWith('flags=')) throw new ReplyError(`ERR Unknown lua shebang option: ${option}`);
-    for (const flag of option.slice(6).split(',')) {
-      if (flag === '' && option.length === 6) continue;
-      if (!FLAGS.includes(flag)) throw new ReplyError(`ERR Unexpected flag in script shebang: ${flag}`);
-      flags.add(flag);
-    }
-  }
-  return { flags: { none: false, noWrites: flags.has('no-writes'), noCluster: flags.has('no-cluster') }, length };
-}
-
-/** Returns true if the source names a command that reads the whole keyspace. */
-export function seesAllKeys(source: Buffer): boolean {
-  return /['"[](keys|scan|dbsize|randomkey)['"\]]/i.test(source.latin1Slice());
-}
+/** A command that is forwarded, or that runs again after a rollback, has begun within this many ms. */
+const IN_FLIGHT_MS = 20_000;
 
 /** A script that takes long and has written nothing. */
 interface PausedScript {
@@ -90,80 +49,48 @@ interface PausedScript {
 }
 
 export class Scripts {
-  /** Scripts that were forgotten to make room for others. */
-  evicted = 0;
+  readonly cache: ScriptStore;
   readonly vm: ScriptVM;
   /** The paused script; other clients are refused meanwhile. */
   busy: PausedScript | null = null;
   /** Set by tests: scripts may run every command. */
   mayRunAll = false;
-  private readonly known = new Map<string, KnownScript>();
+  private readonly clock: Clock;
   private readonly cluster: ClusterView | null;
 
-  constructor(vm: ScriptVM, cluster: ClusterView | null) {
+  constructor(vm: ScriptVM, clock: Clock, cluster: ClusterView | null) {
+    this.cache = new ScriptStore(vm, clock);
+    this.clock = clock;
     this.vm = vm;
     this.cluster = cluster;
     if (cluster !== null) this.answerPeers(cluster);
   }
 
   get(sha: string): KnownScript | undefined {
-    return this.known.get(sha);
-  }
-
-  get count(): number {
-    return this.known.size;
+    return this.cache.get(sha);
   }
 
   /**
-   * Compiles and caches a script, and sends it to the other nodes if it is new. Throws an error reply if it is invalid.
+   * Compiles and caches a script, and sends it to the other nodes if it is new. Throws an error reply if it is invalid,
+   * or if it is loaded and does not fit.
    */
-  add(source: Buffer, loaded: boolean): KnownScript {
+  add(source: Buffer, isLoaded: boolean): KnownScript {
+    const { cache } = this;
     const sha = hash('sha1', source);
-    const known = this.known.get(sha);
-    if (known === undefined || (loaded && !known.loaded)) this.broadcastScript(source, loaded);
-    return this.put(sha, source, loaded);
-  }
-
-  private put(sha: string, source: Buffer, loaded: boolean): KnownScript {
-    let known = this.known.get(sha);
-    if (known === undefined) {
-      const { flags, length } = readFlags(source);
-      const own = Buffer.from(source);
-      try {
-        known = {
-          sha,
-          source: own,
-          script: this.vm.compile(own.subarray(length)),
-          flags,
-          seesAllKeys: seesAllKeys(own),
-          loaded,
-        };
-      } catch (error) {
-        if (!(error instanceof ScriptError)) throw error;
-        throw new ReplyError(`ERR Error compiling script (new function): ${error.message}`);
-      }
-    }
-    // the latest scripts come last
-    this.known.delete(sha);
-    this.known.set(sha, known);
-    known.loaded ||= loaded;
-    this.makeRoom();
+    const isNew = isLoaded ? !cache.isLoaded(sha) : cache.get(sha) === undefined;
+    if (isNew && isLoaded) cache.mustFit(source);
+    const known = cache.put(source, isLoaded, sha);
+    if (isNew) this.broadcastScript(source, isLoaded);
     return known;
   }
 
-  /**
-   * Evicts the oldest EVAL scripts above the limit. Programs that embed values in scripts create new ones without end.
-   */
-  private makeRoom(): void {
-    let n = this.known.size - MAX_EVAL_SCRIPTS;
-    for (const known of this.known.values()) {
-      if (n <= 0) return;
-      if (known.loaded) continue;
-      n--;
-      this.evicted++;
-      this.known.delete(known.sha);
-      this.vm.drop(known.script);
-    }
+  /** Forgets the retired scripts that no waiting command or open transaction of these clients can need any more. */
+  cron(clients: ReadonlyMap<number, Client>): void {
+    if (!this.cache.hasRetired) return;
+    let oldest = this.clock.monotonic();
+    for (const { transaction, isInExec, scriptSince } of clients.values())
+      if (isInExec || transaction?.hasScript) oldest = Math.min(oldest, scriptSince - 1);
+    this.cache.dropRetired(oldest - (this.cluster === null ? 0 : IN_FLIGHT_MS));
   }
 
   // ------------------------------------------------------------------ one that takes long
@@ -218,11 +145,6 @@ export class Scripts {
     this.vm.abandon();
   }
 
-  forget(): void {
-    for (const { script } of this.known.values()) this.vm.drop(script);
-    this.known.clear();
-  }
-
   // ------------------------------------------------------------------ other nodes
 
   private answerPeers({ rpc }: ClusterView): void {
@@ -231,17 +153,18 @@ export class Scripts {
       this.onScript(r.str(), loaded);
     });
     rpc.on(ASK_SCRIPT, (_, r, w) => {
-      const known = this.known.get(r.str());
-      w.u8(known === undefined ? 0 : known.loaded ? 2 : 1);
-      if (known !== undefined) w.str(known.source.latin1Slice());
+      const sha = r.str();
+      const isEval = !r.done && r.u8() === 1;
+      const source = isEval ? this.cache.sourceOf(sha) : this.get(sha)?.source;
+      w.u8(source === undefined ? 0 : this.cache.isLoaded(sha) ? 2 : 1);
+      if (source !== undefined) w.str(source.latin1Slice());
     });
-    rpc.on(FORGET_SCRIPTS, () => this.forget());
+    rpc.on(FORGET_SCRIPTS, () => this.cache.clear());
   }
 
   /** Adds a script that another node has sent. */
   private onScript(text: string, loaded: boolean): void {
-    const source = Buffer.from(text, 'latin1');
-    this.put(hash('sha1', source), source, loaded);
+    this.cache.put(Buffer.from(text, 'latin1'), loaded);
   }
 
   private peers() {
@@ -271,10 +194,14 @@ export class Scripts {
   }
 
   /** Requests a script from the peers, and adds it to the cache if any peer has it. */
-  async fetchFromPeers(sha: string): Promise<void> {
+  async fetchFromPeers(sha: string, isEval = false): Promise<void> {
     const { cluster } = this;
+    const ask = (w: ByteWriter) => {
+      w.str(sha);
+      if (isEval) w.u8(1);
+    };
     const asked = this.peers().map(async (peer) => {
-      const r = await cluster!.rpc.call(peer, ASK_SCRIPT, (w) => w.str(sha), ANSWER_MS);
+      const r = await cluster!.rpc.call(peer, ASK_SCRIPT, ask, ANSWER_MS);
       const how = r.u8();
       if (how === 0) throw new Error('the peer does not have the script');
       this.onScript(r.str(), how === 2);
@@ -284,7 +211,7 @@ export class Scripts {
 
   /** Implements SCRIPT FLUSH: empties the cache on this node and on all linked peers. */
   async forgetAll(): Promise<void> {
-    this.forget();
+    this.cache.clear();
     await Promise.all(
       this.peers().map((peer) => this.cluster!.rpc.call(peer, FORGET_SCRIPTS, () => {}, ANSWER_MS).catch(() => {})),
     );

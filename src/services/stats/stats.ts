@@ -7,6 +7,7 @@
  */
 
 import { countedCode } from '../../base/error-codes.ts';
+import { loggedText } from '../../base/logged-text.ts';
 import type { Config } from '../../config/config.ts';
 import type { Clock } from '../../ports/clock.ts';
 import type { Argv } from '../../resp/argv.ts';
@@ -213,7 +214,8 @@ export class Stats {
     }
     if (n > maxArgs) args.push(`... (${n - maxArgs + 1} more arguments)`);
     const time = Math.floor(this.clock.now() / 1000);
-    const { name, connection } = client;
+    const { connection } = client;
+    const name = loggedText(client.name);
     this.slowlog.push({ id: this.nextSlowId++, time, usec: Math.round(usec), args, peer: connection.remote, name });
     if (this.slowlog.length > this.slowlogMax) this.slowlog.splice(0, this.slowlog.length - this.slowlogMax);
   }

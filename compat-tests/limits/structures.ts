@@ -1,0 +1,190 @@
+/**
+ * The table of everything whose number a client chooses. `growth.test.ts` grows each row on a server, and checks its
+ * memory, the cost of commands beside it, and its limit.
+ */
+import assert from 'node:assert/strict';
+import { openFilesLimit } from '../../src/platform/os/system.ts';
+import { info, Pipeline } from '../harness/pipeline.ts';
+import { atEnd, type Scope } from '../harness/scope.ts';
+import { eventually } from '../harness/waiting.ts';
+
+export type Words = string[];
+
+export interface Structure {
+  name: string;
+  /** So many items take some 30 MB. */
+  count: number;
+  /** The number of items beside which commands are measured, after a tenth of it. By default `MEASURED_ITEMS`. */
+  measured?: number;
+  /** What the growing connection sends first. */
+  setUp?: Words[];
+  /** Returns the commands that add one item with this name. */
+  add(name: string, i: number): Words[];
+  /** True if each item is a connection of its own. `field` of `INFO` counts the connections that have begun to wait. */
+  connections?: { field?: string };
+  /** Commands of another connection, whose cost must not grow with the number of items. */
+  probes?: Words[];
+  /** What is refused with `-OOM` when its memory is full, and what the growing connection sends to make room. */
+  limit?: { error: RegExp; release: Words[] };
+}
+
+export const MEASURED_ITEMS = 20_000;
+/** Both ends of the connections to two servers may be in the test's process. */
+const CONNECTIONS = Math.min(3000, Math.floor(openFilesLimit() / 5));
+const OF_CLIENTS = /^-OOM the subscriptions, watched keys, blocked keys and queued commands of all clients would/;
+
+const words = (...lines: string[]): Words[] => lines.map((line) => line.split(' '));
+const hundred = (name: string) => Array.from({ length: 100 }, (_, i) => `${name}:${i}:`);
+const library = (name: string, i: number) =>
+  `#!lua name=lib${i}\nredis.register_function('f${i}', function() return '${name}' end)`;
+
+const subscriptions = (name: string, command: string, probes: Words[]): Structure => ({
+  name,
+  count: 200_000,
+  add: (channel) => [[command, channel]],
+  probes: [...words('CLIENT LIST', 'PUBSUB NUMSUB a b', 'PUBSUB SHARDNUMSUB a', 'PUBSUB NUMPAT'), ...probes],
+  limit: { error: OF_CLIENTS, release: words('RESET') },
+});
+
+export const STRUCTURES: Structure[] = [
+  subscriptions('channels', 'SUBSCRIBE', words('PUBLISH other x')),
+  subscriptions('patterns', 'PSUBSCRIBE', words('SPUBLISH other x')),
+  subscriptions('sharded channels', 'SSUBSCRIBE', words('SPUBLISH other x')),
+  {
+    name: 'watched keys',
+    count: 120_000,
+    add: (key) => [['WATCH', key]],
+    probes: words('CLIENT LIST', 'SET other x', 'WATCH other', 'UNWATCH'),
+    limit: { error: OF_CLIENTS, release: words('UNWATCH') },
+  },
+  {
+    name: 'queued commands',
+    count: 100_000,
+    setUp: words('MULTI'),
+    add: () => words('PING'),
+    probes: words('CLIENT LIST'),
+    limit: { error: OF_CLIENTS, release: words('DISCARD', 'MULTI') },
+  },
+  {
+    name: 'tracked keys',
+    count: 400_000,
+    setUp: words('HELLO 3', 'CLIENT TRACKING ON'),
+    add: (key) => [['EXISTS', key]],
+    probes: words('CLIENT LIST', 'SET other x'),
+  },
+  {
+    name: 'prefixes of client-side caching',
+    count: 1000,
+    measured: 200,
+    connections: {},
+    add: (name) => [['CLIENT', 'TRACKING', 'ON', 'BCAST', ...hundred(name).flatMap((prefix) => ['PREFIX', prefix])]],
+    probes: words('SET other x'),
+  },
+  {
+    name: 'blocked keys',
+    count: 500,
+    measured: 200,
+    connections: { field: 'blocked_clients' },
+    add: (name) => [['BLPOP', ...hundred(name), '0']],
+    probes: words('RPUSH other x', 'BLPOP other 0'),
+  },
+  {
+    name: 'clients that are blocked on one key',
+    count: CONNECTIONS,
+    measured: CONNECTIONS,
+    connections: { field: 'blocked_clients' },
+    add: () => words('BLPOP jobs 0'),
+    probes: words('MULTI', 'RPUSH jobs x', 'DEL jobs', 'EXEC'),
+  },
+  {
+    name: 'scripts',
+    count: 40_000,
+    measured: 10_000,
+    add: (name) => [['SCRIPT', 'LOAD', `return '${name}'`]],
+    probes: [['EVAL', 'return 1', '0'], ...words('SCRIPT EXISTS a')],
+    limit: { error: /^-OOM the loaded scripts would/, release: words('SCRIPT FLUSH') },
+  },
+  {
+    name: 'libraries of functions',
+    count: 500,
+    measured: 300,
+    add: (name, i) => [['FUNCTION', 'LOAD', library(name.padEnd(8000), i)]],
+    probes: words('FCALL f0 0', 'FUNCTION STATS'),
+    limit: { error: /^-OOM the libraries of functions would/, release: words('FUNCTION DELETE lib0') },
+  },
+  {
+    name: 'users',
+    count: 20_000,
+    measured: 10_000,
+    add: (name, i) => [['ACL', 'SETUSER', `user${i}`, 'on', '>secret', `~${name}*`, '+@read']],
+    probes: words('ACL GETUSER user0', 'ACL SETUSER user0 on', 'ACL DRYRUN user0 PING', 'ACL DELUSER nobody'),
+    limit: { error: /^-OOM the users would/, release: words('ACL DELUSER user0') },
+  },
+  {
+    name: 'keys with a TTL',
+    count: 300_000,
+    add: (key) => [['SET', key, 'a value of some length, as a cache has it', 'EX', '1000']],
+    probes: words('DBSIZE', 'RANDOMKEY', 'SET other x EX 1000'),
+  },
+];
+
+/** One structure on one server. */
+export class Growth {
+  /** The number of items so far. */
+  items = 0;
+  private readonly scope: Scope;
+  private readonly port: number;
+  private readonly structure: Structure;
+  /** The connection that grows the structure, and another. */
+  owner!: Pipeline;
+  other!: Pipeline;
+
+  private constructor(scope: Scope, port: number, structure: Structure) {
+    this.scope = scope;
+    this.port = port;
+    this.structure = structure;
+  }
+
+  static async begin(scope: Scope, port: number, structure: Structure): Promise<Growth> {
+    const growth = new Growth(scope, port, structure);
+    [growth.owner, growth.other] = [await growth.connect(), await growth.connect()];
+    await expectNoError(growth.owner, structure.setUp ?? []);
+    return growth;
+  }
+
+  private async connect(): Promise<Pipeline> {
+    const connection = await Pipeline.connect(this.port);
+    atEnd(this.scope, () => connection.close());
+    return connection;
+  }
+
+  /**
+   * Adds items until there are `count`, or until a command is refused. Returns that error, or null.
+   * @param nameBytes the least length of the items' names
+   */
+  async growTo(count: number, nameBytes = 0): Promise<string | null> {
+    const { add, connections } = this.structure;
+    let error: string | null = null;
+    const check = (reply: string | null) => {
+      if (reply === null || reply[0] === '-') error ??= reply ?? 'the connection has ended';
+    };
+    for (; this.items < count && error === null; this.items++) {
+      const connection = connections === undefined ? this.owner : await this.connect();
+      for (const command of add(`item-${this.items}`.padEnd(nameBytes, '.'), this.items))
+        connection.send(command, check);
+      if (connections?.field === undefined && (connections !== undefined || connection.pending >= 500))
+        await connection.drained();
+    }
+    await this.owner.drained();
+    const field = connections?.field;
+    if (field !== undefined)
+      await eventually(async () => assert.equal((await info(this.other, 'clients')).get(field), String(count)));
+    return error;
+  }
+}
+
+/** Sends commands in one pipeline, and fails if any of them gets an error. */
+export async function expectNoError(connection: Pipeline, commands: readonly Words[]): Promise<void> {
+  const replies = await Promise.all(commands.map((command) => connection.call(...command)));
+  for (const [i, reply] of replies.entries()) if (reply[0] === '-') assert.fail(`${commands[i].join(' ')}: ${reply}`);
+}

@@ -1,0 +1,11 @@
+/** Shortens a client's text for a log that is kept in memory, such as the slow log. */
+
+/** The most bytes of one text in such a log. */
+const LOGGED_TEXT_BYTES = 16 * 1024;
+
+export function loggedText(text: string): string {
+  if (text.length <= LOGGED_TEXT_BYTES) return text;
+  // A slice of a string would keep the whole string alive, so the beginning is copied.
+  const beginning = Buffer.from(text.slice(0, LOGGED_TEXT_BYTES), 'latin1').latin1Slice();
+  return `${beginning}... (${text.length - LOGGED_TEXT_BYTES} more bytes)`;
+}

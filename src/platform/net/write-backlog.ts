@@ -1,0 +1,45 @@
+/**
+ * Collects the short writes to a socket that is not taking bytes at the moment.
+ *
+ * A pending write keeps its whole buffer alive, and costs several hundred bytes of its own. A stalled `MONITOR` gets one
+ * short line from each of the server's large output buffers, so it would hold far more memory than `pending()` reports.
+ * Short writes are therefore copied into chunks, and the socket gets whole chunks.
+ */
+
+const CHUNK_BYTES = 16 * 1024;
+
+export class WriteBacklog {
+  /** The number of bytes in the chunk that is being filled. */
+  bytes = 0;
+  private chunk: Buffer | null = null;
+  private readonly send: (bytes: Buffer) => void;
+
+  /** @param send passes bytes to the socket, which may keep them */
+  constructor(send: (bytes: Buffer) => void) {
+    this.send = send;
+  }
+
+  /** Returns true if a write of `length` bytes from `buf` would keep much more memory alive than it uses. */
+  static isWorthCopying(buf: Buffer, length: number): boolean {
+    return length < CHUNK_BYTES || 2 * length < buf.buffer.byteLength;
+  }
+
+  append(buf: Buffer, start: number, end: number): void {
+    while (start < end) {
+      this.chunk ??= Buffer.allocUnsafeSlow(CHUNK_BYTES);
+      const copied = buf.copy(this.chunk, this.bytes, start, end);
+      this.bytes += copied;
+      start += copied;
+      if (this.bytes === CHUNK_BYTES) this.flush();
+    }
+  }
+
+  /** Passes the chunk that is being filled to the socket. */
+  flush(): void {
+    const { chunk, bytes } = this;
+    if (chunk === null) return;
+    this.chunk = null;
+    this.bytes = 0;
+    this.send(chunk.subarray(0, bytes));
+  }
+}

@@ -1,0 +1,200 @@
+/**
+ * Holds this node's compiled Lua scripts, by their SHA1.
+ *
+ * A script from `SCRIPT LOAD` stays until `SCRIPT FLUSH`. Of the scripts that only `EVAL` has brought, the least
+ * recently used ones are evicted, because programs that embed values in scripts create new ones without end.
+ *
+ * A waiting `EVAL` names its script only by the SHA1, but must never get `NOSCRIPT`. An evicted or flushed script is
+ * therefore *retired* first: only `EVAL` still finds it, until no command from before its eviction can be waiting.
+ */
+import { hash } from 'node:crypto';
+import { outOfMemory, ReplyError } from '../../base/errors.ts';
+import { MAX_EVAL_SCRIPTS } from '../../base/limits.ts';
+import type { Clock } from '../../ports/clock.ts';
+import { type Script, ScriptError, type ScriptVM } from '../../ports/script-vm.ts';
+
+/** The memory of a script beside its source and its compiled form, in bytes. That form is about as long as the source. */
+const SCRIPT_BYTES = 800;
+
+const bytesOf = (source: Buffer) => SCRIPT_BYTES + 2 * source.length;
+
+/** What a script says about itself in its first line (`#!lua flags=...`). */
+export interface ScriptFlags {
+  /** True if the script has no such line, so it is not known in advance whether the script writes. */
+  readonly none: boolean;
+  readonly noWrites: boolean;
+  readonly noCluster: boolean;
+}
+
+export interface KnownScript {
+  readonly sha: string;
+  readonly source: Buffer;
+  readonly script: Script;
+  readonly flags: ScriptFlags;
+  readonly seesAllKeys: boolean;
+}
+
+const FLAGS = ['no-writes', 'allow-oom', 'allow-stale', 'no-cluster', 'allow-cross-slot-keys'];
+
+/** The flags in the first line, and the length of that line without its end. */
+function readFlags(source: Buffer): { flags: ScriptFlags; length: number } {
+  if (source[0] !== 35 || source[1] !== 33)
+    return { flags: { none: true, noWrites: false, noCluster: false }, length: 0 };
+  const length = source.indexOf(10);
+  if (length < 0) throw new ReplyError('ERR Invalid script shebang');
+  const [engine, ...options] = source.latin1Slice(0, length).trim().split(/\s+/);
+  if (engine !== '#!lua') throw new ReplyError(`ERR Unexpected engine in script shebang: ${engine}`);
+  const flags = new Set<string>();
+  for (const option of options) {
+    if (!option.startsWith('flags=')) throw new ReplyError(`ERR Unknown lua shebang option: ${option}`);
+    for (const flag of option.slice(6).split(',')) {
+      if (flag === '' && option.length === 6) continue;
+      if (!FLAGS.includes(flag)) throw new ReplyError(`ERR Unexpected flag in script shebang: ${flag}`);
+      flags.add(flag);
+    }
+  }
+  return { flags: { none: false, noWrites: flags.has('no-writes'), noCluster: flags.has('no-cluster') }, length };
+}
+
+/** Returns true if the source names a command that reads the whole keyspace. */
+export function seesAllKeys(source: Buffer): boolean {
+  return /['"[](keys|scan|dbsize|randomkey)['"\]]/i.test(source.latin1Slice());
+}
+
+/** Scripts by their SHA1, oldest first, with their total memory. */
+class ScriptList<T extends { readonly source: Buffer }> {
+  readonly bySha = new Map<string, T>();
+  bytes = 0;
+
+  /** Adds a script, or moves it to the end. */
+  put(sha: string, entry: T): void {
+    this.remove(sha);
+    this.bySha.set(sha, entry);
+    this.bytes += bytesOf(entry.source);
+  }
+
+  remove(sha: string): void {
+    const entry = this.bySha.get(sha);
+    if (entry === undefined) return;
+    this.bySha.delete(sha);
+    this.bytes -= bytesOf(entry.source);
+  }
+}
+
+export class ScriptStore {
+  /** The most memory for the loaded scripts, in bytes. The evaluated scripts may take half as much. */
+  maxBytes = Number.POSITIVE_INFINITY;
+  /** The number of scripts that were evicted to make room for others. */
+  evicted = 0;
+  private loaded = new ScriptList<KnownScript>();
+  private evaluated = new ScriptList<KnownScript>();
+  /** The retired scripts, each with the time of its eviction in monotonic ms. */
+  private readonly retired = new ScriptList<{ source: Buffer; at: number }>();
+  private readonly vm: Pick<ScriptVM, 'compile' | 'drop'>;
+  private readonly clock: Clock;
+
+  constructor(vm: Pick<ScriptVM, 'compile' | 'drop'>, clock: Clock) {
+    this.vm = vm;
+    this.clock = clock;
+  }
+
+  get size(): number {
+    return this.loaded.bySha.size + this.evaluated.bySha.size;
+  }
+
+  get bytes(): number {
+    return this.loaded.bytes + this.evaluated.bytes + this.retired.bytes;
+  }
+
+  get hasRetired(): boolean {
+    return this.retired.bytes > 0;
+  }
+
+  get(sha: string): KnownScript | undefined {
+    return this.loaded.bySha.get(sha) ?? this.evaluated.bySha.get(sha);
+  }
+
+  isLoaded(sha: string): boolean {
+    return this.loaded.bySha.has(sha);
+  }
+
+  /** Returns the source of a script that is cached or retired. */
+  sourceOf(sha: string): Buffer | undefined {
+    return (this.get(sha) ?? this.retired.bySha.get(sha))?.source;
+  }
+
+  /** Returns a script that is about to run, and counts that as a use. An `EVAL` also finds a retired script. */
+  use(sha: string, isEval: boolean): KnownScript | undefined {
+    const loaded = this.loaded.bySha.get(sha);
+    if (loaded !== undefined) return loaded;
+    const source = isEval ? this.sourceOf(sha) : this.get(sha)?.source;
+    return source && this.put(source, false, sha);
+  }
+
+  /** Throws `-OOM` if one more script of `SCRIPT LOAD` does not fit. */
+  mustFit(source: Buffer): void {
+    if (this.loaded.bytes + bytesOf(source) > this.maxBytes)
+      throw outOfMemory('the loaded scripts', this.maxBytes, 'use SCRIPT FLUSH');
+  }
+
+  /** Caches a script, and compiles it if it is new. Throws an error reply if it is invalid. */
+  put(source: Buffer, isLoaded: boolean, sha = hash('sha1', source)): KnownScript {
+    const known = this.get(sha) ?? this.compile(sha, source);
+    if (this.isLoaded(sha)) return known;
+    this.retired.remove(sha);
+    this.evaluated.remove(sha);
+    (isLoaded ? this.loaded : this.evaluated).put(sha, known);
+    this.makeRoom();
+    return known;
+  }
+
+  private compile(sha: string, source: Buffer): KnownScript {
+    const { flags, length } = readFlags(source);
+    // A short copy from Node's pool would keep a whole block of the pool alive.
+    const own = Buffer.allocUnsafeSlow(source.length);
+    source.copy(own);
+    try {
+      return { sha, source: own, script: this.vm.compile(own.subarray(length)), flags, seesAllKeys: seesAllKeys(own) };
+    } catch (error) {
+      if (!(error instanceof ScriptError)) throw error;
+      throw new ReplyError(`ERR Error compiling script (new function): ${error.message}`);
+    }
+  }
+
+  /** Evicts the least recently used scripts of `EVAL` above the limits, but never the latest. */
+  private makeRoom(): void {
+    const { evaluated } = this;
+    const { bySha } = evaluated;
+    while (bySha.size > MAX_EVAL_SCRIPTS || (bySha.size > 1 && evaluated.bytes > this.maxBytes / 2)) {
+      const [known] = bySha.values();
+      evaluated.remove(known.sha);
+      this.retire(known);
+      this.evicted++;
+    }
+  }
+
+  private retire({ sha, source, script }: KnownScript): void {
+    const { retired, maxBytes } = this;
+    this.vm.drop(script);
+    retired.put(sha, { source, at: this.clock.monotonic() });
+    if (retired.bytes > maxBytes) this.dropRetiredWhile(() => retired.bytes > maxBytes * (7 / 8));
+  }
+
+  /** Forgets the scripts that were retired up to this time, in monotonic ms. */
+  dropRetired(upTo: number): void {
+    this.dropRetiredWhile((at) => at <= upTo);
+  }
+
+  private dropRetiredWhile(isDue: (at: number) => boolean): void {
+    for (const [sha, { at }] of this.retired.bySha) {
+      if (!isDue(at)) return;
+      this.retired.remove(sha);
+    }
+  }
+
+  clear(): void {
+    for (const { bySha } of [this.loaded, this.evaluated]) for (const known of bySha.values()) this.retire(known);
+    this.loaded = new ScriptList();
+    this.evaluated = new ScriptList();
+  }
+}
