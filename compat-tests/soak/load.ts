@@ -1,12 +1,14 @@
 /**
  * A steady load like that of ordinary programs: sessions, a queue, leaderboards, counters, streams, scripts, messages,
- * and connections that come and go. All data expires or is bounded, so its amount levels off.
+ * and connections that come and go. `rough-use.ts` adds harder patterns. All data expires or is bounded, so its amount
+ * levels off.
  */
 
 import { Redis } from 'ioredis';
 import { HOST } from '../harness/clients.ts';
 import { Prng } from '../harness/prng.ts';
 import { arrival, reasonOf, sleep } from '../harness/waiting.ts';
+import { type Pattern, ROUGH_KEYS, roughPatterns } from './rough-use.ts';
 
 export interface Pace {
   /** Units of work a second, of two or three commands each. */
@@ -21,9 +23,11 @@ const USERS = 20_000;
 const PLAYERS = 5000;
 const KEPT = 200;
 export const COUNTERS = Array.from({ length: KEPT }, (_, i) => `kept:${i}`);
-/** The keys without a TTL: the counters, the queue, the leaderboard and the stream. */
-export const LASTING_KEYS: ReadonlySet<string> = new Set([...COUNTERS, 'jobs', 'board', 'events']);
+/** The keys without a TTL: the counters, the queue, the leaderboard, the streams and a page. */
+export const LASTING_KEYS: ReadonlySet<string> = new Set([...COUNTERS, 'jobs', 'board', 'events', ...ROUGH_KEYS]);
 const STREAM_ENTRIES = 2000;
+/** A client that waits for its next turn notices the end of the load within this many ms. */
+const LONGEST_SLEEP_MS = 200;
 const LIMITER = `local n = redis.call('INCR', KEYS[1])
 if n == 1 then redis.call('PEXPIRE', KEYS[1], ARGV[1]) end
 return n`;
@@ -68,6 +72,7 @@ export class Load {
       [5, (redis) => redis.xadd('events', 'MAXLEN', '~', STREAM_ENTRIES, '*', 'user', random(USERS), 'type', 'click')],
     ];
     for (const [share, work] of shares) this.every(100_000 / (share * rate), work);
+    for (const { everyMs, work, isLong } of roughPatterns()) this.every(everyMs, work, isLong);
     this.consume();
     this.follow();
     this.listen();
@@ -86,17 +91,18 @@ export class Load {
   }
 
   /** Repeats the work of one client at an interval in ms. After a delay the missed repetitions are not made up for. */
-  private every(ms: number, work: (redis: Redis) => Promise<unknown>): void {
+  private every(ms: number, work: Pattern['work'], isLong = false): void {
     const redis = this.connect();
     const loop = async () => {
-      for (let next = Date.now(); this.running; ) {
+      for (let next = Date.now(), turn = 0; this.running; turn++) {
         const started = Date.now();
-        await work(redis).catch((error) => this.failed(error));
+        await work(redis, turn).catch((error) => this.failed(error));
         this.commands++;
         const now = Date.now();
-        if (now - started > 50) this.waits.push({ end: now, ms: now - started, port: Number(redis.options.port) });
+        if (now - started > 50 && !isLong)
+          this.waits.push({ end: now, ms: now - started, port: Number(redis.options.port) });
         next = Math.max(next + ms, now - 100);
-        if (next > now) await sleep(next - now);
+        while (this.running && next > Date.now()) await sleep(Math.min(LONGEST_SLEEP_MS, next - Date.now()));
       }
     };
     this.loops.push(loop());
