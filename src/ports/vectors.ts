@@ -39,6 +39,8 @@ export interface VectorLibrary {
    */
   nearest(vectors: Vector, query: Vector, metric: Metric, count: number): Neighbours;
   openGraph(options: GraphOptions): VectorGraph;
+  /** Estimates what the threads of the open graphs take beside the graphs themselves, in bytes. */
+  threadBytes(): number;
 }
 
 /** Loads the library at the first call. Returns null if it is not installed or does not run on this machine. */

@@ -99,7 +99,10 @@ for (const nodes of cases([1], [3]))
     playSearch({ nodes }, async (c, cluster) => {
       await c.run(CREATE, ...many(40, (i) => `HSET k${i} n ${i} pad ${i}${'x'.repeat(1000)}`), 'FT.INFO i');
       // The rows may then take 60,000 bytes, which is enough for all keys once.
-      for (const { server } of cluster.machines) server!.host.heapLimitBytes = () => 480_000;
+      for (const { server } of cluster.machines) {
+        server!.host.heapLimitBytes = () => 480_000;
+        server!.searches.answers.queryMemory.limitBytes = () => Infinity;
+      }
       const tooLarge = [
         'LOAD 4 pad pad AS again',
         'LOAD 4 pad pad AS again LIMIT 0 40',

@@ -3,9 +3,9 @@ import { afterSomeSteps, isRepeated } from '../../base/error-codes.ts';
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { Argv } from '../../resp/argv.ts';
 import { Arguments, notBuilt } from '../../search/core/arguments.ts';
-import { checkLanguage, type Definition, parseSchema } from '../../search/index/schema.ts';
+import { bytesOfSchema, checkLanguage, type Definition, parseSchema } from '../../search/index/schema.ts';
 import type { Server } from '../../services/context.ts';
-import { indexId, nameOfId } from '../../services/metadata/index-definitions.ts';
+import { bytesOfEntry, indexId, nameOfId } from '../../services/metadata/index-definitions.ts';
 import { subjectOf } from '../../services/metadata/repeated-changes.ts';
 import type { Access, Question } from '../../services/search/messages.ts';
 import { NEEDS_UPGRADE, OLD_RELEASE } from '../../services/search/scatter.ts';
@@ -22,6 +22,8 @@ const MAX_INDEXES = 256;
 const MAX_ALIASES = 1024;
 /** The limit for the arguments of one command, and for the fields that `FT.ALTER` adds to an index in all. */
 const MAX_DEFINITION_BYTES = 64 * 1024;
+/** The definitions, with their indexes but without the docs in them, may fill this share of the heap. */
+const DEFINITIONS_HEAP_SHARE = 1 / 8;
 /** The option `DD` finds up to FOUND_KEYS keys per search, and deletes DELETED_KEYS keys concurrently. */
 const FOUND_KEYS = 20_000;
 const DELETED_KEYS = 256;
@@ -34,6 +36,21 @@ const ALIAS_EXISTS = new ReplyError('Alias already exists');
 const NO_SUCH_ALIAS = new ReplyError('Alias does not exist');
 const NO_TARGET = new ReplyError('Unknown index name (or name is an alias itself)');
 const NAME_OF_INDEX = new ReplyError('Alias conflicts with an existing index name');
+const NO_ROOM = new ReplyError('OOM the definitions of indexes and aliases exceed their memory: drop some of them');
+
+/** Throws if the definitions would grow beyond their memory. Those that other nodes send are never refused. */
+function mustHaveRoom(
+  { searches: { definitions, indexes }, host }: Server,
+  id: string,
+  value: Definition | string,
+): void {
+  const bytesOf = (one: Definition | string | null) =>
+    bytesOfEntry(id, JSON.stringify(one)) + (Array.isArray(one) ? bytesOfSchema(parseSchema(one)) : 0);
+  const old = indexes.resolve(id) === null ? null : definitions.map.entries.get(id)!.value!;
+  const growth = bytesOf(value) - (old === null ? 0 : bytesOf(JSON.parse(old)));
+  const bytes = definitions.bytes + indexes.schemaBytes + growth;
+  if (growth > 0 && bytes > host.heapLimitBytes() * DEFINITIONS_HEAP_SHARE) throw NO_ROOM;
+}
 
 /** Defines or drops indexes and aliases on this node, and begins to save that. */
 function define({ searches }: Server, by: string, ids: readonly string[], value: string | null): BegunChange {
@@ -52,6 +69,7 @@ function change(c: CommandContext, decide: () => [id: string, value: Definition 
   server.routing?.cluster.status.mustBeMember();
   deferChange(c, c.db.index, informed(c), () => {
     const [id, value] = decide();
+    if (value !== null) mustHaveRoom(server, id, value);
     return define(server, by, [id], value === null ? null : JSON.stringify(value));
   });
 }
@@ -79,7 +97,7 @@ export function create(c: CommandContext): void {
     if (indexes.resolve(id) !== null) throw EXISTS;
     if (!server.keys.areAllUpgraded) throw OLD_RELEASE;
     if (filter !== null) mustBeUpgraded(server);
-    if (indexes.ids.length >= MAX_INDEXES) throw new ReplyError(`ERR there can be at most ${MAX_INDEXES} indexes`);
+    if (indexes.size >= MAX_INDEXES) throw new ReplyError(`ERR there can be at most ${MAX_INDEXES} indexes`);
     return [id, args];
   });
 }

@@ -89,7 +89,7 @@ export function replyInfo(out: ReplyWriter, id: string, indexer: Indexer, counte
       global_idle: cursors.size,
       global_total: cursors.size,
       index_capacity: MAX_CURSORS,
-      index_total: cursors.of(id).length,
+      index_total: cursors.of(id).size,
     },
     ...(schema.hasOwnStopWords && { stopwords_list: [...schema.stopWords] }),
     total_index_memory_sz_mb: double((index.heapBytes + index.vectorBytes) / MB),

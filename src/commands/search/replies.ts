@@ -39,7 +39,15 @@ export const setOf = (names: readonly string[]) => (out: ReplyWriter) => {
   for (const name of names) out.bulk(name);
 };
 
-const resp3Results = (total: number, results: readonly Reply[]): Reply => ({
+/** Returns an array whose elements are made only while they are written, so that they do not all exist at once. */
+const arrayOf =
+  <T>(items: readonly T[], replyOf: (item: T) => Reply) =>
+  (out: ReplyWriter) => {
+    out.array(items.length);
+    for (const item of items) write(out, replyOf(item));
+  };
+
+const resp3Results = (total: number, results: Reply): Reply => ({
   attributes: [],
   format: 'STRING',
   results,
@@ -49,7 +57,7 @@ const resp3Results = (total: number, results: readonly Reply[]): Reply => ({
 
 export function replyHits(out: ReplyWriter, { total, hits, request: { hasContent, hasScores } }: Result): void {
   if (out.resp3) {
-    const results = hits.map(({ key, score, content }) => ({
+    const results = arrayOf(hits, ({ key, score, content }) => ({
       id: key,
       ...(hasScores && { score: double(score) }),
       ...(hasContent && { extra_attributes: pairs(content) }),
@@ -86,9 +94,14 @@ function propertiesOf(row: Row, { shown, wholeKeySlot }: Table['columns']): Repl
 export function rowsReply({ total, columns }: Table, rows: readonly Row[], maxBytes: number): Reply {
   const nameBytes = [...columns.shown.keys()].reduce((sum, name) => sum + name.length, 0);
   if (rows.reduce((sum, row) => sum + nameBytes + bytesOf(row), 0) > maxBytes) throw longReply(maxBytes);
-  const results = rows.map((row) => (out: ReplyWriter) => {
-    const properties = propertiesOf(row, columns);
-    write(out, out.resp3 ? { extra_attributes: pairs(properties), values: [] } : properties);
-  });
-  return (out) => write(out, out.resp3 ? resp3Results(total, results) : [total, ...results]);
+  return (out) => {
+    if (out.resp3) {
+      const results = arrayOf(rows, (row) => ({ extra_attributes: pairs(propertiesOf(row, columns)), values: [] }));
+      write(out, resp3Results(total, results));
+      return;
+    }
+    out.array(1 + rows.length);
+    out.int(total);
+    for (const row of rows) write(out, propertiesOf(row, columns));
+  };
 }

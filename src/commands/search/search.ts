@@ -89,7 +89,7 @@ export const searchCommands = family({ group: 'search', categories: ['search'] }
     name: 'ft.info',
     arity: 2,
     summary: 'Gives the definition and the size of an index.',
-    complexity: 'O(N), where N is the number of documents.',
+    complexity: 'O(1); O(N) for a user who may not read all keys, where N is the number of documents.',
     syntax: 'index',
     handler: info,
   },

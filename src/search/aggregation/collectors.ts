@@ -28,8 +28,13 @@ const SLOT_BYTES = 8;
 const GROUP_STEPS = 64;
 /** The steps for passing a value to a reducer. Each element of a list counts as a value. */
 const VALUE_STEPS = 16;
+/** Comparing this many bytes of two keys counts as one step. */
+const KEY_STEP_BYTES = 64;
 
-const stepsOf = (value: Value) => VALUE_STEPS * (isList(value) ? 1 + value.length : 1) + bytesOf(value) / STEP_BYTES;
+/** Returns the steps for passing one value to a reducer, which may compare the row's rank. A rank may be a long key. */
+const valueSteps = (row: Row) => Math.max(VALUE_STEPS, bytesOf(row[RANK]) / KEY_STEP_BYTES);
+const stepsOf = (row: Row, slot: number) =>
+  valueSteps(row) * (isList(row[slot]) ? 1 + row[slot].length : 1) + bytesOf(row[slot]) / STEP_BYTES;
 
 export interface Collector {
   add(row: Row, meter: Meter): void;
@@ -124,10 +129,10 @@ class Groups implements Collector {
         this.addToEach(row, [...values.slice(0, at), element, ...values.slice(at + 1)], meter);
       return;
     }
-    meter.spend(bytesOf(values) / STEP_BYTES);
+    meter.spend(bytesOf(values) / STEP_BYTES + bytesOf(row[RANK]) / KEY_STEP_BYTES);
     const { accumulators } = this.groupOf(values, row[RANK]);
     for (const [i, { slots }] of this.grouping.reducers.entries()) {
-      meter.spend(slots.reduce((steps, slot) => steps + stepsOf(row[slot]), VALUE_STEPS));
+      meter.spend(slots.reduce((steps, slot) => steps + stepsOf(row, slot), VALUE_STEPS));
       accumulators[i].add(row);
     }
   }

@@ -5,14 +5,22 @@
 import { ReplyError } from '../../base/errors.ts';
 import type { Items } from '../../crdt/core/items.ts';
 import { HASH } from '../../crdt/core/kinds.ts';
+import { type Allowance, NO_ROOM_FOR_ROWS } from '../core/allowance.ts';
 import { shown } from '../core/arguments.ts';
 import type { Meter } from '../core/meter.ts';
 import { bytesOf, type Row, type Value } from '../core/values.ts';
 import { Values } from '../index/doc.ts';
-import { type Field, isField, KEY_PROPERTY, type Schema, type Source, sourceOf } from '../index/schema.ts';
+import {
+  bytesOfSource,
+  type Field,
+  isField,
+  KEY_PROPERTY,
+  type Schema,
+  type Source,
+  sourceOf,
+} from '../index/schema.ts';
 import { wholeKey } from '../query/hits.ts';
 import type { Content, Match } from '../query/local-search.ts';
-import { NO_ROOM_FOR_ROWS } from './allowance.ts';
 
 /**
  * Every row has its *rank* in this slot: at first its key, and later its position. Ranks decide all ties, so a result
@@ -72,13 +80,15 @@ export class DocumentColumns extends Columns {
   private readonly schema: Schema;
   private readonly dialect: number;
   private readonly maxBytes: number;
+  private readonly allowance: Allowance;
   private readonly loaders = new Map<number, Loader>([[RANK, ({ key }) => key]]);
   /** The properties that the query itself computes, which are its distances and the score. */
   private readonly computed = new Map<string, Loader>();
   private readsKeys = false;
 
-  constructor(schema: Schema, dialect: number, maxBytes: number) {
+  constructor(schema: Schema, dialect: number, maxBytes: number, allowance: Allowance) {
     super();
+    this.allowance = allowance;
     this.schema = schema;
     this.dialect = dialect;
     this.maxBytes = maxBytes;
@@ -143,6 +153,7 @@ export class DocumentColumns extends Columns {
 
   /** @param mayNormalize true if a `SORTABLE` field of a hash may come in lower case, as it does in Redis */
   private loaderOf(source: Source, mayNormalize: boolean): Loader {
+    this.allowance.take(bytesOfSource(source));
     if (source.identifier === KEY_PROPERTY) return ({ key }) => key;
     if (isField(source) && this.isInDoc(source, mayNormalize)) return ({ doc }) => doc.sortKey(source);
     this.readsKeys = true;

@@ -3,11 +3,11 @@
  * client's node then merges what they have collected, and runs the other stages (`finishRows`).
  */
 import type { Work } from '../../base/time-slices.ts';
+import { Allowance, type Budget } from '../core/allowance.ts';
 import { Meter } from '../core/meter.ts';
 import { bytesOf, type Row, STEP_BYTES, type Value } from '../core/values.ts';
 import { nearestFirst } from '../query/hits.ts';
 import type { LocalSearch } from '../query/local-search.ts';
-import { Allowance, type RowMemory } from './allowance.ts';
 import { type Collector, collectorOf } from './collectors.ts';
 import { RANK } from './columns.ts';
 import type { Plan, Stage } from './plan.ts';
@@ -16,7 +16,7 @@ import type { Plan, Stage } from './plan.ts';
 const ROW_STEPS = 64;
 
 export interface PipelineDeps {
-  readonly rowMemory: RowMemory;
+  readonly rowMemory: Budget;
   random(): number;
 }
 
@@ -57,7 +57,8 @@ export async function collectShare(plan: Plan, search: LocalSearch, deps: Pipeli
     const most = neededDocs(plan);
     let total = 0;
     if (most === Infinity)
-      await search.each(plan.content, ({ content }) => {
+      await search.each(charged(plan, input), ({ content }) => {
+        input.giveBack(bytesOf(content));
         if (pass(stage, content, collector, new Meter())) total++;
       });
     else {

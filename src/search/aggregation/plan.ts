@@ -3,6 +3,7 @@
  * at a time (`APPLY`, `FILTER`), and ends in a step that collects them (`collectors.ts`).
  */
 import { ReplyError } from '../../base/errors.ts';
+import type { Allowance } from '../core/allowance.ts';
 import { Arguments, notBuilt, shown } from '../core/arguments.ts';
 import type { Meter } from '../core/meter.ts';
 import { isTrue, type Row } from '../core/values.ts';
@@ -62,8 +63,10 @@ class Planner {
   columns: Columns;
   private readonly documents: DocumentColumns;
   private readonly parameters: ReadonlyMap<string, string>;
+  private readonly allowance: Allowance;
 
-  constructor(documents: DocumentColumns, parameters: ReadonlyMap<string, string>) {
+  constructor(documents: DocumentColumns, parameters: ReadonlyMap<string, string>, allowance: Allowance) {
+    this.allowance = allowance;
     this.columns = this.documents = documents;
     this.parameters = parameters;
   }
@@ -120,12 +123,14 @@ class Planner {
   }
 
   sort(list: readonly string[], max: number): void {
-    const keys: { slot: number; sign: number }[] = [];
+    const named: { slot: number; sign: number }[] = [];
     for (const args = new Arguments(list); !args.isDone; ) {
       // node-redis counts `MAX` among the arguments of `SORTBY`.
-      if (keys.length > 0 && args.take('MAX')) max = readMax(args);
-      else keys.push({ slot: this.columns.use(args.next('SORTBY')).slot, sign: args.direction() });
+      if (named.length > 0 && args.take('MAX')) max = readMax(args);
+      else named.push({ slot: this.columns.use(args.next('SORTBY')).slot, sign: args.direction() });
     }
+    // A repeated property decides nothing, and would only multiply the work of each comparison.
+    const keys = named.filter((key) => key === named.find(({ slot }) => slot === key.slot));
     const page = this.lastPage;
     // As in Redis, a `LIMIT` directly before a `SORTBY` applies to the sorted rows.
     if (page?.keys.length === 0 && this.stage.steps.length === 0)
@@ -142,7 +147,7 @@ class Planner {
   }
 
   private expression(text: string): Expression {
-    return parseExpression(text, {
+    const expression = parseExpression(text, {
       slotOf: (property) => this.columns.use(property).slot,
       parameter: (name) => {
         const value = this.parameters.get(name);
@@ -150,6 +155,8 @@ class Planner {
         return value;
       },
     });
+    this.allowance.take(expression.bytes);
+    return expression;
   }
 }
 
@@ -207,7 +214,7 @@ export function readCursorOptions(args: Arguments, options: CursorOptions): Curs
  * Parses the arguments that follow the index's name.
  * @param maxBytes the size limit of a reply, beyond which a value need not be loaded
  */
-export function parsePlan(list: readonly string[], schema: Schema, maxBytes: number): Plan {
+export function parsePlan(list: readonly string[], schema: Schema, maxBytes: number, allowance: Allowance): Plan {
   const args = new Arguments(list);
   const text = args.next('the query');
   const options = new QueryOptions();
@@ -226,9 +233,9 @@ export function parsePlan(list: readonly string[], schema: Schema, maxBytes: num
   if (steps.length > MAX_STEPS) throw new ReplyError(`ERR an aggregation has at most ${MAX_STEPS} steps`);
 
   const { dialect, timeoutMs, parameters } = options;
-  const query = options.parse(text, schema);
-  const documents = new DocumentColumns(schema, dialect, maxBytes);
-  const planner = new Planner(documents, parameters);
+  const query = options.parse(text, schema, allowance);
+  const documents = new DocumentColumns(schema, dialect, maxBytes, allowance);
+  const planner = new Planner(documents, parameters, allowance);
   if (addsScores) documents.compute(SCORE_PROPERTY, ({ score }) => score);
   for (const distance of query.distances) {
     const slot = documents.compute(distance.name!, ({ doc }, meter) => distance.distanceOf(doc, meter));

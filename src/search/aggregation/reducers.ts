@@ -4,6 +4,7 @@
  */
 import { ReplyError } from '../../base/errors.ts';
 import type { Work } from '../../base/time-slices.ts';
+import type { Allowance } from '../core/allowance.ts';
 import { Arguments, badValue, notBuilt, shown } from '../core/arguments.ts';
 import { Top } from '../core/top.ts';
 import {
@@ -16,7 +17,6 @@ import {
   type Row,
   type Value,
 } from '../core/values.ts';
-import type { Allowance } from './allowance.ts';
 import { type Columns, RANK } from './columns.ts';
 import { ExactSum } from './exact-sum.ts';
 

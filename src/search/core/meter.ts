@@ -1,5 +1,6 @@
 /** Counts the work of a query in steps, so that the query can yield in time and no single document blocks the node. */
 import { ReplyError } from '../../base/errors.ts';
+import type { Allowance } from './allowance.ts';
 
 /** The most steps for one document or row, whose work can't be interrupted. A step is about one comparison. */
 const MAX_STEPS_AT_ONCE = 10_000_000;
@@ -11,6 +12,17 @@ export class Meter {
   /** The number of candidate lists that the query keeps while it looks for its most selective part. */
   keptLists = 0;
   private steps = 0;
+  private readonly allowance: Allowance | null;
+
+  /** @param allowance the memory of the query; null for work that keeps nothing from one document to the next */
+  constructor(allowance: Allowance | null = null) {
+    this.allowance = allowance;
+  }
+
+  /** Counts memory that the query keeps, or gives it back if `bytes` is negative. Throws if there is no room. */
+  keep(bytes: number): void {
+    this.allowance?.take(bytes);
+  }
 
   spend(steps: number): void {
     this.steps += steps;

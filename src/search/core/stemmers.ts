@@ -15,7 +15,7 @@ const STEMMED_LANGUAGES = `arabic armenian danish dutch english finnish french g
 const OTHER_LANGUAGES = ['basque', 'catalan', 'malay', 'tagalog', 'yiddish'];
 /** A longer word is an id or a hash, and is not stemmed. */
 const MAX_WORD_BYTES = 64;
-/** A stemmer remembers this many words, and then starts afresh. */
+/** The stemmers of all languages together remember this many words, and then start afresh. */
 const CACHED_WORDS = 65_536;
 
 export const hasStemmer = (language: string) => STEMMED_LANGUAGES.includes(language);
@@ -23,12 +23,16 @@ export const isLanguage = (name: string) => hasStemmer(name) || OTHER_LANGUAGES.
 
 const endsInDigit = (word: string) => word[word.length - 1] <= '9';
 
+const caches: Map<string, string>[] = [];
+let cachedWords = 0;
+
 export class Stemmer {
   private readonly stem: (word: string) => string;
   private readonly cache = new Map<string, string>();
 
   constructor(stem: Stemmer['stem']) {
     this.stem = stem;
+    caches.push(this.cache);
   }
 
   /** Returns the stem of a word in lower case, which may be the word itself. */
@@ -38,7 +42,10 @@ export class Stemmer {
     if (stem !== undefined) return stem;
     const own = detached(word);
     stem = this.stemOfBytes(own) || own;
-    if (this.cache.size === CACHED_WORDS) this.cache.clear();
+    if (++cachedWords > CACHED_WORDS) {
+      for (const cache of caches) cache.clear();
+      cachedWords = 1;
+    }
     this.cache.set(own, stem);
     return stem;
   }

@@ -1,9 +1,6 @@
 /** Keeps the first items in a given order, up to a fixed number, in a heap with the last of them on top. */
 import type { Work } from '../../base/time-slices.ts';
 
-/** A sort yields after this many items. */
-const STEP_ITEMS = 64;
-
 export type Order<T> = (a: T, b: T) => number;
 
 export class Top<T> {
@@ -37,14 +34,14 @@ export class Top<T> {
     return worst;
   }
 
-  /** Sorts the items and returns them. Nothing may be offered afterwards. */
+  /** Sorts and returns the items, one in each step because they may be long. Nothing may be offered afterwards. */
   *sorted(): Work<T[]> {
     const { items } = this;
     for (let size = items.length - 1; size > 0; size--) {
       const [last] = items;
       this.replaceTop(items[size], size);
       items[size] = last;
-      if (size % STEP_ITEMS === 0) yield;
+      yield;
     }
     return items;
   }

@@ -13,8 +13,15 @@ import { FUNCTIONS } from './functions.ts';
 
 const MAX_TOKENS = 4096;
 const MAX_DEPTH = 128;
+/** An estimate of what the functions for one token take on the heap, in bytes. */
+const TOKEN_BYTES = 128;
 
 export type Expression = (row: readonly Value[], meter: Meter) => Value;
+
+export interface ParsedExpression extends Expression {
+  /** An estimate of what the expression takes on the heap, in bytes. */
+  readonly bytes: number;
+}
 
 /** Resolves the names in an expression. Both methods throw a `ReplyError` for an unknown name. */
 export interface Names {
@@ -92,10 +99,15 @@ class Parser {
     this.names = names;
   }
 
-  whole(): Expression {
+  whole(): ParsedExpression {
     const expression = this.binary(0);
     if (this.match(/$/y) === null) this.fail('an operator');
-    return expression;
+    const { tokens, text } = this;
+    const whole: Expression = (row, meter) => {
+      meter.spend(tokens);
+      return metered(expression, row, meter);
+    };
+    return Object.assign(whole, { bytes: tokens * TOKEN_BYTES + text.length });
   }
 
   private match(pattern: RegExp): RegExpExecArray | null {
@@ -190,4 +202,4 @@ class Parser {
   }
 }
 
-export const parseExpression = (text: string, names: Names): Expression => new Parser(text, names).whole();
+export const parseExpression = (text: string, names: Names): ParsedExpression => new Parser(text, names).whole();

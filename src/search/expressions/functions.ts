@@ -2,6 +2,7 @@
 import { ReplyError } from '../../base/errors.ts';
 import { isPlace, metersBetween, placeOf } from '../core/distances.ts';
 import type { Meter } from '../core/meter.ts';
+import { occurrences } from '../core/substrings.ts';
 import { isTrue, numberOf, textOf, type Value } from '../core/values.ts';
 import { detached, lowerCase, upperCase } from '../core/words.ts';
 import { dateOf, dayOfYear, formatTime, ISO_FORMAT, parseTime } from './times.ts';
@@ -50,13 +51,6 @@ function ofTexts(least: number, most: number, compute: (...texts: string[]) => V
 
 const startOf = (seconds: number) => ofNumber((n) => (dateOf(n) === null ? null : Math.floor(n / seconds) * seconds));
 
-function occurrences(text: string, part: string): number {
-  if (part === '') return text.length + 1;
-  let count = 0;
-  for (let at = text.indexOf(part); at >= 0; at = text.indexOf(part, at + part.length)) count++;
-  return count;
-}
-
 /** A negative offset counts from the end. A count of -1 takes the rest, -2 all but the last byte, and so on. */
 function substr([value, ...numbers]: readonly Value[]): Value {
   const [text, offset, count] = [textOf(value), ...numbers.map(numberOf)] as [string | null, ...(number | null)[]];
@@ -68,14 +62,15 @@ function substr([value, ...numbers]: readonly Value[]): Value {
 function format([pattern, ...values]: readonly Value[], meter: Meter): Value {
   if (typeof pattern !== 'string') return null;
   let next = 0;
-  const text = pattern.replace(/%([\s\S]?)/g, (_, letter) => {
+  meter.spend(pattern.length);
+  return pattern.replace(/%([\s\S]?)/g, (_, letter) => {
     if (letter === '%') return '%';
     if (letter !== 's') throw new ReplyError('ERR format() knows only %s and %%');
     if (next === values.length) throw new ReplyError('ERR format() has fewer arguments than %s');
-    return textOf(values[next++]) ?? '(null)';
+    const text = textOf(values[next++]) ?? '(null)';
+    meter.spend(text.length);
+    return text;
   });
-  meter.spend(text.length);
-  return text;
 }
 
 function split(text: string, separators = ',', stripped = ' '): Value {
@@ -130,7 +125,7 @@ export const FUNCTIONS: Record<string, Builtin> = {
   to_number: ofNumber((n) => n),
   geodistance: { least: 2, most: 4, compute: geodistance },
 
-  contains: ofTexts(2, 2, occurrences),
+  contains: ofTexts(2, 2, (text, part) => occurrences(text, part)),
   format: { least: 1, most: Infinity, compute: format },
   lower: ofTexts(1, 1, lowerCase),
   split: ofTexts(1, 3, split),

@@ -13,7 +13,7 @@ import { isArray, isString, membersOf, unquote } from '../../json/text.ts';
 import type { Vector } from '../../ports/vectors.ts';
 import { placeOf, VECTOR_TYPES, vectorOfBytes } from '../core/distances.ts';
 import { Meter } from '../core/meter.ts';
-import { isTrue, numberOf, type Value } from '../core/values.ts';
+import { bytesOf, isTrue, numberOf, STEP_BYTES, type Value } from '../core/values.ts';
 import { detached, lowerCase, trimmed, wordsOf } from '../core/words.ts';
 import { type Field, isField, KEY_PROPERTY, type KeyFilter, type Schema, type Source } from './schema.ts';
 
@@ -243,7 +243,13 @@ export interface LiveKey {
 }
 
 function passes({ sources, expression }: KeyFilter, key: string, all: Values): boolean {
-  const row = sources.map((source) => (source.name === KEY_PROPERTY ? key : all.value(source, 1, 0)));
+  // Many paths may lead to one large value, so loading has a limit too.
+  const loading = new Meter();
+  const row = sources.map((source) => {
+    const value = source.name === KEY_PROPERTY ? key : all.value(source, 1, 0);
+    loading.spend(bytesOf(value) / STEP_BYTES);
+    return value;
+  });
   return isTrue(expression(row, new Meter()));
 }
 

@@ -21,7 +21,7 @@ const NODE_BYTES = 80;
 const within = (n: number, least: number, most: number) => Math.min(most, Math.max(least, Math.floor(n)));
 
 export class GraphFeed {
-  readonly rowBytes: number;
+  private readonly rowBytes: number;
   /** The graph, or null after it has failed or been closed. */
   private graph: VectorGraph | null = null;
   private readonly field: Field;
@@ -54,6 +54,11 @@ export class GraphFeed {
   /** The number of rows that the graph does not have yet. It is infinite if the graph has failed. */
   get lag(): number {
     return this.graph === null ? Infinity : this.waiting.size + (this.sent?.length ?? 0);
+  }
+
+  /** Estimates what the graph takes with this many rows, in bytes. */
+  bytesWith(rows: number): number {
+    return this.graph === null ? 0 : rows * this.rowBytes;
   }
 
   missingRows(): number[] {

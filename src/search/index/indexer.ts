@@ -21,8 +21,8 @@ const PASS_DELAY_MS = 50;
 const RETRY_MS = 5000;
 /** Keys that are listed or read in one step. */
 const STEP_KEYS = 512;
-/** The total size of the indexes is checked whenever this index has grown by this many bytes. */
-const CHECK_BYTES = 256 * 1024;
+/** An estimate of what a key that waits to be indexed takes beside its name, in bytes. */
+const NOTED_BYTES = 64;
 /** If more keys than this are waiting to be indexed, the indexer discards them and the index is rebuilt. */
 const MAX_NOTED_KEYS = 2_000_000;
 /** A clock that goes back further than this shows keys again that were left out as expired. */
@@ -37,7 +37,8 @@ export interface IndexerDeps extends VectorDeps {
   readonly reader: KeyReader;
   /** Queries that wait for their next slice. */
   longQueries: number;
-  onGrown(): void;
+  /** An index or its backlog has grown by this many bytes. The call may stop any indexer. */
+  onGrown(bytes: number): void;
   /** This indexer can't go on, and a new one must take its place. */
   onSpoiled(indexer: Indexer): void;
 }
@@ -63,7 +64,11 @@ export class Indexer {
   private nextPass: Promise<void> | null = null;
   private timer: Timer | null = null;
   private latestNow = 0;
-  private checkedBytes = 0;
+  /** What the keys take that writes have added to `noted` and to `taken`, in bytes. */
+  private notedBytes = 0;
+  private takenBytes = 0;
+  /** What the index took after its last change, in bytes. */
+  private indexBytes = 0;
 
   constructor(deps: IndexerDeps, db: Database, schema: Schema) {
     this.deps = deps;
@@ -85,6 +90,10 @@ export class Indexer {
     return this.noted.size + this.taken.size;
   }
 
+  get backlogBytes(): number {
+    return this.notedBytes + this.takenBytes;
+  }
+
   covers(key: string): boolean {
     for (const prefix of this.schema.prefixes) if (key.startsWith(prefix)) return true;
     return false;
@@ -94,8 +103,12 @@ export class Indexer {
   note(key: string, slot: number, type: number): void {
     if (this.stopped !== null) return;
     if (type !== this.schema.keyType && !this.taken.has(key) && this.index.get(key, slot) === undefined) return;
-    if (this.noted.add(key).size > MAX_NOTED_KEYS) this.deps.onSpoiled(this);
-    else this.planPass(PASS_DELAY_MS);
+    this.planPass(PASS_DELAY_MS);
+    const { size } = this.noted;
+    const bytes = this.noted.add(key).size > size ? NOTED_BYTES + key.length : 0;
+    this.notedBytes += bytes;
+    if (this.noted.size > MAX_NOTED_KEYS) this.deps.onSpoiled(this);
+    else this.deps.onGrown(bytes);
   }
 
   /** Returns true if the key has not changed since the snapshot. */
@@ -124,6 +137,7 @@ export class Indexer {
     this.index = new InvertedIndex(this.schema, this.deps);
     this.noted.clear();
     this.taken.clear();
+    this.notedBytes = this.takenBytes = 0;
   }
 
   mustRun(): void {
@@ -172,6 +186,7 @@ export class Indexer {
     }
     await this.indexNoted();
     await task.runInSlices(this.index.sweep());
+    this.reportGrowth();
     this.mustRun();
   }
 
@@ -181,6 +196,7 @@ export class Indexer {
     // what a failed pass has left
     for (const key of this.taken) this.noted.add(key);
     [this.taken, this.noted] = [this.noted, new Set()];
+    [this.takenBytes, this.notedBytes] = [this.takenBytes + this.notedBytes, 0];
     const names = [...this.taken];
     for (let at = 0; at < names.length; at += STEP_KEYS)
       await reader.read(names.slice(at, at + STEP_KEYS), {
@@ -192,9 +208,10 @@ export class Indexer {
           this.mustRun();
           this.index.put(key, slot, doc);
           this.taken.delete(key);
-          this.checkGrowth();
+          this.reportGrowth();
         },
       });
+    this.takenBytes = 0;
     this.latestNow = Math.max(this.latestNow, store.keys.scope.now);
   }
 
@@ -205,10 +222,9 @@ export class Indexer {
     }
   }
 
-  private checkGrowth(): void {
-    const bytes = this.index.heapBytes + this.index.vectorBytes;
-    if (Math.abs(bytes - this.checkedBytes) < CHECK_BYTES) return;
-    this.checkedBytes = bytes;
-    this.deps.onGrown();
+  private reportGrowth(): void {
+    const before = this.indexBytes;
+    this.indexBytes = this.index.heapBytes + this.index.vectorBytes;
+    if (this.indexBytes > before) this.deps.onGrown(this.indexBytes - before);
   }
 }

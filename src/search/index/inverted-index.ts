@@ -14,6 +14,8 @@ import { type VectorDeps, VectorStore } from './vector-store.ts';
 
 /** One map of a million keys would stop the node whenever it grows. */
 const KEY_MAPS = 64;
+/** Replaced docs are listed this many at a time. */
+const LISTED_DOCS = 8;
 /** Estimates in bytes: a doc, each of its cells, each use of a term, and the header of a text, an array and a vector. */
 const DOC_BYTES = 220;
 const CELL_BYTES = 8;
@@ -51,7 +53,7 @@ export class InvertedIndex {
   };
   readonly text: TextIndex;
   /** The docs that have been replaced, but that a running query may still see, with the oldest first. */
-  readonly replaced = new Set<Doc>();
+  private readonly replaced = new Set<Doc>();
   /** All ids of docs are below this. */
   idLimit = 0;
   private docBytes = 0;
@@ -77,7 +79,7 @@ export class InvertedIndex {
   }
 
   get heapBytes(): number {
-    let bytes = this.docBytes;
+    let bytes = this.docBytes + this.text.totalsBytes;
     for (const postings of this.allPostings) bytes += postings.bytes;
     return bytes;
   }
@@ -86,6 +88,13 @@ export class InvertedIndex {
   get vectorBytes(): number {
     let bytes = 0;
     for (const { store } of this.vectorStores) bytes += store.bytes;
+    return bytes;
+  }
+
+  /** The part of `vectorBytes` that the graphs take. */
+  get graphBytes(): number {
+    let bytes = 0;
+    for (const { store } of this.vectorStores) bytes += store.graphBytes;
     return bytes;
   }
 
@@ -137,6 +146,17 @@ export class InvertedIndex {
   /** The keys of which something has expired since they were indexed. */
   *dueKeys(now: number): Generator<string> {
     for (const [, docs] of this.byDue.range(0, now)) for (const doc of docs) if (doc.removed === 0) yield doc.key;
+  }
+
+  /** Yields the docs that have been replaced so far, but that a running query may still see. */
+  *replacedDocs(): Generator<readonly Doc[]> {
+    const { version } = this;
+    const docs: Doc[] = [];
+    for (const doc of this.replaced) {
+      if (doc.removed > version) break;
+      if (docs.push(doc) === LISTED_DOCS) yield docs.splice(0);
+    }
+    yield docs;
   }
 
   openSnapshot(): Snapshot {

@@ -19,6 +19,8 @@ const FREQUENT_DOCS = 8;
 /** Unsorted terms are spread over several maps of a limited size, because a large map stops the node when it grows. */
 const NEW_TERM_MAPS = 16;
 const MAX_NEW_TERMS = 200_000;
+/** This many terms go straight to the tree, because the maps would take more memory than the terms. */
+const FEW_TERMS = 256;
 
 export class PostingList {
   docs: Doc[];
@@ -76,8 +78,9 @@ export class Postings {
     }
     const own = typeof term === 'string' ? detached(term) : term;
     const entry = found === undefined ? doc : new PostingList(own, found === doc ? [doc] : [found, doc]);
-    const map = this.unsorted && (this.unsorted[mapOf(own)] ??= new Map());
-    if (map !== null && (found === undefined ? map.size < MAX_NEW_TERMS : map.has(own))) map.set(own, entry);
+    if (this.unsorted !== null && this.size >= FEW_TERMS) this.unsorted[mapOf(own)] ??= new Map();
+    const map = this.unsorted?.[mapOf(own)];
+    if (map !== undefined && (found === undefined ? map.size < MAX_NEW_TERMS : map.has(own))) map.set(own, entry);
     else this.tree.set(own, entry);
     if (found === undefined) this.size++;
     this.bytes += found === undefined ? bytesOf(term) : LIST_BYTES;

@@ -7,13 +7,19 @@ import { Arguments, badValue, notBuilt, shown } from '../core/arguments.ts';
 import { METRICS, type VectorSpace } from '../core/distances.ts';
 import { DEFAULT_LANGUAGE, isLanguage, type Stemmer, stemmerOf } from '../core/stemmers.ts';
 import { lowerCase, STOP_WORDS } from '../core/words.ts';
-import { type Expression, parseExpression } from '../expressions/expression.ts';
+import { type ParsedExpression, parseExpression } from '../expressions/expression.ts';
 
 export const MAX_FIELDS = 1024;
 const MAX_PREFIXES = 64;
 const MAX_STOP_WORDS = 1024;
 const MAX_DIMENSIONS = 32_768;
 const MAX_VECTOR_ARGUMENTS = 32;
+/** Estimates in bytes: a source, each step of its path, a stop word or prefix, and an empty index and its fields. */
+const SOURCE_BYTES = 200;
+const PATH_STEP_BYTES = 200;
+const WORD_BYTES = 64;
+const INDEX_BYTES = 8192;
+const FIELD_BYTES = 800;
 
 /** The types of fields, each with its options that take no value. */
 const FLAGS = {
@@ -62,7 +68,7 @@ export interface Field extends Source {
 export interface KeyFilter {
   readonly text: string;
   readonly sources: readonly Source[];
-  readonly expression: Expression;
+  readonly expression: ParsedExpression;
 }
 
 export interface Schema {
@@ -93,6 +99,20 @@ export function sourceOf({ byName, keyType }: Schema, identifier: string, name =
 }
 
 export const isField = (source: Source): source is Field => 'type' in source;
+
+/** Estimates what a source takes on the heap. Each step of a path, and each part of a filter, has some punctuation. */
+export function bytesOfSource({ identifier, path }: Source): number {
+  const steps = path === null ? 0 : identifier.replace(/[\w\x80-\xff]+/g, '').length;
+  return SOURCE_BYTES + identifier.length + steps * PATH_STEP_BYTES;
+}
+
+/** Estimates what a schema and its index take on the heap while the index has no docs. */
+export function bytesOfSchema({ fields, filter, stopWords, prefixes, options }: Schema): number {
+  const words = stopWords.size + prefixes.length + options.length;
+  let bytes = INDEX_BYTES + fields.length * FIELD_BYTES + words * WORD_BYTES + (filter?.expression.bytes ?? 0);
+  for (const source of [...fields, ...(filter?.sources ?? [])]) bytes += bytesOfSource(source);
+  return bytes;
+}
 
 export function checkLanguage(language: string): string {
   // Chinese has no blanks between its words, and would need a tokenizer of its own.
@@ -163,8 +183,12 @@ function readFields(args: Arguments, schema: Schema): void {
 
 function parseFilter(text: string, schema: Schema): KeyFilter {
   const sources: Source[] = [];
+  const slots = new Map<string, number>();
   const expression = parseExpression(text, {
-    slotOf: (property) => sources.push(sourceOf(schema, property)) - 1,
+    slotOf(property) {
+      if (!slots.has(property)) slots.set(property, sources.push(sourceOf(schema, property)) - 1);
+      return slots.get(property)!;
+    },
     parameter: () => {
       throw new ReplyError('ERR the FILTER of an index cannot have parameters');
     },

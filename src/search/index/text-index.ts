@@ -9,6 +9,9 @@ import { isStemmed, type Schema } from './schema.ts';
 /** As in Redis, a shorter word of a document is not stemmed. */
 const MIN_STEMMED_BYTES = 4;
 
+/** An estimate of what the totals of one hash slot take, in bytes. */
+const SLOT_BYTES = 80;
+
 /** The number of docs, and the sum of their lengths. */
 export interface Totals {
   docs: number;
@@ -26,11 +29,15 @@ export class TextIndex {
   readonly stems = new Postings();
   readonly totals: Totals = { docs: 0, length: 0 };
   /** The totals by hash slot, from which a node adds up those of its share of the keys. */
-  readonly totalsBySlot = new Map<number, Totals>();
+  private readonly totalsBySlot = new Map<number, Totals>();
   private readonly schema: Schema;
 
   constructor(schema: Schema) {
     this.schema = schema;
+  }
+
+  get totalsBytes(): number {
+    return this.totalsBySlot.size * SLOT_BYTES;
   }
 
   add(doc: Doc): void {
@@ -58,9 +65,19 @@ export class TextIndex {
     for (const stem of stems) this.stems.remove(stem);
   }
 
+  /** Returns the totals of the docs in some hash slots. */
+  totalsIn(hasSlot: (slot: number) => boolean): Totals {
+    const sum = { docs: 0, length: 0 };
+    for (const [slot, { docs, length }] of this.totalsBySlot) {
+      if (!hasSlot(slot)) continue;
+      sum.docs += docs;
+      sum.length += length;
+    }
+    return sum;
+  }
+
   /** Adds a doc to the totals, or subtracts it if `sign` is -1. */
   count({ slot, length }: Doc, sign: number): void {
-    if (this.schema.textFields.length === 0) return;
     let ofSlot = this.totalsBySlot.get(slot);
     if (ofSlot === undefined) this.totalsBySlot.set(slot, (ofSlot = { docs: 0, length: 0 }));
     for (const totals of [this.totals, ofSlot]) {

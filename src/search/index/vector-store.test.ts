@@ -12,6 +12,7 @@ import type { Log } from '../../ports/log.ts';
 import type { VectorGraph, VectorLibrary } from '../../ports/vectors.ts';
 import { cases, longTest, SEED, scaled, scaledTest, test } from '../../sim/effort.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
+import { Allowance, Budget, NO_ROOM_FOR_QUERIES } from '../core/allowance.ts';
 import { METRICS, VECTOR_TYPES, vectorDistance } from '../core/distances.ts';
 import { selectionOf } from '../query/hits.ts';
 import { LocalSearch } from '../query/local-search.ts';
@@ -80,7 +81,8 @@ class Scene {
     const { index, schema } = this;
     const bytes = Buffer.from(new VECTOR_TYPES[this.space.type](numbers).buffer).latin1Slice();
     const options = 'SORTBY d LIMIT 0 99999 DIALECT 2 TIMEOUT 0 PARAMS 2 v'.split(' ');
-    const request = parseRequest([text, ...options, bytes], schema);
+    const allowance = new Allowance(new Budget(() => Infinity, NO_ROOM_FOR_QUERIES));
+    const request = parseRequest([text, ...options, bytes], schema, allowance);
     let now = 0;
     const endOfTick = (resume: () => void) => {
       this.onYield();

@@ -79,7 +79,12 @@ export class VectorStore {
   }
 
   get bytes(): number {
-    return this.ownBytes + this.graphRows * (this.graph?.rowBytes ?? 0);
+    return this.ownBytes + this.graphBytes;
+  }
+
+  /** What the graph takes once it has caught up, in bytes. */
+  get graphBytes(): number {
+    return this.graph?.bytesWith(this.graphRows) ?? 0;
   }
 
   /** True if there is a graph, and testing the rows that it lacks takes less time than a scan. */
@@ -128,7 +133,7 @@ export class VectorStore {
 
   /**
    * Yields, for each block, the docs that may be within `limit()` of the query. The limit may shrink during the scan.
-   * A doc whose row another doc has inherited is missing (see `InvertedIndex.replaced`).
+   * A doc whose row another doc has inherited is missing (see `InvertedIndex.replacedDocs`).
    */
   *scan(query: Vector, limit: () => number): Generator<readonly Doc[]> {
     const { dimensions, metric } = this.space;

@@ -1,7 +1,6 @@
 /** Parses the parts of a query that follow `=>`: lists of attributes, such as `{$weight: 2}`, and the `KNN` clause. */
 import { ReplyError } from '../../base/errors.ts';
 import { badValue, finiteNumber, notBuilt, shown, wholeNumber } from '../core/arguments.ts';
-import { vectorOfBytes } from '../core/distances.ts';
 import type { Field } from '../index/schema.ts';
 import { type Condition, type Proximity, weighted } from './conditions.ts';
 import { slopOf } from './proximity.ts';
@@ -62,7 +61,7 @@ export function withAttributes(
 /** Reads the parameter that holds a query's vector. */
 export function readVector(text: QueryText, field: Field, radius: number): VectorQuery {
   const space = field.space ?? text.fail(`${shown(field.name)} is no VECTOR field`);
-  const vector = vectorOfBytes(space, text.parameter(text.expect(/\$(\w+)/y, 'a parameter')[1]));
+  const vector = text.vector(text.expect(/\$(\w+)/y, 'a parameter')[1], space);
   if (vector === null)
     throw new ReplyError(`ERR the vector of the query must be ${space.dimensions} finite numbers of ${space.type}`);
   return new VectorQuery(field, vector, radius);

@@ -8,6 +8,7 @@
  */
 import { METERS_PER_DEGREE, metersBetween } from '../core/distances.ts';
 import type { Meter } from '../core/meter.ts';
+import { occurrences } from '../core/substrings.ts';
 import type { Doc, Term } from '../index/doc.ts';
 import type { InvertedIndex } from '../index/inverted-index.ts';
 import type { Postings } from '../index/postings.ts';
@@ -17,6 +18,9 @@ import type { Field } from '../index/schema.ts';
 export const LOOKUP_STEPS = 16;
 /** Most candidate lists that a query keeps while it looks for its most selective part. Then it uses the best so far. */
 const MAX_KEPT_LISTS = 200_000;
+/** Estimates in bytes: a list of candidates that is kept, and a paused walk over the candidates of a condition. */
+export const KEPT_LIST_BYTES = 72;
+const WALK_BYTES = 4096;
 /** Sorts behind every byte. */
 export const LAST = '\u0100';
 const NO_DOCS: readonly Doc[] = [];
@@ -62,8 +66,20 @@ export function positionsOfEach(parts: readonly Condition[], doc: Doc, meter: Me
   return lists.filter((list) => list.length > 0);
 }
 
+/** Returns the ascending positions that are in any of some ascending lists, each position once. */
+function unionOf(lists: readonly (readonly number[])[]): readonly number[] {
+  const half = lists.length >> 1;
+  const [a = [], b = []] = lists.length <= 2 ? lists : [unionOf(lists.slice(0, half)), unionOf(lists.slice(half))];
+  const union: number[] = [];
+  for (let i = 0, k = 0, last = -1; i < a.length || k < b.length; ) {
+    const position = k === b.length || (i < a.length && a[i] <= b[k]) ? a[i++] : b[k++];
+    if (position !== last) union.push((last = position));
+  }
+  return union;
+}
+
 const mergedPositions = (parts: readonly Condition[]) => (doc: Doc, meter: Meter) =>
-  [...new Set(positionsOfEach(parts, doc, meter).flat())].sort((a, b) => a - b);
+  unionOf(positionsOfEach(parts, doc, meter));
 
 /** Builds a condition that every doc passes, and that only raises the score of those that match `inner`. */
 export function optional(inner: Condition): Condition {
@@ -121,6 +137,7 @@ export function allOf(parts: readonly Condition[]): Condition {
      * Yields the candidates of the most selective part. The part with the fewest so far advances until one part ends.
      */
     *candidates(index, meter) {
+      meter.keep(parts.length * WALK_BYTES);
       const runs = parts.map((part) => ({ rest: part.candidates(index, meter), lists: [NO_DOCS], size: 0 }));
       for (;;) {
         meter.spend(runs.length);
@@ -128,10 +145,13 @@ export function allOf(parts: readonly Condition[]): Condition {
         const { done, value } = least.rest.next();
         if (done) return yield* least.lists;
         least.size += value.length || 1;
-        if (value.length > 0) least.lists.push(value);
-        if (value.length > 0 && ++meter.keptLists > MAX_KEPT_LISTS) {
-          yield* least.lists;
-          return yield* least.rest;
+        if (value.length > 0) {
+          meter.keep(KEPT_LIST_BYTES);
+          least.lists.push(value);
+          if (++meter.keptLists > MAX_KEPT_LISTS) {
+            yield* least.lists;
+            return yield* least.rest;
+          }
         }
         yield NO_DOCS;
       }
@@ -207,7 +227,7 @@ export function containing(part: string, anyBefore: boolean, anyAfter: boolean):
     high: low + LAST,
     fits(term, meter) {
       meter.spend(anyBefore && anyAfter ? term.length : Math.min(term.length, part.length));
-      return !anyBefore ? term.startsWith(part) : anyAfter ? term.includes(part) : term.endsWith(part);
+      return !anyBefore ? term.startsWith(part) : anyAfter ? occurrences(term, part, 1) > 0 : term.endsWith(part);
     },
   };
 }

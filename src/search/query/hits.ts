@@ -1,11 +1,12 @@
 /** Orders the hits of `FT.SEARCH` in the same way on every node, and selects the content that the reply shows. */
+import type { Work } from '../../base/time-slices.ts';
 import { inOrderOfArrival } from '../../crdt/collections/hash.ts';
 import { nameIn } from '../../crdt/core/hashed-fields.ts';
 import type { Items } from '../../crdt/core/items.ts';
 import { HASH } from '../../crdt/core/kinds.ts';
 import { parsePath } from '../../json/path.ts';
 import type { Meter } from '../core/meter.ts';
-import type { Order } from '../core/top.ts';
+import { type Order, Top } from '../core/top.ts';
 import { formatComputed, type Value } from '../core/values.ts';
 import { type Doc, type Term, Values } from '../index/doc.ts';
 import { compareTerms } from '../index/postings.ts';
@@ -14,6 +15,9 @@ import type { Request } from './request.ts';
 import { VectorQuery } from './vector-conditions.ts';
 
 const ROOT: Source = { identifier: '$', name: '$', path: parsePath('$') };
+
+/** An estimate of what a hit takes on the heap beside its texts, in bytes. */
+export const HIT_BYTES = 128;
 
 export interface Hit {
   readonly key: string;
@@ -56,12 +60,23 @@ export function selectionOf(request: Request): Selection {
   return { most, order, sortKeyOf: (doc) => doc.sortKey(sortBy) };
 }
 
-/** Returns the hits of the reply, from those that all nodes have contributed. */
-export function pageOf(request: Request, hits: Hit[]): Hit[] {
+function* firstOf(lists: readonly Hit[][], most: number, order: Order<Hit>): Work<Hit[]> {
+  const top = new Top(most, order);
+  for (const hits of lists)
+    for (const hit of hits) {
+      top.offer(hit);
+      yield;
+    }
+  return yield* top.sorted();
+}
+
+/** Returns the hits of the reply, from the sorted lists that the nodes have contributed. */
+export function* pageOf(request: Request, lists: readonly Hit[][]): Work<Hit[]> {
   const { most, order } = selectionOf(request);
-  const selected = hits.sort(order).slice(0, most);
-  if (request.knn !== null) selected.sort(replyOrder(request));
-  return selected.slice(request.offset, request.offset + request.count);
+  const { knn, sortBy, offset, count } = request;
+  let hits = lists.length === 1 ? lists[0] : yield* firstOf(lists, most, order);
+  if (knn !== null && sortBy !== null) hits = yield* firstOf([hits], offset + count, replyOrder(request));
+  return hits.slice(offset, offset + count);
 }
 
 /** Yields the names and values of a whole key: the fields of a hash, or `$` with the text of a JSON document. */
@@ -85,7 +100,8 @@ export function* contentOf(
   maxBytes: number,
 ): Generator<[string, string]> {
   const all = new Values(items, keyType);
-  const distanceOf = ({ identifier }: Source) => distances.find(({ name }) => name === identifier);
+  const byName = new Map(distances.map((distance) => [distance.name, distance]));
+  const distanceOf = ({ identifier }: Source) => byName.get(identifier);
   const textOf = (source: Source) => {
     const distance = distanceOf(source)?.distanceOf(doc, meter);
     if (distance !== undefined) return distance === null ? null : formatComputed(distance);
@@ -108,6 +124,6 @@ export function* contentOf(
     if (text !== null) yield [source.name, text];
   }
   if (returned !== null) return;
-  for (const pair of wholeKey(items, keyType, dialect, maxBytes))
-    if (!sources.some(({ name }) => name === pair[0])) yield pair;
+  const shown = new Set(sources.map(({ name }) => name));
+  for (const pair of wholeKey(items, keyType, dialect, maxBytes)) if (!shown.has(pair[0])) yield pair;
 }

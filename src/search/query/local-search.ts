@@ -10,12 +10,12 @@ import type { Work } from '../../base/time-slices.ts';
 import type { Items } from '../../crdt/core/items.ts';
 import { Meter } from '../core/meter.ts';
 import { Top } from '../core/top.ts';
-import type { Value } from '../core/values.ts';
+import { STEP_BYTES, type Value } from '../core/values.ts';
 import { type Doc, docOf, type LiveKey } from '../index/doc.ts';
 import type { Indexer, IndexerDeps } from '../index/indexer.ts';
 import { type InvertedIndex, isIn, type Snapshot } from '../index/inverted-index.ts';
 import { RESTLESS } from '../index/key-reader.ts';
-import type { Hit, Selection } from './hits.ts';
+import { HIT_BYTES, type Hit, type Selection } from './hits.ts';
 import { gatherNearest } from './nearest.ts';
 import type { Search } from './options.ts';
 import { QueryPace } from './pace.ts';
@@ -73,7 +73,8 @@ export class LocalSearch {
     this.scope = scope;
     this.pace = new QueryPace(deps, indexer, search.timeoutMs);
     this.ranking =
-      search.scorer && rankingOf(search.scorer, search.condition, schema, statisticsOf(index.text, scope.counts));
+      search.scorer &&
+      rankingOf(search.scorer, search.condition, schema, statisticsOf(index.text, scope.counts, search.allowance));
   }
 
   /** Finds the first hits in the order of `selection`. */
@@ -109,7 +110,7 @@ export class LocalSearch {
   /** Passes all hits to `use`, in no particular order. The query must have no `KNN`. */
   each(content: Content, use: (hit: Hit) => void): Promise<void> {
     return this.inSnapshot(async (snapshot) => {
-      const meter = new Meter();
+      const meter = new Meter(this.search.allowance);
       const matches: Match[] = [];
       const visit = this.visitor(snapshot, meter, undefined, (match) => matches.push(match));
       for (const _ of visit(this.candidates(meter))) {
@@ -141,14 +142,14 @@ export class LocalSearch {
   private async select(snapshot: Snapshot, selection: Selection, room: number) {
     const { index, pace } = this;
     const { knn, keys, condition } = this.search;
-    const meter = new Meter();
+    const meter = new Meter(this.search.allowance);
     const top = new Top<Match>(room, selection.order);
     const gatherer = {
       total: 0,
       limit: () => top.worst?.distance ?? Infinity,
       visit: this.visitor(snapshot, meter, selection, (match) => {
         gatherer.total++;
-        top.offer(match);
+        if (top.offer(match) === undefined) meter.keep(HIT_BYTES);
       }),
     };
     if (knn !== null && keys === null && room > 0) await gatherNearest(knn, condition, index, gatherer, pace, meter);
@@ -159,6 +160,7 @@ export class LocalSearch {
   /** Returns a function that tests lists of candidates. It passes each match to `use` once, however often it is listed. */
   private visitor(snapshot: Snapshot, meter: Meter, selection: Selection | undefined, use: (match: Match) => void) {
     const seen = new Uint8Array((this.index.idLimit >> 3) + 1);
+    meter.keep(seen.length);
     const visit = (doc: Doc) => {
       if (!isIn(snapshot, doc) || seen[doc.id >> 3] & (1 << (doc.id & 7))) return;
       seen[doc.id >> 3] |= 1 << (doc.id & 7);
@@ -170,7 +172,8 @@ export class LocalSearch {
       for (const docs of lists)
         for (let i = 0, { length } = docs; i < length || i === 0; i++) {
           if (i < length) visit(docs[i]);
-          if (meter.isDueAfter(DOC_STEPS)) yield;
+          // Hits are ordered by their keys, which may be long.
+          if (meter.isDueAfter(DOC_STEPS + (i < length ? docs[i].key.length / STEP_BYTES : 0))) yield;
         }
     };
   }
@@ -182,6 +185,7 @@ export class LocalSearch {
     if (distance === null) return null;
     const score = this.ranking?.(doc, meter) ?? 0;
     const sortKey = selection?.sortKeyOf?.(doc, meter) ?? null;
+    if (typeof sortKey === 'string') meter.spend(sortKey.length / STEP_BYTES);
     return { key: doc.key, distance, score, sortKey, content: NO_CONTENT, doc };
   }
 

@@ -12,7 +12,7 @@ import type { Work } from '../../base/time-slices.ts';
 import type { Meter } from '../core/meter.ts';
 import type { Doc } from '../index/doc.ts';
 import type { InvertedIndex } from '../index/inverted-index.ts';
-import type { Condition } from './conditions.ts';
+import { type Condition, KEPT_LIST_BYTES } from './conditions.ts';
 import type { QueryPace } from './pace.ts';
 import type { Knn } from './vector-conditions.ts';
 
@@ -25,6 +25,8 @@ const BREADTH_GROWTH = 4;
 const MAX_BREADTH = 1 / 20;
 /** The steps for taking one list of candidates. */
 const LIST_STEPS = 16;
+/** An estimate of what a search keeps for each row that a graph has found or lacks, in bytes. */
+const ROW_BYTES = 24;
 
 /** Collects the nearest docs that pass the filter. */
 export interface Gatherer {
@@ -43,28 +45,40 @@ function* ifFew(lists: Iterable<readonly Doc[]>, most: number, meter: Meter): Wo
   for (const docs of lists) {
     size += docs.length;
     if (size > most) return null;
-    if (docs.length > 0) kept.push(docs);
+    if (docs.length > 0) {
+      meter.keep(KEPT_LIST_BYTES);
+      kept.push(docs);
+    }
     if (meter.isDueAfter(LIST_STEPS)) yield;
   }
   return kept;
 }
 
 /** Returns false if the graph cannot supply enough docs that pass the filter. */
-async function searchGraph(knn: Knn, index: InvertedIndex, gatherer: Gatherer, pace: QueryPace): Promise<boolean> {
+async function searchGraph(
+  knn: Knn,
+  index: InvertedIndex,
+  gatherer: Gatherer,
+  pace: QueryPace,
+  meter: Meter,
+): Promise<boolean> {
   const { field, vector } = knn.query;
   const store = index.vectorsOf(field);
   const { graph } = store;
   if (graph === null || !store.hasUsableGraph) return false;
+  meter.keep(graph.lag * ROW_BYTES);
   const missing = graph.missingRows();
   let breadth = Math.max(MIN_BREADTH, Math.ceil(knn.breadth), 2 * knn.count);
   for (; breadth <= store.size * MAX_BREADTH; breadth *= BREADTH_GROWTH) {
+    meter.keep(breadth * ROW_BYTES);
     const found = await graph.search(vector, breadth);
     if (found === null) return false;
     // A graph tends to miss vectors near the far end of its result, so the nearer half must suffice.
     const nearer = { ...found, ids: found.ids.slice(0, breadth / 2) };
     await pace.run(gatherer.visit(store.near(nearer, vector, gatherer.limit)));
     if (gatherer.total < knn.count) continue;
-    await pace.run(gatherer.visit([store.ownersOf(missing), store.others.docs, [...index.replaced]]));
+    await pace.run(gatherer.visit([store.ownersOf(missing), store.others.docs]));
+    await pace.run(gatherer.visit(index.replacedDocs()));
     return true;
   }
   return false;
@@ -84,6 +98,6 @@ export async function gatherNearest(
     ? await pace.run(ifFew(candidates, store.size * FEW, meter))
     : candidates;
   if (few !== null) await pace.run(gatherer.visit(few));
-  else if (!(await searchGraph(knn, index, gatherer, pace)))
+  else if (!(await searchGraph(knn, index, gatherer, pace, meter)))
     await pace.run(gatherer.visit(knn.query.candidates(index, meter, gatherer.limit)));
 }

@@ -1,4 +1,5 @@
 /** Reads the options that `FT.SEARCH` and `FT.AGGREGATE` have in common, and parses a query with them. */
+import type { Allowance } from '../core/allowance.ts';
 import { Arguments } from '../core/arguments.ts';
 import { stemmerOf } from '../core/stemmers.ts';
 import { checkLanguage, type Schema } from '../index/schema.ts';
@@ -51,9 +52,14 @@ export class QueryOptions {
   }
 
   /** @param isPlain true to read the query as 0.5.0 does, which does not stem */
-  parse(text: string, schema: Schema, isPlain = false): Query {
+  parse(text: string, schema: Schema, allowance: Allowance, isPlain = false): Query {
     const ofLanguage = this.language === null ? schema.stemmer : stemmerOf(this.language);
     const stemmer = this.isVerbatim || isPlain ? null : ofLanguage;
-    return parseQuery(new QueryText(text, this.dialect, this.parameters, isPlain), schema, stemmer, this.proximity);
+    return parseQuery(
+      new QueryText(text, this.dialect, this.parameters, isPlain, allowance),
+      schema,
+      stemmer,
+      this.proximity,
+    );
   }
 }

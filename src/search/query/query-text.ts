@@ -1,27 +1,43 @@
 /** A cursor over the text of a search query. It substitutes parameters and enforces the limits on a query's size. */
 import { parseDouble } from '../../base/double.ts';
 import { ReplyError } from '../../base/errors.ts';
+import type { Vector } from '../../ports/vectors.ts';
+import type { Allowance } from '../core/allowance.ts';
 import { shown } from '../core/arguments.ts';
+import { type VectorSpace, vectorOfBytes } from '../core/distances.ts';
 import { isBlank, unescaped, withoutEscapes } from '../core/words.ts';
 
 /** A query, with the parameters that it uses for words, tags and numbers. */
 const MAX_QUERY_BYTES = 256 * 1024;
 /** Each word counts once, and so does a whole list of tags. */
 const MAX_CONDITIONS = 4096;
+/** An estimate of what one condition takes on the heap, in bytes. */
+const CONDITION_BYTES = 1536;
 
 export const NAME = /(?:[\w.\x80-\xff]|\\[\s\S])+/y;
 
 export class QueryText {
   readonly dialect: number;
+  /** The memory of the query. */
+  readonly allowance: Allowance;
   private readonly text: string;
   private readonly parameters: ReadonlyMap<string, string>;
   private readonly isPlain: boolean;
+  /** The vectors that have been read, by their type, dimensions and parameter. */
+  private readonly vectors = new Map<string, Vector | null>();
   private at = 0;
   private bytes = 0;
   private conditions = 0;
 
   /** @param isPlain true to read parameters as 0.5.0 does, so that all nodes find the same during an upgrade */
-  constructor(text: string, dialect: number, parameters: ReadonlyMap<string, string>, isPlain: boolean) {
+  constructor(
+    text: string,
+    dialect: number,
+    parameters: ReadonlyMap<string, string>,
+    isPlain: boolean,
+    allowance: Allowance,
+  ) {
+    this.allowance = allowance;
     this.isPlain = isPlain;
     this.text = text;
     this.dialect = dialect;
@@ -64,6 +80,17 @@ export class QueryText {
     return value;
   }
 
+  /** Returns the vector in a parameter, or null if it does not fit the space. All its uses share one copy. */
+  vector(name: string, space: VectorSpace): Vector | null {
+    const id = `${space.type} ${space.dimensions} ${name}`;
+    if (!this.vectors.has(id)) {
+      const bytes = this.parameter(name);
+      this.allowance.take(bytes.length);
+      this.vectors.set(id, vectorOfBytes(space, bytes));
+    }
+    return this.vectors.get(id)!;
+  }
+
   /** The value of `$name`; any other token stands for itself. */
   resolve(token: string): string {
     return token.startsWith('$') ? this.countBytes(this.parameter(token.slice(1))) : token;
@@ -91,11 +118,13 @@ export class QueryText {
   countConditions(more: number): void {
     this.conditions += more;
     if (this.conditions > MAX_CONDITIONS) throw new ReplyError(`ERR a query has at most ${MAX_CONDITIONS} terms`);
+    this.allowance.take(more * CONDITION_BYTES);
   }
 
   private countBytes(text: string): string {
     this.bytes += text.length;
     if (this.bytes > MAX_QUERY_BYTES) throw new ReplyError(`ERR a query has at most ${MAX_QUERY_BYTES} bytes`);
+    this.allowance.take(text.length);
     return text;
   }
 }

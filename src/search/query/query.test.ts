@@ -5,6 +5,7 @@ import fc from 'fast-check';
 import { ReplyError } from '../../base/errors.ts';
 import { cases, runs, scaled, scaledTest, test } from '../../sim/effort.ts';
 import { type Line, playSearch } from '../../sim/scenarios/search-client.ts';
+import { Allowance, Budget, NO_ROOM_FOR_QUERIES } from '../core/allowance.ts';
 import { Meter } from '../core/meter.ts';
 import { Doc } from '../index/doc.ts';
 import { InvertedIndex, isIn } from '../index/inverted-index.ts';
@@ -97,8 +98,9 @@ for (const nodes of cases([1], [5]))
 
 const schema = parseSchema(`SCHEMA ${FIELDS.join(' ')}`.split(' '));
 const deps = { vectors: () => null, log: console };
+const allowance = new Allowance(new Budget(() => Infinity, NO_ROOM_FOR_QUERIES));
 const candidatesOf = (index: InvertedIndex, query: string) =>
-  parseRequest([query], schema).condition.candidates(index, new Meter());
+  parseRequest([query], schema, allowance).condition.candidates(index, new Meter());
 
 function put(index: InvertedIndex, id: number, n: number): void {
   const doc = new Doc(`${id}`, id, 0, FIELDS.length);
@@ -181,13 +183,13 @@ scaledTest('any text gets an error reply, or is a query whose candidates include
     let request: Request;
     try {
       const options = `DIALECT ${dialect} PARAMS 2 p 1234 WITHSCORES ${more}`;
-      request = parseRequest([query, ...options.split(' ')], schema);
+      request = parseRequest([query, ...options.split(' ')], schema, allowance);
     } catch (error) {
       if (error instanceof ReplyError) return;
       throw error;
     }
     const { condition, scorer } = request;
-    const ranking = rankingOf(scorer!, condition, schema, statisticsOf(index.text, undefined));
+    const ranking = rankingOf(scorer!, condition, schema, statisticsOf(index.text, undefined, allowance));
     const candidates = [...condition.candidates(index, new Meter())].flat();
     for (const doc of index.all.docs) {
       if (!condition.test(doc, new Meter())) continue;

@@ -7,7 +7,7 @@
  */
 
 import { ReplyError } from '../../base/errors.ts';
-import { pushAll } from '../../base/lists.ts';
+import type { Allowance } from '../core/allowance.ts';
 import { notBuilt, shown } from '../core/arguments.ts';
 import { isPlace, metersOf } from '../core/distances.ts';
 import type { Stemmer } from '../core/stemmers.ts';
@@ -19,10 +19,12 @@ import type { Bound, Condition, Proximity } from './conditions.ts';
 import * as is from './conditions.ts';
 import { PHRASE, together } from './proximity.ts';
 import { NAME, type QueryText } from './query-text.ts';
-import { QueryWords, similarTo } from './text-conditions.ts';
+import { QueryWords, similarTo, type TextFields } from './text-conditions.ts';
 import { isWithinRadius, type Knn, type VectorQuery } from './vector-conditions.ts';
 
 const MAX_DEPTH = 128;
+/** An estimate of what one tag of a list takes on the heap beside its text, in bytes. */
+const TAG_BYTES = 80;
 
 const TERM = new RegExp(String.raw`(\*?)(\$\w+|-\d+\b|${WORD.source})(\*?)`, 'y');
 const TAG = /(\*?)((?:[\t-\r ]*(?:[^\t-\r \\|{}*]|\\[\s\S]))+)(\*?)/y;
@@ -38,6 +40,8 @@ export interface Query {
   readonly words: QueryWords;
   /** The vectors whose distances have names, by which a command can show them or sort by them. */
   readonly distances: readonly VectorQuery[];
+  /** The memory of the query, which counts both its parsed form and what it keeps while it runs. */
+  readonly allowance: Allowance;
 }
 
 /** The fields that `@field:` has named; null outside of it. */
@@ -57,6 +61,7 @@ class Parser {
   private readonly proximity: Proximity;
   private readonly words: QueryWords;
   private readonly ranges = new Map<Condition, VectorQuery>();
+  private readonly textFieldsByScope = new Map<Scope, TextFields>();
   private depth = 0;
 
   constructor(text: QueryText, schema: Schema, stemmer: Stemmer | null, proximity: Proximity) {
@@ -64,7 +69,7 @@ class Parser {
     this.schema = schema;
     this.stemmer = stemmer;
     this.proximity = proximity;
-    this.words = new QueryWords(schema);
+    this.words = new QueryWords(schema, text.allowance);
   }
 
   query(): Query {
@@ -81,7 +86,7 @@ class Parser {
       if (names.has(name!)) throw new ReplyError(`Property \`${shown(name!)}\` specified more than once`);
       names.add(name!);
     }
-    return { condition, knn, words, distances };
+    return { condition, knn, words, distances, allowance: text.allowance };
   }
 
   private allOf(parts: Part[]): Part {
@@ -163,8 +168,10 @@ class Parser {
 
   private inFields(): Part {
     const { text } = this;
-    const fields = this.field();
-    while (text.take(/\|/y)) pushAll(fields, this.field());
+    const named = new Set<Field>();
+    do for (const field of this.field()) named.add(field);
+    while (text.take(/\|/y));
+    const fields = [...named];
     const operator = text.take(/[=!]=|[<>]=?/y);
     if (operator !== null) return this.comparison(fields, operator[0]);
     text.expect(/:/y, ':');
@@ -180,6 +187,13 @@ class Parser {
     const other = fields.find((field) => field.type !== type);
     if (other !== undefined) this.text.fail(`${shown(other.name)} is a ${other.type} field, and this is for ${type}`);
     return fields;
+  }
+
+  /** Returns the fields in which a word is sought. All words of a scope share the result. */
+  private textFieldsOf(scope: Scope): TextFields {
+    const known = this.textFieldsByScope;
+    if (!known.has(scope)) known.set(scope, this.words.searchIn(this.fieldsOf(scope, 'TEXT')));
+    return known.get(scope)!;
   }
 
   /** Builds a condition for each field. A match in any of the fields is enough. */
@@ -205,7 +219,7 @@ class Parser {
     const [, before, token, after] = text.expect(TERM, 'a word');
     if (after && text.sees(/(?<=\*)[\w\x80-\xff\\$]/y)) throw notBuilt('a * inside a word');
     const word = lowerCase(text.literal(token));
-    const fields = this.fieldsOf(scope, 'TEXT');
+    const fields = this.textFieldsOf(scope);
     text.countConditions(1);
     if (edits > 0) {
       if (before || after || text.take(/%+/y)?.[0].length !== edits) text.fail('expected one word between as many %');
@@ -223,7 +237,7 @@ class Parser {
     if (phrase === '') this.needFlag(scope, 'INDEXEMPTY');
     const words = phrase === '' ? [''] : wordsOf(phrase, this.schema.stopWords);
     if (words.length === 0) return null;
-    const fields = this.fieldsOf(scope, 'TEXT');
+    const fields = this.textFieldsOf(scope);
     this.text.countConditions(words.length);
     const parts = words.map((word) => this.words.word(fields, word, null));
     return together(parts, PHRASE);
@@ -242,6 +256,7 @@ class Parser {
       if (after && text.sees(/[^|}]/y)) throw notBuilt('a * inside a tag');
       const tag = quoted === null ? text.tag(match[2]) : unescaped(quoted[2] ?? quoted[3]);
       if (tag === '') this.needFlag(scope, 'INDEXEMPTY');
+      text.allowance.take(TAG_BYTES);
       if (!before && !after) whole.push(tag);
       else {
         const patternFor = (field: Field) => is.containing(tagOf(field, tag), !!before, !!after);

@@ -1,11 +1,20 @@
 /** Parses the arguments of `FT.SEARCH`: the query, and which hits and fields the reply is to contain. */
 import { parseDouble } from '../../base/double.ts';
 import { ReplyError } from '../../base/errors.ts';
+import type { Allowance } from '../core/allowance.ts';
 import { Arguments, badValue, notBuilt, shown } from '../core/arguments.ts';
 import { isPlace, metersOf } from '../core/distances.ts';
-import { type Field, type FieldType, MAX_FIELDS, type Schema, type Source, sourceOf } from '../index/schema.ts';
+import {
+  bytesOfSource,
+  type Field,
+  type FieldType,
+  MAX_FIELDS,
+  type Schema,
+  type Source,
+  sourceOf,
+} from '../index/schema.ts';
 import { MAX_HITS } from './attributes.ts';
-import { allOf, type Bound, type Condition, inRange, isNear } from './conditions.ts';
+import { allOf, type Bound, type Condition, EVERYTHING, inRange, isNear } from './conditions.ts';
 import { QueryOptions, type Search } from './options.ts';
 import type { Query } from './query.ts';
 import type { VectorQuery } from './vector-conditions.ts';
@@ -30,12 +39,14 @@ export interface Request extends Search, Readonly<Options> {
   readonly sortBy: Field | VectorQuery | null;
 }
 
-function readReturned(args: Arguments, schema: Schema): Source[] {
+function readReturned(args: Arguments, schema: Schema, allowance: Allowance): Source[] {
   const sources = new Map<string, Source>();
   while (!args.isDone) {
     const identifier = args.next('RETURN');
     const name = args.take('AS') ? args.next('AS') : identifier;
-    sources.set(name, sourceOf(schema, identifier, name));
+    const source = sourceOf(schema, identifier, name);
+    allowance.take(bytesOfSource(source));
+    sources.set(name, source);
   }
   return [...sources.values()];
 }
@@ -78,7 +89,7 @@ function readFilter(option: string, args: Arguments, schema: Schema): Condition 
  * Parses the arguments that follow the index's name.
  * @param isPlain true to neither stem nor rank, as a node of 0.5.0 does
  */
-export function parseRequest(list: readonly string[], schema: Schema, isPlain = false): Request {
+export function parseRequest(list: readonly string[], schema: Schema, allowance: Allowance, isPlain = false): Request {
   const args = new Arguments(list);
   const text = args.next('the query');
   const common = new QueryOptions();
@@ -105,14 +116,14 @@ export function parseRequest(list: readonly string[], schema: Schema, isPlain = 
       if (filters.push(readFilter(option, args, schema)) > MAX_FILTERS)
         throw new ReplyError(`ERR a search has at most ${MAX_FILTERS} filters`);
     } else if (option === 'RETURN')
-      options.returned = readReturned(new Arguments(args.counted(option, MAX_FIELDS)), schema);
+      options.returned = readReturned(new Arguments(args.counted(option, MAX_FIELDS)), schema, allowance);
     else if (option === 'NOCONTENT') options.hasContent = false;
     else if (option === 'WITHSCORES') options.hasScores = true;
     else if (option === 'INKEYS') options.keys = args.counted(option, MAX_NAMED_KEYS);
     else if (!common.read(option, args)) throw notBuilt(`the option ${option} of FT.SEARCH`);
   }
   if (options.returned?.length === 0) options.hasContent = false;
-  const query = common.parse(text, schema, isPlain);
+  const query = common.parse(text, schema, allowance, isPlain);
   const sortBy = sortName === null ? null : sortSource(sortName, schema, query);
   const isRanked = sortBy === null && query.knn === null && !query.words.isEmpty && !isPlain;
   const scorer = options.count > 0 && (isRanked || options.hasScores) ? common.scorer : null;
@@ -120,6 +131,10 @@ export function parseRequest(list: readonly string[], schema: Schema, isPlain = 
   const condition = { ...query.condition, ...(filters.length > 0 && filtered(query.condition, filters)) };
   return { ...options, ...query, condition, sortBy, scorer, dialect: common.dialect, timeoutMs: common.timeoutMs };
 }
+
+/** Returns true if the request only asks how many docs the index has. */
+export const countsAll = ({ condition, knn, keys, count }: Request) =>
+  condition.test === EVERYTHING.test && knn === null && keys === null && count === 0;
 
 function filtered(condition: Condition, filters: Condition[]): Pick<Condition, 'test' | 'candidates'> {
   const { test, candidates } = allOf([condition, ...filters]);

@@ -3,6 +3,7 @@
  * statistics of the whole index. A node that holds only some of the keys is given those statistics with the query.
  */
 import { ReplyError } from '../../base/errors.ts';
+import type { Allowance } from '../core/allowance.ts';
 import { notBuilt, shown } from '../core/arguments.ts';
 import type { Meter } from '../core/meter.ts';
 import { type Doc, GAP } from '../index/doc.ts';
@@ -15,6 +16,9 @@ import { docsWithTerm } from './text-conditions.ts';
 /** BM25's parameters: how soon the repetitions of a word stop counting, and how much a doc's length matters. */
 const K1 = 1.2;
 const B = 0.75;
+
+/** An estimate of what the count of one term takes in a map and in a list, in bytes. */
+export const COUNT_BYTES = 128;
 
 export const DEFAULT_SCORER = 'BM25STD';
 const SCORERS = [DEFAULT_SCORER, 'BM25', 'TFIDF', 'TFIDF.DOCNORM', 'DISMAX', 'DOCSCORE'] as const;
@@ -44,14 +48,18 @@ export function addCounts(all: readonly Counts[]): Counts {
 }
 
 /** Returns the given statistics, or else those of this node's index. They stay fixed while the query runs. */
-export function statisticsOf(index: TextIndex, given: Counts | undefined): Statistics {
+export function statisticsOf(index: TextIndex, given: Counts | undefined, allowance: Allowance): Statistics {
   const [docs, length, terms] = given ?? [index.totals.docs, index.totals.length, []];
+  allowance.take(terms.length * COUNT_BYTES);
   const byTerm = new Map(terms);
   return {
     docs: Math.max(1, docs),
     length,
     docsWith(term) {
-      if (!byTerm.has(term)) byTerm.set(term, given === undefined ? docsWithTerm(index, term) : 0);
+      if (!byTerm.has(term)) {
+        allowance.take(COUNT_BYTES);
+        byTerm.set(term, given === undefined ? docsWithTerm(index, term) : 0);
+      }
       // A doc may have changed since the counting.
       return Math.max(1, Math.min(docs, byTerm.get(term)!));
     },

@@ -5,14 +5,18 @@ import type { Doc } from '../index/doc.ts';
 import { type InvertedIndex, isIn } from '../index/inverted-index.ts';
 import type { Field } from '../index/schema.ts';
 import { LAST, LOOKUP_STEPS } from './conditions.ts';
-import type { Counts } from './scoring.ts';
-import type { QueryWords } from './text-conditions.ts';
+import type { Query } from './query.ts';
+import { COUNT_BYTES, type Counts } from './scoring.ts';
 
 /** The steps for looking at one doc of a list. */
 const DOC_STEPS = 4;
 
 /** Returns the statistics that the scores of a query need, for the docs in the given hash slots. */
-export function* countTerms(index: InvertedIndex, words: QueryWords, hasSlot: (slot: number) => boolean): Work<Counts> {
+export function* countTerms(
+  index: InvertedIndex,
+  { words, allowance }: Query,
+  hasSlot: (slot: number) => boolean,
+): Work<Counts> {
   const meter = new Meter();
   const byTerm = new Map<string, number>();
   for (const [term, docs] of words.postings(index.text, meter)) {
@@ -22,16 +26,25 @@ export function* countTerms(index: InvertedIndex, words: QueryWords, hasSlot: (s
         if (doc.removed === 0 && hasSlot(doc.slot)) count++;
         if (meter.isDueAfter(DOC_STEPS)) yield;
       }
-    if (count > 0) byTerm.set(term, count);
+    if (count > 0) {
+      allowance.take(COUNT_BYTES);
+      byTerm.set(term, count);
+    }
     if (meter.isDueAfter(LOOKUP_STEPS)) yield;
   }
-  const counts: Counts = [0, 0, [...byTerm]];
-  for (const [slot, { docs, length }] of index.text.totalsBySlot) {
-    if (!hasSlot(slot)) continue;
-    counts[0] += docs;
-    counts[1] += length;
+  const { docs, length } = index.text.totalsIn(hasSlot);
+  return [docs, length, [...byTerm]];
+}
+
+/** Returns how many of the docs are wanted. */
+export function* countWanted(docs: Iterable<Doc>, isWanted: (doc: Doc) => boolean): Work<number> {
+  const meter = new Meter();
+  let count = 0;
+  for (const doc of docs) {
+    if (isWanted(doc)) count++;
+    if (meter.isDueAfter(LOOKUP_STEPS)) yield;
   }
-  return counts;
+  return count;
 }
 
 /** Passes each tag that a wanted doc has to `use`. */

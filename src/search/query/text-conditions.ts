@@ -5,6 +5,7 @@
  * A condition matches *terms*, each of which has statistics of its own. A term is a word, or a stem that stands for the
  * other forms of a word. As in Redis, a doc with the very word of the query scores for both the word and its stem.
  */
+import type { Allowance } from '../core/allowance.ts';
 import type { Meter } from '../core/meter.ts';
 import type { Stemmer } from '../core/stemmers.ts';
 import { decoded, isWithinEdits } from '../core/words.ts';
@@ -15,8 +16,13 @@ import { type Condition, LAST, LOOKUP_STEPS, type Pattern, postingsIn } from './
 
 /** As in Redis, this many positions lie between the texts of an array. One position lies between two fields. */
 const ARRAY_GAP = 100;
-/** A query remembers for this many words of documents which conditions they match, and then starts afresh. */
-const KNOWN_WORDS = 100_000;
+/** A query remembers which conditions the words of documents match. Beyond this many bytes it starts afresh. */
+const MAX_KNOWN_BYTES = 8 * 1024 * 1024;
+/** Estimates in bytes: an entry of a map or set, a list of uses, each use, and each match in a doc. */
+const ENTRY_BYTES = 48;
+const LIST_BYTES = 176;
+const USE_BYTES = 64;
+const MATCH_BYTES = 36;
 /** The steps for noting one match of a word, which takes far longer than a comparison. */
 const MATCH_STEPS = 16;
 /** Marks a term as a stem. No word has a capital letter. */
@@ -24,6 +30,13 @@ const STEM = 'S';
 
 export const docsWithTerm = ({ words, stems }: TextIndex, term: string) =>
   term.startsWith(STEM) ? stems.countWith(term.slice(STEM.length)) : words.countWith(term);
+
+/** The fields in which a word or pattern is sought. */
+export interface TextFields {
+  readonly all: ReadonlySet<Field>;
+  /** True if one of the fields is stemmed. */
+  readonly hasStems: boolean;
+}
 
 /** One word or pattern of a query. */
 interface Matcher {
@@ -36,8 +49,6 @@ interface Matcher {
 /** Where a matcher has matched in the doc that was read last. The three lists have one entry for each match. */
 class Occurrences {
   readonly matcher: Matcher;
-  /** The number of the reading to which the lists belong. */
-  reading = 0;
   positions: number[] = [];
   terms: string[] = [];
   weights: number[] = [];
@@ -46,8 +57,13 @@ class Occurrences {
     this.matcher = matcher;
   }
 
-  add(reading: number, position: number, term: string, weight: number): void {
-    if (reading !== this.reading) [this.reading, this.positions, this.terms, this.weights] = [reading, [], [], []];
+  clear(): void {
+    this.positions = [];
+    this.terms = [];
+    this.weights = [];
+  }
+
+  add(position: number, term: string, weight: number): void {
     this.positions.push(position);
     this.terms.push(term);
     this.weights.push(weight);
@@ -88,9 +104,15 @@ export class QueryWords {
   private readonly usesByWord = new Map<string, readonly Use[]>();
   private hasStems = false;
   private lastDoc: Doc | null = null;
-  private reading = 0;
+  /** The matchers that have matched in `lastDoc`. The lists of all others are empty. */
+  private readonly matched: Occurrences[] = [];
+  private readonly allowance: Allowance;
+  /** What `usesByWord` takes, and what the lists of `matched` take, in bytes. */
+  private knownBytes = 0;
+  private matchedBytes = 0;
 
-  constructor(schema: Schema) {
+  constructor(schema: Schema, allowance: Allowance) {
+    this.allowance = allowance;
     this.schema = schema;
   }
 
@@ -98,12 +120,19 @@ export class QueryWords {
     return this.all.length === 0;
   }
 
+  /** Prepares fields for any number of calls of `word` and `pattern`. */
+  searchIn(fields: readonly Field[]): TextFields {
+    this.allowance.take(fields.length * ENTRY_BYTES);
+    for (const field of fields) this.searchedFields.add(field);
+    return { all: new Set(fields), hasStems: fields.some(isStemmed) };
+  }
+
   /** Builds the condition that one of the fields has the word. With a stemmer, its other forms match too. */
-  word(fields: readonly Field[], word: string, stemmer: Stemmer | null): Condition {
-    const stem = stemmer !== null && fields.some(isStemmed) ? stemmer.stemOf(word) : null;
+  word(fields: TextFields, word: string, stemmer: Stemmer | null): Condition {
+    const stem = stemmer !== null && fields.hasStems ? stemmer.stemOf(word) : null;
     this.hasStems ||= stem !== null;
     return this.conditionOf({
-      fields: new Set(fields),
+      fields: fields.all,
       matches(other, otherStem) {
         const asWord = other === word || other === stem ? [{ term: other, needsStems: other !== word }] : NO_MATCH;
         return stem !== null && otherStem === stem ? [...asWord, { term: STEM + stem, needsStems: true }] : asWord;
@@ -119,9 +148,9 @@ export class QueryWords {
   }
 
   /** Builds the condition that one of the fields has a word that fits the pattern. */
-  pattern(fields: readonly Field[], pattern: Pattern<string>): Condition {
+  pattern(fields: TextFields, pattern: Pattern<string>): Condition {
     return this.conditionOf({
-      fields: new Set(fields),
+      fields: fields.all,
       matches: (term, _, meter) => (pattern.fits(term, meter) ? [{ term, needsStems: false }] : NO_MATCH),
       postings: ({ words }, meter) => postingsIn(words, pattern, meter),
     });
@@ -135,10 +164,11 @@ export class QueryWords {
   private conditionOf(matcher: Matcher): Condition {
     const occurrences = new Occurrences(matcher);
     this.all.push(occurrences);
-    for (const field of matcher.fields) this.searchedFields.add(field);
-    const test = (doc: Doc, meter: Meter) => this.read(doc, meter) === occurrences.reading;
     return {
-      test,
+      test: (doc, meter) => {
+        if (doc !== this.lastDoc) this.read(doc, meter);
+        return occurrences.positions.length > 0;
+      },
       *candidates(index, meter) {
         for (const [, docs] of matcher.postings(index.text, meter)) yield docs;
       },
@@ -153,10 +183,9 @@ export class QueryWords {
     };
   }
 
-  /** Finds the occurrences of all matchers in a doc, unless it was the last one. Returns the number of the reading. */
-  private read(doc: Doc, meter: Meter): number {
-    if (doc === this.lastDoc) return this.reading;
-    const reading = ++this.reading;
+  /** Finds the occurrences of all matchers in a doc. */
+  private read(doc: Doc, meter: Meter): void {
+    this.forgetLastDoc();
     this.lastDoc = doc;
     let position = 0;
     for (const field of this.schema.textFields) {
@@ -170,13 +199,26 @@ export class QueryWords {
               meter.spend(1);
               if (!occurrences.matcher.fields.has(field) || (needsStems && !isStemmed(field))) continue;
               meter.spend(MATCH_STEPS);
-              occurrences.add(reading, position + i, term, field.weight);
+              if (occurrences.positions.length === 0) this.matched.push(occurrences);
+              occurrences.add(position + i, term, field.weight);
+              this.matchedBytes += MATCH_BYTES;
             }
         }
       }
       position += words.length + 1;
     }
-    return reading;
+    this.allowance.take(this.matchedBytes);
+  }
+
+  /** Frees the matches of the last doc, and the known words if they take too much memory. */
+  private forgetLastDoc(): void {
+    while (this.matched.length > 0) this.matched.pop()!.clear();
+    this.allowance.giveBack(this.matchedBytes);
+    this.matchedBytes = 0;
+    if (this.knownBytes <= MAX_KNOWN_BYTES && !this.allowance.isScarce) return;
+    this.usesByWord.clear();
+    this.allowance.giveBack(this.knownBytes);
+    this.knownBytes = 0;
   }
 
   private usesOf(word: string, meter: Meter): readonly Use[] {
@@ -186,8 +228,11 @@ export class QueryWords {
     const uses: Use[] = [];
     meter.spend(LOOKUP_STEPS + this.all.length);
     for (const occurrences of this.all)
-      for (const match of occurrences.matcher.matches(word, stem, meter)) uses.push({ occurrences, ...match });
-    if (this.usesByWord.size === KNOWN_WORDS) this.usesByWord.clear();
+      for (const { term, needsStems } of occurrences.matcher.matches(word, stem, meter))
+        uses.push({ occurrences, term, needsStems });
+    const bytes = ENTRY_BYTES + (uses.length === 0 ? 0 : LIST_BYTES + uses.length * USE_BYTES);
+    this.knownBytes += bytes;
+    this.allowance.take(bytes);
     this.usesByWord.set(word, uses.length === 0 ? NO_MATCH : uses);
     return uses;
   }

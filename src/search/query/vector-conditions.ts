@@ -9,6 +9,8 @@ import type { Condition } from './conditions.ts';
 
 /** The steps for one call of the native library. */
 const BLOCK_STEPS = 2048;
+/** An estimate of what a paused scan keeps of the library's answer, in bytes. */
+const SCAN_BYTES = 16 * 1024;
 
 /** One vector of a query, and the field whose vectors are compared with it. */
 export class VectorQuery {
@@ -42,11 +44,13 @@ export class VectorQuery {
   *candidates(index: InvertedIndex, meter: Meter, limit: () => number): Generator<readonly Doc[]> {
     const store = index.vectorsOf(this.field);
     if (!store.canNarrow(this.vector)) return yield index.all.docs;
+    meter.keep(SCAN_BYTES);
     for (const docs of store.scan(this.vector, limit)) {
       meter.spend(BLOCK_STEPS);
       yield docs;
     }
-    yield [...index.replaced];
+    meter.keep(-SCAN_BYTES);
+    yield* index.replacedDocs();
   }
 }
 

@@ -21,6 +21,14 @@ import { changeOf, lastWriterWins, readEntries, type SettingEntry, writeEntries 
 export const INDEXES_META = 'indexes';
 /** The timestamp of a definition that this node brings from another cluster. Any real change has a higher one. */
 const YIELDED_TIMESTAMP = 1;
+/** An estimate of what an entry takes beside its texts, in bytes. */
+const ENTRY_BYTES = 256;
+/** The texts of an entry exist in the map, in their parsed form, and in the bytes that are saved. */
+const TEXT_COPIES = 3;
+
+/** Estimates what the entry of an index, an alias or a deletion takes, in bytes. */
+export const bytesOfEntry = (id: string, value: string | null) =>
+  ENTRY_BYTES + TEXT_COPIES * (id.length + (value?.length ?? 0));
 
 /** Returns the id of an index: the internal index of its database (which `SWAPDB` does not change) and its name. */
 export const indexId = (db: Database, name: string) => `${db.index} ${name}`;
@@ -60,11 +68,20 @@ export class Definitions {
       },
       demote: (entry) => ({ ...entry, timestamp: YIELDED_TIMESTAMP }),
       tombstoneHorizon: () => {
+        // Only another node could bring a dropped definition back.
+        if (cluster === null) return Infinity;
         const graceMs = config.num('tombstone-grace') * 1000;
         return graceMs > 0 ? hlcOfMs(store.time.now() - graceMs) : 0;
       },
     };
     this.map = new ReplicatedMap(spec, cluster, sites);
+  }
+
+  /** An estimate of what all entries take, in bytes. */
+  get bytes(): number {
+    let bytes = 0;
+    for (const [id, { value }] of this.map.entries) bytes += bytesOfEntry(id, value);
+    return bytes;
   }
 
   async open(): Promise<void> {

@@ -1,25 +1,29 @@
 /** Answers a question about an index from this node's own keys, for the client's node or for a peer. */
 import { longReply, ReplyError } from '../../base/errors.ts';
 import type { Random } from '../../ports/clock.ts';
-import { RowMemory } from '../../search/aggregation/allowance.ts';
 import { collectShare, type PipelineDeps } from '../../search/aggregation/pipeline.ts';
 import { type Plan, parsePlan } from '../../search/aggregation/plan.ts';
+import { type Allowance, Budget, NO_ROOM_FOR_QUERIES, NO_ROOM_FOR_ROWS } from '../../search/core/allowance.ts';
 import { shown } from '../../search/core/arguments.ts';
-import type { Value } from '../../search/core/values.ts';
+import { bytesOf, type Value } from '../../search/core/values.ts';
 import { type Doc, MAX_INDEXED_BYTES } from '../../search/index/doc.ts';
 import type { Indexer } from '../../search/index/indexer.ts';
 import type { Field, Schema } from '../../search/index/schema.ts';
-import { contentOf, type Hit, selectionOf } from '../../search/query/hits.ts';
+import { contentOf, HIT_BYTES, type Hit, selectionOf } from '../../search/query/hits.ts';
 import { type Content, type Found, LocalSearch, type Scope } from '../../search/query/local-search.ts';
 import { DEFAULT_TIMEOUT_MS } from '../../search/query/options.ts';
 import { QueryPace } from '../../search/query/pace.ts';
-import { parseRequest, type Request } from '../../search/query/request.ts';
-import { countTerms, listTags } from '../../search/query/term-counts.ts';
+import { countsAll, parseRequest, type Request } from '../../search/query/request.ts';
+import { countTerms, countWanted, listTags } from '../../search/query/term-counts.ts';
 import type { Indexes, IndexesDeps } from './indexes.ts';
 import { type Access, type Answer, NO_ANSWER, type Question } from './messages.ts';
 
 /** The rows of aggregations and cursors may fill this share of the heap. */
 const ROWS_HEAP_SHARE = 1 / 8;
+/** Those rows and everything else that running queries keep may together fill this share of the heap. */
+const QUERIES_HEAP_SHARE = 1 / 4;
+/** An estimate of what a tag takes in the lists of `FT.TAGVALS`, in bytes. Its text belongs to the index. */
+const TAG_BYTES = 32;
 /** What a hit or a field takes in a reply beside its texts, in bytes. */
 export const FRAME_BYTES = 16;
 
@@ -37,7 +41,7 @@ export interface AnswersDeps extends IndexesDeps {
 }
 
 /** The arguments of a question, parsed. */
-export type Job = { readonly timeoutMs: number } & (
+export type Job = { readonly timeoutMs: number; readonly allowance: Allowance } & (
   | { readonly task: 'search'; readonly search: Request }
   | { readonly task: 'aggregate'; readonly search: Plan }
   | { readonly task: 'tags'; readonly field: Field }
@@ -50,7 +54,9 @@ function tagField({ byName }: Schema, name: string): Field {
 }
 
 export class Answers implements PipelineDeps {
-  readonly rowMemory: RowMemory;
+  readonly rowMemory: Budget;
+  /** The memory of running queries, apart from the rows of aggregations. */
+  readonly queryMemory: Budget;
   readonly random: () => number;
   private readonly deps: AnswersDeps;
   private readonly indexes: Indexes;
@@ -59,29 +65,40 @@ export class Answers implements PipelineDeps {
     this.deps = deps;
     this.indexes = indexes;
     this.random = () => deps.random.next();
-    this.rowMemory = new RowMemory(() => deps.host.heapLimitBytes() * ROWS_HEAP_SHARE);
+    const shareOfHeap = (share: number) => deps.host.heapLimitBytes() * share;
+    this.rowMemory = new Budget(() => shareOfHeap(ROWS_HEAP_SHARE), NO_ROOM_FOR_ROWS);
+    this.queryMemory = new Budget(
+      () => shareOfHeap(QUERIES_HEAP_SHARE) - this.rowMemory.usedBytes,
+      NO_ROOM_FOR_QUERIES,
+    );
   }
 
-  parse({ task, args }: Question, schema: Schema): Job {
-    if (task === 'tags') return { task, field: tagField(schema, args[0]), timeoutMs: DEFAULT_TIMEOUT_MS };
+  parse({ task, args }: Question, schema: Schema, allowance: Allowance): Job {
+    if (task === 'tags') return { task, field: tagField(schema, args[0]), timeoutMs: DEFAULT_TIMEOUT_MS, allowance };
     if (task === 'aggregate') {
-      const plan = parsePlan(args, schema, this.deps.memory.reply);
-      return { task, search: plan, timeoutMs: plan.timeoutMs };
+      const plan = parsePlan(args, schema, this.deps.memory.reply, allowance);
+      return { task, search: plan, timeoutMs: plan.timeoutMs, allowance };
     }
-    const request = parseRequest(args, schema, task === undefined);
-    return { task: 'search', search: request, timeoutMs: request.timeoutMs };
+    const request = parseRequest(args, schema, allowance, task === undefined);
+    return { task: 'search', search: request, timeoutMs: request.timeoutMs, allowance };
   }
 
   /**
    * Answers for the keys of some hash slots. The indexer must have caught up.
-   * @param hasSlot returns true for the slots of this node's share
+   * @param isInShare returns true for the slots of this node's share; null if the share has all slots
    */
-  async answer(indexer: Indexer, question: Question, job: Job, hasSlot: (slot: number) => boolean): Promise<Answer> {
+  async answer(
+    indexer: Indexer,
+    question: Question,
+    job: Job,
+    isInShare: ((slot: number) => boolean) | null,
+  ): Promise<Answer> {
+    const hasSlot = isInShare ?? (() => true);
     const { index } = indexer;
     const { after, counts } = question;
     const pace = () => new QueryPace(this.indexes, indexer, job.timeoutMs);
     if (question.countsTerms && job.task !== 'tags')
-      return { ...NO_ANSWER, parts: [...(await pace().run(countTerms(index, job.search.words, hasSlot)))] };
+      return { ...NO_ANSWER, parts: [...(await pace().run(countTerms(index, job.search, hasSlot)))] };
 
     const isAllowed = this.testOf(question.access);
     const isWanted = (doc: Doc) => hasSlot(doc.slot) && (after === undefined || doc.key > after) && isAllowed(doc.key);
@@ -91,19 +108,32 @@ export class Answers implements PipelineDeps {
 
     if (job.task === 'tags') {
       const tags: Value[] = [];
-      await pace().run(listTags(index, job.field, isWanted, (tag) => tags.push(tag)));
+      await pace().run(
+        listTags(index, job.field, isWanted, (tag) => {
+          job.allowance.take(TAG_BYTES);
+          tags.push(tag);
+        }),
+      );
       return { ...NO_ANSWER, parts: tags };
     }
     const scope: Scope = { isWanted, counts };
     const search = new LocalSearch(this.indexes, indexer, job.search, scope);
     if (job.task === 'aggregate') return { ...NO_ANSWER, ...(await collectShare(job.search, search, this)) };
-    const found = await this.findHits(job.search, search, indexer.schema);
+    indexer.mustRun();
+    // Monitors ask for the number of docs with `FT.INFO`, and the index knows it.
+    const found =
+      countsAll(job.search) && question.access === null && after === undefined
+        ? { total: (isInShare === null ? index.text.totals : index.text.totalsIn(isInShare)).docs, hits: [] }
+        : await this.findHits(job.search, search, indexer.schema);
     if (question.listsTooLarge)
       addKeys(
+        job.search,
         found,
         unread.filter(({ failure }) => failure === 'too large'),
       );
-    const failures = question.countsFailures ? unread.length + [...failed.mistyped].filter(isWanted).length : 0;
+    const failures = question.countsFailures
+      ? unread.length + (await pace().run(countWanted(failed.mistyped, isWanted)))
+      : 0;
     return { ...NO_ANSWER, ...found, failures };
   }
 
@@ -118,8 +148,10 @@ export class Answers implements PipelineDeps {
       readsKeys: true,
       of({ doc }, items, meter) {
         const texts: string[] = [];
+        request.allowance.take(2 * HIT_BYTES);
         for (const [name, value] of contentOf(request, schema, doc, items!, meter, maxBytes)) {
           count(name, value);
+          request.allowance.take(bytesOf(name) + bytesOf(value));
           texts.push(name, value);
         }
         return texts;
@@ -138,8 +170,8 @@ export class Answers implements PipelineDeps {
   }
 }
 
-function addKeys(found: Found, docs: readonly Doc[]): void {
+function addKeys(request: Request, found: Found, docs: readonly Doc[]): void {
   const hits = docs.map(({ key }): Hit => ({ key, distance: 0, score: 0, sortKey: null, content: [] }));
-  found.hits = found.hits.concat(hits);
+  found.hits = found.hits.concat(hits).sort(selectionOf(request).order);
   found.total += hits.length;
 }

@@ -13,10 +13,15 @@ import type { Row } from '../../search/core/values.ts';
 export const MAX_CURSORS = 128;
 /** Some clients keep a cursor's id in a signed integer of 32 bits. */
 const MAX_ID = 2 ** 31 - 1;
+/** Estimates of what a cursor and each of its properties take beside their texts and the rows, in bytes. */
+const CURSOR_BYTES = 1024;
+const PROPERTY_BYTES = 128;
 const TOO_MANY = new ReplyError(`ERR too many cursors: an index has at most ${MAX_CURSORS} on each node`);
 
 export interface Table extends Rows {
   readonly columns: Pick<Columns, 'shown' | 'wholeKeySlot'>;
+  /** The length of the command's arguments, which the names and values of the table may keep in memory. */
+  readonly argumentBytes: number;
 }
 
 export interface Cursor {
@@ -33,6 +38,7 @@ export interface Cursor {
 
 export class Cursors {
   private readonly byId = new Map<number, Cursor>();
+  private readonly byIndex = new Map<string, Set<Cursor>>();
   private readonly timers: Timers;
   private readonly random: Random;
 
@@ -45,20 +51,28 @@ export class Cursors {
     return this.byId.size;
   }
 
-  of(indexId: string): Cursor[] {
-    return [...this.byId.values()].filter((cursor) => cursor.indexId === indexId);
+  of(indexId: string): ReadonlySet<Cursor> {
+    return this.byIndex.get(indexId) ?? new Set();
   }
 
   /** Makes a cursor, which takes over the table's memory even if this throws. */
   open(indexId: string, rights: string, table: Table, options: CursorOptions): Cursor {
-    if (this.of(indexId).length >= MAX_CURSORS) {
-      table.allowance.release();
-      throw TOO_MANY;
+    const { allowance, argumentBytes, columns } = table;
+    const ofIndex = this.byIndex.get(indexId) ?? new Set();
+    try {
+      if (ofIndex.size >= MAX_CURSORS) throw TOO_MANY;
+      allowance.take(
+        CURSOR_BYTES + indexId.length + rights.length + argumentBytes + columns.shown.size * PROPERTY_BYTES,
+      );
+    } catch (error) {
+      allowance.release();
+      throw error;
     }
     let id = 0;
     while (id === 0 || this.byId.has(id)) id = this.random.bytes(4).readUInt32LE() & MAX_ID;
     const cursor = { id, indexId, rights, table, options, at: 0, timer: null };
     this.byId.set(id, cursor);
+    this.byIndex.set(indexId, ofIndex.add(cursor));
     this.advance(cursor, 0);
     return cursor;
   }
@@ -88,6 +102,8 @@ export class Cursors {
     cursor.timer?.cancel();
     cursor.table.allowance.release();
     this.byId.delete(cursor.id);
+    const ofIndex = this.byIndex.get(cursor.indexId);
+    if (ofIndex?.delete(cursor) && ofIndex.size === 0) this.byIndex.delete(cursor.indexId);
   }
 
   closeAll(): void {

@@ -11,7 +11,7 @@ import type { Log } from '../../ports/log.ts';
 import type { LoadVectorLibrary } from '../../ports/vectors.ts';
 import { BUILDING, Indexer, type IndexerDeps } from '../../search/index/indexer.ts';
 import { KeyReader } from '../../search/index/key-reader.ts';
-import { type Definition, parseSchema } from '../../search/index/schema.ts';
+import { bytesOfSchema, type Definition, parseSchema } from '../../search/index/schema.ts';
 import type { Database } from '../../store/keyspace/database.ts';
 import type { KeyWatcher } from '../../store/keyspace/keyspace-listener.ts';
 import type { RecordAddress } from '../../store/memory/slab.ts';
@@ -21,11 +21,18 @@ import { databaseOfId, nameOfId, siblingId } from '../metadata/index-definitions
 /** Indexes may fill this share of the heap, and with their vectors this share of the machine's memory. */
 const HEAP_SHARE = 1 / 4;
 const MEMORY_SHARE = 1 / 4;
+/** The names of the keys that wait to be indexed may fill this share of the heap. */
+const BACKLOG_HEAP_SHARE = 1 / 16;
+/** The limits are checked whenever all indexes together have grown by this many bytes. */
+const CHECK_BYTES = 256 * 1024;
 /** A query rebuilds an index that did not fit into memory, but only after this long, in ms. */
 const REBUILD_MS = 60_000;
 /** With this many keys waiting to be indexed, the indexing task reports a full backlog to the scheduler. */
 const FULL_BACKLOG_KEYS = 100_000;
 const NO_ROOM = new ReplyError('OOM the index does not fit into the memory of a node: index fewer keys or fields');
+
+const bytesOf = ({ index }: Indexer) => index.heapBytes + index.vectorBytes;
+const backlogOf = ({ backlogBytes }: Indexer) => backlogBytes;
 
 export interface IndexesDeps {
   readonly store: Store;
@@ -44,6 +51,8 @@ export class Indexes implements IndexerDeps, KeyWatcher {
   /** The id of each alias's index, by the id of the alias. The index may have been dropped concurrently. */
   readonly aliases = new Map<string, string>();
   longQueries = 0;
+  /** An estimate of what the indexes take without their docs, in bytes. */
+  schemaBytes = 0;
   private readonly deps: IndexesDeps;
   private readonly byId = new Map<string, Indexer>();
   private all: Indexer[] = [];
@@ -51,6 +60,7 @@ export class Indexes implements IndexerDeps, KeyWatcher {
   private prefixes: string[][] = [];
   /** The earliest time at which an index that did not fit may be rebuilt, in monotonic ms. */
   private rebuildAt = 0;
+  private uncheckedBytes = 0;
   private isStopped = false;
 
   constructor(deps: IndexesDeps, uncommitted: UncommittedWrites | null) {
@@ -66,12 +76,22 @@ export class Indexes implements IndexerDeps, KeyWatcher {
     });
   }
 
-  get ids(): string[] {
-    return [...this.byId.keys()];
+  get size(): number {
+    return this.byId.size;
+  }
+
+  /** An estimate of what the HNSW graphs and their threads take, in bytes. The main thread's V8 knows nothing of it. */
+  get nativeBytes(): number {
+    return this.sum(({ index }) => index.graphBytes) + this.threadBytes;
+  }
+
+  private get threadBytes(): number {
+    // Asking for the library would load it.
+    return this.all.some(({ index }) => index.graphBytes > 0) ? this.vectors()!.threadBytes() : 0;
   }
 
   namesIn({ index }: Database): string[] {
-    return this.ids.filter((id) => databaseOfId(id) === index).map(nameOfId);
+    return [...this.byId.keys()].filter((id) => databaseOfId(id) === index).map(nameOfId);
   }
 
   /** Returns the id of the index that has this id or alias, or null if there is none. */
@@ -146,16 +166,34 @@ export class Indexes implements IndexerDeps, KeyWatcher {
     for (const [id, one] of this.byId) if (one === indexer) this.put(id, new Indexer(this, one.db, one.schema));
   }
 
-  /** Stops the largest index if all indexes together exceed their memory budget. */
-  onGrown(): void {
-    const { host, log } = this.deps;
-    const bytesOf = ({ index }: Indexer) => index.heapBytes + index.vectorBytes;
-    const heapBytes = this.all.reduce((sum, { index }) => sum + index.heapBytes, 0);
-    const bytes = this.all.reduce((sum, indexer) => sum + bytesOf(indexer), 0);
-    if (heapBytes <= host.heapLimitBytes() * HEAP_SHARE && bytes <= host.totalMemoryBytes() * MEMORY_SHARE) return;
-    const [id, largest] = [...this.byId].reduce((a, b) => (bytesOf(b[1]) > bytesOf(a[1]) ? b : a));
-    log.warn(
-      { index: nameOfId(id), bytes },
+  /** Keeps the backlogs and the indexes within their memory budgets, at the cost of the largest ones. */
+  onGrown(bytes: number): void {
+    this.uncheckedBytes += bytes;
+    if (this.uncheckedBytes < CHECK_BYTES) return;
+    this.uncheckedBytes = 0;
+    const { host } = this.deps;
+    const heap = host.heapLimitBytes();
+    // A new indexer scans all keys, and so needs no backlog.
+    while (this.sum(backlogOf) > heap * BACKLOG_HEAP_SHARE) this.onSpoiled(this.largestBy(backlogOf)[1]);
+    while (
+      this.sum(({ index }) => index.heapBytes) > heap * HEAP_SHARE ||
+      this.sum(bytesOf) + this.threadBytes > host.totalMemoryBytes() * MEMORY_SHARE
+    )
+      this.stopLargest();
+  }
+
+  private sum(measure: (indexer: Indexer) => number): number {
+    return this.all.reduce((sum, indexer) => sum + measure(indexer), 0);
+  }
+
+  private largestBy(measure: (indexer: Indexer) => number): [id: string, indexer: Indexer] {
+    return [...this.byId].reduce((a, b) => (measure(b[1]) > measure(a[1]) ? b : a));
+  }
+
+  private stopLargest(): void {
+    const [id, largest] = this.largestBy(bytesOf);
+    this.deps.log.warn(
+      { index: nameOfId(id), bytes: this.sum(bytesOf) + this.threadBytes },
       'the indexes do not fit into memory: queries of the largest index fail. Index fewer keys or fields',
     );
     largest.stop(NO_ROOM);
@@ -163,7 +201,10 @@ export class Indexes implements IndexerDeps, KeyWatcher {
   }
 
   private put(id: string, indexer: Indexer | null): void {
-    this.byId.get(id)?.stop(BUILDING);
+    const old = this.byId.get(id);
+    if (old === undefined && indexer === null) return;
+    old?.stop(BUILDING);
+    this.schemaBytes += (indexer ? bytesOfSchema(indexer.schema) : 0) - (old ? bytesOfSchema(old.schema) : 0);
     if (indexer === null) this.byId.delete(id);
     else this.byId.set(id, indexer);
     if (this.isStopped) indexer?.stop(BUILDING);

@@ -1,8 +1,8 @@
 /** The request and response by which one node searches another node's share of an index (docs/BUS.md). */
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { ReplyError } from '../../base/errors.ts';
-import { isList, type Value } from '../../search/core/values.ts';
-import type { Hit } from '../../search/query/hits.ts';
+import { bytesOf, isList, type Value } from '../../search/core/values.ts';
+import { HIT_BYTES, type Hit } from '../../search/query/hits.ts';
 import type { Found } from '../../search/query/local-search.ts';
 import type { Counts } from '../../search/query/scoring.ts';
 
@@ -46,6 +46,22 @@ export interface Answer extends Found {
 }
 
 export const NO_ANSWER: Readonly<Answer> = { total: 0, failures: 0, hits: [], parts: [] };
+
+/** An estimate of what one argument takes on the heap beside its text, once it has been parsed, in bytes. */
+const ARGUMENT_BYTES = 128;
+
+export const lengthOf = (args: readonly string[]) => args.reduce((sum, arg) => sum + arg.length, 0);
+
+/** Estimates what a question takes on the heap, in bytes. The parsers count queries, expressions and paths. */
+export const bytesOfQuestion = ({ id, args, access }: Question) =>
+  id.length + (access?.user.length ?? 0) + args.length * ARGUMENT_BYTES + lengthOf(args);
+
+/** Estimates what the hits of another node take on the heap, in bytes. */
+export const bytesOfHits = (hits: readonly Hit[]) =>
+  hits.reduce(
+    (sum, { key, sortKey, content }) => sum + HIT_BYTES + bytesOf(key) + bytesOf(sortKey) + bytesOf(content),
+    0,
+  );
 
 type Outcome = Answer | ReplyError;
 

@@ -10,7 +10,9 @@ import type { Peer } from '../../cluster/bus/peers.ts';
 import { ASK_SEARCH, type CallError } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Config } from '../../config/config.ts';
+import { withAllowance } from '../../search/core/allowance.ts';
 import { isNotBuilt } from '../../search/core/arguments.ts';
+import { bytesOf } from '../../search/core/values.ts';
 import { BUILDING, type Indexer } from '../../search/index/indexer.ts';
 import type { Definitions } from '../metadata/index-definitions.ts';
 import { readEntries, writeEntries } from '../metadata/setting-entries.ts';
@@ -18,6 +20,8 @@ import type { Answers, AnswersDeps, Job } from './answers.ts';
 import type { Indexes } from './indexes.ts';
 import {
   type Answer,
+  bytesOfHits,
+  bytesOfQuestion,
   NO_ANSWER,
   type Question,
   readOutcome,
@@ -132,7 +136,7 @@ export class Scatter {
     return answers;
   }
 
-  private async ask(peer: Peer, question: Question, { timeoutMs }: Job, share: Buffer): Promise<Answer> {
+  private async ask(peer: Peer, question: Question, { timeoutMs, allowance }: Job, share: Buffer): Promise<Answer> {
     // The peer may have connected since the task was chosen.
     if (isOld(peer) && question.task !== undefined) throw INCOMPLETE;
     const fill = (w: ByteWriter) => {
@@ -145,6 +149,9 @@ export class Scatter {
     });
     const outcome = readOutcome(await this.unless(call, REST_MS, () => (peer.isHealthy ? null : INCOMPLETE)), question);
     if (outcome instanceof ReplyError) throw isOld(peer) && isNotBuilt(outcome) ? NEEDS_UPGRADE : outcome;
+    // The parts of an aggregation are rows, which have a budget of their own.
+    const hasRows = question.task === 'aggregate' && !question.countsTerms;
+    allowance.take(bytesOfHits(outcome.hits) + (hasRows ? 0 : bytesOf(outcome.parts)));
     return outcome;
   }
 
@@ -160,7 +167,10 @@ export class Scatter {
         throw INCOMPLETE;
       }
       if (!this.shares!.mayAnswer(share)) throw INCOMPLETE;
-      const answer = await this.answer(indexer, question, this.answers.parse(question, indexer.schema), share);
+      const answer = await withAllowance(this.answers.queryMemory, (allowance) => {
+        allowance.take(bytesOfQuestion(question));
+        return this.answer(indexer, question, this.answers.parse(question, indexer.schema, allowance), share);
+      });
       if (!this.shares!.mayAnswer(share)) throw INCOMPLETE;
       writeOutcome(w, question, answer);
       if (w.pos > this.deps.memory.reply) throw longReply(this.deps.memory.reply);
@@ -175,7 +185,7 @@ export class Scatter {
     if (share?.every((byte) => byte === 0)) return NO_ANSWER;
     if (share !== null) await this.shares!.hearLeaseHolders().catch(() => Promise.reject(INCOMPLETE));
     await this.unless(indexer.catchUp(), CATCH_UP_MS, () => BUILDING);
-    return this.answers.answer(indexer, question, job, (slot) => share === null || this.shares!.has(share, slot));
+    return this.answers.answer(indexer, question, job, share && ((slot) => this.shares!.has(share, slot)));
   }
 
   /** Waits for `work`, but calls `reason` every `everyMs` and rejects as soon as that returns an error. */

@@ -7,9 +7,9 @@ import type { Work } from '../../base/time-slices.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Config } from '../../config/config.ts';
-import { Allowance } from '../../search/aggregation/allowance.ts';
 import { finishRows } from '../../search/aggregation/pipeline.ts';
 import type { Plan } from '../../search/aggregation/plan.ts';
+import { Allowance, withAllowance } from '../../search/core/allowance.ts';
 import { shown } from '../../search/core/arguments.ts';
 import { Top } from '../../search/core/top.ts';
 import { bytesOf, compareValues } from '../../search/core/values.ts';
@@ -23,7 +23,7 @@ import { Definitions, nameOfId } from '../metadata/index-definitions.ts';
 import { Answers, type AnswersDeps, type Job } from './answers.ts';
 import { Cursors, type Table } from './cursors.ts';
 import { Indexes } from './indexes.ts';
-import type { Answer, Question } from './messages.ts';
+import { type Answer, bytesOfQuestion, lengthOf, type Question } from './messages.ts';
 import { NEEDS_UPGRADE, Scatter } from './scatter.ts';
 
 /** From this offset on, the keys of a page are found first, so that the hits before the page are not read. */
@@ -63,7 +63,12 @@ export class Searches {
     });
     this.answers = new Answers(deps, this.indexes);
     this.scatter = new Scatter(deps, cluster, this.definitions, this.indexes, this.answers);
-    cluster?.singleCoordinator.agreeWhile(() => this.indexes.ids.length > 0);
+    cluster?.singleCoordinator.agreeWhile(() => this.indexes.size > 0);
+  }
+
+  /** An estimate of what search takes outside of the main thread's heap and buffers, in bytes. */
+  get nativeBytes(): number {
+    return this.indexes.nativeBytes;
   }
 
   /**
@@ -71,7 +76,7 @@ export class Searches {
    */
   async open(): Promise<void> {
     await this.definitions.open();
-    if (this.indexes.ids.length > 0) this.cluster?.takeover.holdUntil(this.indexes.whenBuilt());
+    if (this.indexes.size > 0) this.cluster?.takeover.holdUntil(this.indexes.whenBuilt());
   }
 
   stop(): void {
@@ -81,28 +86,28 @@ export class Searches {
   }
 
   search(asked: Question): Promise<Result> {
-    return this.withIndexer(asked.id, async (indexer) => {
+    return this.withIndexer(asked, async (indexer, allowance) => {
       const task = this.scatter.hasOldPeer ? undefined : 'search';
-      const first = this.answers.parse({ ...asked, task }, indexer.schema) as Job & { task: 'search' };
+      const first = this.answers.parse({ ...asked, task }, indexer.schema, allowance) as Job & { task: 'search' };
       const question = await this.withCounts(indexer, { ...asked, task }, first);
       const { hasContent, offset, count } = first.search;
       if (hasContent && FAR_OFFSET.isReachedBy(offset) && count <= MAX_NAMED_KEYS) {
-        const { total, hits } = await this.pageWith(indexer, question, ['NOCONTENT']);
+        const { total, hits } = await this.pageWith(indexer, question, ['NOCONTENT'], allowance);
         const size = String(hits.length);
         const keys = hits.map(({ key }) => key);
-        const page = await this.pageWith(indexer, question, ['LIMIT', '0', size, 'INKEYS', size, ...keys]);
+        const page = await this.pageWith(indexer, question, ['LIMIT', '0', size, 'INKEYS', size, ...keys], allowance);
         // If the lengths differ, a key has changed between the two queries, and the full query runs below.
         if (page.hits.length === hits.length) return { ...page, total };
       }
-      return resultOf(first.search, await this.scatter.gather(indexer, question, first));
+      return this.resultOf(indexer, question, first);
     });
   }
 
   /** Runs an aggregation. The caller must release the memory of the table. */
   aggregate(asked: Question): Promise<{ plan: Plan; table: Table }> {
-    return this.withIndexer(asked.id, async (indexer) => {
+    return this.withIndexer(asked, async (indexer, allowance) => {
       const question: Question = { ...asked, task: 'aggregate' };
-      const job = this.answers.parse(question, indexer.schema) as Job & { task: 'aggregate' };
+      const job = this.answers.parse(question, indexer.schema, allowance) as Job & { task: 'aggregate' };
       const plan = job.search;
       if (this.scatter.hasOldPeer) throw NEEDS_UPGRADE;
       const arrived = new Allowance(this.answers.rowMemory);
@@ -116,7 +121,7 @@ export class Searches {
         const rows = await pace.run(finishRows(plan, collected, arrived, this.answers));
         // A cursor must not keep the parsed query alive, which the plan's own columns refer to.
         const { shown, wholeKeySlot } = plan.columns;
-        return { plan, table: { ...rows, columns: { shown, wholeKeySlot } } };
+        return { plan, table: { ...rows, columns: { shown, wholeKeySlot }, argumentBytes: lengthOf(asked.args) } };
       } finally {
         arrived.release();
       }
@@ -125,21 +130,28 @@ export class Searches {
 
   /** Resolves with the distinct tags of the field that `asked.args` names. */
   tags(asked: Question): Promise<string[]> {
-    return this.withIndexer(asked.id, async (indexer) => {
+    return this.withIndexer(asked, async (indexer, allowance) => {
       const question: Question = { ...asked, task: 'tags' };
-      const job = this.answers.parse(question, indexer.schema);
+      const job = this.answers.parse(question, indexer.schema, allowance);
       if (this.scatter.hasOldPeer) throw NEEDS_UPGRADE;
       const answers = await this.scatter.gather(indexer, question, job);
       return new QueryPace(this.indexes, indexer, job.timeoutMs).run(sortedTags(answers));
     });
   }
 
-  /** Runs `work`, and runs it again with the index of that time while nodes are not ready to answer. */
-  private withIndexer<T>(id: string, work: (indexer: Indexer) => Promise<T>): Promise<T> {
-    return this.scatter.persevere(() => {
-      const indexer = this.indexes.get(id);
-      if (indexer === undefined) throw noSuchIndex(nameOfId(id));
-      return work(indexer);
+  /**
+   * Runs `work`, and runs it again with the index of that time while nodes are not ready to answer. The question's
+   * memory is counted throughout, and each attempt has an allowance of its own.
+   */
+  private withIndexer<T>(asked: Question, work: (indexer: Indexer, allowance: Allowance) => Promise<T>): Promise<T> {
+    const { queryMemory } = this.answers;
+    return withAllowance(queryMemory, (throughout) => {
+      throughout.take(bytesOfQuestion(asked));
+      return this.scatter.persevere(() => {
+        const indexer = this.indexes.get(asked.id);
+        if (indexer === undefined) throw noSuchIndex(nameOfId(asked.id));
+        return withAllowance(queryMemory, (allowance) => work(indexer, allowance));
+      });
     });
   }
 
@@ -154,10 +166,19 @@ export class Searches {
     return { ...question, counts: addCounts(counts) };
   }
 
-  private async pageWith(indexer: Indexer, asked: Question, more: string[]): Promise<Result> {
+  private pageWith(indexer: Indexer, asked: Question, more: string[], allowance: Allowance): Promise<Result> {
     const question = { ...asked, args: [...asked.args, ...more] };
-    const job = this.answers.parse(question, indexer.schema) as Job & { task: 'search' };
-    return resultOf(job.search, await this.scatter.gather(indexer, question, job));
+    const job = this.answers.parse(question, indexer.schema, allowance) as Job & { task: 'search' };
+    return this.resultOf(indexer, question, job);
+  }
+
+  private async resultOf(indexer: Indexer, question: Question, job: Job & { task: 'search' }): Promise<Result> {
+    const request = job.search;
+    const answers = await this.scatter.gather(indexer, question, job);
+    const sum = (what: 'total' | 'failures') => answers.reduce((n, answer) => n + answer[what], 0);
+    const lists = answers.map(({ hits }) => hits);
+    const hits = await new QueryPace(this.indexes, indexer, job.timeoutMs).run(pageOf(request, lists));
+    return { request, total: Math.min(sum('total'), request.knn?.count ?? Infinity), failures: sum('failures'), hits };
   }
 }
 
@@ -169,11 +190,4 @@ function* sortedTags(answers: readonly Answer[]): Work<string[]> {
       if (STEP_TAGS.countIf(top.items.length % STEP_TAGS.value === 0)) yield;
     }
   return (yield* top.sorted()).filter((tag, i, all) => tag !== all[i - 1]);
-}
-
-function resultOf(request: Request, answers: readonly Answer[]): Result {
-  const sum = (what: 'total' | 'failures') => answers.reduce((n, answer) => n + answer[what], 0);
-  const hits = answers.flatMap((answer) => answer.hits);
-  const total = Math.min(sum('total'), request.knn?.count ?? Infinity);
-  return { request, total, failures: sum('failures'), hits: pageOf(request, hits) };
 }
