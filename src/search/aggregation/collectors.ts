@@ -13,8 +13,10 @@ import {
   compareValues,
   identityOf,
   isList,
+  KEY_STEP_BYTES,
   type Row,
   STEP_BYTES,
+  stepsOf,
   type Value,
 } from '../core/values.ts';
 import { type Columns, RANK } from './columns.ts';
@@ -28,13 +30,11 @@ const SLOT_BYTES = 8;
 const GROUP_STEPS = 64;
 /** The steps for passing a value to a reducer. Each element of a list counts as a value. */
 const VALUE_STEPS = 16;
-/** Comparing this many bytes of two keys counts as one step. */
-const KEY_STEP_BYTES = 64;
 
 /** Returns the steps for passing one value to a reducer, which may compare the row's rank. A rank may be a long key. */
 const valueSteps = (row: Row) => Math.max(VALUE_STEPS, bytesOf(row[RANK]) / KEY_STEP_BYTES);
-const stepsOf = (row: Row, slot: number) =>
-  valueSteps(row) * (isList(row[slot]) ? 1 + row[slot].length : 1) + bytesOf(row[slot]) / STEP_BYTES;
+const reducingSteps = (row: Row, slot: number) =>
+  valueSteps(row) * (isList(row[slot]) ? 1 + row[slot].length : 1) + stepsOf(row[slot]);
 
 export interface Collector {
   add(row: Row, meter: Meter): void;
@@ -132,7 +132,7 @@ class Groups implements Collector {
     meter.spend(bytesOf(values) / STEP_BYTES + bytesOf(row[RANK]) / KEY_STEP_BYTES);
     const { accumulators } = this.groupOf(values, row[RANK]);
     for (const [i, { slots }] of this.grouping.reducers.entries()) {
-      meter.spend(slots.reduce((steps, slot) => steps + stepsOf(row, slot), VALUE_STEPS));
+      meter.spend(slots.reduce((steps, slot) => steps + reducingSteps(row, slot), VALUE_STEPS));
       accumulators[i].add(row);
     }
   }

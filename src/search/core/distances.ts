@@ -1,6 +1,6 @@
 /** Parses vectors, and computes vector distances and geographic distances for search queries. */
-import { parseDouble } from '../../base/double.ts';
 import type { Metric, Vector } from '../../ports/vectors.ts';
+import { numberOf } from './values.ts';
 
 export const VECTOR_TYPES = { FLOAT32: Float32Array, FLOAT64: Float64Array };
 export const METRICS = ['L2', 'IP', 'COSINE'] as const satisfies Metric[];
@@ -75,7 +75,7 @@ export const isPlace = (lon: number, lat: number) => Math.abs(lon) <= 180 && Mat
 
 /** Parses "longitude,latitude". Returns null if the text is not a place. */
 export function placeOf(text: string): [lon: number, lat: number] | null {
-  const [lon, lat, more] = text.split(/, ?| /, 3).map(parseDouble);
+  const [lon, lat, more] = text.split(/, ?| /, 3).map((part) => numberOf(part) ?? Number.NaN);
   return more === undefined && isPlace(lon, lat) ? [lon, lat] : null;
 }
 

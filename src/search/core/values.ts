@@ -12,13 +12,24 @@ const VALUE_BYTES = 24;
 const LIST_BYTES = 48;
 /** Comparing or copying this many bytes counts as one step of a `Meter`. */
 export const STEP_BYTES = 8;
+/** A key is only compared, and this many of its bytes count as one step. Even the longest key is within the limit. */
+export const KEY_STEP_BYTES = 64;
+
+/** A hexadecimal number is parsed at about one step for each byte, and has at most this many. */
+const MAX_HEX_BYTES = 5 * 1024;
+
+/** This pattern never fails, so it never backtracks. It matches all of a decimal number. */
+const DECIMAL_START = /^[+-]?\d*\.?\d*(?:e[+-]?\d+)?/i;
 
 export const isList = (value: Value): value is readonly Value[] => Array.isArray(value);
 
 /** Returns the value as a number, or null if it is not one. The text of a number counts as that number. */
 export function numberOf(value: Value): number | null {
   if (typeof value === 'number') return value;
-  const n = typeof value === 'string' ? parseDouble(value) : Number.NaN;
+  if (typeof value !== 'string') return null;
+  // `parseDouble` takes many times longer to refuse a long text of digits than to accept one.
+  if (value.length > MAX_HEX_BYTES && DECIMAL_START.exec(value)![0].length < value.length) return null;
+  const n = parseDouble(value);
   return Number.isNaN(n) ? null : n;
 }
 
@@ -60,6 +71,12 @@ export const compareForSort = (a: Value, b: Value, sign: number) =>
 export function identityOf(value: Value): string {
   if (isList(value)) return `[${value.map(identityOf).join()}]`;
   return typeof value === 'string' ? `${value.length}:${value}` : String(value);
+}
+
+/** Returns the steps for comparing or copying a value, or for reading it as a number. */
+export function stepsOf(value: Value): number {
+  const isHex = typeof value === 'string' && value.length <= MAX_HEX_BYTES && /^[+-]?0x/i.test(value);
+  return bytesOf(value) / STEP_BYTES + (isHex ? value.length : 0);
 }
 
 export function bytesOf(value: Value): number {

@@ -111,6 +111,34 @@ test('an expression that is wrong, too large or too costly gets an error', () =>
   assert.equal(evaluate(`${'1+'.repeat(2000)}1`), 2001);
 });
 
+test('an expression is charged for all that takes long', () => {
+  const row = { hex: `0x${'f'.repeat(5000)}`, list: new Array(1000).fill('a'), signs: '%%'.repeat(1000) };
+  const leastSteps = { '@hex+1': 5000, '@list': 1000, 'format(@signs)': 10_000, [`${'1&&'.repeat(1000)}1`]: 2000 };
+  for (const [text, least] of Object.entries(leastSteps)) {
+    let steps = 0;
+    const meter = Object.assign(new Meter(), { spend: (more: number) => (steps += more) });
+    const slotOf = (name: string) => Object.keys(row).indexOf(name);
+    parseExpression(text, { slotOf, parameter: String })(Object.values(row), meter);
+    assert.ok(steps >= least, `${text.slice(0, 20)} takes ${steps} steps`);
+  }
+});
+
+test('a long text is a number by the same rules as a short one', () => {
+  const zeros = '0'.repeat(6000);
+  const numbers = { '1': 1, '.5': 0.5, '2.': 2, '1E+2': 100, '1e': null, '1 ': null, '1.2.': null, x1: null };
+  for (const [end, n] of Object.entries(numbers)) assert.equal(evaluate('to_number(@s)', { s: zeros + end }), n, end);
+});
+
+test('contains counts a long part as it counts a short one', () => {
+  const random = new SeededRandom(SEED);
+  const letters = (length: number) => Array.from({ length }, () => (random.int(12) === 0 ? 'b' : 'a')).join('');
+  for (let i = 0; i < 200; i++) {
+    const part = letters(1 + random.int(60));
+    const text = Array.from({ length: 8 }, () => part.slice(0, random.int(2 * part.length))).join(letters(i % 3));
+    assert.equal(evaluate('contains(@text, @part)', { text, part }), text.split(part).length - 1, `${text} ${part}`);
+  }
+});
+
 scaledTest('a random expression gives a value or a ReplyError', () => {
   const random = new SeededRandom(SEED);
   const pick = <T>(list: readonly T[]) => list[random.int(list.length)];

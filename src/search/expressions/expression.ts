@@ -7,7 +7,7 @@ import { parseDouble } from '../../base/double.ts';
 import { ReplyError } from '../../base/errors.ts';
 import { notBuilt, shown } from '../core/arguments.ts';
 import type { Meter } from '../core/meter.ts';
-import { bytesOf, compareValues, isList, isTrue, numberOf, STEP_BYTES, textOf, type Value } from '../core/values.ts';
+import { compareValues, isList, isTrue, numberOf, stepsOf, textOf, type Value } from '../core/values.ts';
 import { isBlank, withoutEscapes } from '../core/words.ts';
 import { FUNCTIONS } from './functions.ts';
 
@@ -60,7 +60,7 @@ const comparison =
 
 function metered(expression: Expression, row: readonly Value[], meter: Meter): Value {
   const value = expression(row, meter);
-  meter.spend(bytesOf(value) / STEP_BYTES);
+  meter.spend(stepsOf(value));
   return value;
 }
 
@@ -79,6 +79,7 @@ const LEVELS: Record<string, Operator>[] = [
   { '+': arithmetic((a, b) => a + b), '-': arithmetic((a, b) => a - b) },
   { '*': arithmetic((a, b) => a * b), '/': arithmetic((a, b) => a / b), '%': arithmetic((a, b) => a % b) },
 ];
+const SYMBOLS = LEVELS.map((operators) => Object.keys(operators));
 const power = arithmetic((a, b) => a ** b);
 const negative = arithmetic((_, b) => -b);
 const constant = (value: Value) => () => value;
@@ -139,7 +140,7 @@ class Parser {
     if (level === LEVELS.length) return this.unary();
     let left = this.binary(level + 1);
     for (;;) {
-      const symbol = Object.keys(LEVELS[level]).find((one) => this.take(one));
+      const symbol = SYMBOLS[level].find((one) => this.take(one));
       if (symbol === undefined) return left;
       left = LEVELS[level][symbol](left, this.binary(level + 1));
     }

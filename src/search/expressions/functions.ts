@@ -9,6 +9,8 @@ import { dateOf, dayOfYear, formatTime, ISO_FORMAT, parseTime } from './times.ts
 
 /** The steps that a function spends for each byte if it handles its text byte by byte. */
 const BYTE_STEPS = 4;
+/** The steps for each `%` in the pattern of `format`. */
+const CONVERSION_STEPS = 16;
 /** The steps for each byte of a time's format, in which two bytes may stand for seven conversions. */
 const TIME_FORMAT_STEPS = 256;
 
@@ -64,6 +66,7 @@ function format([pattern, ...values]: readonly Value[], meter: Meter): Value {
   let next = 0;
   meter.spend(pattern.length);
   return pattern.replace(/%([\s\S]?)/g, (_, letter) => {
+    meter.spend(CONVERSION_STEPS);
     if (letter === '%') return '%';
     if (letter !== 's') throw new ReplyError('ERR format() knows only %s and %%');
     if (next === values.length) throw new ReplyError('ERR format() has fewer arguments than %s');

@@ -116,7 +116,10 @@ export class Doc {
   }
 }
 
-/** Reads the values of one key. All its paths together may take as much work as those of one command. */
+/**
+ * Reads the values of one key. All its paths together may take as much work as those of one command. `text` and `value`
+ * copy a part of a JSON document, because a hit or row would otherwise keep all of the document in memory.
+ */
 export class Values {
   private readonly items: Items;
   private readonly keyType: number;
@@ -148,17 +151,16 @@ export class Values {
     if (this.keyType !== HASH && source.path === null) return null;
     const texts = this.at(source, dialect >= 3 ? maxBytes : 0);
     if (texts.length === 0 || source.path === null) return texts[0] ?? null;
-    if (dialect >= 3) return `[${texts.join()}]`;
-    return isString(texts[0]) ? unquote(texts[0]) : texts[0];
+    return detached(dialect >= 3 ? `[${texts.join()}]` : isString(texts[0]) ? unquote(texts[0]) : texts[0]);
   }
 
   /** Returns a field for an expression. Numeric fields and short JSON numbers are numbers, and all else is text. */
   value(source: Source, dialect: number, maxBytes: number): Value {
     if (source.path !== null && dialect < 3) {
       const [json = 'null'] = this.at(source, 0);
-      if (json === 'null' || isString(json)) return json === 'null' ? null : unquote(json);
+      if (json === 'null' || isString(json)) return json === 'null' ? null : detached(unquote(json));
       // A double would round a longer integer.
-      if (json.length <= EXACT_DIGITS || json.includes('.')) return numberOf(json) ?? json;
+      if (json.length <= EXACT_DIGITS || json.includes('.')) return numberOf(json) ?? detached(json);
     }
     const text = this.text(source, dialect, maxBytes);
     return isField(source) && source.type === 'NUMERIC' ? (numberOf(text) ?? text) : text;
@@ -225,6 +227,8 @@ function fill(doc: Doc, field: Field, found: string[], schema: Schema): boolean 
     doc.cells[2 * number + 1] = places.map(([lon]) => lon);
     return true;
   }
+  // The index replaces all other terms with copies of its own.
+  if (type === 'TEXT' && flags.has('NOINDEX')) values = values.map(detached);
   const lists = values.map((value) => termsOf(field, value, schema));
   const terms = lists.length === 1 ? lists[0] : lists.flatMap((list) => (type === 'TEXT' ? [...list, GAP] : list));
   doc.setTerms(field, terms);

@@ -35,8 +35,8 @@ export interface IndexerDeps extends VectorDeps {
   readonly store: Store;
   readonly timers: Timers;
   readonly reader: KeyReader;
-  /** Queries that wait for their next slice. */
-  longQueries: number;
+  /** The functions that resume the queries that wait for their next slice, with the oldest first. */
+  readonly pausedQueries: (() => void)[];
   /** An index or its backlog has grown by this many bytes. The call may stop any indexer. */
   onGrown(bytes: number): void;
   /** This indexer can't go on, and a new one must take its place. */

@@ -88,7 +88,11 @@ class Scene {
       this.onYield();
       resume();
     };
-    const deps = { store: { time: { monotonic: () => (now += 2) }, keys: {} }, timers: { endOfTick }, longQueries: 0 };
+    const deps = {
+      store: { time: { monotonic: () => (now += 2) }, keys: {} },
+      timers: { endOfTick },
+      pausedQueries: [],
+    };
     const indexer = { index, schema, mustRun() {} } as Indexer;
     const search = new LocalSearch(deps as unknown as IndexerDeps, indexer, request, { isWanted: () => true });
     const { hits } = await search.best(selectionOf(request), null);
@@ -263,6 +267,27 @@ test('a graph outlasts many times more ids than it holds at once', NEEDS_USEARCH
   );
   const { ids } = await graph.search(Float32Array.of(0), 100);
   assert.deepEqual(new Set(ids), new Set([...batch(198), ...batch(199)]));
+});
+
+test('graphs share a thread, which outlasts the failure of one and ends with the last', NEEDS_USEARCH, async () => {
+  const library = vectorLibraryLoader(SILENT, 1)()!;
+  const open = (dimensions: number) => library.openGraph({ dimensions, metric: 'L2', links: 16, buildBreadth: 32 });
+  const first = open(1);
+  const oneThread = library.threadBytes();
+  const [second, broken] = [open(1), open(0)];
+  try {
+    assert.ok(oneThread > 0 && library.threadBytes() === oneThread);
+    await assert.rejects(broken.change([], [3], Float32Array.of(1)));
+    await Promise.all([first.change([], [1], Float32Array.of(1)), second.change([], [2], Float32Array.of(1))]);
+    assert.deepEqual((await first.search(Float32Array.of(0), 5)).ids, [1]);
+    const waiting = first.search(Float32Array.of(0), 5);
+    first.close();
+    await assert.rejects(waiting, /closed/);
+    assert.deepEqual((await second.search(Float32Array.of(0), 5)).ids, [2]);
+  } finally {
+    for (const graph of [first, second, broken]) graph.close();
+  }
+  assert.equal(library.threadBytes(), 0);
 });
 
 longTest(

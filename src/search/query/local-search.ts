@@ -10,7 +10,7 @@ import type { Work } from '../../base/time-slices.ts';
 import type { Items } from '../../crdt/core/items.ts';
 import { Meter } from '../core/meter.ts';
 import { Top } from '../core/top.ts';
-import { STEP_BYTES, type Value } from '../core/values.ts';
+import { KEY_STEP_BYTES, type Value } from '../core/values.ts';
 import { type Doc, docOf, type LiveKey } from '../index/doc.ts';
 import type { Indexer, IndexerDeps } from '../index/indexer.ts';
 import { type InvertedIndex, isIn, type Snapshot } from '../index/inverted-index.ts';
@@ -172,8 +172,7 @@ export class LocalSearch {
       for (const docs of lists)
         for (let i = 0, { length } = docs; i < length || i === 0; i++) {
           if (i < length) visit(docs[i]);
-          // Hits are ordered by their keys, which may be long.
-          if (meter.isDueAfter(DOC_STEPS + (i < length ? docs[i].key.length / STEP_BYTES : 0))) yield;
+          if (meter.isDueAfter(DOC_STEPS)) yield;
         }
     };
   }
@@ -185,7 +184,9 @@ export class LocalSearch {
     if (distance === null) return null;
     const score = this.ranking?.(doc, meter) ?? 0;
     const sortKey = selection?.sortKeyOf?.(doc, meter) ?? null;
-    if (typeof sortKey === 'string') meter.spend(sortKey.length / STEP_BYTES);
+    // Hits are ordered by texts that may be long.
+    const textBytes = doc.key.length + (typeof sortKey === 'string' ? sortKey.length : 0);
+    meter.spend(Math.floor(textBytes / KEY_STEP_BYTES));
     return { key: doc.key, distance, score, sortKey, content: NO_CONTENT, doc };
   }
 

@@ -4,9 +4,17 @@ import type { Work } from '../../base/time-slices.ts';
 import type { Indexer, IndexerDeps } from '../index/indexer.ts';
 import type { Pace } from '../index/key-reader.ts';
 
-/** All long queries together run for about this many ms before they yield. */
+/** A query runs for about this many ms before it yields. */
 const SLICE_MS = 2;
 const TIMED_OUT = new ReplyError('Timeout limit was reached');
+
+/** Resumes one query in each tick, because a query's next step may take far longer than a slice. */
+function resumeInTurn(deps: IndexerDeps): void {
+  deps.timers.endOfTick(() => {
+    deps.pausedQueries.shift()!();
+    if (deps.pausedQueries.length > 0) resumeInTurn(deps);
+  });
+}
 
 export class QueryPace implements Pace {
   private readonly deps: IndexerDeps;
@@ -27,13 +35,13 @@ export class QueryPace implements Pace {
   }
 
   async turn(): Promise<void> {
-    this.deps.longQueries++;
-    await new Promise<void>((resolve) => this.deps.timers.endOfTick(resolve));
-    const sliceMs = SLICE_MS / this.deps.longQueries--;
+    await new Promise<void>((resolve) => {
+      if (this.deps.pausedQueries.push(resolve) === 1) resumeInTurn(this.deps);
+    });
     this.indexer.mustRun();
     const now = this.deps.store.time.monotonic();
     if (now > this.timeoutAt) throw TIMED_OUT;
-    this.sliceEnd = now + sliceMs;
+    this.sliceEnd = now + SLICE_MS;
   }
 
   async run<T>(work: Work<T>): Promise<T> {

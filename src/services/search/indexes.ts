@@ -50,7 +50,7 @@ export class Indexes implements IndexerDeps, KeyWatcher {
   readonly vectors: LoadVectorLibrary;
   /** The id of each alias's index, by the id of the alias. The index may have been dropped concurrently. */
   readonly aliases = new Map<string, string>();
-  longQueries = 0;
+  readonly pausedQueries: (() => void)[] = [];
   /** An estimate of what the indexes take without their docs, in bytes. */
   schemaBytes = 0;
   private readonly deps: IndexesDeps;
