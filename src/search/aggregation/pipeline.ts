@@ -56,9 +56,11 @@ export async function collectShare(plan: Plan, search: LocalSearch, deps: Pipeli
     const collector = collectorOf(stage.collector, { allowance, random: deps.random });
     const most = neededDocs(plan);
     let total = 0;
+    // A row that was read from a key may have to wait until a write to that key is final.
+    const mayWait = plan.content.readsKeys;
     if (most === Infinity)
-      await search.each(charged(plan, input), ({ content }) => {
-        input.giveBack(bytesOf(content));
+      await search.each(mayWait ? charged(plan, input) : plan.content, ({ content }) => {
+        if (mayWait) input.giveBack(bytesOf(content));
         if (pass(stage, content, collector, new Meter())) total++;
       });
     else {
