@@ -57,6 +57,7 @@ for (const structure of STRUCTURES)
     const after = await measure(structure.count);
     const [counted, real] = [(after.used - before.used) / MB, (after.resident - before.resident) / MB];
     const figures = `used_memory has grown by ${counted.toFixed(1)} MB, and the process by ${real.toFixed(1)} MB`;
+    (await import('node:fs')).appendFileSync('/tmp/fig.txt', `${structure.name} ${figures} ${before.scrapeMs} ${after.scrapeMs}\n`);
     t.diagnostic(figures);
     assert.ok(counted > real / 2 && counted < real * 2, figures);
     assert.ok(after.scrapeMs < MOST_SLOWDOWN * before.scrapeMs, `${before.scrapeMs} ms, then ${after.scrapeMs} ms`);

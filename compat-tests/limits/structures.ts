@@ -3,6 +3,7 @@
  * memory, the cost of commands beside it, and its limit.
  */
 import assert from 'node:assert/strict';
+import { hash } from 'node:crypto';
 import { openFilesLimit } from '../../src/platform/os/system.ts';
 import { info, Pipeline } from '../harness/pipeline.ts';
 import { atEnd, type Scope } from '../harness/scope.ts';
@@ -22,6 +23,8 @@ export interface Structure {
   add(name: string, i: number): Words[];
   /** True if each item is a connection of its own. `field` of `INFO` counts the connections that have begun to wait. */
   connections?: { field?: string };
+  /** What `FT.INFO index` replies once the server has finished its work on `count` items. */
+  infoAtCount?: RegExp;
   /** Commands of another connection, whose cost must not grow with the number of items. */
   probes?: Words[];
   /** What is refused with `-OOM` when its memory is full, and what the growing connection sends to make room. */
@@ -35,6 +38,7 @@ const OF_CLIENTS = /^-OOM the subscriptions, watched keys, blocked keys and queu
 
 const words = (...lines: string[]): Words[] => lines.map((line) => line.split(' '));
 const hundred = (name: string) => Array.from({ length: 100 }, (_, i) => `${name}:${i}:`);
+const TAG_FIELDS = Array.from({ length: 1000 }, (_, i) => [`field${i}`, 'TAG']).flat();
 const library = (name: string, i: number) =>
   `#!lua name=lib${i}\nredis.register_function('f${i}', function() return '${name}' end)`;
 
@@ -121,6 +125,49 @@ export const STRUCTURES: Structure[] = [
     limit: { error: /^-OOM the users would/, release: words('ACL DELUSER user0') },
   },
   {
+    name: 'search indexes',
+    count: 60,
+    measured: 30,
+    add: (_, i) => [['FT.CREATE', `index${i}`, 'PREFIX', '1', `${i}:`, 'SCHEMA', ...TAG_FIELDS]],
+    probes: words('FT.SEARCH index0 *'),
+  },
+  {
+    name: 'aliases of indexes',
+    count: 200,
+    measured: 30,
+    setUp: words('FT.CREATE index SCHEMA tag TAG'),
+    add: (name) => [['FT.ALIASADD', name.padEnd(60_000, '.'), 'index']],
+    probes: words('FT.SEARCH index *', 'FT._LIST'),
+  },
+  {
+    name: 'indexed documents',
+    count: 40_000,
+    measured: 5000,
+    setUp: words('FT.CREATE index SCHEMA number NUMERIC tag TAG text TEXT'),
+    add: (key, i) => [['HSET', key, 'number', `${i}`, 'tag', `t${i}`, 'text', `some words ${i}x`]],
+    probes: words('FT.INFO index', 'FT._LIST', 'FT.SEARCH index @tag:{t1}'),
+  },
+  {
+    name: 'vectors of an HNSW graph',
+    count: 11_000,
+    measured: 2000,
+    setUp: words('FT.CREATE index SCHEMA v VECTOR HNSW 8 TYPE FLOAT32 DIM 128 DISTANCE_METRIC L2 EF_CONSTRUCTION 16'),
+    add: (key) => [['HSET', key, 'v', hash('sha256', key).replace(/./g, 'abc$&').repeat(2)]],
+    infoAtCount: /HNSW\r\n$/,
+    probes: words('FT.INFO index'),
+  },
+  {
+    name: 'cursors',
+    count: 120,
+    measured: 30,
+    setUp: [
+      ...words('FT.CREATE index SCHEMA tag TAG'),
+      ...Array.from({ length: 300 }, (_, i) => ['HSET', `key${i}`, 'tag', 'a', 'text', 'x'.repeat(1000)]),
+    ],
+    add: () => words('FT.AGGREGATE index * LOAD 1 text WITHCURSOR COUNT 1'),
+    probes: words('FT.INFO index', 'FT.AGGREGATE index @tag:{b} WITHCURSOR'),
+  },
+  {
     name: 'keys with a TTL',
     count: 300_000,
     add: (key) => [['SET', key, 'a value of some length, as a cache has it', 'EX', '1000']],
@@ -163,7 +210,7 @@ export class Growth {
    * @param nameBytes the least length of the items' names
    */
   async growTo(count: number, nameBytes = 0): Promise<string | null> {
-    const { add, connections } = this.structure;
+    const { add, connections, infoAtCount } = this.structure;
     let error: string | null = null;
     const check = (reply: string | null) => {
       if (reply === null || reply[0] === '-') error ??= reply ?? 'the connection has ended';
@@ -176,6 +223,10 @@ export class Growth {
         await connection.drained();
     }
     await this.owner.drained();
+    // A search lets the index catch up with the writes. Most rows have no index, and get an error.
+    await this.other.call('FT.SEARCH', 'index', '*', 'LIMIT', '0', '0');
+    if (infoAtCount !== undefined && count === this.structure.count)
+      await eventually(async () => assert.match(await this.other.call('FT.INFO', 'index'), infoAtCount));
     const field = connections?.field;
     if (field !== undefined)
       await eventually(async () => assert.equal((await info(this.other, 'clients')).get(field), String(count)));

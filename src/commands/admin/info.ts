@@ -28,8 +28,8 @@ export function humanBytes(n: number): string {
 /** The memory figures of INFO and MEMORY STATS. */
 export function memoryUse(server: Server): { used: number; rss: number; peak: number; keys: number } {
   const { stats, keys } = server;
-  // Packed keys, the buffers of clients and Lua's memory are outside of the JavaScript heap.
-  const used = server.host.heapUsedBytes() + server.host.bufferBytes();
+  // Packed keys, the buffers of clients, Lua's memory and vector graphs are outside of the JavaScript heap.
+  const used = server.host.heapUsedBytes() + server.host.bufferBytes() + server.searches.nativeBytes;
   if (used > stats.peakMemory) {
     stats.peakMemory = used;
     stats.peakMemoryAt = server.clock.now();

@@ -1,8 +1,9 @@
 /** A worker thread that holds HNSW graphs. It answers each order with one message, and ends at null. */
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
-import { parentPort } from 'node:worker_threads';
+import { parentPort, workerData } from 'node:worker_threads';
 import type { GraphOptions, Neighbours } from '../../ports/vectors.ts';
+import { unlessExiting } from './exit-guard.ts';
 import { METRIC_NAMES, neighboursOf, ONE_THREAD, requireUsearch, type Usearch } from './usearch.ts';
 
 export type GraphOrder =
@@ -92,5 +93,5 @@ function answerTo(id: number, order: GraphOrder): GraphAnswer {
 
 parentPort!.on('message', (message: [graph: number, order: GraphOrder] | null) => {
   if (message === null) parentPort!.close();
-  else parentPort!.postMessage(answerTo(message[0], message[1]));
+  else unlessExiting(workerData, () => parentPort!.postMessage(answerTo(message[0], message[1])));
 });

@@ -9,6 +9,7 @@ import { Worker } from 'node:worker_threads';
 import type { Log } from '../../ports/log.ts';
 import type { GraphOptions, LoadVectorLibrary, Neighbours, VectorGraph, VectorLibrary } from '../../ports/vectors.ts';
 import { systemHost } from '../os/system.ts';
+import { newExitGuard, prepareExit } from './exit-guard.ts';
 import type { GraphAnswer, GraphOrder } from './graph-thread.ts';
 import { METRIC_NAMES, neighboursOf, ONE_THREAD, requireUsearch } from './usearch.ts';
 
@@ -19,6 +20,10 @@ const MB = 1024 * 1024;
 const THREAD_BYTES = 14 * MB;
 /** A server has at most one thread for this much of its memory, in bytes, and at most one for each core. */
 const MEMORY_PER_THREAD_BYTES = 1024 * MB;
+
+/** The exit guards of all threads in this process that have not ended. */
+const guards = new Set<Int32Array>();
+const prepareAll = () => guards.forEach(prepareExit);
 
 /** A worker thread, which ends when its last graph is closed. */
 class GraphThread {
@@ -32,12 +37,19 @@ class GraphThread {
   private lastId = 0;
 
   constructor() {
+    const guard = newExitGuard();
     this.worker = new Worker(new URL(`../vectors/graph-thread${EXTENSION}`, import.meta.url), {
       name: 'vector graphs',
+      workerData: guard,
       // Compiled code needs none of the process's loaders, and these are slow to start.
       execArgv: EXTENSION === '.js' ? [] : undefined,
     });
     this.worker.on('message', (answer) => this.calls.shift()?.(answer));
+    if (guards.add(guard).size === 1) process.on('exit', prepareAll);
+    this.worker.on('exit', () => {
+      guards.delete(guard);
+      if (guards.size === 0) process.off('exit', prepareAll);
+    });
     this.worker.on('error', (error) => this.fail(error));
     this.worker.on('exit', () => this.fail(new Error('the thread of the graph has ended')));
   }
