@@ -9,7 +9,6 @@ import { Document, isInserted } from '../../crdt/documents/document.ts';
 import {
   END,
   isEmptyContainer,
-  isJoinableId,
   itemsOf,
   joinableId,
   MARK,
@@ -214,8 +213,6 @@ export class Editor {
     const id = isContainer(text) ? this.idOf(field, text, isCreation, isShared) : '';
     const [own, ...parts] = itemsOf(input, id, field, num);
     const value = Value.ofItem(field, own.data, parent, '', num);
-    // A joinable id is new, so no orphan can appear in this container. The orphans may belong to a twin in flight.
-    if (parent === null && isJoinableId(id)) change.keepsOrphans = true;
     // what a racing write has left in an earlier container of this id
     if (isShared && change.items !== null) this.removeItemsWithin(value);
     // Every twin gets the value, so that none keeps an older one.

@@ -28,8 +28,10 @@ import {
   type GroupPosition,
   groupField,
   groupIn,
+  groupRanks,
   groupsOf,
   hasUndelivered,
+  leftoversIn,
   NEVER_ACTIVE,
   originField,
   pendingField,
@@ -38,9 +40,11 @@ import {
   shownCount,
   UNKNOWN_READ_COUNT,
 } from '../../crdt/collections/stream-groups.ts';
+import { listOf } from '../../crdt/core/item-counter.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { STREAM } from '../../crdt/core/kinds.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
+import { mayHaveOvertaken } from '../../store/write/orphans.ts';
 import { integer, wrongArguments } from '../core/args.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { containerAlone } from '../core/help.ts';
@@ -299,6 +303,19 @@ function nameOfWrite({ keys }: CommandContext, stream: CollectionChange): string
   return keys.writesChanges ? sortableDot(keys.actor, stream.drawTimestamp()) : '';
 }
 
+/**
+ * Removes what has survived the destruction of an earlier group of this name. Items stay if they may have overtaken a
+ * concurrent creation of the group (`store/write/orphans.ts`).
+ */
+function removeLeftovers(c: CommandContext, stream: CollectionChange, items: Items, name: string): void {
+  const isLeftover = leftoversIn(items, stream.context);
+  for (const [from, end] of groupRanks(items, name))
+    for (let rank = from; rank < end; rank++) {
+      const field = items.fieldAt(rank)!;
+      if (listOf(items.entry(field)).every((e) => !mayHaveOvertaken(c.keys, e) || isLeftover(e))) stream.remove(field);
+    }
+}
+
 function groupCreate(c: CommandContext): void {
   const { argv, out } = c;
   const { make, read } = readGroupOptions(c, true);
@@ -308,7 +325,7 @@ function groupCreate(c: CommandContext): void {
   const name = argv.str(3);
   const last = argv.str(4) === '$' ? lastIdOf(items) : readId(argv.str(4));
   if (groupIn(items, name) !== null) throw new ReplyError('BUSYGROUP Consumer Group name already exists');
-  if (items !== null) removeGroup(stream, items, name);
+  if (items !== null) removeLeftovers(c, stream, items, name);
   const origin = nameOfWrite(c, stream);
   if (origin !== '') stream.put(originField(name, origin), '');
   writeGroup(c, stream, name, [{ last, seen: stream.context }], cappedRead(items, read), { origin, setAt: '' });

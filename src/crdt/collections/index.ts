@@ -24,7 +24,7 @@ import { copiedValue, shownBesideWeak } from '../documents/leftovers.ts';
 import { hasLayers, shownInFilter } from './bloom.ts';
 import { FieldExpiryIndex } from './field-expiry-index.ts';
 import { idIn, idText, isEntry, topId } from './stream.ts';
-import { copiedItem } from './stream-groups.ts';
+import { copiedItem, leftoversIn } from './stream-groups.ts';
 import { ScoreOrder } from './zset.ts';
 
 COLLECTIONS[LIST] = { encodings: ['listpack', 'quicklist'], name: (_, data) => data };
@@ -43,6 +43,7 @@ COLLECTIONS[STREAM] = {
   name: (field) => (isEntry(field) ? idText(idIn(field)) : null),
   hasVisibleItems: (items) => topId(items) !== null,
   copiedContent: copiedItem,
+  leftoversIn,
 };
 COLLECTIONS[BLOOM] = { encodings: ['raw', 'raw'], name: () => null, hasVisibleItems: hasLayers };
 SIBLING_RULES.set(BLOOM_ITEMS, shownInFilter);

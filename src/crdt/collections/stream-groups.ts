@@ -21,7 +21,8 @@ import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { actorName } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import { BTree, Cursor } from '../btree/btree.ts';
-import { SHOWN_CODEC } from '../core/entry.ts';
+import { type Entry, SHOWN_CODEC } from '../core/entry.ts';
+import { listOf } from '../core/item-counter.ts';
 import type { Index, Item, Items, ShownItem } from '../core/items.ts';
 import { STREAM_ITEMS } from '../core/kinds.ts';
 import {
@@ -197,6 +198,49 @@ export function pendingId(field: string): StreamId {
  */
 export function encodeActivity(seen: number, active: number): string {
   return active === seen ? '' : String(active);
+}
+
+/** Returns the rank range [from, to) of one kind of a group's items. */
+function ranksOf(items: Items, kind: number, group: string): [from: number, to: number] {
+  const prefix = fieldOf(kind, group, '');
+  return [items.rank(prefix), items.rank(afterPrefix(prefix))];
+}
+
+/** Returns the lowest string that sorts after all strings that begin with `prefix`. */
+function afterPrefix(prefix: string): string {
+  let last = prefix.length - 1;
+  while (prefix.charCodeAt(last) === 0xff) last--;
+  return prefix.slice(0, last) + String.fromCharCode(prefix.charCodeAt(last) + 1);
+}
+
+/** Returns the rank ranges of all items of a group, in ascending order. */
+export function groupRanks(items: Items, group: string): [from: number, to: number][] {
+  return [ORIGIN, GROUP, CONSUMER, PENDING].map((kind) => ranksOf(items, kind, group));
+}
+
+/**
+ * Returns a test for the items of groups that do not exist. The test is true if an entry is known to belong to a
+ * destroyed group. The proof is a delivery whose writer had the entry, and had seen nothing that `context` lacks.
+ */
+export function leftoversIn(items: Items, context: Context): (e: Entry) => boolean {
+  const proven = new Map<string, Context>();
+  const provenFor = (group: string) => {
+    const writes = new Context();
+    for (let [rank, end] = ranksOf(items, GROUP, group); rank < end; rank++)
+      for (const { actor, hlc, data } of listOf(items.entry(items.fieldAt(rank)!))) {
+        const { positions } = decodePositions(data);
+        if (!positions.every(({ seen }) => context.covers(seen))) continue;
+        for (const { seen } of positions) writes.join(seen);
+        writes.add(actor, hlc - 1, hlc);
+      }
+    return writes;
+  };
+  return ({ field, actor, hlc }) => {
+    if (![ORIGIN, GROUP, CONSUMER, PENDING].includes(field.charCodeAt(1))) return false;
+    const [group] = partsOf(field);
+    if (!proven.has(group)) proven.set(group, provenFor(group));
+    return proven.get(group)!.has(actor, hlc);
+  };
 }
 
 // ---------------------------------------------------------------------- the index

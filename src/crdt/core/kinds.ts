@@ -163,6 +163,11 @@ export interface Collection {
    * differs if it depends on other items or on the key's causal context. In the copy, `seen` replaces that context.
    */
   copiedContent?: (item: Item, items: Items, seen: Context) => string | null;
+  /**
+   * Returns a test for the items of a missing collection. The test is true if the items prove that an entry has survived
+   * a deletion, and has not overtaken a creation (`store/write/orphans`).
+   */
+  leftoversIn?: (items: Items, context: Context) => (e: Entry) => boolean;
 }
 
 /**

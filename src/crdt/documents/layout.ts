@@ -88,8 +88,6 @@ export function joinableId(field: string, text: string, origin: string): string 
   return JOINABLE + sharedId(field, `${text} ${origin}`).slice(JOINABLE.length);
 }
 
-export const isJoinableId = (id: string) => id.startsWith(JOINABLE);
-
 /**
  * Returns true if the field addresses a member of a joinable container. A concurrently created container may then hold
  * another item for the same member (see `twins.ts`).
@@ -114,7 +112,7 @@ export const isEmptyContainer = (text: string) => text === '{}' || text === '[]'
  * not decide this: a copy of a weak root keeps the id, but counts as an ordinary value.
  */
 export const isJoinable = (data: string) =>
-  isJoinableId(idIn(data)) && (isWeak(data) || isEmptyContainer(textIn(data)));
+  idIn(data).startsWith(JOINABLE) && (isWeak(data) || isEmptyContainer(textIn(data)));
 
 export const isStub = (text: string) => text[1] === '\0';
 /** Returns the length of a value's text as it was written. For a stub, this is the length of the replaced text. */

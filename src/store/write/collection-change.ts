@@ -17,7 +17,6 @@ import { textOf } from '../../base/bytes.ts';
 import { WRONG_TYPE } from '../../base/errors.ts';
 import { BULK_ITEMS, COPY_AT_ONCE, EXPIRE_WRITE_FIELDS, SWEPT_ITEMS } from '../../base/limits.ts';
 import { pushAll } from '../../base/lists.ts';
-import { parseLongDouble } from '../../base/longdouble.ts';
 import { textsOf } from '../../base/sorting.ts';
 import { Context } from '../../causality/context.ts';
 import { buildLeaves } from '../../crdt/batch/build.ts';
@@ -31,7 +30,7 @@ import {
   NO_DATA,
   REMOVED_ITEM,
 } from '../../crdt/collections/argv-fields.ts';
-import { deadlineField, eachDue, firstDue, isDue, NEVER_DUE, orNone } from '../../crdt/collections/field-expiry.ts';
+import { eachDue, firstDue, isDue, NEVER_DUE } from '../../crdt/collections/field-expiry.ts';
 import { headDeadline, headField, isLarge, makeHead } from '../../crdt/collections/head.ts';
 import { numberAtEnd, placeOf } from '../../crdt/collections/list.ts';
 import { type BulkItems, BulkRemovals, dotOf } from '../../crdt/core/bulk-items.ts';
@@ -54,7 +53,6 @@ import {
   COUNTING_TYPES,
   DEADLINE,
   eventClassOf,
-  FOUND,
   HASH,
   ITEM_KINDS,
   isModuleType,
@@ -70,33 +68,12 @@ import { NEEDS_OBJECT, NOT_PACKED, type RecordAddress } from '../memory/slab.ts'
 import { RAW, type StoredKey } from '../memory/stored-key.ts';
 import type { ItemIncrement } from '../memory/undo-log.ts';
 import { ArgvItems, FieldItems } from './changed-items.ts';
-import { checkTypeIsKnown, entriesBesideOrphans, overwriteWithItems, refOf, strangersIn } from './collections.ts';
+import { checkTypeIsKnown, overwriteWithItems, refOf, strangersIn } from './collections.ts';
+import { FieldDeadlineChanges } from './field-deadline-changes.ts';
+import { entriesBesideOrphans } from './orphans.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
 const EMPTY_CONTEXT = new Context();
-
-/** The expiry times of a hash's fields, and a command's pending changes to them. */
-interface FieldDeadlines {
-  readonly old: Items | null;
-  /** The expiry times that the command sets, by the field of the expiry entry. A value of 0 removes the expiry time. */
-  readonly newDeadlines: Map<string, number>;
-  /** The keys of `newDeadlines` that the command writes only as a side effect, and not at the client's request. */
-  readonly found: Set<string>;
-  /** The number of expired fields that this change removes. Any write to the hash also removes expired fields. */
-  expiredCount: number;
-  /** The names of the expired fields that this change removes, if keyspace notifications need them. */
-  expiredNames?: string[];
-  /** True if expired fields remain that this change does not remove. Lookups hide them, but `size` counts them. */
-  hasMoreExpired: boolean;
-  /** True if the command has changed nothing so far, apart from the removal of expired fields. */
-  isIdle: boolean;
-}
-
-function unchanged(old: Items | null): FieldDeadlines {
-  return { old, newDeadlines: new Map(), found: new Set(), expiredCount: 0, hasMoreExpired: false, isIdle: true };
-}
-
-const holdsNumber = (item: Item | null) => item !== null && parseLongDouble(item.data) !== null;
 
 /** A command's pending changes to one collection, which may be new or may replace what the key holds. */
 export class CollectionChange implements KeyPlace {
@@ -104,11 +81,6 @@ export class CollectionChange implements KeyPlace {
   size: number;
   /** True if the collection is too large for Redis's compact encoding. As in Redis, it never converts back. */
   isLarge: boolean;
-  /**
-   * True if a new collection leaves in place the items that the missing key holds. Such *orphans* may have overtaken
-   * the write that has created their collection on another node. The caller makes sure that they stay invisible.
-   */
-  keepsOrphans = false;
   private readonly keys: WritableKeyspace;
   readonly db: Database;
   readonly slot: number;
@@ -161,7 +133,7 @@ export class CollectionChange implements KeyPlace {
    */
   private records: Map<string, Addition> | null = null;
   /** The expiry times of the hash's fields. Null if no field has or gets an expiry time. */
-  private fieldDeadlines: FieldDeadlines | null = null;
+  private fieldDeadlines: FieldDeadlineChanges | null = null;
   private notedFields: string[] | undefined = undefined;
 
   /**
@@ -218,7 +190,7 @@ export class CollectionChange implements KeyPlace {
     if (o === null && keys.writesChanges) {
       // If the key holds an expired hash, the new hash must not inherit the expiry times of the old fields.
       const old = keys.objectOf(this.db, this.key, this.slot)?.fieldDeadlines ?? null;
-      if (old !== null && type === HASH) this.fieldDeadlines = unchanged(old);
+      if (old !== null && type === HASH) this.fieldDeadlines = new FieldDeadlineChanges(old);
     }
     this.state = o?.state ?? null;
     this.size = this.oldItems?.size ?? 0;
@@ -266,7 +238,7 @@ export class CollectionChange implements KeyPlace {
 
   private removeDueFields(old: Items | null): void {
     if (old === null) return;
-    const timed = unchanged(old);
+    const timed = new FieldDeadlineChanges(old);
     this.fieldDeadlines = timed;
     const { keys } = this;
     const { now } = keys.scope;
@@ -414,29 +386,11 @@ export class CollectionChange implements KeyPlace {
   private write(field: string, item: Addition | null, keeps = false): void {
     if (this.fieldDeadlines !== null) {
       this.fieldDeadlines.isIdle = false;
-      if (!keeps) this.dropFieldDeadline(field, item);
+      if (!keeps) this.fieldDeadlines.drop(this.keys, field, item, this.items);
     }
     const i = this.indexOf(field);
     if (i >= 0) this.fieldItems!.replaceAt(i, item);
     else this.appendFieldItem(field, item);
-  }
-
-  /**
-   * Removes the expiry time of a hash field that is overwritten or deleted. A concurrent increment on another node
-   * would bring the old expiry time back. So a write that sets or replaces a number stores an explicit "never expires"
-   * entry, which wins over the old time. That entry stays until no concurrent increment can arrive any more.
-   */
-  private dropFieldDeadline(field: string, item: Addition | null): void {
-    const { keys } = this;
-    const { old: oldDeadlines, newDeadlines } = this.fieldDeadlines!;
-    const old = oldDeadlines?.get(deadlineField(field)) ?? null;
-    if (old === null || item === null || !keys.writesChanges) this.setFieldDeadline(field, 0);
-    else if (old.num === NEVER_DUE && old.data === FOUND) {
-      if (keys.isBehindHorizon(old.hlc)) this.setFieldDeadline(field, 0);
-      else newDeadlines.delete(old.field);
-    } else if (holdsNumber(item) || holdsNumber(this.items?.get(field) ?? null))
-      this.setFieldDeadline(field, NEVER_DUE, false);
-    else this.setFieldDeadline(field, 0);
   }
 
   private appendFieldItem(field: string, item: Addition | null): void {
@@ -541,12 +495,7 @@ export class CollectionChange implements KeyPlace {
    * @param isAsked True if the client has requested this expiry time, and false if it is written as a side effect.
    */
   setFieldDeadline(field: string, deadline: number, isAsked = true): void {
-    this.fieldDeadlines ??= unchanged(null);
-    this.fieldDeadlines.isIdle = false;
-    const { newDeadlines, found } = this.fieldDeadlines;
-    newDeadlines.set(deadlineField(field), deadline);
-    if (isAsked) found.delete(deadlineField(field));
-    else found.add(deadlineField(field));
+    (this.fieldDeadlines ??= new FieldDeadlineChanges(null)).set(field, deadline, isAsked);
   }
 
   /**
@@ -559,9 +508,7 @@ export class CollectionChange implements KeyPlace {
 
   /** Returns the expiry time of a hash field, including this command's pending changes, or 0 if it has none. */
   deadlineOf(field: string): number {
-    const { old, newDeadlines } = this.fieldDeadlines ?? { old: null, newDeadlines: null };
-    const name = deadlineField(field);
-    return orNone(newDeadlines?.get(name) ?? old?.get(name)?.num ?? 0);
+    return this.fieldDeadlines?.get(field) ?? 0;
   }
 
   /**
@@ -685,19 +632,6 @@ export class CollectionChange implements KeyPlace {
     this.write(field, { field, data, num, aux }, keeps && !isNew);
   }
 
-  /** Returns the entries for the new expiry times of hash fields, and adds the replaced entries to `removes`. */
-  private deadlineEntries({ old, newDeadlines, found }: FieldDeadlines, removes: EntryRef[]): Addition[] {
-    const adds: Addition[] = [];
-    for (const [field, num] of newDeadlines) {
-      // An expiry time that an increment only carries along must not replace one that a client has set explicitly.
-      const isCarried = found.has(field) && num !== NEVER_DUE;
-      for (let e = old?.entry(field) ?? null; e !== null; e = e.next)
-        if (!isCarried || e.data === FOUND) removes.push(refOf(e));
-      if (num !== 0) adds.push({ field, data: found.has(field) ? FOUND : '', num, aux: '' });
-    }
-    return adds;
-  }
-
   /** Adds the field in argument `i` to the fields that this command's keyspace notifications list. */
   noteField(i: number): void {
     if (this.keys.listener.wantsFields) (this.notedFields ??= []).push(this.argv.str(i));
@@ -798,15 +732,18 @@ export class CollectionChange implements KeyPlace {
       keys.writer.noteReplaced(db, o);
       // The key is new or is being replaced, so the collection must not inherit any old expiry time.
       const head = makeHead(type, 0, isLarge);
-      const removes = this.keepsOrphans && this.bulk === null ? entriesBesideOrphans(keys, o, type) : null;
+      const removes = this.bulk === null ? entriesBesideOrphans(keys, o, type, adds) : null;
       if (removes === null) overwriteWithItems(keys, db, o, [head], this.bulk ?? adds, to);
-      else keys.writer.commit(db, o, { removes, adds: [head, ...adds] }, to);
-      const deadlines = fieldDeadlines === null ? [] : this.deadlineEntries(fieldDeadlines, []);
+      else {
+        o.flags &= ~RAW;
+        keys.writer.commit(db, o, { removes, adds: [head, ...adds] }, to);
+      }
+      const deadlines = fieldDeadlines?.entries([]) ?? [];
       if (deadlines.length > 0) keys.writer.commit(db, o, { adds: deadlines });
     } else if (size === 0 && keys.isSoleMember) keys.writer.remove(db, o);
     else {
       const shows = this.settleHead(state, adds) && fieldDeadlines === null;
-      if (fieldDeadlines !== null) pushAll(adds, this.deadlineEntries(fieldDeadlines, this.removes));
+      if (fieldDeadlines !== null) pushAll(adds, fieldDeadlines.entries(this.removes));
       keys.writer.commit(db, o, { removes: this.removes, removals: this.removals, adds, shows }, to);
     }
     return true;

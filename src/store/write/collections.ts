@@ -25,7 +25,7 @@ import {
   withoutIncrement,
 } from '../../crdt/core/item-counter.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
-import { FIELD_DEADLINE, HASH, ITEM_KINDS, ITEM_RECORDS, isModuleType, NONE, RECORD } from '../../crdt/core/kinds.ts';
+import { FIELD_DEADLINE, HASH, ITEM_KINDS, ITEM_RECORDS, isModuleType, RECORD } from '../../crdt/core/kinds.ts';
 import { askedDeadline } from '../../crdt/state/key-deadline.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import type { Database } from '../keyspace/database.ts';
@@ -133,18 +133,6 @@ export function setCollectionDeadline(keys: WritableKeyspace, db: Database, o: S
   const adds = [makeHead(type, deadline, isLarge(state, type))];
   if (deadline === 0 && keys.writesChanges) adds.push(askedDeadline(0, headField(type)));
   keys.writer.commit(db, o, { removes, adds });
-}
-
-/**
- * Returns the entries that a new collection must remove from a missing key which holds *orphans*: items whose
- * collection has been deleted or has not arrived yet. Returns null if the key has no orphans, or if they have expired.
- */
-export function entriesBesideOrphans(keys: WritableKeyspace, o: StoredKey, type: number): EntryRef[] | null {
-  const { state } = o;
-  if (o.type !== NONE || !state?.itemsOfKind(ITEM_KINDS[type])?.size) return null;
-  const deadline = headDeadline(state, type);
-  if (deadline !== 0 && deadline <= keys.scope.now) return null;
-  return [...state.siblings(headField(type)), ...strangersIn(state, type)].map(refOf);
 }
 
 /**
