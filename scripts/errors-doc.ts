@@ -233,6 +233,13 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
         write with the context from \`DGET\` replaces all the siblings that it has read.`,
     },
     {
+      title: 'The key is too large for memory',
+      quotes: [errors.KEY_IS_FULL],
+      advice: `Some keys can only be used while they are wholly in memory, such as a stream with consumer groups, a hash
+        with TTLs of fields, and a JSON document. Their size is [limited](LIMITS.md#limits-that-depend-on-memory). Reads
+        and removals still work. \`XGROUP DELCONSUMER\` removes a consumer that is no longer used.`,
+    },
+    {
       title: 'The quorum is larger than the cluster',
       quotes: ['NOREPLICAS <option> <n> asks for more replicas than the <number that there are>'],
       advice: 'An option of `DGET`, `DSET` or `DDEL` asks for more replicas than a key has. Use a smaller number.',

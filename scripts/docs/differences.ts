@@ -23,6 +23,7 @@ export const DIFFERENCES: Topics = {
   ],
   Streams: [
     'An `XREADGROUP` that finds nothing new renews the `seen-time` of its consumer at most every 100 ms.',
+    'One `XREADGROUP` delivers at most one entry of each stream for every 512 bytes of the [command limit](LIMITS.md#limits-that-depend-on-memory), even without `COUNT`. That is about 49,000 entries with 512 MB of memory.',
     'A stream takes the values of `stream-idmp-*` when it gets its first idempotent message.',
     "`DUMP` and exports lack a consumer's `active-time`. After a restore it equals `seen-time`.",
   ],
@@ -34,7 +35,8 @@ export const DIFFERENCES: Topics = {
   ],
   Memory: [
     '`maxmemory` counts keys, and not clients or their output.',
-    'Keys that do not fit, and that no `maxmemory-policy` deletes, stay on disk. So no write is refused with `OOM`, and the script flag `allow-oom` has no effect.',
+    'Keys that do not fit, and that no `maxmemory-policy` deletes, stay on disk. A write is refused with `OOM` only if it would enlarge a [key that must be wholly in memory](LIMITS.md#limits-that-depend-on-memory) beyond its limit. The script flag `allow-oom` has no effect.',
+    '`RENAME`, `RENAMENX` and `MOVE` copy the value, because the new name may belong to other nodes. They take time in proportion to its size, as `COPY` does. Other clients are served while most of a large collection is copied, except in a script or transaction.',
     'Eviction happens soon after the write that exceeded the limit (20 ms), and not before it. In a cluster, the coordinator of a key evicts it when that node is short of memory.',
     '`used_memory` includes deleted values until the garbage collector has run.',
   ],

@@ -28,9 +28,7 @@ import {
   encodeActivity,
   encodeDelivery,
   encodePositions,
-  type Group,
   groupField,
-  groupsOf,
   isReleased,
   pendingField,
   pendingId,
@@ -40,6 +38,7 @@ import {
   storedCount,
   UNKNOWN_READ_COUNT,
 } from '../crdt/collections/stream-groups.ts';
+import { type Group, indexOfStream } from '../crdt/collections/stream-index.ts';
 import {
   allMessages,
   countsItem,
@@ -154,7 +153,7 @@ export function writeStream(w: ByteWriter, items: Items): void {
     first: bottomId(items) ?? FIRST_ID,
     deleted: maxDeletedOf(items),
     added: BigInt(lengthOf(items) + removedCountOf(items)),
-    groups: groupsOf(items)
+    groups: indexOfStream(items)
       .all()
       .map((group) => factsOf(items, group)),
     producers: producersOf(items),
@@ -199,8 +198,7 @@ function writeProducers(w: ByteWriter, { limits, counts, messages }: ProducerFac
 
 function factsOf(items: Items, group: Group): GroupFacts {
   const consumers = new Map<string, ConsumerFacts>();
-  for (const { name, seen, active } of group.consumers.values())
-    consumers.set(name, { name, seen, active, pending: [] });
+  for (const name of group.consumerNames()) consumers.set(name, { ...group.consumer(name)!, pending: [] });
   const released: PendingFacts[] = [];
   const [from, end] = pendingRanks(items, group.name);
   let left = end - from;
@@ -213,7 +211,7 @@ function factsOf(items: Items, group: Group): GroupFacts {
     });
   released.sort((a, b) => a.at - b.at);
   const { name, entriesRead: read } = group;
-  return { name, last: group.safeLastId(items), read, consumers: [...consumers.values()], released };
+  return { name, last: group.safeLastId(), read, consumers: [...consumers.values()], released };
 }
 
 /** Before Redis 8.8 every pending entry needs a consumer. Released ones get the one without a name. */

@@ -192,7 +192,7 @@ function memoryUsage(c: CommandContext): void {
   }
   const o = keys.peek(db, argv.str(2), c.slot(2));
   if (o === null) out.nil();
-  else out.int(o.cost);
+  else out.int(o.estimateBytes());
 }
 
 /** A ratio in the form that Redis uses in this reply. */

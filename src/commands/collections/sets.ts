@@ -130,6 +130,7 @@ function smove(c: CommandContext): void {
   const to = from.size === 0 || argv.str(1) === argv.str(2) ? from : c.change(2, SET);
   const found = from.find(3);
   if (found && to !== from) {
+    to.requireRoom();
     from.removeFound();
     from.done('srem');
     if (addMember(c, to, 3)) to.done('sadd');

@@ -29,6 +29,7 @@ import { addNumbers, isNumber } from '../../json/numbers.ts';
 import { MAX_LEVELS, TOO_DEEP } from '../../json/scanner.ts';
 import { isContainer, isObject } from '../../json/text.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
+import { UNLIMITED } from '../../store/write/key-size-limit.ts';
 import type { CommandContext } from '../core/command.ts';
 import { type Input, inputOf, scalarInput } from './input.ts';
 import { fieldsBetween } from './places.ts';
@@ -264,6 +265,7 @@ export class Editor {
   /** @param event its name in keyspace notifications */
   done(event: string): void {
     if (this.known !== null && this.writtenBytes > 0) this.sweepOrphans(this.known);
+    if (this.writtenBytes === 0) this.change.maxShare = UNLIMITED;
     this.change.done(event);
   }
 

@@ -17,7 +17,7 @@ import {
   rankOf,
   type StreamId,
 } from '../../crdt/collections/stream.ts';
-import { groupIn, hasUndelivered } from '../../crdt/collections/stream-groups.ts';
+import { groupIn, hasUndelivered } from '../../crdt/collections/stream-index.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { STREAM } from '../../crdt/core/kinds.ts';
 import { Argv } from '../../resp/argv.ts';

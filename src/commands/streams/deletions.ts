@@ -5,10 +5,12 @@
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { parseInt64 } from '../../base/integer.ts';
 import type { StreamId } from '../../crdt/collections/stream.ts';
-import { groupsOf, pendingField } from '../../crdt/collections/stream-groups.ts';
+import { pendingField } from '../../crdt/collections/stream-groups.ts';
+import { groupIn, indexOfStream } from '../../crdt/collections/stream-index.ts';
 import type { Item } from '../../crdt/core/items.ts';
 import { STREAM } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
+import { UNLIMITED } from '../../store/write/key-size-limit.ts';
 import { type CommandContext, type CommandSpec, RW_DELETE } from '../core/command.ts';
 import { PENDING_POLICIES, readId, streamCommand } from './args.ts';
 import { entriesAt, isAwaited, removeEntries } from './streams.ts';
@@ -43,9 +45,9 @@ function deleteEntries(c: CommandContext, from: number, group: string | null): v
   const stream = c.change(1, STREAM);
   const { way, ids } = readArguments(argv, from);
   const { items } = stream;
-  const groups = items === null ? [] : groupsOf(items).all();
+  stream.maxShare = UNLIMITED;
   const gone = new Map<StreamId, Item[]>();
-  const isMissing = items === null || (group !== null && !groups.some(({ name }) => name === group));
+  const isMissing = items === null || (group !== null && groupIn(items, group) === null);
   const replies = ids.map((text) => {
     if (isMissing) return MISSING;
     const id = readId(text);
@@ -55,8 +57,8 @@ function deleteEntries(c: CommandContext, from: number, group: string | null): v
       if (stream.get(field) === null) return MISSING;
       stream.remove(field);
     }
-    if (way === 'ACKED' && isAwaited(stream, groups, id)) return KEPT;
-    if (way === 'DELREF') for (const { name } of groups) stream.remove(pendingField(name, id));
+    if (way === 'ACKED' && isAwaited(stream, id)) return KEPT;
+    if (way === 'DELREF') for (const field of indexOfStream(items).pendingFieldsOf(id)) stream.remove(field);
     if (entries.length > 0) gone.set(id, entries);
     return entries.length > 0 || group !== null ? DONE : MISSING;
   });

@@ -6,6 +6,7 @@
 import { ReplyError } from '../../base/errors.ts';
 import { sortableDot } from '../../causality/dot.ts';
 import {
+  FIRST_ID,
   idAfter,
   idIn,
   idText,
@@ -16,7 +17,6 @@ import {
   type StreamId,
 } from '../../crdt/collections/stream.ts';
 import {
-  type Consumer,
   consumerField,
   decodeDelivery,
   EntryCounts,
@@ -24,27 +24,25 @@ import {
   encodeDelivery,
   encodePositions,
   extentOf,
-  type Group,
   type GroupPosition,
   groupField,
-  groupIn,
   groupRanks,
-  groupsOf,
-  hasUndelivered,
   leftoversIn,
   NEVER_ACTIVE,
   originField,
   pendingField,
   pendingId,
-  pendingRanks,
   shownCount,
   UNKNOWN_READ_COUNT,
 } from '../../crdt/collections/stream-groups.ts';
+import { type Group, groupIn, hasUndelivered } from '../../crdt/collections/stream-index.ts';
 import { listOf } from '../../crdt/core/item-counter.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { STREAM } from '../../crdt/core/kinds.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
+import { DELIVERING_SHARE, UNLIMITED } from '../../store/write/key-size-limit.ts';
 import { mayHaveOvertaken } from '../../store/write/orphans.ts';
+import { byLeaves } from '../collections/by-leaves.ts';
 import { integer, wrongArguments } from '../core/args.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { containerAlone } from '../core/help.ts';
@@ -93,11 +91,11 @@ export function touchConsumer(
   name: string,
   gets: boolean,
 ): string[] {
-  const known = group.consumers.get(name);
-  if (!gets && known !== undefined && c.now - known.seen < SEEN_EVERY_MS) return [];
+  const known = group.consumer(name);
+  if (!gets && known !== null && c.now - known.seen < SEEN_EVERY_MS) return [];
   const active = gets ? c.now : (known?.active ?? NEVER_ACTIVE);
   stream.put(consumerField(group.name, name), encodeActivity(c.now, active), c.now);
-  return known !== undefined ? [] : ['xgroup-createconsumer'];
+  return known !== null ? [] : ['xgroup-createconsumer'];
 }
 
 // ---------------------------------------------------------------------- XREADGROUP
@@ -116,13 +114,13 @@ const NOTHING_NEW: NewEntries = { entries: [], positions: [], read: 0 };
  * the last delivered id.
  */
 function findNew(stream: CollectionChange, items: Items, group: Group, count: number): NewEntries {
-  const late = group.lateEntries(items, count + 1);
+  const late = group.lateEntries(count + 1);
   const entries = late.slice(0, count);
-  const { last, positions } = group;
+  const { last } = group;
   const { context } = stream;
   if (late.length > count) {
     const at = { last: idIn(entries[count - 1].field), seen: context };
-    return { entries, positions: [...positions.filter((p) => p.last > at.last), at], read: group.entriesRead };
+    return { entries, positions: [...group.positions.filter((p) => p.last > at.last), at], read: group.entriesRead };
   }
   const counts = new EntryCounts(extentOf(items));
   let { entriesRead } = group;
@@ -148,22 +146,31 @@ interface IdleEntry {
 }
 
 /** Entries that have been pending since `until` or longer, the oldest first. */
-function findIdle(items: Items, group: string, until: number, count: number): IdleEntry[] {
+function findIdle(items: Items, group: Group, until: number, count: number): IdleEntry[] {
   const found: IdleEntry[] = [];
-  const [start, end] = pendingRanks(items, group);
-  let rank = start;
-  if (start < end)
-    items.walk(start, 1, ({ field, data, num }) => {
-      const entry = Math.max(0, num) <= until ? entryAt(items, pendingId(field)) : null;
-      if (entry !== null) found.push({ entry, field, count: decodeDelivery(data).count, at: num });
-      return ++rank < end;
-    });
-  return found.sort((a, b) => a.at - b.at).slice(0, count);
+  group.eachPendingByTime(({ field, data, num }) => {
+    if (Math.max(0, num) > until) return false;
+    const entry = entryAt(items, pendingId(field));
+    if (entry !== null) found.push({ entry, field, count: decodeDelivery(data).count, at: num });
+    return found.length < count;
+  });
+  return found;
+}
+
+/** The memory in bytes that the delivery of one entry takes until it is written and replicated. */
+const DELIVERY_BYTES = 512;
+
+/** Begins a change for XREADGROUP, which checks the room in all of its streams before it writes to the first. */
+function changeToDeliver(c: CommandContext, key: number): CollectionChange {
+  const stream = c.change(key, STREAM);
+  stream.maxShare = UNLIMITED;
+  return stream;
 }
 
 function xreadgroup(c: CommandContext): void {
   const { argv, out, now } = c;
-  const { first, keys, count, group: name, consumer, noack, claim } = parseReadRequest(argv, true);
+  const { first, keys, count: asked, group: name, consumer, noack, claim } = parseReadRequest(argv, true);
+  const count = Math.min(asked, Math.floor(c.server.memory.command / DELIVERY_BYTES));
   checkRepeats(c, first, first + keys);
   const group = name!;
   const ids: (StreamId | null)[] = [];
@@ -180,8 +187,15 @@ function xreadgroup(c: CommandContext): void {
   const served: number[] = [];
   const idle = ids.map((id, i) => {
     const items = c.read(first + i, STREAM)!;
-    const found = id !== null || claim === null ? [] : findIdle(items, group, now - claim, count);
-    if (id !== null || found.length > 0 || hasUndelivered(items, groupIn(items, group)!)) served.push(first + i);
+    const from = groupIn(items, group)!;
+    const found = id !== null || claim === null ? [] : findIdle(items, from, now - claim, count);
+    const hasNew = id === null && hasUndelivered(items, from);
+    if (id !== null || found.length > 0 || hasNew) served.push(first + i);
+    if ((hasNew && !noack) || from.consumer(consumer) === null) {
+      const stream = c.change(first + i, STREAM);
+      stream.maxShare = DELIVERING_SHARE;
+      stream.requireRoom();
+    }
     return found;
   });
   for (let key = first, next = 0; key < first + keys; key++) {
@@ -189,7 +203,7 @@ function xreadgroup(c: CommandContext): void {
       next++;
       continue;
     }
-    const stream = c.change(key, STREAM);
+    const stream = changeToDeliver(c, key);
     stream.done(...touchConsumer(c, stream, groupIn(stream.items, group)!, consumer, false));
   }
   if (served.length === 0) {
@@ -199,13 +213,13 @@ function xreadgroup(c: CommandContext): void {
   if (out.resp3) out.map(served.length);
   else out.array(served.length);
   for (const key of served) {
-    const stream = c.change(key, STREAM);
+    const stream = changeToDeliver(c, key);
     const items = stream.items!;
     const from = groupIn(items, group)!;
     const after = ids[key - first];
     const events = touchConsumer(c, stream, from, consumer, after === null);
     replyStream(c, key);
-    if (after !== null) replyHistory(c, stream, from, from.consumers.get(consumer), after, count);
+    if (after !== null) replyHistory(c, stream, from, consumer, after, count);
     else {
       const claimed = idle[key - first];
       const left = count - claimed.length;
@@ -232,16 +246,15 @@ function replyHistory(
   c: CommandContext,
   stream: CollectionChange,
   group: Group,
-  consumer: Consumer | undefined,
+  consumer: string,
   after: StreamId,
   count: number,
 ): void {
   const { out } = c;
   const found: Item[] = [];
-  const pending = consumer?.pending;
   const start = idAfter(after);
   if (start !== null)
-    pending?.walk(pending.rank(pendingField(group.name, start)), 1, (item) => {
+    group.eachPending(consumer, start, (item) => {
       found.push(item);
       return found.length < count;
     });
@@ -325,6 +338,7 @@ function groupCreate(c: CommandContext): void {
   const name = argv.str(3);
   const last = argv.str(4) === '$' ? lastIdOf(items) : readId(argv.str(4));
   if (groupIn(items, name) !== null) throw new ReplyError('BUSYGROUP Consumer Group name already exists');
+  stream.requireRoom(true);
   if (items !== null) removeLeftovers(c, stream, items, name);
   const origin = nameOfWrite(c, stream);
   if (origin !== '') stream.put(originField(name, origin), '');
@@ -338,21 +352,11 @@ function groupSetId(c: CommandContext): void {
   const { read } = readGroupOptions(c, false);
   const { stream, items, group } = openGroup(c);
   const last = argv.str(4) === '$' ? lastIdOf(items) : readAnyId(argv.str(4));
+  stream.maxShare = UNLIMITED;
   const lineage = { ...group.lineage, setAt: nameOfWrite(c, stream) };
   writeGroup(c, stream, group.name, [{ last, seen: stream.context }], cappedRead(items, read), lineage);
   stream.done('xgroup-setid');
   out.ok();
-}
-
-/** Removes a consumer group, or the items that remain of a deleted one. */
-function removeGroup(stream: CollectionChange, items: Items, name: string): void {
-  const group = groupsOf(items).remainsOf(name);
-  if (group === null) return;
-  const [from, end] = pendingRanks(items, name);
-  for (let rank = from; rank < end; rank++) stream.remove(items.at(rank)!.field);
-  for (const consumer of group.consumers.keys()) stream.remove(consumerField(name, consumer));
-  for (const field of group.fields()) stream.remove(field);
-  for (const origin of group.origins) stream.remove(originField(name, origin));
 }
 
 function groupDestroy(c: CommandContext): void {
@@ -362,9 +366,10 @@ function groupDestroy(c: CommandContext): void {
   if (items === null) throw NEEDS_KEY;
   const group = groupIn(items, argv.str(3));
   if (group !== null) {
-    removeGroup(stream, items, group.name);
-    // the stream must continue to exist, even if it has nothing else
+    stream.maxShare = UNLIMITED;
+    // The stream must continue to exist, even if it has nothing else.
     if (stream.get(LAST_ID_FIELD) === null) stream.put(LAST_ID_FIELD, lastIdOf(items));
+    stream.removeRanks(groupRanks(items, group.name));
     stream.done('xgroup-destroy');
   }
   out.int(group === null ? 0 : 1);
@@ -372,21 +377,21 @@ function groupDestroy(c: CommandContext): void {
 
 function groupCreateConsumer(c: CommandContext): void {
   const { stream, group } = openGroup(c);
-  const isNew = !group.consumers.has(c.argv.str(4));
+  const isNew = group.consumer(c.argv.str(4)) === null;
   if (isNew) stream.done(...touchConsumer(c, stream, group, c.argv.str(4), false));
   c.out.int(isNew ? 1 : 0);
 }
 
 function groupDeleteConsumer(c: CommandContext): void {
-  const { stream, group } = openGroup(c);
-  const consumer = group.consumers.get(c.argv.str(4));
-  const pending = [...(consumer?.pending.all() ?? [])];
-  if (consumer !== undefined) {
-    stream.remove(consumerField(group.name, consumer.name));
-    for (const { field } of pending) stream.remove(field);
-    stream.done('xgroup-delconsumer');
-  }
-  c.out.int(pending.length);
+  const { stream, items, group } = openGroup(c);
+  const name = c.argv.str(4);
+  const count = group.pendingCount(name);
+  stream.remove(consumerField(group.name, name));
+  stream.removeSome(count, (visit) =>
+    group.eachPendingField(name, FIRST_ID, (field) => visit(items.leaves.leafWith(field)!)),
+  );
+  stream.done('xgroup-delconsumer');
+  c.out.int(count);
 }
 
 // ---------------------------------------------------------------------- the table's part
@@ -428,7 +433,7 @@ export const streamGroupCommands: CommandSpec[] = [
         summary: 'Makes a group.',
         syntax: 'key groupname <id | $> [MKSTREAM] [ENTRIESREAD entries_read:integer]',
         history: [['7.0.0', 'Added the `entries_read` named argument.']],
-        handler: groupCreate,
+        handler: byLeaves(groupCreate),
       }),
       streamCommand({
         name: 'createconsumer',

@@ -15,14 +15,10 @@ import {
   removedCountOf,
 } from '../../crdt/collections/stream.ts';
 import {
-  type Consumer,
   type Delivery,
   decodeDelivery,
   EntryCounts,
   extentOf,
-  type Group,
-  groupIn,
-  groupsOf,
   isReleased,
   NEVER_ACTIVE,
   pendingField,
@@ -31,8 +27,10 @@ import {
   shownCount,
   UNKNOWN_READ_COUNT,
 } from '../../crdt/collections/stream-groups.ts';
+import { type Group, groupIn, indexOfStream } from '../../crdt/collections/stream-index.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { STREAM } from '../../crdt/core/kinds.ts';
+import { byLeaves } from '../collections/by-leaves.ts';
 import { integer, wrongArguments } from '../core/args.ts';
 import { type CommandContext, type CommandSpec, RO_ACCESS } from '../core/command.ts';
 import { containerAlone } from '../core/help.ts';
@@ -85,12 +83,8 @@ function xpending(c: CommandContext): void {
     }
     return true;
   };
-  const first = pendingField(name, start);
-  if (at + 3 >= argc) items.walk(items.rank(first), 1, visit);
-  else {
-    const pending = group.consumers.get(argv.str(at + 3))?.pending;
-    pending?.walk(pending.rank(first), 1, visit);
-  }
+  if (at + 3 >= argc) items.walk(items.rank(pendingField(name, start)), 1, visit);
+  else group.eachPending(argv.str(at + 3), start, visit);
   out.array(found.length);
   for (const [item, delivery] of found) {
     out.array(4);
@@ -113,17 +107,13 @@ function replySummary({ out }: CommandContext, items: Items, group: Group): void
   }
   out.bulk(idText(pendingId(items.at(from)!.field)));
   out.bulk(idText(pendingId(items.at(end - 1)!.field)));
-  const busy = consumersOf(group).filter((consumer) => consumer.pending.size > 0);
+  const busy = group.consumerNames().filter((name) => group.pendingCount(name) > 0);
   out.array(busy.length);
-  for (const { name, pending } of busy) {
+  for (const name of busy) {
     out.array(2);
     out.bulk(name);
-    out.bulk(String(pending.size));
+    out.bulk(String(group.pendingCount(name)));
   }
-}
-
-function consumersOf(group: Group): Consumer[] {
-  return [...group.consumers.values()].sort((a, b) => (a.name < b.name ? -1 : 1));
 }
 
 // ---------------------------------------------------------------------- XINFO
@@ -144,14 +134,14 @@ function infoConsumers(c: CommandContext): void {
   const { argv, out, now } = c;
   const group = groupIn(readStream(c), argv.str(3));
   if (group === null) throw noSuchGroup(c);
-  const consumers = consumersOf(group);
-  out.array(consumers.length);
-  for (const { name, pending, seen, active } of consumers) {
+  out.array(group.consumerCount);
+  for (const name of group.consumerNames()) {
+    const { seen, active } = group.consumer(name)!;
     out.map(4);
     out.bulk('name');
     out.bulk(name);
     out.bulk('pending');
-    out.int(pending.size);
+    out.int(group.pendingCount(name));
     out.bulk('idle');
     out.int(Math.max(0, now - seen));
     out.bulk('inactive');
@@ -163,7 +153,7 @@ function infoGroups(c: CommandContext): void {
   const { out } = c;
   const items = readStream(c);
   const counts = new EntryCounts(extentOf(items));
-  const groups = groupsOf(items).all();
+  const groups = indexOfStream(items).all();
   out.array(groups.length);
   for (const group of groups) {
     const [from, end] = pendingRanks(items, group.name);
@@ -171,7 +161,7 @@ function infoGroups(c: CommandContext): void {
     out.bulk('name');
     out.bulk(group.name);
     out.bulk('consumers');
-    out.int(group.consumers.size);
+    out.int(group.consumerCount);
     out.bulk('pending');
     out.int(end - from);
     replyProgress(c, counts, group);
@@ -229,7 +219,7 @@ function infoStream(c: CommandContext): void {
     return;
   }
   out.bulk('groups');
-  out.int(groupsOf(items).all().length);
+  out.int(indexOfStream(items).groupCount);
   for (const [name, rank] of [
     ['first-entry', firstRank(items)],
     ['last-entry', items.size - 1],
@@ -245,12 +235,12 @@ function replyFull(c: CommandContext, items: Items, count: number): void {
   out.bulk('entries');
   replyEntries(out, items, firstRank(items), items.size, count);
   out.bulk('groups');
-  const groups = groupsOf(items).all();
+  const groups = indexOfStream(items).all();
   const counts = new EntryCounts(extentOf(items));
   out.array(groups.length);
   for (const group of groups) {
     const [from, end] = pendingRanks(items, group.name);
-    const consumers = consumersOf(group);
+    const consumers = group.consumerNames();
     out.map(8);
     out.bulk('name');
     out.bulk(group.name);
@@ -258,7 +248,7 @@ function replyFull(c: CommandContext, items: Items, count: number): void {
     out.bulk('pel-count');
     out.int(end - from);
     out.bulk('nacked-count');
-    out.int(consumers.reduce((left, { pending }) => left - pending.size, end - from));
+    out.int(consumers.reduce((left, name) => left - group.pendingCount(name), end - from));
     out.bulk('pending');
     let left = Math.min(end - from, count);
     out.array(left);
@@ -269,7 +259,9 @@ function replyFull(c: CommandContext, items: Items, count: number): void {
       });
     out.bulk('consumers');
     out.array(consumers.length);
-    for (const { name, seen, active, pending } of consumers) {
+    for (const name of consumers) {
+      const { seen, active } = group.consumer(name)!;
+      const pending = group.pendingCount(name);
       out.map(5);
       out.bulk('name');
       out.bulk(name);
@@ -278,12 +270,12 @@ function replyFull(c: CommandContext, items: Items, count: number): void {
       out.bulk('active-time');
       out.int(active);
       out.bulk('pel-count');
-      out.int(pending.size);
+      out.int(pending);
       out.bulk('pending');
-      let some = Math.min(pending.size, count);
+      let some = Math.min(pending, count);
       out.array(some);
       if (some > 0)
-        pending.walk(0, 1, (item) => {
+        group.eachPending(name, FIRST_ID, (item) => {
           replyPending(c, item, false);
           return --some > 0;
         });
@@ -342,7 +334,7 @@ export const streamInfoCommands: CommandSpec[] = [
         summary: 'Lists the groups of a stream.',
         syntax: 'key',
         history: [['7.0.0', 'Added the `entries-read` and `lag` fields']],
-        handler: infoGroups,
+        handler: byLeaves(infoGroups),
       }),
       streamCommand({ ...HELP, handler: helpHandler(INFO_HELP) }),
       streamCommand({
@@ -359,7 +351,7 @@ export const streamInfoCommands: CommandSpec[] = [
             'Added the `max-deleted-entry-id`, `entries-added`, `recorded-first-entry-id`, `entries-read` and `lag` fields',
           ],
         ],
-        handler: infoStream,
+        handler: byLeaves(infoStream),
       }),
     ],
   }),

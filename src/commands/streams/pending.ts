@@ -5,8 +5,6 @@ import { FIRST_ID, idIn, idText, type StreamId } from '../../crdt/collections/st
 import {
   decodeDelivery,
   encodeDelivery,
-  type Group,
-  groupIn,
   isReleased,
   MAX_DELIVERIES,
   pendingField,
@@ -15,10 +13,12 @@ import {
   releaseTime,
   storedCount,
 } from '../../crdt/collections/stream-groups.ts';
+import { type Group, groupIn } from '../../crdt/collections/stream-index.ts';
 import type { Item } from '../../crdt/core/items.ts';
 import { STREAM } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
+import { DELIVERING_SHARE } from '../../store/write/key-size-limit.ts';
 import { integer64, integerFrom } from '../core/args.ts';
 import { type CommandContext, type CommandSpec, RW_DELETE, RW_UPDATE } from '../core/command.ts';
 import { checkReply } from '../core/size-limits.ts';
@@ -76,6 +76,7 @@ function xnack(c: CommandContext): void {
   const { items } = stream;
   if (items === null || groupIn(items, name) === null) throw noGroup(argv.str(1), name);
   const { ids, force, recount } = readRelease(argv);
+  stream.maxShare = DELIVERING_SHARE;
   let released = 0;
   for (const id of ids) {
     const field = pendingField(name, id);
@@ -106,6 +107,7 @@ class Claim {
     this.c = c;
     this.stream = stream;
     this.group = group;
+    stream.maxShare = DELIVERING_SHARE;
     this.consumer = c.argv.str(3);
   }
 

@@ -6,8 +6,8 @@
 import { createHash } from 'node:crypto';
 import { NO_SUCH_KEY, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { encodeParts, makeId, type StreamId } from '../../crdt/collections/stream.ts';
+import { indexOfStream } from '../../crdt/collections/stream-index.ts';
 import {
-  allMessages,
   countsItem,
   countsOf,
   HIGHEST_LIMITS,
@@ -20,6 +20,7 @@ import {
   type MessageLimits,
   messageAt,
   messageRanks,
+  ranksOfAllMessages,
 } from '../../crdt/collections/stream-producers.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { STREAM } from '../../crdt/core/kinds.ts';
@@ -124,23 +125,15 @@ function sweep(stream: CollectionChange, items: Items, oldest: StreamId): void {
 
 /** The fields of XINFO STREAM about producers. */
 export function producerFacts(c: CommandContext, items: Items): [name: string, value: number][] {
-  const oldest = oldestKept(c, items);
-  let producers = 0;
-  let messages = 0;
-  for (let [rank, end] = messageRanks(items); rank < end; ) {
-    const { producer } = messageAt(items, rank);
-    const [from, to] = messageRanks(items, producer, oldest);
-    if (from < to) producers++;
-    messages += to - from;
-    rank = to;
-  }
+  const [from, to] = messageRanks(items);
+  const live = from === to ? null : indexOfStream(items).messagesSince(oldestKept(c, items));
   const { seconds, most } = limitsFor(c, items);
   const { added, duplicates } = countsOf(items);
   return [
     ['idmp-duration', seconds],
     ['idmp-maxsize', most],
-    ['pids-tracked', producers],
-    ['iids-tracked', messages],
+    ['pids-tracked', live?.producerCount ?? 0],
+    ['iids-tracked', live?.messageCount ?? 0],
     ['iids-added', added],
     ['iids-duplicates', duplicates],
   ];
@@ -171,7 +164,7 @@ function xcfgset(c: CommandContext): void {
   const old = limitsFor(c, items);
   const limits = { ...old, ...given };
   const hasChanged = limits.seconds !== old.seconds || limits.most !== old.most;
-  if (hasChanged) for (const message of allMessages(items)) forget(stream, message);
+  if (hasChanged) stream.removeRanks([ranksOfAllMessages(items)]);
   if (hasChanged || limitsOf(items) === null) put(stream, limitsItem(limits));
   stream.done();
   out.ok();

@@ -28,11 +28,12 @@ import {
   type StreamId,
   topId,
 } from '../../crdt/collections/stream.ts';
-import { type Group, groupsOf, pendingField } from '../../crdt/collections/stream-groups.ts';
+import { indexOfStream } from '../../crdt/collections/stream-index.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { STREAM } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
+import { UNLIMITED } from '../../store/write/key-size-limit.ts';
 import { byLeaves } from '../collections/by-leaves.ts';
 import { integer } from '../core/args.ts';
 import { type CommandContext, family, type Handler, RO, RO_ACCESS, RW_DELETE, RW_UPDATE } from '../core/command.ts';
@@ -160,38 +161,37 @@ function trimTo(c: CommandContext, stream: CollectionChange, trim: Trim, added: 
   if (trim.approximate && n > 0) n = entriesInWholeNodes(c, items, total, Math.min(n, trim.limit));
   if (n === 0) return 0;
   const asksGroups = items !== null && (trim.pendingPolicy === 'DELREF' || trim.pendingPolicy === 'ACKED');
-  const groups = asksGroups ? groupsOf(items).all() : [];
-  if (trim.pendingPolicy === 'ACKED' && groups.length > 0)
-    return trimAcknowledged(stream, groups, n, trim.from ?? LAST_ID);
-  let left = n;
-  items?.walk(start, 1, ({ field }) => {
-    stream.remove(field);
-    for (const { name } of groups) stream.remove(pendingField(name, idIn(field)));
-    return --left > 0;
-  });
-  if (left > 0) stream.remove(added!);
+  const index = asksGroups ? indexOfStream(items) : null;
+  if (trim.pendingPolicy === 'ACKED' && index?.groupCount) return trimAcknowledged(stream, n, trim.from ?? LAST_ID);
   if (n === total) stream.put(LAST_ID_FIELD, added === null ? lastIdOf(items) : idIn(added));
   countRemoved(stream, n);
+  const end = start + Math.min(n, old);
+  if (index?.groupCount)
+    for (let rank = start; rank < end; rank++)
+      for (const field of index.pendingFieldsOf(idIn(items!.fieldAt(rank)!))) stream.remove(field);
+  stream.removeRanks([[start, end]]);
+  if (n > old) stream.remove(added!);
   return n;
 }
 
 /** Removes up to `most` entries below an id that no group still needs. */
-function trimAcknowledged(stream: CollectionChange, groups: readonly Group[], most: number, end: StreamId): number {
+function trimAcknowledged(stream: CollectionChange, most: number, end: StreamId): number {
   const items = stream.items!;
   const gone: { field: string }[] = [];
   items.walk(firstRank(items), 1, ({ field }) => {
     const id = idIn(field);
-    if (id >= end) return false;
-    if (!isAwaited(stream, groups, id)) gone.push({ field });
+    if (id >= end || indexOfStream(items).isAheadOfAGroup(id)) return false;
+    if (!isAwaited(stream, id)) gone.push({ field });
     return gone.length < most;
   });
   removeEntries(stream, gone);
   return gone.length;
 }
 
-/** Must one of the groups still read or acknowledge an entry? */
-export function isAwaited(stream: CollectionChange, groups: readonly Group[], id: StreamId): boolean {
-  return groups.some(({ name, last }) => last < id || stream.get(pendingField(name, id)) !== null);
+/** Returns true if one of the stream's groups must still read or acknowledge an entry. */
+export function isAwaited(stream: CollectionChange, id: StreamId): boolean {
+  const index = indexOfStream(stream.items!);
+  return index.isAheadOfAGroup(id) || index.pendingFieldsOf(id).some((field) => stream.get(field) !== null);
 }
 
 function countRemoved(stream: CollectionChange, n: number): void {
@@ -201,6 +201,7 @@ function countRemoved(stream: CollectionChange, n: number): void {
 function xtrim(c: CommandContext): void {
   const { trim } = readOptions(c, false);
   const stream = c.change(1, STREAM);
+  stream.maxShare = UNLIMITED;
   const n = trimTo(c, stream, trim!, null);
   stream.done('xtrim');
   c.out.int(n);
@@ -283,6 +284,7 @@ function xdel(c: CommandContext): void {
   }
   const ids = argv.strings(2).map((text) => readId(text));
   const gone = [...new Set(ids)].flatMap((id) => entriesAt(items, id));
+  stream.maxShare = UNLIMITED;
   removeEntries(stream, gone);
   stream.done('xdel');
   out.int(gone.length);

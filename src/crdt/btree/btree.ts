@@ -34,6 +34,8 @@ export interface Codec<T> {
 
 /** The maximum number of children of an inner node. */
 const MAX_CHILDREN = 128;
+/** The estimated memory in bytes that a leaf takes apart from its buffer's content: its objects, node and first field. */
+const LEAF_OVERHEAD_BYTES = 600;
 
 class Node {
   /** A lower bound for all fields in this subtree. Searches ignore it if the node is its parent's first child. */
@@ -110,6 +112,8 @@ export class BTree<T> {
   obsoleteRows: number[] = [];
   /** Tracks the collection's leaves that are on disk only; null if all leaves are known to be in memory. */
   absent: AbsentLeaves | null = null;
+  /** The memory in bytes of all leaves, if there are several. Loading or unloading a leaf does not update it. */
+  private leafBytes = 0;
 
   /** @param cursor caches the last lookup. Trees that are read in alternation should use different cursors. */
   constructor(codec: Codec<T>, cursor: Cursor<T>, leaf = new Leaf()) {
@@ -120,6 +124,20 @@ export class BTree<T> {
 
   get size(): number {
     return this.root.count;
+  }
+
+  /**
+   * The memory in bytes of the leaves, including their unused room, but without the overhead of the first leaf. It is
+   * valid unless leaves are absent.
+   */
+  get memoryBytes(): number {
+    return this.root.leaf === null ? this.leafBytes - LEAF_OVERHEAD_BYTES : this.root.leaf.buffer.length;
+  }
+
+  /** Computes `memoryBytes` anew, after leaves have been changed from outside the tree. */
+  measureLeaves(): void {
+    this.leafBytes = 0;
+    for (const leaf of this.leaves()) this.leafBytes += LEAF_OVERHEAD_BYTES + leaf.buffer.length;
   }
 
   /** Returns the root leaf if the whole tree is a single leaf, and null otherwise. */
@@ -241,12 +259,17 @@ export class BTree<T> {
     const leaf = path[cursor.depth].leaf!;
     cursor.record = null;
     if (cursor.found) {
+      const before = leaf.buffer.length;
       leaf.replace(cursor.index, record);
+      this.leafBytes += leaf.buffer.length - before;
       if (leaf.isTooLarge) this.split(record.buf);
       return;
     }
     if (leaf.isFullFor(record.pos)) this.split(record.buf);
-    path[cursor.depth].leaf!.insert(cursor.index, record);
+    const target = path[cursor.depth].leaf!;
+    const before = target.buffer.length;
+    target.insert(cursor.index, record);
+    this.leafBytes += target.buffer.length - before;
     for (let d = cursor.depth; d >= 0; d--) path[d].count++;
     cursor.found = true;
   }
@@ -264,18 +287,22 @@ export class BTree<T> {
     // Start an empty leaf when inserting at either end of the tree, so that a growing list or stream gets full leaves.
     // Do the same beside a leaf with a single record, which cannot be halved.
     const isAlone = leaf.count === 1;
+    if (depth === 0) this.measureLeaves();
+    const before = leaf.buffer.length;
+    let right: Node;
     if (!found && index === leaf.count && (isAlone || endsInLastLeaf(cursor)))
-      this.insertNode(cursor, new Node(textOf(record, start, end), Leaf.withRoom()));
+      right = new Node(textOf(record, start, end), Leaf.withRoom());
     else if (!found && index === 0 && (isAlone || endsInFirstLeaf(cursor))) {
-      const right = new Node(leaf.field(0), leaf);
+      right = new Node(leaf.field(0), leaf);
       node.leaf = Leaf.withRoom();
       node.count = 0;
-      this.insertNode(cursor, right);
     } else {
-      const right = leaf.split();
+      const half = leaf.split();
       node.count = leaf.count;
-      this.insertNode(cursor, new Node(right.field(0), right));
+      right = new Node(half.field(0), half);
     }
+    this.leafBytes += LEAF_OVERHEAD_BYTES + node.leaf!.buffer.length + right.leaf!.buffer.length - before;
+    this.insertNode(cursor, right);
     this.find(record, start, end);
   }
 
@@ -318,9 +345,11 @@ export class BTree<T> {
     const { path, childIndexes } = cursor;
     const leaf = path[cursor.depth].leaf!;
     for (let d = cursor.depth; d >= 0; d--) path[d].count--;
+    const before = leaf.buffer.length;
     leaf.remove(cursor.index);
     // Do not shrink the first or last leaf while it has records: in a queue, such a leaf will soon be empty anyway.
     if (cursor.depth === 0 || leaf.count === 0 || !(endsInFirstLeaf(cursor) || endsInLastLeaf(cursor))) leaf.shrink();
+    this.leafBytes += leaf.buffer.length - before;
     cursor.found = false;
     cursor.record = null;
     if (leaf.count > 0) return;
@@ -328,6 +357,7 @@ export class BTree<T> {
     if (leaf.row !== 0) this.obsoleteRows.push(leaf.row);
     leaf.row = 0;
     if (this.absent !== null) return;
+    this.leafBytes -= LEAF_OVERHEAD_BYTES;
     for (let { depth } = cursor; depth > 0 && path[depth].count === 0; depth--) {
       removeAt(path[depth - 1].children, childIndexes[depth]);
       removeKey(path[depth - 1].keys, childIndexes[depth]);
@@ -545,6 +575,7 @@ export class BTree<T> {
       level = above;
     }
     this.root = level[0] ?? new Node('', new Leaf());
+    this.measureLeaves();
   }
 }
 

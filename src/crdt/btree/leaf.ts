@@ -372,13 +372,13 @@ export class Leaf {
     this.shrink();
   }
 
-  /** Releases the buffer if the leaf is empty, and shrinks a large buffer that is less than one eighth full. */
+  /** Releases the buffer if the leaf is empty, and shrinks a large buffer that is less than a quarter full. */
   shrink(): void {
     const { length } = this.bytes;
     if (this.count === 0) {
       this.usedBytes = this.deadBytes = 0;
       this.bytes = NO_BYTES;
-    } else if (length > SMALL_BYTES && this.size < length >> 3) this.rebuild(this.size);
+    } else if (length > SMALL_BYTES && this.size < length >> 2) this.rebuild(this.size);
   }
 
   /** Marks the leaf dirty, and copies its buffer if that is shared. Must be called before the buffer is modified. */

@@ -24,7 +24,8 @@ import { copiedValue, shownBesideWeak } from '../documents/leftovers.ts';
 import { hasLayers, shownInFilter } from './bloom.ts';
 import { FieldExpiryIndex } from './field-expiry-index.ts';
 import { idIn, idText, isEntry, topId } from './stream.ts';
-import { copiedItem, leftoversIn } from './stream-groups.ts';
+import { leftoversIn } from './stream-groups.ts';
+import { copiedItem } from './stream-index.ts';
 import { ScoreOrder } from './zset.ts';
 
 COLLECTIONS[LIST] = { encodings: ['listpack', 'quicklist'], name: (_, data) => data };

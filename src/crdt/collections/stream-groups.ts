@@ -13,40 +13,24 @@
  * written by a single node or by 0.4.0. Positions also name the last `XGROUP SETID` that they have seen, and lose
  * against positions that have seen a later one.
  *
- * All this state is stored as items of the stream. `Groups` is an in-memory index over these items, which finds a
- * consumer's pending entries and a group's late entries without a full scan.
+ * All this state is stored as items of the stream. `stream-index.ts` keeps an in-memory index over these items.
  */
 
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { actorName } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
-import { BTree, Cursor } from '../btree/btree.ts';
-import { type Entry, SHOWN_CODEC } from '../core/entry.ts';
+import { afterPrefix } from '../btree/field-set.ts';
+import type { Entry } from '../core/entry.ts';
 import { listOf } from '../core/item-counter.ts';
-import type { Index, Item, Items, ShownItem } from '../core/items.ts';
+import type { Item, Items } from '../core/items.ts';
 import { STREAM_ITEMS } from '../core/kinds.ts';
-import {
-  bottomId,
-  FIRST_ID,
-  firstRank,
-  idBefore,
-  idIn,
-  isEntry,
-  lastIdOf,
-  laterId,
-  lengthOf,
-  maxDeletedOf,
-  rankAfter,
-  removedCountOf,
-  type StreamId,
-  topId,
-} from './stream.ts';
+import { bottomId, FIRST_ID, lastIdOf, lengthOf, maxDeletedOf, removedCountOf, type StreamId } from './stream.ts';
 
 // The second byte of an item's field identifies which kind of consumer group state the item holds.
-const ORIGIN = 0x04;
-const GROUP = 0x10;
-const CONSUMER = 0x11;
-const PENDING = 0x12;
+export const ORIGIN = 0x04;
+export const GROUP = 0x10;
+export const CONSUMER = 0x11;
+export const PENDING = 0x12;
 
 /** The value of a group's `entries-read` when the number is unknown. */
 export const UNKNOWN_READ_COUNT = -1;
@@ -74,7 +58,7 @@ function fieldOf(kind: number, group: string, rest: string): string {
 }
 
 /** Splits the field of a consumer group's item into the group's name and the remainder. */
-function partsOf(field: string): [group: string, rest: string] {
+export function partsOf(field: string): [group: string, rest: string] {
   const r = ByteReader.latin1(field);
   r.skip(2);
   const group = r.str();
@@ -117,7 +101,7 @@ export function encodePositions(positions: readonly GroupPosition[], lineage?: L
   return scratch.latin1();
 }
 
-function decodePositions(data: string): Lineage & { positions: GroupPosition[] } {
+export function decodePositions(data: string): Lineage & { positions: GroupPosition[] } {
   const r = ByteReader.latin1(data);
   const positions: GroupPosition[] = [];
   for (let n = r.varint(); n > 0; n--) positions.push({ last: r.str(), seen: Context.decode(r) });
@@ -206,11 +190,16 @@ function ranksOf(items: Items, kind: number, group: string): [from: number, to: 
   return [items.rank(prefix), items.rank(afterPrefix(prefix))];
 }
 
-/** Returns the lowest string that sorts after all strings that begin with `prefix`. */
-function afterPrefix(prefix: string): string {
-  let last = prefix.length - 1;
-  while (prefix.charCodeAt(last) === 0xff) last--;
-  return prefix.slice(0, last) + String.fromCharCode(prefix.charCodeAt(last) + 1);
+/** Returns the rank range [from, to) of one kind of items, of all groups. */
+export function ranksOfKind(items: Items, kind: number): [from: number, to: number] {
+  const prefix = STREAM_ITEMS + String.fromCharCode(kind);
+  return [items.rank(prefix), items.rank(afterPrefix(prefix))];
+}
+
+/** Returns true if the stream holds the delivery positions of any group. */
+export function hasGroupItems(items: Items): boolean {
+  const [from, to] = ranksOfKind(items, GROUP);
+  return from < to;
 }
 
 /** Returns the rank ranges of all items of a group, in ascending order. */
@@ -241,271 +230,6 @@ export function leftoversIn(items: Items, context: Context): (e: Entry) => boole
     if (!proven.has(group)) proven.set(group, provenFor(group));
     return proven.get(group)!.has(actor, hlc);
   };
-}
-
-// ---------------------------------------------------------------------- the index
-
-const CURSOR = new Cursor<ShownItem>();
-
-export class Consumer {
-  readonly name: string;
-  /**
-   * The time at which the consumer last read or claimed, or was created. `active` is the time at which it last received
-   * an entry, or `NEVER_ACTIVE`.
-   */
-  seen = 0;
-  active = NEVER_ACTIVE;
-  readonly pending = new BTree(SHOWN_CODEC, CURSOR);
-  /**
-   * True if the stream has an item for this consumer. A consumer without an item can still own pending entries that
-   * were delivered on the other side of a network partition.
-   */
-  hasOwnItem = false;
-
-  constructor(name: string) {
-    this.name = name;
-  }
-}
-
-interface GroupItem extends Lineage {
-  positions: GroupPosition[];
-  read: number;
-}
-
-export class Group {
-  readonly name: string;
-  readonly consumers = new Map<string, Consumer>();
-  /**
-   * The items that hold this group's delivery positions, by field. `validItems` excludes the items whose creating write
-   * was removed, and the items that a later `XGROUP SETID` has superseded.
-   */
-  private readonly ownItems = new Map<string, GroupItem>();
-  private validItems: GroupItem[] = [];
-  /** The writes that created this group. There are several if both sides of a network partition created it. */
-  readonly origins = new Set<string>();
-  /**
-   * Late entries: those that were merged in below the last delivered id. Some may have been delivered since, and
-   * `lateEntries` removes these lazily.
-   */
-  private readonly lateIds = new BTree(SHOWN_CODEC, CURSOR);
-  /** The group's delivery positions, combined from the valid items of all writers. */
-  positions: GroupPosition[] = [];
-  /** The highest delivered id. Undelivered entries may have been merged in below it. */
-  last: StreamId = FIRST_ID;
-  /** The id up to which the stream has been scanned for late entries to put in `lateIds`; '' before the first scan. */
-  private checkedUpTo: StreamId = '';
-
-  constructor(name: string) {
-    this.name = name;
-  }
-
-  get exists(): boolean {
-    return this.validItems.length > 0;
-  }
-
-  /** True if no positions, creation records or consumers remain, so the index can drop the group. */
-  get isEmpty(): boolean {
-    return this.ownItems.size + this.origins.size + this.consumers.size === 0;
-  }
-
-  /** Returns the creating write and the last `XGROUP SETID`, which the group's next delivery positions must name. */
-  get lineage(): Lineage {
-    return { origin: [...this.origins].sort()[0] ?? '', setAt: this.validItems[0]?.setAt ?? '' };
-  }
-
-  /** Returns the fields of the items that hold this group's delivery positions. */
-  fields(): string[] {
-    return [...this.ownItems.keys()];
-  }
-
-  /** Returns the number of entries that the group has read, or `UNKNOWN_READ_COUNT`. */
-  get entriesRead(): number {
-    const { last } = this;
-    for (const w of this.validItems) if (w.positions.some((p) => p.last === last)) return w.read;
-    return UNKNOWN_READ_COUNT;
-  }
-
-  private has(e: ShownItem): boolean {
-    const id = idIn(e.field);
-    return this.positions.some((p) => id <= p.last && p.seen.has(e.actor, e.hlc));
-  }
-
-  /** Returns up to `most` undelivered entries that were merged in at or below the last delivered id, in id order. */
-  lateEntries(items: Items, most: number): Item[] {
-    const { last, lateIds } = this;
-    if (this.checkedUpTo < last) {
-      const from = this.checkedUpTo === '' ? firstRank(items) : rankAfter(items, this.checkedUpTo);
-      let left = rankAfter(items, last) - from;
-      if (left > 0)
-        items.walk(from, 1, (e) => {
-          if (!this.has(e)) lateIds.put(e);
-          return --left > 0;
-        });
-      this.checkedUpTo = last;
-    }
-    const found: Item[] = [];
-    const delivered: Item[] = [];
-    lateIds.walk(0, 1, (e) => {
-      (this.has(e) ? delivered : found).push(e);
-      return found.length < most;
-    });
-    for (const { field } of delivered) lateIds.delete(field);
-    return found;
-  }
-
-  /**
-   * Returns the highest id up to which every entry has been delivered. Resuming after this id misses no entry, but may
-   * deliver some entries again.
-   */
-  safeLastId(items: Items): StreamId {
-    const [first] = this.lateEntries(items, 1);
-    return first === undefined ? this.last : (idBefore(idIn(first.field)) ?? FIRST_ID);
-  }
-
-  // ---------------------------------------------------------------- updates from the `Groups` index
-
-  write(field: string, item: Item | null): void {
-    if (item === null) this.ownItems.delete(field);
-    else this.ownItems.set(field, { ...decodePositions(item.data), read: item.num });
-    this.updatePositions();
-  }
-
-  writeOrigin(origin: string, isLive: boolean): void {
-    if (isLive) this.origins.add(origin);
-    else this.origins.delete(origin);
-    this.updatePositions();
-  }
-
-  private updatePositions(): void {
-    const before = this.positions;
-    const rooted = [...this.ownItems.values()].filter(({ origin }) => origin === '' || this.origins.has(origin));
-    this.validItems = rooted.filter(({ setAt }) => rooted.every((other) => other.setAt <= setAt));
-    const now = this.validItems.flatMap((w) => w.positions);
-    this.positions = now;
-    this.last = now.reduce((last, p) => laterId(last, p.last), FIRST_ID);
-    if (before.every((old) => now.some((p) => p.last >= old.last && p.seen.covers(old.seen)))) return;
-    // The progress has moved backwards, so delivered entries may count as undelivered. Scan for late entries anew.
-    this.checkedUpTo = '';
-    this.lateIds.adoptLeaves([]);
-  }
-
-  entry(before: ShownItem | null, after: ShownItem | null): void {
-    const { field } = (after ?? before)!;
-    if (this.checkedUpTo === '' || idIn(field) > this.checkedUpTo) return;
-    if (after === null) this.lateIds.delete(field);
-    else if (!this.has(after)) this.lateIds.put(after);
-  }
-
-  consumer(name: string): Consumer {
-    let consumer = this.consumers.get(name);
-    if (consumer === undefined) {
-      consumer = new Consumer(name);
-      this.consumers.set(name, consumer);
-    }
-    return consumer;
-  }
-
-  nameConsumer(name: string, item: Item | null): void {
-    const consumer = this.consumer(name);
-    consumer.hasOwnItem = item !== null;
-    consumer.seen = item?.num ?? 0;
-    consumer.active = item === null ? NEVER_ACTIVE : Number(item.data || item.num);
-    this.dropConsumerIfUnused(consumer);
-  }
-
-  changePending(before: ShownItem | null, after: ShownItem | null): void {
-    if (before !== null && !isReleased(before)) {
-      const old = this.consumer(decodeDelivery(before.data).consumer);
-      old.pending.delete(before.field);
-      this.dropConsumerIfUnused(old);
-    }
-    if (after !== null && !isReleased(after)) this.consumer(decodeDelivery(after.data).consumer).pending.put(after);
-  }
-
-  private dropConsumerIfUnused(consumer: Consumer): void {
-    if (!consumer.hasOwnItem && consumer.pending.size === 0) this.consumers.delete(consumer.name);
-  }
-}
-
-export class Groups implements Index {
-  private readonly byName = new Map<string, Group>();
-
-  /** Returns the group with this name; null if it does not exist. */
-  get(name: string): Group | null {
-    const group = this.byName.get(name);
-    return group?.exists ? group : null;
-  }
-
-  /** Returns the state stored under a group's name, even if it is only left over from a destroyed group; or null. */
-  remainsOf(name: string): Group | null {
-    return this.byName.get(name) ?? null;
-  }
-
-  /** Returns all existing groups, sorted by name. */
-  all(): Group[] {
-    return [...this.byName.values()].filter((g) => g.exists).sort((a, b) => (a.name < b.name ? -1 : 1));
-  }
-
-  change(before: ShownItem | null, after: ShownItem | null): void {
-    const { field } = (after ?? before)!;
-    if (isEntry(field)) {
-      for (const group of this.byName.values()) group.entry(before, after);
-      return;
-    }
-    const kind = field.charCodeAt(1);
-    if (kind < GROUP && kind !== ORIGIN) return;
-    const [name, rest] = partsOf(field);
-    let group = this.byName.get(name);
-    if (group === undefined) {
-      group = new Group(name);
-      this.byName.set(name, group);
-    }
-    if (kind === ORIGIN) group.writeOrigin(rest, after !== null);
-    else if (kind === GROUP) group.write(field, after);
-    else if (kind === CONSUMER) group.nameConsumer(rest, after);
-    else group.changePending(before, after);
-    if (group.isEmpty) this.byName.delete(name);
-  }
-}
-
-export function groupsOf(items: Items): Groups {
-  return items.indexOf(() => new Groups());
-}
-
-/** Returns the stream's consumer group with this name; null if the stream or the group does not exist. */
-export function groupIn(items: Items | null, name: string): Group | null {
-  return items === null ? null : groupsOf(items).get(name);
-}
-
-/** Returns true if the stream has entries that have not been delivered to the group. */
-export function hasUndelivered(items: Items, group: Group): boolean {
-  return (topId(items) ?? FIRST_ID) > group.last || group.lateEntries(items, 1).length > 0;
-}
-
-/**
- * Returns a version token that changes whenever the stream's entries or its groups' progress change, that is, whenever
- * a blocked reader might get a different result.
- */
-export function progressMark(items: Items): string {
-  let mark = `${lengthOf(items)} ${removedCountOf(items)} ${lengthOf(items) > 0 ? items.at(items.size - 1)!.hlc : 0}`;
-  for (const kind of [ORIGIN, GROUP])
-    items.walk(items.rank(STREAM_ITEMS + String.fromCharCode(kind)), 1, ({ field, hlc }) => {
-      const isOfKind = field.charCodeAt(1) === kind;
-      if (isOfKind) mark += ` ${hlc}`;
-      return isOfKind;
-    });
-  return mark;
-}
-
-/**
- * Returns the data that a group's position item must have in a copy of the stream, in which all entries have the new
- * causal context `seen`. Returns null for any other item, which is copied unchanged.
- */
-export function copiedItem({ field }: Item, items: Items, seen: Context): string | null {
-  if (field.charCodeAt(1) !== GROUP) return null;
-  const [name] = partsOf(field);
-  const group = groupsOf(items).get(name);
-  return group === null ? null : encodePositions([{ last: group.safeLastId(items), seen }], group.lineage);
 }
 
 /** Returns the rank range [from, to) of the items for a group's pending entries. */
@@ -579,7 +303,7 @@ export class EntryCounts {
   }
 
   /** Returns the number of entries that the group has yet to read; null if the number is unknown. */
-  lag({ last, entriesRead }: Group): number | null {
+  lag({ last, entriesRead }: { last: StreamId; entriesRead: number }): number | null {
     if (this.length === 0 || (last < this.first && this.deleted < this.first)) return this.length;
     const done = entriesRead !== UNKNOWN_READ_COUNT && !this.hasGaps(last) ? entriesRead : this.addedUpTo(last);
     return done === UNKNOWN_READ_COUNT ? null : this.added - done;

@@ -8,9 +8,10 @@
  * a duplicate. Nodes that run 0.4.0 store these items but ignore them.
  */
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { FieldSet } from '../btree/field-set.ts';
 import type { Item, Items } from '../core/items.ts';
 import { STREAM_ITEMS } from '../core/kinds.ts';
-import type { StreamId } from './stream.ts';
+import { idIn, type StreamId } from './stream.ts';
 
 const LIMITS_FIELD = `${STREAM_ITEMS}\x05`;
 const COUNTS_FIELD = `${STREAM_ITEMS}\x06`;
@@ -69,8 +70,21 @@ export function messageRanks(items: Items, producer?: string, since: StreamId = 
   return [items.rank(fieldOf(BY_ID, producer, since)), items.rank(fieldOf(BY_ID, producer, '\xff'))];
 }
 
+/** Returns true for the field of the item that lists a message by its entry's id. */
+export function isMessage(field: string): boolean {
+  return field.startsWith(BY_ID);
+}
+
+/** Returns the rank range [from, to) of both items of all messages. */
+export function ranksOfAllMessages(items: Items): [from: number, to: number] {
+  return [items.rank(BY_NAME), items.rank(END)];
+}
+
 export function messageAt(items: Items, rank: number): Message {
-  const { field, data: id } = items.at(rank)!;
+  return messageIn(items.at(rank)!);
+}
+
+function messageIn({ field, data: id }: Item): Message {
   const r = ByteReader.latin1(field);
   r.skip(BY_ID.length);
   const producer = r.str();
@@ -80,6 +94,60 @@ export function messageAt(items: Items, rank: number): Message {
 export function allMessages(items: Items): Message[] {
   const [from, to] = messageRanks(items);
   return Array.from({ length: to - from }, (_, i) => messageAt(items, from + i));
+}
+
+/** The estimated memory in bytes of a producer's count in `LiveMessages`, without the producer's name. */
+const PRODUCER_BYTES = 70;
+
+/**
+ * Counts the messages that are not too old, and their producers. It is kept up to date with each change and with the
+ * passing time, so that `XINFO STREAM` need not visit every producer.
+ */
+export class LiveMessages {
+  /** Messages whose entries have a lower id are not counted. */
+  oldest: StreamId;
+  /** Holds the entry's id and then the item's field, for each counted message. */
+  private readonly byId = new FieldSet();
+  private readonly counts = new Map<string, number>();
+  private countBytes = 0;
+
+  constructor(items: Items, oldest: StreamId) {
+    this.oldest = oldest;
+    for (let [rank, end] = messageRanks(items); rank < end; rank++) this.change(null, items.at(rank));
+  }
+
+  get messageCount(): number {
+    return this.byId.size;
+  }
+
+  get producerCount(): number {
+    return this.counts.size;
+  }
+
+  get bytes(): number {
+    return this.byId.bytes + this.countBytes;
+  }
+
+  advanceTo(oldest: StreamId): void {
+    for (let first = this.byId.fieldAt(0); first !== null && first < oldest; first = this.byId.fieldAt(0)) {
+      const id = idIn(STREAM_ITEMS + first);
+      this.change({ field: first.slice(id.length), data: id, num: 0 }, null);
+    }
+    this.oldest = oldest;
+  }
+
+  change(before: Item | null, after: Item | null): void {
+    const item = (before ?? after)!;
+    if ((before !== null && after !== null) || item.data < this.oldest) return;
+    if (after === null) this.byId.delete(item.data + item.field);
+    else this.byId.put(item.data + item.field);
+    const { producer } = messageIn(item);
+    const { size } = this.counts;
+    const count = (this.counts.get(producer) ?? 0) + (after === null ? -1 : 1);
+    if (count > 0) this.counts.set(producer, count);
+    else this.counts.delete(producer);
+    this.countBytes += (this.counts.size - size) * (PRODUCER_BYTES + producer.length);
+  }
 }
 
 export function limitsItem({ seconds, most }: MessageLimits): Item {

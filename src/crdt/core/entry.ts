@@ -11,7 +11,6 @@ import { type ByteReader, ByteWriter, f64At, TruncatedError, textOf, u53At } fro
 import { crcOf, spread52 } from '../../base/hash.ts';
 import { ACTOR_BYTES, actorName, actorNumber, compareActors } from '../../causality/actors.ts';
 import { type Codec, Cursor } from '../btree/btree.ts';
-import type { ShownItem } from './items.ts';
 import { PLACE_BYTES, PLACED_ACTOR, timestampAt, timestampIn } from './list-position.ts';
 
 /** The offsets of a leaf record in `buffer`: its start, its field, and the rest (tag byte, dots and payloads). */
@@ -332,13 +331,6 @@ export const ENTRY_CODEC: Codec<Entry> = {
     }
   },
   read: readEntries,
-};
-
-/** The B-tree codec for an index that keeps copies of items as clients see them, without siblings or `aux`. */
-export const SHOWN_CODEC: Codec<ShownItem> = {
-  fieldOf: (x) => x.field,
-  write: (w, { field, actor, hlc, data, num }) => ENTRY_CODEC.write(w, new Entry(field, actor, hlc, data, num)),
-  read: ENTRY_CODEC.read,
 };
 
 export const ENTRY_CURSOR = new Cursor<Entry>();

@@ -9,6 +9,7 @@ import { assert } from '../../base/assert.ts';
 import type { ByteWriter } from '../../base/bytes.ts';
 import type { Texts } from '../../base/sorting.ts';
 import type { Work } from '../../base/time-slices.ts';
+import type { Context } from '../../causality/context.ts';
 import type { Dot } from '../../causality/dot.ts';
 import { BTree } from '../btree/btree.ts';
 import { Leaf } from '../btree/leaf.ts';
@@ -32,6 +33,8 @@ export interface ShownItem extends Item, Dot {}
  * each change, so it does not have to be rebuilt.
  */
 export interface Index {
+  /** The estimated memory of the index in bytes. An `Order` omits it, because its leaves are counted with the items'. */
+  readonly bytes?: number;
   /** Updates the index after one item has changed. `before` is null for a new item, and `after` for a removed item. */
   change(before: ShownItem | null, after: ShownItem | null): void;
   /**
@@ -43,8 +46,11 @@ export interface Index {
    * Fills a new index with all existing items. An index implements this if it is faster than `change` for each item.
    */
   fill?(items: Items): void;
-  /** Begins a bulk removal of up to `most` items. An index implements this if it is faster than `change` for each. */
-  beginRemoval?(most: number): IndexRemoval;
+  /**
+   * Begins a bulk removal of up to `most` items. An index implements this if it is faster than `change` for each, and
+   * returns undefined to be told of each item after all.
+   */
+  beginRemoval?(most: number): IndexRemoval | undefined;
 }
 
 /** Collects items that will be removed from an index. */
@@ -72,6 +78,8 @@ export class Items {
   version = 0;
   /** The numbers of the database rows that held a discarded secondary order, and that must still be deleted. */
   obsoleteOrderRows: number[] = [];
+  /** The state that holds these items; null for a snapshot, and for the copy of a packed collection. */
+  keyState: { readonly context: Context } | null = null;
 
   constructor(kind: string, leaf = new Leaf()) {
     this.kind = kind;
@@ -158,16 +166,32 @@ export class Items {
 
   /**
    * Returns the collection's secondary index. The index is built with `make` on first use, and then kept up to date.
+   * @param needsAll False if the index reads only some items, and is safely discarded if that throws `MISS`.
    */
-  indexOf<T extends Index>(make: () => T): T {
+  indexOf<T extends Index>(make: () => T, needsAll = true): T {
     if (this.index === null) {
-      this.requireAllLeaves();
+      if (needsAll) this.requireAllLeaves();
       const index = make();
       if (index.fill !== undefined) index.fill(this);
       else this.walk(0, 1, (item) => index.change(null, item));
       this.index = index;
     }
     return this.index as T;
+  }
+
+  /** Discards an index that is not an `Order`. It is built again when it is next needed. */
+  discardIndex(): void {
+    this.index = null;
+  }
+
+  /** The estimated memory in bytes of an index that is not an `Order`, or 0 if none has been built. */
+  get indexBytes(): number {
+    return this.index?.bytes ?? 0;
+  }
+
+  /** The memory in bytes of the leaves of the items and of their secondary order. It is valid unless `isPartial`. */
+  get leafBytes(): number {
+    return this.tree.memoryBytes + (this.order?.memoryBytes ?? 0);
   }
 
   // ------------------------------------------------------------------ for `crdt/state/state`

@@ -12,6 +12,8 @@ import type { Part } from './value.ts';
 
 /** The maximum number of queued changes to an outline's `spans`. Beyond this, rebuilding the spans is cheaper. */
 const MAX_STALE = 256;
+/** The estimated memory in bytes of an outline without its names and spans. */
+const OUTLINE_BYTES = 600;
 
 /** Returns how many numbers in `sorted` are less than `n`. */
 function rankIn(sorted: readonly number[], n: number): number {
@@ -29,6 +31,11 @@ export class Spans {
   /** The start and the exclusive end of each span, alternating and in ascending order. */
   private readonly bounds: number[] = [];
   private readonly knownSums = [0];
+
+  /** The estimated memory of the spans in bytes, with the spare room of the arrays. */
+  get bytes(): number {
+    return 12 * (this.bounds.length + this.knownSums.length);
+  }
 
   /** Adds the range [from, to) to the set if `isIn` is true, and otherwise removes the range. */
   set(from: number, to: number, isIn: boolean): void {
@@ -76,6 +83,10 @@ export class Names {
     this.partMask = -1 >>> Math.clz32(parts);
   }
 
+  get bytes(): number {
+    return this.slots.byteLength + 12 * this.firsts.length;
+  }
+
   add(part: Part): void {
     const { slots } = this;
     const n = this.firsts.push(part.first) - 1;
@@ -106,10 +117,20 @@ export interface Outline {
   spans: Spans | null;
   /** The ranges of array indexes whose items have changed since `spans` was last brought up to date. */
   stale: [from: number, to: number][];
+  /** The outline's part of `Outlines.bytes`. */
+  bytes: number;
 }
 
 export class Outlines implements Index {
   readonly byPrefix = new Map<string, Outline>();
+  bytes = 0;
+
+  /** Counts the memory of an outline again, after its names or spans have been built. */
+  measure(outline: Outline): void {
+    const bytes = OUTLINE_BYTES + (outline.names?.bytes ?? 0) + (outline.spans?.bytes ?? 0);
+    this.bytes += bytes - outline.bytes;
+    outline.bytes = bytes;
+  }
 
   /** Does nothing, because each outline is built on first use. */
   fill(): void {}
@@ -120,7 +141,9 @@ export class Outlines implements Index {
     const outline = this.byPrefix.get(prefix);
     if (outline === undefined || field[PREFIX_BYTES] === INSERTED) return;
     outline.items += Number(before === null) - Number(after === null);
-    if (outline.items === 0 || (field[PREFIX_BYTES] === PART && after !== null)) this.byPrefix.delete(prefix);
-    else if (outline.spans !== null && outline.stale.push(ordinalsOf(field)) > MAX_STALE) outline.spans = null;
+    if (outline.items === 0 || (field[PREFIX_BYTES] === PART && after !== null)) {
+      this.byPrefix.delete(prefix);
+      this.bytes -= outline.bytes;
+    } else if (outline.spans !== null && outline.stale.push(ordinalsOf(field)) > MAX_STALE) outline.spans = null;
   }
 }

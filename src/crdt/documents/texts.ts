@@ -75,6 +75,7 @@ export class Texts {
         counts.length,
       );
       for (const part of this.parts(object)) outline.names.add(part);
+      this.measure(outline);
     }
     for (const first of outline.names.candidates(name)) {
       const found = this.partWith(object, first)?.named(name);
@@ -93,6 +94,7 @@ export class Texts {
       this.eachPart(array, low, high, (from, to) => spans.set(Math.max(low, from), Math.min(high, to), true));
       if (outline.items > 0) this.layItemsOver(spans, array, low, high);
     }
+    this.measure(outline);
     return spans;
   }
 
@@ -122,10 +124,22 @@ export class Texts {
 
   private outlineOf({ prefix, text }: Value): Outline {
     const [from, to] = this.ranks(prefix + MEMBER, prefix + END);
-    const outline: Outline = { items: to - from, names: null, spans: null, stale: [] };
+    const outline: Outline = { items: to - from, names: null, spans: null, stale: [], bytes: 0 };
     if (outline.items <= (isStub(text) ? 0 : FEW_ITEMS)) return outline;
-    const { byPrefix } = this.items.indexOf(() => new Outlines());
-    if (!byPrefix.has(prefix)) byPrefix.set(prefix, outline);
-    return byPrefix.get(prefix)!;
+    const { outlines } = this;
+    if (!outlines.byPrefix.has(prefix)) {
+      outlines.byPrefix.set(prefix, outline);
+      outlines.measure(outline);
+    }
+    return outlines.byPrefix.get(prefix)!;
+  }
+
+  private get outlines(): Outlines {
+    return this.items.indexOf(() => new Outlines());
+  }
+
+  /** Counts the memory of an outline again, if it is one that the document keeps. */
+  private measure(outline: Outline): void {
+    if (outline.bytes > 0) this.outlines.measure(outline);
   }
 }

@@ -247,7 +247,9 @@ export class KeyState {
     this.absent = absent;
     for (const tree of this.items.flatMap((items) => items.trees)) {
       tree.absent = absent;
-      if (absent === null) tree.dropEmptyLeaves();
+      if (absent !== null) continue;
+      tree.dropEmptyLeaves();
+      tree.measureLeaves();
     }
   }
 
@@ -262,6 +264,7 @@ export class KeyState {
     let items = this.itemsOfKind(kind);
     if (items === null) {
       items = new Items(kind);
+      items.keyState = this;
       this.items = [...this.items, items];
     }
     return items;

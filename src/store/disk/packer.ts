@@ -86,6 +86,8 @@ export class Packer {
         if (!next.done) {
           looked++;
           const o = next.value;
+          // A read may have built an index, which the account would otherwise miss until the next write.
+          if (o.state !== null || o.bytes !== null) keys.accounts.updateBytes(o);
           const { cost } = o;
           const idle = keys.scope.seconds - o.used;
           if (idle < idleSeconds && !o.isBetterPacked) continue;

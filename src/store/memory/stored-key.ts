@@ -70,6 +70,8 @@ export const STATE_BYTES = 1200;
 export const ENTRY_BYTES = 150;
 /** The estimated overhead in bytes of a collection's item that is encoded in a B-tree leaf. */
 export const ITEM_BYTES = 36;
+/** The estimated overhead in bytes of each B-tree of a state after the first, such as that of a hash's field TTLs. */
+const TREE_BYTES = 800;
 
 /**
  * Returns the estimated size of a state's content: the bytes of all entries plus the overhead of each item. Leaves that
@@ -87,6 +89,23 @@ export function contentBytes({ bytes, count, fields }: KeyState): number {
 export function indexedBytes(state: KeyState): number {
   const content = contentBytes(state);
   return content + (state.itemsOf(ZSET) === null ? 0 : content) + (state.deadlines?.size ?? 0) * ITEM_BYTES;
+}
+
+/**
+ * Returns the memory that a state's items and indexes take, in bytes. Leaves can take much more than their items, for
+ * example after most items have been removed.
+ */
+function itemBytes(state: KeyState): number {
+  const { absent } = state;
+  let leaves = 0;
+  let indexes = 0;
+  const all = state.collections();
+  for (let i = 0; i < all.length; i++) {
+    leaves += all[i].leafBytes;
+    indexes += all[i].indexBytes + (i > 0 ? TREE_BYTES : 0);
+  }
+  const content = indexedBytes(state);
+  return indexes + (absent === null ? Math.max(content, leaves) : Math.max(0, content - absent.savedBytes));
 }
 
 /**
@@ -312,10 +331,9 @@ export class StoredKey {
     if (typeof this.value === 'string') cost += this.value.length;
     if (this.bytes !== null) cost += this.bytes.length;
     if (this.state !== null) {
-      const { absent, fields, recentBytes } = this.state;
-      const content = indexedBytes(this.state);
-      cost += STATE_BYTES + recentBytes + fields.size * ENTRY_BYTES;
-      cost += absent === null ? content : Math.max(0, content - absent.savedBytes);
+      const { fields, recentBytes, rememberedRemovals } = this.state;
+      const objects = fields.size + (rememberedRemovals?.size ?? 0);
+      cost += STATE_BYTES + recentBytes + objects * ENTRY_BYTES + itemBytes(this.state);
     } else if (this.olderContext !== null) cost += 100;
     return cost;
   }

@@ -14,7 +14,7 @@
 
 import { assert } from '../../base/assert.ts';
 import { textOf } from '../../base/bytes.ts';
-import { WRONG_TYPE } from '../../base/errors.ts';
+import { KEY_IS_FULL, WRONG_TYPE } from '../../base/errors.ts';
 import { BULK_ITEMS, COPY_AT_ONCE, EXPIRE_WRITE_FIELDS, SWEPT_ITEMS } from '../../base/limits.ts';
 import { pushAll } from '../../base/lists.ts';
 import { textsOf } from '../../base/sorting.ts';
@@ -65,11 +65,12 @@ import type { Database, KeyPlace } from '../keyspace/database.ts';
 import { fadedRecords, writerOf } from '../keyspace/item-records.ts';
 import { runSliced, type Waiter } from '../keyspace/sliced-work.ts';
 import { NEEDS_OBJECT, NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
-import { RAW, type StoredKey } from '../memory/stored-key.ts';
+import { ITEM_BYTES, RAW, type StoredKey } from '../memory/stored-key.ts';
 import type { ItemIncrement } from '../memory/undo-log.ts';
 import { ArgvItems, FieldItems } from './changed-items.ts';
 import { checkTypeIsKnown, overwriteWithItems, refOf, strangersIn } from './collections.ts';
 import { FieldDeadlineChanges } from './field-deadline-changes.ts';
+import { exceedsShare, GROWING_SHARE, isUsedWhole } from './key-size-limit.ts';
 import { entriesBesideOrphans } from './orphans.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
@@ -81,6 +82,8 @@ export class CollectionChange implements KeyPlace {
   size: number;
   /** True if the collection is too large for Redis's compact encoding. As in Redis, it never converts back. */
   isLarge: boolean;
+  /** The share of `Keyspace.wholeKeyBytes` above which `done` refuses to make the key larger (`key-size-limit.ts`). */
+  maxShare = GROWING_SHARE;
   private readonly keys: WritableKeyspace;
   readonly db: Database;
   readonly slot: number;
@@ -589,11 +592,38 @@ export class CollectionChange implements KeyPlace {
       for (const ref of gone.withSiblings) this.removes.push(ref);
       this.size -= gone.count;
     } else if (this.prepareBulkRemoval(count)) run((leaf) => this.removeAt(leaf));
-    else {
-      const fields: string[] = [];
-      run(({ buffer, fieldAt, fieldEnd }) => fields.push(buffer.latin1Slice(fieldAt, fieldEnd)));
-      for (const field of fields) this.remove(field);
-    }
+    else this.removeOneByOne(run);
+  }
+
+  /**
+   * Removes the `count` items that `run` visits in the order of their fields. Unlike `removeEach`, it loads only their
+   * leaves, and the collection must keep another item. A large removal needs no object for each item, and `get` does
+   * not show it.
+   */
+  removeSome(count: number, run: (visit: (leaf: Leaf) => void) => void): void {
+    if (COPY_AT_ONCE.isExceededBy(count) && this.prepareBulkRemoval(count)) run((leaf) => this.removeAt(leaf));
+    else this.removeOneByOne(run);
+  }
+
+  /** Removes the items in these ascending ranges [from, to) of ranks, like `removeSome`. */
+  removeRanks(ranges: readonly (readonly [from: number, to: number])[]): void {
+    const count = ranges.reduce((sum, [from, to]) => sum + to - from, 0);
+    this.removeSome(count, (visit) => {
+      for (const [from, to] of ranges) {
+        let left = to - from;
+        if (left > 0)
+          this.items!.leaves.visit(from, 1, (leaf) => {
+            visit(leaf);
+            return --left > 0;
+          });
+      }
+    });
+  }
+
+  private removeOneByOne(run: (visit: (leaf: Leaf) => unknown) => void): void {
+    const fields: string[] = [];
+    run(({ buffer, fieldAt, fieldEnd }) => fields.push(buffer.latin1Slice(fieldAt, fieldEnd)));
+    for (const field of fields) this.remove(field);
   }
 
   /**
@@ -632,6 +662,31 @@ export class CollectionChange implements KeyPlace {
     this.write(field, { field, data, num, aux }, keeps && !isNew);
   }
 
+  /**
+   * Throws `KEY_IS_FULL` if the collection may not grow.
+   * @param makesWhole True if the command adds something for which all of the collection must be in memory.
+   */
+  requireRoom(makesWhole = false): void {
+    if (this.isFull(makesWhole)) throw KEY_IS_FULL;
+  }
+
+  private isFull(makesWhole = this.fieldDeadlines !== null): boolean {
+    const { keys, o } = this;
+    return this.state !== null && exceedsShare(keys, o!, this.maxShare) && (makesWhole || isUsedWhole(keys, o!));
+  }
+
+  /** Returns by about how many bytes the pending changes make the collection larger. */
+  private addedBytes(): number {
+    if (this.removals !== undefined) return 0;
+    this.materializeFields();
+    const { fieldItems } = this;
+    const bytesOf = (item: Item | null) => (item === null ? 0 : ITEM_BYTES + item.field.length + item.data.length);
+    let bytes = (this.fieldDeadlines?.addedCount ?? 0) * ITEM_BYTES;
+    for (let i = 0; i < (fieldItems?.count ?? 0); i++)
+      bytes += bytesOf(fieldItems!.itemAt(i)) - bytesOf(this.oldItems?.get(fieldItems!.fieldAt(i)) ?? null);
+    return bytes;
+  }
+
   /** Adds the field in argument `i` to the fields that this command's keyspace notifications list. */
   noteField(i: number): void {
     if (this.keys.listener.wantsFields) (this.notedFields ??= []).push(this.argv.str(i));
@@ -639,7 +694,8 @@ export class CollectionChange implements KeyPlace {
 
   /**
    * Writes the pending changes, if there are any, as one event, and sends keyspace notifications. If the key is only
-   * partly in memory, this may throw MISS before anything has changed.
+   * partly in memory, this may throw MISS before anything has changed. The same holds for `KEY_IS_FULL`, so a command that
+   * writes several keys must call `requireRoom` first.
    * @param events The event names for keyspace notifications, such as `hset`.
    */
   done(...events: string[]): void {
@@ -654,6 +710,7 @@ export class CollectionChange implements KeyPlace {
     const isIdle =
       fieldDeadlines === null ? this.fieldItems === null && this.argvItems === null : fieldDeadlines.isIdle;
     if (isIdle && this.removals === undefined && this.bulk === null) return;
+    if (this.isFull() && this.addedBytes() > 0) throw KEY_IS_FULL;
     const oldType = replaced?.type ?? NONE;
     if (!this.writeBytes() && !this.writeEvent()) {
       // The command has added items to a missing key and removed them again. In Redis the key exists for that moment.

@@ -33,6 +33,13 @@ export class FieldDeadlineChanges {
     this.old = old;
   }
 
+  /** The number of fields that get an expiry time and had none. */
+  get addedCount(): number {
+    let count = 0;
+    for (const [field, num] of this.newDeadlines) if (num !== 0 && !this.old?.entry(field)) count++;
+    return count;
+  }
+
   /** Returns the expiry time of a field, including the pending changes, or 0 if it has none. */
   get(field: string): number {
     const name = deadlineField(field);

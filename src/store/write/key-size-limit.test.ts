@@ -1,0 +1,96 @@
+// @isolation simulated
+/** Checks which writes are refused for a key that must be wholly in memory, and what such a key is counted as. */
+import assert from 'node:assert/strict';
+import { KEY_IS_FULL } from '../../base/errors.ts';
+import { COPY_AT_ONCE } from '../../base/limits.ts';
+import { HASH } from '../../crdt/core/kinds.ts';
+import { fingerprint } from '../../crdt/state/encoding.ts';
+import { test } from '../../sim/effort.ts';
+import { Side } from '../../sim/sides.ts';
+import { VirtualTime } from '../../sim/world/time.ts';
+
+const GROUP = 'XGROUP CREATE k g 0 MKSTREAM';
+const TEXT = 'x'.repeat(100);
+const FULL = KEY_IS_FULL.message;
+
+async function limitedSide(seed: number, sole = false): Promise<Side> {
+  const side = await Side.open(seed, new VirtualTime(), sole);
+  side.store.keys.wholeKeyBytes = 40 * 1024;
+  return side;
+}
+
+/** The command that creates the key, one that enlarges it (with `?` for a number), and those that must still work. */
+const CASES: [create: string, grow: string, works: string[]][] = [
+  [GROUP, `XGROUP CREATECONSUMER k g ${TEXT}?`, [`XGROUP DELCONSUMER k g ${TEXT}1`, 'XGROUP DESTROY k g']],
+  [GROUP, `XREADGROUP GROUP g ${TEXT}? STREAMS k >`, [`XREADGROUP GROUP g ${TEXT}1 STREAMS k >`, 'DEL k']],
+  [GROUP, 'XGROUP CREATE k g? 0', ['XGROUP SETID k g $', 'XGROUP DESTROY k g1']],
+  [
+    GROUP,
+    `XADD k ?-1 f ${TEXT}`,
+    ['XREADGROUP GROUP g me COUNT 9 STREAMS k >', 'XCLAIM k g you 0 1-1', 'XACK k g 1-1', 'XDEL k 1-1'],
+  ],
+  ['HSETEX k EX 99 FIELDS 1 f v', `HSET k f? ${TEXT}`, ['HSET k f w', 'HPERSIST k FIELDS 1 f', 'HDEL k f1']],
+  ['JSON.SET k $ {"a":1,"l":[1,2]}', `JSON.SET k $.f? "${TEXT}"`, ['JSON.DEL k $.a', 'JSON.ARRPOP k $.l']],
+];
+
+test('a full key refuses to grow and is left unchanged, but it can shrink and takes the writes of other nodes', async () => {
+  for (const sole of [true, false])
+    for (const [create, grow, works] of CASES) {
+      const [side, replica] = [await limitedSide(1, sole), await limitedSide(2)];
+      replica.store.keys.wholeKeyBytes = 0;
+      side.run(create);
+      let count = 1;
+      while (side.run(grow.replace('?', String(count))) !== FULL) assert.ok(++count < 500, `${grow} has no limit`);
+      assert.ok(count > 20, `${grow} is refused after ${count} writes`);
+      const [before, events] = [fingerprint(side.state('k')), side.made.length];
+      assert.equal(side.run(grow.replace('?', String(count))), FULL);
+      assert.deepEqual([fingerprint(side.state('k')), side.made.length], [before, events]);
+      for (const event of side.made) replica.receive(event);
+      assert.equal(fingerprint(replica.state('k')), before);
+      for (const line of works) assert.doesNotMatch(String(side.run(line)), /^(OOM|ERR)/, line);
+    }
+});
+
+test('a collection that is used by parts has no limit, but cannot then become one that is used whole', async () => {
+  const side = await limitedSide(1);
+  for (let i = 1; i <= 200; i++) {
+    assert.equal(side.run(`XADD s ${i}-1 f ${TEXT}`), `${i}-1`);
+    assert.equal(side.run(`HSET h f${i} ${TEXT}`), 1);
+  }
+  assert.deepEqual([side.run('XGROUP CREATE s g 0'), side.run('HEXPIRE h 99 FIELDS 1 f1')], [FULL, FULL]);
+});
+
+test('a command on several keys writes to none if one of them is full', async () => {
+  const side = await limitedSide(1);
+  for (const line of [GROUP, 'XGROUP CREATE small g 0 MKSTREAM', 'XADD small 1-1 f v']) side.run(line);
+  side.run(`XADD k 1-1 f ${TEXT.repeat(600)}`);
+  assert.equal(side.run('XREADGROUP GROUP g me STREAMS small k > >'), FULL);
+  assert.deepEqual(side.run('XINFO CONSUMERS small g'), []);
+  for (const line of ['SADD from a', `SADD to ${TEXT.repeat(600)}`, 'EXPIRE to 99', 'PERSIST to']) side.run(line);
+  assert.deepEqual([side.run('SMOVE from to a'), side.run('SMEMBERS from')], [FULL, ['a']]);
+});
+
+test('very many consumers, pending entries and entries are removed at once', async () => {
+  const count = COPY_AT_ONCE.value + 1;
+  const side = await Side.open(1, new VirtualTime(), true);
+  for (let i = 1; i <= count; i++) side.reply(`XADD k ${i}-1 f v`);
+  for (const group of ['g', 'h']) {
+    side.reply(`XGROUP CREATE k ${group} 0`);
+    side.reply(`XREADGROUP GROUP ${group} me STREAMS k >`);
+  }
+  assert.deepEqual([side.reply('XGROUP DELCONSUMER k g me'), side.reply('XINFO CONSUMERS k g')], [count, []]);
+  assert.deepEqual([side.reply('XGROUP DESTROY k h'), side.reply('XTRIM k MAXLEN 0')], [1, count]);
+  assert.deepEqual([side.reply('XLEN k'), side.reply('XPENDING k g')], [0, [0, null, null, null]]);
+  assert.ok(side.store.keys.accounts.bytes < 10_000);
+});
+
+test('a collection is counted with the unused room in its leaves', async () => {
+  const side = await Side.open(1, new VirtualTime(), true);
+  for (let i = 0; i < 1000; i++) side.reply(`HSET k f${i} ${TEXT}`);
+  for (let i = 0; i < 1000; i++) if (i % 50 !== 0) side.reply(`HDEL k f${i}`);
+  const { leaves } = side.state('k').itemsOf(HASH)!;
+  const followed = leaves.memoryBytes;
+  leaves.measureLeaves();
+  assert.equal(followed, leaves.memoryBytes);
+  assert.ok(side.store.keys.accounts.bytes > followed && followed > 3 * side.state('k').bytes);
+});
