@@ -53,7 +53,8 @@ const probes = (id: string, old: string) => [
 
 test('the work of a command does not grow with the entries, groups, consumers and producers of its stream', async () => {
   const works: number[][] = [];
-  for (const count of [30, 300]) {
+  // XINFO STREAM reads up to 100 entries, so the smaller stream has as many.
+  for (const count of [100, 500]) {
     const side = await Side.open(1, new VirtualTime());
     side.run('XGROUP CREATE k g 0 MKSTREAM');
     side.run('XGROUP CREATE k behind 0');
@@ -68,7 +69,7 @@ test('the work of a command does not grow with the entries, groups, consumers an
     works.push(probes('9001-1', '2-1').map((line) => workOf(() => side.run(line))));
   }
   for (const [i, line] of probes('id', 'id').entries())
-    assert.ok(works[1][i] < 2 * works[0][i] + 20, `${line} takes ${works[0][i]} steps, and then ${works[1][i]}`);
+    assert.ok(works[1][i] < 1.5 * works[0][i] + 20, `${line} takes ${works[0][i]} steps, and then ${works[1][i]}`);
 });
 
 test('an index that has followed writes and merges gives the replies of a new one', async () => {
