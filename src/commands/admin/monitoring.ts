@@ -3,6 +3,7 @@
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { maxOf, minOf } from '../../base/lists.ts';
 import type { LatencyEvent } from '../../services/stats/stats.ts';
+import { byLeaves } from '../collections/by-leaves.ts';
 import { integer } from '../core/args.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
@@ -192,7 +193,7 @@ function memoryUsage(c: CommandContext): void {
   }
   const o = keys.peek(db, argv.str(2), c.slot(2));
   if (o === null) out.nil();
-  else out.int(o.estimateBytes());
+  else out.int(o.estimateBytes() + (o.state?.absent?.savedBytes ?? 0));
 }
 
 /** A ratio in the form that Redis uses in this reply. */
@@ -458,7 +459,7 @@ export const monitoringCommands: CommandSpec[] = [
         complexity: 'O(N) where N is the number of samples.',
         syntax: 'key [SAMPLES count]',
         summary: 'Estimates the memory that a key takes.',
-        handler: memoryUsage,
+        handler: byLeaves(memoryUsage),
         keys: [{ flags: ['RO'], begin: 2, range: { last: 0, step: 1 } }],
       },
     ]),

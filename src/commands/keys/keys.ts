@@ -253,7 +253,7 @@ function isPristine(db: Database): boolean {
 // ---------------------------------------------------------------------- OBJECT
 
 function objectCommand(reply: (c: CommandContext, o: StoredKey) => void): (c: CommandContext) => void {
-  return (c) => {
+  return byLeaves((c) => {
     const { keys, db } = c;
     const { buf, offsets } = c.argv;
     const address = keys.findRecordWithoutUse(db, buf, offsets[4], offsets[5]);
@@ -264,7 +264,7 @@ function objectCommand(reply: (c: CommandContext, o: StoredKey) => void): (c: Co
     const o = keys.findWithoutUse(db, c.argv.str(2), c.slot(2));
     if (o === null) c.out.nil();
     else reply(c, o);
-  };
+  });
 }
 
 const OBJECT_HELP = [
@@ -307,7 +307,7 @@ const objectSubcommands = family({ group: 'generic', categories: ['keyspace'] },
     since: '2.2.3',
     complexity: 'O(1)',
     syntax: 'key',
-    handler: byLeaves(objectCommand((c, o) => c.out.bulk(encodingOf(o, c.server.config)))),
+    handler: objectCommand((c, o) => c.out.bulk(encodingOf(o, c.server.config))),
   },
   {
     name: 'freq',

@@ -60,13 +60,25 @@ test('a collection that is used by parts has no limit, but cannot then become on
   assert.deepEqual([side.run('XGROUP CREATE s g 0'), side.run('HEXPIRE h 99 FIELDS 1 f1')], [FULL, FULL]);
 });
 
+test('the records of removed items limit a collection only until they may be discarded', async () => {
+  const [side, other] = [await limitedSide(1), await limitedSide(2)];
+  other.run('HINCRBY k counter 1');
+  side.receive(other.made[0]);
+  for (const line of [`HSET k f ${TEXT.repeat(600)}`, 'HDEL k counter']) side.run(line);
+  assert.equal(side.run('HSET k g v'), FULL);
+  side.store.keys.removalRules = { ...side.store.keys.removalRules, horizon: () => Number.POSITIVE_INFINITY };
+  assert.equal(side.run('HSET k g v'), 1);
+});
+
 test('a command on several keys writes to none if one of them is full', async () => {
   const side = await limitedSide(1);
   for (const line of [GROUP, 'XGROUP CREATE small g 0 MKSTREAM', 'XADD small 1-1 f v']) side.run(line);
   side.run(`XADD k 1-1 f ${TEXT.repeat(600)}`);
   assert.equal(side.run('XREADGROUP GROUP g me STREAMS small k > >'), FULL);
   assert.deepEqual(side.run('XINFO CONSUMERS small g'), []);
-  for (const line of ['SADD from a', `SADD to ${TEXT.repeat(600)}`, 'EXPIRE to 99', 'PERSIST to']) side.run(line);
+  for (const line of ['SADD from a', `SADD to ${TEXT.repeat(600)}`]) side.run(line);
+  // A set is used whole if it belongs to a key group.
+  side.store.keys.isLogged = () => true;
   assert.deepEqual([side.run('SMOVE from to a'), side.run('SMEMBERS from')], [FULL, ['a']]);
 });
 

@@ -8,7 +8,7 @@
 
 import { hasGroupItems } from '../../crdt/collections/stream-groups.ts';
 import { DOCUMENT, STREAM } from '../../crdt/core/kinds.ts';
-import { mayBePartial } from '../../crdt/state/needed-leaves.ts';
+import { fadedRecords } from '../keyspace/item-records.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import type { StoredKey } from '../memory/stored-key.ts';
 
@@ -27,8 +27,12 @@ export function exceedsShare(keys: Keyspace, { cost, state }: StoredKey, share: 
   return cost + (state?.absent?.savedBytes ?? 0) > keys.wholeKeyBytes * share;
 }
 
-/** Returns true if ordinary commands on this collection need all of it in memory. May throw MISS. */
-export function isUsedWhole(keys: Keyspace, { type, slot, state }: StoredKey): boolean {
-  if (type === DOCUMENT || keys.isLogged(slot) || !mayBePartial(state!)) return true;
+/**
+ * Returns true if ordinary commands on this collection need all of it in memory. Entries that writes clean up, such as
+ * faded records of removed items, do not count, because refusing those writes would keep them there. May throw MISS.
+ */
+export function isUsedWhole(keys: Keyspace, { type, slot, state, fieldDeadlines }: StoredKey): boolean {
+  if (type === DOCUMENT || fieldDeadlines !== null || keys.isLogged(slot)) return true;
+  if (state!.removedItems !== null) return fadedRecords(keys, state!, keys.clock.next()).length === 0;
   return type === STREAM && hasGroupItems(state!.itemsOf(STREAM)!);
 }
