@@ -2,11 +2,12 @@
  * Removes many items from a collection in two phases. The first phase computes the remaining B-tree leaves without
  * changing anything, so it can run in time slices between other commands. The second phase commits the result.
  */
-import { ByteWriter } from '../../base/bytes.ts';
+import { ByteWriter, copyBytes } from '../../base/bytes.ts';
 import { addHash, crcOf, spread52 } from '../../base/hash.ts';
 import type { Work } from '../../base/time-slices.ts';
+import type { LeafFiller } from '../btree/leaf.ts';
 import type { BulkRemovals } from './bulk-items.ts';
-import { DOT_BYTES, dataStart, ENTRY_CODEC, type Entry, encodeShown } from './entry.ts';
+import { DOT_BYTES, dataStart, encodeShown } from './entry.ts';
 import type { Items } from './items.ts';
 
 const scratch = new ByteWriter(8192);
@@ -25,13 +26,9 @@ export interface Remainder {
 
 /**
  * Prepares the removal of many items without changing the collection. Items with siblings or an `aux` are skipped.
- * @param tell If not null, this function is called with each entry that will be removed.
+ * @param removed If not null, it gets a copy of the record of each item that will be removed.
  */
-export function* prepareRemoval(
-  items: Items,
-  removals: BulkRemovals,
-  tell: ((e: Entry) => void) | null,
-): Work<Remainder> {
+export function* prepareRemoval(items: Items, removals: BulkRemovals, removed: LeafFiller | null): Work<Remainder> {
   const rest: Remainder = { isGone: new Uint8Array(removals.count), count: 0, bytes: 0, sum: 0, commit: () => false };
   const { starts, ends, w } = removals.fields;
   const put = yield* items.prepareRemoval(removals.fields, (leaf, i) => {
@@ -43,7 +40,10 @@ export function* prepareRemoval(
     rest.count++;
     rest.bytes += leaf.fieldEnd - leaf.fieldAt + leaf.restEnd - dataStart(leaf);
     rest.isGone[i] = 1;
-    tell?.(ENTRY_CODEC.read(leaf, null));
+    if (removed !== null) {
+      const at = removed.openRecord(leaf.restEnd - leaf.recordAt);
+      copyBytes(removed.buffer, at, leaf.buffer, leaf.recordAt, leaf.restEnd);
+    }
     return true;
   });
   rest.commit = (now) => now === items && put();

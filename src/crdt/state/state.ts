@@ -19,7 +19,7 @@ import { breaks } from '../../base/planted-bugs.ts';
 import { atOnce } from '../../base/time-slices.ts';
 import { Context } from '../../causality/context.ts';
 import type { AbsentLeaves } from '../btree/absent-leaves.ts';
-import type { Leaf } from '../btree/leaf.ts';
+import { type Leaf, LeafFiller } from '../btree/leaf.ts';
 import type { BulkItems, BulkRemovals, LoadedLeaves } from '../core/bulk-items.ts';
 import { prepareRemoval, type Remainder } from '../core/bulk-remove.ts';
 import { Entry, hashEntry, hashInPlace, payloadBytes } from '../core/entry.ts';
@@ -364,8 +364,10 @@ export class KeyState {
     if (items !== null && !items.isPartial && removals.count >= items.size / SWEPT_ITEMS) {
       rest = displaced === null ? removals.remainder : null;
       if (!rest?.commit(items)) {
-        rest = atOnce(prepareRemoval(items, removals, displaced === null ? null : (e) => displaced.push(e)));
+        const removed = displaced === null ? null : new LeafFiller();
+        rest = atOnce(prepareRemoval(items, removals, removed));
         rest.commit(items);
+        displaced?.pushRecords(items.kind, removed!);
       }
       if (this.sum >= 0) this.sum = subtractHash(this.sum, rest.sum);
       this.count -= rest.count;
