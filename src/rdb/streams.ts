@@ -198,7 +198,7 @@ function writeProducers(w: ByteWriter, { limits, counts, messages }: ProducerFac
 
 function factsOf(items: Items, group: Group): GroupFacts {
   const consumers = new Map<string, ConsumerFacts>();
-  for (const name of group.consumerNames()) consumers.set(name, { ...group.consumer(name)!, pending: [] });
+  for (const { name, seen, active } of group.consumers()) consumers.set(name, { name, seen, active, pending: [] });
   const released: PendingFacts[] = [];
   const [from, end] = pendingRanks(items, group.name);
   let left = end - from;

@@ -79,7 +79,9 @@ export class Editor {
     return value !== null && this.gone !== null && (this.gone.has(value.field) || this.isGone(value.parent));
   }
 
-  /** Runs a write for each match, and refuses if they add up to too much. @param bytes of text that each goes through */
+  /**
+   * Runs a write for each match, and refuses if they add up to too much. @param bytes of text that each goes through
+   */
   forEach<T>(matches: readonly Value[], write: (value: Value) => T, bytes = 0): T[] {
     if ((matches.length - 1) * (ITEM_BYTES + bytes) > MAX_MULTIPLIED_BYTES) throw TOO_MUCH;
     let most = Number.POSITIVE_INFINITY;

@@ -109,7 +109,10 @@ test('an index that has followed writes and merges gives the replies of a new on
       const groups = index.all().map((g) => {
         const byTime: string[] = [];
         g.eachPendingByTime(({ field }) => byTime.push(field));
-        const consumers = g.consumerNames().map((name) => [g.consumer(name), g.pendingCount(name)]);
+        const consumers = g.consumers();
+        assert.equal(consumers.length, g.consumerCount);
+        for (const one of consumers)
+          assert.deepEqual(one, { ...g.consumer(one.name), pending: g.pendingCount(one.name) });
         return [g.name, g.last, byTime, consumers, g.lateEntries(Infinity).map(({ field }) => field)];
       });
       const awaited = ids.map((text) => [index.isAheadOfAGroup(readId(text)), index.pendingFieldsOf(readId(text))]);

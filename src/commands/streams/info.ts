@@ -107,12 +107,12 @@ function replySummary({ out }: CommandContext, items: Items, group: Group): void
   }
   out.bulk(idText(pendingId(items.at(from)!.field)));
   out.bulk(idText(pendingId(items.at(end - 1)!.field)));
-  const busy = group.consumerNames().filter((name) => group.pendingCount(name) > 0);
+  const busy = [...group.pendingCounts()].sort(([a], [b]) => (a < b ? -1 : 1));
   out.array(busy.length);
-  for (const name of busy) {
+  for (const [name, count] of busy) {
     out.array(2);
     out.bulk(name);
-    out.bulk(String(group.pendingCount(name)));
+    out.bulk(String(count));
   }
 }
 
@@ -135,13 +135,12 @@ function infoConsumers(c: CommandContext): void {
   const group = groupIn(readStream(c), argv.str(3));
   if (group === null) throw noSuchGroup(c);
   out.array(group.consumerCount);
-  for (const name of group.consumerNames()) {
-    const { seen, active } = group.consumer(name)!;
+  for (const { name, seen, active, pending } of group.consumers()) {
     out.map(4);
     out.bulk('name');
     out.bulk(name);
     out.bulk('pending');
-    out.int(group.pendingCount(name));
+    out.int(pending);
     out.bulk('idle');
     out.int(Math.max(0, now - seen));
     out.bulk('inactive');
@@ -240,7 +239,7 @@ function replyFull(c: CommandContext, items: Items, count: number): void {
   out.array(groups.length);
   for (const group of groups) {
     const [from, end] = pendingRanks(items, group.name);
-    const consumers = group.consumerNames();
+    const consumers = group.consumers();
     out.map(8);
     out.bulk('name');
     out.bulk(group.name);
@@ -248,7 +247,7 @@ function replyFull(c: CommandContext, items: Items, count: number): void {
     out.bulk('pel-count');
     out.int(end - from);
     out.bulk('nacked-count');
-    out.int(consumers.reduce((left, name) => left - group.pendingCount(name), end - from));
+    out.int(consumers.reduce((left, { pending }) => left - pending, end - from));
     out.bulk('pending');
     let left = Math.min(end - from, count);
     out.array(left);
@@ -259,9 +258,7 @@ function replyFull(c: CommandContext, items: Items, count: number): void {
       });
     out.bulk('consumers');
     out.array(consumers.length);
-    for (const name of consumers) {
-      const { seen, active } = group.consumer(name)!;
-      const pending = group.pendingCount(name);
+    for (const { name, seen, active, pending } of consumers) {
       out.map(5);
       out.bulk('name');
       out.bulk(name);

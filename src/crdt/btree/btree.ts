@@ -34,7 +34,9 @@ export interface Codec<T> {
 
 /** The maximum number of children of an inner node. */
 const MAX_CHILDREN = 128;
-/** The estimated memory in bytes that a leaf takes apart from its buffer's content: its objects, node and first field. */
+/**
+ * The estimated memory in bytes that a leaf takes apart from its buffer's content: its objects, node and first field.
+ */
 const LEAF_OVERHEAD_BYTES = 600;
 
 class Node {

@@ -151,17 +151,41 @@ export class Group {
     return this.pendingCount(name) > 0 ? { name, seen: 0, active: NEVER_ACTIVE } : null;
   }
 
-  /** Returns the names of the consumers, in sorted order. */
-  consumerNames(): string[] {
+  /** Returns all consumers, sorted by name, each with the number of its pending entries. */
+  consumers(): (Consumer & { pending: number })[] {
+    const { items } = this.index;
+    const counts = this.pendingCounts();
+    const all: (Consumer & { pending: number })[] = [];
+    const prefix = consumerField(this.name, '');
+    items.walk(items.rank(prefix), 1, ({ field, data, num }) => {
+      if (!field.startsWith(prefix)) return false;
+      const name = field.slice(prefix.length);
+      all.push({ name, seen: num, active: Number(data || num), pending: counts.get(name) ?? 0 });
+      counts.delete(name);
+      return true;
+    });
+    for (const [name, pending] of counts) all.push({ name, seen: 0, active: NEVER_ACTIVE, pending });
+    return counts.size === 0 ? all : all.sort((a, b) => (a.name < b.name ? -1 : 1));
+  }
+
+  /** Returns the number of pending entries of each consumer that has some. */
+  pendingCounts(): Map<string, number> {
     const { byConsumer } = this.index;
     const prefix = prefixOf(this.name);
-    const names: string[] = [];
-    for (let from = prefix; names.length < this.consumerCount; ) {
-      const name = nameAt(byConsumer.fieldAt(byConsumer.rank(from))!, prefix.length);
-      names.push(name);
-      from = afterPrefix(prefixOf(this.name, name));
+    const counts = new Map<string, number>();
+    for (let rank = byConsumer.rank(prefix), end = byConsumer.rank(afterPrefix(prefix)); rank < end; ) {
+      const r = ByteReader.latin1(byConsumer.fieldAt(rank)!);
+      r.skip(prefix.length);
+      const name = r.str();
+      // Without an id after the name, the string stands for the consumer's own item.
+      if (r.done) rank++;
+      else {
+        const next = byConsumer.rank(afterPrefix(prefixOf(this.name, name)));
+        counts.set(name, next - rank);
+        rank = next;
+      }
     }
-    return names.sort();
+    return counts;
   }
 
   pendingCount(consumer: string): number {
@@ -292,13 +316,6 @@ export class Group {
     if (idIn(field) > this.checkedUpTo) return;
     this.index.noteLate(this.name, field, entry !== null && !isDelivered(this.positions, entry));
   }
-}
-
-/** Returns the name that stands at an offset of `key`, after its length. */
-function nameAt(key: string, at: number): string {
-  const r = ByteReader.latin1(key);
-  r.skip(at);
-  return r.str();
 }
 
 export class StreamIndex implements Index {
@@ -474,7 +491,9 @@ export class StreamIndex implements Index {
     if (!isReleased(item)) this.noteOfConsumer(group, decodeDelivery(item.data).consumer, id, isAdded);
   }
 
-  /** Adds or removes a consumer's pending entry, or its own item if `id` is ''. The consumer exists while it has either. */
+  /**
+   * Adds or removes a consumer's pending entry, or its own item if `id` is ''. The consumer exists while it has either.
+   */
   private noteOfConsumer(group: Group, consumer: string, id: StreamId, isAdded: boolean): void {
     const { byConsumer } = this;
     const prefix = prefixOf(group.name, consumer);

@@ -33,7 +33,9 @@ export interface ShownItem extends Item, Dot {}
  * each change, so it does not have to be rebuilt.
  */
 export interface Index {
-  /** The estimated memory of the index in bytes. An `Order` omits it, because its leaves are counted with the items'. */
+  /**
+   * The estimated memory of the index in bytes. An `Order` omits it, because its leaves are counted with the items'.
+   */
   readonly bytes?: number;
   /** Updates the index after one item has changed. `before` is null for a new item, and `after` for a removed item. */
   change(before: ShownItem | null, after: ShownItem | null): void;

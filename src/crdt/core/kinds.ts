@@ -164,8 +164,8 @@ export interface Collection {
    */
   copiedContent?: (item: Item, items: Items, seen: Context) => string | null;
   /**
-   * Returns a test for the items of a missing collection. The test is true if the items prove that an entry has survived
-   * a deletion, and has not overtaken a creation (`store/write/orphans`).
+   * Returns a test for the items of a missing collection. The test is true if the items prove that an entry has
+   * survived a deletion, and has not overtaken a creation (`store/write/orphans`).
    */
   leftoversIn?: (items: Items, context: Context) => (e: Entry) => boolean;
 }

@@ -111,7 +111,9 @@ export class Keyspace {
    */
   runsSince = 0;
   maxSiblings: number;
-  /** The memory in bytes for a key that can't be used by parts. `store/write/key-size-limit` derives its limits from it. */
+  /**
+   * The memory in bytes for a key that can't be used by parts. `store/write/key-size-limit` derives its limits from it.
+   */
   wholeKeyBytes = Number.MAX_SAFE_INTEGER;
   /**
    * The journal records of local writes that `cluster/replication/replicator` has not sent yet. Null on a single node.

@@ -694,8 +694,8 @@ export class CollectionChange implements KeyPlace {
 
   /**
    * Writes the pending changes, if there are any, as one event, and sends keyspace notifications. If the key is only
-   * partly in memory, this may throw MISS before anything has changed. The same holds for `KEY_IS_FULL`, so a command that
-   * writes several keys must call `requireRoom` first.
+   * partly in memory, this may throw MISS before anything has changed. The same holds for `KEY_IS_FULL`, so a command
+   * that writes several keys must call `requireRoom` first.
    * @param events The event names for keyspace notifications, such as `hset`.
    */
   done(...events: string[]): void {

@@ -22,7 +22,9 @@ export const DELIVERING_SHARE = 3 / 4;
 /** The share for a command that removes something, and is therefore never refused, even if it adds a note of that. */
 export const UNLIMITED = Number.POSITIVE_INFINITY;
 
-/** Returns true if the key would take more than this share of `Keyspace.wholeKeyBytes` with all of its leaves loaded. */
+/**
+ * Returns true if the key would take more than this share of `Keyspace.wholeKeyBytes` with all of its leaves loaded.
+ */
 export function exceedsShare(keys: Keyspace, { cost, state }: StoredKey, share: number): boolean {
   return cost + (state?.absent?.savedBytes ?? 0) > keys.wholeKeyBytes * share;
 }
