@@ -96,6 +96,8 @@ export class Tombstones {
     const o = keys.shard(db, slot).objects.get(key);
     if (o === undefined || o.type !== NONE || o.contextHash() !== hash) return false;
     keys.remoteEvents.forgetKey(db, o);
+    // The object stays in memory until its row is deleted, and a busy node's next full checkpoint is minutes away.
+    keys.expiredToCheckpoint.push(o);
     return true;
   }
 }

@@ -47,6 +47,23 @@ test('tombstones of all types go while another key of their partition is written
     assert.deepEqual(await rows(s), [['hot'], ['hot'], ['hot']]);
   }));
 
+test('collected tombstones leave memory at once, although a busy node postpones its checkpoints', () =>
+  play(async (s, call) => {
+    const stores = s.cluster.machines.map((m) => m.server!.store);
+    for (const { scheduler } of stores) scheduler.foreground = { ...scheduler.foreground, idleShare: () => 0 };
+    await makeAndDelete(call, MAKERS.length);
+    const inMemory = () => stores.flatMap(({ keys }) => [...keys.databases[0].shards[0].objects.keys()]);
+    for (let ms = 0; ms < REAP_AGE_MS + 5000; ms += 1000) {
+      await call('SET hot v');
+      await s.sleep(1000);
+    }
+    for (const { engine } of stores) assert.deepEqual(await engine.keyNames(0, 0, 2 ** 53), []);
+    assert.deepEqual(
+      inMemory().filter((key) => key !== 'hot'),
+      [],
+    );
+  }));
+
 longTest(
   'keys that expire at once are removed no faster than the slowest replica follows, and without it if it is lost',
   () =>

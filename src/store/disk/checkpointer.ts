@@ -71,6 +71,11 @@ const CHECKPOINT_SORT_OBJECTS = tunable('checkpoint-sort-keys', 1024, 1);
 const ENTRY_ROWS = tunable('checkpoint-entry-rows', 2048, 1);
 /** The interval in ms between checks whether large collections are due for a checkpoint. */
 const LARGE_CHECK_MS = 250;
+/**
+ * A node that has had no writes for this many ms, and has hardly any reads, checkpoints even on a busy machine. Waiting
+ * would save no work, and only a checkpoint lets go of deleted keys and allows their memory to be defragmented.
+ */
+const QUIET_MS = 10_000;
 
 /** While the backlog exceeds `politeBytes`, a transaction has this many times the usual rows. */
 const BACKLOG_ROWS_FACTOR = 4;
@@ -138,6 +143,9 @@ export class Checkpointer {
   private failures = 0;
   private retryMs = 0;
   private firstDirtyMs = 0;
+  /** The number of the journal's newest batch, and the monotonic time in ms at which it was first seen. */
+  private lastBatch = 0;
+  private lastBatchMs = 0;
   /** The monotonic time in ms of the last checkpoint of expired keys. */
   private expiredMs = 0;
   private onIdle: (() => void)[] = [];
@@ -195,6 +203,7 @@ export class Checkpointer {
     if (!this.hasWork) return;
     const now = this.clock.monotonic();
     if (this.firstDirtyMs === 0) this.firstDirtyMs = now;
+    if (this.journal.sealed !== this.lastBatch) [this.lastBatch, this.lastBatchMs] = [this.journal.sealed, now];
     const checksLarge = now - this.lastCheckMs >= LARGE_CHECK_MS;
     if (checksLarge) this.lastCheckMs = now;
     if (this.isFullCheckpointDue(now)) void this.run();
@@ -212,7 +221,8 @@ export class Checkpointer {
 
   /** Returns true if the journal has grown large enough, or if the oldest change has waited long enough. */
   private isFullCheckpointDue(now: number): boolean {
-    const maxWaitMs = this.scheduler.isBusy ? CHECKPOINT_START_BUSY_MS : CHECKPOINT_START_MS;
+    const isQuiet = !this.scheduler.isAsked && now - this.lastBatchMs >= QUIET_MS;
+    const maxWaitMs = this.scheduler.isBusy && !isQuiet ? CHECKPOINT_START_BUSY_MS : CHECKPOINT_START_MS;
     // On a small disk the journal must leave room for the rows.
     const maxBytes = Math.min(this.startBytes, this.journal.room.free * FREE_SPACE_SHARE);
     return (
@@ -328,6 +338,7 @@ export class Checkpointer {
       if (!this.stopped) this.onFailure(error instanceof Error ? error.message : String(error));
     } finally {
       this.running = false;
+      this.writer.clear();
       this.lastMs = this.clock.monotonic() - started;
       this.wakeWaiters();
       this.listener?.onProgress();

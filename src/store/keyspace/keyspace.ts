@@ -80,8 +80,8 @@ export class Keyspace {
    */
   countUse: ((flags: number, used: number) => number) | null = null;
   /**
-   * The objects of expired keys that are waiting for a checkpoint. They are checkpointed early, because they are
-   * unlikely to be written again.
+   * The objects of expired keys and of collected tombstones that are waiting for a checkpoint. They are checkpointed
+   * early, because they are unlikely to be written again.
    */
   expiredToCheckpoint: StoredKey[] = [];
   /** The actor (writer id) that this node puts into the dots of its writes. */

@@ -21,8 +21,8 @@ import { DIRTY, STALE, type StoredKey } from './stored-key.ts';
 const MANY_HUSKS = tunable('dirty-list-husks', 16_384, 1);
 
 /**
- * How many list entries `freeDeadRecords` checks for each listed record that has become DEAD. At this rate about half
- * of the listed records are dead in the steady state.
+ * How many live records `freeDeadRecords` passes for each listed record that has become DEAD. At this rate less than
+ * half of the listed records are dead in the steady state.
  */
 const LOOKS_FOR_DEAD = 2;
 /** The maximum number of entries of each list that one call of `freeDeadRecords` checks. */
@@ -39,8 +39,9 @@ export class DirtyLists {
   private emptiedObjects = 0;
   /** The number of listed records that have become DEAD and that `freeDeadRecords` has not searched for yet. */
   private deadRecords = 0;
-  /** The list position at which `freeDeadRecords` continues its search. */
-  private deadHand = 0;
+  /** The positions in `dirtyRecords` and `staleRecords` at which `freeDeadRecords` continues its search. */
+  private dirtyHand = 0;
+  private staleHand = 0;
   private readonly packed: PackedKeys;
 
   constructor(packed: PackedKeys) {
@@ -99,21 +100,24 @@ export class DirtyLists {
    * and a busy server checkpoints only every few minutes. Called every few milliseconds.
    */
   freeDeadRecords(): void {
-    const looks = MAX_LOOKS_FOR_DEAD.cap(LOOKS_FOR_DEAD * this.deadRecords);
-    if (looks === 0) return;
-    this.deadRecords -= looks / LOOKS_FOR_DEAD;
-    this.freeDeadIn(this.dirtyRecords, LISTED_DIRTY, looks);
-    this.freeDeadIn(this.staleRecords, LISTED_STALE, looks);
-    this.deadHand += looks;
+    // One call passes half of its quota at most, which leaves the other half for the dead records that it meets.
+    const passes = Math.min(LOOKS_FOR_DEAD * this.deadRecords, Math.ceil(MAX_LOOKS_FOR_DEAD.value / 2));
+    if (passes === 0) return;
+    this.deadRecords -= passes / LOOKS_FOR_DEAD;
+    this.dirtyHand = this.freeDeadIn(this.dirtyRecords, LISTED_DIRTY, this.dirtyHand, passes);
+    this.staleHand = this.freeDeadIn(this.staleRecords, LISTED_STALE, this.staleHand, passes);
   }
 
-  private freeDeadIn(list: number[], by: number, looks: number): void {
-    let i = this.deadHand % Math.max(1, list.length);
-    for (let n = Math.min(looks, list.length); n > 0; n--) {
+  /** Frees dead records from list[hand] on, until it has passed `passes` live ones. Returns the next position. */
+  private freeDeadIn(list: number[], by: number, hand: number, passes: number): number {
+    let i = hand;
+    let left = passes;
+    for (let n = MAX_LOOKS_FOR_DEAD.cap(list.length); n > 0 && left > 0; n--) {
       if (i >= list.length) i = 0;
       const address = list[i];
       if ((this.packed.flags(address) & DEAD) === 0) {
         i++;
+        left--;
         continue;
       }
       // Fill the gap with the last element, because the order of the list does not matter.
@@ -121,6 +125,7 @@ export class DirtyLists {
       if (i < list.length) list[i] = last;
       this.packed.unlist(address, by);
     }
+    return i;
   }
 
   /** Records that `n` more listed objects have no work left, and filters the lists once there are many such objects. */

@@ -35,6 +35,9 @@ const TABLE_SHIFT = 32 - TABLE_BITS;
 /** The number of 32-bit words in a CPU cache line. */
 const LINE_WORDS = 16;
 const FIRST_PAIRS = 8;
+/** A table of at least `SHRINK_FROM_PAIRS` pairs is rebuilt smaller when only one in `SPARSE_FACTOR` of them is used. */
+const SHRINK_FROM_PAIRS = 256;
+const SPARSE_FACTOR = 32;
 
 /** The packed records of all partitions, with the hash tables that find them by key name. */
 export class PackedKeys extends PackedRecords {
@@ -64,6 +67,11 @@ export class PackedKeys extends PackedRecords {
     super();
     this.listOf = listOf;
     for (let t = 0; t < TABLES; t++) this.tables.push(new Int32Array(2 * FIRST_PAIRS));
+  }
+
+  /** The size of the hash tables in bytes. */
+  get tableBytes(): number {
+    return this.tables.reduce((sum, table) => sum + table.byteLength, 0);
   }
 
   // ------------------------------------------------------------------ lookups
@@ -174,7 +182,7 @@ export class PackedKeys extends PackedRecords {
   private put(address: RecordAddress, h: number): void {
     const t = h >>> TABLE_SHIFT;
     // Keep half of the table free, so that probe sequences stay short.
-    if (2 * (this.usedPairs[t] + 1) > this.masks[t]) this.grow(t);
+    if (2 * (this.usedPairs[t] + 1) > this.masks[t]) this.resize(t);
     const table = this.tables[t];
     const mask = this.masks[t];
     let i = h & mask;
@@ -193,7 +201,7 @@ export class PackedKeys extends PackedRecords {
   }
 
   /** Rebuilds hash table `t` at a size that suits its number of records, and drops its removed pairs. */
-  private grow(t: number): void {
+  private resize(t: number): void {
     const old = this.tables[t];
     let pairs = FIRST_PAIRS;
     while (pairs < 4 * (this.sizes[t] + 1)) pairs *= 2;
@@ -228,7 +236,8 @@ export class PackedKeys extends PackedRecords {
     table[2 * i + 1] = inTable;
     const list = w[at + FLAGS] & UNLISTED ? this.unlisted : this.listOf(w[at + KEY] >>> 16, w[at + SLOT] & SLOT_MASK);
     list.set(w[at + INDEX], inList);
-    if (inTable === REMOVED_PAIR) this.sizes[t]--;
+    if (inTable !== REMOVED_PAIR) return;
+    if (--this.sizes[t] * SPARSE_FACTOR <= mask && mask + 1 >= SHRINK_FROM_PAIRS) this.resize(t);
   }
 
   /** Removes a record from the indexes, because its key is no longer packed. The record's memory is not freed. */
