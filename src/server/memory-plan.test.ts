@@ -20,7 +20,7 @@ test('all that a server takes fits into a small container, and a large machine g
   assert.ok(small.isTight && small.keys >= 100 * MB);
   const large = planMemory(configOf({}), host(24_000, 4144));
   assert.equal(large.keys, 2072 * MB);
-  assert.equal(large.cache, 256 * MB);
+  assert.equal(large.cache, 32 * MB);
   assert.ok(!large.isTight);
 });
 

@@ -33,8 +33,13 @@ const HEAP_SHARE = 1 / 2;
 const MIN_KEYS_BYTES = 16 * MB;
 /** If the budget for keys is below this many bytes, the heap is kept close to the size of its live data. */
 const TIGHT_BELOW_BYTES = 1024 * MB;
-/** The upper limit for SQLite's page cache, in bytes. Checkpoints are fastest if much of SQLite's B-tree is cached. */
-const MAX_CACHE_BYTES = 256 * MB;
+/**
+ * The size of SQLite's page cache, as a share of the budget for keys, and its bounds in bytes. The cache needs to hold
+ * only the pages of one transaction, because the system caches the whole file. A larger cache would stay with the
+ * process for good, since `malloc` can't return such small blocks.
+ */
+const CACHE_SHARE = 1 / 8;
+const MAX_CACHE_BYTES = 32 * MB;
 const MIN_CACHE_BYTES = 8 * MB;
 /** The share of the total memory that one command's reply may use. A reply exists twice while its buffer grows. */
 const REPLY_SHARE = 1 / 8;
@@ -94,7 +99,7 @@ export function planMemory(config: Config, host: Sizes): MemoryPlan {
   return {
     keys,
     objects: Math.min(heap, Math.max(room, MIN_KEYS_BYTES)),
-    cache: Math.min(MAX_CACHE_BYTES, Math.max(MIN_CACHE_BYTES, Math.min(keys, room) / 4)),
+    cache: Math.min(MAX_CACHE_BYTES, Math.max(MIN_CACHE_BYTES, Math.min(keys, room) * CACHE_SHARE)),
     reply: Math.min(MAX_REPLY_BYTES, Math.max(MIN_REPLY_BYTES, total * REPLY_SHARE)),
     command: Math.min(MAX_COMMAND_BYTES, Math.max(MIN_COMMAND_BYTES, (total - OWN_BYTES) * COMMAND_SHARE)),
     script: Math.min(LUA_MEMORY_BYTES, total * LUA_SHARE),

@@ -1,6 +1,7 @@
 /** A connection through the package `sqlite3`. Only this file uses that package. */
 import sqlite3 from 'sqlite3';
 import type { Connection, Mode } from './connection.ts';
+import { isTooLongToKeep } from './thread.ts';
 
 export class PackageConnection implements Connection {
   private db!: sqlite3.Database;
@@ -37,18 +38,23 @@ export class PackageConnection implements Connection {
     return s;
   }
 
-  run(sql: string, ...params: unknown[]): Promise<void> {
-    return new Promise((resolve, reject) =>
-      this.statement(sql, reject).run(...params, (e: Error | null) => (e ? reject(e) : resolve())),
-    );
+  async run(sql: string, ...params: unknown[]): Promise<void> {
+    await this.call('run', sql, params);
   }
 
   all<T>(sql: string, ...params: unknown[]): Promise<T[]> {
-    return new Promise((resolve, reject) =>
-      this.statement(sql, reject).all(...params, (e: Error | null, rows: unknown[]) =>
-        e ? reject(e) : resolve(rows as T[]),
-      ),
-    );
+    return this.call('all', sql, params) as Promise<T[]>;
+  }
+
+  private call(method: 'run' | 'all', sql: string, params: unknown[]): Promise<unknown> {
+    return new Promise((resolve, reject) => {
+      const statement = this.statement(sql, reject);
+      statement[method](...params, (e: Error | null, rows: unknown) => {
+        if (isTooLongToKeep(params)) statement.bind([null], () => {});
+        if (e) reject(e);
+        else resolve(rows);
+      });
+    });
   }
 
   async close(): Promise<void> {

@@ -9,5 +9,6 @@ declare module 'node:sqlite' {
   export interface StatementSync {
     run(...params: unknown[]): unknown;
     all(...params: unknown[]): Record<string, unknown>[];
+    iterate(): Iterator<Record<string, unknown>>;
   }
 }

@@ -113,6 +113,16 @@ function randomBatch(random: SeededRandom): RowBatch {
   );
 }
 
+test('statements work again after they have dropped a value of megabytes, even under an empty name', async () => {
+  const [engine, model] = [await open(freshDirectory()), new MemoryEngine()];
+  for (const bytes of [2 * MB, 2 * MB + 1, 30]) {
+    const batch = batchOf([{ db: 0, pos: 0, key: '', value: Buffer.alloc(bytes, bytes) }]);
+    for (const one of [engine, model]) await write(one, batch);
+    assert.deepEqual(await contents(engine, []), await contents(model, []));
+  }
+  await engine.close();
+});
+
 const ROUNDS = scaled(25, 250, 1000);
 const VALUES_BYTES = scaled(MB, 5 * MB, 20 * MB);
 

@@ -51,6 +51,8 @@ interface Puts {
   /** The index of the value's offset in a row's numbers. The value's length is the next number. */
   value: number;
   nameBytes(row: number[]): number;
+  /** Returns the offset at which the last part of a row's name ends. */
+  nameEnd(row: number[]): number;
 }
 
 /** SQL that finds the addresses of existing long values. It skips the lookups if the file has no pieces. */
@@ -69,6 +71,7 @@ function keyPuts(): Puts {
         ${firstId(db, address)}, ${batch}, ${offset} FROM ${EACH_ROW}`,
     value: 5,
     nameBytes: (row) => row[3],
+    nameEnd: (row) => row[2] + row[3],
   };
 }
 
@@ -84,11 +87,26 @@ function entryPuts(): Puts {
       SELECT ${name}, ${part(payload, payloadLength)}, ${firstId(db, address)} FROM ${EACH_ROW}`,
     value: 8,
     nameBytes: (row) => row[3] + row[5],
+    nameEnd: (row) => Math.max(row[2] + row[3], row[4] + row[5], row[6] + ACTOR_BYTES),
   };
 }
 
 const KEY_PUTS = keyPuts();
 const ENTRY_PUTS = entryPuts();
+
+/**
+ * Returns the offset at which the names and short values of these rows end. Every statement copies its bytes twice, and
+ * a batch may end with a value of many megabytes that only the statement for pieces needs. The result is at least 1,
+ * because `substr` does not work on an empty blob.
+ */
+function endOfRows(table: Puts, rows: readonly number[][]): number {
+  let end = 1;
+  for (const row of rows) {
+    const length = row[table.value + 1];
+    end = Math.max(end, table.nameEnd(row), isLong(table.nameBytes(row), length) ? 0 : row[table.value] + length);
+  }
+  return end;
+}
 
 /**
  * Writes rows, and stores their long values in pieces. A value that stays long keeps its address, so that the pages
@@ -97,7 +115,8 @@ const ENTRY_PUTS = entryPuts();
  */
 async function put(file: Handle, table: Puts, bytes: Buffer, rows: number[][]): Promise<void> {
   const { digits, value } = table;
-  const found = await digits.run<{ n: number; address: number }>(file, table.find, bytes, rows);
+  const head = bytes.subarray(0, endOfRows(table, rows)) as Buffer;
+  const found = await digits.run<{ n: number; address: number }>(file, table.find, head, rows);
   const old = new Map(found.map(({ n, address }) => [n, address]));
   const values: (LongValue & { row: number[] })[] = [];
   rows.forEach((row, n) => {
@@ -113,7 +132,7 @@ async function put(file: Handle, table: Puts, bytes: Buffer, rows: number[][]): 
     row[value + 1] = 0;
     row[row.length - 1] = address;
   }
-  await digits.run(file, table.put, bytes, rows);
+  await digits.run(file, table.put, head, rows);
 }
 
 /**

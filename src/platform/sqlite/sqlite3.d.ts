@@ -1,6 +1,7 @@
 /** Types for the parts that we use. The package is optional, so a checkout must build without its own types. */
 declare module 'sqlite3' {
   type Done = (error: Error | null) => void;
+  type WithRows = (error: Error | null, rows?: unknown[]) => void;
   namespace sqlite3 {
     const OPEN_READONLY: number;
     const OPEN_READWRITE: number;
@@ -13,8 +14,9 @@ declare module 'sqlite3' {
       close(done: Done): void;
     }
     interface Statement {
-      run(...paramsAndDone: [...unknown[], Done]): void;
-      all(...paramsAndDone: [...unknown[], (error: Error | null, rows: unknown[]) => void]): void;
+      run(...paramsAndDone: [...unknown[], WithRows]): void;
+      all(...paramsAndDone: [...unknown[], WithRows]): void;
+      bind(params: unknown[], done: Done): void;
       finalize(done: () => void): void;
     }
   }

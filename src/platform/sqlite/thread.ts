@@ -8,6 +8,9 @@ import { type MessagePort, parentPort, workerData } from 'node:worker_threads';
  */
 export const SQLITE_THREAD = 'gramme: node:sqlite';
 
+/** Every version of Node.js that has `node:sqlite` has this method, but the types for Node.js 20 lack it. */
+type Transferable = ArrayBuffer & { transfer(bytes: number): ArrayBuffer };
+
 export type Row = Record<string, unknown>;
 
 export interface Question {
@@ -27,6 +30,8 @@ export interface Answer {
 
 /** The memory of longer blobs is transferred between threads. Copying is faster for shorter ones. */
 export const HANDED_OVER_BYTES = 16 * 1024;
+/** A prepared statement keeps a copy of its last parameters. It is made to drop them if a blob exceeds this size. */
+const MAX_KEPT_BLOB_BYTES = 1024 * 1024;
 /** How long a statement waits for a lock, in ms; the same as in the package `sqlite3`. */
 const BUSY_MS = 1000;
 /** Names of SQLite's result codes, from 1 up. */
@@ -68,6 +73,20 @@ export function valuesFor(sql: string, params: unknown[]): unknown[] {
   return sql.includes('?1') ? [Object.fromEntries(params.map((value, i) => [`?${i + 1}`, value]))] : params;
 }
 
+/** Returns true if a statement that has run with these parameters should drop its copy of them. */
+export function isTooLongToKeep(params: readonly unknown[]): boolean {
+  return params.some((param) => param instanceof Uint8Array && param.length > MAX_KEPT_BLOB_BYTES);
+}
+
+/**
+ * Frees the memory of blobs that were transferred to this thread. The thread allocates so little else that its garbage
+ * collector would let dozens of megabytes of them pile up.
+ */
+function free(params: readonly unknown[]): void {
+  for (const param of params)
+    if (param instanceof Uint8Array && param.length > HANDED_OVER_BYTES) (param.buffer as Transferable).transfer(0);
+}
+
 async function serve(port: MessagePort): Promise<void> {
   const { DatabaseSync } = await import('node:sqlite');
   const open = new Map<number, { db: DatabaseSync; statements: Map<string, StatementSync> }>();
@@ -93,9 +112,15 @@ async function serve(port: MessagePort): Promise<void> {
     let statement = statements.get(sql);
     if (statement === undefined) statements.set(sql, (statement = db.prepare(sql)));
     const values = valuesFor(sql, params);
-    if (action === 'all') return statement.all(...values);
-    statement.run(...values);
-    return [];
+    try {
+      if (action === 'all') return statement.all(...values);
+      statement.run(...values);
+      return [];
+    } finally {
+      // `iterate` replaces the parameters, and runs nothing until its first row is requested.
+      if (isTooLongToKeep(params)) statement.iterate().return?.();
+      free(params);
+    }
   };
   port.on('message', (question: Question) => {
     try {
