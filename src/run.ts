@@ -2,6 +2,7 @@
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { Metronome } from './background/metronome.ts';
+import { Reclaimer } from './background/reclaimer.ts';
 import { GrammeError } from './base/errors.ts';
 import { globMatch, isPattern } from './base/glob.ts';
 import { VERSION } from './base/version.ts';
@@ -11,13 +12,14 @@ import { LuaVM } from './lua/vm.ts';
 import { ThreadBeacon } from './platform/net/beacon.ts';
 import { TcpTransport } from './platform/net/tcp.ts';
 import { putCompilerBehind, setInliningBudget } from './platform/os/compiler.ts';
+import { keepHeapTight, systemHeap } from './platform/os/heap.ts';
 import { type OpenLog, openLog } from './platform/os/log.ts';
 import { LOSS_FILE } from './platform/os/loss-file.ts';
 import { writePidFile } from './platform/os/pid-file.ts';
 import { replaceFile } from './platform/os/replace-file.ts';
 import type { Signals } from './platform/os/signals.ts';
 import { ownStartCommand } from './platform/os/start-command.ts';
-import { keepHeapTight, systemClock, systemHost, systemRandom, systemTimers } from './platform/os/system.ts';
+import { systemClock, systemHost, systemRandom, systemTimers } from './platform/os/system.ts';
 import { vectorLibraryLoader } from './platform/vectors/library.ts';
 import { engineOf, ready, type Serving, serve } from './serve.ts';
 import { planMemory } from './server/memory-plan.ts';
@@ -189,6 +191,9 @@ async function untilStopped(config: Config, log: OpenLog, signals: Signals): Pro
       () => stopped(0),
       (opened) => {
         server = opened;
+        const { accounts, packed } = opened.store.keys;
+        const keyBytes = () => accounts.objectBytes + packed.slab.chunkBytes;
+        new Reclaimer({ ...ports, heap: systemHeap, keyBytes }).start();
       },
     );
     const serving = await listening;

@@ -10,6 +10,7 @@ import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { parseArguments } from '../config/config.ts';
+import { ALLOCATOR_SETTINGS } from '../platform/os/allocator.ts';
 import { type Reply, ToolConnection } from './client/connection.ts';
 import {
   type Fields,
@@ -95,7 +96,10 @@ function start(place: Place, directives: string[], directory: string): LocalNode
     data,
     ...directives,
   ];
-  const child = spawn(process.execPath, args, { stdio: ['ignore', log, log] });
+  const child = spawn(process.execPath, args, {
+    stdio: ['ignore', log, log],
+    env: { ...ALLOCATOR_SETTINGS, ...process.env },
+  });
   fs.closeSync(log);
   return { ...place, name, child, ended: false, log: file, logFrom };
 }

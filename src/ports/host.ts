@@ -22,3 +22,16 @@ export interface Host {
   /** The shell command that starts this server again, without secrets. Absent in an embedded server. */
   readonly startCommand?: string;
 }
+
+/** The garbage collector of a process that the server has to itself. */
+export interface Heap {
+  /**
+   * Returns the bytes that the collector manages, live or dead. `heldBytes` has the heap with its free room, and the
+   * buffers outside of the heap. `objectBytes` has only the objects on the heap.
+   */
+  sizes(): { heldBytes: number; objectBytes: number };
+  /** Returns how long the main thread has worked, as opposed to waited, in ms. */
+  workedMs(): number;
+  /** Starts a collection that runs beside the commands, and returns the free memory to the system. */
+  startShrinking(): void;
+}

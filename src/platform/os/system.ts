@@ -7,14 +7,6 @@ import * as v8 from 'node:v8';
 import type { Clock, Random, Timer, Timers } from '../../ports/clock.ts';
 import type { Host } from '../../ports/host.ts';
 
-/**
- * Makes V8 collect garbage earlier, at the price of more collections. Otherwise the heap grows to several times its
- * live size, which is too much for a server with a small `maxmemory`.
- */
-export function keepHeapTight(): void {
-  v8.setFlagsFromString('--heap-growing-percent=25');
-}
-
 export const systemClock: Clock = {
   now: () => Date.now(),
   monotonic: () => performance.now(),

@@ -1,0 +1,80 @@
+// @isolation simulated @quick
+/** Tests when the reclaimer starts a garbage collection, and that it starts none without a reason. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { VirtualTime } from '../sim/world/time.ts';
+import { BEAT_MS, Metronome } from './metronome.ts';
+import { CALM_MS, Reclaimer } from './reclaimer.ts';
+
+const MB = 1024 * 1024;
+
+/** A process with 512 MB. Its sizes are in MB, and a collection frees all of its garbage. */
+class Process {
+  keys = 100;
+  garbage = 0;
+  objects = 20;
+  collections = 0;
+  private workedMs = 0;
+  private readonly time = new VirtualTime();
+  private readonly timers = new Metronome(this.time, this.time, { setDozing() {} });
+
+  constructor() {
+    const heldBytes = () => (this.keys + this.garbage + this.objects) * MB;
+    const heap = {
+      sizes: () => ({ heldBytes: heldBytes(), objectBytes: this.objects * MB }),
+      workedMs: () => this.workedMs,
+      startShrinking: () => {
+        this.collections++;
+        this.garbage = 0;
+      },
+    };
+    const host = { residentBytes: heldBytes, totalMemoryBytes: () => 512 * MB };
+    new Reclaimer({ heap, host, clock: this.time, timers: this.timers, keyBytes: () => this.keys * MB }).start();
+  }
+
+  /** Returns the number of collections in the next `ms`, during which the main thread works for `share` of the time. */
+  async run(ms: number, share: number): Promise<number> {
+    const before = this.collections;
+    for (let left = ms; left > 0; left -= BEAT_MS) {
+      if (share > 0) this.timers.stir();
+      this.workedMs += share * BEAT_MS;
+      await this.time.advance(BEAT_MS);
+    }
+    return this.collections - before;
+  }
+
+  deleteKeys(mb: number): void {
+    this.keys -= mb;
+    this.garbage += mb;
+  }
+}
+
+test('an idle node collects deleted keys, compacts once more, and then rests', async () => {
+  const p = new Process();
+  p.deleteKeys(90);
+  assert.equal(await p.run(3 * CALM_MS, 0), 2);
+  assert.equal(await p.run(10 * CALM_MS, 0), 0);
+});
+
+test('neither new keys nor garbage that is small beside the heap cause a collection', async () => {
+  const p = new Process();
+  p.keys += 300;
+  p.garbage = 10;
+  assert.equal(await p.run(2 * CALM_MS, 0.05), 0);
+  p.objects += 200;
+  await p.run(3 * CALM_MS, 0);
+  p.garbage = 40;
+  assert.equal(await p.run(2 * CALM_MS, 0), 0);
+});
+
+test('under load, garbage waits until the process nears its limit or the load ends', async () => {
+  const p = new Process();
+  p.garbage = 150;
+  assert.equal(await p.run(2 * CALM_MS, 0.5), 0);
+  p.keys += 100;
+  assert.equal(await p.run(2 * BEAT_MS, 0.5), 1);
+  p.garbage = 50;
+  assert.equal(await p.run(2 * CALM_MS, 0.5), 0);
+  await p.run(2 * CALM_MS, 0);
+  assert.equal(p.garbage, 0);
+});

@@ -1,0 +1,99 @@
+/**
+ * Gives unused memory back to the operating system, by starting garbage collections that V8 would not start.
+ *
+ * V8 collects when a program allocates. So the memory of deleted keys would stay with a node that has little to do, as
+ * would the room that the heap needed under load. V8 also lets dead buffers pile up without regard to a container's
+ * limit.
+ *
+ * The reclaimer watches the *overhead*: all memory that the collector manages, less the memory of the keys. The
+ * *surplus* is how far the overhead has risen above its lowest value since the last collection, and estimates what
+ * another collection would free. A node whose memory does not change has no surplus, and so never collects.
+ */
+import type { Clock, Timers } from '../ports/clock.ts';
+import type { Heap, Host } from '../ports/host.ts';
+import { BEAT_MS } from './metronome.ts';
+
+/** A node is *calm* if its main thread has worked for less than `CALM_SHARE` of a period of `CALM_MS`. */
+export const CALM_MS = 5000;
+const CALM_SHARE = 0.1;
+/**
+ * A calm node collects a surplus of this many bytes. A collection takes time in proportion to the objects on the heap,
+ * so the surplus must also reach `WORTHWHILE_SHARE` of their size.
+ */
+const WORTHWHILE_BYTES = 16 * 1024 * 1024;
+const WORTHWHILE_SHARE = 1 / 4;
+/**
+ * Once the process takes `CROWDED_SHARE` of the memory that it may use, it collects even under load, whenever the
+ * surplus reaches `CROWDED_SURPLUS_SHARE` of that memory.
+ */
+const CROWDED_SHARE = 2 / 3;
+const CROWDED_SURPLUS_SHARE = 1 / 32;
+
+interface Deps {
+  readonly heap: Heap;
+  readonly host: Pick<Host, 'residentBytes' | 'totalMemoryBytes'>;
+  readonly clock: Pick<Clock, 'monotonic'>;
+  readonly timers: Pick<Timers, 'every'> & { readonly isDozing: boolean };
+  /** Returns the bytes that the keys in memory hold on to. */
+  keyBytes(): number;
+}
+
+export class Reclaimer {
+  /** The overhead when the last collection began, and its lowest value since, in bytes. */
+  private overheadBefore = 0;
+  private lowestOverhead = Number.POSITIVE_INFINITY;
+  /** When the current period began, and how long the main thread had worked by then, in ms. */
+  private periodBeganAt = 0;
+  private workedMsBefore = 0;
+  private readonly deps: Deps;
+
+  constructor(deps: Deps) {
+    this.deps = deps;
+  }
+
+  /** Starts the checks, which run until the process ends. */
+  start(): void {
+    const { timers } = this.deps;
+    this.measure();
+    this.endPeriod();
+    timers.every(CALM_MS, () => this.collectIfCalm());
+    timers.every(BEAT_MS, () => timers.isDozing || this.collectIfCrowded());
+  }
+
+  private collectIfCalm(): void {
+    const { overhead, surplus, objectBytes } = this.measure();
+    if (this.endPeriod() >= CALM_SHARE) return;
+    // A collection that has freed much is repeated, because only the next one compacts the pages that it has thinned.
+    const freed = this.overheadBefore - this.lowestOverhead;
+    if (Math.max(surplus, freed) >= Math.max(WORTHWHILE_BYTES, objectBytes * WORTHWHILE_SHARE)) this.collect(overhead);
+  }
+
+  private collectIfCrowded(): void {
+    const { host } = this.deps;
+    const { overhead, surplus } = this.measure();
+    const total = host.totalMemoryBytes();
+    if (surplus >= total * CROWDED_SURPLUS_SHARE && host.residentBytes() >= total * CROWDED_SHARE)
+      this.collect(overhead);
+  }
+
+  private measure(): { overhead: number; surplus: number; objectBytes: number } {
+    const { heldBytes, objectBytes } = this.deps.heap.sizes();
+    const overhead = heldBytes - this.deps.keyBytes();
+    this.lowestOverhead = Math.min(this.lowestOverhead, overhead);
+    return { overhead, surplus: overhead - this.lowestOverhead, objectBytes };
+  }
+
+  /** Begins a new period, and returns the share of the last one for which the main thread has worked. */
+  private endPeriod(): number {
+    const [now, workedMs] = [this.deps.clock.monotonic(), this.deps.heap.workedMs()];
+    const share = (workedMs - this.workedMsBefore) / (now - this.periodBeganAt);
+    this.periodBeganAt = now;
+    this.workedMsBefore = workedMs;
+    return share;
+  }
+
+  private collect(overhead: number): void {
+    this.overheadBefore = this.lowestOverhead = overhead;
+    this.deps.heap.startShrinking();
+  }
+}
