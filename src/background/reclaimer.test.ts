@@ -56,6 +56,15 @@ test('an idle node collects deleted keys, compacts once more, and then rests', a
   assert.equal(await p.run(10 * CALM_MS, 0), 0);
 });
 
+test('keys that are deleted right after a collection are collected too', async () => {
+  const p = new Process();
+  p.deleteKeys(40);
+  while (p.collections === 0) await p.run(BEAT_MS, 0);
+  p.deleteKeys(40);
+  await p.run(2 * CALM_MS, 0);
+  assert.equal(p.garbage, 0);
+});
+
 test('neither new keys nor garbage that is small beside the heap cause a collection', async () => {
   const p = new Process();
   p.keys += 300;

@@ -42,6 +42,8 @@ export class Reclaimer {
   /** The overhead when the last collection began, and its lowest value since, in bytes. */
   private overheadBefore = 0;
   private lowestOverhead = Number.POSITIVE_INFINITY;
+  /** The memory of the keys when the last collection began, in bytes. */
+  private keyBytesBefore = 0;
   /** When the current period began, and how long the main thread had worked by then, in ms. */
   private periodBeganAt = 0;
   private workedMsBefore = 0;
@@ -65,7 +67,10 @@ export class Reclaimer {
     if (this.endPeriod() >= CALM_SHARE) return;
     // A collection that has freed much is repeated, because only the next one compacts the pages that it has thinned.
     const freed = this.overheadBefore - this.lowestOverhead;
-    if (Math.max(surplus, freed) >= Math.max(WORTHWHILE_BYTES, objectBytes * WORTHWHILE_SHARE)) this.collect(overhead);
+    // Keys that were deleted right after that collection have refilled the overhead, and so show in neither figure.
+    const deleted = this.keyBytesBefore - this.deps.keyBytes();
+    const worthwhile = Math.max(WORTHWHILE_BYTES, objectBytes * WORTHWHILE_SHARE);
+    if (Math.max(surplus, freed, deleted) >= worthwhile) this.collect(overhead);
   }
 
   private collectIfCrowded(): void {
@@ -94,6 +99,7 @@ export class Reclaimer {
 
   private collect(overhead: number): void {
     this.overheadBefore = this.lowestOverhead = overhead;
+    this.keyBytesBefore = this.deps.keyBytes();
     this.deps.heap.startShrinking();
   }
 }

@@ -49,7 +49,7 @@ export class PackageConnection implements Connection {
   private call(method: 'run' | 'all', sql: string, params: unknown[]): Promise<unknown> {
     return new Promise((resolve, reject) => {
       const statement = this.statement(sql, reject);
-      statement[method](...params, (e: Error | null, rows: unknown) => {
+      statement[method](params, (e: Error | null, rows: unknown) => {
         if (isTooLongToKeep(params)) statement.bind([null], () => {});
         if (e) reject(e);
         else resolve(rows);

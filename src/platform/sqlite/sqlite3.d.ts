@@ -14,8 +14,8 @@ declare module 'sqlite3' {
       close(done: Done): void;
     }
     interface Statement {
-      run(...paramsAndDone: [...unknown[], WithRows]): void;
-      all(...paramsAndDone: [...unknown[], WithRows]): void;
+      run(params: unknown[], done: WithRows): void;
+      all(params: unknown[], done: WithRows): void;
       bind(params: unknown[], done: Done): void;
       finalize(done: () => void): void;
     }
