@@ -1,6 +1,6 @@
 /**
- * The environment variables that make glibc's `malloc` return memory to the system. glibc reads them only when a process
- * starts, so whatever starts a server sets them: the scripts in `bin/`, and `gramme local`.
+ * The environment variables that make glibc's `malloc` return memory to the system. glibc reads them only when a
+ * process starts, so whatever starts a server sets them: the scripts in `bin/`, and `gramme local`.
  *
  * glibc gives a large block a mapping of its own, and unmaps it when the block is freed. Smaller blocks share a heap
  * that can shrink only at its end. By default, each large block that is freed raises the threshold between the two, up

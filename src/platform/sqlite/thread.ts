@@ -30,7 +30,7 @@ export interface Answer {
 
 /** The memory of longer blobs is transferred between threads. Copying is faster for shorter ones. */
 export const HANDED_OVER_BYTES = 16 * 1024;
-/** A prepared statement keeps a copy of its last parameters. It is made to drop them if a blob exceeds this size. */
+/** A prepared statement keeps a copy of its last parameters. It must drop them if a blob exceeds this size. */
 const MAX_KEPT_BLOB_BYTES = 1024 * 1024;
 /** How long a statement waits for a lock, in ms; the same as in the package `sqlite3`. */
 const BUSY_MS = 1000;

@@ -35,7 +35,7 @@ const TABLE_SHIFT = 32 - TABLE_BITS;
 /** The number of 32-bit words in a CPU cache line. */
 const LINE_WORDS = 16;
 const FIRST_PAIRS = 8;
-/** A table of at least `SHRINK_FROM_PAIRS` pairs is rebuilt smaller when only one in `SPARSE_FACTOR` of them is used. */
+/** A table of at least `SHRINK_FROM_PAIRS` pairs shrinks when only one in `SPARSE_FACTOR` of them is used. */
 const SHRINK_FROM_PAIRS = 256;
 const SPARSE_FACTOR = 32;
 
