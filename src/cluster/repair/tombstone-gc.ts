@@ -34,6 +34,11 @@ import { readLayoutName, StrayCensus, writeLayoutName } from './stray-census.ts'
 export const REAP_PARTS = 64;
 /** The minimum age of a tombstone before it is collected, in ms. */
 export const REAP_AGE_MS = 20_000;
+/**
+ * Collection gets the scheduler's highest urgency when a node seems to have this many old tombstones, judging by the
+ * partition that was scanned last. They take some 100 MB of memory.
+ */
+const URGENT_TOMBSTONES = 262_144;
 /** The maximum number of partitions with tombstones that one round handles. */
 const REAP_ASKS = tunable('tombstone-round-partitions', 32, 1);
 /** The maximum number of tombstones in one request. */
@@ -80,7 +85,7 @@ export class TombstoneGc {
     this.peers = deps.peers;
     this.ring = deps.ring;
     this.task = deps.store.scheduler.tasks.tombstones;
-    this.task.backlog = () => Math.min(1, this.lastFound / ROUND_KEYS.value);
+    this.task.backlog = () => Math.min(1, (this.lastFound * this.keys.partitions) / URGENT_TOMBSTONES);
     this.syncState = syncState;
     this.stats = stats;
     this.census = new StrayCensus(deps);
