@@ -76,14 +76,22 @@ test('neither new keys nor garbage that is small beside the heap cause a collect
   assert.equal(await p.run(2 * CALM_MS, 0), 0);
 });
 
-test('under load, garbage waits until the process nears its limit or the load ends', async () => {
+test('under full load, garbage waits until the process nears its limit or the load ends', async () => {
   const p = new Process();
   p.garbage = 150;
-  assert.equal(await p.run(2 * CALM_MS, 0.5), 0);
+  assert.equal(await p.run(2 * CALM_MS, 0.9), 0);
   p.keys += 100;
-  assert.equal(await p.run(2 * BEAT_MS, 0.5), 1);
+  assert.equal(await p.run(2 * BEAT_MS, 0.9), 1);
   p.garbage = 50;
-  assert.equal(await p.run(2 * CALM_MS, 0.5), 0);
+  assert.equal(await p.run(2 * CALM_MS, 0.9), 0);
   await p.run(2 * CALM_MS, 0);
   assert.equal(p.garbage, 0);
+});
+
+test('under moderate load, only a large surplus is collected', async () => {
+  const p = new Process();
+  p.garbage = 70;
+  assert.equal(await p.run(2 * CALM_MS, 0.5), 0);
+  p.garbage = 100;
+  assert.equal(await p.run(4 * CALM_MS, 0.5), 1);
 });

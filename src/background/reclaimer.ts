@@ -23,6 +23,13 @@ const CALM_SHARE = 0.1;
 const WORTHWHILE_BYTES = 16 * 1024 * 1024;
 const WORTHWHILE_SHARE = 1 / 4;
 /**
+ * A node that is not calm, but works for less than `LOADED_SHARE` of a period, collects a surplus of this many bytes,
+ * or of the size of its objects if that is more. The amount is well above the 64 MB to which the young generation
+ * grows under any load.
+ */
+const LARGE_SURPLUS_BYTES = 96 * 1024 * 1024;
+const LOADED_SHARE = 0.75;
+/**
  * Once the process takes `CROWDED_SHARE` of the memory that it may use, it collects even under load, whenever the
  * surplus reaches `CROWDED_SURPLUS_SHARE` of that memory.
  */
@@ -58,13 +65,17 @@ export class Reclaimer {
     const { timers } = this.deps;
     this.measure();
     this.endPeriod();
-    timers.every(CALM_MS, () => this.collectIfCalm());
+    timers.every(CALM_MS, () => this.collectIfThereIsTime());
     timers.every(BEAT_MS, () => timers.isDozing || this.collectIfCrowded());
   }
 
-  private collectIfCalm(): void {
+  private collectIfThereIsTime(): void {
     const { overhead, surplus, objectBytes } = this.measure();
-    if (this.endPeriod() >= CALM_SHARE) return;
+    const share = this.endPeriod();
+    if (share >= CALM_SHARE) {
+      if (share < LOADED_SHARE && surplus >= Math.max(LARGE_SURPLUS_BYTES, objectBytes)) this.collect(overhead);
+      return;
+    }
     // A collection that has freed much is repeated, because only the next one compacts the pages that it has thinned.
     const freed = this.overheadBefore - this.lowestOverhead;
     // Keys that were deleted right after that collection have refilled the overhead, and so show in neither figure.
