@@ -35,6 +35,7 @@ export const MEASURED_ITEMS = 20_000;
 /** Both ends of the connections to two servers may be in the test's process. */
 const CONNECTIONS = Math.min(3000, Math.floor(openFilesLimit() / 5));
 const OF_CLIENTS = /^-OOM the subscriptions, watched keys, blocked keys and queued commands of all clients would/;
+const OF_ONE_KEY = /^-OOM the key/;
 
 const words = (...lines: string[]): Words[] => lines.map((line) => line.split(' '));
 const hundred = (name: string) => Array.from({ length: 100 }, (_, i) => `${name}:${i}:`);
@@ -48,6 +49,21 @@ const subscriptions = (name: string, command: string, probes: Words[]): Structur
   add: (channel) => [[command, channel]],
   probes: [...words('CLIENT LIST', 'PUBSUB NUMSUB a b', 'PUBSUB SHARDNUMSUB a', 'PUBSUB NUMPAT'), ...probes],
   limit: { error: OF_CLIENTS, release: words('RESET') },
+});
+
+const inStream = (name: string, count: number, add: Structure['add']): Structure => ({
+  name,
+  count,
+  measured: 5000,
+  setUp: words('XGROUP CREATE key group 0 MKSTREAM'),
+  add,
+  probes: words(
+    'XADD key * f v',
+    'XREADGROUP GROUP group one COUNT 1 STREAMS key >',
+    'XPENDING key group - + 1',
+    'XLEN key',
+  ),
+  limit: { error: OF_ONE_KEY, release: words('DEL key', 'XGROUP CREATE key group 0 MKSTREAM') },
 });
 
 export const STRUCTURES: Structure[] = [
@@ -166,6 +182,28 @@ export const STRUCTURES: Structure[] = [
     ],
     add: () => words('FT.AGGREGATE index * LOAD 1 text WITHCURSOR COUNT 1'),
     probes: words('FT.INFO index', 'FT.AGGREGATE index @tag:{b} WITHCURSOR'),
+  },
+  inStream('consumers', 120_000, (name) => words(`XGROUP CREATECONSUMER key group ${name}`)),
+  inStream('consumer groups', 30_000, (name) => words(`XGROUP CREATE key ${name} $`)),
+  inStream('pending entries', 50_000, (name) =>
+    words('XADD key * f v', `XREADGROUP GROUP group ${name} STREAMS key >`),
+  ),
+  inStream('idempotent producers', 40_000, (name) => words(`XADD key MAXLEN 1 IDMP ${name} message * f v`)),
+  {
+    name: 'TTLs of hash fields',
+    count: 80_000,
+    measured: 5000,
+    add: (name) => words(`HSETEX key EX 9999 FIELDS 1 ${name} v`),
+    probes: words('HSET key f 1', 'HEXPIRE key 99 FIELDS 1 f', 'HTTL key FIELDS 1 f', 'HDEL key f', 'HLEN key'),
+  },
+  {
+    name: 'members of a JSON document',
+    count: 60_000,
+    measured: 5000,
+    setUp: words('JSON.SET key $ {}'),
+    add: (name) => words(`JSON.SET key $["${name}"] 1`),
+    probes: words('JSON.SET key $.m 1', 'JSON.GET key $.m', 'JSON.DEL key $.m', 'TYPE key', 'MEMORY USAGE key'),
+    limit: { error: OF_ONE_KEY, release: words('JSON.CLEAR key') },
   },
   {
     name: 'keys with a TTL',
