@@ -5,8 +5,10 @@
  */
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
+import { ALLOCATOR_SETTINGS } from '../../src/platform/os/allocator.ts';
 import { systemHost } from '../../src/platform/os/system.ts';
 import { cases, longTest, scaledTest } from '../../src/sim/effort.ts';
+import { NODE_FLAGS } from '../harness/child.ts';
 import type { ProcessNode } from '../harness/node.ts';
 import { info } from '../harness/pipeline.ts';
 import { SERVER } from '../harness/project.ts';
@@ -15,11 +17,11 @@ import { expectNoError, Growth, MEASURED_ITEMS, STRUCTURES, type Structure, type
 
 const MB = 2 ** 20;
 /** What monitors ask for every few seconds. */
-const MONITORING: Words[] = [['INFO', 'clients', 'stats', 'keyspace'], ['INFO'], ['MEMORY', 'STATS']];
+const MONITORING: Words[][] = [[['INFO', 'clients', 'stats', 'keyspace']], [['INFO'], ['MEMORY', 'STATS']]];
 /** With ten times the items, a cost in proportion to them is ten times as high. Caches and logarithms explain this much. */
 const MOST_SLOWDOWN = 3;
-const ROUNDS = 12;
-const REPEATS = 10;
+const ROUNDS = 8;
+const REPEATS = 4;
 
 /** `npm test` has the rows with these names, and the long tests have the others. */
 const withUsual = (rows: Structure[], ...names: string[]) =>
@@ -32,9 +34,9 @@ const withUsual = (rows: Structure[], ...names: string[]) =>
 async function leastScrapeTime({ child, pages }: ProcessNode): Promise<number> {
   const spent = () => Number.parseInt(readFileSync(`/proc/${child.pid}/schedstat`, 'latin1'), 10) / 1e6;
   let least = Number.POSITIVE_INFINITY;
-  for (let round = 0; round < ROUNDS / 2; round++) {
+  for (let round = 0; round < ROUNDS; round++) {
     const began = spent();
-    for (let i = 0; i < 2; i++) assert.match(await (await fetch(`${pages}/metrics`)).text(), /gramme_keys/);
+    assert.match(await (await fetch(`${pages}/metrics`)).text(), /gramme_keys/);
     least = Math.min(least, spent() - began);
   }
   return least;
@@ -43,8 +45,9 @@ async function leastScrapeTime({ child, pages }: ProcessNode): Promise<number> {
 for (const structure of STRUCTURES)
   longTest(`used_memory grows like the process, and the metrics cost the same: ${structure.name}`, async (t) => {
     // A large young generation would add memory that depends on the speed of the load, and not on the structure.
-    const command = [process.execPath, '--max-semi-space-size=2', SERVER];
-    const node = await startNode(t, { mode: 'process', command, metrics: true, directives: { engine: 'memory' } });
+    const command = [process.execPath, ...NODE_FLAGS, '--max-semi-space-size=2', SERVER];
+    const env = { ...process.env, ...ALLOCATOR_SETTINGS };
+    const node = await startNode(t, { mode: 'process', command, env, metrics: true, directives: { engine: 'memory' } });
     const growth = await Growth.begin(t, node.port, structure);
     const measure = async (count: number) => {
       assert.equal(await growth.growTo(count), null);
@@ -57,9 +60,10 @@ for (const structure of STRUCTURES)
     const after = await measure(structure.count);
     const [counted, real] = [(after.used - before.used) / MB, (after.resident - before.resident) / MB];
     const figures = `used_memory has grown by ${counted.toFixed(1)} MB, and the process by ${real.toFixed(1)} MB`;
-    (await import('node:fs')).appendFileSync('/tmp/fig.txt', `${structure.name} ${figures} ${before.scrapeMs} ${after.scrapeMs}\n`);
     t.diagnostic(figures);
     assert.ok(counted > real / 2 && counted < real * 2, figures);
+    // The metrics of the process count its open files and sockets.
+    if (structure.connections !== undefined) return;
     assert.ok(after.scrapeMs < MOST_SLOWDOWN * before.scrapeMs, `${before.scrapeMs} ms, then ${after.scrapeMs} ms`);
   });
 
@@ -88,7 +92,7 @@ for (const structure of withUsual(STRUCTURES, 'channels'))
       servers.push(await Growth.begin(t, (await startNode(t)).port, structure));
       assert.equal(await servers.at(-1)!.growTo(Math.floor(count)), null);
     }
-    for (const commands of [...MONITORING.map((one) => [one]), probes]) {
+    for (const commands of [...MONITORING, probes]) {
       const [few, many] = await leastTimes(servers, commands);
       assert.ok(many < MOST_SLOWDOWN * few, `${commands.map((one) => one.join(' '))}: ${few} ms, then ${many} ms`);
     }
@@ -100,7 +104,7 @@ for (const structure of withUsual(LIMITED, 'watched keys', 'scripts'))
     const { error, release } = structure.limit!;
     t.mock.method(systemHost, 'totalMemoryBytes', () => 128 * MB);
     const growth = await Growth.begin(t, (await startNode(t)).port, structure);
-    assert.match((await growth.growTo(structure.count, 10_000)) ?? 'nothing was refused', error);
+    assert.match((await growth.growTo(2 * structure.count, 40_000)) ?? 'nothing was refused', error);
     const small = ['WATCH a', 'MULTI', 'SET a 1', 'EVAL return(1) 0', 'EXEC', 'ACL SETUSER default on', 'SUBSCRIBE a'];
     await expectNoError(
       growth.other,

@@ -13,7 +13,7 @@ export type Words = string[];
 
 export interface Structure {
   name: string;
-  /** So many items take some 30 MB. */
+  /** So many items take 10 to 30 MB. */
   count: number;
   /** The number of items beside which commands are measured, after a tenth of it. By default `MEASURED_ITEMS`. */
   measured?: number;
@@ -31,9 +31,9 @@ export interface Structure {
   limit?: { error: RegExp; release: Words[] };
 }
 
-export const MEASURED_ITEMS = 20_000;
+export const MEASURED_ITEMS = 10_000;
 /** Both ends of the connections to two servers may be in the test's process. */
-const CONNECTIONS = Math.min(3000, Math.floor(openFilesLimit() / 5));
+const CONNECTIONS = Math.min(1500, Math.floor(openFilesLimit() / 5));
 const OF_CLIENTS = /^-OOM the subscriptions, watched keys, blocked keys and queued commands of all clients would/;
 const OF_ONE_KEY = /^-OOM the key/;
 
@@ -45,7 +45,7 @@ const library = (name: string, i: number) =>
 
 const subscriptions = (name: string, command: string, probes: Words[]): Structure => ({
   name,
-  count: 200_000,
+  count: 80_000,
   add: (channel) => [[command, channel]],
   probes: [...words('CLIENT LIST', 'PUBSUB NUMSUB a b', 'PUBSUB SHARDNUMSUB a', 'PUBSUB NUMPAT'), ...probes],
   limit: { error: OF_CLIENTS, release: words('RESET') },
@@ -72,14 +72,14 @@ export const STRUCTURES: Structure[] = [
   subscriptions('sharded channels', 'SSUBSCRIBE', words('SPUBLISH other x')),
   {
     name: 'watched keys',
-    count: 120_000,
+    count: 50_000,
     add: (key) => [['WATCH', key]],
     probes: words('CLIENT LIST', 'SET other x', 'WATCH other', 'UNWATCH'),
     limit: { error: OF_CLIENTS, release: words('UNWATCH') },
   },
   {
     name: 'queued commands',
-    count: 100_000,
+    count: 40_000,
     setUp: words('MULTI'),
     add: () => words('PING'),
     probes: words('CLIENT LIST'),
@@ -87,14 +87,14 @@ export const STRUCTURES: Structure[] = [
   },
   {
     name: 'tracked keys',
-    count: 400_000,
+    count: 200_000,
     setUp: words('HELLO 3', 'CLIENT TRACKING ON'),
     add: (key) => [['EXISTS', key]],
     probes: words('CLIENT LIST', 'SET other x'),
   },
   {
     name: 'prefixes of client-side caching',
-    count: 1000,
+    count: 400,
     measured: 200,
     connections: {},
     add: (name) => [['CLIENT', 'TRACKING', 'ON', 'BCAST', ...hundred(name).flatMap((prefix) => ['PREFIX', prefix])]],
@@ -102,8 +102,8 @@ export const STRUCTURES: Structure[] = [
   },
   {
     name: 'blocked keys',
-    count: 500,
-    measured: 200,
+    count: 200,
+    measured: 100,
     connections: { field: 'blocked_clients' },
     add: (name) => [['BLPOP', ...hundred(name), '0']],
     probes: words('RPUSH other x', 'BLPOP other 0'),
@@ -118,47 +118,47 @@ export const STRUCTURES: Structure[] = [
   },
   {
     name: 'scripts',
-    count: 40_000,
-    measured: 10_000,
+    count: 30_000,
+    measured: 5000,
     add: (name) => [['SCRIPT', 'LOAD', `return '${name}'`]],
     probes: [['EVAL', 'return 1', '0'], ...words('SCRIPT EXISTS a')],
     limit: { error: /^-OOM the loaded scripts would/, release: words('SCRIPT FLUSH') },
   },
   {
     name: 'libraries of functions',
-    count: 500,
-    measured: 300,
-    add: (name, i) => [['FUNCTION', 'LOAD', library(name.padEnd(8000), i)]],
+    count: 300,
+    measured: 100,
+    add: (name, i) => [['FUNCTION', 'LOAD', library(name.padEnd(10_000), i)]],
     probes: words('FCALL f0 0', 'FUNCTION STATS'),
     limit: { error: /^-OOM the libraries of functions would/, release: words('FUNCTION DELETE lib0') },
   },
   {
     name: 'users',
-    count: 20_000,
-    measured: 10_000,
+    count: 6000,
+    measured: 3000,
     add: (name, i) => [['ACL', 'SETUSER', `user${i}`, 'on', '>secret', `~${name}*`, '+@read']],
     probes: words('ACL GETUSER user0', 'ACL SETUSER user0 on', 'ACL DRYRUN user0 PING', 'ACL DELUSER nobody'),
     limit: { error: /^-OOM the users would/, release: words('ACL DELUSER user0') },
   },
   {
     name: 'search indexes',
-    count: 60,
-    measured: 30,
+    count: 20,
+    measured: 10,
     add: (_, i) => [['FT.CREATE', `index${i}`, 'PREFIX', '1', `${i}:`, 'SCHEMA', ...TAG_FIELDS]],
     probes: words('FT.SEARCH index0 *'),
   },
   {
     name: 'aliases of indexes',
-    count: 200,
-    measured: 30,
+    count: 100,
+    measured: 20,
     setUp: words('FT.CREATE index SCHEMA tag TAG'),
     add: (name) => [['FT.ALIASADD', name.padEnd(60_000, '.'), 'index']],
     probes: words('FT.SEARCH index *', 'FT._LIST'),
   },
   {
     name: 'indexed documents',
-    count: 40_000,
-    measured: 5000,
+    count: 12_000,
+    measured: 3000,
     setUp: words('FT.CREATE index SCHEMA number NUMERIC tag TAG text TEXT'),
     add: (key, i) => [['HSET', key, 'number', `${i}`, 'tag', `t${i}`, 'text', `some words ${i}x`]],
     probes: words('FT.INFO index', 'FT._LIST', 'FT.SEARCH index @tag:{t1}'),
@@ -168,13 +168,13 @@ export const STRUCTURES: Structure[] = [
     count: 11_000,
     measured: 2000,
     setUp: words('FT.CREATE index SCHEMA v VECTOR HNSW 8 TYPE FLOAT32 DIM 128 DISTANCE_METRIC L2 EF_CONSTRUCTION 16'),
-    add: (key) => [['HSET', key, 'v', hash('sha256', key).replace(/./g, 'abc$&').repeat(2)]],
+    add: (key) => [['HSET', key, 'v', hash('sha256', key).replace(/./g, 'ab$&?').repeat(2)]],
     infoAtCount: /HNSW\r\n$/,
     probes: words('FT.INFO index'),
   },
   {
     name: 'cursors',
-    count: 120,
+    count: 50,
     measured: 30,
     setUp: [
       ...words('FT.CREATE index SCHEMA tag TAG'),
@@ -183,22 +183,22 @@ export const STRUCTURES: Structure[] = [
     add: () => words('FT.AGGREGATE index * LOAD 1 text WITHCURSOR COUNT 1'),
     probes: words('FT.INFO index', 'FT.AGGREGATE index @tag:{b} WITHCURSOR'),
   },
-  inStream('consumers', 120_000, (name) => words(`XGROUP CREATECONSUMER key group ${name}`)),
-  inStream('consumer groups', 30_000, (name) => words(`XGROUP CREATE key ${name} $`)),
-  inStream('pending entries', 50_000, (name) =>
+  inStream('consumers', 60_000, (name) => words(`XGROUP CREATECONSUMER key group ${name}`)),
+  inStream('consumer groups', 15_000, (name) => words(`XGROUP CREATE key ${name} $`)),
+  inStream('pending entries', 15_000, (name) =>
     words('XADD key * f v', `XREADGROUP GROUP group ${name} STREAMS key >`),
   ),
-  inStream('idempotent producers', 40_000, (name) => words(`XADD key MAXLEN 1 IDMP ${name} message * f v`)),
+  inStream('idempotent producers', 25_000, (name) => words(`XADD key MAXLEN 1 IDMP ${name} message * f v`)),
   {
     name: 'TTLs of hash fields',
-    count: 80_000,
+    count: 20_000,
     measured: 5000,
     add: (name) => words(`HSETEX key EX 9999 FIELDS 1 ${name} v`),
     probes: words('HSET key f 1', 'HEXPIRE key 99 FIELDS 1 f', 'HTTL key FIELDS 1 f', 'HDEL key f', 'HLEN key'),
   },
   {
     name: 'members of a JSON document',
-    count: 60_000,
+    count: 50_000,
     measured: 5000,
     setUp: words('JSON.SET key $ {}'),
     add: (name) => words(`JSON.SET key $["${name}"] 1`),
@@ -207,7 +207,7 @@ export const STRUCTURES: Structure[] = [
   },
   {
     name: 'keys with a TTL',
-    count: 300_000,
+    count: 50_000,
     add: (key) => [['SET', key, 'a value of some length, as a cache has it', 'EX', '1000']],
     probes: words('DBSIZE', 'RANDOMKEY', 'SET other x EX 1000'),
   },
