@@ -75,8 +75,9 @@ class Lanes {
   async together(queue: TestFile[], isSimulated: boolean, hasLowPriority = false): Promise<void> {
     const common = this.argsOf('scripts/test/shared-process.ts', ['untracked', 'fixed-seed']);
     const args = isSimulated ? [...SIMULATOR_FLAGS, ...common] : ['--max-semi-space-size=32', ...common, '--suites'];
+    const node = (isSimulated && process.env['SIMULATOR_NODE']) || undefined;
     while (queue.length > 0) {
-      const shared = new TestProcess(args, { hasLowPriority, timeoutMs: 2 * this.timeoutMs });
+      const shared = new TestProcess(args, { hasLowPriority, timeoutMs: 2 * this.timeoutMs, node });
       let file: TestFile;
       let result: Result;
       do {
