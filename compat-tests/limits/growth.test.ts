@@ -8,7 +8,6 @@ import { readFileSync } from 'node:fs';
 import { ALLOCATOR_SETTINGS } from '../../src/platform/os/allocator.ts';
 import { systemHost } from '../../src/platform/os/system.ts';
 import { cases, longTest, scaledTest } from '../../src/sim/effort.ts';
-import { NODE_FLAGS } from '../harness/child.ts';
 import type { ProcessNode } from '../harness/node.ts';
 import { info } from '../harness/pipeline.ts';
 import { SERVER } from '../harness/project.ts';
@@ -45,19 +44,23 @@ async function leastScrapeTime({ child, pages }: ProcessNode): Promise<number> {
 for (const structure of STRUCTURES)
   longTest(`used_memory grows like the process, and the metrics cost the same: ${structure.name}`, async (t) => {
     // A large young generation would add memory that depends on the speed of the load, and not on the structure.
-    const command = [process.execPath, ...NODE_FLAGS, '--max-semi-space-size=2', SERVER];
+    const command = [process.execPath, '--max-semi-space-size=2', SERVER];
     const env = { ...process.env, ...ALLOCATOR_SETTINGS };
     const node = await startNode(t, { mode: 'process', command, env, metrics: true, directives: { engine: 'memory' } });
     const growth = await Growth.begin(t, node.port, structure);
-    const measure = async (count: number) => {
-      assert.equal(await growth.growTo(count), null);
-      const scrapeMs = await leastScrapeTime(node);
-      const used = Number((await info(growth.other, 'memory')).get('used_memory'));
-      return { scrapeMs, used, resident: node.child.rss() };
+    let [used, resident] = [0, 0];
+    /** Grows in steps, and returns the highest figures so far, because garbage comes and goes at its own times. */
+    const measure = async (...tenths: number[]) => {
+      for (const tenth of tenths) {
+        assert.equal(await growth.growTo(Math.floor((structure.count * tenth) / 10)), null);
+        used = Math.max(used, Number((await info(growth.other, 'memory')).get('used_memory')));
+        resident = Math.max(resident, node.child.rss());
+      }
+      return { used, resident, scrapeMs: await leastScrapeTime(node) };
     };
     // The first items also make the server compile its code.
-    const before = await measure(Math.floor(structure.count / 10));
-    const after = await measure(structure.count);
+    const before = await measure(1);
+    const after = await measure(6, 7, 8, 9, 10);
     const [counted, real] = [(after.used - before.used) / MB, (after.resident - before.resident) / MB];
     const figures = `used_memory has grown by ${counted.toFixed(1)} MB, and the process by ${real.toFixed(1)} MB`;
     t.diagnostic(figures);

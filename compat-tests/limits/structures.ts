@@ -41,7 +41,7 @@ const words = (...lines: string[]): Words[] => lines.map((line) => line.split(' 
 const hundred = (name: string) => Array.from({ length: 100 }, (_, i) => `${name}:${i}:`);
 const TAG_FIELDS = Array.from({ length: 1000 }, (_, i) => [`field${i}`, 'TAG']).flat();
 const library = (name: string, i: number) =>
-  `#!lua name=lib${i}\nredis.register_function('f${i}', function() return '${name}' end)`;
+  `#!lua name=lib${i}\nfor n = 1, 100 do redis.register_function('f${i}_' .. n, function() return '${name}' end) end`;
 
 const subscriptions = (name: string, command: string, probes: Words[]): Structure => ({
   name,
@@ -128,8 +128,8 @@ export const STRUCTURES: Structure[] = [
     name: 'libraries of functions',
     count: 300,
     measured: 100,
-    add: (name, i) => [['FUNCTION', 'LOAD', library(name.padEnd(10_000), i)]],
-    probes: words('FCALL f0 0', 'FUNCTION STATS'),
+    add: (name, i) => [['FUNCTION', 'LOAD', library(name, i)]],
+    probes: words('FCALL f0_1 0', 'FUNCTION STATS'),
     limit: { error: /^-OOM the libraries of functions would/, release: words('FUNCTION DELETE lib0') },
   },
   {

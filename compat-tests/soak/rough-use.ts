@@ -41,7 +41,7 @@ async function unreadSocket({ options }: Redis): Promise<Socket> {
 async function writeThenRead(redis: Redis): Promise<void> {
   await redis.set('page', PAGE);
   const socket = await unreadSocket(redis);
-  const pair = [encodeCommand(['GET', 'page']), encodeCommand(['EXISTS', PAGE])];
+  const pair = [encodeCommand(['GET', 'page']), encodeCommand(['PUBLISH', 'unheard', PAGE])];
   const commands = Buffer.concat([...Array.from({ length: PAGES }, () => pair).flat(), encodeCommand(['QUIT'])]);
   await arrival('the end of a large write', new Promise((resolve) => socket.write(commands, resolve)));
   await arrival('the replies to a large pipeline', once(socket.resume(), 'end'));
