@@ -5,7 +5,6 @@
  */
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
-import { ALLOCATOR_SETTINGS } from '../../src/platform/os/allocator.ts';
 import { systemHost } from '../../src/platform/os/system.ts';
 import { cases, longTest, scaledTest } from '../../src/sim/effort.ts';
 import type { ProcessNode } from '../harness/node.ts';
@@ -41,12 +40,11 @@ async function leastScrapeTime({ child, pages }: ProcessNode): Promise<number> {
   return least;
 }
 
-for (const structure of STRUCTURES)
+for (const structure of STRUCTURES.filter(({ count }) => count > 0))
   longTest(`used_memory grows like the process, and the metrics cost the same: ${structure.name}`, async (t) => {
     // A large young generation would add memory that depends on the speed of the load, and not on the structure.
     const command = [process.execPath, '--max-semi-space-size=2', SERVER];
-    const env = { ...process.env, ...ALLOCATOR_SETTINGS };
-    const node = await startNode(t, { mode: 'process', command, env, metrics: true, directives: { engine: 'memory' } });
+    const node = await startNode(t, { mode: 'process', command, metrics: true, directives: { engine: 'memory' } });
     const growth = await Growth.begin(t, node.port, structure);
     let [used, resident] = [0, 0];
     /** Grows in steps, and returns the highest figures so far, because garbage comes and goes at its own times. */

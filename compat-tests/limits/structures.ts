@@ -13,7 +13,7 @@ export type Words = string[];
 
 export interface Structure {
   name: string;
-  /** So many items take 10 to 30 MB. */
+  /** So many items take 10 to 30 MB. With 0, their memory is too small to measure. */
   count: number;
   /** The number of items beside which commands are measured, after a tenth of it. By default `MEASURED_ITEMS`. */
   measured?: number;
@@ -149,10 +149,11 @@ export const STRUCTURES: Structure[] = [
   },
   {
     name: 'aliases of indexes',
-    count: 100,
-    measured: 20,
+    // There are at most 1,024, and the process grows more by the garbage of saving them than by the aliases themselves.
+    count: 0,
+    measured: 300,
     setUp: words('FT.CREATE index SCHEMA tag TAG'),
-    add: (name) => [['FT.ALIASADD', name.padEnd(60_000, '.'), 'index']],
+    add: (name) => [['FT.ALIASADD', name, 'index']],
     probes: words('FT.SEARCH index *', 'FT._LIST'),
   },
   {
