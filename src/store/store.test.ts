@@ -539,26 +539,32 @@ longTest(
       for (const [, pos] of batch.puts) slots.push(slotOfPosition(pos));
       return writeRows.call(engine, batch);
     };
-    const write = () => {
-      for (let i = 0; i < 10_000; i++)
+    const write = (count = 10_000) => {
+      for (let i = 0; i < count; i++)
         keys.strings.set(db, keys.objectOf(db, `k${i}`, slotOf(`k${i}`)), `k${i}`, slotOf(`k${i}`), 'v', 0);
     };
     let idle = 0;
     store.scheduler.foreground.idleShare = () => idle;
     write();
-    await time.advance(60_000);
+    /** Lets time pass while a client goes on writing one key. */
+    const keepWriting = async (seconds: number) => {
+      for (let s = 0; s < seconds; s += 5) await time.advance(5000).then(() => write(1));
+    };
+    await keepWriting(60);
     assert.equal(checkpointer.rows, 0);
-    await time.advance(120_000);
+    await keepWriting(120);
     assert.equal(checkpointer.rows, 10_000, 'its time has come');
     assert.deepEqual(
       slots,
       slots.slice().sort((a, b) => a - b),
     );
+    await time.advance(20_000);
+    assert.equal(checkpointer.rows, 10_001, 'the writes have ended');
     idle = 1;
     await time.advance(5000);
     write();
     await time.advance(5000);
-    assert.equal(checkpointer.rows, 20_000, 'nobody needs the machine');
+    assert.equal(checkpointer.rows, 20_001, 'nobody needs the machine');
   },
 );
 
