@@ -1,7 +1,7 @@
 /**
- * Computes the server's memory budgets (for keys, SQLite's cache, replies, scripts and client buffers) from the memory
- * of its machine or container and from V8's heap limit. Keys that exceed their budget are kept on disk only, so a small
- * machine can serve more data than it has memory.
+ * Computes the server's memory budgets (for keys, SQLite's cache, replies, scripts, clients, and the tables that can't
+ * move to disk) from the memory of its machine or container and from V8's heap limit. Keys that exceed their budget are
+ * kept on disk only, so a small machine can serve more data than it has memory.
  */
 import { GrammeError } from '../base/errors.ts';
 import {
@@ -62,7 +62,7 @@ export interface MemoryPlan {
   command: number;
   /** The memory that a script may allocate, in bytes. */
   script: number;
-  /** The limit for the input and output buffers of all clients together, in bytes (`maxmemory-clients`). */
+  /** The limit for the buffers and state of all clients together, in bytes (`maxmemory-clients`). */
   clients: number;
   /** The limit for what all connections hold between commands, such as subscriptions and watched keys, in bytes. */
   connections: number;
