@@ -92,6 +92,20 @@ export const breaks = {
   repeatsBesideOldVoter: false,
   /** A delayed request runs although its command has been retried since. */
   runsStaleRequests: false,
+  /** A node goes on serving the keys that a change of the list of groups moves. */
+  servesMovingKeys: false,
+  /** A node moves its keys to a new list of groups without waiting for the votes of all members. */
+  movesWithoutVotes: false,
+  /** A node forgets at a restart that it has voted for a change of the list of groups. */
+  forgetsVote: false,
+  /** A node hands stray keys over while other members may still place them by the former list of groups. */
+  handsOverWhileMoving: false,
+  /** A change of the list of groups ends before the moved keys have reached their new replicas. */
+  endsMoveEarly: false,
+  /** A node counts the votes for another change of the list of groups as votes for its own. */
+  countsRivalVotes: false,
+  /** A configuration file from before an online change of the list of groups counts as a request. */
+  obeysOldFile: false,
   /** A node that has started or stalled coordinates all its partitions at once, without warming up. */
   takesOverAtOnce: false,
 };

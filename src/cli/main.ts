@@ -9,6 +9,7 @@ import { MAX_DEPTH, MAX_HOT_MS, MAX_ROWS, MAX_SIZES_MS } from '../services/stats
 import { type BenchOptions, bench } from './bench.ts';
 import { accessOptions, nodeCommand, type Target, URL_FORM } from './client/node-options.ts';
 import { explain } from './cluster/explain.ts';
+import { addGroupCommands } from './cluster/group-change.ts';
 import { type MayStopOptions, mayStop } from './cluster/may-stop.ts';
 import { type PingOptions, ping } from './cluster/ping.ts';
 import { commit, leave, plan, repair, type WaitOptions } from './cluster/plan.ts';
@@ -104,6 +105,7 @@ export async function main(argv: string[]): Promise<number> {
     .option('--size <bytes>', 'bytes of a value', '100')
     .option('--reads <percent>', 'share of reads', '50')
     .action((_, options: BenchOptions) => bench(options));
+  addGroupCommands(program, numberFrom(0));
   addBackupCommands(program);
   onNode('import', 'take over what is in a Redis or Valkey server, which may go on serving meanwhile')
     .argument('<source>', `${URL_FORM}; or a file: dump.rdb, appendonly.aof, or the folder appendonlydir`)

@@ -48,7 +48,7 @@ function hungPart(cluster: Cluster, group: Group, { id }: Voter): HungPart {
   return answers(cluster, id) ? group.voterDisks.hangOf(id).part : '';
 }
 
-export function groupStatuses(cluster: Cluster, { list, hash }: KeyGroups): GroupStatus[] {
+export function groupStatuses(cluster: Cluster, { list }: KeyGroups): GroupStatus[] {
   const { groups, ring } = cluster;
   return list.map((declared) => {
     const group = groups.named(declared.name)!;
@@ -60,7 +60,7 @@ export function groupStatuses(cluster: Cluster, { list, hash }: KeyGroups): Grou
       hangs: hungPart(cluster, group, voter),
     }));
     const coordinator = holderId !== '' && answers(cluster, holderId) ? holderId : '';
-    const hasBegun = configuration.list === hash;
+    const hasBegun = groups.servesList(configuration.list);
     const hasMajority =
       hasBegun && (coordinator !== '' || voters.filter((x) => x.state === 'up').length >= log.majority);
     const homes = ring.layout === null ? [] : ring.homes(group.partition);
@@ -99,6 +99,7 @@ export function whyGroupsNotReady(cluster: Cluster, declared: KeyGroups): string
   if (cluster.groups.isListChanging)
     return 'it waits for all members to have the new linearizable-keys: restart all other members with this list, or this node with the former one';
   for (const { name, state, isMoving } of groupStatuses(cluster, declared)) {
+    if (state === 'first-term' && cluster.listChanges.isUnderWay) continue;
     if (state === 'first-term' && [...cluster.ring.owners].every((id) => answers(cluster, id)))
       return `it waits for the first configuration of the group ${name}`;
     if (state === 'electing') return `it waits for a coordinator of the group ${name}`;

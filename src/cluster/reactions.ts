@@ -70,6 +70,13 @@ export class Reactions {
       (now) => cluster.takeover.sweep(now),
       (now) => cluster.handover.sweep(now),
     );
+    deps.store.regrouper.onSwitch.push(
+      () => cluster.groups.onListSwitched(),
+      (partitions) => cluster.trees.rebuild(partitions),
+      // A node that is the only member uses the cluster's machinery exactly while it has key groups.
+      () => this.onRingChange('serving'),
+      () => cluster.readiness.reroute(),
+    );
   }
 
   /** Subscribes to the events of the bus, the peers and the membership. */
@@ -133,6 +140,7 @@ export class Reactions {
     this.cluster.releases.update();
     // No command is running now, so the outbox holds only records that no command produced.
     keys.outbox!.clear();
+    this.cluster.listChanges.step();
     if (what === 'layout') {
       repair.markOutOfSync();
       for (const peer of peers.byId.values()) this.remind(peer);

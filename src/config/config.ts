@@ -192,6 +192,11 @@ export class Config {
     return text === '' ? [] : text.split(' ');
   }
 
+  /** Sets a directive to a value that the server has put into effect by itself. No listener is called. */
+  reflect(name: string, text: string): void {
+    put(this.slot(name), text);
+  }
+
   /** Returns true if the file or the command line sets this directive. */
   isGiven(name: string): boolean {
     return this.given.has(this.slot(name).directive);

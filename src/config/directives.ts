@@ -485,7 +485,7 @@ export const SECTIONS: Record<string, Row[]> = {
       '',
       'start',
       keyGroups,
-      'Defines a key group by a name followed by key prefixes. Keys of a group behave as in a single Redis through any failure, which suits locks, queues and balances. Repeat the directive for more groups.',
+      'Defines a key group by a name followed by key prefixes. Keys of a group behave as in a single Redis through any failure, which suits locks, queues and balances. Repeat the directive for more groups. To change the list of a running cluster, use `gramme group`.',
       { words: true, merge: appendGroups },
     ],
     [

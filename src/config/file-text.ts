@@ -17,6 +17,11 @@ export function textOf(bytes: string): string {
   return Buffer.from(bytes, 'latin1').toString();
 }
 
+/** Returns the bytes of a text in UTF-8, each as one character. It is the reverse of `textOf`. */
+export function bytesOf(text: string): string {
+  return Buffer.from(text).latin1Slice();
+}
+
 /** A line without surrounding blanks. JavaScript's own `trim` takes some letters for blanks if they are bytes. */
 export function trimBlanks(line: string): string {
   return line.replace(/^[ \t\r]+|[ \t\r]+$/g, '');

@@ -78,8 +78,11 @@ export interface HintRow {
   key: string;
 }
 
-/** Returns a row's new position on the ring. */
-export type RowPlacer = (row: Omit<DueRow, 'deadline'>) => number;
+/** A key's row within a database. */
+export type RowName = Pick<KeyRow, 'pos' | 'key'>;
+
+/** A row, and the ring position to which it moves. */
+export type RowMove = RowName & { to: number };
 
 /** One saved change of a key group's log (`cluster/consensus/log-file`). Each group's steps are numbered from 1. */
 export interface LogStep {
@@ -167,8 +170,8 @@ export interface Engine {
   syncRows(): Promise<void>;
   /** Rolls back the transaction that an error interrupted. */
   rollbackRows(): Promise<void>;
-  /** Moves each row and its entries to the ring position that `placeOf` returns. Call it within a transaction. */
-  moveRows(placeOf: RowPlacer): Promise<void>;
+  /** Moves rows, with their entries, to other ring positions. Call it within a transaction. */
+  moveRows(db: number, moves: readonly RowMove[]): Promise<void>;
   /** Removes every row of one database. */
   clearDb(db: number): Promise<void>;
 
@@ -184,6 +187,8 @@ export interface Engine {
   range(db: number, from: number, to: number, limit: number): Promise<KeyRow[]>;
   /** Reads only the names of the keys with from <= pos < to. */
   keyNames(db: number, from: number, to: number): Promise<string[]>;
+  /** Reads the names and positions of the rows that `range` would read. */
+  rowNames(db: number, from: number, to: number, limit: number): Promise<RowName[]>;
   /** Reads up to `limit` entry rows of a key, in order of field, actor and hlc, beginning behind `after`. */
   entries(db: number, pos: number, key: string, after?: EntryRow | null, limit?: number): Promise<EntryRow[]>;
   /** Returns the total size of a key's entry payloads without reading them. Absent in an engine without files. */

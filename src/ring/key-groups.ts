@@ -4,6 +4,9 @@
  * A key belongs to a group if its name, or else its hash tag, begins with one of the group's prefixes. All keys of a
  * group get the slot of the group's name. No other key gets that slot: a key that hashes to it is moved to the
  * neighbouring slot. A slot therefore identifies its group, and code that works by slot needs no other information.
+ *
+ * While the list changes, a slot may be *reserved* for a group that is about to be added or has just been removed. No
+ * key has such a slot (`key-move.ts`).
  */
 import { putText } from '../base/bytes.ts';
 import { GrammeError } from '../base/errors.ts';
@@ -14,6 +17,7 @@ export const MAX_GROUPS = 64;
 /** In the directive's text, `BETWEEN` separates two groups, and the prefix `ALL_KEYS` matches every key. */
 const BETWEEN = ';';
 const ALL_KEYS = '*';
+const RESERVED = 0xff;
 
 export interface KeyGroup {
   readonly name: string;
@@ -34,7 +38,11 @@ export class KeyGroups {
   /** The canonical text of the groups and its hash, which do not depend on their order; '' and 0 without groups. */
   readonly text: string;
   readonly hash: number;
-  /** For each slot, the index of its group in `list` plus 1, or 0 if the slot has no group. */
+  /** The sorted names of the groups whose slots are reserved. They are in neither `list` nor `text`. */
+  readonly reserved: readonly string[];
+  /** True if every key has the slot that Redis gives it. */
+  private readonly isPlain: boolean;
+  /** For each slot, the index of its group in `list` plus 1, `RESERVED`, or 0 if the slot is an ordinary one. */
   private readonly bySlot: Uint8Array;
   /** The prefixes, indexed by their first byte. The empty prefix, which matches all keys, is in every list. */
   private readonly byFirstByte: { prefix: string; slot: number }[][] = Array.from({ length: 256 }, () => []);
@@ -43,7 +51,7 @@ export class KeyGroups {
    * Parses the groups. Throws CONFIG if they are invalid or overlap.
    * @param text each group's name and prefixes, with `;` between groups
    */
-  constructor(text: string) {
+  constructor(text: string, reserved: readonly string[] = []) {
     const prefixesByName = parse(text);
     const names = [...prefixesByName.keys()].sort();
     const wordsOf = (name: string) => [...prefixesByName.get(name)!].sort();
@@ -52,7 +60,13 @@ export class KeyGroups {
     this.isEmpty = names.length === 0;
     this.text = names.map((name) => [name, ...wordsOf(name)].join(' ')).join(` ${BETWEEN} `);
     this.hash = this.isEmpty ? 0 : hash52(Buffer.from(this.text).latin1Slice());
-    this.bySlot = new Uint8Array(this.isEmpty ? 0 : SLOTS);
+    this.reserved = reserved.toSorted();
+    this.isPlain = this.isEmpty && reserved.length === 0;
+    this.bySlot = new Uint8Array(this.isPlain ? 0 : SLOTS);
+    for (const name of reserved) {
+      for (const group of this.list) expectApart(group, { name, prefixes: [], slot: slotOf(name) });
+      this.bySlot[slotOf(name)] = RESERVED;
+    }
     for (const [i, group] of this.list.entries()) {
       for (const other of this.list.slice(0, i)) expectApart(other, group);
       this.bySlot[group.slot] = i + 1;
@@ -62,20 +76,55 @@ export class KeyGroups {
     }
   }
 
+  /** Parses the text that `stored` gives. */
+  static ofStored(stored: string): KeyGroups {
+    const reserved = /^\+(\S+) /.exec(stored);
+    return new KeyGroups(stored.slice(reserved?.[0].length), reserved?.[1].split(','));
+  }
+
+  /** The text with the reserved names before it. Without such names it equals `text`, which 0.6.0 can read too. */
+  get stored(): string {
+    return this.reserved.length === 0 ? this.text : `+${this.reserved.join(',')} ${this.text}`;
+  }
+
   at(slot: number): KeyGroup | null {
-    return this.isEmpty || this.bySlot[slot] === 0 ? null : this.list[this.bySlot[slot] - 1];
+    return this.isEmpty || this.bySlot[slot] === 0 ? null : (this.list[this.bySlot[slot] - 1] ?? null);
+  }
+
+  named(name: string): KeyGroup | undefined {
+    return this.list.find((group) => group.name === name);
+  }
+
+  /** Returns the list with these prefixes added to a group, which may be new. Throws CONFIG if that list is invalid. */
+  with(name: string, prefixes: readonly string[]): KeyGroups {
+    if ([name, ...prefixes].some((word) => word === '' || word === BETWEEN || word.includes(' ')))
+      throw problem(`a name or prefix must not be empty, be '${BETWEEN}', or have a space in it`);
+    return new KeyGroups(joinGroups([this.text, [name, ...prefixes].join(' ')]));
+  }
+
+  /**
+   * Returns the list without these prefixes of a group, or without the whole group if none are given or none remain.
+   * Throws CONFIG if the list lacks the group or a prefix.
+   */
+  without(name: string, prefixes: readonly string[]): KeyGroups {
+    const groups = parse(this.text);
+    const own = groups.get(name);
+    if (own === undefined) throw problem('no group has that name');
+    for (const prefix of new Set(prefixes)) if (!own.delete(prefix)) throw problem(`${name} has no prefix ${prefix}`);
+    if (prefixes.length === 0 || own.size === 0) groups.delete(name);
+    return new KeyGroups(joinGroups([...groups].map(([group, words]) => [group, ...words].join(' '))));
   }
 
   /** Returns the slot of a key that is given as a latin1 string. */
   slotOf(key: string): number {
-    if (this.isEmpty) return slotOf(key);
+    if (this.isPlain) return slotOf(key);
     const bytes = key.length <= SHORT_KEY.length ? SHORT_KEY : Buffer.allocUnsafe(key.length);
     return this.slotAmongGroups(bytes, 0, putText(bytes, 0, key));
   }
 
   /** Returns the slot of the key at buf[start, end). */
   slotOfBytes(buf: Uint8Array, start: number, end: number): number {
-    return this.isEmpty ? slotOfBytes(buf, start, end) : this.slotAmongGroups(buf, start, end);
+    return this.isPlain ? slotOfBytes(buf, start, end) : this.slotAmongGroups(buf, start, end);
   }
 
   private slotAmongGroups(buf: Uint8Array, start: number, end: number): number {

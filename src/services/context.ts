@@ -1,6 +1,7 @@
 /** The `Server` interface, through which commands reach the node's services without importing `src/server`. */
 
 import type { Cluster } from '../cluster/cluster.ts';
+import type { ListChanges } from '../cluster/consensus/list-changes.ts';
 import type { Config } from '../config/config.ts';
 import type { Clock, Random, Timers } from '../ports/clock.ts';
 import type { Host } from '../ports/host.ts';
@@ -92,6 +93,7 @@ export interface Server {
   readonly keys: WritableKeyspace;
   readonly store: Store;
   readonly allKeys: AllKeys;
+  readonly listChanges: ListChanges;
   readonly endpoints: Endpoints;
   readonly flushes: Flushes;
   readonly channels: Channels;

@@ -159,12 +159,15 @@ export class SiteLinks {
   sweep(now: number): void {
     const { cluster } = this.deps;
     this.bus.sweep(now);
+    // Two sites can compare their keys only while they give them the same slots.
+    const isRegrouping = cluster.listChanges.isUnderWay;
+    if (isRegrouping) this.speakFor(null);
     if (now < this.nextBeat && this.resync.isCurrent) {
       for (const node of this.bus.nodes.values()) this.attend(node, now);
       return;
     }
     this.nextBeat = now + BEAT_MS;
-    const entry = this.ownEntry();
+    const entry = isRegrouping ? null : this.ownEntry();
     this.speakFor(entry?.id ?? null);
     this.resync.updateClaims();
     if (entry === null) return;

@@ -184,6 +184,10 @@ export class Sites implements OtherSites {
     if (!breaks.reapsWithoutSites) this.tombstones?.drop(p, list);
   }
 
+  get isUnlinked(): boolean {
+    return (this.links?.bus.nodes.size ?? 0) === 0;
+  }
+
   onLateWrite(p: number): void {
     this.links?.resync.onLateWrite(p);
   }

@@ -124,7 +124,13 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
   );
   registerDurations(server, metrics);
   if (store.engine.keepRoom !== undefined) registerDiskRoom(server, metrics);
-  if (!keys.groups.isEmpty) registerGroupMetrics(server, metrics);
+  let hasGroupMetrics = false;
+  const followGroups = () => {
+    if (!hasGroupMetrics && !keys.groups.isEmpty) registerGroupMetrics(server, metrics);
+    hasGroupMetrics ||= !keys.groups.isEmpty;
+  };
+  followGroups();
+  store.regrouper.onSwitch.push(followGroups);
   if (routing === null) return;
 
   const { cluster } = routing;

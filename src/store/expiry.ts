@@ -182,7 +182,8 @@ export class Expiry {
     const due = isPacked ? packed.deadline(x) : x.dueAfter(0);
     if (due === 0) return 0;
     let next = due;
-    if (due <= now) {
+    if (due <= now && keys.frozen?.moves(isPacked ? packed.key(x) : x.key)) next = now + AGAIN_MS;
+    else if (due <= now) {
       const settleMs = keys.removalRules.settleMs();
       const slot = isPacked ? packed.slot(x) : x.slot;
       if (keys.isLogged(slot)) {
@@ -315,7 +316,7 @@ export class Expiry {
           const shard = keys.shard(db, slot);
           const isNewer = keys.listener.notify !== null && deadline > this.announcedUpTo;
           const upTo = isNewer || keys.isLogged(slot) ? keys.expiredUpTo(slot) : keys.removableUpTo(slot);
-          if (deadline > upTo) continue;
+          if (deadline > upTo || keys.frozen?.moves(key) || keys.lock.hidesRow({ pos, key })) continue;
           if (shard.pendingReplay === null && !shard.has(key) && keys.mayRemove(slot))
             places.push({ db, key, slot, leaves: keys.isSoleMember ? NO_LEAVES : undefined });
         }

@@ -1,45 +1,263 @@
 /**
- * Moves rows at startup when `linearizable-keys` has changed. Rows are ordered by ring position, which depends on the
- * key's slot, and a key's slot depends on the key group that it belongs to.
+ * Gives this node's keys their new slots when the list of key groups changes. Rows are ordered by ring position, which
+ * depends on the key's slot, and a key's slot depends on the key group that it belongs to.
+ *
+ * A move runs while the node serves all other keys. It has three stages:
+ * 1. The moving keys are *locked*: none of them is loaded or created, and whoever needs one waits in `KeyCache.load`.
+ *    Those in memory are checkpointed and unloaded.
+ * 2. Their rows move, in short transactions between which checkpoints go on.
+ * 3. The keyspace switches to the new list in one synchronous step, and the keys are unlocked.
+ *
+ * The journal names keys and not slots, so it is valid under any list. `data.db` holds both lists during a move, and a
+ * start finishes an interrupted move before it reads the journal.
  */
-import type { DueRow, Engine } from '../ports/engine.ts';
-import type { Log } from '../ports/log.ts';
+import { assert } from '../base/assert.ts';
+import { tunable } from '../base/tunable.ts';
+import { NONE } from '../crdt/core/kinds.ts';
+import type { Timers } from '../ports/clock.ts';
+import type { Engine, KeyRow, RowName } from '../ports/engine.ts';
 import { KeyGroups } from '../ring/key-groups.ts';
-import { positionOf } from '../ring/position.ts';
+import { KeyMove } from '../ring/key-move.ts';
+import { firstPositionOfSlot, POSITIONS, positionOf, slotOfPosition } from '../ring/position.ts';
 import type { RowsMeta } from './disk/checkpointer.ts';
-import { noteNewGroups, parseMeta } from './identity.ts';
+import { decodeObject, readEntries, readWithoutLeaves } from './disk/rows.ts';
+import type { Database } from './keyspace/database.ts';
+import { CHECKPOINTING, DIRTY, StoredKey } from './memory/stored-key.ts';
+import type { Store } from './store.ts';
 
-/** The name of the stored value that holds the `linearizable-keys` list by which the rows are currently placed. */
+/** The name of the stored value with the list by which the rows are placed, or during a move a JSON array of both. */
 const META = 'rows.groups';
+/** The number of key names that are examined in one step, and of rows that move in one transaction. */
+const PAGE_NAMES = tunable('regroup-page-names', 4096, 2);
+/** The number of rows that are read at once to find out which of them hold live keys. */
+const READ_ROWS = tunable('regroup-read-rows', 256, 1);
+/** The pause before a condition that the move waits for is checked again, in ms. */
+const POLL_MS = 10;
+/** Work that began before a move may still hold a key's former slot. Such slots are corrected for this many ms. */
+const FORMER_SLOTS_MS = 60_000;
 
-export async function groupsOfRows(engine: Pick<Engine, 'getMeta'>): Promise<KeyGroups> {
-  return new KeyGroups((await engine.getMeta(META))?.toString() ?? '');
+/** Reads the list by which the rows are placed. `to` differs from `from` if a move was interrupted. */
+export async function placementOfRows(engine: Pick<Engine, 'getMeta'>): Promise<KeyMove> {
+  const text = (await engine.getMeta(META))?.toString() ?? '';
+  const [from, to = from] = (text.startsWith('[') ? (JSON.parse(text) as string[]) : [text]).map(KeyGroups.ofStored);
+  return new KeyMove(from, to);
 }
 
-/** Moves the rows to their positions under `groups`, in one transaction. It reads the key name of every row. */
-export async function regroupRows(engine: Engine, groups: KeyGroups, log: Log): Promise<void> {
-  const former = await groupsOfRows(engine);
-  if (former.text === groups.text) return;
-  // The change is recorded first, because nothing else reveals it once the rows have moved.
-  await noteNewGroups(engine);
-  if (!(await engine.isEmpty()))
-    log.info({ from: former.text, to: groups.text }, 'linearizable-keys has changed: keys are given their new slots');
-  const meta: Record<string, Buffer> = { [META]: Buffer.from(groups.text) };
-  const counts = await engine.getMeta('rows.meta');
-  if (counts !== null)
-    meta['rows.meta'] = Buffer.from(JSON.stringify({ ...parseMeta<RowsMeta>('rows.meta', counts), byPartition: {} }));
-  const placeOf = ({ pos, key }: Omit<DueRow, 'deadline'>) => {
-    const [from, to] = [former.slotOf(key), groups.slotOf(key)];
-    // A row whose position does not match its name is damaged, and stays where it is.
-    return from !== to && pos === positionOf(from, key) ? positionOf(to, key) : pos;
-  };
-  await engine.beginRows();
-  try {
-    await engine.moveRows(placeOf);
-    await engine.commitRows(meta);
-  } catch (error) {
-    await engine.rollbackRows();
-    throw error;
+export class Regrouper {
+  /** The number of keys that the current or latest move has moved on this node. */
+  movedKeys = 0;
+  /** Called in the step in which the keyspace switches lists, with the partitions that have lost or gained keys. */
+  readonly onSwitch: ((partitions: ReadonlySet<number>) => void)[] = [];
+  private readonly store: Store;
+  private readonly timers: Timers;
+  private readonly changedPartitions = new Set<number>();
+  /** The number of running calls of `whileSteady`. */
+  private holders = 0;
+  private running: Promise<unknown> = Promise.resolve();
+  private switchedAt = 0;
+  private isStopped = false;
+
+  constructor(store: Store, timers: Timers) {
+    this.store = store;
+    this.timers = timers;
   }
-  await engine.syncRows();
+
+  /** Runs work that needs all rows to stay where they are. It waits for a running move, and no move begins meanwhile. */
+  async whileSteady<T>(work: () => Promise<T>): Promise<T> {
+    const { lock } = this.store.keys;
+    while (lock.move !== null) await lock.whenReleased();
+    this.holders++;
+    try {
+      return await work();
+    } finally {
+      this.holders--;
+    }
+  }
+
+  /**
+   * Moves the keys, and switches the keyspace to the list `to`. After a failure the moving keys stay locked, and the
+   * caller must call again with the same list.
+   */
+  move(to: KeyGroups): Promise<void> {
+    const done = this.running.then(() => this.run(to));
+    this.running = done.catch(() => {});
+    return done;
+  }
+
+  /** Stops correcting the slots of the latest move when that is long enough ago. The store calls this every few ms. */
+  upkeep(): void {
+    const { keys, time } = this.store;
+    if (keys.lock.recent !== null && time.monotonic() - this.switchedAt >= FORMER_SLOTS_MS) keys.lock.recent = null;
+  }
+
+  /** Ends a running move after its current transaction. */
+  async stop(): Promise<void> {
+    this.isStopped = true;
+    await this.running;
+  }
+
+  private async run(to: KeyGroups): Promise<void> {
+    const { keys, checkpointer, engine } = this.store;
+    if (keys.lock.move === null) await this.lock(new KeyMove(keys.groups, to));
+    const move = keys.lock.move!;
+    assert(move.to.stored === to.stored, 'a move that has begun is finished before another begins');
+    // The rows of a flushed database are in no count, so they are deleted first.
+    if (keys.databases.some((db) => db.floor !== checkpointer.meta.floors[db.index])) await checkpointer.drain();
+    const slots = move.sourceSlots;
+    const partitions = slots === null ? null : new Set(slots.map((slot) => keys.partitionOf(slot)));
+    for (const db of keys.databases)
+      for (let p = 0; p < keys.partitions; p++)
+        if (db.shards[p].size > 0 && (partitions?.has(p) ?? true)) await this.unload(move, db, p);
+    const ranges = slots?.map((slot) => [slot, slot + 1].map(firstPositionOfSlot)) ?? [[0, POSITIONS]];
+    for (const db of (await engine.isEmpty()) ? [] : keys.databases)
+      for (const [from, end] of ranges) await this.moveRange(move, db, from, end);
+    await this.inTransaction(async () => ({ [META]: Buffer.from(to.stored) }));
+    await engine.syncRows();
+    this.switchList(move);
+  }
+
+  private async lock(move: KeyMove): Promise<void> {
+    const { keys } = this.store;
+    await keys.catchUpAll();
+    while (this.holders > 0) await this.pause();
+    this.movedKeys = 0;
+    keys.lockKeys(move);
+  }
+
+  private async pause(): Promise<void> {
+    await new Promise<void>((resolve) => this.timers.after(POLL_MS, resolve));
+    this.expectRunning();
+  }
+
+  private expectRunning(): void {
+    if (this.isStopped) throw new Error('the server is shutting down');
+  }
+
+  /** Checkpoints the moving keys of one partition that are in memory, and unloads them. */
+  private async unload(move: KeyMove, db: Database, partition: number): Promise<void> {
+    const { checkpointer, keyCache } = this.store;
+    const shard = db.shards[partition];
+    const all = [...shard.names()];
+    for (let at = 0; at < all.length; at += PAGE_NAMES.value) {
+      let names = all.slice(at, at + PAGE_NAMES.cap(all.length - at)).filter((key) => move.moves(key));
+      for (let round = 0; names.length > 0; round++) {
+        if (round > 1) await this.pause();
+        const left: StoredKey[] = [];
+        for (const key of names) {
+          const o = shard.get(key);
+          if (o === undefined) continue;
+          if (o.flags & (DIRTY | CHECKPOINTING) || o.changes !== null) left.push(o);
+          else keyCache.unloadLocked(db, o);
+        }
+        names = left.map(({ key }) => key);
+        if (left.length > 0) await checkpointer.checkpointKeys(left);
+      }
+      await new Promise<void>((resolve) => this.timers.endOfTick(resolve));
+      this.expectRunning();
+    }
+  }
+
+  /** Moves the rows of one database that are at the ring positions [from, end). */
+  private async moveRange(move: KeyMove, db: Database, from: number, end: number): Promise<void> {
+    let found: RowName[] = [];
+    for (let at = from; at < end; ) {
+      this.expectRunning();
+      const page = await this.store.engine.rowNames(db.index, at, end, PAGE_NAMES.value);
+      at = PAGE_NAMES.isReachedBy(page.length) ? page[page.length - 1].pos + 1 : end;
+      // A row at another position has moved already, or is damaged. In both cases it stays where it is.
+      for (const row of page)
+        if (move.moves(row.key) && row.pos === positionOf(move.from.slotOf(row.key), row.key)) found.push(row);
+      if (found.length === 0 || (at < end && found.length < PAGE_NAMES.value)) continue;
+      await this.moveRows(move, db, found);
+      found = [];
+    }
+  }
+
+  /** Moves some rows in one transaction, together with their share of the key counts. */
+  private async moveRows(move: KeyMove, db: Database, rows: readonly RowName[]): Promise<void> {
+    const { engine, keys, checkpointer, keyCache } = this.store;
+    const moves = rows.map(({ pos, key }) => ({ pos, key, to: positionOf(move.to.slotOf(key), key) }));
+    const partitionOf = (pos: number) => keys.partitionOf(slotOfPosition(pos));
+    const live = await this.liveKeysOf(db, rows);
+    const recount = (counts: number[] | Int32Array) => {
+      for (const { pos, key, to } of moves) {
+        if (!live.has(key)) continue;
+        counts[partitionOf(pos)]--;
+        counts[partitionOf(to)]++;
+      }
+    };
+    let meta: RowsMeta;
+    await this.inTransaction(
+      async () => {
+        meta = { ...checkpointer.meta, byPartition: structuredClone(checkpointer.meta.byPartition) };
+        recount((meta.byPartition[db.index] ??= new Array<number>(keys.partitions).fill(0)));
+        await engine.moveRows(db.index, moves);
+        const lists = JSON.stringify([move.from.stored, move.to.stored]);
+        return { [META]: Buffer.from(lists), 'rows.meta': Buffer.from(JSON.stringify(meta)) };
+      },
+      () => {
+        checkpointer.meta = meta;
+        recount(db.keysByPartition);
+      },
+    );
+    this.movedKeys += live.size;
+    for (const { pos, key, to } of moves) {
+      this.changedPartitions.add(partitionOf(pos)).add(partitionOf(to));
+      keyCache.onRowAdded(db.shards[partitionOf(to)], key);
+      keys.listener.watcher?.onMove(db.index, key, slotOfPosition(pos));
+    }
+  }
+
+  /** Returns the names of those rows that count as keys, which tombstones do not. */
+  private async liveKeysOf(db: Database, rows: readonly RowName[]): Promise<Set<string>> {
+    const live = new Set<string>();
+    for (let at = 0; at < rows.length; at += READ_ROWS.value) {
+      const some = rows.slice(at, at + READ_ROWS.cap(rows.length - at));
+      const names = new Set(some.map(({ key }) => key));
+      for (const row of await this.store.engine.load(some.flatMap(({ pos }) => [db.index, pos])))
+        if (names.has(row.key) && (await this.isLive(row))) live.add(row.key);
+    }
+    return live;
+  }
+
+  private async isLive(row: KeyRow): Promise<boolean> {
+    const { engine, keys } = this.store;
+    const entries = row.spread ? ((await readWithoutLeaves(engine, row)) ?? (await readEntries(engine, row))) : null;
+    const o = new StoredKey(row.key, 0, row.db);
+    try {
+      decodeObject(keys, o, row.state, entries);
+    } catch {
+      // A damaged row counts as a live key, because `Damage.replace` assumes so.
+      return true;
+    }
+    return o.type !== NONE;
+  }
+
+  /**
+   * Runs a transaction between two checkpoints.
+   * @param change changes rows, and resolves with the stored values to commit with them
+   */
+  private inTransaction(change: () => Promise<Record<string, Buffer>>, onCommit = () => {}): Promise<void> {
+    const { engine, checkpointer } = this.store;
+    return checkpointer.pauseDuring(async () => {
+      this.expectRunning();
+      await engine.beginRows();
+      try {
+        await engine.commitRows(await change());
+      } catch (error) {
+        await engine.rollbackRows();
+        throw error;
+      }
+      onCommit();
+    });
+  }
+
+  private switchList(move: KeyMove): void {
+    const { keys, keyCache } = this.store;
+    keyCache.onKeysMoved();
+    keys.switchGroups(move);
+    for (const listener of this.onSwitch) listener(this.changedPartitions);
+    this.changedPartitions.clear();
+    this.switchedAt = this.store.time.monotonic();
+  }
 }

@@ -21,7 +21,7 @@ import type { Store } from './store.ts';
 const HEAL_MS = 1000;
 const HEAL_KEYS = tunable('scrub-heal-keys', 256, 1);
 
-type Deps = Pick<Store, 'engine' | 'keys' | 'keyCache' | 'checkpointer' | 'damage' | 'scheduler'>;
+type Deps = Pick<Store, 'engine' | 'keys' | 'keyCache' | 'checkpointer' | 'damage' | 'scheduler' | 'regrouper'>;
 
 export class Scrub {
   /** The number of passes that have ended, including failed passes. */
@@ -128,14 +128,16 @@ export class Scrub {
 
   /**
    * Reads a suspect position again while checkpoints are paused, and reports the rows that are still unsound. The first
-   * read may have failed only because a checkpoint changed the key between its row and its entries.
+   * read may have failed only because a checkpoint changed the key between its row and its entries, or because the row was
+   * moving to another slot.
    */
   private confirmDamage(db: Database, pos: number): Promise<void> {
-    const { engine, checkpointer, damage } = this.store;
-    return checkpointer.pauseDuring(async () => {
+    const { engine, checkpointer, damage, regrouper } = this.store;
+    const confirm = async () => {
       // Damage in a database with a flush that is not yet checkpointed is ignored, since all its rows will be deleted.
       for (const row of await engine.load([db.index, pos]))
         if (!(await this.isSound(row)) && db.floor === checkpointer.meta.floors[db.index]) damage.noteDamagedRow(row);
-    });
+    };
+    return regrouper.whileSteady(() => checkpointer.pauseDuring(confirm));
   }
 }

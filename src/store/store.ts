@@ -37,11 +37,12 @@ import { EvictionLoader } from './disk/eviction-loader.ts';
 import { KeyCache } from './disk/key-cache.ts';
 import { Replay } from './disk/replay.ts';
 import { Expiry } from './expiry.ts';
-import { type Identity, openIdentity, parseMeta, saveIdentity } from './identity.ts';
+import { type GroupList, openGroupList } from './group-list.ts';
+import { type Identity, noteNewGroups, openIdentity, parseMeta, saveIdentity } from './identity.ts';
 import { Journal } from './journal/journal.ts';
 import type { Database, KeyPlace } from './keyspace/database.ts';
 import { ALONE, type RemovalRules } from './keyspace/removal-rules.ts';
-import { groupsOfRows, regroupRows } from './regroup.ts';
+import { placementOfRows, Regrouper } from './regroup.ts';
 import { Scanner } from './scan.ts';
 import { Scrub } from './scrub.ts';
 import { COUNTED_TYPES, recount } from './upgrade/recount.ts';
@@ -57,7 +58,7 @@ export interface StoreOptions {
   log: Log;
   databases: number;
   partitions: number;
-  /** The key groups (`linearizable-keys`). The default is the list with which the rows on disk were written. */
+  /** The list that `linearizable-keys` gives (`group-list`). Without it, the rows keep the list that they have. */
   groups?: KeyGroups;
   maxSiblings: number;
   sync: SyncPolicy;
@@ -101,6 +102,11 @@ export class Store {
   readonly damage: Damage;
   readonly scrub: Scrub;
   readonly loss: DataLoss;
+  readonly regrouper: Regrouper;
+  /** The stored list of key groups, as the start has left it. `cluster/consensus/list-changes` keeps it from then on. */
+  readonly groupListAtStart: GroupList;
+  /** The number of backups that are being made. */
+  backups = 0;
 
   private readonly options: StoreOptions;
   private readonly timers: Timer[] = [];
@@ -110,7 +116,7 @@ export class Store {
   private closed = false;
 
   private constructor(
-    options: StoreOptions & { groups: KeyGroups },
+    options: StoreOptions & { groups: KeyGroups; groupList: GroupList },
     identity: Identity,
     lease: number,
     meta: RowsMeta,
@@ -173,6 +179,8 @@ export class Store {
       log,
     });
     this.scanner = new Scanner(keys, engine, this.keyCache, damage);
+    this.regrouper = new Regrouper(this, timers);
+    this.groupListAtStart = options.groupList;
   }
 
   static async open(options: StoreOptions): Promise<Store> {
@@ -180,8 +188,10 @@ export class Store {
     await engine.open();
     await options.checkData?.();
     await engine.setSync(options.sync);
-    if (options.groups !== undefined) await regroupRows(engine, options.groups, options.log);
-    const groups = options.groups ?? (await groupsOfRows(engine));
+    const placement = await placementOfRows(engine);
+    const { stored: groupList, wanted: groups } = await openGroupList(engine, placement.to, options.groups);
+    // A new list is recorded first, because nothing else reveals it once the rows have moved.
+    if (groups.text !== placement.to.text) await noteNewGroups(engine);
     const { identity, lastActor } = await openIdentity(
       engine,
       options.random,
@@ -213,7 +223,14 @@ export class Store {
     if (meta.names.some((index, i) => i < options.databases && index >= options.databases))
       throw new GrammeError('CONFIG', `SWAPDB has used databases beyond ${options.databases}; raise 'databases'`);
     for (const list of [meta.keys, meta.expires, meta.floors]) while (list.length < options.databases) list.push(0);
-    const store = new Store({ ...options, groups }, identity, lease, meta, await engine.isEmpty());
+    const store = new Store(
+      { ...options, groups: placement.from, groupList },
+      identity,
+      lease,
+      meta,
+      await engine.isEmpty(),
+    );
+    for (const list of [placement.to, groups]) await store.regroupAtStart(list);
     store.replay.lastActor = actorOf(lastActor);
     if (!options.isSalvage && !SCRUB_FIRST_BYTES.isExceededBy((await engine.size()).data)) await store.scrub.runPass();
     await store.loss.open();
@@ -242,6 +259,19 @@ export class Store {
   }
 
   // ------------------------------------------------------------------ start and stop
+
+  private async regroupAtStart(list: KeyGroups): Promise<void> {
+    const { keys, engine } = this;
+    if (list.stored === keys.groups.stored) return;
+    if (!(await engine.isEmpty()))
+      this.options.log.info(
+        { from: keys.groups.text, to: list.text },
+        'linearizable-keys has changed: keys are given their new slots',
+      );
+    await this.regrouper.move(list);
+    // Nothing has computed a slot yet.
+    keys.lock.recent = null;
+  }
 
   /**
    * Reads the journal at startup. A single node then serves clients at once, and replays each partition before a client
@@ -308,12 +338,16 @@ export class Store {
         if (this.keys.accounts.bytes > this.keyCache.limit) timers.stir?.();
         this.keyCache.pack();
         this.checkpointer.startIfDue();
+        this.regrouper.upkeep();
       }),
     );
     const evictionLoader = new EvictionLoader(this.keys, this.keyCache, this.options.log);
     this.timers.push(timers.every(LOAD_FOR_EVICTION_MS, () => void evictionLoader.step()));
     this.keys.scope.seconds = Math.floor(clock.now() / 1000);
     this.expiry.start(timers);
+    this.regrouper.onSwitch.push(() => {
+      if (!this.keyCache.warming) void this.keyCache.warmUp(this.scheduler.tasks.loading);
+    });
     void this.finishReplay()
       .then(() => this.recount())
       .then(() => this.keyCache.warmUp(this.scheduler.tasks.loading))
@@ -326,8 +360,8 @@ export class Store {
     const lacksCounts = this.options.sole === false && !keys.databases.every((db) => db.isCountedByPartition);
     if ((checkpointer.meta.types === COUNTED_TYPES && !lacksCounts) || this.closed) return;
     const mayGoOn = () => !this.closed && journal.backlogBytes < checkpointer.politeBytes;
-    await checkpointer
-      .pauseDuring(() => recount(engine, keys, checkpointer.meta, mayGoOn))
+    await this.regrouper
+      .whileSteady(() => checkpointer.pauseDuring(() => recount(engine, keys, checkpointer.meta, mayGoOn)))
       .catch((error) => {
         if (!this.closed)
           this.options.log.warn(
@@ -437,6 +471,7 @@ export class Store {
     this.keyCache.stop();
     try {
       await this.replay.stop();
+      await this.regrouper.stop();
       if (this.keys.partitionsToReplay === 0) await this.checkpointer.finishLarge();
       await this.checkpointer.stop();
       await this.journal.flush();
@@ -541,8 +576,13 @@ export class Store {
 
   /** Writes a consistent backup into another directory while the node keeps serving clients. */
   async backup(directory: string): Promise<void> {
-    await this.journal.flush();
-    await this.engine.backup(directory);
+    this.backups++;
+    try {
+      await this.journal.flush();
+      await this.engine.backup(directory);
+    } finally {
+      this.backups--;
+    }
   }
 
   get actorHex(): string {

@@ -69,8 +69,7 @@ export function groupAdviceOf(
     const written = prefixes.map(prefixWord).join(' ');
     return {
       what: `scripts keep acquiring leases on keys that begin with ${written} (${times} times lately)`,
-      advice:
-        'the keys of a group need no leases. If no command mixes these keys with others, stop all nodes and give each this line (docs/GROUPS.md)',
+      advice: `the keys of a group need no leases. If no command mixes these keys with others, run 'gramme group add ${name}' with these prefixes, which gives this line (docs/GROUPS.md)`,
       line: `linearizable-keys ${name} ${written}`,
     };
   });

@@ -4,7 +4,8 @@ import { GROUP_STATES, type GroupState, type VoterState } from '../../cluster/gr
 import { groupProblems } from '../../status/group-health.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { type Fields, listOf } from '../client/node-options.ts';
-import type { ClusterStatus, ListedGroup, NodeStatus, Problem } from './status-model.ts';
+import { groupChangeOf, groupChangeWords, isChangingKeys } from './group-change.ts';
+import type { ClusterStatus, GroupChange, ListedGroup, NodeStatus, Problem } from './status-model.ts';
 
 export interface LeasedPrefixes {
   prefixes: string[];
@@ -18,6 +19,7 @@ export interface GroupView {
   isSettled: boolean;
   isListChanging: boolean;
   leased: LeasedPrefixes[];
+  change?: GroupChange;
 }
 
 export interface MemberGroups extends GroupView {
@@ -46,8 +48,14 @@ export async function askGroups(
   const count = (field: string) => Number(info[field] ?? 0);
   const askIf = (field: string, ...args: string[]) =>
     count(field) > 0 ? node.ask(timeoutMs, 'DYNAMO', 'GROUPS', ...args).then(listOf, () => null) : [];
-  const [rows, leased] = await Promise.all([askIf('groups'), askIf('borrowed_prefixes', 'BORROWED')]);
+  const askChange = () => node.ask(timeoutMs, 'DYNAMO', 'GROUPS', 'CHANGE').then(groupChangeOf, () => undefined);
+  const [rows, leased, change] = await Promise.all([
+    askIf('groups'),
+    askIf('borrowed_prefixes', 'BORROWED'),
+    'groups_change_under_way' in info ? askChange() : undefined,
+  ]);
   return {
+    change,
     rows,
     isSettled: areGroupsSettled(info),
     isListChanging: count('groups_list_changing') > 0,
@@ -88,12 +96,30 @@ export function groupsOf(members: readonly MemberGroups[], nodes: readonly NodeS
   });
 }
 
+/** Returns the change of the list as the member that knows of the latest one reports it. */
+export function latestGroupChange(members: readonly MemberGroups[]): GroupChange | undefined {
+  const all = members.flatMap(({ change }) => change ?? []);
+  return all.sort((a, b) => b.lastVersion - a.lastVersion || Number(b.isUnderWay) - Number(a.isUnderWay))[0];
+}
+
+function changeProblemsOf({ groupChange: change }: ClusterStatus): Problem[] {
+  if (change === undefined || !isChangingKeys(change)) return [];
+  const advice =
+    change.obstacle === ''
+      ? 'wait until it has ended; commands on the keys that move wait or get TRYAGAIN'
+      : 'the change goes on by itself when that is mended. Replace or remove a member that is lost for good (docs/MEMBERS.md)';
+  return [{ what: `the list of groups is ${groupChangeWords(change)}`, advice }];
+}
+
 export function groupProblemsOf(members: readonly MemberGroups[], status: ClusterStatus): Problem[] {
   const { groups = [], nodes, moving } = status;
   const absent = nodes.filter((n) => n.member && !n.up).map((n) => n.address);
   const isListChanging = members.some((member) => member.isListChanging);
-  const problems = groupProblems(groups, { absent, isListChanging, isMoving: moving > 0 });
-  if (isListChanging) return problems;
+  const changing = changeProblemsOf(status);
+  // A new group has no voters until the change ends.
+  const founded = groups.filter(({ state }) => state !== 'first-term' || changing.length === 0);
+  const problems = groupProblems(founded, { absent, isListChanging, isMoving: moving > 0 });
+  if (isListChanging || changing.length > 0) return [...changing, ...problems];
   for (const { name, state, notServedAt } of groups)
     if (state === 'serving' && notServedAt.length > 0)
       problems.push({

@@ -151,9 +151,28 @@ export interface ClusterStatus {
   singleCoordinator?: string;
   /** Absent without groups. */
   groups?: ListedGroup[];
+  /** Absent unless the list of groups is changing, or has been changed while the cluster served. */
+  groupChange?: GroupChange;
   /** This site's name, and the other sites. Both are absent without sites. */
   site?: string;
   sites?: OtherSite[];
+}
+
+/** The reply to `DYNAMO GROUPS CHANGE` (docs/GROUPS.md). A list is written as `CONFIG GET` gives it. */
+export interface GroupChange {
+  list: string;
+  isUnderWay: boolean;
+  goal: string;
+  step: string;
+  makesRoom: boolean;
+  waitsFor: string[];
+  obstacle: string;
+  movedCopies: number;
+  strayCopies: number;
+  lastOutcome: 'none' | 'finished' | 'abandoned';
+  lastGoal: string;
+  lastReason: string;
+  lastVersion: number;
 }
 
 export interface Background {

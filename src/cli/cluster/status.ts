@@ -23,7 +23,8 @@ import {
 import { diskFindings, fullestDisks, roomOf } from './disks.ts';
 import { askEvents, eventTime, eventWords, mergeEvents, type NodeEvents } from './events.ts';
 import { groupAdviceOf, prefixWord } from './group-advice.ts';
-import { askGroups, type GroupView, groupProblemsOf, groupsOf } from './groups.ts';
+import { groupChangeWords } from './group-change.ts';
+import { askGroups, type GroupView, groupProblemsOf, groupsOf, latestGroupChange } from './groups.ts';
 import { problemsOf } from './problems.ts';
 import { type Reason, whyNot } from './reachability.ts';
 import { askChangedSettings, settingFindingsOf, settingLines } from './settings.ts';
@@ -194,6 +195,8 @@ export async function statusOf(
   const groupViews = heard.map(({ address, groups }) => ({ address, ...groups }));
   const groups = groupsOf(groupViews, nodes);
   if (groups.length > 0) status.groups = groups;
+  const groupChange = latestGroupChange(groupViews);
+  if (groupChange !== undefined) status.groupChange = groupChange;
   const leased = groupViews.flatMap((view) => view.leased);
   status.advice = groupAdviceOf(leased, groups);
   status.problems = [...problemsOf(status), ...groupProblemsOf(groupViews, status), ...siteProblemsOf(views)];
@@ -295,6 +298,7 @@ export async function status(target: StatusOptions): Promise<boolean> {
   printLine(`members        ${s.members} (${s.up} of ${s.nodes.length} known nodes up)`);
   printLine(`layout         ${s.layout}, ${s.partitions} partitions, N = ${s.n}, imbalance ${percent(s.imbalance)}`);
   printLine(`in transfer    ${s.moving} partitions`);
+  if (s.groupChange !== undefined) printLine(`groups         ${groupChangeWords(s.groupChange)}`);
   printLine(`hints waiting  ${s.hints}`);
   for (const n of s.nodes) {
     for (const [owner, count] of Object.entries(n.hints)) {

@@ -18,7 +18,7 @@ export interface StopReason {
 export interface StopFacts {
   /** The id of the node that is to stop. */
   id: string;
-  status: Pick<ClusterStatus, 'nodes' | 'n' | 'moving' | 'groups'>;
+  status: Pick<ClusterStatus, 'nodes' | 'n' | 'moving' | 'groups' | 'groupChange'>;
   /** `INFO` of the nodes that answer, by id. */
   infos: ReadonlyMap<string, Record<string, string>>;
   /** The node's reply to `CONFIG GET` for `QUORUM_SETTINGS`. */
@@ -48,6 +48,7 @@ export function reasonsNotToStop(facts: StopFacts): StopReason[] {
   const strays = Number(info['partitions_stray'] ?? 0);
   const reasons = hintsAt(self, status.nodes).map(({ hints, to }) => forNow(`this node holds ${hints} for ${to}`));
   if (strays > 0) reasons.push(forNow(`this node has yet to hand over keys of ${counted(strays, 'partition')}`));
+  if (status.groupChange?.isUnderWay) reasons.push(forNow('the list of groups is changing, which needs every member'));
   // a node that has left is no member while its partitions are still on their way
   if (status.moving > 0 && (self.member || self.leaving || self.keys > 0))
     reasons.push(forNow(`${counted(status.moving, 'partition')} in transfer`));

@@ -17,7 +17,7 @@ const ROWS = 500;
 const COMMAND_CHARS = 500;
 const TOP: TopOptions = { hotMs: 3000, sizesMs: 10_000, count: 20, separator: ':', depth: 1 };
 /** Matches the polling commands of the console and `gramme status`, even if their connection has no name. */
-const LOOKS = /^(INFO (everything|events)|DYNAMO (RING|HINTS|GROUPS|GROUPS BORROWED))$/;
+const LOOKS = /^(INFO (everything|events)|DYNAMO (RING|HINTS|GROUPS|GROUPS BORROWED|GROUPS CHANGE))$/;
 
 export interface SlowCommand {
   node: string;

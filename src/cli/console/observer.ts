@@ -12,6 +12,7 @@ import type { Words } from '../client/connection.ts';
 import { type Address, type Fields, listOf, pairs, splitAddress } from '../client/node-options.ts';
 import { eventWords, mergeEvents, type NodeEvents } from '../cluster/events.ts';
 import { prefixWord } from '../cluster/group-advice.ts';
+import { groupChangeWords } from '../cluster/group-change.ts';
 import { askNode, statusOf } from '../cluster/status.ts';
 import type { ClusterStatus, ListedGroup, NodeStatus, OtherSite, Wait } from '../cluster/status-model.ts';
 import { type Nodes, textOf } from './nodes.ts';
@@ -55,6 +56,8 @@ export interface Overview {
   singleCoordinator?: string;
   /** Their prefixes are written as in the configuration. Absent without groups. */
   groups?: ListedGroup[];
+  /** A sentence about the change of the list of groups that is under way, or else about the latest one. */
+  groupChange?: string;
   /** This site's name, and the other sites. Both are absent without sites. */
   site?: string;
   sites?: OtherSite[];
@@ -244,6 +247,7 @@ export class Observer {
       keys: this.series.keys,
       ...{ moving, partitions, layout, site, sites, waits, singleCoordinator },
       groups: status.groups?.map((group) => ({ ...group, prefixes: group.prefixes.map(prefixWord) })),
+      groupChange: status.groupChange && groupChangeWords(status.groupChange),
       samples: this.series.since(after),
     };
   }

@@ -24,7 +24,7 @@ import { isMisplaced } from '../../store/disk/damage.ts';
 import { decodeObject, readEntries } from '../../store/disk/rows.ts';
 import { refreshView } from '../../store/memory/simple-forms.ts';
 import { StoredKey } from '../../store/memory/stored-key.ts';
-import { groupsOfRows } from '../../store/regroup.ts';
+import { placementOfRows } from '../../store/regroup.ts';
 import type { SearchIndex } from '../redis-files/search-indexes.ts';
 import { indexesOf } from './restored-indexes.ts';
 import { openCopy } from './salvage.ts';
@@ -144,8 +144,9 @@ export class JoinedBackups {
     wants: (key: string) => boolean,
   ): AsyncGenerator<[db: number, o: StoredKey]> {
     const { databases } = this.nodes.reduce((a, b) => (b.databases.length > a.databases.length ? b : a));
-    const [groups, ...others] = await Promise.all(this.nodes.map((node) => groupsOfRows(node.engine)));
-    if (others.some(({ text }) => text !== groups.text))
+    const placements = await Promise.all(this.nodes.map((node) => placementOfRows(node.engine)));
+    const groups = placements[0].from;
+    if (placements.some(({ from, to }) => from.stored !== groups.stored || to.stored !== groups.stored))
       throw new Error('the backups were made with different linearizable-keys');
     for (const [index, { number }] of databases.entries()) {
       const floor = maxOf(this.nodes.map((node) => node.databases[index]?.floor ?? 0));

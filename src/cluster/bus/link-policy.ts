@@ -43,6 +43,11 @@ export interface Standing {
   readonly name: string;
   /** The hash of the node's `linearizable-keys`, or 0 if it has none. Bus version 6 does not send this field. */
   readonly groups: number;
+  /**
+   * A number that grows whenever a move to another list of groups begins or ends, and is even during a move. It is 0
+   * or missing if the node can't adopt another list (`ListChanges.stage`).
+   */
+  readonly listStage?: number;
 }
 
 const MAX_SEED_HASHES = 4;
@@ -58,6 +63,7 @@ export function encodeStanding(w: ByteWriter, s: Standing): void {
   for (const hash of s.seeds) w.u53(hash);
   w.str(s.name.slice(-MAX_MEMBER_FIELD_CHARS));
   w.u53(s.groups);
+  if (s.listStage) w.varint(s.listStage);
 }
 
 export function decodeStanding(r: ByteReader): Standing {
@@ -77,13 +83,24 @@ export function decodeStanding(r: ByteReader): Standing {
     seeds: Array.from({ length: atMost(MAX_SEED_HASHES) }, () => r.u53()),
     name: readField(r),
     groups: r.done ? 0 : r.u53(),
+    ...(r.done ? {} : { listStage: r.varint() }),
   };
 }
 
 /** Returns the reason why the two nodes may not have a link, or null if they may. */
 export function whyNoLink(dialler: Hello, acceptor: Hello): 'cluster' | 'copy' | 'stranger' | 'groups' | null {
   const haveSameGroups = (dialler.standing?.groups ?? 0) === (acceptor.standing?.groups ?? 0);
-  return whyStrangers(dialler, acceptor) ?? (haveSameGroups ? null : 'groups');
+  return whyStrangers(dialler, acceptor) ?? (haveSameGroups || mayAdoptList(dialler, acceptor) ? null : 'groups');
+}
+
+/** Returns true if the lists of groups differ only because one node has not taken part in an online change yet. */
+function mayAdoptList(a: Hello, b: Hello): boolean {
+  const stageOf = ({ standing }: Hello) => standing?.listStage ?? 0;
+  const [earlier, later] = stageOf(a) <= stageOf(b) ? [a, b] : [b, a];
+  if (stageOf(earlier) === 0 || (stageOf(a) === stageOf(b) && stageOf(a) % 2 === 1)) return false;
+  // A cluster never adopts the list of a stranger, or of a copy of itself.
+  const joins = earlier.clusterId === '' || earlier.standing!.origins.includes(later.clusterId);
+  return later.clusterId !== '' && (joins || a.clusterId === b.clusterId);
 }
 
 function whyStrangers(dialler: Hello, acceptor: Hello): 'cluster' | 'copy' | 'stranger' | null {

@@ -146,6 +146,8 @@ export const ROLL_CALL = 59;
 export const GROUP = 60;
 /** Forwards a command on a key group like FORWARD_IN_ORDER, with an id that makes the command safe to retry. */
 export const FORWARD_TO_GROUP = 61;
+/** Reports the sender's list of key groups, and its step in a change of that list (`consensus/list-changes`). */
+export const GROUP_LIST = 62;
 
 /**
  * Returns true if a message of this kind makes its sender depend on the receiver for a while, so that the receiver
@@ -173,6 +175,8 @@ const LANES: ReadonlyMap<number, number> = new Map([
   [RECALL, LEASE_GRANTED],
   // A subscriber that is notified of a write must be able to read that write.
   [PUBLISHED, REPLICATE],
+  // A vote for moving keys must arrive after the voter's writes to these keys.
+  [GROUP_LIST, REPLICATE],
   // The commands of a client connection must start in order, whichever kind of message forwards them.
   [FORWARD_IN_ORDER, FORWARD],
   [FORWARD_TO_GROUP, FORWARD],

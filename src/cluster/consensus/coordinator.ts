@@ -18,7 +18,7 @@
 import { assert } from '../../base/assert.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import type { Copies } from './copies.ts';
-import type { GroupDeps } from './deps.ts';
+import { type GroupDeps, servesList } from './deps.ts';
 import type { DiskWatch } from './disk-watch.ts';
 import type { GroupLog } from './log.ts';
 import type { Voter } from './protocol.ts';
@@ -167,8 +167,9 @@ export class Coordinator {
     }
     // The group is new, or its prefixes may have changed. Collect every earlier write to its keys, and begin a
     // configuration for the present `linearizable-keys`. The coordinator of that configuration will serve.
-    while (log.head.configuration.list !== deps.store.keys.groups.hash) {
-      if ((await this.gather()) && (await this.giveKeys(COPY_MS))) return;
+    while (!servesList(deps, log.head.configuration.list)) {
+      const { hash } = deps.store.keys.groups;
+      if ((await this.gather()) && (await this.giveKeys(COPY_MS, hash))) return;
       await this.sleep(RETRY_MS);
     }
     // The previous coordinator may have failed before it sent its last entries to the other sites.
@@ -181,14 +182,16 @@ export class Coordinator {
    * Merges the group's keys from all home replicas and all reachable voters. Resolves with true if that has succeeded.
    */
   private async gather(): Promise<boolean> {
-    const { ring, peers } = this.deps;
+    const { ring, peers, store } = this.deps;
     const { copies, partition } = this.group;
-    const { hash } = ring.name;
+    const [{ hash }, { groups }] = [ring.name, store.keys];
     if ((await copies.survey()) === null) return false;
     const reachableVoters = this.voterIds.filter((id) => peers.isHealthy(id));
     const others = [...new Set([...ring.homes(partition), ...reachableVoters])].filter((id) => id !== peers.self);
     const merges = await Promise.allSettled(others.map((id) => copies.takeFrom(peers.get(id))));
-    return hash === ring.name.hash && merges.every(({ status }) => status === 'fulfilled');
+    return (
+      hash === ring.name.hash && groups === store.keys.groups && merges.every(({ status }) => status === 'fulfilled')
+    );
   }
 
   /** Stops new commands from running, and resolves when the commands in flight have finished. */
@@ -213,7 +216,12 @@ export class Coordinator {
       void this.inBackground(this.handOver(mustLeave));
       return;
     }
-    if (this.isChangingVoters || now < this.nextVoterChangeAt) return;
+    if (this.isChangingVoters) return;
+    if (this.deps.listChanges.isHandingOver && this.log.head.configuration.list !== this.deps.store.keys.groups.hash) {
+      void this.inBackground(this.takeNewList(now));
+      return;
+    }
+    if (now < this.nextVoterChangeAt) return;
     if (this.wantsNewConfiguration || this.shouldChangeVoters) void this.inBackground(this.changeVoters(now));
   }
 
@@ -304,13 +312,25 @@ export class Coordinator {
     return !isSame && 2 * reached.length > proposed.length;
   }
 
-  private async changeVoters(now: number): Promise<void> {
+  /**
+   * Collects the keys that the group has gained in a change of the list, while it serves its other keys, and then
+   * begins a configuration for the new list.
+   */
+  private async takeNewList(now: number): Promise<void> {
+    const { hash } = this.deps.store.keys.groups;
+    this.isChangingVoters = true;
+    while (!(await this.gather())) await this.sleep(RETRY_MS);
+    await this.changeVoters(now, hash);
+  }
+
+  /** @param list the hash of the list of groups whose keys this node has */
+  private async changeVoters(now: number, list = this.log.head.configuration.list): Promise<void> {
     this.isChangingVoters = true;
     this.nextVoterChangeAt = now + VOTER_CHANGE_PAUSE_MS;
     // Copy the bulk of the keys while commands still run, so that the pause is short.
     if (await this.copyTo(this.proposedVoters, COPY_MS)) {
       await this.pause();
-      if (await this.giveKeys(LAST_COPY_MS)) return;
+      if (await this.giveKeys(LAST_COPY_MS, list)) return;
       this.enter('serving');
     }
     this.isChangingVoters = false;
@@ -320,8 +340,8 @@ export class Coordinator {
    * Copies the keys to the proposed voters, and then logs the next configuration. Resolves with false if the copy has
    * failed. No command may run during the copy, or after a success.
    */
-  private async giveKeys(timeoutMs: number): Promise<boolean> {
-    const { log, deps } = this;
+  private async giveKeys(timeoutMs: number, list: number): Promise<boolean> {
+    const { log } = this;
     const voters = this.proposedVoters;
     const hasCopies = breaks.changesVotersUncopied || (await this.copyTo(voters, timeoutMs));
     this.throwIfBallotOver();
@@ -332,7 +352,7 @@ export class Coordinator {
     );
     log.propose({
       kind: 'configuration',
-      configuration: { n: log.head.configuration.n + 1, voters, list: deps.store.keys.groups.hash },
+      configuration: { n: log.head.configuration.n + 1, voters, list },
     });
     this.group.advance();
     return true;

@@ -10,6 +10,7 @@ import type { Tick } from '../events/cluster-events.ts';
 import type { OtherSites } from '../events/other-sites.ts';
 import type { Ring } from '../membership/ring-state.ts';
 import type { AntiEntropy } from '../repair/anti-entropy.ts';
+import type { ListChanges } from './list-changes.ts';
 
 export interface GroupDeps {
   store: Store;
@@ -17,6 +18,7 @@ export interface GroupDeps {
   peers: Peers;
   rpc: Rpc;
   repair: Pick<AntiEntropy, 'compareWith' | 'hasHandedOver'>;
+  listChanges: Pick<ListChanges, 'move' | 'isBehind' | 'isHandingOver'>;
   tick: Tick;
   clock: Clock;
   random: Random;
@@ -37,6 +39,14 @@ export interface GroupDeps {
    * Is called when a group's route changes, for example because the group has a new coordinator or has lost its own.
    */
   onRouteChange: () => void;
+}
+
+/**
+ * Returns true if a configuration that was begun for the list with this hash may serve. During a change of the list, a
+ * group serves the keys that it had before.
+ */
+export function servesList({ store, listChanges }: Pick<GroupDeps, 'store' | 'listChanges'>, hash: number): boolean {
+  return hash !== 0 && (hash === store.keys.groups.hash || hash === listChanges.move?.from.hash);
 }
 
 /** A client gets an error after this long if its group has no coordinator with a majority, in ms. */

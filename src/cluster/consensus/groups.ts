@@ -7,16 +7,17 @@
 import { type ByteReader, type ByteWriter, TruncatedError } from '../../base/bytes.ts';
 import { FLUSH_IN_DOUBT, FLUSH_NO_MAJORITY, ReplyError } from '../../base/errors.ts';
 import { breaks } from '../../base/planted-bugs.ts';
-import type { KeyGroup } from '../../ring/key-groups.ts';
+import type { KeyGroup, KeyGroups } from '../../ring/key-groups.ts';
+import type { KeyMove } from '../../ring/key-move.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { GROUP } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
 import { ASK_GROUP, ASK_TIME, CallError } from '../bus/rpc.ts';
 import type { MessageHandlers } from '../events/message-handlers.ts';
 import type { Route } from '../replication/routes.ts';
-import { applyEntry, syncStore } from './applier.ts';
+import { applyEntry, keysOf, syncStore } from './applier.ts';
 import { Copies, reportOf } from './copies.ts';
-import { ANSWER_MS, type GroupDeps } from './deps.ts';
+import { ANSWER_MS, type GroupDeps, servesList } from './deps.ts';
 import { DiskWatch, NO_HANG } from './disk-watch.ts';
 import { readDiskReport, readFloors, readHang, readMessage, writeFloors } from './encoding.ts';
 import { Group } from './group.ts';
@@ -59,7 +60,7 @@ export class Groups {
    * have handed over the keys that moved. This node serves no key meanwhile, because it may be the only node with the
    * new list.
    */
-  isListChanging = false;
+  isWaitingForMembers = false;
   /**
    * Returns true if another site owns the group. The group's writes then arrive through that site's feed and not
    * through the log, and its keys are read like ordinary keys.
@@ -76,6 +77,10 @@ export class Groups {
   private readonly files = new Map<string, LogFile>();
   /** The id of the cluster that the logs belong to, or null while the logs are being created. */
   private clusterId: string | null = null;
+  /** The groups that the next list adds. They are created before the keyspace switches to that list. */
+  private coming: Group[] = [];
+  /** Resolves when the groups that the latest list has removed have stopped. */
+  private leaving: Promise<unknown> = Promise.resolve();
   private isStopped = false;
 
   constructor(deps: GroupDeps, messages: MessageHandlers) {
@@ -85,6 +90,15 @@ export class Groups {
     this.isFed = deps.isOwnedElsewhere;
     messages.on(GROUP, (peer, r) => this.onMessage(peer, r));
     deps.rpc.on(ASK_GROUP, (peer, r, w) => this.answer(peer, r, w));
+  }
+
+  /** True while this node serves no key, because its list of groups may differ from that of the other members. */
+  get isListChanging(): boolean {
+    return this.isWaitingForMembers || this.deps.listChanges.isBehind;
+  }
+
+  servesList(hash: number): boolean {
+    return servesList(this.deps, hash);
   }
 
   named(name: string): Group | undefined {
@@ -117,15 +131,23 @@ export class Groups {
     if (identity.hasNewGroups && !hasOtherMembers) await store.changeIdentity({ hasNewGroups: false });
     // Release 0.5.0 does not set `hasNewGroups`. A change of the list that began under that release shows only in the
     // list hash of the saved configurations.
-    this.isListChanging =
-      identity.hasNewGroups === true || configurations.some(({ list }) => list !== 0 && list !== keys.groups.hash);
+    const isOutdated = configurations.some(({ list }) => list !== 0 && list !== keys.groups.hash);
+    this.isWaitingForMembers = identity.hasNewGroups === true || (isOutdated && this.deps.listChanges.move === null);
     if (keys.groups.list.length > 0) await this.lostWrites.open();
     await this.makeGroups(true);
     if (trouble !== null) this.doubtStore();
   }
 
   start(): void {
-    if (this.isListChanging) void this.finishListChange();
+    if (this.isWaitingForMembers) void this.finishListChange();
+  }
+
+  /** Serves no key until all members have this node's list, and have handed over the keys that it has moved. */
+  awaitMembers(): void {
+    if (this.isWaitingForMembers) return;
+    this.isWaitingForMembers = true;
+    for (const peer of this.deps.peers.byId.values()) this.announceTo(peer);
+    void this.finishListChange();
   }
 
   /**
@@ -133,22 +155,27 @@ export class Groups {
    * @param mayResume true to continue a log found on disk, provided that it belongs to this cluster
    */
   private async makeGroups(mayResume: boolean): Promise<void> {
-    const { store, peers, random } = this.deps;
-    const { clusterId } = store.identity;
-    const randomId = () => random.bytes(6).readUIntLE(0, 6) + 1;
+    const { keys, identity } = this.deps.store;
+    const { clusterId } = identity;
+    const list = keys.groups;
     const groups: Group[] = [];
-    for (const declared of store.keys.groups.list) {
-      const file = this.files.get(declared.name)!;
-      const saved = mayResume && file.found?.clusterId === clusterId ? file.found : null;
-      const { head, entries } = saved ?? emptySave(randomId());
-      // Save a new log before any peer learns its id. Otherwise a crash could lose a log that peers count as a voter.
-      if (saved === null) await file.save(clusterId, { head, start: 1, entries });
-      const counts = new SaveCounts(head.disk, randomId(), file.saves, saved === null ? [] : file.foundCounts);
-      const log = new GroupLog(peers.self, head, entries);
-      groups.push(new Group(this.deps, declared, log, file, counts, clusterId, this.diskWatch, this.lostWrites));
-    }
+    for (const declared of list.list) groups.push(await this.makeGroup(declared, clusterId, mayResume));
+    if (keys.groups !== list) return this.makeGroups(false);
     this.all = groups;
     this.clusterId = clusterId;
+  }
+
+  private async makeGroup(declared: KeyGroup, clusterId: string, mayResume: boolean): Promise<Group> {
+    const { peers, random } = this.deps;
+    const randomId = () => random.bytes(6).readUIntLE(0, 6) + 1;
+    const file = this.files.get(declared.name)!;
+    const saved = mayResume && file.found?.clusterId === clusterId ? file.found : null;
+    const { head, entries } = saved ?? emptySave(randomId());
+    // Save a new log before any peer learns its id. Otherwise a crash could lose a log that peers count as a voter.
+    if (saved === null) await file.save(clusterId, { head, start: 1, entries });
+    const counts = new SaveCounts(head.disk, randomId(), file.saves, saved === null ? [] : file.foundCounts);
+    const log = new GroupLog(peers.self, head, entries);
+    return new Group(this.deps, declared, log, file, counts, clusterId, this.diskWatch, this.lostWrites);
   }
 
   /**
@@ -205,7 +232,7 @@ export class Groups {
       }
       if (this.isStopped) return;
       await deps.store.changeIdentity({ hasNewGroups: false });
-      this.isListChanging = false;
+      this.isWaitingForMembers = false;
     } catch (error) {
       deps.log.error(
         { error: String(error) },
@@ -233,6 +260,55 @@ export class Groups {
   async stop(): Promise<void> {
     this.isStopped = true;
     await Promise.all(this.all.map((group) => group.stop()));
+  }
+
+  // ------------------------------------------------------------------ a change of the list while the cluster serves
+
+  /** Returns true if a log at this node has an entry that names a moving key. */
+  hasEntriesOn(move: KeyMove): boolean {
+    const { store } = this.deps;
+    const names = (entry: Entry) => keysOf(store, entry).some(({ key }) => move.moves(key));
+    return !move.onlyMakesRoom && this.all.some(({ log }) => log.tail.entries.some(names));
+  }
+
+  /** Creates the groups that the next list adds, each with a new log. */
+  async prepareFor({ list }: KeyGroups): Promise<void> {
+    const { engine, identity } = this.deps.store;
+    if (this.all.length === 0) await this.lostWrites.open();
+    this.coming = [];
+    for (const declared of list.filter(({ name }) => this.named(name) === undefined)) {
+      if (!this.files.has(declared.name)) this.files.set(declared.name, new LogFile(engine, declared.name, []));
+      this.coming.push(await this.makeGroup(declared, identity.clusterId, false));
+    }
+  }
+
+  /** Starts and stops groups in the step in which the keyspace has switched to another list. */
+  onListSwitched(): void {
+    const { keys, identity } = this.deps.store;
+    const known = [...this.all, ...this.coming.splice(0)];
+    if (this.all.length === 0 && this.clusterId !== null) this.clusterId = identity.clusterId;
+    this.all = keys.groups.list.map(({ name }) => known.find((group) => group.name === name)!);
+    this.leaving = Promise.all(known.filter((group) => !this.all.includes(group)).map((group) => group.stop()));
+  }
+
+  /**
+   * Resolves when every group has a configuration for the present list on this node's disk, and the logs of removed
+   * groups are empty. A removed group has settled all its entries before the move.
+   */
+  async whenListIsStored(): Promise<void> {
+    const { store, sleep } = this.deps;
+    const { hash } = store.keys.groups;
+    const isCurrent = ({ log }: Group) => log.head.configuration.list === hash;
+    await this.leaving;
+    for (const [name, file] of this.files) {
+      const clear = () => file.save('', emptySave(0));
+      while (!this.isStopped && this.named(name) === undefined && (await clear().catch(() => null)) === null)
+        await sleep(ANSWER_MS);
+    }
+    do {
+      await Promise.all(this.all.map((group) => group.until(() => isCurrent(group)).then(() => group.whenSaved())));
+      if (!this.all.every(isCurrent)) await sleep(SURVEY_MS);
+    } while (!this.isStopped && hash === store.keys.groups.hash && !this.all.every(isCurrent));
   }
 
   // ------------------------------------------------------------------ calls from the rest of the node

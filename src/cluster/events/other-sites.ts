@@ -38,6 +38,8 @@ export interface OtherSites {
   readonly apart: readonly string[];
   /** True if data that could resurrect a deleted key may be in flight between sites. */
   readonly hasWork: boolean;
+  /** True if this node has no link to another site now. */
+  readonly isUnlinked: boolean;
   readonly feed: RecordFeed | null;
   /** Returns true if this cluster may merge into the cluster with the given id. */
   mayMergeInto(clusterId: string): boolean;
@@ -63,6 +65,7 @@ export const NO_OTHER_SITES: OtherSites = {
   listHash: 0,
   apart: [],
   hasWork: false,
+  isUnlinked: true,
   feed: null,
   mayMergeInto: () => true,
   leads: () => true,

@@ -228,6 +228,7 @@ export class Membership {
       seeds: seeks ? seeds.hashes(names, store.keys.partitions) : [],
       name: ownAddress.name,
       groups: store.keys.groups.hash,
+      listStage: this.deps.listStage(),
     };
     return { nodeId, clusterId: this.clusterId, session, ...at, standing };
   }
@@ -603,6 +604,8 @@ export interface MembershipDeps {
   ownAddress: OwnAddress;
   seeds: Seeds;
   past: ClusterPast;
+  /** Returns `Standing.listStage`. */
+  listStage: () => number;
   /** Returns the other sites, which are opened after the cluster. */
   otherSites: () => OtherSites;
   clock: Clock;

@@ -171,7 +171,7 @@ export class AntiEntropy {
     }
     this.runOnce('transfers', () => this.transfers.step());
     this.runOnce('rounds', () => this.runDueRounds(now));
-    if (now >= this.nextStray)
+    if (now >= this.nextStray || this.deps.listChanges.isHandingOver)
       this.runOnce('strays', () => {
         this.nextStray = now + STRAY_MS;
         return this.strays.handAllOver();

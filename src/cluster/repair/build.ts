@@ -23,6 +23,7 @@ interface Deps
     | 'log'
     | 'holdsLease'
     | 'groups'
+    | 'listChanges'
     | 'hasRelay'
     | 'otherSites'
   > {
@@ -38,6 +39,7 @@ export function buildRepair(deps: Deps, { fetcher, stateTransfer, routes, receiv
   const isOwner = (id: string) => ring.layout === null || ring.isOwner(id);
   const hints = new HintedHandoff({ store, peers, stateTransfer, clock, timers, log, isOwner });
   const trees = new MerkleTrees({ keys: store.keys, engine: store.engine, scheduler: store.scheduler, timers, log });
+  trees.hiddenMove = () => (deps.listChanges.isPlacementInDoubt ? (store.keys.frozen ?? store.keys.lock.move) : null);
 
   /** Returns true if a move, a hint or data in flight on this node could resurrect a deleted key of the partition. */
   function hasWork(p: number): boolean {
@@ -46,7 +48,7 @@ export function buildRepair(deps: Deps, { fetcher, stateTransfer, routes, receiv
 
   function isBusy(): boolean {
     if (breaks.reapsDespiteFrames) return false;
-    if (deps.otherSites().hasWork) return true;
+    if (deps.otherSites().hasWork || store.keys.frozen !== null || deps.listChanges.isPlacementInDoubt) return true;
     // A replication frame holds writes from the time it was sent, so only an old frame can predate an old tombstone.
     const old = clock.monotonic() - REAP_AGE_MS / 4;
     for (const peer of peers.byId.values()) if (peer.unacked.length > 0 && peer.unacked[0].at < old) return true;
@@ -77,6 +79,7 @@ export function buildRepair(deps: Deps, { fetcher, stateTransfer, routes, receiv
     hasWork,
     holdsLease: deps.holdsLease,
     groups: deps.groups,
+    listChanges: deps.listChanges,
     onServingChange: () => membership.onServingChange(),
   });
   messages.on(EXCHANGE, (peer, r) => repair.onExchange(peer, r));

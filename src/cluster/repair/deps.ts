@@ -43,6 +43,8 @@ export interface RepairDeps {
   hasWork: (p: number) => boolean;
   /** Returns true if this node holds a lease on the key for a pending command. Such a key must not be handed off. */
   holdsLease: (place: KeyPlace) => boolean;
+  /** The state of a change of the list of key groups (`cluster/consensus/list-changes`). */
+  listChanges: { readonly isPlacementInDoubt: boolean; readonly isHandingOver: boolean };
   /** Called when new home replicas have begun to serve some partitions. */
   onServingChange: () => void;
   /**

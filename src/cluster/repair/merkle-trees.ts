@@ -22,6 +22,7 @@ import { leafTerm, MerkleTree, partitionRange } from '../../merkle/tree.ts';
 import type { Timer, Timers } from '../../ports/clock.ts';
 import type { Engine, KeyRow } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
+import type { KeyMove } from '../../ring/key-move.ts';
 import { positionOf } from '../../ring/position.ts';
 import { isMisplaced } from '../../store/disk/damage.ts';
 import { decodeObject } from '../../store/disk/rows.ts';
@@ -53,6 +54,8 @@ export function checksumOf(o: StoredKey): number {
 }
 
 export class MerkleTrees {
+  /** Returns the move whose keys no scan lists, because two nodes may have them in different partitions. */
+  hiddenMove: () => KeyMove | null = () => null;
   private readonly trees: MerkleTree[] = [];
   /** For each partition, 1 if its tree has been built completely, and otherwise 0. */
   private readonly built: Uint8Array;
@@ -278,13 +281,16 @@ export class MerkleTrees {
   }
 
   /**
-   * Rebuilds all trees from the stored keys. This is needed after a flush or a damaged row, because the hashes that
-   * would have to be subtracted are unknown.
+   * Rebuilds trees from the stored keys. This is needed after a flush, a damaged row or a move of rows, because the
+   * hashes that would have to be subtracted are unknown.
+   * @param partitions the default is all
    */
-  rebuild(): void {
+  rebuild(partitions?: ReadonlySet<number>): void {
+    if (partitions?.size === 0) return;
     this.buildingPartition = -1;
     this.builds++;
-    this.built.fill(0);
+    if (partitions === undefined) this.built.fill(0);
+    else for (const p of partitions) this.built[p] = 0;
     // FLUSHALL calls this once per database, and one rebuild is enough.
     if (this.startsAnew) return;
     this.startsAnew = true;
@@ -294,10 +300,10 @@ export class MerkleTrees {
   private startAnew(): void {
     this.startsAnew = false;
     const { packed } = this.keys;
-    for (const tree of this.trees) tree.clear();
+    for (const tree of this.trees) if (!this.isReady(tree.partition)) tree.clear();
     for (const d of this.keys.databases)
-      for (const shard of d.shards) {
-        if (shard.size === 0) continue;
+      for (const [p, shard] of d.shards.entries()) {
+        if (this.isReady(p) || shard.size === 0) continue;
         for (const o of shard.objects.values()) o.flags &= ~IN_TREE;
         for (const a of shard.records.values()) packed.setFlags(a, packed.flags(a) & ~IN_TREE);
       }
@@ -427,7 +433,8 @@ export class MerkleTrees {
         if (row.contextHash !== 0 && !seen.has(name)) rows.push(row);
       }
     }
-    return rows.sort((a, b) => a.pos - b.pos);
+    const hidden = this.hiddenMove();
+    return (hidden === null ? rows : rows.filter(({ key }) => !hidden.moves(key))).sort((a, b) => a.pos - b.pos);
   }
 
   /** Returns the position and hashes of a key in memory. A packed collection stores its checksum, and stays packed. */

@@ -16,6 +16,7 @@ import { subtractHash } from '../../base/hash.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { tunable } from '../../base/tunable.ts';
 import { leafTerm, TREE_BUCKETS } from '../../merkle/tree.ts';
+import type { KeyGroups } from '../../ring/key-groups.ts';
 import { positionOf } from '../../ring/position.ts';
 import type { Database, KeyPlace } from '../../store/keyspace/database.ts';
 import { IN_TREE, STALE, type StoredKey } from '../../store/memory/stored-key.ts';
@@ -30,12 +31,15 @@ import { checksumOf, type MerkleTrees } from './merkle-trees.ts';
 const STRAY_KEYS = tunable('stray-batch-keys', 2000, 1);
 /** The maximum number of partitions whose Merkle bucket sums are sent in one request, at about 1.8 KiB each. */
 const ASKED_PARTITIONS = tunable('stray-asked-partitions', 64, 1);
+/** The number of partitions that are handed off concurrently after a change of the list of key groups. */
+const MOVED_PARTITIONS = tunable('stray-moved-partitions', 16, 1);
 /** A key with a longer name is sent without asking whether the replica has it, as a request must fit in one frame. */
 const ASKED_KEY_BYTES = tunable('stray-asked-key-bytes', 1024, 2);
 
 /** The handoff state of a partition of which this node holds keys without being a replica. */
 interface Stray {
   readonly p: number;
+  readonly groups: KeyGroups;
   readonly homes: readonly string[];
   readonly owners: readonly Peer[];
   /** The Merkle bucket sums that were sent to the replicas, minus the hashes of the keys deleted here since. */
@@ -58,9 +62,10 @@ interface UnconfirmedKey {
 
 export class StrayHandoff {
   /**
-   * The partitions that `hasHandedOver` has not yet found free of stray keys, and the hash of the layout they are for.
+   * The partitions that `hasHandedOver` has not yet found free of stray keys, and the layout's hash and the list
+   * of key groups that they are for.
    */
-  private unchecked: { layout: number; partitions: number[] } | null = null;
+  private unchecked: { layout: number; groups: KeyGroups; partitions: number[] } | null = null;
   private readonly deps: RepairDeps;
   private readonly keys: WritableKeyspace;
   private readonly peers: Peers;
@@ -78,7 +83,9 @@ export class StrayHandoff {
     this.trees = deps.trees;
     this.task = deps.store.scheduler.tasks.handoff;
     // A node that has left the cluster cannot be stopped until its handoff ends, so it gives the handoff priority.
-    this.task.backlog = () => (this.ring.isMember(this.peers.self) ? 0 : 2 * CATCHING_UP);
+    // Clients wait for the keys that have moved into or out of a key group.
+    this.task.backlog = () =>
+      deps.listChanges.isHandingOver ? 1 : this.ring.isMember(this.peers.self) ? 0 : 2 * CATCHING_UP;
     this.rpc = deps.rpc;
     this.stats = stats;
     this.rpc.on(ASK_PARTS_HELD, (_, r, w) => this.onAskBuckets(r, w));
@@ -114,8 +121,13 @@ export class StrayHandoff {
    */
   hasHandedOver(): boolean {
     const { ring, keys, trees } = this;
-    if (this.unchecked?.layout !== ring.name.hash)
-      this.unchecked = { layout: ring.name.hash, partitions: [...keys.databases[0].shards.keys()] };
+    if (this.deps.listChanges.isPlacementInDoubt) return false;
+    if (this.unchecked?.layout !== ring.name.hash || this.unchecked.groups !== keys.groups)
+      this.unchecked = {
+        layout: ring.name.hash,
+        groups: keys.groups,
+        partitions: [...keys.databases[0].shards.keys()],
+      };
     const hasKeys = (p: number) =>
       !trees.isReady(p) || trees.tree(p).count() > 0 || keys.databases.some((db) => db.keysByPartition[p] > 0);
     this.unchecked.partitions = this.unchecked.partitions.filter((p) => this.belongsToOthers(p) && hasKeys(p));
@@ -124,13 +136,15 @@ export class StrayHandoff {
 
   /** Hands off the stray keys of every partition that is not moving and whose replicas are all healthy. */
   async handAllOver(): Promise<void> {
+    if (this.isPaused) return;
+    const { groups } = this.keys;
     const list: Stray[] = [];
     for (let p = 0; p < this.ring.partitions; p++) {
       if (!this.isStray(p) || this.ring.isMoving(p)) continue;
       const homes = this.ring.homes(p);
       const owners = homes.map((id) => this.peers.byId.get(id)).filter((x): x is Peer => x?.isHealthy ?? false);
       if (homes.length === 0 || owners.length < homes.length) continue;
-      list.push({ p, homes, owners, sums: new Float64Array(TREE_BUCKETS), lacks: [] });
+      list.push({ p, groups, homes, owners, sums: new Float64Array(TREE_BUCKETS), lacks: [] });
     }
     for (let i = 0; i < list.length; i += ASKED_PARTITIONS.value) {
       const some = list.slice(i, i + ASKED_PARTITIONS.cap(list.length - i));
@@ -144,11 +158,18 @@ export class StrayHandoff {
    * scheduler and the replicas' disks. A node that has left the cluster compensates by running several at once.
    */
   private get sideBySide(): number {
+    if (this.deps.listChanges.isHandingOver) return MOVED_PARTITIONS.cap(ASKED_PARTITIONS.value);
     return this.ring.isMember(this.peers.self) ? 1 : Math.floor(STRAY_KEYS.value / this.task.pieceOf(STRAY_KEYS.value));
+  }
+
+  /** True while two nodes may each take the other for a key's replica, and would both delete their copies. */
+  private get isPaused(): boolean {
+    return this.deps.listChanges.isPlacementInDoubt && !breaks.handsOverWhileMoving;
   }
 
   /** Returns true if the partition still has the replicas that were queried, and its keys here are still stray keys. */
   private isCurrent(s: Stray): boolean {
+    if (this.isPaused || s.groups !== this.keys.groups) return false;
     return this.ring.homes(s.p) === s.homes && !this.ring.isMoving(s.p) && this.belongsToOthers(s.p);
   }
 
@@ -165,6 +186,7 @@ export class StrayHandoff {
   }
 
   private async handKeysOver(s: Stray, db: Database, keys: readonly string[]): Promise<void> {
+    if (!this.isCurrent(s)) return;
     const places = keys.map((key) => this.deps.store.placeOf(db, key));
     const cold = places.filter((x) => !this.keys.isResident(db, x.key, x.slot));
     if (cold.length > 0) await this.deps.store.keyCache.load(cold);

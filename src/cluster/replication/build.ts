@@ -55,7 +55,7 @@ export function buildReplication(deps: Deps) {
   const { keys } = store;
   const { self } = peers;
   const placeOf = (db: number, key: string) => store.placeOf(keys.databases[db], key);
-  const uncommitted = new UncommittedWrites(keys.groups.isEmpty ? null : deps.undecidedWritesOf);
+  const uncommitted = new UncommittedWrites((slot) => (keys.groups.isEmpty ? undefined : deps.undecidedWritesOf(slot)));
   const replyCache = new ReplyCache();
 
   const onNewerState = ({ slot }: KeyPlace) => void deps.otherSites().onLateWrite(keys.partitionOf(slot));

@@ -220,6 +220,7 @@ export class KeyFetcher {
     try {
       if (this.store.loss.refusal !== null)
         throw new Error('this node may have lost data, so its copy cannot be trusted');
+      if (this.keys.lock.has(key)) throw new Error('the key is moving to another slot');
       if (requestFlags & SETTLING && this.uncommitted.isSettling(place.slot))
         throw new Error('this node is also undoing a write in the same slot');
       theirs = await whenDecided(this.store, this.uncommitted, place, (o) => {

@@ -198,6 +198,8 @@ export class StateTransfer {
     const name = `${place.db.index}:${place.key}`;
     const known = queue.waitingKeys.get(name);
     if (known === undefined) {
+      // A hint may be older than a change of the key groups, and so hold a slot that the key no longer has.
+      place = { ...place, slot: this.keys.groups.slotOf(place.key) };
       queue.waitingKeys.set(name, { name, place, durable, replace, task, done, seen: null, lacking: null });
       void this.pump(peer, queue);
       return;
@@ -252,6 +254,8 @@ export class StateTransfer {
 
   private async load(queue: Queue, batch: readonly KeyToSend[]): Promise<void> {
     const load = async (want: KeyToSend): Promise<void> => {
+      // The other keys must not wait for one whose row is moving.
+      if (this.keys.lock.has(want.place.key)) return finish(queue, want, false);
       try {
         await this.store.keyCache.load([want.place]);
       } catch (error) {
@@ -284,7 +288,8 @@ export class StateTransfer {
     for (const want of batch) {
       // The link may have closed since the key was taken from the queue.
       if (!isInFlight(queue, want)) continue;
-      const { db, key, slot } = want.place;
+      const { db, key } = want.place;
+      const slot = this.keys.currentSlot(key, want.place.slot);
       if (FRAME_BYTES.isExceededBy(w.pos) || !this.keys.isResident(db, key, slot)) {
         queue.ready.push(want);
         continue;
@@ -437,13 +442,13 @@ export class StateTransfer {
     }
     const places = items.flatMap((x) => x?.place ?? []);
     const cold = places.filter((p) => !this.keys.isResident(p.db, p.key, p.slot));
-    let ok = this.store.journal.failure === null;
+    let ok = this.store.journal.failure === null && !cold.some(({ key }) => this.keys.lock.has(key));
     const w = new ByteWriter(64);
     w.u53(id);
     w.u8(TAKEN);
     const passedOn: Promise<unknown>[] = [];
     try {
-      if (cold.length > 0) await this.store.keyCache.load(cold);
+      if (ok && cold.length > 0) await this.store.keyCache.load(cold);
       for (const [i, item] of items.entries()) {
         if (!ok) break;
         if (item === null) continue;

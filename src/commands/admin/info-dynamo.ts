@@ -87,8 +87,11 @@ function clusterFields(server: Server): Fields {
 function groupFields(server: Server): Fields {
   const groups = groupsOf(server);
   const isListChanging = server.routing?.cluster.groups.isListChanging ?? false;
-  if (groups.length === 0 && !isListChanging) return [];
+  const { isUnderWay, hasOutcome } = server.listChanges;
+  const change: Fields = isUnderWay || hasOutcome ? [['groups_change_under_way', Number(isUnderWay)]] : [];
+  if (groups.length === 0 && !isListChanging) return change;
   return [
+    ...change,
     ['groups', groups.length],
     ['groups_serving', groups.filter(({ state }) => state === 'serving').length],
     ['groups_moving', groups.filter(({ isMoving }) => isMoving).length],

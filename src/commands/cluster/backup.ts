@@ -7,7 +7,7 @@
  */
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { logsWithEntries } from '../../cluster/consensus/log-file.ts';
-import { textOf } from '../../config/file-text.ts';
+import { bytesOf, textOf } from '../../config/file-text.ts';
 import type { Timer } from '../../ports/clock.ts';
 import type { Backup } from '../../ports/engine.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
@@ -31,14 +31,14 @@ const NOT_BEGUN = new ReplyError(
 );
 const NOT_COPIED = new ReplyError('ERR only a backup whose status is copied can be sealed');
 
-const bytesOf = (text: string) => Buffer.from(text).latin1Slice();
-
 function failed(error: unknown): ReplyError {
   return new ReplyError(`ERR backup failed: ${bytesOf(error instanceof Error ? error.message : String(error))}`);
 }
 
 /** A backup waits for acknowledged writes to reach the journal, which they don't while the disk refuses them. */
-function expectJournal({ store: { journal, loss } }: Server): void {
+function expectJournal({ store: { journal, loss }, listChanges }: Server): void {
+  // The backups of two nodes would place the same key differently.
+  if (listChanges.move !== null) throw failed('the list of groups is changing; try again when that has ended');
   // The backup would be mistaken for a complete one.
   if (loss.isOpen) throw failed(loss.trouble);
   if (!journal.acceptsRemovals) throw failed(journal.failure);
@@ -93,6 +93,7 @@ class Download {
     this.server = server;
     this.client = client;
     this.backup = backup;
+    server.store.backups++;
     this.heardMs = server.clock.monotonic();
     this.timer = server.timers.every(LOOK_MS, () => {
       if (client.isClosed || server.clock.monotonic() - this.heardMs > SILENT_MS) void this.end();
@@ -122,6 +123,7 @@ class Download {
 
   async end(): Promise<void> {
     this.timer.cancel();
+    if (downloads.get(this.server) === this) this.server.store.backups--;
     downloads.delete(this.server);
     await this.backup
       .end()

@@ -1,12 +1,14 @@
 /**
  * Implements `DYNAMO GROUPS` (docs/GROUPS.md). It lists the state of each key group, reports the key prefixes that
  * scripts often lease from other nodes, and can force a new configuration on a group that has lost its majority.
+ * `group-changes.ts` has the forms that change the list.
  */
-import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { ReplyError } from '../../base/errors.ts';
 import { type GroupStatus, groupStatuses } from '../../cluster/group-status.ts';
 import type { Server } from '../../services/context.ts';
 import { whoIs } from '../core/client-line.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { beginChange, planChange, showChange } from './group-changes.ts';
 import { mayCommit, replyValue } from './ring.ts';
 
 const MAY_NOT_FORCE = new ReplyError("NOPERM only a user who may run 'dynamo|commit' can force a group");
@@ -83,7 +85,9 @@ function groups(c: CommandContext): void {
   if (argv.argc === 2) list(c);
   else if (argv.argc === 3 && argv.is(2, 'BORROWED')) leased(c);
   else if (argv.argc === 4 && argv.is(2, 'FORCE')) force(c);
-  else throw SYNTAX_ERROR;
+  else if (argv.argc === 3 && argv.is(2, 'CHANGE')) showChange(c);
+  else if (argv.argc > 4 && argv.is(2, 'PLAN')) planChange(c);
+  else beginChange(c);
 }
 
 export const groupsSubcommand: CommandSpec = {
@@ -92,10 +96,11 @@ export const groupsSubcommand: CommandSpec = {
   flags: ['readonly', 'noscript'],
   categories: [],
   summary:
-    'Lists the groups of keys, with their voters and coordinators. BORROWED counts the prefixes of the keys that scripts have leased from other nodes lately. FORCE resumes a group whose majority is lost for good: acknowledged writes may be missing. It needs the right to run DYNAMO COMMIT.',
+    'Lists the groups of keys, with their voters and coordinators. BORROWED counts the prefixes of the keys that scripts have leased from other nodes lately. FORCE resumes a group whose majority is lost for good: acknowledged writes may be missing. ADD and REMOVE begin to change the list of groups, PLAN counts the keys that this would move, and CHANGE shows the progress. FORCE, ADD, REMOVE and PLAN need the right to run DYNAMO COMMIT.',
   since: '0.5.0',
   group: 'dynamo',
-  complexity: 'O(N) where N is the number of groups.',
-  syntax: '[BORROWED | FORCE name]',
+  complexity: 'O(N) where N is the number of groups, or for PLAN the number of keys.',
+  syntax:
+    '[BORROWED | CHANGE | FORCE name | ADD name prefix [prefix ...] | REMOVE name [prefix ...] | PLAN ADD name prefix [prefix ...] | PLAN REMOVE name [prefix ...]]',
   handler: groups,
 };

@@ -15,17 +15,17 @@ export class SiteOwners {
   isOpen = true;
   private rules: { pattern: string; site: string }[] = [];
   private readonly ownName: string;
-  private readonly groups: KeyGroups;
-  private groupOwners = new Map<KeyGroup, string | null>();
+  /** Holds the list of key groups, which can change. The node sets this when its store is open. */
+  keys: { readonly groups: KeyGroups } = { groups: NO_GROUPS };
+  private groupOwners = new WeakMap<KeyGroup, string | null>();
 
-  constructor(config: Config, groups = NO_GROUPS) {
-    this.groups = groups;
+  constructor(config: Config) {
     this.ownName = config.get('site-name');
     const follow = () => {
       const words = config.list('site-owner');
       this.rules = words.flatMap((pattern, i) => (i % 2 === 0 ? [{ pattern, site: words[i + 1] }] : []));
       this.isOpen = this.rules.every(({ site }) => site === this.ownName);
-      this.groupOwners = new Map(groups.list.map((group) => [group, this.findOwner(group)]));
+      this.groupOwners = new WeakMap();
     };
     follow();
     config.onChange('site-owner', follow);
@@ -33,6 +33,7 @@ export class SiteOwners {
 
   /** Returns the site whose patterns cover all prefixes of the key group, or null if no single site does. */
   ownerOf(group: KeyGroup): string | null {
+    if (!this.groupOwners.has(group)) this.groupOwners.set(group, this.findOwner(group));
     return this.groupOwners.get(group) ?? null;
   }
 
@@ -57,7 +58,7 @@ export class SiteOwners {
       // Redis flags the keys of XREADGROUP as read-only, although the command consumes their entries.
       if (flags.includes('RO') && command.name !== 'xreadgroup') continue;
       const key = argv.str(i);
-      const group = this.groups.at(argv.slot(i, this.groups));
+      const group = this.keys.groups.at(argv.slot(i, this.keys.groups));
       const ruled =
         group !== null ? this.ownerOf(group) : this.rules.find(({ pattern }) => globMatch(pattern, key))?.site;
       const owner = ruled ?? this.ownName;

@@ -48,6 +48,7 @@ export function replyStep<Step extends ScanStep>(
     const list = pattern === null ? choose(made) : choose(made).filter((key) => globMatch(pattern, key));
     out.array(2);
     out.bulk(String(made.cursor));
+    c.server.allKeys.openCursors.noteGiven(made.cursor);
     out.array(list.length);
     for (const key of list) out.bulk(key);
   };
@@ -63,7 +64,7 @@ function cursorForLua(from: number, next: number): number {
 
 function scan(c: CommandContext): void {
   const { argv, client, db } = c;
-  const cursor = readCursor(argv, 1);
+  let cursor = readCursor(argv, 1);
   const options = readScanOptions(argv, 2);
   const { pattern, type } = options;
   const count = Math.min(options.count, MAX_STEP_KEYS);
@@ -73,6 +74,8 @@ function scan(c: CommandContext): void {
     return;
   }
   const { allKeys } = c.server;
+  allKeys.mustHaveJoined();
+  cursor = allKeys.openCursors.positionOf(cursor);
   let step: ScanStep | Promise<ScanStep>;
   if (allKeys.addsUp(client)) step = allKeys.scan(client, db, cursor, count, withTag(c, pattern));
   else step = type === null ? allKeys.step(db, cursor, count) : allKeys.typed(db, cursor, count);

@@ -23,7 +23,8 @@ import type {
   Losses,
   Room,
   RowBatch,
-  RowPlacer,
+  RowMove,
+  RowName,
   SyncPolicy,
 } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
@@ -337,8 +338,8 @@ export class SqliteEngine implements Engine {
     this.endRows = null;
   }
 
-  moveRows(placeOf: RowPlacer): Promise<void> {
-    return moveRows(this.data, placeOf);
+  moveRows(db: number, moves: readonly RowMove[]): Promise<void> {
+    return moveRows(this.data, db, moves);
   }
 
   clearDb(db: number): Promise<void> {
@@ -367,6 +368,10 @@ export class SqliteEngine implements Engine {
 
   keyNames(db: number, from: number, to: number): Promise<string[]> {
     return this.reader.keyNames(db, from, to);
+  }
+
+  rowNames(db: number, from: number, to: number, limit: number): Promise<RowName[]> {
+    return this.reader.rowNames(db, from, to, limit);
   }
 
   entryBytes(db: number, pos: number, key: string): Promise<number> {

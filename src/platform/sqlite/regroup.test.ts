@@ -11,7 +11,9 @@ import { POSITIONS, positionOf } from '../../ring/position.ts';
 import { slotOf } from '../../ring/slots.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { MemoryEngine } from '../../store/engine/memory-engine.ts';
-import { groupsOfRows, regroupRows } from '../../store/regroup.ts';
+import { placementOfRows } from '../../store/regroup.ts';
+import { Store } from '../../store/store.ts';
+import { systemClock, systemRandom, systemTimers } from '../os/system.ts';
 import { SqliteEngine } from './engine.ts';
 
 const JOBS = new KeyGroups('jobs bull: é');
@@ -82,7 +84,15 @@ async function withEngine(name: string, use: (engine: Engine) => Promise<void>):
   await use(engine).finally(() => engine.close());
 }
 
-const regroup = (engine: Engine, groups: KeyGroups) => regroupRows(engine, groups, new QuietLog());
+const groupsOfRows = async (engine: Engine) => (await placementOfRows(engine)).to;
+
+/** Starts a store with this list on an open engine. The rows are not real keys, so nothing may check them. */
+async function regroup(engine: Engine, groups: KeyGroups): Promise<void> {
+  engine.open = async () => {};
+  const ports = { engine, clock: systemClock, timers: systemTimers, random: systemRandom, log: new QuietLog() };
+  const shape = { databases: 16, partitions: 2, maxSiblings: 8, sync: 'no', isSalvage: true, sole: false } as const;
+  (await Store.open({ ...ports, ...shape, groups })).journal.stop();
+}
 
 test('rows follow as groups are added, changed and removed, in files as in memory', async () => {
   const memory = new MemoryEngine();
@@ -125,14 +135,34 @@ test('a move that fails leaves rows and list as they were, and can be tried agai
   });
 });
 
-test('a row at a wrong place stays there, and of the counts only those by partition go', async () => {
-  const rows = [rowOf(0, 'bull:1')];
+test('a move that breaks off between two transactions is finished by the next start, whatever its list', async (t) => {
+  await withEngine('halfway', async (engine) => {
+    await put(engine, ROWS);
+    const commit = t.mock.method(engine, 'commitRows');
+    commit.mock.mockImplementationOnce(() => Promise.reject(new Error('the disk is full')), 1);
+    await assert.rejects(regroup(engine, JOBS), /the disk is full/);
+    const { from, to } = await placementOfRows(engine);
+    assert.deepEqual([from.text, to.text], ['', JOBS.text]);
+    await regroup(engine, NO_GROUPS);
+    await expectRows(engine, ROWS, placeIn(NO_GROUPS));
+  });
+});
+
+test('a row at a wrong place stays there, and the counts by partition follow the rows that move', async () => {
+  const partitionOf = (slot: number) => slot >> 13;
+  const moving = ['bull:1', 'bull:2', 'bull:3', 'bull:4'].find(
+    (key) => partitionOf(slotOf(key)) !== partitionOf(slotOf('jobs')),
+  )!;
+  const rows = [rowOf(0, 'bull:wrong'), rowOf(0, moving)];
+  const placed = (groups: KeyGroups) => (key: string) => (key === moving ? placeIn(groups)(key) : 77);
   await withEngine('wrong', async (engine) => {
-    await put(engine, rows, () => 77);
+    await put(engine, rows, placed(NO_GROUPS));
     await engine.beginRows();
-    await engine.commitRows({ 'rows.meta': Buffer.from(JSON.stringify({ keys: [1], byPartition: { 0: [1, 0] } })) });
+    const meta = { keys: [10], expires: [0], byPartition: { 0: [5, 5] }, floors: [0], names: [0], swapsUpTo: 0 };
+    await engine.commitRows({ 'rows.meta': Buffer.from(JSON.stringify(meta)) });
     await regroup(engine, JOBS);
-    await expectRows(engine, rows, () => 77);
-    assert.deepEqual(JSON.parse(String(await engine.getMeta('rows.meta'))), { keys: [1], byPartition: {} });
+    await expectRows(engine, rows, placed(JOBS));
+    const { keys, byPartition } = JSON.parse(String(await engine.getMeta('rows.meta')));
+    assert.deepEqual([keys[0], byPartition[0]], [10, partitionOf(slotOf('jobs')) === 0 ? [6, 4] : [4, 6]]);
   });
 });

@@ -6,15 +6,17 @@
 
 import { ENTRY_PAGE_ROWS } from '../../base/limits.ts';
 import { pushAll } from '../../base/lists.ts';
-import type { DueRow, EntryRow, KeyRow } from '../../ports/engine.ts';
+import type { DueRow, EntryRow, KeyRow, RowName } from '../../ports/engine.ts';
 import { confirmed, type Handle, isCorrupt } from './files.ts';
 import {
   entriesIn,
   FIND_PAGE_END,
   keysIn,
+  namesIn,
   READ_ENTRIES,
   READ_FIRST,
   READ_LAST,
+  READ_NAMES,
   READ_PLACE,
   READ_PLACES,
   READ_RANGE,
@@ -114,6 +116,11 @@ export class RowReader {
       to,
     );
     return rows.map((r) => r.key.latin1Slice());
+  }
+
+  async rowNames(db: number, from: number, to: number, limit: number): Promise<RowName[]> {
+    const [{ bytes }] = await this.handle.all<{ bytes: Buffer | null }>(READ_NAMES, db, from, to, limit);
+    return bytes === null ? [] : namesIn(bytes);
   }
 
   async entryBytes(db: number, pos: number, key: string): Promise<number> {

@@ -4,7 +4,7 @@
  */
 import { crcOf } from '../../base/hash.ts';
 import { ACTOR_BYTES } from '../../causality/actors.ts';
-import type { EntryRow, KeyRow, RowBatch, RowPlacer } from '../../ports/engine.ts';
+import type { EntryRow, KeyRow, RowBatch, RowMove, RowName } from '../../ports/engine.ts';
 import { Digits, EACH_ROW, part } from './digits.ts';
 import type { Handle } from './files.ts';
 import { META_SCHEMA } from './meta.ts';
@@ -186,37 +186,19 @@ export async function writeRows(file: Handle, batch: RowBatch): Promise<void> {
   await put(file, KEY_PUTS, bytes, keys);
 }
 
-/** Names of rows that are read at once to be moved. */
-const MOVE_PAGE_ROWS = 5000;
-const READ_NAMES = `SELECT db, pos, key FROM keys WHERE (db, pos, key) > (?, ?, ?) ORDER BY db, pos, key LIMIT ${MOVE_PAGE_ROWS}`;
 const MOVES = ['keys', 'entries'].map(
   (table) => `UPDATE ${table} SET pos = m.target FROM (
     SELECT value->>0 AS db, value->>1 AS pos, substr(?1, (value->>2) + 1, value->>3) AS key, value->>4 AS target
     FROM json_each(?2)) m WHERE ${table}.db = m.db AND ${table}.pos = m.pos AND ${table}.key = m.key`,
 );
 
-/**
- * Moves each row to the ring position that `placeOf` returns. A row that moves forward is visited again, and `placeOf`
- * must then leave it in place. Checksums stay valid, since none covers the position.
- */
-export async function moveRows(file: Handle, placeOf: RowPlacer): Promise<void> {
-  type Name = { db: number; pos: number; key: Buffer };
-  for (let after: Name | undefined = { db: -1, pos: 0, key: Buffer.alloc(1) }; after !== undefined; ) {
-    const page: Name[] = await file.all<Name>(READ_NAMES, after.db, after.pos, after.key);
-    const moves: number[][] = [];
-    let names = '';
-    for (const { db, pos, key } of page) {
-      const name = key.latin1Slice();
-      const target = placeOf({ db, pos, key: name });
-      if (target === pos) continue;
-      moves.push([db, pos, names.length, name.length, target]);
-      names += name;
-    }
-    // A space is appended because `substr` does not work on an empty blob.
-    const bytes = Buffer.from(`${names} `, 'latin1');
-    if (moves.length > 0) for (const sql of MOVES) await file.run(sql, bytes, JSON.stringify(moves));
-    after = page[MOVE_PAGE_ROWS - 1];
-  }
+/** Moves rows to other ring positions. Checksums stay valid, since none covers the position. */
+export async function moveRows(file: Handle, db: number, moves: readonly RowMove[]): Promise<void> {
+  let names = '';
+  const rows = moves.map(({ pos, key, to }) => [db, pos, (names += key).length - key.length, key.length, to]);
+  // A space is appended because `substr` does not work on an empty blob.
+  const bytes = Buffer.from(`${names} `, 'latin1');
+  for (const sql of MOVES) await file.run(sql, bytes, JSON.stringify(rows));
 }
 
 export async function clearDatabase(file: Handle, db: number): Promise<void> {
@@ -293,6 +275,23 @@ export const READ_PLACES = readKeys(
   'json_each(?) j CROSS JOIN keys r ON r.db = j.value->>0 AND r.pos = j.value->>1 LIMIT -1',
 );
 export const READ_RANGE = readKeys('keys r WHERE db = ? AND pos >= ? AND pos < ? ORDER BY pos LIMIT ?');
+
+/**
+ * Reads positions and key names as one blob. The parameters are db, the first and the end position, and the number of
+ * rows, beyond which only rows at the same position are read.
+ */
+export const READ_NAMES = `SELECT CAST(group_concat(printf('%016d%010d', pos, length(key)) || key, '') AS BLOB) AS bytes
+  FROM (SELECT pos, key FROM keys WHERE db = ?1 AND pos >= ?2 AND typeof(pos) = 'integer' AND typeof(key) = 'blob'
+    AND pos <= (SELECT max(pos) FROM (SELECT pos FROM keys WHERE db = ?1 AND pos >= ?2 AND pos < ?3 ORDER BY pos LIMIT ?4))
+    ORDER BY pos LIMIT -1)`;
+
+export function namesIn(bytes: Buffer): RowName[] {
+  const rows: RowName[] = [];
+  let at = 0;
+  const text = (length: number) => bytes.latin1Slice(at, (at += length));
+  while (at < bytes.length) rows.push({ pos: Number(text(16)), key: text(Number(text(10))) });
+  return rows;
+}
 
 /** Finds the ring position of a page's last row. The parameters are db, first position, most rows and most bytes. */
 export const FIND_PAGE_END = `SELECT max(pos) AS last FROM (

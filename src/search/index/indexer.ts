@@ -111,6 +111,13 @@ export class Indexer {
     else this.deps.onGrown(bytes);
   }
 
+  /** Removes a key that it covers from its former slot. A pass indexes the key again when it has its new slot. */
+  noteMove(key: string, formerSlot: number): void {
+    if (this.stopped !== null) return;
+    this.index.put(key, formerSlot, null);
+    this.note(key, formerSlot, this.schema.keyType);
+  }
+
   /** Returns true if the key has not changed since the snapshot. */
   isUnchanged(key: string, slot: number, snapshot: Snapshot): boolean {
     const doc = this.index.get(key, slot);
@@ -206,7 +213,9 @@ export class Indexer {
         look: (live) => docOf(schema, live),
         use: ({ key, slot }, doc) => {
           this.mustRun();
-          this.index.put(key, slot, doc);
+          // The key may have begun to move since it was read.
+          if (store.keys.lock.has(key) || store.keys.currentSlot(key, slot) !== slot) this.noteMove(key, slot);
+          else this.index.put(key, slot, doc);
           this.taken.delete(key);
           this.reportGrowth();
         },

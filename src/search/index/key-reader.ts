@@ -46,7 +46,9 @@ export class KeyReader {
       if (vain > MAX_VAIN_ROUNDS) throw RESTLESS;
       places = left;
       const cold = places.slice(0, PIECE_KEYS).flatMap((place) => this.lacking(place, reading.keyType) ?? []);
+      const { groups } = this.store.keys;
       if (cold.length > 0) await this.store.keyCache.load(cold);
+      if (this.store.keys.groups !== groups) places = left.map(({ db, key }) => this.store.placeOf(db, key));
     }
   }
 

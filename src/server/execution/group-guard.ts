@@ -28,6 +28,12 @@ export class GroupGuard {
     this.runner = runner;
   }
 
+  /** Forgets the latest command's group. Without groups nothing sets these fields again. */
+  reset(): void {
+    this.group = null;
+    this.isMixed = false;
+  }
+
   /**
    * Sets `group` and `isMixed` for the current command. Returns the error with which to refuse the command, or null.
    */

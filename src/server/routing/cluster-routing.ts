@@ -56,6 +56,10 @@ export class ClusterRouting implements Routing, CommandRouting {
     this.forwardReceiver = new ForwardReceiver(runner, cluster, receiverOrder);
     const { pending } = this.forwardSender;
     this.backpressure = new Backpressure(() => pending.count + weightOf(pending.bytes) + cluster.groups.undecidedCount);
+    cluster.listPeers.watchForwarded = () => {
+      const ids = [...pending.atPeers.keys()];
+      return () => !ids.some((id) => pending.atPeers.has(id));
+    };
     this.groupCommands = new GroupCommands(runner, this.forwardSender, this.forwardReceiver);
     this.commandUndo = new CommandUndo(runner, cluster.fanOut);
     this.replicaAcks = new ReplicaAcks(runner, cluster, operations, this.commandUndo, receiverOrder, (quorumBatch) => {

@@ -27,11 +27,11 @@ export class Referral {
   /** When the referral for the present outage began, in monotonic ms. Null if there has been none. */
   private referredAt: number | null = null;
   private readonly cluster: Cluster;
-  private readonly groups: KeyGroups;
+  private readonly keys: { readonly groups: KeyGroups };
 
-  constructor(cluster: Cluster, groups: KeyGroups) {
+  constructor(cluster: Cluster, keys: { readonly groups: KeyGroups }) {
     this.cluster = cluster;
-    this.groups = groups;
+    this.keys = keys;
   }
 
   /** The node that clients should use instead of this node, or null if they should stay. */
@@ -56,7 +56,7 @@ export class Referral {
   update(now: number): boolean {
     const { cluster } = this;
     if (this.reason === 'stopping') return false;
-    if (!hasLostMajority(cluster) || !lacksPeersForWrites(cluster, this.groups)) {
+    if (!hasLostMajority(cluster) || !lacksPeersForWrites(cluster, this.keys.groups)) {
       this.reason = this.refusesSince = this.referredAt = null;
       return false;
     }

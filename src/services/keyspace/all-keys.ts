@@ -12,7 +12,7 @@
  */
 
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
-import { KEYS_INCOMPLETE, PARTS_CHANGED, WAITING_TO_JOIN } from '../../base/errors.ts';
+import { KEYS_INCOMPLETE, KEYS_MOVING, PARTS_CHANGED, WAITING_TO_JOIN } from '../../base/errors.ts';
 import { minOf } from '../../base/lists.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
@@ -26,6 +26,7 @@ import { type Database, NO_LEAVES } from '../../store/keyspace/database.ts';
 import { randomKey, type ScanStep, type Sought } from '../../store/scan.ts';
 import type { Store } from '../../store/store.ts';
 import { hostAndPort } from './endpoints.ts';
+import { OpenCursors } from './open-cursors.ts';
 import { type Division, ScanOwners } from './scan-owners.ts';
 
 /** The RPC for each kind of scan. */
@@ -133,6 +134,7 @@ export class AllKeys {
   readonly scanOwners: ScanOwners | null;
   /** Clients that get all keys from this node, even with `cluster-enabled`. */
   readonly askOnlyHere = new WeakSet<Client>();
+  readonly openCursors = new OpenCursors();
   /** The cursor and portion of each client's latest SCAN. */
   private readonly scans = new WeakMap<Client, { cursor: number; portion: Portion }>();
 
@@ -166,9 +168,10 @@ export class AllKeys {
     return this.cluster !== null && this.cluster.ring.layout === null;
   }
 
-  /** Throws an error reply if this node has not joined a cluster yet. */
+  /** Throws an error reply if this node has not joined a cluster yet, or if keys are between two slots. */
   mustHaveJoined(): void {
     if (this.isWaiting) throw WAITING_TO_JOIN;
+    if (this.store.keys.frozen !== null) throw KEYS_MOVING;
   }
 
   /** Returns true if the client is expected to query every node and combine the replies, as in Redis Cluster. */

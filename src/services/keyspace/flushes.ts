@@ -140,6 +140,8 @@ export class Flushes {
     // Advance the clock now, so that later writes survive the flush even if the floor is in the future and has to wait
     // for rows to load.
     for (const floor of floors) clock.pass(floor ?? 0);
+    if (this.store.keys.lock.move !== null && !this.store.keys.databases.some((db) => floors[db.index] > db.floor))
+      return Promise.resolve();
     return this.inTurn(() => this.raiseFloors(floors, by, margin));
   }
 
@@ -157,7 +159,8 @@ export class Flushes {
   }
 
   private inTurn<T>(work: () => Promise<T>): Promise<T> {
-    const done = this.turn.then(work);
+    // A flush needs the keys that survive it in memory, which keys can't be while their rows move.
+    const done = this.turn.then(() => this.store.regrouper.whileSteady(work));
     this.turn = done.catch(() => {});
     return done;
   }

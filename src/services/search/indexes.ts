@@ -148,6 +148,11 @@ export class Indexes implements IndexerDeps, KeyWatcher {
     for (const indexer of this.all) if (indexer.db.index === db && indexer.covers(key)) indexer.note(key, slot, type);
   }
 
+  onMove(db: number, key: string, formerSlot: number): void {
+    for (const indexer of this.all)
+      if (indexer.db.index === db && indexer.covers(key)) indexer.noteMove(key, formerSlot);
+  }
+
   /** Compares bytes first, so that nothing is allocated for a key without an index. */
   onRecord(address: RecordAddress): void {
     const { packed } = this.store.keys;

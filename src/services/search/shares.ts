@@ -30,6 +30,7 @@ export class Shares {
     const { ring, routes, peers, groups, readiness } = this.cluster;
     const { list } = this.store.keys.groups;
     if (ring.layout === null || readiness.isStarting || groups.isListChanging) return null;
+    if (this.store.keys.frozen !== null) return null;
     const bits = ring.partitions + list.length;
     const none = () => Buffer.alloc(Math.ceil(bits / 8));
     const members = [...peers.byId.values()].filter((peer) => peer.isHealthy && ring.isMember(peer.id));

@@ -222,7 +222,7 @@ longTest('an error that the next coordinator gives before it looks for a receipt
     s.loseReplies();
     const replies = s.send(INCREMENT);
     await s.failOver();
-    s.third.server!.routing!.cluster.groups.isListChanging = true;
+    s.third.server!.routing!.cluster.groups.isWaitingForMembers = true;
     assert.match(String(await replies), MAY_HAVE_RUN);
   }),
 );

@@ -22,7 +22,8 @@ import type {
   KeyRow,
   LogStep,
   RowBatch,
-  RowPlacer,
+  RowMove,
+  RowName,
   SyncPolicy,
 } from '../../ports/engine.ts';
 import type { PausableTime } from '../../ports/pausable-time.ts';
@@ -348,8 +349,8 @@ export class SimEngine implements Engine {
     await this.write(this.disk.data, false, () => void this.staged!.push((rows) => rows.clear(db)));
   }
 
-  async moveRows(placeOf: RowPlacer): Promise<void> {
-    await this.write(this.disk.data, false, () => void this.staged!.push((rows) => rows.move(placeOf)));
+  async moveRows(db: number, moves: readonly RowMove[]): Promise<void> {
+    await this.write(this.disk.data, false, () => void this.staged!.push((rows) => rows.move(db, moves)));
   }
 
   async commitRows(meta: Record<string, Buffer>): Promise<void> {
@@ -386,6 +387,10 @@ export class SimEngine implements Engine {
 
   range(db: number, from: number, to: number, limit: number): Promise<KeyRow[]> {
     return this.read(() => this.disk.data.cached.range(db, from, to, limit).map(freshRow));
+  }
+
+  rowNames(db: number, from: number, to: number, limit: number): Promise<RowName[]> {
+    return this.range(db, from, to, limit);
   }
 
   async keyNames(db: number, from: number, to: number): Promise<string[]> {

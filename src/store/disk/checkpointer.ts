@@ -247,6 +247,16 @@ export class Checkpointer {
     if (this.failure !== null) throw new Error(this.failure);
   }
 
+  /** Checkpoints those of the keys that have changed. Rejects if the checkpoint fails. */
+  async checkpointKeys(list: readonly StoredKey[]): Promise<void> {
+    await this.afterCheckpoint(async () => {
+      while (this.pauses > 0 || this.running) await this.nextIdle();
+      // Only a full checkpoint may clear the rows of a flushed database.
+      await this.run(this.flushedDatabases.size > 0 ? null : () => this.checkpointList(list));
+    });
+    if (this.failure !== null) throw new Error(this.failure);
+  }
+
   /** Checkpoints the changed large collections, and all other changed keys too if there are few of them. */
   private checkpointLarge(): Promise<void> {
     if (this.flushedDatabases.size > 0 || this.large.takesOthersAlong) return this.run();

@@ -216,6 +216,7 @@ export class Damage {
    */
   withoutDeletedRows<Row extends DueRow>(rows: readonly Row[]): Row[] {
     return rows.filter((row) => {
+      if (this.keys.lock.hidesRow(row)) return false;
       if (!isMisplaced(row, this.keys.groups)) return true;
       this.noteDamagedRow(row);
       const known = this.known(row);

@@ -90,6 +90,7 @@ export class Eviction {
   appliesTo(x: StoredKey | number): boolean {
     if (!this.isOn) return false;
     if (this.keys.groups.at(typeof x === 'number' ? this.keys.packed.slot(x) : x.slot) !== null) return false;
+    if (this.keys.frozen?.moves(typeof x === 'number' ? this.keys.packed.key(x) : x.key)) return false;
     if (typeof x === 'number') return !this.isVolatile || this.keys.packed.deadline(x) !== 0;
     return x.type !== NONE && (!this.isVolatile || x.deadline !== 0);
   }

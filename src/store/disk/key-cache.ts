@@ -23,6 +23,7 @@ import { firstPositionOfSlot, POSITIONS, positionOf, slotOfPosition } from '../.
 import { SLOTS } from '../../ring/slots.ts';
 import type { Database, KeyPlace, Preparation } from '../keyspace/database.ts';
 import { BloomFilter } from '../memory/bloom-filter.ts';
+import type { Shard } from '../memory/shard.ts';
 import type { RecordAddress } from '../memory/slab.ts';
 import {
   CHECKPOINTING,
@@ -147,7 +148,7 @@ export class KeyCache {
 
   /** True if every key is completely in memory, so that no command needs to read the disk. */
   get isAllResident(): boolean {
-    if (!this.keys.partialKeys.isEmpty) return false;
+    if (!this.keys.partialKeys.isEmpty || this.keys.lock.move !== null) return false;
     if (!this.damage.isEmpty) return (this.wasAllResident = false);
     if (this.wasAllResident && this.evictions === this.evictionsWhenWhole) return true;
     if (this.wholeChecked === this.keys.scope.seconds)
@@ -167,6 +168,10 @@ export class KeyCache {
       const behind = this.whenReplayed(places);
       if (behind !== null) return behind.then(() => this.load(places));
     }
+    const { keys } = this;
+    if (keys.lock.move !== null && places.some((p) => keys.lock.has(p.key) && !keys.isAtHand(p)))
+      return keys.lock.whenReleased().then(() => this.load(places));
+    if (keys.lock.recent !== null) places = places.map((p) => ({ ...p, slot: keys.groups.slotOf(p.key) }));
     const ahead = places.flatMap((p) => p.preparation ?? []);
     if (ahead.length > 0)
       return this.withPinned(places, async () => {
@@ -409,6 +414,7 @@ export class KeyCache {
     const bare = mayBePartial ? await readWithoutLeaves(this.engine, row) : null;
     const entries = bare !== null && db.floor === floor ? bare : await readEntries(this.engine, row);
     const shard = this.keys.shard(db, slot);
+    if (this.keys.lock.hidesRow(row)) return true;
     if (isMisplaced(row, this.keys.groups)) {
       this.damage.noteDamagedRow(row);
       return false;
@@ -420,6 +426,7 @@ export class KeyCache {
       // read again.
       const rows = await this.engine.load([row.db, row.pos]);
       if (!rows.some((x) => x.key === row.key && x.state.equals(row.state)) || db.floor !== floor) return true;
+      if (this.keys.lock.hidesRow(row)) return true;
       if (!shard.has(row.key) && !this.isStale(`${row.db}:${row.key}`, read)) this.damage.noteDamagedRow(row);
       return false;
     }
@@ -499,6 +506,7 @@ export class KeyCache {
   /** Caches the fact that a key has no row, as an empty object that is unloaded like any other key. */
   private installAbsent(p: KeyPlace, read: number): void {
     const shard = this.keys.shard(p.db, p.slot);
+    if (this.keys.lock.has(p.key) || this.keys.currentSlot(p.key, p.slot) !== p.slot) return;
     if (shard.complete || shard.has(p.key) || this.isStale(`${p.db.index}:${p.key}`, read)) return;
     this.keys.residents.addObject(shard, this.absent(p.key, p.slot, p.db.index));
   }
@@ -522,7 +530,7 @@ export class KeyCache {
     const evictions = this.evictions;
     await this.loadSlots(db, first * slots, last * slots, task);
     // A partition with damaged keys is never marked complete, or those keys would look missing.
-    if (evictions === this.evictions)
+    if (evictions === this.evictions && this.keys.lock.move === null)
       for (const [i, shard] of shards.entries()) {
         if (db.shards[first + i] !== shard || this.damage.mayHideKeysOf(db, first + i)) continue;
         shard.complete = true;
@@ -578,6 +586,7 @@ export class KeyCache {
     if (shard.complete || shard.filter !== null) return;
     const slots = SLOTS / this.keys.partitions;
     const filter = new BloomFilter();
+    const { groups } = this.keys;
     // A key that is checkpointed and unloaded during this read may be missing from the result, so the keys in
     // `unloadedDuringReads` are added too.
     await this.trackRead(async (read) => {
@@ -588,6 +597,7 @@ export class KeyCache {
       for (const [name, at] of this.unloadedDuringReads)
         if (at >= read && name.startsWith(prefix)) filter.add(name.slice(prefix.length));
     });
+    if (this.keys.lock.move !== null || this.keys.groups !== groups) return;
     if (db.shards[partition] === shard && !shard.complete && !this.damage.mayHideKeysOf(db, partition))
       shard.filter = filter;
   }
@@ -633,6 +643,26 @@ export class KeyCache {
 
   stop(): void {
     this.isStopped = true;
+  }
+
+  // ------------------------------------------------------------------ keys that move to other slots
+
+  /** Unloads a locked key whose row is up to date. Its shard stays complete, because the row is about to leave it. */
+  unloadLocked(db: Database, o: StoredKey): void {
+    this.keys.shard(db, o.slot).discardOrder();
+    this.keys.residents.unload(db, o);
+  }
+
+  /** Records that a row has moved into the shard's partition. */
+  onRowAdded(shard: Shard, key: string): void {
+    this.unloader.noteKeysOnDisk(shard);
+    shard.filter?.add(key);
+    shard.hasKeysOnDiskOnly = true;
+  }
+
+  /** Keeps the loads of whole partitions that are in flight from counting as complete. They skipped the locked keys. */
+  onKeysMoved(): void {
+    this.unloader.evictions++;
   }
 
   // ------------------------------------------------------------------ eviction

@@ -204,13 +204,17 @@ export class Unloader {
     if (typeof x === 'number' || !(this.cache.isPinned(x) || this.leafCache.isHeld(x))) this.dropKey(db, shard, x);
   }
 
+  /** Records that the shard is about to have keys that are on disk only. */
+  noteKeysOnDisk(shard: Shard): void {
+    if (!shard.complete) return;
+    // Until now all the partition's keys were in memory, so its Bloom filter of keys on disk starts empty.
+    shard.filter = new BloomFilter();
+    shard.complete = false;
+  }
+
   /** Unloads a key, even if a waiting command has pinned it. */
   dropKey(db: Database, shard: Shard, x: StoredKey | number): void {
-    if (shard.complete) {
-      // Until now all the partition's keys were in memory, so its Bloom filter of keys on disk starts empty.
-      shard.filter = new BloomFilter();
-      shard.complete = false;
-    }
+    this.noteKeysOnDisk(shard);
     const isPacked = typeof x === 'number';
     const isOfGroup = this.keys.groups.at(isPacked ? this.keys.packed.slot(x) : x.slot) !== null;
     if (!isOfGroup && (isPacked || x.type !== NONE)) shard.hasKeysOnDiskOnly = true;

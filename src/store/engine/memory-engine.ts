@@ -11,7 +11,8 @@ import type {
   KeyRow,
   LogStep,
   RowBatch,
-  RowPlacer,
+  RowMove,
+  RowName,
   SyncPolicy,
 } from '../../ports/engine.ts';
 import { Rows, type RowsChange } from './memory-rows.ts';
@@ -78,8 +79,8 @@ export class MemoryEngine implements Engine {
     return this.logs;
   }
 
-  async moveRows(placeOf: RowPlacer): Promise<void> {
-    this.staged.push((rows) => rows.move(placeOf));
+  async moveRows(db: number, moves: readonly RowMove[]): Promise<void> {
+    this.staged.push((rows) => rows.move(db, moves));
   }
 
   async putHints(hints: HintRow[]): Promise<void> {
@@ -128,6 +129,10 @@ export class MemoryEngine implements Engine {
 
   async range(db: number, from: number, to: number, limit: number): Promise<KeyRow[]> {
     return this.rows.range(db, from, to, limit);
+  }
+
+  rowNames(db: number, from: number, to: number, limit: number): Promise<RowName[]> {
+    return this.range(db, from, to, limit);
   }
 
   async keyNames(db: number, from: number, to: number): Promise<string[]> {

@@ -8,7 +8,7 @@
 import { ByteReader } from '../../base/bytes.ts';
 import { BTree, type Codec, Cursor } from '../../crdt/btree/btree.ts';
 import type { Leaf } from '../../crdt/btree/leaf.ts';
-import type { DueRow, EntryRow, KeyRow, RowBatch, RowPlacer } from '../../ports/engine.ts';
+import type { DueRow, EntryRow, KeyRow, RowBatch, RowMove } from '../../ports/engine.ts';
 
 const SORTABLE_BYTES = 7;
 
@@ -182,15 +182,15 @@ export class Rows {
     return n;
   }
 
-  move(placeOf: RowPlacer): void {
-    for (const table of this.tables.values())
-      for (const row of [...table.rows.all()]) {
-        const [pos, entries] = [placeOf(row), table.entries.get(row.key)];
-        if (pos === row.pos) continue;
-        table.delete(row.pos, row.key);
-        table.put({ ...row, pos });
-        if (entries !== undefined) table.entries.set(row.key, entries);
-      }
+  move(db: number, moves: readonly RowMove[]): void {
+    const table = this.table(db);
+    for (const { pos, key, to } of moves) {
+      const [row, entries] = [this.range(db, pos, pos + 1, 1).find((x) => x.key === key), table.entries.get(key)];
+      if (row === undefined) continue;
+      table.delete(pos, key);
+      table.put({ ...row, pos: to });
+      if (entries !== undefined) table.entries.set(key, entries);
+    }
   }
 
   clear(db: number): void {

@@ -14,6 +14,8 @@ export type ChangeCallback = (db: number, key: string) => void;
 export interface KeyWatcher {
   onKey(db: number, key: string, slot: number, type: number): void;
   onRecord(address: RecordAddress): void;
+  /** Called when a key is about to get another slot than `formerSlot`. The key can be loaded once it has. */
+  onMove(db: number, key: string, formerSlot: number): void;
 }
 
 export class KeyspaceListener {

@@ -19,10 +19,12 @@ import type { NodeTime } from '../../causality/node-time.ts';
 import { NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import { isSiblingLive } from '../../crdt/strings/register.ts';
 import type { KeyGroups } from '../../ring/key-groups.ts';
+import type { KeyMove } from '../../ring/key-move.ts';
 import { SLOTS } from '../../ring/slots.ts';
 import type { Journal } from '../journal/journal.ts';
 import type { Outbox } from '../journal/outbox.ts';
 import { DirtyLists } from '../memory/dirty-lists.ts';
+import { MoveLock } from '../memory/move-lock.ts';
 import { PackedKeys } from '../memory/packed-keys.ts';
 import { COLLECTION } from '../memory/packed-records.ts';
 import { PackedUndo } from '../memory/packed-undo.ts';
@@ -147,8 +149,12 @@ export class Keyspace {
   readonly journal: Journal;
   private readonly shift: number;
   readonly partitions: number;
-  /** The configured key groups, which are needed to compute a key's slot. */
-  readonly groups: KeyGroups;
+  /** The key groups, which are needed to compute a key's slot. The list can change, so do not keep it. */
+  groups: KeyGroups;
+  /** The lock on the keys whose rows are moving to other slots. */
+  readonly lock = new MoveLock();
+  /** The move whose keys no node may write now, not even to expire or evict them. Null if there is none. */
+  frozen: KeyMove | null = null;
 
   constructor(options: KeyspaceOptions) {
     this.actor = options.actor;
@@ -167,6 +173,25 @@ export class Keyspace {
       this.databases.push(db);
     }
     this.databasesByNumber = [...this.databases];
+  }
+
+  // ------------------------------------------------------------------ changing the key groups
+
+  lockKeys(move: KeyMove): void {
+    this.lock.move = move;
+    for (const db of this.databases) db.onlyRecords.fill(0);
+  }
+
+  /** Switches to the new list of the move, none of whose keys may be in memory, and unlocks these keys. */
+  switchGroups(move: KeyMove): void {
+    this.groups = move.to;
+    this.lock.release();
+    for (const db of this.databases) for (const shard of db.shards) shard.updateOnlyRecords();
+  }
+
+  /** Returns a key's slot, given the one that the caller has computed, which a move may have outdated since. */
+  currentSlot(key: string, slot: number): number {
+    return this.lock.recent === null ? slot : this.groups.slotOf(key);
   }
 
   // ------------------------------------------------------------------ lookups
@@ -192,6 +217,7 @@ export class Keyspace {
    * Unpacks a packed key, and counts an access. Throws MISS if the key must be loaded from disk.
    */
   objectOf(db: Database, key: string, slot: number): StoredKey | null {
+    slot = this.currentSlot(key, slot);
     if (this.hasOnlyRecords(db, slot) && this.packed.findKey(db.index, key) === NOT_PACKED) {
       this.scope.clearLastFound();
       return null;
@@ -324,6 +350,7 @@ export class Keyspace {
 
   /** Returns true if a key can be looked up without a MISS: it is entirely in memory, or is known not to exist. */
   isResident(db: Database, key: string, slot: number): boolean {
+    slot = this.currentSlot(key, slot);
     return this.isKnown(db, key, slot) && (this.partialKeys.isEmpty || this.partialKeys.at({ db, key, slot }) === null);
   }
 
@@ -340,7 +367,7 @@ export class Keyspace {
    * collection may still be only on disk.
    */
   isKnown(db: Database, key: string, slot: number): boolean {
-    const shard = db.shards[slot >> this.shift];
+    const shard = db.shards[this.currentSlot(key, slot) >> this.shift];
     return shard.has(key) || shard.isKnownAbsent(key);
   }
 
@@ -595,6 +622,7 @@ export class Keyspace {
 
   /** Creates an empty object for a key for which `objectOf` has just returned null. */
   createObject(db: Database, key: string, slot: number): StoredKey {
+    slot = this.currentSlot(key, slot);
     const o = new StoredKey(key, slot, db.index);
     o.used = this.scope.seconds;
     this.residents.addObject(db.shards[slot >> this.shift], o);

@@ -8,6 +8,7 @@
 
 import type { DirtyLists } from '../memory/dirty-lists.ts';
 import { secretHash } from '../memory/key-map.ts';
+import type { MoveLock } from '../memory/move-lock.ts';
 import type { PackedKeys } from '../memory/packed-keys.ts';
 import { canPack } from '../memory/packed-records.ts';
 import type { PackedUndo } from '../memory/packed-undo.ts';
@@ -34,6 +35,8 @@ interface Deps {
   readonly timingWheel: TimingWheel;
   readonly accounts: KeyAccounts;
   readonly listener: KeyspaceListener;
+  readonly lock: MoveLock;
+  readonly databases: readonly Database[];
 }
 
 export class ResidentKeys {
@@ -45,6 +48,8 @@ export class ResidentKeys {
   private readonly timingWheel: TimingWheel;
   private readonly accounts: KeyAccounts;
   private readonly listener: KeyspaceListener;
+  private readonly lock: MoveLock;
+  private readonly databases: readonly Database[];
   /** The number of bits by which a slot is shifted right to get its partition. */
   private readonly shift: number;
 
@@ -55,13 +60,15 @@ export class ResidentKeys {
     this.timingWheel = deps.timingWheel;
     this.accounts = deps.accounts;
     this.listener = deps.listener;
+    this.lock = deps.lock;
+    this.databases = deps.databases;
     this.shift = shift;
   }
 
   // ------------------------------------------------------------------ shards
 
   newShard(db: Database, partition: number, complete: boolean): Shard {
-    const place = { db: db.index, partition, plain: db.onlyRecords };
+    const place = { db: db.index, partition, plain: db.onlyRecords, lock: this.lock };
     return new Shard(place, complete, this.packed, this.unpack);
   }
 
@@ -236,7 +243,8 @@ export class ResidentKeys {
     const o = this.packed.toObject(address);
     this.packedUndo.unpack(address, o);
     this.dropRecord(address);
-    this.addObject(shard, o);
+    // Records are found by name alone, so after a move the caller may have come through the key's former shard.
+    this.addObject(this.lock.recent === null ? shard : this.databases[o.db].shards[o.slot >> this.shift], o);
     this.dirtyLists.listObject(o);
     return o;
   };

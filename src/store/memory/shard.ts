@@ -10,6 +10,7 @@ import { positionOf } from '../../ring/position.ts';
 import type { BloomFilter } from './bloom-filter.ts';
 import { KeyMap } from './key-map.ts';
 import { KeyOrder, type SortedKeys } from './key-order.ts';
+import type { MoveLock } from './move-lock.ts';
 import type { PackedKeys } from './packed-keys.ts';
 import { RecordList } from './record-list.ts';
 import { NOT_PACKED } from './slab.ts';
@@ -59,6 +60,7 @@ export class Shard {
    * The database's `onlyRecords` array. This shard sets its element to 1 while all its keys are in memory and packed.
    */
   private readonly onlyRecords: Uint8Array;
+  private readonly lock: MoveLock;
   private isComplete: boolean;
   /** The key names sorted by ring position, or null until a scan needs them. */
   private order: KeyOrder | null = null;
@@ -69,7 +71,7 @@ export class Shard {
   private changesLeft = 0;
 
   constructor(
-    place: { db: number; partition: number; plain: Uint8Array },
+    place: { db: number; partition: number; plain: Uint8Array; lock: MoveLock },
     complete: boolean,
     memory: PackedKeys,
     unpack: Unpack,
@@ -77,6 +79,7 @@ export class Shard {
     this.db = place.db;
     this.partition = place.partition;
     this.onlyRecords = place.plain;
+    this.lock = place.lock;
     this.memory = memory;
     this.unpack = unpack;
     this.list = new RecordList(memory);
@@ -85,8 +88,8 @@ export class Shard {
     this.updateOnlyRecords();
   }
 
-  private updateOnlyRecords(): void {
-    this.onlyRecords[this.partition] = this.isComplete && this.objects.size === 0 ? 1 : 0;
+  updateOnlyRecords(): void {
+    this.onlyRecords[this.partition] = this.isComplete && this.objects.size === 0 && this.lock.move === null ? 1 : 0;
   }
 
   /** True if every key that has a row on disk is in memory, so that a key that is not in memory does not exist. */
@@ -173,6 +176,7 @@ export class Shard {
 
   /** Returns true if a key that is not in memory is certain to have no row on disk either. */
   isKnownAbsent(key: string): boolean {
+    if (this.lock.has(key)) return false;
     return this.isComplete || (this.filter !== null && !this.filter.has(key));
   }
 

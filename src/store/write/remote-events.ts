@@ -287,6 +287,7 @@ export class RemoteEvents {
   joinSimple(db: Database, fresh: StoredKey, buf: Uint8Array, start: number, end: number): boolean | null {
     const { keys } = this;
     if (fresh.to <= db.floor) return false;
+    if (keys.currentSlot(fresh.key, fresh.slot) !== fresh.slot) return null;
     if (fresh.from < db.floor) fresh.from = db.floor;
     const known = keys.objectOf(db, fresh.key, fresh.slot);
     const o = known ?? fresh;

@@ -45,7 +45,10 @@ export function showCluster(section, state) {
     overview.nodes.every((n) => n.fetching === 0),
   );
   const { site, sites = [], groups = [] } = overview;
-  parts.groups.hidden = groups.length === 0;
+  parts.groups.hidden = groups.length === 0 && overview.groupChange === undefined;
+  parts.groupsList.hidden = groups.length === 0;
+  parts.groupChange.hidden = overview.groupChange === undefined;
+  parts.groupChange.textContent = `The list of groups: ${overview.groupChange ?? ''}.`;
   show(parts.groupsBody, groups, () => groups.map(groupRow));
   parts.sites.hidden = sites.length === 0;
   parts.sitesTitle.textContent = site ? `Other sites (this is site ${site})` : 'Other sites';
@@ -105,7 +108,8 @@ function build(section, rights) {
   const sitesList = table('Other sites', SITE_HEAD, []);
   const sites = el('div', { class: 'sites' }, sitesTitle, sitesList);
   const groupsList = table('Groups of keys', GROUP_HEAD, []);
-  const groups = el('section', { class: 'card groups' }, el('h2', {}, 'Groups of keys'), groupsList);
+  const groupChange = el('p', { class: 'muted', role: 'status' });
+  const groups = el('section', { class: 'card groups' }, el('h2', {}, 'Groups of keys'), groupsList, groupChange);
   const coordinator = el('p', { class: 'muted' });
   const waitsList = el('ol', {});
   const waits = el('section', { class: 'card waits' }, el('h2', {}, 'What commands have waited for'), waitsList);
@@ -129,6 +133,8 @@ function build(section, rights) {
     body,
     join,
     groups,
+    groupsList,
+    groupChange,
     groupsBody,
     sites,
     sitesTitle,

@@ -1,0 +1,156 @@
+/**
+ * Connects a change of the list of key groups (`consensus/list-changes`) to the cluster. It carries the reports, says
+ * what stands in the way of a change, and tells when the work of each step is done on this node.
+ */
+import { ByteWriter } from '../base/bytes.ts';
+import type { KeyGroups } from '../ring/key-groups.ts';
+import type { KeyMove } from '../ring/key-move.ts';
+import { SLOTS } from '../ring/slots.ts';
+import type { Store } from '../store/store.ts';
+import { LIST_CHANGES_VERSION } from './bus/handshake.ts';
+import { GROUP_LIST } from './bus/messages.ts';
+import type { Peer } from './bus/peers.ts';
+import type { Cluster, ClusterDeps } from './cluster.ts';
+import type { ListReport, Members } from './consensus/list-members.ts';
+import { groupStatuses } from './group-status.ts';
+
+/** The longest wait for the replies to earlier commands, in ms. It only spares those commands an error. */
+const DRAIN_MS = 500;
+
+export class ListPeers implements Members {
+  readonly self: string;
+  /** Returns a test of whether the commands that this node has forwarded so far are answered. The server sets it. */
+  watchForwarded: () => () => boolean = () => () => true;
+  private readonly cluster: Cluster;
+  private readonly deps: ClusterDeps;
+  private readonly store: Store;
+
+  constructor(cluster: Cluster, deps: ClusterDeps) {
+    const { messages, events, listChanges } = cluster;
+    this.cluster = cluster;
+    this.deps = deps;
+    this.store = deps.store;
+    this.self = cluster.self;
+    messages.on(GROUP_LIST, (peer, r) => {
+      const report: ListReport = JSON.parse(Buffer.from(r.str(), 'latin1').toString());
+      // A peer that has just adopted the list has ignored all announcements of the groups that it did not know.
+      if (report.attempt === null) cluster.groups.announceTo(peer);
+      listChanges.onReport(peer.id, report);
+    });
+    events.linkUp.add((peer) => {
+      // Most clusters have never changed their list, and have nothing to report.
+      if (listChanges.mayReport && listChanges.stage > 1) this.send(listChanges.report, [peer]);
+    });
+  }
+
+  ids(): string[] {
+    return [...this.cluster.ring.owners];
+  }
+
+  layout(): number {
+    return this.cluster.ring.name.hash;
+  }
+
+  isUp(id: string): boolean {
+    return this.cluster.peers.isHealthy(id);
+  }
+
+  absence(): string | null {
+    const id = this.ids().find((member) => !this.isUp(member));
+    return id === undefined ? null : `the member ${id.slice(0, 8)} is down`;
+  }
+
+  obstacle(): string | null {
+    const { cluster } = this;
+    const { ring, peers, membership, groups } = cluster;
+    if (!membership.isMember || membership.clusterMerge.isChanging) return 'a node is joining or leaving the cluster';
+    const absence = this.absence();
+    if (absence !== null) return absence;
+    const old = this.ids().find((id) => id !== this.self && peers.get(id).link!.version < LIST_CHANGES_VERSION);
+    if (old !== undefined) return `the member ${old.slice(0, 8)} runs an older release: upgrade it first`;
+    if (ring.movingPartitions().length > 0) return 'partitions are moving between nodes';
+    if (groups.isListChanging) return 'not all members have started with the same linearizable-keys';
+    const unsettled = groupStatuses(cluster, this.store.keys.groups).find(({ votersAreHomes }) => !votersAreHomes);
+    return unsettled === undefined ? null : `the group ${unsettled.name} is waiting for its voters`;
+  }
+
+  send(report: ListReport, peers: Iterable<Peer> = this.cluster.peers.byId.values()): void {
+    if (this.cluster.listChanges.stage === 1) return;
+    const w = new ByteWriter(512);
+    w.str(Buffer.from(JSON.stringify(report)).latin1Slice());
+    for (const { link } of peers)
+      if (link && link.version >= LIST_CHANGES_VERSION) link.send(GROUP_LIST, w.buf, 0, w.pos);
+    this.deps.tick.wake();
+  }
+
+  drain(): () => boolean {
+    const { clock } = this.deps;
+    const until = clock.monotonic() + DRAIN_MS;
+    const [areAnswered, areDone] = [this.watchForwarded(), this.watchQuorumBatches()];
+    return () => (areAnswered() && areDone()) || clock.monotonic() >= until;
+  }
+
+  private watchQuorumBatches(): () => boolean {
+    const { replicator } = this.cluster;
+    const last = replicator.unfinishedQuorumBatches().at(-1)?.n ?? 0;
+    return () => !replicator.unfinishedQuorumBatches().some(({ n }) => n <= last);
+  }
+
+  settle(move: KeyMove): () => boolean {
+    const { cluster } = this;
+    // The rollback of a write is itself a write, so a second round waits for that.
+    let rounds = 2;
+    let isRoundOver = () => true;
+    return () => {
+      for (; rounds > 0 && isRoundOver(); rounds--) {
+        const areDone = this.watchQuorumBatches();
+        cluster.flushWrites();
+        const acknowledged = cluster.replicator.whenAcknowledged();
+        let isAcknowledged = acknowledged === null;
+        void acknowledged?.then(() => (isAcknowledged = true));
+        isRoundOver = () => isAcknowledged && areDone();
+      }
+      return rounds === 0 && isRoundOver() && cluster.otherSites.isUnlinked && !cluster.groups.hasEntriesOn(move);
+    };
+  }
+
+  async moveKeys(to: KeyGroups): Promise<void> {
+    await this.cluster.groups.prepareFor(to);
+    await this.store.regrouper.move(to);
+  }
+
+  handOver(move: KeyMove): () => boolean {
+    const { groups, repair, ring, peers } = this.cluster;
+    // A key that only makes room keeps its replicas, unless each slot is a partition of its own.
+    if (move.onlyMakesRoom && ring.partitions < SLOTS) return () => true;
+    for (const peer of peers.byId.values()) groups.announceTo(peer);
+    let isStored = false;
+    void groups.whenListIsStored().then(() => (isStored = true));
+    return () => isStored && ring.movingPartitions().length === 0 && repair.hasHandedOver();
+  }
+
+  strayKeys(): number {
+    const { ring } = this.cluster;
+    let count = 0;
+    for (let p = 0; p < ring.partitions; p++)
+      if (!ring.isHomeOrGaining(p, this.self))
+        for (const db of this.store.keys.databases) count += db.keysByPartition[p];
+    return count;
+  }
+
+  onListChanged(): void {
+    const { repair, ring, otherSites, readiness } = this.cluster;
+    // A replica that held a key before the move may lack writes that the other replicas have.
+    repair.markOutOfSync();
+    for (let p = 0; p < ring.partitions; p++) otherSites.onLateWrite(p);
+    readiness.reroute();
+  }
+
+  startAnew(): void {
+    this.cluster.groups.awaitMembers();
+  }
+
+  isStartingAnew(): boolean {
+    return this.cluster.groups.isWaitingForMembers;
+  }
+}

@@ -1,0 +1,90 @@
+/**
+ * Implements the forms of `DYNAMO GROUPS` that change the list of key groups while the server runs (docs/GROUPS.md):
+ * `ADD` and `REMOVE` begin a change, `PLAN` counts the keys that it would move, and `CHANGE` reports its progress.
+ */
+import { GrammeError, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { bytesOf, textOf } from '../../config/file-text.ts';
+import type { KeyGroups } from '../../ring/key-groups.ts';
+import { whoIs } from '../core/client-line.ts';
+import type { CommandContext } from '../core/command.ts';
+import { mayCommit, replyValue } from './ring.ts';
+
+const MAY_NOT_CHANGE = new ReplyError("NOPERM only a user who may run 'dynamo|commit' can change the list of groups");
+const NOT_IN_TRANSACTION = new ReplyError('ERR the list of groups can not be changed in a transaction');
+const NOT_TEXT = new ReplyError('ERR a prefix must be UTF-8 text without control characters');
+
+function refusal(error: unknown): unknown {
+  if (!(error instanceof GrammeError)) return error;
+  return new ReplyError(`ERR the list of groups is not changed: ${bytesOf(error.message)}`);
+}
+
+/** Returns the list that results from `ADD|REMOVE name [prefix ...]`, whose first word is argument `at`. */
+function wantedList(c: CommandContext, at: number): KeyGroups {
+  const { argv, keys, server, table } = c;
+  const adds = argv.is(at, 'ADD');
+  if ((!adds && !argv.is(at, 'REMOVE')) || argv.argc < at + (adds ? 3 : 2)) throw SYNTAX_ERROR;
+  if (!mayCommit(c)) throw MAY_NOT_CHANGE;
+  if (c.whole !== argv) throw NOT_IN_TRANSACTION;
+  const words = Array.from({ length: argv.argc - at - 1 }, (_, i) => argv.str(at + 1 + i));
+  if (words.some((word) => bytesOf(textOf(word)) !== word || /\p{Cc}/u.test(textOf(word)))) throw NOT_TEXT;
+  const [name, ...prefixes] = words.map(textOf);
+  try {
+    const wanted = adds ? keys.groups.with(name, prefixes) : keys.groups.without(name, prefixes);
+    if (adds && server.sites?.mayExist && table.siteOwners!.ownerOf(wanted.named(name)!) === null)
+      throw new GrammeError(
+        'CONFIG',
+        `linked sites need the same site-owner for every prefix of ${name}: set it first`,
+      );
+    return wanted;
+  } catch (error) {
+    throw refusal(error);
+  }
+}
+
+export function planChange(c: CommandContext): void {
+  const { keys, server } = c;
+  const [present, wanted] = [keys.groups, wantedList(c, 3)];
+  const groupOf = (list: KeyGroups, key: string) => list.at(list.slotOf(key))?.name;
+  const count = async () => {
+    let moving = 0;
+    for (const db of keys.databases)
+      for await (const page of server.allKeys.all(db))
+        for (const key of page) if (groupOf(present, key) !== groupOf(wanted, key)) moving++;
+    return moving;
+  };
+  const lists = { from: bytesOf(present.text), to: bytesOf(wanted.text) };
+  c.defer(count().then((moving) => (out) => replyValue(out, { ...lists, keys: moving })));
+}
+
+export function beginChange(c: CommandContext): void {
+  const { server, client } = c;
+  const { text } = wantedList(c, 2);
+  server.log.info({ list: text, by: whoIs(client) }, 'an operator asks to change the list of groups');
+  c.defer(
+    server.listChanges.begin(text).then(
+      () => (out) => out.ok(),
+      (error) => Promise.reject(refusal(error)),
+    ),
+  );
+}
+
+export function showChange({ out, server, keys }: CommandContext): void {
+  const { goal, step, onlyMakesRoom, waitsFor, obstacle, movedCopies, strayCopies, outcome } =
+    server.listChanges.status;
+  const ending = outcome === null ? 'none' : outcome.why === null ? 'finished' : 'abandoned';
+  replyValue(out, {
+    list: bytesOf(keys.groups.text),
+    'under-way': Number(goal !== null),
+    goal: bytesOf(goal ?? ''),
+    step: goal === null ? '' : step,
+    'makes-room': Number(onlyMakesRoom),
+    'waits-for': [...waitsFor],
+    obstacle: obstacle ?? '',
+    'moved-copies': movedCopies,
+    'stray-copies': strayCopies,
+    'last-outcome': ending,
+    'last-goal': bytesOf(outcome?.goal ?? ''),
+    'last-reason': outcome?.why ?? '',
+    'last-version': outcome?.version ?? 0,
+  });
+}

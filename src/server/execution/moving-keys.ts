@@ -1,0 +1,76 @@
+/**
+ * Holds back the commands on keys that are moving into or out of a key group (`cluster/consensus/list-changes`), and
+ * the commands that need all keys. They wait for the end of the move, and get `-TRYAGAIN` once it has lasted too long.
+ * A waiting command delays the later commands of its connection, so that limit is short.
+ *
+ * Commands that had been admitted before the move may still run, at other nodes too, until the keys are frozen.
+ */
+import { KEYS_MOVING } from '../../base/errors.ts';
+import { breaks } from '../../base/planted-bugs.ts';
+import type { Command } from '../../commands/core/table.ts';
+import { isFlush } from '../../commands/scripting/rehearsal.ts';
+import type { Timer } from '../../ports/clock.ts';
+import type { Argv } from '../../resp/argv.ts';
+import type { KeyMove } from '../../ring/key-move.ts';
+import type { Client } from '../../session/client.ts';
+import { isForwarded, isInternal, isRerun } from './internal-client.ts';
+import type { CommandRouting, Runner } from './runner.ts';
+
+/** Commands wait during this many ms of a move. */
+export const MOVE_WAIT_MS = 2000;
+/** The same for a move that only makes room. Its keys belong to no group, so their clients expect no error. */
+export const ROOM_WAIT_MS = 10_000;
+
+export class MovingKeys {
+  private readonly waiting = new Set<Client>();
+  private timer: Timer | null = null;
+  private readonly runner: Runner;
+  private readonly routing: CommandRouting | null;
+
+  constructor(runner: Runner, routing: CommandRouting | null) {
+    this.runner = runner;
+    this.routing = routing;
+    runner.server.listChanges.released.add((move) => {
+      runner.blocking.onKeysMoved(move);
+      this.retryAll();
+    });
+  }
+
+  onClientGone(client: Client): void {
+    this.waiting.delete(client);
+  }
+
+  /** Returns true if the command may not run during the move. It has then been suspended, refused or sent back. */
+  holdsCommand(move: KeyMove, client: Client, command: Command, argv: Argv): boolean {
+    const { runner } = this;
+    if (breaks.servesMovingKeys || !this.isAffected(move, command, argv)) return false;
+    const wasAdmitted = isInternal(client) && (client.isPinned || isRerun(client));
+    if (wasAdmitted && runner.keys.frozen === null) return false;
+    const waitMs = (move.onlyMakesRoom ? ROOM_WAIT_MS : MOVE_WAIT_MS) - runner.server.listChanges.heldMs;
+    // Only the sender knows whether an earlier attempt of a forwarded command may have run.
+    if (isForwarded(client) && !isRerun(client)) this.routing!.forwardReceiver.sendBack(client);
+    else if (wasAdmitted || waitMs <= 0) runner.refuseNow(client, KEYS_MOVING);
+    else {
+      client.routing.hasQuorumRead = false;
+      runner.suspend(client, argv);
+      this.waiting.add(client);
+      this.timer ??= runner.timers.after(Math.ceil(waitMs), () => this.retryAll());
+    }
+    return true;
+  }
+
+  private isAffected(move: KeyMove, command: Command, argv: Argv): boolean {
+    if (command.listsKeys || isFlush(command) || command.name === 'ft.search' || command.name === 'ft.aggregate')
+      return true;
+    if (!command.keyed) return false;
+    return this.runner.table.keyPositions(command.spec, argv)?.some((i) => move.moves(argv.str(i))) ?? false;
+  }
+
+  private retryAll(): void {
+    this.timer?.cancel();
+    this.timer = null;
+    const clients = [...this.waiting];
+    this.waiting.clear();
+    for (const client of clients) this.runner.retry(client);
+  }
+}
