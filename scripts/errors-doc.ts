@@ -122,10 +122,16 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
         voters. If the majority is lost for good, see [RECOVERY.md](RECOVERY.md).`,
     },
     {
+      title: 'Keys are moving into or out of a group',
+      quotes: [errors.KEYS_MOVING],
+      advice: `An operator is [changing the list of groups](GROUPS.md#changing-the-list), and the command needs a key that
+        moves, or all keys. Try again. If it lasts, \`gramme status\` names the member that the change waits for.`,
+    },
+    {
       title: 'The list of key groups is changing',
       quotes: [errors.GROUPS_CHANGING],
       advice: `A member is down, or has another value of \`linearizable-keys\`. No key is served until all members run with
-        the same list ([GROUPS.md](GROUPS.md#changing-the-list)).`,
+        the same list ([GROUPS.md](GROUPS.md#the-list-and-the-configuration)).`,
     },
     {
       title: 'A string has too many pending edits',

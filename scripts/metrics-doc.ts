@@ -34,7 +34,7 @@ function imitation(kind: Kind): GrammeServer {
   return {
     sla: { durations },
     delays: { fsyncs: durations, ...Object.fromEntries(CAUSES.map((cause) => [cause, { all: durations }])) },
-    store: { engine: has('disk') ? { keepRoom: true } : {} },
+    store: { engine: has('disk') ? { keepRoom: true } : {}, regrouper: { onSwitch: [] } },
     keys: { groups: { isEmpty: !has('groups') } },
     routing: has('cluster') ? { cluster: {} } : null,
     sites: { mayExist: has('sites'), links: {} },

@@ -16,7 +16,7 @@ import { needs } from '../harness/programs.ts';
 import { ROOT } from '../harness/project.ts';
 import { atEnd } from '../harness/scope.ts';
 import { GRAMME, startNodes } from '../harness/start.ts';
-import { succeeds } from '../harness/tool-here.ts';
+import { fails, succeeds } from '../harness/tool-here.ts';
 import { DEADLINE_MS, eventually } from '../harness/waiting.ts';
 
 /** The commit of 0.6.0. */
@@ -61,6 +61,7 @@ test('nodes are upgraded one by one', { skip }, async (t) => {
 
   await upgrade(cluster.node(0));
   for (const [i, key] of KEYS.entries()) assert.equal(await cluster.node(i % 3).call('HSET', key, 'f', 'v'), 1);
+  await fails(/runs an older release/, 'group', 'add', 'jobs', 'bull:', ...cluster.node(0).at);
   await upgrade(cluster.node(1));
   await upgrade(cluster.node(2));
   await allCount(KEYS.length);

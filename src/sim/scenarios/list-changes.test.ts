@@ -4,6 +4,7 @@
 import assert from 'node:assert/strict';
 import { hasReached, STEPS } from '../../cluster/consensus/list-members.ts';
 import { cases, longTest, scaledTest, test } from '../effort.ts';
+import { SiteScene } from '../site-scene.ts';
 import { assertCountsUp } from './group-scene.ts';
 import { BYSTANDER, ListChangeScene } from './list-change-scene.ts';
 
@@ -215,5 +216,27 @@ longTest('a member that is lost in the middle of a move is removed, and the othe
     await s.time.sleep(3000);
     await expectKeys(s, 2);
     lost.member = false;
+  });
+});
+
+longTest('two sites change their lists one after the other, serve meanwhile, and then catch up', () => {
+  const s = new SiteScene({ seed: 1, sizes: [3, 1], partitions: 16 });
+  const [a, b] = s.sites;
+  return s.play(async () => {
+    await s.startAll();
+    const add = (site: typeof a) => s.call(site, 'DYNAMO', 'GROUPS', 'ADD', 'jobs', 'bull:');
+    assert.equal(await s.call(a, 'INCR', 'bull:n'), 1);
+    assert.match(String(await add(a)), /need the same site-owner/);
+    for (const site of s.sites) await s.call(site, 'CONFIG', 'SET', 'site-owner', 'bull:* a');
+    for (const [i, site] of s.sites.entries()) {
+      assert.equal(await add(site), 'OK');
+      await s.until('the change has ended', () => site.machines.every((m) => !m.server!.listChanges.isUnderWay));
+      assert.equal(await s.call(a, 'INCR', 'bull:n'), 2 + i);
+      assert.equal(await s.call(b, 'SADD', 'plain', i), 1);
+    }
+    await s.heal();
+    await s.expectEverywhere('3', 'GET', 'bull:n');
+    await s.expectEverywhere(2, 'SCARD', 'plain');
+    assert.match(String(await s.call(b, 'INCR', 'bull:n')), /^-READONLY/);
   });
 });
