@@ -21,7 +21,7 @@ import { KeyMove } from '../ring/key-move.ts';
 import { firstPositionOfSlot, POSITIONS, positionOf, slotOfPosition } from '../ring/position.ts';
 import type { RowsMeta } from './disk/checkpointer.ts';
 import { decodeObject, readEntries, readWithoutLeaves } from './disk/rows.ts';
-import type { Database } from './keyspace/database.ts';
+import type { Database, KeyPlace } from './keyspace/database.ts';
 import { CHECKPOINTING, DIRTY, StoredKey } from './memory/stored-key.ts';
 import type { Store } from './store.ts';
 
@@ -44,7 +44,7 @@ export async function placementOfRows(engine: Pick<Engine, 'getMeta'>): Promise<
 }
 
 export class Regrouper {
-  /** The number of keys that the current or latest move has moved on this node. */
+  /** The number of keys that this node has moved. Whoever reports progress resets it. */
   movedKeys = 0;
   /** Called in the step in which the keyspace switches lists, with the partitions that have lost or gained keys. */
   readonly onSwitch: ((partitions: ReadonlySet<number>) => void)[] = [];
@@ -104,10 +104,7 @@ export class Regrouper {
     // The rows of a flushed database are in no count, so they are deleted first.
     if (keys.databases.some((db) => db.floor !== checkpointer.meta.floors[db.index])) await checkpointer.drain();
     const slots = move.sourceSlots;
-    const partitions = slots === null ? null : new Set(slots.map((slot) => keys.partitionOf(slot)));
-    for (const db of keys.databases)
-      for (let p = 0; p < keys.partitions; p++)
-        if (db.shards[p].size > 0 && (partitions?.has(p) ?? true)) await this.unload(move, db, p);
+    await this.unloadAll(move, slots && new Set(slots.map((slot) => keys.partitionOf(slot))));
     const ranges = slots?.map((slot) => [slot, slot + 1].map(firstPositionOfSlot)) ?? [[0, POSITIONS]];
     for (const db of (await engine.isEmpty()) ? [] : keys.databases)
       for (const [from, end] of ranges) await this.moveRange(move, db, from, end);
@@ -120,7 +117,6 @@ export class Regrouper {
     const { keys } = this.store;
     await keys.catchUpAll();
     while (this.holders > 0) await this.pause();
-    this.movedKeys = 0;
     keys.lockKeys(move);
   }
 
@@ -133,27 +129,37 @@ export class Regrouper {
     if (this.isStopped) throw new Error('the server is shutting down');
   }
 
-  /** Checkpoints the moving keys of one partition that are in memory, and unloads them. */
-  private async unload(move: KeyMove, db: Database, partition: number): Promise<void> {
-    const { checkpointer, keyCache } = this.store;
-    const shard = db.shards[partition];
-    const all = [...shard.names()];
-    for (let at = 0; at < all.length; at += PAGE_NAMES.value) {
-      let names = all.slice(at, at + PAGE_NAMES.cap(all.length - at)).filter((key) => move.moves(key));
-      for (let round = 0; names.length > 0; round++) {
-        if (round > 1) await this.pause();
-        const left: StoredKey[] = [];
-        for (const key of names) {
-          const o = shard.get(key);
-          if (o === undefined) continue;
-          if (o.flags & (DIRTY | CHECKPOINTING) || o.changes !== null) left.push(o);
-          else keyCache.unloadLocked(db, o);
+  /** @param partitions those that may have moving keys; null for all */
+  private async unloadAll(move: KeyMove, partitions: ReadonlySet<number> | null): Promise<void> {
+    const found: KeyPlace[] = [];
+    let looked = 0;
+    for (const db of this.store.keys.databases)
+      for (const [p, shard] of db.shards.entries())
+        for (const key of shard.size > 0 && (partitions?.has(p) ?? true) ? [...shard.names()] : []) {
+          if (move.moves(key)) found.push(this.store.placeOf(db, key));
+          if (!PAGE_NAMES.isReachedBy(++looked)) continue;
+          looked = 0;
+          if (found.length >= PAGE_NAMES.value) await this.unload(found.splice(0));
+          await new Promise<void>((resolve) => this.timers.endOfTick(resolve));
+          this.expectRunning();
         }
-        names = left.map(({ key }) => key);
-        if (left.length > 0) await checkpointer.checkpointKeys(left);
+    await this.unload(found);
+  }
+
+  /** Checkpoints keys that are in memory, and unloads them. */
+  private async unload(places: KeyPlace[]): Promise<void> {
+    const { keys, checkpointer, keyCache } = this.store;
+    for (let round = 0; places.length > 0; round++) {
+      if (round > 1) await this.pause();
+      const left: StoredKey[] = [];
+      for (const { db, key, slot } of places) {
+        const o = keys.shard(db, slot).get(key);
+        if (o === undefined) continue;
+        if (o.flags & (DIRTY | CHECKPOINTING) || o.changes !== null) left.push(o);
+        else keyCache.unloadLocked(db, o);
       }
-      await new Promise<void>((resolve) => this.timers.endOfTick(resolve));
-      this.expectRunning();
+      places = left.map(({ db, key, slot }) => ({ db: keys.databases[db], key, slot }));
+      if (left.length > 0) await checkpointer.checkpointKeys(left);
     }
   }
 

@@ -385,6 +385,7 @@ export class ListChanges {
     this.attempt = { goal, move, members, step, isDone, beganAt: this.deps.clock.monotonic(), obstacleSince: null };
     this.move = move;
     this.deps.store.keys.frozen = null;
+    this.deps.store.regrouper.movedKeys = 0;
     if (former !== null) this.released.emit(former);
   }
 

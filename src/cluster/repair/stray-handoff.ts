@@ -31,8 +31,8 @@ import { checksumOf, type MerkleTrees } from './merkle-trees.ts';
 const STRAY_KEYS = tunable('stray-batch-keys', 2000, 1);
 /** The maximum number of partitions whose Merkle bucket sums are sent in one request, at about 1.8 KiB each. */
 const ASKED_PARTITIONS = tunable('stray-asked-partitions', 64, 1);
-/** The number of partitions that are handed off concurrently after a change of the list of key groups. */
-const MOVED_PARTITIONS = tunable('stray-moved-partitions', 16, 1);
+/** After a change of the list of key groups, partitions with this many keys in all are handed off concurrently. */
+const MOVED_KEYS = tunable('stray-moved-keys', 8000, 1);
 /** A key with a longer name is sent without asking whether the replica has it, as a request must fit in one frame. */
 const ASKED_KEY_BYTES = tunable('stray-asked-key-bytes', 1024, 2);
 
@@ -149,16 +149,19 @@ export class StrayHandoff {
     for (let i = 0; i < list.length; i += ASKED_PARTITIONS.value) {
       const some = list.slice(i, i + ASKED_PARTITIONS.cap(list.length - i));
       await this.task.runPiece(() => this.askBuckets(some));
-      while (some.length > 0) await Promise.all(some.splice(0, this.sideBySide).map((s) => this.handOver(s)));
+      while (some.length > 0) await Promise.all(some.splice(0, this.sideBySide(some)).map((s) => this.handOver(s)));
     }
   }
 
   /**
    * The number of partitions to hand off concurrently. Under client load, batches are small and each waits for the
-   * scheduler and the replicas' disks. A node that has left the cluster compensates by running several at once.
+   * scheduler and the replicas' disks. A node that has left the cluster compensates by running several at once, and so
+   * does a node whose clients wait for keys that have left a key group.
    */
-  private get sideBySide(): number {
-    if (this.deps.listChanges.isHandingOver) return MOVED_PARTITIONS.cap(ASKED_PARTITIONS.value);
+  private sideBySide(list: readonly Stray[]): number {
+    let keys = 0;
+    const isFull = ({ p }: Stray) => MOVED_KEYS.isReachedBy((keys += this.trees.tree(p).count()));
+    if (this.deps.listChanges.isHandingOver) return list.findIndex(isFull) + 1 || list.length;
     return this.ring.isMember(this.peers.self) ? 1 : Math.floor(STRAY_KEYS.value / this.task.pieceOf(STRAY_KEYS.value));
   }
 
