@@ -169,3 +169,13 @@ groups:
         annotations:
           summary: Keys with large contexts are written again and again at {{ $labels.instance }}
           description: Each such write costs more than usual. docs/CAUSALITY.md says how contexts grow.
+
+  - name: gramme-certificates
+    rules:
+      - alert: GrammeCertificateExpires
+        expr: gramme_tls_certificate_expires_in_seconds < 30 * 86400
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: The certificate of {{ $labels.instance }} expires within 30 days, or has expired
+          description: Clients and other nodes refuse an expired certificate. docs/SECURITY.md says how to renew it.

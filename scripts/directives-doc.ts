@@ -69,7 +69,7 @@ function rangeOf(directive: Directive): string {
 
 function formOf(directive: Directive): string {
   if (directive.schema === forms.text) {
-    if (directive.file && !directive.name.endsWith('-pass')) return 'a path';
+    if (directive.file && !/-(pass|secret)$/.test(directive.name)) return 'a path';
     return directive.words ? 'a list, separated by spaces' : 'text';
   }
   const known = FORMS.get(directive.schema);
@@ -87,7 +87,7 @@ function scopeOf({ name, changeable }: Directive): string {
   // The password is part of the default user, and users are shared.
   if (CLUSTER_DIRECTIVES.includes(name) || name === 'requirepass') return `${change} for the whole cluster.`;
   const onNode = changeable === 'run' ? `${change} on one node.` : `${change}.`;
-  const mustBeEqual = ALIKE_DIRECTIVES.includes(name) || /^(linearizable-keys|cluster-secret)$/.test(name);
+  const mustBeEqual = ALIKE_DIRECTIVES.includes(name) || /^(linearizable-keys|cluster-(new-)?secret)$/.test(name);
   return mustBeEqual ? `${onNode} Give all nodes the same value.` : onNode;
 }
 

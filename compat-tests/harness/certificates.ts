@@ -5,6 +5,8 @@ import { join } from 'node:path';
 import { needs } from './programs.ts';
 
 const NEW_KEY = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256'];
+/** A certificate that expires within a month makes `gramme status` warn. */
+const YEAR_DAYS = 365;
 
 /** The `skip` option of a test that makes certificates. */
 export const noOpenssl = needs('openssl');
@@ -12,8 +14,8 @@ export const noOpenssl = needs('openssl');
 export class Certificates {
   private readonly directory: string;
 
-  /** Makes a CA, `ca.crt`, in the directory. */
-  constructor(directory: string) {
+  /** Makes a CA with this name, `ca.crt`, in the directory. */
+  constructor(directory: string, name = 'ca') {
     this.directory = directory;
     this.run(
       'req',
@@ -25,9 +27,9 @@ export class Certificates {
       '-out',
       'ca.crt',
       '-days',
-      '2',
+      String(YEAR_DAYS),
       '-subj',
-      '/CN=ca',
+      `/CN=${name}`,
     );
   }
 
@@ -54,7 +56,12 @@ export class Certificates {
       '-subj',
       `/CN=${name}`,
     );
-    const signed = ['-CA', 'ca.crt', '-CAkey', 'ca.key', '-CAcreateserial', '-days', '2', '-out', `${file}.crt`];
+    this.sign(file, YEAR_DAYS);
+  }
+
+  /** Issues `<file>.crt` anew. With -1 days it has expired already. */
+  sign(file: string, days: number): void {
+    const signed = ['-CA', 'ca.crt', '-CAkey', 'ca.key', '-CAcreateserial', '-days', `${days}`, '-out', `${file}.crt`];
     this.run('x509', '-req', '-in', `${file}.csr`, ...signed);
   }
 }

@@ -1,9 +1,12 @@
 // @isolation shared
-// Certificates are renewed while servers run: by CONFIG SET, or by SIGHUP after their files have changed.
+// Certificates are renewed while servers run: by CONFIG SET, or by SIGHUP after their files have changed. A certificate
+// that is refused or that expires is reported.
 
 import assert from 'node:assert/strict';
+import { spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { before } from 'node:test';
 import { connect, type TLSSocket } from 'node:tls';
 import { longTest, test } from '../../src/sim/effort.ts';
@@ -12,9 +15,13 @@ import { Certificates, noOpenssl } from '../harness/certificates.ts';
 import { temporaryDirectory } from '../harness/directories.ts';
 import type { TestNode } from '../harness/node.ts';
 import { freePort } from '../harness/ports.ts';
+import { needs } from '../harness/programs.ts';
+import { ROOT } from '../harness/project.ts';
 import { RawConnection } from '../harness/raw-connection.ts';
 import { fileScope } from '../harness/scope.ts';
 import { startNode } from '../harness/start.ts';
+import { runHere } from '../harness/tool-here.ts';
+import { eventually } from '../harness/waiting.ts';
 
 const skip = noOpenssl;
 const scope = fileScope();
@@ -132,4 +139,71 @@ test('the cluster bus uses a new certificate for incoming and outgoing connectio
   const b = await startNode(t, { directives: { ...common, ...tlsOf('third'), ...seeds } });
   assert.equal(await b.call('SET', 'k', 'v'), 'OK');
   assert.match(String(await b.call('CLUSTER', 'INFO')), /cluster_known_nodes:2/);
+});
+
+test('CONFIG SET hides the secrets, and refuses TLS for the bus without a certificate', async (t) => {
+  const node = await startNode(t, { directives: { 'cluster-port': await freePort(), 'slowlog-log-slower-than': 0 } });
+  await node.call('CONFIG', 'SET', 'cluster-secret', 'hidden', 'cluster-new-secret', 'hidden too');
+  assert.match(
+    String(await node.call('SLOWLOG', 'GET')),
+    /cluster-secret,\(redacted\),cluster-new-secret,\(redacted\)/,
+  );
+  await assert.rejects(node.call('CONFIG', 'SET', 'tls-cluster', 'optional'), /TLS needs a certificate/);
+  assert.deepEqual(await node.call('CONFIG', 'GET', 'tls-cluster'), ['tls-cluster', 'no']);
+});
+
+/** Asserts whether the shipped rules fire the alert about certificates for the present metric of a node. */
+async function assertAlert(metricsPort: number, fires: boolean): Promise<void> {
+  const page = await (await fetch(`http://127.0.0.1:${metricsPort}/metrics`)).text();
+  const [, series, value] = /^(gramme_tls_certificate\w+) (.*)$/m.exec(page)!;
+  const expected = {
+    expr: 'count(ALERTS{alertname="GrammeCertificateExpires",alertstate="firing"})',
+    eval_time: '20m',
+    exp_samples: fires ? [{ labels: '{}', value: 1 }] : [],
+  };
+  const scene = { interval: '1m', input_series: [{ series, values: `${value}x20` }], promql_expr_test: [expected] };
+  const rules = join(ROOT, 'conf/prometheus-rules.yaml');
+  writeFileSync(file('alert.yaml'), JSON.stringify({ rule_files: [rules], tests: [scene] }));
+  const { status, stdout, stderr } = spawnSync('promtool', ['test', 'rules', file('alert.yaml')], { encoding: 'utf8' });
+  assert.equal(status, 0, stdout + stderr);
+}
+
+longTest('expiry shows in the status and in an alert', { skip: skip || needs('promtool') }, async (t) => {
+  const [port, metrics] = [await freePort(), await freePort()];
+  certificates.make('ageing');
+  const node = await startNode(t, { directives: { 'tls-port': port, 'metrics-port': metrics, ...tlsOf('ageing') } });
+  const stages = [
+    [31, /verdict +all is well$/m, false],
+    [29, /warning +the certificate of \S+ expires in 29 days\n.*\nverdict +all is well, with 1 warning/, true],
+    [-1, /problem +the certificate of \S+ expired 24 h ago.*\n.*\nverdict +not all is well/, true],
+  ] as const;
+  for (const [days, status, fires] of stages) {
+    certificates.sign('ageing', days);
+    assert.equal(await configure(node, ...pair('ageing')), '+OK\r\n');
+    assert.match((await runHere('status', ...node.at)).out, status);
+    await assertAlert(metrics, fires);
+  }
+});
+
+longTest('each port logs an expired certificate once', { skip }, async (t) => {
+  const [port, bus, sitePort, nobody] = [await freePort(), await freePort(), await freePort(), await freePort()];
+  const logfile = file('refusals.log');
+  const sites = { 'site-port': sitePort, 'site-seeds': `127.0.0.1:${nobody}` };
+  const ports = { 'tls-port': port, 'cluster-port': bus, 'tls-cluster': true, ...sites };
+  await startNode(t, { directives: { ...ports, ...tlsOf('first'), logfile } });
+  certificates.make('expired');
+  certificates.sign('expired', -1);
+  const [ca, cert, key] = ['ca.crt', 'expired.crt', 'expired.key'].map((name) => readFileSync(file(name)));
+  const refusedAt = (at: number) =>
+    new Promise((closed) => {
+      const socket = connect({ host: '127.0.0.1', port: at, ca, cert, key, checkServerIdentity: () => undefined });
+      socket
+        .on('error', () => {})
+        .on('close', closed)
+        .resume();
+    });
+  for (const at of [port, port, port, bus, bus, sitePort]) await refusedAt(at);
+  const line = /"port":(\d+).*with 127.0.0.1 failed: its certificate has expired/g;
+  const loggedPorts = () => [...readFileSync(logfile, 'utf8').matchAll(line)].map(([, at]) => Number(at));
+  await eventually(() => assert.deepEqual(loggedPorts(), [port, bus, sitePort]));
 });

@@ -240,6 +240,22 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
     },
   },
   {
+    title: 'Secrets and TLS',
+    section: 'dynamo',
+    introduction:
+      '`gramme status` uses these fields to follow [a change of the secret or of TLS](SECURITY.md#changes-node-by-node). Links are listed by the bus or site address of their other end.',
+    fields: {
+      tls_certificate_expires_in_seconds: "Time until the node's certificate expires. It is empty without TLS.",
+      tls_certificate_issuer: 'The authority that has signed that certificate.',
+      secret_changing: '1 while the node accepts two secrets.',
+      links_with_old_secret: 'The links that use `cluster-secret` although the node has a `cluster-new-secret`.',
+      tls_optional: '1 while the node accepts both TLS and plain text from other nodes.',
+      links_without_tls: 'The links that are in plain text although the node offers TLS for them.',
+      links_not_renewed: 'The links that the node fails to move to its present secrets and TLS settings.',
+      link_renewal_trouble: 'Why the first of those links is not renewed.',
+    },
+  },
+  {
     title: 'Storage',
     section: 'dynamo',
     introduction:

@@ -4,6 +4,7 @@
  * listed in this file.
  */
 import { breaks } from '../base/planted-bugs.ts';
+import { isPortClosed } from './bus/dialer.ts';
 import type { Peer } from './bus/peers.ts';
 import type { Stall } from './bus/waiting-clocks.ts';
 import type { Cluster, ClusterDeps } from './cluster.ts';
@@ -109,7 +110,7 @@ export class Reactions {
   private onRefused(address: string, why: string): void {
     const { membership, peers } = this.cluster;
     // Only a connection that the peer's operating system refuses proves that the peer's process is down.
-    if (!/refused$|ECONNREFUSED/.test(why)) return;
+    if (!isPortClosed(why)) return;
     for (const { id, facts } of membership.knownNodes()) if (facts.bus === address) peers.onConnectionRefused(id);
   }
 

@@ -423,6 +423,20 @@ test('what is promised about replicas holds for nodes, or is said not to', () =>
     refused(() => warnings('tls-replication yes', true)),
     /only tls-cluster yes encrypts/,
   );
+  const encrypted = read('tls-replication yes\ntls-cluster yes');
+  followReplicaDirectives(encrypted, true, new QuietLog());
+  assert.match(encrypted.set([['tls-cluster', 'optional']])!, /only tls-cluster yes encrypts/);
+});
+
+test('after a refused CONFIG SET, no listener sees a mixture of old and new values', () => {
+  const config = read('cluster-secret old\ncluster-new-secret new');
+  const seen = new Set<string>();
+  for (const name of ['cluster-secret', 'cluster-new-secret'])
+    config.onChange(name, () => seen.add(`${config.get('cluster-secret')},${config.get('cluster-new-secret')}`));
+  config.onChange('tls-cluster', () => 'refused');
+  const pairs = Object.entries({ 'cluster-secret': 'new', 'cluster-new-secret': '', 'tls-cluster': 'yes' });
+  assert.match(config.set(pairs)!, /refused$/);
+  assert.deepEqual([...seen], ['new,', 'old,new']);
 });
 
 test('paths are text, for clients and in files', () => {
@@ -451,7 +465,7 @@ test('a file with bare CR line ends is not one comment', () => {
 });
 
 test('no error shows a secret', () => {
-  for (const name of ['requirepass', 'masterauth', 'cluster-secret', 'tls-key-file-pass'])
+  for (const name of ['requirepass', 'masterauth', 'cluster-secret', 'cluster-new-secret', 'tls-key-file-pass'])
     for (const run of [
       () => read(`${name} "hidden`),
       () => read(`${name} hidden hidden`),

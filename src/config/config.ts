@@ -263,11 +263,10 @@ export class Config {
       }
       if (failed === null) return null;
       // Listeners that were called with the new values must be called again with the restored ones.
-      for (const [slot, old] of before) {
-        if (slot.text === old) continue;
-        put(slot, old);
-        this.announce(slot);
-      }
+      // All values are restored first, because a listener may read several directives.
+      const changed = [...before].filter(([slot, old]) => slot.text !== old);
+      for (const [slot, old] of changed) put(slot, old);
+      for (const [slot] of changed) this.announce(slot);
       return failed;
     }
     for (const [slot, old] of before) put(slot, old);
@@ -434,7 +433,7 @@ function quotedRule(word: string): string {
 /** Directives whose values are compared with bytes from clients, and are therefore kept as latin1 strings. */
 const BYTES = /^(user|requirepass|majority-keys|site-owner)\b/i;
 /** Directives whose values are never shown in errors. */
-export const SECRET = /^(user|requirepass|masterauth|primaryauth|cluster-secret|tls-(client-)?key-file-pass)\b/i;
+export const SECRET = /^(user|requirepass|masterauth|primaryauth|cluster-(new-)?secret|tls-(client-)?key-file-pass)\b/i;
 
 /** A directive with its values, as an error may show it. */
 function shown(line: string): string {

@@ -24,6 +24,7 @@ import {
   size,
   someOf,
   text,
+  tlsMode,
   ULLONG_MAX,
   yesNo,
 } from './value-forms.ts';
@@ -153,8 +154,8 @@ export const IDLE_SECTIONS: Record<string, Row[]> = {
       'tls-replication',
       'no',
       'run',
-      yesNo,
-      'With yes, the links between sites use TLS. In a cluster without sites, yes requires tls-cluster yes.',
+      tlsMode,
+      'With yes, the links between sites use TLS. With optional, they use TLS where both nodes can. In a cluster without sites, yes requires tls-cluster yes.',
     ],
     ['shutdown-timeout', '10', 'run', count, 'Accepted; there are no replicas to wait for.'],
     ['shutdown-on-sigint', 'default', 'run', shutdownWays, 'Accepted; a stop is always clean.', several],

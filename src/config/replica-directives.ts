@@ -18,17 +18,20 @@ export function writeMinOf(config: Config): number {
 /** Throws CONFIG if data would travel unencrypted in spite of `tls-replication`, and refuses such changes. */
 export function followReplicaDirectives(config: Config, hasPeers: boolean, log: Log): void {
   const hasSites = config.list('site-seeds').length > 0;
-  const atStart = config.bool('tls-replication');
   const checkTls = () => {
-    if (!hasPeers || config.bool('tls-cluster')) return null;
-    if (hasSites) return config.bool('tls-replication') === atStart ? null : 'TLS between sites is chosen at the start';
+    if (!hasPeers || hasSites || config.bool('tls-cluster')) return null;
     return config.bool('tls-replication')
       ? 'copies travel between nodes, and only tls-cluster yes encrypts them'
       : null;
   };
-  if (hasSites && atStart && !config.bool('tls-cluster') && config.list('cluster-seeds').length > 0)
+  if (
+    hasSites &&
+    config.bool('tls-replication') &&
+    !config.bool('tls-cluster') &&
+    config.list('cluster-seeds').length > 0
+  )
     log.warn({}, 'tls-replication encrypts between sites; within this site only tls-cluster yes does');
   const why = checkTls();
   if (why !== null) throw new GrammeError('CONFIG', `tls-replication yes: ${why}`);
-  config.onChange('tls-replication', checkTls);
+  for (const name of ['tls-replication', 'tls-cluster']) config.onChange(name, checkTls);
 }

@@ -1,5 +1,5 @@
 /** The `tls-*` directives: a section of the table in `directives`. */
-import { count, file, oneOf, port, type Row, several, text, tlsProtocols, yesNo } from './value-forms.ts';
+import { count, file, oneOf, port, type Row, several, text, tlsMode, tlsProtocols, yesNo } from './value-forms.ts';
 
 export const TLS_ROWS: Row[] = [
   ['tls-port', '0', 'start', port, 'TCP port for clients that use TLS; 0 for none. Set port to 0 to accept only TLS.'],
@@ -46,9 +46,9 @@ export const TLS_ROWS: Row[] = [
   [
     'tls-cluster',
     'no',
-    'start',
-    yesNo,
-    'With yes, the cluster bus uses TLS, and nodes always present their certificates to each other.',
+    'run',
+    tlsMode,
+    'With yes, the cluster bus uses TLS, and nodes always present their certificates to each other. With optional, it uses TLS where both nodes can, and plain text otherwise, so that TLS can be turned on node by node.',
   ],
   [
     'tls-protocols',

@@ -14,6 +14,8 @@ export const TLS_DIRECTIVES = [
   'tls-ciphers',
   'tls-ciphersuites',
   'tls-prefer-server-ciphers',
+  'tls-cluster',
+  'tls-replication',
 ];
 
 /** What the `tls-*` directives say, as Redis names them. */
@@ -30,4 +32,19 @@ export function tlsOptions(config: Config): TlsOptions {
     ciphersuites: config.get('tls-ciphersuites'),
     preferServerCiphers: config.bool('tls-prefer-server-ciphers'),
   };
+}
+
+/** Returns the TLS options for the strictest of these values of the two directives, or null if all are `no`. */
+function tlsByModes(config: Config, modes: readonly string[]): TlsOptions | null {
+  return modes.every((mode) => mode === 'no') ? null : { ...tlsOptions(config), allowsPlain: !modes.includes('yes') };
+}
+
+/** Returns the TLS options of the cluster bus, or null if it does not use TLS. */
+export function busTls(config: Config): TlsOptions | null {
+  return tlsByModes(config, [config.get('tls-cluster')]);
+}
+
+/** Returns the TLS options of the bus between sites, or null if it does not use TLS. */
+export function siteTls(config: Config): TlsOptions | null {
+  return tlsByModes(config, [config.get('tls-cluster'), config.get('tls-replication')]);
 }

@@ -128,6 +128,9 @@ export const yesNo: Form = (text) => {
   return t;
 };
 
+/** The value of `tls-cluster` and `tls-replication`. Redis has only `yes` and `no`. */
+export const tlsMode = oneOf('no', 'optional', 'yes');
+
 export function oneOf(...names: string[]): Form {
   return (text) => {
     const found = names.find((name) => name.toLowerCase() === text.toLowerCase());

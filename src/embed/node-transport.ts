@@ -5,6 +5,7 @@
 
 import type { PausableTime } from '../ports/pausable-time.ts';
 import {
+  type CertificateFacts,
   type Connection,
   type ConnectionHandler,
   type ConnectOptions,
@@ -37,6 +38,9 @@ class NodeConnection implements Connection {
   get commonName(): string | undefined {
     return this.inner.commonName;
   }
+  get isTls(): boolean | undefined {
+    return this.inner.isTls;
+  }
   write(buf: Buffer, start: number, end: number): boolean {
     return this.inner.write(buf, start, end);
   }
@@ -65,6 +69,7 @@ class NodeConnection implements Connection {
 export class NodeTransport implements Transport {
   /** The port to dial in place of this one; null for none. */
   detour: (port: number) => Promise<number> | null = () => null;
+  readonly readCertificate?: (tls: TlsOptions) => CertificateFacts;
   private readonly base: Transport;
   private readonly time: PausableTime;
   private readonly connections = new Set<NodeConnection>();
@@ -72,6 +77,7 @@ export class NodeTransport implements Transport {
 
   constructor(base: Transport, time: PausableTime) {
     this.base = base;
+    this.readCertificate = base.readCertificate?.bind(base);
     this.time = time;
   }
 

@@ -33,6 +33,8 @@ export interface BeaconTarget {
   readonly port: number;
   /** The bytes of one signal, as a latin1 string. They differ for each link. */
   readonly frame: string;
+  /** True if the link is in plain text, so that the peer may not speak TLS although the plan has TLS settings. */
+  readonly isPlain?: boolean;
 }
 
 export interface BeaconPlan {
@@ -123,7 +125,7 @@ export class BeaconLoop {
   }
 
   private connect(channel: Channel): void {
-    const { host, port, frame } = channel.target;
+    const { host, port, frame, isPlain } = channel.target;
     const onLost = () => {
       channel.connection = null;
       channel.connectAt = this.clock.monotonic() + RECONNECT_MS;
@@ -135,7 +137,7 @@ export class BeaconLoop {
       this.signal(channel, this.clock.monotonic());
     };
     channel.connectAt = Number.POSITIVE_INFINITY;
-    const tls = this.plan.tls ?? undefined;
+    const tls = isPlain ? undefined : (this.plan.tls ?? undefined);
     this.transport.connect({ host, port, tls, timeoutMs: CONNECT_TIMEOUT_MS }).then(onConnected, onLost);
   }
 }

@@ -12,6 +12,7 @@ export interface Connection {
   readonly fd: number;
   /** For an accepted TLS connection, the common name in the peer's verified certificate, as a latin1 string. */
   readonly commonName?: string;
+  readonly isTls?: boolean;
   /**
    * Writes buf[start, end). Returns true if the bytes were sent or copied, so that the buffer may be reused. Returns
    * false if the connection still refers to the buffer, which must then stay unchanged.
@@ -56,6 +57,18 @@ export interface TlsOptions {
   ciphers?: string;
   ciphersuites?: string;
   preferServerCiphers?: boolean;
+  /** True if connections without TLS are allowed too. A listener then tells the two apart by their first bytes. */
+  allowsPlain?: boolean;
+}
+
+/** What the files of TLS settings contain. */
+export interface CertificateFacts {
+  /** When the first of the certificates in `certFile` expires, in ms since 1970. */
+  expiresAt: number;
+  /** The name of the authority that has signed the certificate, on one line. */
+  issuer: string;
+  /** A hash of the certificates, the authorities, the protocols and the ciphers. */
+  digest: string;
 }
 
 export interface ListenOptions {
@@ -72,6 +85,8 @@ export interface ListenOptions {
    * are still in their TLS handshake count against the limit.
    */
   room?: () => number;
+  /** Called when a TLS handshake fails, with the host of the other end and the port of the listener. */
+  onTlsFailure?: (host: string, port: number, why: string) => void;
 }
 
 export interface Listener {
@@ -79,8 +94,9 @@ export interface Listener {
   /**
    * Loads the files of new TLS settings, and returns a function that applies them to future connections. Open
    * connections are not affected. Throws CONFIG if the files are invalid.
+   * @param tls null to turn TLS off
    */
-  renewTls?(tls: TlsOptions): () => void;
+  renewTls?(tls: TlsOptions | null): () => void;
   close(): Promise<void>;
 }
 
@@ -106,4 +122,6 @@ export interface Transport {
   lookup?(host: string): Promise<string[]>;
   /** Loads the TLS files for outgoing connections. Throws CONFIG if they are invalid. */
   readTls?(tls: TlsOptions): void;
+  /** Reads the certificate files. Throws CONFIG if they are invalid. */
+  readCertificate?(tls: TlsOptions): CertificateFacts;
 }

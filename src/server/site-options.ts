@@ -8,7 +8,7 @@ import { GrammeError } from '../base/errors.ts';
 import { HIGHEST_PORT, SITE_PORT_OFFSET } from '../base/limits.ts';
 import type { AddressOptions } from '../cluster/discovery/own-address.ts';
 import type { Config } from '../config/config.ts';
-import { tlsOptions } from '../config/tls-options.ts';
+import { siteTls } from '../config/tls-options.ts';
 import type { Engine } from '../ports/engine.ts';
 import type { SiteOptions } from '../sites/deps.ts';
 import { SiteList, siteNameOf } from '../sites/site-list.ts';
@@ -30,7 +30,6 @@ export function siteOptions(config: Config, own: AddressOptions): SiteOptions {
   const announce = config.get('site-announce');
   const announced = parseAddress(announce) ?? { host: announce.replace(/^\[(.*)\]$/, '$1'), port };
   const seeds = config.list('site-seeds');
-  const hasTls = seeds.length > 0 && (config.bool('tls-replication') || config.bool('tls-cluster'));
   return {
     name: config.get('site-name'),
     seeds,
@@ -39,7 +38,7 @@ export function siteOptions(config: Config, own: AddressOptions): SiteOptions {
       announce === ''
         ? { ...own, busPort: port }
         : { ...own, host: announced.host, hostname: '', busPort: announced.port },
-    tls: hasTls ? tlsOptions(config) : null,
+    tls: siteTls(config),
   };
 }
 
@@ -57,6 +56,10 @@ export async function expectNoSites(engine: Engine): Promise<void> {
     );
 }
 
+const NEEDS_SECRET =
+  'site-seeds needs cluster-secret: without it, anyone who reaches the site port could read and change all keys';
+
+/** Throws if the directives for sites are invalid or unsafe, and makes `CONFIG SET` refuse to remove the secret. */
 export function checkSiteDirectives(config: Config): void {
   const seeds = config.list('site-seeds').map((seed) => {
     const address = parseAddress(seed);
@@ -65,8 +68,8 @@ export function checkSiteDirectives(config: Config): void {
   });
   if (seeds.length === 0) return;
   if (sitePortOf(config) > HIGHEST_PORT) throw refuse(`port + ${SITE_PORT_OFFSET} is not a valid port: set site-port`);
-  if (config.get('cluster-secret') === '' && ![...seeds, ...bindsOf(config)].every(({ host }) => isLoopback(host)))
-    throw refuse(
-      'site-seeds needs cluster-secret: without it, anyone who reaches the site port could read and change all keys',
-    );
+  if ([...seeds, ...bindsOf(config)].every(({ host }) => isLoopback(host))) return;
+  const checkSecret = () => (config.get('cluster-secret') === '' ? NEEDS_SECRET : null);
+  if (checkSecret() !== null) throw refuse(NEEDS_SECRET);
+  config.onChange('cluster-secret', checkSecret);
 }

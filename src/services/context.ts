@@ -6,6 +6,7 @@ import type { Config } from '../config/config.ts';
 import type { Clock, Random, Timers } from '../ports/clock.ts';
 import type { Host } from '../ports/host.ts';
 import type { Log } from '../ports/log.ts';
+import type { CertificateFacts } from '../ports/transport.ts';
 import type { Argv } from '../resp/argv.ts';
 import type { ReplyWriter } from '../resp/reply.ts';
 import type { AclLog } from '../session/acl-log.ts';
@@ -151,6 +152,8 @@ export interface Server {
   readonly clockTrouble: string | null;
   /** Descriptions of the safety settings that cannot have their intended effect (docs/SETTINGS.md). */
   readonly weakGuards: readonly string[];
+  /** The certificate that this node presents, or null if none of its ports speaks TLS. */
+  readonly certificate: CertificateFacts | null;
   /** Stops the server cleanly; resolves when everything is on disk. */
   shutdown(options?: StopOptions): Promise<void>;
 }

@@ -9,6 +9,7 @@
 import { createHash } from 'node:crypto';
 import { tunable } from '../base/tunable.ts';
 import { Bus } from '../cluster/bus/bus.ts';
+import type { Secrets } from '../cluster/bus/credentials.ts';
 import { SITE_BUS } from '../cluster/bus/handshake.ts';
 import type { Link } from '../cluster/bus/link.ts';
 import { IGNORE_BUS_EVENTS } from '../cluster/bus/listener.ts';
@@ -41,6 +42,11 @@ const PATIENT: PeerTiming = {
   onTimeout() {},
 };
 
+/** Derives the secrets of this bus from the cluster's, so that a proof for one bus is worthless on the other. */
+function forSites({ secret, newSecret }: Secrets): Secrets {
+  return { secret: `${secret}\0sites`, newSecret: newSecret && `${newSecret}\0sites` };
+}
+
 export class SiteBus {
   readonly bus: Bus;
   readonly address: OwnAddress;
@@ -67,7 +73,7 @@ export class SiteBus {
     const bus = (this.bus = new Bus({
       ...deps,
       hello: (local) => ({ nodeId: name, clusterId: SITE_BUS, session, ...this.address.at(local) }),
-      secret: `${cluster.options.secret}\0sites`,
+      ...forSites(cluster.options),
       tls: options.tls,
     }));
     const messages = (this.messages = new MessageHandlers(log));
@@ -122,6 +128,11 @@ export class SiteBus {
   listen(): Promise<string[]> {
     const { cluster, options } = this.deps;
     return this.bus.listenOnAll(cluster.options.binds, options.port);
+  }
+
+  /** Calls `Bus.setSecrets` with the secrets that are derived from those of the cluster. */
+  setSecrets(secrets: Secrets): void {
+    this.bus.setSecrets(forSites(secrets));
   }
 
   sweep(now: number): void {

@@ -14,7 +14,6 @@ import type { Link } from '../cluster/bus/link.ts';
 import type { Peer } from '../cluster/bus/peers.ts';
 import type { OtherSites, RecordFeed, Voter } from '../cluster/events/other-sites.ts';
 import { REAP_AGE_MS } from '../cluster/repair/tombstone-gc.ts';
-import type { TlsOptions } from '../ports/transport.ts';
 import type { Tombstone } from '../store/tombstones.ts';
 import { messageOf, type SiteDeps } from './deps.ts';
 import { FirstMeeting } from './first-meeting.ts';
@@ -98,11 +97,6 @@ export class Sites implements OtherSites {
     if (this.links === null) return;
     const addresses = await this.links.bus.listen();
     this.deps.log.info({ bus: addresses.join(' ') }, 'the port for other sites is open');
-  }
-
-  /** Calls `Bus.renewTls` on the bus between sites. Returns undefined if that bus does not use TLS. */
-  renewTls(tls: TlsOptions): (() => void) | undefined {
-    return this.deps.options.tls === null ? undefined : this.links?.bus.bus.renewTls(tls);
   }
 
   async stop(): Promise<void> {

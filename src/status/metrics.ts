@@ -6,6 +6,7 @@
 import { LARGE_CONTEXT_INTERVALS } from '../base/limits.ts';
 import { countMoving } from '../cluster/group-status.ts';
 import { memoryUse } from '../commands/admin/info.ts';
+import { certificateSecondsLeft } from '../commands/admin/info-security.ts';
 import { type DiskRoom, diskRoomOf, hasSingleCoordinator } from '../commands/admin/vitals.ts';
 import type { Metrics } from '../ports/metrics.ts';
 import type { GrammeServer } from '../server/server.ts';
@@ -87,6 +88,11 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
     'weak_guards',
     'Safety directives that can not have their intended effect on this node.',
     () => server.weakGuards.length,
+  );
+  gauge(
+    'tls_certificate_expires_in_seconds',
+    'Time until the certificate of this node expires; negative once it has expired, and +Inf without TLS.',
+    () => certificateSecondsLeft(server),
   );
   gauge('clock_trouble', '1 while the clock of this node or of a peer is wrong.', () =>
     server.clockTrouble === null ? 0 : 1,

@@ -27,6 +27,7 @@ import { groupChangeWords } from './group-change.ts';
 import { askGroups, type GroupView, groupProblemsOf, groupsOf, latestGroupChange } from './groups.ts';
 import { problemsOf } from './problems.ts';
 import { type Reason, whyNot } from './reachability.ts';
+import { securityFindingsOf } from './security.ts';
 import { askChangedSettings, settingFindingsOf, settingLines } from './settings.ts';
 import { lagWords, siteProblemsOf, siteWarningsOf } from './site-problems.ts';
 import { askSites, type SiteView, worstOf } from './sites.ts';
@@ -201,8 +202,10 @@ export async function statusOf(
   status.advice = groupAdviceOf(leased, groups);
   status.problems = [...problemsOf(status), ...groupProblemsOf(groupViews, status), ...siteProblemsOf(views)];
   const findings = settingFindingsOf(heard);
-  pushAll(status.problems, findings.problems);
-  pushAll(status.warnings, findings.warnings);
+  for (const { problems, warnings } of [findings, securityFindingsOf(nodes, answered)]) {
+    pushAll(status.problems, problems);
+    pushAll(status.warnings, warnings);
+  }
   status.ok &&= status.problems.length === 0;
   return status;
 }

@@ -16,7 +16,7 @@ import type { BusOptions } from './options.ts';
 
 /** The part of a `Wire` that its backlog uses. */
 interface BacklogOwner extends Link {
-  readonly connection: Connection;
+  readonly source: Connection;
   readonly bus: { readonly listener: BusListener };
   queueControlFrame(kind: number): void;
   read(buf: Buffer, start: number, end: number): void;
@@ -39,7 +39,7 @@ export class Backlog {
     const { wire, options } = this;
     if (options.turns?.mustYield(wire) !== true) return false;
     this.rest = Buffer.from(buf.subarray(start, end));
-    wire.connection.pause();
+    wire.source.pause();
     options.timers.endOfTick(this.resume);
     this.report(options.clock.monotonic());
     return true;
@@ -76,7 +76,7 @@ export class Backlog {
     if (rest === null) return;
     this.wire.read(rest, 0, rest.length);
     if (this.rest !== null) return;
-    this.wire.connection.resume();
+    this.wire.source.resume();
     // The socket may hold more input, so the backlog ends only if the next turn postpones nothing.
     this.options.timers.endOfTick(() => {
       if (this.rest === null) this.reportAt = null;

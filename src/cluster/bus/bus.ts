@@ -4,15 +4,18 @@
  *
  * `dialer` makes the outgoing connections, this file accepts the incoming ones, and `link-setup` decides which
  * connection becomes the link to a node. A link loses nothing while it is up, and keeps the order of messages except
- * where `fragments` lets them overtake a large one. When a link goes down, the messages in flight may be lost.
+ * where `fragments` lets them overtake a large one. When a link goes down, the messages in flight may be lost. When
+ * the `credentials` change, `renewals` moves the links to new connections, and they stay up.
  *
  * Nothing is allocated per frame. The outgoing frames of a tick (one turn of the event loop) are collected in one
  * buffer and written at the tick's end, and incoming frames are read in place.
  */
 
 import type { Timer } from '../../ports/clock.ts';
+import { FailedHandshakes } from '../../ports/failed-handshakes.ts';
 import type { Listener, TlsOptions } from '../../ports/transport.ts';
 import { Complaints } from './complaints.ts';
+import { Credentials, type Secrets } from './credentials.ts';
 import { Dialer, KEEPALIVE_SECONDS } from './dialer.ts';
 import { PART_BYTES } from './fragments.ts';
 import { closeText, KIND_PING, KIND_PONG } from './handshake.ts';
@@ -20,6 +23,7 @@ import type { Link } from './link.ts';
 import { LinkSetup } from './link-setup.ts';
 import { type BusListener, IGNORE_BUS_EVENTS } from './listener.ts';
 import type { BusOptions, BusStats } from './options.ts';
+import { Renewals } from './renewals.ts';
 import { DOWN, HANDSHAKING, PROVEN, UP, type Wire, WireBuffers } from './wire.ts';
 
 /** A link on which nothing has arrived for this long is sent a PING, in ms. */
@@ -37,7 +41,9 @@ const SWEEP_MS = 1000;
 const SILENT_SWEEPS_SLACK = 2;
 
 /** Returns TLS options that demand a certificate from every connecting node, even if clients need none. */
-const forNodes = (tls: TlsOptions): TlsOptions => ({ ...tls, authClients: 'yes' });
+const forNodes = (tls: TlsOptions | null): TlsOptions | null => tls && { ...tls, authClients: 'yes' };
+
+const SPEAKS_TLS = 'it speaks TLS, and this node does not. That is normal only while TLS is turned on or off';
 
 export class Bus {
   /** @internal The receiver of the bus's events. Only `start` sets it. */
@@ -56,15 +62,18 @@ export class Bus {
 
   readonly dialer: Dialer;
   readonly setup: LinkSetup;
+  readonly renewals: Renewals;
+  /** The secrets and TLS settings. Only `setSecrets` and `renewTls` change them. */
+  readonly credentials: Credentials;
   /** @internal */
   readonly buffers = new WireBuffers();
-  private readonly complaints: Complaints;
+  /** @internal */
+  readonly complaints: Complaints;
+  private readonly failedHandshakes: FailedHandshakes;
   /** @internal */
   readonly partBytes: number;
   /** @internal */
   readonly options: BusOptions;
-  /** @internal */
-  tls: TlsOptions | null;
   /** @internal The established links, by node id. */
   readonly linksByNode = new Map<string, Wire>();
   /** @internal All open connections, including those that have not become links. */
@@ -85,11 +94,13 @@ export class Bus {
 
   constructor(o: BusOptions) {
     this.options = o;
-    this.tls = o.tls;
+    this.credentials = new Credentials(o, o.tls);
     this.partBytes = o.partBytes ?? PART_BYTES;
     this.dialer = new Dialer(this, o);
     this.setup = new LinkSetup(this, o);
+    this.renewals = new Renewals(this, o);
     this.complaints = new Complaints(o);
+    this.failedHandshakes = new FailedHandshakes(o);
     this.lastSweepAt = o.clock.monotonic();
     this.sweeper = o.timers.every(SWEEP_MS, () => this.sweep());
   }
@@ -103,10 +114,11 @@ export class Bus {
    * Listens for nodes on one address, and resolves with the bound `host:port`. It may be called for several addresses.
    */
   async listen(host: string, port: number): Promise<string> {
-    const tls = this.tls === null ? undefined : forNodes(this.tls);
+    const tls = forNodes(this.credentials.tls) ?? undefined;
+    const onTlsFailure = this.failedHandshakes.report;
     const any = host === '' || host === '*';
     const listener = await this.options.transport.listen(
-      { host: any ? undefined : host, port, tls, keepAliveSeconds: KEEPALIVE_SECONDS },
+      { host: any ? undefined : host, port, tls, onTlsFailure, keepAliveSeconds: KEEPALIVE_SECONDS },
       (connection) => this.setup.accept(connection),
     );
     this.serverSockets.push(listener);
@@ -128,19 +140,53 @@ export class Bus {
     return addresses;
   }
 
+  /** Replaces the secrets. Links that use a removed secret are closed, and the others move to the preferred secret. */
+  setSecrets(secrets: Secrets): void {
+    if (this.credentials.setSecrets(secrets)) this.onCredentialsChange(false);
+  }
+
   /**
-   * Loads new TLS certificates, and returns a function that switches new connections over to them. Throws if the files
-   * are invalid. Does nothing if the bus runs without TLS.
+   * Loads new TLS settings, and returns a function that applies them. Throws if the files are invalid. If the settings
+   * require TLS, links in plain text are closed. The other links move to connections with the new settings.
+   * @param tls null to turn TLS off
+   * @param hasNewCertificates true if the files differ from those that were loaded before
    */
-  renewTls(tls: TlsOptions): () => void {
-    if (this.tls === null) return () => {};
+  renewTls(tls: TlsOptions | null, hasNewCertificates: boolean): () => void {
     const renewals = this.serverSockets.map((l) => l.renewTls?.(forNodes(tls)));
-    this.options.transport.readTls?.(tls);
+    if (tls !== null) this.options.transport.readTls?.(tls);
     return () => {
+      const { credentials } = this;
+      const modeOf = () => (credentials.tls === null ? null : credentials.isTlsOptional);
+      const before = modeOf();
       for (const renew of renewals) renew?.();
-      this.tls = tls;
+      credentials.tls = tls;
+      const renewsAll = tls !== null && hasNewCertificates;
+      if (renewsAll || modeOf() !== before) this.onCredentialsChange(renewsAll);
       this.listener.onLinksChange();
     };
+  }
+
+  private onCredentialsChange(hasNewCertificates: boolean): void {
+    const { credentials } = this;
+    // A handshake that is under way uses the old credentials, so it has to begin again.
+    for (const wire of [...this.wires]) if (wire.phase !== UP) this.setup.dismiss(wire);
+    for (const link of [...this.linksByNode.values()]) {
+      const { source, proof, successor, address } = link;
+      if (credentials.allows({ connection: source, key: proof.key }) && (!successor || credentials.allows(successor))) {
+        this.renewals.onCredentialsChange(link, hasNewCertificates);
+        continue;
+      }
+      const what = credentials.allowsConnection(source) ? 'a secret that has been removed' : 'plain text';
+      this.options.log.warn(
+        { address },
+        `closed the link with ${address}, which used ${what}. If it does not come up again, finish the change at that node`,
+      );
+      // The link carries nothing more. The caller may be in the middle of a command, so the link is closed later.
+      link.mute();
+      this.renewals.forget(link);
+      this.options.timers.endOfTick(() => this.end(link));
+    }
+    this.dialer.dialNow();
   }
 
   /** Returns the link to a node, or null if there is none. */
@@ -158,6 +204,7 @@ export class Bus {
     this.isClosed = true;
     this.sweeper.cancel();
     this.dialer.stop();
+    for (const link of this.linksByNode.values()) this.renewals.forget(link);
     const open = [...this.wires];
     this.wires.clear();
     this.linksByNode.clear();
@@ -211,13 +258,15 @@ export class Bus {
     wire.shut(gently);
     this.wires.delete(wire);
     this.setup.forget(wire);
+    this.renewals.forget(wire);
     if (this.isClosed) return;
     if (wire.beacon !== null) this.end(wire.beacon);
     if (phase === PROVEN) {
       const rival = this.linksByNode.get(wire.nodeId);
       if (rival?.challenger === wire) rival.challenger = null;
     }
-    this.dialer.onConnectionEnd(wire);
+    if (wire.want?.renews === undefined) this.dialer.onConnectionEnd(wire);
+    else this.renewals.onAttemptEnd(wire.want);
     if (phase !== UP || this.linksByNode.get(wire.nodeId) !== wire) return;
     this.linksByNode.delete(wire.nodeId);
     this.dialer.onLinkDown(wire);
@@ -233,16 +282,20 @@ export class Bus {
     const { want, phase } = wire;
     this.end(wire);
     if (want === null || wire.isMuted || (phase !== HANDSHAKING && phase !== PROVEN)) return;
-    const perhaps =
-      this.tls === null ? 'it wants TLS' : 'it does not accept the certificate of this node (tls-cert-file)';
-    this.reportRefusal(want.address, `it closed the connection during the handshake; perhaps ${perhaps}`, 'warn');
+    const perhaps = wire.connection.isTls
+      ? 'it does not accept the certificate of this node (tls-cert-file)'
+      : 'it wants TLS';
+    this.onHandshakeFailure(wire, `it closed the connection during the handshake; perhaps ${perhaps}`, 'warn');
   }
 
-  /** @internal Closes a connection that has delivered an invalid frame, or a frame that its phase does not allow. */
-  onMalformedFrame(wire: Wire): void {
+  /**
+   * @internal Closes a connection that has delivered an invalid frame, or a frame that its phase does not allow.
+   * @param isTls true if the input looks like the beginning of a TLS handshake
+   */
+  onMalformedFrame(wire: Wire, isTls = false): void {
     if (wire.phase === DOWN) return;
     if (wire.phase !== UP) {
-      this.setup.refuse(wire, 'protocol', closeText('protocol', wire.handshake.own));
+      this.setup.refuse(wire, 'protocol', isTls ? SPEAKS_TLS : closeText('protocol', wire.handshake.own));
       return;
     }
     const { address, nodeId } = wire;
@@ -274,6 +327,14 @@ export class Bus {
       'a message to another node could not be queued, so the link is closed and opened again. Give this node more memory, or use smaller values',
     );
     this.options.timers.endOfTick(() => this.end(wire));
+  }
+
+  /** @internal Reports why the handshake of a connection, which is closed already, has failed. */
+  onHandshakeFailure({ want, connection }: Wire, why: string, level: 'warn' | 'debug'): void {
+    // The source port of an incoming connection differs each time, so the log names only its host.
+    if (want === null) this.reportRefusal(connection.remote, why, level, connection.remote.replace(/:\d+$/, ''));
+    else if (want.renews === undefined) this.reportRefusal(want.address, why, level);
+    else this.renewals.onFailure(want, why);
   }
 
   /** @internal Counts and logs a failed connection attempt or handshake, and notifies the listener. */

@@ -57,10 +57,10 @@ export class BusySignals {
     for (const wire of bus.linksByNode.values()) {
       const address = parseAddress(wire.address);
       if (address === null || wire.isMuted || wire.version < BUSY_VERSION) continue;
-      const { own, handshake } = wire;
-      const frame = encodeBusyFrame({ nodeId: own.nodeId, token: handshake.busyToken('own'), limitMs }, own.bus);
-      targets.push({ ...address, frame: frame.latin1Slice() });
+      const { own, proof, source } = wire;
+      const frame = encodeBusyFrame({ nodeId: own.nodeId, token: proof.busyToken('own'), limitMs }, own.bus);
+      targets.push({ ...address, frame: frame.latin1Slice(), isPlain: source.isTls !== true });
     }
-    this.beacon.setPlan({ limitMs, tls: bus.tls, targets });
+    this.beacon.setPlan({ limitMs, tls: bus.credentials.tls, targets });
   }
 }

@@ -1,10 +1,13 @@
 /**
  * Makes the outgoing connections of the cluster bus. The dialer keeps the set of addresses with which this node wants a
  * link, and dials each of them until a link exists, with exponential backoff and jitter.
+ *
+ * While TLS is optional, the dialer tries TLS first, and plain text after each failure with TLS.
  */
 import { parseAddress } from '../../base/address.ts';
 import { GrammeError } from '../../base/errors.ts';
-import type { Connection, TlsOptions } from '../../ports/transport.ts';
+import type { Connection } from '../../ports/transport.ts';
+import type { Credentials } from './credentials.ts';
 import type { Link } from './link.ts';
 import { KNOWN_NODE, type Reason } from './link-policy.ts';
 import type { BusOptions } from './options.ts';
@@ -26,14 +29,26 @@ export const REDIAL_ALIAS_MS = 30_000;
 /** The idle time before TCP keepalive probes begin. They detect dead connections that the bus's own PINGs miss. */
 export const KEEPALIVE_SECONDS = 30;
 
+/** Returns true if this reason for a failed attempt says that no process listens at the address. */
+export const isPortClosed = (why: string) => /refused$|ECONNREFUSED/.test(why);
+
+/** Returns the reason in the error of a failed attempt, without the address. */
+export function whyNotConnected({ address }: DialTarget, error: unknown): string {
+  return (error instanceof Error ? error.message : String(error)).replace(`can't connect to ${address}: `, '');
+}
+
 /** The part of the `Bus` that its dialer uses. */
 export interface DialerOwner {
   readonly isClosed: boolean;
   readonly isSuspended: boolean;
   readonly isRetired: boolean;
-  readonly tls: TlsOptions | null;
+  readonly credentials: Credentials;
   readonly linksByNode: ReadonlyMap<string, Wire>;
-  readonly setup: { beginHandshake(role: 'dial', connection: Connection, want: DialTarget): Wire };
+  readonly setup: {
+    beginHandshake(role: 'dial', connection: Connection, want: DialTarget): Wire;
+    dismiss(wire: Wire): void;
+    release(wire: Wire): Connection;
+  };
   isCut(nodeId: string): boolean;
   end(wire: Wire): void;
   reportRefusal(address: string, why: string, level: 'warn' | 'debug', about?: string): void;
@@ -70,6 +85,7 @@ export class Dialer {
       isSelf: false,
       failures: 0,
       isConnecting: false,
+      skipsTls: false,
       wire: null,
       timer: null,
     };
@@ -113,31 +129,35 @@ export class Dialer {
     if (linked !== undefined && (linked.hello.bus === w.address || linked.want?.address === w.address)) return;
     if (this.bus.isCut(w.nodeId)) return;
     w.isConnecting = true;
-    const { address, host, port } = w;
-    const timeoutMs = this.options.connectTimeoutMs ?? CONNECT_TIMEOUT_MS;
-    const tls = this.bus.tls ?? undefined;
-    this.options.transport.connect({ host, port, timeoutMs, tls, keepAliveSeconds: KEEPALIVE_SECONDS }).then(
+    this.connect(w).then(
       (connection) => {
         w.isConnecting = false;
         if (this.bus.isClosed || this.bus.isSuspended || this.wants.get(w.address) !== w) connection.destroy();
-        else this.bus.setup.beginHandshake('dial', connection, w);
+        else if (this.bus.credentials.allowsConnection(connection))
+          this.bus.setup.beginHandshake('dial', connection, w);
+        else {
+          // This node has begun to require TLS while the connection was being made.
+          connection.destroy();
+          this.dial(w);
+        }
       },
       (error: unknown) => {
         w.isConnecting = false;
         if (this.wants.get(w.address) !== w) return;
-        const why = (error instanceof Error ? error.message : String(error)).replace(
-          `can't connect to ${address}: `,
-          '',
-        );
         // An unreachable node is routine and may recover. A wrong setting needs an operator, so it gets a warning.
-        this.bus.reportRefusal(
-          address,
-          why,
-          error instanceof GrammeError && error.code === 'CONFIG' ? 'warn' : 'debug',
-        );
+        const level = error instanceof GrammeError && error.code === 'CONFIG' ? 'warn' : 'debug';
+        this.bus.reportRefusal(w.address, whyNotConnected(w, error), level);
         this.redial(w);
       },
     );
+  }
+
+  /** Opens a connection to the target, with TLS if this node speaks it and the target is not to skip it. */
+  connect({ host, port, skipsTls }: DialTarget): Promise<Connection> {
+    const { credentials } = this.bus;
+    const timeoutMs = this.options.connectTimeoutMs ?? CONNECT_TIMEOUT_MS;
+    const tls = skipsTls && credentials.isTlsOptional ? undefined : (credentials.tls ?? undefined);
+    return this.options.transport.connect({ host, port, timeoutMs, tls, keepAliveSeconds: KEEPALIVE_SECONDS });
   }
 
   /** Schedules the next connection attempt, after an attempt has failed or a link has gone down. */
@@ -166,7 +186,10 @@ export class Dialer {
   }
 
   noteTrouble(address: string, why: string): void {
-    if (this.wants.has(address)) this.troubles.set(address, why);
+    const w = this.wants.get(address);
+    if (w === undefined) return;
+    this.troubles.set(address, why);
+    w.skipsTls = this.bus.credentials.isTlsOptional && !w.skipsTls && !isPortClosed(why);
   }
 
   onLinkUp(wire: Wire): void {
@@ -175,6 +198,7 @@ export class Dialer {
     for (const w of this.wants.values()) {
       if (w !== wire.want && w.address !== bus) continue;
       w.nodeId = nodeId;
+      w.skipsTls = false;
       this.troubles.delete(w.address);
       w.timer?.cancel();
       w.timer = null;

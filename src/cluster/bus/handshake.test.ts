@@ -40,7 +40,7 @@ interface Options {
 }
 
 function end(role: Role, i: number, { secret = 's', versions = [1, 1], hello = {} }: Options = {}): Handshake {
-  return new Handshake(role, busKey(secret), versions, helloOf(i, hello), random.bytes(NONCE_BYTES));
+  return new Handshake(role, [busKey(secret)], versions, helloOf(i, hello), random.bytes(NONCE_BYTES));
 }
 
 type Sent = { kind: number; payload: Buffer };

@@ -15,7 +15,6 @@ import { decodeBusyFrame } from './busy-frame.ts';
 import { type Dialer, type DialerOwner, REDIAL_ALIAS_MS } from './dialer.ts';
 import {
   BUS_VERSION,
-  busKey,
   CLOSE_CODES,
   CLOSE_TEXTS,
   type CloseReason,
@@ -26,6 +25,7 @@ import {
   KIND_CLOSE,
   KIND_CONFIRM,
   KIND_PING,
+  KIND_RENEW,
   MIN_BUS_VERSION,
   NONCE_BYTES,
   type Role,
@@ -33,6 +33,7 @@ import {
 } from './handshake.ts';
 import { KNOWN_NODE } from './link-policy.ts';
 import type { BusOptions } from './options.ts';
+import type { Renewals } from './renewals.ts';
 import { type DialTarget, DOWN, HANDSHAKING, PROVEN, UP, Wire, type WireOwner } from './wire.ts';
 
 /** The maximum number of accepted connections that are not authenticated yet. Beyond it, the oldest is closed. */
@@ -57,17 +58,18 @@ function placeOf(wire: Wire): string {
 /** The part of the `Bus` that the setup of links uses. */
 interface SetupOwner
   extends WireOwner,
-    Pick<DialerOwner, 'isClosed' | 'isSuspended' | 'isRetired' | 'isCut' | 'reportRefusal'> {
+    Pick<DialerOwner, 'isClosed' | 'isSuspended' | 'isRetired' | 'isCut' | 'credentials'> {
   readonly dialer: Dialer;
+  readonly renewals: Renewals;
   readonly wires: Set<Wire>;
   readonly linksByNode: Map<string, Wire>;
   onBeaconSignal(link: Wire, limitMs: number): void;
+  onHandshakeFailure(wire: Wire, why: string, level: 'warn' | 'debug'): void;
 }
 
 export class LinkSetup {
   private readonly bus: SetupOwner;
   private readonly options: BusOptions;
-  private readonly key: Buffer;
   private readonly versions: Versions;
   private readonly ownId: string;
   /** The accepted connections that are not authenticated yet, oldest first. */
@@ -82,7 +84,6 @@ export class LinkSetup {
     this.options = o;
     this.versions = o.versions ?? [MIN_BUS_VERSION, BUS_VERSION];
     this.ownId = o.hello('', KNOWN_NODE).nodeId;
-    this.key = busKey(o.secret);
   }
 
   /** The address of another running server that has this node's id, or null if none was seen recently. */
@@ -93,7 +94,7 @@ export class LinkSetup {
   }
 
   accept(connection: Connection): void {
-    if (this.bus.isClosed || this.bus.isSuspended) {
+    if (this.bus.isClosed || this.bus.isSuspended || !this.bus.credentials.allowsConnection(connection)) {
       connection.destroy();
       return;
     }
@@ -112,7 +113,7 @@ export class LinkSetup {
     // The run id only has to be random, so it is taken from the first nonce.
     if (this.runId === 0) this.runId = nonce.readUInt32LE(0);
     const hello = this.options.hello(connection.local, want?.reason ?? KNOWN_NODE);
-    const shake = new Handshake(role, this.key, this.versions, { ...hello, run: this.runId }, nonce);
+    const shake = new Handshake(role, this.bus.credentials.keys, this.versions, { ...hello, run: this.runId }, nonce);
     const deadline = this.options.timers.after(HANDSHAKE_MS, () => {
       if (wire.isMuted) this.bus.end(wire);
       else this.refuse(wire, 'timeout', CLOSE_TEXTS.timeout);
@@ -123,6 +124,7 @@ export class LinkSetup {
     if (role === 'dial') {
       const { kind, payload } = shake.start();
       wire.queueControlFrame(kind, payload);
+      if (wire.isRenewal) wire.queueControlFrame(KIND_RENEW);
       wire.flush();
     }
     return wire;
@@ -147,6 +149,10 @@ export class LinkSetup {
       return;
     }
     const { handshake } = wire;
+    if (kind === KIND_RENEW && wire.want === null && handshake.peer !== null) {
+      wire.isRenewal = true;
+      return;
+    }
     const { reply, proven, refusal } = handshake.receive(kind, buf, start, end);
     if (kind === KIND_HELLO && handshake.peer !== null && this.endsAtHello(wire)) return;
     if (this.bus.isRetired && refusal === null) {
@@ -171,7 +177,7 @@ export class LinkSetup {
     const frame = decodeBusyFrame(payload);
     const link = frame === null ? undefined : this.bus.linksByNode.get(frame.nodeId);
     if (frame === null || link === undefined || link.isMuted) return false;
-    if (!timingSafeEqual(frame.token, link.handshake.busyToken('peer'))) return false;
+    if (!timingSafeEqual(frame.token, link.proof.busyToken('peer'))) return false;
     if (link.beacon !== wire) {
       if (link.beacon !== null) this.bus.end(link.beacon);
       link.beacon = wire;
@@ -223,6 +229,11 @@ export class LinkSetup {
       }
       return false;
     }
+    if (want.renews !== undefined) {
+      if (want.renews.nodeId === peer.nodeId) return false;
+      this.refuse(wire, 'duplicate', 'another node answers at that address');
+      return true;
+    }
     const linked = this.bus.linksByNode.get(peer.nodeId);
     if (linked === undefined || linked.hello.session !== peer.session || linked.hello.run !== peer.run) return false;
     want.nodeId = peer.nodeId;
@@ -233,6 +244,10 @@ export class LinkSetup {
   /** Decides whether a connection that has just been authenticated becomes the link to its node. */
   private onProven(wire: Wire): void {
     this.unproven.delete(wire);
+    if (wire.isRenewal) {
+      this.bus.renewals.onProven(wire);
+      return;
+    }
     wire.phase = PROVEN;
     const peer = wire.hello;
     if (wire.want !== null) {
@@ -297,9 +312,18 @@ export class LinkSetup {
     this.dismiss(wire);
   }
 
-  private dismiss(wire: Wire): void {
+  /** Closes a connection that is not needed. The other end does not count that as a failure. */
+  dismiss(wire: Wire): void {
+    if (wire.phase === DOWN) return;
     wire.queueControlFrame(KIND_CLOSE, Buffer.of(CLOSE_CODES.duplicate));
     this.bus.end(wire, true);
+  }
+
+  /** Ends a wire whose handshake has succeeded, and returns its connection, which stays open. */
+  release(wire: Wire): Connection {
+    wire.release(true);
+    this.bus.wires.delete(wire);
+    return wire.connection;
   }
 
   confirm(wire: Wire): void {
@@ -328,18 +352,16 @@ export class LinkSetup {
     this.bus.linksByNode.set(nodeId, wire);
     this.bus.stats.links++;
     this.bus.dialer.onLinkUp(wire);
+    this.bus.renewals.onSettled(wire);
     this.bus.listener.onLinksChange();
     this.bus.listener.onUp(wire);
   }
 
   refuse(wire: Wire, reason: CloseReason, why: string, tell = true): void {
     if (wire.phase === DOWN) return;
-    // The source port of an incoming connection differs each time, so the log names only its host.
-    const address = wire.want?.address ?? wire.connection.remote;
     if (tell) wire.queueControlFrame(KIND_CLOSE, Buffer.of(CLOSE_CODES[reason]));
     this.bus.end(wire, true);
-    const about = wire.want === null ? address.replace(/:\d+$/, '') : address;
-    this.bus.reportRefusal(address, why, reason === 'stranger' ? 'debug' : 'warn', about);
+    this.bus.onHandshakeFailure(wire, why, reason === 'stranger' ? 'debug' : 'warn');
   }
 
   /** Stops tracking a connection that has closed. */

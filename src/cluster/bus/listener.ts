@@ -18,7 +18,8 @@ export interface BusListener {
    */
   onTwin(address: string): void;
   /**
-   * Called when a link has come up, gone down or been muted by `Bus.cut`, or when the TLS certificates have changed.
+   * Called when a link has come up, gone down, been renewed or been muted by `Bus.cut`, or when the TLS settings have
+   * changed.
    */
   onLinksChange(): void;
   /** Called when the peer has signalled that it is busy. */

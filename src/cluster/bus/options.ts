@@ -3,10 +3,11 @@ import type { Turns } from '../../background/turns.ts';
 import type { Clock, Random, Timers } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
 import type { TlsOptions, Transport } from '../../ports/transport.ts';
+import type { Secrets } from './credentials.ts';
 import type { Hello, Versions } from './handshake.ts';
 import type { Reason } from './link-policy.ts';
 
-export interface BusOptions {
+export interface BusOptions extends Secrets {
   transport: Transport;
   clock: Clock;
   timers: Timers;
@@ -17,8 +18,6 @@ export interface BusOptions {
    * `local`. The node id never changes.
    */
   hello: (local: string, reason: Reason) => Omit<Hello, 'run'>;
-  /** The value of `cluster-secret`, or '' if none is set. */
-  secret: string;
   tls: TlsOptions | null;
   versions?: Versions;
   connectTimeoutMs?: number;

@@ -1,12 +1,14 @@
 /**
  * One TCP or TLS connection of the cluster bus. A `Wire` buffers outgoing frames, parses incoming ones and applies
  * backpressure. It begins with a handshake, after which `link-setup` decides whether it becomes the link to its node.
+ * A link can later move to another connection (`successor`).
  *
  * Nothing is allocated per frame. The outgoing frames of a tick (one turn of the event loop) are collected in one
  * buffer and written at the tick's end, and incoming frames are read in place. Large messages travel in parts
  * (`fragments`), so that small frames can overtake them.
  */
 import { assert } from '../../base/assert.ts';
+import { beginsWithTls } from '../../base/bus-hello.ts';
 import { TruncatedError } from '../../base/bytes.ts';
 import { MAX_MESSAGE_BYTES } from '../../base/limits.ts';
 import { Pool, spoilBytes } from '../../base/pool.ts';
@@ -24,12 +26,23 @@ import {
   MAX_UNPROVEN_FRAME_BYTES,
   writeFrame,
 } from './frames.ts';
-import { type Handshake, type Hello, KIND_BUSY, KIND_CLOSE, KIND_CONFIRM, KIND_PING, KIND_PONG } from './handshake.ts';
+import {
+  type Handshake,
+  type Hello,
+  KIND_BUSY,
+  KIND_CLOSE,
+  KIND_CONFIRM,
+  KIND_PING,
+  KIND_PONG,
+  KIND_RENEW,
+  KIND_SWITCH,
+} from './handshake.ts';
 import { LINGER_MS, type Link } from './link.ts';
 import type { Reason } from './link-policy.ts';
 import type { BusListener } from './listener.ts';
 import { isWork } from './messages.ts';
 import type { BusOptions, BusStats } from './options.ts';
+import type { Successor } from './successor.ts';
 
 /** Beyond this many queued bytes a link is congested. Further messages wait in their lanes, which take turns. */
 export const MAX_LINK_QUEUE_BYTES = tunable('link-queue-bytes', 64 * 1024 * 1024, 2048);
@@ -66,6 +79,10 @@ export interface DialTarget {
   isSelf: boolean;
   failures: number;
   isConnecting: boolean;
+  /** True if the last attempt has failed with TLS, so that the next one uses plain text while TLS is optional. */
+  skipsTls: boolean;
+  /** The link that this attempt is to renew (`renewals`). It is absent if the attempt is to make a link. */
+  readonly renews?: Wire;
   wire: Wire | null;
   timer: Timer | null;
 }
@@ -98,18 +115,30 @@ export interface WireOwner {
     onCloseFrame(wire: Wire, buf: Buffer, start: number, end: number): void;
     onChallengeAnswered(wire: Wire): void;
   };
+  readonly renewals: { renew(link: Wire): void; onSwitchFrame(link: Wire, mark: Buffer): void };
   scheduleFlush(wire: Wire): void;
   end(wire: Wire, gently?: boolean): void;
   onClosedByPeer(wire: Wire): void;
-  onMalformedFrame(wire: Wire): void;
+  onMalformedFrame(wire: Wire, isTls?: boolean): void;
   onHandlerError(wire: Wire, error: unknown): void;
   onOverflow(wire: Wire, kind: number, bytes: number): void;
 }
 
 export class Wire implements Link, ConnectionHandler, FrameSink {
   readonly bus: WireOwner;
-  readonly connection: Connection;
+  /** The connection that is written to. */
+  connection: Connection;
+  /** The connection that is read from. It differs from `connection` only while the link moves to its successor. */
+  source: Connection;
+  /** The wire's first handshake, which has the identities of both ends. */
   readonly handshake: Handshake;
+  /** The handshake that has authenticated `source`. */
+  proof: Handshake;
+  successor: Successor | null = null;
+  /** The connection from which the link has last moved away, if the other end is to close it. Otherwise null. */
+  predecessor: Connection | null = null;
+  /** True if this connection is not to become a link, but to carry the link that its two nodes already have. */
+  isRenewal: boolean;
   readonly want: DialTarget | null;
   phase = HANDSHAKING;
   /** True if all traffic is dropped on purpose, to simulate a network partition (`Bus.cut`). */
@@ -157,8 +186,9 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
 
   constructor(bus: WireOwner, connection: Connection, shake: Handshake, want: DialTarget | null, deadline: Timer) {
     this.bus = bus;
-    this.connection = connection;
-    this.handshake = shake;
+    this.connection = this.source = connection;
+    this.handshake = this.proof = shake;
+    this.isRenewal = want?.renews !== undefined;
     this.want = want;
     this.deadline = deadline;
     this.reader = new FrameReader(this, MAX_UNPROVEN_FRAME_BYTES);
@@ -223,6 +253,17 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
 
   /** Closes the connection. If `gently` is true, the frames in the send buffer are written first. */
   shut(gently: boolean): void {
+    const { predecessor, source, successor } = this;
+    this.release(gently);
+    this.successor = null;
+    for (const connection of new Set([predecessor, source, successor?.connection])) {
+      if (gently) connection?.end();
+      else connection?.destroy();
+    }
+  }
+
+  /** Stops using the connection, and leaves it open. If `gently` is true, the send buffer is written first. */
+  release(gently: boolean): void {
     if (gently && !this.isMuted) this.write();
     this.phase = DOWN;
     this.endDeadline();
@@ -233,8 +274,23 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
     this.out = NO_BUFFER;
     this.buffersInUse = [];
     this.outgoing = null;
-    if (gently) this.connection.end();
-    else this.connection.destroy();
+  }
+
+  /** Writes the send buffer and a SWITCH frame to the present connection, and all later frames to `next`. */
+  switchOutput(next: Connection, mark: Buffer): void {
+    this.queueControlFrame(KIND_SWITCH, mark);
+    this.write();
+    this.connection = next;
+    // The old connection may still be writing from these buffers, so they never return to the pool.
+    this.buffersInUse = [];
+    this.updateUnsent();
+    if (!this.isScheduled) this.schedule();
+  }
+
+  switchInput(next: Connection, handshake: Handshake): void {
+    this.source = next;
+    this.proof = handshake;
+    next.handler = this;
   }
 
   // ---------------------------------------------------------------- sending
@@ -433,7 +489,7 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
       if (!(error instanceof TruncatedError)) this.bus.onHandlerError(this, error);
       good = false;
     }
-    if (!good) this.bus.onMalformedFrame(this);
+    if (!good) this.bus.onMalformedFrame(this, beginsWithTls(buf, start, end));
     else if (this.phase !== UP) this.flush();
   }
 
@@ -455,6 +511,8 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
         this.bus.stats.framesIn++;
         this.bus.listener.onFrame(this, done.kind, done.buf, 0, done.used);
       } else if (kind === KIND_CLOSE) this.bus.setup.onCloseFrame(this, buf, start, end);
+      else if (kind === KIND_RENEW) this.bus.renewals.renew(this);
+      else if (kind === KIND_SWITCH) this.bus.renewals.onSwitchFrame(this, buf.subarray(start, end));
       else if (kind <= KIND_CONFIRM) this.bus.onMalformedFrame(this);
     } else this.bus.setup.onHandshakeFrame(this, kind, buf, start, end);
   }
@@ -476,6 +534,7 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
   onClose(): void {
     // A peer that shuts down relies on its last messages being handled.
     for (let rest = this.backlog.take(); rest !== null; rest = this.backlog.take()) this.read(rest, 0, rest.length);
-    this.bus.onClosedByPeer(this);
+    // Those messages may end with SWITCH, after which the link no longer needs this connection.
+    if (this.successor?.isOldInputOver !== true) this.bus.onClosedByPeer(this);
   }
 }

@@ -66,7 +66,16 @@ function rewrite(c: CommandContext): void {
 }
 
 /** Directives whose values are not shown. */
-const SECRET = new Set(['requirepass', 'masteruser', 'masterauth', 'primaryuser', 'primaryauth', 'tls-key-file-pass']);
+const SECRET = new Set([
+  'requirepass',
+  'masteruser',
+  'masterauth',
+  'primaryuser',
+  'primaryauth',
+  'tls-key-file-pass',
+  'cluster-secret',
+  'cluster-new-secret',
+]);
 const ADMIN = ['admin', 'noscript', 'loading', 'stale'] as const;
 const PER_PARAMETER = 'O(N) when N is the number of configuration parameters provided';
 

@@ -8,6 +8,7 @@ import { MAX_SIBLINGS } from '../../store/keyspace/key-stats.ts';
 import { groupsOf } from '../cluster/groups.ts';
 import { settingFields } from '../cluster/settings.ts';
 import type { CommandContext } from '../core/command.ts';
+import { securityFields } from './info-security.ts';
 import { backgroundFields, delayFields, type Fields, hasSingleCoordinator } from './vitals.ts';
 
 /** Fields of a node with peers. */
@@ -158,6 +159,7 @@ export function dynamoSection({ server }: CommandContext): Fields {
     ...groupFields(server),
     ...siteFields(server),
     ...settingFields(server),
+    ...securityFields(server),
     ['engine', config.get('engine')],
     ['journal_policy', store.journal.policy],
     ['journal_backlog_bytes', store.journal.backlogBytes],

@@ -18,6 +18,7 @@ import { workBuffer } from '../../base/bytes.ts';
 import { GrammeError } from '../../base/errors.ts';
 import { READ_BUFFER_BYTES } from '../../base/limits.ts';
 import {
+  type CertificateFacts,
   type Connection,
   type ConnectionHandler,
   type ConnectOptions,
@@ -28,7 +29,7 @@ import {
   type Transport,
 } from '../../ports/transport.ts';
 import { connectToAny, handshakeOf, type OneAddress } from './any-address.ts';
-import { clientTls } from './tls.ts';
+import { certificateFacts, clientTls } from './tls.ts';
 import { TlsAcceptor } from './tls-acceptor.ts';
 import { WriteBacklog } from './write-backlog.ts';
 
@@ -36,8 +37,7 @@ import { WriteBacklog } from './write-backlog.ts';
 const shared = workBuffer(READ_BUFFER_BYTES);
 
 const BAD_CERTIFICATE = 'its certificate is not accepted here: compare tls-cert-file there with tls-ca-cert-file here';
-const NO_TLS =
-  'it does not answer in TLS: give both ends the same tls-cluster and tls-replication, and look at the port';
+const NO_TLS = 'it does not answer in TLS: look at its tls-cluster and tls-replication, and at the port';
 const CLOSED_EARLY = 'it closed the connection before TLS was set up; perhaps that port does not speak TLS';
 
 /** The option that makes a socket read into the shared buffer. */
@@ -83,6 +83,7 @@ class SocketConnection implements Connection {
   local = '';
   fd = -1;
   commonName: string | undefined = undefined;
+  isTls = false;
   private readonly socket: net.Socket;
   /** Writes go here; null when they go to the socket's stream. */
   private handle: Handle | null = null;
@@ -212,8 +213,10 @@ class SocketConnection implements Connection {
   }
 }
 
+const hostOf = (address: string | undefined) => (address ?? '?').replace(/^::ffff:/, '');
+
 function endpoint(host: string | undefined, port: number | undefined): string {
-  return formatAddress((host ?? '?').replace(/^::ffff:/, ''), port ?? 0);
+  return formatAddress(hostOf(host), port ?? 0);
 }
 
 function fdOf(socket: net.Socket): number {
@@ -245,15 +248,23 @@ function acceptPlain(accepted: net.Socket, path: string | undefined, port: numbe
   return connection;
 }
 
-function acceptTls(accepted: tls.TLSSocket, port: number, keepAlive: number): Connection {
+/** Takes an accepted socket that is read through its stream: one with TLS, or one whose first bytes are buffered. */
+function acceptStream(accepted: net.Socket, port: number, keepAlive: number): SocketConnection {
   const connection = new SocketConnection(() => accepted, keepAlive);
   connection.remote = endpoint(accepted.remoteAddress, accepted.remotePort);
   connection.local = endpoint(accepted.localAddress, port);
   connection.fd = fdOf(accepted);
+  connection.readData();
+  connection.resume();
+  return connection;
+}
+
+function acceptTls(accepted: tls.TLSSocket, port: number, keepAlive: number): Connection {
+  const connection = acceptStream(accepted, port, keepAlive);
+  connection.isTls = true;
   const name: unknown = accepted.authorized ? accepted.getPeerCertificate()?.subject?.CN : undefined;
   // A certificate with several common names identifies no user.
   if (typeof name === 'string') connection.commonName = Buffer.from(name).latin1Slice();
-  connection.readData();
   return connection;
 }
 
@@ -275,6 +286,10 @@ function whyNotConnected(error: NodeJS.ErrnoException, socket?: net.Socket): [wh
 export class TcpTransport implements Transport {
   readTls(options: TlsOptions): void {
     clientTls(options);
+  }
+
+  readCertificate(options: TlsOptions): CertificateFacts {
+    return certificateFacts(options);
   }
 
   async lookup(host: string): Promise<string[]> {
@@ -312,6 +327,7 @@ export class TcpTransport implements Transport {
     connection.remote = endpoint(socket.remoteAddress, socket.remotePort);
     connection.local = endpoint(socket.localAddress, socket.localPort);
     connection.fd = fdOf(socket);
+    connection.isTls = options.tls !== undefined;
     // Bytes that are already decrypted must wait until the caller has set the handler.
     if (options.tls !== undefined) setImmediate(() => connection.readData());
     else connection.writeDirectly();
@@ -324,17 +340,18 @@ export class TcpTransport implements Transport {
     const port = () =>
       typeof server.address() === 'object' ? ((server.address() as net.AddressInfo | null)?.port ?? 0) : 0;
     const keepAlive = options.keepAliveSeconds ?? 0;
-    const room = options.room ?? (() => Number.POSITIVE_INFINITY);
-    const entrance =
-      options.tls === undefined
-        ? null
-        : new TlsAcceptor(options.tls, room, (socket) => accept(acceptTls(socket, port(), keepAlive)));
-    const server = net.createServer({ pauseOnConnect: entrance === null, allowHalfOpen: true, noDelay: true });
+    const entrance = new TlsAcceptor(options.tls ?? null, {
+      room: options.room ?? (() => Number.POSITIVE_INFINITY),
+      accept: (socket) => accept(acceptTls(socket, port(), keepAlive)),
+      acceptPlain: (socket) => accept(acceptStream(socket, port(), keepAlive)),
+      onFailure: (socket, why) => options.onTlsFailure?.(hostOf(socket.remoteAddress), port(), why),
+    });
+    const server = net.createServer({ pauseOnConnect: true, allowHalfOpen: true, noDelay: true });
     server.on('connection', (socket: net.Socket) => {
       // The client has closed the connection already, and its address is unknown now.
       if (socket.destroyed) return;
-      if (entrance === null) accept(acceptPlain(socket, path, port(), keepAlive));
-      else entrance.startHandshake(socket);
+      if (entrance.isOn) entrance.startHandshake(socket);
+      else accept(acceptPlain(socket, path, port(), keepAlive));
     });
     return new Promise((resolve, reject) => {
       server.once('error', (error: NodeJS.ErrnoException) => {
@@ -346,7 +363,7 @@ export class TcpTransport implements Transport {
         if (path !== undefined && options.mode) fs.chmodSync(path, options.mode);
         resolve({
           address: path ?? endpoint(host ?? '*', port()),
-          renewTls: entrance === null ? undefined : (tls) => entrance.renew(tls),
+          renewTls: (tls) => entrance.renew(tls),
           close: () => {
             // This only stops listening; connections are closed by their owners.
             server.close();

@@ -7,7 +7,7 @@ import * as fs from 'node:fs';
 import * as net from 'node:net';
 import * as os from 'node:os';
 import * as path from 'node:path';
-import { after, test } from 'node:test';
+import { after, type TestContext } from 'node:test';
 import * as tls from 'node:tls';
 import { needs } from '../../../compat-tests/harness/programs.ts';
 import { DEADLINE_MS, eventually, sleep } from '../../../compat-tests/harness/waiting.ts';
@@ -15,6 +15,8 @@ import { GrammeError } from '../../base/errors.ts';
 import { Bus } from '../../cluster/bus/bus.ts';
 import { IGNORE_BUS_EVENTS } from '../../cluster/bus/listener.ts';
 import type { Connection, TlsOptions } from '../../ports/transport.ts';
+import { areLinked, BusNode, send } from '../../sim/bus-node.ts';
+import { cases, scaledTest, test } from '../../sim/effort.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { systemClock, systemRandom, systemTimers } from '../os/system.ts';
 import { TcpTransport } from './tcp.ts';
@@ -283,3 +285,119 @@ test('the bus over TLS carries frames, and refuses nodes without a certificate',
     await Promise.all(opened.map((bus) => bus.close()));
   }
 });
+
+scaledTest('a failed handshake is reported with its reason, and a probe of the port is not', { skip }, async (t) => {
+  openssl(
+    'x509',
+    '-req',
+    '-in',
+    'client.csr',
+    '-CA',
+    'ca.crt',
+    '-CAkey',
+    'ca.key',
+    '-days',
+    '-1',
+    '-out',
+    'expired.crt',
+  );
+  const expired = { ...identity('client'), cert: fs.readFileSync(file('expired.crt')) };
+  const dial = (port: number, text: string) => once(net.connect(port, '127.0.0.1').end(text).resume(), 'close');
+  for (const authClients of cases<'yes' | 'optional'>(['yes'], ['optional'])) {
+    const reports: string[] = [];
+    const onTlsFailure = (host: string, at: number, why: string) => reports.push(`${host}:${at} ${why}`);
+    const options = {
+      host: '127.0.0.1',
+      port: 0,
+      tls: of('server', { authClients, protocols: 'TLSv1.3' }),
+      onTlsFailure,
+    };
+    const listener = await transport.listen(options, (connection) => connection.destroy());
+    t.after(() => listener.close());
+    const port = Number(listener.address.split(':')[1]);
+    const attempts: [RegExp, () => Promise<unknown>][] = [
+      [/its certificate has expired$/, () => ping(port, expired)],
+      [/no authority in tls-ca-cert-file has signed/, () => ping(port, identity('stranger'))],
+      [/no version that tls-protocols allows/, () => ping(port, { ca: ca(), maxVersion: 'TLSv1.2' })],
+      [/it does not speak TLS$/, () => dial(port, 'PING\r\n')],
+    ];
+    if (authClients === 'yes') attempts.push([/presented no certificate$/, () => ping(port, { ca: ca() })]);
+    await dial(port, '');
+    for (const [reason, attempt] of attempts) {
+      await attempt();
+      await eventually(() => assert.equal(reports.length, 1));
+      assert.ok(reports[0].startsWith(`${listener.address} `), reports[0]);
+      assert.match(reports.pop()!, reason);
+    }
+  }
+});
+
+const OPTIONAL = () => of('server', { allowsPlain: true });
+const setTls = ({ bus }: BusNode, options: TlsOptions | null) => bus.renewTls(options, false)();
+const usesTls = ({ bus }: BusNode) => [...bus.linksByNode.values()].map(({ source }) => source.isTls);
+
+/** Starts two nodes, of which the first dials the second. */
+async function twoNodes(t: TestContext, ...settings: (TlsOptions | null)[]): Promise<BusNode[]> {
+  const ports = { transport, clock: systemClock, timers: systemTimers, random: systemRandom };
+  const ends = await Promise.all(settings.map((options, i) => new BusNode(i + 1, { ...ports, tls: options }).listen()));
+  t.after(() => Promise.all(ends.map(({ bus }) => bus.close())));
+  ends[0].bus.dialer.want(ends[1].address);
+  return ends;
+}
+
+scaledTest('TLS goes on and off on a link that carries messages, whichever end begins', { skip }, async (t) => {
+  for (const first of cases([0], [1])) {
+    const ends = await twoNodes(t, null, null);
+    await eventually(() => assert.ok(areLinked(ends[0], ends[1]), 'a link'));
+    const sent: string[] = [];
+    const isEncrypted = (is: boolean) => {
+      // The large messages fill the sockets, so that the old connection still has unsent bytes at the switch.
+      const text = String(sent.length).padEnd(sent.length % 4 === 0 ? 400_000 : 0);
+      sent.push(text);
+      for (const i of [0, 1]) send(ends[i].bus.link(ends[1 - i].id), text);
+      assert.deepEqual(ends.flatMap(usesTls), [is, is]);
+    };
+    for (const [options, isTls] of [
+      [OPTIONAL(), true],
+      [of('server'), true],
+      [OPTIONAL(), true],
+      [null, false],
+    ] as const) {
+      for (const node of [ends[first], ends[1 - first]]) setTls(node, options);
+      await eventually(() => isEncrypted(isTls));
+    }
+    assert.doesNotMatch(JSON.stringify(ends[1].log.lines), /TLS handshake/);
+    for (const [i, { events }] of ends.entries()) {
+      await eventually(() => assert.equal(events.length, sent.length + 1));
+      assert.ok(
+        sent.every((text, n) => events[n + 1] === `${2 - i}: 16 ${text}`),
+        'all messages in their order',
+      );
+    }
+  }
+});
+
+scaledTest(
+  'a node with optional TLS falls back to plain text, and a node that requires TLS never does',
+  {
+    skip,
+  },
+  async (t) => {
+    for (const changed of cases([0], [1])) {
+      const ends = await twoNodes(t, ...[0, 1].map((i) => (i === changed ? OPTIONAL() : null)));
+      const [node, other] = [ends[changed], ends[1 - changed]];
+      await eventually(() => assert.ok(areLinked(node, other), 'a link'));
+      assert.deepEqual(node.bus.renewals.outdated(), { oldSecret: [], plain: [other.address], stuck: [] });
+      setTls(node, of('server'));
+      const { bytesIn, bytesOut } = node.bus.stats;
+      const refusals = ends[0].refusals.length;
+      await eventually(() => assert.ok(ends[0].refusals.length >= refusals + 2, 'further attempts'));
+      assert.deepEqual(node.events, [`up ${2 - changed}`, `down ${2 - changed}`]);
+      assert.deepEqual([node.bus.stats.bytesIn, node.bus.stats.bytesOut], [bytesIn, bytesOut]);
+      assert.match(
+        JSON.stringify(ends[1].log.lines),
+        changed === 0 ? /it speaks TLS/ : /failed: it does not speak TLS/,
+      );
+    }
+  },
+);

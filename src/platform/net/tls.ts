@@ -5,16 +5,16 @@
  */
 
 import * as constants from 'node:constants';
-import { X509Certificate } from 'node:crypto';
+import { createHash, X509Certificate } from 'node:crypto';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import * as tls from 'node:tls';
 import { GrammeError } from '../../base/errors.ts';
 import { maxOf, minOf } from '../../base/lists.ts';
-import type { TlsOptions } from '../../ports/transport.ts';
+import type { CertificateFacts, TlsOptions } from '../../ports/transport.ts';
 
 /** How long a TLS handshake may take, in ms. */
-const TLS_HANDSHAKE_MS = 5000;
+export const TLS_HANDSHAKE_MS = 5000;
 /** How long outgoing connections use the same files before they are read again, in ms: certificates may be renewed. */
 const CONTEXT_MS = 10_000;
 
@@ -136,6 +136,22 @@ export function serverTls(o: TlsOptions): tls.TlsOptions {
       // An optional certificate is checked in `tls-acceptor`.
       rejectUnauthorized: auth === 'yes',
       handshakeTimeout: TLS_HANDSHAKE_MS,
+    };
+  });
+}
+
+const PEM_BLOCKS = /-----BEGIN ((?:TRUSTED |X509 )?CERTIFICATE)-----[^-]*-----END \1-----/g;
+
+/** Describes the certificate and its chain. Throws `CONFIG` when the files can't be used. */
+export function certificateFacts(o: TlsOptions): CertificateFacts {
+  return withConfigErrors(() => {
+    const { cert, ca, ciphers } = settings(o);
+    const blocks = String(cert).match(PEM_BLOCKS) ?? [''];
+    const chain = blocks.map((block) => new X509Certificate(block));
+    return {
+      expiresAt: minOf(chain.map(({ validTo }) => Date.parse(validTo))),
+      issuer: (chain[0].issuer ?? '').replace(/[\r\n]+/g, ', '),
+      digest: createHash('sha256').update(`${blocks} ${ca} ${o.protocols} ${ciphers}`).digest('hex'),
     };
   });
 }
