@@ -129,6 +129,10 @@ test('as a replica during writes, and back; existing keys are only replaced with
   assert.equal(await ours.get('text'), 'mine');
   const tool = follow(t, redis, gramme, '--replace');
   await tool.printed('up to date');
+  assert.match(
+    tool.log,
+    /ACL users and cached scripts stay behind.*\n[\s\S]*don't move programs yet\n[\s\S]*up to date/,
+  );
   await theirs.multi().incr('number').rpush('list', 'later').select(3).set('elsewhere', 'still').exec();
   await theirs.select(0);
   await theirs.eval("for i = 1, 50 do redis.call('INCR', 'counter') end redis.call('SPOP', 'large set', 5)", 0);

@@ -38,6 +38,10 @@ const LOG_MS = 10_000;
 /** The pause before reconnecting to an unreachable server, in ms. */
 const AGAIN_MS = 1000;
 
+/** What an operator must provide at the target before programs move there. */
+const LEFT_BEHIND =
+  'ACL users and cached scripts stay behind: create the users here, and load the scripts that programs run only by EVALSHA';
+
 export interface ImportOptions extends Target {
   follow?: boolean;
   replace?: boolean;
@@ -140,6 +144,7 @@ function importFromFile(from: string, options: ImportOptions): Promise<TargetWri
 async function importFromServers(address: Address, options: ImportOptions): Promise<TargetWriter[]> {
   const sources = await sourcesAt(address);
   if (sources.length > 1) printProgress(`a cluster: ${sources.map(nameOf).join(', ')}`);
+  if (options.follow) printProgress(LEFT_BEHIND);
   const followers = new Followers(sources);
   const take = (source: Source) =>
     withTargetWriter(options, async (targetWriter) => {
@@ -234,7 +239,9 @@ async function beReplica(source: Source, targetWriter: TargetWriter, changes: Ch
     return true;
   }
   await targetWriter.idle();
-  printProgress(`${targetWriter.keys} keys are here; what changes there comes here, until you press ^C`);
+  printProgress(
+    `the snapshot of ${nameOf(source)} is copied (${targetWriter.keys} keys), and later changes follow: don't move programs yet`,
+  );
   const { followers } = changes;
   followers.add(() => replica.close());
   await changes.begin();
@@ -258,7 +265,7 @@ async function beReplica(source: Source, targetWriter: TargetWriter, changes: Ch
       await resyncFully(replica, targetWriter, source);
       await changes.begin();
     }
-    printProgress(`${nameOf(source)} is followed again`);
+    printProgress(`${nameOf(source)} is followed again, and the changes that were missed are being copied`);
   }
 }
 
