@@ -87,7 +87,7 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
       layout_version: 'The version of the ring that this node has.',
       slots: 'The number of slots.',
       partitions: 'The number of partitions.',
-      replicas_n: 'The value of `cluster-n`.',
+      replicas_n: "This node's `cluster-n`. `DYNAMO RING` has the number that is in effect.",
       partitions_held: 'Partitions of which this node is a replica.',
       partitions_coordinated: 'Partitions that this node coordinates now.',
       partitions_tenured:

@@ -443,7 +443,13 @@ export const SECTIONS: Record<string, Row[]> = {
       text,
       'Secret that all nodes of the cluster share. It authenticates connections on the bus, and signs the contexts that clients get.',
     ],
-    ['cluster-n', '3', 'start', integer(1n, 16n), 'Number of nodes that hold a replica of each key (N).'],
+    [
+      'cluster-n',
+      '3',
+      'run',
+      integer(1n, 16n),
+      'Number of nodes that hold a replica of each key (N). A new value takes effect when all members have it.',
+    ],
     ['cluster-r', '2', 'start', integer(1n, 16n), 'Number of replicas that take part in a read (R).'],
     [
       'cluster-w',

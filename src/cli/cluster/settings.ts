@@ -63,11 +63,27 @@ function guardFindings(members: readonly MemberInfo[]): Problem[] {
   });
 }
 
+/** Finds a value of `cluster-n` that the members have, but that is not in effect yet. */
+function replicaCountFinding(members: readonly MemberInfo[], n: number): Problem[] {
+  const [requested, ...others] = new Set(members.map(({ info }) => info['replicas_n']));
+  if (requested === undefined || others.length > 0 || Number(requested) === n) return [];
+  return [
+    {
+      what: `cluster-n is ${requested}, but the cluster still has N = ${n}`,
+      advice: 'the change begins by itself when all members are up with that value, and no node runs an older release',
+    },
+  ];
+}
+
 /**
  * Returns the findings about the members' settings. During a rolling upgrade all findings are only warnings, because
  * each step of an upgrade waits until the cluster has no problems.
+ * @param n The number of replicas that is in effect.
  */
-export function settingFindingsOf(members: readonly MemberInfo[]): { problems: Problem[]; warnings: Problem[] } {
+export function settingFindingsOf(
+  members: readonly MemberInfo[],
+  n: number,
+): { problems: Problem[]; warnings: Problem[] } {
   const releases = releaseFinding(members);
   const ofCluster = differences(members, 'settings_of_cluster');
   const advised = ({ name, what }: { name: string; what: string }): Problem => ({
@@ -88,7 +104,7 @@ export function settingFindingsOf(members: readonly MemberInfo[]): { problems: P
     what: `site-owner differs between this site and ${site}, so both may write a key, or neither`,
     advice: 'CONFIG SET site-owner to the same value in each site',
   }));
-  const serious = [...ofCluster.filter(isGuard).map(advised), ...ofSites];
+  const serious = [...ofCluster.filter(isGuard).map(advised), ...ofSites, ...replicaCountFinding(members, n)];
   const warnings = [...ofCluster.filter((x) => !isGuard(x)).map(advised), ...ofNodes, ...guardFindings(members)];
   if (releases.length > 0) return { problems: [], warnings: [...releases, ...serious, ...warnings] };
   return { problems: serious, warnings };

@@ -197,7 +197,7 @@ export async function statusOf(
   const leased = groupViews.flatMap((view) => view.leased);
   status.advice = groupAdviceOf(leased, groups);
   status.problems = [...problemsOf(status), ...groupProblemsOf(groupViews, status), ...siteProblemsOf(views)];
-  const findings = settingFindingsOf(heard);
+  const findings = settingFindingsOf(heard, status.n);
   pushAll(status.problems, findings.problems);
   pushAll(status.warnings, findings.warnings);
   status.ok &&= status.problems.length === 0;
@@ -322,7 +322,7 @@ export async function status(target: StatusOptions): Promise<boolean> {
     'waits',
     s.waits.flatMap(({ what, advice }, i) => (i === 0 ? [what, `  ${advice}`] : [what])),
   );
-  for (const { what, advice } of s.problems) printLine(`problem        ${what}\n               ${advice}`);
+  for (const { what, advice } of s.problems) printLines('problem', [what, ...advice.split('\n')]);
   for (const { what, advice } of s.warnings) printLine(`warning        ${what}\n               ${advice}`);
   for (const { what, advice, line } of s.advice)
     printLine(`advice         ${what}\n               ${advice}:\n               ${line}`);

@@ -74,7 +74,7 @@ export class AbsenceWatch {
     const next = claim(
       layout,
       layout.members.filter((m) => !this.membership.hasExpelled(m.id)),
-      { n: this.options.n },
+      { n: this.membership.ring.n },
     );
     this.deps.log.info(
       { version: next.version },
@@ -100,11 +100,11 @@ export class AbsenceWatch {
       members,
       awayMs: (id) => expulsion.awayMs(id),
       graceMs: this.options.grace(),
-      n: this.options.n,
+      n: ring.n,
       w: this.options.w,
       partitions: ring.partitions,
       homes: (p) => ring.homes(p),
-      gaining: (p) => ring.gainingHomes(p),
+      gaining: (p) => ring.confirmingHomes(p),
     });
     for (const id of this.loggedAsKept) if (expulsion.awayMs(id) === 0) this.loggedAsKept.delete(id);
     if (verdict === null) return;
@@ -114,14 +114,14 @@ export class AbsenceWatch {
       deps.log.warn(
         { node: verdict.keep.slice(0, 8), why: verdict.why },
         'a member has been unreachable for longer than tombstone-grace, and is kept, so tombstones pile up. ' +
-          'Start the member again, or remove it with gramme plan --remove',
+          'Start the member again, or replace it (docs/MEMBERS.md)',
       );
       return;
     }
     const next = claim(
       layout,
       layout.members.filter((m) => m.id !== verdict.expel),
-      { n: this.options.n },
+      { n: this.membership.ring.n },
     );
     deps.log.warn(
       {

@@ -3,7 +3,7 @@ import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import type { Member } from '../../ring/layout.ts';
 import type { Charter } from '../../store/identity.ts';
 import { readTexts, writeTexts } from '../discovery/address-book.ts';
-import { Ring, type RingState } from './ring-state.ts';
+import { Ring, type RingState, withReplicaCount } from './ring-state.ts';
 
 export interface JoinRequest {
   /** True if the sender wants to become a member. Otherwise it only needs the cluster's charter and layout. */
@@ -78,6 +78,7 @@ export function writeAnswer(w: ByteWriter, ring: Ring, answer: Omit<JoinAnswer, 
   w.u8(answer.replacesMember ? 1 : 0);
   w.str(answer.whyDelayed);
   writeTexts(w, answer.names);
+  w.varint(ring.n);
 }
 
 export function readAnswer(r: ByteReader): JoinAnswer {
@@ -93,5 +94,6 @@ export function readAnswer(r: ByteReader): JoinAnswer {
     lifted: readList(r, () => r.u53()),
     origins: readList(r, () => r.str()),
   };
-  return { charter, ring, replacesMember: r.u8() === 1, whyDelayed: r.str(), names: readTexts(r) };
+  const rest = { replacesMember: r.u8() === 1, whyDelayed: r.str(), names: readTexts(r) };
+  return { charter, ...rest, ring: withReplicaCount(ring, r) };
 }

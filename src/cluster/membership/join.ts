@@ -198,7 +198,7 @@ export class Join {
   private foundCluster(others: Member[]): void {
     const { membership } = this;
     const layout = claim(null, [membership.memberOf(membership.self)!, ...others], {
-      n: this.options.n,
+      n: membership.ring.n,
       partitions: this.deps.store.keys.partitions,
     });
     this.deps.log.info({ members: layout.members.length }, 'founding a cluster');

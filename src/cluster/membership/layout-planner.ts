@@ -10,7 +10,7 @@ import { claiming } from '../../ring/claim.ts';
 import type { Layout, Member } from '../../ring/layout.ts';
 import { type Plan, plan as planMoves } from '../../ring/plan.ts';
 import { effectiveMark } from './gossip.ts';
-import type { Membership, MembershipDeps, MembershipOptions } from './membership.ts';
+import type { Membership, MembershipDeps } from './membership.ts';
 
 export interface Planned {
   next: Layout;
@@ -23,14 +23,12 @@ function isSameMember(a: Member, b: Member): boolean {
 
 export class LayoutPlanner {
   private readonly deps: MembershipDeps;
-  private readonly options: MembershipOptions;
   private readonly membership: Membership;
   /** The last result of `plan`. */
   private planned: Planned | null = null;
 
-  constructor(deps: MembershipDeps, options: MembershipOptions, membership: Membership) {
+  constructor(deps: MembershipDeps, membership: Membership) {
     this.deps = deps;
-    this.options = options;
     this.membership = membership;
     deps.store.scheduler.tasks.layout.backlog = () => 2 * CATCHING_UP;
   }
@@ -51,7 +49,7 @@ export class LayoutPlanner {
   private *planning(without: readonly string[]): Work<Planned | null> {
     // A new plan invalidates the previous one, even if planning fails or finds nothing to change.
     this.planned = null;
-    const { layout } = this.membership.ring;
+    const { layout, n } = this.membership.ring;
     const members = new Map<string, Member>();
     for (const m of layout?.members ?? []) members.set(m.id, m);
     for (const { id, facts } of this.membership.knownNodes()) {
@@ -63,7 +61,7 @@ export class LayoutPlanner {
     for (const id of without) members.delete(id);
     if (members.size === 0) return null;
     const next = yield* claiming(layout, [...members.values()], {
-      n: this.options.n,
+      n,
       partitions: layout?.partitions ?? this.deps.store.keys.partitions,
     });
     if (layout !== this.membership.ring.layout) return yield* this.planning(without);
@@ -71,7 +69,7 @@ export class LayoutPlanner {
       layout !== null &&
       layout.members.length === next.members.length &&
       layout.members.every((m, i) => isSameMember(m, next.members[i]));
-    this.planned = same ? null : { next, plan: planMoves(layout, next, this.options.n) };
+    this.planned = same ? null : { next, plan: planMoves(layout, next, n) };
     return this.planned;
   }
 

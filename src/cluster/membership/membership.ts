@@ -5,8 +5,8 @@
  * A layout travels as part of the ring state (`ring-state.ts`). It is pushed to all peers when it changes, and compared
  * by hash in each gossip round. `membership-storage.ts` saves the ring and the gossip entries for a restart.
  *
- * A new layout is created when a node joins, when an operator commits a plan (`layout-planner.ts`), or when a member
- * has been unreachable for too long (`absence-watch.ts`).
+ * A new layout is created when a node joins, when an operator commits a plan (`layout-planner.ts`), when a member
+ * has been unreachable for too long (`absence-watch.ts`), or when `cluster-n` has changed (`replica-count.ts`).
  *
  * Only a member may remove another member (`believes` has the exception), and every node logs who requested a removal.
  */
@@ -37,6 +37,7 @@ import { Join } from './join.ts';
 import { LastHeard } from './last-heard.ts';
 import { LayoutPlanner } from './layout-planner.ts';
 import { MembershipStorage } from './membership-storage.ts';
+import { ReplicaCount } from './replica-count.ts';
 import { Ring, type RingState } from './ring-state.ts';
 
 const STEP_MS = 100;
@@ -46,7 +47,8 @@ export interface MembershipOptions {
   host: string;
   zone: string;
   weight: number;
-  n: number;
+  /** Returns the value of `cluster-n`. The N that is in effect is `Ring.n`. */
+  n: () => number;
   /** The write quorum W: the number of nodes that must have a write before it is acknowledged. */
   w: number;
   /** Returns how long a member may be unreachable before it is expelled, in ms. 0 disables expulsion. */
@@ -77,6 +79,7 @@ export class Membership {
   readonly planner: LayoutPlanner;
   readonly lastHeard: LastHeard;
   readonly absences: AbsenceWatch;
+  private readonly replicaCount: ReplicaCount;
   readonly storage: MembershipStorage;
   /**
    * Resolves when this node is a member. Without `cluster-auto-join` it resolves at startup, as an operator decides.
@@ -121,9 +124,10 @@ export class Membership {
     );
     this.addressBook = new AddressBook(deps.bus, deps.seeds, deps.ownAddress);
     this.storage = new MembershipStorage(deps, this);
-    this.planner = new LayoutPlanner(deps, options, this);
+    this.planner = new LayoutPlanner(deps, this);
     this.lastHeard = new LastHeard(deps, this);
     this.absences = new AbsenceWatch(deps, options, this);
+    this.replicaCount = new ReplicaCount(deps, options.n, this);
     this.clusterMerge = new ClusterMerge(deps, this);
     this.duplicateNode = new DuplicateNode(deps, () => this.listener?.onExpelled());
     this.joining = new Join(deps, options, this);
@@ -131,7 +135,7 @@ export class Membership {
 
   static async open(deps: MembershipDeps, options: MembershipOptions): Promise<Membership> {
     const { store } = deps;
-    const ring = await Ring.load(store.engine, options.n);
+    const ring = await Ring.load(store.engine, options.n());
     const nonce = deps.random.bytes(4).readUInt32LE(0);
     const m = new Membership(deps, options, ring, store.identity.session, nonce);
     await m.storage.load();
@@ -252,6 +256,7 @@ export class Membership {
   stop(): void {
     for (const t of this.runningTimers) t.cancel();
     this.joining.stop();
+    this.replicaCount.stop();
   }
 
   private lookUpSeeds(): void {
@@ -290,14 +295,14 @@ export class Membership {
   // ------------------------------------------------------------------ layouts
 
   /** Installs a layout that this node has computed, and sends it to all linked nodes. */
-  advance(layout: Layout): void {
+  advance(layout: Layout, n = this.ring.n): void {
     const before = this.ring.members;
     if (this.ring.layout === null) {
       const { store, clock } = this.deps;
       this.storage.inTurn('the identity', () => store.changeIdentity({}));
       store.identity.founded = clock.now();
     }
-    this.ring.advance(layout);
+    this.ring.advance(layout, n);
     this.onLayoutChange(before, this.self);
   }
 
@@ -446,6 +451,7 @@ export class Membership {
     for (const link of links) this.noteName(link);
     this.lastHeard.noteNews();
     this.absences.check();
+    this.replicaCount.check();
   }
 
   onFrame(link: Link, kind: number, buf: Buffer, start: number, end: number): void {
@@ -457,7 +463,7 @@ export class Membership {
       if (reply !== null) link.send(GOSSIP, reply, 0, reply.length);
       this.onGossipChanges(changes, by || `a member, as node ${link.nodeId.slice(0, 8)} tells`);
     } else if (kind === RING) {
-      const ring = Ring.decode(new ByteReader(buf, start, end));
+      const ring = Ring.fromBytes(new ByteReader(buf, start, end));
       if (ring === null) return;
       this.onRingFrame(ring, link.nodeId);
       const hash = layoutHash(ring.layout);

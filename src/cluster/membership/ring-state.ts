@@ -5,6 +5,8 @@
  * After a layout change, a partition's former homes keep serving it until all new homes have confirmed that they hold
  * its data (Dynamo paper, 4.9). Meanwhile writes go to both sets. Within one layout this switch is never reversed. So
  * when two nodes merge their ring states, "served by the new homes" wins, and they agree after one exchange.
+ *
+ * N changes only together with the layout (`replica-count.ts`), so such a change moves partitions like any other.
  */
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { hash52 } from '../../base/hash.ts';
@@ -31,13 +33,20 @@ export function fewestWithAll(homes: number, w: number): number {
 export interface RingState {
   readonly layout: Layout;
   readonly serving: readonly (readonly string[] | null)[];
+  /** The number of replicas per key under this layout. A node of 0.6.0 neither sends nor saves it. */
+  readonly n?: number;
+}
+
+/** Completes a ring state with N, which is the last field of every message that carries a ring. */
+export function withReplicaCount(state: RingState, r: ByteReader): RingState {
+  return r.done ? state : { ...state, n: r.varint() };
 }
 
 export class Ring {
   layout: Layout | null = null;
   name: LayoutName = { version: 0, hash: 0 };
-  /** The configured number of replicas per key. A cluster with fewer members has fewer replicas. */
-  readonly n: number;
+  /** The number of replicas per key under the present layout. A cluster with fewer members has fewer replicas. */
+  n: number;
   /** For each partition: the former replicas that still serve it during a move, or null if it is not moving. */
   private serving: (readonly string[] | null)[] = [];
   /** For each moving partition, the ids of the new replicas that have confirmed that they hold its data. */
@@ -51,6 +60,8 @@ export class Ring {
    * The id of the only node that holds partitions, or ''. Cached because every command checks if this node is alone.
    */
   private soleOwner = '';
+  /** The length of the longest list in `serving`, or null if it must be computed again. */
+  private mostFormerHomes: number | null = null;
   private isLed = false;
   /** A counter that grows with every change of the ring. Anything computed under an older value is stale. */
   epoch = 0;
@@ -59,11 +70,14 @@ export class Ring {
     this.n = n;
   }
 
-  /** Loads the saved ring. Returns a ring without a layout if none was saved. */
+  /**
+   * Loads the saved ring. Returns a ring without a layout if none was saved.
+   * @param n The value of `cluster-n`. It applies only if no N was saved.
+   */
   static async load(engine: Pick<Engine, 'getMeta'>, n: number): Promise<Ring> {
     const ring = new Ring(n);
     const saved = await engine.getMeta('ring');
-    const state = saved === null || saved.length === 0 ? null : Ring.decode(new ByteReader(saved));
+    const state = saved === null || saved.length === 0 ? null : Ring.fromBytes(new ByteReader(saved));
     if (state !== null) ring.merge(state);
     return ring;
   }
@@ -102,7 +116,13 @@ export class Ring {
     this.epoch++;
     if (p === undefined) this.lists = [];
     else this.lists[p] = undefined;
-    this.ownerIds = null;
+    this.ownerIds = this.mostFormerHomes = null;
+  }
+
+  /** The largest number of replicas that a partition may have. It exceeds `n` while N is being lowered. */
+  get mostHomes(): number {
+    this.mostFormerHomes ??= this.serving.reduce((most, list) => Math.max(most, list?.length ?? 0), 0);
+    return Math.max(this.n, this.mostFormerHomes);
   }
 
   /** The ids of all members, and of former members that still serve a partition until its move completes. */
@@ -149,6 +169,14 @@ export class Ring {
     return former === null || former === undefined ? NOBODY : this.targetHomes(p).filter((id) => !former.includes(id));
   }
 
+  /**
+   * Returns the replicas that must confirm a moving partition. Normally these are the new ones. When N is lowered, the
+   * replicas that stay must confirm too, because a write may have reached only those that go.
+   */
+  confirmingHomes(p: number): readonly string[] {
+    return (this.serving[p]?.length ?? 0) > this.n ? this.targetHomes(p) : this.gainingHomes(p);
+  }
+
   /** Returns true if the node `id` serves the partition or is about to. Any other node must hand off its keys of it. */
   isHomeOrGaining(p: number, id: string): boolean {
     return this.homes(p).includes(id) || this.gainingHomes(p).includes(id);
@@ -178,7 +206,8 @@ export class Ring {
     return list;
   }
 
-  private install(layout: Layout, serving: (readonly string[] | null)[]): void {
+  private install(layout: Layout, serving: (readonly string[] | null)[], n: number): void {
+    this.n = n;
     this.layout = layout;
     this.memberIds = layout.members.map((m) => m.id);
     this.name = layoutName(layout);
@@ -186,7 +215,7 @@ export class Ring {
     this.targets = [];
     this.serving = serving;
     this.confirmed.clear();
-    for (let p = 0; p < serving.length; p++) this.settleIfNobodyGains(p);
+    for (let p = 0; p < serving.length; p++) this.settleIfNobodyConfirms(p);
     this.invalidate();
   }
 
@@ -201,15 +230,15 @@ export class Ring {
     this.invalidate();
   }
 
-  private settleIfNobodyGains(p: number): void {
-    if (this.serving[p] !== null && this.gainingHomes(p).length === 0) this.serving[p] = null;
+  private settleIfNobodyConfirms(p: number): void {
+    if (this.serving[p] !== null && this.confirmingHomes(p).length === 0) this.serving[p] = null;
   }
 
   /** Installs the next layout. Each partition stays with its current replicas until its new replicas have confirmed. */
-  advance(layout: Layout): void {
+  advance(layout: Layout, n = this.n): void {
     const serving: (readonly string[] | null)[] = [];
     for (let p = 0; p < layout.partitions; p++) serving.push(this.layout === null ? null : this.homes(p));
-    this.install(layout, serving);
+    this.install(layout, serving, n);
   }
 
   /**
@@ -224,7 +253,7 @@ export class Ring {
       this.confirmed.set(p, set);
     }
     set.add(id);
-    if (!this.gainingHomes(p).every((x) => set.has(x))) return false;
+    if (!this.confirmingHomes(p).every((x) => set.has(x))) return false;
     this.serving[p] = null;
     this.invalidate(p);
     return true;
@@ -242,7 +271,7 @@ export class Ring {
     const order = this.layout === null ? 1 : compareLayouts(layoutName(other.layout), this.name);
     if (order < 0) return null;
     if (order > 0) {
-      this.install(other.layout, [...other.serving]);
+      this.install(other.layout, [...other.serving], other.n ?? this.n);
       return 'layout';
     }
     let changed = false;
@@ -289,10 +318,18 @@ export class Ring {
     return { layout, serving };
   }
 
+  /** Serializes the ring state together with N, for the disk and for the message RING. */
   bytes(): Buffer {
     const w = new ByteWriter(4096);
     this.encode(w);
+    w.varint(this.n);
     return w.toBuffer();
+  }
+
+  /** Reads what `bytes` has written. Returns null if the format is unknown. */
+  static fromBytes(r: ByteReader): RingState | null {
+    const state = Ring.decode(r);
+    return state && withReplicaCount(state, r);
   }
 
   /** Returns a hash of the layout and the serving replicas, which is equal on nodes with the same ring state. */

@@ -1,7 +1,8 @@
 /**
  * Transfers partitions to this node when a new layout makes it one of their replicas (Dynamo paper, 4.9). The node
  * confirms a partition only when it has on disk everything that N - W + 1 of the current replicas hold, which includes
- * every acknowledged write. Replicas that have left the cluster for good are not waited for.
+ * every acknowledged write. Replicas that have left the cluster for good are not waited for. When N is lowered, a
+ * replica that stays confirms the partition in the same way, and counts as one of the current replicas.
  *
  * A transfer (a `Move`) proceeds in rounds. Each round compares the partition's Merkle root with the current replicas,
  * and confirms the partition if enough of them match. Otherwise the first round fetches the keys in bulk from one
@@ -117,7 +118,7 @@ export class PartitionTransfer {
     }
     const wanted = new Map<number, Move>();
     for (const p of this.ring.movingPartitions()) {
-      if (!this.ring.gainingHomes(p).includes(self) || this.ring.hasConfirmed(p, self) || !this.trees.isReady(p))
+      if (!this.ring.confirmingHomes(p).includes(self) || this.ring.hasConfirmed(p, self) || !this.trees.isReady(p))
         continue;
       wanted.set(
         p,
@@ -130,12 +131,14 @@ export class PartitionTransfer {
 
   private isCurrent(m: Move): boolean {
     return (
-      this.isLayout(this.layout) && this.moves.get(m.p) === m && this.ring.gainingHomes(m.p).includes(this.peers.self)
+      this.isLayout(this.layout) &&
+      this.moves.get(m.p) === m &&
+      this.ring.confirmingHomes(m.p).includes(this.peers.self)
     );
   }
 
   private isWhole(m: Move): boolean {
-    const agreed = this.ring.homes(m.p).filter((id) => m.agreedSources.has(id)).length;
+    const agreed = this.ring.homes(m.p).filter((id) => id === this.peers.self || m.agreedSources.has(id)).length;
     return agreed >= this.sourcesNeeded(m.p);
   }
 

@@ -4,7 +4,19 @@
  * with the higher minimums, for all its keys.
  */
 import { globMatch } from '../../base/glob.ts';
+import type { Ring } from '../membership/ring-state.ts';
 import { type RouteDeps, Routes } from './routes.ts';
+
+/**
+ * Returns the majority of a partition's replicas, or without a partition the largest such majority. While N changes, a
+ * moving partition still has its former number of replicas.
+ */
+function majorityOf(ring: Ring, partition?: number): number {
+  if (partition === undefined) return (ring.mostHomes >> 1) + 1;
+  // A minimum of 1 would let a fallback node stand in for a single replica, which only N = 1 allows.
+  const replicas = ring.isMoving(partition) ? Math.max(ring.homes(partition).length, Math.min(2, ring.n)) : ring.n;
+  return (replicas >> 1) + 1;
+}
 
 export class MajorityKeys {
   private patterns: readonly string[] = [];
@@ -13,9 +25,8 @@ export class MajorityKeys {
 
   constructor(usual: Routes, deps: RouteDeps) {
     const { options, ring } = deps;
-    const majority = (ring.n >> 1) + 1;
-    const writeMin = () => Math.max(majority, options.writeMin());
-    const readMin = () => Math.max(majority, options.readMin());
+    const writeMin = (partition?: number) => Math.max(majorityOf(ring, partition), options.writeMin());
+    const readMin = (partition?: number) => Math.max(majorityOf(ring, partition), options.readMin());
     this.usual = usual;
     this.strict = new Routes({ ...deps, options: { ...options, writeMin, readMin } });
   }

@@ -8,7 +8,8 @@ import type { Journal } from '../../store/journal/journal.ts';
 import type { Link } from '../bus/link.ts';
 import { Peer, type Peers } from '../bus/peers.ts';
 import { Ring } from '../membership/ring-state.ts';
-import { type Route, Routes } from './routes.ts';
+import { MajorityKeys } from './majority-keys.ts';
+import { type Route, type RouteDeps, Routes } from './routes.ts';
 
 const idOf = (n: number) => n.toString(16).padStart(40, '0');
 
@@ -45,6 +46,7 @@ class World {
   readonly journal = { failure: null as string | null };
   readonly options = { r: 2, w: 2, writeMin: () => 1, readMin: () => 1, durable: () => 0, evicts: () => false };
   readonly behind = new Set<string>();
+  readonly deps: RouteDeps;
   readonly routes: Routes;
 
   constructor(
@@ -57,7 +59,7 @@ class World {
       this.set(peer, true);
     }
     this.ring.advance(layout(1, members, partitions));
-    this.routes = new Routes({
+    this.deps = {
       ring: this.ring,
       peers: this.peers as unknown as Peers,
       journal: this.journal as unknown as Journal,
@@ -69,7 +71,8 @@ class World {
         avoidsNobody: false,
         warmingPattern: () => '',
       },
-    });
+    };
+    this.routes = new Routes(this.deps);
   }
 
   set(peer: Peer, well: boolean): void {
@@ -224,6 +227,23 @@ test('a moving partition has a route of its own, with a quota among the new home
   const p = moving[0];
   w.ring.confirm(p, joined.id);
   assert.equal(w.routes.of(p).write.quotas.length, 1);
+});
+
+test('while N changes, a majority key needs a majority of the replicas that still serve it', () => {
+  const w = new World(5, 16);
+  const majorityKeys = new MajorityKeys(w.routes, w.deps);
+  majorityKeys.setPatterns(['*']);
+  const minimums = () => [majorityKeys.routesOf('k').of(0).write.min, majorityKeys.routesOf('k').of(0).read.min];
+  for (const [version, n, before, after] of [
+    [2, 5, 2, 3],
+    [3, 3, 3, 2],
+  ]) {
+    w.ring.advance(layout(version, 5, w.partitions), n);
+    assert.deepEqual(minimums(), [before, before]);
+    assert.equal(w.routes.of(0).write.quotas.length, 2, 'a write also needs a quorum of the future replicas');
+    for (const id of w.ring.confirmingHomes(0)) w.ring.confirm(0, id);
+    assert.deepEqual(minimums(), [after, after]);
+  }
 });
 
 test('a node whose disk refuses writes coordinates only if there is no other', () => {

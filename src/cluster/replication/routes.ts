@@ -26,9 +26,12 @@ export interface RouteOptions {
   /** The quorums R and W: the number of replicas that a read consults, and that a write waits for. */
   r: number;
   w: number;
-  /** The minimum copies without which a write or a read fails. If a minimum is above 1, fallbacks do not count. */
-  writeMin: () => number;
-  readMin: () => number;
+  /**
+   * The minimum copies without which a write or a read fails. If a minimum is above 1, fallbacks do not count. Without
+   * a partition, the result is high enough for every partition.
+   */
+  writeMin: (partition?: number) => number;
+  readMin: (partition?: number) => number;
   /** The number of other replicas that must fsync a write before it is acknowledged (`durable-writes`). */
   durable: () => number;
   /**
@@ -212,10 +215,10 @@ export class Routes {
       isHome: homes.includes(self),
       isReplicated: Math.min(homes.length, ring.targetHomes(partition).length) > 1,
       homesIfTooFew: this.hasTooFewHealthy(partition) ? this.otherHomes(partition) : null,
-      write: this.writeSet(partition, w, writeMin(), false),
-      conditionalWrite: this.writeSet(partition, w, writeMin(), true),
-      forwardedWrite: this.writeSet(partition, Math.max(2, w), writeMin(), true),
-      read: this.readSet(partition, r, readMin(), this.options.evicts() ? coordinator : null),
+      write: this.writeSet(partition, w, writeMin(partition), false),
+      conditionalWrite: this.writeSet(partition, w, writeMin(partition), true),
+      forwardedWrite: this.writeSet(partition, Math.max(2, w), writeMin(partition), true),
+      read: this.readSet(partition, r, readMin(partition), this.options.evicts() ? coordinator : null),
       logged: null,
     };
     const replicaSets = [route.write, route.conditionalWrite, route.forwardedWrite, route.read];
@@ -250,7 +253,7 @@ export class Routes {
   /** Returns true if too few home replicas are healthy for a minimum of copies or for `durable-writes`. */
   private hasTooFewHealthy(partition: number): boolean {
     const homes = this.ring.homes(partition);
-    const min = Math.max(this.writeMin(), this.readMin());
+    const min = Math.max(this.options.writeMin(partition), this.options.readMin(partition));
     if (min > 1 && homes.filter((id) => this.peers.isHealthy(id)).length < Math.min(homes.length, min)) return true;
     return this.healthyHomes(partition).length < this.durableCopies(partition);
   }
@@ -297,7 +300,7 @@ export class Routes {
     const { targets, hintFor, absentOwners, counted, standsFor, ownCopies } = plan;
     const need = Math.max(0, Math.min(w, homes.length) - ownCopies);
     const quotas: Quota[] = [{ peers: counted, need, standsFor, durable: false }];
-    if (gaining.length > 0) quotas.push(this.targetHomesQuota(partition, w));
+    if (this.ring.isMoving(partition)) quotas.push(this.targetHomesQuota(partition, w));
     // Only a replica that is sent the write can count, but the number that is needed stays the same.
     const durable = syncing.filter((peer) => targets.includes(peer));
     if (syncing.length > 0) quotas.push(quotaOf(durable, this.durableCopies(partition), true));

@@ -34,7 +34,7 @@ function clusterFields(server: Server): Fields {
     ['single_coordinator', hasSingleCoordinator(server) ? 1 : 0],
     ['partitions_tenured', partitionsInSync],
     ['partitions_moving', countMoving(routing.cluster, keys.groups)],
-    ['partitions_to_fetch', moving.filter((p) => ring.gainingHomes(p).includes(nodeId)).length],
+    ['partitions_to_fetch', moving.filter((p) => ring.confirmingHomes(p).includes(nodeId)).length],
     ['partitions_fetched', repair.stats.transferred],
     ['partitions_stray', repair.strayPartitions],
     ['trees_ready', `${trees.readyCount}/${keys.partitions}`],

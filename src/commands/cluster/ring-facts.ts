@@ -137,7 +137,8 @@ function together(server: Server, cluster: Cluster, asker: Connection | null): R
   const gaining = new Map<string, number>();
   const moving = ring.movingPartitions();
   for (const p of moving) {
-    for (const id of ring.gainingHomes(p)) if (!ring.hasConfirmed(p, id)) gaining.set(id, (gaining.get(id) ?? 0) + 1);
+    for (const id of ring.confirmingHomes(p))
+      if (!ring.hasConfirmed(p, id)) gaining.set(id, (gaining.get(id) ?? 0) + 1);
   }
   const replicas = shares.reduce((sum, s) => sum + s.replicas, 0);
   return {

@@ -122,8 +122,8 @@ export class ClusterRouting implements Routing, CommandRouting {
 
   /** The number of replicas of each key: N, or the number of members if that is smaller. */
   get replicas(): number {
-    const { ring, options } = this.cluster;
-    return Math.max(1, Math.min(options.n, ring.members.length));
+    const { ring } = this.cluster;
+    return Math.max(1, Math.min(ring.n, ring.members.length));
   }
 
   /** The counters of routing, forwarding and rollback since the node started, for INFO and `/metrics`. */

@@ -198,10 +198,10 @@ export class WaitForReplicas {
   }
 
   private tally(ledger: Ledger, onDisk: boolean): { copies: number; isEverywhere: boolean } {
-    const { ring, options } = this.cluster;
+    const { ring } = this.cluster;
     this.checkEpoch(ledger);
     const has = ledger.has[Number(onDisk)];
-    let least = Math.min(options.n, [...ring.owners].filter((node) => this.isUp(node)).length);
+    let least = Math.min(ring.n, [...ring.owners].filter((node) => this.isUp(node)).length);
     let isEverywhere = true;
     for (const [p, round] of ledger.rounds) {
       let got = 0;

@@ -1,0 +1,106 @@
+/**
+ * Changes N, the number of replicas of each key, while the cluster serves.
+ *
+ * A node does not follow its own `cluster-n`. It would then serve partitions that it has never fetched, or drop copies
+ * that other nodes still read. N belongs to the ring (`ring-state.ts`), and `cluster-n` is a request. Once all members
+ * request the same value, one of them publishes a layout with that N, and the partitions move as after any new layout.
+ */
+import { claiming } from '../../ring/claim.ts';
+import type { Peer } from '../bus/peers.ts';
+import { ASK_REPLICA_COUNT, CallError } from '../bus/rpc.ts';
+import type { Membership, MembershipDeps } from './membership.ts';
+
+/** The timeout of a request to a peer, in ms. */
+const ASK_MS = 2000;
+
+export class ReplicaCount {
+  private readonly deps: MembershipDeps;
+  private readonly requested: () => number;
+  private readonly membership: Membership;
+  private isChecking = false;
+  private isStopped = false;
+  /** The reason to wait that was logged last, so that each is logged once. */
+  private loggedWait = '';
+
+  /** @param requested Returns this node's value of `cluster-n`. */
+  constructor(deps: MembershipDeps, requested: () => number, membership: Membership) {
+    this.deps = deps;
+    this.requested = requested;
+    this.membership = membership;
+    deps.rpc.on(ASK_REPLICA_COUNT, (_peer, _r, w) => {
+      w.varint(requested());
+      w.varint(membership.ring.n);
+    });
+  }
+
+  /** Tries to change N if `cluster-n` differs from it. Runs once per gossip round. */
+  check(): void {
+    const n = this.requested();
+    if (n === this.membership.ring.n) this.loggedWait = '';
+    else if (this.membership.isMember && !this.isChecking) {
+      this.isChecking = true;
+      this.changeTo(n)
+        .catch((error) => this.logWait(n, String(error)))
+        .finally(() => {
+          this.isChecking = false;
+        });
+    }
+  }
+
+  stop(): void {
+    this.isStopped = true;
+  }
+
+  private async changeTo(n: number): Promise<void> {
+    const { membership, deps } = this;
+    const layout = membership.ring.layout!;
+    if (!(await this.mayPublish(n))) return;
+    const next = await deps.store.scheduler.tasks.layout.runInSlices(claiming(layout, layout.members, { n }));
+    if (this.isStopped || membership.ring.layout !== layout || !membership.isMember || this.requested() !== n) return;
+    deps.log.info(
+      { version: next.version, from: membership.ring.n, to: n },
+      'all members have a new cluster-n: publishing a layout with that number of replicas',
+    );
+    membership.advance(next, n);
+  }
+
+  /**
+   * Returns true if all members request `n`, and this node has the lowest id among those that still use another N. The
+   * members are asked in the order of their ids, so most nodes learn from their first request that it is not their turn.
+   */
+  private async mayPublish(n: number): Promise<boolean> {
+    const { ring, self } = this.membership;
+    const { peers } = this.deps;
+    // A node of an older release would pass the layout on without its N, even if that node is not a member.
+    const outsiders = [...peers.byId.values()].filter((peer) => peer.link !== null && !ring.isMember(peer.id));
+    for (const peer of [...ring.members.filter((id) => id !== self).map((id) => peers.get(id)), ...outsiders]) {
+      const theirs = await this.ask(peer);
+      const node = `node ${peer.id.slice(0, 8)}`;
+      if (typeof theirs === 'string') return this.logWait(n, `${node} ${theirs}`);
+      if (!ring.isMember(peer.id)) continue;
+      if (theirs.requested !== n) return this.logWait(n, `${node} has cluster-n ${theirs.requested}`);
+      if (peer.id < self && theirs.used !== n) return false;
+    }
+    return true;
+  }
+
+  /** Returns a peer's `cluster-n` and the N that it uses, or the reason why the peer does not tell them. */
+  private async ask(peer: Peer): Promise<{ requested: number; used: number } | string> {
+    try {
+      const r = await this.deps.rpc.call(peer, ASK_REPLICA_COUNT, () => {}, ASK_MS);
+      return { requested: r.varint(), used: r.varint() };
+    } catch (error) {
+      return error instanceof CallError && error.isUnknown ? 'runs an older release' : 'does not answer';
+    }
+  }
+
+  private logWait(n: number, why: string): false {
+    if (why !== this.loggedWait && !this.isStopped)
+      this.deps.log.warn(
+        { 'cluster-n': n, replicas: this.membership.ring.n, why },
+        'cluster-n has no effect yet: the cluster keeps its number of replicas until all members are up with the same value',
+      );
+    this.loggedWait = why;
+    return false;
+  }
+}
