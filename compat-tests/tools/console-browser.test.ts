@@ -35,10 +35,14 @@ async function readsTheNodesOnAPhone(tab: Page, down: string): Promise<void> {
   await tab.setViewportSize(PHONE);
   const row = tab.locator('#cluster tr', { hasText: down });
   await row.getByRole('button', { name: /Remove/ }).waitFor();
+  assert.deepEqual(await row.getByRole('button').allTextContents(), ['Replace …', 'Remove …']);
+  await row.getByRole('button', { name: /Replace/ }).click();
+  await tab.getByRole('dialog').getByText('Start the new node on an empty data directory.').waitFor();
+  await tab.getByRole('dialog').getByRole('button', { name: 'Close' }).click();
   const state = row.locator('[data-label=State]');
   // this fails if something else lies over it
   await state.click({ trial: true });
-  const [words, button] = [(await state.boundingBox())!, (await row.getByRole('button').boundingBox())!];
+  const [words, button] = [(await state.boundingBox())!, (await row.getByRole('button').first().boundingBox())!];
   assert.ok(words.x + words.width <= PHONE.width && button.y >= words.y + words.height);
   await hasNoSideScroll(tab);
   await tab.setViewportSize(DESKTOP);

@@ -28,7 +28,7 @@ interface Problem {
   advice: string;
 }
 
-const OR_REMOVE = 'or remove a node that is lost for good: gramme plan --remove ID';
+const OR_REPLACE = 'or replace a node that is lost for good: start a new one, then gramme plan --remove ID';
 
 export function groupProblems(groups: readonly SeenGroup[], around: AroundGroups): Problem[] {
   if (!around.isListChanging)
@@ -73,7 +73,7 @@ function lossOf({ name, lossReportedAt }: SeenGroup): Problem[] {
 
 function waitForAll({ absent }: AroundGroups): string {
   if (absent.length === 0) return 'wait while the members hand over the keys; if it lasts, their logs say why';
-  return `start ${absent.join(', ')} with the same linearizable-keys, ${OR_REMOVE}`;
+  return `start ${absent.join(', ')} with the same linearizable-keys, ${OR_REPLACE}`;
 }
 
 function problemOf(group: SeenGroup, around: AroundGroups): Problem | null {
@@ -95,7 +95,7 @@ function problemOf(group: SeenGroup, around: AroundGroups): Problem | null {
         'has other voters than its replicas',
         around.absent.length === 0
           ? 'the replicas become its voters automatically; stop no node until then'
-          : `the replicas become its voters when most of them are up: start ${around.absent.join(', ')}, ${OR_REMOVE}`,
+          : `the replicas become its voters when most of them are up: start ${around.absent.join(', ')}, ${OR_REPLACE}`,
       );
   }
 }

@@ -33,8 +33,11 @@ test('a node that is away: since when, what waits for it, and what to do', () =>
   assert.deepEqual([said.state, said.sentence], ['ill', sentence]);
   assert.deepEqual(
     said.advice.map((a) => a.command),
-    ['systemctl start gramme', 'gramme plan --remove 33333333 --port 7001'],
+    ['systemctl start gramme', 'gramme plan --remove 33333333 --port 7001', ''],
   );
+  assert.match(said.advice[1].what, /is lost for good, replace it: start a new node/);
+  assert.match(said.advice[2].what, /shrinks the cluster, which leaves only 2 copies of every key$/);
+  assert.match(say([1, 2, 3, 4].map((i) => node(i, { up: i > 1 }))).advice[2].what, /shrinks the cluster$/);
   assert.match(clockTime(heardAt, NOW + 86_400_000), /^Jun 1, 12:03/);
 });
 

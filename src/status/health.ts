@@ -115,6 +115,7 @@ export function allWell(seen: Seen, now: number): AllWell {
     sentence: parts.join('; '),
     advice: [
       ...down.slice(0, MAX_ADVISED).flatMap((x) => adviceFor(x, seen.target)),
+      ...(down.length > 0 ? [withoutReplacement(members.length - down.length, seen.n)] : []),
       ...[...seen.problems, ...warnings].map(asAdvice),
       ...(outside.length > 0
         ? [
@@ -187,6 +188,12 @@ function stoppedWords(groups: readonly string[]): string {
   return groups.length === 1 ? `the group ${groups[0]} does not serve` : `${groups.length} groups do not serve`;
 }
 
+/** Returns what it means to remove the members that are down, so that `left` members remain. */
+function withoutReplacement(left: number, n: number): Advice {
+  const cost = left < n ? `, which leaves only ${plural(left, 'copy', 'copies')} of every key` : '';
+  return { what: `Without a new node, the same plan shrinks the cluster${cost}`, command: '' };
+}
+
 function adviceFor({ id, address, start }: SeenNode, target: string): Advice[] {
   const secrets = [...new Set(start.match(/(?<=\$\{)YOUR_\w+/g))];
   const first = secrets.length === 0 ? '' : `. First set ${secrets.join(' and ')} in the shell to what the node had`;
@@ -196,7 +203,7 @@ function adviceFor({ id, address, start }: SeenNode, target: string): Advice[] {
       command: start || 'systemctl start gramme',
     },
     {
-      what: `Only if ${address} is lost for good, to see what would move without it`,
+      what: `If ${address} is lost for good, replace it: start a new node on an empty directory, with a member's configuration and cluster-auto-join no. Then see what would move to it`,
       command: `gramme plan --remove ${id.slice(0, SHORT_ID)} ${target}`,
     },
   ];

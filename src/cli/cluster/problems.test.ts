@@ -30,3 +30,11 @@ test('two servers with the same id are a problem, whatever the others see', () =
   assert.equal(found.length, 1);
   assert.match(found[0], /^b:6379 runs with the data directory of another server.* at 127\.0\.0\.1:16380/);
 });
+
+test('a member that may be lost is to be started again, or else replaced', () => {
+  for (const reason of ['process down', 'host down', 'no answer']) {
+    const node = { id: '2936f499aa', address: 'a:6379', member: true, reason, disk: '', troubles: {} };
+    const [{ advice }] = problemsOf({ nodes: [node] } as unknown as ClusterStatus);
+    assert.match(advice, /\nif it is lost for good, replace it .* a new node, then gramme plan --remove 2936f499 and/);
+  }
+});

@@ -20,7 +20,7 @@ const ADVICE: Record<Exclude<NodeStatus['reason'], ''>, { what: string; advice: 
   },
   replaced: {
     what: 'has been replaced: another node answers at its address',
-    advice: 'make a plan without the lost node: gramme plan --remove ID',
+    advice: 'finish the replacement with gramme plan --remove ID and gramme commit (docs/MEMBERS.md)',
   },
 };
 
@@ -29,7 +29,7 @@ const CLOCK_ADVICE = 'set the clock, and keep it right with NTP';
 export function problemsOf({ nodes }: ClusterStatus): Problem[] {
   const members = nodes.filter((n) => n.member);
   return [
-    ...members.flatMap((n) => (n.reason === '' ? [] : [about(n, ADVICE[n.reason].what, ADVICE[n.reason].advice)])),
+    ...members.flatMap((n) => (n.reason === '' ? [] : [absenceOf(n, n.reason)])),
     ...findDuplicateNodes(nodes),
     ...nodes.filter((n) => n.disk !== '').map((n) => about(n, `takes no writes: ${n.disk}`, WRITES_ADVICE)),
     ...diskFindings(nodes, 'problem'),
@@ -41,6 +41,16 @@ export function problemsOf({ nodes }: ClusterStatus): Problem[] {
 }
 
 const about = (n: NodeStatus, what: string, advice: string): Problem => ({ what: `${n.address} ${what}`, advice });
+
+/** The second line of advice for a member that may be lost. Its replacement keeps the number of copies. */
+const IF_LOST =
+  'if it is lost for good, replace it (docs/MEMBERS.md): start a new node, then gramme plan --remove ID and gramme commit';
+
+function absenceOf(n: NodeStatus, reason: keyof typeof ADVICE): Problem {
+  const { what, advice } = ADVICE[reason];
+  const mayBeLost = reason !== 'replaced' && reason !== 'other password';
+  return about(n, what, (mayBeLost ? `${advice}\n${IF_LOST}` : advice).replace(' ID ', ` ${n.id.slice(0, 8)} `));
+}
 
 /** Finds two processes that run with the data of one node. */
 function findDuplicateNodes(nodes: readonly NodeStatus[]): Problem[] {

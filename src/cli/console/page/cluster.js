@@ -27,13 +27,16 @@ const GROUP_HEAD = ['Group', 'Prefixes', 'State', 'Majority', 'Coordinator', 'Vo
 
 const SITE_HEAD = ['Site', 'State', '#Nodes', '#Lag'];
 
+/** Returns true if a node runs and waits to become a member. */
+const isWaiting = (n) => n.up && !n.member && !n.leaving;
+
 export function showCluster(section, state) {
   const { overview, about } = state;
   if (overview === null) return;
   parts ??= build(section, about.rights);
   show(parts.ring, overview.ring, drawn);
   parts.facts.textContent = `${count(overview.keys)} ${overview.keys === 1 ? 'key' : 'keys'}, ${count(overview.partitions)} partitions, layout ${overview.layout}`;
-  if (parts.join) parts.join.hidden = !overview.nodes.some((n) => n.up && !n.member && !n.leaving);
+  if (parts.join) parts.join.hidden = !overview.nodes.some(isWaiting);
   showNodes(overview.nodes, about.rights, overview.moving > 0);
   const table = parts.body.parentElement;
   table.classList.toggle(
@@ -158,6 +161,7 @@ function stateOf(n, isMoving) {
 /** Rows stay, and their text changes: a button keeps the focus while the numbers beside it move. */
 function showNodes(nodes, rights, isMoving) {
   const ids = new Set(nodes.map((n) => n.id));
+  const hasSpare = nodes.some(isWaiting);
   for (const [id, row] of parts.rows)
     if (!ids.has(id)) {
       row.remove();
@@ -194,21 +198,35 @@ function showNodes(nodes, rights, isMoving) {
       if (row.cells[i].textContent !== String(text)) row.cells[i].textContent = text;
     });
     if (rights.members && nodes.filter((m) => m.member).length > 1)
-      show(row.cells[HEAD.length - 1], [n.id, n.address, n.member, n.up, n.leaving], () => action(n));
+      show(row.cells[HEAD.length - 1], [n.id, n.address, n.member, n.up, n.leaving, hasSpare], () =>
+        actions(n, hasSpare),
+      );
   }
 }
 
-function action(n) {
+/** Returns a member's buttons. A plan that removes a node also adds every waiting node, and is then a replacement. */
+function actions(n, hasSpare) {
   if (!n.member || n.leaving) return null;
-  const step = n.up ? { kind: 'leave', id: n.id } : { kind: 'remove', id: n.id };
-  const title = n.up ? `${n.address} leaves` : `Remove ${n.address} for good`;
-  const label = n.up ? 'Leave …' : 'Remove …';
-  return el(
-    'button',
-    { type: 'button', class: 'small', 'aria-label': `${label} ${n.address}`, onclick: () => preview(step, title) },
-    label,
-  );
+  const button = (label, onclick) =>
+    el('button', { type: 'button', class: 'small', 'aria-label': `${label} ${n.address}`, onclick }, label);
+  if (n.up) return button('Leave …', () => preview({ kind: 'leave', id: n.id }, `${n.address} leaves`));
+  const step = { kind: 'remove', id: n.id };
+  const title = `Replace ${n.address}`;
+  if (hasSpare) return button('Replace …', () => preview(step, title));
+  const steps = REPLACEMENT_STEPS.map((text) => el('li', {}, text));
+  return [
+    button('Replace …', () => ask(title, [el('ol', {}, steps)], [])),
+    ' ',
+    button('Remove …', () => preview(step, `Remove ${n.address} for good`)),
+  ];
 }
+
+const REPLACEMENT_STEPS = [
+  'Make sure that the lost node does not start again on its old directory.',
+  "Give the new machine a member's configuration file, with its own addresses and with cluster-auto-join no.",
+  'Start the new node on an empty data directory.',
+  'When this page lists the new node, press Replace again. It shows what would move before anything changes.',
+];
 
 const EXPLAINED = {
   join: 'Clients are served while the partitions move.',
@@ -216,6 +234,9 @@ const EXPLAINED = {
   remove:
     'Only for a node that will never come back: the writes that only this node holds are lost. A node that is only down catches up by itself.',
 };
+
+const FEWER_COPIES =
+  'No node takes its place. With fewer members than cluster-n, every key has fewer copies, so consider replacing it instead.';
 
 /** First what would move, then the button that does it. */
 async function preview(step, title, changed = false) {
@@ -241,6 +262,8 @@ async function preview(step, title, changed = false) {
       ),
     ),
   );
+  const isReplacement = step.kind === 'remove' && plan.nodes.some((n) => n.change === 'joins');
+  const labels = { join: 'Commit', leave: 'Let it leave', remove: isReplacement ? 'Replace it' : 'Remove it' };
   const commit = async () => {
     const other = await api('commit', { step, shown: plan });
     if (other !== null) void preview(step, title, true);
@@ -256,11 +279,12 @@ async function preview(step, title, changed = false) {
           ? `Nothing has to be fetched. ${EXPLAINED[step.kind]}`
           : `${count(plan.copies)} copies of partitions would be fetched by their new replicas. ${EXPLAINED[step.kind]}`,
       ),
+      step.kind === 'remove' && !isReplacement ? el('p', { class: 'problem' }, FEWER_COPIES) : null,
       table('What would move', ['Node', 'Change', '#Partitions', '#Fetches', '#Hands off'], rows),
     ],
     [
       {
-        label: step.kind === 'join' ? 'Commit' : step.kind === 'leave' ? 'Let it leave' : 'Remove it',
+        label: labels[step.kind],
         kind: step.kind === 'remove' ? 'danger' : 'main',
         run: commit,
       },
