@@ -9,9 +9,9 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: '{{ $labels.instance }} does not answer'
-          description: gramme status says whether its process or its machine is down. Start it again, and it catches up on the writes that it has missed.
+          description: gramme status says whether its process or its machine is down. Start it again, and it catches up on the writes that it has missed. If its machine is lost, replace it (docs/MEMBERS.md).
       - alert: GrammePeerMissing
-        expr: gramme_peers_alive < gramme_members - 1
+        expr: gramme_members_missing > 0
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -80,12 +80,12 @@ groups:
   - name: gramme-replicas
     rules:
       - alert: GrammeWritesFail
-        expr: rate(gramme_writes_failed_total[2m]) > 0
+        expr: rate(gramme_writes_refused_total[2m]) > 0
         for: 3m
         labels: { severity: critical }
         annotations:
-          summary: '{{ $labels.instance }} refuses writes with NOREPLICAS'
-          description: Too few replicas answer. Start or reconnect them.
+          summary: '{{ $labels.instance }} refuses writes with {{ $labels.code }}'
+          description: gramme status names the cause, and docs/ERRORS.md explains the code. With NOREPLICAS, start or reconnect the replicas.
       - alert: GrammeWritesLackCopies
         expr: rate(gramme_writes_degraded_total[2m]) > 0
         for: 5m
@@ -94,14 +94,16 @@ groups:
           summary: '{{ $labels.instance }} acknowledges writes with fewer copies than W'
           description: Until the other replicas are back, one more failure may lose these writes.
       - alert: GrammeHintsPileUp
-        expr: deriv(gramme_hints_held[10m]) > 0 and gramme_hints_held > 1000 and gramme_peers_alive >= gramme_members - 1
+        expr: deriv(gramme_hints_held[10m]) > 0 and gramme_hints_held > 1000 and gramme_members_missing == 0
         for: 15m
         labels: { severity: warning }
         annotations:
           summary: '{{ $labels.instance }} keeps ever more keys for a replica that is up'
           description: That replica does not accept the writes that it has missed. gramme status names it; look at its disk.
       - alert: GrammeRepairStarved
-        expr: gramme_background_share <= 0.2 and (gramme_hints_held > 0 or gramme_partitions_moving > 0)
+        expr: >-
+          gramme_background_share <= 0.2 and (gramme_hints_held > 0 or gramme_partitions_moving > 0)
+          and gramme_members_missing == 0
         for: 30m
         labels: { severity: warning }
         annotations:

@@ -47,6 +47,7 @@ export function metricsOf(kind: Kind): Metric[] {
     gauge: (name, help) => found.push({ name, help, type: 'gauge', labels: [] }),
     counter: (name, help) => found.push({ name, help, type: 'counter', labels: [] }),
     gauges: (name, help, labels) => found.push({ name, help, type: 'gauge', labels }),
+    counters: (name, help, labels) => found.push({ name, help, type: 'counter', labels }),
     histograms: (name, help, read) =>
       found.push({ name, help, type: 'histogram', labels: Object.keys(read()[0].labels) }),
   };

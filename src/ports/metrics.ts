@@ -3,8 +3,9 @@ export interface Metrics {
   /** Registers a value that is computed when it is scraped. */
   gauge(name: string, help: string, read: () => number): void;
   counter(name: string, help: string, read: () => number): void;
-  /** Registers a gauge with labels, whose set of samples may change between scrapes. */
+  /** Registers a gauge or a counter with labels, whose set of samples may change between scrapes. */
   gauges(name: string, help: string, labelNames: readonly string[], read: () => readonly Sample[]): void;
+  counters(name: string, help: string, labelNames: readonly string[], read: () => readonly Sample[]): void;
   /** Registers a histogram, or one histogram for each set of labels. */
   histograms(name: string, help: string, read: () => readonly (Histogram & Pick<Sample, 'labels'>)[]): void;
 }

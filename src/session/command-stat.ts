@@ -29,6 +29,8 @@ export class CommandStat {
   readonly name: string;
   /** The event name under which the latency monitor records a slow call. */
   readonly event: string;
+  /** True if the command may write, by itself or through the script or transaction that it runs. */
+  mayWrite = false;
   calls = 0;
   /** The value of `calls` at which the next call is timed. */
   nextTimedCall = 0;

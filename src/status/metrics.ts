@@ -68,6 +68,12 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
   gauge('connected_clients', 'Connections of clients.', () => server.clients.size);
   counter('commands', 'Commands that clients have sent, and that other nodes have forwarded.', () => stats.commands);
   counter('writes', 'Writes of keys, those that came from other nodes included.', () => keys.stats.events);
+  metrics.counters(
+    'gramme_writes_refused_total',
+    "Writes of this node's clients that got an error because of the state of a node or the cluster, by error code.",
+    ['code'],
+    () => [...stats.refusedWrites.byCode].map(([code, value]) => ({ labels: { code }, value })),
+  );
   gauge('keys', 'Keys that this node holds.', () => keys.databasesByNumber.reduce((n, db) => n + db.keys, 0));
   gauge('resident_bytes', 'Estimated bytes of keys and values in memory.', () => keys.accounts.bytes);
   gauge('memory_used_bytes', 'Heap in use, and the buffers and vector graphs beside it.', () => memoryUse(server).used);
@@ -131,6 +137,11 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
   const { peers, ring, repair, hints, replicator, reads, bus, leases } = cluster;
   const seen = (state: string) => [...peers.byId.values()].filter((p) => p.state === state).length;
   gauge('members', 'Nodes that own partitions.', () => ring.members.length);
+  gauge(
+    'members_missing',
+    'Other members that this node does not believe healthy.',
+    () => ring.members.filter((id) => !peers.isHealthy(id)).length,
+  );
   gauge('single_coordinator', '1 while one node coordinates all keys.', () => Number(hasSingleCoordinator(server)));
   gauge('peers_alive', 'Other nodes that this one believes healthy.', () => seen('alive'));
   gauge('peers_suspect', 'Other nodes that have not answered in time.', () => seen('suspect'));
@@ -191,7 +202,11 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
     () => replicator.stats.unclean,
   );
   counter('writes_degraded', 'Writes with fewer copies than W.', () => replicator.stats.degraded);
-  counter('writes_failed', 'Writes with fewer copies than they must have.', () => replicator.stats.failed);
+  counter(
+    'writes_failed',
+    'Writes that ran here, and then got fewer copies than they must have.',
+    () => replicator.stats.failed,
+  );
   counter('read_repairs', 'Keys sent to a replica that was behind.', () => reads.stats.repairs);
   counter('exchange_differences', 'Keys that anti-entropy found to differ.', () => repair.stats.differences);
   gauge('background_share', 'Share of time that background work may take.', () => server.store.scheduler.share);

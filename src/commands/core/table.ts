@@ -155,6 +155,7 @@ export class Command implements RuledCommand {
     this.becomes = spec.becomes !== undefined;
     this.local = spec.own === true || /^(dynamo|debug|command|cluster)\|/.test(this.fullName);
     this.stat = stat ?? new CommandStat(this.fullName, has('fast'));
+    this.stat.mayWrite ||= this.write && !this.fullName.endsWith('_ro');
     this.subcommands = spec.subcommands
       ? new Map(spec.subcommands.map((s) => [s.name, new Command(s, spec.name)]))
       : null;

@@ -410,7 +410,7 @@ class Run implements ScriptHost {
     if (c.client.origin === 'connection' && !isTentative(c)) {
       if (command !== null) command.stat.rejected++;
       this.counted = error.latin1Slice(0, error.length - 2);
-      c.server.stats.countErrorReply(this.counted);
+      c.server.stats.countErrorReply(this.counted, command?.write ?? false);
     }
     return this.answer(error);
   }
@@ -497,7 +497,8 @@ class Run implements ScriptHost {
   replied(error: string): void {
     const { client, server, table, whole, argv } = this.c;
     if (client.origin !== 'connection') return;
-    if (this.counted === null || !error.startsWith(this.counted)) server.stats.countErrorReply(error);
+    if (this.counted === null || !error.startsWith(this.counted))
+      server.stats.countErrorReply(error, table.find(argv)!.stat.mayWrite);
     if (whole === argv) table.find(argv)!.stat.failed++;
   }
 

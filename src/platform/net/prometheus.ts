@@ -49,6 +49,19 @@ export class PrometheusMetrics implements Metrics {
     });
   }
 
+  counters(name: string, help: string, labelNames: readonly string[], read: () => readonly Sample[]): void {
+    new Counter({
+      name,
+      help,
+      labelNames,
+      registers: [this.registry],
+      collect() {
+        this.reset();
+        for (const { labels, value } of read()) this.inc(labels, value);
+      },
+    });
+  }
+
   histograms(...[name, help, read]: Parameters<Metrics['histograms']>): void {
     this.writers.push(() => {
       const lines = ['', `# HELP ${name} ${help}`, `# TYPE ${name} histogram`];

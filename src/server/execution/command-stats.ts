@@ -17,6 +17,13 @@ import type { Output } from './output.ts';
 /** A command with more arguments than this is always timed, because it may be slow even if its kind is usually fast. */
 const MANY_ARGUMENTS = 16;
 
+const ERROR_BYTE = 45;
+
+/** Returns enough of the error reply in buf[start, end) to tell its kind. */
+function startOfError(buf: Buffer, start: number, end: number): string {
+  return buf.latin1Slice(start, Math.min(end, start + 80)).trimEnd();
+}
+
 /** Counts a call that was not timed. A forwarded command is skipped, because the node that sent it counts it. */
 export function countCall(client: Client, stat: CommandStat): void {
   if (client.origin !== 'connection') return;
@@ -150,18 +157,19 @@ export class CommandStats {
    * Counts an error that replaces an earlier reply. The call itself has been counted already. For a forwarded command,
    * the node that sent it counts the error.
    */
-  private onReplacedReply({ client }: ReplyPlaceholder, reply: Buffer): void {
-    if (client.origin === 'connection') this.countError(null, reply, 0, reply.length);
+  private onReplacedReply({ client, replaces }: ReplyPlaceholder, reply: Buffer): void {
+    if (client.origin === 'connection' && reply[0] === ERROR_BYTE)
+      this.context.server.stats.countErrorReply(startOfError(reply, 0, reply.length), replaces === 'write');
   }
 
   /**
    * Counts the reply in buf[start, end) if it is an error. This is for replies that a forwarded or internal run has
    * produced on behalf of a client.
    */
-  countError(stat: CommandStat | null, buf: Buffer, start: number, end: number): void {
-    if (end === start || buf[start] !== 45) return;
-    if (stat !== null) stat.failed++;
-    this.context.server.stats.countErrorReply(buf.latin1Slice(start, Math.min(end, start + 64)).trimEnd());
+  countError(stat: CommandStat, buf: Buffer, start: number, end: number): void {
+    if (end === start || buf[start] !== ERROR_BYTE) return;
+    stat.failed++;
+    this.context.server.stats.countErrorReply(startOfError(buf, start, end), stat.mayWrite);
   }
 
   // ------------------------------------------------------------------ MONITOR

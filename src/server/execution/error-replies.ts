@@ -29,7 +29,7 @@ export class ErrorReplies {
   replyRejected(client: Client, command: Command | null, out: ReplyWriter, message: string): void {
     if (client.origin === 'connection') {
       if (command !== null) command.stat.rejected++;
-      this.stats.countErrorReply(message);
+      this.stats.countErrorReply(message, command?.stat.mayWrite ?? false);
     }
     out.error(message);
   }
@@ -42,7 +42,7 @@ export class ErrorReplies {
     // The error of a forwarded command is counted by the node that sent the command.
     if (client.origin === 'connection') {
       if (command !== null) command.stat.failed++;
-      this.stats.countErrorReply(message);
+      this.stats.countErrorReply(message, command?.stat.mayWrite ?? false);
     }
     out.error(message);
   }

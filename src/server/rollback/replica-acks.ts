@@ -581,6 +581,7 @@ export class ReplicaAcks implements QuorumBatchOwner {
   private replaceReply(quorumBatch: QuorumBatch, op: Operation): ReplyPlaceholder | null {
     if (op.lateReply !== null) return op.lateReply.replace(this.output, this.internalClients);
     const placeholder = this.output.patch(quorumBatch, op.client, op.start, op.end);
+    if (placeholder !== null) placeholder.replaces = isWrite(op) ? 'write' : 'read';
     // The forwarding node must get the new reply in a message, whatever was piggybacked or sent early before.
     if (placeholder !== null && isInternal(op.client)) {
       op.client.frame = NO_FRAME;

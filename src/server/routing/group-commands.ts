@@ -209,7 +209,7 @@ export class GroupCommands {
         else for (const run of effects) run();
       }
       runner.server.delays.waited(runner.server.delays.replicas, placeholder.at);
-      placeholder.replacesReply = !isCommitted;
+      if (!isCommitted) placeholder.replaces = changes === null ? 'read' : 'write';
       output.fill(placeholder, isCommitted ? reply : this.replyInDoubt(client, group, changes));
     };
     group.add(changes, onOutcome, receipt);
@@ -259,7 +259,7 @@ export class GroupCommands {
     runner.effects = runner.deferred = null;
     runner.output.w.pos = start;
     runner.output.w.error(message);
-    if (!isInternal(client)) runner.server.stats.countErrorReply(message);
+    if (!isInternal(client)) runner.server.stats.countErrorReply(message, true);
   }
 }
 

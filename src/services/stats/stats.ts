@@ -13,6 +13,7 @@ import type { Clock } from '../../ports/clock.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
 import { type CommandStat, SlowCalls } from '../../session/command-stat.ts';
+import { RefusedWrites } from './refused-writes.ts';
 
 /** Number of samples for instantaneous metrics, one each 100 ms. */
 const SAMPLES = 16;
@@ -110,6 +111,7 @@ export class Stats {
   tracking = true;
 
   readonly errors = new Map<string, number>();
+  readonly refusedWrites = new RefusedWrites();
   /** Oldest first. */
   readonly slowlog: SlowEntry[] = [];
   readonly events = new Map<string, LatencyEvent>();
@@ -149,9 +151,13 @@ export class Stats {
 
   // ------------------------------------------------------------------ errors
 
-  /** An error reply went out: `ERR ...` with or without the leading dash. */
-  countErrorReply(message: string): void {
+  /**
+   * Counts an error reply, such as `ERR ...`, with or without the leading dash.
+   * @param isWrite True if the command may write.
+   */
+  countErrorReply(message: string, isWrite = false): void {
     this.totalErrorReplies++;
+    if (isWrite) this.refusedWrites.count(message);
     const end = message.indexOf(' ');
     // an error that a script has made may have no code
     const code = end <= 0 || end >= 32 ? 'ERR' : countedCode(message.slice(message.charCodeAt(0) === 45 ? 1 : 0, end));

@@ -20,7 +20,13 @@ function gauges({ server }: Machine): Record<string, number> {
   const take = (name: string, _help: string, _labels: readonly string[], read: () => readonly Sample[]) => {
     for (const { labels, value } of read()) values[labels['state'] ?? name.replace('gramme_group_', '')] = value;
   };
-  registerGroupMetrics(server!, { gauges: take, gauge() {}, counter() {}, histograms() {} } satisfies Metrics);
+  registerGroupMetrics(server!, {
+    gauges: take,
+    gauge() {},
+    counter() {},
+    counters() {},
+    histograms() {},
+  } satisfies Metrics);
   return values;
 }
 

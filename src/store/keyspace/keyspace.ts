@@ -638,7 +638,7 @@ export class Keyspace {
     this.accounts.updateCounts(db, o);
     this.accounts.updateBytes(o);
     this.stats.events++;
-    this.stats.countIntervals(o.state?.context.size ?? 0);
+    this.stats.countIntervals(o.state?.context.size ?? 1 + (o.olderContext?.size ?? 0));
     this.residents.noteDeadline(o);
     this.listener.onKeyChanged?.(o.db, o.key);
     this.dirtyLists.markObject(o);
