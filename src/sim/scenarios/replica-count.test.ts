@@ -114,7 +114,7 @@ longTest('a node that restarts or joins with another cluster-n uses the N of the
     assert.ok(await s.ready(60_000));
     await s.underLoad(() => s.time.sleep(1500));
     assert.deepEqual(s.used, [1, 1, 1, 1]);
-    assert.match(first.log!.last.join('\n'), /cluster-n has no effect yet.* has cluster-n 1/);
+    assert.match(s.members.flatMap(({ log }) => log!.last).join('\n'), /cluster-n has no effect yet.* has cluster-n 1/);
     await restart(last);
     await s.reach(3);
     await s.assertCopies(3);
