@@ -452,7 +452,13 @@ export const SECTIONS: Record<string, Row[]> = {
       'Secret that is to replace cluster-secret. While it is set, the node accepts both, and uses the new one with every node that has it.',
       file,
     ],
-    ['cluster-n', '3', 'start', integer(1n, 16n), 'Number of nodes that hold a replica of each key (N).'],
+    [
+      'cluster-n',
+      '3',
+      'run',
+      integer(1n, 16n),
+      'Number of nodes that hold a replica of each key (N). A new value takes effect when all members have it.',
+    ],
     ['cluster-r', '2', 'start', integer(1n, 16n), 'Number of replicas that take part in a read (R).'],
     [
       'cluster-w',
