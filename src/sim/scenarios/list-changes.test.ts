@@ -19,7 +19,7 @@ async function expectKeys(s: ListChangeScene, count: number, others = 0): Promis
   assert.equal(((await s.call(running.at(-1)!, 'KEYS', '*')) as string[]).length, KEYS.length + others);
 }
 
-for (const nodes of cases([5], [1, 3]))
+for (const nodes of cases([3], [1, 5]))
   scaledTest(`keys follow as groups and prefixes come and go, and no client gets an error, on ${nodes} nodes`, () => {
     const s = new ListChangeScene(nodes);
     return s.play(async () => {
@@ -112,30 +112,33 @@ test('of two changes at once one is refused, and a change needs every member', (
   });
 });
 
-test('a file from before a change undoes nothing, a new node adopts the list, and a new list for all still counts', () => {
-  const s = new ListChangeScene(3);
-  return s.play(async () => {
-    await expectKeys(s, 1);
-    await s.change('ADD', 'jobs', 'bull:');
-    await s.stop(s.machines[1]);
-    await s.heal();
-    await s.join();
-    await s.heal();
-    assert.equal(s.list, 'jobs bull:');
-    await expectKeys(s, 2);
-    await s.stopAll();
-    for (const m of s.machines) m.directives = [['linearizable-keys', 'locks', 'lock:']];
-    await s.heal();
-    await s.time.waitFor(
-      'all serve',
-      () => s.machines.every((m) => !m.server!.routing!.cluster.groups.isListChanging),
-      60_000,
-      100,
-    );
-    assert.equal(s.list, 'locks lock:');
-    await expectKeys(s, 3);
-  });
-});
+longTest(
+  'a file from before a change undoes nothing, a new node adopts the list, and a new list for all still counts',
+  () => {
+    const s = new ListChangeScene(3);
+    return s.play(async () => {
+      await expectKeys(s, 1);
+      await s.change('ADD', 'jobs', 'bull:');
+      await s.stop(s.machines[1]);
+      await s.heal();
+      await s.join();
+      await s.heal();
+      assert.equal(s.list, 'jobs bull:');
+      await expectKeys(s, 2);
+      await s.stopAll();
+      for (const m of s.machines) m.directives = [['linearizable-keys', 'locks', 'lock:']];
+      await s.heal();
+      await s.time.waitFor(
+        'all serve',
+        () => s.machines.every((m) => !m.server!.routing!.cluster.groups.isListChanging),
+        60_000,
+        100,
+      );
+      assert.equal(s.list, 'locks lock:');
+      await expectKeys(s, 3);
+    });
+  },
+);
 
 longTest('a file that was updated between two changes takes effect only when every member has it', () => {
   const s = new ListChangeScene(3);
