@@ -100,7 +100,9 @@ function mayAdoptList(a: Hello, b: Hello): boolean {
   if (stageOf(earlier) === 0 || (stageOf(a) === stageOf(b) && stageOf(a) % 2 === 1)) return false;
   // A cluster never adopts the list of a stranger, or of a copy of itself.
   const joins = earlier.clusterId === '' || earlier.standing!.origins.includes(later.clusterId);
-  return later.clusterId !== '' && (joins || a.clusterId === b.clusterId);
+  // A node that has begun alone merges into the older cluster, and gives up a list that has never changed online.
+  const merges = stageOf(earlier) === 1 && compareClusters(later, earlier) < 0;
+  return later.clusterId !== '' && (joins || merges || a.clusterId === b.clusterId);
 }
 
 function whyStrangers(dialler: Hello, acceptor: Hello): 'cluster' | 'copy' | 'stranger' | null {
