@@ -84,7 +84,7 @@ export class Regrouper {
     return done;
   }
 
-  /** Stops correcting the slots of the latest move when that is long enough ago. The store calls this every few ms. */
+  /** Stops correcting former slots when the latest move is long enough ago. The store calls this every few ms. */
   upkeep(): void {
     const { keys, time } = this.store;
     if (keys.lock.recent !== null && time.monotonic() - this.switchedAt >= FORMER_SLOTS_MS) keys.lock.recent = null;
