@@ -18,7 +18,7 @@ export interface GroupDeps {
   peers: Peers;
   rpc: Rpc;
   repair: Pick<AntiEntropy, 'compareWith' | 'hasHandedOver'>;
-  listChanges: Pick<ListChanges, 'move' | 'isBehind' | 'isHandingOver'>;
+  listChanges: Pick<ListChanges, 'move' | 'version' | 'isBehind' | 'isHandingOver'>;
   tick: Tick;
   clock: Clock;
   random: Random;

@@ -42,6 +42,11 @@ const RETRY_MS = 100;
 const RENEW_MS = 5000;
 /** How often the coordinator repeats its announcement, in ms, since any message may be lost. */
 export const ANNOUNCEMENT_MS = 1000;
+/**
+ * A new group skips this many configuration numbers for each version of the list of groups. It thus outranks a former
+ * group of the same name, whose log may come back with a restored volume.
+ */
+const CONFIGURATIONS_PER_LIST = 10_000;
 const NO_RECEIPTS: readonly Receipt[] = [];
 
 /** The group's serving coordinator (the holder of the ballot), as its latest announcement describes it. */
@@ -549,15 +554,16 @@ export class Group implements Surroundings {
   }
 
   /**
-   * Founds the group: begins configuration 1 with this node as its only voter. That configuration serves no commands,
+   * Founds the group: begins a first configuration with this node as its only voter. That one serves no commands,
    * and ends once the home replicas have the keys. No other node can found the group too, because the survey shows that
    * all members have the same ring layout and know of no configuration.
    */
   private async found(): Promise<void> {
     const { log } = this;
     const reports = await this.copies.survey();
+    const n = 1 + CONFIGURATIONS_PER_LIST * this.deps.listChanges.version;
     if (reports?.every(({ configurationNumber }) => configurationNumber === 0) && log.head.configuration.n === 0)
-      log.beginConfiguration({ n: 1, voters: [{ id: log.self, disk: log.head.disk }], list: 0 });
+      log.beginConfiguration({ n, voters: [{ id: log.self, disk: log.head.disk }], list: 0 });
   }
 
   /**

@@ -168,7 +168,7 @@ export class ListChanges {
   }
 
   /** The version of the list. One that was counted in another cluster does not count in this one. */
-  private get version(): number {
+  get version(): number {
     const { clusterId, origins } = this.deps.store.identity;
     return [clusterId, ...origins].includes(this.stored.clusterId) ? this.stored.version : 0;
   }
