@@ -5,7 +5,7 @@
  */
 
 import { type ByteReader, type ByteWriter, TruncatedError } from '../../base/bytes.ts';
-import { FLUSH_IN_DOUBT, FLUSH_NO_MAJORITY, ReplyError } from '../../base/errors.ts';
+import { FLUSH_IN_DOUBT, FLUSH_NO_MAJORITY, KEYS_MOVING, ReplyError } from '../../base/errors.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import type { KeyGroup, KeyGroups } from '../../ring/key-groups.ts';
 import type { KeyMove } from '../../ring/key-move.ts';
@@ -454,14 +454,17 @@ export class Groups {
    */
   async flush(flush: () => Promise<void> | null): Promise<void> {
     const { store } = this.deps;
+    const list = store.keys.groups;
     const holds = await Promise.allSettled(this.all.map((group) => this.hold(group)));
     const held = holds.flatMap((hold) => (hold.status === 'fulfilled' ? hold.value : []));
-    const isHeld = held.length === this.all.length;
+    // A change of the list may have begun during the wait, and no flush may run while rows move.
+    const isMoving = store.keys.frozen !== null || store.keys.lock.move !== null || store.keys.groups !== list;
+    const isHeld = !isMoving && held.length === this.all.length;
     if (isHeld) for (const { timestamp } of held) store.keys.clock.pass(timestamp);
     const elsewhere = isHeld ? flush() : null;
     const floors = isHeld ? store.keys.databases.map((db) => db.floor) : [];
     const [, ...ends] = await Promise.allSettled([elsewhere, ...held.map(({ end }) => end(floors))]);
-    if (!isHeld) throw FLUSH_NO_MAJORITY;
+    if (!isHeld) throw isMoving ? KEYS_MOVING : FLUSH_NO_MAJORITY;
     if (ends.some(({ status }) => status === 'rejected')) throw FLUSH_IN_DOUBT;
     await elsewhere;
   }
