@@ -215,7 +215,7 @@ function flushHandler(all: boolean): (c: CommandContext) => void {
     const databases = all ? c.keys.databases : [c.db];
     // an empty database needs no record, unless it may have keys elsewhere
     const alone = c.server.allKeys.isAlone && !c.server.sites?.mayExist;
-    c.server.allKeys.mustHaveJoined();
+    c.server.allKeys.mustHaveAllKeys();
     c.server.routing?.cluster.status.mustBeMember();
     const { server, client } = c;
     const isUsed = (db: Database) => !isPristine(db) || server.searches.indexes.namesIn(db).length > 0;

@@ -36,7 +36,7 @@ export function areAllAtHand({ client, db, server }: CommandContext): boolean {
 
 /** Is the present command answered here? After a flush or SWAPDB nothing can be fetched, since these are not undone. */
 export function isListed(c: CommandContext): boolean {
-  c.server.allKeys.mustHaveJoined();
+  c.server.allKeys.mustHaveAllKeys();
   return c.whole !== c.argv && (c.mayRunAgain || areAllAtHand(c));
 }
 

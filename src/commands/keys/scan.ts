@@ -74,7 +74,7 @@ function scan(c: CommandContext): void {
     return;
   }
   const { allKeys } = c.server;
-  allKeys.mustHaveJoined();
+  allKeys.mustHaveAllKeys();
   cursor = allKeys.openCursors.positionOf(cursor);
   let step: ScanStep | Promise<ScanStep>;
   if (allKeys.addsUp(client)) step = allKeys.scan(client, db, cursor, count, withTag(c, pattern));

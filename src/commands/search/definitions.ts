@@ -202,7 +202,7 @@ export function dropindex(c: CommandContext): void {
   if (argv.argc > 3 || (deletes && argv.lower(2) !== 'dd')) throw SYNTAX_ERROR;
   server.routing?.cluster.status.mustBeMember();
   const [access, by] = [accessOf(c, WRITE), whoIs(c.client)];
-  server.allKeys.mustHaveJoined();
+  server.allKeys.mustHaveAllKeys();
   const named = indexId(db, argv.str(1));
   let id = indexes.resolve(named);
   const prepare = async () => {

@@ -17,6 +17,7 @@ import { type Reply, replyHits, rowsReply, setOf } from './replies.ts';
 const MAX_REQUEST_BYTES = 1024 * 1024;
 
 export function search(c: CommandContext): void {
+  c.server.allKeys.mustHaveAllKeys();
   const { searches } = c.server;
   const [name, args, access] = [c.argv.str(1), argumentsOf(c, MAX_REQUEST_BYTES), accessOf(c, READ)];
   withIndex(c, name, noSuchIndex(name), async (id) => {
@@ -26,6 +27,7 @@ export function search(c: CommandContext): void {
 }
 
 export function info(c: CommandContext): void {
+  c.server.allKeys.mustHaveAllKeys();
   const { searches } = c.server;
   const access = accessOf(c, READ);
   withIndex(c, c.argv.str(1), UNKNOWN_INDEX, async (id, first) => {
@@ -35,6 +37,7 @@ export function info(c: CommandContext): void {
 }
 
 export function tagvals(c: CommandContext): void {
+  c.server.allKeys.mustHaveAllKeys();
   const { searches, memory } = c.server;
   const [args, access] = [argumentsOf(c, MAX_REQUEST_BYTES), accessOf(c, READ)];
   withIndex(c, c.argv.str(1), UNKNOWN_INDEX, async (id) => {
@@ -53,6 +56,7 @@ function nextBatch({ searches: { cursors }, memory }: Server, cursor: Cursor): R
 }
 
 export function aggregate(c: CommandContext): void {
+  c.server.allKeys.mustHaveAllKeys();
   const { server } = c;
   const { cursors } = server.searches;
   const [name, args] = [c.argv.str(1), argumentsOf(c, MAX_REQUEST_BYTES)];

@@ -21,6 +21,9 @@ export const MOVE_WAIT_MS = 2000;
 /** The same for a move that only makes room. Its keys belong to no group, so their clients expect no error. */
 export const ROOM_WAIT_MS = 10_000;
 
+/** The search commands that may need all keys of an index. */
+const READS_INDEX = new Set(['ft.search', 'ft.aggregate', 'ft.info', 'ft.tagvals', 'ft.dropindex']);
+
 export class MovingKeys {
   private readonly waiting = new Set<Client>();
   private timer: Timer | null = null;
@@ -60,8 +63,7 @@ export class MovingKeys {
   }
 
   private isAffected(move: KeyMove, command: Command, argv: Argv): boolean {
-    if (command.listsKeys || isFlush(command) || command.name === 'ft.search' || command.name === 'ft.aggregate')
-      return true;
+    if (command.listsKeys || isFlush(command) || READS_INDEX.has(command.name)) return true;
     if (!command.keyed) return false;
     return this.runner.table.keyPositions(command.spec, argv)?.some((i) => move.moves(argv.str(i))) ?? false;
   }

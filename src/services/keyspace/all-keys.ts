@@ -168,9 +168,14 @@ export class AllKeys {
     return this.cluster !== null && this.cluster.ring.layout === null;
   }
 
-  /** Throws an error reply if this node has not joined a cluster yet, or if keys are between two slots. */
+  /** Throws an error reply if this node has not joined a cluster yet. */
   mustHaveJoined(): void {
     if (this.isWaiting) throw WAITING_TO_JOIN;
+  }
+
+  /** Throws like `mustHaveJoined`, and also while some keys are between two slots. */
+  mustHaveAllKeys(): void {
+    this.mustHaveJoined();
     if (this.store.keys.frozen !== null) throw KEYS_MOVING;
   }
 
@@ -202,7 +207,7 @@ export class AllKeys {
    * @param portion null for all partitions
    */
   step(db: Database, cursor: number, count: number, portion: Portion | null = null): ScanStep | Promise<ScanStep> {
-    this.mustHaveJoined();
+    this.mustHaveAllKeys();
     return this.isAlone ? this.store.scanner.step(db, cursor, count) : this.typed(db, cursor, count, portion);
   }
 
@@ -234,14 +239,14 @@ export class AllKeys {
 
   /** Returns those of the next `count` keys that have siblings. It always covers all partitions. */
   withSiblings(db: Database, cursor: number, count: number): ScanStep | Promise<ScanStep> {
-    this.mustHaveJoined();
+    this.mustHaveAllKeys();
     if (this.isAlone) return this.store.scanner.step(db, cursor, count, undefined, 'siblings');
     return this.gather({ db, cursor, count, sought: 'siblings' }, null);
   }
 
   /** Runs one step on each node that is assigned partitions, and merges the results. */
   private async gather(walk: Walk, portion: Portion | null): Promise<TypedStep> {
-    this.mustHaveJoined();
+    this.mustHaveAllKeys();
     const { cluster } = this;
     if (this.isAlone || cluster === null) return together([await this.local(walk)]);
     if (portion?.division === null) return together([await this.local(walk, portion.has)]);
@@ -415,7 +420,7 @@ export class AllKeys {
 
   /** A live key near a random position, or null if there is none. */
   async random(db: Database, fraction: number, client: Client): Promise<string | null> {
-    this.mustHaveJoined();
+    this.mustHaveAllKeys();
     if (this.isAlone && db.keys === 0) return null;
     const portion = this.randomPortion(client);
     return randomKey((cursor) => this.step(db, cursor, 1, portion), fraction);
@@ -435,7 +440,7 @@ export class AllKeys {
 
   /** Keys of the database; for a client that adds up, this node's part of them. */
   count(db: Database, client: Client): number | Promise<number> {
-    this.mustHaveJoined();
+    this.mustHaveAllKeys();
     // With other sites, even a single node removes expired keys late, so the count must leave them out.
     if (this.isAlone) return this.cluster?.otherSites.mayExist ? this.held(db) : db.keys;
     if (this.addsUp(client)) return this.countPortion(db, client);
