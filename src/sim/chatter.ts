@@ -8,7 +8,7 @@ import { type Entry, SENT } from './commands/catalog.ts';
 import { generate } from './commands/generator.ts';
 import { errorsIn, kindOf } from './commands/replies.ts';
 import type { Scope } from './commands/vocabulary.ts';
-import type { Rudeness } from './contest.ts';
+import type { Refusal, Rudeness } from './contest.ts';
 import type { SeededRandom } from './world/random.ts';
 import { type Manners, type Received, type StrictClient, shown, type Words } from './world/strict-client.ts';
 
@@ -25,8 +25,7 @@ const FLOOD_COMMANDS = 150;
 const FLOOD_BYTES = 3000;
 
 export class Chatter {
-  /** The errors that only a failure explains, each with the time of its reply. */
-  readonly refusals: { atMs: number; text: string }[] = [];
+  readonly refusals: Refusal[] = [];
   sent = 0;
   private readonly ground: Ground;
   private readonly random: SeededRandom;
@@ -141,7 +140,7 @@ export class Chatter {
     this.sent += commands.length;
     for (const [i, { reply, atMs }] of received.entries())
       for (const error of errorsIn(reply).filter((x) => ['refused', 'in-doubt'].includes(kindOf(x))))
-        this.refusals.push({ atMs, text: `chatter ${shown(commands[i])} -> ${error.message}` });
+        this.refusals.push({ atMs, sent: [commands[i]], text: `chatter ${shown(commands[i])} -> ${error.message}` });
     return received;
   }
 }

@@ -8,7 +8,7 @@ import type { Window } from './checkers/order.ts';
 import { type Verdict, verdict } from './checkers/verdict.ts';
 import { type Ground, mix } from './cluster.ts';
 import { LIBRARY, SCRIPT } from './commands/scripts.ts';
-import { Contest, GROUP_PREFIX, type Placement, type Rudeness } from './contest.ts';
+import { Contest, GROUP_PREFIX, type Placement, type Refusal, type Rudeness } from './contest.ts';
 import { SingleNode } from './single-node.ts';
 import { SeededRandom } from './world/random.ts';
 import type { StrictClient, Words } from './world/strict-client.ts';
@@ -86,12 +86,15 @@ export class CommandWorkload {
     await ground.time.sleep(random.next() * 2 * PAUSE_MS);
   }
 
-  /** Checks that no client got an error of the cluster at a time when nothing was wrong. */
-  judgeErrors(healthy: readonly Window[]): Verdict {
+  /**
+   * Checks that no client got an error of the cluster at a time when nothing was wrong.
+   * @param isExcused returns true if a change of the list of groups explains the error
+   */
+  judgeErrors(healthy: readonly Window[], isExcused: (refusal: Refusal) => boolean): Verdict {
     const v = verdict('a healthy cluster gives no errors');
     v.judged = this.contests.length + this.chatters.reduce((sum, { sent }) => sum + sent, 0);
     for (const { refusals } of [...this.contests.map(({ contest }) => contest), ...this.chatters])
-      for (const { atMs, text } of refusals)
+      for (const { atMs, text } of refusals.filter((x) => !isExcused(x)))
         if (healthy.some(({ fromMs, toMs }) => fromMs <= atMs && atMs < toMs))
           v.problems.push(`at ${atMs.toFixed(1)} ${text}`);
     return v;

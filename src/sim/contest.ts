@@ -76,11 +76,17 @@ interface Call {
   before: readonly Call[];
 }
 
+/** An error that only a failure explains, with the time of its reply and the commands of its request. */
+export interface Refusal {
+  atMs: number;
+  text: string;
+  sent: readonly Words[];
+}
+
 export class Contest {
   readonly keys: string[];
   readonly placement: Placement;
-  /** The errors that only a failure explains, each with the time of its reply. */
-  readonly refusals: { atMs: number; text: string }[] = [];
+  readonly refusals: Refusal[] = [];
   private readonly ground: Ground;
   private readonly random: SeededRandom;
   private readonly rudeness: Rudeness;
@@ -219,7 +225,11 @@ export class Contest {
       const last = own.length === request.sent.length ? own.at(-1) : undefined;
       for (const { reply, atMs } of own)
         for (const error of errorsIn(reply).filter((x) => ['refused', 'in-doubt'].includes(kindOf(x))))
-          this.refusals.push({ atMs, text: `${who} ${request.sent.map(shown).join('; ')} -> ${error.message}` });
+          this.refusals.push({
+            atMs,
+            sent: request.sent,
+            text: `${who} ${request.sent.map(shown).join('; ')} -> ${error.message}`,
+          });
       const isCutShort = i === requests.length - 1 && (manners.unsentBytes ?? 0) > 0;
       if (
         isCutShort ||

@@ -15,10 +15,10 @@ import { USUAL, withShare } from './workload.ts';
 
 const USAGE = `Usage: npm run sim -- (--seed N | --seeds A-B) [--nodes M,... | --sites M,M,... ...] [--seconds S]
          [--faults a,b,...|none|all] [--features a,b,...|all] [--limits usual|name=value,...]
-         [--strict] [--linearizable] [--mixed] [--parts BYTES]
+         [--strict] [--linearizable] [--mixed] [--regroup] [--parts BYTES]
          [--direct SHARE] [--bursts SHARE] [--multi SHARE] [--transfers SHARE] [--messages SHARE]
          [--jobs SHARE] [--groups SHARE] [--json SHARE] [--trace] [--history KEY] [--reached]
-       npm run sim -- --operators ACTIONS (--seed N | --seeds A-B) [--trace]
+       npm run sim -- --operators ACTIONS (--seed N | --seeds A-B) [--regroup] [--trace]
 Faults: ${NAMED_FAULTS.join(' ')}
 Features:
 ${Object.entries(FEATURES)
@@ -57,7 +57,7 @@ function read(argv: string[]): Asked | null {
       ...{ seed: text, seeds: text, nodes: text, sites: { ...text, multiple: true }, seconds: text },
       ...{ faults: text, features: text, limits: text, strict: flag, linearizable: flag, mixed: flag, parts: text },
       ...{ direct: text, bursts: text, multi: text, json: text, transfers: text, messages: text, jobs: text },
-      ...{ groups: text, operators: text, trace: flag, history: text, reached: flag },
+      ...{ groups: text, regroup: flag, operators: text, trace: flag, history: text, reached: flag },
     },
   });
   const range = /^(\d+)(?:-(\d+))?$/.exec(values.seeds ?? values.seed ?? '');
@@ -72,7 +72,7 @@ function read(argv: string[]): Asked | null {
   if (values.features !== undefined) wishes.features = listOf(values.features, Object.keys(FEATURES) as Feature[]);
   if (values.limits !== undefined) wishes.limits = readLimits(values.limits);
   if (values.parts !== undefined) wishes.cluster = { partBytes: Number(values.parts) };
-  for (const name of ['strict', 'linearizable', 'mixed'] as const) if (values[name]) wishes[name] = true;
+  for (const name of ['strict', 'linearizable', 'mixed', 'regroup'] as const) if (values[name]) wishes[name] = true;
   for (const name of ['direct', 'bursts'] as const)
     if (values[name] !== undefined) (wishes.workload ??= {})[name] = Number(values[name]);
   for (const [name, kind] of CLASSES)
@@ -155,7 +155,7 @@ async function main(argv: string[]): Promise<number> {
   for (let seed = from; seed <= to; seed++) {
     watch(seed);
     if (asked.operators !== null) {
-      const problem = await runOperators(seed, asked.operators, print).then(
+      const problem = await runOperators(seed, asked.operators, { print, regroup: asked.wishes.regroup }).then(
         () => null,
         (error: Error) => error.message,
       );

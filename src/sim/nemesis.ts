@@ -111,19 +111,24 @@ export class Nemesis {
   private readonly faults: Fault[];
   private readonly safe: boolean;
   private readonly mixed: boolean;
+  private readonly aim?: () => Promise<void>;
   /** Machines that are about to leave: if one of these is started again it joins again. */
   private readonly leaving = new Set<Machine>();
 
-  /** @param options.mixed nodes join and leave while other things go wrong */
+  /**
+   * @param options.mixed nodes join and leave while other things go wrong
+   * @param options.aim resolves at a moment at which the next episode should begin
+   */
   constructor(
     ground: Ground,
     random: SeededRandom,
     faults: readonly Fault[],
-    options: { everyWriteSynced: boolean; mixed?: boolean; siteFaults?: SiteFaults | null },
+    options: { everyWriteSynced: boolean; mixed?: boolean; siteFaults?: SiteFaults | null; aim?: () => Promise<void> },
   ) {
     this.ground = ground;
     this.siteFaults = options.siteFaults ?? null;
     this.random = random;
+    this.aim = options.aim;
     this.safe = options.everyWriteSynced;
     this.mixed = options.mixed ?? false;
     this.faults = faults.filter((f) => this.sitesFor(f).length > 0);
@@ -185,6 +190,7 @@ export class Nemesis {
       if (faults.join() === 'outage' && this.faults.includes('busy') && this.random.next() < 0.5) faults.push('busy');
       await this.time.sleep(faults.some(alone) ? this.between(REST_MS, REST_MS + 2000) : this.between(200, 2500));
       if (this.time.monotonic() >= untilMs) return;
+      if (this.aim) await this.aim();
       const episode = { faults, fromMs: this.time.monotonic(), toMs: Number.POSITIVE_INFINITY };
       this.episodes.push(episode);
       this.ground.trace.note(`nemesis ${faults.join(' and ')}`);

@@ -3,6 +3,7 @@
  * No action destroys the last copy of a write. So after each action the cluster must recover by itself, with every
  * acknowledged write (`pods`).
  */
+import { mix } from './cluster.ts';
 import type { Pod } from './pods.ts';
 import { Pods } from './pods.ts';
 import { SeededRandom } from './world/random.ts';
@@ -19,17 +20,30 @@ const ACTIONS = [
   'drill',
   'flush',
 ] as const;
+/** The actions that may begin while the list of groups is changing. The others would be refused. */
+const MAY_INTERRUPT: ReadonlySet<string> = new Set([
+  'moveAll',
+  'moveOne',
+  'emptyVolumes',
+  'firstComesBackEmpty',
+  'drill',
+]);
 
 class Operator {
   private readonly world: Pods;
   private readonly random: SeededRandom;
+  /** Draws the changes of the list of groups, or is null if the run has none. */
+  private readonly forList: SeededRandom | null;
   private readonly pods: Pod[] = [];
   /** Addresses that pods have had, and nobody has now. */
   private readonly free: string[] = [];
   private drills = 0;
 
-  constructor(world: Pods, seed: number) {
+  constructor(world: Pods, seed: number, regroup: boolean) {
     this.world = world;
+    this.forList = regroup ? new SeededRandom(mix(seed, 12)) : null;
+    // The prefix of a group can't have a space in it.
+    if (regroup) world.keyPrefix = 'key:';
     this.random = new SeededRandom(seed);
   }
 
@@ -71,6 +85,7 @@ class Operator {
       await world.check(pods);
       if (i === actions) return;
       const action = this.pick(ACTIONS);
+      if (this.forList !== null) await this.changeList(this.forList, MAY_INTERRUPT.has(action));
       world.cluster.trace.note(`operator: ${action}`);
       await this[action]();
     }
@@ -92,6 +107,24 @@ class Operator {
     for (const pod of pods) network.names.set(pod.dnsName, [pod.host]);
     network.healAll();
     await this.goOn(1000);
+  }
+
+  /**
+   * Adds or removes a group or one of its prefixes. No pod's configuration learns of that.
+   * @param mayGoOn true if the next action may begin before the change has ended
+   */
+  private async changeList(random: SeededRandom, mayGoOn: boolean): Promise<void> {
+    const { world, pods } = this;
+    const [pod, digit] = [random.pick(pods), 1 + random.int(4)];
+    const [name, prefix] = [digit % 2 === 0 ? 'even' : 'odd', `${world.keyPrefix}${digit}`];
+    const isThere = pod.server!.keys.groups.named(name)?.prefixes.includes(prefix);
+    const words = [isThere ? 'REMOVE' : 'ADD', name, prefix];
+    world.cluster.trace.note(`operator: ${words.join(' ')}`);
+    const reply = await world.ask(pod, 'DYNAMO', 'GROUPS', ...words);
+    if (reply !== 'OK') throw new Error(`${words.join(' ')}: ${reply}`);
+    if (mayGoOn && random.next() < 0.6) return world.sleep(random.next() * 300);
+    await world.write(random.pick(pods));
+    await world.whole(pods);
   }
 
   private async moveAll(): Promise<void> {
@@ -201,9 +234,16 @@ class Operator {
   }
 }
 
-/** Throws if a write is lost or the cluster does not recover. Resolves with the number of writes. */
-export async function runOperators(seed: number, actions: number, print?: (line: string) => void): Promise<number> {
+/**
+ * Throws if a write is lost or the cluster does not recover. Resolves with the number of writes.
+ * @param options.regroup true to change the list of groups before each action
+ */
+export async function runOperators(
+  seed: number,
+  actions: number,
+  { print, regroup = false }: { print?: (line: string) => void; regroup?: boolean } = {},
+): Promise<number> {
   const world = new Pods(seed, print);
-  await world.play(() => new Operator(world, seed).run(actions));
+  await world.play(() => new Operator(world, seed, regroup).run(actions));
   return world.written.size + world.flushed.size;
 }

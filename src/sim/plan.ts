@@ -24,6 +24,7 @@ export const FEATURES = {
   directives: 'other values of some directives',
   parts: 'messages between nodes in small parts',
   mixed: 'joins and leaves during other faults',
+  regroup: 'changes of the list of groups',
 } as const;
 
 export type Feature = keyof typeof FEATURES;
@@ -39,6 +40,8 @@ const FAULT_SHARES = [0, 0.06, 0.1, 0.2, 0.5];
 /** The classes of keys that a run may have beyond the usual ones. */
 const MORE_CLASSES: KeyClass[] = ['m', 'h', 'f', 'l', 't', 'q', 'z', 's', 'o', 'p', 'j', 'g', 'n', 'u'];
 const SECONDS = 20;
+/** The share of the runs that have the feature `regroup`. */
+const REGROUP_SHARE = 0.25;
 
 /** Directives, each with the values to choose from. */
 type Choices = Readonly<Record<string, readonly (string | number)[]>>;
@@ -69,7 +72,12 @@ export function drawPlan(seed: number, wishes: Wishes = {}): RunOptions & { feat
   const [forLimits, forShape, forFeatures, forFaults, forKeys] = [7, 8, 9, 10, 11].map(
     (n) => new SeededRandom(mix(seed, n)),
   );
-  const features = wishes.features ?? drawFeatures(forFeatures, wishes.workload !== undefined);
+  const mayRegroup = !wishes.linearizable && new SeededRandom(mix(seed, 14)).next() < REGROUP_SHARE;
+  const features = wishes.features ?? [
+    ...drawFeatures(forFeatures, wishes.workload !== undefined),
+    ...((wishes.regroup ?? mayRegroup) ? (['regroup'] as const) : []),
+  ];
+  const regroup = !wishes.linearizable && (wishes.regroup ?? features.includes('regroup'));
   const has = (feature: Feature) => features.includes(feature);
   const choose = (feature: Feature, choices: Choices, share: number) => {
     const random = new SeededRandom(mix(seed, 100 + Object.keys(FEATURES).indexOf(feature)));
@@ -96,8 +104,9 @@ export function drawPlan(seed: number, wishes: Wishes = {}): RunOptions & { feat
     faults: forFaults.subset(NAMED_FAULTS, forFaults.pick(FAULT_SHARES)),
     limits: drawLimits(forLimits),
     mixed: has('mixed'),
-    linearizable: typeof nodes === 'number' && forShape.next() < 0.1,
+    linearizable: typeof nodes === 'number' && forShape.next() < 0.1 && !regroup,
     ...wishes,
+    regroup,
     features,
     workload: has('keys') ? workload : { clients: 0 },
     commands: {
@@ -124,7 +133,7 @@ export function drawPlan(seed: number, wishes: Wishes = {}): RunOptions & { feat
 
 /** @param needsKeys true if the command line asks for certain classes of keys */
 function drawFeatures(random: SeededRandom, needsKeys: boolean): Feature[] {
-  const all = Object.keys(FEATURES) as Feature[];
+  const all = (Object.keys(FEATURES) as Feature[]).filter((feature) => feature !== 'regroup');
   for (;;) {
     const features = all.filter((feature) => random.next() < 0.4 || (needsKeys && feature === 'keys'));
     if (features.some((feature) => ['keys', 'contests', 'group'].includes(feature))) return features;

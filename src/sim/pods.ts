@@ -24,6 +24,8 @@ export class Pods {
   readonly flushed = new Set<string>();
   /** What the nodes have logged. */
   readonly said: string[] = [];
+  /** The beginning of the names of the keys that `write` makes. A number follows it. */
+  keyPrefix = 'key ';
   private keys = 0;
   private addresses = 0;
 
@@ -108,6 +110,9 @@ export class Pods {
       if (membership.clusterId !== first.membership.clusterId) return `${pod.name} belongs to another cluster`;
       if (ring.members.length !== pods.length) return `${pod.name} knows ${ring.members.length} members`;
       if (ring.digest() !== first.ring.digest() || !this.parts(pod).status.isQuiet()) return `${pod.name} is busy`;
+      if (pod.server!.listChanges.isUnderWay) return `${pod.name} is changing the list of groups`;
+      if (pod.server!.keys.groups.stored !== pods[0].server!.keys.groups.stored)
+        return `${pod.name} has another list of groups`;
       if (!pods.every((x) => peers.isHealthy(x.server!.nodeId))) return `${pod.name} misses a peer`;
     }
     return null;
@@ -129,7 +134,7 @@ export class Pods {
 
   /** Writes new keys, and returns those that were acknowledged. */
   async write(pod: Machine, count = 8): Promise<string[]> {
-    const keys = Array.from({ length: count }, () => `key ${this.keys++}`);
+    const keys = Array.from({ length: count }, () => `${this.keyPrefix}${this.keys++}`);
     const commands = keys.map((key) => ['SET', key, key]);
     const outcomes = await this.cluster.client().pipeline(pod.address, commands, ASK_MS);
     const acknowledged = keys.filter((_, i) => outcomes[i].kind === 'ok');

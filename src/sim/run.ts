@@ -25,6 +25,8 @@ import { type CommandOptions, CommandWorkload, DATABASES } from './command-workl
 import { GROUP_PREFIX } from './contest.ts';
 import { GroupWatch } from './group-watch.ts';
 import { type Limits, withLimits } from './limits.ts';
+import { ListChanging } from './list-changing.ts';
+import { CONTEST_GROUP } from './list-operator.ts';
 import { type Fault, Nemesis, ORDERLY } from './nemesis.ts';
 import { SiteFaults } from './site-faults.ts';
 import { SiteWatch } from './site-watch.ts';
@@ -50,6 +52,8 @@ export interface RunOptions {
   linearizable?: boolean;
   /** Nodes join and leave while other things go wrong, and not by themselves. */
   mixed?: boolean;
+  /** An operator changes the list of groups during the trouble. This excludes `linearizable`. */
+  regroup?: boolean;
   /** Values that replace those of a real server's limits. */
   limits?: Limits;
   print?: (line: string) => void;
@@ -106,14 +110,14 @@ export async function runSeed(options: RunOptions): Promise<RunResult> {
 }
 
 /** Returns the directives that the options imply. */
-function directivesOf({ nodes, linearizable, commands }: RunOptions): string[][] {
+function directivesOf({ nodes, linearizable, regroup, commands }: RunOptions): string[][] {
   const directives = commands === undefined ? [] : [['databases', String(DATABASES)]];
   if (linearizable) directives.push(['linearizable-keys', 'all', '*']);
   else if (commands?.placements.includes('group')) {
-    directives.push(['linearizable-keys', 'contests', GROUP_PREFIX]);
+    directives.push(['linearizable-keys', CONTEST_GROUP, GROUP_PREFIX]);
     if (typeof nodes !== 'number') directives.push(['site-owner', `${GROUP_PREFIX}*`, 'a']);
   }
-  return directives;
+  return regroup ? [...directives, ...ListChanging.directives(typeof nodes !== 'number')] : directives;
 }
 
 async function run(options: RunOptions) {
@@ -133,13 +137,15 @@ async function run(options: RunOptions) {
   const watch = linked && new SiteWatch(linked, new SeededRandom(mix(seed, 6)));
   const hasOrder = (o: Op) => linked === null || isOwned(o.key);
   const workload = new Workload(cluster, seed, { ...USUAL, ...options.workload });
+  const hasGroup = linearizable || options.commands?.placements.includes('group');
+  const changing = options.regroup ? new ListChanging(cluster, seed, hasGroup ?? false) : null;
   const nemesis = new Nemesis(cluster, new SeededRandom(mix(seed, 4)), options.faults, {
     everyWriteSynced: linearizable || appendfsync === 'always',
     mixed: options.mixed ?? false,
     siteFaults,
+    aim: changing === null ? undefined : () => changing.reachStep(),
   });
   const commands = options.commands && new CommandWorkload(cluster, seed, options.commands);
-  const hasGroup = linearizable || options.commands?.placements.includes('group');
   const groupWatch = hasGroup ? new GroupWatch(cluster, nemesis, `${GROUP_PREFIX}watched`) : null;
   /** True if small limits or other clients may delay a command, so that its latency proves nothing. */
   const isSlowedDown = Object.keys(options.limits ?? {}).length > 0 || (options.commands?.longScripts ?? 0) > 0;
@@ -158,12 +164,14 @@ async function run(options: RunOptions) {
       return;
     }
     cluster.trace.note('ready');
+    if (changing) await changing.prepare();
     workload.start();
     commands?.start();
     watch?.traveller.start();
     groupWatch?.start();
     await cluster.time.sleep(CALM_MS);
     const troubleMs = cluster.time.monotonic();
+    changing?.start();
     const sampler = cluster.time.every(SAMPLE_MS, () => {
       const one = checkSameContextSameState(
         cluster.residentCopies([...workload.keys(), ...(commands?.keys().slice(-8) ?? [])]),
@@ -180,7 +188,9 @@ async function run(options: RunOptions) {
     const healedMs = cluster.time.monotonic();
     // clients that wait for a command get its answer, or give up
     const travelling = watch?.traveller.stop();
+    const regrouping = changing?.stop();
     await Promise.all([workload.stop(), commands?.stop()]);
+    if (regrouping) await regrouping;
     if (travelling) await travelling;
     if (groupWatch) verdicts.push(...(await groupWatch.stop()));
     const slowness = cluster.sites.length > 1 ? Math.max(1, SITE_BUFFER_BYTES / SOCKET_BUFFER_BYTES.value) : 1;
@@ -197,10 +207,17 @@ async function run(options: RunOptions) {
       if (converged.problems.length === 0 || cluster.time.monotonic() > healedMs + CONVERGE_MS) break;
       await cluster.time.sleep(1000);
     }
-    verdicts.push(converged, ...(watch?.verdicts(isSlowedDown ? [] : workload.history, nemesis, healedMs) ?? []));
+    const hasWaited = (o: Op) => changing?.watch.wasMoving(o.key, { fromMs: o.invokeMs, toMs: o.respondMs }, true);
+    const prompt = isSlowedDown || watch === null ? [] : workload.history.filter((o) => !hasWaited(o));
+    verdicts.push(converged, ...(watch?.verdicts(prompt, nemesis, healedMs) ?? []));
     siteFaults?.doubtLost(workload.history);
     // Waits a little longer, so that every clock has passed all expiry times and checkpoints have finished.
     await cluster.time.sleep(15_000 + nemesis.clockErrorMs);
+
+    if (changing) {
+      const healthy = [{ fromMs: 0, toMs: Math.min(nemesis.firstLocalMs, cluster.time.monotonic()) }];
+      verdicts.push(...(await changing.verdicts(healthy, nemesis.mayHaveLostWrites ? null : nemesis.clockErrorMs)));
+    }
 
     const calmMs = cluster.time.monotonic();
     const finalReads = await workload.final(seed);
@@ -264,7 +281,7 @@ async function run(options: RunOptions) {
       { fromMs: 0, toMs: options.faults.length === 0 ? healedMs : firstFaultMs },
       { fromMs: calmMs, toMs: endMs },
     ];
-    if (commands) verdicts.push(commands.judgeErrors(calm));
+    if (commands) verdicts.push(commands.judgeErrors(calm, (refusal) => changing?.watch.excuses(refusal) ?? false));
     if (m || t) verdicts.push(checkIsolation(workload.families, calm));
     if (p) {
       const { told, heard, listening } = workload.messages;

@@ -160,6 +160,6 @@ const TIMED = words('IDMP IDMPAUTO CLAIM');
 
 /** Returns true if the command may have this option. */
 export function allows({ name }: Entry, token: string, { isJudged }: Scope): boolean {
-  if (name === 'dynamo|groups' || name === 'dynamo|sites') return !['FORCE', 'FORGET'].includes(token);
+  if (name === 'dynamo|groups' || name === 'dynamo|sites') return !['FORCE', 'FORGET', 'ADD', 'REMOVE'].includes(token);
   return !(isJudged && TIMED.includes(token));
 }

@@ -1,0 +1,117 @@
+// @isolation simulated
+/** Changes of the list of groups that meet slow reads, restored volumes and other rare events. */
+import assert from 'node:assert/strict';
+import { longTest, test } from '../effort.ts';
+import { Pods } from '../pods.ts';
+import { auditStores } from '../store-audit.ts';
+import { BYSTANDER, ListChangeScene } from './list-change-scene.ts';
+
+longTest('a node that has begun alone on an empty volume joins a cluster whose list has changed', () => {
+  const world = new Pods(1);
+  return world.play(async () => {
+    const pods = [0, 1, 2].map((i) => world.pod('live', i));
+    const [first, ...others] = pods;
+    for (const pod of pods) await world.start(pod);
+    await world.whole(pods);
+    await world.write(first);
+    assert.equal(await world.ask(first, 'DYNAMO', 'GROUPS', 'ADD', 'all', 'key'), 'OK');
+    await world.whole(pods);
+    for (const pod of pods) await world.stop(pod);
+    first.disk.wipe();
+    await world.start(first);
+    await world.ready(first);
+    await world.write(first);
+    for (const pod of others) await world.start(pod);
+    await world.whole(pods);
+    await world.sleep(2000);
+    await world.check(pods);
+    assert.equal(first.server!.keys.groups.text, 'all key');
+  });
+});
+
+longTest('a volume from before a group was removed and added again does not disturb the new group', () => {
+  const s = new ListChangeScene(3);
+  return s.play(async () => {
+    const [first, restored] = s.machines;
+    await s.change('ADD', 'jobs', 'bull:');
+    await s.change('ADD', 'jobs', 'lock:');
+    await s.change('REMOVE', 'jobs', 'lock:');
+    await s.time.sleep(1500);
+    const snapshot = restored.disk.snapshot();
+    await s.change('REMOVE', 'jobs');
+    await s.change('ADD', 'jobs', 'bull:');
+    assert.equal(await s.call(first, 'INCR', 'bull:n'), 1);
+    s.kill(restored);
+    restored.disk.copy(snapshot);
+    await s.heal();
+    for (const [i, m] of s.machines.entries()) assert.equal(await s.call(m, 'INCR', 'bull:n'), 2 + i);
+  });
+});
+
+longTest('rows that were read before two moves do not count as damaged', () => {
+  const s = new ListChangeScene(1);
+  return s.play(async () => {
+    const [machine] = s.machines;
+    await s.call(machine, 'SET', BYSTANDER, 'value');
+    const { engine, keyCache, keys, checkpointer } = machine.server!.store;
+    await checkpointer.drain();
+    const [db, slot] = [keys.databases[0], keys.groups.slotOf(BYSTANDER)];
+    keys.shard(db, slot).complete = false;
+    const range = engine.range.bind(engine);
+    engine.range = async (...args) => {
+      engine.range = range;
+      const rows = await range(...args);
+      // The first move makes room for the group, and the second gives the group its keys.
+      await s.change('ADD', 'jobs', 'bull:');
+      keys.shard(db, slot).complete = false;
+      return rows;
+    };
+    await keyCache.loadPartition(db, keys.partitionOf(slot));
+    assert.deepEqual(s.damage, []);
+    assert.equal(await s.call(machine, 'GET', BYSTANDER), 'value');
+  });
+});
+
+longTest('a flush that has waited for a group until rows are moving is refused', () => {
+  const s = new ListChangeScene(3, { settings: [['linearizable-keys', 'jobs', 'lock:']] });
+  return s.play(async () => {
+    const [machine] = s.roles('jobs');
+    for (let i = 0; i < 8; i++) await s.call(machine, 'SET', `bull:${i}`, i);
+    const [{ engine }, coordinator] = [machine.server!.store, s.groupAt(machine, 'jobs').coordinator!];
+    const [hold, moveRows] = [coordinator.hold.bind(coordinator), engine.moveRows.bind(engine)];
+    const moving = new Promise<void>((resolve) => {
+      engine.moveRows = async (...args) => {
+        resolve();
+        await s.time.sleep(100);
+        await moveRows(...args);
+      };
+    });
+    coordinator.hold = () => moving.then(hold);
+    const flushed = s.call(machine, 'FLUSHALL');
+    await s.time.sleep(20);
+    await s.change('ADD', 'jobs', 'bull:');
+    assert.deepEqual((await auditStores(s)).problems, []);
+    assert.match(String(await flushed), /^-TRYAGAIN the command needs keys that are moving/);
+    assert.equal(await s.call(machine, 'DBSIZE'), 8);
+  });
+});
+
+test('commands that need no key are served while keys move', () => {
+  const s = new ListChangeScene(1);
+  return s.play(async () => {
+    const [machine] = s.machines;
+    await s.call(machine, 'SET', 'bull:n', 1);
+    const { store } = machine.server!;
+    machine.disk.hang = { parts: ['rows'], onlySyncs: false };
+    assert.equal(await s.call(machine, 'DYNAMO', 'GROUPS', 'ADD', 'jobs', 'bull:'), 'OK');
+    assert.notEqual(store.keys.frozen, null);
+    assert.equal(await s.call(machine, 'PING'), 'PONG');
+    assert.equal(await s.call(machine, 'FUNCTION', 'FLUSH'), 'OK');
+    assert.equal(await s.call(machine, 'FT.CREATE', 'all', 'SCHEMA', 'text', 'TEXT'), 'OK');
+    assert.deepEqual(await s.call(machine, 'FT._LIST'), ['all']);
+    const waiting = s.call(machine, 'FT.TAGVALS', 'none', 'text');
+    await s.time.sleep(100);
+    machine.disk.endHang();
+    assert.doesNotMatch(String(await waiting), /TRYAGAIN/);
+  });
+});
