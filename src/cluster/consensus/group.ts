@@ -24,6 +24,7 @@ import { Copies, reportOf } from './copies.ts';
 import { ANSWER_MS, type GroupDeps, STALLED_MS } from './deps.ts';
 import { type DiskWatch, type Hang, NO_HANG } from './disk-watch.ts';
 import { type DiskReport, writeDiskReport, writeHang, writeMessage } from './encoding.ts';
+import { found, mustFound } from './founding.ts';
 import type { GroupLog } from './log.ts';
 import type { LogFile } from './log-file.ts';
 import type { LostWrites } from './lost-writes.ts';
@@ -42,11 +43,6 @@ const RETRY_MS = 100;
 const RENEW_MS = 5000;
 /** How often the coordinator repeats its announcement, in ms, since any message may be lost. */
 export const ANNOUNCEMENT_MS = 1000;
-/**
- * A new group skips this many configuration numbers for each version of the list of groups. It thus outranks a former
- * group of the same name, whose log may come back with a restored volume.
- */
-const CONFIGURATIONS_PER_LIST = 10_000;
 const NO_RECEIPTS: readonly Receipt[] = [];
 
 /** The group's serving coordinator (the holder of the ballot), as its latest announcement describes it. */
@@ -534,11 +530,10 @@ export class Group implements Surroundings {
    */
   private beginChore(now: number): void {
     const { log, deps, partition } = this;
-    const homes = deps.ring.homes(partition);
-    const { configuration, isWhole, keeps } = log.head;
+    const { isWhole, keeps } = log.head;
     const holder = this.route.coordinator;
     let [chore, restMs]: [Promise<unknown> | null, number] = [null, RETRY_MS];
-    if (configuration.n === 0 && homes.toSorted()[0] === log.self) chore = this.found();
+    if (mustFound(deps, this)) chore = found(deps, this);
     else if (log.isVoter && !isWhole && holder?.id === log.leader) chore = this.copies.catchUp([log.leader]);
     else if (keeps && !log.isVoter && holder !== null && !deps.ring.isHomeOrGaining(partition, log.self))
       [chore, restMs] = [askGroup(deps.rpc, holder, this.name, RENEW_CONFIGURATION, ANSWER_MS), RENEW_MS];
@@ -551,19 +546,6 @@ export class Group implements Surroundings {
         this.nextChoreAt = now + restMs;
         this.advance();
       });
-  }
-
-  /**
-   * Founds the group: begins a first configuration with this node as its only voter. That one serves no commands,
-   * and ends once the home replicas have the keys. No other node can found the group too, because the survey shows that
-   * all members have the same ring layout and know of no configuration.
-   */
-  private async found(): Promise<void> {
-    const { log } = this;
-    const reports = await this.copies.survey();
-    const n = 1 + CONFIGURATIONS_PER_LIST * this.deps.listChanges.version;
-    if (reports?.every(({ configurationNumber }) => configurationNumber === 0) && log.head.configuration.n === 0)
-      log.beginConfiguration({ n, voters: [{ id: log.self, disk: log.head.disk }], list: 0 });
   }
 
   /**
