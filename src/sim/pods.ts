@@ -110,7 +110,8 @@ export class Pods {
       if (membership.clusterId !== first.membership.clusterId) return `${pod.name} belongs to another cluster`;
       if (ring.members.length !== pods.length) return `${pod.name} knows ${ring.members.length} members`;
       if (ring.digest() !== first.ring.digest() || !this.parts(pod).status.isQuiet()) return `${pod.name} is busy`;
-      if (pod.server!.listChanges.isUnderWay) return `${pod.name} is changing the list of groups`;
+      if (pod.server!.listChanges.isUnderWay)
+        return `${pod.name} is changing the list of groups: ${JSON.stringify(pod.server!.listChanges.status)}`;
       if (pod.server!.keys.groups.stored !== pods[0].server!.keys.groups.stored)
         return `${pod.name} has another list of groups`;
       if (!pods.every((x) => peers.isHealthy(x.server!.nodeId))) return `${pod.name} misses a peer`;

@@ -1,6 +1,7 @@
 // @isolation simulated
 /** Changes of the list of groups that meet slow reads, restored volumes and other rare events. */
 import assert from 'node:assert/strict';
+import type { Machine } from '../cluster.ts';
 import { longTest, test } from '../effort.ts';
 import { Pods } from '../pods.ts';
 import { auditStores } from '../store-audit.ts';
@@ -113,5 +114,26 @@ test('commands that need no key are served while keys move', () => {
     await s.time.sleep(100);
     machine.disk.endHang();
     assert.doesNotMatch(String(await waiting), /TRYAGAIN/);
+  });
+});
+
+longTest('a change ends although the node that has founded the new group is lost', () => {
+  const s = new ListChangeScene(4);
+  return s.play(async () => {
+    await s.call(s.machines[0], 'SET', 'bull:n', 1);
+    await s.time.sleep(1500);
+    assert.equal(await s.call(s.machines[0], 'DYNAMO', 'GROUPS', 'ADD', 'jobs', 'bull:'), 'OK');
+    const votersAt = (m: Machine) => s.groupAt(m, 'jobs')?.log.head.configuration.voters ?? [];
+    await s.time.waitFor('the first configuration', () => s.machines.every((m) => votersAt(m).length > 0), 5000, 0.1);
+    const [{ id }, ...others] = votersAt(s.machines[0]);
+    assert.deepEqual(others, []);
+    const founder = s.machines.find((m) => m.server!.nodeId === id)!;
+    s.kill(founder);
+    founder.member = false;
+    await s.time.sleep(5000);
+    assert.ok(await s.expel(id, 10_000));
+    await s.ended();
+    assert.equal(s.list, 'jobs bull:');
+    assert.equal(await s.call(s.running[0], 'INCR', 'bull:n'), 2);
   });
 });
