@@ -368,6 +368,11 @@ export class ListChanges {
       .sort((a, b) => hasVote(b) - hasVote(a) || (a.goal < b.goal ? 1 : -1));
   }
 
+  /** Returns true if another member has seen all votes for the move. */
+  private isDecided({ goal }: Attempt): boolean {
+    return this.rivals.some((other) => other.goal === goal && hasReached(other.step, 'moving'));
+  }
+
   private joinOrBegin(): void {
     const { stored, members, deps } = this;
     const [rival] = this.rivals;
@@ -401,8 +406,9 @@ export class ListChanges {
     const { obstacle } = this;
     attempt.obstacleSince = obstacle === null ? null : (attempt.obstacleSince ?? now);
     const isHopeless = now - (attempt.obstacleSince ?? now) >= OBSTACLE_MS || now - attempt.beganAt >= VOTE_MS;
-    const isLateComer = !attempt.members.includes(this.members.self);
-    if (isHopeless && !isLateComer) this.abandon(attempt, this.anyObstacle ?? 'the members did not get ready in time');
+    // A move can be decided without this node if it has joined late, or has lost its vote with a restored volume.
+    const mustFollow = !attempt.members.includes(this.members.self) || this.isDecided(attempt);
+    if (isHopeless && !mustFollow) this.abandon(attempt, this.anyObstacle ?? 'the members did not get ready in time');
     else if (attempt.step === 'drained') {
       if (!this.haveAllReached(attempt, 'drained')) return;
       attempt.step = 'closed';
@@ -410,7 +416,7 @@ export class ListChanges {
       attempt.isDone = this.members.settle(attempt.move);
     } else if (!attempt.isDone()) return;
     else if (attempt.step === 'holding') attempt.step = 'drained';
-    else if (obstacle === null || isLateComer) this.run(() => this.vote(attempt));
+    else if (obstacle === null || mustFollow) this.run(() => this.vote(attempt));
   }
 
   private async vote(attempt: Attempt): Promise<void> {
@@ -426,8 +432,7 @@ export class ListChanges {
     const { members } = this;
     if (step === 'voted') {
       const { rivals } = this;
-      const isDecided = rivals.some((other) => other.goal === goal && hasReached(other.step, 'moving'));
-      if (isDecided || this.haveAllReached(attempt, 'voted') || breaks.movesWithoutVotes) {
+      if (this.isDecided(attempt) || this.haveAllReached(attempt, 'voted') || breaks.movesWithoutVotes) {
         attempt.step = 'moving';
         this.run(() => members.moveKeys(move.to).then(() => void (attempt.step = 'moved')));
       }
