@@ -31,8 +31,8 @@ export class ListWatch {
   /** Each move that some node has begun, and when a node had it first and last. */
   private readonly moves = new Map<string, Window & { move: KeyMove }>();
   private readonly failures: (Window & { key?: string; text: string })[] = [];
-  /** The latest version of the list that a node with each id has had. */
-  private readonly versions = new Map<string, number>();
+  /** The highest `ListChanges.stage` of each node, and how often its disk had been rolled back by then. */
+  private readonly stages = new Map<string, { stage: number; copies: number }>();
   private readonly ground: Ground;
   private readonly keys: readonly string[];
   private isStopped = false;
@@ -124,7 +124,7 @@ export class ListWatch {
         const name = [site.machines[0].name, server.listChanges.stage, move.from.stored, move.to.stored].join('\n');
         this.moves.set(name, { move, fromMs: this.moves.get(name)?.fromMs ?? now, toMs: now });
       }
-      if (this.isBound(server)) serving.push(machine);
+      if (this.isBound(server, machine.disk.copies)) serving.push(machine);
     }
     this.oneRule.judged += serving.length;
     for (const a of serving)
@@ -141,10 +141,10 @@ export class ListWatch {
    * Returns true if the node serves keys as a member. A node whose disk was rolled back can't know that it has missed a
    * change before it reaches a peer, and is exempt until then.
    */
-  private isBound({ nodeId, listChanges, routing }: GrammeServer): boolean {
-    const { version } = listChanges;
-    if (version < (this.versions.get(nodeId) ?? 0)) return false;
-    this.versions.set(nodeId, version);
+  private isBound({ nodeId, listChanges, routing }: GrammeServer, copies: number): boolean {
+    const [{ stage }, highest] = [listChanges, this.stages.get(nodeId)];
+    if (highest === undefined || stage >= highest.stage) this.stages.set(nodeId, { stage, copies });
+    else if (copies > highest.copies) return false;
     return routing === null || (routing.cluster.ring.isOwner(nodeId) && !routing.cluster.groups.isListChanging);
   }
 

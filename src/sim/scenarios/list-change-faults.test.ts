@@ -6,6 +6,7 @@ import { longTest, test } from '../effort.ts';
 import { Pods } from '../pods.ts';
 import { auditStores } from '../store-audit.ts';
 import { BYSTANDER, ListChangeScene } from './list-change-scene.ts';
+import { WatchedScene } from './watched-scene.ts';
 
 longTest('a node that has begun alone on an empty volume joins a cluster whose list has changed', () => {
   const world = new Pods(1);
@@ -137,3 +138,23 @@ longTest('a change ends although the node that has founded the new group is lost
     assert.equal(await s.call(s.running[0], 'INCR', 'bull:n'), 2);
   });
 });
+
+longTest('a node that has lost its vote with a restored volume does not abandon a move that is decided', () =>
+  WatchedScene.play({ settings: [['linearizable-keys', 'counters', 'x']] }, async (s) => {
+    const [first, unreached, restored] = s.machines;
+    await s.count();
+    const snapshot = restored.disk.snapshot();
+    void s.request(first, ['ADD', 'counters', 'c']);
+    await s.whenReports(restored, 'voted');
+    s.cluster.pause(restored, false);
+    await s.sleep(500);
+    s.cluster.kill(restored);
+    restored.disk.copy(snapshot);
+    s.cut(restored, unreached);
+    await s.cluster.start(restored);
+    await s.sleep(4000);
+    s.heal(restored, unreached);
+    await s.until('the end of the change', () => !first.server!.listChanges.isUnderWay);
+    assert.equal(first.server!.keys.groups.text, 'counters c x');
+  }),
+);

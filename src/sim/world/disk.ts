@@ -120,6 +120,8 @@ class SimFile<T extends { clone(): T }> {
 
 /** What survives the process. */
 export class SimDisk {
+  /** How often `copy` has replaced the content. */
+  copies = 0;
   data = new SimFile('rows', new Rows());
   journal = new SimFile('journal', new JournalFile());
   hints = new SimFile('hints', new HintFile());
@@ -161,6 +163,7 @@ export class SimDisk {
 
   /** Takes what the system shows of another disk, as `cp -r` does. */
   copy(other: SimDisk): void {
+    this.copies++;
     this.data = other.data.copy();
     this.journal = other.journal.copy();
     this.hints = other.hints.copy();
