@@ -24,6 +24,7 @@ import { Copies, reportOf } from './copies.ts';
 import { ANSWER_MS, type GroupDeps, STALLED_MS } from './deps.ts';
 import { type DiskWatch, type Hang, NO_HANG } from './disk-watch.ts';
 import { type DiskReport, writeDiskReport, writeHang, writeMessage } from './encoding.ts';
+import { found, mustFound } from './founding.ts';
 import type { GroupLog } from './log.ts';
 import type { LogFile } from './log-file.ts';
 import type { LostWrites } from './lost-writes.ts';
@@ -529,11 +530,10 @@ export class Group implements Surroundings {
    */
   private beginChore(now: number): void {
     const { log, deps, partition } = this;
-    const homes = deps.ring.homes(partition);
-    const { configuration, isWhole, keeps } = log.head;
+    const { isWhole, keeps } = log.head;
     const holder = this.route.coordinator;
     let [chore, restMs]: [Promise<unknown> | null, number] = [null, RETRY_MS];
-    if (configuration.n === 0 && homes.toSorted()[0] === log.self) chore = this.found();
+    if (mustFound(deps, this)) chore = found(deps, this);
     else if (log.isVoter && !isWhole && holder?.id === log.leader) chore = this.copies.catchUp([log.leader]);
     else if (keeps && !log.isVoter && holder !== null && !deps.ring.isHomeOrGaining(partition, log.self))
       [chore, restMs] = [askGroup(deps.rpc, holder, this.name, RENEW_CONFIGURATION, ANSWER_MS), RENEW_MS];
@@ -546,18 +546,6 @@ export class Group implements Surroundings {
         this.nextChoreAt = now + restMs;
         this.advance();
       });
-  }
-
-  /**
-   * Founds the group: begins configuration 1 with this node as its only voter. That configuration serves no commands,
-   * and ends once the home replicas have the keys. No other node can found the group too, because the survey shows that
-   * all members have the same ring layout and know of no configuration.
-   */
-  private async found(): Promise<void> {
-    const { log } = this;
-    const reports = await this.copies.survey();
-    if (reports?.every(({ configurationNumber }) => configurationNumber === 0) && log.head.configuration.n === 0)
-      log.beginConfiguration({ n: 1, voters: [{ id: log.self, disk: log.head.disk }], list: 0 });
   }
 
   /**
