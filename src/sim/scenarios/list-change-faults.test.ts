@@ -142,7 +142,7 @@ longTest('a change ends although the node that has founded the new group is lost
 longTest('a node that has lost its vote with a restored volume does not abandon a move that is decided', () =>
   WatchedScene.play({ settings: [['linearizable-keys', 'counters', 'x']] }, async (s) => {
     const [first, unreached, restored] = s.machines;
-    await s.count();
+    await s.sleep(500);
     const snapshot = restored.disk.snapshot();
     void s.request(first, ['ADD', 'counters', 'c']);
     await s.whenReports(restored, 'voted');

@@ -37,11 +37,18 @@ const [ADD, REMOVE] = [
   ['REMOVE', 'counters'],
 ];
 const WITH_GROUP = [['linearizable-keys', 'counters', 'c']];
+const ONE_COPY = { n: 1, r: 1, w: 1, settings: WITH_GROUP };
 
 longTest('planted: a node serves the keys that move', () =>
-  isCaught('servesMovingKeys', /order when calm:/, { nodes: 3, n: 1, r: 1, w: 1, settings: WITH_GROUP }, async (s) => {
+  isCaught('servesMovingKeys', /order when calm:/, { nodes: 4, ...ONE_COPY }, async (s) => {
     s.orderly = true;
-    await s.countDuring(() => s.change(s.machines[0], REMOVE));
+    await s.count();
+    // One node can't move its rows, so no key is handed to its new replica.
+    const slow = s.machines.find((m) => m !== s.homeOfGroup('counters'))!;
+    slow.disk.hang = { parts: ['rows'], onlySyncs: false };
+    assert.ok(await s.request(s.machines[0], REMOVE));
+    await s.sleep(500);
+    await s.count();
   }),
 );
 
@@ -80,7 +87,7 @@ longTest('planted: two nodes hand a key to each other while they place it by dif
 );
 
 longTest('planted: a change ends before the keys have reached their new replicas', () =>
-  isCaught('endsMoveEarly', /order when calm:/, { nodes: 3, n: 1, r: 1, w: 1, settings: WITH_GROUP }, async (s) => {
+  isCaught('endsMoveEarly', /order when calm:/, ONE_COPY, async (s) => {
     s.orderly = true;
     await s.count();
     await s.change(s.machines[0], REMOVE);
@@ -90,7 +97,11 @@ longTest('planted: a change ends before the keys have reached their new replicas
 
 longTest('planted: the votes for one change count for another', () =>
   isCaught('countsRivalVotes', /one rule for each key:/, { settings: WITH_GROUP }, async (s) => {
-    await Promise.all(['r', 'x'].map((prefix, i) => s.request(s.machines[i], ['ADD', 'counters', prefix])));
+    // Both changes begin before either node has heard of the other.
+    const begin = (prefix: string, i: number) => s.machines[i].server!.listChanges.begin(`counters c ${prefix}`);
+    await s.sleep(500);
+    const outcomes = await Promise.allSettled(['r', 'x'].map(begin));
+    assert.ok(outcomes.some(({ status }) => status === 'fulfilled'));
   }),
 );
 

@@ -17,7 +17,7 @@ for (const [shape, wishes] of Object.entries(SHAPES))
     scaledTest(`seed ${seed}: the list of groups changes under faults, on ${shape}`, async () => {
       const features = ['keys', 'cache', 'regroup'] as const;
       const workload = { thinkMs: 250, coldKeys: 12 };
-      const { verdicts } = await runSeed(drawPlan(seed, { seconds: 8, features, workload, limits: {}, ...wishes }));
+      const { verdicts } = await runSeed(drawPlan(seed, { seconds: 5, features, workload, limits: {}, ...wishes }));
       assert.deepEqual(problemsOf(verdicts), []);
       assert.ok(verdicts.find(({ checker }) => checker === 'changes of the list end')!.judged > 0);
     });

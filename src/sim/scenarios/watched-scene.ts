@@ -8,7 +8,8 @@ import { Scene } from '../scene.ts';
 import { auditStores } from '../store-audit.ts';
 import { FAST_DISK } from '../world/disk.ts';
 
-const COUNTERS = Array.from({ length: 8 }, (_, i) => `c${i}`);
+/** The suffix spreads these keys over the partitions. */
+const COUNTERS = Array.from({ length: 12 }, (_, i) => `c${i}:n`);
 const END_MS = 20_000;
 
 export class WatchedScene extends Scene {
@@ -68,20 +69,7 @@ export class WatchedScene extends Scene {
 
   /** Increments each counter once, at the members in turn. */
   async count(): Promise<void> {
-    for (const key of COUNTERS) await this.increment(key);
-  }
-
-  private async increment(key: string): Promise<void> {
     const { members } = this.cluster;
-    await this.ask(members[this.history.length % members.length], 'incr', ['INCR', key]);
-  }
-
-  async countDuring(work: () => Promise<void>): Promise<void> {
-    let isOver = false;
-    const count = async (key: string) => {
-      for (; !isOver; await this.sleep(5)) await this.increment(key);
-    };
-    await this.count();
-    await Promise.all([...COUNTERS.map(count), work().finally(() => (isOver = true))]);
+    await Promise.all(COUNTERS.map((key, i) => this.ask(members[i % members.length], 'incr', ['INCR', key])));
   }
 }
