@@ -21,7 +21,7 @@ const ASK_MS = 15_000;
 /** A key that only `*` puts into a group, and one that has the slot which the group `one` needs. */
 const [PLAIN, BYSTANDER] = ['y:plain', 'y:{one}'];
 
-/** The commands that need all keys, or may contain such a command. */
+/** The commands that need all keys, or may contain such a command. A script names its commands in its arguments. */
 const ON_ALL_KEYS = /^(keys|scan|dbsize|randomkey|flushdb|exec|dynamo|ft\.(search|aggregate|info|tagvals|dropindex))$/i;
 
 export class ListWatch {
@@ -68,7 +68,7 @@ export class ListWatch {
   excuses({ atMs, text, sent }: Refusal): boolean {
     const span = { fromMs: atMs - ASK_MS, toMs: atMs };
     const needsMoving = (words: readonly string[]) =>
-      ON_ALL_KEYS.test(words[0]) || words.slice(1).some((word) => this.wasMoving(word, span));
+      words.some((word, i) => ON_ALL_KEYS.test(word) || (i > 0 && this.wasMoving(word, span)));
     return text.endsWith(KEYS_MOVING.message) && sent.some(needsMoving);
   }
 

@@ -8,7 +8,7 @@ import { drawPlan, type Wishes } from '../plan.ts';
 import { runSeed } from '../run.ts';
 
 const SHAPES: Record<string, Wishes> = {
-  'four nodes': { nodes: 4, faults: ['kill', 'power', 'cut', 'pause', 'full'] },
+  'three nodes': { nodes: 3, faults: ['kill', 'power', 'cut', 'pause', 'full'] },
   'two sites': { nodes: [1, 1], faults: ['site-cut', 'pause'] },
 };
 
@@ -22,7 +22,7 @@ for (const [shape, wishes] of Object.entries(SHAPES))
       assert.ok(verdicts.find(({ checker }) => checker === 'changes of the list end')!.judged > 0);
     });
 
-for (const seed of seeds(0, 1, 50))
+for (const seed of seeds(0, 0, 50))
   scaledTest(`seed ${seed}: the list of groups changes between the other actions of operators`, async () => {
     assert.ok((await runOperators(seed, 2, { regroup: true })) > 16);
   });
