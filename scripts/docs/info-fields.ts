@@ -201,7 +201,7 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
       groups_moving: 'Groups whose voters are about to change. They also count in `partitions_moving`.',
       groups_list_changing: '1 in the state `list-changing`, also after the last group was removed.',
       groups_change_under_way:
-        '1 while the list of groups is changed online. The field is missing until the first such change.',
+        '1 while the list of groups is changed online. It is also there without groups, once a change has begun.',
       group_ballots: 'Elections that this node has won. If it rises without restarts, links or disks are stalling.',
       group_commands: "Commands that this node has run through a group's log.",
     },

@@ -14,6 +14,8 @@ import { hash52 } from '../base/hash.ts';
 import { SLOTS, slotOf, slotOfBytes } from './slots.ts';
 
 export const MAX_GROUPS = 64;
+/** A command can't make the list's text longer than this, because the members exchange the whole list. */
+const MAX_LIST_BYTES = 64 * 1024;
 /** In the directive's text, `BETWEEN` separates two groups, and the prefix `ALL_KEYS` matches every key. */
 const BETWEEN = ';';
 const ALL_KEYS = '*';
@@ -99,7 +101,9 @@ export class KeyGroups {
   with(name: string, prefixes: readonly string[]): KeyGroups {
     if ([name, ...prefixes].some((word) => word === '' || word === BETWEEN || word.includes(' ')))
       throw problem(`a name or prefix must not be empty, be '${BETWEEN}', or have a space in it`);
-    return new KeyGroups(joinGroups([this.text, [name, ...prefixes].join(' ')]));
+    const text = joinGroups([this.text, [name, ...prefixes].join(' ')]);
+    if (Buffer.byteLength(text) > MAX_LIST_BYTES) throw problem(`the list would exceed ${MAX_LIST_BYTES} bytes`);
+    return new KeyGroups(text);
   }
 
   /**

@@ -82,7 +82,7 @@ const counted: Normaliser = (reply) => {
 
 /** Directives that the servers are started with, and those that Redis 8.8 does not list. */
 const OWN_DIRECTIVES =
-  /^(aof-disable-auto-gc|appendonly|availability-zone|commandlog-.*|io-threads-do-reads|primary(auth|user)|tls-auto-reload-interval|bind|dir|port|background-latency-ms|cluster-(auto-join|commands|coordinators|host|n|partitions|r|redirects|secret|seeds|w|weight|zone)|durable-writes|site-(announce|name|owner|port|seeds)|engine|expire-(settle|wait)|linearizable-keys|majority-keys|max-siblings|shortest-doubles|metrics-.*|read-min-nodes|sentinel-master-name|sla-ms|tombstone-grace|write-min-nodes)$/;
+  /^(aof-disable-auto-gc|appendonly|availability-zone|commandlog-.*|io-threads-do-reads|primary(auth|user)|tls-auto-reload-interval|bind|dir|port|background-latency-ms|cluster-(auto-join|commands|coordinators|host|n|new-secret|partitions|r|redirects|secret|seeds|w|weight|zone)|durable-writes|site-(announce|name|owner|port|seeds)|engine|expire-(settle|wait)|linearizable-keys|majority-keys|max-siblings|shortest-doubles|metrics-.*|read-min-nodes|sentinel-master-name|sla-ms|tombstone-grace|write-min-nodes)$/;
 
 const directives: Normaliser = (reply) => {
   const items = itemsOf(reply).map(textOf);

@@ -170,6 +170,7 @@ test('what a later version adds to its hello is covered and otherwise left alone
     seeds: [5],
     name: 'n:1',
     groups: 9,
+    listStage: 3,
   } as const;
   const a = end('dial', 1, { hello: { standing } });
   const b = end('accept', 2);

@@ -89,8 +89,8 @@ function groupFields(server: Server): Fields {
   const groups = groupsOf(server);
   const isListChanging = server.routing?.cluster.groups.isListChanging ?? false;
   const { isUnderWay, hasOutcome } = server.listChanges;
-  const change: Fields = isUnderWay || hasOutcome ? [['groups_change_under_way', Number(isUnderWay)]] : [];
-  if (groups.length === 0 && !isListChanging) return change;
+  const change: Fields = [['groups_change_under_way', Number(isUnderWay)]];
+  if (groups.length === 0 && !isListChanging) return isUnderWay || hasOutcome ? change : [];
   return [
     ...change,
     ['groups', groups.length],

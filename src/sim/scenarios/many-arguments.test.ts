@@ -153,6 +153,8 @@ const FAMILIES: Record<string, string[]> = {
     'COMMAND GETKEYSANDFLAGS MGET {#}',
     'CONFIG GET {port}',
     'CONFIG SET {timeout,0} -> ERR CONFIG SET failed',
+    'DYNAMO GROUPS ADD many {#:} -> ERR the list of groups is not changed',
+    'DYNAMO GROUPS REMOVE none {#:} -> ERR the list of groups is not changed',
     'DYNAMO PLAN REMOVE {#} -> ERR this node is alone',
     'DYNAMO TOP SIZES 1 1 : 1 {#}',
     'HOTKEYS START METRICS 1 CPU SLOTS N {1} -> ERR SLOTS parameter',
