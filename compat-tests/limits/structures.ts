@@ -149,7 +149,7 @@ export const STRUCTURES: Structure[] = [
   },
   {
     name: 'aliases of indexes',
-    // There are at most 1,024, and the process grows more by the garbage of saving them than by the aliases themselves.
+    // The process grows more by the garbage of saving them than by the aliases themselves.
     count: 0,
     measured: 300,
     setUp: words('FT.CREATE index SCHEMA tag TAG'),

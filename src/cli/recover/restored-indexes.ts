@@ -1,9 +1,9 @@
 /** Reads the definitions of search indexes and their aliases from backups. */
-import { ByteReader } from '../../base/bytes.ts';
 import type { Engine } from '../../ports/engine.ts';
 import type { Definition } from '../../search/index/schema.ts';
-import { databaseOfId, INDEXES_META, nameOfId } from '../../services/metadata/index-definitions.ts';
-import { readEntries, replaces, type SettingEntries } from '../../services/metadata/setting-entries.ts';
+import { readDefinitions } from '../../services/metadata/definition-records.ts';
+import { databaseOfId, nameOfId } from '../../services/metadata/index-definitions.ts';
+import { replaces, type SettingEntries } from '../../services/metadata/setting-entries.ts';
 import type { SearchIndex } from '../redis-files/search-indexes.ts';
 
 interface Backup {
@@ -13,11 +13,8 @@ interface Backup {
 
 export async function indexesOf(backups: readonly Backup[]): Promise<SearchIndex[]> {
   const latest: SettingEntries = new Map();
-  for (const { engine } of backups) {
-    const bytes = await engine.getMeta(INDEXES_META);
-    for (const [id, entry] of bytes === null ? [] : readEntries(new ByteReader(bytes)))
-      if (replaces(entry, latest.get(id))) latest.set(id, entry);
-  }
+  for (const { engine } of backups)
+    for (const [id, entry] of await readDefinitions(engine)) if (replaces(entry, latest.get(id))) latest.set(id, entry);
   const saved = [...latest].flatMap(([id, { value, timestamp }]) => {
     const copies = backups.flatMap(({ databases }) => databases[databaseOfId(id)] ?? []);
     if (value === null || copies.some(({ floor }) => timestamp <= floor)) return [];
@@ -25,9 +22,10 @@ export async function indexesOf(backups: readonly Backup[]): Promise<SearchIndex
     return { db: copies[0]?.number ?? databaseOfId(id), name: nameOfId(id), meaning };
   });
   // The entry of an alias holds the name of its index. An alias whose index has been dropped is not restored.
-  return saved.flatMap(({ db, name, meaning }) => {
-    if (typeof meaning === 'string') return [];
-    const aliases = saved.filter((other) => other.db === db && other.meaning === name).map((alias) => alias.name);
-    return { db, name, definition: meaning, aliases };
-  });
+  const indexes = new Map<string, SearchIndex & { aliases: string[] }>();
+  for (const { db, name, meaning } of saved)
+    if (typeof meaning !== 'string') indexes.set(`${db} ${name}`, { db, name, definition: meaning, aliases: [] });
+  for (const { db, name, meaning } of saved)
+    if (typeof meaning === 'string') indexes.get(`${db} ${meaning}`)?.aliases.push(name);
+  return [...indexes.values()];
 }

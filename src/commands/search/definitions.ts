@@ -18,8 +18,8 @@ import { type BegunChange, deferChange } from '../core/definition-changes.ts';
 import { accessOf, argumentsOf, UNKNOWN_INDEX, withIndex } from './context.ts';
 import { setOf } from './replies.ts';
 
-const MAX_INDEXES = 256;
-const MAX_ALIASES = 1024;
+const MAX_INDEXES = 200_000;
+const MAX_ALIASES = 200_000;
 /** The limit for the arguments of one command, and for the fields that `FT.ALTER` adds to an index in all. */
 const MAX_DEFINITION_BYTES = 64 * 1024;
 /** The definitions, with their indexes but without the docs in them, may fill this share of the heap. */

@@ -93,6 +93,13 @@ export function replyInfo(out: ReplyWriter, id: string, indexer: Indexer, counte
     },
     ...(schema.hasOwnStopWords && { stopwords_list: [...schema.stopWords] }),
     total_index_memory_sz_mb: double((index.heapBytes + index.vectorBytes) / MB),
+    cleaning: 0,
+    'Index Errors': {
+      'indexing failures': counted.failures,
+      'last indexing error': counted.failure?.[1] ?? 'N/A',
+      'last indexing error key': counted.failure?.[0] ?? 'N/A',
+      'background indexing status': 'OK',
+    },
     stemming: hasStemmer(language) ? language : 'none',
     ranking: DEFAULT_SCORER,
     vector_search: vectorSearchOf(indexer),

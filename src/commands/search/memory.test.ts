@@ -137,13 +137,14 @@ longTest('graphs and their threads count as memory of the indexes', () => {
     const { indexes } = server!.searches;
     // Writing this many keys would take seconds.
     const fill = (name: string) => {
-      const { index, schema } = indexes.get(`0 ${name}`)!;
+      const indexer = indexes.get(`0 ${name}`)!;
+      const { index, schema } = indexer;
       for (let id = 0; id < 10_000; id++) {
         const doc = new Doc(`${id}`, id, 0, 1);
         doc.setVectors(schema.fields[0], Float32Array.of(1));
         index.put(doc.key, doc.slot, doc);
       }
-      indexes.onGrown(MB);
+      indexer.report();
     };
     // The indexes may take 24 MB, of which one index with its graph takes about 7 MB.
     server!.host.totalMemoryBytes = () => 96 * MB;

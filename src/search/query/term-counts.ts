@@ -36,15 +36,19 @@ export function* countTerms(
   return [docs, length, [...byTerm]];
 }
 
-/** Returns how many of the docs are wanted. */
-export function* countWanted(docs: Iterable<Doc>, isWanted: (doc: Doc) => boolean): Work<number> {
+/** Returns how many of the docs are wanted, and the last of these. */
+export function* countWanted(
+  docs: Iterable<Doc>,
+  isWanted: (doc: Doc) => boolean,
+): Work<{ count: number; last: Doc | null }> {
   const meter = new Meter();
   let count = 0;
+  let last: Doc | null = null;
   for (const doc of docs) {
-    if (isWanted(doc)) count++;
+    if (isWanted(doc)) [count, last] = [count + 1, doc];
     if (meter.isDueAfter(LOOKUP_STEPS)) yield;
   }
-  return count;
+  return { count, last };
 }
 
 /** Passes each tag that a wanted doc has to `use`. */

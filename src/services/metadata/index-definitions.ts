@@ -5,7 +5,6 @@
  * A definition belongs to a database and has a timestamp like a write, so a flush of the database deletes it, as in
  * Redis.
  */
-import { ByteReader } from '../../base/bytes.ts';
 import { hlcOfMs } from '../../causality/clock.ts';
 import { TELL_INDEXES } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
@@ -14,11 +13,12 @@ import type { Log } from '../../ports/log.ts';
 import type { SiteLinks } from '../../sites/site-links.ts';
 import type { Database } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
+import { DefinitionRecords, INDEXES_META, readDefinitions } from './definition-records.ts';
 import { type MapSpec, ReplicatedMap } from './replicated-map.ts';
 import { changeOf, lastWriterWins, readEntries, type SettingEntry, writeEntries } from './setting-entries.ts';
 
-/** The metadata key under which the node stores the definitions. */
-export const INDEXES_META = 'indexes';
+/** A peer gets all definitions in messages of about this size, which it can merge well within their timeout. */
+const PIECE_BYTES = 128 * 1024;
 /** The timestamp of a definition that this node brings from another cluster. Any real change has a higher one. */
 const YIELDED_TIMESTAMP = 1;
 /** An estimate of what an entry takes beside its texts, in bytes. */
@@ -46,6 +46,11 @@ interface Deps {
 export class Definitions {
   /** The indexes and aliases by their ids. A value is JSON: a `Definition`, or for an alias the name of its index. */
   readonly map: ReplicatedMap<SettingEntry>;
+  /** An estimate of what all entries take, in bytes. */
+  bytes = 0;
+  /** The number of entries that are no tombstones. */
+  private live = 0;
+  private readonly records: DefinitionRecords;
   private readonly deps: Deps;
   private readonly onChange: (id: string, value: string | null) => void;
 
@@ -53,6 +58,7 @@ export class Definitions {
     const { config, store } = deps;
     this.deps = deps;
     this.onChange = onChange;
+    this.records = new DefinitionRecords(store.engine);
     const spec: MapSpec<SettingEntry> = {
       metaKey: INDEXES_META,
       rpc: TELL_INDEXES,
@@ -62,9 +68,14 @@ export class Definitions {
       writeToBus: writeEntries,
       readFromBus: readEntries,
       merge: (theirs, own, id) => (this.isVoid(id, theirs.timestamp) ? null : lastWriterWins(theirs, own)),
-      apply: (id, { value, timestamp }, old) => {
-        store.hlc.observe(timestamp);
-        if (value !== old?.value) onChange(id, value);
+      pieceBytes: PIECE_BYTES,
+      saveChanges: () => this.records.saveChanges(this.live, () => this.encodeAll()),
+      apply: (id, entry, old) => {
+        store.hlc.observe(entry.timestamp);
+        this.records.note(id, entry);
+        if (old !== undefined) this.count(id, old, -1);
+        this.count(id, entry, 1);
+        if (entry.value !== old?.value) onChange(id, entry.value);
       },
       demote: (entry) => ({ ...entry, timestamp: YIELDED_TIMESTAMP }),
       tombstoneHorizon: () => {
@@ -77,18 +88,11 @@ export class Definitions {
     this.map = new ReplicatedMap(spec, cluster, sites);
   }
 
-  /** An estimate of what all entries take, in bytes. */
-  get bytes(): number {
-    let bytes = 0;
-    for (const [id, { value }] of this.map.entries) bytes += bytesOfEntry(id, value);
-    return bytes;
-  }
-
   async open(): Promise<void> {
     const { engine, keys } = this.deps.store;
-    const bytes = await this.map.open(engine);
+    const saved = await readDefinitions(engine);
     keys.wholeDatabases.onFlushed.push(() => this.dropVoid());
-    if (bytes !== null) this.map.merge(readEntries(new ByteReader(bytes)));
+    this.map.merge(saved);
   }
 
   /**
@@ -112,7 +116,20 @@ export class Definitions {
   async yield(): Promise<void> {
     if (this.map.entries.size === 0) return;
     this.map.demote();
-    await this.map.save();
+    await this.records.saveAll(this.encodeAll());
+  }
+
+  private count(id: string, { value }: SettingEntry, sign: 1 | -1): void {
+    this.bytes += sign * bytesOfEntry(id, value);
+    if (value !== null) this.live += sign;
+  }
+
+  /** Forgets old tombstones, counts the remaining entries, and returns them as they are stored. */
+  private encodeAll(): Buffer {
+    this.map.forgetOldTombstones();
+    this.bytes = this.live = 0;
+    for (const [id, entry] of this.map.entries) this.count(id, entry, 1);
+    return this.map.encode();
   }
 
   private isVoid(id: string, timestamp: number): boolean {
@@ -126,8 +143,8 @@ export class Definitions {
     if (gone.length === 0) return;
     map.reset(all.filter(([id, { timestamp }]) => !this.isVoid(id, timestamp)));
     for (const [id] of gone) this.onChange(id, null);
-    map
-      .save()
+    this.records
+      .saveAll(this.encodeAll())
       .catch((error) =>
         this.deps.log.error(
           { error: String(error) },

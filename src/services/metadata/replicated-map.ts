@@ -1,5 +1,5 @@
 /**
- * A small map that is fully replicated: every node keeps all of it, in memory and on disk. Such maps carry the
+ * A map that is fully replicated: every node keeps all of it, in memory and on disk. Such maps carry the
  * cluster's settings, the libraries of functions and the definitions of indexes.
  *
  * The node that makes a change sends it to its peers, and each peer forwards the entries that were new to it. When a
@@ -48,6 +48,10 @@ export interface MapSpec<E extends SettingEntry> {
   demote(entry: E): E;
   /** Returns the timestamp below which tombstones may be dropped. Without this method, tombstones stay for ever. */
   tombstoneHorizon?(): number;
+  /** Stores the changes, for a map that may be too large to be rewritten for each of them. */
+  saveChanges?(): Promise<void>;
+  /** If set, the whole map is sent in messages of about this many bytes, one after the other. */
+  readonly pieceBytes?: number;
   /** Runs before the entries are read or changed. */
   refresh?(): void;
 }
@@ -99,9 +103,15 @@ export class ReplicatedMap<E extends SettingEntry> {
     return w.toBuffer();
   }
 
-  async save(): Promise<void> {
+  forgetOldTombstones(): void {
     const { spec } = this;
     if (spec.tombstoneHorizon !== undefined) forgetDeletions(this.current, spec.tombstoneHorizon());
+  }
+
+  async save(): Promise<void> {
+    const { spec } = this;
+    if (spec.saveChanges !== undefined) return spec.saveChanges();
+    this.forgetOldTombstones();
     await this.engine?.setMeta(spec.metaKey, this.encode());
   }
 
@@ -162,7 +172,7 @@ export class ReplicatedMap<E extends SettingEntry> {
     const { spec } = this;
     const { rpc, nodeOf } = sites.bus;
     rpc.on(spec.rpc, (peer, r) => this.take(spec.readFromBus(r, nodeOf(peer).nodeId)));
-    sites.linked.add(({ peer }) => this.sendAll(peer, rpc));
+    sites.linked.add(({ peer }) => void this.sendAll(peer, rpc));
   }
 
   /**
@@ -186,7 +196,13 @@ export class ReplicatedMap<E extends SettingEntry> {
 
   /** Sends the whole map to a peer that may have missed changes. */
   remindPeer(peer: Peer): void {
-    this.sendAll(peer, this.cluster!.rpc);
+    void this.sendAll(peer, this.cluster!.rpc);
+  }
+
+  /** Sends one entry to a peer that has another one. */
+  correctPeer(peer: Peer, key: string): void {
+    const entry = this.entries.get(key);
+    if (entry !== undefined) void this.send(peer, this.cluster!.rpc, new Map([[key, entry]]));
   }
 
   private retry(now: number): void {
@@ -195,12 +211,21 @@ export class ReplicatedMap<E extends SettingEntry> {
     const behind = [...this.behind];
     this.behind.clear();
     // A peer that is unreachable now gets the whole map when it is reachable again.
-    for (const [peer, rpc] of behind) if (peer.mayAnswer) this.sendAll(peer, rpc);
+    for (const [peer, rpc] of behind) if (peer.mayAnswer) void this.sendAll(peer, rpc);
   }
 
-  private sendAll(peer: Peer, rpc: Rpc): void {
-    // Entries with timestamp 0 are left out, because they replace nothing.
-    void this.send(peer, rpc, new Map([...this.entries].filter(([, { timestamp }]) => timestamp > 0)));
+  private async sendAll(peer: Peer, rpc: Rpc): Promise<void> {
+    let [piece, bytes] = [new Map<string, E>(), 0];
+    for (const [key, entry] of this.entries) {
+      // Entries with timestamp 0 are left out, because they replace nothing.
+      if (entry.timestamp === 0) continue;
+      piece.set(key, entry);
+      bytes += key.length + entry.by.length + (entry.value?.length ?? 0);
+      if (bytes < (this.spec.pieceBytes ?? Infinity)) continue;
+      if ((await this.send(peer, rpc, piece)) !== null) return;
+      [piece, bytes] = [new Map(), 0];
+    }
+    await this.send(peer, rpc, piece);
   }
 
   private async broadcast(entries: ReadonlyMap<string, E>): Promise<Deliveries> {

@@ -27,12 +27,11 @@ const TAG_BYTES = 32;
 /** What a hit or a field takes in a reply beside its texts, in bytes. */
 export const FRAME_BYTES = 16;
 
-const tooLarge = ({ key, failure }: Doc) =>
-  new ReplyError(
-    failure === 'undecided'
-      ? `ERR the FILTER of the index fails on the key '${shown(key)}'`
-      : `ERR the key '${shown(key)}' is too large to be indexed: its fields may have at most ${MAX_INDEXED_BYTES} bytes`,
-  );
+function whyNotIndexed({ key, failure }: Doc): string {
+  if (failure === 'undecided') return `the FILTER of the index fails on the key '${shown(key)}'`;
+  if (failure === 'mistyped') return `a value of the key '${shown(key)}' does not fit the type of its field`;
+  return `the key '${shown(key)}' is too large to be indexed: its fields may have at most ${MAX_INDEXED_BYTES} bytes`;
+}
 
 export interface AnswersDeps extends IndexesDeps {
   readonly random: Random;
@@ -104,7 +103,7 @@ export class Answers implements PipelineDeps {
     const isWanted = (doc: Doc) => hasSlot(doc.slot) && (after === undefined || doc.key > after) && isAllowed(doc.key);
     const { failed } = index;
     const unread = [...failed['too large'], ...failed.undecided].filter(isWanted);
-    if (unread.length > 0 && !question.countsFailures) throw tooLarge(unread[0]);
+    if (unread.length > 0 && !question.countsFailures) throw new ReplyError(`ERR ${whyNotIndexed(unread[0])}`);
 
     if (job.task === 'tags') {
       const tags: Value[] = [];
@@ -131,10 +130,11 @@ export class Answers implements PipelineDeps {
         found,
         unread.filter(({ failure }) => failure === 'too large'),
       );
-    const failures = question.countsFailures
-      ? unread.length + (await pace().run(countWanted(failed.mistyped, isWanted)))
-      : 0;
-    return { ...NO_ANSWER, ...found, failures };
+    if (!question.countsFailures) return { ...NO_ANSWER, ...found };
+    const mistyped = await pace().run(countWanted(failed.mistyped, isWanted));
+    const last = unread.at(-1) ?? mistyped.last;
+    const parts = last === null ? [] : [last.key, whyNotIndexed(last)];
+    return { ...found, failures: unread.length + mistyped.count, parts };
   }
 
   private async findHits(request: Request, search: LocalSearch, schema: Schema): Promise<Found> {

@@ -1,6 +1,6 @@
 /**
  * The search indexes of this node. This class passes each change of a key to the indexes that cover the key, and keeps
- * the indexes within their memory budget.
+ * the indexes within their memory budget. There may be very many indexes, so routine work never goes through all.
  */
 import { CATCHING_UP } from '../../background/task.ts';
 import { ReplyError } from '../../base/errors.ts';
@@ -9,8 +9,10 @@ import type { Timers } from '../../ports/clock.ts';
 import type { Host } from '../../ports/host.ts';
 import type { Log } from '../../ports/log.ts';
 import type { LoadVectorLibrary } from '../../ports/vectors.ts';
-import { BUILDING, Indexer, type IndexerDeps } from '../../search/index/indexer.ts';
+import { PrefixTree } from '../../search/core/prefix-tree.ts';
+import { BUILDING, Indexer, type IndexerDeps, IndexTotals } from '../../search/index/indexer.ts';
 import { KeyReader } from '../../search/index/key-reader.ts';
+import { KeyWalks } from '../../search/index/key-walks.ts';
 import { bytesOfSchema, type Definition, parseSchema } from '../../search/index/schema.ts';
 import type { Database } from '../../store/keyspace/database.ts';
 import type { KeyWatcher } from '../../store/keyspace/keyspace-listener.ts';
@@ -46,6 +48,8 @@ export class Indexes implements IndexerDeps, KeyWatcher {
   readonly store: Store;
   readonly timers: Timers;
   readonly reader: KeyReader;
+  readonly walks: readonly KeyWalks[];
+  readonly totals = new IndexTotals();
   readonly log: Log;
   readonly vectors: LoadVectorLibrary;
   /** The id of each alias's index, by the id of the alias. The index may have been dropped concurrently. */
@@ -55,9 +59,11 @@ export class Indexes implements IndexerDeps, KeyWatcher {
   schemaBytes = 0;
   private readonly deps: IndexesDeps;
   private readonly byId = new Map<string, Indexer>();
-  private all: Indexer[] = [];
-  /** The prefixes of all indexes by their first byte. The empty one is in each list. */
-  private prefixes: string[][] = [];
+  private readonly ids = new Map<Indexer, string>();
+  /** The indexes of each database by their prefixes. */
+  private readonly byPrefix: PrefixTree<Indexer>[];
+  /** The reverse of `aliases`. */
+  private readonly aliasesByIndex = new Map<string, Set<string>>();
   /** The earliest time at which an index that did not fit may be rebuilt, in monotonic ms. */
   private rebuildAt = 0;
   private uncheckedBytes = 0;
@@ -70,9 +76,11 @@ export class Indexes implements IndexerDeps, KeyWatcher {
     this.log = deps.log;
     this.vectors = deps.vectors;
     this.reader = new KeyReader(deps.store, uncommitted);
+    this.walks = deps.store.keys.databases.map((db) => new KeyWalks(deps.store, db));
+    this.byPrefix = deps.store.keys.databases.map(() => new PrefixTree());
     deps.store.scheduler.tasks.search.backlog = () => this.backlog();
     deps.store.keys.wholeDatabases.onFlushed.push((db) => {
-      for (const indexer of this.all) if (indexer.db === db) this.onSpoiled(indexer);
+      for (const indexer of [...this.ids.keys()]) if (indexer.db === db) this.onSpoiled(indexer);
     });
   }
 
@@ -82,12 +90,12 @@ export class Indexes implements IndexerDeps, KeyWatcher {
 
   /** An estimate of what the HNSW graphs and their threads take, in bytes. The main thread's V8 knows nothing of it. */
   get nativeBytes(): number {
-    return this.sum(({ index }) => index.graphBytes) + this.threadBytes;
+    return this.totals.graphBytes + this.threadBytes;
   }
 
   private get threadBytes(): number {
     // Asking for the library would load it.
-    return this.all.some(({ index }) => index.graphBytes > 0) ? this.vectors()!.threadBytes() : 0;
+    return this.totals.graphBytes > 0 ? this.vectors()!.threadBytes() : 0;
   }
 
   namesIn({ index }: Database): string[] {
@@ -101,7 +109,7 @@ export class Indexes implements IndexerDeps, KeyWatcher {
   }
 
   aliasesOf(id: string): string[] {
-    return [...this.aliases].flatMap(([alias, target]) => (target === id ? alias : []));
+    return [...(this.aliasesByIndex.get(id) ?? [])];
   }
 
   /**
@@ -109,10 +117,8 @@ export class Indexes implements IndexerDeps, KeyWatcher {
    * node that has been down learns only now which definitions have changed.
    */
   async whenBuilt(): Promise<void> {
-    for (let awaited: Indexer[] = []; awaited !== this.all; ) {
-      awaited = this.all;
-      await Promise.all(awaited.map((indexer) => indexer.firstPass));
-    }
+    // The iterator of a map also visits the entries that are added later.
+    for (const indexer of this.ids.keys()) await indexer.firstPass;
   }
 
   get(id: string): Indexer | undefined {
@@ -124,10 +130,10 @@ export class Indexes implements IndexerDeps, KeyWatcher {
   /** Creates, replaces or drops an index or an alias. `value` is what `Definitions` stores; null drops. */
   define(id: string, value: string | null): void {
     const db = this.store.keys.databases[databaseOfId(id)];
-    this.aliases.delete(id);
+    this.deleteAlias(id);
     try {
       const definition: Definition | string | null = JSON.parse(value ?? 'null');
-      if (typeof definition === 'string') this.aliases.set(id, siblingId(id, definition));
+      if (typeof definition === 'string') this.addAlias(id, siblingId(id, definition));
       this.put(id, Array.isArray(definition) ? new Indexer(this, db, parseSchema(definition)) : null);
     } catch (error) {
       this.put(id, null);
@@ -140,35 +146,28 @@ export class Indexes implements IndexerDeps, KeyWatcher {
 
   stop(): void {
     this.isStopped = true;
-    for (const indexer of this.all) indexer.stop(BUILDING);
+    for (const indexer of this.ids.keys()) indexer.stop(BUILDING);
   }
 
   onKey(db: number, key: string, slot: number, type: number): void {
-    if (key !== '' && this.prefixes[key.charCodeAt(0)].length === 0) return;
-    for (const indexer of this.all) if (indexer.db.index === db && indexer.covers(key)) indexer.note(key, slot, type);
+    this.byPrefix[db].forEachMatch(key, (indexer) => indexer.note(key, slot, type));
   }
 
   onMove(db: number, key: string, formerSlot: number): void {
-    for (const indexer of this.all)
-      if (indexer.db.index === db && indexer.covers(key)) indexer.noteMove(key, formerSlot);
+    this.byPrefix[db].forEachMatch(key, (indexer) => indexer.noteMove(key, formerSlot));
   }
 
   /** Compares bytes first, so that nothing is allocated for a key without an index. */
   onRecord(address: RecordAddress): void {
     const { packed } = this.store.keys;
-    const bytes = packed.bytes(address);
-    const start = packed.keyStart(address);
-    for (const prefix of this.prefixes[bytes[start] ?? 0]) {
-      let same = 0;
-      while (same < prefix.length && bytes[start + same] === prefix.charCodeAt(same)) same++;
-      if (same < prefix.length) continue;
-      this.onKey(packed.db(address), packed.key(address), packed.slot(address), packed.type(address));
-      return;
-    }
+    const db = packed.db(address);
+    if (this.byPrefix[db].matchesBytes(packed.bytes(address), packed.keyStart(address)))
+      this.onKey(db, packed.key(address), packed.slot(address), packed.type(address));
   }
 
   onSpoiled(indexer: Indexer): void {
-    for (const [id, one] of this.byId) if (one === indexer) this.put(id, new Indexer(this, one.db, one.schema));
+    const id = this.ids.get(indexer);
+    if (id !== undefined) this.put(id, new Indexer(this, indexer.db, indexer.schema));
   }
 
   /** Keeps the backlogs and the indexes within their memory budgets, at the cost of the largest ones. */
@@ -177,18 +176,30 @@ export class Indexes implements IndexerDeps, KeyWatcher {
     if (this.uncheckedBytes < CHECK_BYTES) return;
     this.uncheckedBytes = 0;
     const { host } = this.deps;
+    const { totals } = this;
     const heap = host.heapLimitBytes();
     // A new indexer scans all keys, and so needs no backlog.
-    while (this.sum(backlogOf) > heap * BACKLOG_HEAP_SHARE) this.onSpoiled(this.largestBy(backlogOf)[1]);
-    while (
-      this.sum(({ index }) => index.heapBytes) > heap * HEAP_SHARE ||
-      this.sum(bytesOf) + this.threadBytes > host.totalMemoryBytes() * MEMORY_SHARE
-    )
+    while (totals.backlogBytes > heap * BACKLOG_HEAP_SHARE) this.onSpoiled(this.largestBy(backlogOf)[1]);
+    while (totals.heapBytes > heap * HEAP_SHARE || this.bytes > host.totalMemoryBytes() * MEMORY_SHARE)
       this.stopLargest();
   }
 
-  private sum(measure: (indexer: Indexer) => number): number {
-    return this.all.reduce((sum, indexer) => sum + measure(indexer), 0);
+  private get bytes(): number {
+    return this.totals.heapBytes + this.totals.vectorBytes + this.threadBytes;
+  }
+
+  private addAlias(alias: string, id: string): void {
+    this.aliases.set(alias, id);
+    this.aliasesByIndex.set(id, (this.aliasesByIndex.get(id) ?? new Set<string>()).add(alias));
+  }
+
+  private deleteAlias(alias: string): void {
+    const id = this.aliases.get(alias);
+    if (id === undefined) return;
+    this.aliases.delete(alias);
+    const others = this.aliasesByIndex.get(id)!;
+    others.delete(alias);
+    if (others.size === 0) this.aliasesByIndex.delete(id);
   }
 
   private largestBy(measure: (indexer: Indexer) => number): [id: string, indexer: Indexer] {
@@ -198,7 +209,7 @@ export class Indexes implements IndexerDeps, KeyWatcher {
   private stopLargest(): void {
     const [id, largest] = this.largestBy(bytesOf);
     this.deps.log.warn(
-      { index: nameOfId(id), bytes: this.sum(bytesOf) + this.threadBytes },
+      { index: nameOfId(id), bytes: this.bytes },
       'the indexes do not fit into memory: queries of the largest index fail. Index fewer keys or fields',
     );
     largest.stop(NO_ROOM);
@@ -208,21 +219,30 @@ export class Indexes implements IndexerDeps, KeyWatcher {
   private put(id: string, indexer: Indexer | null): void {
     const old = this.byId.get(id);
     if (old === undefined && indexer === null) return;
-    old?.stop(BUILDING);
-    this.schemaBytes += (indexer ? bytesOfSchema(indexer.schema) : 0) - (old ? bytesOfSchema(old.schema) : 0);
+    // The new indexer is added first, so that a lookup that is under way never sees its prefixes vanish.
     if (indexer === null) this.byId.delete(id);
-    else this.byId.set(id, indexer);
-    if (this.isStopped) indexer?.stop(BUILDING);
-    this.all = [...this.byId.values()];
-    const prefixes = new Set(this.all.flatMap(({ schema }) => schema.prefixes));
-    this.prefixes = Array.from({ length: 256 }, () => (prefixes.has('') ? [''] : []));
-    for (const prefix of prefixes) if (prefix !== '') this.prefixes[prefix.charCodeAt(0)].push(prefix);
-    this.store.keys.listener.watcher = this.all.length === 0 ? null : this;
+    else this.add(id, indexer);
+    if (old !== undefined) this.remove(old);
+    this.store.keys.listener.watcher = this.byId.size === 0 ? null : this;
+  }
+
+  private add(id: string, indexer: Indexer): void {
+    this.byId.set(id, indexer);
+    this.ids.set(indexer, id);
+    this.schemaBytes += bytesOfSchema(indexer.schema);
+    for (const prefix of indexer.schema.prefixes) this.byPrefix[indexer.db.index].add(prefix, indexer);
+    if (this.isStopped) indexer.stop(BUILDING);
+  }
+
+  private remove(indexer: Indexer): void {
+    indexer.stop(BUILDING);
+    this.ids.delete(indexer);
+    this.schemaBytes -= bytesOfSchema(indexer.schema);
+    for (const prefix of indexer.schema.prefixes) this.byPrefix[indexer.db.index].delete(prefix, indexer);
   }
 
   private backlog(): number {
-    if (this.all.some(({ waiting }) => waiting > 0)) return 1;
-    const keys = this.all.reduce((sum, { backlogKeys }) => sum + backlogKeys, 0);
-    return Math.min(1, keys / FULL_BACKLOG_KEYS + (this.all.some(({ isBuilding }) => isBuilding) ? CATCHING_UP : 0));
+    const { waiting, backlogKeys, building } = this.totals;
+    return waiting > 0 ? 1 : Math.min(1, backlogKeys / FULL_BACKLOG_KEYS + (building > 0 ? CATCHING_UP : 0));
   }
 }

@@ -41,7 +41,7 @@ export interface Question {
 
 export interface Answer extends Found {
   failures: number;
-  /** What is not a hit: the state of an aggregation's first stage, tags, or statistics. */
+  /** What is not a hit: the state of an aggregation's first stage, tags, statistics, or a key that has failed. */
   parts: Value[];
 }
 

@@ -163,7 +163,7 @@ export class Scatter {
       if (this.cluster!.rpc.isMember(peer.id)) await definitions.map.take(theirs);
       const indexer = this.indexes.get(question.id);
       if (indexer === undefined || definitions.map.entries.get(question.id)?.value !== theirs.get(question.id)?.value) {
-        definitions.map.remindPeer(peer);
+        definitions.map.correctPeer(peer, question.id);
         throw INCOMPLETE;
       }
       if (!this.shares!.mayAnswer(share)) throw INCOMPLETE;

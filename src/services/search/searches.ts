@@ -43,6 +43,8 @@ export interface Result {
   readonly total: number;
   readonly hits: Hit[];
   readonly failures: number;
+  /** One of the keys that `failures` counts, with the reason. */
+  readonly failure?: readonly [key: string, why: string];
 }
 
 export class Searches {
@@ -178,7 +180,9 @@ export class Searches {
     const sum = (what: 'total' | 'failures') => answers.reduce((n, answer) => n + answer[what], 0);
     const lists = answers.map(({ hits }) => hits);
     const hits = await new QueryPace(this.indexes, indexer, job.timeoutMs).run(pageOf(request, lists));
-    return { request, total: Math.min(sum('total'), request.knn?.count ?? Infinity), failures: sum('failures'), hits };
+    const total = Math.min(sum('total'), request.knn?.count ?? Infinity);
+    const failure = answers.find(({ parts }) => parts.length > 0)?.parts as [string, string] | undefined;
+    return { request, total, failures: sum('failures'), hits, ...(failure && { failure }) };
   }
 }
 
