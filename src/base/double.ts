@@ -8,7 +8,7 @@ const MINUS = 45;
 const POINT = 46;
 const ZERO = 48;
 const DIGITS = 17;
-/** A double exactly halfway between two numbers of 17 digits is a multiple of this. */
+/** A double exactly halfway between two numbers of up to 17 digits is a multiple of this. */
 const HALFWAY_STEP = 2 ** -25;
 /** Integers up to this are printed with all their digits. */
 const MAX_PRINTED_WHOLE = 2 ** 62;
@@ -60,23 +60,28 @@ export function formatDouble(n: number): string {
 /** C's `%.17g`, as Redis printed doubles up to 7.0. */
 export function formatAllDigits(n: number): string {
   if (Number.isSafeInteger(n)) return Object.is(n, -0) ? '-0' : String(n);
+  return formatDigits(n, DIGITS);
+}
+
+/** Formats a number other than 0 as C's `%g` does with a precision of `count`, which is from 2 to 17. */
+export function formatDigits(n: number, count: number): string {
   if (!Number.isFinite(n)) return n > 0 ? 'inf' : n < 0 ? '-inf' : 'nan';
-  const text = Math.abs(n).toExponential(DIGITS - 1);
+  const text = Math.abs(n).toExponential(count - 1);
   const e = text.indexOf('e');
   let digits = text[0] + text.slice(2, e);
+  const exponent = Number(text.slice(e + 1));
   // At an exact tie JavaScript rounds up, and C rounds to the even digit.
-  if (digits.charCodeAt(DIGITS - 1) % 2 === 1 && Number.isInteger(n / HALFWAY_STEP)) {
+  if (digits.charCodeAt(count - 1) % 2 === 1 && Number.isInteger(n / HALFWAY_STEP)) {
     const exact = Math.abs(n).toExponential(2 * DIGITS);
-    if (/^\d\.\d{16}50*e/.test(exact)) digits = exact[0] + exact.slice(2, DIGITS + 1);
+    if (/^50*e/.test(exact.slice(count + 1))) digits = exact[0] + exact.slice(2, count + 1);
   }
   digits = digits.replace(/0+$/, '');
-  const exponent = Number(text.slice(e + 1));
-  return (n < 0 ? '-' : '') + place(digits, exponent);
+  return (n < 0 ? '-' : '') + place(digits, exponent, count);
 }
 
 /** Formats digits as `%g` does. The first digit has the value 10^exponent. */
-function place(digits: string, exponent: number): string {
-  if (exponent < -4 || exponent >= DIGITS) {
+function place(digits: string, exponent: number, count: number): string {
+  if (exponent < -4 || exponent >= count) {
     const sign = exponent < 0 ? '-' : '+';
     const fraction = digits.length > 1 ? `.${digits.slice(1)}` : '';
     return `${digits[0]}${fraction}e${sign}${String(Math.abs(exponent)).padStart(2, '0')}`;
