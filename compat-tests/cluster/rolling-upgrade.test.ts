@@ -58,13 +58,24 @@ test('nodes are upgraded one by one', { skip }, async (t) => {
   };
   const allCount = (keys: number) =>
     eventually(async () => assert.deepEqual(await cluster.callAll('DBSIZE'), [keys, keys, keys]));
+  const allAggregate = async (steps: string, ...rows: (string | null)[][]) => {
+    const results = rows.map((row) => ['extra_attributes', row, 'values', []]);
+    for (const reply of (await cluster.callAll('FT.AGGREGATE', 'i', '*', ...steps.split(' '))) as unknown[][])
+      assert.deepEqual(reply[reply.indexOf('results') + 1], results, steps);
+  };
 
   await upgrade(cluster.node(0));
-  for (const [i, key] of KEYS.entries()) assert.equal(await cluster.node(i % 3).call('HSET', key, 'f', 'v'), 1);
+  for (const [i, key] of KEYS.entries()) assert.equal(await cluster.node(i % 3).call('HSET', key, 'f', String(i)), 1);
+  await cluster.node(0).call('FT.CREATE', 'i', 'FILTER', '@f>=10', 'SCHEMA', 'f', 'NUMERIC');
+  await allAggregate('LOAD * FILTER @f<50 SORTBY 2 @f DESC LIMIT 1 2', ['f', '48'], ['f', '47']);
+  await allAggregate('APPLY year("x") AS y GROUPBY 1 @y REDUCE MIN 1 @f AS f', ['y', null, 'f', '10']);
+  // All nodes plan as the old release does, whose `MAX` also limits a later `LIMIT`.
+  await allAggregate('SORTBY 1 @f MAX 1 LIMIT 1 1');
   await fails(/runs an older release/, 'group', 'add', 'jobs', 'bull:', ...cluster.node(0).at);
   await upgrade(cluster.node(1));
   await upgrade(cluster.node(2));
   await allCount(KEYS.length);
+  await allAggregate('SORTBY 1 @f MAX 1 LIMIT 1 1', ['f', '11']);
   await cluster.node(1).call('DEL', ...KEYS);
   await allCount(0);
 });

@@ -4,13 +4,14 @@
  * that leaves an order open, it keeps the order of keys.
  */
 import assert from 'node:assert/strict';
+import { formatDouble } from '../../base/double.ts';
 import { cases, SEED, scaled, scaledTest } from '../../sim/effort.ts';
 import { playSearch, SearchClient } from '../../sim/scenarios/search-client.ts';
 import type { Reply } from '../../sim/world/client.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 
-/** A function stands for a value that is random, and checks the reply's value. */
-type Cell = number | string | undefined | Cell[] | ((reply: Reply) => void);
+/** Undefined is a missing value, and null is `NULL`. A function stands for a random value, and checks the reply's. */
+type Cell = number | string | undefined | null | Cell[] | ((reply: Reply) => void);
 type Row = Record<string, Cell>;
 type Word = string | Buffer;
 
@@ -18,13 +19,15 @@ const FIELDS = { n: 'NUMERIC', m: 'NUMERIC SORTABLE', t: 'TAG', w: 'TEXT', v: 'V
 const SPACE = 'TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2';
 const floats = (n: number) => Buffer.from(new Float32Array([n]).buffer);
 const sum = (numbers: number[]) => numbers.reduce((a, b) => a + b, 0);
+const isNumber = (cell: Cell) => typeof cell === 'number';
 const mean = (numbers: number[]) => sum(numbers) / numbers.length;
 
-/** A missing value comes last in both directions. */
+/** A missing value comes last in both directions. `NULL` is the least value, and NaN the greatest number. */
 function compare(a: Cell, b: Cell, isDescending: boolean): number {
-  if (a === b) return 0;
+  if (a === b || Object.is(a, b)) return 0;
   if (a === undefined || b === undefined) return a === undefined ? 1 : -1;
-  return a < b !== isDescending ? -1 : 1;
+  const isLess = a === null || (b !== null && (Number.isNaN(b) || a < b));
+  return isLess !== isDescending ? -1 : 1;
 }
 
 /** Builds a random command, and applies each of its steps to plain rows. */
@@ -78,13 +81,16 @@ class Scan {
   }
 
   steps(): void {
+    // Redis joins all `SORTBY`s and `LIMIT`s between two `GROUPBY`s, which `aggregate-steps.test.ts` checks.
     let last = '';
+    let hasPage = false;
     for (let left = this.random.int(6); left > 0; left--) {
       const step = this.pick(['apply', 'filter', 'group', 'sort', 'limit'] as const);
-      // Redis takes a LIMIT directly before a SORTBY as a part of that sort.
-      if (last === 'limit' && step === 'sort') continue;
+      const isPage = step === 'sort' || step === 'limit';
+      if (isPage && hasPage && !(step === 'sort' && last === 'sort')) continue;
       this[step]();
-      last = step;
+      hasPage = step !== 'group' && (hasPage || isPage);
+      if (isPage) last = step;
     }
   }
 
@@ -95,13 +101,13 @@ class Scan {
     const b = kind === 1 ? this.use(this.numbers) : a;
     const [text, compute] = (
       [
-        [`upper(@${a})`, (x: string) => x.toUpperCase()],
+        [`upper(@${a})`, (x: string | null) => x?.toUpperCase() ?? null],
         [`@${a}*2-@${b}`, (x: number, y: number) => x * 2 - y],
         [`floor(@${a}/2)`, (x: number) => Math.floor(x / 2)],
       ] as [string, (x: Cell, y: Cell) => Cell][]
     )[kind];
     this.say(`APPLY ${text} AS ${name}`);
-    const isKnown = (row: Row) => row[a] !== undefined && row[b] !== undefined;
+    const isKnown = (row: Row) => (kind === 0 ? row[a] !== undefined : isNumber(row[a]) && isNumber(row[b]));
     this.define(name, kind === 0 ? this.texts : this.numbers, (row) =>
       isKnown(row) ? compute(row[a], row[b]) : undefined,
     );
@@ -110,8 +116,11 @@ class Scan {
   private filter(): void {
     const [n, t, least] = [this.use(this.numbers), this.use(this.texts), this.random.int(5) - 2];
     const [text, holds] = this.pick<[string, (row: Row) => boolean]>([
-      [`@${n}>${least}||@${t}=='red'`, (row) => (row[n] as number) > least || row[t] === 'red'],
-      [`exists(@${t})&&@${n}<=${least + 3}`, (row) => row[t] !== undefined && (row[n] as number) <= least + 3],
+      [`@${n}>${least}||@${t}=='red'`, (row) => (isNumber(row[n]) && row[n] > least) || row[t] === 'red'],
+      [
+        `exists(@${t})&&@${n}<=${least + 3}`,
+        (row) => typeof row[t] === 'string' && (row[n] === null || (row[n] as number) <= least + 3),
+      ],
     ]);
     this.say(`FILTER ${text}`);
     this.rows = this.rows.filter(holds);
@@ -123,7 +132,7 @@ class Scan {
     this.say(['GROUPBY', keys.length, ...keys.map((key) => `@${key}`)].join(' '));
     const groups = new Map<string, Row[]>();
     for (const row of this.rows) {
-      const id = JSON.stringify(keys.map((key) => row[key]));
+      const id = keys.map((key) => String(row[key] ?? null)).join();
       groups.set(id, [...(groups.get(id) ?? []), row]);
     }
     const [numbers, texts] = [keys.filter((key) => key === number), keys.filter((key) => key === text)];
@@ -135,7 +144,7 @@ class Scan {
     });
     this.rows = [...groups.values()].map((rows) =>
       Object.fromEntries([
-        ...keys.map((key) => [key, rows[0][key]]),
+        ...keys.map((key) => [key, rows[0][key] ?? null]),
         ...reductions.map((r) => [r.name, r.reduce(rows)]),
       ]),
     );
@@ -146,8 +155,12 @@ class Scan {
   /** Returns some reducers, each with the list of properties that its result joins. */
   private reducers(numbers: string[], texts: string[]) {
     const [n, t, quarters] = [this.use(this.numbers), this.use(this.texts), this.random.int(5)];
-    const ns = (rows: Row[]) => rows.flatMap((row) => (row[n] as number) ?? []).sort((a, b) => a - b);
-    const ts = (rows: Row[]) => rows.flatMap((row) => (row[t] as string) ?? []);
+    const ns = (rows: Row[]) => rows.map((row) => row[n]).filter(isNumber);
+    const ordered = (rows: Row[]) =>
+      ns(rows)
+        .filter((x) => !Number.isNaN(x))
+        .sort((a, b) => compare(a, b, false));
+    const ts = (rows: Row[]) => rows.map((row) => row[t] as string).filter((text) => text !== undefined);
     const deviation = (all: number[]) => Math.sqrt(sum(all.map((x) => (x - mean(all)) ** 2)) / (all.length - 1));
     const isSample = (all: string[]) => (reply: Reply) => {
       assert.equal((reply as string[]).length, Math.min(2, all.length));
@@ -155,24 +168,28 @@ class Scan {
     };
     type Choice = [call: string, kind: string[], reduce: (rows: Row[]) => Cell];
     const ofText: Choice[] = [
-      [`FIRST_VALUE @${t}`, texts, (rows) => rows[0][t]],
-      [`FIRST_VALUE @${t} BY @${n} DESC`, texts, (rows) => [...rows].sort((a, b) => compare(a[n], b[n], true))[0][t]],
+      [`FIRST_VALUE @${t}`, texts, (rows) => rows[0][t] ?? null],
+      [
+        `FIRST_VALUE @${t} BY @${n} DESC`,
+        texts,
+        (rows) => [...rows].sort((a, b) => compare(a[n] ?? undefined, b[n] ?? undefined, true))[0][t] ?? null,
+      ],
     ];
     const ofNumber: Choice[] = [
       ['COUNT', numbers, (rows) => rows.length],
-      [`COUNT_DISTINCT @${t}`, numbers, (rows) => new Set(ts(rows)).size],
+      [`COUNT_DISTINCT @${t}`, numbers, (rows) => new Set(ts(rows).filter((text) => text !== null)).size],
       [`COUNT_DISTINCTISH @${n}`, numbers, (rows) => new Set(ns(rows)).size],
-      [`SUM @${n}`, numbers, (rows) => sum(ns(rows))],
-      [`MIN @${n}`, numbers, (rows) => ns(rows)[0]],
-      [`MAX @${n}`, numbers, (rows) => ns(rows).at(-1)],
+      [`SUM @${n}`, numbers, (rows) => (ns(rows).length === 0 ? Number.NaN : sum(ns(rows)))],
+      [`MIN @${n}`, numbers, (rows) => ordered(rows)[0] ?? Infinity],
+      [`MAX @${n}`, numbers, (rows) => ordered(rows).at(-1) ?? -Infinity],
       [
         `QUANTILE @${n} ${quarters / 4}`,
         numbers,
-        (rows) => ns(rows).find((_, i, all) => (i + 1) * 4 >= quarters * all.length),
+        (rows) => ordered(rows).find((_, i, all) => (i + 1) * 4 >= quarters * all.length) ?? Number.NaN,
       ],
     ];
     const final: Choice[] = [
-      [`AVG @${n}`, [], (rows) => (ns(rows).length === 0 ? 'nan' : mean(ns(rows)))],
+      [`AVG @${n}`, [], (rows) => mean(ns(rows))],
       [`STDDEV @${n}`, [], (rows) => (ns(rows).length < 2 ? 0 : deviation(ns(rows)))],
       [`TOLIST @${t}`, [], (rows) => [...new Set(ts(rows))]],
       [`RANDOM_SAMPLE @${t} 2`, [], (rows) => isSample(ts(rows))],
@@ -226,11 +243,12 @@ class Scan {
 
 function checkRow(reply: Reply[], row: Row, shown: ReadonlySet<string>): void {
   const names = reply.filter((_, i) => i % 2 === 0 && reply[i + 1] !== null);
-  assert.deepEqual([...names].sort(), [...shown].filter((name) => row[name] !== undefined).sort());
+  assert.deepEqual([...names].sort(), [...shown].filter((name) => (row[name] ?? null) !== null).sort());
   for (let i = 0; i < reply.length; i += 2) {
     const [actual, expected] = [reply[i + 1], row[reply[i] as string]];
     if (typeof expected === 'function') expected(actual);
     else if (typeof expected !== 'number') assert.deepEqual(actual, expected ?? null);
+    else if (!Number.isFinite(expected)) assert.equal(actual, formatDouble(expected));
     else assert.ok(Math.abs(Number(actual) - expected) < 1e-9 * (1 + Math.abs(expected)), `${actual} != ${expected}`);
   }
 }

@@ -23,7 +23,7 @@ test('a row shows what its steps have loaded or computed', () =>
     await c.run(CREATE, 'HSET a t x,y n 2 w Tea more 1', 'HSET b t y n 0.1234567890123456');
     const replies = {
       'LOAD * LIMIT 0 1': rows(2, 't x,y n 2 w Tea more 1'),
-      'LOAD * APPLY @more+@n AS n FILTER @n': rows(1, 't x,y w Tea more 1 n 3'),
+      'LOAD * APPLY @more+@n AS n FILTER @n': rows(1, 'more 1 n 3 t x,y w Tea'),
       'SORTBY 3 @w @n DESC': rows(2, 'w tea n 2', 'n 0.1234567890123456'),
       'LOAD 1 w APPLY @n/3 AS n': rows(2, 'w Tea n 0.666666666667', 'n 0.0411522630041'),
       'LIMIT 0 1 SORTBY 1 @t LIMIT 0 0': rows(2),
@@ -39,7 +39,26 @@ test('a row shows what its steps have loaded or computed', () =>
       assert.deepEqual(await c.run(`${ALL} ${steps}`), reply, steps);
     await c.fails(`${ALL} GROUPBY 1 @t SORTBY 1 @n`, /`n` not loaded nor in schema/);
     await c.fails(`${ALL} GROUPBY 1 @t LOAD 1 n`, /LOAD must come before GROUPBY/);
-    await c.fails(`${ALL} GROUPBY 0 REDUCE COLLECT 0`, /COLLECT is not built/);
+  }));
+
+test('a mistyped word is unknown, and only a word that Redis has is not built', () =>
+  playSearch({}, async (c) => {
+    await c.run(CREATE);
+    const errors = {
+      'limti 0 1': /^-Unknown argument `limti`$/,
+      'GROUPBY 1 @t REDUEC COUNT 0': /^-Unknown argument `REDUEC`$/,
+      'GROUPBY 0 REDUCE cuont 0': /^-No such reducer: cuont$/,
+      'GROUPBY 0 REDUCE FIRST_VALUE 3 @t YB @n': /^-Unknown argument `YB`$/,
+      'GROUPBY 0 REDUCE COUNT 1 @t': /^-Count accepts 0 values only$/,
+      'APPLY uper(@t)': /^-Unknown function name 'uper'$/,
+      'RETURN 1 t': /^-RETURN is not supported on FT.AGGREGATE$/,
+      'INFIELDS 1 w': /INFIELDS of FT.AGGREGATE is not built/,
+      'FORMAT EXPAND': /FORMAT of FT.AGGREGATE is not built/,
+      'GROUPBY 0 REDUCE collect 0': /COLLECT is not built/,
+      'GROUPBY 0 REDUCE HLL 1 @t': /HLL is not built/,
+      'APPLY matched_terms()': /matched_terms is not built/,
+    };
+    for (const [steps, error] of Object.entries(errors)) await c.fails(`${ALL} ${steps}`, error);
   }));
 
 for (const nodes of cases([1], [3]))

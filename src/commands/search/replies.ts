@@ -2,7 +2,7 @@
 import { formatDouble } from '../../base/double.ts';
 import { longReply } from '../../base/errors.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
-import { bytesOf, formatComputed, isList, type Row, type Value } from '../../search/core/values.ts';
+import { bytesOf, formatComputed, isList, Matches, NIL, type Row, type Value } from '../../search/core/values.ts';
 import type { Table } from '../../services/search/cursors.ts';
 import type { Result } from '../../services/search/searches.ts';
 
@@ -60,7 +60,7 @@ export function replyHits(out: ReplyWriter, { total, hits, request: { hasContent
     const results = arrayOf(hits, ({ key, score, content }) => ({
       id: key,
       ...(hasScores && { score: double(score) }),
-      ...(hasContent && { extra_attributes: pairs(content) }),
+      ...(hasContent && { extra_attributes: pairs(content as string[]) }),
       values: [],
     }));
     write(out, resp3Results(total, results));
@@ -71,22 +71,23 @@ export function replyHits(out: ReplyWriter, { total, hits, request: { hasContent
   for (const { key, score, content } of hits) {
     out.bulk(key);
     if (hasScores) write(out, double(score));
-    if (hasContent) write(out, content);
+    if (hasContent) write(out, content as string[]);
   }
 }
 
 function printed(value: Value, isLoaded: boolean): Reply {
   if (typeof value === 'number') return isLoaded ? formatDouble(value) : formatComputed(value);
-  return isList(value) ? value.map((element) => printed(element, isLoaded)) : value;
+  if (isList(value)) return value.map((element) => printed(element, isLoaded));
+  return value instanceof Matches ? value.text : value === NIL ? null : value;
 }
 
-/** Returns the names and values that a reply shows of a row. No name comes twice. */
+/** Returns the names and values that a reply shows of a row. As in Redis, `LOAD *` adds its own last. */
 function propertiesOf(row: Row, { shown, wholeKeySlot }: Table['columns']): Reply[] {
   const list: Reply[] = [];
-  const whole = wholeKeySlot === null ? [] : (row[wholeKeySlot] as string[]);
-  for (let i = 0; i < whole.length; i += 2) if (!shown.has(whole[i])) list.push(whole[i], whole[i + 1]);
   for (const { name, slot, isLoaded, showsNull } of shown.values())
     if (row[slot] !== null || showsNull) list.push(name, printed(row[slot], isLoaded));
+  const whole = wholeKeySlot === null ? [] : (row[wholeKeySlot] as string[]);
+  for (let i = 0; i < whole.length; i += 2) if (!shown.has(whole[i])) list.push(whole[i], whole[i + 1]);
   return list;
 }
 

@@ -14,6 +14,7 @@ import {
   identityOf,
   isList,
   KEY_STEP_BYTES,
+  NIL,
   type Row,
   STEP_BYTES,
   stepsOf,
@@ -116,17 +117,20 @@ class Groups implements Collector {
 
   add(row: Row, meter: Meter): void {
     const values = this.grouping.slots.map((slot) => row[slot]);
-    this.addToEach(row, values, meter);
+    this.addToEach(row, values, 0, meter);
   }
 
-  /** Adds a row to its group. As in Redis, a row with a list belongs to one group for each element. */
-  private addToEach(row: Row, values: readonly Value[], meter: Meter): void {
-    const at = values.findIndex(isList);
+  /**
+   * Adds a row to its group. As in Redis, a row with a list belongs to one group for each element.
+   * @param from the values before this position are elements already, even if they are lists themselves
+   */
+  private addToEach(row: Row, values: readonly Value[], from: number, meter: Meter): void {
+    const at = values.findIndex((value, i) => i >= from && isList(value));
     meter.spend(GROUP_STEPS * (1 + values.length));
     if (at >= 0) {
       const list = values[at] as readonly Value[];
       for (const element of list.length === 0 ? [null] : list)
-        this.addToEach(row, [...values.slice(0, at), element, ...values.slice(at + 1)], meter);
+        this.addToEach(row, [...values.slice(0, at), element, ...values.slice(at + 1)], at + 1, meter);
       return;
     }
     meter.spend(bytesOf(values) / STEP_BYTES + bytesOf(row[RANK]) / KEY_STEP_BYTES);
@@ -162,7 +166,7 @@ class Groups implements Collector {
     }
     const rows: Row[] = [];
     for (const { rank, values, accumulators } of yield* top.sorted()) {
-      const row = [rank, ...values];
+      const row: Row = [rank, ...values.map((value): Value => value ?? NIL)];
       for (const accumulator of accumulators) row.push(yield* accumulator.result());
       while (row.length < width) row.push(null);
       rows.push(row);

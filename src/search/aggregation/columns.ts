@@ -5,10 +5,11 @@
 import { ReplyError } from '../../base/errors.ts';
 import type { Items } from '../../crdt/core/items.ts';
 import { HASH } from '../../crdt/core/kinds.ts';
+import { isArray } from '../../json/text.ts';
 import { type Allowance, NO_ROOM_FOR_ROWS } from '../core/allowance.ts';
 import { shown } from '../core/arguments.ts';
 import type { Meter } from '../core/meter.ts';
-import { bytesOf, type Row, type Value } from '../core/values.ts';
+import { bytesOf, operandOf, type Row, type Value } from '../core/values.ts';
 import { Values } from '../index/doc.ts';
 import {
   bytesOfSource,
@@ -58,6 +59,11 @@ export class Columns {
     return column;
   }
 
+  /** Returns true if a step at this point could read the property in Redis too. */
+  has(given: string): boolean {
+    return this.shown.has(withoutAt(given));
+  }
+
   /** Adds a property, or replaces one of the same name. Returns its slot. */
   define(name: string, isLoaded: boolean, showsNull = !isLoaded): number {
     const slot = this.addSlot();
@@ -75,6 +81,26 @@ export class Columns {
   }
 }
 
+/** Returns true if the index keeps the text by which the field sorts in lower case. */
+const isNormalized = ({ type, flags }: Field) =>
+  type !== 'NUMERIC' && flags.has('SORTABLE') && !flags.has('UNF') && !flags.has('CASESENSITIVE');
+
+/** Returns the first match of a JSON path as an index reads it: `null` is missing, and `true` and `false` are texts. */
+function indexedValue(values: Values, source: Source): Value {
+  const [json = 'null'] = values.at(source, 0);
+  return json === 'null' ? null : json === 'true' || json === 'false' ? json : values.value(source, 1, 0);
+}
+
+/**
+ * Returns a `SORTABLE` field of a JSON document as Redis keeps it for sorting. A reply shows all matches only from
+ * dialect 3 on, and only if the path leads to an array or to several values.
+ */
+function sortableValue(values: Values, field: Field, dialect: number, maxBytes: number): Value {
+  const [json = 'null', second] = values.at(field, dialect >= 3 ? maxBytes : 0);
+  if (second === undefined && !isArray(json)) return indexedValue(values, field);
+  return dialect >= 3 ? values.value(field, dialect, maxBytes) : operandOf(values.value(field, 3, 0));
+}
+
 /** The properties of rows that stand for documents. */
 export class DocumentColumns extends Columns {
   private readonly schema: Schema;
@@ -84,10 +110,15 @@ export class DocumentColumns extends Columns {
   private readonly loaders = new Map<number, Loader>([[RANK, ({ key }) => key]]);
   /** The properties that the query itself computes, which are its distances and the score. */
   private readonly computed = new Map<string, Loader>();
+  /** The properties that have the text of a `SORTABLE` field in lower case, until a `LOAD` replaces that. */
+  private readonly normalized = new Map<Column, Field>();
+  private readonly isLegacy: boolean;
   private readsKeys = false;
 
-  constructor(schema: Schema, dialect: number, maxBytes: number, allowance: Allowance) {
+  /** @param isLegacy true to give the rows the slots and values that 0.6.0 gives them */
+  constructor(schema: Schema, dialect: number, maxBytes: number, allowance: Allowance, isLegacy: boolean) {
     super();
+    this.isLegacy = isLegacy;
     this.allowance = allowance;
     this.schema = schema;
     this.dialect = dialect;
@@ -103,11 +134,17 @@ export class DocumentColumns extends Columns {
     return slot;
   }
 
-  /** Adds a property for `LOAD`. */
+  override has(given: string): boolean {
+    return super.has(given) || this.schema.byName.has(withoutAt(given)) || withoutAt(given) === KEY_PROPERTY;
+  }
+
+  /** Adds a property for `LOAD`. As in Redis, a property that has been loaded or computed keeps its value. */
   load(given: string, name = withoutAt(given)): void {
+    const old = this.shown.get(name);
+    if (old !== undefined && !this.normalized.has(old) && !this.isLegacy) return;
     const identifier = withoutAt(given);
     const computed = this.computed.get(identifier);
-    const loader = computed ?? this.loaderOf(sourceOf(this.schema, identifier), false);
+    const loader = computed ?? this.loaderOf(sourceOf(this.schema, identifier), true);
     this.loaders.set(this.define(name, computed === undefined, false), loader);
   }
 
@@ -118,6 +155,9 @@ export class DocumentColumns extends Columns {
     this.loaders.set(this.wholeKeySlot, (_, { items }) =>
       [...wholeKey(items, schema.keyType, dialect, maxBytes)].flat(),
     );
+    if (this.isLegacy) return;
+    for (const [column, { name, identifier }] of this.normalized)
+      if (name === identifier && this.shown.get(name) === column) this.load(name);
   }
 
   /** Returns how the rows are made. All steps must have been parsed. */
@@ -144,28 +184,35 @@ export class DocumentColumns extends Columns {
     const source = sourceOf(this.schema, name);
     const isInWholeKey = this.wholeKeySlot !== null && this.schema.keyType === HASH;
     if (!isField(source) && name !== KEY_PROPERTY && !isInWholeKey) return null;
-    // `LOAD *` shows a hash's field anyway, and as it is stored.
-    const isShown = !isInWholeKey || name === KEY_PROPERTY || source.identifier !== name;
-    const slot = isShown ? this.define(name, true) : this.addSlot();
-    this.loaders.set(slot, this.loaderOf(source, this.wholeKeySlot === null));
+    // 0.6.0 shows such a field only as a part of the whole key, and gives it another slot for each use.
+    const isHidden = this.isLegacy && isInWholeKey && name !== KEY_PROPERTY && source.identifier === name;
+    const slot = isHidden ? this.addSlot() : this.define(name, true);
+    this.loaders.set(slot, this.loaderOf(source, false));
+    if (!isInWholeKey && this.schema.keyType === HASH && isField(source) && isNormalized(source))
+      this.normalized.set(this.shown.get(name)!, source);
     return { name, slot, isLoaded: true, showsNull: false };
   }
 
-  /** @param mayNormalize true if a `SORTABLE` field of a hash may come in lower case, as it does in Redis */
-  private loaderOf(source: Source, mayNormalize: boolean): Loader {
+  /** @param isNamedByLoad false if only a step has named the field, which then has the value by which it sorts */
+  private loaderOf(source: Source, isNamedByLoad: boolean): Loader {
+    const { dialect, maxBytes } = this;
+    const isAsStored = isNamedByLoad || this.wholeKeySlot !== null;
     this.allowance.take(bytesOfSource(source));
     if (source.identifier === KEY_PROPERTY) return ({ key }) => key;
-    if (isField(source) && this.isInDoc(source, mayNormalize)) return ({ doc }) => doc.sortKey(source);
+    if (isField(source) && this.isInDoc(source, isAsStored)) return ({ doc }) => doc.sortKey(source);
     this.readsKeys = true;
-    return (_, { values }) => values.value(source, this.dialect, this.maxBytes);
+    if (source.path !== null && this.isLegacy)
+      return (_, { values }) => (dialect >= 3 ? values.text(source, dialect, maxBytes) : indexedValue(values, source));
+    if (source.path !== null && isField(source) && source.flags.has('SORTABLE') && (!isNamedByLoad || dialect >= 3))
+      return (_, { values }) => sortableValue(values, source, dialect, maxBytes);
+    return (_, { values }) => values.value(source, dialect, maxBytes);
   }
 
   /** Returns true if the index has the field's value, so that the key need not be read. */
-  private isInDoc({ type, flags }: Field, mayNormalize: boolean): boolean {
-    if (type === 'GEO' || type === 'VECTOR') return false;
-    const isNormalized =
-      type !== 'NUMERIC' && flags.has('SORTABLE') && !flags.has('UNF') && !flags.has('CASESENSITIVE');
-    // Of a JSON array the index has only the first element at hand, where `LOAD` shows the whole array.
-    return this.schema.keyType === HASH ? mayNormalize || !isNormalized : mayNormalize && !isNormalized;
+  private isInDoc(field: Field, isAsStored: boolean): boolean {
+    if (field.type === 'GEO' || field.type === 'VECTOR') return false;
+    if (this.schema.keyType === HASH) return !isAsStored || !isNormalized(field);
+    // Of a JSON array the index has only the first element at hand, where `LOAD` and dialect 3 show the whole array.
+    return !isAsStored && !isNormalized(field) && (this.dialect < 3 || this.isLegacy);
   }
 }

@@ -28,7 +28,7 @@ export interface Collected {
 }
 
 export interface Rows {
-  /** The number of rows, or the number before `LIMIT` if the aggregation ends with that. */
+  /** The number of rows. As in Redis, it includes those that a final `SORTBY` or `LIMIT` has cut off. */
   readonly total: number;
   readonly rows: Row[];
   /** The memory of the rows, which their owner must release. */
@@ -140,12 +140,13 @@ export function* finishRows(
     for (const [i, stage] of stages.entries()) {
       [input, allowance] = [allowance, new Allowance(deps.rowMemory)];
       const collector = collectorOf(stage.collector, { allowance, random: deps.random });
+      const entered = rows.length;
       const reached = yield* i === 0 ? mergeAll(collected, input, collector) : passAll(stage, rows, input, collector);
       input.release();
       rows = yield* collector.finish();
       for (const [rank, row] of rows.entries()) row[RANK] = rank;
-      const isLastOfPage = i === stages.length - 1 && !stage.filters && stages[i - 1]?.isPage;
-      if (!isLastOfPage) total = stage.isPage ? reached : rows.length;
+      if (i === stages.length - 1 && stages[i - 1]?.isPage) total -= entered - reached;
+      else total = stage.isPage ? reached : rows.length;
     }
     return (result = { total, rows, allowance });
   } finally {

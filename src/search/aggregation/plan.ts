@@ -1,29 +1,37 @@
 /**
  * Parses the arguments of `FT.AGGREGATE` into a plan. A plan is a list of *stages*. Each stage changes or drops rows one
  * at a time (`APPLY`, `FILTER`), and ends in a step that collects them (`collectors.ts`).
+ *
+ * Each node parses the arguments for itself, and the rows of the first stage travel without their names. So while a
+ * node runs 0.6.0, all nodes make a *legacy* plan, whose first stage and slots are those of that release.
  */
 import { ReplyError } from '../../base/errors.ts';
 import type { Allowance } from '../core/allowance.ts';
-import { Arguments, notBuilt, shown } from '../core/arguments.ts';
+import { Arguments, notBuilt, shown, unknownArgument } from '../core/arguments.ts';
 import type { Meter } from '../core/meter.ts';
-import { isTrue, type Row } from '../core/values.ts';
-import { type Expression, parseExpression } from '../expressions/expression.ts';
+import { isTrue, NIL, type Row } from '../core/values.ts';
+import type { Expression } from '../expressions/evaluation.ts';
+import { parseExpression } from '../expressions/expression.ts';
 import { MAX_FIELDS, type Schema } from '../index/schema.ts';
 import type { Content } from '../query/local-search.ts';
 import { QueryOptions, type Search } from '../query/options.ts';
 import type { Grouping, Sort } from './collectors.ts';
 import { Columns, DocumentColumns } from './columns.ts';
-import { parseReducer } from './reducers.ts';
+import { joinPages, MAX_KEYS, type Page, readCount, readLimit, readSortBy, type SortKey } from './pages.ts';
+import { parseReducer, reducerNamed } from './reducers.ts';
 
 const MAX_STEPS = 1024;
-/** The limit for the properties of one `GROUPBY` or `SORTBY`. */
-const MAX_KEYS = 64;
 const MAX_REDUCER_ARGUMENTS = 8;
 const SCORE_PROPERTY = '__score';
 /** As in Redis, a cursor gives this many rows at a time unless `COUNT` says otherwise. */
 export const CURSOR_ROWS = 1000;
 /** As in Redis, a cursor is deleted when it has not been read for this long, or for a shorter `MAXIDLE`, in ms. */
 const MAX_IDLE_MS = 300_000;
+/** The other options that Redis accepts for `FT.AGGREGATE`, and those that it accepts only for `FT.SEARCH`. */
+const NOT_BUILT =
+  `BM25STD_TANH_FACTOR EXPANDER EXPLAINSCORE FORMAT INFIELDS INKEYS NOCONTENT NOSTOPWORDS PAYLOAD WITHPAYLOADS
+  WITHRAWIDS WITHSCORES WITHSORTKEYS`.split(/\s+/);
+const ONLY_FOR_SEARCH = ['HIGHLIGHT', 'RETURN', 'SUMMARIZE'];
 
 export interface Stage {
   /** Each step changes the row, and returns false to drop it. */
@@ -64,8 +72,15 @@ class Planner {
   private readonly documents: DocumentColumns;
   private readonly parameters: ReadonlyMap<string, string>;
   private readonly allowance: Allowance;
+  private readonly isLegacy: boolean;
 
-  constructor(documents: DocumentColumns, parameters: ReadonlyMap<string, string>, allowance: Allowance) {
+  constructor(
+    documents: DocumentColumns,
+    parameters: ReadonlyMap<string, string>,
+    allowance: Allowance,
+    isLegacy: boolean,
+  ) {
+    this.isLegacy = isLegacy;
     this.allowance = allowance;
     this.columns = this.documents = documents;
     this.parameters = parameters;
@@ -97,8 +112,10 @@ class Planner {
   apply(text: string, name: string): void {
     const expression = this.expression(text);
     const slot = this.columns.define(name, false);
+    const nil = this.isLegacy ? null : NIL;
     this.stage.steps.push((row, meter) => {
-      row[slot] = expression(row, meter);
+      const value = expression(row, meter);
+      row[slot] = value === NIL ? nil : value;
       return true;
     });
   }
@@ -111,7 +128,7 @@ class Planner {
 
   group(properties: readonly string[], reductions: readonly Reduction[]): void {
     const keys = properties.map((property) => this.columns.use(property));
-    const reducers = reductions.map(({ name, args }) => parseReducer(name, args, this.columns));
+    const reducers = reductions.map(({ name, args }) => parseReducer(name, args, this.columns, this.isLegacy));
     const output = new Columns();
     for (const { name, isLoaded } of keys) output.define(name, isLoaded, true);
     for (const { alias } of reductions) {
@@ -122,23 +139,29 @@ class Planner {
     this.columns = output;
   }
 
-  sort(list: readonly string[], max: number): void {
-    const named: { slot: number; sign: number }[] = [];
-    for (const args = new Arguments(list); !args.isDone; ) {
-      // node-redis counts `MAX` among the arguments of `SORTBY`.
-      if (named.length > 0 && args.take('MAX')) max = readMax(args);
-      else named.push({ slot: this.columns.use(args.next('SORTBY')).slot, sign: args.direction() });
-    }
+  /** Plans the first of the pages, with all that join it, and removes them from the list. */
+  page(pages: Page[]): void {
+    const first = pages.shift()!;
+    // A bare `SORTBY 0` does nothing, so it does not decide where the page runs.
+    if (first.keys?.length === 0 && first.count === undefined && !this.isLegacy) return;
+    const exists = (property: string) => this.columns.has(property);
+    const { keys, offset, count = Infinity } = this.isLegacy ? first : joinPages(first, pages, exists);
+    if (keys !== undefined) this.sort(keys, offset === undefined ? count : Infinity);
+    if (offset !== undefined) this.limit(offset, count);
+  }
+
+  private sort(list: readonly SortKey[], max: number): void {
+    const named = list.map(({ property, sign }) => ({ slot: this.columns.use(property).slot, sign }));
     // A repeated property decides nothing, and would only multiply the work of each comparison.
     const keys = named.filter((key) => key === named.find(({ slot }) => slot === key.slot));
     const page = this.lastPage;
-    // As in Redis, a `LIMIT` directly before a `SORTBY` applies to the sorted rows.
+    // A `LIMIT` with only `LOAD` between it and a `SORTBY` applies to the sorted rows.
     if (page?.keys.length === 0 && this.stage.steps.length === 0)
       Object.assign(page, { keys, count: Math.max(0, Math.min(page.count, max - page.offset)) });
     else this.endStage({ ...unsorted(), keys, count: max }, true);
   }
 
-  limit(offset: number, count: number): void {
+  private limit(offset: number, count: number): void {
     const page = this.lastPage;
     // Joining the two steps lets the sort keep only the rows that it needs.
     if (page === null) this.endStage({ ...unsorted(), offset, count }, true);
@@ -160,13 +183,10 @@ class Planner {
   }
 }
 
-const readCount = (args: Arguments, what: string) => args.integer(what, 0, Number.MAX_SAFE_INTEGER);
-const readMax = (args: Arguments) => readCount(args, 'MAX') || Infinity;
-
 function readReductions(args: Arguments): Reduction[] {
   const reductions: Reduction[] = [];
   while (args.take('REDUCE')) {
-    const name = args.keyword('REDUCE');
+    const name = reducerNamed(args.next('REDUCE'));
     const list = args.counted(name, MAX_REDUCER_ARGUMENTS);
     // Clients know the name that Redis generates.
     const generated = `__generated_alias${name}${list.map((arg) => arg.replace(/^@/, '')).join()}`;
@@ -176,29 +196,37 @@ function readReductions(args: Arguments): Reduction[] {
   return reductions;
 }
 
-/** Reads the arguments of a step. Returns a function that plans it, or null if the option is not a step. */
-function readStep(option: string, args: Arguments): ((planner: Planner) => void) | null {
-  if (option === 'LOAD') {
-    const list = args.take('*') ? null : args.counted(option, 3 * MAX_FIELDS);
-    return (planner) => planner.load(list);
+/** The steps of a command, each as a function that plans it. */
+class Steps {
+  readonly all: ((planner: Planner) => void)[] = [];
+  /** The `SORTBY`s and `LIMIT`s since the last `GROUPBY`. */
+  private pages: Page[] = [];
+
+  /** Reads the arguments of a step. Returns false if the option is not a step. */
+  read(option: string, args: Arguments): boolean {
+    const { all, pages } = this;
+    if (option === 'LOAD') {
+      const list = args.take('*') ? null : args.counted(option, 3 * MAX_FIELDS);
+      all.push((planner) => planner.load(list));
+    } else if (option === 'APPLY') {
+      const text = args.next(option);
+      const name = args.take('AS') ? args.next('AS') : text;
+      all.push((planner) => planner.apply(text, name));
+    } else if (option === 'FILTER') {
+      const text = args.next(option);
+      all.push((planner) => planner.filter(text));
+    } else if (option === 'GROUPBY') {
+      const [properties, reductions] = [args.counted(option, MAX_KEYS), readReductions(args)];
+      all.push((planner) => planner.group(properties, reductions));
+      this.pages = [];
+    } else if (option === 'SORTBY' || option === 'LIMIT') {
+      const page = option === 'SORTBY' ? readSortBy(args) : readLimit(args);
+      pages.push(page);
+      // An earlier page may have taken this one in.
+      all.push((planner) => pages[0] === page && planner.page(pages));
+    } else return false;
+    return true;
   }
-  if (option === 'APPLY' || option === 'FILTER') {
-    const text = args.next(option);
-    if (option === 'FILTER') return (planner) => planner.filter(text);
-    const name = args.take('AS') ? args.next('AS') : text;
-    return (planner) => planner.apply(text, name);
-  }
-  if (option === 'GROUPBY') {
-    const [properties, reductions] = [args.counted(option, MAX_KEYS), readReductions(args)];
-    return (planner) => planner.group(properties, reductions);
-  }
-  if (option === 'SORTBY') {
-    const [list, max] = [args.counted(option, 2 * MAX_KEYS), args.take('MAX') ? readMax(args) : Infinity];
-    return (planner) => planner.sort(list, max);
-  }
-  if (option !== 'LIMIT') return null;
-  const [offset, count] = [readCount(args, 'the offset of LIMIT'), readCount(args, 'the count of LIMIT')];
-  return (planner) => planner.limit(offset, count);
 }
 
 /** Reads `COUNT` and `MAXIDLE` into `options`, as far as they come next. */
@@ -213,29 +241,37 @@ export function readCursorOptions(args: Arguments, options: CursorOptions): Curs
 /**
  * Parses the arguments that follow the index's name.
  * @param maxBytes the size limit of a reply, beyond which a value need not be loaded
+ * @param isLegacy true if a node of 0.6.0 may take part
  */
-export function parsePlan(list: readonly string[], schema: Schema, maxBytes: number, allowance: Allowance): Plan {
+export function parsePlan(
+  list: readonly string[],
+  schema: Schema,
+  maxBytes: number,
+  allowance: Allowance,
+  isLegacy = false,
+): Plan {
   const args = new Arguments(list);
   const text = args.next('the query');
   const options = new QueryOptions();
-  const steps: ((planner: Planner) => void)[] = [];
+  const steps = new Steps();
   let cursor: CursorOptions | null = null;
   let addsScores = false;
   // The steps are planned afterwards, because options such as `PARAMS` may follow them.
   while (!args.isDone) {
     const option = args.keyword('FT.AGGREGATE');
-    const step = readStep(option, args);
-    if (step !== null) steps.push(step);
-    else if (option === 'ADDSCORES') addsScores = true;
+    if (steps.read(option, args)) continue;
+    if (option === 'ADDSCORES') addsScores = true;
     else if (option === 'WITHCURSOR') cursor = readCursorOptions(args, { count: CURSOR_ROWS, idleMs: MAX_IDLE_MS });
-    else if (!options.read(option, args)) throw notBuilt(`the option ${option} of FT.AGGREGATE`);
+    else if (NOT_BUILT.includes(option)) throw notBuilt(`the option ${option} of FT.AGGREGATE`);
+    else if (ONLY_FOR_SEARCH.includes(option)) throw new ReplyError(`${option} is not supported on FT.AGGREGATE`);
+    else if (!options.read(option, args)) throw unknownArgument(args.last);
   }
-  if (steps.length > MAX_STEPS) throw new ReplyError(`ERR an aggregation has at most ${MAX_STEPS} steps`);
+  if (steps.all.length > MAX_STEPS) throw new ReplyError(`ERR an aggregation has at most ${MAX_STEPS} steps`);
 
   const { dialect, timeoutMs, parameters } = options;
   const query = options.parse(text, schema, allowance);
-  const documents = new DocumentColumns(schema, dialect, maxBytes, allowance);
-  const planner = new Planner(documents, parameters, allowance);
+  const documents = new DocumentColumns(schema, dialect, maxBytes, allowance, isLegacy);
+  const planner = new Planner(documents, parameters, allowance, isLegacy);
   if (addsScores) documents.compute(SCORE_PROPERTY, ({ score }) => score);
   for (const distance of query.distances) {
     const slot = documents.compute(distance.name!, ({ doc }, meter) => distance.distanceOf(doc, meter));
@@ -243,7 +279,7 @@ export function parsePlan(list: readonly string[], schema: Schema, maxBytes: num
     if (distance === query.knn?.query)
       planner.endStage({ ...unsorted(), keys: [{ slot, sign: 1 }], count: query.knn.count }, false);
   }
-  for (const step of steps) step(planner);
+  for (const step of steps.all) step(planner);
   const { stages, columns } = planner;
   const scorer = addsScores ? options.scorer : null;
   return { ...query, keys: null, scorer, dialect, timeoutMs, content: documents.content(), stages, columns, cursor };

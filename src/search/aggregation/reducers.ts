@@ -5,7 +5,7 @@
 import { ReplyError } from '../../base/errors.ts';
 import type { Work } from '../../base/time-slices.ts';
 import type { Allowance } from '../core/allowance.ts';
-import { Arguments, badValue, notBuilt, shown } from '../core/arguments.ts';
+import { Arguments, badValue, notBuilt, shown, unknownArgument } from '../core/arguments.ts';
 import { Top } from '../core/top.ts';
 import {
   bytesOf,
@@ -13,6 +13,8 @@ import {
   compareValues,
   identityOf,
   isList,
+  isMissingOrNil,
+  NIL,
   numberOf,
   type Row,
   type Value,
@@ -92,7 +94,18 @@ function folding<S extends Value>(
   };
 }
 
-const elementsOf = (value: Value) => (isList(value) ? value : value === null ? [] : [value]);
+/** Returns the values that a reducer takes from one row. */
+type Take = (row: Row) => readonly Value[];
+
+const elementsOf = (value: Value): readonly Value[] => (isList(value) ? value : value === null ? [] : [value]);
+const elementsAt =
+  (slot: number): Take =>
+  (row) =>
+    elementsOf(row[slot]);
+const wholeAt =
+  (slot: number): Take =>
+  (row) =>
+    isMissingOrNil(row[slot]) ? [] : [row[slot]];
 
 const rowCount = folding<number>(
   () => 1,
@@ -117,7 +130,7 @@ function summing(slot: number, resultOf: (sum: number, count: number) => number)
         for (const part of parts) sum.add(part);
         count += more;
       },
-      result: () => inOneStep(resultOf(sum.value, count)),
+      result: () => inOneStep(count === 0 ? Number.NaN : resultOf(sum.value, count)),
     };
   };
 }
@@ -125,42 +138,59 @@ function summing(slot: number, resultOf: (sum: number, count: number) => number)
 /** A count of numbers, their mean, and the sum of their squared distances from the mean. */
 type Moments = readonly [count: number, mean: number, squares: number];
 
+/** The parallel form of Welford's algorithm, which keeps its precision if the numbers are large and close. */
+function joined([m, a, p]: Moments, [n, b, q]: Moments): Moments {
+  return [m + n, a + ((b - a) * n) / (m + n), p + q + ((b - a) ** 2 * m * n) / (m + n)];
+}
+
 /** Builds `STDDEV`. Its last bits may depend on the order of the rows, but a reply does not show that many digits. */
-function deviation(slot: number): Start {
+function deviation(take: Take): Start {
   return folding<Moments>(
     (row) => {
-      const n = numberOf(row[slot]);
-      return n === null ? null : [1, n, Number.isFinite(n) ? 0 : Number.NaN];
+      let state: Moments | null = null;
+      for (const value of take(row)) {
+        const n = numberOf(value);
+        if (n === null) continue;
+        const one: Moments = [1, n, Number.isFinite(n) ? 0 : Number.NaN];
+        state = state === null ? one : joined(state, one);
+      }
+      return state;
     },
-    // This is the parallel form of Welford's algorithm, which keeps its precision if the numbers are large and close.
-    ([m, a, p], [n, b, q]) => [m + n, a + ((b - a) * n) / (m + n), p + q + ((b - a) ** 2 * m * n) / (m + n)],
+    joined,
     (state) => (state === null || state[0] < 2 ? 0 : Math.sqrt(state[2] / (state[0] - 1))),
   );
 }
 
-/** Builds `MIN` or, if `sign` is -1, `MAX`. A text counts only if the group has no number. */
-function extreme(slot: number, sign: number): Start {
-  const isBetter = (a: Value, b: Value) =>
-    (typeof a === typeof b ? sign * compareValues(a, b) : compareValues(a, b)) < 0;
-  return folding<Value>(
-    (row) => numberOf(row[slot]) ?? row[slot],
-    (a, b) => (isBetter(b, a) ? b : a),
-    (value) => value,
-  );
+/** Builds `MIN` or `MAX`. Only numbers count, also among the states that a node of 0.6.0 sends. */
+function extreme(slot: number, better: (a: number, b: number) => number, ofNone: number): Start {
+  return () => {
+    let best = ofNone;
+    const note = (value: Value) => {
+      const n = numberOf(value);
+      if (n !== null && !Number.isNaN(n)) best = better(best, n);
+    };
+    return {
+      add: (row) => note(row[slot]),
+      save: () => (best === ofNone ? [] : [best]),
+      merge: note,
+      result: () => inOneStep(best),
+    };
+  };
 }
 
+/** Builds `FIRST_VALUE`. Unlike `SORTBY`, it puts `NIL` last in both directions, as Redis does. */
 function firstValue(slot: number, bySlot: number, sign: number): Start {
   return folding<readonly Value[]>(
-    (row) => [row[bySlot], row[RANK], row[slot]],
+    (row) => [isMissingOrNil(row[bySlot]) ? null : row[bySlot], row[RANK], row[slot]],
     (a, b) => ((compareForSort(a[0], b[0], sign) || compareValues(a[1], b[1])) <= 0 ? a : b),
-    (state) => state?.[2] ?? null,
+    (state) => state?.[2] ?? NIL,
   );
 }
 
 /** A value, and where it was first found: the rank of the row, and the position within a list. */
 type Sighting = readonly [rank: Value, position: number, value: Value];
 
-function distinct(slot: number, resultOf: (firsts: ReadonlyMap<string, Sighting>) => Work<Value>): Start {
+function distinct(take: Take, resultOf: (firsts: ReadonlyMap<string, Sighting>) => Work<Value>): Start {
   return ({ allowance }) => {
     const firsts = new Map<string, Sighting>();
     const note = (sighting: Sighting) => {
@@ -171,7 +201,7 @@ function distinct(slot: number, resultOf: (firsts: ReadonlyMap<string, Sighting>
     };
     return {
       add(row) {
-        for (const [i, value] of elementsOf(row[slot]).entries()) note([row[RANK], i, value]);
+        for (const [i, value] of take(row).entries()) note([row[RANK], i, value]);
       },
       save: () => inPieces(firsts.values()),
       merge: (saved) => (saved as Sighting[]).forEach(note),
@@ -189,22 +219,24 @@ function* inOrderOfSighting(firsts: ReadonlyMap<string, Sighting>): Work<Value> 
   return (yield* top.sorted()).map(([, , value]) => value);
 }
 
-function quantile(slot: number, fraction: number): Start {
+function quantile(take: Take, fraction: number): Start {
   return ({ allowance }) => {
     const numbers: number[] = [];
     const note = (n: number | null) => {
-      if (n === null) return;
+      if (n === null || Number.isNaN(n)) return;
       allowance.take(2 * Float64Array.BYTES_PER_ELEMENT);
       numbers.push(n);
     };
     return {
-      add: (row) => note(numberOf(row[slot])),
+      add(row) {
+        for (const value of take(row)) note(numberOf(value));
+      },
       save: () => inPieces(numbers),
       merge: (saved) => (saved as number[]).forEach(note),
       result() {
         // The product may be rounded up, as 0.07 * 100 is.
         const rank = Math.ceil(fraction * numbers.length * (1 - Number.EPSILON));
-        return inOneStep(new Float64Array(numbers).sort()[Math.max(0, rank - 1)] ?? null);
+        return inOneStep(new Float64Array(numbers).sort()[Math.max(0, rank - 1)] ?? Number.NaN);
       },
     };
   };
@@ -228,26 +260,35 @@ function sample(slot: number, size: number): Start {
   };
 }
 
-type Build = (property: () => number, args: Arguments) => Start;
+/** @param isLegacy true to treat a list as 0.6.0 does, whose nodes add their states to the result */
+type Build = (property: () => number, args: Arguments, isLegacy: boolean) => Start;
 
-const countDistinct: Build = (property) => distinct(property(), ({ size }) => inOneStep(size));
+const countDistinct: Build = (property, _, isLegacy) =>
+  distinct((isLegacy ? elementsAt : wholeAt)(property()), ({ size }) => inOneStep(size));
+const numbersAt = (slot: number, isLegacy: boolean) => (isLegacy ? wholeAt : elementsAt)(slot);
 
-const REDUCERS: Record<string, Build> = {
-  COUNT: () => rowCount,
+/** The other reducers that Redis has. */
+const NOT_BUILT = ['COLLECT', 'HLL', 'HLL_SUM'];
+
+export const REDUCERS: Record<string, Build> = {
+  COUNT(_, args) {
+    if (!args.isDone) throw new ReplyError('Count accepts 0 values only');
+    return rowCount;
+  },
   COUNT_DISTINCT: countDistinct,
   COUNT_DISTINCTISH: countDistinct,
-  TOLIST: (property) => distinct(property(), inOrderOfSighting),
+  TOLIST: (property) => distinct(elementsAt(property()), inOrderOfSighting),
   SUM: (property) => summing(property(), (sum) => sum),
   AVG: (property) => summing(property(), (sum, count) => sum / count),
-  STDDEV: (property) => deviation(property()),
-  MIN: (property) => extreme(property(), 1),
-  MAX: (property) => extreme(property(), -1),
-  QUANTILE(property, args) {
+  STDDEV: (property, _, isLegacy) => deviation(numbersAt(property(), isLegacy)),
+  MIN: (property) => extreme(property(), Math.min, Infinity),
+  MAX: (property) => extreme(property(), Math.max, -Infinity),
+  QUANTILE(property, args, isLegacy) {
     const [slot, fraction] = [property(), args.number('QUANTILE', 0)];
     if (fraction > 1) throw badValue('QUANTILE', String(fraction));
     // Redis takes the resolution of its estimate as a third argument. The result here is exact.
     if (!args.isDone) args.number('QUANTILE');
-    return quantile(slot, fraction);
+    return quantile(numbersAt(slot, isLegacy), fraction);
   },
   FIRST_VALUE(property, args) {
     const slot = property();
@@ -257,13 +298,19 @@ const REDUCERS: Record<string, Build> = {
   RANDOM_SAMPLE: (property, args) => sample(property(), args.integer('the size of RANDOM_SAMPLE', 0, MAX_SAMPLE)),
 };
 
+/** Returns the name of a reducer in upper case. Throws if there is no such reducer. */
+export function reducerNamed(given: string): string {
+  const name = shown(given).toUpperCase();
+  if (NOT_BUILT.includes(name)) throw notBuilt(`the reducer ${name}`);
+  if (!Object.hasOwn(REDUCERS, name)) throw new ReplyError(`No such reducer: ${shown(given)}`);
+  return name;
+}
+
 /** Builds a reducer. `columns` has the properties of the rows that it gets. */
-export function parseReducer(name: string, list: readonly string[], columns: Columns): Reducer {
-  if (name === 'COLLECT') throw notBuilt(`the reducer ${name}`);
-  if (!Object.hasOwn(REDUCERS, name)) throw new ReplyError(`No such reducer: ${shown(name)}`);
+export function parseReducer(name: string, list: readonly string[], columns: Columns, isLegacy: boolean): Reducer {
   const args = new Arguments(list);
   const slots: number[] = [];
-  const start = REDUCERS[name](() => slots[slots.push(columns.use(args.next(name)).slot) - 1], args);
-  if (!args.isDone) throw new ReplyError(`ERR too many arguments for the reducer ${name}`);
+  const start = REDUCERS[name](() => slots[slots.push(columns.use(args.next(name)).slot) - 1], args, isLegacy);
+  if (!args.isDone) throw unknownArgument(args.next(name));
   return { slots, start };
 }

@@ -6,13 +6,13 @@
 /** V8 finds a part of up to this many bytes faster, whatever the text is. */
 const SHORT_PART_BYTES = 32;
 
-/** Returns how often `part` occurs in `text` without overlapping. It stops counting at `most`. */
+/** Returns at how many positions `part` begins in `text`, so occurrences may overlap. It stops counting at `most`. */
 export function occurrences(text: string, part: string, most = Infinity): number {
   if (part === '') return Math.min(most, text.length + 1);
   if (part.length > text.length) return 0;
   if (part.length > SHORT_PART_BYTES) return occurrencesOfLong(text, part, most);
   let count = 0;
-  for (let at = 0; count < most && (at = text.indexOf(part, at)) >= 0; at += part.length) count++;
+  for (let at = 0; count < most && (at = text.indexOf(part, at)) >= 0; at++) count++;
   return count;
 }
 
@@ -29,7 +29,7 @@ function occurrencesOfLong(text: string, part: string, most: number): number {
     matched = extended(matched, text.charCodeAt(i));
     if (matched < part.length) continue;
     count++;
-    matched = 0;
+    matched = fallback[matched];
   }
   return count;
 }

@@ -1,8 +1,30 @@
 /** The values with which expressions and aggregations compute, and how they are compared and converted. */
-import { formatDouble, parseDouble } from '../../base/double.ts';
+import { formatDigits, parseDouble } from '../../base/double.ts';
 
-/** Null stands for a missing value. A string has one character for each byte. */
-export type Value = null | number | string | readonly Value[];
+/**
+ * The value `NULL` of expressions, which is also JSON's `null`. Unlike a missing value, it can be compared: it is less
+ * than every other value.
+ */
+export const NIL = Symbol('NULL');
+
+/** A string has one character for each byte. */
+export type Scalar = typeof NIL | number | string;
+
+/** What a JSON path loads from dialect 3 on. Steps compute with its first value, and only a reply shows all of them. */
+export class Matches {
+  readonly first: Scalar;
+  /** The JSON array of all matches. */
+  readonly text: string;
+
+  constructor(first: Scalar, text: string) {
+    this.first = first;
+    this.text = text;
+  }
+}
+
+/** A value as operators and functions take it. Null stands for a missing value. */
+export type Operand = null | Scalar | readonly Value[];
+export type Value = Operand | Matches;
 export type Row = Value[];
 
 /** Redis prints a computed number with this many digits, unless it is an integer of 64 bits. */
@@ -22,11 +44,13 @@ const MAX_HEX_BYTES = 5 * 1024;
 const DECIMAL_START = /^[+-]?\d*\.?\d*(?:e[+-]?\d+)?/i;
 
 export const isList = (value: Value): value is readonly Value[] => Array.isArray(value);
+export const operandOf = (value: Value): Operand => (value instanceof Matches ? value.first : value);
+export const isMissingOrNil = (value: Value) => value === null || operandOf(value) === NIL;
 
 /** Returns the value as a number, or null if it is not one. The text of a number counts as that number. */
 export function numberOf(value: Value): number | null {
   if (typeof value === 'number') return value;
-  if (typeof value !== 'string') return null;
+  if (typeof value !== 'string') return value instanceof Matches ? numberOf(value.first) : null;
   // `parseDouble` takes many times longer to refuse a long text of digits than to accept one.
   if (value.length > MAX_HEX_BYTES && DECIMAL_START.exec(value)![0].length < value.length) return null;
   const n = parseDouble(value);
@@ -35,27 +59,34 @@ export function numberOf(value: Value): number | null {
 
 export function formatComputed(n: number): string {
   if (Number.isInteger(n) && Math.abs(n) < 2 ** 63) return String(BigInt(n));
-  return formatDouble(Number(n.toPrecision(PRINTED_DIGITS)));
+  return formatDigits(n, PRINTED_DIGITS);
 }
 
-/** Returns the value as a text, or null if it is missing or a list. */
-export function textOf(value: Value): string | null {
+/** Returns the value as a text, or null if it is neither a text nor a number. */
+export function textOf(value: Operand): string | null {
   return typeof value === 'number' ? formatComputed(value) : typeof value === 'string' ? value : null;
 }
 
-export const isTrue = (value: Value) => (isList(value) ? value.length > 0 : Boolean(value));
-
-function rankOfType(value: Value): number {
-  if (typeof value === 'number') return Number.isNaN(value) ? 1 : 0;
-  return typeof value === 'string' ? 2 : value === null ? 4 : 3;
+/** As in Redis, NaN is true, and so is the text "0". */
+export function isTrue(value: Value): boolean {
+  const operand = operandOf(value);
+  if (typeof operand === 'number') return operand !== 0;
+  return operand !== null && operand !== NIL && operand.length > 0;
 }
 
-/** Orders all values: numbers first, and then NaN, texts, lists and null. */
-export function compareValues(a: Value, b: Value): number {
+function rankOfType(value: Operand): number {
+  if (typeof value === 'number') return Number.isNaN(value) ? 2 : 1;
+  return typeof value === 'string' ? 3 : value === NIL ? 0 : value === null ? 5 : 4;
+}
+
+/** Orders all values: `NIL` first, and then numbers, NaN, texts, lists and null. */
+export function compareValues(one: Value, other: Value): number {
+  const a = operandOf(one);
+  const b = operandOf(other);
   if (a === b) return 0;
   const byType = rankOfType(a) - rankOfType(b);
   if (byType !== 0) return byType;
-  if (!isList(a) || !isList(b)) return a! < b! ? -1 : a! > b! ? 1 : 0;
+  if (!isList(a) || !isList(b)) return (a as string) < (b as string) ? -1 : (a as string) > (b as string) ? 1 : 0;
   for (let i = 0; i < a.length && i < b.length; i++) {
     const order = compareValues(a[i], b[i]);
     if (order !== 0) return order;
@@ -67,19 +98,22 @@ export function compareValues(a: Value, b: Value): number {
 export const compareForSort = (a: Value, b: Value, sign: number) =>
   (a === null || b === null ? 1 : sign) * compareValues(a, b);
 
-/** Returns a text that is equal for equal values, for use as the key of a map. */
+/** Returns a text that is equal for equal values, for use as the key of a map. `NIL` equals a missing value. */
 export function identityOf(value: Value): string {
+  if (typeof value === 'string') return `${value.length}:${value}`;
   if (isList(value)) return `[${value.map(identityOf).join()}]`;
-  return typeof value === 'string' ? `${value.length}:${value}` : String(value);
+  return value instanceof Matches ? identityOf(value.first) : String(value === NIL ? null : value);
 }
 
 /** Returns the steps for comparing or copying a value, or for reading it as a number. */
 export function stepsOf(value: Value): number {
-  const isHex = typeof value === 'string' && value.length <= MAX_HEX_BYTES && /^[+-]?0x/i.test(value);
-  return bytesOf(value) / STEP_BYTES + (isHex ? value.length : 0);
+  const text = operandOf(value);
+  const isHex = typeof text === 'string' && text.length <= MAX_HEX_BYTES && /^[+-]?0x/i.test(text);
+  return bytesOf(value) / STEP_BYTES + (isHex ? text.length : 0);
 }
 
 export function bytesOf(value: Value): number {
+  if (value instanceof Matches) return LIST_BYTES + bytesOf(value.first) + bytesOf(value.text);
   if (!isList(value)) return VALUE_BYTES + (typeof value === 'string' ? value.length : 0);
   let bytes = LIST_BYTES;
   for (const element of value) bytes += bytesOf(element);

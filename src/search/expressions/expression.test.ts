@@ -5,7 +5,7 @@ import { ReplyError } from '../../base/errors.ts';
 import { SEED, scaled, scaledTest, test } from '../../sim/effort.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { Meter } from '../core/meter.ts';
-import type { Value } from '../core/values.ts';
+import { NIL, type Value } from '../core/values.ts';
 import { parseExpression } from './expression.ts';
 import { FUNCTIONS } from './functions.ts';
 
@@ -25,13 +25,46 @@ function check(examples: Record<string, Value>): void {
   assert.deepEqual(Object.fromEntries(Object.keys(examples).map((text) => [text, evaluate(text)])), examples);
 }
 
-test('operators have the usual precedence, and give null for an operand of the wrong type', () =>
+test("operators have Redis's precedence, and numbers and texts are read as in Redis", () =>
   check({
     '1 + 2*3 - 4/8': 6.5,
     '10 - 3 - 2': 5,
     '(1+2) * -@n % 4': -1,
     '2^3^2': 512,
-    '-2^2 + 2^-1': -3.5,
+    '-2^2 + 2^-1': 4.5,
+    '1 - -2^2': -3,
+    '1-2^2': -3,
+    '-@n^2': -49,
+    '-(2)^2': -4,
+    '-inf^2': Infinity,
+    '+2*-3': -6,
+    '@n-1': 6,
+    '2*3^2': 18,
+    '24/4/2': 3,
+    '7%4*2': 6,
+    '2*7%4': 2,
+    '-7.5 % 2': -1.5,
+    '1^(0/0) + -1^inf': 2,
+    '1E2 + 1e-1 + 007': 107.1,
+    '1 + 1 == 3 - 1': 1,
+    '3 > 2 > 1': 0,
+    '!@n == 5': 1,
+    '!@n - 7': 1,
+    '!0 * 0': 1,
+    '!1 < 2': 0,
+    '!0 && 0': 0,
+    '!1 || 1': 1,
+    '1 && !@n == 5 && 1': 1,
+    '1 + !2 == 3': 2,
+    '(!@n) == 5': 0,
+    '!!@n': 1,
+    '!(0/0)': 0,
+    '!"0" || !!""': 0,
+    '0 && 0 || 1': 1,
+    '0 == 0 && 0': 0,
+    'NULL == null && NULL < -inf && NULL < ""': 1,
+    'split("a,b") == split("a,c") && split("") < split("a")': 1,
+    '"a\\.b\\ c\\n\\\\d"': 'a.b c\\n\\d',
     '1.5e1 + .5 + $p + @a\\ b': 30.5,
     '1/0 == inf && -inf < 0': 1,
     '@s * 2': null,
@@ -47,17 +80,22 @@ test('operators have the usual precedence, and give null for an operand of the w
   }));
 
 test('each function gives its documented result', () => {
-  const examples = {
+  const examples: Record<string, Value> = {
     'exists(@s) + 2*exists(@none)': 1,
     'case(@n > 9, "a", "b")': 'b',
     'abs(-2) + ceil(1.1) + floor(-1.1) + sqrt(16) + log2(8)': 9,
     'log(exp(2))': 2,
-    'sqrt(@s)': null,
+    'sqrt(@s)': Number.NaN,
     'to_number("1.5")': 1.5,
     'to_str(1/3)': '0.333333333333',
+    'format("%s %s %s", 0.0001, 0.00001, 1/3e7)': '0.0001 1e-05 3.33333333333e-08',
+    'format("%s %s %s", 1e18, 1e19, 1e12 + 0.5)': '1000000000000000000 1e+19 1e+12',
+    'format("%s %s", 1e11 + 0.5, 1e11 + 1.5)': '100000000000 100000000002',
+    'case(1, 2, format("%s"))': 2,
+    'contains("ababa", "aba")': 2,
     'UPPER(@s)': 'HELLO',
     'lower(@s)': 'hello',
-    'upper(@list)': null,
+    'upper(@list)': NIL,
     'startswith(@s, "He") + 2*startswith(@s, "he")': 1,
     'contains(@s, "l")': 2,
     'contains(@s, "")': 6,
@@ -70,10 +108,16 @@ test('each function gives its documented result', () => {
     'split("a;_b|c", ";|", "_")': ['a', 'b', 'c'],
     'timefmt(@time)': '2024-02-29T13:05:09Z',
     'timefmt(@time, "%a %B %e %y, %I%p, day %j, week %U")': 'Thu February 29 24, 01PM, day 060, week 08',
-    'timefmt(inf)': null,
+    'timefmt(inf)': NIL,
+    'timefmt(-1.5)': '1969-12-31T23:59:59Z',
+    'timefmt(0, "")': NIL,
+    'timefmt(0, "%Q")': '%Q',
+    'year(-1)': NIL,
+    'parsetime("1970-01-01  0: 1", "%F %R")': 60,
+    'parsetime("1", "%Q")': NIL,
     'parsetime("2024-02-29T13:05:09Z")': TIME,
     'parsetime("29 feb 24 3:35:09 pm +0230", "%d %b %y %r %z")': TIME,
-    'parsetime("soon", "%Y")': null,
+    'parsetime("soon", "%Y")': NIL,
     'timefmt(minute(@time))': '2024-02-29T13:05:00Z',
     'timefmt(hour(@time))': '2024-02-29T13:00:00Z',
     'timefmt(day(@time))': '2024-02-29T00:00:00Z',
@@ -99,8 +143,9 @@ test('an expression that is wrong, too large or too costly gets an error', () =>
     ['"open', /Syntax error/],
     ['constructor(1)', /Unknown function name/],
     ['matched_terms()', /not built/],
-    ['timefmt(0, "%Q")', /%Q is not built/],
-    ['abs(1, 2)', /wrong number of arguments/],
+    ['timefmt(0, "%V")', /%V is not built/],
+    ['abs(1, 2)', /^Function 'abs' expects 1 arguments, but got 2$/],
+    ['split()', /^Function 'split' expects between 1 and 3 arguments, but got 0$/],
     ['format("%s")', /fewer arguments/],
     ['('.repeat(200), /at most 128 levels/],
     ['1+'.repeat(3000), /at most 4096 tokens/],
@@ -135,7 +180,8 @@ test('contains counts a long part as it counts a short one', () => {
   for (let i = 0; i < 200; i++) {
     const part = letters(1 + random.int(60));
     const text = Array.from({ length: 8 }, () => part.slice(0, random.int(2 * part.length))).join(letters(i % 3));
-    assert.equal(evaluate('contains(@text, @part)', { text, part }), text.split(part).length - 1, `${text} ${part}`);
+    const count = [...text].filter((_, at) => text.startsWith(part, at)).length;
+    assert.equal(evaluate('contains(@text, @part)', { text, part }), count, `${text} ${part}`);
   }
 });
 
@@ -158,7 +204,7 @@ scaledTest('a random expression gives a value or a ReplyError', () => {
     if (i % 3 === 0) text = text.slice(0, at) + pick([...'(),"\'\\@$ e.\0', '']) + text.slice(at + random.int(3));
     try {
       const value = evaluate(text);
-      assert.ok(value === null || Array.isArray(value) || ['number', 'string'].includes(typeof value));
+      assert.ok(value === null || value === NIL || Array.isArray(value) || ['number', 'string'].includes(typeof value));
       values++;
     } catch (error) {
       assert.ok(error instanceof ReplyError, `${text}: ${error}`);

@@ -1,9 +1,12 @@
-/** The functions that an expression may call. A function gives null if an argument is missing or has the wrong type. */
+/**
+ * The functions that an expression may call. A function gives null if it fails (`evaluation.ts`). Not every argument of
+ * the wrong type makes it fail: as in Redis, the functions of numbers then give NaN, and those of times give `NIL`.
+ */
 import { ReplyError } from '../../base/errors.ts';
-import { isPlace, metersBetween, placeOf } from '../core/distances.ts';
+import { metersBetween } from '../core/distances.ts';
 import type { Meter } from '../core/meter.ts';
 import { occurrences } from '../core/substrings.ts';
-import { isTrue, numberOf, textOf, type Value } from '../core/values.ts';
+import { NIL, numberOf, type Operand, textOf, type Value } from '../core/values.ts';
 import { detached, lowerCase, upperCase } from '../core/words.ts';
 import { dateOf, dayOfYear, formatTime, ISO_FORMAT, parseTime } from './times.ts';
 
@@ -13,29 +16,34 @@ const BYTE_STEPS = 4;
 const CONVERSION_STEPS = 16;
 /** The steps for each byte of a time's format, in which two bytes may stand for seven conversions. */
 const TIME_FORMAT_STEPS = 256;
+/** As in Redis, `timefmt` gives `NIL` in place of a longer text. */
+const MAX_TIME_BYTES = 1023;
+/** Redis counts the arguments of a function in 16 bits. */
+const MAX_ARGUMENTS = 0xffff;
 
 interface Builtin {
   /** The least and the most arguments. */
   readonly least: number;
   readonly most: number;
-  compute(args: readonly Value[], meter: Meter): Value;
+  /** Null for `case`, whose arguments are not all computed. */
+  readonly compute: ((args: readonly Operand[], meter: Meter) => Value) | null;
 }
 
-function ofNumber(compute: (n: number) => Value): Builtin {
-  return {
-    least: 1,
-    most: 1,
-    compute([value]) {
-      const n = numberOf(value);
-      return n === null ? null : compute(n);
-    },
-  };
-}
+const ofOne = (compute: (value: Operand, meter: Meter) => Value): Builtin => ({
+  least: 1,
+  most: 1,
+  compute: ([value], meter) => (value === null ? null : compute(value, meter)),
+});
 
+const numberOrNaN = (value: Operand) => numberOf(value) ?? Number.NaN;
+const ofNumber = (compute: (n: number) => number) => ofOne((value) => compute(numberOrNaN(value)));
+
+/** Builds a function of a Unix time. As in Redis, a time before 1970 gives `NIL`. */
 const ofDate = (compute: (date: Date) => number) =>
-  ofNumber((seconds) => {
-    const date = dateOf(seconds);
-    return date && compute(date);
+  ofOne((value) => {
+    const seconds = numberOrNaN(value);
+    const date = seconds < 0 ? null : dateOf(seconds);
+    return date === null ? NIL : compute(date);
   });
 
 function ofTexts(least: number, most: number, compute: (...texts: string[]) => Value): Builtin {
@@ -51,17 +59,25 @@ function ofTexts(least: number, most: number, compute: (...texts: string[]) => V
   };
 }
 
-const startOf = (seconds: number) => ofNumber((n) => (dateOf(n) === null ? null : Math.floor(n / seconds) * seconds));
+/** Builds a function that changes the case of a text. Even a number gives `NIL`. */
+const ofCase = (change: (text: string) => string) =>
+  ofOne((value, meter) => {
+    if (typeof value !== 'string') return NIL;
+    meter.spend(value.length * BYTE_STEPS);
+    return change(value);
+  });
+
+const startOf = (seconds: number) => ofDate((date) => Math.floor(date.getTime() / 1000 / seconds) * seconds);
 
 /** A negative offset counts from the end. A count of -1 takes the rest, -2 all but the last byte, and so on. */
-function substr([value, ...numbers]: readonly Value[]): Value {
+function substr([value, ...numbers]: readonly Operand[]): Value {
   const [text, offset, count] = [textOf(value), ...numbers.map(numberOf)] as [string | null, ...(number | null)[]];
   if (text === null || offset === null || count === null) return null;
   const rest = text.slice(offset);
-  return detached(rest.slice(0, count < 0 ? Math.max(0, rest.length + count + 1) : count));
+  return detached(rest.slice(0, count <= -1 ? Math.max(0, rest.length + Math.trunc(count) + 1) : count));
 }
 
-function format([pattern, ...values]: readonly Value[], meter: Meter): Value {
+function format([pattern, ...values]: readonly Operand[], meter: Meter): Value {
   if (typeof pattern !== 'string') return null;
   let next = 0;
   meter.spend(pattern.length);
@@ -70,7 +86,8 @@ function format([pattern, ...values]: readonly Value[], meter: Meter): Value {
     if (letter === '%') return '%';
     if (letter !== 's') throw new ReplyError('ERR format() knows only %s and %%');
     if (next === values.length) throw new ReplyError('ERR format() has fewer arguments than %s');
-    const text = textOf(values[next++]) ?? '(null)';
+    const value = values[next++];
+    const text = value === null || value === NIL ? '(null)' : (textOf(value) ?? '');
     meter.spend(text.length);
     return text;
   });
@@ -90,33 +107,44 @@ function split(text: string, separators = ',', stripped = ' '): Value {
   return parts;
 }
 
+/** Returns the two numbers of a text "longitude,latitude". They are NaN if the value is no such text. */
+function degreesIn(value: Operand): number[] {
+  const parts = typeof value === 'string' ? value.split(/, ?| /, 3) : [];
+  return parts.length === 2 ? parts.map(numberOrNaN) : [Number.NaN, Number.NaN];
+}
+
 /**
  * Each of the two places is either a text "longitude,latitude" or two numbers. The result is rounded to centimeters.
  */
-function geodistance(args: readonly Value[]): Value {
-  const degrees = args.flatMap((value) => numberOf(value) ?? (typeof value === 'string' ? placeOf(value) : null) ?? []);
-  const [lon1, lat1, lon2, lat2] = degrees;
-  if (degrees.length !== 4 || !isPlace(lon1, lat1) || !isPlace(lon2, lat2)) return null;
+function geodistance(args: readonly Operand[]): Value {
+  if (args.includes(null)) return null;
+  const beginsWithNumbers = args.length === 4 || (args.length === 3 && numberOf(args[0]) !== null);
+  const cut = beginsWithNumbers ? 2 : 1;
+  const [[lon1, lat1], [lon2, lat2]] = [args.slice(0, cut), args.slice(cut)].map((place) =>
+    place.length === 2 ? place.map(numberOrNaN) : degreesIn(place[0]),
+  );
   return Math.round(metersBetween(lon1, lat1, lon2, lat2) * 100) / 100;
 }
 
-function timefmt([time, pattern = ISO_FORMAT]: readonly Value[], meter: Meter): Value {
-  const date = dateOf(numberOf(time) ?? Number.NaN);
-  if (date === null || typeof pattern !== 'string') return null;
+function timefmt([time, pattern = ISO_FORMAT]: readonly Operand[], meter: Meter): Value {
+  if (time === null || typeof pattern !== 'string') return null;
+  const date = dateOf(numberOrNaN(time));
+  if (date === null) return NIL;
   meter.spend(pattern.length * TIME_FORMAT_STEPS);
-  return formatTime(date, pattern);
+  const text = formatTime(date, pattern);
+  return text === '' || text.length > MAX_TIME_BYTES ? NIL : text;
 }
 
-function parsetime([value, pattern = ISO_FORMAT]: readonly Value[], meter: Meter): Value {
+function parsetime([value, pattern = ISO_FORMAT]: readonly Operand[], meter: Meter): Value {
   const text = textOf(value);
   if (text === null || typeof pattern !== 'string') return null;
   meter.spend(pattern.length * TIME_FORMAT_STEPS);
-  return parseTime(text, pattern);
+  return parseTime(text, pattern) ?? NIL;
 }
 
 export const FUNCTIONS: Record<string, Builtin> = {
-  exists: { least: 1, most: 1, compute: ([value]) => Number(value !== null) },
-  case: { least: 3, most: 3, compute: ([test, yes, no]) => (isTrue(test) ? yes : no) },
+  exists: { least: 1, most: 1, compute: ([value]) => Number(value !== null && value !== NIL) },
+  case: { least: 3, most: 3, compute: null },
 
   abs: ofNumber(Math.abs),
   ceil: ofNumber(Math.ceil),
@@ -125,18 +153,18 @@ export const FUNCTIONS: Record<string, Builtin> = {
   log: ofNumber(Math.log),
   log2: ofNumber(Math.log2),
   sqrt: ofNumber(Math.sqrt),
-  to_number: ofNumber((n) => n),
+  to_number: ofOne(numberOf),
   geodistance: { least: 2, most: 4, compute: geodistance },
 
   contains: ofTexts(2, 2, (text, part) => occurrences(text, part)),
-  format: { least: 1, most: Infinity, compute: format },
-  lower: ofTexts(1, 1, lowerCase),
+  format: { least: 1, most: MAX_ARGUMENTS, compute: format },
+  lower: ofCase(lowerCase),
   split: ofTexts(1, 3, split),
   startswith: ofTexts(2, 2, (text, start) => Number(text.startsWith(start))),
   strlen: ofTexts(1, 1, (text) => text.length),
   substr: { least: 3, most: 3, compute: substr },
-  to_str: ofTexts(1, 1, (text) => text),
-  upper: ofTexts(1, 1, upperCase),
+  to_str: ofOne((value) => textOf(value) ?? ''),
+  upper: ofCase(upperCase),
 
   minute: startOf(60),
   hour: startOf(3600),

@@ -1,5 +1,5 @@
 /** Formats and parses times for `timefmt` and `parsetime`, with the common conversions of C's `strftime`, in UTC. */
-import { notBuilt, shown } from '../core/arguments.ts';
+import { notBuilt } from '../core/arguments.ts';
 
 export const ISO_FORMAT = '%FT%TZ';
 const DAY_MS = 86_400_000;
@@ -21,11 +21,17 @@ const COMPOUNDS: Record<string, string> = {
   X: '%H:%M:%S',
 };
 const expanded = (format: string) => format.replace(/%(.)/g, (all, letter) => COMPOUNDS[letter] ?? all);
-const unknown = (conversion: string) => notBuilt(`the time format ${shown(conversion)}`);
+
+/** What may follow a `%` in the GNU C library, which Redis uses, but not here: conversions, modifiers and flags. */
+const NOT_BUILT = /[CEgGjklOPsuUVwWZ_^#\d-]/;
+
+function mustBeUnknownToRedis(letter: string): void {
+  if (NOT_BUILT.test(letter)) throw notBuilt(`the time format %${letter}`);
+}
 
 /** Returns the date of a Unix time in seconds, or null if the time is out of range. */
 export function dateOf(seconds: number): Date | null {
-  const date = new Date(Math.floor(seconds) * 1000);
+  const date = new Date(Math.trunc(seconds) * 1000);
   return Number.isNaN(date.getTime()) ? null : date;
 }
 
@@ -61,32 +67,34 @@ const PRINTERS: Record<string, (date: Date) => string | number> = {
   Z: () => 'GMT',
 };
 
+/** As in C, an unknown conversion stays as it is. */
 export function formatTime(date: Date, format: string): string {
   return expanded(format).replace(/%(.)/g, (conversion, letter) => {
-    if (!Object.hasOwn(PRINTERS, letter)) throw unknown(conversion);
-    return String(PRINTERS[letter](date));
+    if (Object.hasOwn(PRINTERS, letter)) return String(PRINTERS[letter](date));
+    mustBeUnknownToRedis(letter);
+    return conversion;
   });
 }
 
 const namesOf = (names: string[]) => new RegExp([...names, ...names.map((name) => name.slice(0, 3))].join('|'), 'iy');
 
-/** The text that each conversion reads. */
+/** The text that each conversion reads. As in C, blanks may come before a number. */
 const READERS: Record<string, RegExp> = {
   '%': /%/y,
   a: namesOf(DAYS),
   A: namesOf(DAYS),
   b: namesOf(MONTHS),
   B: namesOf(MONTHS),
-  d: / ?(3[01]|[12]\d|0?[1-9])/y,
-  e: / ?(3[01]|[12]\d|0?[1-9])/y,
-  H: /2[0-3]|[01]?\d/y,
-  I: /1[0-2]|0?[1-9]/y,
-  m: /1[0-2]|0?[1-9]/y,
-  M: /[0-5]?\d/y,
+  d: / *(3[01]|[12]\d|0?[1-9])/y,
+  e: / *(3[01]|[12]\d|0?[1-9])/y,
+  H: / *(2[0-3]|[01]?\d)/y,
+  I: / *(1[0-2]|0?[1-9])/y,
+  m: / *(1[0-2]|0?[1-9])/y,
+  M: / *[0-5]?\d/y,
   p: /[ap]m/iy,
-  S: /60|[0-5]?\d/y,
-  y: /\d\d?/y,
-  Y: /\d{1,4}/y,
+  S: / *(6[01]|[0-5]?\d)/y,
+  y: / *\d\d?/y,
+  Y: / *\d{1,4}/y,
   z: /Z|[-+]\d\d(:?\d\d)?/y,
 };
 const BLANKS = /\s*/y;
@@ -96,7 +104,10 @@ function partsOf(text: string, format: string): Record<string, string> | null {
   const parts: Record<string, string> = {};
   let at = 0;
   for (const [token, letter] of expanded(format).matchAll(/%(.)|[\s\S]/g)) {
-    if (letter !== undefined && !Object.hasOwn(READERS, letter)) throw unknown(token);
+    if (letter !== undefined && !Object.hasOwn(READERS, letter)) {
+      mustBeUnknownToRedis(letter);
+      return null;
+    }
     const reader = letter !== undefined ? READERS[letter] : /\s/.test(token) ? BLANKS : null;
     if (reader !== null) reader.lastIndex = at;
     const found = reader === null ? (text[at] === token ? token : undefined) : reader.exec(text)?.[0];

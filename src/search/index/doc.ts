@@ -13,7 +13,7 @@ import { isArray, isString, membersOf, unquote } from '../../json/text.ts';
 import type { Vector } from '../../ports/vectors.ts';
 import { placeOf, VECTOR_TYPES, vectorOfBytes } from '../core/distances.ts';
 import { Meter } from '../core/meter.ts';
-import { bytesOf, isTrue, numberOf, STEP_BYTES, type Value } from '../core/values.ts';
+import { bytesOf, isTrue, Matches, NIL, numberOf, type Scalar, STEP_BYTES, type Value } from '../core/values.ts';
 import { detached, lowerCase, trimmed, wordsOf } from '../core/words.ts';
 import { type Field, isField, KEY_PROPERTY, type KeyFilter, type Schema, type Source } from './schema.ts';
 
@@ -154,22 +154,35 @@ export class Values {
     return detached(dialect >= 3 ? `[${texts.join()}]` : isString(texts[0]) ? unquote(texts[0]) : texts[0]);
   }
 
-  /** Returns a field for an expression. Numeric fields and short JSON numbers are numbers, and all else is text. */
+  /** Returns a field for an expression. A `NUMERIC` field of a hash is a number, and its other fields are texts. */
   value(source: Source, dialect: number, maxBytes: number): Value {
-    if (source.path !== null && dialect < 3) {
-      const [json = 'null'] = this.at(source, 0);
-      if (json === 'null' || isString(json)) return json === 'null' ? null : detached(unquote(json));
-      // A double would round a longer integer.
-      if (json.length <= EXACT_DIGITS || json.includes('.')) return numberOf(json) ?? detached(json);
+    const isNumeric = isField(source) && source.type === 'NUMERIC';
+    if (source.path === null) {
+      const text = this.text(source, dialect, maxBytes);
+      return isNumeric ? (numberOf(text) ?? text) : text;
     }
-    const text = this.text(source, dialect, maxBytes);
-    return isField(source) && source.type === 'NUMERIC' ? (numberOf(text) ?? text) : text;
+    const texts = this.at(source, dialect >= 3 ? maxBytes : 0);
+    if (texts.length === 0) return null;
+    if (dialect < 3) return scalarOf(texts[0], isNumeric);
+    // As in Redis, an array stands for its first element, so an empty array is a missing value.
+    const first: string | undefined = isArray(texts[0]) ? membersOf(texts[0]).next().value?.[1] : texts[0];
+    return first === undefined ? null : new Matches(scalarOf(first, isNumeric), detached(`[${texts.join()}]`));
   }
 }
 
 function openDocument(items: Items) {
   const document = new Document(items);
   return { document, selection: new Selection(document) };
+}
+
+/** Converts a JSON value as Redis does: `true` and `false` are 1 and 0, and an array or object is its text. */
+function scalarOf(json: string, isNumeric: boolean): Scalar {
+  if (isString(json)) return detached(unquote(json));
+  if (json === 'null') return NIL;
+  if (json === 'true' || json === 'false') return Number(json === 'true');
+  // A double would round a longer integer.
+  const mayBeNumber = isNumeric || json.length <= EXACT_DIGITS || json.includes('.');
+  return (mayBeNumber ? numberOf(json) : null) ?? detached(json);
 }
 
 const elementsOf = (array: string) => Array.from(membersOf(array), ([, value]) => value);

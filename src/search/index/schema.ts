@@ -185,6 +185,7 @@ function parseFilter(text: string, schema: Schema): KeyFilter {
   const sources: Source[] = [];
   const slots = new Map<string, number>();
   const expression = parseExpression(text, {
+    isOfIndex: true,
     slotOf(property) {
       if (!slots.has(property)) slots.set(property, sources.push(sourceOf(schema, property)) - 1);
       return slots.get(property)!;

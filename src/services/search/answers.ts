@@ -73,10 +73,10 @@ export class Answers implements PipelineDeps {
     );
   }
 
-  parse({ task, args }: Question, schema: Schema, allowance: Allowance): Job {
+  parse({ task, args, rules }: Question, schema: Schema, allowance: Allowance): Job {
     if (task === 'tags') return { task, field: tagField(schema, args[0]), timeoutMs: DEFAULT_TIMEOUT_MS, allowance };
     if (task === 'aggregate') {
-      const plan = parsePlan(args, schema, this.deps.memory.reply, allowance);
+      const plan = parsePlan(args, schema, this.deps.memory.reply, allowance, rules === undefined);
       return { task, search: plan, timeoutMs: plan.timeoutMs, allowance };
     }
     const request = parseRequest(args, schema, allowance, task === undefined);

@@ -1,7 +1,7 @@
 /** The request and response by which one node searches another node's share of an index (docs/BUS.md). */
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { ReplyError } from '../../base/errors.ts';
-import { bytesOf, isList, type Value } from '../../search/core/values.ts';
+import { bytesOf, isList, Matches, NIL, type Scalar, type Value } from '../../search/core/values.ts';
 import { HIT_BYTES, type Hit } from '../../search/query/hits.ts';
 import type { Found } from '../../search/query/local-search.ts';
 import type { Counts } from '../../search/query/scoring.ts';
@@ -37,6 +37,8 @@ export interface Question {
   readonly countsTerms?: boolean;
   /** The sum of those statistics, for the scores. Without it, each node uses its own. */
   readonly counts?: Counts;
+  /** The bus version whose rules an aggregation follows. Without it, all nodes make their parts as 0.6.0 does. */
+  readonly rules?: number;
 }
 
 export interface Answer extends Found {
@@ -66,13 +68,22 @@ export const bytesOfHits = (hits: readonly Hit[]) =>
 type Outcome = Answer | ReplyError;
 
 const [ANSWERED, FAILED] = [0, 1];
-const [NULL, NUMBER, TEXT, LIST] = [0, 1, 2, 3];
+const [MISSING, NUMBER, TEXT, LIST, NULL, MATCHES] = [0, 1, 2, 3, 4, 5];
+
+function formOf(value: Value): number {
+  if (typeof value === 'number') return NUMBER;
+  if (typeof value === 'string') return TEXT;
+  return value === null ? MISSING : value === NIL ? NULL : isList(value) ? LIST : MATCHES;
+}
 
 function writeValue(w: ByteWriter, value: Value): void {
-  w.u8(value === null ? NULL : isList(value) ? LIST : typeof value === 'number' ? NUMBER : TEXT);
+  w.u8(formOf(value));
   if (typeof value === 'number') w.f64(value);
   else if (typeof value === 'string') w.str(value);
-  else if (value !== null) {
+  else if (value instanceof Matches) {
+    writeValue(w, value.first);
+    w.str(value.text);
+  } else if (isList(value)) {
     w.varint(value.length);
     for (const element of value) writeValue(w, element);
   }
@@ -80,7 +91,8 @@ function writeValue(w: ByteWriter, value: Value): void {
 
 function readValue(r: ByteReader): Value {
   const form = r.u8();
-  if (form !== LIST) return form === NULL ? null : form === NUMBER ? r.f64() : r.str();
+  if (form === MATCHES) return new Matches(readValue(r) as Scalar, r.str());
+  if (form !== LIST) return form === MISSING ? null : form === NULL ? NIL : form === NUMBER ? r.f64() : r.str();
   const list: Value[] = [];
   for (let n = r.varint(); n > 0; n--) list.push(readValue(r));
   return list;

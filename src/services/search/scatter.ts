@@ -53,6 +53,7 @@ export const NEEDS_UPGRADE = new ReplyError('ERR this part of search needs every
 /** Compares errors by their messages, because an error from another node is a different object. */
 const is = (error: unknown, known: ReplyError) => error instanceof ReplyError && error.message === known.message;
 const isOld = ({ link }: Peer) => link !== null && link.version < SEARCH_TASKS_VERSION;
+const speaks = ({ link }: Peer, version: number) => link === null || link.version >= version;
 
 interface Deps extends AnswersDeps {
   readonly config: Config;
@@ -80,6 +81,11 @@ export class Scatter {
   /** True if a peer runs 0.5.0, and so knows only questions without a task. */
   get hasOldPeer(): boolean {
     return [...(this.cluster?.peers.byId.values() ?? [])].some(isOld);
+  }
+
+  /** Returns true if no link to a peer has a lower bus version. */
+  allSpeak(version: number): boolean {
+    return [...(this.cluster?.peers.byId.values() ?? [])].every((peer) => speaks(peer, version));
   }
 
   /** True if every node has a copy of every key. */
@@ -139,6 +145,7 @@ export class Scatter {
   private async ask(peer: Peer, question: Question, { timeoutMs, allowance }: Job, share: Buffer): Promise<Answer> {
     // The peer may have connected since the task was chosen.
     if (isOld(peer) && question.task !== undefined) throw INCOMPLETE;
+    if (!speaks(peer, question.rules ?? 0)) throw INCOMPLETE;
     const fill = (w: ByteWriter) => {
       w.str(share.latin1Slice());
       writeEntries(w, new Map([[question.id, this.definitions.map.entries.get(question.id)!]]));

@@ -5,6 +5,7 @@
 import { ReplyError } from '../../base/errors.ts';
 import type { Work } from '../../base/time-slices.ts';
 import { tunable } from '../../base/tunable.ts';
+import { AGGREGATION_RULES_VERSION } from '../../cluster/bus/handshake.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Config } from '../../config/config.ts';
 import { finishRows } from '../../search/aggregation/pipeline.ts';
@@ -106,7 +107,8 @@ export class Searches {
   /** Runs an aggregation. The caller must release the memory of the table. */
   aggregate(asked: Question): Promise<{ plan: Plan; table: Table }> {
     return this.withIndexer(asked, async (indexer, allowance) => {
-      const question: Question = { ...asked, task: 'aggregate' };
+      const rules = this.scatter.allSpeak(AGGREGATION_RULES_VERSION) ? AGGREGATION_RULES_VERSION : undefined;
+      const question: Question = { ...asked, task: 'aggregate', rules };
       const job = this.answers.parse(question, indexer.schema, allowance) as Job & { task: 'aggregate' };
       const plan = job.search;
       if (this.scatter.hasOldPeer) throw NEEDS_UPGRADE;
