@@ -248,11 +248,14 @@ for (const nodes of cases([1], [4]))
       await c.run(
         `FT.CREATE i ON JSON SCHEMA $.all[*] AS all NUMERIC $.tags AS tags TAG ${sortables}`,
         'FT.CREATE on ON JSON FILTER @flag==1 SCHEMA $.flag AS flag TAG',
+        'FT.CREATE named ON JSON FILTER @flag=="true" SCHEMA $.flag AS flag TAG',
+        'FT.CREATE unequal ON JSON FILTER @flag!="false" SCHEMA $.flag AS flag TAG',
         'JSON.SET a $ {"all":[1,9],"tags":["x","y"],"sorted":10,"flag":true,"any":true}',
         'JSON.SET b $ {"all":[1],"tags":"x","sorted":[9,20],"flag":false,"any":null}',
         'JSON.SET c $ {"all":[7,2],"tags":[],"any":{"a":1}}',
       );
-      assert.deepEqual(await c.run('FT.SEARCH on * NOCONTENT'), [1, 'a']);
+      for (const index of ['on', 'named', 'unequal'])
+        assert.deepEqual(await c.run(`FT.SEARCH ${index} * NOCONTENT`), [1, 'a'], index);
       for (const [steps, expected] of Object.entries(OF_JSON)) {
         const replies = await c.pipeline(...[2, 3].map((dialect) => `FT.AGGREGATE i * ${steps} DIALECT ${dialect}`));
         const valuesOf = (row: Reply[]) => row.flatMap((value, i) => (i % 2 === 1 ? cellOf(value) : [])).join(' ');

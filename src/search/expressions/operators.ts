@@ -48,10 +48,14 @@ function ordering(holds: (order: number) => boolean): Operator {
   };
 }
 
+/** JSON's booleans are 1 and 0. They also equal their names, on which the indexes and programs of 0.6.0 may rely. */
+const isBooleanNamed = (a: Operand, b: Operand) => (a === 1 && b === 'true') || (a === 0 && b === 'false');
+const areEqual = (a: Operand, b: Operand) => orderOf(a, b) === 0 || isBooleanNamed(a, b) || isBooleanNamed(b, a);
+
 /** The parser tries the symbols in this order, so a symbol comes before its own prefix. */
 export const COMPARISONS: Record<string, Operator> = {
-  '==': (a, b) => Number(orderOf(a, b) === 0),
-  '!=': (a, b) => Number(orderOf(a, b) !== 0),
+  '==': (a, b) => Number(areEqual(a, b)),
+  '!=': (a, b) => Number(!areEqual(a, b)),
   '<=': ordering((order) => order <= 0),
   '>=': ordering((order) => order >= 0),
   '<': ordering((order) => order < 0),
