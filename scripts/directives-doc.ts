@@ -28,6 +28,7 @@ const SUBJECTS: Record<string, string> = {
   Memory: '[PRODUCTION.md](PRODUCTION.md) helps you to size a machine.',
   Clients: '[LIMITS.md](LIMITS.md) lists the other limits that a client can meet.',
   Scripts: '[CONSISTENCY.md](CONSISTENCY.md) says what a script can rely on.',
+  Search: '[SEARCH.md](SEARCH.md) explains queries and their dialects.',
   Observation: '[MONITORING.md](MONITORING.md) shows how to watch a cluster.',
   Cluster: '[CLUSTER.md](CLUSTER.md) shows how to form a cluster.',
   'Replicas and guarantees': '[CONSISTENCY.md](CONSISTENCY.md) helps you to choose these values.',

@@ -9,7 +9,8 @@ const ARRAYS = `arcount ardel ardelrange arget argetrange argrep arinfo arinsert
 const VECTOR_SETS = `vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr
   vsim`.split(/\s+/);
 
-const SEARCH = /^ft\.(config|dict|drop$|explain|hybrid|profile|spellcheck|sug|syn)/;
+const SEARCH =
+  /^ft\.(config|dict(add|del|dump)|drop|explain(cli)?|hybrid|profile|spellcheck|sug(add|del|get|len)|syn(add|dump|update))$/;
 
 const COMMANDS = new Set([
   ...'clusterscan commandlog failover migrate psync replconf sflush sync trimslots'.split(' '),

@@ -43,7 +43,7 @@ test('the example file has every directive with its default and its sentence, an
   const documented = new Map<string, { about: string; settings: string[] }>();
   let about: string[] = [];
   for (const line of [...example.split('\n'), '']) {
-    const setting = /^#?([a-z][a-z_-]*) (.*)$/.exec(line);
+    const setting = /^#?([a-z][\w-]*) (.*)$/.exec(line);
     if (setting !== null && known.has(setting[1])) {
       const found = documented.get(setting[1]) ?? { about: about.join(' '), settings: [] };
       found.settings.push(`${setting[1]} ${setting[2]}`);

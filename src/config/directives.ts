@@ -9,6 +9,7 @@
 import { BYTE_DATABASES, MAX_DATABASES, MAX_STRING_BYTES } from '../base/limits.ts';
 import { IDLE_SECTIONS } from './ignored-directives.ts';
 import { OBSERVATION_ROWS } from './observation-directives.ts';
+import { SEARCH_ROWS } from './search-directives.ts';
 import { TLS_ROWS } from './tls-directives.ts';
 import {
   amount,
@@ -384,6 +385,7 @@ export const SECTIONS: Record<string, Row[]> = {
       { aliases: ['lua-time-limit'] },
     ],
   ],
+  Search: SEARCH_ROWS,
   Observation: OBSERVATION_ROWS,
   Cluster: [
     [

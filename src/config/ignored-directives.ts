@@ -30,7 +30,7 @@ import {
 } from './value-forms.ts';
 
 /** Redis's directives without an effect here, on which nobody relies. */
-function withoutEffect(
+export function withoutEffect(
   changeable: Mutability,
   list: Record<string, [initial: string, schema: Form, extra?: DirectiveExtras]>,
 ): Row[] {
@@ -45,7 +45,7 @@ function withoutEffect(
 }
 
 /** Redis's directives that somebody may rely on and that can't be kept: only their default is accepted. */
-function defaultOnly(list: Record<string, [initial: string, why: string]>): Row[] {
+export function defaultOnly(list: Record<string, [initial: string, why: string]>): Row[] {
   return Object.entries(list).map(([name, [initial, why]]) => [
     name,
     initial,

@@ -2,6 +2,7 @@
 import { longReply, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { readCursorOptions } from '../../search/aggregation/plan.ts';
 import { Arguments, shown } from '../../search/core/arguments.ts';
+import { withDefaults } from '../../search/query/options.ts';
 import type { Server } from '../../services/context.ts';
 import { FRAME_BYTES } from '../../services/search/answers.ts';
 import type { Cursor } from '../../services/search/cursors.ts';
@@ -16,10 +17,17 @@ import { type Reply, replyHits, rowsReply, setOf } from './replies.ts';
 /** The limit for all arguments of one command. */
 const MAX_REQUEST_BYTES = 1024 * 1024;
 
+/** Returns the arguments of `FT.SEARCH` or `FT.AGGREGATE`, with the defaults of this node's directives. */
+function queryOf(c: CommandContext): string[] {
+  const { config } = c.server;
+  const args = argumentsOf(c, MAX_REQUEST_BYTES);
+  return withDefaults(args, config.num('search-default-dialect'), config.num('search-timeout'));
+}
+
 export function search(c: CommandContext): void {
   c.server.allKeys.mustHaveAllKeys();
   const { searches } = c.server;
-  const [name, args, access] = [c.argv.str(1), argumentsOf(c, MAX_REQUEST_BYTES), accessOf(c, READ)];
+  const [name, args, access] = [c.argv.str(1), queryOf(c), accessOf(c, READ)];
   withIndex(c, name, noSuchIndex(name), async (id) => {
     const result = await searches.search({ id, args, access });
     return (out) => replyHits(out, result);
@@ -59,7 +67,7 @@ export function aggregate(c: CommandContext): void {
   c.server.allKeys.mustHaveAllKeys();
   const { server } = c;
   const { cursors } = server.searches;
-  const [name, args] = [c.argv.str(1), argumentsOf(c, MAX_REQUEST_BYTES)];
+  const [name, args] = [c.argv.str(1), queryOf(c)];
   const [access, rights] = [accessOf(c, READ), rightsOf(c)];
   withIndex(c, name, noSuchIndex(name), async (id) => {
     const { plan, table } = await server.searches.aggregate({ id, args, access });

@@ -13,7 +13,7 @@ const many = (count: number, line: (i: number) => string) => Array.from({ length
 test('replies have the fields that are asked for', () =>
   playSearch({}, async (c) => {
     await c.run(CREATE, 'HSET d1 t a n 2 x y', 'HSET d2 n 1', 'HSET d3 n none');
-    assert.deepEqual(await c.run('FT.SEARCH i * SORTBY n'), [2, 'd2', ['n', '1'], 'd1', 't a n 2 x y'.split(' ')]);
+    assert.deepEqual(await c.run('FT.SEARCH i * SORTBY n'), [2, 'd2', ['n', '1'], 'd1', 'n 2 t a x y'.split(' ')]);
     assert.deepEqual(await c.run('FT.SEARCH i * RETURN 4 x AS z t'), [2, 'd1', ['z', 'y', 't', 'a'], 'd2', []]);
     assert.deepEqual(await c.run('FT.SEARCH i * RETURN 0 INKEYS 3 d2 d2 d3'), [1, 'd2']);
     assert.match(
@@ -80,19 +80,15 @@ test('what is not built, wrong or too much gets an error that names it', () =>
       'SCORER BEST': /No such scorer BEST/,
       'LANGUAGE chinese': /chinese is not built/,
       'LANGUAGE elvish': /Invalid language/,
-      'FILTER t 1 2': /needs an indexed NUMERIC field/,
+      'FILTER t 1 2 DIALECT 2': /needs an indexed NUMERIC field/,
       'FILTER n 1 x': /bad value for FILTER/,
-      'GEOFILTER n 1 1 1 km': /needs an indexed GEO field/,
+      'GEOFILTER n 1 1 1 km DIALECT 2': /needs an indexed GEO field/,
       'SLOP far': /bad value for SLOP/,
     };
     for (const [option, why] of Object.entries(options)) await c.fails(search('x', option), why);
     const queries: [string, RegExp][] = [
       ["w'x?'", /wildcard/],
-      ['x*y', /inside a word/],
-      ['x*é', /inside a word/],
-      ['@t:{x*y}', /inside a tag/],
-      ['*"x y"', /before a phrase/],
-      ['"x y"*', /behind a phrase/],
+      ['@t:{x*y}', /only at its start or end/],
       ['x=>{$phonetic:true}', /PHONETIC is not built/],
       ['x=>{$yield_distance_as:d}', /Invalid attribute yield_distance_as/],
       ['x=>{$weight:-1}', /bad value for \$weight/],
@@ -316,7 +312,7 @@ test('hits that change while they are read from disk make way for others', () =>
         ...many(30, (i) => [`DEL d${i}`, `HSET d${i} t b`, `HSET d${i} n 99`][i % 3]),
       );
     };
-    assert.deepEqual(await c.run('FT.SEARCH i @t:{a} SORTBY n LIMIT 0 1'), [30, 'd30', ['t', 'a', 'n', '30']]);
+    assert.deepEqual(await c.run('FT.SEARCH i @t:{a} SORTBY n LIMIT 0 1'), [30, 'd30', ['n', '30', 't', 'a']]);
   }));
 
 test('an index that does not fit is an error until it does', () =>

@@ -9,6 +9,8 @@ export const shown = (text: string) => text.slice(0, SHOWN_BYTES).replace(/[\r\n
 const NOT_BUILT = "is not built into Gramme's search";
 export const notBuilt = (what: string) => new ReplyError(`ERR ${what} ${NOT_BUILT}`);
 export const isNotBuilt = ({ message }: ReplyError) => message.endsWith(NOT_BUILT);
+/** Redis's error for a word that it does not know either. `notBuilt` is only for names that Redis has. */
+export const unknownArgument = (word: string) => new ReplyError(`Unknown argument \`${shown(word)}\``);
 export const badValue = (what: string, value: string) => new ReplyError(`ERR bad value for ${what}: '${shown(value)}'`);
 
 export function wholeNumber(what: string, text: string, least: number, most: number): number {
@@ -32,6 +34,11 @@ export class Arguments {
 
   get isDone(): boolean {
     return this.at === this.list.length;
+  }
+
+  /** The argument that was read last, as the client has written it. */
+  get last(): string {
+    return this.list[this.at - 1];
   }
 
   next(what: string): string {

@@ -1,6 +1,6 @@
 /**
- * The tokenizer that splits texts into words and tags, for documents and queries alike. A text is a latin1 string with
- * one character for each byte of UTF-8.
+ * The tokenizer that splits the texts of documents into words, and the functions on texts that queries share with it. A
+ * text is a latin1 string with one character for each byte of UTF-8.
  */
 import { isUtf8 } from 'node:buffer';
 
@@ -9,7 +9,10 @@ export const STOP_WORDS =
   these they this to was will with`.split(/\s+/);
 
 /** Letters, digits, the underscore, all that is not ASCII, and any character behind a backslash. */
-export const WORD = /(?:[\w\x80-\xff]+|\\[\s\S])+/g;
+const WORD = /(?:[\w\x80-\xff]+|\\[\s\S])+/g;
+/** Punctuation and blanks, which a backslash escapes in a query. */
+export const ESCAPABLE = /[\t-\r -/:-@[-`{-~]/;
+const ESCAPE = new RegExp(String.raw`\\(${ESCAPABLE.source})`, 'g');
 const NOT_ASCII = /[^\0-\x7f]/;
 /** V8 copies a part of a string that is shorter than this. A longer part refers to the whole string. */
 const MIN_SLICE_BYTES = 13;
@@ -18,7 +21,7 @@ export const isAscii = (text: string) => !NOT_ASCII.test(text);
 
 export const unescaped = (text: string) => (text.includes('\\') ? text.replace(/\\([\s\S])/g, '$1') : text);
 /** Removes only the backslashes before punctuation and blanks, so that a text such as `C:\temp` stays as it is. */
-export const withoutEscapes = (text: string) => text.replace(/\\([\t-\r -/:-@[-`{-~])/g, '$1');
+export const withoutEscapes = (text: string) => text.replace(ESCAPE, '$1');
 export const decoded = (text: string) => (NOT_ASCII.test(text) ? Buffer.from(text, 'latin1').toString() : text);
 
 /** A copy that does not keep the longer text in memory from which it was cut. */

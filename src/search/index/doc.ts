@@ -151,7 +151,7 @@ export class Values {
     if (this.keyType !== HASH && source.path === null) return null;
     const texts = this.at(source, dialect >= 3 ? maxBytes : 0);
     if (texts.length === 0 || source.path === null) return texts[0] ?? null;
-    return detached(dialect >= 3 ? `[${texts.join()}]` : isString(texts[0]) ? unquote(texts[0]) : texts[0]);
+    return detached(dialect >= 3 ? `[${texts.join()}]` : shownJson(texts[0]));
   }
 
   /** Returns a field for an expression. Numeric fields and short JSON numbers are numbers, and all else is text. */
@@ -166,6 +166,10 @@ export class Values {
     return isField(source) && source.type === 'NUMERIC' ? (numberOf(text) ?? text) : text;
   }
 }
+
+/** Returns a JSON value as replies show it before dialect 3: a string without its quotes, and a boolean as 1 or 0. */
+const shownJson = (json: string) =>
+  isString(json) ? unquote(json) : json === 'true' ? '1' : json === 'false' ? '0' : json;
 
 function openDocument(items: Items) {
   const document = new Document(items);

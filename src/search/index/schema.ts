@@ -3,7 +3,7 @@ import { ReplyError } from '../../base/errors.ts';
 import { hashField } from '../../crdt/collections/hash.ts';
 import { DOCUMENT, HASH } from '../../crdt/core/kinds.ts';
 import { type Path, parsePath } from '../../json/path.ts';
-import { Arguments, badValue, notBuilt, shown } from '../core/arguments.ts';
+import { Arguments, badValue, notBuilt, shown, unknownArgument } from '../core/arguments.ts';
 import { METRICS, type VectorSpace } from '../core/distances.ts';
 import { DEFAULT_LANGUAGE, isLanguage, type Stemmer, stemmerOf } from '../core/stemmers.ts';
 import { lowerCase, STOP_WORDS } from '../core/words.ts';
@@ -34,6 +34,10 @@ export type FieldType = keyof typeof FLAGS;
 /** These options save memory in Redis, and have no effect here. */
 const SAVING_OPTIONS = ['MAXTEXTFIELDS', 'NOOFFSETS', 'NOHL', 'NOFIELDS', 'NOFREQS'];
 const VECTOR_TUNING = ['INITIAL_CAP', 'BLOCK_SIZE', 'M', 'EF_CONSTRUCTION', 'EF_RUNTIME', 'EPSILON'];
+/** Redis has these options of an index and these types of vectors, and Gramme does not. */
+const ABSENT_OPTIONS =
+  'ASYNC INDEXALL LANGUAGE_FIELD NOSCOREIDX PAYLOAD_FIELD SCORE_FIELD SKIPINITIALSCAN TEMPORARY'.split(' ');
+const ABSENT_VECTOR_TYPES = ['FLOAT16', 'BFLOAT16', 'INT8', 'UINT8'];
 
 /** The property that stands for the name of a key. */
 export const KEY_PROPERTY = '__key';
@@ -89,6 +93,7 @@ export interface Schema {
   readonly byName: Map<string, Field>;
 }
 
+export const isIndexed = ({ flags }: Field) => !flags.has('NOINDEX');
 export const isStemmed = ({ flags }: Field) => !flags.has('NOSTEM');
 
 /** Returns where the value is that a request calls `identifier`: in a field of the schema, or elsewhere in the key. */
@@ -121,9 +126,13 @@ export function checkLanguage(language: string): string {
   return language;
 }
 
+const unknownIn = (what: string, word: string) =>
+  new ReplyError(`Bad arguments for ${what}: ${unknownArgument(word).message}`);
+
 function readSpace(outer: Arguments): VectorSpace {
   const algorithm = outer.keyword('VECTOR');
-  if (algorithm !== 'FLAT' && algorithm !== 'HNSW') throw notBuilt(`the vector algorithm ${algorithm}`);
+  if (algorithm === 'SVS-VAMANA') throw notBuilt(`the vector algorithm ${algorithm}`);
+  if (algorithm !== 'FLAT' && algorithm !== 'HNSW') throw unknownIn('vector similarity algorithm', outer.last);
   const args = new Arguments(outer.counted(algorithm, MAX_VECTOR_ARGUMENTS));
   let [type, metricName, dimensions] = ['', '', 0];
   const tuning = new Map<string, number>();
@@ -133,10 +142,12 @@ function readSpace(outer: Arguments): VectorSpace {
     else if (option === 'DIM') dimensions = args.integer(option, 1, MAX_DIMENSIONS);
     else if (option === 'DISTANCE_METRIC') metricName = args.keyword(option);
     else if (VECTOR_TUNING.includes(option)) tuning.set(option, args.number(option));
-    else throw notBuilt(`the vector option ${option}`);
+    else if (option === 'RERANK') throw notBuilt(`the vector option ${option}`);
+    else throw new ReplyError(`Bad arguments for algorithm ${algorithm}: ${shown(args.last)}`);
   }
   if (!type || !metricName || !dimensions) throw new ReplyError('ERR a vector needs TYPE, DIM and DISTANCE_METRIC');
-  if (type !== 'FLOAT32' && type !== 'FLOAT64') throw notBuilt(`the vector type ${type}`);
+  if (ABSENT_VECTOR_TYPES.includes(type)) throw notBuilt(`the vector type ${type}`);
+  if (type !== 'FLOAT32' && type !== 'FLOAT64') throw unknownIn(`vector similarity ${algorithm} index \`TYPE\``, type);
   const metric = METRICS.find((name) => name === metricName);
   if (metric === undefined) throw badValue('DISTANCE_METRIC', metricName);
   return { algorithm, type, dimensions, metric, tuning };
@@ -145,8 +156,11 @@ function readSpace(outer: Arguments): VectorSpace {
 function readField(args: Arguments, { keyType, fields }: Schema): Field {
   const identifier = args.next('SCHEMA');
   const name = args.take('AS') ? args.next('AS') : identifier;
-  const type = args.keyword(`the field ${shown(name)}`) as FieldType;
-  if (!Object.hasOwn(FLAGS, type)) throw notBuilt(`the type ${type} of the field ${shown(name)}`);
+  if (args.isDone) throw new ReplyError(`Field \`${shown(name)}\` does not have a type`);
+  const word = args.keyword('SCHEMA');
+  if (word === 'GEOSHAPE') throw notBuilt(`the type ${word} of the field ${shown(name)}`);
+  if (!Object.hasOwn(FLAGS, word)) throw new ReplyError(`Invalid field type for field \`${shown(name)}\``);
+  const type = word as FieldType;
   const field: Field = {
     identifier,
     name,
@@ -177,7 +191,7 @@ function readFields(args: Arguments, schema: Schema): void {
     if (schema.byName.has(field.name)) throw new ReplyError(`Duplicate field in schema - ${shown(field.name)}`);
     if (schema.fields.push(field) > MAX_FIELDS) throw new ReplyError(`ERR an index has at most ${MAX_FIELDS} fields`);
     schema.byName.set(field.name, field);
-    if (field.type === 'TEXT' && !field.flags.has('NOINDEX')) schema.textFields.push(field);
+    if (field.type === 'TEXT' && isIndexed(field)) schema.textFields.push(field);
   } while (!args.isDone);
 }
 
@@ -230,7 +244,8 @@ export function parseSchema(definition: Definition): Schema {
     else if (option === 'FILTER') filter = args.next(option);
     else if (option === 'SCORE') schema.score = args.number(option);
     else if (SAVING_OPTIONS.includes(option)) schema.options.push(option);
-    else throw notBuilt(`the option ${option} of FT.CREATE`);
+    else if (ABSENT_OPTIONS.includes(option)) throw notBuilt(`the option ${option} of FT.CREATE`);
+    else throw unknownArgument(args.last);
   }
   if (schema.prefixes.length === 0) schema.prefixes = [''];
   readFields(args, schema);

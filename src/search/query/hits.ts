@@ -8,9 +8,10 @@ import { parsePath } from '../../json/path.ts';
 import type { Meter } from '../core/meter.ts';
 import { type Order, Top } from '../core/top.ts';
 import { formatComputed, type Value } from '../core/values.ts';
+import { lowerCase } from '../core/words.ts';
 import { type Doc, type Term, Values } from '../index/doc.ts';
 import { compareTerms } from '../index/postings.ts';
-import { KEY_PROPERTY, type Schema, type Source } from '../index/schema.ts';
+import { type Field, KEY_PROPERTY, type Schema, type Source } from '../index/schema.ts';
 import type { Request } from './request.ts';
 import { VectorQuery } from './vector-conditions.ts';
 
@@ -90,7 +91,14 @@ export function* wholeKey(
   else for (const { field, data } of inOrderOfArrival(items)) yield [nameIn(field), data];
 }
 
-/** Yields the names and values that the reply shows of a key. */
+/** True if the index keeps the field in lower case for sorting. */
+const isNormalized = ({ type, flags }: Field) =>
+  (type === 'TEXT' || type === 'TAG') && flags.has('SORTABLE') && !flags.has('UNF') && !flags.has('CASESENSITIVE');
+
+/**
+ * Yields the names and values that the reply shows of a key, each name once. As in Redis, the distances come first, and
+ * then the field of `SORTBY`.
+ */
 export function* contentOf(
   { distances, returned, sortBy, dialect }: Request,
   { keyType }: Schema,
@@ -100,30 +108,38 @@ export function* contentOf(
   maxBytes: number,
 ): Generator<[string, string]> {
   const all = new Values(items, keyType);
-  const byName = new Map(distances.map((distance) => [distance.name, distance]));
-  const distanceOf = ({ identifier }: Source) => byName.get(identifier);
-  const textOf = (source: Source) => {
-    const distance = distanceOf(source)?.distanceOf(doc, meter);
-    if (distance !== undefined) return distance === null ? null : formatComputed(distance);
-    return source.identifier === KEY_PROPERTY ? doc.key : all.text(source, dialect, maxBytes);
+  const stored = (source: Source) => all.text(source, dialect, maxBytes);
+  const byName = new Map(distances.map((distance) => [distance.name!, distance]));
+  const distanceNamed = (name: string) => {
+    const distance = byName.get(name)?.distanceOf(doc, meter) ?? null;
+    return distance === null ? null : formatComputed(distance);
   };
-  // Distances come first. Without `RETURN`, so does the field of `SORTBY`, unless the hash shows it by that name.
-  const sources: Source[] =
-    returned === null
-      ? distances.map(({ name }) => ({ identifier: name!, name: name!, path: null }))
-      : [...returned.filter(distanceOf), ...returned.filter((source) => !distanceOf(source))];
-  if (
-    returned === null &&
-    sortBy !== null &&
-    'type' in sortBy &&
-    (keyType !== HASH || sortBy.name !== sortBy.identifier)
-  )
-    sources.push(sortBy);
-  for (const source of sources) {
-    const text = textOf(source);
+  const named = (source: Source) =>
+    stored(source) ?? (source.identifier === KEY_PROPERTY ? doc.key : distanceNamed(source.identifier));
+  const asked = new Map(returned?.map((source) => [source.name, source]));
+  const sortField = sortBy instanceof VectorQuery ? null : sortBy;
+
+  /** Returns the value under the name of the field of `SORTBY`. */
+  const sortedText = (field: Field) => {
+    // As in Redis, `RETURN` can give that name to another field only if the sorted form is not the stored one.
+    if (returned !== null) return named(isNormalized(field) ? asked.get(field.name)! : field);
+    // A hash shows all its fields, also one that has the name of an alias.
+    const own = stored({ identifier: field.name, name: field.name, path: null });
+    const text = own ?? stored(field);
+    return own === null && text !== null && isNormalized(field) ? lowerCase(text) : text;
+  };
+  const first = new Set(sortField === null ? byName.keys() : [...byName.keys(), sortField.name]);
+  for (const name of first) {
+    if (returned !== null && !asked.has(name)) continue;
+    const text = byName.has(name) ? distanceNamed(name) : sortedText(sortField!);
+    if (text !== null) yield [name, text];
+  }
+  if (returned === null) {
+    for (const pair of wholeKey(items, keyType, dialect, maxBytes)) if (!first.has(pair[0])) yield pair;
+    return;
+  }
+  for (const source of returned) {
+    const text = first.has(source.name) ? null : named(source);
     if (text !== null) yield [source.name, text];
   }
-  if (returned !== null) return;
-  const shown = new Set(sources.map(({ name }) => name));
-  for (const pair of wholeKey(items, keyType, dialect, maxBytes)) if (!shown.has(pair[0])) yield pair;
 }

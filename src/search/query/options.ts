@@ -9,6 +9,7 @@ import { QueryText } from './query-text.ts';
 import { DEFAULT_SCORER, type ScorerName, scorerNamed } from './scoring.ts';
 
 const MAX_PARAMETERS = 4096;
+const DEFAULT_DIALECT = 1;
 const LAST_DIALECT = 4;
 /** How long a node works on a query unless `TIMEOUT` says otherwise, and how long at most, in ms. */
 export const DEFAULT_TIMEOUT_MS = 10_000;
@@ -24,9 +25,22 @@ export interface Search extends Query {
   readonly timeoutMs: number;
 }
 
+/**
+ * Adds a node's defaults to the arguments of a query, so that every node that gets the arguments uses the same values.
+ * The defaults stand directly behind the query, where the client's own options override them.
+ */
+export function withDefaults([query, ...options]: readonly string[], dialect: number, timeoutMs: number): string[] {
+  return [
+    query,
+    ...(dialect === DEFAULT_DIALECT ? [] : ['DIALECT', String(dialect)]),
+    ...(timeoutMs === DEFAULT_TIMEOUT_MS ? [] : ['TIMEOUT', String(Math.min(timeoutMs, MAX_TIMEOUT_MS))]),
+    ...options,
+  ];
+}
+
 export class QueryOptions {
   readonly parameters = new Map<string, string>();
-  dialect = 1;
+  dialect = DEFAULT_DIALECT;
   timeoutMs = DEFAULT_TIMEOUT_MS;
   scorer: ScorerName = DEFAULT_SCORER;
   private isVerbatim = false;

@@ -5,7 +5,8 @@ import type { Vector } from '../../ports/vectors.ts';
 import type { Allowance } from '../core/allowance.ts';
 import { shown } from '../core/arguments.ts';
 import { type VectorSpace, vectorOfBytes } from '../core/distances.ts';
-import { isBlank, unescaped, withoutEscapes } from '../core/words.ts';
+import { withoutEscapes } from '../core/words.ts';
+import { behindSeparators, isPattern, LATER_LEXICON, type Lexicon, lexiconOf, type Token, tokenAt } from './tokens.ts';
 
 /** A query, with the parameters that it uses for words, tags and numbers. */
 const MAX_QUERY_BYTES = 256 * 1024;
@@ -14,18 +15,19 @@ const MAX_CONDITIONS = 4096;
 /** An estimate of what one condition takes on the heap, in bytes. */
 const CONDITION_BYTES = 1536;
 
-export const NAME = /(?:[\w.\x80-\xff]|\\[\s\S])+/y;
-
 export class QueryText {
   readonly dialect: number;
   /** The memory of the query. */
   readonly allowance: Allowance;
+  lexicon: Lexicon;
   private readonly text: string;
   private readonly parameters: ReadonlyMap<string, string>;
   private readonly isPlain: boolean;
   /** The vectors that have been read, by their type, dimensions and parameter. */
   private readonly vectors = new Map<string, Vector | null>();
   private at = 0;
+  /** The offset at which the last run of separators has ended. */
+  private skippedTo = -1;
   private bytes = 0;
   private conditions = 0;
 
@@ -41,16 +43,17 @@ export class QueryText {
     this.isPlain = isPlain;
     this.text = text;
     this.dialect = dialect;
+    this.lexicon = lexiconOf(dialect);
     this.parameters = parameters;
     this.countBytes(text);
   }
 
   /**
-   * Returns the match if the pattern comes next, after any blanks.
+   * Returns the match if the pattern comes next, after any separators.
    * @param pattern must be sticky, like all patterns that are passed to this class
    */
   sees(pattern: RegExp): RegExpExecArray | null {
-    while (this.at < this.text.length && isBlank(this.text[this.at])) this.at++;
+    this.skipSeparators();
     pattern.lastIndex = this.at;
     return pattern.exec(this.text);
   }
@@ -59,6 +62,34 @@ export class QueryText {
     const match = this.sees(pattern);
     this.at += match?.[0].length ?? 0;
     return match;
+  }
+
+  /** Takes a pattern that always matches, and that begins with the separators at the cursor. */
+  takeWithSeparators(pattern: RegExp): string {
+    pattern.lastIndex = this.at;
+    const [match] = pattern.exec(this.text)!;
+    this.at += match.length;
+    return match;
+  }
+
+  /** Returns the token that comes next, if any. */
+  seesToken(): Token | null {
+    this.skipSeparators();
+    return tokenAt(this.text, this.at, this.lexicon);
+  }
+
+  expectToken(what: string): Token {
+    const token = this.seesToken() ?? this.fail(`expected ${what}`);
+    this.at = token.end;
+    return token;
+  }
+
+  /** Runs `read` with the numbers of dialect 2. In dialect 1, Redis would read a bound of `.5` as 5. */
+  withAllNumbers<T>(read: () => T): T {
+    this.lexicon = LATER_LEXICON;
+    const result = read();
+    this.lexicon = lexiconOf(this.dialect);
+    return result;
   }
 
   expect(pattern: RegExp, what: string): RegExpExecArray {
@@ -71,6 +102,10 @@ export class QueryText {
 
   needDialect2(what: string): void {
     if (this.dialect === 1) this.fail(`${what} needs DIALECT 2`);
+  }
+
+  hasParameter(name: string): boolean {
+    return this.dialect > 1 && this.parameters.has(name);
   }
 
   parameter(name: string): string {
@@ -91,34 +126,36 @@ export class QueryText {
     return this.vectors.get(id)!;
   }
 
-  /** The value of `$name`; any other token stands for itself. */
-  resolve(token: string): string {
-    return token.startsWith('$') ? this.countBytes(this.parameter(token.slice(1))) : token;
+  /** Returns what a token stands for: its own text or that of the parameter that it names, without escapes. */
+  valueOf({ kind, text }: Pick<Token, 'kind' | 'text'>): string {
+    if (kind !== 'parameter') return withoutEscapes(text);
+    const value = this.countBytes(this.parameter(text));
+    return this.isPlain ? value : withoutEscapes(value);
   }
 
-  /** Returns what a word or tag stands for: the token itself or the parameter that it names, without escapes. */
-  literal(token: string): string {
-    if (!/^\$\w+$/.test(token)) return unescaped(token);
-    return this.isPlain ? this.resolve(token) : withoutEscapes(this.resolve(token));
-  }
-
-  /** Returns what an unquoted tag stands for. From dialect 2 on, each of its words may be a parameter. */
-  tag(token: string): string {
-    if (this.dialect === 1 || this.isPlain) return this.literal(token);
-    return token.replace(/(?:[^\t-\r \\]|\\[\s\S])+/g, (word) => this.literal(word));
+  /** Returns what a text stands for that may be the name of a parameter. */
+  literal(text: string): string {
+    return /^\$\w+$/.test(text) ? this.valueOf({ kind: 'parameter', text: text.slice(1) }) : withoutEscapes(text);
   }
 
   number(): number {
-    const [, sign, token] = this.expect(/([-+]?)(\$\w+|[\w.][-+\w.]*)/y, 'a number');
-    const n = parseDouble(this.resolve(token));
-    if (Number.isNaN(n)) this.fail(`${shown(token)} is not a number`);
-    return sign === '-' ? -n : n;
+    let sign = 1;
+    while (this.take(this.lexicon.minus)) sign = -sign;
+    const token = this.expectToken('a number');
+    const n = token.kind === 'quoted' || isPattern(token) ? Number.NaN : parseDouble(this.valueOf(token));
+    if (Number.isNaN(n)) this.fail(`${shown(token.text)} is not a number`);
+    return sign * n;
   }
 
   countConditions(more: number): void {
     this.conditions += more;
     if (this.conditions > MAX_CONDITIONS) throw new ReplyError(`ERR a query has at most ${MAX_CONDITIONS} terms`);
     this.allowance.take(more * CONDITION_BYTES);
+  }
+
+  private skipSeparators(): void {
+    // A quote is a separator only if nothing closes it, so a second try would read a whole phrase again.
+    if (this.at !== this.skippedTo) this.skippedTo = this.at = behindSeparators(this.text, this.at, this.lexicon);
   }
 
   private countBytes(text: string): string {

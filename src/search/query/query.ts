@@ -11,27 +11,33 @@ import type { Allowance } from '../core/allowance.ts';
 import { notBuilt, shown } from '../core/arguments.ts';
 import { isPlace, metersOf } from '../core/distances.ts';
 import type { Stemmer } from '../core/stemmers.ts';
-import { lowerCase, unescaped, WORD, wordsOf } from '../core/words.ts';
+import { lowerCase, unescaped } from '../core/words.ts';
 import { tagOf } from '../index/doc.ts';
-import type { Field, FieldType, Schema } from '../index/schema.ts';
+import { type Field, type FieldType, isIndexed, type Schema } from '../index/schema.ts';
 import { readAttributes, readKnn, readVector, withAttributes } from './attributes.ts';
 import type { Bound, Condition, Proximity } from './conditions.ts';
 import * as is from './conditions.ts';
 import { PHRASE, together } from './proximity.ts';
-import { NAME, type QueryText } from './query-text.ts';
+import type { QueryText } from './query-text.ts';
+import { readTag } from './tags.ts';
 import { QueryWords, similarTo, type TextFields } from './text-conditions.ts';
+import { isPattern, NAME, type Token, wordsOfPhrase } from './tokens.ts';
 import { isWithinRadius, type Knn, type VectorQuery } from './vector-conditions.ts';
 
 const MAX_DEPTH = 128;
+/** The most `%` on each side of a fuzzy word. */
+const MAX_EDITS = 3;
 /** An estimate of what one tag of a list takes on the heap beside its text, in bytes. */
 const TAG_BYTES = 80;
 
-const TERM = new RegExp(String.raw`(\*?)(\$\w+|-\d+\b|${WORD.source})(\*?)`, 'y');
-const TAG = /(\*?)((?:[\t-\r ]*(?:[^\t-\r \\|{}*]|\\[\s\S]))+)(\*?)/y;
-const QUOTED = /"((?:[^"\\]|\\[\s\S])*)"|'((?:[^'\\]|\\[\s\S])*)'/y;
-const QUOTED_TAG = new RegExp(String.raw`(\*?)(?:${QUOTED.source})(\*?)`, 'y');
 const END_OF_GROUP = /$|\)|=>/y;
-const NEGATION = /-(?!\d+\b)/y;
+/** A comparison follows the name of a field. Without a number, its characters are separators. */
+const COMPARISON = /(?:[\t-\r ]*(?:[=!]=|[<>]=?)(?=[\t-\r ]*[-+\w.$]))?/y;
+/** Unlike `NAME`, this pattern also matches if no name comes next. */
+const ANY_NAME = new RegExp(`${NAME.source}|`, 'y');
+const WILDCARD = /w(?:"(?:[^"\\]|\\[\s\S])+"|'(?:[^'\\]|\\[\s\S])+')/y;
+const WILDCARD_TAG = new RegExp(String.raw`[\t-\r ]*(?:${WILDCARD.source})|`, 'y');
+const NO_WILDCARDS = notBuilt("a wildcard pattern, w'...',");
 const AMBIGUOUS = 'this is ambiguous in DIALECT 1: put what comes before in parentheses, or use DIALECT 2';
 
 export interface Query {
@@ -54,6 +60,8 @@ function joined(parts: Part[], join: (parts: Condition[]) => Condition): Part {
   return written.length === 0 ? null : join(written);
 }
 
+const isPhrase = (token: Token) => token.kind === 'quoted' && !isPattern(token);
+
 class Parser {
   private readonly text: QueryText;
   private readonly schema: Schema;
@@ -74,7 +82,7 @@ class Parser {
 
   query(): Query {
     const { text, words } = this;
-    const condition = (this.sees(/$/y) ? null : this.group(null)) ?? is.NOTHING;
+    const condition = (text.sees(/$/y) ? null : this.group(null)) ?? is.NOTHING;
     const knn = text.take(/=>/y) ? readKnn(text, () => this.field()[0]) : null;
     text.expect(/$/y, 'the end of the query');
     const distances = [...(knn === null ? [] : [knn.query]), ...this.ranges.values()].filter(
@@ -93,41 +101,36 @@ class Parser {
     return joined(parts, (written) => together(written, this.proximity));
   }
 
-  /** Punctuation without a meaning only separates words. */
-  private sees(pattern: RegExp): boolean {
-    this.text.take(this.text.dialect === 1 ? /[\t-\r ,./?!#&^+`']+/y : /[\t-\r ,./?!#&^+`]+/y);
-    return this.text.sees(pattern) !== null;
-  }
-
   private group(scope: Scope): Part {
+    const { text } = this;
     const union = (read: () => Part) => {
       const parts = [read()];
-      while (this.sees(/\|/y) && this.text.take(/\|/y)) parts.push(read());
+      while (text.take(/\|/y)) parts.push(read());
       return joined(parts, is.anyOf);
     };
     const intersection = (read: () => Part) => {
       const parts = [read()];
-      while (!this.sees(END_OF_GROUP) && !this.sees(/\|/y)) parts.push(read());
+      while (!text.sees(END_OF_GROUP) && !text.sees(/\|/y)) parts.push(read());
       return this.allOf(parts);
     };
-    const [outer, inner] = this.text.dialect === 1 ? [intersection, union] : [union, intersection];
+    const [outer, inner] = text.dialect === 1 ? [intersection, union] : [union, intersection];
     return outer(() => inner(() => this.term(scope)));
   }
 
   private term(scope: Scope): Part {
     if (++this.depth > MAX_DEPTH) throw new ReplyError(`ERR a query has at most ${MAX_DEPTH} levels`);
     const part = this.bareTerm(scope);
-    const attributes = this.sees(/=>\s*\{/y) ? readAttributes(this.text) : null;
+    const attributes = this.text.sees(/=>\s*\{/y) ? readAttributes(this.text) : null;
     this.depth--;
     return part && attributes ? withAttributes(part, attributes, this.ranges.get(part)) : part;
   }
 
   private bareTerm(scope: Scope): Part {
     const { text } = this;
-    if (this.sees(/~/y) && text.take(/~/y)) {
+    if (text.take(/~/y)) {
       text.countConditions(1);
       const part = this.term(scope);
-      if (text.dialect === 1 && !this.sees(END_OF_GROUP) && !this.sees(/~/y)) text.fail(AMBIGUOUS);
+      if (text.dialect === 1 && !text.sees(END_OF_GROUP) && !text.sees(/~/y)) text.fail(AMBIGUOUS);
       return part && is.optional(part);
     }
     if (text.take(/\(/y)) {
@@ -135,23 +138,24 @@ class Parser {
       text.expect(/\)/y, ')');
       return part;
     }
-    if (text.take(NEGATION)) {
+    if (text.take(text.lexicon.minus)) {
       text.countConditions(1);
       const part = this.term(scope);
-      if (text.dialect === 1 && !this.sees(END_OF_GROUP) && !this.sees(NEGATION)) text.fail(AMBIGUOUS);
+      if (text.dialect === 1 && !text.sees(END_OF_GROUP) && !text.sees(text.lexicon.minus)) text.fail(AMBIGUOUS);
       return part && is.not(part);
     }
     if (scope === null && text.take(/@/y)) return this.inFields();
     if (scope !== null && text.take(/\{/y)) return this.tags(scope);
-    if (scope !== null && text.take(/\[/y)) return this.range(scope);
-    if (text.take(/ismissing\(\s*@/iy)) return this.missing();
-    if (text.sees(/["']/y)) return this.phrase(scope);
-    if (text.sees(/%/y) || text.sees(TERM)) {
+    if (scope !== null && text.take(/\[/y)) return text.withAllNumbers(() => this.range(scope));
+    if (text.take(/ismissing\s*\(\s*@/iy)) return this.missing();
+    const token = text.seesToken();
+    if (token !== null && isPhrase(token)) return this.phrase(scope);
+    if (token !== null || text.sees(/%/y)) {
       const words = [this.word(scope)];
-      while (text.dialect === 1 && (this.sees(/%/y) || this.sees(TERM))) words.push(this.word(scope));
+      while (text.dialect === 1 && this.seesWord()) words.push(this.word(scope));
       return this.allOf(words);
     }
-    if (text.sees(/\*["']/y)) throw notBuilt('a * before a phrase');
+    if (text.sees(/"/y)) text.fail('expected a closing quote');
     if (scope !== null || !text.take(/\*/y)) text.fail('expected a term');
     text.countConditions(1);
     return is.EVERYTHING;
@@ -159,34 +163,39 @@ class Parser {
 
   /** As in Redis, an unknown field matches nothing in dialect 1. */
   private field(): Field[] {
-    const name = unescaped(this.text.expect(NAME, 'the name of a field')[0]);
-    const field = this.schema.byName.get(name);
+    const { byName } = this.schema;
+    const name = unescaped(this.text.takeWithSeparators(ANY_NAME) || this.text.expect(NAME, 'the name of a field')[0]);
+    // Dots at the end of a name are separators, unless a field has that name.
+    const field = byName.get(name) ?? byName.get(/^([^.]+)\.+$/.exec(name)?.[1] ?? name);
     if (field === undefined && this.text.dialect > 1) throw new ReplyError(`Unknown field '${shown(name)}'`);
-    if (field?.flags.has('NOINDEX')) throw new ReplyError(`ERR the field ${shown(name)} is NOINDEX`);
     return field === undefined ? [] : [field];
   }
 
   private inFields(): Part {
     const { text } = this;
     const named = new Set<Field>();
-    do for (const field of this.field()) named.add(field);
-    while (text.take(/\|/y));
-    const fields = [...named];
-    const operator = text.take(/[=!]=|[<>]=?/y);
-    if (operator !== null) return this.comparison(fields, operator[0]);
+    do {
+      for (const field of this.field()) named.add(field);
+      const operator = text.takeWithSeparators(COMPARISON).trim();
+      if (operator !== '') return this.comparison([...named], operator);
+    } while (text.take(/\|/y));
     text.expect(/:/y, ':');
     const isClosed = text.dialect > 1 || text.sees(/[[{]/y);
-    const part = this.term(fields);
-    if (!isClosed && !this.sees(END_OF_GROUP) && !this.sees(/-|[-|(\s]*@/y)) text.fail(AMBIGUOUS);
+    const part = this.term([...named]);
+    if (!isClosed && !text.sees(END_OF_GROUP) && !text.sees(/-|[-|(\s]*@/y)) text.fail(AMBIGUOUS);
     return part;
   }
 
-  /** Returns the fields in which a term is sought, after checking their type. */
+  /**
+   * Returns the fields in which a term is sought. As in Redis, nothing is found in a `NOINDEX` field, nor in dialect 1
+   * in a field of another type.
+   */
   private fieldsOf(scope: Scope, type: FieldType): readonly Field[] {
     const fields = scope ?? this.schema.textFields;
     const other = fields.find((field) => field.type !== type);
-    if (other !== undefined) this.text.fail(`${shown(other.name)} is a ${other.type} field, and this is for ${type}`);
-    return fields;
+    if (other !== undefined && this.text.dialect > 1)
+      this.text.fail(`${shown(other.name)} is a ${other.type} field, and this is for ${type}`);
+    return fields.filter((field) => field.type === type && isIndexed(field));
   }
 
   /** Returns the fields in which a word is sought. All words of a scope share the result. */
@@ -202,40 +211,42 @@ class Parser {
     return is.anyOf(this.fieldsOf(scope, type).map(make));
   }
 
-  private refuseWildcards(): void {
-    if (this.text.dialect > 1 && this.text.sees(/w['"]/y)) throw notBuilt("a wildcard pattern, w'...',");
-  }
-
   private needFlag(scope: Scope, flag: 'INDEXEMPTY' | 'INDEXMISSING'): void {
     // Clients look for the second half of this text.
-    if (scope?.some(({ flags }) => !flags.has(flag)))
+    if (scope !== null && scope.length > 0 && !scope.some(({ flags }) => flags.has(flag)))
       this.text.fail(`this needs a field with ${flag}. Use \`${flag}\` in field creation`);
+  }
+
+  private seesWord(): boolean {
+    const token = this.text.seesToken();
+    return token === null ? this.text.sees(/%/y) !== null : !isPhrase(token);
   }
 
   private word(scope: Scope): Part {
     const { text, words } = this;
-    this.refuseWildcards();
-    const edits = text.take(/%{1,3}/y)?.[0].length ?? 0;
-    const [, before, token, after] = text.expect(TERM, 'a word');
-    if (after && text.sees(/(?<=\*)[\w\x80-\xff\\$]/y)) throw notBuilt('a * inside a word');
-    const word = lowerCase(text.literal(token));
+    let edits = 0;
+    while (edits < MAX_EDITS && text.take(/%/y)) edits++;
+    if (text.dialect > 1 && text.sees(WILDCARD)) throw NO_WILDCARDS;
+    const token = text.expectToken('a word');
+    const word = lowerCase(text.valueOf(token));
     const fields = this.textFieldsOf(scope);
     text.countConditions(1);
     if (edits > 0) {
-      if (before || after || text.take(/%+/y)?.[0].length !== edits) text.fail('expected one word between as many %');
+      for (let i = 0; i < edits; i++)
+        if (isPattern(token) || !text.take(/%/y)) text.fail('expected one word between as many %');
       return words.pattern(fields, similarTo(word, edits));
     }
-    if (before || after) return words.pattern(fields, is.containing(word, !!before, !!after));
+    if (isPattern(token)) return words.pattern(fields, is.containing(word, token.anyBefore, token.anyAfter));
     if (word === '') this.needFlag(scope, 'INDEXEMPTY');
     return this.schema.stopWords.has(word) ? null : words.word(fields, word, this.stemmer);
   }
 
   /** Reads a phrase. As in Redis, its words are not stemmed. */
   private phrase(scope: Scope): Part {
-    const [, double, phrase = double] = this.text.expect(QUOTED, 'a closing quote');
-    if (this.text.sees(/(?<=["'])\*/y)) throw notBuilt('a * behind a phrase');
+    const phrase = this.text.expectToken('a phrase').text;
     if (phrase === '') this.needFlag(scope, 'INDEXEMPTY');
-    const words = phrase === '' ? [''] : wordsOf(phrase, this.schema.stopWords);
+    const written = wordsOfPhrase(phrase, this.text.dialect).map(lowerCase);
+    const words = phrase === '' ? [''] : written.filter((word) => !this.schema.stopWords.has(word));
     if (words.length === 0) return null;
     const fields = this.textFieldsOf(scope);
     this.text.countConditions(words.length);
@@ -249,18 +260,13 @@ class Parser {
     const whole: string[] = [];
     const parts: Condition[] = [];
     do {
-      this.refuseWildcards();
-      const quoted = text.take(QUOTED_TAG);
-      const match = quoted ?? text.expect(TAG, 'a tag');
-      const [before, after] = [match[1], match.at(-1)];
-      if (after && text.sees(/[^|}]/y)) throw notBuilt('a * inside a tag');
-      const tag = quoted === null ? text.tag(match[2]) : unescaped(quoted[2] ?? quoted[3]);
-      if (tag === '') this.needFlag(scope, 'INDEXEMPTY');
-      text.allowance.take(TAG_BYTES);
-      if (!before && !after) whole.push(tag);
-      else {
-        const patternFor = (field: Field) => is.containing(tagOf(field, tag), !!before, !!after);
-        parts.push(this.inAny(scope, 'TAG', (field) => is.hasFitting(field, patternFor(field))));
+      if (text.dialect > 1 && text.takeWithSeparators(WILDCARD_TAG)) throw NO_WILDCARDS;
+      for (const tag of readTag(text)) {
+        if (tag.text === '') this.needFlag(scope, 'INDEXEMPTY');
+        text.allowance.take(TAG_BYTES);
+        const patternFor = (field: Field) => is.containing(tagOf(field, tag.text), tag.anyBefore, tag.anyAfter);
+        if (isPattern(tag)) parts.push(this.inAny(scope, 'TAG', (field) => is.hasFitting(field, patternFor(field))));
+        else whole.push(tag.text);
       }
     } while (text.take(/\|/y));
     text.expect(/\}/y, '}');
@@ -269,9 +275,7 @@ class Parser {
   }
 
   private bound(): Bound {
-    const bound = { isOpen: this.text.take(/\(/y) !== null, value: this.text.number() };
-    this.text.take(/,/y);
-    return bound;
+    return { isOpen: this.text.take(/\(/y) !== null, value: this.text.number() };
   }
 
   private vectorRange(scope: readonly Field[]): Condition {
@@ -291,12 +295,12 @@ class Parser {
   private range(scope: readonly Field[]): Condition {
     const { text } = this;
     if (text.take(/VECTOR_RANGE\b/iy)) return this.vectorRange(scope);
-    const other = text.sees(/WITHIN|CONTAINS|INTERSECTS|DISJOINT/iy);
+    const other = text.sees(/(?:WITHIN|CONTAINS|INTERSECTS|DISJOINT)\b/iy);
     if (other !== null) throw notBuilt(other[0].toUpperCase());
     const low = this.bound();
     const high = !low.isOpen && text.sees(/\]/y) ? low : this.bound();
     if (text.take(/\]/y)) return this.inAny(scope, 'NUMERIC', (field) => is.inRange(field, low, high));
-    const meters = metersOf(text.number(), text.resolve(text.expect(/\$?\w+/y, 'a unit')[0]));
+    const meters = metersOf(text.number(), text.valueOf(text.expectToken('a unit')));
     if (meters === null || !isPlace(low.value, high.value))
       return text.fail('expected longitude, latitude, radius and unit');
     text.expect(/\]/y, ']');

@@ -2,19 +2,20 @@
 import { parseDouble } from '../../base/double.ts';
 import { ReplyError } from '../../base/errors.ts';
 import type { Allowance } from '../core/allowance.ts';
-import { Arguments, badValue, notBuilt, shown } from '../core/arguments.ts';
+import { Arguments, badValue, notBuilt, shown, unknownArgument } from '../core/arguments.ts';
 import { isPlace, metersOf } from '../core/distances.ts';
 import {
   bytesOfSource,
   type Field,
   type FieldType,
+  isIndexed,
   MAX_FIELDS,
   type Schema,
   type Source,
   sourceOf,
 } from '../index/schema.ts';
 import { MAX_HITS } from './attributes.ts';
-import { allOf, type Bound, type Condition, EVERYTHING, inRange, isNear } from './conditions.ts';
+import { allOf, type Bound, type Condition, EVERYTHING, inRange, isNear, NOTHING } from './conditions.ts';
 import { QueryOptions, type Search } from './options.ts';
 import type { Query } from './query.ts';
 import type { VectorQuery } from './vector-conditions.ts';
@@ -22,6 +23,10 @@ import type { VectorQuery } from './vector-conditions.ts';
 const DEFAULT_HITS = 10;
 export const MAX_NAMED_KEYS = 10_000;
 const MAX_FILTERS = 1024;
+/** Redis has these options, and Gramme does not. */
+const ABSENT_OPTIONS =
+  `BM25STD_TANH_FACTOR EXPANDER EXPLAINSCORE FORMAT HIGHLIGHT INFIELDS NOSTOPWORDS PAYLOAD SUMMARIZE
+  WITHCURSOR WITHPAYLOADS WITHRAWIDS WITHSORTKEYS`.split(/\s+/);
 
 interface Options {
   offset: number;
@@ -39,6 +44,7 @@ export interface Request extends Search, Readonly<Options> {
   readonly sortBy: Field | VectorQuery | null;
 }
 
+/** Reads the fields of `RETURN`. As in Redis, the first of several fields with one name counts. */
 function readReturned(args: Arguments, schema: Schema, allowance: Allowance): Source[] {
   const sources = new Map<string, Source>();
   while (!args.isDone) {
@@ -46,7 +52,7 @@ function readReturned(args: Arguments, schema: Schema, allowance: Allowance): So
     const name = args.take('AS') ? args.next('AS') : identifier;
     const source = sourceOf(schema, identifier, name);
     allowance.take(bytesOfSource(source));
-    sources.set(name, source);
+    if (!sources.has(name)) sources.set(name, source);
   }
   return [...sources.values()];
 }
@@ -60,14 +66,6 @@ function sortSource(given: string, { byName }: Schema, { distances }: Query): Fi
   return source;
 }
 
-function readFilterField(option: string, type: FieldType, args: Arguments, { byName }: Schema): Field {
-  const name = args.next(option);
-  const field = byName.get(name);
-  if (field?.type !== type || field.flags.has('NOINDEX'))
-    throw new ReplyError(`ERR ${option} needs an indexed ${type} field, and '${shown(name)}' is none`);
-  return field;
-}
-
 function readBound(args: Arguments): Bound {
   const text = args.next('FILTER');
   const bound = { isOpen: text.startsWith('('), value: parseDouble(text.replace(/^\(/, '')) };
@@ -75,14 +73,32 @@ function readBound(args: Arguments): Bound {
   return bound;
 }
 
-function readFilter(option: string, args: Arguments, schema: Schema): Condition {
-  if (option === 'FILTER')
-    return inRange(readFilterField(option, 'NUMERIC', args, schema), readBound(args), readBound(args));
-  const field = readFilterField(option, 'GEO', args, schema);
+/** An option `FILTER` or `GEOFILTER`. Its field is looked up later, because `DIALECT` may follow. */
+interface Filter {
+  readonly option: string;
+  readonly name: string;
+  readonly type: FieldType;
+  conditionOn(field: Field): Condition;
+}
+
+function readFilter(option: string, args: Arguments): Filter {
+  const name = args.next(option);
+  if (option === 'FILTER') {
+    const [low, high] = [readBound(args), readBound(args)];
+    return { option, name, type: 'NUMERIC', conditionOn: (field) => inRange(field, low, high) };
+  }
   const [lon, lat] = [args.number(option), args.number(option)];
   const meters = metersOf(args.number(option), args.next(option));
   if (meters === null || !isPlace(lon, lat)) throw new ReplyError('ERR GEOFILTER needs a place, a radius and a unit');
-  return isNear(field, lon, lat, meters);
+  return { option, name, type: 'GEO', conditionOn: (field) => isNear(field, lon, lat, meters) };
+}
+
+/** As in a query, nothing is found in a `NOINDEX` field, nor in dialect 1 in a field that is unknown or of another type. */
+function conditionOf({ option, name, type, conditionOn }: Filter, { byName }: Schema, dialect: number): Condition {
+  const field = byName.get(name);
+  if (field?.type === type) return isIndexed(field) ? conditionOn(field) : NOTHING;
+  if (dialect === 1) return NOTHING;
+  throw new ReplyError(`ERR ${option} needs an indexed ${type} field, and '${shown(name)}' is none`);
 }
 
 /**
@@ -93,7 +109,7 @@ export function parseRequest(list: readonly string[], schema: Schema, allowance:
   const args = new Arguments(list);
   const text = args.next('the query');
   const common = new QueryOptions();
-  const filters: Condition[] = [];
+  const filters: Filter[] = [];
   let sortName: string | null = null;
   const options: Options = {
     offset: 0,
@@ -113,22 +129,24 @@ export function parseRequest(list: readonly string[], schema: Schema, allowance:
       sortName = args.next(option);
       options.isDescending = args.direction() < 0;
     } else if (option === 'FILTER' || option === 'GEOFILTER') {
-      if (filters.push(readFilter(option, args, schema)) > MAX_FILTERS)
+      if (filters.push(readFilter(option, args)) > MAX_FILTERS)
         throw new ReplyError(`ERR a search has at most ${MAX_FILTERS} filters`);
     } else if (option === 'RETURN')
       options.returned = readReturned(new Arguments(args.counted(option, MAX_FIELDS)), schema, allowance);
     else if (option === 'NOCONTENT') options.hasContent = false;
     else if (option === 'WITHSCORES') options.hasScores = true;
     else if (option === 'INKEYS') options.keys = args.counted(option, MAX_NAMED_KEYS);
-    else if (!common.read(option, args)) throw notBuilt(`the option ${option} of FT.SEARCH`);
+    else if (ABSENT_OPTIONS.includes(option)) throw notBuilt(`the option ${option} of FT.SEARCH`);
+    else if (!common.read(option, args)) throw unknownArgument(args.last);
   }
   if (options.returned?.length === 0) options.hasContent = false;
   const query = common.parse(text, schema, allowance, isPlain);
   const sortBy = sortName === null ? null : sortSource(sortName, schema, query);
   const isRanked = sortBy === null && query.knn === null && !query.words.isEmpty && !isPlain;
   const scorer = options.count > 0 && (isRanked || options.hasScores) ? common.scorer : null;
+  const more = filters.map((filter) => conditionOf(filter, schema, common.dialect));
   // The filters change neither a score, nor how close together the query's words stand.
-  const condition = { ...query.condition, ...(filters.length > 0 && filtered(query.condition, filters)) };
+  const condition = { ...query.condition, ...(more.length > 0 && filtered(query.condition, more)) };
   return { ...options, ...query, condition, sortBy, scorer, dialect: common.dialect, timeoutMs: common.timeoutMs };
 }
 

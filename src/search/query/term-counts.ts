@@ -3,7 +3,7 @@ import type { Work } from '../../base/time-slices.ts';
 import { Meter } from '../core/meter.ts';
 import type { Doc } from '../index/doc.ts';
 import { type InvertedIndex, isIn } from '../index/inverted-index.ts';
-import type { Field } from '../index/schema.ts';
+import { type Field, isIndexed } from '../index/schema.ts';
 import { LAST, LOOKUP_STEPS } from './conditions.ts';
 import type { Query } from './query.ts';
 import { COUNT_BYTES, type Counts } from './scoring.ts';
@@ -54,6 +54,7 @@ export function* listTags(
   isWanted: (doc: Doc) => boolean,
   use: (tag: string) => void,
 ): Work<void> {
+  if (!isIndexed(field)) return;
   const meter = new Meter();
   const snapshot = index.openSnapshot();
   try {
