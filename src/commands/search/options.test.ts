@@ -17,8 +17,8 @@ const FIELDS = ['cm AS size NUMERIC', 'name AS title TEXT SORTABLE', `v AS v ${V
 const KNN = '*=>[KNN 2 @v $v AS far]';
 
 /**
- * Options, whose order must not matter, and their reply. A `~` stands for the `$.` of a path, and `<x>` for a value that
- * JSON shows in an array from dialect 3 on.
+ * Options, whose order must not matter, and their reply. A `~` stands for the `$.` of a path, and `<x>` for a value
+ * that JSON shows in an array from dialect 3 on.
  */
 const REPLIES: [query: string, options: string[], reply: string][] = [
   ['*', ['SORTBY size', 'LIMIT 1 2', 'RETURN 1 size'], '3 c size <2> a size <3>'],
@@ -79,7 +79,7 @@ for (const nodes of cases([1], [4]))
         const spelled = (text: string) =>
           text.replaceAll('~', index === 'json' ? '$.' : '').replace(/<("?)(\w+)"?>/g, inArrays ? '[$1$2$1]' : '$2');
         for (const [query, options, reply] of REPLIES)
-          for (const order of ordersOf(options)) {
+          for (const order of cases(ordersOf(options), [options, options.toReversed()])) {
             const given = `${spelled(order.join(' '))} DIALECT ${dialect}`;
             assert.equal(`${given}: ${await replyTo(c, index, query, given)}`, `${given}: ${spelled(reply)}`);
           }

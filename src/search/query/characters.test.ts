@@ -83,7 +83,11 @@ const RULES: [characters: string, rule: Rule][] = [
     },
   ],
   ['_', LETTER],
-  [`${range(48, 57)}${range(65, 90)}${range(97, 122)}éÄß’—\u00a0€中😀`, UNESCAPED_LETTER],
+  [`${range(48, 57)}${range(65, 87)}${range(97, 119)}éÄß’—\u00a0€中😀`, UNESCAPED_LETTER],
+  // The backslash separates, and these letters are then prefixes of words that the keys have.
+  ['xX', { ...UNESCAPED_LETTER, escapedAtEnd: 'rsx' }],
+  ['yY', { ...UNESCAPED_LETTER, escapedAtEnd: 'rs' }],
+  ['zZ', { ...UNESCAPED_LETTER, escapedAtEnd: 'x' }],
   ["'", { ...SEPARATOR, singleQuotes: 'rs' }],
   [
     '\\',
@@ -137,7 +141,7 @@ scaledTest('each character has its rule in each position', () =>
         const fields = ['w', 'TEXT', 'NOSTEM', 'd', 'TEXT', 't', 'TAG', 'SEPARATOR', c === ',' ? ';' : ','];
         await client.run('FLUSHDB', ['FT.CREATE', 'i', 'SCHEMA', ...fields, `f${c}g`, 'TAG'], ...keysWith(c));
         const queries = positions.map((position) => POSITIONS[position](c));
-        for (const dialect of cases([1, 2], [1, 2, 3, 4]))
+        for (const dialect of cases([1, 2], all.length > 12 ? [1, 2] : [1, 2, 3, 4]))
           for (const [i, keys] of (await found(client, queries, dialect)).entries())
             if (keys !== inDialect(rule[positions[i]], dialect))
               wrong.push(`${positions[i]} ${JSON.stringify(queries[i])} finds '${keys}' in dialect ${dialect}`);

@@ -231,7 +231,7 @@ function scanned(all: Scanned[], { query: [[, match]], scorer, language, above, 
     const isInside = (above === null || doc.n! > above) && (around === null || Math.abs(doc.g! - around) <= 2.5);
     const isNear = (radius === null && nearest === null) || distance <= (radius ?? Infinity);
     if (found === null || !isInside || !isNear) return [];
-    const names = [...(radius === null ? [] : ['far']), ...(nearest === null ? [] : ['__v_score'])];
+    const names = [...(nearest === null ? [] : ['__v_score']), ...(radius === null ? [] : ['far'])];
     const score = found.score / (scorer === 'TFIDF' ? penaltyOf(found.words) : 1);
     return { key: doc.key, distance, score, fields: names.flatMap((name) => [name, `${distance}`]) };
   });

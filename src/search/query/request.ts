@@ -93,7 +93,7 @@ function readFilter(option: string, args: Arguments): Filter {
   return { option, name, type: 'GEO', conditionOn: (field) => isNear(field, lon, lat, meters) };
 }
 
-/** As in a query, nothing is found in a `NOINDEX` field, nor in dialect 1 in a field that is unknown or of another type. */
+/** As in a query, nothing is found in a `NOINDEX` field, nor in dialect 1 in a missing or unfitting field. */
 function conditionOf({ option, name, type, conditionOn }: Filter, { byName }: Schema, dialect: number): Condition {
   const field = byName.get(name);
   if (field?.type === type) return isIndexed(field) ? conditionOn(field) : NOTHING;
