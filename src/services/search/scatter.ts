@@ -88,11 +88,9 @@ export class Scatter {
     return [...(this.cluster?.peers.byId.values() ?? [])].every((peer) => speaks(peer, version));
   }
 
-  /** True if every node has a copy of every key. */
-  get holdsAllKeys(): boolean {
-    const { cluster } = this;
-    if (cluster === null || cluster.ring.layout === null) return true;
-    return cluster.ring.owners.size <= cluster.ring.homes(0).length && cluster.ring.movingPartitions().length === 0;
+  /** True if this node answers for all keys by itself. */
+  get isAlone(): boolean {
+    return this.cluster?.status.isAlone ?? true;
   }
 
   stop(): void {

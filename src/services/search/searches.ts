@@ -160,11 +160,12 @@ export class Searches {
   }
 
   /**
-   * Adds the statistics of the whole index to a question, if it needs scores and the nodes hold only some keys each.
+   * Adds the statistics of the whole index to a question that needs scores. Even a node with a copy of every key can't
+   * use its own statistics, because it may lack the latest writes to the keys that others coordinate.
    */
   private async withCounts(indexer: Indexer, question: Question, job: Job): Promise<Question> {
     const needsCounts = job.task !== 'tags' && job.search.scorer !== null && !job.search.words.isEmpty;
-    if (!needsCounts || question.task === undefined || this.scatter.holdsAllKeys) return question;
+    if (!needsCounts || question.task === undefined || this.scatter.isAlone) return question;
     const answers = await this.scatter.gather(indexer, { ...question, countsTerms: true }, job);
     const counts = answers.flatMap(({ parts }) => (parts.length === 0 ? [] : [parts as Counts]));
     return { ...question, counts: addCounts(counts) };
