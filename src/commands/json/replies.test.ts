@@ -145,16 +145,95 @@ test('integers are exact up to 2^64 - 1, and larger ones are doubles', () => {
     [`GET k $[?@>${signed}]`, `[${unsigned}]`],
     ['GET k $[?@==18446744073709551615]', '[]'],
     ['GET k $[?@<18446744073709551616]', `[${signed},${unsigned}]`],
-    ['NUMINCRBY k u 1', '18446744073709551615', document(signed, '18446744073709551615')],
-    ['NUMINCRBY k u 2', 'ERR numeric overflow'],
-    ['NUMINCRBY k u -9223372036854775808', '9223372036854775806', document(signed, '9223372036854775806')],
-    ['NUMINCRBY k u 0.5', '1.8446744073709552e19', document(signed, '1.8446744073709552e19')],
-    ['NUMINCRBY k s 1', 'ERR numeric overflow'],
-    ['NUMINCRBY k s 9223372036854775808', '18446744073709551615', document('18446744073709551615')],
-    ['NUMMULTBY k u 1', unsigned],
-    ['NUMMULTBY k u -1', 'ERR numeric overflow'],
-    ['NUMMULTBY k s 2', 'ERR numeric overflow'],
     ['SET k u 18446744073709551616', 'OK', document(signed, '1.8446744073709552e19')],
     ['SET k s -9223372036854775809', 'OK', document('-9.223372036854776e18')],
   ]);
 });
+
+test('arithmetic at the borders of signed integers, unsigned integers and floats', async () => {
+  const [min, max, above, top] = [
+    '-9223372036854775808',
+    '9223372036854775807',
+    '9223372036854775808',
+    '18446744073709551615',
+  ];
+  const [overflow, infinite] = ['ERR numeric overflow', 'ERR result is not a number'];
+  /** A number, a command, its operand, the result, and the result in an array if that differs. */
+  const rows = [
+    ['0', 'INCR', max, max],
+    [max, 'INCR', min, '-1'],
+    [max, 'INCR', '1', overflow, above],
+    [min, 'INCR', '-1', overflow],
+    [max, 'INCR', '1.0', '9.223372036854776e18'],
+    ['5', 'INCR', '10000000000000000000', '1e19', '10000000000000000005'],
+    [min, 'INCR', above, '0.0', '0'],
+    [above, 'INCR', '-1', '9.223372036854776e18', max],
+    [above, 'INCR', above, '1.8446744073709552e19', overflow],
+    [top, 'INCR', '0', '1.8446744073709552e19', top],
+    ['1', 'INCR', '18446744073709551616', '1.8446744073709552e19'],
+    ['1', 'INCR', '-9223372036854775809', '-9.223372036854776e18'],
+    ['1.5e308', 'INCR', '1e308', infinite],
+    [max, 'MULT', '2', overflow, '18446744073709551614'],
+    [min, 'MULT', '-1', overflow, above],
+    [min, 'MULT', '2', overflow],
+    [max, 'MULT', '-1', `-${max}`],
+    [above, 'MULT', '-1', '-9.223372036854776e18', min],
+    [top, 'MULT', '-1', '-1.8446744073709552e19', overflow],
+    ['0', 'MULT', top, '0.0', '0'],
+    ['4', 'MULT', '0.5', '2.0'],
+    ['1e308', 'MULT', '2', infinite],
+    ['2', 'POW', '63', overflow, above],
+    [above, 'POW', '2', '8.507059173023462e37', overflow],
+  ];
+  const document = (member: string, element: string) => `{"n":${member},"l":[${element}]}`;
+  for (const [isSole, i] of [
+    [true, 1],
+    [false, 2],
+  ] as const) {
+    const side = await Side.open(i, new VirtualTime(), isSole);
+    for (const [number, name, by, result, inArray = result] of rows) {
+      side.run(`JSON.SET k $ ${document(number, number)}`);
+      const replies = ['n', 'l[0]'].map((path) => side.run(`JSON.NUM${name}BY k ${path} ${by}`));
+      assert.deepEqual(replies, [result, inArray], `${number} ${name} ${by}`);
+      const [member, element] = [result, inArray].map((reply) => (reply.startsWith('ERR') ? number : reply));
+      assert.equal(side.run('JSON.GET k'), document(member, element));
+    }
+  }
+});
+
+test('a path without matches adds a member, gets nil or is an error, by its last step and its parent', () => {
+  const document = (object = '{}', n = 1) => `{"o":${object},"l":[],"s":"x","n":${n},"t":true,"z":null}`;
+  const [noElement, notStatic] = ['ERR array index out of range', 'ERR wrong static path'];
+  const steps: [step: string, reply: string | null][] = [
+    ['.x', null],
+    ['["x"]', null],
+    ['[0]', noElement],
+    ['[-1]', noElement],
+    ...['.*', '..x', '[0:1]', '[0,1]', '["x","y"]', '[?(@.x)]'].map((step): [string, string] => [step, notStatic]),
+  ];
+  const parents = ['$.o', '$.l', '$.s', '$.n', '$.t', '$.z', '$.none', '$.l[3]', 'o'];
+  return check(document(), [
+    ...parents.flatMap((parent) =>
+      steps.flatMap(([step, refusal]): Case[] => {
+        const adds = refusal === null && /^(\$\.)?o$/.test(parent);
+        const [reply, object] = adds ? ['OK', '{"x":7}'] : [refusal, '{}'];
+        const path = parent + step;
+        return [
+          ...[`SET k ${path} 7`, `SET k ${path} 7 NX`, `MERGE k ${path} 7`].map(
+            (line): Case => [line, reply, document(object)],
+          ),
+          [`SET k ${path} 7 XX`, null],
+          [`MSET k ${path} 7 k $.n 2`, reply, document(object, refusal === null ? 2 : 1)],
+        ];
+      }),
+    ),
+    ['MSET k $.o [1] k $.o[0] 2', 'OK', document('[2]')],
+  ]);
+});
+
+test('JSON.MSET skips a write whose matches an earlier write has removed', () =>
+  check('{"l":[1],"n":1}', [
+    ['MSET k $.l 0 k $.l[0] 2 k $.n 3', null, '{"l":0,"n":3}'],
+    ['MSET k $.l 0 k $.l[*] 2', null, '{"l":0,"n":1}'],
+    ['MSET k $.l 0 k $.l[1] 2', 'ERR array index out of range'],
+  ]));

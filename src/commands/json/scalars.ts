@@ -6,7 +6,7 @@ import { ReplyError } from '../../base/errors.ts';
 import { INT64_MAX, INT64_MIN } from '../../base/integer.ts';
 import { floatText, isFloat, isNumber, UINT64_MAX } from '../../json/numbers.ts';
 import { canonical } from '../../json/scanner.ts';
-import { isString, kindOf, unquote } from '../../json/text.ts';
+import { isArray, isString, kindOf, unquote } from '../../json/text.ts';
 import type { CommandContext, Handler } from '../core/command.ts';
 import { checkLength } from '../core/size-limits.ts';
 import { scalarInput } from './input.ts';
@@ -17,9 +17,15 @@ const NOT_A_NUMBER = new ReplyError('ERR bad input number');
 const NOT_FINITE = new ReplyError('ERR result is not a number');
 const OVERFLOW = new ReplyError('ERR numeric overflow');
 
+const SIGNED_DIGITS = String(INT64_MAX).length;
+
 type Operator = '+' | '*' | '**';
 
-function calculate(a: string, operator: Operator, b: string): string {
+/** Returns true for an integer from 2^63 on. */
+const isUnsigned = (number: string) => number.length >= SIGNED_DIGITS && !isFloat(number) && BigInt(number) > INT64_MAX;
+
+/** @param most the largest result for two integers */
+function calculate(a: string, operator: Operator, b: string, most: bigint): string {
   if (isFloat(a) || isFloat(b) || (operator === '**' && b.startsWith('-'))) {
     const [x, y] = [Number(a), Number(b)];
     const n = operator === '+' ? x + y : operator === '*' ? x * y : x ** y;
@@ -29,8 +35,6 @@ function calculate(a: string, operator: Operator, b: string): string {
   const [x, y] = [BigInt(a), BigInt(b)];
   // only 0, 1 and -1 have a power of 64 or more that fits
   const n = operator === '+' ? x + y : operator === '*' ? x * y : x ** (y < 64n ? y : 64n + (y % 2n));
-  // Signed integers overflow at 2^63. An operand from 2^63 on is unsigned, so the result may be unsigned too.
-  const most = x > INT64_MAX || y > INT64_MAX ? UINT64_MAX : INT64_MAX;
   if (n < INT64_MIN || n > most) throw OVERFLOW;
   return String(n);
 }
@@ -39,10 +43,15 @@ export function numberCommand(operator: Operator): Handler {
   return (c) => {
     const { out } = c;
     const path = pathIn(c, 2);
-    const by = canonical(c.argv.str(3));
-    if (!isNumber(by)) throw NOT_A_NUMBER;
+    const given = canonical(c.argv.str(3));
+    if (!isNumber(given)) throw NOT_A_NUMBER;
     const results = changeEach(c, path, 'number', (editor, number) => {
-      const result = calculate(number.text, operator, by);
+      // Redis has unsigned arithmetic only in arrays. Elsewhere an unsigned operand makes the result a float.
+      const isElement = number.parent !== null && isArray(number.parent.text);
+      const isPromoted = !isElement && (isUnsigned(number.text) || isUnsigned(given));
+      // Replicas add the step to their own number, and only a step that is a float gives them a float too.
+      const by = isPromoted ? floatText(Number(given)) : given;
+      const result = calculate(number.text, operator, by, isElement ? UINT64_MAX : INT64_MAX);
       if (operator === '+') editor.increment(number, by, result);
       else editor.replace(number, scalarInput(result));
       return result;

@@ -4,29 +4,30 @@ import { DOCUMENT, eventClassOf } from '../../crdt/core/kinds.ts';
 import type { Value } from '../../crdt/documents/value.ts';
 import { isNumber } from '../../json/numbers.ts';
 import { isStatic, type Path } from '../../json/path.ts';
-import { isArray, isContainer, isObject } from '../../json/text.ts';
+import { isContainer, isObject } from '../../json/text.ts';
 import type { CommandContext } from '../core/command.ts';
 import { Editor } from './editor.ts';
 import { type Input, inputOf, inputsIn } from './input.ts';
-import { NO_KEY, OUT_OF_BOUNDS, outermost, pathIn, select } from './matches.ts';
+import { NO_KEY, outermost, pathIn, select } from './matches.ts';
 import { NO_FPHA, refuseFormat } from './unsupported.ts';
 
 export const NOT_AT_ROOT = new ReplyError('ERR new objects must be created at the root');
 const NOT_STATIC = new ReplyError('ERR wrong static path');
-const NO_PARENT = new ReplyError('ERR a path of JSON.MSET does not exist, and no object is there to add it to');
+const NO_ELEMENT = new ReplyError('ERR array index out of range');
 /** From this many items on, it is cheaper to replace the key than its items. */
 const MANY_ITEMS = 64;
 const ZERO = inputOf('0');
 
-/** Where a path without matches would add a member; null if it leads to no object. */
+/**
+ * Returns where a path without matches would add a member, or null if it leads to no object. Only a name can be added,
+ * so a path that ends in an index is an error, whatever its parent is.
+ */
 export function placeToAdd({ document }: Editor, { steps }: Path): { object: Value; name: string } | null {
   if (!steps.every(isStatic)) throw NOT_STATIC;
   const [last] = steps.at(-1)!.selectors;
+  if (last.is !== 'name') throw NO_ELEMENT;
   const [parent] = select(document, steps.slice(0, -1));
-  if (parent === undefined) return null;
-  if (last.is === 'name') return isObject(parent.text) ? { object: parent, name: last.name } : null;
-  if (isArray(parent.text)) throw OUT_OF_BOUNDS;
-  return null;
+  return parent !== undefined && isObject(parent.text) ? { object: parent, name: last.name } : null;
 }
 
 /** Returns whether it has written. @param i the argument with the key. @param only 'nx', 'xx' or '' */
@@ -68,12 +69,32 @@ export function jsonSet(c: CommandContext): void {
   else c.out.nil();
 }
 
+/**
+ * Returns, for each write of JSON.MSET, whether it may only replace values. Redis resolves all paths before it writes.
+ * So a path is no error there if it has matched at first, and only an earlier write of the command has removed its matches.
+ */
+function onlyReplacing(c: CommandContext, paths: readonly Path[]): boolean[] {
+  const written = new Set<string>();
+  return paths.map(({ steps }, k) => {
+    const key = c.argv.str(1 + 3 * k);
+    const isRepeated = written.has(key);
+    written.add(key);
+    if (!isRepeated || steps.length === 0 || (steps.every(isStatic) && steps.at(-1)!.selectors[0].is === 'name'))
+      return false;
+    const editor = new Editor(c, 1 + 3 * k);
+    return editor.exists && select(editor.document, steps).length > 0;
+  });
+}
+
 export function jsonMset(c: CommandContext): void {
   const { argv, keys, db } = c;
   if (argv.argc % 3 !== 1) throw wrongArity('json.mset');
   // nothing may be missing once the first is written
   for (let i = 1; i < argv.argc; i += 3) keys.peekForWrite(db, argv.str(i), c.slot(i));
   const inputs = inputsIn(c, 3, argv.argc, 3);
+  const paths = inputs.map((_, k) => pathIn(c, 2 + 3 * k));
+  const replacing = onlyReplacing(c, paths);
+  let isComplete = true;
   const { notify } = keys.listener;
   const events: Parameters<NonNullable<typeof notify>>[] = [];
   // a later path may lead into an earlier value, so they can't all be checked first
@@ -81,13 +102,14 @@ export function jsonMset(c: CommandContext): void {
   try {
     keys.undo.allOrNothing(() => {
       for (const [k, input] of inputs.entries())
-        if (!set(c, 1 + 3 * k, pathIn(c, 2 + 3 * k), input, '', 'json.mset')) throw NO_PARENT;
+        if (!set(c, 1 + 3 * k, paths[k], input, replacing[k] ? 'xx' : '', 'json.mset')) isComplete = false;
     });
   } finally {
     keys.listener.notify = notify;
   }
   for (const event of events) notify!(...event);
-  c.out.ok();
+  if (isComplete) c.out.ok();
+  else c.out.nil();
 }
 
 // ---------------------------------------------------------------------- removals
