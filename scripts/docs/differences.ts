@@ -123,6 +123,7 @@ export const CORNERS: Topics = {
   ],
   Statistics: [
     '`MONITOR` and `INFO commandstats` show a command on the node that its client is connected to. They leave out what a script calls on another node.',
+    '`INFO commandstats` counts a command as a call that has failed, and not as rejected, if another node has refused it. The same holds for a `DEBUG` or `MODULE` command that is not allowed.',
     '`SLOWLOG` records a slow command on the node that ran it.',
     '`INFO` counts an expired or unlinked key on the node that removes it.',
   ],

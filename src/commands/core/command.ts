@@ -95,6 +95,8 @@ export interface CommandSpec {
    * this one (see `becomes`), and whose statistics count the calls.
    */
   internal?: string;
+  /** True if the calls of this internal command count in no statistics. */
+  uncounted?: boolean;
   /** True if the command acts on the connection, as WATCH does. It runs at the client's node although it names keys. */
   own?: boolean;
   /** The number of arguments, including the command's name. A negative number -n means at least n. */

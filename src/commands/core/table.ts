@@ -207,7 +207,8 @@ export class CommandTable {
     this.commands = commands.filter((spec) => spec.internal === undefined);
     for (const spec of commands) {
       const { internal } = spec;
-      const command = new Command(spec, null, internal === undefined ? undefined : this.byName.get(internal)!.stat);
+      const stat = internal === undefined || spec.uncounted ? undefined : this.byName.get(internal)!.stat;
+      const command = new Command(spec, null, stat);
       if (internal === undefined) {
         this.byName.set(spec.name, command);
         this.register(command);

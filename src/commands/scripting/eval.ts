@@ -331,7 +331,7 @@ class Run implements ScriptHost {
     const { c, part, rights } = this;
     if (rights === null) return null;
     const denial = denialOf(rights, command, part, c.table);
-    if (denial === null) return optionDenied(rights, command, part);
+    if (denial === null) return null;
     remember(c, denial, 'lua', rights.name);
     return `ERR ${deniedInScript(denial)}`;
   }
@@ -364,14 +364,16 @@ class Run implements ScriptHost {
     if (command.noScript && !c.server.scripts.mayRunAll) return this.reject(command, NOT_ALLOWED);
     const forbidden = this.forbids(command) ?? c.table.siteOwners?.refusalOf(command, part, c.table) ?? null;
     if (forbidden !== null) return this.reject(command, Buffer.from(`-${forbidden}\r\n`, 'latin1'));
+    const option = this.rights && optionDenied(this.rights, command, part);
+    if (option !== null) return this.answerItself(command, Buffer.from(`-${option}\r\n`, 'latin1'));
     if (this.readOnly && command.mayReplicate) return this.reject(command, READ_ONLY);
     // As in Redis when memory is full, a script that has written may go on. Otherwise a job that it moves could be
     // lost.
     if (command.addsData && !this.hasWritten && c.refusesNewData) return this.reject(command, DISK_IS_FULL);
-    if (name === 'time') return this.answer(this.time());
-    if (name === 'select') return this.answer(this.select());
+    if (name === 'time') return this.answerItself(command, this.time());
+    if (name === 'select') return this.answerItself(command, this.select());
     if (command.write && !command.keyed && isFlush(command)) {
-      if (!c.server.allKeys.isAlone) return this.answer(NO_FLUSH);
+      if (!c.server.allKeys.isAlone) return this.reject(command, NO_FLUSH);
       this.hasWritten = true;
       c.isRehearsal ||= needsRehearsal(c, command, c.keys.databasesByNumber[this.db]);
       if (c.isRehearsal) return this.answer(OK);
@@ -406,13 +408,32 @@ class Run implements ScriptHost {
 
   /** Answers a call that may not run with this error, and counts it for INFO. @param command null if it is unknown */
   private reject(command: Command | null, error: Buffer): ScriptBytes {
-    const { c } = this;
-    if (c.client.origin === 'connection' && !isTentative(c)) {
+    if (this.isCounted) {
       if (command !== null) command.stat.rejected++;
-      this.counted = error.latin1Slice(0, error.length - 2);
-      c.server.stats.countErrorReply(this.counted, command?.write ?? false);
+      this.countError(command, error);
     }
     return this.answer(error);
+  }
+
+  /** Answers a call without its command's handler, and counts it as a call for INFO. */
+  private answerItself(command: Command, reply: Buffer): ScriptBytes {
+    if (this.isCounted) {
+      command.stat.calls++;
+      if (reply[0] === ERROR) {
+        command.stat.failed++;
+        this.countError(command, reply);
+      }
+    }
+    return this.answer(reply);
+  }
+
+  private get isCounted(): boolean {
+    return this.c.client.origin === 'connection' && !isTentative(this.c);
+  }
+
+  private countError(command: Command | null, error: Buffer): void {
+    this.counted = error.latin1Slice(0, error.length - 2);
+    this.c.server.stats.countErrorReply(this.counted, command?.write ?? false);
   }
 
   /** All that a script writes or publishes stays in memory until it ends. Throws if the present call is too much. */
@@ -495,11 +516,11 @@ class Run implements ScriptHost {
 
   /** Counts an error that the script itself has raised or passed on, for INFO. */
   replied(error: string): void {
-    const { client, server, table, whole, argv } = this.c;
+    const { client, server, table, argv } = this.c;
     if (client.origin !== 'connection') return;
     if (this.counted === null || !error.startsWith(this.counted))
       server.stats.countErrorReply(error, table.find(argv)!.stat.mayWrite);
-    if (whole === argv) table.find(argv)!.stat.failed++;
+    table.find(argv)!.stat.failed++;
   }
 
   get hasCalled(): boolean {

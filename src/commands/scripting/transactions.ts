@@ -111,8 +111,13 @@ function refusedPart(why: string): Argv {
   return Argv.from([REFUSED, why]);
 }
 
-/** The form in which EXEC runs a queued command. The client's rights may have changed since. */
-function asAllowed(c: CommandContext, part: Argv): Argv {
+/**
+ * Returns the form in which EXEC runs a queued command. The client's rights may have changed since.
+ *
+ * A refusal is counted as in Redis. A forbidden command counts for nothing, but as the last one it makes EXEC count as
+ * failed. A command with a forbidden option counts as a call that has failed.
+ */
+function asAllowed(c: CommandContext, part: Argv, isLast: boolean): Argv {
   const { client, table } = c;
   if (client.hasAllRights) return part;
   const user = client.user!;
@@ -120,10 +125,14 @@ function asAllowed(c: CommandContext, part: Argv): Argv {
   const denial = denialOf(user, command, part, table);
   if (denial !== null) {
     remember(c, denial, 'multi', user.name);
+    if (isLast) table.command('exec')!.stat.failed++;
     return refusedPart(deniedSince(denial));
   }
   const option = optionDenied(user, command, part);
-  return option === null ? withRights(client, command, part) : refusedPart(option);
+  if (option === null) return withRights(client, command, part);
+  command.stat.calls++;
+  command.stat.failed++;
+  return refusedPart(option);
 }
 
 /**
@@ -156,7 +165,7 @@ export function takeTransaction(c: CommandContext): Argv {
   const list: (string | Argv)[] = [c.argv.str(0) + BODY_MARK, String(watched?.length ?? 0)];
   for (const { db, key, mark } of watched ?? []) list.push(String(db), key, mark);
   for (const { db, argv } of transaction.commands) {
-    const part = asAllowed(c, argv);
+    const part = asAllowed(c, argv, argv === transaction.commands.at(-1)!.argv);
     list.push(String(db), String(part.argc), part);
   }
   client.isInExec = true;
@@ -517,6 +526,7 @@ export const transactionCommands = family({ group: 'transactions', categories: [
   {
     name: REFUSED,
     internal: 'exec',
+    uncounted: true,
     arity: 2,
     flags: ['skip_monitor', 'skip_slowlog'],
     categories: [],

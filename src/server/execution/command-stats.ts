@@ -165,10 +165,12 @@ export class CommandStats {
   /**
    * Counts the reply in buf[start, end) if it is an error. This is for replies that a forwarded or internal run has
    * produced on behalf of a client.
+   * @param hasRun false if the command was refused before it ran
    */
-  countError(stat: CommandStat, buf: Buffer, start: number, end: number): void {
+  countError(stat: CommandStat, buf: Buffer, start: number, end: number, hasRun = true): void {
     if (end === start || buf[start] !== ERROR_BYTE) return;
-    stat.failed++;
+    if (hasRun) stat.failed++;
+    else stat.rejected++;
     this.context.server.stats.countErrorReply(startOfError(buf, start, end), stat.mayWrite);
   }
 

@@ -83,16 +83,15 @@ export class Suspension {
     this.onResume(client);
   }
 
-  /**
-   * Replies with an error to a suspended client's command, and resumes the client.
-   * @param command The command whose statistics count the failure, or null if it is unknown.
-   */
-  fail(client: Client, command: Command | null, message: string): void {
+  /** Rejects a suspended client's command, which has not run or has been undone, and resumes the client. */
+  fail(client: Client, message: string): void {
+    const { argv } = client.suspension;
+    const command = argv && this.executor.table.resolve(argv);
     client.suspension.isWaiting = false;
     client.suspension.argv = null;
     if (client.isClosed) return;
     this.executor.beginTick();
-    this.errors.replyFailed(client, command, this.executor.output.select(client), message);
+    this.errors.replyRejected(client, command, this.executor.output.select(client), message);
     const release = client.progress?.release;
     client.endCommand();
     this.resume(client);
@@ -132,11 +131,11 @@ export class Suspension {
       },
       (error) => {
         if (error instanceof ReplyError) {
-          this.fail(client, command, error.message);
+          this.fail(client, error.message);
           return;
         }
         if (!client.isClosed) this.executor.log.error({ error: String(error) }, 'a key could not be read');
-        this.fail(client, command, 'IOERR the key could not be read from disk; see the server log');
+        this.fail(client, 'IOERR the key could not be read from disk; see the server log');
       },
     );
   }
@@ -167,7 +166,10 @@ export class Suspension {
     client.suspension.isWaiting = client.suspension.hasWaited = true;
     client.suspension.argv = null;
     const settle = (reply: Reply) => {
-      commandStats.recordDuration(client, command, own, started ?? executor.clock.monotonic());
+      const hasRun = !client.suspension.isRefused;
+      client.suspension.isRefused = false;
+      if (hasRun) commandStats.recordDuration(client, command, own, started ?? executor.clock.monotonic());
+      else client.extraMs = 0;
       client.suspension.isWaiting = false;
       if (client.isClosed) return;
       executor.beginTick();
@@ -180,7 +182,7 @@ export class Suspension {
         errors.replyThrown(client, command, out, before, error);
       }
       // A blocking command ran on an internal client, whose errors are not counted, so its error is counted here.
-      if (started === null) commandStats.countError(command.stat, out.buf, before, out.pos);
+      if (started === null) commandStats.countError(command.stat, out.buf, before, out.pos, hasRun);
       else if (executor.server.hotKeys.isOn) commandStats.countLateReply(command, own, client.db, out.pos - before);
       client.endCommand();
       this.resume(client);
