@@ -85,11 +85,6 @@ export const KEPT_DIFFERENCES: readonly KeptDifference[] = [
   },
   {
     family: 'server',
-    step: 'CONFIG SET maxmemory-policy BOGUS',
-    reason: '`maxmemory-policy` lacks the policies `volatile-lrm` and `allkeys-lrm`.',
-  },
-  {
-    family: 'server',
     step: 'MODULE LIST',
     reason: '`MODULE LIST` shows JSON, Bloom filters and search, but not vector sets.',
   },

@@ -75,7 +75,7 @@ function debugObject(c: CommandContext): void {
   // also an expired key, which nobody else sees
   const o = c.keys.objectOf(c.db, c.argv.str(2), c.keys.groups.slotOf(c.argv.str(2)));
   if (o === null || o.type === NONE) throw NO_SUCH_KEY;
-  const idle = Math.max(0, c.keys.scope.seconds - o.used);
+  const idle = c.server.store.keyCache.eviction.idleSeconds(o);
   const lru = o.used & 0xffffff;
   c.out.simple(
     `Value at:0x0 refcount:1 encoding:${encodingOf(o, c.server.config)} serializedlength:${(o.state?.bytes ?? o.size()) + 1} lru:${lru} lru_seconds_idle:${idle}`,

@@ -343,9 +343,9 @@ const objectSubcommands = family({ group: 'generic', categories: ['keyspace'] },
     complexity: 'O(1)',
     syntax: 'key',
     handler: objectCommand((c, o) => {
-      if (c.server.store.keyCache.eviction.isLfu)
-        throw new ReplyError(`ERR An LFU maxmemory policy is selected, idle time ${UNTRACKED}`);
-      c.out.int(Math.max(0, c.keys.scope.seconds - o.used));
+      const { eviction } = c.server.store.keyCache;
+      if (eviction.isLfu) throw new ReplyError(`ERR An LFU maxmemory policy is selected, idle time ${UNTRACKED}`);
+      c.out.int(eviction.idleSeconds(o));
     }),
   },
   {

@@ -5,7 +5,7 @@
  */
 import assert from 'node:assert/strict';
 import { type Machine, SimCluster } from '../cluster.ts';
-import { cases, scaledTest } from '../effort.ts';
+import { cases, longTest, scaledTest } from '../effort.ts';
 import { SeededRandom } from '../world/random.ts';
 
 const LIMIT = 512 * 1024;
@@ -109,3 +109,53 @@ for (const [cut, size] of cases<[boolean, number]>(
     });
   });
 }
+
+longTest(
+  'allkeys-lrm on three nodes: a write through any node refreshes a key of any type, and a read does not',
+  async () => {
+    const cluster = new SimCluster({ seed: 6, nodes: 3, partitions: 4 });
+    const { time, machines } = cluster;
+    let asked = 0;
+    const ask = async (line: string) => {
+      const result = await cluster.client().call(machines[asked++ % 3].address, line.split(' '), 10_000);
+      assert.ok(result.kind === 'ok', line);
+      return result.reply;
+    };
+    /** A write and a read of the key K. */
+    const types = [
+      ['SET K x', 'GET K'],
+      ['INCR K', 'TOUCH K'],
+      ['APPEND K x', 'STRLEN K'],
+      ['HINCRBY K f 1', 'HGETALL K'],
+      ['RPUSH K x', 'LRANGE K 0 -1'],
+      ['ZINCRBY K 1 m', 'ZCARD K'],
+      ['XADD K * f x', 'XLEN K'],
+      ['JSON.SET K $ []', 'JSON.GET K'],
+    ];
+    const each = (line: (pair: string[]) => string, prefix: string) =>
+      Promise.all(types.map((pair, i) => ask(line(pair).replace(' K', ` ${prefix}${i}`))));
+    const use = async () => {
+      await each(([, read]) => read, 'read');
+      await each(([write]) => write, 'written');
+    };
+    await cluster.play(async () => {
+      await ask('CONFIG SET maxmemory-policy allkeys-lrm');
+      for (const prefix of ['read', 'written']) await each(([write]) => write, prefix);
+      await time.sleep(3000);
+      await use();
+      for (const idle of await each(() => 'OBJECT IDLETIME K', 'read'))
+        assert.ok([3, 4].includes(Number(idle)), `${idle}`);
+      for (const idle of await each(() => 'OBJECT IDLETIME K', 'written')) assert.ok(Number(idle) <= 1, `${idle}`);
+
+      for (const machine of machines) await cluster.ask(machine, ['CONFIG', 'SET', 'maxmemory', String(LIMIT / 16)]);
+      for (let i = 0; i < 160; i++) {
+        await ask(`SET filler${i} ${VALUE}`);
+        await time.sleep(20);
+        if (i % 20 === 0) await use();
+      }
+      assert.deepEqual(new Set(await each(() => 'EXISTS K', 'read')), new Set([0]));
+      assert.equal(await ask('GET written1'), String(2 + 160 / 20));
+      assert.deepEqual(cluster.problems, []);
+    });
+  },
+);

@@ -136,6 +136,24 @@ test('allkeys-lru: memory and disk are bounded, what is used stays, what went do
   assert.equal(await cache.count(hot), hot.length);
 });
 
+for (const policy of cases(['allkeys-lrm'], ['volatile-lrm']))
+  scaledTest(`${policy}: what is written stays, and what is only read goes`, async () => {
+    const cache = await Cache.open(policy);
+    const ttl = policy === 'volatile-lrm' ? 3_600_000 : 0;
+    const [read, written] = [names('read', 100), names('written', 100)];
+    await cache.set('lasting');
+    for (const name of read) await cache.set(name, ttl);
+    for (let round = 0; round < 30; round++) {
+      assert.equal(await cache.count(written), round === 0 ? 0 : written.length, `round ${round}`);
+      for (const name of [...written, ...names(`cold${round}`, 200)]) await cache.set(name, ttl);
+      await cache.time.advance(300);
+      await cache.count(read);
+    }
+    assert.equal(await cache.count(read), 0);
+    assert.equal(await cache.get('lasting'), ttl > 0);
+    assert.ok(cache.db.keys > 0.8 * FIT && cache.db.keys < 1.3 * FIT, `${cache.db.keys} keys`);
+  });
+
 longTest('what has been deleted pushes out nothing else before it is checkpointed', async () => {
   const cache = await Cache.open('allkeys-lru');
   const { keys, checkpointer } = cache.store;

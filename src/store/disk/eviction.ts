@@ -39,7 +39,7 @@ export class Eviction {
   isOn = false;
   /** True under a `volatile-*` policy, which evicts only keys with an expiry time. */
   private isVolatile = false;
-  /** The measure by which keys are ranked: `lru`, `lfu`, `ttl` or `random`. */
+  /** The measure by which keys are ranked: `lru`, `lrm`, `lfu`, `ttl` or `random`. */
   private criterion = '';
   private logFactor = 10;
   private decayMinutes = 1;
@@ -127,10 +127,10 @@ export class Eviction {
     const { packed } = this.keys;
     const isPacked = typeof x === 'number';
     if (this.criterion === 'ttl') return isPacked ? packed.deadline(x) : x.deadline;
-    const used = this.lastUse(
-      isPacked ? packed.used(x) : x.used,
-      isPacked ? packed.highestTimestamp(x) : x.highestTimestamp(),
-    );
+    const written = isPacked ? packed.highestTimestamp(x) : x.highestTimestamp();
+    // Every replica knows the time of a key's last write, also after a restart, so LRM needs no record of its own.
+    if (this.criterion === 'lrm') return written;
+    const used = this.lastUse(isPacked ? packed.used(x) : x.used, written);
     if (this.criterion === 'lru') return used;
     // The time of the last use breaks ties between keys with the same LFU counter.
     const uses = isPacked ? this.useCount(packed.flags(x), packed.used(x)) : this.useCount(x.flags, x.used);
@@ -145,6 +145,12 @@ export class Eviction {
   private lastUse(used: number, written: number): number {
     const seconds = msOfHlc(written) / 1000;
     return seconds >= used ? seconds : (used + Math.min(used + 1, this.keys.scope.now / 1000)) / 2;
+  }
+
+  /** Returns the seconds since a key was last used. Under an LRM policy only writes count. */
+  idleSeconds(o: StoredKey): number {
+    const since = this.criterion === 'lrm' ? Math.floor(msOfHlc(o.highestTimestamp()) / 1000) : o.used;
+    return Math.max(0, this.keys.scope.seconds - since);
   }
 
   /** Returns a key's LFU counter as Redis computes it: roughly the logarithm of its uses, less the decay while idle. */
