@@ -21,6 +21,8 @@ began=$(pwd)
 case "${1--}" in
   -*) ;;
   *.conf) set -- redis-server "$@" ;;
+  # The server says why it does not run as a Sentinel.
+  redis-sentinel | valkey-sentinel) shift && set -- redis-server "$@" --sentinel ;;
   *)
     if is_program "$1"; then :
     elif [ -f "$1" ]; then set -- redis-server "$@"
@@ -61,4 +63,14 @@ for option in --inh-caps=-all --bounding-set=-all; do
 done
 # a file may be mounted read-only; the server tells of any that it needs and can't use
 [ -n "$SKIP_FIX_PERMS" ] || find . -xdev -name lost+found -prune -o ! -uid "$user" -exec chown -fh "$user" {} + || true
+
+# Root reads the configuration, ACL and TLS files that the server's user can't, and passes them on through a pipe.
+package=$(dirname "$(readlink -f "$0")")/..
+lent=$(shift && node "$package/dist/private-files.js" "$user" "$group" "$@" $VALKEY_EXTRA_FLAGS) || lent=
+if [ -n "$lent" ]; then
+  export GRAMME_LENT_FILES=9
+  exec 9<<END
+$lent
+END
+fi
 run $become "$@"

@@ -20,7 +20,7 @@ execSync(`tsc -p tsconfig.build.json --outDir ${MODULES} --removeComments --decl
   stdio: 'inherit',
 });
 const threads = ['platform/sqlite/thread', 'platform/net/beacon-thread', 'platform/vectors/graph-thread'];
-const entries = ['main', 'index', 'cli/main', 'cli/parent-guard', 'cli/redis-cli/main', ...threads];
+const entries = ['main', 'private-files', 'index', 'cli/main', 'cli/parent-guard', 'cli/redis-cli/main', ...threads];
 const bundle = await rollup({
   input: Object.fromEntries(entries.map((name) => [name.replace('platform/', ''), `${MODULES}/${name}.js`])),
   external: /^[^./]/,

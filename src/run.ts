@@ -4,7 +4,6 @@ import * as path from 'node:path';
 import { Metronome } from './background/metronome.ts';
 import { Reclaimer } from './background/reclaimer.ts';
 import { GrammeError } from './base/errors.ts';
-import { globMatch, isPattern } from './base/glob.ts';
 import { VERSION } from './base/version.ts';
 import { type Arguments, Config, parseArguments, parseConfigText, type Setting } from './config/config.ts';
 import { fileBytes } from './config/file-text.ts';
@@ -12,7 +11,9 @@ import { LuaVM } from './lua/vm.ts';
 import { ThreadBeacon } from './platform/net/beacon.ts';
 import { TcpTransport } from './platform/net/tcp.ts';
 import { putCompilerBehind, setInliningBudget } from './platform/os/compiler.ts';
+import { filesOf } from './platform/os/file-patterns.ts';
 import { keepHeapTight, systemHeap } from './platform/os/heap.ts';
+import { lentMatches, readNamedFile } from './platform/os/lent-files.ts';
 import { type OpenLog, openLog } from './platform/os/log.ts';
 import { LOSS_FILE } from './platform/os/loss-file.ts';
 import { writePidFile } from './platform/os/pid-file.ts';
@@ -94,7 +95,8 @@ export async function run(argv: string[], defaults: string[], signals: Signals):
  * @param isArgument false for the command line of a program's defaults, which the configuration file overrides
  */
 function settingsOf({ file, settings }: Arguments, isArgument: boolean): Setting[] {
-  const include = (pattern: string) => filesOf(pattern).map((name) => [name, readBytes(name)] as const);
+  const include = (pattern: string) =>
+    (lentMatches(pattern) ?? filesOf(pattern)).map((name) => [name, readBytes(name)] as const);
   const expanded = settings
     .flatMap((setting) =>
       setting.name === 'include' && setting.values.length === 1
@@ -119,23 +121,7 @@ async function rewrite(file: string, change: (oldText: string) => string): Promi
 }
 
 function readBytes(file: string): string {
-  return fileBytes(fs.readFileSync(file));
-}
-
-/** The files that an `include` names, in order. A pattern is expanded as a shell would, and may match nothing. */
-function filesOf(pattern: string): string[] {
-  if (!isPattern(pattern)) return [pattern];
-  let found = [pattern.startsWith('/') ? '/' : ''];
-  for (const part of pattern.split('/').filter((name) => name !== '')) {
-    const isHidden = part.startsWith('.');
-    found = found.flatMap((directory) => {
-      if (!isPattern(part)) return fs.existsSync(directory + part) ? [`${directory}${part}/`] : [];
-      if (directory !== '' && !fs.statSync(directory).isDirectory()) return [];
-      const names = fs.readdirSync(directory || '.').sort();
-      return names.filter((n) => n.startsWith('.') === isHidden && globMatch(part, n)).map((n) => `${directory}${n}/`);
-    });
-  }
-  return found.map((name) => name.slice(0, -1)).filter((name) => fs.statSync(name).isFile());
+  return fileBytes(readNamedFile(file));
 }
 
 /** Resolves with the exit code when the server has stopped, or is told to stop before its data is open. */

@@ -2,7 +2,6 @@
  * Starts one server with real sockets and files, as opposed to the simulator's. Both the standalone process (`main`)
  * and a server that is embedded in another program (`embed`) start here.
  */
-import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { GrammeError } from './base/errors.ts';
 import { VERSION } from './base/version.ts';
@@ -10,6 +9,7 @@ import type { Config } from './config/config.ts';
 import { fileBytes } from './config/file-text.ts';
 import { HttpPages } from './platform/net/http.ts';
 import { historyFile } from './platform/os/history-file.ts';
+import { forgetLentFile, readNamedFile } from './platform/os/lent-files.ts';
 import { replaceFile } from './platform/os/replace-file.ts';
 import { openFilesLimit, systemHost } from './platform/os/system.ts';
 import type { Engine } from './ports/engine.ts';
@@ -56,7 +56,12 @@ export async function serve(
   const aclFile = path.resolve(config.get('dir'), config.get('aclfile'));
   config.aclFile = {
     // User names and key patterns may contain any byte, so the file is read and written as Latin-1.
-    read: () => fileBytes(fs.readFileSync(aclFile)),
+    read: () => {
+      const bytes = readNamedFile(aclFile);
+      // ACL LOAD must not bring back the users of the start in silence.
+      forgetLentFile(aclFile);
+      return fileBytes(bytes);
+    },
     write: async (text) => replaceFile(aclFile, text, 'latin1'),
   };
   const left = await findRedisFiles(config);

@@ -2,13 +2,16 @@
 /** The image by itself, and a cluster from conf/compose.yaml under a load whose acknowledged writes are checked. */
 
 import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
 import * as fs from 'node:fs';
 import { cases, longTest, scaledTest } from '../../src/sim/effort.ts';
+import { Certificates, noOpenssl } from '../harness/certificates.ts';
 import { needs } from '../harness/programs.ts';
 import { allIsWell } from './all-is-well.ts';
 import { ComposeProject } from './compose.ts';
 import { CLIENT_PORT, Container, newVolume } from './container.ts';
 import { buildImage, type Image } from './image.ts';
+import { scratchDirectory } from './isolation.ts';
 import { assertHas, Load, ownCopy, withClient } from './load.ts';
 import { machine, skip } from './machine.ts';
 import { ALL_STEPS, stepsOf } from './steps.ts';
@@ -44,6 +47,7 @@ async function inContainer(
   command: string[],
   use: (container: Container) => Promise<unknown>,
   env: Record<string, string> = {},
+  more: Record<string, string> = {},
 ): Promise<void> {
   const { network } = machine();
   const spec = {
@@ -53,7 +57,12 @@ async function inContainer(
     env: { REDISCLI_AUTH: 'secret', ...env },
     isReadOnly: true,
   };
-  const container = new Container(image, network.attach(), { ...spec, mounts: { '/data': volume }, command, user });
+  const container = new Container(image, network.attach(), {
+    ...spec,
+    mounts: { '/data': volume, ...more },
+    command,
+    user,
+  });
   try {
     await container.becomesHealthy(['sh', '-c', `redis-cli -h ${container.address} ping | grep PONG`]);
     await use(container);
@@ -125,6 +134,65 @@ longTest('the image protects a server as those of Redis and Valkey do', { skip }
   for (const command of [['valkey-server'], []])
     await inContainer(image, volume, image.user, [...image.entrypoint, ...command], check, env);
 });
+
+longTest(
+  'files that only their owner may read reach the server, and stay as they are',
+  { skip: skip || noOpenssl },
+  async () => {
+    const image = buildImage('drop-in');
+    const directory = scratchDirectory('private');
+    new Certificates(directory);
+    fs.mkdirSync(`${directory}/more`, 0o700);
+    const tls = [
+      'tls-port 6380',
+      'tls-cert-file /tmp/ca.crt',
+      'tls-key-file /tmp/ca.key',
+      'tls-ca-cert-file /tmp/ca.crt',
+    ];
+    const files = {
+      // A long file does not fit into the pipe at once.
+      'redis.conf': `${'# a comment\n'.repeat(10_000)}include /tmp/more/*.conf\naclfile /tmp/users.acl`,
+      'more/tls.conf': tls.join('\n'),
+      'users.acl': 'user default on >secret ~* &* +@all',
+    };
+    for (const [name, text] of Object.entries(files)) fs.writeFileSync(`${directory}/${name}`, text);
+    fs.chmodSync(directory, 0o755);
+    const names = [...Object.keys(files), 'ca.crt', 'ca.key'].map((name) => `${directory}/${name}`);
+    for (const name of names) {
+      fs.chownSync(name, 1234, 1234);
+      fs.chmodSync(name, 0o600);
+    }
+    const check = async (container: Container) => {
+      assert.equal(await userOfServer(container), '999');
+      assert.equal(await container.succeeds('redis-cli', '--raw', 'config', 'get', 'tls-port'), 'tls-port\n6380\n');
+      assert.match(await container.succeeds('env', '-u', 'REDISCLI_AUTH', 'redis-cli', 'get', 'k'), /NOAUTH/);
+      assert.match(await container.succeeds('redis-cli', 'acl', 'load'), /EACCES|ermission denied/);
+    };
+    const command = [...image.entrypoint, '/tmp/redis.conf'];
+    await inContainer(image, newVolume(999, 999, 0o755), image.user, command, check, {}, { '/tmp': directory });
+    for (const { uid, mode } of names.map((name) => fs.statSync(name)))
+      assert.deepEqual([uid, mode & 0o777], [1234, 0o600]);
+
+    // Root reads nothing for a file or a link that the server may have made.
+    fs.writeFileSync(`${directory}/own.conf`, `include ${directory}/users.acl`);
+    fs.symlinkSync('users.acl', `${directory}/link.conf`);
+    for (const name of ['own.conf', 'link.conf']) fs.lchownSync(`${directory}/${name}`, 999, 999);
+    const args = [
+      `${directory}/own.conf`,
+      '--include',
+      `${directory}/link.conf`,
+      '--tls-key-file',
+      `${directory}/ca.key`,
+    ];
+    const lent = execFileSync(process.execPath, [
+      `${image.root}/opt/gramme/dist/private-files.js`,
+      '999',
+      '999',
+      ...args,
+    ]);
+    assert.deepEqual(Object.keys(JSON.parse(String(lent)).files), [`${directory}/ca.key`]);
+  },
+);
 
 longTest('SKIP_FIX_PERMS and SKIP_DROP_PRIVS leave the owners of files alone', { skip }, async () => {
   const image = buildImage('drop-in');

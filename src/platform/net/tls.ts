@@ -12,6 +12,7 @@ import * as tls from 'node:tls';
 import { GrammeError } from '../../base/errors.ts';
 import { maxOf, minOf } from '../../base/lists.ts';
 import type { CertificateFacts, TlsOptions } from '../../ports/transport.ts';
+import { readNamedFile } from '../os/lent-files.ts';
 
 /** How long a TLS handshake may take, in ms. */
 export const TLS_HANDSHAKE_MS = 5000;
@@ -29,7 +30,7 @@ const DEFAULT_PROTOCOLS = 'TLSv1.2 TLSv1.3';
 
 function read(file: string, what: string): Buffer {
   try {
-    return fs.readFileSync(file);
+    return readNamedFile(file);
   } catch (error) {
     throw new GrammeError('CONFIG', `can't read ${what} ${file}: ${(error as Error).message}`, { cause: error });
   }
