@@ -16,6 +16,7 @@ const MOVED: [subject: string, names: RegExp][] = [
   ],
   ['Cluster and Sentinel clients', /^(cluster-(enabled|commands|redirects|preferred.*)|sentinel-.*|availability-.*)$/],
   ['Clients', /^shortest-doubles$/],
+  ['Data', /^preload-file$/],
 ];
 
 /** The subjects in the order of the page, each with the sentence that introduces it. */
@@ -53,6 +54,7 @@ const FORMS = new Map<forms.Form, string>([
   [forms.siteOwners, '`PATTERN SITE`'],
   [forms.nodeName, 'a name without spaces'],
   [forms.slotMetrics, '`yes`, `no`, or any of `cpu`, `net` and `mem`'],
+  [forms.preloadFile, '`rdb:PATH` or `aof:PATH`'],
   [forms.locale, 'the name of a locale'],
 ]);
 
@@ -167,7 +169,8 @@ export function directivesPage(): string {
     paragraph(`Gramme accepts these directives so that an existing \`redis.conf\` works, but they have no effect. Most
       concern snapshots, replication from a master, or the memory allocator, none of which Gramme has.`),
     paragraph(`${names(ignored.sort())}.`),
-    'These directives of Valkey and of older releases of Redis are ignored in a file, whatever their values:',
+    paragraph(`These directives are ignored in a file, whatever their values. They belong to Valkey, to older releases
+      and special builds of Redis, and to its cuckoo filters and time series.`),
     paragraph(`${names([...FOREIGN])}.`),
     '## Refused directives',
     paragraph(`Gramme refuses a setting that you might rely on and that it cannot honour. A node with such a line in its
@@ -176,6 +179,7 @@ export function directivesPage(): string {
       ...DIRECTIVES.filter(isFixed).map(fixedItem),
       ...Object.entries(UNSUPPORTED).map(([name, why]) => `${code(name)} is refused, because ${prose(why)}.`),
     ]),
-    'A `loadmodule` line that names `rejson.so`, `redisbloom.so` or `redisearch.so` is ignored.',
+    paragraph(`A \`loadmodule\` line that names \`rejson.so\`, \`redisbloom.so\` or \`redisearch.so\` is ignored. One that
+      names \`redistimeseries.so\` is ignored with a warning.`),
   ]);
 }

@@ -59,6 +59,12 @@ export async function findRedisFiles(config: Config): Promise<RedisFiles | null>
 }
 
 function redisFilesIn(directory: string, config: Config): RedisFiles | null {
+  const [, kind, preloaded] = /^(rdb|aof):(.+)$/is.exec(config.get('preload-file')) ?? [];
+  if (preloaded !== undefined) {
+    const file = path.resolve(directory, preloaded);
+    if (!fs.existsSync(file)) throw new GrammeError('CONFIG', `preload-file: there is no file ${file}`);
+    return kind.toLowerCase() === 'rdb' ? { snapshot: file, appendOnly: null } : { snapshot: null, appendOnly: file };
+  }
   const folder = path.resolve(directory, config.get('appenddirname'));
   const name = config.get('appendfilename');
   const there = (...parts: string[]) => (fs.existsSync(path.resolve(...parts)) ? path.resolve(...parts) : null);
@@ -135,6 +141,8 @@ export async function takeOver(server: GrammeServer, left: RedisFiles | null): P
   const { config, log, store } = server;
   const directory = path.resolve(config.get('dir'));
   if (left === null || hasPeers(config)) await giveUpUnfinished(server, directory);
+  if (left === null && config.get('preload-file') !== '')
+    log.warn({}, 'preload-file is read only by the first start in a data directory. To load it now, use gramme import');
   if (left === null) return;
   if (hasPeers(config)) {
     const files = (config.saysAppendOnly === null ? namesIn(left) : [chooseFile(left, config)]).join(' or ');

@@ -20,6 +20,7 @@ const BOUNDED: Record<string, string[]> = {
     'platform/net/tcp.ts whyNotConnected(',
     'platform/os/compiler.ts V8_WORKERS',
     'rdb/streams.ts numbersIn(',
+    'rdb/values.ts namesAndValues(',
     'rdb/values.ts oneByOne(',
   ],
   'at most two names of keyspace events': [

@@ -13,6 +13,7 @@ const SEARCH = /^ft\.(config|dict|drop$|explain|hybrid|profile|spellcheck|sug|sy
 
 const COMMANDS = new Set([
   ...'clusterscan commandlog failover migrate psync replconf sflush sync trimslots'.split(' '),
+  ...'backup blmovem himport lmovem sdiffcard sunioncard'.split(' '),
   ...ARRAYS,
   ...VECTOR_SETS,
 ]);

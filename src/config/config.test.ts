@@ -366,6 +366,29 @@ test('what later releases say is taken, and told once', () => {
   );
 });
 
+test('the directives of Redis 8.10 and the modules that its file loads are accepted', () => {
+  const modules = ['redisbloom', 'redisearch', 'rejson', 'redistimeseries'];
+  const templates = ['min', 'max', 'rdb-load-min', 'rdb-load-max'].map((word) => `hash-${word}-template-entries 8`);
+  const config = read(
+    [
+      ...modules.map((name) => `loadmodule ./modules/${name}/${name}.so`),
+      ...templates,
+      ...['hash-rdb-load-template-disassembly-threshold 2', 'backupdirname "copies"', 'backup-sealed-ttl 60'],
+      ...['tls-expected-peer-name "a.example b.example"', 'preload-file rdb:/backup/dump.rdb', 'repl-compression 3'],
+      ...['bf-error-rate 0.01', 'cf-bucket-size 4', 'ts-num-threads 2', 'maxmemory-policy allkeys-LRM'],
+    ].join('\n'),
+  );
+  assert.match(config.warnings.join('\n'), /^.*redistimeseries.so': Gramme has no time series.*$/);
+  assert.equal(config.get('maxmemory-policy'), 'allkeys-lrm');
+  assert.equal(config.set([['hash-min-template-entries', '0']]), null);
+  for (const line of ['preload-file dump.rdb', 'bf-error-rate 0.001'])
+    assert.throws(() => read(line), /PATH|BF.RESERVE/);
+  assert.throws(
+    () => followReplicaDirectives(config, true, new QuietLog()),
+    /tls-expected-peer-name: .*cluster-secret/,
+  );
+});
+
 test('a node that says it is a Redis Cluster can not refuse CLUSTER', () => {
   assert.match(
     refused(() => read('cluster-commands no\ncluster-enabled yes')),

@@ -12,7 +12,7 @@ import { splitInline } from '../resp/parser.ts';
 import { splitGroups } from '../ring/key-groups.ts';
 import { DIRECTIVES } from './directives.ts';
 import { textOf, trimBlanks } from './file-text.ts';
-import { BUILT_IN_MODULE, FOREIGN, RENAMED, UNSUPPORTED } from './ignored-directives.ts';
+import { BUILT_IN_MODULE, FOREIGN, RENAMED, TIME_SERIES_MODULE, UNSUPPORTED } from './ignored-directives.ts';
 import { appendGroups, appendRepeated, type Directive, readValue } from './value-forms.ts';
 
 /** One directive, as it was written in a file or argument. */
@@ -124,6 +124,10 @@ export class Config {
     if (directive === undefined) {
       if (FOREIGN.has(name) || (name === 'loadmodule' && BUILT_IN_MODULE.test(setting.values[0] ?? ''))) {
         this.idle.add(name);
+        return;
+      }
+      if (name === 'loadmodule' && TIME_SERIES_MODULE.test(setting.values[0] ?? '')) {
+        this.warnings.push(`${setting.where}: Gramme has no time series, so programs can't use the TS commands`);
         return;
       }
       throw problem(setting.where, UNSUPPORTED[name] ?? 'Bad directive or wrong number of arguments');

@@ -11,6 +11,7 @@ import {
   count,
   type DirectiveExtras,
   type Form,
+  file,
   INT_MAX,
   integer,
   LLONG_MAX,
@@ -19,6 +20,7 @@ import {
   oneOf,
   only,
   port,
+  preloadFile,
   type Row,
   several,
   size,
@@ -54,6 +56,8 @@ function defaultOnly(list: Record<string, [initial: string, why: string]>): Row[
     'Only the default value is accepted.',
   ]);
 }
+
+const FILTER_DEFAULTS = 'the defaults of Bloom filters are fixed: create other filters with BF.RESERVE';
 
 const redisWays = someOf('default', 'save', 'nosave', 'now', 'force');
 /** `safe` and `failover` are Valkey's, and are about replicas. */
@@ -157,6 +161,22 @@ export const IDLE_SECTIONS: Record<string, Row[]> = {
       tlsMode,
       'With yes, the links between sites use TLS. With optional, they use TLS where both nodes can. In a cluster without sites, yes requires tls-cluster yes.',
     ],
+    [
+      'tls-expected-peer-name',
+      '',
+      'start',
+      text,
+      "Names that Redis expects in its peers' certificates. A single server ignores them, and a cluster node refuses them.",
+      several,
+    ],
+    [
+      'preload-file',
+      '',
+      'start',
+      preloadFile,
+      "File of Redis that the first start takes over in place of those in dir, as rdb:PATH or aof:PATH. It has no effect once dir has Gramme's own data.",
+      file,
+    ],
     ['shutdown-timeout', '10', 'run', count, 'Accepted; there are no replicas to wait for.'],
     ['shutdown-on-sigint', 'default', 'run', shutdownWays, 'Accepted; a stop is always clean.', several],
     ['shutdown-on-sigterm', 'default', 'run', shutdownWays, 'Accepted; a stop is always clean.', several],
@@ -205,8 +225,16 @@ export const IDLE_SECTIONS: Record<string, Row[]> = {
       'max-new-tls-connections-per-cycle': ['1', integer(1n, 1000n)],
       'replica-full-sync-buffer-limit': ['0', bytes, amount],
       'vset-force-single-threaded-execution': ['no', yesNo],
+      // since Redis 8.10
+      'backup-sealed-ttl': ['0', size],
+      'hash-max-template-entries': ['0', size],
+      'hash-min-template-entries': ['0', size],
+      'hash-rdb-load-max-template-entries': ['0', size],
+      'hash-rdb-load-min-template-entries': ['0', size],
+      'hash-rdb-load-template-disassembly-threshold': ['0', size],
     }),
     ...withoutEffect('start', {
+      backupdirname: ['backupdir', text],
       'cluster-config-file': ['nodes.conf', text],
       'syslog-facility': ['local0', text],
       'syslog-ident': ['redis', text],
@@ -214,6 +242,9 @@ export const IDLE_SECTIONS: Record<string, Row[]> = {
   ],
   'Unsupported features: these directives must keep their defaults': [
     ...defaultOnly({
+      'bf-error-rate': ['0.01', FILTER_DEFAULTS],
+      'bf-expansion-factor': ['2', FILTER_DEFAULTS],
+      'bf-initial-size': ['100', FILTER_DEFAULTS],
       'bind-source-addr': ['', 'the system chooses the address that connections to other nodes come from'],
       'socket-mark-id': ['0', 'sockets are not marked'],
       'tls-client-cert-file': ['', 'nodes show one another tls-cert-file'],
@@ -223,9 +254,17 @@ export const IDLE_SECTIONS: Record<string, Row[]> = {
   ],
 };
 
-/** Directives of earlier releases of Redis, and of Valkey, without an effect here: any value is accepted. */
+/**
+ * Directives without an effect here, for which any value is accepted. They belong to Valkey, to earlier releases and
+ * special builds of Redis, and to its cuckoo filters and time series.
+ */
 export const FOREIGN: ReadonlySet<string> = new Set([
   'active-defrag-cycle-us',
+  'cf-bucket-size',
+  'cf-expansion-factor',
+  'cf-initial-size',
+  'cf-max-expansions',
+  'cf-max-iterations',
   'cluster-announce-client-ipv4',
   'cluster-announce-client-ipv6',
   'cluster-announce-client-port',
@@ -260,8 +299,20 @@ export const FOREIGN: ReadonlySet<string> = new Set([
   'rdma-completion-vector',
   'rdma-port',
   'rdma-rx-size',
+  'repl-compression',
+  'repl-compression-max-latency',
   'repl-mptcp',
   'slot-migration-max-failover-repl-bytes',
+  'ts-chunk-size-bytes',
+  'ts-compaction-policy',
+  'ts-duplicate-policy',
+  'ts-encoding',
+  'ts-ignore-max-time-diff',
+  'ts-ignore-max-val-diff',
+  'ts-libmr-protocol',
+  'ts-num-threads',
+  'ts-retention-policy',
+  'ts-topology-events',
   'unixsocketgroup',
 ]);
 
@@ -279,6 +330,8 @@ export const RENAMED: Readonly<Record<string, string>> = {
 
 /** The files of modules whose commands are built in. A line that loads one has no effect. */
 export const BUILT_IN_MODULE = /(^|\/)(lib)?(rejson|redisbloom|redisearch)\.so$/;
+/** The module of time series, which the `redis.conf` of Redis 8.10 loads by default. Its line only causes a warning. */
+export const TIME_SERIES_MODULE = /(^|\/)(lib)?redistimeseries\.so$/;
 
 /** Directives of Redis whose promise can't be kept: refused with the reason. */
 export const UNSUPPORTED: Readonly<Record<string, string>> = {

@@ -15,8 +15,16 @@ export function writeMinOf(config: Config): number {
   return Math.max(config.num('write-min-nodes'), copiesAsked(config));
 }
 
-/** Throws CONFIG if data would travel unencrypted in spite of `tls-replication`, and refuses such changes. */
+/**
+ * Throws CONFIG if data would travel unencrypted in spite of `tls-replication`, and refuses such changes. It also throws
+ * if the names of peers are expected to be checked.
+ */
 export function followReplicaDirectives(config: Config, hasPeers: boolean, log: Log): void {
+  if (hasPeers && config.get('tls-expected-peer-name') !== '')
+    throw new GrammeError(
+      'CONFIG',
+      "tls-expected-peer-name: nodes do not check the names in one another's certificates. Remove it, and use cluster-secret and a CA that signs only for these nodes",
+    );
   const hasSites = config.list('site-seeds').length > 0;
   const checkTls = () => {
     if (!hasPeers || hasSites || config.bool('tls-cluster')) return null;

@@ -160,6 +160,11 @@ export function only(value: string, why: string, read: Form = text): Form {
   };
 }
 
+export const preloadFile: Form = (t) => {
+  if (t !== '' && !/^(rdb|aof):./i.test(t)) throw 'argument must be rdb:PATH or aof:PATH';
+  return t;
+};
+
 export const hostname: Form = (t) => {
   if (t.length >= 256) throw 'Hostnames must be less than 256 characters';
   if (!/^[a-z\d.-]*$/i.test(t)) throw 'Hostnames may only contain alphanumeric characters, hyphens or dots';

@@ -13,8 +13,10 @@ import { atOnce, inSlices, type Work, writeInParts } from '../base/time-slices.t
 /** Redis 7.0 writes 10. Redis 7.4 writes 12, which is used for values that 7.0 can't read. */
 export const RDB_VERSION = 10;
 export const TIMED_RDB_VERSION = 12;
-/** The version that Redis 8.8 writes. */
-export const LATEST_RDB_VERSION = 14;
+/** The version that Redis 8.8 writes. It is used for streams with idempotent producers. */
+export const PRODUCERS_RDB_VERSION = 14;
+/** The version that Redis 8.10 writes. It adds only compact hashes (`compact-hashes`), which Gramme never writes. */
+const LATEST_RDB_VERSION = 15;
 /** Valkey has its own versions since release 9. From this one on, some types have another meaning than in Redis. */
 export const VALKEY_RDB_VERSION = 80;
 const LATEST_VALKEY_RDB_VERSION = 81;
@@ -128,7 +130,7 @@ function frameOf(crc: Crc, version: number): Buffer {
   return frame;
 }
 
-/** Returns true if this version of the format is too new to be read. */
+/** Returns true if this version of the format is later than those that Gramme knows. */
 export function isTooNew(version: number): boolean {
   return version > (version < VALKEY_RDB_VERSION ? LATEST_RDB_VERSION : LATEST_VALKEY_RDB_VERSION);
 }
@@ -140,9 +142,18 @@ export function verifyDump(payload: Buffer): boolean {
 
 export function* verifyDumpInSlices(payload: Buffer): Work<boolean> {
   if (payload.length < FRAME_BYTES) return false;
+  if (isTooNew(versionOf(payload))) return false;
+  // Redis omits the checksum in the payloads that it writes to replicas and append-only files.
+  return !hasChecksum(payload) || (yield* checksumHolds(payload));
+}
+
+/** Returns false if the payload has 0 in place of its checksum. */
+export function hasChecksum(payload: Buffer): boolean {
+  return payload.readBigUInt64LE(payload.length - 8) !== 0n;
+}
+
+export function* checksumHolds(payload: Buffer): Work<boolean> {
   const foot = payload.length - FRAME_BYTES;
-  const version = payload.readUInt16LE(foot);
-  if (isTooNew(version)) return false;
   const [high, low] = yield* crcOf(payload.subarray(0, foot + 2));
   return payload.readUInt32LE(foot + 2) === low && payload.readUInt32LE(foot + 6) === high;
 }

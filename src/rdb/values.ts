@@ -25,10 +25,11 @@ import { cut, itemsOf, ROOT, uniqueId } from '../crdt/documents/layout.ts';
 import { printDocument } from '../crdt/documents/print.ts';
 import type { StoredKey } from '../store/memory/stored-key.ts';
 import { type CollectionValue, hasOutgrown } from '../store/write/collections.ts';
+import { COMPACT, type CompactHash, readCompactHash } from './compact-hashes.ts';
 import { readDocument, writeDocument } from './documents.ts';
 import {
   framePayloadInSlices,
-  LATEST_RDB_VERSION,
+  PRODUCERS_RDB_VERSION,
   payloadReaderOf,
   RDB_VERSION,
   type RestoreTarget,
@@ -91,9 +92,12 @@ export const RDB = {
   valkeyTimedFields: 22 + 0x100,
 } as const;
 
-/** @param kind the number before a value; @param version of the format, since Valkey has numbers of its own */
+/**
+ * Returns the meaning of the number before a value. Redis and Valkey share only the numbers up to 21, so 0x100 is added
+ * to Valkey's later ones.
+ */
 export function kindOf(kind: number, version: number): number {
-  return kind === 22 && version >= VALKEY_RDB_VERSION ? RDB.valkeyTimedFields : kind;
+  return kind > RDB.stream3 && version >= VALKEY_RDB_VERSION ? kind + 0x100 : kind;
 }
 
 /** Each contains more about its groups than the one before. */
@@ -137,7 +141,7 @@ export function dumpValue(o: StoredKey, maxIntegers: number, now: number): Work<
         writeStream(w, items);
       }
     },
-    isLatest ? LATEST_RDB_VERSION : RDB_VERSION,
+    isLatest ? PRODUCERS_RDB_VERSION : RDB_VERSION,
   );
 }
 
@@ -279,6 +283,9 @@ function* readTyped(r: ByteReader, kind: number, place: RestoreTarget): Work<Res
       return yield* hashOf(...oneByOne(readZiplist(readString(r))));
     case RDB.hashListpack:
       return yield* hashOf(...oneByOne(readListpack(readString(r))));
+    case COMPACT.packed:
+    case COMPACT.plain:
+      return yield* hashOf(...namesAndValues(readCompactHash(r, kind)));
     case RDB.timedFieldsEarly:
     case RDB.timedFields:
     case RDB.timedListpackEarly:
@@ -320,6 +327,11 @@ type Reader<T> = [count: number, next: () => T];
 function oneByOne<T>(all: readonly T[]): Reader<T> {
   let i = 0;
   return [all.length, () => all[i++]];
+}
+
+function namesAndValues({ names, nextValue }: CompactHash): Reader<string> {
+  let i = 0;
+  return [2 * names.length, () => (i++ % 2 === 0 ? names[i >> 1] : nextValue())];
 }
 
 function readTime(r: ByteReader): number {

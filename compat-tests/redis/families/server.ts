@@ -80,6 +80,9 @@ const counted: Normaliser = (reply) => {
   return array([name, calls, itemsOf(histogram).at(-1)!]);
 };
 
+/** Directives of Redis 8.10, and of its Bloom module. */
+const LATER_DIRECTIVES = /^(backup.*|bf-.*|hash-.*template-.*|preload-file|tls-expected-peer-name)$/;
+
 /** Directives that the servers are started with, and those that Redis 8.8 does not list. */
 const OWN_DIRECTIVES =
   /^(aof-disable-auto-gc|appendonly|availability-zone|commandlog-.*|io-threads-do-reads|primary(auth|user)|tls-auto-reload-interval|bind|dir|port|background-latency-ms|cluster-(auto-join|commands|coordinators|host|n|new-secret|partitions|r|redirects|secret|seeds|w|weight|zone)|durable-writes|site-(announce|name|owner|port|seeds)|engine|expire-(settle|wait)|linearizable-keys|majority-keys|max-siblings|shortest-doubles|metrics-.*|read-min-nodes|sentinel-master-name|sla-ms|tombstone-grace|write-min-nodes)$/;
@@ -87,7 +90,7 @@ const OWN_DIRECTIVES =
 const directives: Normaliser = (reply) => {
   const items = itemsOf(reply).map(textOf);
   const lines = items.flatMap((name, i) =>
-    i % 2 === 0 && !OWN_DIRECTIVES.test(name) ? [`${name} ${items[i + 1]}`] : [],
+    i % 2 === 0 && !OWN_DIRECTIVES.test(name) && !LATER_DIRECTIVES.test(name) ? [`${name} ${items[i + 1]}`] : [],
   );
   return array(lines.sort().map(blob));
 };

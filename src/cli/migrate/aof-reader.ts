@@ -7,8 +7,10 @@
  */
 import * as fs from 'node:fs';
 import { type ByteReader, TruncatedError } from '../../base/bytes.ts';
+import { isTooNew } from '../../rdb/encoding.ts';
 import { ByteStream, EarlyEndError } from '../redis-files/byte-stream.ts';
 import { repeatedIn } from '../redis-files/duplicate-keys.ts';
+import { UnknownFormatError, USE_SCAN } from '../redis-files/later-formats.ts';
 import type { RedisFile } from '../redis-files/manifest.ts';
 import { HEAD_BYTES, readSnapshot, type SnapshotPart, versionIn } from '../redis-files/rdb-reader.ts';
 import type { TargetWriter } from './target-writer.ts';
@@ -46,8 +48,16 @@ export async function importFiles(
 ): Promise<void> {
   for (const one of files)
     await check(one, how, one === files.at(-1)).catch((error: Error) => {
-      throw new Error(`${one.file}: ${error.message}. Nothing has been imported`);
+      const advice = error instanceof UnknownFormatError ? `. ${USE_SCAN}` : '';
+      throw new Error(`${one.file}: ${error.message}. Nothing has been imported${advice}`);
     });
+  for (const { file } of files) {
+    const version = versionIn(textAt(file, 0));
+    if (version !== null && isTooNew(version))
+      targetWriter.say(
+        `${file} has the unknown version ${version}. It can be read safely, because all its opcodes and values are known and its checksum holds`,
+      );
+  }
   // commands may follow any other snapshot
   if (files.length > 1 || !files[0].isSnapshot) targetWriter.ttlShift.begin();
   try {
@@ -114,7 +124,7 @@ async function* partsOf({ file, isSnapshot }: RedisFile, how: AofOptions): Async
   const stream = fs.createReadStream(file, { highWaterMark: READ_BYTES });
   try {
     const input = new ByteStream(stream);
-    if (hasSnapshot) yield* readSnapshot(input);
+    if (hasSnapshot) yield* readSnapshot(input, true);
     // Redis does not look behind the checksum of a dump.rdb
     if (!isSnapshot || COMMANDS.test(textAt(file, input.consumedBytes))) yield* commandsOf(input, size, how);
   } finally {

@@ -57,7 +57,7 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
           for (const index of read.unread) omissions.noteIndex(indexTitle(index), index.why);
           continue;
         }
-        const unfit = format === null ? null : whyUnfit(read, format);
+        const unfit = read.why ?? (format === null ? null : whyUnfit(read, format));
         if (unfit !== null) {
           failed++;
           printProgress(`${keyName(read.key)}: ${unfit}`);

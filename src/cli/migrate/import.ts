@@ -19,9 +19,10 @@ import {
   sleep,
   type Target,
 } from '../client/node-options.ts';
+import { UnknownFormatError, USE_SCAN } from '../redis-files/later-formats.ts';
 import { filesIn } from '../redis-files/manifest.ts';
 import { formatOf } from '../redis-files/rdb-formats.ts';
-import { readSnapshot, type SnapshotPart, UnknownTypeError } from '../redis-files/rdb-reader.ts';
+import { readSnapshot, type SnapshotPart } from '../redis-files/rdb-reader.ts';
 import { importFiles } from './aof-reader.ts';
 import { ChangeStream } from './change-stream.ts';
 import { readIndexes } from './index-reader.ts';
@@ -230,7 +231,7 @@ async function beReplica(source: Source, targetWriter: TargetWriter, changes: Ch
     await targetWriter.writeAll(snapshotOf(source, replica));
   } catch (error) {
     replica.close();
-    if (!(error instanceof UnknownTypeError)) throw error;
+    if (!(error instanceof UnknownFormatError)) throw error;
     printProgress(`${nameOf(source)}: ${error.message}; its keys are read one by one`);
     return false;
   }
@@ -262,7 +263,10 @@ async function beReplica(source: Source, targetWriter: TargetWriter, changes: Ch
     await changes.fallBehind();
     if (!replica.goesOn) {
       printProgress(`${nameOf(source)} can't continue from where the link broke: everything is compared`);
-      await resyncFully(replica, targetWriter, source);
+      await resyncFully(replica, targetWriter, source).catch((error: Error) => {
+        replica.close();
+        throw error instanceof UnknownFormatError ? new Error(`${error.message}. ${USE_SCAN} --replace`) : error;
+      });
       await changes.begin();
     }
     printProgress(`${nameOf(source)} is followed again, and the changes that were missed are being copied`);

@@ -1,11 +1,13 @@
 /** Reads the keys of a running server with ordinary commands, so any server that speaks Redis's protocol will do. */
 import { BLOOM, TYPE_NAMES } from '../../crdt/core/kinds.ts';
-import { FRAME_BYTES, RDB_VERSION, versionOf } from '../../rdb/encoding.ts';
+import { RDB_VERSION } from '../../rdb/encoding.ts';
 import { type Reply, ToolConnection } from '../client/connection.ts';
 import { type Address, CONNECT_MS, infoFields, printProgress } from '../client/node-options.ts';
+import { valueIn } from '../redis-files/later-formats.ts';
 import type { SnapshotKey, SnapshotPart } from '../redis-files/rdb-reader.ts';
 import { readIndexes } from './index-reader.ts';
 import { readLargeValue } from './large-values.ts';
+import { readWithoutDump } from './plain-reads.ts';
 
 const SCAN_KEYS = 500;
 /** Databases that are asked for at once. */
@@ -30,6 +32,11 @@ export function askForAllKeys(server: Pick<ToolConnection, 'call'>): Promise<boo
     () => false,
   );
 }
+
+const missing = (db: number, key: string): SnapshotKey => ({ db, key, deadline: 0, value: null, version: RDB_VERSION });
+
+/** Returns true if the key does not exist. A key that exists but can't be read has no value either, and a reason. */
+export const isMissing = ({ value, why }: SnapshotKey): boolean => value === null && why === undefined;
 
 export class KeyReader {
   private readonly server: Pick<ToolConnection, 'call'>;
@@ -92,7 +99,7 @@ export class KeyReader {
     yield await readIndexes(this.server);
     for (const db of await this.databases())
       for await (const names of this.names(db))
-        for await (const key of this.values(db, names)) if (key.value !== null) yield key;
+        for await (const key of this.values(db, names)) if (!isMissing(key)) yield key;
   }
 
   /** The names of a database's keys, in batches. */
@@ -105,7 +112,7 @@ export class KeyReader {
     }
   }
 
-  /** These keys as they are now, in the same order. A key that does not exist has the value null. */
+  /** These keys as they are now, in the same order. Keys that do not exist are among them (`isMissing`). */
   async *values(db: number, names: readonly string[]): AsyncGenerator<SnapshotKey> {
     await this.server.call('SELECT', String(db));
     for (let i = 0; i < names.length; i += VALUES) {
@@ -118,7 +125,10 @@ export class KeyReader {
         }
         const room = Math.min(VALUES_BYTES, this.pagedBytes);
         for (let bytes = sizes[from]; to < keys.length && bytes + sizes[to] <= room; ) bytes += sizes[to++];
-        yield* await Promise.all(keys.slice(from, to).map((key) => this.value(db, key)));
+        const found = await Promise.all(keys.slice(from, to).map((key) => this.value(db, key)));
+        // Reading in pages ends with a transaction, so it must have the connection to itself.
+        for (const [k, one] of found.entries())
+          yield one.why === undefined ? one : ((await this.inPages(db, one.key, sizes[from + k])) ?? one);
       }
     }
   }
@@ -141,11 +151,17 @@ export class KeyReader {
     });
   }
 
+  /** Returns null if the key exists, but can't be read in pages. */
+  private async inPages(db: number, key: string, bytes: number): Promise<SnapshotKey | null> {
+    const paged = await readLargeValue((...args) => this.server.call(...args), key, bytes || 1).catch(() => null);
+    const deadline = await this.deadline(key);
+    return deadline === null ? missing(db, key) : paged && { db, key, deadline, ...paged };
+  }
+
   /** One that can't be read in pages is left to `DUMP`, which is of one moment, or fails. */
   private async largeValue(db: number, key: string, bytes: number): Promise<SnapshotKey> {
-    const paged = await readLargeValue((...args) => this.server.call(...args), key, bytes).catch(() => null);
-    const deadline = paged === null ? null : await this.deadline(key);
-    if (paged !== null && deadline !== null) return { db, key, deadline, ...paged };
+    const paged = await this.inPages(db, key, bytes);
+    if (paged !== null) return paged;
     return this.value(db, key).catch((error: Error) => {
       const name = JSON.stringify(Buffer.from(key, 'latin1').toString());
       throw new Error(`${name} has about ${bytes} bytes, and can't be read in pages or whole: ${error.message}`);
@@ -155,10 +171,9 @@ export class KeyReader {
   private async value(db: number, key: string): Promise<SnapshotKey> {
     const [dump, deadline] = await Promise.all([this.server.call('DUMP', key), this.deadline(key)]);
     // the key may have been deleted between the two commands
-    if (dump === null || deadline === null) return { db, key, deadline: 0, value: null, version: RDB_VERSION };
-    const payload = Buffer.from(String(dump), 'latin1');
-    const version = versionOf(payload);
-    return { db, key, deadline, value: payload.subarray(0, payload.length - FRAME_BYTES), version };
+    if (dump === null || deadline === null) return missing(db, key);
+    const known = valueIn(Buffer.from(String(dump), 'latin1'));
+    return { db, key, deadline, ...(known ?? (await readWithoutDump((...args) => this.server.call(...args), key))) };
   }
 
   /** A key's deadline, 0 for none; null when the key does not exist. */

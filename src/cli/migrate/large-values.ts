@@ -14,7 +14,7 @@ import { encodeParts, entryField, makeId, type StreamId } from '../../crdt/colle
 import { storedCount, UNKNOWN_READ_COUNT } from '../../crdt/collections/stream-groups.ts';
 import { BLOOM, TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import type { Element } from '../../rdb/elements.ts';
-import { LATEST_RDB_VERSION, RDB_VERSION, TIMED_RDB_VERSION, writeLength } from '../../rdb/encoding.ts';
+import { PRODUCERS_RDB_VERSION, RDB_VERSION, TIMED_RDB_VERSION, writeLength } from '../../rdb/encoding.ts';
 import { readHeader, writeLayers } from '../../rdb/filters.ts';
 import { nodesOf, writeNode } from '../../rdb/stream-nodes.ts';
 import {
@@ -45,7 +45,7 @@ const LENGTHS: Readonly<Record<string, string>> = {
   stream: 'XLEN',
 };
 
-type Call = ToolConnection['call'];
+export type Call = ToolConnection['call'];
 
 export interface DumpedValue {
   /** Without its frame. */
@@ -63,8 +63,9 @@ export async function readLargeValue(call: Call, key: string, bytes: number): Pr
       const type = String(await call('TYPE', key));
       if (type === TYPE_NAMES[BLOOM]) found = await readChunks(call, key);
       else {
-        const length = LENGTHS[type] === undefined ? 0 : Number(await call(LENGTHS[type], key));
-        if (length === 0) return null;
+        if (LENGTHS[type] === undefined) return null;
+        const length = Number(await call(LENGTHS[type], key));
+        if (length === 0 && type !== 'stream') return null;
         const count = Math.max(1, Math.min(PAGE_ELEMENTS, Math.floor((PAGE_BYTES * length) / bytes)));
         const pages = new Pages(call, key, length, count);
         found = await (type === 'stream' ? pages.stream() : pages.collection(type));
@@ -110,11 +111,52 @@ function idOf(text: Reply): StreamId {
   return makeId(BigInt(ms), BigInt(seq));
 }
 
-function bytesOf(write: (w: ByteWriter) => void): Buffer {
+export function bytesOf(write: (w: ByteWriter) => void): Buffer {
   const w = new ByteWriter(1024);
   write(w);
   return Buffer.from(w.buf.subarray(0, w.pos));
 }
+
+/** Returns the elements of a list, set, sorted set or hash, given the words of a reply that lists them. */
+export function elementsIn(type: string, words: readonly string[]): Element[] {
+  if (type === 'list' || type === 'set') return words.map((name) => ({ name }));
+  return Array.from({ length: words.length / 2 }, (_, i) => {
+    const [name, other] = [words[2 * i], words[2 * i + 1]];
+    return type === 'hash' ? { name, value: other } : { name, score: parseDouble(other) };
+  });
+}
+
+/** Encodes elements. @param deadlines of the fields of a hash; null if none of its fields has one */
+export function encodePage(page: readonly Element[], deadlines: readonly number[] | null): Buffer {
+  return bytesOf((w) => {
+    for (const [i, element] of page.entries()) {
+      if (deadlines !== null) writeLength(w, deadlines[i]);
+      writeElement(w, element);
+    }
+  });
+}
+
+/** Joins the results of `encodePage`, which have `count` elements in all. */
+export function joinPages(type: string, count: number, pages: readonly Buffer[], isTimed: boolean): DumpedValue {
+  const head = bytesOf((w) => {
+    w.u8(isTimed ? RDB.timedFields : RDB[type as 'list' | 'set' | 'zset' | 'hash']);
+    // deadlines are written as their distance from this time, plus one
+    if (isTimed) writeTime(w, 1);
+    writeLength(w, count);
+  });
+  return { value: Buffer.concat([head, ...pages]), version: isTimed ? TIMED_RDB_VERSION : RDB_VERSION };
+}
+
+/** Returns the deadlines of fields, 0 for none. A field that has expired since it was read gets a time long ago. */
+export async function deadlinesOf(call: Call, key: string, page: readonly Element[]): Promise<number[]> {
+  if (page.length === 0) return [];
+  const names = page.map(({ name }) => name);
+  const times = (await call('HPEXPIRETIME', key, 'FIELDS', String(names.length), names)) as number[];
+  return times.map((at) => (at === -1 ? 0 : Math.max(1, at)));
+}
+
+/** Returns true if the server lacks the command. `HPEXPIRETIME` exists since Redis 7.4. */
+export const isUnknownCommand = (error: unknown): boolean => /unknown command/i.test((error as Error).message);
 
 class Pages {
   private readonly call: Call;
@@ -135,33 +177,17 @@ class Pages {
     const parts: Buffer[] = [];
     let count = 0;
     for await (const page of this.elements(type)) {
-      const deadlines = isTimed ? await this.deadlinesOf(page) : [];
       count += page.length;
-      const write = (w: ByteWriter) => {
-        for (const [i, element] of page.entries()) {
-          if (isTimed) writeLength(w, deadlines[i]);
-          writeElement(w, element);
-        }
-      };
-      parts.push(bytesOf(write));
+      parts.push(encodePage(page, isTimed ? await deadlinesOf(this.call, this.key, page) : null));
     }
-    if (count !== this.length) return null;
-    const head = bytesOf((w) => {
-      w.u8(isTimed ? RDB.timedFields : RDB[type as 'list' | 'set' | 'zset' | 'hash']);
-      // deadlines are written as their distance from this time, plus one
-      if (isTimed) writeTime(w, 1);
-      writeLength(w, count);
-    });
-    return { value: Buffer.concat([head, ...parts]), version: isTimed ? TIMED_RDB_VERSION : RDB_VERSION };
+    return count === this.length ? joinPages(type, count, parts, isTimed) : null;
   }
 
   private async *elements(type: string): AsyncGenerator<Element[]> {
     const { call, key, count } = this;
-    const inPairs = (words: string[], make: (name: string, other: string) => Element) =>
-      Array.from({ length: words.length / 2 }, (_, i) => make(words[2 * i], words[2 * i + 1]));
     if (type === 'list') {
       for (let at = 0; at < this.length; at += count)
-        yield ((await call('LRANGE', key, String(at), String(at + count - 1))) as string[]).map((name) => ({ name }));
+        yield elementsIn(type, (await call('LRANGE', key, String(at), String(at + count - 1))) as string[]);
       return;
     }
     const scan = `${type[0].toUpperCase()}SCAN`;
@@ -169,28 +195,18 @@ class Pages {
     do {
       const [next, words] = (await call(scan, key, cursor, 'COUNT', String(count))) as [string, string[]];
       cursor = next;
-      if (type === 'set') yield words.map((name) => ({ name }));
-      else if (type === 'hash') yield inPairs(words, (name, value) => ({ name, value }));
-      else yield inPairs(words, (name, score) => ({ name, score: parseDouble(score) }));
+      yield elementsIn(type, words);
     } while (cursor !== '0');
   }
 
   private async hasDeadlines(): Promise<boolean> {
     try {
-      for await (const page of this.elements('hash')) if ((await this.deadlinesOf(page)).some(Boolean)) return true;
+      for await (const page of this.elements('hash'))
+        if ((await deadlinesOf(this.call, this.key, page)).some(Boolean)) return true;
     } catch (error) {
-      // HPEXPIRETIME exists since Redis 7.4
-      if (!/unknown command/i.test((error as Error).message)) throw error;
+      if (!isUnknownCommand(error)) throw error;
     }
     return false;
-  }
-
-  /** 0 for none. A field that has expired since it was read gets a time long ago. */
-  private async deadlinesOf(page: readonly Element[]): Promise<number[]> {
-    if (page.length === 0) return [];
-    const names = page.map(({ name }) => name);
-    const times = (await this.call('HPEXPIRETIME', this.key, 'FIELDS', String(names.length), names)) as number[];
-    return times.map((at) => (at === -1 ? 0 : Math.max(1, at)));
   }
 
   async stream(): Promise<DumpedValue | null> {
@@ -227,7 +243,7 @@ class Pages {
     });
     return {
       value: Buffer.concat([head, ...nodes, bytesOf((w) => writeStreamEnd(w, end))]),
-      version: end.producers === null ? RDB_VERSION : LATEST_RDB_VERSION,
+      version: end.producers === null ? RDB_VERSION : PRODUCERS_RDB_VERSION,
       ...(Number(info['iids-tracked']) > 0 && { whyNoProducers: 'it is read in pages, which lack their messages' }),
     };
   }

@@ -8,7 +8,7 @@
 import type { ToolConnection } from '../client/connection.ts';
 import { printProgress, sleep } from '../client/node-options.ts';
 import { readIndexes } from './index-reader.ts';
-import { KeyReader, login } from './key-reader.ts';
+import { isMissing, KeyReader, login } from './key-reader.ts';
 import { type Followers, isOf, type Source } from './sources.ts';
 import { NoDatabaseError, type TargetWriter } from './target-writer.ts';
 
@@ -123,7 +123,7 @@ export class TrackingMirror {
     for (const db of this.databases) {
       const gone: string[] = [];
       for await (const key of there.values(db, names))
-        if (key.value === null) gone.push(key.key);
+        if (isMissing(key)) gone.push(key.key);
         else await this.targetWriter.key(key);
       await this.targetWriter.remove(db, gone);
     }

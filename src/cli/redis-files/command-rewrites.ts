@@ -1,10 +1,13 @@
 /**
  * Rewrites replicated commands that an ordinary client may not send. Servers replicate some stream commands in forms
- * that only a master may use, and these become ordinary commands that produce the same entries. Also recognises the
- * module commands that an import does not pass on as they are.
+ * that only a master may use, and these become ordinary commands that produce the same entries. What Redis 8.10 passes
+ * on for `HIMPORT` and `LMOVEM` becomes commands that every target has. This file also recognises the module commands
+ * that an import does not pass on as they are.
  */
 import { nameOfContent } from '../../commands/streams/producers.ts';
+import { FRAME_BYTES, framePayload, hasChecksum, isTooNew, verifyDump, versionOf } from '../../rdb/encoding.ts';
 import { Argv } from '../../resp/argv.ts';
+import { valueIn, versionToSend } from './later-formats.ts';
 
 /** The length of the option of XADD or XTRIM that begins at `i`. */
 function wordsOfOption(args: readonly string[], i: number): number {
@@ -66,8 +69,43 @@ function withoutExactLimit(args: string[]): string[] {
   return isApproximate || limits.length === 0 ? args : args.filter((_, i) => !limits.includes(i));
 }
 
+/**
+ * Returns RESTORE with a payload that needs no more of the target than it must. Redis 8.10 passes `HIMPORT SET` on as
+ * the RESTORE of a compact hash without a checksum. A payload that can't be read is left for the target to refuse.
+ */
+function plainRestore(args: string[]): string[] {
+  const payload = Buffer.from(args[3] ?? '', 'latin1');
+  if (payload.length <= FRAME_BYTES) return args;
+  const version = versionOf(payload);
+  if (hasChecksum(payload) && versionToSend(version) >= version) return args;
+  if (!isTooNew(version) && !verifyDump(payload)) return args;
+  const known = valueIn(payload);
+  return known === null ? args : args.with(3, framePayload((w) => w.bytes(known.value), known.version).latin1Slice());
+}
+
+/** Does what LMOVEM does. The keys are the source and the destination, and the arguments are those that follow them. */
+const MOVE_ELEMENTS = `
+local from, to, how, order = ARGV[1], ARGV[2], ARGV[3] or 'COUNT', ARGV[5]
+local count, length = tonumber(ARGV[4] or 1), redis.call('LLEN', KEYS[1])
+redis.call('LLEN', KEYS[2])
+if length == 0 or (how == 'EXACTLY' and length < count) then return 0 end
+local deadline = redis.call('PEXPIRETIME', KEYS[2])
+local moved = redis.call(from:sub(1, 1) .. 'POP', KEYS[1], math.min(count, length))
+local turns = order == 'BULK' and from == to
+for i = 1, #moved do redis.call(to:sub(1, 1) .. 'PUSH', KEYS[2], moved[turns and #moved + 1 - i or i]) end
+if KEYS[1] == KEYS[2] and deadline > 0 then redis.call('PEXPIREAT', KEYS[2], deadline) end
+return #moved`;
+
+function scriptedMove(args: string[]): string[] {
+  const words = args.slice(3).map((word) => word.toUpperCase());
+  const isKnown = /^(LEFT|RIGHT) (LEFT|RIGHT)( (COUNT|EXACTLY) [1-9]\d* (OBO|BULK))?$/.test(words.join(' '));
+  return isKnown ? ['EVAL', MOVE_ELEMENTS, '2', args[1], args[2], ...words] : args;
+}
+
 /** The command that a client sends in place of this one; null for none. */
 export function forClients(args: string[]): string[] | null {
   if (/^xadd$/i.test(args[0])) return plainAdd(withoutExactLimit(args));
+  if (/^restore(-asking)?$/i.test(args[0])) return plainRestore(args);
+  if (/^lmovem$/i.test(args[0])) return scriptedMove(args);
   return /^xtrim$/i.test(args[0]) ? withoutExactLimit(args) : args;
 }

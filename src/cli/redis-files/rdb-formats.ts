@@ -7,7 +7,7 @@
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { BLOOM } from '../../crdt/core/kinds.ts';
 import {
-  LATEST_RDB_VERSION,
+  PRODUCERS_RDB_VERSION,
   RDB_VERSION,
   readLength,
   readString,
@@ -37,7 +37,12 @@ export interface Format {
 
 const REDIS_7: Format = { version: RDB_VERSION, timed: null, isPadded: true };
 const REDIS_7_4: Format = { version: TIMED_RDB_VERSION, timed: RDB.timedFields, isPadded: true };
-const REDIS_8_8: Format = { version: LATEST_RDB_VERSION, timed: RDB.timedFields, isPadded: false, hasProducers: true };
+const REDIS_8_8: Format = {
+  version: PRODUCERS_RDB_VERSION,
+  timed: RDB.timedFields,
+  isPadded: false,
+  hasProducers: true,
+};
 const VALKEY_9: Format = { version: VALKEY_RDB_VERSION, timed: RDB.valkeyTimedFields, isPadded: true };
 
 function formatFor(name: string, release: string): Format {

@@ -2,15 +2,16 @@
  * Reads a Redis or Valkey snapshot key by key as the bytes arrive, from `dump.rdb` or over a replication connection.
  *
  * Values are not decoded here, because `RESTORE` accepts the same bytes once they are framed. So only the target server
- * decodes each value, and it reports the damaged ones.
+ * decodes each value, and it reports the damaged ones. Compact hashes are an exception (`hash-templates`), and so are
+ * the values of a version that Gramme does not know (`later-formats`).
  */
 
 import type { ByteReader } from '../../base/bytes.ts';
+import { isCompactHash } from '../../rdb/compact-hashes.ts';
 import {
   type Crc,
   crc64,
   isTooNew,
-  RDB_VERSION,
   readNumber,
   readString,
   skipString,
@@ -20,6 +21,9 @@ import { ELEMENT, OF_MODULE, readModuleType, whyUnreadable } from '../../rdb/mod
 import { readProducers } from '../../rdb/streams.ts';
 import { kindOf, RDB } from '../../rdb/values.ts';
 import type { ByteStream } from './byte-stream.ts';
+import { HashTemplates, type Template } from './hash-templates.ts';
+import { isDecodable, UnknownFormatError, versionToSend } from './later-formats.ts';
+import { keyName } from './omissions.ts';
 import {
   IN_PRIVATE_FORMAT,
   INDEXES_FIELD,
@@ -29,6 +33,7 @@ import {
 } from './search-indexes.ts';
 
 /** The RDB opcodes. An opcode appears in the position of a value's type byte. */
+const HASH_TEMPLATE = 242;
 const KEY_NOTES = 243;
 const SLOT_SIZES = 244;
 export const LIBRARY = 245;
@@ -41,6 +46,8 @@ export const DEADLINE_MS = 252;
 const DEADLINE_SECONDS = 253;
 export const DATABASE = 254;
 export const END = 255;
+/** Types are numbered from 0 upwards, and opcodes from 255 downwards. */
+const FIRST_OPCODE = 128;
 
 /** Snapshots end with a checksum since this version. */
 const CHECKSUM_VERSION = 5;
@@ -68,13 +75,6 @@ export interface SnapshotKey {
   whyNoProducers?: string;
 }
 
-/** The length of a value of an unknown type is unknown, so nothing behind it can be read. */
-export class UnknownTypeError extends Error {
-  constructor(key: string, kind: number) {
-    super(`${JSON.stringify(key)} has the unknown type ${kind}: the snapshot is from a later release, or damaged`);
-  }
-}
-
 /** A library of functions. */
 export interface SnapshotLibrary {
   code: string;
@@ -91,17 +91,35 @@ export function versionIn(head: string): number | null {
 /** How many bytes `versionIn` looks at. */
 export const HEAD_BYTES = 9;
 
-/** Gives all keys, libraries and indexes. @param input starts at the snapshot, and is right behind it afterwards */
-export async function* readSnapshot(input: ByteStream): AsyncGenerator<SnapshotPart> {
+/**
+ * Gives all keys, libraries and indexes.
+ * @param input starts at the snapshot, and is right behind it afterwards
+ * @param triesLater True to read a version that Gramme does not know. The snapshot is then safe only if it is read to
+ *   its end without an error, so the caller must have done that once before it writes anything.
+ */
+export async function* readSnapshot(input: ByteStream, triesLater = false): AsyncGenerator<SnapshotPart> {
   const head = await input.parse((r) => r.rawStr(HEAD_BYTES));
   const version = versionIn(head);
   if (version === null) throw new Error('this is not a snapshot of a Redis or Valkey server');
-  if (version === 0 || isTooNew(version) || head.startsWith('VALKEY') !== version >= VALKEY_RDB_VERSION)
-    throw new Error(`the format ${head} is unknown: the snapshot is from a later release, or damaged`);
+  const isLater = isTooNew(version);
+  if (version === 0 || (isLater && !triesLater) || head.startsWith('VALKEY') !== version >= VALKEY_RDB_VERSION)
+    throw new UnknownFormatError(`the format ${head} is unknown`);
+  try {
+    yield* readParts(input, head, version);
+  } catch (error) {
+    if (!isLater || (error as NodeJS.ErrnoException).syscall !== undefined) throw error;
+    const why = error instanceof UnknownFormatError ? error.why : (error as Error).message;
+    throw new UnknownFormatError(`the format ${head} is unknown, and can't be read safely (${why})`);
+  }
+}
+
+async function* readParts(input: ByteStream, head: string, version: number): AsyncGenerator<SnapshotPart> {
+  const isLater = isTooNew(version);
+  const templates = new HashTemplates();
   let crc = crc64(Buffer.from(head, 'latin1'));
   const next = (r: ByteReader) => {
     const from = r.pos;
-    const part = readPart(r, version);
+    const part = readPart(r, version, templates);
     crc = crc64(r.buf.subarray(from, r.pos), crc);
     return part;
   };
@@ -110,22 +128,26 @@ export async function* readSnapshot(input: ByteStream): AsyncGenerator<SnapshotP
   for (;;) {
     const part = await input.parse(next);
     if (part === null) {
-      if (version >= CHECKSUM_VERSION) await input.parse((r) => expectChecksum(r, crc));
+      if (version >= CHECKSUM_VERSION) await input.parse((r) => expectChecksum(r, crc, isLater));
       return;
     }
     if ('db' in part) db = part.db;
     else if ('deadline' in part) deadline = part.deadline;
+    else if ('names' in part) templates.add(part);
     else if ('code' in part || 'indexes' in part || 'whyUnlisted' in part) yield part;
     else if ('key' in part) {
-      yield { db, deadline, version: Math.max(version, RDB_VERSION), ...part };
+      if (isLater && part.value !== null && !isDecodable(part.value, version))
+        throw new UnknownFormatError(`${keyName(part.key)} can't be decoded`);
+      yield { db, deadline, version: versionToSend(version), ...part };
       deadline = 0;
     }
   }
 }
 
 /** A server with `rdbchecksum no` writes 0. */
-function expectChecksum(r: ByteReader, [high, low]: Crc): void {
+function expectChecksum(r: ByteReader, [high, low]: Crc, isNeeded: boolean): void {
   const written = r.buf.readBigUInt64LE(r.skip(8));
+  if (written === 0n && isNeeded) throw new UnknownFormatError('it has no checksum');
   if (written !== 0n && written !== ((BigInt(high) << 32n) | BigInt(low)))
     throw new Error('the snapshot is damaged: its checksum is wrong');
 }
@@ -134,6 +156,7 @@ type RdbItem =
   | { db: number }
   | { deadline: number }
   | { code: string }
+  | Template
   | SourceIndexes
   | UnlistedIndexes
   | { key: string; value: Buffer | null; why?: string }
@@ -141,9 +164,13 @@ type RdbItem =
 
 const NOTHING = {};
 
+const unknownOpcode = (opcode: number) => new UnknownFormatError(`it has the unknown opcode ${opcode}`);
+
 /** The next part of the snapshot; null at its end. */
-function readPart(r: ByteReader, version: number): RdbItem | null {
+function readPart(r: ByteReader, version: number, templates: HashTemplates): RdbItem | null {
   const kind = r.u8();
+  // Valkey has no templates, and uses the opcode of notes for something that it only sends to nodes of its own cluster.
+  if (version >= VALKEY_RDB_VERSION && (kind === HASH_TEMPLATE || kind === KEY_NOTES)) throw unknownOpcode(kind);
   switch (kind) {
     case END:
       return null;
@@ -174,16 +201,18 @@ function readPart(r: ByteReader, version: number): RdbItem | null {
       // an index has at least a name
       return skipModule(r) > 0 && INDEX_TYPES.includes(name) ? IN_PRIVATE_FORMAT : NOTHING;
     }
+    case HASH_TEMPLATE:
+      return templates.read(r);
     case KEY_NOTES:
-      // Valkey uses this opcode for something else, which it only sends to nodes of its own cluster
-      if (version >= VALKEY_RDB_VERSION) throw new UnknownTypeError('', kind);
       repeat(r.u8(), () => {
         r.skip(4);
         skipModule(r);
       });
       return NOTHING;
     default: {
+      if (kind >= FIRST_OPCODE) throw unknownOpcode(kind);
       const key = readString(r);
+      if (isCompactHash(kindOf(kind, version))) return { key, value: templates.readHash(r, kind, key) };
       const from = r.pos;
       const why = skipValue(r, kindOf(kind, version), key);
       if (why !== null) return { key, value: null, why };
@@ -251,7 +280,7 @@ function skipValue(r: ByteReader, kind: number, key: string): string | null {
     }
     case ARRAY:
       skipArray(r);
-      return 'it is an array, which only Redis 8.8 has';
+      return 'it is an array, a type that Gramme does not have';
     case ZIPMAP:
       string();
       return 'it was written by Redis 2.4 or before';
@@ -275,7 +304,8 @@ function skipValue(r: ByteReader, kind: number, key: string): string | null {
       });
       return null;
     default:
-      throw new UnknownTypeError(key, kind);
+      // The length of such a value is unknown, so nothing behind it can be read.
+      throw new UnknownFormatError(`${keyName(key)} has the unknown type ${kind & 0xff}`);
   }
 }
 
