@@ -69,6 +69,10 @@ longTest('writes that an isolated node refuses are counted, and reads are not', 
     s.isolate(lone);
     await s.time.sleep(8000);
     for (const commands of writesOf('k')) await s.assertCounted(lone, commands, /NOREPLICAS/, 1);
+    for (const name of ['set', 'blpop']) {
+      const { stat } = lone.server!.dispatch.table.command(name)!;
+      assert.deepEqual([stat.rejected, stat.failed], [1, 0], name);
+    }
     for (const commands of writesOf('balance:k')) await s.assertCounted(lone, commands, /TRYAGAIN/, 1);
     await s.assertCounted(lone, [['FLUSHALL']], /TRYAGAIN/, 1);
     await s.assertCounted(lone, [['GET', 'k']], /^NOREPLICAS/, 0);
