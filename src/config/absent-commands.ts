@@ -14,6 +14,7 @@ const SEARCH =
 
 const COMMANDS = new Set([
   ...'clusterscan commandlog failover migrate psync replconf sflush sync trimslots'.split(' '),
+  ...'backup blmovem himport lmovem sdiffcard sunioncard'.split(' '),
   ...ARRAYS,
   ...VECTOR_SETS,
 ]);
