@@ -119,9 +119,10 @@ test('OBJECT answers by the policy, as in Redis', { skip: noRedis }, async (t) =
     'OBJECT FREQ new',
   ]) {
     const [reply, expected] = await Promise.all(clients.map((client) => client.call(...command.split(' '))));
-    // The idle time depends on how long the commands take.
+    // The idle time depends on how long the commands take. The installed Redis may be older than the LRM policies, so
+    // `redis/compat.test.ts` compares the whole list of policies with that of Redis 8.8.
     const told = (text: string | null) =>
-      command.startsWith('OBJECT IDLETIME') ? text?.replace(/^:\d\d?\r/, ':0\r') : text;
+      command.startsWith('OBJECT IDLETIME') ? text?.replace(/^:\d\d?\r/, ':0\r') : text?.replace(/\w+-lrm, /g, '');
     assert.equal(told(reply), told(expected), command);
   }
 });

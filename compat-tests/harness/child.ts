@@ -23,8 +23,7 @@ export const IS_THRIFTY = ['usual', 'long'].includes(process.env['TEST_EFFORT'] 
  */
 export const NODE_FLAGS = [
   '--max-semi-space-size=32',
-  ...(IS_THRIFTY ? ['--no-parallel-scavenge'] : []),
-  ...(process.env['TEST_EFFORT'] === 'usual' ? ['--no-turbo-inlining'] : []),
+  ...(IS_THRIFTY ? ['--no-parallel-scavenge', '--no-turbo-inlining'] : []),
   ...(IS_THRIFTY && process.version.startsWith('v20.') ? ['--interrupt-budget=1000000'] : []),
 ];
 

@@ -138,6 +138,8 @@ const TROUBLES: readonly Trouble[] = [
       const calm = await lookUntil(node, 'gramme_group_voters_up', (up) => up === 2);
       await node.call('DYNAMO', 'LINKS', 'CUT', String(await other.call('CLUSTER', 'MYID')));
       await lookUntil(node, 'gramme_group_voters_up', (up) => up === 1);
+      // If this node coordinates the group, it resigns only some time after it has lost its majority.
+      await eventually(async () => assert.equal((await node.info('dynamo')).get('groups_serving'), '0'));
       // The first writes may still run and end in doubt, and the node may close its clients' connections.
       const troubled = await eventually(async () => {
         const client = await node.connect();

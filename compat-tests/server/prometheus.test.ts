@@ -92,8 +92,7 @@ longTest('alerts fire for the node that has the trouble, and not for the one tha
   const input = [
     ...series('disk_used_ratio', '0.85x30', '0.5x30'),
     ...series('disk_full_in_seconds', '3000-60x30', '100000x30'),
-    ...series('members', '3x30', '3x30'),
-    ...series('peers_alive', '1x30', '2x30'),
+    ...series('members_missing', '1x30', '0x30'),
     ...series('request_duration_seconds_count', '0+1000x30', '0+1000x30'),
     ...series('request_duration_seconds_bucket', '0+900x30', '0+999x30', ',le="0.262144"'),
   ];

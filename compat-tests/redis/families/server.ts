@@ -80,8 +80,8 @@ const counted: Normaliser = (reply) => {
   return array([name, calls, itemsOf(histogram).at(-1)!]);
 };
 
-/** Directives of Redis 8.10, and of its Bloom module. */
-const LATER_DIRECTIVES = /^(backup.*|bf-.*|hash-.*template-.*|preload-file|tls-expected-peer-name)$/;
+/** Directives of Redis 8.10, and of its modules for Bloom filters and search. */
+const LATER_DIRECTIVES = /^(backup.*|bf-.*|hash-.*template-.*|preload-file|search-.*|tls-expected-peer-name)$/;
 
 /** Directives that the servers are started with, and those that Redis 8.8 does not list. */
 const OWN_DIRECTIVES =
