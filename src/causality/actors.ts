@@ -7,6 +7,7 @@
  * state of any node.
  */
 import { assert } from '../base/assert.ts';
+import { textOf, u32At } from '../base/bytes.ts';
 import { hash52 } from '../base/hash.ts';
 
 export const ACTOR_BYTES = 8;
@@ -27,6 +28,24 @@ export function actorNumber(name: string): number {
     numbers.set(name, n);
   }
   return n;
+}
+
+/** The number of actors that `actorAt` remembers. It is a power of two. */
+const CACHED_ACTORS = 64;
+/** A direct-mapped cache with three words for each actor: the two halves of its name, and its number. */
+const cache = new Uint32Array(3 * CACHED_ACTORS);
+
+/** Returns the number of the actor whose eight-byte name is at offset `at`. A known name is not decoded. */
+export function actorAt(buf: Buffer, at: number): number {
+  const low = u32At(buf, at);
+  const high = u32At(buf, at + 4);
+  const i = 3 * (low & (CACHED_ACTORS - 1));
+  if (cache[i] !== low || cache[i + 1] !== high || cache[i + 2] === 0) {
+    cache[i] = low;
+    cache[i + 1] = high;
+    cache[i + 2] = actorNumber(textOf(buf, at, at + ACTOR_BYTES));
+  }
+  return cache[i + 2];
 }
 
 /**

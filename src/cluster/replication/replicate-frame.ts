@@ -29,11 +29,14 @@ export function namesKey(kind: number): boolean {
   return (kind & OP_KIND) === OP_COMPARE || (kind & OP_KIND) === OP_BASE;
 }
 
-/** Reads an operation's basis: the causal context, or its hash, that the key had before the write or at the read. */
-export function readBasis(kind: number, r: ByteReader): Basis {
+/**
+ * Reads an operation's basis: the causal context, or its hash, that the key had before the write or at the read.
+ * @param spare A context that may be overwritten and returned (`Context.decode`).
+ */
+export function readBasis(kind: number, r: ByteReader, spare: Context | null = null): Basis {
   const plain = kind & OP_KIND;
   if (plain === OP_WRITE_AFTER || plain === OP_WRITE_SAME_VALUE || plain === OP_COMPARE) return r.u53();
-  return plain === OP_WRITE_UPON || plain === OP_BASE ? Context.decode(r) : SAID_BY_RECORD;
+  return plain === OP_WRITE_UPON || plain === OP_BASE ? Context.decode(r, spare) : SAID_BY_RECORD;
 }
 
 /** Skips a journal record, which begins with its length. */

@@ -9,7 +9,7 @@
  */
 import { type ByteReader, ByteWriter, f64At, TruncatedError, textOf, u53At } from '../../base/bytes.ts';
 import { crcOf, spread52 } from '../../base/hash.ts';
-import { ACTOR_BYTES, actorName, actorNumber, compareActors } from '../../causality/actors.ts';
+import { ACTOR_BYTES, actorAt, actorName, actorNumber, compareActors } from '../../causality/actors.ts';
 import { type Codec, Cursor } from '../btree/btree.ts';
 import { PLACE_BYTES, PLACED_ACTOR, timestampAt, timestampIn } from './list-position.ts';
 
@@ -169,23 +169,6 @@ function isPlaced({ field, actor, hlc }: Entry): boolean {
   const name = actorName(actor);
   for (let i = 0; i < ACTOR_BYTES; i++) if (field.charCodeAt(PLACED_ACTOR + i) !== name.charCodeAt(i)) return false;
   return timestampIn(field) === hlc;
-}
-
-// These variables cache the last result of `actorAt`, because consecutive entries nearly always have the same actor.
-let lastLow = 0;
-let lastHigh = 0;
-let lastActor = 0;
-
-/** Returns the number of the actor whose eight-byte name is at offset `at`. */
-export function actorAt(b: Buffer, at: number): number {
-  const low = b[at] | (b[at + 1] << 8) | (b[at + 2] << 16) | (b[at + 3] << 24);
-  const high = b[at + 4] | (b[at + 5] << 8) | (b[at + 6] << 16) | (b[at + 7] << 24);
-  if (low !== lastLow || high !== lastHigh || lastActor === 0) {
-    lastLow = low;
-    lastHigh = high;
-    lastActor = actorNumber(textOf(b, at, at + ACTOR_BYTES));
-  }
-  return lastActor;
 }
 
 /** The offset of the next byte to decode, shared by the reading functions below. */

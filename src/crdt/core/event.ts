@@ -14,10 +14,10 @@
  */
 import { ByteReader, type ByteWriter, compareBytes, TruncatedError } from '../../base/bytes.ts';
 import { BULK_ITEMS } from '../../base/limits.ts';
-import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
+import { ACTOR_BYTES, actorAt, actorName, actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import { BulkItems, BulkReader, BulkRemovals, dotOf, ItemOffsets } from './bulk-items.ts';
-import { actorAt, DOT_BYTES, decodePayload, encodePayload } from './entry.ts';
+import { DOT_BYTES, decodePayload, encodePayload } from './entry.ts';
 import { isItem } from './kinds.ts';
 
 /** Identifies one entry by its field and dot, usually in order to remove it. */

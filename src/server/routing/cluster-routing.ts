@@ -57,8 +57,8 @@ export class ClusterRouting implements Routing, CommandRouting {
     const { pending } = this.forwardSender;
     this.backpressure = new Backpressure(() => pending.count + weightOf(pending.bytes) + cluster.groups.undecidedCount);
     cluster.listPeers.watchForwarded = () => {
-      const ids = [...pending.atPeers.keys()];
-      return () => !ids.some((id) => pending.atPeers.has(id));
+      const ids = pending.atPeers.values().map(({ id }) => id);
+      return () => !ids.some((id) => pending.find(id) !== undefined);
     };
     this.groupCommands = new GroupCommands(runner, this.forwardSender, this.forwardReceiver);
     this.commandUndo = new CommandUndo(runner, cluster.fanOut);

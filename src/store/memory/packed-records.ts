@@ -19,10 +19,9 @@ import { tunable } from '../../base/tunable.ts';
 import { intervalHash } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import { EncodedItems } from '../../crdt/core/encoded-items.ts';
-import { Entry, HLC_BYTES } from '../../crdt/core/entry.ts';
+import { type Entry, HLC_BYTES } from '../../crdt/core/entry.ts';
 import type { Items } from '../../crdt/core/items.ts';
-import { REGISTER, STRING } from '../../crdt/core/kinds.ts';
-import { runField } from '../../crdt/state/counter.ts';
+import { STRING } from '../../crdt/core/kinds.ts';
 import {
   addOlderIntervals,
   canPackCollection,
@@ -55,6 +54,7 @@ import {
   packedEntriesBytes,
   unpackEntries,
 } from './packed-entries.ts';
+import { PlainEntry } from './plain-entry.ts';
 import { simplify } from './simple-forms.ts';
 import { MAX_RECORD_BYTES, type RecordAddress, Slab } from './slab.ts';
 import { COUNTED, COUNTED_EXPIRES, COUNTER, RAW, StoredKey } from './stored-key.ts';
@@ -505,12 +505,12 @@ export class PackedRecords {
 
   /** Returns a copy of the key's CRDT entries, which the undo log keeps in order to undo their removal. */
   entries(address: RecordAddress): Entry[] | LazyEntries {
+    const flags = this.flags(address);
+    if ((flags & (COLLECTION | HAS_ENTRIES)) === 0) return new PlainEntry(this, address);
     const start = this.valueStart(address);
     const end = start + this.valueBytes(address);
-    const flags = this.flags(address);
     if (flags & COLLECTION)
       return new RemovedCollection(copyOf(this.bytes(address), start, end), this.deadline(address));
-    if ((flags & HAS_ENTRIES) === 0) return [this.onlyEntry(address)];
     const entriesAt = this.entriesAt(address);
     const copy = copyOf(this.bytes(address), start, entriesAt + packedEntriesBytes(this.bytes(address), entriesAt));
     const entries = () => [
@@ -521,11 +521,7 @@ export class PackedRecords {
 
   /** Returns the only CRDT entry of a plain string or counter, that is, of a string record without HAS_ENTRIES. */
   onlyEntry(address: RecordAddress): Entry {
-    const actor = this.actor(address);
-    const text = textOf(this.bytes(address), this.valueStart(address), this.valueEnd(address));
-    return this.flags(address) & COUNTER
-      ? new Entry(runField(actor, this.from(address) + 1), actor, this.to(address), '', Number(text))
-      : new Entry(REGISTER, actor, this.to(address), text, this.deadline(address));
+    return new PlainEntry(this, address).entries()[0];
   }
 
   /** Returns the offset just after a string's packed context, which is where its packed entries begin. */

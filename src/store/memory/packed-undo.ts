@@ -1,21 +1,59 @@
 /**
  * Connects packed keys to the undo log. The undo log attaches a key's undo records to the key's `StoredKey` object, but
- * a packed key is held as bytes and has no object. So an empty proxy object holds the undo records for as long as the
- * key's writes may have to be rolled back. The undo records move along when the key is packed or unpacked.
+ * a packed key is held as bytes and has no object. So a small proxy holds the undo records for as long as the key's
+ * writes may have to be rolled back. The undo records move along when the key is packed or unpacked.
+ *
+ * This is a hot path. A proxy is found by the hash in the key's record, and decodes the key's name only on demand.
  */
 
+import { compareBytes, textOf } from '../../base/bytes.ts';
+import { ChainedTable } from '../../base/chained-table.ts';
 import type { PackedKeys } from './packed-keys.ts';
 import { HAS_UNDO_RECORDS } from './packed-records.ts';
 import type { RecordAddress } from './slab.ts';
-import { StoredKey } from './stored-key.ts';
-import type { UndoLog, UndoRecord } from './undo-log.ts';
+import type { StoredKey } from './stored-key.ts';
+import { arenaFor } from './undo-arena.ts';
+import type { ChangedKey, UndoLog, UndoRecord } from './undo-log.ts';
 
-/** The value of `StoredKey.flags` that identifies a proxy object, which only holds a packed key's undo records. */
-const IS_PROXY = -1;
+class KeyProxy implements ChangedKey {
+  changes: UndoRecord | null = null;
+  nextInBucket: KeyProxy | null = null;
+  readonly hash: number;
+  readonly db: number;
+  readonly slot: number;
+  /** The key's name is buf[start, end). */
+  private readonly buf: Buffer;
+  private readonly start: number;
+  private readonly end: number;
+
+  constructor(packed: PackedKeys, address: RecordAddress) {
+    this.hash = packed.hash(address);
+    this.db = packed.db(address);
+    this.slot = packed.slot(address);
+    const at = packed.keyStart(address);
+    const length = packed.keyLength(address);
+    const w = arenaFor(length);
+    this.buf = w.buf;
+    this.start = w.pos;
+    this.end = w.pos + length;
+    w.copy(packed.bytes(address), at, at + length);
+  }
+
+  get key(): string {
+    return textOf(this.buf, this.start, this.end);
+  }
+
+  isOf(packed: PackedKeys, address: RecordAddress): boolean {
+    if (this.hash !== packed.hash(address) || this.db !== packed.db(address)) return false;
+    const at = packed.keyStart(address);
+    const end = at + packed.keyLength(address);
+    return compareBytes(this.buf, this.start, this.end, packed.bytes(address), at, end) === 0;
+  }
+}
 
 export class PackedUndo {
-  /** The proxy objects that hold the undo records of packed keys, by database index and key name. */
-  private readonly proxies: Map<string, StoredKey>[] = [];
+  /** The proxies of the packed keys that have undo records. A key has at most one. */
+  private readonly proxies = new ChainedTable<KeyProxy>();
   private readonly packed: PackedKeys;
   private readonly undoLog: UndoLog;
 
@@ -26,26 +64,19 @@ export class PackedUndo {
     this.packed = packed;
     this.undoLog = undoLog;
     undoLog.onFree = (o) => {
-      if (o.flags !== IS_PROXY) onFree(o);
-      else if (this.proxies[o.db].get(o.key) === o) this.proxies[o.db].delete(o.key);
+      if (o instanceof KeyProxy) this.proxies.remove(o);
+      else onFree(o as StoredKey);
     };
   }
 
   /** Adds an undo record for a write to a packed key, as `UndoLog.noteEvent` does for an object. */
   noteEvent(address: RecordAddress, to: number): UndoRecord {
-    const { packed } = this;
-    const key = packed.key(address);
-    const known = packed.flags(address) & HAS_UNDO_RECORDS ? this.proxies[packed.db(address)]?.get(key) : undefined;
-    const o = known ?? this.proxy(key, packed.slot(address), packed.db(address));
-    packed.setFlags(address, packed.flags(address) | HAS_UNDO_RECORDS);
-    return this.undoLog.noteEvent(o, to);
+    return this.undoLog.noteEvent(this.proxyOf(address) ?? this.newProxy(address), to);
   }
 
-  /** Returns the proxy object that holds a packed key's undo records, or null if the key has none. */
-  proxyOf(address: RecordAddress): StoredKey | null {
-    const { packed } = this;
-    if ((packed.flags(address) & HAS_UNDO_RECORDS) === 0) return null;
-    return this.proxies[packed.db(address)]?.get(packed.key(address)) ?? null;
+  /** Returns the proxy that holds a packed key's undo records, or null if the key has none. */
+  proxyOf(address: RecordAddress): KeyProxy | null {
+    return this.packed.flags(address) & HAS_UNDO_RECORDS ? this.find(address) : null;
   }
 
   /** Discards a packed key's undo records, after a write that cannot be undone has replaced the whole key. */
@@ -53,33 +84,41 @@ export class PackedUndo {
     const o = this.proxyOf(address);
     if (o === null) return;
     this.undoLog.forgetOverwritten(o);
-    this.proxies[o.db].delete(o.key);
+    this.proxies.remove(o);
   }
 
-  /** Moves the undo records of a key that is being unpacked from its proxy object to its new object `into`. */
+  /** Moves the undo records of a key that is being unpacked from its proxy to its new object `into`. */
   unpack(address: RecordAddress, into: StoredKey): void {
     const o = this.proxyOf(address);
     if (o === null) return;
-    this.proxies[o.db].delete(o.key);
+    this.proxies.remove(o);
     moveChanges(o, into);
   }
 
-  /** Moves the undo records of a key that is being packed from its object to a new proxy object. */
+  /** Moves the undo records of a key that is being packed from its object to a new proxy. */
   pack(from: StoredKey, address: RecordAddress): void {
-    if (from.changes === null) return;
-    this.packed.setFlags(address, this.packed.flags(address) | HAS_UNDO_RECORDS);
-    moveChanges(from, this.proxy(from.key, from.slot, from.db));
+    if (from.changes !== null) moveChanges(from, this.newProxy(address));
   }
 
-  private proxy(key: string, slot: number, db: number): StoredKey {
-    const o = new StoredKey(key, slot, db);
-    o.flags = IS_PROXY;
-    (this.proxies[db] ??= new Map()).set(key, o);
+  private find(address: RecordAddress): KeyProxy | null {
+    let o = this.proxies.first(this.packed.hash(address));
+    while (o !== null && !o.isOf(this.packed, address)) o = o.nextInBucket;
+    return o;
+  }
+
+  private newProxy(address: RecordAddress): KeyProxy {
+    const { packed, proxies } = this;
+    // A record that was dropped, for example by a flush, leaves its proxy behind. That proxy is not this key's any more.
+    const former = this.find(address);
+    if (former !== null) proxies.remove(former);
+    packed.setFlags(address, packed.flags(address) | HAS_UNDO_RECORDS);
+    const o = new KeyProxy(packed, address);
+    proxies.add(o);
     return o;
   }
 }
 
-function moveChanges(from: StoredKey, to: StoredKey): void {
+function moveChanges(from: ChangedKey, to: ChangedKey): void {
   to.changes = from.changes;
   for (let c = to.changes; c !== null; c = c.earlier) c.o = to;
   from.changes = null;

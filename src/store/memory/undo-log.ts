@@ -11,7 +11,7 @@
  * This file only keeps the records. `store/write/undo` builds the compensating events. `store/write/erase` rolls back
  * writes that no replica has, and needs no such events.
  */
-import { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { ByteReader, type ByteWriter } from '../../base/bytes.ts';
 import type { Context } from '../../causality/context.ts';
 import type { BulkItems } from '../../crdt/core/bulk-items.ts';
 import { decodeEntry, decodePayload, type Entry } from '../../crdt/core/entry.ts';
@@ -19,7 +19,7 @@ import type { EntryRef } from '../../crdt/core/event.ts';
 import { INCREMENT, REGISTER } from '../../crdt/core/kinds.ts';
 import { runField } from '../../crdt/state/counter.ts';
 import type { DisplacedEntries } from '../../crdt/state/displaced.ts';
-import type { StoredKey } from './stored-key.ts';
+import { arenaFor } from './undo-arena.ts';
 
 const NOTHING: readonly never[] = [];
 /** The fields that an overwrite of a string writes: only the register, which holds the string's value. */
@@ -36,9 +36,14 @@ export interface ItemIncrement {
 /** The entries that a write removed, in a form that builds the list only when an undo needs it. */
 export type LazyEntries = Pick<DisplacedEntries, 'isEmpty' | 'entries'>;
 
-/** The size of a buffer that many `EditedBytes` share, because allocating a buffer takes longer than filling it. */
-const SHARED_BYTES = 8192;
-let shared = new ByteWriter(SHARED_BYTES);
+/** A key with undo records: its `StoredKey` object, or the proxy of a packed key (`packed-undo`). */
+export interface ChangedKey {
+  readonly key: string;
+  readonly slot: number;
+  readonly db: number;
+  /** The key's latest undo record. */
+  changes: UndoRecord | null;
+}
 
 /**
  * The entries that an in-place edit of a packed collection (`store/write/in-place-edits`) removed and added. They are
@@ -52,9 +57,7 @@ export class EditedBytes implements LazyEntries {
 
   constructor(removed: ByteWriter, added: ByteWriter) {
     const length = removed.pos + added.pos;
-    const isShared = length <= SHARED_BYTES / 2;
-    if (isShared && shared.pos + length > SHARED_BYTES) shared = new ByteWriter(SHARED_BYTES);
-    const w = isShared ? shared : new ByteWriter(length);
+    const w = arenaFor(length);
     this.buf = w.buf;
     this.start = w.pos;
     this.end = w.pos + length;
@@ -83,8 +86,7 @@ export class EditedBytes implements LazyEntries {
 
 /** Records what one write event of a command did to one key, so that the change can be undone. */
 export class UndoRecord {
-  /** The object of the changed key. For a packed key this is a proxy object (see `packed-undo`). */
-  o: StoredKey;
+  o: ChangedKey;
   /** The timestamp of the write, which is also the timestamp of the entries that the write added. */
   readonly to: number;
   private writtenFields: readonly string[] = NOTHING;
@@ -138,7 +140,7 @@ export class UndoRecord {
   /** The previous change made by the same command. A command's undo records are linked from newest to oldest. */
   next: UndoRecord | null = null;
 
-  constructor(o: StoredKey, to: number) {
+  constructor(o: ChangedKey, to: number) {
     this.o = o;
     this.to = to;
   }
@@ -278,7 +280,7 @@ export class UndoLog {
   /** True if the current command may have to be undone, so that its changes must be recorded. */
   isRecording = false;
   /** Called when a key's object has no undo records left. */
-  onFree: (o: StoredKey) => void = () => {};
+  onFree: (o: ChangedKey) => void = () => {};
   /** The undo record of the current command's latest change. */
   latest: UndoRecord | null = null;
 
@@ -312,7 +314,7 @@ export class UndoLog {
   }
 
   /** Adds an undo record for the current command's write to key `o` with timestamp `to`, and returns the record. */
-  noteEvent(o: StoredKey, to: number): UndoRecord {
+  noteEvent(o: ChangedKey, to: number): UndoRecord {
     const c = new UndoRecord(o, to);
     c.next = this.latest;
     this.latest = c;
@@ -323,7 +325,7 @@ export class UndoLog {
   }
 
   /** Sets `isKnownElsewhere` on each undo record of a key for which `has` reports that another node has the change. */
-  noteKnownElsewhere(o: StoredKey, has: (c: UndoRecord) => boolean): void {
+  noteKnownElsewhere(o: ChangedKey, has: (c: UndoRecord) => boolean): void {
     for (let c = o.changes; c !== null; c = c.earlier) c.isKnownElsewhere ||= has(c);
   }
 
@@ -351,7 +353,7 @@ export class UndoLog {
    * Discards a key's undo records, after a write that cannot be undone has replaced the whole key. Entries that earlier
    * writes removed must then never be restored.
    */
-  forgetOverwritten(o: StoredKey): void {
+  forgetOverwritten(o: ChangedKey): void {
     cutChain(o.changes);
     o.changes = null;
   }
@@ -360,7 +362,7 @@ export class UndoLog {
    * Drops from a key's undo records the entries that `isLost` reports as permanently removed, so that no undo restores
    * them.
    */
-  dropDisplaced(o: StoredKey, me: number, isLost: (e: EntryRef, by: UndoRecord) => boolean): void {
+  dropDisplaced(o: ChangedKey, me: number, isLost: (e: EntryRef, by: UndoRecord) => boolean): void {
     for (let c = o.changes; c !== null; c = c.earlier) {
       const by = c;
       if (c.hasDisplaced) c.displaced = c.displaced.filter((e) => !isLost(e, by));

@@ -26,7 +26,7 @@ import {
   workBuffer,
 } from '../../base/bytes.ts';
 import { addHash, crcOf, spread52, subtractHash } from '../../base/hash.ts';
-import { ACTOR_BYTES, actorName } from '../../causality/actors.ts';
+import { ACTOR_BYTES, actorAt, actorName } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import type { Dot } from '../../causality/dot.ts';
 import { LEAF_BYTES, lengthBytes, putLength } from '../../crdt/btree/leaf.ts';
@@ -36,7 +36,6 @@ import { putStep } from '../../crdt/collections/list.ts';
 import type { ItemOffsets } from '../../crdt/core/bulk-items.ts';
 import { EncodedItems } from '../../crdt/core/encoded-items.ts';
 import {
-  actorAt,
   beginPayload,
   contentOf,
   DOT_BYTES,

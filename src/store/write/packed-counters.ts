@@ -10,10 +10,10 @@
  */
 
 import { ByteWriter, u53At } from '../../base/bytes.ts';
-import { ACTOR_BYTES, actorName } from '../../causality/actors.ts';
+import { ACTOR_BYTES, actorAt, actorName } from '../../causality/actors.ts';
 import { msOfHlc } from '../../causality/clock.ts';
 import type { ItemOffsets } from '../../crdt/core/bulk-items.ts';
-import { actorAt, beginPayload, DOT_BYTES, type Entry } from '../../crdt/core/entry.ts';
+import { beginPayload, DOT_BYTES, type Entry } from '../../crdt/core/entry.ts';
 import { beginAdditions, beginEvent, beginRemovals, EventCursor } from '../../crdt/core/event.ts';
 import { DEADLINE } from '../../crdt/core/kinds.ts';
 import { beginKeyRecord, type CompactRecord, finishRecord, KEY_EVENT } from '../journal/records.ts';

@@ -29,7 +29,7 @@ import { runField, sumPayload, sumText } from '../../crdt/state/counter.ts';
 import { registerName } from '../../crdt/state/key-deadline.ts';
 import type { Database } from '../keyspace/database.ts';
 import type { StoredKey } from '../memory/stored-key.ts';
-import { type MakerOf, makerLookupOf, type UndoRecord } from '../memory/undo-log.ts';
+import { type ChangedKey, type MakerOf, makerLookupOf, type UndoRecord } from '../memory/undo-log.ts';
 import { undoItemIncrement } from './collections.ts';
 import { changesByKey, erase } from './erase.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
@@ -183,7 +183,7 @@ export class Undo {
     }
     // A script may have written one key a million times. To avoid quadratic time, each undo record is released as soon
     // as it is undone, and the lookup from entries to undo records is built only once per key.
-    const known = new Map<StoredKey, MakerOf>();
+    const known = new Map<ChangedKey, MakerOf>();
     for (let c = changes; c !== null; c = c.next) {
       const change = c;
       const makerOf: MakerOf = (e) => {

@@ -1,0 +1,55 @@
+/**
+ * The only CRDT entry of a plain string or counter. A packed record does not store this entry, because the entry follows
+ * from the record's header and value (`packed-records`).
+ */
+import { ByteReader } from '../../base/bytes.ts';
+import { Entry } from '../../crdt/core/entry.ts';
+import { REGISTER } from '../../crdt/core/kinds.ts';
+import { runField } from '../../crdt/state/counter.ts';
+import type { PackedRecords } from './packed-records.ts';
+import type { RecordAddress } from './slab.ts';
+import { COUNTER } from './stored-key.ts';
+import { arenaFor } from './undo-arena.ts';
+import type { LazyEntries } from './undo-log.ts';
+
+/** The size in bytes of the three numbers that precede the copied value. */
+const NUMBERS_BYTES = 24;
+
+/** A copy of a plain string or counter. The undo log keeps one when the value is replaced, and seldom decodes it. */
+export class PlainEntry implements LazyEntries {
+  readonly isEmpty = false;
+  private readonly isCounter: boolean;
+  private readonly actor: number;
+  private readonly buf: Buffer;
+  private readonly start: number;
+  private readonly end: number;
+
+  constructor(packed: PackedRecords, address: RecordAddress) {
+    const at = packed.valueStart(address);
+    const length = packed.valueBytes(address);
+    const w = arenaFor(NUMBERS_BYTES + length);
+    this.isCounter = (packed.flags(address) & COUNTER) !== 0;
+    this.actor = packed.actor(address);
+    this.buf = w.buf;
+    this.start = w.pos;
+    w.f64(packed.from(address));
+    w.f64(packed.to(address));
+    w.f64(packed.deadline(address));
+    w.copy(packed.bytes(address), at, at + length);
+    this.end = w.pos;
+  }
+
+  entries(): [Entry] {
+    const { actor, end } = this;
+    const r = new ByteReader(this.buf, this.start, end);
+    const from = r.f64();
+    const to = r.f64();
+    const deadline = r.f64();
+    const text = r.rawStr(end - r.pos);
+    return [
+      this.isCounter
+        ? new Entry(runField(actor, from + 1), actor, to, '', Number(text))
+        : new Entry(REGISTER, actor, to, text, deadline),
+    ];
+  }
+}
