@@ -14,11 +14,11 @@ import { constantNames } from './constant-names.ts';
 const MODULES = 'dist/modules';
 
 rmSync('dist', { recursive: true, force: true });
-// the types of the package's interface keep their comments, and the code has none
-execSync(`tsc -p tsconfig.build.json --outDir ${MODULES} --emitDeclarationOnly`, { stdio: 'inherit' });
-execSync(`tsc -p tsconfig.build.json --outDir ${MODULES} --removeComments --declaration false --noCheck`, {
-  stdio: 'inherit',
-});
+// The build checks no types, because `npm run types` does. The types of the package's interface keep their comments and
+// refer to no other file, and the code has no comments.
+const tsc = (options: string) => execSync(`tsc ${options} --outDir ${MODULES} --noCheck`, { stdio: 'inherit' });
+tsc('src/index.ts src/index.cts --ignoreConfig --module nodenext --noResolve --declaration --emitDeclarationOnly');
+tsc('-p tsconfig.build.json --removeComments --declaration false');
 const threads = ['platform/sqlite/thread', 'platform/net/beacon-thread', 'platform/vectors/graph-thread'];
 const entries = ['main', 'private-files', 'index', 'cli/main', 'cli/parent-guard', 'cli/redis-cli/main', ...threads];
 const bundle = await rollup({
