@@ -5,6 +5,7 @@
 import * as fs from 'node:fs';
 import * as os from 'node:os';
 import * as v8 from 'node:v8';
+import { coreLimit } from './system.ts';
 
 /**
  * Lets V8 inline larger functions than usual. Call it before any code is hot: Node.js 24 aborts if this limit changes
@@ -14,14 +15,21 @@ export function inlineLargerFunctions(): void {
   v8.setFlagsFromString('--max-inlined-bytecode-size=700');
 }
 
+/** With this many cores, the compiler's threads run beside the main thread, and commands do not wait for them. */
+const AMPLE_CORES = 4;
+
 /**
- * Sets how much V8 may inline into one function in all. A single node allows twice the usual amount, since a command
- * passes through many small functions. A member of a cluster runs several times as much code, and allows a third of the
- * usual amount. That makes compiling about three times as cheap, and so shortens the waits after a start and during a
- * join. The price is up to a fifth of the speed at full load.
+ * Returns how many bytes of bytecode V8 may inline into one function in all. That is normally twice V8's default, since
+ * a command passes through many small functions. A member of a cluster runs several times as much code, so with few
+ * cores it allows a third of the default. That makes compiling about three times as cheap, and so shortens the waits
+ * after a start and during a join. The price is up to a fifth of the speed at full load.
  */
+export function inliningBudget(isMember: boolean, cores: number): number {
+  return isMember && cores < AMPLE_CORES ? 300 : 2000;
+}
+
 export function setInliningBudget(isMember: boolean): void {
-  v8.setFlagsFromString(`--max-inlined-bytecode-size-cumulative=${isMember ? 300 : 2000}`);
+  v8.setFlagsFromString(`--max-inlined-bytecode-size-cumulative=${inliningBudget(isMember, coreLimit())}`);
 }
 
 /** Linux: the threads of this process, oldest first. Node starts V8's workers as the third to the sixth. */

@@ -117,24 +117,44 @@ const GROUPS = '/sys/fs/cgroup';
 const OWN_GROUPS = '/proc/self/cgroup';
 
 /**
- * Memory that this process may use, in bytes: a container or a service manager may allow less than the machine has. A
- * limit also applies to all groups below it. Within a container the process's own group may look like the topmost one.
+ * Returns the directories of the control groups whose limits for a controller apply to this process. A limit also
+ * applies to all groups below it. Within a container the process's own group may look like the topmost one.
  */
-export function memoryLimit(machine: number, groups = GROUPS, ownGroups = OWN_GROUPS): number {
-  let least = machine;
+function groupDirectories(controller: string, groups: string, ownGroups: string): string[] {
+  const directories: string[] = [];
   for (const line of textOf(ownGroups).trim().split('\n')) {
     const [, controllers = '', path = ''] = /^\d+:([^:]*):(.*)$/.exec(line) ?? [];
-    const isFirst = controllers.split(',').includes('memory');
-    if (!isFirst && controllers !== '') continue;
-    const [root, file] = isFirst ? [`${groups}/memory`, 'memory.limit_in_bytes'] : [groups, 'memory.max'];
+    const isFirstVersion = controllers.split(',').includes(controller);
+    if (!isFirstVersion && controllers !== '') continue;
+    const root = isFirstVersion ? `${groups}/${controller}` : groups;
     const names = path.split('/').filter((name) => name !== '' && name !== '..');
-    for (let n = 0; n <= names.length; n++) {
-      const limit = Number(textOf([root, ...names.slice(0, n), file].join('/')).trim());
-      // A missing file gives 0 and `max` gives NaN. Both mean no limit.
-      if (limit > 0) least = Math.min(least, limit);
-    }
+    for (let n = 0; n <= names.length; n++) directories.push([root, ...names.slice(0, n)].join('/'));
   }
-  return least;
+  return directories;
+}
+
+/** Returns the lowest limit. A missing file gives 0 or NaN, and so does `max`. These and -1 mean no limit. */
+function lowest(machine: number, limits: number[]): number {
+  return limits.reduce((least, limit) => (limit > 0 ? Math.min(least, limit) : least), machine);
+}
+
+/** Returns the memory that this process may use, in bytes. A container or a service manager may have set a limit. */
+export function memoryLimit(machine: number, groups = GROUPS, ownGroups = OWN_GROUPS): number {
+  const limitOf = (at: string) => Number(textOf(`${at}/memory.max`) || textOf(`${at}/memory.limit_in_bytes`));
+  return lowest(machine, groupDirectories('memory', groups, ownGroups).map(limitOf));
+}
+
+/**
+ * Returns how many cores this process may keep busy. A quota of processor time can make that a fraction.
+ * @param allowed the number of cores that the process's affinity allows. Only recent versions of Node.js apply quotas
+ */
+export function coreLimit(allowed = os.availableParallelism(), groups = GROUPS, ownGroups = OWN_GROUPS): number {
+  const limitOf = (at: string) => {
+    const text = textOf(`${at}/cpu.max`) || `${textOf(`${at}/cpu.cfs_quota_us`)} ${textOf(`${at}/cpu.cfs_period_us`)}`;
+    const [quota, period] = text.split(' ').map(Number);
+    return quota / period;
+  };
+  return lowest(allowed, groupDirectories('cpu', groups, ownGroups).map(limitOf));
 }
 
 function textOf(file: string): string {
