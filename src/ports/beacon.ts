@@ -5,13 +5,17 @@
  * quickly as they would without a beacon.
  *
  * `Beacon` is the main thread's interface. `BeaconLoop` runs beside the main thread, in `platform/net/beacon-thread`
- * and in the simulator. The two communicate through four integers in shared memory, the *cells*.
+ * and in the simulator. The two communicate through four integers in shared memory, the *cells*. The loop is a watchdog:
+ * it sleeps until the last pulse that it has seen would be overdue.
  */
-import { type Clock, DOZE_MS, type Timers } from './clock.ts';
+import { type Clock, DOZE_MS, type Timer, type Timers } from './clock.ts';
 import { type Connection, NOBODY, type TlsOptions, type Transport } from './transport.ts';
 
-/** How often the beacon checks the main thread, and signals if that is blocked, in ms. */
+/** How often the beacon signals while the main thread is blocked, in ms. */
 export const BEACON_MS = 50;
+/** The main thread counts as blocked when its last pulse is this many ms old, while it is awake and while it dozes. */
+const BLOCKED_MS = 90;
+const DOZING_BLOCKED_MS = DOZE_MS + BEACON_MS;
 /** If two checks are further apart than this, in ms, the whole process has stopped and peers may have timed out. */
 const MAX_CHECK_GAP_MS = 250;
 /** The timeout for connecting to a peer, and the pause after a connection has failed, in ms. */
@@ -19,10 +23,11 @@ const CONNECT_TIMEOUT_MS = 2000;
 const RECONNECT_MS = 200;
 
 /**
- * Indexes of the shared cells. `PULSES` is a counter that the main thread increments. `COVERED_MS` accumulates the
- * result of `Beacon.takeCoveredMs`. `IS_PAUSED` is 1 while the node is paused, and `IS_DOZING` while it is idle.
+ * Indexes of the shared cells. `PULSED_AT` holds the time of the last pulse, in ms on the loop's clock modulo 2^32.
+ * `COVERED_MS` accumulates the result of `Beacon.takeCoveredMs`. `IS_PAUSED` is 1 while the node is paused, and
+ * `IS_DOZING` while it is idle.
  */
-export const PULSES = 0;
+export const PULSED_AT = 0;
 export const COVERED_MS = 1;
 export const IS_PAUSED = 2;
 export const IS_DOZING = 3;
@@ -70,8 +75,6 @@ export class BeaconLoop {
   private readonly clock: Clock;
   private plan: BeaconPlan = { limitMs: 0, tls: null, targets: [] };
   private channels = new Map<string, Channel>();
-  private pulses = 0;
-  private pulsedAt = 0;
   private checkedAt = 0;
 
   constructor(cells: Int32Array, transport: Pick<Transport, 'connect'>, clock: Clock) {
@@ -81,9 +84,13 @@ export class BeaconLoop {
   }
 
   /** Starts the checks, and returns a function that stops them. */
-  start(timers: Pick<Timers, 'every'>): () => void {
-    this.pulsedAt = this.checkedAt = this.clock.monotonic();
-    const timer = timers.every(BEACON_MS, () => this.check());
+  start(timers: Pick<Timers, 'after'>): () => void {
+    let timer: Timer;
+    const run = () => {
+      timer = timers.after(this.check(), run);
+    };
+    this.checkedAt = this.clock.monotonic();
+    run();
     return () => timer.cancel();
   }
 
@@ -101,19 +108,22 @@ export class BeaconLoop {
     this.setPlan({ ...this.plan, targets: [] });
   }
 
-  private check(): void {
+  /** Signals to the peers if the main thread is blocked. Returns the time until the next check, in ms. */
+  private check(): number {
+    const { cells } = this;
+    // The main thread pulses before it changes this flag, so the pulse that is read next is never older than the flag.
+    const blockedMs = Atomics.load(cells, IS_DOZING) === 1 ? DOZING_BLOCKED_MS : BLOCKED_MS;
+    const pulsedAt = Atomics.load(cells, PULSED_AT);
     const now = this.clock.monotonic();
+    const silentMs = (now - pulsedAt) | 0;
     const gapMs = now - this.checkedAt;
-    const pulses = Atomics.load(this.cells, PULSES);
-    const hasPulsed = pulses !== this.pulses;
-    const isAsleep = Atomics.load(this.cells, IS_DOZING) === 1 && now - this.pulsedAt < DOZE_MS + BEACON_MS / 2;
-    const isBlocked = !hasPulsed && !isAsleep;
     this.checkedAt = now;
-    this.pulses = pulses;
-    if (hasPulsed) this.pulsedAt = now;
-    if (Atomics.load(this.cells, IS_PAUSED) === 1 || now - this.pulsedAt > this.plan.limitMs) return;
-    if (gapMs <= MAX_CHECK_GAP_MS) Atomics.add(this.cells, COVERED_MS, Math.round(gapMs));
-    if (isBlocked) for (const channel of this.channels.values()) this.signal(channel, now);
+    if (Atomics.load(cells, IS_PAUSED) === 1 || silentMs > this.plan.limitMs) return BEACON_MS;
+    if (gapMs <= MAX_CHECK_GAP_MS) Atomics.add(cells, COVERED_MS, Math.round(gapMs));
+    // A long command may wake a dozing node at any moment, which limits the sleep.
+    if (silentMs < blockedMs) return Math.min(blockedMs - silentMs, 2 * BEACON_MS);
+    for (const channel of this.channels.values()) this.signal(channel, now);
+    return BEACON_MS;
   }
 
   private signal(channel: Channel, now: number): void {

@@ -19,11 +19,18 @@ export interface BeaconOrder {
   plan: BeaconPlan | null;
 }
 
-const clock: Clock = { now: () => Date.now(), monotonic: () => performance.now() };
+/** A clock that all threads of the process share. `performance.now` may count from the start of its thread. */
+export const beaconClock: Clock = {
+  now: () => Date.now(),
+  monotonic() {
+    const [seconds, nanoseconds] = process.hrtime();
+    return seconds * 1000 + nanoseconds / 1e6;
+  },
+};
 
-function every(ms: number, run: () => void) {
-  const timer = setInterval(run, ms);
-  return { cancel: () => clearInterval(timer) };
+function after(ms: number, run: () => void) {
+  const timer = setTimeout(run, ms);
+  return { cancel: () => clearTimeout(timer) };
 }
 
 if (workerData === BEACON_THREAD) {
@@ -32,8 +39,8 @@ if (workerData === BEACON_THREAD) {
   parentPort!.on('message', ({ id, cells, plan }: BeaconOrder) => {
     let beacon = beacons.get(id);
     if (beacon === undefined) {
-      const loop = new BeaconLoop(cells, transport, clock);
-      beacon = { loop, stop: loop.start({ every }) };
+      const loop = new BeaconLoop(cells, transport, beaconClock);
+      beacon = { loop, stop: loop.start({ after }) };
       beacons.set(id, beacon);
     }
     if (plan !== null) return beacon.loop.setPlan(plan);

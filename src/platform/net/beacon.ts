@@ -13,10 +13,10 @@ import {
   COVERED_MS,
   IS_DOZING,
   IS_PAUSED,
-  PULSES,
+  PULSED_AT,
 } from '../../ports/beacon.ts';
 import type { Log } from '../../ports/log.ts';
-import { BEACON_THREAD, type BeaconOrder } from './beacon-thread.ts';
+import { BEACON_THREAD, type BeaconOrder, beaconClock } from './beacon-thread.ts';
 
 /** `.js` when compiled, `.ts` when a loader runs the sources. */
 const EXTENSION = path.extname(fileURLToPath(import.meta.url));
@@ -54,6 +54,7 @@ export class ThreadBeacon implements Beacon {
 
   constructor(log: Log) {
     this.log = log;
+    this.pulse();
   }
 
   setPlan(plan: BeaconPlan): void {
@@ -69,7 +70,7 @@ export class ThreadBeacon implements Beacon {
   }
 
   pulse(): void {
-    Atomics.add(this.cells, PULSES, 1);
+    Atomics.store(this.cells, PULSED_AT, beaconClock.monotonic());
   }
 
   setDozing(isDozing: boolean): void {

@@ -9,7 +9,7 @@ import {
   CELL_COUNT,
   COVERED_MS,
   IS_DOZING,
-  PULSES,
+  PULSED_AT,
 } from '../../ports/beacon.ts';
 import type { Clock, Timers } from '../../ports/clock.ts';
 import { PausableTime } from '../../ports/pausable-time.ts';
@@ -29,6 +29,7 @@ export class SimBeacon implements Beacon {
   constructor(network: SimNetwork, host: string, world: Clock & Timers, random: SeededRandom) {
     this.time = new PausableTime(world);
     this.loop = new BeaconLoop(this.cells, new SimSockets(network, host, this.time, random), this.time);
+    this.pulse();
   }
 
   setPlan(plan: BeaconPlan): void {
@@ -37,7 +38,7 @@ export class SimBeacon implements Beacon {
   }
 
   pulse(): void {
-    this.cells[PULSES]++;
+    this.cells[PULSED_AT] = this.time.monotonic();
   }
 
   setDozing(isDozing: boolean): void {
