@@ -91,6 +91,7 @@ export class Metronome implements Timers {
 
   private readonly beat = (): void => {
     const position = this.position();
+    this.timer = null;
     // The pace is settled first, because the periodic work reads it, and may stir the metronome.
     if (++this.calmBeats === AWAKE_BEATS) this.setDozing(true);
     this.planBeat();

@@ -128,7 +128,9 @@ export class Scheduler implements Allowance {
     this.lookedAt = now;
     this.looks++;
     if (rate >= ASKED_RATE) this.askedLook = this.looks;
-    if (rate > BUSY_RATE || foreground.idleShare() < BUSY_IDLE_SHARE) this.busyLook = this.looks;
+    // A dozing node reads the machine's load only once a period.
+    const readsLoad = !this.timers.isDozing || this.looks % PERIOD_LOOKS === 0;
+    if (rate > BUSY_RATE || (readsLoad && foreground.idleShare() < BUSY_IDLE_SHARE)) this.busyLook = this.looks;
     if (!this.isAsked || foreground.ceilingMs() === 0) this.share = 1;
     else if (this.share === 1) this.share = MIN_SHARE;
     else if (this.looks % PERIOD_LOOKS === 0) this.share = this.nextShare();

@@ -94,6 +94,8 @@ export class Membership {
   startedAt = 0;
   /** When the seeds' names were last resolved, in monotonic ms. */
   private lookedUpAt = Number.NEGATIVE_INFINITY;
+  /** When the links to the seeds were last checked, in monotonic ms, and the value of `Peers.epoch` at that time. */
+  private seedsChecked = { at: 0, epoch: -1 };
   /** True if this node was a member as of the last layout change. Used to detect that it has been removed. */
   private wasMember = false;
   /** For each link, the hash of the layout that was last received over it. */
@@ -263,7 +265,10 @@ export class Membership {
   private lookUpSeeds(): void {
     const { clock, seeds } = this.deps;
     const now = clock.monotonic();
-    if (now - this.lookedUpAt < LOOKUP_MS) return;
+    const { epoch } = this.deps.peers;
+    const isUnchanged = epoch === this.seedsChecked.epoch && now - this.seedsChecked.at < LOOKUP_MS;
+    if (isUnchanged || now - this.lookedUpAt < LOOKUP_MS) return;
+    this.seedsChecked = { at: now, epoch };
     const isCalm =
       seeds.list.every((seed) => this.addressBook.reachOf(seed).isComplete) &&
       this.ring.members.length > 1 &&

@@ -62,6 +62,7 @@ export class Ring {
   private soleOwner = '';
   /** The length of the longest list in `serving`, or null if it must be computed again. */
   private mostFormerHomes: number | null = null;
+  private cachedDigest: number | null = null;
   private isLed = false;
   /** A counter that grows with every change of the ring. Anything computed under an older value is stale. */
   epoch = 0;
@@ -116,7 +117,7 @@ export class Ring {
     this.epoch++;
     if (p === undefined) this.lists = [];
     else this.lists[p] = undefined;
-    this.ownerIds = this.mostFormerHomes = null;
+    this.ownerIds = this.mostFormerHomes = this.cachedDigest = null;
   }
 
   /** The largest number of replicas that a partition may have. It exceeds `n` while N is being lowered. */
@@ -335,8 +336,11 @@ export class Ring {
   /** Returns a hash of the layout and the serving replicas, which is equal on nodes with the same ring state. */
   digest(): number {
     if (this.layout === null) return 0;
-    const w = new ByteWriter(4096);
-    this.encode(w);
-    return hash52(w.latin1());
+    if (this.cachedDigest === null) {
+      const w = new ByteWriter(4096);
+      this.encode(w);
+      this.cachedDigest = hash52(w.latin1());
+    }
+    return this.cachedDigest;
   }
 }

@@ -57,6 +57,11 @@ export class SyncState {
   private epoch = 0;
   /** For each partition, the epoch in which it last fell out of sync. Comparisons from earlier epochs do not count. */
   private readonly lostAt: Float64Array;
+  /**
+   * The sum of `epoch` and the epochs of the peers and the ring when this node last found all partitions that it
+   * coordinates in sync. They stay in sync until that sum changes, so an idle node need not look at each one again.
+   */
+  private allInSyncAt = -1;
   private readonly deps: Deps;
   private readonly peers: Peers;
   private readonly ring: Ring;
@@ -86,6 +91,7 @@ export class SyncState {
   }
 
   loseProvisional(): void {
+    this.allInSyncAt = -1;
     for (const partition of this.provisional) {
       assert(this.isInSync(partition), 'a provisional partition counts as in sync');
       this.states[partition] = OUT_OF_SYNC;
@@ -159,10 +165,13 @@ export class SyncState {
   /** Returns the out-of-sync partitions of which this node is a home replica and the coordinator. */
   private outOfSyncPartitions(): number[] {
     const list: number[] = [];
+    const epochs = this.epoch + this.peers.epoch + this.ring.epoch;
+    if (epochs === this.allInSyncAt) return list;
     for (let partition = 0; partition < this.ring.partitions; partition++) {
       if (this.isInSync(partition) || !this.ring.homes(partition).includes(this.peers.self)) continue;
       if (this.deps.coordinates(partition)) list.push(partition);
     }
+    if (list.length === 0) this.allInSyncAt = epochs;
     return list;
   }
 

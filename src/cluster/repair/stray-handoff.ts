@@ -66,6 +66,8 @@ export class StrayHandoff {
    * of key groups that they are for.
    */
   private unchecked: { layout: number; groups: KeyGroups; partitions: number[] } | null = null;
+  /** The result of `foreignPartitions`, and the ring's epoch for which it holds. */
+  private foreign = { epoch: -1, partitions: [] as number[] };
   private readonly deps: RepairDeps;
   private readonly keys: WritableKeyspace;
   private readonly peers: Peers;
@@ -97,6 +99,16 @@ export class StrayHandoff {
     let n = 0;
     for (let p = 0; p < this.ring.partitions; p++) if (this.isStray(p) || this.isKept(p)) n++;
     return n;
+  }
+
+  /** Returns the partitions of which this node is no replica, and is not becoming one. */
+  private foreignPartitions(): readonly number[] {
+    const { ring, peers } = this;
+    if (this.foreign.epoch !== ring.epoch) {
+      const all = Array.from({ length: ring.partitions }, (_, p) => p);
+      this.foreign = { epoch: ring.epoch, partitions: all.filter((p) => !ring.isHomeOrGaining(p, peers.self)) };
+    }
+    return this.foreign.partitions;
   }
 
   private isStray(p: number): boolean {
@@ -139,7 +151,7 @@ export class StrayHandoff {
     if (this.isPaused) return;
     const { groups } = this.keys;
     const list: Stray[] = [];
-    for (let p = 0; p < this.ring.partitions; p++) {
+    for (const p of this.foreignPartitions()) {
       if (!this.isStray(p) || this.ring.isMoving(p)) continue;
       const homes = this.ring.homes(p);
       const owners = homes.map((id) => this.peers.byId.get(id)).filter((x): x is Peer => x?.isHealthy ?? false);

@@ -20,6 +20,8 @@ const REWRITTEN_PAGES = 5000;
 export class DiskRoom {
   /** The most bytes that one log file may take on this disk. It is known after `measure`. */
   maxLogBytes = 0;
+  /** The value of `Handle.finishedTurns` when the empty pages were last counted. Only a writer changes their number. */
+  private countedAfterTurns = -1;
   private readonly directory: string;
   private readonly data: Handle;
   private readonly reserve: DiskReserve;
@@ -63,8 +65,10 @@ export class DiskRoom {
 
   /** Returns some empty pages to the system, creates the reserve if it is missing, and reports the free space. */
   async keep(): Promise<Room> {
-    if (!this.data.isTaken) {
+    const { finishedTurns } = this.data;
+    if (!this.data.isTaken && finishedTurns !== this.countedAfterTurns) {
       const { pages, empty } = await this.data.pages();
+      this.countedAfterTurns = finishedTurns;
       if (empty > KEPT_EMPTY_PAGES && empty > pages / 4 && !this.data.isTaken)
         await this.data.inTurn(() => this.data.exec(`PRAGMA incremental_vacuum(${RETURNED_PAGES})`)).catch(() => {});
     }

@@ -194,9 +194,13 @@ export class SqliteEngine implements Engine {
   /** Throws if a file was deleted or moved. Writes to such a file still succeed, but their data would be lost. */
   private async checkFiles(): Promise<void> {
     const { directory } = this.options;
-    for (const [name, inode] of this.inodes) {
-      const there = await fs.promises.stat(path.join(directory, name)).catch(() => null);
-      if (there?.ino === inode) continue;
+    const files = [...this.inodes];
+    // The calls run together, so that their results wake the event loop only once.
+    const found = await Promise.all(
+      files.map(([name]) => fs.promises.stat(path.join(directory, name)).catch(() => null)),
+    );
+    for (const [i, [name, inode]] of files.entries()) {
+      if (found[i]?.ino === inode) continue;
       throw new GrammeError(
         'DATA_GONE',
         `${path.join(directory, name)} was deleted or moved while the server runs: save its keys with 'gramme export', then start it again`,

@@ -55,6 +55,8 @@ export class Handle {
   /** The tail of the queue of writers (`takeTurn`), and the number of writers that are running or waiting. */
   private lastTurn: Promise<void> = Promise.resolve();
   private turns = 0;
+  /** The number of writers that have had their turn. */
+  finishedTurns = 0;
 
   constructor(file: string) {
     this.file = file;
@@ -86,6 +88,7 @@ export class Handle {
     await before;
     return () => {
       this.turns--;
+      this.finishedTurns++;
       end();
     };
   }
