@@ -72,7 +72,7 @@ export class TickEnd implements OutputListener {
   onTickOver(beganAt: number): void {
     if (this.routing !== null) {
       this.routing.order.resumeWaiting();
-      this.routing.cluster.peers.flush();
+      this.routing.cluster.bus.flush();
     }
     this.connections.releaseHeldInput();
     this.drain.onTickOver();

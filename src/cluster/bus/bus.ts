@@ -91,6 +91,7 @@ export class Bus {
   isSuspended = false;
   private toFlush: Wire[] = [];
   private spareToFlush: Wire[] = [];
+  private isFlushScheduled = false;
 
   constructor(o: BusOptions) {
     this.options = o;
@@ -395,16 +396,24 @@ export class Bus {
   /** @internal Schedules a flush of the connection at the end of the current tick. */
   scheduleFlush(wire: Wire): void {
     this.toFlush.push(wire);
-    if (this.toFlush.length === 1) this.options.timers.endOfTick(this.flushAll);
+    if (this.isFlushScheduled || this.options.tick?.willFlush) return;
+    this.isFlushScheduled = true;
+    this.options.timers.endOfTick(this.onTickEnd);
   }
 
-  private readonly flushAll = (): void => {
+  private readonly onTickEnd = (): void => {
+    this.isFlushScheduled = false;
+    this.flush();
+  };
+
+  /** Flushes the connections on which frames were queued in this tick. */
+  flush(): void {
     const { toFlush } = this;
     this.toFlush = this.spareToFlush;
     this.spareToFlush = toFlush;
     for (const wire of toFlush) wire.onTickEnd();
     toFlush.length = 0;
-  };
+  }
 
   // ------------------------------------------------------------------ fault injection
 

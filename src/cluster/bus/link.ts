@@ -7,6 +7,13 @@ import type { Hello } from './handshake.ts';
 /** The longest time in ms for which a non-urgent message is held back, so that it can share a socket write. */
 export const LINGER_MS = 2;
 
+/**
+ * How soon a message is written. Any message leaves with the next write to its link. A `prompt` message causes that
+ * write at the end of the tick, and a `lingering` one after `LINGER_MS`. A `riding` message sets no timer, and waits at
+ * most until the next periodic check (`hurry`).
+ */
+export type Haste = 'prompt' | 'lingering' | 'riding';
+
 export interface Link {
   readonly nodeId: string;
   /** The protocol version that the two nodes agreed on in the handshake. */
@@ -32,14 +39,16 @@ export interface Link {
    *
    * Returns false if the link is down. A link that can't queue a message at all also returns false, and then closes. A
    * caller may therefore ignore the result: both nodes learn of every lost message as the loss of their link.
-   * @param mayLinger if true, the message waits for the next urgent message, but for at most `LINGER_MS`
+   * @param haste the default is `prompt`
    */
-  send(kind: number, buf: Buffer, start: number, end: number, mayLinger?: boolean): boolean;
+  send(kind: number, buf: Buffer, start: number, end: number, haste?: Haste): boolean;
   /**
-   * Writes the queued messages to the socket now, unless all of them were sent with `mayLinger`. While the peer is slow
-   * to read, the write is put off until the socket has drained.
+   * Writes the queued messages to the socket now, if any of them is prompt. While the peer is slow to read, the write
+   * is put off until the socket has drained.
    */
   flush(): void;
+  /** Flushes the link as if all queued messages were prompt. */
+  hurry(): void;
   /** Returns the number of bytes that are queued on the link or that the operating system has not accepted yet. */
   pending(): number;
   /** Returns true if some, but not all, parts of a large message of this kind have arrived from the peer. */

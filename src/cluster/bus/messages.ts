@@ -148,6 +148,8 @@ export const GROUP = 60;
 export const FORWARD_TO_GROUP = 61;
 /** Reports the sender's list of key groups, and its step in a change of that list (`consensus/list-changes`). */
 export const GROUP_LIST = 62;
+/** Carries a frame like REPLICATE, for whose ACK no reply waits. That ACK may travel with a later message. */
+export const REPLICATE_UNAWAITED = 63;
 
 /**
  * Returns true if a message of this kind makes its sender depend on the receiver for a while, so that the receiver
@@ -155,6 +157,14 @@ export const GROUP_LIST = 62;
  */
 export function isWork(kind: number): boolean {
   return IS_UPKEEP[kind] === 0;
+}
+
+/**
+ * Returns true if a message of this kind ends the doze of both nodes (`background/metronome`). The heartbeats of a key
+ * group never stop, so a group decides for itself when its node must be awake.
+ */
+export function wakes(kind: number): boolean {
+  return kind !== GROUP && isWork(kind);
 }
 
 const IS_UPKEEP = new Uint8Array(256);
@@ -167,6 +177,7 @@ for (const kind of [PING, PONG, ROLL_CALL, GOSSIP, RING, RING_NAME, CONFIRM, FLO
  * other lanes (`fragments`).
  */
 const LANES: ReadonlyMap<number, number> = new Map([
+  [REPLICATE_UNAWAITED, REPLICATE],
   // The grantor of a lease must receive the lease holder's writes before the lease is released.
   [ASK_LEASE, REPLICATE],
   [PIN, REPLICATE],

@@ -25,6 +25,8 @@ export interface BusOptions extends Secrets {
   partBytes?: number;
   /** Limits how long one link may handle input in one turn of the event loop. If absent, there is no limit. */
   turns?: Turns;
+  /** While `willFlush` is true, the owner is going to call `Bus.flush` in this tick, so the bus schedules no flush. */
+  tick?: { readonly willFlush: boolean };
 }
 
 export interface BusStats {

@@ -33,6 +33,8 @@ export interface UnackedFrame {
   hedged: boolean;
   /** True if the link was allowed to delay the frame. Its acknowledgement is then not used as a latency sample. */
   lingers: boolean;
+  /** False if the peer may delay its acknowledgement, which is then no latency sample either. */
+  isAwaited: boolean;
 }
 
 export class Peer {
@@ -50,6 +52,10 @@ export class Peer {
   frameNeedsSync = false;
   /** True if this tick's frame may be delayed briefly, to share a socket write (`cluster/quorum/lingering`). */
   frameLingers = false;
+  /** True if this tick's frame carries the reply to a command that the peer has forwarded. */
+  frameAnswers = false;
+  /** True if the peer must acknowledge this tick's frame at once (`cluster/quorum/lingering`). */
+  frameIsAwaited = true;
   /** When the last frame that could not be delayed was sent to the peer, in monotonic ms. */
   promptFrameAt = Number.NEGATIVE_INFINITY;
   nextSeq = 1;
@@ -471,6 +477,7 @@ export class Peers {
       this.epoch++;
     }
     this.listener?.onSweep(now);
+    for (const { link } of this.byId.values()) link?.hurry();
   }
 
   /** Handles the frame if it is a heartbeat (PING) or a heartbeat response (PONG). Returns false for other kinds. */

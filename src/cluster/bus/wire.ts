@@ -37,10 +37,10 @@ import {
   KIND_RENEW,
   KIND_SWITCH,
 } from './handshake.ts';
-import { LINGER_MS, type Link } from './link.ts';
+import { type Haste, LINGER_MS, type Link } from './link.ts';
 import type { Reason } from './link-policy.ts';
 import type { BusListener } from './listener.ts';
-import { isWork } from './messages.ts';
+import { isWork, wakes } from './messages.ts';
 import type { BusOptions, BusStats } from './options.ts';
 import type { Successor } from './successor.ts';
 
@@ -173,8 +173,10 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
   private out: Buffer = NO_BUFFER;
   private used = 0;
   private isScheduled = false;
-  /** True if a queued frame is urgent or has waited `LINGER_MS`, so that the next flush must write. */
+  /** True if a queued frame is prompt or has waited `LINGER_MS`, so that the next flush must write. */
   private isDue = false;
+  /** True if a queued frame must leave within `LINGER_MS`. */
+  private isLingering = false;
   private lingerTimer: Timer | null = null;
   /** The number of bytes that the connection had not yet sent at the last check. It may have sent more since. */
   private unsentBytes = 0;
@@ -295,11 +297,11 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
 
   // ---------------------------------------------------------------- sending
 
-  send(kind: number, buf: Buffer, start: number, end: number, mayLinger = false): boolean {
+  send(kind: number, buf: Buffer, start: number, end: number, haste: Haste = 'prompt'): boolean {
     if (this.phase !== UP || this.hasOverflowed) return false;
     assert(kind >= FIRST_MESSAGE_KIND && kind < 256, 'a message kind is a byte that no control frame uses');
+    if (wakes(kind)) this.bus.options.timers.stir?.();
     if (isWork(kind)) {
-      this.bus.options.timers.stir?.();
       const endsRest = this.isResting && !this.hasCarriedWork;
       this.hasCarriedWork = true;
       if (endsRest) this.bus.listener.onWork(this);
@@ -318,7 +320,8 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
       return false;
     }
     stats.framesOut++;
-    if (!mayLinger) this.isDue = true;
+    if (haste === 'prompt') this.isDue = true;
+    else if (haste === 'lingering') this.isLingering = true;
     if (!this.isScheduled) this.schedule();
     return true;
   }
@@ -336,7 +339,7 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
   flush(): void {
     if (this.used === 0 && this.outgoing === null) return;
     if (!this.isDue && this.outgoing === null) {
-      this.lingerTimer ??= this.bus.options.timers.after(LINGER_MS, this.onLingered);
+      if (this.isLingering) this.lingerTimer ??= this.bus.options.timers.after(LINGER_MS, () => this.hurry());
       return;
     }
     if (this.unsentBytes > 0) this.updateUnsent();
@@ -344,6 +347,12 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
     if (LINK_HOLD_BYTES.isReachedBy(this.unsentBytes)) return;
     this.write();
     if (this.outgoing !== null) this.writeFragments();
+  }
+
+  hurry(): void {
+    if (this.used === 0) return;
+    this.isDue = true;
+    this.flush();
   }
 
   pending(): number {
@@ -360,12 +369,8 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
     this.flush();
   }
 
-  private readonly onLingered = (): void => {
-    this.isDue = true;
-    this.flush();
-  };
-
   private endLingering(): void {
+    this.isLingering = false;
     this.lingerTimer?.cancel();
     this.lingerTimer = null;
   }
@@ -496,7 +501,7 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
   onFrame(kind: number, buf: Buffer, start: number, end: number): void {
     if (this.isMuted) return;
     if (this.phase === UP) {
-      if (kind === KIND_PART || (kind >= FIRST_MESSAGE_KIND && isWork(kind))) this.bus.options.timers.stir?.();
+      if (kind === KIND_PART || (kind >= FIRST_MESSAGE_KIND && wakes(kind))) this.bus.options.timers.stir?.();
       if (kind >= FIRST_MESSAGE_KIND) {
         this.bus.stats.framesIn++;
         this.bus.listener.onFrame(this, kind, buf, start, end);

@@ -1,6 +1,6 @@
 /** The dependencies that the key groups' code receives from its node, and the time limits for commands on a group. */
 
-import type { Clock, Random } from '../../ports/clock.ts';
+import type { Clock, Random, Timers } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
 import type { KeyGroup } from '../../ring/key-groups.ts';
 import type { Store } from '../../store/store.ts';
@@ -20,6 +20,7 @@ export interface GroupDeps {
   repair: Pick<AntiEntropy, 'compareWith' | 'hasHandedOver'>;
   listChanges: Pick<ListChanges, 'move' | 'version' | 'isBehind' | 'isHandingOver'>;
   tick: Tick;
+  timers: Pick<Timers, 'isDozing' | 'stir'>;
   clock: Clock;
   random: Random;
   log: Log;

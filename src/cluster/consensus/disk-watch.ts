@@ -46,7 +46,7 @@ export class DiskWatch {
   hang = NO_HANG;
   /** True if the disk has hung for so long that this node should coordinate no group. */
   mustHandOver = false;
-  private readonly deps: Pick<GroupDeps, 'store' | 'log'>;
+  private readonly deps: Pick<GroupDeps, 'store' | 'log' | 'timers'>;
   private readonly saves = new Set<Wait>();
   private readonly loads = new Set<Wait>();
   /** A small read that shows, during a long load, whether reads return at all. */
@@ -57,7 +57,7 @@ export class DiskWatch {
   private backlogBytes = 0;
   private hungAt = Number.NEGATIVE_INFINITY;
 
-  constructor(deps: Pick<GroupDeps, 'store' | 'log'>) {
+  constructor(deps: Pick<GroupDeps, 'store' | 'log' | 'timers'>) {
     this.deps = deps;
   }
 
@@ -85,7 +85,7 @@ export class DiskWatch {
     return ms;
   }
 
-  /** Updates `hang` and `mustHandOver`. It is called every few ms. */
+  /** Updates `hang` and `mustHandOver`. It is called every few ms, and keeps the node awake while a call is slow. */
   sweep(now: number): void {
     const { store } = this.deps;
     const { diskWaitMs, backlogBytes } = store.journal;
@@ -103,6 +103,7 @@ export class DiskWatch {
       Math.min(diskWaitMs, now - this.journalWorkedAt),
       this.longestMs(this.saves),
     ];
+    if (waitedMs.some((ms) => ms > BRIEF_MS)) this.deps.timers.stir?.();
     this.mustHandOver = waitedMs.some((ms) => ms > HAND_OVER_MS);
     this.setPart(HUNG_PARTS.findLast((_, i) => waitedMs[i] > HUNG_MS) ?? '');
   }

@@ -299,6 +299,7 @@ export class Group implements Surroundings {
   onLinkDown({ id }: Peer): void {
     this.log.setTime(this.now);
     this.log.onLinkDown(id);
+    this.deps.timers.stir?.();
     if (id === this.holder.id) this.setHolder('');
     // The peer may reconnect with a new log, so forget the id of its present one.
     this.disks.delete(id);
@@ -306,9 +307,13 @@ export class Group implements Surroundings {
 
   /** Sends a peer an announcement, which gives this node's configuration and says whether this node serves. */
   announceTo({ id }: Peer): void {
-    const serves = this.isServing ? this.coordinator!.ballot : 0;
-    this.log.send(id, { kind: 'announcement', serves, decided: this.decidedToAnnounce });
+    this.queueAnnouncement(id);
     this.deps.tick.wake();
+  }
+
+  private queueAnnouncement(to: string): void {
+    const serves = this.isServing ? this.coordinator!.ballot : 0;
+    this.log.send(to, { kind: 'announcement', serves, decided: this.decidedToAnnounce });
   }
 
   /**
@@ -320,14 +325,16 @@ export class Group implements Surroundings {
     return this.isServing && !head.configuration.voters.some(({ id }) => this.olderPeers.has(id)) ? decided : undefined;
   }
 
+  /** Queues an announcement for every peer. The caller sends the log's messages afterwards. */
   private announce(): void {
     this.announcedAt = this.now;
     this.announcedHang = this.diskWatch.hang;
-    for (const peer of this.deps.peers.byId.values()) this.announceTo(peer);
+    for (const id of this.deps.peers.byId.keys()) this.queueAnnouncement(id);
   }
 
   /**
-   * Runs the group's timeouts and periodic work. It is called every few ms.
+   * Runs the group's timeouts and periodic work. It is called every few ms, and keeps the node from dozing while a
+   * timeout may be near.
    * @param now the time on the listening clock
    */
   sweep(now: number): void {
@@ -357,7 +364,7 @@ export class Group implements Surroundings {
     this.sweptAt = now;
     // A node with a full disk may be elected, because all disks may be full. It hands over if another voter has room.
     log.mayStand = !mustLeave && diskState.takes !== TAKES_NOTHING && deps.store.isTimestamping;
-    log.tick();
+    log.tick(deps.timers.isDozing);
     // Forwarding nodes treat an announcement as a sign that their commands are still being worked on.
     if ((this.isServing || this.undecided.count > 0) && now - this.announcedAt >= ANNOUNCEMENT_MS) this.announce();
     if (this.diskWatch.hang !== this.announcedHang) this.announce();
@@ -367,6 +374,7 @@ export class Group implements Surroundings {
     this.undecided.sweep(this.patience, STALLED_MS + transferMs(log.bytes));
     this.coordinator?.sweep(now, mustLeave);
     if (!this.hasChore && now >= this.nextChoreAt && !mustLeave && diskState.takes === TAKES_ALL) this.beginChore(now);
+    if (this.holder.id === '' || this.undecided.count > 0 || !log.isQuiet) deps.timers.stir?.();
   }
 
   private get diskState(): DiskState {

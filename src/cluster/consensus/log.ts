@@ -200,6 +200,14 @@ export class GroupLog {
     return this.role === 'leading' || (this.leader !== '' && this.now - this.heardAt < STICKY_MS);
   }
 
+  /** True if all entries are in the store on disk, and no timeout is near because heartbeats are being exchanged. */
+  get isQuiet(): boolean {
+    if (!this.isVoter) return true;
+    if (this.stored < this.last || !this.isSaved) return false;
+    if (this.role === 'leading') return this.holdersOf(0).length + 1 >= this.majority;
+    return this.leader !== '' && this.now - this.heardAt < RESPONSIVE_MS;
+  }
+
   get isSaved(): boolean {
     return this.unsavedFrom === null && this.saving === null;
   }
@@ -320,14 +328,18 @@ export class GroupLog {
     this.now = now;
   }
 
-  /** Runs the timeouts for heartbeats, elections and a leader's loss of its majority. Call this every few ms. */
-  tick(): void {
-    if (this.role === 'leading') this.tickAsLeader();
+  /**
+   * Runs the timeouts for heartbeats, elections and a leader's loss of its majority. Call this every few ms, or every
+   * `HEARTBEAT_MS` while the log `isQuiet`.
+   * @param isRare true in the second case, in which a leader sends a heartbeat at every call
+   */
+  tick(isRare = false): void {
+    if (this.role === 'leading') this.tickAsLeader(isRare);
     else if (this.mayStand && this.isVoter) this.askIfDue();
     else if (this.role !== 'following') this.become('following');
   }
 
-  private tickAsLeader(): void {
+  private tickAsLeader(isRare: boolean): void {
     const inTouch = [...this.progress].filter(
       ([id, progress]) => id === this.self || progress.silentMs(this.now) < PATIENCE_MS,
     );
@@ -335,7 +347,7 @@ export class GroupLog {
       this.become('following');
       return;
     }
-    const isHeartbeatDue = this.now - this.sentAt >= HEARTBEAT_MS;
+    const isHeartbeatDue = isRare || this.now - this.sentAt >= HEARTBEAT_MS;
     if (isHeartbeatDue || this.decided > this.sentDecided) this.mustReplicate = true;
   }
 

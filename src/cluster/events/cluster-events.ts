@@ -39,6 +39,8 @@ export class ClusterEvents {
 
 /** The server's tick, which is one turn of the event loop. Frames and replies are sent at its end. */
 export interface Tick {
+  /** True if the work at the end of this tick is scheduled or running, and has yet to flush the bus. */
+  readonly willFlush: boolean;
   /** Schedules the work at the end of this tick, because something is waiting to be sent. */
   wake(): void;
   /** Sends the writes of the current tick now. */

@@ -6,9 +6,14 @@
  * To the protocol, lingering is only a slower link. Every replica still receives every frame in order, and any replica
  * counts towards the quorum. Writes of forwarded commands never linger, because their client reads at another replica
  * and would often find the third replica behind.
+ *
+ * Such a write can save an acknowledgement instead. The forwarding node replies to its client when it has applied the
+ * write, and its acknowledgement completes the quorum. The third replica gets the write at once, but its frame is
+ * *unawaited*: the acknowledgement travels with that replica's next message, or leaves at its next periodic check.
  */
 
 import { tunable } from '../../base/tunable.ts';
+import { UNAWAITED_VERSION } from '../bus/handshake.ts';
 import { LINGER_MS } from '../bus/link.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
 import type { Quota, ReplicaSet } from './quorum-batch.ts';
@@ -35,6 +40,29 @@ export function chooseLingering(
   for (const peer of receivers) if (!peer.frameLingers) peer.promptFrameAt = now;
 }
 
+/** Sets `frameIsAwaited` for each receiver. It is false if the peers that get a reply meet all quotas without it. */
+export function chooseAwaited(receivers: readonly Peer[], replicaSets: readonly ReplicaSet[], now: number): void {
+  let carriesReply = false;
+  for (const peer of receivers) carriesReply ||= peer.frameAnswers;
+  for (const peer of receivers) {
+    const isOld = (peer.link?.version ?? 0) < UNAWAITED_VERSION;
+    peer.frameIsAwaited = !carriesReply || peer.frameAnswers || isOld || FULL_FRAME_BYTES.isReachedBy(peer.frame!.pos);
+  }
+  if (!carriesReply) return;
+  for (const { quotas } of replicaSets)
+    for (const quota of quotas)
+      if (!isMetByForwarders(quota, now)) for (const peer of quota.peers) peer.frameIsAwaited = true;
+}
+
+function isMetByForwarders({ peers, standsFor, need }: Quota, now: number): boolean {
+  let count = 0;
+  for (let i = 0; i < peers.length; i++) {
+    const peer = peers[i];
+    if (peer.frame !== null && peer.frameAnswers && standsFor[i] === null && !isLate(peer, now)) count++;
+  }
+  return count >= need;
+}
+
 /** Stops the frames of the fastest peers from lingering, until enough timely peers remain to meet the quota. */
 function hurryEnough(quota: Quota, peers: Peers, now: number): void {
   for (;;) {
@@ -54,5 +82,7 @@ function hurryEnough(quota: Quota, peers: Peers, now: number): void {
 }
 
 function isLate({ isHealthy, unacked }: Peer, now: number): boolean {
-  return !isHealthy || (unacked.length > 0 && now - unacked[0].at > LINGER_MS);
+  if (!isHealthy) return true;
+  for (const { isAwaited, at } of unacked) if (isAwaited) return now - at > LINGER_MS;
+  return false;
 }

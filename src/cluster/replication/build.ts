@@ -6,7 +6,7 @@ import type { Log } from '../../ports/log.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
 import { keyOfRecord } from '../../store/write/replica-check.ts';
-import { ACK, FETCH, FETCHED, LEADS, REPLICATE, STATES, STATES_TAKEN } from '../bus/messages.ts';
+import { ACK, FETCH, FETCHED, LEADS, REPLICATE, REPLICATE_UNAWAITED, STATES, STATES_TAKEN } from '../bus/messages.ts';
 import type { Peers } from '../bus/peers.ts';
 import type { Rpc } from '../bus/rpc.ts';
 import type { Tick } from '../events/cluster-events.ts';
@@ -122,7 +122,10 @@ export function buildReplication(deps: Deps) {
     },
   });
 
-  messages.onInPlace(REPLICATE, (peer, buf, start, end) => receiver.onReplicate(peer, buf, start, end));
+  messages.onInPlace(REPLICATE, (peer, buf, start, end) => receiver.onReplicate(peer, buf, start, end, true));
+  messages.onInPlace(REPLICATE_UNAWAITED, (peer, buf, start, end) =>
+    receiver.onReplicate(peer, buf, start, end, false),
+  );
   messages.onInPlace(ACK, (peer, buf, start, end) => replicator.onAck(peer, new ByteReader(buf, start, end)));
   messages.onAsync(FETCH, (peer, r) => fetcher.onFetch(peer, r));
   messages.on(FETCHED, (peer, r) => fetcher.onFetched(peer, r));

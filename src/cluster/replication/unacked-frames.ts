@@ -101,8 +101,8 @@ export class UnackedFrames {
   /**
    * Releases the peer's frames up to `seq`, which the peer has stored or refused. The writes of refused frames become
    * hints.
-   * @returns The round-trip time in ms of the last released frame that was sent without delay, or null if there is
-   *   none.
+   * @returns The round-trip time in ms of the last released frame that neither node was allowed to delay, or null
+   *   if there is none.
    */
   release(peer: Peer, seq: number, refused: boolean, now: number): number | null {
     const { unacked } = peer;
@@ -110,7 +110,7 @@ export class UnackedFrames {
     let count = 0;
     while (count < unacked.length && unacked[count].seq <= seq) {
       const sent = unacked[count++];
-      if (!sent.lingers) latency = now - sent.at;
+      if (!sent.lingers && sent.isAwaited) latency = now - sent.at;
       if (refused) this.hintFrame(peer, sent.w);
       this.recycle(peer, sent.w);
     }
@@ -231,7 +231,8 @@ export class UnackedFrames {
     batch.hedges ??= [];
     if (!batch.hedges.includes(peer)) batch.hedges.push(peer);
     const at = this.clock.monotonic();
-    peer.unacked.push({ seq, w, at, listened: this.peers.listeningTime(at), hedged: true, lingers: false });
+    const listened = this.peers.listeningTime(at);
+    peer.unacked.push({ seq, w, at, listened, hedged: true, lingers: false, isAwaited: true });
     peer.unackedBytes += w.pos;
     const index = batch.peers.indexOf(peer);
     if (index < 0) {

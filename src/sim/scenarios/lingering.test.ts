@@ -1,8 +1,10 @@
 // @isolation simulated
-/** The replica that no reply waits for is sent fewer and fuller writes (`cluster/quorum/lingering`). */
+/** The replica that no reply waits for exchanges fewer and fuller socket writes (`cluster/quorum/lingering`). */
 import assert from 'node:assert/strict';
+import { BUS_VERSION, MIN_BUS_VERSION, UNAWAITED_VERSION } from '../../cluster/bus/handshake.ts';
 import { LINGER_MS } from '../../cluster/bus/link.ts';
-import { SimCluster } from '../cluster.ts';
+import { SWEEP_MS } from '../../cluster/bus/waiting-clocks.ts';
+import { type Machine, SimCluster } from '../cluster.ts';
 import { test } from '../effort.ts';
 
 const TRIP_MS = 0.25;
@@ -53,5 +55,44 @@ for (const { w, most } of [
         cluster.resume(replica);
         await time.sleep(100);
       }
+    });
+  });
+
+for (const { w, version, acks } of [
+  { w: 2, version: BUS_VERSION, acks: 1 },
+  { w: 3, version: BUS_VERSION, acks: 2 },
+  { w: 2, version: UNAWAITED_VERSION - 1, acks: 2 },
+])
+  test(`with W = ${w} and bus version ${version}, ${acks} of 2 replicas acknowledge a forwarded write at once`, () => {
+    const cluster = new SimCluster({
+      seed: 1,
+      nodes: 3,
+      partitions: 32,
+      settings: [['cluster-w', String(w)]],
+      tamper: (ports) => Object.assign(ports, { busVersions: [MIN_BUS_VERSION, version] }),
+    });
+    const { time, network, machines } = cluster;
+    return cluster.play(async () => {
+      const taking = (ms: number) => ({ ...network.faults, delay: { kind: 'fixed' as const, ms } });
+      network.faults = taking(0);
+      for (const a of machines) for (const b of machines) network.setFaults(a.host, b.host, taking(TRIP_MS / 2));
+      await time.sleep(3000);
+      const [coordinator, door, third] = cluster.homes('key');
+      const partsOf = (m: Machine) => m.server!.routing!.cluster;
+      const { peers } = partsOf(coordinator);
+      const ackCount = () => [...peers.byId.values()].filter(({ unacked }) => unacked.length === 0).length;
+      const client = cluster.client();
+      const counts: number[] = [];
+      for (let i = 1; i <= 15; i++) {
+        assert.equal((await client.call(door.address, ['SET', 'key', String(i)], 1000)).kind, 'ok');
+        assert.equal(partsOf(third).receiver.stats.writes, i, 'the third copy is not delayed');
+        await time.sleep(2 * TRIP_MS);
+        counts.push(ackCount());
+        await time.sleep(SWEEP_MS + TRIP_MS);
+        assert.equal(ackCount(), 2, 'the next periodic check sends the other acknowledgement');
+      }
+      // Now and then a heartbeat or a periodic check takes the acknowledgement along at once.
+      assert.equal(counts.sort()[counts.length >> 1], acks);
+      assert.equal(counts[0], acks);
     });
   });
