@@ -12,6 +12,7 @@ import {
   OP_KIND,
   OP_REQUEST,
   OP_SYNC,
+  OP_WRITE,
   OP_WRITE_AFTER,
   OP_WRITE_SAME_VALUE,
   OP_WRITE_UPON,
@@ -27,6 +28,12 @@ export function skipRequest(r: ByteReader): void {
 /** Returns true if this kind of operation consists of a database, a key and a context or hash, with no record. */
 export function namesKey(kind: number): boolean {
   return (kind & OP_KIND) === OP_COMPARE || (kind & OP_KIND) === OP_BASE;
+}
+
+/** Returns the kind of a write that carries its whole context (null), the context's hash, or neither (negative). */
+export function writeForm(basisHash: number | null): number {
+  if (basisHash === null) return OP_WRITE_UPON;
+  return basisHash < 0 ? OP_WRITE : OP_WRITE_AFTER;
 }
 
 /** Reads an operation's basis: the causal context, or its hash, that the key had before the write or at the read. */
