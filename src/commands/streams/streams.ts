@@ -150,6 +150,8 @@ function readTrim(argv: Argv, i: number): Trim {
 /** Removes the oldest entries of a stream. @param added the entry that the same command adds at the end */
 function trimTo(c: CommandContext, stream: CollectionChange, trim: Trim, added: string | null): number {
   const { items } = stream;
+  // A stream has at least as many items as entries, so a short stream needs no search for its first entry.
+  if (trim.from === null && (items?.size ?? 0) < trim.length) return 0;
   const start = items === null ? 0 : firstRank(items);
   const old = items === null ? 0 : items.size - start;
   const total = old + (added === null ? 0 : 1);
