@@ -5,14 +5,21 @@
  * A transaction can hold thousands of scripts, and each can use keys of its own. All nested commands of a run therefore
  * share one set, and the new keys are written into the command's arguments once, when the run ends.
  */
-import type { Argv } from '../../resp/argv.ts';
+import { Argv } from '../../resp/argv.ts';
 import type { NeededKey } from './command.ts';
 import type { CommandTable } from './table.ts';
+
+/** Up to this many keys are compared in place, which is faster than decoding and hashing them. */
+const MAX_COMPARED_KEYS = 16;
+const NO_POSITIONS: readonly number[] = [];
 
 export class NamedKeys {
   private readonly whole: Argv;
   private readonly table: CommandTable;
-  /** The key names, indexed by the database number that clients use. */
+  /** The arguments as they were when the run began, and the positions of the keys that are compared in place. */
+  private readonly original = new Argv(0);
+  private readonly compared: readonly number[];
+  /** The names of all other keys, indexed by the database number that clients use. */
   private readonly names: Set<string>[] = [];
   /** The keys that are not in the arguments yet. */
   private readonly added: NeededKey[] = [];
@@ -21,8 +28,12 @@ export class NamedKeys {
   constructor(whole: Argv, table: CommandTable) {
     this.whole = whole;
     this.table = table;
-    for (const i of table.keyPositions(table.find(whole)!.spec, whole) ?? [])
-      (this.names[whole.databases!.get(i)!] ??= new Set()).add(whole.str(i));
+    const positions = table.keyPositions(table.find(whole)!.spec, whole) ?? NO_POSITIONS;
+    this.original.replaceBy(whole);
+    this.original.databases = whole.databases;
+    this.compared = positions.length <= MAX_COMPARED_KEYS ? positions : NO_POSITIONS;
+    if (this.compared !== positions)
+      for (const i of positions) (this.names[whole.databases!.get(i)!] ??= new Set()).add(whole.str(i));
   }
 
   /** The number of keys that this run and earlier runs have added. A transaction's watched keys count too. */
@@ -32,6 +43,8 @@ export class NamedKeys {
   }
 
   has(db: number, key: string): boolean {
+    const { original } = this;
+    for (const i of this.compared) if (original.equals(i, key) && original.databases!.get(i) === db) return true;
     return this.names[db]?.has(key) ?? false;
   }
 

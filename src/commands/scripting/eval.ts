@@ -2,9 +2,9 @@
  * Implements EVAL and its variants (https://redis.io/docs/latest/develop/interact/programmability/eval-intro/).
  *
  * A script is a single command over all keys that it names. It is routed, waits for its keys, and is replicated,
- * refused and undone as a unit. As with EXEC, an internal command (`BODY`) runs in its place. The arguments of `BODY`
- * contain everything that could differ between two runs: the random seed and the time. Both keep the values of the
- * first run, wherever and however often the script runs.
+ * refused and undone as a unit. As with EXEC, an internal command runs in its place, the *body* (`script-body.ts`). Its
+ * arguments contain everything that could differ between two runs: the random seed and the time. Both keep the values
+ * of the first run, wherever and however often the script runs.
  */
 
 import { besideWrites, isRepeated } from '../../base/error-codes.ts';
@@ -29,11 +29,29 @@ import type { Rights } from '../../session/users.ts';
 import { MISS } from '../../store/keyspace/command-scope.ts';
 import { NO_LEAVES } from '../../store/keyspace/database.ts';
 import { denialOf, deniedInScript, optionDenied, remember } from '../core/acl-check.ts';
-import { type CommandContext, type CommandSpec, type NeededKey, RunAgain } from '../core/command.ts';
+import { type CommandContext, type CommandSpec, RunAgain } from '../core/command.ts';
 import { CommandNames } from '../core/renamed-commands.ts';
 import type { Command } from '../core/table.ts';
 import { reachOfScript } from './reach.ts';
 import { isFlush, needsRehearsal, WAITS_AFTER_FLUSH } from './rehearsal.ts';
+import {
+  asSent,
+  BODY,
+  type Called,
+  calledText,
+  DB,
+  FIRST_KEY,
+  fixedAt,
+  KEYS,
+  keysOfBody,
+  nameAt,
+  SEED,
+  scriptOf,
+  TIME,
+  withKeys,
+  withRights,
+  writeBody,
+} from './script-body.ts';
 import { COMMON, SHA1, scriptCommand } from './script-cache.ts';
 import { isTentative, noted } from './transactions.ts';
 import { TOO_MANY_KEYS, UnnamedKeys } from './unnamed-keys.ts';
@@ -50,98 +68,7 @@ const SLICE_MS = 20;
  */
 const MAX_LOST_PAUSES = 3;
 
-/** The suffix of the command that EVAL and its relatives become. */
-const BODY = '|body';
-const READER_BODY = `_ro${BODY}`;
-
-// ---------------------------------------------------------------------- the arguments
-
-/**
- * The body's arguments: name, number of unnamed keys, database and name of each, then these. The keys and ARGV follow.
- */
-const DB = 0;
-const SHA = 1;
-const SEED = 2;
-const TIME = 3;
-const KEYS = 4;
-const FIRST_KEY = 5;
-
-const fixedAt = (argv: Argv) => 2 + 2 * argv.int(1);
-
-/** Which script or function, and what it takes along to the node that runs it. */
-interface Called {
-  name: string;
-  /** Those of a restricted user (`User.encode`). */
-  rights: string | null;
-  /** The names of commands at its client's node (`CommandNames.text`). */
-  names: string | null;
-}
-
-/**
- * The rights follow the script's name. The names of commands are written as a last selector that allows nothing:
- * version 6 of the bus has no other place for them.
- */
-const NAMES_BEGIN = ',["resetkeys","~';
-const NAMES_END = '"]]';
-const ALL_RIGHTS = '["",["~*","&*","+@all"]]';
-
-function calledText({ name, rights, names }: Called): string {
-  if (names === null) return name + (rights ?? '');
-  return name + (rights ?? ALL_RIGHTS).slice(0, -1) + NAMES_BEGIN + names + NAMES_END;
-}
-
-function scriptOf(argv: Argv): Called {
-  const text = argv.str(fixedAt(argv) + SHA);
-  const at = text.indexOf('[');
-  if (at < 0) return { name: text, rights: null, names: null };
-  const name = text.slice(0, at);
-  const end = text.indexOf(NAMES_BEGIN, at);
-  if (end < 0) return { name, rights: text.slice(at), names: null };
-  const rights = `${text.slice(at, end)}]`;
-  const names = text.slice(end + NAMES_BEGIN.length, -NAMES_END.length);
-  return { name, rights: rights === ALL_RIGHTS ? null : rights, names };
-}
-
-function withRights(argv: Argv, rights: string): Argv {
-  const at = fixedAt(argv) + SHA;
-  const text = calledText({ ...scriptOf(argv), rights });
-  return Argv.join([argv.part(0, at), text, argv.part(at + 1, argv.argc - at - 1)]);
-}
-
-function asSent({ server }: CommandContext, argv: Argv): Argv {
-  const name = argv.str(0).slice(0, -BODY.length);
-  const which = scriptOf(argv).name;
-  const isSource = ['eval', 'eval_ro'].includes(name.toLowerCase());
-  const given = isSource ? (server.scripts.cache.sourceOf(which)?.toString('latin1') ?? which) : which;
-  const keys = fixedAt(argv) + KEYS;
-  return Argv.join([name, given, argv.part(keys, argv.argc - keys)]);
-}
-
-function keysOfBody(argv: Argv): number[] {
-  const fixed = fixedAt(argv);
-  const positions: number[] = [];
-  const first = fixed + FIRST_KEY;
-  const end = first + argv.int(fixed + KEYS);
-  // Routing asks for the keys several times, and a list is filled much faster than a map.
-  const databases = new Array<number | undefined>(argv.argc);
-  for (let i = 3; i < fixed; i += 2) {
-    positions.push(i);
-    databases[i] = argv.int(i - 1);
-  }
-  for (let i = first, db = argv.int(fixed + DB); i < end; i++) {
-    positions.push(i);
-    databases[i] = db;
-  }
-  argv.databases = { get: (i) => databases[i] };
-  return positions;
-}
-
-function withKeys(argv: Argv, more: readonly NeededKey[]): Argv {
-  const count = argv.int(1) + more.length;
-  const list: (string | Argv)[] = [argv.str(0), String(count)];
-  for (const [db, key] of more) list.push(String(db), key);
-  return Argv.join([...list, argv.part(2, argv.argc - 2)]);
-}
+// ---------------------------------------------------------------------- rewriting
 
 /** The number of keys that a command names. Throws if it is wrong. */
 function keyCount(argv: Argv, how: By): number {
@@ -158,36 +85,33 @@ export type By = 'source' | 'sha' | 'function';
 /** The command that runs a script or function. A script is compiled if necessary, and named by its SHA1. */
 function bodyOf(c: CommandContext, how: By): Argv {
   const { argv, client, server } = c;
-  const name = argv.str(0);
-  let sha = how === 'sha' ? argv.lower(1) : argv.str(1);
+  const given = how === 'source' ? '' : nameAt(argv, 1);
+  let sha = given;
   if (how === 'function' && server.functions.find(sha) === undefined) throw NO_FUNCTION;
   keyCount(argv, how);
-  if (how === 'sha' && server.scripts.get(sha) === undefined && !SHA1.test(sha)) throw NO_SCRIPT;
-  if (how === 'source') {
+  let script: KnownScript | undefined;
+  if (how === 'sha') {
+    script = server.scripts.get(sha) ?? server.scripts.get((sha = sha.toLowerCase()));
+    if (script === undefined && !SHA1.test(sha)) throw NO_SCRIPT;
+  } else if (how === 'source') {
     const { buf, offsets } = argv;
     if (!client.transaction?.hasScript) client.scriptSince = server.clock.monotonic();
     if (client.transaction !== null) client.transaction.hasScript = true;
-    sha = server.scripts.add(buf.subarray(offsets[2], offsets[3]), false).sha;
+    script = server.scripts.add(buf.subarray(offsets[2], offsets[3]), false);
+    sha = script.sha;
   }
-  const known = how === 'function' ? server.functions.libraryOf(sha) : server.scripts.get(sha);
+  const known = how === 'function' ? server.functions.libraryOf(sha) : script;
   if (known?.seesAllKeys !== false) (client.transaction ?? client.routing).seesMore = true;
   const seed = Math.floor(server.random.next() * 2 ** 31);
   const db = client.transaction?.db ?? client.db;
   // the server's own scripts use the usual names
   const names = client.origin !== 'connection' ? null : (c.table.names?.text ?? null);
-  const script = how === 'function' || names !== null || server.routing === null ? undefined : server.scripts.get(sha);
-  const reach = script === undefined ? ANY_KEY : reachOfScript(script, c.table);
+  const reach =
+    script === undefined || names !== null || server.routing === null ? ANY_KEY : reachOfScript(script, c.table);
   if (client.transaction === null) client.routing.reach = reach;
   else client.transaction.reach = widerOf(client.transaction.reach, reach);
-  return Argv.join([
-    name + BODY,
-    '0',
-    String(db),
-    calledText({ name: sha, rights: null, names }),
-    String(seed),
-    String(server.clock.now()),
-    argv.part(2, argv.argc - 2),
-  ]);
+  const called = sha === given && names === null ? null : calledText({ name: sha, rights: null, names });
+  return writeBody(c, db, called, seed, server.clock.now());
 }
 
 /** The same for a transaction, where EXEC reports errors. */
@@ -533,12 +457,10 @@ class Run implements ScriptHost {
   }
 }
 
-/** Is the script read-only, by its own flags or by the calling command? */
-function onlyReads({ server }: CommandContext, argv: Argv): boolean {
-  const name = argv.lower(0);
-  if (name.endsWith(READER_BODY)) return true;
+/** Returns true if the script or function is read-only by its own flags. */
+function onlyReads({ server }: CommandContext, argv: Argv, how: By): boolean {
   const which = scriptOf(argv).name;
-  if (name.startsWith('fcall')) return server.functions.find(which)?.flags.includes('no-writes') ?? false;
+  if (how === 'function') return server.functions.find(which)?.flags.includes('no-writes') ?? false;
   return server.scripts.get(which)?.flags.noWrites ?? false;
 }
 
@@ -560,15 +482,17 @@ function needUnnamed({ argv, keys }: CommandContext): void {
   }
 }
 
-function body(c: CommandContext): void {
+const nextTick = ({ server }: CommandContext) => new Promise<void>((resolve) => server.timers.endOfTick(resolve));
+
+/** @param asReader True for the commands whose names end in `_RO`. */
+function body(c: CommandContext, by: By, asReader: boolean): void {
   const { argv, keys, out, server } = c;
   const { scripts } = server;
   const fixed = fixedAt(argv);
   const called = scriptOf(argv);
   const sha = called.name;
-  const command = c.table.find(argv)!.name;
-  const isFunction = command.startsWith('fcall');
-  const isEval = !isFunction && !command.startsWith('evalsha');
+  const isFunction = by === 'function';
+  const isEval = by === 'source';
   const known = isFunction ? functionNamed(c, sha) : scripts.cache.use(sha, isEval);
   if (known === undefined) {
     const { client } = c;
@@ -577,16 +501,14 @@ function body(c: CommandContext): void {
     throw new RunAgain(scripts.fetchFromPeers(sha, isEval));
   }
   const { flags } = known;
-  const asReader = command.endsWith(READER_BODY);
   if (flags.noCluster && server.config.bool('cluster-enabled'))
     throw new ReplyError("ERR Can not run script on cluster, 'no-cluster' flag is set.");
   if (asReader && !flags.none && !flags.noWrites)
     throw new ReplyError('ERR Can not execute a script with write flag using *_ro command.');
   const firstKey = fixed + FIRST_KEY;
   const seed = argv.int(fixed + SEED);
-  const nextTick = () => new Promise<void>((resolve) => server.timers.endOfTick(resolve));
   // a script from another node waits for the one that is paused
-  if (scripts.busy !== null && scripts.busy.client !== c.client) throw new RunAgain(nextTick());
+  if (scripts.busy !== null && scripts.busy.client !== c.client) throw new RunAgain(nextTick(c));
   if (scripts.busy === null) needUnnamed(c);
   const paused = scripts.resume(c.client, keys.stats.events);
   if (paused?.isKilled) throw KILLED;
@@ -605,7 +527,7 @@ function body(c: CommandContext): void {
     if (reply === null) {
       const call = isFunction ? [argv.str(0).slice(0, -BODY.length), sha, ...argv.strings(fixed + KEYS)] : null;
       scripts.pause(c.client, run, call, run.began, run.hasCalled ? keys.stats.events : null);
-      throw new RunAgain(nextTick());
+      throw new RunAgain(nextTick(c));
     }
     if (isTentative(c)) return;
     if (reply.buf[reply.start] === ERROR) {
@@ -656,6 +578,7 @@ export function evaluating(name: string, how: By, readOnly: boolean): CommandSpe
       bodyOf(c, how);
     },
   };
+  const run = (c: CommandContext) => body(c, how, readOnly);
   return [
     spec,
     {
@@ -668,12 +591,12 @@ export function evaluating(name: string, how: By, readOnly: boolean): CommandSpe
       getKeys: keysOfBody,
       withKeys,
       withRights,
-      onlyReads,
+      onlyReads: (c, argv) => readOnly || onlyReads(c, argv, how),
       summary: `What ${name.toUpperCase()} becomes.`,
       since: '2.6.0',
       complexity: '',
       syntax: '',
-      handler: (c) => noted(c, () => body(c)),
+      handler: (c) => noted(c, run),
     },
   ];
 }

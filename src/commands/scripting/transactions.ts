@@ -327,15 +327,15 @@ export function isTentative(c: CommandContext): boolean {
 }
 
 /** A single node only notes a command's changes if the command may fail halfway. */
-export function noted(c: CommandContext, run: () => void): void {
+export function noted(c: CommandContext, run: (c: CommandContext) => void): void {
   const { undoLog } = c.keys;
   if (undoLog.isRecording) {
-    run();
+    run(c);
     return;
   }
   undoLog.begin();
   try {
-    run();
+    run(c);
   } catch (error) {
     // if the command runs again, everything is undone
     if (error !== MISS && !(error instanceof RunAgain) && !isTentative(c)) undoLog.forget(undoLog.endCommand());
