@@ -483,7 +483,7 @@ export const SECTIONS: Record<string, Row[]> = {
       'auto',
       'run',
       oneOf('auto', 'one', 'each'),
-      'Whether each node coordinates its share of the keys (each), or one node coordinates all keys (one). One coordinator is faster for commands on many keys and for pipelines of scripts, transactions or pushes, but requires that every node holds every key. With auto the cluster switches permanently to one coordinator when such commands keep waiting for three seconds.',
+      'Whether each node coordinates its share of the keys (each), or one node coordinates all keys (one). One coordinator is faster for commands on many keys and for pipelines of scripts, transactions or pushes, but requires that every node holds every key. With auto the cluster switches permanently to one coordinator when such commands keep waiting for three seconds, or when a pipeline of them would.',
     ],
     [
       'write-min-nodes',

@@ -70,3 +70,30 @@ test('a node that connects later receives LEADS, and the directive overrides the
   b.lead.applyMode();
   assert.ok(b.ring.hasLead);
 });
+
+/** Sends a pipeline of commands of 100 bytes. The first `waiting` of them, at intervals of `step`, take `ms` each. */
+function sendPipeline(lead: SingleCoordinator, { commands = 4000, waiting = 60, step = 1, ms = 5 }): void {
+  const client = { netIn: 100 * commands, input: { unreadBytes: 100 * commands } };
+  lead.sweep(0);
+  for (let i = 0; i < waiting; i++) {
+    client.input.unreadBytes -= 100 * step;
+    lead.noteWait(1);
+    lead.notePause(client);
+    lead.sweep((i + 1) * ms);
+  }
+}
+
+test('all nodes switch at once for a pipeline that would keep waiting for three seconds, and for no other', () => {
+  const changesAfter = (pipeline: Parameters<typeof sendPipeline>[1], mode: Coordinators = 'auto') => {
+    const { a, b } = pair({ a: mode, b: 'auto' });
+    sendPipeline(a.lead, pipeline);
+    return [...a.changes, ...b.changes];
+  };
+  assert.deepEqual(changesAfter({}), [true, true]);
+  assert.deepEqual(changesAfter({}, 'each'), [], 'the directive forbids it');
+  assert.deepEqual(changesAfter({ commands: 600 }), [], 'the rest is short');
+  assert.deepEqual(changesAfter({ step: 10 }), [], 'few of the commands wait');
+  assert.deepEqual(changesAfter({ waiting: 40 }), [], 'the commands have not waited enough in this second');
+  assert.deepEqual(changesAfter({ ms: 0.5 }), [], 'the pipeline will soon be over');
+  assert.deepEqual(changesAfter({ step: 0 }), [], 'one command waits repeatedly');
+});

@@ -27,10 +27,31 @@ const SECONDS = 3;
 /** Each wait is clamped to this range, in ms, so that reaching WAIT_THRESHOLD_MS takes between 3 and 50 waits. */
 const LEAST_MS = 5;
 const MAX_MS = 100;
+/**
+ * One such second is enough if a client has already sent a pipeline that will keep pausing for SECONDS seconds. The node
+ * judges a pipeline by its pace, once the pipeline has paused this many times in the current second.
+ */
+const SAMPLE_PAUSES = 24;
 /** The number of seconds for which a node follows another node's last LEADS message, if all nodes must agree. */
 const FOLLOW_SECONDS = 3;
 
 export type Coordinators = 'auto' | 'one' | 'each';
+
+/** A client connection. It has sent `netIn` bytes in all, of which `unreadBytes` wait behind its current command. */
+interface Pipeline {
+  readonly netIn: number;
+  readonly input: { readonly unreadBytes: number };
+}
+
+/** The pace of a pipeline since its first pause in the current second. */
+interface Sample {
+  /** The bytes that the connection had got through at that pause. */
+  readonly from: number;
+  pauses: number;
+  /** The time that the sample covers, in ms. Each gap between two pauses counts with at most MAX_MS. */
+  ms: number;
+  lastPauseAt: number;
+}
 
 const NOTHING = Buffer.alloc(0);
 
@@ -46,6 +67,11 @@ export class SingleCoordinator {
   private waitedMs = 0;
   private busySeconds = 0;
   private secondEndsAt = 0;
+  /** The time of the last sweep, in monotonic ms. */
+  private sweptAt = 0;
+  private readonly samples = new Map<Pipeline, Sample>();
+  /** True if a pipeline has been found, since the last sweep, that would keep waiting for SECONDS seconds. */
+  private isPredicted = false;
   /** True if this node or a peer has waited long enough to want a lead. */
   private isWanted = false;
   /** The remaining seconds for which this node follows a peer's request for a lead. */
@@ -80,16 +106,47 @@ export class SingleCoordinator {
     this.waitedMs += Math.min(MAX_MS, Math.max(LEAST_MS, ms));
   }
 
+  /** Records that a pipeline has paused because its commands have different coordinators. */
+  notePause(pipeline: Pipeline): void {
+    if (pipeline.input.unreadBytes === 0) return;
+    const willLast = this.remainingMs(pipeline) >= SECONDS * 1000;
+    this.isPredicted ||= willLast && this.waitedMs >= WAIT_THRESHOLD_MS;
+  }
+
+  /** Samples a pause. Returns how long the rest of the pipeline will take at the same pace, or 0 if that is unknown. */
+  private remainingMs(pipeline: Pipeline): number {
+    const { unreadBytes } = pipeline.input;
+    const position = pipeline.netIn - unreadBytes;
+    const sample = this.samples.get(pipeline) ?? { from: position, pauses: 0, ms: 0, lastPauseAt: this.sweptAt };
+    this.samples.set(pipeline, sample);
+    // A first command that pauses again and again says nothing about the commands behind it.
+    if (position > sample.from) {
+      sample.pauses++;
+      sample.ms += Math.min(MAX_MS, this.sweptAt - sample.lastPauseAt);
+    }
+    sample.lastPauseAt = this.sweptAt;
+    return sample.pauses < SAMPLE_PAUSES ? 0 : (sample.ms * unreadBytes) / (position - sample.from);
+  }
+
   sweep(now: number): void {
-    if (now < this.secondEndsAt) return;
-    this.secondEndsAt = now + 1000;
-    this.busySeconds = this.waitedMs >= WAIT_THRESHOLD_MS ? this.busySeconds + 1 : 0;
-    this.waitedMs = 0;
-    if (this.following > 0) this.following--;
-    const begins = this.busySeconds >= SECONDS && !this.isWanted && this.mode() === 'auto';
+    this.sweptAt = now;
+    const isNewSecond = now >= this.secondEndsAt;
+    if (isNewSecond) this.endSecond(now);
+    const isDue = this.isPredicted || (isNewSecond && this.busySeconds >= SECONDS);
+    const begins = isDue && !this.isWanted && this.mode() === 'auto';
+    this.isPredicted = false;
+    if (!isNewSecond && !begins) return;
     this.isWanted ||= begins;
     this.applyMode();
     if (begins || this.mustAgree()) for (const peer of this.peers.byId.values()) this.onLinkUp(peer);
+  }
+
+  private endSecond(now: number): void {
+    this.secondEndsAt = now + 1000;
+    this.busySeconds = this.waitedMs >= WAIT_THRESHOLD_MS ? this.busySeconds + 1 : 0;
+    this.waitedMs = 0;
+    this.samples.clear();
+    if (this.following > 0) this.following--;
   }
 
   /** Updates `Ring.hasLead` from the configured mode, which may have changed, and from the requests for a lead. */

@@ -169,8 +169,10 @@ export class ConnectionOrder {
         this.waitingClients.push(client);
         continue;
       }
-      if (client.underWay.waitsForLane)
-        this.cluster.singleCoordinator.noteWait(this.runner.clock.monotonic() - client.suspension.since);
+      const { waitsForLane, hasBarrier, lane } = client.underWay;
+      const { singleCoordinator } = this.cluster;
+      if (waitsForLane) singleCoordinator.noteWait(this.runner.clock.monotonic() - client.suspension.since);
+      if (waitsForLane || (hasBarrier && lane === SEVERAL)) singleCoordinator.notePause(client);
       this.runner.retry(client);
     }
   }
