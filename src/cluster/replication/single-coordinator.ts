@@ -28,8 +28,8 @@ const SECONDS = 3;
 const LEAST_MS = 5;
 const MAX_MS = 100;
 /**
- * One such second is enough if a client has already sent a pipeline that will keep pausing for SECONDS seconds. The node
- * judges a pipeline by its pace, once the pipeline has paused this many times in the current second.
+ * One such second is enough if a client has already sent a pipeline that will keep pausing for SECONDS seconds. The
+ * node judges a pipeline by its pace, once the pipeline has paused this many times in the current second.
  */
 const SAMPLE_PAUSES = 24;
 /** The number of seconds for which a node follows another node's last LEADS message, if all nodes must agree. */

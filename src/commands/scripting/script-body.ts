@@ -1,6 +1,6 @@
 /**
- * Writes and reads the arguments of a script's *body*, the internal command that runs in place of EVAL, EVALSHA or FCALL.
- * A body travels between nodes, so its form is a part of the bus protocol.
+ * Writes and reads the arguments of a script's *body*, the internal command that runs in place of EVAL, EVALSHA or
+ * FCALL. A body travels between nodes, so its form is a part of the bus protocol.
  *
  * Most bodies run once and are never kept. They are therefore written into one reused buffer, and are valid only while
  * their command is being dispatched, like the arguments that the parser supplies. Whoever keeps a body copies it.
@@ -92,7 +92,7 @@ export function asSent({ server }: CommandContext, argv: Argv): Argv {
   return Argv.join([name, given, argv.part(keys, argv.argc - keys)]);
 }
 
-/** The databases of a body's keys, by argument index. Routing asks for a body's keys several times, so this is no map. */
+/** The databases of a body's keys, by argument index. Routing asks for them often, and a map is slow to fill. */
 class KeyDatabases {
   /** The named keys are the arguments [first, end), and are all in the database `db`. */
   readonly first: number;

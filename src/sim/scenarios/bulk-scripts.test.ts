@@ -1,5 +1,5 @@
 // @isolation simulated
-/** A long pipeline of scripts on keys of several coordinators, such as BullMQ's `addBulk`, soon gets one coordinator. */
+/** A long pipeline of scripts that need leases, such as BullMQ's `addBulk`, soon gets a single coordinator. */
 import assert from 'node:assert/strict';
 import { SimCluster } from '../cluster.ts';
 import { longTest } from '../effort.ts';
