@@ -4,7 +4,8 @@
  *
  *   npm run bench:cluster                      everything (some 15 minutes); `npm run build` comes first
  *   npm run bench:cluster -- --quick           about two minutes: fewer requests and keys, one round
- *   npm run bench:cluster -- --only rates      some of: rates sizes latency converge faults split join quiet tail scale
+ *   npm run bench:cluster -- --only rates      some of: rates sizes latency converge faults split join
+ *                                              jobs quiet tail scale
  *   npm run bench:cluster -- --rounds 5        rounds of the rate rows (default 3)
  *   npm run bench:cluster -- --check           exit code 1 when a floor is missed
  *
@@ -18,6 +19,7 @@ import type { ProcessCluster } from '../compat-tests/harness/cluster.ts';
 import { sendAll } from '../compat-tests/harness/pipeline.ts';
 import { sleep } from '../compat-tests/harness/waiting.ts';
 import { Crowd, type Stretch } from './bench/crowd.ts';
+import { jobsTable } from './bench/jobs.ts';
 import { fill, type Measured, run, type Workload } from './bench/load.ts';
 import { paced } from './bench/paced.ts';
 import { quietTable } from './bench/quiet.ts';
@@ -431,6 +433,7 @@ if (wants('converge')) await converge();
 if (wants('faults')) await faults();
 if (wants('split')) await split();
 if (wants('join')) await join();
+if (wants('jobs')) showTable('jobs', await jobsTable());
 if (wants('quiet')) showTable('quiet', await quietTable(quick ? 3 : 10));
 if (wants('tail')) showTable('tail', await tailTable(quick ? 15 : 40));
 if (wants('scale')) showTable('scale', await scaleTable());

@@ -24,10 +24,9 @@ const APPLY_MS = 30;
 const CHANGE_MS = 3000;
 
 const VALUE = 'v'.repeat(100);
-export const LIMIT =
-  "local n = redis.call('INCR', KEYS[1]) if n < 2 then redis.call('EXPIRE', KEYS[1], 600) end return n";
+const LIMIT = "local n = redis.call('INCR', KEYS[1]) if n < 2 then redis.call('EXPIRE', KEYS[1], 600) end return n";
 const UNLOCK = "if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end return redis.call('DEL', KEYS[1])";
-export const shaOf = (script: string) => createHash('sha1').update(script).digest('hex');
+const shaOf = (script: string) => createHash('sha1').update(script).digest('hex');
 
 /** Commands are parted by commas, N is a key's number, and NEW differs each time. Each may use the data before it. */
 const WORKLOADS = {
@@ -86,7 +85,7 @@ async function cheapest({ pids }: Servers, round: () => Promise<number>): Promis
   return least;
 }
 
-export async function ask(port: number, ...command: string[]): Promise<void> {
+async function ask(port: number, ...command: string[]): Promise<void> {
   await operate([port], () => [command], 1, 1);
 }
 

@@ -1,45 +1,42 @@
 /**
- * How much more six nodes carry than three. They share one machine, so this goes by the processor time of the busiest
- * node. Sharing distorts that too, so messages between nodes are counted beside it.
+ * Measures whether a node's cost for a command stays level as the cluster grows. If it does, a cluster on separate
+ * machines carries a load in proportion to its size.
+ *
+ * Every node gets the same modest load, whatever the size of the cluster. The nodes share one machine, and saturated
+ * cores would make each command dearer, most of all in a large cluster.
  */
+import { readFileSync } from 'node:fs';
 import { Redis } from 'ioredis';
 import type { ProcessCluster } from '../../compat-tests/harness/cluster.ts';
+import { Pipeline } from '../../compat-tests/harness/pipeline.ts';
 import { sleep } from '../../compat-tests/harness/waiting.ts';
 import { slotOf } from '../../src/ring/slots.ts';
-import { ask, LIMIT, shaOf } from './cluster-costs.ts';
-import { operate, processorUs } from './processes.ts';
+import { operate } from './processes.ts';
 import { startProcesses } from './servers.ts';
 import { machine, markdown, thousands } from './table.ts';
 
-const KEYS = 20_000;
-const CONNECTIONS_PER_NODE = 4;
-const DEPTH = 16;
-/** Each node compiles a workload's code before it is measured. */
-const WARM_MS_PER_NODE = 600;
-const MEASURED_MS = 1500;
-/** Time for coordinators to get tenure, in ms. */
-const SETTLE_MS = 3000;
+const SIZES = [3, 6, 12];
+const KEYS_PER_NODE = 3000;
+/** Each node first runs this many commands at full speed, so that its code is compiled. */
+const WARM_COMMANDS = 20_000;
+const WARM_DEPTH = 8;
+/** The time for which a load runs before it is measured, and while it is measured, in seconds. */
+const WARM_SECONDS = 2;
+const MEASURED_SECONDS = 5;
 const VALUE = 'v'.repeat(100);
-const LIMIT_SHA = shaOf(LIMIT);
 
 const CLIENTS = ['cluster', 'plain'] as const;
-const WORKLOADS: [name: string, prefix: string, command: (key: string) => string[]][] = [
-  ['`SET`', 's', (key) => ['SET', key, VALUE]],
-  ['`GET`', 's', (key) => ['GET', key]],
-  ['`HSET`', 'h', (key) => ['HSET', key, 'name', 'ada']],
-  ["a limiter's script", 'r', (key) => ['EVALSHA', LIMIT_SHA, '1', key]],
+/** Each node gets `depth` commands at once, `perSecond` times a second. */
+const LOADS = [
+  { name: 'pipelines of 16', perSecond: 40, depth: 16 },
+  { name: 'single commands', perSecond: 80, depth: 1 },
 ];
+type Load = (typeof LOADS)[number];
 
-/** Of one command: the time of the busiest node, and the messages of all. */
-interface Cost {
-  us: number;
-  messages: number;
-}
-
-/** For each member, the keys that such clients send to it. */
-async function sharesOf({ nodes }: ProcessCluster, clients: (typeof CLIENTS)[number], prefix: string) {
-  const keys = Array.from({ length: KEYS }, (_, i) => `${prefix}:${i}`);
-  if (clients === 'plain') return nodes.map((_, m) => keys.filter((_, i) => i % nodes.length === m));
+/** Returns, for each member, the keys that such clients send to it. */
+async function sharesOf({ nodes }: ProcessCluster, clients: (typeof CLIENTS)[number]): Promise<string[][]> {
+  const keys = Array.from({ length: KEYS_PER_NODE * nodes.length }, (_, i) => `s:${i}`);
+  if (clients === 'plain') return nodes.map(() => keys);
   const client = new Redis(nodes[0].port, '127.0.0.1');
   const map = await client.cluster('SLOTS').finally(() => client.disconnect());
   const ports: number[] = [];
@@ -47,37 +44,50 @@ async function sharesOf({ nodes }: ProcessCluster, clients: (typeof CLIENTS)[num
   return nodes.map(({ port }) => keys.filter((key) => ports[slotOf(key)] === port));
 }
 
-async function messagesSent({ nodes }: ProcessCluster): Promise<number> {
-  const each = await Promise.all(nodes.map((m) => m.info('everything')));
-  return each.reduce((sum, fields) => sum + Number(fields.get('bus_frames_out')), 0);
+function setOrGet(keys: readonly string[]): string[] {
+  const key = keys[Math.floor(Math.random() * keys.length)];
+  return Math.random() < 0.5 ? ['SET', key, VALUE] : ['GET', key];
 }
 
-/** Sends each member its commands, again and again for so long. */
-async function costOf(cluster: ProcessCluster, commands: string[][][], ms: number): Promise<Cost> {
-  const { nodes } = cluster;
-  const used = () => nodes.map(({ child }) => processorUs(child.pid, 'main'));
-  const send = (own: string[][], m: number) =>
-    operate(new Array(CONNECTIONS_PER_NODE).fill(nodes[m].port), (n) => [own[n]], own.length, DEPTH);
-  const [messages, before, began] = [await messagesSent(cluster), used(), performance.now()];
-  let count = 0;
-  for (; performance.now() - began < ms; count += KEYS) await Promise.all(commands.map(send));
-  const busiest = Math.max(...used().map((us, m) => us - before[m]));
-  return { us: busiest / count, messages: ((await messagesSent(cluster)) - messages) / count };
+/** Returns the processor time of a process's main thread in µs. The scheduler counts it finely enough for a low load. */
+const mainThreadUs = (pid: number) =>
+  Number.parseInt(readFileSync(`/proc/${pid}/task/${pid}/schedstat`, 'utf8'), 10) / 1000;
+
+/** Sends a load to every node for some seconds, and returns the busiest node's time for each of its commands, in µs. */
+async function costOf({ nodes }: ProcessCluster, shares: string[][], load: Load, seconds: number): Promise<number> {
+  const clients = await Promise.all(nodes.map(({ port }) => Pipeline.connect(port)));
+  const turns = load.perSecond * seconds;
+  const before = nodes.map(({ child }) => mainThreadUs(child.pid));
+  const began = performance.now();
+  const send = async (client: Pipeline, m: number) => {
+    for (let turn = 0; turn < turns; turn++) {
+      // The nodes get their commands one after another, so that they do not compete for the cores.
+      await sleep(Math.max(0, began + ((turn + m / nodes.length) * 1000) / load.perSecond - performance.now()));
+      const replies = await Promise.all(Array.from({ length: load.depth }, () => client.call(...setOrGet(shares[m]))));
+      const error = replies.find((reply) => reply.startsWith('-'));
+      if (error !== undefined) throw new Error(`a command was answered ${error}`);
+    }
+    client.close();
+  };
+  await Promise.all(clients.map(send));
+  return Math.max(...nodes.map(({ child }, m) => mainThreadUs(child.pid) - before[m])) / (turns * load.depth);
 }
 
-/** By kind of client, and by workload. */
-async function costsOf(nodes: number): Promise<Cost[][]> {
-  const cluster = await startProcesses(nodes, '--appendfsync', 'everysec', '--cluster-coordinators', 'each');
+/** Returns the costs in a cluster of this size, in the order of the table's rows. */
+async function costsOf(size: number): Promise<number[]> {
+  const cluster = await startProcesses(size, '--appendfsync', 'everysec', '--cluster-coordinators', 'each');
   try {
-    for (const { port } of cluster.nodes) await ask(port, 'SCRIPT', 'LOAD', LIMIT);
-    await sleep(SETTLE_MS);
-    const costs = CLIENTS.map((): Cost[] => []);
-    for (const [, prefix, command] of WORKLOADS)
-      for (const [i, clients] of CLIENTS.entries()) {
-        const commands = (await sharesOf(cluster, clients, prefix)).map((keys) => keys.map(command));
-        await costOf(cluster, commands, nodes * WARM_MS_PER_NODE);
-        costs[i].push(await costOf(cluster, commands, MEASURED_MS));
+    const costs: number[] = [];
+    for (const clients of CLIENTS) {
+      const shares = await sharesOf(cluster, clients);
+      await Promise.all(
+        cluster.nodes.map(({ port }, m) => operate([port], () => [setOrGet(shares[m])], WARM_COMMANDS, WARM_DEPTH)),
+      );
+      for (const load of LOADS) {
+        await costOf(cluster, shares, load, WARM_SECONDS);
+        costs.push(await costOf(cluster, shares, load, MEASURED_SECONDS));
       }
+    }
     return costs;
   } finally {
     await cluster.stop();
@@ -85,17 +95,14 @@ async function costsOf(nodes: number): Promise<Cost[][]> {
 }
 
 export async function scaleTable(): Promise<string> {
-  const [three, six] = [await costsOf(3), await costsOf(6)];
-  const rows = CLIENTS.flatMap((clients, i) => {
-    const cells = (show: (a: Cost, b: Cost) => string) => three[i].map((a, k) => show(a, six[i][k]));
-    return [
-      [`${clients} clients`, ...cells((a, b) => (a.us / b.us).toFixed(1))],
-      [
-        '... messages for 100 commands, on three and six',
-        ...cells((...both) => both.map((x) => thousands(100 * x.messages)).join(', ')),
-      ],
-    ];
+  const bySize: number[][] = [];
+  for (const size of SIZES) bySize.push(await costsOf(size));
+  const names = CLIENTS.flatMap((clients) => LOADS.map(({ name }) => `${clients} clients, ${name}`));
+  const rows = names.map((name, i) => {
+    const costs = bySize.map((ofSize) => ofSize[i]);
+    return [name, ...costs.map((us) => `${thousands(us)} us`), (costs[0] / costs.at(-1)!).toFixed(2)];
   });
-  const how = `by the main thread of the busiest node; ${CONNECTIONS_PER_NODE} connections a node with ${DEPTH} commands under way, ${thousands(KEYS)} keys, \`cluster-coordinators each\``;
-  return markdown(rows, [`${machine()}; ${how}`], ['six nodes carry, times three', ...WORKLOADS.map(([name]) => name)]);
+  const rates = LOADS.map(({ perSecond, depth }) => perSecond * depth).join(' or ');
+  const how = `${rates} commands a second and ${thousands(KEYS_PER_NODE)} keys for each node, half of them \`SET\`s; ${MEASURED_SECONDS} s each, \`cluster-coordinators each\``;
+  return markdown(rows, [`${machine()}; ${how}`], ['', ...SIZES.map((size) => `${size} nodes`), 'ratio']);
 }
