@@ -58,6 +58,7 @@ test('join is union, covers is inclusion, equal sets are equal contexts with equ
       both.encode(w);
       const first = w.toBuffer();
       assert.ok(Context.decode(new ByteReader(first)).equals(both));
+      assert.ok(Context.decode(new ByteReader(first), Context.of(A, 1, 99)).equals(both));
       const other = b.context.clone();
       other.join(a.context);
       w.reset();
