@@ -194,8 +194,7 @@ export class MerkleTrees {
     if ((flags & STALE) === 0) return;
     const slot = packed.slot(a);
     const pos = positionOf(slot, packed.key(a));
-    const sum = packed.isCollection(a) ? packed.checksum(a) : checksumOf(packed.toObject(a));
-    const term = leafTerm(packed.db(a), pos, packed.contextHash(a), sum);
+    const term = leafTerm(packed.db(a), pos, packed.contextHash(a), packed.checksum(a));
     const tree = this.trees[this.keys.partitionOf(slot)];
     if (flags & IN_TREE) tree.replace(pos, packed.term(a), term);
     else tree.add(pos, term);

@@ -41,7 +41,7 @@ function del(c: CommandContext): void {
   for (let i = 1; i < argv.argc; i++) {
     const address = keys.peekRecord(db, buf, offsets[2 * i], offsets[2 * i + 1]);
     let entries = address !== NOT_PACKED && keys.packed.isCollection(address) ? keys.packed.itemCount(address) : 0;
-    if (address === NOT_PACKED || !keys.writer.removeRecord(db, address)) {
+    if (address === NOT_PACKED || !(keys.writer.removeRecord(db, address) || keys.packedDeletes.remove(db, address))) {
       const o = keys.peekForWrite(db, argv.str(i), c.slot(i));
       if (o === null) {
         keys.writer.removeHidden(db, keys.scope.lastFound);

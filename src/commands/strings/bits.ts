@@ -89,7 +89,9 @@ function setbit(c: CommandContext): void {
         offset,
         operand: BigInt(on),
       };
-      keys.strings.patch(db, argv.str(1), slot, at, String.fromCharCode(byte), [{ kind: 'bits', operation }]);
+      const edit: Edit = { kind: 'bits', operation };
+      if (!keys.packedStringEdits.write(db, buf, offsets[2], offsets[3], slot, address, edit))
+        keys.strings.patch(db, argv.str(1), slot, at, String.fromCharCode(byte), [edit]);
     }
     keys.listener.notify?.(db, 'setbit', argv.str(1), '$');
   }

@@ -52,12 +52,26 @@ function writeHll({ argv, keys, db }: CommandContext, i: number, hll: HyperLogLo
   keys.strings.setKeepingDeadline(db, argv.str(i), argv.slot(i, keys.groups), hll.bytes.latin1Slice()).flags |= RAW;
 }
 
-/** Writes only what has been raised of it. Returns false where the result must be written. */
-function writeRaised(c: CommandContext, i: number, hll: HyperLogLog, makesDense: boolean): boolean {
-  if (!c.keys.writesChanges) return false;
+/**
+ * Writes only what has been raised of it. Returns false where the result must be written.
+ * @param address the key's record, if the caller has it from `Keyspace.editableString`
+ */
+function writeRaised(
+  c: CommandContext,
+  i: number,
+  hll: HyperLogLog,
+  makesDense: boolean,
+  address = NEEDS_OBJECT,
+): boolean {
+  const { argv, keys, db } = c;
+  if (!keys.writesChanges) return false;
   const sparseBytes = Math.min(c.server.config.num('hll-sparse-max-bytes'), MAX_HLL_BYTES);
   const edit: Edit = { kind: 'raise', registers: hll.raised, sparseBytes, makesDense };
-  return c.keys.stringEdits.write(c.db, c.argv.str(i), c.slot(i), [edit]) !== null;
+  const slot = c.slot(i);
+  return (
+    keys.packedStringEdits.write(db, argv.buf, argv.offsets[2 * i], argv.offsets[2 * i + 1], slot, address, edit) ||
+    keys.stringEdits.write(db, argv.str(i), slot, [edit]) !== null
+  );
 }
 
 /** Wraps a handler that reports a damaged HyperLogLog with Redis's error. */
@@ -83,7 +97,10 @@ function hasCountedAll(
   o: StoredKey | null,
 ): boolean {
   let byteAt: ByteAt;
-  if (o !== null) {
+  if (o?.bytes) {
+    const { bytes } = o;
+    byteAt = (i) => bytes[i];
+  } else if (o !== null) {
     const text = o.text();
     byteAt = (i) => text.charCodeAt(i);
   } else if (address > 0) {
@@ -116,7 +133,7 @@ function pfadd(c: CommandContext): void {
   if (changed) {
     hll.invalidateCount();
     const isWritten =
-      writeRaised(c, 1, hll, false) ||
+      writeRaised(c, 1, hll, false, address) ||
       keys.strings.setDerivedBytes(db, buf, offsets[2], offsets[3], slot, address, hll.bytes);
     if (!isWritten) {
       const o = wasDense ? keys.objectOf(db, argv.str(1), slot) : null;

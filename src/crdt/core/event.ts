@@ -12,7 +12,7 @@
  * Only this file knows the layout. Code on the hot path, which must not allocate a `KeyEvent`, writes events with
  * `beginEvent` and reads them with an `EventCursor`.
  */
-import { ByteReader, type ByteWriter, compareBytes, TruncatedError } from '../../base/bytes.ts';
+import { ByteReader, ByteWriter, compareBytes, TruncatedError } from '../../base/bytes.ts';
 import { BULK_ITEMS } from '../../base/limits.ts';
 import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
@@ -97,6 +97,8 @@ const ADDS = 4;
 /** The encoding of an empty context. An event that creates a new collection has this context as its `covers` part. */
 export const NOTHING = Buffer.of(0);
 
+const scratch = new ByteWriter();
+
 /**
  * Writes the header of an event that has no parts yet. Returns the event's offset, which `putCovers`, `beginRemovals`
  * and `beginAdditions` need in order to set its flags.
@@ -114,6 +116,13 @@ export function beginEvent(w: ByteWriter, actor: number, to: number, from: numbe
 export function putCovers(w: ByteWriter, event: number, buf: Buffer, start: number, end: number): void {
   w.buf[event] |= COVERS;
   w.copy(buf, start, end);
+  w.varint(0);
+}
+
+/** Writes the event's `covers` part like `putCovers`, from a context that is not encoded yet. */
+export function putContext(w: ByteWriter, event: number, context: Context): void {
+  w.buf[event] |= COVERS;
+  context.encode(w);
   w.varint(0);
 }
 
@@ -182,6 +191,11 @@ export class EventCursor {
     return (this.flags & COVERS) !== 0;
   }
 
+  /** True if the `covers` part, which must be the next to be read, is an empty context. */
+  get coversNothing(): boolean {
+    return this.r.buf[this.r.pos] === NOTHING[0];
+  }
+
   get hasRemovals(): boolean {
     return (this.flags & REMOVES) !== 0;
   }
@@ -204,6 +218,13 @@ export class EventCursor {
     if (!this.hasCovers || stop >= r.end || compareBytes(buf, start, end, r.buf, r.pos, stop) !== 0) return false;
     r.pos = stop;
     return r.varint() === 0;
+  }
+
+  /** Reads the `covers` part like `coversExactly`, for a context that is not encoded yet. */
+  coversContext(context: Context): boolean {
+    scratch.reset();
+    context.encode(scratch);
+    return this.coversExactly(scratch.buf, 0, scratch.pos);
   }
 
   /** Decodes the context of the `covers` part, or returns null if there is none. The remembered removals come next. */

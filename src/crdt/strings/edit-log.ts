@@ -20,13 +20,14 @@ import { ANCHOR, EDITS, FOLDED } from '../core/kinds.ts';
 import { registerName } from '../state/key-deadline.ts';
 import type { KeyState } from '../state/state.ts';
 import { chunkIndex, overlayChunks, shownChunks } from './chunks.ts';
-import { applyEdit, decodeEdits, type Edit, type EditedString, encodeEdits } from './edits.ts';
+import { applyEdit, decodeEdits, type EditedString } from './edits.ts';
 
 /** The maximum number of spare bytes that are allocated when a string's buffer grows. */
 const SPARE_BYTES = 16 * 1024 * 1024;
 
-export function editEntry(actor: number, timestamp: number, edits: readonly Edit[]): Addition {
-  return { field: EDITS + sortableDot(actor, timestamp), data: encodeEdits(edits), num: 0, aux: '' };
+/** @param data The edits of one write, from `encodeEdits`. */
+export function editEntry(actor: number, timestamp: number, data: string): Addition {
+  return { field: EDITS + sortableDot(actor, timestamp), data, num: 0, aux: '' };
 }
 
 /** Returns the timestamp at which an edit was first made. An undo may have restored the edit under a newer dot. */

@@ -41,6 +41,12 @@ export function applyEdit(text: EditedString, edit: Edit): void {
   }
 }
 
+/** Returns the length to which an edit at a given offset extends a shorter string, or 0 for any other edit. */
+export function reachOf(edit: Edit): number {
+  if (edit.kind === 'bits') return endByteOf(edit.operation);
+  return edit.kind === 'put' ? edit.offset + edit.data.length : 0;
+}
+
 function raise(text: EditedString, { registers, sparseBytes, makesDense }: Edit & { kind: 'raise' }): void {
   if (text.length > MAX_HLL_BYTES) return;
   const bytes = text.length === 0 ? null : text.read(0, text.length);

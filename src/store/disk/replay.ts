@@ -518,8 +518,7 @@ export class Replay {
 
   private applyOther(db: Database, buf: Buffer, at: number, lacksPosition: boolean): void {
     const { keys } = this;
-    if (keys.counters.apply(this.record, buf, null)) return;
-    if (keys.edits.apply(buf, at, this.record.end, null) || keys.sharedStrings.apply(this.record, buf, null)) return;
+    if (keys.applyInPlace(this.record, buf, at, null)) return;
     const record = readRecord(new ByteReader(buf, at, this.record.end));
     if (record === null || !('key' in record)) throw new TruncatedError();
     if (record.kind === 'event') {

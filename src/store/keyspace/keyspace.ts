@@ -15,8 +15,10 @@ import { textOf } from '../../base/bytes.ts';
 import { WRONG_TYPE } from '../../base/errors.ts';
 import type { HybridClock } from '../../causality/clock.ts';
 import { msOfHlc } from '../../causality/clock.ts';
+import type { Context } from '../../causality/context.ts';
 import type { NodeTime } from '../../causality/node-time.ts';
 import { NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';
+import { anchorOf } from '../../crdt/strings/edit-log.ts';
 import { isSiblingLive } from '../../crdt/strings/register.ts';
 import type { KeyGroups } from '../../ring/key-groups.ts';
 import type { KeyMove } from '../../ring/key-move.ts';
@@ -31,7 +33,7 @@ import { PackedUndo } from '../memory/packed-undo.ts';
 import type { Shard } from '../memory/shard.ts';
 import { refreshView } from '../memory/simple-forms.ts';
 import { NEEDS_OBJECT, NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
-import { COUNTED_EXPIRES, RAW, StoredKey, TEXT, USES } from '../memory/stored-key.ts';
+import { CHECKPOINTING, COUNTED_EXPIRES, RAW, StoredKey, TEXT, USES } from '../memory/stored-key.ts';
 import { TimingWheel } from '../memory/timing-wheel.ts';
 import { UndoLog } from '../memory/undo-log.ts';
 import { CommandScope, LEAVES_ON_DEMAND } from './command-scope.ts';
@@ -46,6 +48,12 @@ import { ResidentKeys } from './resident-keys.ts';
 /** The bits that represent the encoding flags RAW and TEXT in messages between nodes. */
 const SENT_RAW = 1;
 const SENT_TEXT = 2;
+
+/**
+ * An edited string that is an object is packed by its next edit if it has at most this many entries, as after its first
+ * edit or after a fold. A larger state would take too long to convert back and forth between writes and reads.
+ */
+const FEW_ENTRIES = 6;
 
 export interface KeyspaceOptions {
   actor: number;
@@ -239,7 +247,7 @@ export class Keyspace {
    * Updates an object's LFU counter and last access time. An unchanged time is not written, so that reads do not dirty
    * the CPU cache line.
    */
-  private countObjectUse(o: StoredKey): void {
+  countObjectUse(o: StoredKey): void {
     if (this.countUse !== null) o.flags = this.countUse(o.flags, o.used);
     if (o.used !== this.scope.seconds) o.used = this.scope.seconds;
   }
@@ -409,8 +417,8 @@ export class Keyspace {
 
   /**
    * Returns the record of a small collection that can be edited in place (`store/write/in-place-edits`). Returns
-   * NOT_PACKED if nothing is stored for the key, and NEEDS_OBJECT if the write must use the key's object. Throws MISS
-   * if the key must be loaded from disk.
+   * NOT_PACKED if nothing is stored for the key or a record can replace its tombstone, and NEEDS_OBJECT if the write
+   * must use the key's object. Throws MISS if the key must be loaded from disk.
    * @param address the key's current record, or NOT_PACKED
    */
   editableCollection(place: KeyPlace, address: RecordAddress): RecordAddress {
@@ -427,6 +435,12 @@ export class Keyspace {
         this.expectAbsent(shard, db, key, slot);
         return NOT_PACKED;
       }
+      if (this.canReplaceTombstone(o)) {
+        this.countObjectUse(o);
+        this.scope.lastFound = o;
+        this.scope.lastRecord = NOT_PACKED;
+        return NOT_PACKED;
+      }
       // An earlier command may have unpacked the collection. Pack it again, so that it can be edited in place.
       if (o.state !== null && o.isBetterPacked) address = this.residents.repack(shard, o);
       if (address === NOT_PACKED) return NEEDS_OBJECT;
@@ -438,15 +452,44 @@ export class Keyspace {
   }
 
   /**
+   * Returns true if `o` is a tombstone without entries, which a new record can replace. Always false on a single node,
+   * because the general path shortens the context there.
+   */
+  canReplaceTombstone(o: StoredKey): boolean {
+    return o.type === NONE && o.state === null && (o.flags & CHECKPOINTING) === 0 && !this.isSoleMember;
+  }
+
+  /** Returns the object of the key buf[start, end), or null if the key is packed or not in memory. */
+  objectAt(db: Database, buf: Buffer, start: number, end: number, slot: number): StoredKey | null {
+    if (this.hasOnlyRecords(db, slot)) return null;
+    const { objects } = this.shard(db, slot);
+    return objects.size === 0 ? null : (objects.get(textOf(buf, start, end)) ?? null);
+  }
+
+  /**
    * Returns the record of the key buf[start, end), or NOT_PACKED. If the key is an object that is faster when packed
    * (`isBetterPacked`), it is packed first.
    */
   packedForm(db: Database, buf: Buffer, start: number, end: number, slot: number): RecordAddress {
     const address = this.packed.find(db.index, buf, start, end);
-    if (address !== NOT_PACKED || this.hasOnlyRecords(db, slot)) return address;
-    const shard = this.shard(db, slot);
-    const o = shard.objects.get(textOf(buf, start, end));
-    return o?.isBetterPacked ? this.residents.repack(shard, o) : NOT_PACKED;
+    if (address !== NOT_PACKED) return address;
+    const o = this.objectAt(db, buf, start, end, slot);
+    return o?.isBetterPacked ? this.residents.repack(this.shard(db, slot), o) : NOT_PACKED;
+  }
+
+  /**
+   * Returns the record of the key buf[start, end) for an edit of a string, even if the key has expired or has another
+   * type. Returns NOT_PACKED if nothing is stored for the key, and NEEDS_OBJECT if the key stays an object. Throws MISS
+   * if the key must be loaded from disk.
+   */
+  recordToEdit(db: Database, buf: Buffer, start: number, end: number, slot: number): RecordAddress {
+    let address = this.packed.find(db.index, buf, start, end);
+    if (address !== NOT_PACKED) return address;
+    const o = this.objectAt(db, buf, start, end, slot);
+    if (o === null) return this.isUnknownKey(db, buf, start, end, slot) ? NOT_PACKED : NEEDS_OBJECT;
+    if (this.writesChanges && o.state !== null && o.state.count <= FEW_ENTRIES && anchorOf(o.state) !== null)
+      address = this.residents.repack(this.shard(db, slot), o);
+    return address === NOT_PACKED ? NEEDS_OBJECT : address;
   }
 
   /**
@@ -455,8 +498,8 @@ export class Keyspace {
    * if the key must be loaded from disk.
    */
   editableString(db: Database, buf: Buffer, start: number, end: number, slot: number): RecordAddress {
-    const address = this.packed.find(db.index, buf, start, end);
-    if (address === NOT_PACKED) return this.isUnknownKey(db, buf, start, end, slot) ? NOT_PACKED : NEEDS_OBJECT;
+    const address = this.recordToEdit(db, buf, start, end, slot);
+    if (address === NOT_PACKED || address === NEEDS_OBJECT) return address;
     if (this.packed.flags(address) & COLLECTION || !this.isLiveRecord(address)) return NEEDS_OBJECT;
     this.countRecordUse(address);
     this.scope.lastRecord = address;
@@ -464,14 +507,24 @@ export class Keyspace {
   }
 
   /**
-   * Returns true if the record is a live collection that can be edited in place. Its causal context must have an
-   * interval that this node's next write can extend. As a side effect, that interval is moved into the record's header.
+   * Returns true if the record is a live collection that can be edited in place. As a side effect, this node's latest
+   * context interval is moved into the record's header where possible, so that the next write can extend it there.
    */
   isEditable(address: RecordAddress): boolean {
     const { packed } = this;
-    if (!packed.isCollection(address) || !this.isLiveRecord(address) || !packed.turnToActor(address, this.actor))
-      return false;
-    return this.canFollow(this.actor, packed.to(address));
+    if (!packed.isCollection(address) || !this.isLiveRecord(address)) return false;
+    packed.turnToActor(address, this.actor);
+    return true;
+  }
+
+  /**
+   * Returns true if another node's event, which begins after the timestamp `from`, is later than all writes of its actor
+   * in a key's `context`, and no flush has deleted a part of it.
+   * @param before the hash of the context that the event was based on, which must be that of `context`, or null
+   */
+  canAppend(db: Database, context: Context, actor: number, from: number, before: number | null): boolean {
+    if (before !== null && before !== context.hash()) return false;
+    return from >= Math.max(db.floor, context.highestOf(actor)) && context.isAbove(db.floor);
   }
 
   /**

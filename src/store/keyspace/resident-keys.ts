@@ -218,21 +218,38 @@ export class ResidentKeys {
   repack(shard: Shard, o: StoredKey): RecordAddress {
     if (o.flags & CHECKPOINTING || !(o.flags & COUNTED)) return NOT_PACKED;
     if (!canPack(o) || this.packed.slab.isFull) return NOT_PACKED;
+    const address = this.packInto(o);
+    this.handOver(shard, o, address);
+    return address;
+  }
+
+  /**
+   * Lets a record from `newRecord` take the place of its key's tombstone. The record inherits what the tombstone knows
+   * about the key's row, its Merkle hash and its undo records. No checkpoint may be writing the tombstone.
+   */
+  replaceTombstone(db: Database, o: StoredKey, address: RecordAddress): void {
+    const { packed } = this;
+    packed.setFlags(address, packed.flags(address) | o.flags);
+    packed.setTerm(address, o.term);
+    packed.setMark(address, o.wheelMark);
+    this.handOver(db.shards[o.slot >> this.shift], o, address);
+  }
+
+  /** Removes an object from memory, and passes its undo records and pending work to the key's new record. */
+  private handOver(shard: Shard, o: StoredKey, address: RecordAddress): void {
     shard.drop(o);
     this.accounts.releaseBytes(o);
     o.cost = 0;
-    const address = this.packInto(o);
     this.packedUndo.pack(o, address);
     this.dirtyLists.listRecord(address);
     const isListed = (o.flags & (DIRTY | STALE)) !== 0;
     // The new record has taken over the pending work, so the dirty lists must skip the old object.
     o.flags &= ~(DIRTY | STALE);
-    if (!isListed) return address;
+    if (!isListed) return;
     // The dirty lists keep the old object from being garbage collected, so release its content.
     o.state = null;
-    o.value = null;
+    o.value = o.bytes = null;
     this.dirtyLists.countEmptied(1);
-    return address;
   }
 
   /**

@@ -16,7 +16,7 @@
  * - the number of items, as a varint that always takes two bytes;
  * - the items.
  */
-import { ByteReader, ByteWriter, putU53, u53At } from '../../base/bytes.ts';
+import { ByteReader, ByteWriter, copyBytes, moveBytes, putU53, u53At } from '../../base/bytes.ts';
 import { subtractHash } from '../../base/hash.ts';
 import { INLINE_STATE_BYTES, MAX_PACKED_INTERVALS } from '../../base/limits.ts';
 import { intervalHash } from '../../causality/actors.ts';
@@ -24,6 +24,7 @@ import { Context } from '../../causality/context.ts';
 import { Leaf, lengthBytes, putLength } from '../../crdt/btree/leaf.ts';
 import { headField, isLarge, makeHead } from '../../crdt/collections/head.ts';
 import { COLLECTIONS } from '../../crdt/collections/index.ts';
+import type { EncodedItems } from '../../crdt/core/encoded-items.ts';
 import { countEntries, Entry, HLC_BYTES } from '../../crdt/core/entry.ts';
 import { Items } from '../../crdt/core/items.ts';
 import { COUNTING_TYPES, ITEM_KINDS } from '../../crdt/core/kinds.ts';
@@ -168,20 +169,9 @@ export function canPackCollection({ type, state, deadline }: StoredKey): boolean
 export function packCollection({ type, state }: StoredKey, latest: number): ByteWriter {
   const w = scratch;
   const s = state!;
-  const { actors, froms, tos } = s.context;
   const { leaves } = s.itemsOf(type)!;
   const head = s.get(headField(type))!;
-  w.pos = OLDER_AT;
-  if (actors.length > 1)
-    w.u53(subtractHash(s.context.hash(), intervalHash(actors[latest], froms[latest], tos[latest])));
-  for (let i = 0; i < actors.length; i++) {
-    if (i === latest) continue;
-    w.varint(actors[i]);
-    w.u53(froms[i]);
-    w.u53(tos[i]);
-  }
-  w.ensure(COUNT_BYTES);
-  w.pos += COUNT_BYTES;
+  writeOlderIntervals(w, s.context, latest);
   const b = w.buf;
   b[0] = type;
   putU16(b, ITEMS_AT, w.pos);
@@ -192,6 +182,36 @@ export function packCollection({ type, state }: StoredKey, latest: number): Byte
   putCount(b, w.pos, leaves.size);
   leaves.onlyLeaf!.encodeRecords(w);
   return w;
+}
+
+/** Writes all intervals of `context` but the one at index `latest`, and leaves `w` at the offset of the first item. */
+function writeOlderIntervals(w: ByteWriter, context: Context, latest: number): void {
+  const { actors, froms, tos } = context;
+  w.pos = OLDER_AT;
+  if (actors.length > 1) w.u53(subtractHash(context.hash(), intervalHash(actors[latest], froms[latest], tos[latest])));
+  for (let i = 0; i < actors.length; i++) {
+    if (i === latest) continue;
+    w.varint(actors[i]);
+    w.u53(froms[i]);
+    w.u53(tos[i]);
+  }
+  w.ensure(COUNT_BYTES);
+  w.pos += COUNT_BYTES;
+}
+
+/**
+ * Replaces the older intervals in a working copy of a packed collection, which begins at offset 0 of the buffer of
+ * `items`, and moves the items accordingly. The caller must then store the items' offset and count. Returns the lower
+ * bound of the latest interval of `actor`, which is left out because it belongs into the record's header.
+ */
+export function setOlderIntervals(items: EncodedItems, context: Context, actor: number): number {
+  const { buffer, start, end } = items;
+  const latest = context.actors.lastIndexOf(actor);
+  writeOlderIntervals(scratch, context, latest);
+  if (scratch.pos !== start) moveBytes(buffer, scratch.pos, start, end);
+  copyBytes(buffer, OLDER_AT, scratch.buf, OLDER_AT, scratch.pos);
+  items.set(buffer, scratch.pos, scratch.pos + end - start);
+  return context.froms[latest];
 }
 
 function leafOf(buf: Buffer, start: number, end: number, isBrief: boolean): Leaf {

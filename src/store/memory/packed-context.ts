@@ -69,12 +69,13 @@ export class LatestInterval {
   private lengthEnd = 0;
 
   /**
-   * Finds the latest interval of `actor` in the packed context at offset `at`, and sets `from` and `to`. Returns false
-   * if the context has no interval of that actor.
+   * Finds the latest interval of `actor` in the packed context at offset `at`, and sets `from` and `to`. Returns false,
+   * and sets both to 0, if the context has no interval of that actor.
    */
   find(buf: Buffer, at: number, actor: number): boolean {
     const end = at + packedContextBytes(buf, at);
-    let isFound = false;
+    this.actor = actor;
+    this.from = this.to = 0;
     for (let p = at + ENCODING_AT + 1; p < end; ) {
       const start = p;
       const lengthAt = (p += ACTOR_BYTES + HLC_BYTES);
@@ -82,14 +83,23 @@ export class LatestInterval {
       for (let scale = 128; buf[p++] > 127; scale *= 128) length += (buf[p] & 127) * scale;
       if (!isActorAt(buf, start, actor)) continue;
       // An actor's intervals are stored in ascending order, so the last match is the latest.
-      isFound = true;
-      this.actor = actor;
       this.from = u53At(buf, start + ACTOR_BYTES);
       this.to = this.from + length;
       this.lengthAt = lengthAt;
       this.lengthEnd = p;
     }
-    return isFound;
+    return this.to > 0;
+  }
+
+  /** Copies the packed context at offset `at` to `w`, and adds the timestamps (from, to] of the actor of `find`. */
+  writeWith(w: ByteWriter, buf: Buffer, at: number, from: number, to: number): void {
+    if (this.to > 0 && this.to === from) {
+      this.writeExtended(w, buf, at, to);
+      return;
+    }
+    const context = unpackContext(buf, at);
+    context.add(this.actor, from, to);
+    packContext(w, context);
   }
 
   /**

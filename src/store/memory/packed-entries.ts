@@ -1,33 +1,45 @@
 /**
  * Stores the CRDT entries of a packed string that is more than a single value (see the simple forms in `stored-key`).
- * Examples are a string with siblings, and a counter with several writers or a separate expiry time.
+ * Examples are a string with siblings or edits, and a counter with several writers or a separate expiry time.
  *
  * The entries are of these kinds (docs/CAUSALITY.md):
  * - A *register* holds a value written by `SET`. It is also the base value of a counter.
  * - A *step* holds the sum of a *run*, which is a series of increments by one actor.
  * - A *record* holds the sum that a run had reached when an overwrite reset the counter.
  * - A *deadline* holds an expiry time.
+ * - An *edit* holds a partial update, a *folded chunk* holds the result of older edits, and an *anchor* marks a string
+ *   that has either (`crdt/strings/edit-log`). Such a string has no steps and no siblings.
  *
  * The key's packed record stores the value and expiry time that clients see, so reads do not need the entries. These
  * two must not depend on the current time, because they are not recomputed until the next write. The value is followed
  * by the causal context (`packed-context`), the length of the entries, the number of registers, and the entries in
- * their canonical encoding and in the state's order.
+ * their canonical encoding and in the state's order. Edits are in the order of their timestamps.
  *
- * A long value is not stored twice. If a string has one register and no steps, the register is stored without its data,
- * which is the key's value.
+ * A long value is not stored twice. If a string has one register and neither steps nor edits, the register is stored
+ * without its data, which is the key's value.
  */
 
 import { ByteReader, ByteWriter, compareBytes, f64At, u53At } from '../../base/bytes.ts';
-import { hash32OfBytes } from '../../base/hash.ts';
+import { addHash, hash32OfBytes } from '../../base/hash.ts';
 import { parseInteger } from '../../base/integer.ts';
 import { tunable } from '../../base/tunable.ts';
 import { ACTOR_BYTES } from '../../causality/actors.ts';
 import { msOfHlc } from '../../causality/clock.ts';
 import type { Context } from '../../causality/context.ts';
-import { DOT_BYTES, decodeEntry, Entry, encodeEntry, HAS_AUX, HAS_NUM } from '../../crdt/core/entry.ts';
-import { DEADLINE, EXPIRED, INCREMENT, RECORD, REGISTER } from '../../crdt/core/kinds.ts';
+import {
+  DOT_BYTES,
+  decodeEntry,
+  Entry,
+  encodeEntry,
+  HAS_AUX,
+  HAS_NUM,
+  HLC_BYTES,
+  hashEncoded,
+} from '../../crdt/core/entry.ts';
+import { ANCHOR, DEADLINE, EDITS, EXPIRED, FOLDED, INCREMENT, RECORD, REGISTER } from '../../crdt/core/kinds.ts';
 import { laterDeadline } from '../../crdt/state/key-deadline.ts';
 import { ENTRY_ROOM, KeyState } from '../../crdt/state/state.ts';
+import { anchorOf, editsOf } from '../../crdt/strings/edit-log.ts';
 import { putU16, u16At } from './packed-collection.ts';
 import { isActorAt, MAX_STRING_INTERVALS } from './packed-context.ts';
 
@@ -53,7 +65,11 @@ export const REGISTER_CODE = REGISTER.charCodeAt(0);
 export const INCREMENT_CODE = INCREMENT.charCodeAt(0);
 export const RECORD_CODE = RECORD.charCodeAt(0);
 export const DEADLINE_CODE = DEADLINE.charCodeAt(0);
+export const EDITS_CODE = EDITS.charCodeAt(0);
+const ANCHOR_CODE = ANCHOR.charCodeAt(0);
+/** The kinds of entries that a packed string may have without an anchor, and with one. */
 const PACKED_KINDS = REGISTER + INCREMENT + RECORD + DEADLINE + EXPIRED;
+const EDITED_KINDS = REGISTER + ANCHOR + EDITS + FOLDED + DEADLINE + EXPIRED;
 export const COLON = 58;
 const COMMA = 44;
 const MINUS = 45;
@@ -63,7 +79,7 @@ const MINUS = 45;
  * there is no such register.
  */
 function registerWithValue(entries: readonly Entry[]): Entry | null {
-  const values = entries.filter(({ field }) => field === REGISTER || field.charAt(0) === INCREMENT);
+  const values = entries.filter(({ field }) => (REGISTER + INCREMENT + ANCHOR).includes(field.charAt(0)));
   return values.length === 1 && values[0].field === REGISTER && values[0].data.length > MAX_VALUE_BYTES
     ? values[0]
     : null;
@@ -74,22 +90,28 @@ function registerWithValue(entries: readonly Entry[]): Entry | null {
  * packed as a plain value instead.
  */
 export function canPackEntries(s: KeyState): boolean {
-  if (s.hasItems || s.rememberedRemovals !== null || s.rowChanges !== null) return false;
+  if (s.absent !== null || s.rememberedRemovals !== null || s.rowChanges !== null) return false;
   if (MAX_ENTRIES.isExceededBy(s.count)) return false;
   const bytes = s.bytes - (registerWithValue([...s.nonItemEntries()])?.data.length ?? 0);
   if (MAX_ENTRIES_BYTES.isExceededBy(bytes + s.count * ENTRY_ROOM)) return false;
   if (MAX_STRING_INTERVALS.isReachedBy(s.context.size)) return false;
   const register = s.get(REGISTER);
   if (register !== null && s.count === 1) return false;
-  for (const { field, actor, hlc, num, aux } of s.nonItemEntries()) {
+  const isEdited = anchorOf(s) !== null;
+  if (isEdited ? register?.next : s.hasItems) return false;
+  const kinds = isEdited ? EDITED_KINDS : PACKED_KINDS;
+  let edits = 0;
+  for (const { field, actor, hlc, num, aux } of s.entries()) {
+    if (field.charAt(0) === EDITS) edits++;
     // Rolling back a write may have removed this entry's dot from the context. A removal of the entry would then have
     // to be remembered separately, which the packed form cannot do.
     if (!s.context.has(actor, hlc)) return false;
-    if (!PACKED_KINDS.includes(field.charAt(0)) || Math.max(field.length, aux.length) > MAX_SHORT_BYTES) return false;
+    if (!kinds.includes(field.charAt(0)) || Math.max(field.length, aux.length) > MAX_SHORT_BYTES) return false;
     // Siblings with their own expiry times expire one by one, so the visible value would depend on the time.
     if (field === REGISTER && num !== 0 && register!.next !== null) return false;
   }
-  return true;
+  // An edit that two undos have restored has two entries.
+  return edits === (editsOf(s)?.size ?? 0);
 }
 
 export function packEntries(w: ByteWriter, entries: readonly Entry[]): void {
@@ -127,6 +149,11 @@ export function countRegisters(buf: Buffer, at: number): number {
   return buf[at + REGISTERS_AT] & ~HAS_THE_VALUE;
 }
 
+/** Returns true if the packed entries at offset `at` omit a register's data, because it is the key's value. */
+export function omitsValue(buf: Buffer, at: number): boolean {
+  return (buf[at + REGISTERS_AT] & HAS_THE_VALUE) !== 0;
+}
+
 /**
  * Decodes the packed entries at offset `at` into a full state. The entries keep their order, because it determines the
  * order of the parts of later events.
@@ -136,7 +163,7 @@ export function unpackEntries(buf: Buffer, at: number, context: Context, value: 
   const siblings: Entry[] = [];
   for (const r = new ByteReader(buf, at + FIRST_ENTRY_AT, at + packedEntriesBytes(buf, at)); !r.done; ) {
     let e = decodeEntry(r);
-    if (e.field === REGISTER && buf[at + REGISTERS_AT] & HAS_THE_VALUE) e = withData(e, value);
+    if (e.field === REGISTER && omitsValue(buf, at)) e = withData(e, value);
     // `insert` puts an entry before its siblings, so the siblings of each field are inserted in reverse order.
     while (siblings.length > 0 && siblings[0].field !== e.field) s.insert(siblings.pop()!);
     siblings.push(e);
@@ -188,6 +215,11 @@ const expected = new ByteWriter();
 export class PackedEntries {
   buf: Buffer = Buffer.alloc(0);
   count = 0;
+  /** True if the string has an anchor, and so may have edits. */
+  hasAnchor = false;
+  /** The number of edits, and the index of the last one. */
+  editCount = 0;
+  private lastEdit = 0;
   /** The offset of each entry in `buf`, followed by the offset at which the last entry ends. */
   readonly starts = new Int32Array(MAX_ENTRIES.usual + 1);
   private readonly dataStarts = new Int32Array(MAX_ENTRIES.usual);
@@ -195,8 +227,15 @@ export class PackedEntries {
   read(buf: Buffer, at: number): void {
     const end = at + packedEntriesBytes(buf, at);
     let n = 0;
+    this.hasAnchor = false;
+    this.editCount = 0;
     for (let p = at + FIRST_ENTRY_AT; p < end; n++) {
       this.starts[n] = p;
+      if (buf[p + 1] === ANCHOR_CODE) this.hasAnchor = true;
+      else if (buf[p + 1] === EDITS_CODE) {
+        this.editCount++;
+        this.lastEdit = n;
+      }
       p += 1 + buf[p] + DOT_BYTES;
       const flags = buf[p++];
       if (flags & HAS_NUM) p += 8;
@@ -264,6 +303,22 @@ export class PackedEntries {
 
   isOf(i: number, actor: number): boolean {
     return isActorAt(this.buf, this.dotAt(i), actor);
+  }
+
+  /** Returns the timestamp at which the latest edit was made, like `timestampOfEdit`, or 0 if there is no edit. */
+  latestEdit(): number {
+    if (this.editCount === 0) return 0;
+    const at = this.starts[this.lastEdit] + 2;
+    let timestamp = 0;
+    for (let p = at; p < at + HLC_BYTES; p++) timestamp = timestamp * 256 + this.buf[p];
+    return timestamp;
+  }
+
+  /** Returns the sum of the entries' hashes, like `KeyState.checksum`. `omitsValue` must be false. */
+  checksum(): number {
+    let sum = 0;
+    for (let i = 0; i < this.count; i++) sum = addHash(sum, hashEncoded(this.buf, this.starts[i], this.starts[i + 1]));
+    return sum;
   }
 
   /** Returns the index of the entry of this kind that has the latest dot, or -1 if there is none. */
@@ -436,6 +491,18 @@ export class PackedEntries {
       kept = i + 1;
     }
     w.copy(buf, starts[kept], starts[count]);
+    finishEntries(w, at, buf[starts[0] - FIRST_ENTRY_AT + REGISTERS_AT]);
+  }
+
+  /**
+   * Writes a copy of the packed entries with more entries at their end.
+   * @param added the canonical bytes of the new entries, which must have new fields and must not be registers
+   */
+  writeAppended(w: ByteWriter, added: ByteWriter): void {
+    const { buf, starts } = this;
+    const at = beginEntries(w);
+    w.copy(buf, starts[0], starts[this.count]);
+    w.copy(added.buf, 0, added.pos);
     finishEntries(w, at, buf[starts[0] - FIRST_ENTRY_AT + REGISTERS_AT]);
   }
 

@@ -15,14 +15,16 @@
 
 import { ByteWriter, copyBytes, copyOf, f64At, putF64, textOf, u53At } from '../../base/bytes.ts';
 import { addHash, subtractHash } from '../../base/hash.ts';
+import { CHUNK_BYTES } from '../../base/limits.ts';
 import { tunable } from '../../base/tunable.ts';
 import { intervalHash } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import { EncodedItems } from '../../crdt/core/encoded-items.ts';
-import { Entry, HLC_BYTES } from '../../crdt/core/entry.ts';
+import { Entry, HLC_BYTES, hashEntry } from '../../crdt/core/entry.ts';
 import type { Items } from '../../crdt/core/items.ts';
 import { REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import { runField } from '../../crdt/state/counter.ts';
+import { isEdited } from '../../crdt/strings/edit-log.ts';
 import {
   addOlderIntervals,
   canPackCollection,
@@ -51,6 +53,8 @@ import {
   canPackEntries,
   countRegisters,
   MAX_ENTRIES_BYTES,
+  omitsValue,
+  PackedEntries,
   packEntries,
   packedEntriesBytes,
   unpackEntries,
@@ -85,6 +89,8 @@ export const HAS_CONTEXT = 1 << 27;
 export const HAS_ENTRIES = 1 << 28;
 /** Flag: the key may have writes that can still be rolled back, whose undo records are in `packed-undo`. */
 export const HAS_UNDO_RECORDS = 1 << 30;
+/** The flags that describe a record and not its key. An object never has them. */
+const RECORD_FLAGS = DEAD | LISTED | UNLISTED | COLLECTION | HAS_CONTEXT | HAS_ENTRIES | HAS_UNDO_RECORDS;
 
 /**
  * The index of the key's hash among the 32-bit words of a record's header. The next constants index the other words. A
@@ -140,6 +146,8 @@ function deadlineBytes(flags: number): number {
 export function canPack(o: StoredKey): boolean {
   if (MAX_KEY_BYTES.isExceededBy(o.key.length)) return false;
   if (o.state !== null && o.type !== STRING) return canPackCollection(o);
+  // An object is edited in place, but each edit of a record copies the whole value.
+  if (o.size() > CHUNK_BYTES && isEdited(o.state)) return false;
   if (o.state !== null)
     return isPackable(o.key.length, o.size() + MAX_CONTEXT_BYTES + MAX_ENTRIES_BYTES.usual) && canPackEntries(o.state);
   return (
@@ -166,7 +174,7 @@ function withContext(o: StoredKey, value: string): ByteWriter | null {
   scratch.clear();
   scratch.rawStr(value);
   packContext(scratch, o.context());
-  if (needsEntries(o)) packEntries(scratch, [...o.toState().nonItemEntries()]);
+  if (needsEntries(o)) packEntries(scratch, [...o.toState().entries()]);
   return scratch;
 }
 
@@ -174,6 +182,7 @@ function withContext(o: StoredKey, value: string): ByteWriter | null {
 export class PackedRecords {
   readonly slab = new Slab();
   private readonly itemsView = new EncodedItems();
+  private readonly entriesView = new PackedEntries();
 
   // ------------------------------------------------------------------ a record's fields
 
@@ -429,7 +438,7 @@ export class PackedRecords {
     const flags =
       (o.flags & ~COUNTED_EXPIRES) | (o.deadline === 0 ? 0 : COUNTED_EXPIRES) | (context === null ? 0 : COLLECTION);
     // A counter is stored as decimal text, so that reads can treat it like any other string.
-    const value = context === null ? String(o.value) : '';
+    const value = context === null ? o.text() : '';
     const bytes = context === null ? withContext(o, value) : packCollection(o, latest);
     const length = bytes?.pos ?? value.length;
     const address = this.blank(o.db, o.slot, o.key.length, length, flags);
@@ -466,7 +475,7 @@ export class PackedRecords {
     o.to = this.to(address);
     o.deadline = this.deadline(address);
     o.term = this.term(address);
-    o.flags = this.flags(address) & ~(DEAD | LISTED | UNLISTED | COLLECTION | HAS_UNDO_RECORDS | COUNTER);
+    o.flags = this.flags(address) & ~(RECORD_FLAGS | COUNTER);
     o.used = this.used(address);
     o.wheelMark = this.mark(address);
     return o;
@@ -496,7 +505,7 @@ export class PackedRecords {
     }
     o.deadline = this.deadline(address);
     o.term = this.term(address);
-    o.flags = flags & ~(DEAD | LISTED | UNLISTED | COLLECTION | HAS_CONTEXT | HAS_ENTRIES | HAS_UNDO_RECORDS);
+    o.flags = flags & ~RECORD_FLAGS;
     if (flags & HAS_ENTRIES) simplify(o, o.state!);
     o.used = this.used(address);
     o.wheelMark = this.mark(address);
@@ -549,9 +558,15 @@ export class PackedRecords {
     return (this.flags(address) & COLLECTION) !== 0;
   }
 
-  /** Returns the checksum of a packed collection's entries. */
+  /** Returns the checksum of the key's entries, like `KeyState.checksum`. */
   checksum(address: RecordAddress): number {
-    return u53At(this.bytes(address), this.valueStart(address) + SUM_AT);
+    const flags = this.flags(address);
+    const bytes = this.bytes(address);
+    if (flags & COLLECTION) return u53At(bytes, this.valueStart(address) + SUM_AT);
+    if ((flags & HAS_ENTRIES) === 0) return hashEntry(this.onlyEntry(address));
+    if (omitsValue(bytes, this.entriesAt(address))) return this.toObject(address).toState().checksum();
+    this.entriesView.read(bytes, this.entriesAt(address));
+    return this.entriesView.checksum();
   }
 
   /**

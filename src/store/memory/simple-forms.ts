@@ -5,11 +5,11 @@
  */
 import type { Context } from '../../causality/context.ts';
 import type { Entry } from '../../crdt/core/entry.ts';
-import { INCREMENT, REGISTER } from '../../crdt/core/kinds.ts';
+import { INCREMENT, NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import { runField } from '../../crdt/state/counter.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import { viewOf } from '../../crdt/view.ts';
-import { COUNTER, type StoredKey } from './stored-key.ts';
+import { COUNTER, RAW, type StoredKey, TEXT } from './stored-key.ts';
 
 /**
  * Recomputes the type, value and expiry time that an object caches from its full state, and then converts the object to
@@ -20,6 +20,8 @@ export function refreshView(o: StoredKey, now: number, keepsBytes = false): void
   const s = o.state;
   if (s === null) return;
   const view = viewOf(s, now, keepsBytes ? o : null);
+  // The encoding flags of a deleted or replaced value must not make a new collection count as large.
+  if (view.type !== o.type && view.type > STRING) o.flags &= ~(RAW | TEXT);
   o.type = view.type;
   o.deadline = view.deadline;
   o.value = view.value;
@@ -57,6 +59,15 @@ export function simplify(o: StoredKey, s: KeyState): void {
     o.flags |= COUNTER;
   } else return;
   setSimple(o, c, i);
+}
+
+/** Makes an object a tombstone. The object takes over `context`, which must not be empty. */
+export function setTombstone(o: StoredKey, context: Context): void {
+  o.type = NONE;
+  o.value = null;
+  o.deadline = 0;
+  o.flags &= ~COUNTER;
+  setSimple(o, context, context.size - 1);
 }
 
 function setSimple(o: StoredKey, c: Context, i: number): void {

@@ -308,7 +308,7 @@ test('alone, a counter that begins again where a deleted key has left a trace ca
   assert.notEqual(keys.residents.repack(shard, shard.get('k')!), 0);
 });
 
-test('a hash that others have written is changed as bytes from the second write on, at a replica too', async () => {
+test('a hash that others have written is changed as bytes from the first write on, at a replica too', async () => {
   const time = new VirtualTime();
   const [first, next, replica] = await Promise.all([1, 2, 3].map((seed) => Side.open(seed, time)));
   /** Runs a command and replicates it. Returns true if the replica applied the write by the fast path. */
@@ -324,8 +324,7 @@ test('a hash that others have written is changed as bytes from the second write 
   };
   assert.equal(write(first, 'HSET k a 1 b 2'), true);
   await time.advance(1);
-  assert.equal(write(next, 'HSET k c 3'), false);
-  for (const line of ['HINCRBY k a 4', 'HINCRBY k a 1', 'EXPIRE k 100', 'HDEL k b']) {
+  for (const line of ['HSET k c 3', 'HINCRBY k a 4', 'HINCRBY k a 1', 'EXPIRE k 100', 'HDEL k b']) {
     assert.equal(write(next, line), true, line);
     assert.notEqual(next.store.keys.packed.findKey(0, 'k'), 0, line);
     for (const side of [next, replica]) assert.equal(stateOf(side, 'k', false), stateOf(first, 'k', false), line);
@@ -338,6 +337,24 @@ test('a hash that others have written is changed as bytes from the second write 
     assert.equal(stateOf(replica, 'k', false), stateOf(side, 'k', false));
   }
   assert.deepEqual(replica.run('HMGET k a b c'), ['6', null, '3']);
+});
+
+test('a write to an item keeps an increment that it has not seen, in a packed hash too', async () => {
+  const time = new VirtualTime();
+  const [one, other] = await Promise.all([1, 2].map((seed) => Side.open(seed, time)));
+  const send = (from: Side, to: Side) => {
+    to.store.keyCache.pack();
+    const before = to.store.keys.contextHashOf(to.store.keys.databases[0], Buffer.from('k'), 0, 1, slotOf('k'), false);
+    to.apply(from.made.shift()!, before);
+  };
+  other.run('HSET k a 1');
+  send(other, one);
+  one.run('HINCRBY k a 10');
+  other.run('HSET k a 2');
+  send(one, other);
+  send(other, one);
+  assert.equal(stateOf(one, 'k', false), stateOf(other, 'k', false));
+  assert.equal(one.run('HGET k a'), '12');
 });
 
 test('a replica changes a large collection in its leaves', async () => {

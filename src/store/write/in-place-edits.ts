@@ -26,6 +26,7 @@ import {
   workBuffer,
 } from '../../base/bytes.ts';
 import { addHash, crcOf, spread52, subtractHash } from '../../base/hash.ts';
+import { MAX_PACKED_INTERVALS } from '../../base/limits.ts';
 import { ACTOR_BYTES, actorName } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import type { Dot } from '../../causality/dot.ts';
@@ -39,6 +40,7 @@ import {
   actorAt,
   beginPayload,
   contentOf,
+  countEntries,
   DOT_BYTES,
   decodePayload,
   ENTRY_CODEC,
@@ -57,6 +59,7 @@ import {
   EventCursor,
   encodeRef,
   NOTHING,
+  putContext,
   putCovers,
 } from '../../crdt/core/event.ts';
 import { PREFIX_BYTES, putNamedField } from '../../crdt/core/hashed-fields.ts';
@@ -80,6 +83,7 @@ import {
   putHead,
   putU16,
   SUM_AT,
+  setOlderIntervals,
   u16At,
 } from '../memory/packed-collection.ts';
 import { COLLECTION, isPackable } from '../memory/packed-records.ts';
@@ -111,6 +115,8 @@ export class InPlaceEdits {
   /** The key's object and its tree of items if the collection is large. Both are null for a packed collection. */
   private o: StoredKey | null = null;
   private tree: Items | null = null;
+  /** The tombstone that a new collection replaces, or null if there is none. */
+  private tombstone: StoredKey | null = null;
   private type = 0;
   /** The working copy of a packed collection's value. `items` is a cursor over the items in that copy. */
   private readonly newValue = workBuffer(WORK_BYTES);
@@ -173,12 +179,22 @@ export class InPlaceEdits {
     const { keys } = this;
     this.setDot(keys.actor, to);
     this.loadValue(db, slot, address, type);
-    if (address === NOT_PACKED && (keys.packed.slab.isFull || !isPackable(this.key.pos, WORK_BYTES)))
-      this.needsGeneralPath = true;
+    if (address === NOT_PACKED && !this.canCreate(keys.undoLog.isRecording)) this.needsGeneralPath = true;
     else if (address === NOT_PACKED || large !== this.large || deadline !== null) {
       if (address !== NOT_PACKED) this.displaceHead();
       this.addHead(deadline ?? this.deadline, large);
     }
+  }
+
+  /**
+   * Returns true if the key, which has no record, can become a packed collection, and finds its tombstone. The general
+   * path is needed if the tombstone has undo records and the event gets none, because it must then update them.
+   */
+  private canCreate(getsUndoRecord: boolean): boolean {
+    const { keys, key } = this;
+    const o = (this.tombstone = keys.objectAt(this.db, key.buf, 0, key.pos, this.slot));
+    if (o !== null && !(keys.canReplaceTombstone(o) && (getsUndoRecord || o.changes === null))) return false;
+    return !keys.packed.slab.isFull && isPackable(key.pos, WORK_BYTES);
   }
 
   /**
@@ -223,7 +239,7 @@ export class InPlaceEdits {
     this.db = db;
     this.slot = slot;
     this.address = address;
-    this.o = this.tree = null;
+    this.o = this.tree = this.tombstone = null;
     this.type = type;
     this.needsGeneralPath = false;
     this.removed = this.added = 0;
@@ -372,16 +388,27 @@ export class InPlaceEdits {
     }
     const { packed } = keys;
     const isNew = address === NOT_PACKED;
-    const from = isNew ? to - 1 : packed.to(address);
-    const start = isNew ? from : packed.from(address);
+    const follows = !isNew && keys.canFollow(packed.actor(address), packed.to(address));
+    const seen = follows ? null : this.contextBefore();
+    if (seen !== null && MAX_PACKED_INTERVALS.isReachedBy(seen.size)) return false;
+    const from = follows ? packed.to(address) : keys.writer.chainFrom(seen?.highestOf(this.actor) ?? 0, to);
     if (keys.outbox !== null) {
-      const context = !keys.scope.isConditional ? null : isNew ? new Context() : packed.context(address);
-      keys.outbox.add(slot, isNew ? 0 : packed.contextHash(address), context, keys.journal);
+      const context = !keys.scope.isConditional ? null : (this.contextBefore() ?? new Context());
+      keys.outbox.add(slot, isNew ? (seen?.hash() ?? 0) : packed.contextHash(address), context, keys.journal);
     }
-    this.writeJournalRecord(isNew, from);
-    this.storeValue(start);
-    if (keys.undoLog.isRecording) this.fillUndoRecord(keys.packedUndo.noteEvent(keys.scope.lastRecord, to), isNew);
+    this.writeJournalRecord(isNew, from, seen);
+    this.storeValue(from, seen);
+    if (keys.undoLog.isRecording) {
+      const change = keys.packedUndo.noteEvent(keys.scope.lastRecord, to);
+      this.fillUndoRecord(change, isNew);
+      if (isNew) change.covers = seen;
+    } else if (keys.packedUndo.proxyOf(keys.scope.lastRecord)?.changes) keys.writer.lastUnrecordedTimestamp = to;
     return true;
+  }
+
+  /** Returns a copy of the causal context of the key's record or tombstone, or null if the key has neither. */
+  private contextBefore(): Context | null {
+    return this.address === NOT_PACKED ? (this.tombstone?.context() ?? null) : this.keys.packed.context(this.address);
   }
 
   /** Finishes a write to a large collection, whose tree has already changed: journals it and updates the context. */
@@ -392,11 +419,12 @@ export class InPlaceEdits {
     const { context } = state;
     const from = writer.chainFrom(context.highestOf(actor), to);
     if (keys.outbox !== null) writer.noteBasis(o.slot, context.hash(), context);
-    const event = this.writeJournalRecord(false, from);
+    const event = this.writeJournalRecord(false, from, null);
     context.add(actor, from, to);
     state.adoptSums(this.size, this.bytes, this.sum);
     if (keys.outbox !== null) state.rememberEvent(journal.w.buf, event, journal.w.pos);
     if (undoLog.isRecording) this.fillUndoRecord(undoLog.noteEvent(o, to), false);
+    else if (o.changes !== null) writer.lastUnrecordedTimestamp = to;
     keys.afterChange(this.db, o);
     this.o = this.tree = null;
   }
@@ -622,13 +650,17 @@ export class InPlaceEdits {
 
   // ------------------------------------------------------------------ storing the result
 
-  /** Appends the event's record to the journal. Returns the event's offset in the journal's buffer. */
-  private writeJournalRecord(isNew: boolean, from: number): number {
+  /**
+   * Appends the event's record to the journal. Returns the event's offset in the journal's buffer.
+   * @param seen For a new collection, the context of the tombstone that it replaces, or null if there is none.
+   */
+  private writeJournalRecord(isNew: boolean, from: number, seen: Context | null): number {
     const { keys, key, removes, adds } = this;
     const { w } = keys.journal;
     const at = beginKeyRecord(w, KEY_EVENT, this.db.index, key.buf, 0, key.pos);
     const event = beginEvent(w, this.actor, this.to, from);
-    if (isNew) putCovers(w, event, NOTHING, 0, NOTHING.length);
+    if (isNew && seen !== null) putContext(w, event, seen);
+    else if (isNew) putCovers(w, event, NOTHING, 0, NOTHING.length);
     beginRemovals(w, event, this.removed);
     w.copy(removes.buf, 0, removes.pos);
     beginAdditions(w, event, this.added);
@@ -639,11 +671,18 @@ export class InPlaceEdits {
 
   /**
    * Completes the header of the working copy, and stores the copy as the key's packed record.
-   * @param start The lower bound of the writing actor's interval in the key's context.
+   * @param seen The key's context before the event (from, to]. Null if the key had none, or if the event extends the
+   *   interval in the record's header.
    */
-  private storeValue(start: number): void {
+  private storeValue(from: number, seen: Context | null): void {
     const { keys, newValue, address, to, db, key, deadline, items } = this;
     const { packed } = keys;
+    let start = address === NOT_PACKED ? from : packed.from(address);
+    if (seen !== null) {
+      const context = seen.clone();
+      context.add(this.actor, from, to);
+      start = setOlderIntervals(items, context, this.actor);
+    }
     newValue[0] = this.type;
     putU16(newValue, ITEMS_AT, items.start);
     newValue[LARGE_AT] = this.large ? 1 : 0;
@@ -656,6 +695,7 @@ export class InPlaceEdits {
     if (address === NOT_PACKED) {
       b = keys.residents.newRecord(db, this.slot, key.buf, 0, key.pos, deadline, end);
       packed.setValue(b, deadline, newValue, 0, end);
+      if (this.tombstone !== null) keys.residents.replaceTombstone(db, this.tombstone, b);
     } else b = keys.residents.setRecordValue(db, address, deadline, newValue, 0, end);
     packed.setTimestamps(b, this.actor, start, to);
     // Creating a key does not count as a use of it.
@@ -679,8 +719,8 @@ export class InPlaceEdits {
 
   /**
    * Applies the record buf[start, end), from another node or from the journal, to a collection in place. Returns false
-   * if the caller must take the general path, for example because the event does not directly follow its actor's last
-   * write to the key. Throws MISS if the key must be loaded from disk first.
+   * if the caller must take the general path, for example because the key has seen a later write of the event's
+   * actor. Throws MISS if the key must be loaded from disk first.
    * @param before The hash of the context that the write was based on, or null to skip that check.
    */
   apply(buf: Buffer, start: number, end: number, before: number | null): boolean {
@@ -693,8 +733,8 @@ export class InPlaceEdits {
     const event = this.event.open(buf, keyEnd, end);
     const { actor, to, from } = event;
     if (to <= db.floor) return false;
-    // An overwrite is handled here only if it replaces an empty context, which means that it creates the collection.
-    if (event.hasCovers && !event.coversExactly(NOTHING, 0, NOTHING.length)) return false;
+    // An overwrite is handled here only if it creates a collection where there was no key, or only a tombstone.
+    if (event.hasCovers && (event.hasRemovals || !event.hasAdditions)) return false;
     this.setKey(buf, keyStart, keyEnd);
     this.setDot(actor, to);
     const slot = this.keys.groups.slotOfBytes(buf, keyStart, keyEnd);
@@ -704,15 +744,19 @@ export class InPlaceEdits {
       return o !== undefined && this.applyInObject(db, o, buf, keyEnd, end, before);
     }
     if (end - start > LEAF_BYTES) return false;
+    let seen: Context | null = null;
     if (address === NOT_PACKED) {
-      if (before || event.hasRemovals || packed.slab.isFull || !isPackable(keyEnd - keyStart, WORK_BYTES)) return false;
+      this.loadValue(db, slot, address, NONE);
+      if (!this.canCreate(false)) return false;
+      seen = this.contextBefore();
+      if (seen === null ? before || !event.coversExactly(NOTHING, 0, NOTHING.length) : !event.coversContext(seen))
+        return false;
       const additions = event.readAdditionCount();
       if (additions === 0) return false;
       // The first addition of an event that creates a collection is the head entry, which gives the type.
       const head = event.readAddition();
-      const type = buf[head.fieldAt] === HEAD_CODE ? KIND_CODES.indexOf(buf[head.fieldAt + 1]) : -1;
-      if (type < 0 || !keys.isUnknownKey(db, buf, keyStart, keyEnd, slot)) return false;
-      this.loadValue(db, slot, address, type);
+      this.type = buf[head.fieldAt] === HEAD_CODE ? KIND_CODES.indexOf(buf[head.fieldAt + 1]) : -1;
+      if (this.type < 0 || (seen === null && !keys.isUnknownKey(db, buf, keyStart, keyEnd, slot))) return false;
       this.applyHead(buf, head);
       if (!this.applyAdditions(buf, additions - 1, 1)) return false;
     } else {
@@ -720,7 +764,7 @@ export class InPlaceEdits {
       if (before !== null && packed.contextHash(address) !== before) return false;
       // A key with undo records takes the general path, which updates them with what the event removes.
       if (keys.packedUndo.proxyOf(address) !== null) return false;
-      if (!packed.turnToActor(address, actor) || packed.to(address) !== from) return false;
+      if (!packed.turnToActor(address, actor) || packed.to(address) !== from) seen = packed.context(address);
       this.loadValue(db, slot, address, packed.type(address));
       if (!this.applyStep(buf, keyEnd, end)) {
         const heads = this.applyRemovals(buf);
@@ -728,9 +772,14 @@ export class InPlaceEdits {
       }
     }
     if (!event.isDone || this.needsGeneralPath || this.size === 0) return false;
+    if (
+      seen !== null &&
+      (MAX_PACKED_INTERVALS.isReachedBy(seen.size) || !keys.canAppend(db, seen, actor, from, before))
+    )
+      return false;
     keys.clock.observe(to);
     keys.remoteEvents.noteRemoteChange(slot);
-    this.storeValue(address === NOT_PACKED ? from : packed.from(address));
+    this.storeValue(from, seen);
     return true;
   }
 
@@ -769,7 +818,7 @@ export class InPlaceEdits {
 
   /**
    * Applies the current event's removals to the working copy. Returns the number of head entries that remain, or -1 if
-   * the copy lacks an entry that the event removes.
+   * the copy lacks an entry that the event removes, or if that entry has siblings.
    */
   private applyRemovals(buf: Buffer): number {
     const { event, items, removes } = this;
@@ -783,6 +832,8 @@ export class InPlaceEdits {
         heads--;
       } else {
         if (buf[fieldAt] !== kind || !items.seek(buf, fieldAt, fieldEnd)) return -1;
+        // A removal names one entry, so the item's other entries, such as concurrent increments, must stay.
+        if (countEntries(items) > 1) return -1;
         this.noteRemoval(items);
         this.removeFound();
       }

@@ -25,7 +25,6 @@ import {
   MAX_STRING_INTERVALS,
   packContext,
   packedContextBytes,
-  unpackContext,
 } from '../memory/packed-context.ts';
 import {
   COLON,
@@ -58,9 +57,8 @@ export class PackedCounters {
   private contextAt = 0;
   /** A buffer into which `open` encodes the context and the only entry of a key that has no list of entries yet. */
   private readonly simple = new ByteWriter();
-  /** The latest interval of the event's actor in the key's context. It is valid only if `hasInterval` is true. */
+  /** The latest interval of the event's actor in the key's context. Its ends are 0 if there is none. */
   private readonly interval = new LatestInterval();
-  private hasInterval = false;
   /** The latest context interval of the actor that wrote an entry which the event removes. */
   private readonly otherInterval = new LatestInterval();
   /**
@@ -92,7 +90,7 @@ export class PackedCounters {
    */
   canIncrement(address: RecordAddress, delta: number): boolean {
     const { entries, keys } = this;
-    if (!this.open(address, keys.actor)) return false;
+    if (!this.open(address, keys.actor) || entries.hasAnchor) return false;
     let run = -1;
     for (let i = 0; i < entries.count; i++) {
       if (entries.kind(i) !== INCREMENT_CODE) continue;
@@ -181,7 +179,7 @@ export class PackedCounters {
       const context = keys.scope.isConditional ? packed.context(address) : null;
       keys.outbox.add(packed.slot(address), packed.contextHash(address), context, journal);
     }
-    const from = keys.writer.chainFrom(this.hasInterval ? this.interval.to : 0, to);
+    const from = keys.writer.chainFrom(this.interval.to, to);
     let removes = 0;
     for (let i = 0; i < entries.count; i++) removes += isRemoved[i];
     const { w } = journal;
@@ -203,7 +201,7 @@ export class PackedCounters {
     w.copy(added.buf, 0, dot);
     w.copy(added.buf, dot + DOT_BYTES, added.pos);
     finishRecord(w, at);
-    this.writeNext(keys.actor, from, to);
+    this.writeNext(from, to);
   }
 
   // ------------------------------------------------------------------ other nodes and the journal
@@ -241,7 +239,7 @@ export class PackedCounters {
     this.note.copy(buf, entry.auxAt, entry.auxAt + entry.auxBytes);
     this.finishAdded(actor, to, entry.numIn(buf));
     for (let i = 0; i < removes; i++) if (!this.remove(address, buf, removalStarts[i])) return false;
-    return this.applyAdded(db, address, actor, from, to, before);
+    return this.applyAdded(db, address, from, to, before);
   }
 
   /**
@@ -261,7 +259,7 @@ export class PackedCounters {
       note.reset();
     }
     this.finishAdded(actor, to, sum);
-    return this.applyAdded(db, address, actor, from, to, before);
+    return this.applyAdded(db, address, from, to, before);
   }
 
   /**
@@ -287,25 +285,19 @@ export class PackedCounters {
    * Applies the event that `apply` or `applyStep` has decoded. Returns false, with nothing changed, if the general path
    * is needed, for example because the event is not its actor's latest, or a flush has deleted a part of it.
    */
-  private applyAdded(
-    db: Database,
-    address: RecordAddress,
-    actor: number,
-    from: number,
-    to: number,
-    before: number | null,
-  ): boolean {
+  private applyAdded(db: Database, address: RecordAddress, from: number, to: number, before: number | null): boolean {
     const { keys, added, next, nextEntries, value } = this;
     const { packed } = keys;
     if (before !== null && before !== packed.contextHash(address)) return false;
-    if (from >= to || from < db.floor || (this.hasInterval && from < this.interval.to)) return false;
+    if (from >= to || from < db.floor || from < this.interval.to) return false;
     const isStep = added.buf[1] === INCREMENT_CODE;
+    if (isStep && this.entries.hasAnchor) return false;
     if (isStep && ((db.floor > 0 && runStartAt(added.buf, 0) <= db.floor) || this.mayBecomeSimple(added.buf, 0)))
       return false;
     // An increment after the key's expiry time may mean that the key was created anew. The general path decides that.
     if (isStep && (this.entries.hasDeadlineUpTo(msOfHlc(to)) || packed.valueBytes(address) > MAX_VALUE_BYTES))
       return false;
-    this.writeNext(actor, from, to);
+    this.writeNext(from, to);
     nextEntries.read(next.buf, packedContextBytes(next.buf, 0));
     const deadline = isStep ? packed.deadline(address) : nextEntries.plainDeadline();
     if (deadline < 0) return false;
@@ -347,7 +339,7 @@ export class PackedCounters {
     if (MAX_ENTRIES.isReachedBy(entries.count) || MAX_ENTRIES_BYTES.isExceededBy(entries.bytes + MAX_ADDED_BYTES))
       return false;
     if (MAX_STRING_INTERVALS.isReachedBy(buf[at + ENCODING_AT] + 1)) return false;
-    this.hasInterval = this.interval.find(buf, at, actor);
+    this.interval.find(buf, at, actor);
     for (let i = 0; i < entries.count; i++) isRemoved[i] = 0;
     this.added.reset();
     this.note.reset();
@@ -361,7 +353,7 @@ export class PackedCounters {
    */
   private mayBecomeSimple(buf: Buffer, at: number): boolean {
     const { entries } = this;
-    if (!this.hasInterval || entries.buf[this.contextAt + ENCODING_AT] > 1) return false;
+    if (this.interval.to === 0 || entries.buf[this.contextAt + ENCODING_AT] > 1) return false;
     for (let i = 0; i < entries.count; i++) if (!entries.hasField(i, buf, at)) return false;
     return runStartAt(buf, at) === this.interval.from + 1;
   }
@@ -393,15 +385,10 @@ export class PackedCounters {
     this.value.copy(packed.bytes(address), packed.valueStart(address), packed.valueEnd(address));
   }
 
-  private writeNext(actor: number, from: number, to: number): void {
+  private writeNext(from: number, to: number): void {
     const { next, entries, interval, contextAt } = this;
     next.reset();
-    if (this.hasInterval && interval.to === from) interval.writeExtended(next, entries.buf, contextAt, to);
-    else {
-      const context = unpackContext(entries.buf, contextAt);
-      context.add(actor, from, to);
-      packContext(next, context);
-    }
+    interval.writeWith(next, entries.buf, contextAt, from, to);
     entries.writeChanged(next, this.added, this.isRemoved);
   }
 

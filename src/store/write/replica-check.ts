@@ -210,8 +210,7 @@ function applyGeneral(
   conditional: boolean,
 ): DivergedWrite {
   const hash = typeof before === 'number' ? before : before.hash();
-  if (keys.counters.apply(compactRecord, buf, hash)) return null;
-  if (keys.edits.apply(buf, start, end, hash) || keys.sharedStrings.apply(compactRecord, buf, hash)) return null;
+  if (keys.applyInPlace(compactRecord, buf, start, hash)) return null;
   const record = readRecord(new ByteReader(buf, start, end));
   if (record === null || record.kind !== 'event') throw new TruncatedError();
   const db = keys.databases[record.db];

@@ -98,7 +98,7 @@ export class SharedStrings {
     const db = keys.databases[record.db];
     if (record.kind !== KEY_EVENT || db === undefined) return false;
     const event = this.event.open(buf, keyEnd, end);
-    if (!event.hasCovers || event.hasRemovals || !event.hasAdditions) return false;
+    if (!event.hasCovers || event.hasRemovals || !event.hasAdditions || event.coversNothing) return false;
     const slot = this.keys.groups.slotOfBytes(buf, keyStart, keyEnd);
     const address = keys.packedForm(db, buf, keyStart, keyEnd, slot);
     if (address === NOT_PACKED || (packed.flags(address) & HAS_CONTEXT) === 0) return false;

@@ -4,7 +4,7 @@
  * the edits applied in timestamp order. Old edits are *folded* (compacted) into chunks (`crdt/strings/edit-log.ts`).
  *
  * The key's cached value is updated in place where possible, because rebuilding it means copying the whole string and
- * replaying all of its edits.
+ * replaying all of its edits. Short strings have a faster path that needs no object (`packed-string-edits.ts`).
  */
 
 import { TOO_MANY_EDITS } from '../../base/errors.ts';
@@ -27,7 +27,7 @@ import {
   timestampOfEdit,
   WholeString,
 } from '../../crdt/strings/edit-log.ts';
-import { applyEdit, commute, decodeEdits, type Edit } from '../../crdt/strings/edits.ts';
+import { applyEdit, commute, decodeEdits, type Edit, encodeEdits } from '../../crdt/strings/edits.ts';
 import { isDense } from '../../crdt/strings/hyperloglog.ts';
 import { shownSibling } from '../../crdt/strings/register.ts';
 import { baseOf } from '../../crdt/view.ts';
@@ -61,7 +61,7 @@ export class StringEdits {
     const anchor = anchorOf(s);
     if (anchor !== null) this.fold(db, o, s, anchor);
     const to = keys.clock.next();
-    const entry = editEntry(keys.actor, to, edits);
+    const entry = editEntry(keys.actor, to, encodeEdits(edits));
     const adds: Addition[] = [entry];
     if (anchor === null) adds.push(anchorEntry(keys.actor, to));
     // Deleting a plain string leaves no expiry time in its tombstone, so the first edit carries the expiry time in case

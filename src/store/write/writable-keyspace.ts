@@ -3,11 +3,14 @@
  * evicts keys is given the plain `Keyspace` type, so that it can't write by accident.
  */
 
+import type { CompactRecord } from '../journal/records.ts';
 import { Keyspace, type KeyspaceOptions } from '../keyspace/keyspace.ts';
 import { EventWriter } from './event-writer.ts';
 import { WholeDatabases } from './flush-and-swap.ts';
 import { InPlaceEdits } from './in-place-edits.ts';
 import { PackedCounters } from './packed-counters.ts';
+import { PackedDeletes } from './packed-deletes.ts';
+import { PackedStringEdits } from './packed-string-edits.ts';
 import { RemoteEvents } from './remote-events.ts';
 import { SharedStrings } from './shared-strings.ts';
 import { StringEdits } from './string-edits.ts';
@@ -18,6 +21,8 @@ export class WritableKeyspace extends Keyspace {
   readonly writer: EventWriter = new EventWriter(this);
   readonly strings: StringWriter = new StringWriter(this);
   readonly stringEdits: StringEdits = new StringEdits(this);
+  readonly packedStringEdits: PackedStringEdits = new PackedStringEdits(this);
+  readonly packedDeletes: PackedDeletes = new PackedDeletes(this);
   readonly sharedStrings: SharedStrings = new SharedStrings(this);
   readonly counters: PackedCounters = new PackedCounters(this);
   readonly edits: InPlaceEdits = new InPlaceEdits(this);
@@ -29,5 +34,21 @@ export class WritableKeyspace extends Keyspace {
     super(options);
     this.listener.onExpiredKeyFound = (db, o) => this.writer.expire(db, o);
     this.listener.onChangesFinal = (o) => this.writer.forgetDeleted(o);
+  }
+
+  /**
+   * Applies an event from another node or from the journal by the first fast path that fits. Returns false, with
+   * nothing changed, if the caller must decode the event. Throws MISS if the key must be loaded from disk first.
+   * @param record The parsed header of the journal record that begins at offset `start` of `buf`.
+   * @param before The hash of the context that the write was based on, or null to skip that check.
+   */
+  applyInPlace(record: CompactRecord, buf: Buffer, start: number, before: number | null): boolean {
+    return (
+      this.counters.apply(record, buf, before) ||
+      this.sharedStrings.apply(record, buf, before) ||
+      this.edits.apply(buf, start, record.end, before) ||
+      this.packedStringEdits.apply(record, buf, before) ||
+      this.packedDeletes.apply(record, buf, before)
+    );
   }
 }
