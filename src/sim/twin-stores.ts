@@ -38,7 +38,7 @@ function factsOf(side: Side): unknown {
   encodeObject(row, o, false);
   return [
     [row.latin1(), rowDeadline(o), o.state === null, keys.contextHashOf(db, Buffer.from('k'), 0, 1, SLOT, false)],
-    [o.type, o.type === NONE ? '' : o.text(), o.deadline, o.flags & (RAW | TEXT)],
+    [o.type, o.type === NONE ? '' : o.text(), o.bytes === null, o.deadline, o.flags & (RAW | TEXT)],
     [
       db.keys,
       db.expires,

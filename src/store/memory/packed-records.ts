@@ -494,6 +494,12 @@ export class PackedRecords {
       o.type = STRING;
       o.value = textOf(this.bytes(address), start, end);
       o.state = unpackEntries(this.bytes(address), this.entriesAt(address), this.context(address), o.value);
+      // The object of an edited string holds its value in `bytes`, as after `refreshView`.
+      if (isEdited(o.state)) {
+        o.bytes = Buffer.alloc(end - start);
+        o.length = copyBytes(o.bytes, 0, this.bytes(address), start, end);
+        o.value = null;
+      }
     } else {
       o.type = STRING;
       const text = textOf(this.bytes(address), start, end);
