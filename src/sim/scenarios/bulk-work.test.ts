@@ -1,6 +1,7 @@
 // @isolation simulated
 /** The work for a long pipeline or transaction grows in proportion to its length. The tests count steps, not time. */
 import assert from 'node:assert/strict';
+import { CHUNK_BYTES } from '../../base/limits.ts';
 import { HANDOVER_MS } from '../../cluster/readiness/handover.ts';
 import { Argv } from '../../resp/argv.ts';
 import { type ClusterOptions, type Machine, SimCluster } from '../cluster.ts';
@@ -174,14 +175,16 @@ test('a new deadline does not make any replica replay the edits of a string', ()
       await cluster.time.sleep(100);
       return Promise.all(cluster.machines.map(async (machine) => (await cluster.object(machine, 'log'))!));
     };
+    // A shorter string would be packed, and would have no object whose buffer shows a replay.
+    const long = 'a'.repeat(CHUNK_BYTES);
     await send(cluster, [
-      ['APPEND', 'log', 'a'],
+      ['APPEND', 'log', long],
       ['APPEND', 'log', 'b'],
     ]);
     const before = (await objects()).map(({ bytes }) => bytes);
     await send(cluster, [['PEXPIREAT', 'log', '9000000000000']]);
     for (const [i, o] of (await objects()).entries()) {
-      assert.deepEqual([o.text(), o.deadline], ['ab', 9_000_000_000_000]);
+      assert.deepEqual([o.text(), o.deadline], [`${long}b`, 9_000_000_000_000]);
       assert.ok(o.bytes !== null && o.bytes === before[i]);
     }
     const replies = await send(cluster, [
@@ -190,7 +193,7 @@ test('a new deadline does not make any replica replay the edits of a string', ()
       ['GET', 'log'],
       ['TTL', 'log'],
     ]);
-    assert.deepEqual(replies, [1, 3, 'abc', -1]);
+    assert.deepEqual(replies, [1, CHUNK_BYTES + 2, `${long}bc`, -1]);
   }));
 
 scaledTest('SCAN does not sort all keys of a slot again after each write', async () => {

@@ -58,7 +58,7 @@ import {
   packedEntriesBytes,
   unpackEntries,
 } from './packed-entries.ts';
-import { PlainEntry } from './plain-entry.ts';
+import { plainEntryAt, ReplacedValue } from './plain-entry.ts';
 import { simplify } from './simple-forms.ts';
 import { MAX_RECORD_BYTES, type RecordAddress, Slab } from './slab.ts';
 import { COUNTED, COUNTED_EXPIRES, COUNTER, RAW, StoredKey } from './stored-key.ts';
@@ -521,7 +521,7 @@ export class PackedRecords {
   /** Returns a copy of the key's CRDT entries, which the undo log keeps in order to undo their removal. */
   entries(address: RecordAddress): Entry[] | LazyEntries {
     const flags = this.flags(address);
-    if ((flags & (COLLECTION | HAS_ENTRIES)) === 0) return new PlainEntry(this, address);
+    if ((flags & (COLLECTION | HAS_ENTRIES)) === 0) return new ReplacedValue(this, address);
     const start = this.valueStart(address);
     const end = start + this.valueBytes(address);
     if (flags & COLLECTION)
@@ -532,11 +532,6 @@ export class PackedRecords {
       ...unpackEntries(copy, entriesAt - start, new Context(), textOf(copy, 0, end - start)).entries(),
     ];
     return { isEmpty: false, entries };
-  }
-
-  /** Returns the only CRDT entry of a plain string or counter, that is, of a string record without HAS_ENTRIES. */
-  onlyEntry(address: RecordAddress): Entry {
-    return new PlainEntry(this, address).entries()[0];
   }
 
   /** Returns the offset just after a string's packed context, which is where its packed entries begin. */
@@ -565,7 +560,7 @@ export class PackedRecords {
     const flags = this.flags(address);
     const bytes = this.bytes(address);
     if (flags & COLLECTION) return u53At(bytes, this.valueStart(address) + SUM_AT);
-    if ((flags & HAS_ENTRIES) === 0) return hashEntry(this.onlyEntry(address));
+    if ((flags & HAS_ENTRIES) === 0) return hashEntry(plainEntryAt(this, address));
     if (omitsValue(bytes, this.entriesAt(address))) return this.toObject(address).toState().checksum();
     this.entriesView.read(bytes, this.entriesAt(address));
     return this.entriesView.checksum();

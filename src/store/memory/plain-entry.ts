@@ -2,7 +2,7 @@
  * The only CRDT entry of a plain string or counter. A packed record does not store this entry, because the entry follows
  * from the record's header and value (`packed-records`).
  */
-import { ByteReader } from '../../base/bytes.ts';
+import { ByteReader, textOf } from '../../base/bytes.ts';
 import { Entry } from '../../crdt/core/entry.ts';
 import { REGISTER } from '../../crdt/core/kinds.ts';
 import { runField } from '../../crdt/state/counter.ts';
@@ -15,8 +15,21 @@ import type { LazyEntries } from './undo-log.ts';
 /** The size in bytes of the three numbers that precede the copied value. */
 const NUMBERS_BYTES = 24;
 
+function entryOf(isCounter: boolean, actor: number, from: number, to: number, deadline: number, text: string): Entry {
+  return isCounter
+    ? new Entry(runField(actor, from + 1), actor, to, '', Number(text))
+    : new Entry(REGISTER, actor, to, text, deadline);
+}
+
+/** Returns the entry of a string record without HAS_ENTRIES. */
+export function plainEntryAt(packed: PackedRecords, at: RecordAddress): Entry {
+  const text = textOf(packed.bytes(at), packed.valueStart(at), packed.valueEnd(at));
+  const isCounter = (packed.flags(at) & COUNTER) !== 0;
+  return entryOf(isCounter, packed.actor(at), packed.from(at), packed.to(at), packed.deadline(at), text);
+}
+
 /** A copy of a plain string or counter. The undo log keeps one when the value is replaced, and seldom decodes it. */
-export class PlainEntry implements LazyEntries {
+export class ReplacedValue implements LazyEntries {
   readonly isEmpty = false;
   private readonly isCounter: boolean;
   private readonly actor: number;
@@ -39,17 +52,8 @@ export class PlainEntry implements LazyEntries {
     this.end = w.pos;
   }
 
-  entries(): [Entry] {
-    const { actor, end } = this;
-    const r = new ByteReader(this.buf, this.start, end);
-    const from = r.f64();
-    const to = r.f64();
-    const deadline = r.f64();
-    const text = r.rawStr(end - r.pos);
-    return [
-      this.isCounter
-        ? new Entry(runField(actor, from + 1), actor, to, '', Number(text))
-        : new Entry(REGISTER, actor, to, text, deadline),
-    ];
+  entries(): Entry[] {
+    const r = new ByteReader(this.buf, this.start, this.end);
+    return [entryOf(this.isCounter, this.actor, r.f64(), r.f64(), r.f64(), r.rawStr(r.end - r.pos))];
   }
 }

@@ -40,6 +40,7 @@ import {
   writeDigits,
 } from '../memory/packed-entries.ts';
 import { COLLECTION, HAS_ENTRIES, isPackable } from '../memory/packed-records.ts';
+import { plainEntryAt } from '../memory/plain-entry.ts';
 import { NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
 import { COUNTER, RAW, TEXT } from '../memory/stored-key.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
@@ -330,7 +331,7 @@ export class PackedCounters {
     if ((flags & HAS_ENTRIES) === 0) {
       simple.reset();
       packContext(simple, packed.context(address));
-      packEntries(simple, [packed.onlyEntry(address)]);
+      packEntries(simple, [plainEntryAt(packed, address)]);
       buf = simple.buf;
       at = 0;
     }
