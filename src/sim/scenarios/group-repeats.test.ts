@@ -328,7 +328,7 @@ longTest('a write that changed nothing does not run again behind a later write o
 longTest('nothing is repeated while a voter keeps no receipts', () =>
   assertNeeds('repeatsBesideOldVoter', /'2' !== '1'/, async (s) => {
     // The coordinator does not tell of the older voter, so the first sending has a request.
-    s.groupAt(s.coordinator).announceTo = () => {};
+    Object.assign(s.groupAt(s.coordinator), { queueAnnouncement() {} });
     await s.downgrade(s.third);
     assert.notEqual(s.groupAt(s.sender).position, null);
     s.loseReplies();
