@@ -112,9 +112,8 @@ export class Undecided {
     const commands = runs.map((run) => run.changes).reverse();
     for (const changes of commands) keys.undoLog.markForUndo(changes);
     for (const ofKey of changesByKey(commands)) {
-      // Stop at the newest change that must not be rolled back. A change that another node has sent back is decided,
-      // and a change at or below the flush floor was already deleted by the flush.
-      const stays = ofKey.findIndex((c) => c.isKnownElsewhere || c.to <= keys.databases[c.o.db].floor);
+      // Stop at the newest change that another node has sent back, because that change is decided.
+      const stays = ofKey.findIndex((c) => c.isKnownElsewhere);
       const changes = stays < 0 ? ofKey : ofKey.slice(0, stays);
       if (changes.length > 0 && !erase(keys, changes, 'drop'))
         this.log.error(

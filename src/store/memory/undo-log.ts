@@ -132,6 +132,8 @@ export class UndoRecord {
   isPreparation = false;
   /** True if a state or event received from another node has shown that the other node has this change. */
   isKnownElsewhere = false;
+  /** True if a flush has deleted the write, although the write is later than the flush's floor. */
+  isFlushed = false;
   /** True if the undo of another change has modified this record's list of removed entries (`displaced`). */
   isRewritten = false;
   /** The previous change to the same key. `earlier` and `later` link a key's undo records in both directions. */

@@ -41,11 +41,14 @@ const NO_PREVIOUS_STEP = 0;
  * Rolls back the latest writes to one key, and journals the rollback. Returns false, with nothing changed, if the
  * caller must use a compensating write instead. The key must not be sent to another node until the journal has the
  * rollback on disk, because a crash before that would revive the writes.
- * @param changes The undo records of the writes, the latest first. Their key must be entirely in memory.
+ * @param writes The undo records of the writes, the latest first. Their key must be entirely in memory.
  */
-export function erase(keys: WritableKeyspace, changes: readonly UndoRecord[], mode: RollbackMode = 'erase'): boolean {
-  const { key, slot } = changes[0].o;
-  const db = keys.databases[changes[0].o.db];
+export function erase(keys: WritableKeyspace, writes: readonly UndoRecord[], mode: RollbackMode = 'erase'): boolean {
+  const { key, slot } = writes[0].o;
+  const db = keys.databases[writes[0].o.db];
+  // A flush has left nothing of the writes up to its floor, not even their dots.
+  const changes = writes.filter((change) => change.to > db.floor);
+  if (changes.length === 0) return true;
   assert(
     changes.every((change) => change.o.key === key && change.o.db === db.index),
     'writes that are rolled back together belong to one key',
@@ -151,12 +154,16 @@ function entriesAddedBy(state: KeyState, change: UndoRecord, actor: number): Ent
 
 /**
  * Removes the entries that the writes added, and restores the entries that they removed, unless a flush has deleted
- * those. Returns false, leaving the state partly changed, if the entry of an increment has been replaced since.
+ * those. Returns false, leaving the state partly changed, if a write has replaced the entry of an increment since.
  */
 function restoreEntries(state: KeyState, changes: readonly UndoRecord[], actor: number, flushFloor: number): boolean {
   for (const change of changes) {
     const added = entriesAddedBy(state, change, actor);
-    if (isIncrement(change) && added.length === 0) return false;
+    if (isIncrement(change) && added.length === 0) {
+      // A flush deletes a run of increments as a whole if the run began before the flush.
+      if (change.run <= flushFloor || change.isFlushed) continue;
+      return false;
+    }
     for (const entry of added) state.removeOne(entry.field, entry.actor, entry.hlc);
     const removed = isIncrement(change) ? stepBefore(added[0], change) : change.displaced;
     for (const entry of removed) {

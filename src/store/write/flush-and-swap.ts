@@ -76,6 +76,7 @@ export class WholeDatabases {
         if (isVoid(e)) removes.push({ field: e.field, actor: e.actor, hlc: e.hlc });
       // Undoing a later write must not restore one of these deleted writes.
       if (o.changes !== null) keys.undoLog.dropDisplaced(o, keys.actor, isVoid);
+      for (let c = o.changes; c !== null; c = c.earlier) c.isFlushed ||= c.to <= until;
       if (removes.length > 0) keys.writer.commit(db, o, { removes });
     }
     for (const survivor of survivors) survivor.writeAgain(db);
@@ -102,7 +103,12 @@ export class WholeDatabases {
       const shard = db.shards[i];
       if (shard.complete && shard.size === 0) continue;
       for (const o of shard.objects.values()) if (o.highestTimestamp() > floor) kept.push(o);
-      for (const a of shard.records.values()) if (packed.highestTimestamp(a) > floor) kept.push(packed.toObject(a));
+      for (const address of shard.records.values()) {
+        if (packed.highestTimestamp(address) <= floor) continue;
+        const o = packed.toObject(address);
+        keys.packedUndo.unpack(address, o);
+        kept.push(o);
+      }
       keys.residents.clearShard(db, i, true);
     }
     keys.dirtyLists.dirty = keys.dirtyLists.dirty.filter((o) => o.db !== db.index);

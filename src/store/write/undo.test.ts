@@ -860,3 +860,34 @@ test('a replica that has missed an increment and gets its undo counts the run on
   applyRecord(keys, w.buf, at, w.pos, 0, false);
   assert.equal(replica.text(), '420');
 });
+
+/** Writes that leave a key packed. */
+const PACKED_WRITES: Record<string, (node: Awaited<ReturnType<typeof setUp>>) => void> = {
+  SET: ({ keys, db }) => assert.ok(keys.strings.setBytes(db, Buffer.from('k20'), 0, 1, SLOT, 1, 3, 0)),
+  INCR: ({ keys, db }) => assert.ok(keys.strings.incrementBytes(db, Buffer.from('k'), 0, 1, SLOT, 10) > 0),
+};
+
+for (const [name, write] of Object.entries(PACKED_WRITES))
+  for (const isPacked of [true, false])
+    test(`${name} of ${isPacked ? 'a packed key' : 'an object'} can be dropped wherever a flush falls`, async () => {
+      // Write 0 is committed, and writes 1 to 3 are dropped. The flush arrives after `arrived` writes.
+      for (let arrived = 1; arrived <= 4; arrived++)
+        for (let below = 0; below < arrived; below++)
+          for (let until = below; until < arrived; until++) {
+            const node = await setUp();
+            const { keys, db } = node;
+            const changes: UndoRecord[] = [];
+            for (let i = 0; i < 4; i++) {
+              // After the flush the key may be an object, which the packed path does not take.
+              const run = () =>
+                isPacked && i < arrived ? write(node) : name === 'SET' ? node.write.set('20') : node.write.incr(10);
+              changes.push(node.noted(run)!);
+              if (i === 0) keys.undoLog.forget(changes[0]);
+              assert.equal(node.keys.packed.size, Number(isPacked && i < arrived));
+              if (i === arrived - 1) keys.wholeDatabases.flushBelow(db, changes[below].to, changes[until].to);
+            }
+            const where = JSON.stringify({ arrived, below, until });
+            assert.ok(erase(keys, changes.slice(1).reverse(), 'drop'), where);
+            assert.equal(node.text(), null, where);
+          }
+    });
