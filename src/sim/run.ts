@@ -213,6 +213,8 @@ async function run(options: RunOptions) {
     siteFaults?.doubtLost(workload.history);
     // Waits a little longer, so that every clock has passed all expiry times and checkpoints have finished.
     await cluster.time.sleep(15_000 + nemesis.clockErrorMs);
+    // Only now is the cluster idle, because some of the checks below write.
+    verdicts.push(checkBounded(cluster.gauges(), FLOORS));
 
     if (changing) {
       const healthy = [{ fromMs: 0, toMs: Math.min(nemesis.firstLocalMs, cluster.time.monotonic()) }];
@@ -231,7 +233,7 @@ async function run(options: RunOptions) {
     verdicts.push(readable);
     for (const command of workload.overdue) alive.problems.push(`a client has never got its reply from ${command}`);
     // The remaining checkers rely on every acknowledged write.
-    if (nemesis.mayHaveLostWrites) return void verdicts.push(checkBounded(cluster.gauges(), FLOORS), same, times);
+    if (nemesis.mayHaveLostWrites) return void verdicts.push(same, times);
     const past = [...workload.history];
     verdicts.push(
       judgeFinal(past, final, calmMs, nemesis.clockErrorMs, options.faults.length === 0 && linked === null),
@@ -253,7 +255,6 @@ async function run(options: RunOptions) {
     const wasSplit = (fromMs: number, toMs: number) => !strict && nemesis.wasSplit(fromMs, toMs);
     if (workload.options.classes.j) verdicts.push(checkJobs(all('j'), wasSplit));
     if (workload.options.classes.g) verdicts.push(checkGroups(all('g'), wasSplit));
-    verdicts.push(checkBounded(cluster.gauges(), FLOORS));
 
     // afterwards it is calm again; registers are only read, so that what was judged stays
     const { m, t, p } = workload.options.classes;
