@@ -113,8 +113,12 @@ export class ListChanges {
     keys.frozen = move;
   }
 
-  start(members: Members): void {
+  /** Supplies the view of the members. A client may ask for the status from then on, even before `start`. */
+  setMembers(members: Members): void {
     this.members = members;
+  }
+
+  start(): void {
     this.isStopped = false;
     this.step();
   }

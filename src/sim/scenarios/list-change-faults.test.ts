@@ -158,3 +158,20 @@ longTest('a node that has lost its vote with a restored volume does not abandon 
     assert.equal(first.server!.keys.groups.text, 'counters c x');
   }),
 );
+
+longTest('a node that is still starting reports the state of a change', () => {
+  const s = new ListChangeScene(3);
+  return s.play(async () => {
+    const [, machine] = s.machines;
+    await s.change('ADD', 'jobs', 'bull:');
+    s.kill(machine);
+    const outcomes: unknown[] = [];
+    const asking = s.time.every(0.1, () => {
+      if (machine.state === 'starting' && machine.server !== null)
+        outcomes.push(machine.server.listChanges.status.goal);
+    });
+    await s.start(machine);
+    asking.cancel();
+    assert.deepEqual(new Set(outcomes), new Set([null]));
+  });
+});
