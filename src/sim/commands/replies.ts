@@ -76,9 +76,18 @@ const MASKS: Readonly<Record<string, Mask>> = {
   hgetall: (reply) => pairs(reply as Resp[]).sort(),
 };
 
+/** The cached count in a HyperLogLog's header, which `PFCOUNT` does not store in a cluster (docs/MERGING.md). */
+const CACHED_COUNT = /^(HYLL[\s\S]{4})[\s\S]{8}/;
+
+/** Removes the cached count from each HyperLogLog in a reply. `SORT` can copy one into a list. */
+function withoutCachedCounts(reply: Resp): Resp {
+  if (Array.isArray(reply)) return reply.map(withoutCachedCounts);
+  return typeof reply === 'string' ? reply.replace(CACHED_COUNT, '$1') : reply;
+}
+
 /** Returns the part of a command's reply that must be the same on every server. */
 export function comparable({ name, spec }: Entry, reply: Resp): unknown {
   if (reply instanceof ErrorReply) return reply;
   const mask = MASKS[name] ?? (spec.tips?.includes('nondeterministic_output_order') ? sorted : null);
-  return mask === null ? reply : mask(reply);
+  return mask === null ? withoutCachedCounts(reply) : mask(reply);
 }
