@@ -26,7 +26,7 @@ export class ListPeers implements Members {
   private readonly store: Store;
 
   constructor(cluster: Cluster, deps: ClusterDeps) {
-    const { messages, events, listChanges } = cluster;
+    const { messages, listChanges } = cluster;
     this.cluster = cluster;
     this.deps = deps;
     this.store = deps.store;
@@ -37,10 +37,12 @@ export class ListPeers implements Members {
       if (report.attempt === null) cluster.groups.announceTo(peer);
       listChanges.onReport(peer.id, report);
     });
-    events.linkUp.add((peer) => {
-      // Most clusters have never changed their list, and have nothing to report.
-      if (listChanges.mayReport && listChanges.stage > 1) this.send(listChanges.report, [peer]);
-    });
+  }
+
+  onLinkUp(peer: Peer): void {
+    const { listChanges } = this.cluster;
+    // Most clusters have never changed their list, and have nothing to report.
+    if (listChanges.mayReport && listChanges.stage > 1) this.send(listChanges.report, [peer]);
   }
 
   ids(): string[] {

@@ -35,7 +35,9 @@ export class Reactions {
       deadLinks,
     } = cluster;
     events.linkUp.add(
+      // This listener comes first, because one that sends a message may find the link broken.
       (peer) => cluster.releases.onLink(peer.id, peer.link!.version),
+      (peer) => cluster.listPeers.onLinkUp(peer),
       (peer) => laggingPeers.onLinkUp(peer),
       (peer) => cluster.takeover.onLinkUp(peer),
       (peer) => cluster.stopping.onLinkUp(peer),
