@@ -49,7 +49,7 @@ function setOrGet(keys: readonly string[]): string[] {
   return Math.random() < 0.5 ? ['SET', key, VALUE] : ['GET', key];
 }
 
-/** Returns the processor time of a process's main thread in µs. The scheduler counts it finely enough for a low load. */
+/** Returns the processor time of a process's main thread in µs. `processorUs` is too coarse for so low a load. */
 const mainThreadUs = (pid: number) =>
   Number.parseInt(readFileSync(`/proc/${pid}/task/${pid}/schedstat`, 'utf8'), 10) / 1000;
 
