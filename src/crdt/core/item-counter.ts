@@ -94,6 +94,11 @@ function isScored(field: string): boolean {
   return field.charCodeAt(0) === SCORED;
 }
 
+/** Returns a score as text. Unlike `String`, it keeps the sign of -0, which clients see in replies. */
+function scoreText(score: number): string {
+  return Object.is(score, -0) ? '-0' : String(score);
+}
+
 const DECIMALS = {
   add: addDecimals,
   subtract: subtractDecimals,
@@ -167,7 +172,7 @@ function encodeSums(sums: Sums, form: number): string {
 
 function decodeSums(e: Entry): Sums {
   const { actor, hlc } = e;
-  const base = isScored(e.field) ? String(e.num) : e.data;
+  const base = isScored(e.field) ? scoreText(e.num) : e.data;
   const sums: Sums = isOnlyRecords(e) || isBound(e) ? noSums() : { actor, hlc, base, runs: new Map(), step: undefined };
   if (isMark(e) && !isOnlyRecords(e)) sums.hlc = MARK_TIMESTAMP;
   if (e.aux === '') return sums;
@@ -249,15 +254,17 @@ function sumOf(head: Entry, all: readonly Entry[]): string {
   const { hlc, base, runs } = mergeSiblings(head);
   // Floats are rounded after each addition, so all replicas must add the runs in the same order.
   const inOrder = [...runs].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, run]) => run);
+  const counting = inOrder.filter(({ at, seenAt }) => at > seenAt);
   if (isScored(head.field)) {
     let score = hlc === 0 ? null : Number(base);
     for (const { data, num } of all.filter(isBound).sort(compareWrites))
       score = (data === RAISES ? Math.max : Math.min)(score ?? num, num);
-    return String(inOrder.reduce((n, { sum, seen }) => n + (Number(sum) - Number(seen)), score ?? 0));
+    // The neutral element of addition is -0, because 0 + -0 is 0.
+    score ??= counting.length === 0 ? 0 : -0;
+    return scoreText(counting.reduce((n, { sum, seen }) => n + (Number(sum) - Number(seen)), score));
   }
   const { add, subtract, isNumber } = numbersOf(head.field);
   const isMarked = hlc === MARK_TIMESTAMP;
-  const counting = inOrder.filter(({ at, seenAt }) => at > seenAt);
   // If the base value is not a number, the increments stay in the state, but clients see only the base value.
   if (isMarked ? counting.length === 0 : !isNumber(base)) return base;
   if (!isInDocument(head.field)) return counting.reduce((n, { sum, seen }) => subtract(add(n, sum), seen), base);
@@ -400,7 +407,7 @@ export function stepOf(
   const own = found?.entry ?? null;
   const sums = found === null ? noSums(recordsOf(isAnew ? head : null, by)) : found.sums;
   const others = isAnew ? [] : listOf(head).filter((e) => e !== own);
-  const shown = isScored(field) ? String(result.num) : result.data;
+  const shown = isScored(field) ? scoreText(result.num) : result.data;
   const name = sums.step?.run ?? runName(by.actor, by.hlc);
   const before = sums.runs.get(name)?.sum ?? '0';
   const isAlone = others.length === 0 && sums.runs.size <= (own === null ? 0 : 1);

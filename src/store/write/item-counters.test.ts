@@ -175,6 +175,48 @@ longTest('removed members of a large sorted set stay apart: in its bytes, and in
   assert.deepEqual(remover.run('ZRANGE k 0 2 WITHSCORES'), ['m1500', '0.5', 'm5', '0.5', 'm2000', '2000']);
 });
 
+test('a score keeps the sign of zero, whatever siblings its member has', async () => {
+  const histories = [
+    [],
+    ['ZADD k 1 m'],
+    ['ZINCRBY k 1 m'],
+    ['ZINCRBY k inf m'],
+    ['ZINCRBY k 1 m', 'ZREM k m'],
+    ['ZINCRBY k 1 m', 'DEL k'],
+  ];
+  const writes = [
+    ['ZADD k Z m'],
+    ['ZADD k -1 m', 'ZADD k GT Z m'],
+    ['ZADD k 1 m', 'ZADD k LT Z m'],
+    ['ZREM k m', 'ZINCRBY k Z m'],
+    ['ZREM k m', 'ZADD k Z m', 'ZINCRBY k Z m'],
+    ['ZADD from Z m', 'ZUNIONSTORE k 1 from'],
+    ['ZADD from Z m', 'ZRANGESTORE k from 0 -1'],
+    ['ZADD from Z m', 'COPY from k REPLACE'],
+  ];
+  const time = new VirtualTime();
+  const sides = [await Side.open(1, time), await Side.open(2, time)];
+  // As in Redis, only a set that is no listpack stores -0. A long name gives every set here that encoding.
+  const member = 'm'.repeat(65);
+  let keys = 0;
+  for (const zero of ['-0', '0'])
+    for (const history of histories)
+      for (const lines of writes) {
+        const key = `k${keys++}`;
+        const run = (i: number, line: string) => {
+          const words = { k: key, from: `from-${key}`, Z: zero, m: member };
+          const reply = sides[i].run(line.replace(/\b(k|from|Z|m)\b/g, (word) => words[word]));
+          for (const m of sides[i].made.splice(0)) sides[1 - i].receive(m);
+          return reply;
+        };
+        run(0, 'ZADD k 5 other');
+        for (const line of history) run(0, line);
+        await time.advance(1);
+        for (const line of lines) run(1, line);
+        for (const i of [0, 1]) assert.equal(run(i, 'ZSCORE k m'), zero, [...history, ...lines].join(', '));
+      }
+});
+
 test('while a node of the last release is there, nothing is written that it would misread', async () => {
   const time = new VirtualTime();
   const sides = [await Side.open(1, time), await Side.open(2, time)];
