@@ -13,19 +13,21 @@ class Process {
   keys = 100;
   garbage = 0;
   objects = 20;
+  young = 0;
   collections = 0;
   private workedMs = 0;
   private readonly time = new VirtualTime();
   private readonly timers = new Metronome(this.time, this.time, { setDozing() {} });
 
   constructor() {
-    const heldBytes = () => (this.keys + this.garbage + this.objects) * MB;
+    const heldBytes = () => (this.keys + this.garbage + this.objects + this.young) * MB;
     const heap = {
       sizes: () => ({ heldBytes: heldBytes(), objectBytes: this.objects * MB }),
+      youngBytes: () => this.young * MB,
       workedMs: () => this.workedMs,
       startShrinking: () => {
         this.collections++;
-        this.garbage = 0;
+        this.garbage = this.young = 0;
       },
     };
     const host = { residentBytes: heldBytes, totalMemoryBytes: () => 512 * MB };
@@ -54,6 +56,12 @@ test('an idle node collects deleted keys, compacts once more, and then rests', a
   p.deleteKeys(90);
   assert.equal(await p.run(3 * CALM_MS, 0), 2);
   assert.equal(await p.run(10 * CALM_MS, 0), 0);
+});
+
+test('a collection that has shrunk only the young generation is not repeated', async () => {
+  const p = new Process();
+  p.young = 64;
+  assert.equal(await p.run(10 * CALM_MS, 0), 1);
 });
 
 test('keys that are deleted right after a collection are collected too', async () => {

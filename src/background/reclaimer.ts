@@ -46,8 +46,9 @@ interface Deps {
 }
 
 export class Reclaimer {
-  /** The overhead when the last collection began, and its lowest value since, in bytes. */
-  private overheadBefore = 0;
+  /** The overhead outside of the young generation when the last collection began, in bytes. */
+  private oldOverheadBefore = 0;
+  /** The lowest overhead since the last collection began, in bytes. */
   private lowestOverhead = Number.POSITIVE_INFINITY;
   /** The memory of the keys when the last collection began, in bytes. */
   private keyBytesBefore = 0;
@@ -77,7 +78,8 @@ export class Reclaimer {
       return;
     }
     // A collection that has freed much is repeated, because only the next one compacts the pages that it has thinned.
-    const freed = this.overheadBefore - this.lowestOverhead;
+    // The young generation has no such pages, so what it gives back does not count.
+    const freed = this.oldOverheadBefore - this.lowestOverhead;
     // Keys that were deleted right after that collection have refilled the overhead, and so show in neither figure.
     const deleted = this.keyBytesBefore - this.deps.keyBytes();
     const worthwhile = Math.max(WORTHWHILE_BYTES, objectBytes * WORTHWHILE_SHARE);
@@ -109,7 +111,8 @@ export class Reclaimer {
   }
 
   private collect(overhead: number): void {
-    this.overheadBefore = this.lowestOverhead = overhead;
+    this.lowestOverhead = overhead;
+    this.oldOverheadBefore = overhead - this.deps.heap.youngBytes();
     this.keyBytesBefore = this.deps.keyBytes();
     this.deps.heap.startShrinking();
   }

@@ -30,6 +30,8 @@ export interface Heap {
    * buffers outside of the heap. `objectBytes` has only the objects on the heap.
    */
   sizes(): { heldBytes: number; objectBytes: number };
+  /** Returns the part of `heldBytes` that belongs to the young generation. */
+  youngBytes(): number;
   /** Returns how long the main thread has worked, as opposed to waited, in ms. */
   workedMs(): number;
   /** Starts a collection that runs beside the commands, and returns the free memory to the system. */

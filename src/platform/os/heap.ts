@@ -34,6 +34,7 @@ export const systemHeap: Heap = {
     const { total_physical_size, external_memory, used_heap_size } = v8.getHeapStatistics();
     return { heldBytes: total_physical_size + external_memory, objectBytes: used_heap_size };
   },
+  youngBytes: () => v8.getHeapSpaceStatistics().find((s) => s.space_name === 'new_space')?.physical_space_size ?? 0,
   workedMs: () => performance.eventLoopUtilization().active,
   /**
    * Node.js offers only full collections that block the thread until they end, which takes seconds with a large heap.
