@@ -9,6 +9,7 @@ import { leafTerm, MerkleTree, partitionRange } from '../../merkle/tree.ts';
 import { positionOf, slotOfPosition } from '../../ring/position.ts';
 import { slotOf } from '../../ring/slots.ts';
 import { scaled, scaledTest } from '../../sim/effort.ts';
+import { withLimits } from '../../sim/limits.ts';
 import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
@@ -26,6 +27,8 @@ const NAMES = Array.from({ length: 8 }, (_, i) => `key:${i}`);
 class Node {
   readonly store: Store;
   readonly trees: MerkleTrees;
+  /** The time between reading a page of rows for a tree and delivering it, in ms. */
+  readMs = 0;
   private readonly engine: MemoryEngine;
   private readonly time: VirtualTime;
 
@@ -35,7 +38,14 @@ class Node {
     this.time = time;
     this.trees = new MerkleTrees({
       keys: store.keys,
-      engine,
+      engine: {
+        keyNames: (...args) => engine.keyNames(...args),
+        range: async (...args) => {
+          const rows = await engine.range(...args);
+          if (this.readMs > 0) await time.sleep(this.readMs);
+          return rows;
+        },
+      },
       scheduler: store.scheduler,
       timers: time,
       log: new QuietLog(),
@@ -188,3 +198,33 @@ scaledTest('an incrementally updated tree has the same sums as one built from sc
     { numRuns: scaled(15, 180, 450), examples: [[LEAVES_BEFORE_THE_BUILD]] },
   );
 });
+
+for (const change of [null, 'set', 'del', 'create'] as const)
+  scaledTest(`a key that is evicted at any moment of a build is counted once (after ${change ?? 'no write'})`, () =>
+    withLimits({ 'range-page-rows': 1 }, async () => {
+      const time = new VirtualTime();
+      const node = await Node.open(time);
+      const all = async (what: Op['what'], n: number, from = 0) => {
+        for (let key = from; key < NAMES.length; key++) await node.step({ what, key, n });
+      };
+      const evict = async () => {
+        await node.step({ what: 'fold', key: 0, n: 0 });
+        await node.step({ what: 'evict', key: 0, n: 0 });
+      };
+      node.readMs = 100;
+      for (let pages = 0; pages < NAMES.length + PARTITIONS; pages++) {
+        node.store.keys.wholeDatabases.flush(node.store.keys.databases[0]);
+        await all('set', 2, change === 'create' ? NAMES.length / 2 : 0);
+        await time.advance(2000);
+        await evict();
+        await all('object', 2);
+        node.trees.rebuild();
+        await time.advance(pages * 100 + 50);
+        if (change !== null) await all(change === 'del' ? 'del' : 'set', 4);
+        await evict();
+        await time.advance(5000);
+        assert.equal(node.trees.readyCount, PARTITIONS);
+        await node.check();
+      }
+    }),
+  );

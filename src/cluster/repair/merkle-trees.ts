@@ -77,6 +77,11 @@ export class MerkleTrees {
   private buildingPartition = -1;
   private buildingDb = 0;
   private builtTo = 0;
+  /**
+   * The positions and terms of the keys that have left memory while the build reads a page of rows. The page may have
+   * an outdated row of such a key, or none. A term of 0 means that the key has no state.
+   */
+  private readonly unloadedDuringRead = new Map<string, { pos: number; term: number }>();
   /** True if all trees are scheduled to be cleared and rebuilt at the end of this turn of the event loop. */
   private startsAnew = false;
 
@@ -251,11 +256,17 @@ export class MerkleTrees {
   private onUnload(o: StoredKey): void {
     const pos = positionOf(o.slot, o.key);
     if (this.hasRow(o.db, o.slot, pos)) {
+      // The build skips the rows of keys that are in memory, so it may have passed this key without counting it.
+      if ((o.flags & IN_TREE) === 0) o.flags |= STALE;
       this.update(o);
       return;
     }
-    if (o.flags & IN_TREE) this.trees[this.keys.partitionOf(o.slot)].remove(pos, o.term);
+    const p = this.keys.partitionOf(o.slot);
+    if (o.flags & IN_TREE) this.trees[p].remove(pos, o.term);
     o.flags &= ~(STALE | IN_TREE);
+    if (p !== this.buildingPartition || o.db !== this.buildingDb) return;
+    const hash = o.contextHash();
+    this.unloadedDuringRead.set(o.key, { pos, term: hash === 0 ? 0 : leafTerm(o.db, pos, hash, checksumOf(o)) });
   }
 
   private onUnloadRecord(a: number): void {
@@ -366,11 +377,14 @@ export class MerkleTrees {
     this.builtTo = first;
     for (;;) {
       const most = this.task.pieceOf(RANGE_PAGE_ROWS.value);
+      this.unloadedDuringRead.clear();
       const rows = await this.engine.range(db.index, from, end, most);
       if (this.isStopped || run !== this.builds) return;
       const next = RANGE_PAGE_ROWS.countIf(rows.length >= most) ? rows[rows.length - 1].pos + 1 : end;
+      for (const [key, { pos, term }] of this.unloadedDuringRead)
+        if (pos < next && term !== 0 && !shard.has(key)) this.trees[p].add(pos, term);
       for (const row of rows) {
-        if (shard.has(row.key)) continue;
+        if (shard.has(row.key) || this.unloadedDuringRead.has(row.key)) continue;
         const { contextHash, checksum } = this.summaryOf(row);
         if (contextHash !== 0) this.trees[p].add(row.pos, leafTerm(row.db, row.pos, contextHash, checksum));
       }
