@@ -33,6 +33,7 @@ import { NOT_PACKED } from '../../store/memory/slab.ts';
 import { COUNTER, IN_TREE, STALE, StoredKey } from '../../store/memory/stored-key.ts';
 import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
 
+type RowReader = Pick<Engine, 'keyNames' | 'range'>;
 type Summary = ReturnType<typeof summaryOf>;
 const NOTHING: Summary = { contextHash: 0, checksum: 0 };
 
@@ -60,7 +61,7 @@ export class MerkleTrees {
   /** For each partition, 1 if its tree has been built completely, and otherwise 0. */
   private readonly built: Uint8Array;
   private readonly keys: WritableKeyspace;
-  private readonly engine: Engine;
+  private readonly engine: RowReader;
   private readonly log: Log;
   private readonly timers: Timers;
   private readonly scheduler: Scheduler;
@@ -85,7 +86,7 @@ export class MerkleTrees {
   /** True if all trees are scheduled to be cleared and rebuilt at the end of this turn of the event loop. */
   private startsAnew = false;
 
-  constructor(deps: { keys: WritableKeyspace; engine: Engine; scheduler: Scheduler; timers: Timers; log: Log }) {
+  constructor(deps: { keys: WritableKeyspace; engine: RowReader; scheduler: Scheduler; timers: Timers; log: Log }) {
     this.keys = deps.keys;
     this.engine = deps.engine;
     this.timers = deps.timers;

@@ -204,7 +204,7 @@ test('a score keeps the sign of zero, whatever siblings its member has', async (
       for (const lines of writes) {
         const key = `k${keys++}`;
         const run = (i: number, line: string) => {
-          const words = { k: key, from: `from-${key}`, Z: zero, m: member };
+          const words: Record<string, string> = { k: key, from: `from-${key}`, Z: zero, m: member };
           const reply = sides[i].run(line.replace(/\b(k|from|Z|m)\b/g, (word) => words[word]));
           for (const m of sides[i].made.splice(0)) sides[1 - i].receive(m);
           return reply;
