@@ -15,7 +15,7 @@ const CLIENTS_PER_NODE = 3;
 /** The token is moved at least this often, and looked for as often. */
 const ENOUGH = scaled(20, 300, 3000);
 /** A test gives up if it needs this many times as many commands or rounds as planned. */
-const PATIENCE = 100;
+const MAX_EFFORT = 100;
 const ROUNDS = scaled(15, 150);
 /** MSETNX has to borrow its keys. From round to round it gets a lead of up to this many round trips. */
 const MAX_LEAD = 14;
@@ -88,7 +88,7 @@ scaledTest('a token that is renamed from key to key is always on exactly one of 
   };
   await Promise.all(
     clients.map(async (redis, n) => {
-      for (let step = 0; few() && step < PATIENCE * ENOUGH; step++) await one(redis, n);
+      for (let step = 0; few() && step < MAX_EFFORT * ENOUGH; step++) await one(redis, n);
     }),
   );
   t.diagnostic(JSON.stringify(counts));
@@ -107,7 +107,7 @@ scaledTest(
     const names = await family(cluster, 'round');
     let wins = 0;
     let round = 0;
-    for (; round < ROUNDS || (wins === 0 && round < PATIENCE * ROUNDS); round++) {
+    for (; round < ROUNDS || (wins === 0 && round < MAX_EFFORT * ROUNDS); round++) {
       const [a, b, c] = names.map((k) => `{${k}}${round}`);
       const asked = clients.map(async (redis, n) => {
         if (n % CLIENTS_PER_NODE === 0) {

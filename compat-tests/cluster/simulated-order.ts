@@ -91,7 +91,7 @@ export async function findDisorder(
       const machine = machines[1 + chance.int(nodes - 1)];
       await time.sleep(200 + chance.int(300));
       if (pause) {
-        event(`${machine.name} stands still`);
+        event(`${machine.name} stalls`);
         cluster.pause(machine, false);
         await time.sleep(200 + chance.int(900));
         event('goes on');

@@ -66,7 +66,7 @@ export async function disturb(
       victim.pause();
       await sleep(hold);
       victim.resume();
-      return `${victim.name} stood still for ${hold} ms`;
+      return `${victim.name} stalled for ${hold} ms`;
     case 'cut': {
       // both ends drop the frames of the other
       const other = prng.pick(others);

@@ -121,7 +121,7 @@ stopping = true;
 for (const [reason, n] of errors) console.log(`${n} x ${reason}`);
 for (const m of cluster.nodes)
   for (const [, ms] of m.log.matchAll(/"ms":(\d+)[^\n]*stalled/g))
-    if (Number(ms) > 2000) console.log(`${m.name} stood still for ${ms} ms`);
+    if (Number(ms) > 2000) console.log(`${m.name} stalled for ${ms} ms`);
 await Promise.race([Promise.all(clients), sleep(20_000)]);
 const reader = await connected(connectTo(cluster.nodes[1].port, { commandTimeout: TIMEOUT_MS }));
 const left = new Set(await reader.lrange(KEY, 0, -1));

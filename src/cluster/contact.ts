@@ -91,8 +91,8 @@ export class Contact {
   expiresUpTo(p: number): number {
     const { ring, self } = this.cluster;
     if (ring.isSole(self)) return Number.POSITIVE_INFINITY;
-    const patience = this.clock.now() - this.expireWaitMs();
-    return patience > this.membersHeardUpTo && this.reachesMost(p) ? patience : this.membersHeardUpTo;
+    const waitedUpTo = this.clock.now() - this.expireWaitMs();
+    return waitedUpTo > this.membersHeardUpTo && this.reachesMost(p) ? waitedUpTo : this.membersHeardUpTo;
   }
 
   /**

@@ -27,7 +27,7 @@ const quiet: ScriptHost = {
 
 const TIME_OVER = new Error('time is over');
 /** Ends a script after this many safe points. */
-const impatient = (points: number): ScriptHost => ({
+const stoppingAfter = (points: number): ScriptHost => ({
   ...quiet,
   interrupt: () => {
     if (--points < 0) throw TIME_OVER;
@@ -103,7 +103,7 @@ scaledTest('an endless loop is ended wherever it is, and a script cannot catch t
     ],
   )) {
     assert.throws(
-      () => start(source, impatient(3)),
+      () => start(source, stoppingAfter(3)),
       (error) => error === TIME_OVER,
       source,
     );

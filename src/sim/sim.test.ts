@@ -103,7 +103,7 @@ longTest(
   },
 );
 
-longTest('a crowd at few keys, with pipelines, while nodes are slow or stand still', async () => {
+longTest('a crowd at few keys, with pipelines, while nodes are slow or stall', async () => {
   const workload = { clients: 10, thinkMs: 8, hotShare: 0.9, coldKeys: 6, direct: 0, bursts: 0.5 };
   for (const seed of seeds(0, 2)) {
     const result = await runSeed({ seed, nodes: 3, seconds: 6, faults: ['slow', 'pause'], workload });
@@ -169,7 +169,7 @@ for (const nodes of [3, 5])
     assert.ok(isolation.judged > 400 && isolation.undecided === 0, JSON.stringify(isolation));
   });
 
-longTest('commands over several keys, while nodes are cut off, stand still and die', async () => {
+longTest('commands over several keys, while nodes are cut off, stall and die', async () => {
   for (const seed of seeds(0, 2)) {
     const result = await runSeed({ seed, nodes: 3, seconds: 8, faults: ['cut', 'pause', 'kill'], workload: FAMILIES });
     assert.ok(result.passed, explain(result));
@@ -190,7 +190,7 @@ for (const nodes of [3, 5])
     },
   );
 
-longTest('transfers are made whole or not at all, while nodes are cut off, stand still and die', async () => {
+longTest('transfers are made whole or not at all, while nodes are cut off, stall and die', async () => {
   for (const [seed, nodes] of [
     [1, 3],
     [2, 5],

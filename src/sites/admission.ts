@@ -17,7 +17,7 @@ import { readField } from '../ring/layout.ts';
 import { MAX_ORIGINS } from '../store/identity.ts';
 import type { LibraryVersion, SiteDeps } from './deps.ts';
 import { FirstMeeting } from './first-meeting.ts';
-import { ASK_ADMISSION, ASK_SITE_FACTS, PATIENCE_MS } from './messages.ts';
+import { ASK_ADMISSION, ASK_SITE_FACTS, SITE_TIMEOUT_MS } from './messages.ts';
 import type { RemoteNode } from './remote-site.ts';
 import type { SiteBus } from './site-bus.ts';
 import {
@@ -99,7 +99,7 @@ export class Admission {
    * reason if either side refuses.
    */
   async introduce(node: RemoteNode): Promise<void> {
-    const r = await this.rpc.call(node.peer, ASK_SITE_FACTS, () => {}, PATIENCE_MS);
+    const r = await this.rpc.call(node.peer, ASK_SITE_FACTS, () => {}, SITE_TIMEOUT_MS);
     const theirs = withGroups(readFacts(r), r);
     const commit = await this.judge(node, theirs);
     const own = this.ownFacts(node);
@@ -108,7 +108,7 @@ export class Admission {
       w.str(theirs.entry.floors.join());
       w.u53(own.groups);
     };
-    await this.rpc.call(node.peer, ASK_ADMISSION, ask, PATIENCE_MS).catch((error) => {
+    await this.rpc.call(node.peer, ASK_ADMISSION, ask, SITE_TIMEOUT_MS).catch((error) => {
       throw error.isRefused ? new Error(`the other site refuses the link: ${error.message}`) : error;
     });
     await commit();

@@ -15,7 +15,7 @@ import type { ByteReader, ByteWriter } from '../base/bytes.ts';
 import type { Rpc } from '../cluster/bus/rpc.ts';
 import { readField } from '../ring/layout.ts';
 import type { SiteDeps } from './deps.ts';
-import { ASK_CAUGHT_UP, ASK_DELIVERY, MEMBER_MS, PATIENCE_MS } from './messages.ts';
+import { ASK_CAUGHT_UP, ASK_DELIVERY, MEMBER_MS, SITE_TIMEOUT_MS } from './messages.ts';
 import { hasPartition, type PartitionBits, type RemoteSite } from './remote-site.ts';
 import type { SiteBus } from './site-bus.ts';
 
@@ -36,7 +36,7 @@ export interface DeliveryState {
 }
 
 /** The limits of a wait. It ends at `until`, in monotonic ms, or as soon as `isWanted` returns false. */
-export interface Patience {
+export interface WaitLimit {
   readonly until: number;
   readonly isWanted: () => boolean;
 }
@@ -53,45 +53,45 @@ export class Delivery {
     deps.cluster.rpc.on(ASK_CAUGHT_UP, (_, r, w) => this.onCaughtUp(r, w));
     remoteRpc.on(ASK_DELIVERY, async (peer, r, w) => {
       const node = nodeOf(peer);
-      const patience = { until: this.after(r.varint()), isWanted: () => node.isLinked };
-      w.u8((await this.deliver(node.site!, patience)) ? 1 : 0);
+      const limit = { until: this.after(r.varint()), isWanted: () => node.isLinked };
+      w.u8((await this.deliver(node.site!, limit)) ? 1 : 0);
     });
   }
 
   /**
-   * Waits until `wanted` other sites have all writes that this site has acknowledged, or until `patience` runs out.
+   * Waits until `wanted` other sites have all writes that this site has acknowledged, or until `limit` is reached.
    * Resolves with the number of sites that have them.
    */
-  awaitDelivered(wanted: number, patience: Patience): Promise<number> {
+  awaitDelivered(wanted: number, limit: WaitLimit): Promise<number> {
     return this.count(
       () => wanted,
-      patience,
+      limit,
       (site, own) => this.deliver(site, own),
     );
   }
 
   /**
-   * Waits until this site has all writes that the other sites have acknowledged, or until `patience` runs out. Resolves
+   * Waits until this site has all writes that the other sites have acknowledged, or until `limit` is reached. Resolves
    * with the number of sites whose writes have all arrived.
    */
-  awaitReceived(patience: Patience): Promise<number> {
+  awaitReceived(limit: WaitLimit): Promise<number> {
     // A new site knows no other site yet, so it waits for at least one.
     return this.count(
       () => Math.max(1, this.state.sites.size),
-      patience,
+      limit,
       (site, own) =>
         this.repeat(own, async (ms) => {
           const node = site.coordinators.find((x) => x !== null);
           if (node === undefined) return false;
-          return (await this.remoteRpc.call(node.peer, ASK_DELIVERY, (w) => w.varint(ms), PATIENCE_MS)).u8() === 1;
+          return (await this.remoteRpc.call(node.peer, ASK_DELIVERY, (w) => w.varint(ms), SITE_TIMEOUT_MS)).u8() === 1;
         }),
     );
   }
 
   private async count(
     wanted: () => number,
-    { until, isWanted }: Patience,
-    wait: (site: RemoteSite, patience: Patience) => Promise<boolean>,
+    { until, isWanted }: WaitLimit,
+    wait: (site: RemoteSite, limit: WaitLimit) => Promise<boolean>,
   ): Promise<number> {
     let count = 0;
     let isOver = false;
@@ -110,12 +110,12 @@ export class Delivery {
     return count;
   }
 
-  private deliver(site: RemoteSite, patience: Patience): Promise<boolean> {
+  private deliver(site: RemoteSite, limit: WaitLimit): Promise<boolean> {
     const { ring, peers, rpc, self } = this.deps.cluster;
-    return this.repeat(patience, async (ms) => {
+    return this.repeat(limit, async (ms) => {
       const asked = [...ring.owners].filter((id) => peers.isHealthy(id));
       const ask = async (id: string, dirtyFlagsOnly: boolean) => {
-        if (id === self) return this.catchUp(site, dirtyFlagsOnly, asked, { ...patience, until: this.after(ms) });
+        if (id === self) return this.catchUp(site, dirtyFlagsOnly, asked, { ...limit, until: this.after(ms) });
         const fill = (w: ByteWriter) => {
           w.str(site.id);
           w.u8(dirtyFlagsOnly ? 1 : 0);
@@ -146,7 +146,7 @@ export class Delivery {
     site: RemoteSite,
     dirtyFlagsOnly: boolean,
     asked: readonly string[],
-    patience: Patience,
+    limit: WaitLimit,
   ): Promise<PartitionBits> {
     const { cluster, clock } = this.deps;
     const { ring, peers } = cluster;
@@ -155,15 +155,15 @@ export class Delivery {
       throw new Error('the wait has left out a healthy member');
     const claims = this.state.claims();
     // If the site is unreachable, the wait fails at once. The requesting node then retries.
-    const isWanted = () => patience.isWanted() && site.isReachable;
-    if (!(await this.poll({ ...patience, isWanted }, () => this.state.deliveredUpTo(site, dirtyFlagsOnly) > now)))
+    const isWanted = () => limit.isWanted() && site.isReachable;
+    if (!(await this.poll({ ...limit, isWanted }, () => this.state.deliveredUpTo(site, dirtyFlagsOnly) > now)))
       throw new Error('the other site has not received all writes of this node yet');
     if (this.state.claims() !== claims) throw new Error('the coordinators changed during the wait');
     return claims;
   }
 
-  /** Repeats `attempt` until it succeeds or patience runs out. Each attempt is passed its timeout, in ms. */
-  private async repeat({ until, isWanted }: Patience, attempt: (ms: number) => Promise<boolean>): Promise<boolean> {
+  /** Repeats `attempt` until it succeeds or the limit is reached. Each attempt is passed its timeout, in ms. */
+  private async repeat({ until, isWanted }: WaitLimit, attempt: (ms: number) => Promise<boolean>): Promise<boolean> {
     const { clock } = this.deps;
     while (isWanted() && clock.monotonic() < until) {
       if (await attempt(Math.ceil(Math.min(ATTEMPT_MS, until - clock.monotonic()))).catch(() => false)) return true;
@@ -172,7 +172,7 @@ export class Delivery {
     return false;
   }
 
-  private async poll({ until, isWanted }: Patience, isSo: () => boolean): Promise<boolean> {
+  private async poll({ until, isWanted }: WaitLimit, isSo: () => boolean): Promise<boolean> {
     while (!isSo()) {
       if (!isWanted() || this.deps.clock.monotonic() >= until) return false;
       await this.pause(POLL_MS);

@@ -16,7 +16,7 @@ import { CallError } from '../cluster/bus/rpc.ts';
 import { isVoid } from '../crdt/flush-floor.ts';
 import type { Database } from '../store/keyspace/database.ts';
 import type { SiteDeps } from './deps.ts';
-import { ASK_CONSENT, ASK_VOIDED, MEMBER_MS, PATIENCE_MS } from './messages.ts';
+import { ASK_CONSENT, ASK_VOIDED, MEMBER_MS, SITE_TIMEOUT_MS } from './messages.ts';
 import { readFloors, type SiteList, writeFloors } from './site-list.ts';
 
 /**
@@ -56,7 +56,7 @@ export class FirstMeeting {
     const voidedAt = async (id: string) =>
       id === cluster.self
         ? this.voidedDatabase(floors)
-        : (await this.ask(id, ASK_VOIDED, (w) => writeFloors(w, floors), PATIENCE_MS)) - 1;
+        : (await this.ask(id, ASK_VOIDED, (w) => writeFloors(w, floors), SITE_TIMEOUT_MS)) - 1;
     const db = maxOf(await Promise.all(members.map(voidedAt)));
     if (db >= 0 && !breaks.takesStrangersFloors) throw new Error(FirstMeeting.wouldVoid(name, db));
     let until = Number.POSITIVE_INFINITY;

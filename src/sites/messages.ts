@@ -35,6 +35,6 @@ export const ASK_CAUGHT_UP = 72;
  * The timeout of an RPC to another site, in ms. It is long because the response queues behind replicated writes, and
  * ordinary commands do not wait for it. If the link dies, the RPC fails much sooner.
  */
-export const PATIENCE_MS = 120_000;
+export const SITE_TIMEOUT_MS = 120_000;
 /** The timeout of an RPC to a member of this site, in ms. */
 export const MEMBER_MS = 2000;

@@ -25,7 +25,7 @@ import { KeyFetcher, type PeerTiming } from '../cluster/replication/key-fetcher.
 import { StateTransfer } from '../cluster/replication/state-transfer.ts';
 import type { KeyPlace } from '../store/keyspace/database.ts';
 import type { SiteDeps } from './deps.ts';
-import { ASK_ADMISSION, ASK_SITE_FACTS, HEARTBEAT, PATIENCE_MS } from './messages.ts';
+import { ASK_ADMISSION, ASK_SITE_FACTS, HEARTBEAT, SITE_TIMEOUT_MS } from './messages.ts';
 import { RemoteNode } from './remote-site.ts';
 
 /** The most keys that are fetched from other sites at a time. The responses queue on a link that may be slow. */
@@ -34,10 +34,10 @@ const MAX_FETCHES = tunable('site-fetches', 2048, 1);
 const RPC_KIND_OFFSET = 7;
 
 /** Replaces the failure detector with fixed, long timeouts. */
-const PATIENT: PeerTiming = {
+const SITE_TIMING: PeerTiming = {
   listeningTime: (now) => now,
-  timeoutMs: () => PATIENCE_MS,
-  detector: { hedgeMs: () => PATIENCE_MS },
+  timeoutMs: () => SITE_TIMEOUT_MS,
+  detector: { hedgeMs: () => SITE_TIMEOUT_MS },
   onAnswer() {},
   onTimeout() {},
 };
@@ -77,21 +77,21 @@ export class SiteBus {
       tls: options.tls,
     }));
     const messages = (this.messages = new MessageHandlers(log));
-    const rpc = (this.rpc = new Rpc(PATIENT, clock, () => true));
+    const rpc = (this.rpc = new Rpc(SITE_TIMING, clock, () => true));
     cluster.clockVote.answerOn(rpc);
     const passOn = (place: KeyPlace) => this.passOn(place);
     const stateTransfer = (this.stateTransfer = new StateTransfer(
       { store, clock, log, uncommitted, onNewerState: passOn },
-      PATIENCE_MS,
+      SITE_TIMEOUT_MS,
     ));
     const fetcher = (this.fetcher = new KeyFetcher({
       store,
-      peers: PATIENT,
+      peers: SITE_TIMING,
       clock,
       stateTransfer,
       uncommitted,
     }));
-    const limits = { callMs: PATIENCE_MS, sessionMs: PATIENCE_MS, fetches: MAX_FETCHES };
+    const limits = { callMs: SITE_TIMEOUT_MS, sessionMs: SITE_TIMEOUT_MS, fetches: MAX_FETCHES };
     this.exchange = new MerkleExchange(
       { store, trees, clock, rpc, stateTransfer, fetcher, passOn },
       this.stats,

@@ -14,7 +14,7 @@ import { messageOf, type SiteDeps } from './deps.ts';
 import { FeedReceiver } from './feed-receiver.ts';
 import { FeedSender } from './feed-sender.ts';
 import type { FirstMeeting } from './first-meeting.ts';
-import { FEED, FEED_TAKEN, HEARTBEAT, PATIENCE_MS, TELL_FLOORS, TELL_SITES } from './messages.ts';
+import { FEED, FEED_TAKEN, HEARTBEAT, SITE_TIMEOUT_MS, TELL_FLOORS, TELL_SITES } from './messages.ts';
 import { NEVER, type RemoteNode, type RemoteSite } from './remote-site.ts';
 import { Resync } from './resync.ts';
 import { SiteBus } from './site-bus.ts';
@@ -284,7 +284,7 @@ export class SiteLinks {
   private sendChanges(node: RemoteNode): void {
     const { list } = this;
     const tell = (what: number, fill: (w: ByteWriter) => void) =>
-      this.bus.rpc.call(node.peer, what, fill, PATIENCE_MS).catch(() => node.link.destroy());
+      this.bus.rpc.call(node.peer, what, fill, SITE_TIMEOUT_MS).catch(() => node.link.destroy());
     if (node.sentList !== list.version) {
       node.sentList = list.version;
       void tell(TELL_SITES, (w) => list.write(w));

@@ -12,7 +12,7 @@ import { ASK_TOMBSTONES, DROP_TOMBSTONES, type Rpc } from '../cluster/bus/rpc.ts
 import { readTombstones, writeTombstones } from '../cluster/repair/tombstone-gc.ts';
 import type { Tombstone } from '../store/tombstones.ts';
 import type { SiteDeps } from './deps.ts';
-import { PATIENCE_MS } from './messages.ts';
+import { SITE_TIMEOUT_MS } from './messages.ts';
 import type { RemoteSite } from './remote-site.ts';
 import type { SiteList } from './site-list.ts';
 
@@ -66,7 +66,7 @@ export class SiteTombstones {
       w.u53(this.list.hash);
       writeTombstones(w, tombstones);
     };
-    return this.rpc.call(peer, what, fill, PATIENCE_MS);
+    return this.rpc.call(peer, what, fill, SITE_TIMEOUT_MS);
   }
 
   private read(r: ByteReader): { p: number; tombstones: Tombstone[] } {

@@ -211,7 +211,7 @@ export function registerMetrics(server: GrammeServer, metrics: Metrics): void {
   counter(
     'acks_with_news',
     'Acknowledgements from replicas that had newer state than the coordinator.',
-    () => replicator.stats.unclean,
+    () => replicator.stats.diverged,
   );
   counter('writes_degraded', 'Writes with fewer copies than W.', () => replicator.stats.degraded);
   counter(

@@ -170,7 +170,7 @@ export const scripts: Family = {
       alone("return redis.pcall('SELECT', 'x')"),
       alone("return redis.call('GET', 'k')"),
     ]),
-    sequence('time stands still', [
+    sequence('time is frozen', [
       alone(
         "local a = redis.call('TIME') for i = 1, 1e5 do end local b = redis.call('TIME') return a[1] == b[1] and a[2] == b[2]",
       ),

@@ -52,8 +52,8 @@ export async function whyNotStop(target: Target): Promise<StopReason[]> {
 
 /** @returns whether it may */
 export async function mayStop(options: MayStopOptions): Promise<boolean> {
-  const patienceMs = (options.timeout ?? (options.wait ? Number.POSITIVE_INFINITY : 0)) * 1000;
-  const until = performance.now() + patienceMs;
+  const timeoutMs = (options.timeout ?? (options.wait ? Number.POSITIVE_INFINITY : 0)) * 1000;
+  const until = performance.now() + timeoutMs;
   let reasons = await whyNotStop(options);
   let told = { text: '', at: Number.NEGATIVE_INFINITY };
   while (reasons.length > 0 && !reasons.some((x) => x.isLasting) && performance.now() + PAUSE_MS < until) {

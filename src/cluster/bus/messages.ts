@@ -91,18 +91,18 @@ export const ACK_REFUSED = 1;
 export const ACK_TAKEN = 2;
 
 /** Reports in an ACK that the replica's state of a key differed from the coordinator's. That state follows. */
-export const UNCLEAN_STATE = 1;
+export const DIVERGED_STATE = 1;
 /** Reports in an ACK that the replica refused a conditional write, because it has newer state of the key. */
 export const REFUSED_WRITE = 3;
 /**
  * Reports in an ACK that the replica's state of a key differs and may still be rolled back. No state follows, and a
  * FETCH of the key would have to wait.
  */
-export const UNCLEAN_OPEN = 4;
+export const DIVERGED_OPEN = 4;
 /**
  * Reports in an ACK that the replica's state of a key differs and is too large to include. Only its context follows.
  */
-export const UNCLEAN_SEEN = 5;
+export const DIVERGED_SEEN = 5;
 /** Carries each database's flush floor: the timestamp of its last flush, at or below which all writes are deleted. */
 export const FLOORS = 36;
 /** Asks a coordinator for a lease on keys, so that a command at the sender can use them exclusively. */
@@ -130,7 +130,7 @@ export const AWAIT = 50;
 /** Tells a blocked client's node that data has arrived in the key on which the client is blocked. */
 export const WAKE_WAITER = 51;
 /** Lists the nodes for which the sender holds many hints, and which have therefore missed many writes. */
-export const OWES = 52;
+export const LAGGING = 52;
 /** Lists changed keys, so that the receiver can send invalidations to its clients that use client-side caching. */
 export const CHANGED = 53;
 /** Carries a Pub/Sub message that a forwarded command has published back to the node of the command's client. */
@@ -168,7 +168,7 @@ export function wakes(kind: number): boolean {
 }
 
 const IS_UPKEEP = new Uint8Array(256);
-for (const kind of [PING, PONG, ROLL_CALL, GOSSIP, RING, RING_NAME, CONFIRM, FLOORS, OWES, LEADS, CALL, ANSWER])
+for (const kind of [PING, PONG, ROLL_CALL, GOSSIP, RING, RING_NAME, CONFIRM, FLOORS, LAGGING, LEADS, CALL, ANSWER])
   IS_UPKEEP[kind] = 1;
 
 /**

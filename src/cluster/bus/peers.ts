@@ -361,9 +361,9 @@ export class Peers {
     return this.clocks.listening(now);
   }
 
-  /** Returns the time in ms on the patience clock, which stops while this node is stalled or a peer is busy. */
-  patienceTime(now: number): number {
-    return this.clocks.patience(now);
+  /** Returns the time in ms on the command clock, which stops while this node is stalled or a peer is busy. */
+  commandTime(now: number): number {
+    return this.clocks.commandTime(now);
   }
 
   // ------------------------------------------------------------------ busy peers

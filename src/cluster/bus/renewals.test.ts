@@ -60,7 +60,7 @@ const onOldSecret = ({ bus }: BusNode) => bus.renewals.outdated().oldSecret;
 const warnings = ({ log }: BusNode) => log.lines.filter(({ level }) => level === 'warn');
 
 /** Makes a node put off most of its input, as a busy node does, so that SWITCH often waits in a backlog. */
-function impatient({ time, random }: Scene): Turns {
+function shortTurns({ time, random }: Scene): Turns {
   return Object.assign(new Turns(time, time), { mustYield: () => random.next() < 0.5 });
 }
 
@@ -69,7 +69,7 @@ for (const seed of seeds(1, 6, 40))
     new Scene(seed, { delay: { kind: 'exponential', min: 0.2, mean: 2 }, loss: 0.003, breakage: 0 }).run(
       async (scene) => {
         const { random, time } = scene;
-        const options = () => ({ ...BOTH, partBytes: 200, turns: impatient(scene) });
+        const options = () => ({ ...BOTH, partBytes: 200, turns: shortTurns(scene) });
         const ends = [await scene.node(1, options()), await scene.node(2, options())];
         await scene.link(ends[seed % 2], ends[1 - (seed % 2)]);
         const connections = new Set<object>();

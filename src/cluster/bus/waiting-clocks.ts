@@ -4,9 +4,9 @@
  * with a long script) everything that depends on that peer takes longer.
  *
  * - The *listening* clock stops while this node's event loop is stalled. Failure detection uses it.
- * - The *patience* clock also stops while any peer is busy. The timeouts of whole commands use it, because a command
+ * - The *command* clock also stops while any peer is busy. The timeouts of whole commands use it, because a command
  *   may be waiting for a busy node indirectly, through a third node. A key group waits only for its voters, and so has
- *   a clock of its own (`Group.patience`).
+ *   a clock of its own (`Group.commandTime`).
  */
 import type { Beacon } from '../../ports/beacon.ts';
 
@@ -39,8 +39,8 @@ export class WaitingClocks {
   /** The longest time from the last periodic check to the next one that is no sign of a stall, in ms. */
   private maxGapMs = MAX_LISTENED_MS;
   private listeningAtSweep = 0;
-  private patienceAtSweep = 0;
-  private isPatienceStopped = false;
+  private commandTimeAtSweep = 0;
+  private isCommandClockStopped = false;
   /** For how many ms since the last periodic check the beacon thread has signalled that this node is busy. */
   private coveredMs = 0;
   /** The start and the end of the latest period in which this node or a peer was busy, in monotonic ms. */
@@ -56,21 +56,21 @@ export class WaitingClocks {
     return this.listeningAtSweep + Math.min(now - this.sweptAt, this.maxGapMs);
   }
 
-  patience(now: number): number {
-    return this.patienceAtSweep + (this.isPatienceStopped ? 0 : Math.min(now - this.sweptAt, this.maxGapMs));
+  commandTime(now: number): number {
+    return this.commandTimeAtSweep + (this.isCommandClockStopped ? 0 : Math.min(now - this.sweptAt, this.maxGapMs));
   }
 
   /**
    * Advances both clocks. Returns the stall that has just ended, or null if there was none.
-   * @param stopsPatience if true, the patience clock is paused until the next call
+   * @param stopsCommandClock if true, the command clock is paused until the next call
    * @param sleepMs by how much the next call may come later than usual, because the node is idle
    */
-  sweep(now: number, stopsPatience: boolean, sleepMs = 0): Stall | null {
+  sweep(now: number, stopsCommandClock: boolean, sleepMs = 0): Stall | null {
     const ms = now - this.sweptAt;
     const wasBusy = this.accountForGap(now);
     this.listeningAtSweep = this.listening(now);
-    this.patienceAtSweep = this.patience(now);
-    this.isPatienceStopped = stopsPatience;
+    this.commandTimeAtSweep = this.commandTime(now);
+    this.isCommandClockStopped = stopsCommandClock;
     this.sweptAt = now;
     this.maxGapMs = MAX_LISTENED_MS + sleepMs;
     this.coveredMs = 0;

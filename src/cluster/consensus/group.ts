@@ -81,7 +81,7 @@ export class Group implements Surroundings {
   private readonly clusterId: string;
   private readonly applier: Applier;
   private holder: Holder = { id: '', ballot: 0 };
-  /** When each peer's latest announcement arrived, on the clock of `Peers.patienceTime`. */
+  /** When each peer's latest announcement arrived, on the clock of `Peers.commandTime`. */
   private readonly announcementTimes = new Map<string, number>();
   /** The peers whose latest message came over a link without `RECEIPTS_VERSION`. */
   private readonly olderPeers = new Set<string>();
@@ -102,7 +102,7 @@ export class Group implements Surroundings {
   private hasChore = false;
   private nextChoreAt = 0;
   private sweptAt = 0;
-  /** For how many ms the `patience` clock has stopped for busy voters. */
+  /** For how many ms the command clock has stopped for busy voters. */
   private excusedMs = 0;
   private isAdvancing = false;
   private mustAdvance = false;
@@ -134,7 +134,7 @@ export class Group implements Surroundings {
     this.undecided = new Undecided(deps.store.keys, deps.log);
     this.requests = new Requests(log);
     this.applier = new Applier(deps, log, diskWatch, () => this.advance());
-    this.route = loggedRoute(null, this.patience);
+    this.route = loggedRoute(null, this.commandTime);
   }
 
   /** The time on the listening clock, in ms. That clock stops while this node's event loop is stalled. */
@@ -147,14 +147,14 @@ export class Group implements Surroundings {
    * voter is busy, provided that a majority can be had with that voter. No other busy node delays a decision or an
    * election.
    */
-  private get patience(): number {
+  private get commandTime(): number {
     return this.now - this.excusedMs;
   }
 
-  /** How long no node has served, on the `patience` clock, or null if one serves. */
+  /** How long no node has served, on the command clock, or null if one serves. */
   get unservedMs(): number | null {
     const { unservedSince } = this.route.logged!;
-    return unservedSince === null ? null : this.patience - unservedSince;
+    return unservedSince === null ? null : this.commandTime - unservedSince;
   }
 
   /** True if this node coordinates the group and may run its commands now. */
@@ -177,7 +177,7 @@ export class Group implements Surroundings {
     return { configuration: this.announcedConfigurationNumber, ballot, after: Math.max(decided, this.log.decided) };
   }
 
-  /** Returns when the peer's latest announcement arrived, on the clock of `Peers.patienceTime`, or 0 if never. */
+  /** Returns when the peer's latest announcement arrived, on the clock of `Peers.commandTime`, or 0 if never. */
   lastAnnouncementAt(id: string): number {
     return this.announcementTimes.get(id) ?? 0;
   }
@@ -252,7 +252,7 @@ export class Group implements Surroundings {
       round: changes === null ? log.confirm() : 0,
       changes,
       tell,
-      at: this.patience,
+      at: this.commandTime,
     });
     deps.tick.wake();
   }
@@ -291,7 +291,7 @@ export class Group implements Surroundings {
     if (isOusted && log.role === 'leading') log.stepDown('');
     this.advance();
     if (body.kind !== 'announcement' || configuration.n !== log.head.configuration.n) return;
-    this.announcementTimes.set(peer.id, this.deps.peers.patienceTime(this.deps.clock.monotonic()));
+    this.announcementTimes.set(peer.id, this.deps.peers.commandTime(this.deps.clock.monotonic()));
     if (body.serves > 0 && body.serves >= this.holder.ballot) this.setHolder(peer.id, body.serves, body.decided);
     else if (body.serves === 0 && peer.id === this.holder.id) this.setHolder('');
   }
@@ -371,7 +371,7 @@ export class Group implements Surroundings {
     this.requests.table.sweep(now);
     this.advance();
     this.applier.sweep(now);
-    this.undecided.sweep(this.patience, STALLED_MS + transferMs(log.bytes));
+    this.undecided.sweep(this.commandTime, STALLED_MS + transferMs(log.bytes));
     this.coordinator?.sweep(now, mustLeave);
     if (!this.hasChore && now >= this.nextChoreAt && !mustLeave && diskState.takes === TAKES_ALL) this.beginChore(now);
     if (this.holder.id === '' || this.undecided.count > 0 || !log.isQuiet) deps.timers.stir?.();
@@ -526,7 +526,7 @@ export class Group implements Surroundings {
     const isSame = id === before.id && ballot === before.ballot;
     if (isSame && (decided === undefined) === (before.decided === undefined)) return;
     this.route =
-      id === '' ? loggedRoute(null, this.patience) : loggedRoute(id === peers.self ? null : peers.get(id), null);
+      id === '' ? loggedRoute(null, this.commandTime) : loggedRoute(id === peers.self ? null : peers.get(id), null);
     onRouteChange();
   }
 

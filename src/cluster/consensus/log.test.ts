@@ -10,7 +10,7 @@ import { planted } from '../../sim/world/planted.ts';
 import type { ModelVoter } from '../../sim/world/voter.ts';
 import { LARGE_BYTES, Voters } from '../../sim/world/voters.ts';
 import { transferMs } from '../bus/fragments.ts';
-import { HEARTBEAT_MS, PATIENCE_MS, STICKY_MS } from './log.ts';
+import { ELECTION_TIMEOUT_MS, HEARTBEAT_MS, STICKY_MS } from './log.ts';
 
 const STORM_MS = 10_000;
 /** The time allowed after the faults end for delayed messages and slow saves to finish. */
@@ -126,7 +126,7 @@ test('a leader that is cut off has a successor within a second, answers nothing,
   const commands = [leader.run(0), leader.run(1)];
   write(world, STICKY_MS + 50);
   commands.push(leader.run(0));
-  world.until('it resigns', PATIENCE_MS - STICKY_MS + HEARTBEAT_MS, () => leader.lead === null);
+  world.until('it resigns', ELECTION_TIMEOUT_MS - STICKY_MS + HEARTBEAT_MS, () => leader.lead === null);
   world.heal();
   expectRest(world);
   assert.ok(commands.every(({ isAnswered }) => !isAnswered));
@@ -175,7 +175,7 @@ test('a voter that has promised a ballot which came to nothing takes part again'
   const [leader, , third] = world.nodes;
   world.cutOff(third);
   third.act((log) => log.step(leader.id, { ...leader.log.head, body: { kind: 'invite', ballot: log.head.promised } }));
-  world.pass(3 * PATIENCE_MS);
+  world.pass(3 * ELECTION_TIMEOUT_MS);
   world.heal();
   world.until('it follows', 2 * HEARTBEAT_MS, () => third.log.leader === leader.id);
   expectRest(world);
@@ -229,10 +229,10 @@ test('a short log of a later ballot goes before a long one of an earlier ballot'
   third.log.mayStand = false;
   world.cutOff(first);
   const dropped = first.run(1).write | first.run(1).write | first.run(1).write;
-  write(world, PATIENCE_MS);
+  write(world, ELECTION_TIMEOUT_MS);
   world.cutOff(second);
   world.kill(second);
-  world.until('the first voter serves again', 2 * PATIENCE_MS, () => first.isServing && first.lead!.ballot > 3);
+  world.until('the first voter serves again', 2 * ELECTION_TIMEOUT_MS, () => first.isServing && first.lead!.ballot > 3);
   world.heal();
   expectRest(world);
   assert.equal(first.store & dropped, 0n);

@@ -63,7 +63,7 @@ const STAGGER_MS = 100;
 /**
  * A leader that has no contact with a majority resigns after this long, in ms. A candidate retries after the same time.
  */
-export const PATIENCE_MS = 1000;
+export const ELECTION_TIMEOUT_MS = 1000;
 /** A leader counts a voter as responding if the voter has been silent for less than this, in ms. */
 const RESPONSIVE_MS = 3 * HEARTBEAT_MS;
 
@@ -341,7 +341,7 @@ export class GroupLog {
 
   private tickAsLeader(isRare: boolean): void {
     const inTouch = [...this.progress].filter(
-      ([id, progress]) => id === this.self || progress.silentMs(this.now) < PATIENCE_MS,
+      ([id, progress]) => id === this.self || progress.silentMs(this.now) < ELECTION_TIMEOUT_MS,
     );
     if (inTouch.length < this.majority) {
       this.become('following');
@@ -359,7 +359,7 @@ export class GroupLog {
       return;
     }
     if (this.isPromising) return;
-    const timeoutMs = this.role === 'following' ? this.patienceMs : PATIENCE_MS;
+    const timeoutMs = this.role === 'following' ? this.electionTimeoutMs : ELECTION_TIMEOUT_MS;
     if (this.now - this.heardAt >= timeoutMs) this.ask();
   }
 
@@ -367,7 +367,7 @@ export class GroupLog {
    * How long this follower waits for a silent leader before it starts an election, in ms. Voters whose stores lack
    * settled entries wait longest, because they would have to catch up before they could serve.
    */
-  private get patienceMs(): number {
+  private get electionTimeoutMs(): number {
     const ids = this.head.configuration.voters
       .map(({ id }) => id)
       .filter((id) => id !== (this.leader || this.formerLeader));
@@ -810,7 +810,7 @@ export class GroupLog {
     this.sentDecided = decided;
     for (const [id, progress] of this.progress) {
       if (id === this.self) continue;
-      const isSent = !progress.isFull && progress.silentMs(this.now) < PATIENCE_MS;
+      const isSent = !progress.isFull && progress.silentMs(this.now) < ELECTION_TIMEOUT_MS;
       const start = isSent ? Math.max(head.first, progress.next) : last + 1;
       const entries = this.entries.slice(start - head.first);
       if (isSent) progress.onSent(round, last, bytesOf(entries));

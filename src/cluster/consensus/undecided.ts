@@ -22,7 +22,7 @@ export interface Run {
   readonly round: number;
   /** The undo record of the command's writes, or null if the command only read. */
   readonly changes: UndoRecord | null;
-  /** When the command ran, on the clock for command timeouts (`Group.patience`). */
+  /** When the command ran, on the clock for command timeouts (`Group.commandTime`). */
   readonly at: number;
   tell: Outcome | null;
 }

@@ -97,7 +97,7 @@ interface Grant {
 export interface LeasesDeps {
   store: Store;
   self: string;
-  peers: Pick<Peers, 'patienceTime' | 'assumeOldNodesBusy'>;
+  peers: Pick<Peers, 'commandTime' | 'assumeOldNodesBusy'>;
   clock: Clock;
   locks: LockTable;
   /** Returns true if this node may grant leases in the partition: it serves, and coordinates it as a home replica. */
@@ -162,7 +162,7 @@ export class Leases {
    * The time for lease timeouts, in ms. This clock stops while this node is stalled or a peer reports that it is busy.
    */
   private get now(): number {
-    return this.deps.peers.patienceTime(this.deps.clock.monotonic());
+    return this.deps.peers.commandTime(this.deps.clock.monotonic());
   }
 
   /**

@@ -19,7 +19,7 @@ const MAX_SUPERSEDED = 5;
  * A node gives way after its peers have preferred another server with the same node id for this many ms. Until then,
  * the other server may just be this node's previous process, which is still shutting down.
  */
-export const TWIN_PATIENCE_MS = 5000;
+export const TWIN_TIMEOUT_MS = 5000;
 /** The largest random increment of a new session number. It keeps two duplicates from choosing the same number. */
 const SESSION_LEAP = 1000;
 
@@ -75,7 +75,7 @@ export class DuplicateNode {
   step(isLinked: boolean): void {
     if (this.displacedSince === null || this.hasGivenWay) return;
     if (isLinked) this.displacedSince = null;
-    else if (this.deps.clock.monotonic() - this.displacedSince > TWIN_PATIENCE_MS) this.giveWay();
+    else if (this.deps.clock.monotonic() - this.displacedSince > TWIN_TIMEOUT_MS) this.giveWay();
   }
 
   private giveWay(): void {

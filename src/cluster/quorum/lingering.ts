@@ -54,11 +54,11 @@ export function chooseAwaited(receivers: readonly Peer[], replicaSets: readonly 
       if (!isMetByForwarders(quota, now)) for (const peer of quota.peers) peer.frameIsAwaited = true;
 }
 
-function isMetByForwarders({ peers, standsFor, need }: Quota, now: number): boolean {
+function isMetByForwarders({ peers, fallbackFor, need }: Quota, now: number): boolean {
   let count = 0;
   for (let i = 0; i < peers.length; i++) {
     const peer = peers[i];
-    if (peer.frame !== null && peer.frameAnswers && standsFor[i] === null && !isLate(peer, now)) count++;
+    if (peer.frame !== null && peer.frameAnswers && fallbackFor[i] === null && !isLate(peer, now)) count++;
   }
   return count >= need;
 }

@@ -15,7 +15,7 @@ export interface Quota {
   readonly peers: readonly Peer[];
   readonly need: number;
   /** For each of `peers`, the home replica that it replaces as a fallback, or null if it is not a fallback. */
-  readonly standsFor: readonly (Peer | null)[];
+  readonly fallbackFor: readonly (Peer | null)[];
   /** True if the peers must fsync the write (`durable-writes`). The operation fails if such a quota is not met. */
   readonly durable: boolean;
 }

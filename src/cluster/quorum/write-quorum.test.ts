@@ -32,7 +32,7 @@ function quorumBatchOf(outcomes: readonly PeerOutcome[]): { quorumBatch: QuorumB
 }
 
 function replicaSetOf(peers: Peer[], need: number, quota: Partial<Quota> = {}): ReplicaSet {
-  const quotas = [{ peers, need, standsFor: peers.map(() => null), durable: false, ...quota }];
+  const quotas = [{ peers, need, fallbackFor: peers.map(() => null), durable: false, ...quota }];
   return {
     targets: peers,
     spares: [],
@@ -77,7 +77,7 @@ test('a fallback counts for a conditional write when its home replica has failed
     ['silent', 'met'],
   ] as const) {
     const { quorumBatch, peers } = quorumBatchOf([owner, 'acked']);
-    const replicaSet = { ...replicaSetOf([peers[1]], 1, { standsFor: [peers[0]] }), conditional: true };
+    const replicaSet = { ...replicaSetOf([peers[1]], 1, { fallbackFor: [peers[0]] }), conditional: true };
     assert.equal(quorumStatus(quorumBatch, replicaSet), expected, owner);
   }
 });
@@ -117,5 +117,5 @@ test('a durable write counts only stored copies; a reply may piggyback on a writ
   assert.ok(isEnough(replicaSetOf(peers, 1), peers[0]));
   assert.ok(!isEnough(replicaSetOf(peers, 2), peers[0]));
   assert.ok(!isEnough(replicaSetOf(peers, 1, { durable: true }), peers[0]));
-  assert.ok(!isEnough(replicaSetOf(peers, 1, { standsFor: [peers[1], null] }), peers[0]));
+  assert.ok(!isEnough(replicaSetOf(peers, 1, { fallbackFor: [peers[1], null] }), peers[0]));
 });

@@ -22,14 +22,14 @@ type Contribution = 'acked' | 'pending' | 'none';
 export function quorumVerdict(batch: QuorumBatch, op: number, replicaSets: readonly ReplicaSet[]): boolean | null {
   let isUndecided = false;
   for (const replicaSet of replicaSets)
-    for (const { peers, need, standsFor } of replicaSet.quotas) {
+    for (const { peers, need, fallbackFor } of replicaSet.quotas) {
       let acked = 0;
       let pending = 0;
       for (let i = 0; i < peers.length; i++) {
         const peer = peers[i];
         const index = batch.peers.indexOf(peer);
         if (index < 0 || peer.failedUpTo >= batch.seqs[index]) continue;
-        const owner = standsFor[i];
+        const owner = fallbackFor[i];
         if (replicaSet.conditional && owner !== null && hasAcked(batch, owner)) continue;
         if (hasRefused(batch, op, peer)) continue;
         if (peer.ackedUpTo >= batch.seqs[index]) acked++;
@@ -101,10 +101,10 @@ function countPeers(
   stored: boolean,
   wanted: Contribution,
 ): number {
-  const { peers, standsFor } = quota;
+  const { peers, fallbackFor } = quota;
   let count = 0;
   for (let i = 0; i < peers.length; i++) {
-    if (contributionOf(batch, replicaSet, peers[i], standsFor[i], stored) === wanted) count++;
+    if (contributionOf(batch, replicaSet, peers[i], fallbackFor[i], stored) === wanted) count++;
   }
   if (batch.hedges === null) return count;
   for (const spare of replicaSet.spares) {
@@ -193,10 +193,10 @@ export function isEnough({ targets, quotas, min }: ReplicaSet, peer: Peer): bool
   // This node drops its own copy if no acknowledgement arrives. A third healthy node must then be able to hold one.
   if (min > 1 || !hasOtherHealthy(targets, peer)) return false;
   for (let i = 0; i < quotas.length; i++) {
-    const { peers, need, standsFor, durable } = quotas[i];
+    const { peers, need, fallbackFor, durable } = quotas[i];
     if (durable || need > 1) return false;
     const index = peers.indexOf(peer);
-    if (index < 0 || standsFor[index] !== null) return false;
+    if (index < 0 || fallbackFor[index] !== null) return false;
   }
   return true;
 }

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ByteReader } from '../../base/bytes.ts';
 import type { Link } from '../bus/link.ts';
-import { OWES } from '../bus/messages.ts';
+import { LAGGING } from '../bus/messages.ts';
 import { Peer, type Peers } from '../bus/peers.ts';
 import { type AvoidReason, LaggingPeers } from './lagging-peers.ts';
 
@@ -30,8 +30,8 @@ function pair(isStarting = () => false) {
   const b = make('a', new Map());
   a.peer.link = {
     send: (kind: number, buf: Buffer, start: number, end: number) => {
-      assert.equal(kind, OWES);
-      b.laggingPeers.onOwes(b.peer, new ByteReader(buf, start, end));
+      assert.equal(kind, LAGGING);
+      b.laggingPeers.onReport(b.peer, new ByteReader(buf, start, end));
       return true;
     },
   } as unknown as Link;

@@ -5,14 +5,14 @@
  * busy receiving them, so as a coordinator it would keep clients waiting and have most of its commands rolled back.
  * `AvoidReason` lists the other cases.
  *
- * Each node reports the nodes that it would avoid in an `OWES` message, which carries the ids but not the reasons.
+ * Each node reports the nodes that it would avoid in an `LAGGING` message, which carries the ids but not the reasons.
  * While any healthy node reports a node, other replicas coordinate that node's keys if they can
  * (`cluster/replication/routes`).
  */
 import type { ByteReader } from '../../base/bytes.ts';
 import { ByteWriter } from '../../base/bytes.ts';
 import { tunable } from '../../base/tunable.ts';
-import { OWES } from '../bus/messages.ts';
+import { LAGGING } from '../bus/messages.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
 
 /**
@@ -88,10 +88,10 @@ export class LaggingPeers {
     const message = new ByteWriter(64);
     message.varint(this.ownReport.size);
     for (const id of this.ownReport.keys()) message.str(id);
-    peer.link?.send(OWES, message.buf, 0, message.pos);
+    peer.link?.send(LAGGING, message.buf, 0, message.pos);
   }
 
-  onOwes(peer: Peer, message: ByteReader): void {
+  onReport(peer: Peer, message: ByteReader): void {
     const ids = new Set<string>();
     for (let left = message.varint(); left > 0; left--) ids.add(message.str());
     if (ids.size > 0) this.peerReports.set(peer.id, ids);

@@ -28,7 +28,7 @@ test('a node serves when all are healthy, or gone, or have been waited for', () 
   assert.ok(startupGate.hasWaited(1600));
 });
 
-test('one that stands still again and again waits for longer: it has not listened meanwhile', () => {
+test('one that stalls again and again waits for longer: it has not listened meanwhile', () => {
   const { startupGate } = start(0.2);
   assert.ok(!startupGate.hasWaited(5000));
   assert.ok(startupGate.hasWaited(8000));

@@ -19,7 +19,7 @@ import type { Routes } from './routes.ts';
 /** The time after which a local load counts as slow and the replicas are asked to load too, in ms. */
 const SLOW_MS = 5;
 /** The wait for replicas is limited to this multiple of the local load time plus a timeout, since a disk may hang. */
-const PATIENCE = 2;
+const WAIT_FACTOR = 2;
 /** The timeout of the load request, in ms. */
 const ANSWER_MS = 60_000;
 
@@ -53,7 +53,7 @@ export class ColdKeys {
     if (asked === undefined || asked.size === 0) return;
     const answers = [...asked.values()];
     const roundTripMs = maxOf([...asked.keys()].map((peer) => this.deps.timeoutMs(peer)));
-    const waitMs = PATIENCE * (clock.monotonic() - began) + roundTripMs;
+    const waitMs = WAIT_FACTOR * (clock.monotonic() - began) + roundTripMs;
     await store.keyCache.withPinned(
       places,
       () =>

@@ -100,7 +100,7 @@ class World {
       targets,
       spares: [],
       hintFor: targets.map(() => null),
-      quotas: [{ peers: targets, need, standsFor: targets.map(() => null), durable: false }],
+      quotas: [{ peers: targets, need, fallbackFor: targets.map(() => null), durable: false }],
       durable: [],
       ownCopies: 1,
       conditional: false,
@@ -238,7 +238,7 @@ test('for a conditional write, a fallback counts only once its home replica has 
     const peers = [owner, fallback];
     const replicaSet = world.replicaSet(peers, 1, {
       hintFor: [null, 'owner'],
-      quotas: [{ peers, need: 1, standsFor: [null, owner], durable: false }],
+      quotas: [{ peers, need: 1, fallbackFor: [null, owner], durable: false }],
       conditional,
     });
     world.write(replicaSet, 'k', conditional);
@@ -256,7 +256,7 @@ test('a silent home replica is not waited for, but its acknowledgement still cou
   const [owner, fallback] = [world.peer('owner'), world.peer('fallback')];
   owner.state = 'suspect';
   const peers = [owner, fallback];
-  const quotas = [{ peers, need: 1, standsFor: [null, owner], durable: false }];
+  const quotas = [{ peers, need: 1, fallbackFor: [null, owner], durable: false }];
   const replicaSet = world.replicaSet(peers, 1, { hintFor: [null, 'owner'], quotas, conditional: true });
   world.write(replicaSet, 'k', true);
   world.ack(fallback, 1);
@@ -358,7 +358,7 @@ test('a durable write waits for the replicas that must fsync it, and fails witho
   for (const how of ['acked', 'failed']) {
     const world = new World();
     const [a, b] = [world.peer('a'), world.peer('b')];
-    const quota = (peer: Peer, durable: boolean) => ({ peers: [peer], need: 1, standsFor: [null], durable });
+    const quota = (peer: Peer, durable: boolean) => ({ peers: [peer], need: 1, fallbackFor: [null], durable });
     const replicaSet = world.replicaSet([a, b], 1, { durable: [b], quotas: [quota(a, false), quota(b, true)] });
     world.write(replicaSet, 'k');
     assert.deepEqual(world.sent.get(a)![0].kinds, [OP_WRITE]);

@@ -73,7 +73,7 @@ export interface Route {
   read: ReplicaSet;
   /**
    * Null unless this is the route of a key group. `unservedSince` is the time since which the group has had no
-   * coordinator (see `Group.patience`), or null while it has one.
+   * coordinator (see `Group.commandTime`), or null while it has one.
    */
   logged: { unservedSince: number | null } | null;
 }
@@ -95,13 +95,13 @@ interface WritePlan {
   absentOwners: string[];
   /** The targets that count towards W: home replicas and their fallbacks. */
   counted: Peer[];
-  standsFor: (Peer | null)[];
+  fallbackFor: (Peer | null)[];
   ownCopies: number;
 }
 
 /** Returns a quota among peers of which none is a fallback. */
 function quotaOf(peers: readonly Peer[], need: number, durable: boolean): Quota {
-  return { peers, need, standsFor: peers.map(() => null), durable };
+  return { peers, need, fallbackFor: peers.map(() => null), durable };
 }
 
 export class Routes {
@@ -297,9 +297,9 @@ export class Routes {
     const plan = this.planReplicas(homes, gaining, onlyResponsive);
     if (mayUseFallbacks && !onlyResponsive) this.addFallbacks(plan, partition);
 
-    const { targets, hintFor, absentOwners, counted, standsFor, ownCopies } = plan;
+    const { targets, hintFor, absentOwners, counted, fallbackFor, ownCopies } = plan;
     const need = Math.max(0, Math.min(w, homes.length) - ownCopies);
-    const quotas: Quota[] = [{ peers: counted, need, standsFor, durable: false }];
+    const quotas: Quota[] = [{ peers: counted, need, fallbackFor, durable: false }];
     if (this.ring.isMoving(partition)) quotas.push(this.targetHomesQuota(partition, w));
     // Only a replica that is sent the write can count, but the number that is needed stays the same.
     const durable = syncing.filter((peer) => targets.includes(peer));
@@ -312,7 +312,7 @@ export class Routes {
       ownCopies,
       durable,
       // The flag matters only with fallbacks. Leaving it false otherwise lets plain and conditional writes share a set.
-      conditional: conditional && standsFor.some((owner) => owner !== null),
+      conditional: conditional && fallbackFor.some((owner) => owner !== null),
       min: Math.min(min, homes.length),
       absentOwners,
       quorumBatch: 0,
@@ -340,7 +340,7 @@ export class Routes {
   /** Begins a write plan with the home replicas and the nodes that are gaining the partition. */
   private planReplicas(homes: readonly string[], gaining: readonly string[], onlyResponsive: boolean): WritePlan {
     const ownCopies = homes.includes(this.self) ? 1 : 0;
-    const plan: WritePlan = { targets: [], hintFor: [], absentOwners: [], counted: [], standsFor: [], ownCopies };
+    const plan: WritePlan = { targets: [], hintFor: [], absentOwners: [], counted: [], fallbackFor: [], ownCopies };
     for (const id of this.inOrder([...homes, ...gaining])) {
       const peer = this.peers.get(id);
       if (peer.link === null || peer.state === 'down' || (onlyResponsive && !this.isResponsive(id))) {
@@ -351,7 +351,7 @@ export class Routes {
       plan.hintFor.push(null);
       if (!homes.includes(id)) continue;
       plan.counted.push(peer);
-      plan.standsFor.push(null);
+      plan.fallbackFor.push(null);
     }
     return plan;
   }
@@ -378,7 +378,7 @@ export class Routes {
       plan.targets.push(peer);
       plan.hintFor.push(owner);
       plan.counted.push(peer);
-      plan.standsFor.push(peers.get(owner));
+      plan.fallbackFor.push(peers.get(owner));
     }
   }
 
@@ -465,7 +465,7 @@ export class Routes {
       replicas.quotas.map((quota) => `${ids(quota.peers)}/${quota.need}`).join(';'),
       replicas.ownCopies,
       replicas.conditional
-        ? replicas.quotas.map((quota) => quota.standsFor.map((peer) => peer?.id ?? '').join()).join(';')
+        ? replicas.quotas.map((quota) => quota.fallbackFor.map((peer) => peer?.id ?? '').join()).join(';')
         : '',
       replicas.min,
       replicas.absentOwners.join(),

@@ -147,7 +147,7 @@ export function dynamoSection({ server }: CommandContext): Fields {
     ['actor', store.actorHex],
     ['events', keys.stats.events],
     ['changes_with_large_contexts', keys.stats.largeContexts],
-    ['acks_with_news', cluster?.replicator.stats.unclean ?? 0],
+    ['acks_with_news', cluster?.replicator.stats.diverged ?? 0],
     ['writes_undone', routing?.stats.undone ?? 0],
     ['reruns', routing?.stats.reruns ?? 0],
     ['read_repairs', cluster?.reads.stats.repairs ?? 0],

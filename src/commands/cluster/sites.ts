@@ -1,7 +1,7 @@
 /** Implements `DYNAMO SITES`, which lists the other sites, forgets a site, or waits for the sites (docs/SITES.md). */
 import { ReplyError, SYNTAX_ERROR, TIMEOUT_NEGATIVE, TIMEOUT_NOT_INTEGER } from '../../base/errors.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
-import type { Delivery, Patience } from '../../sites/delivery.ts';
+import type { Delivery, WaitLimit } from '../../sites/delivery.ts';
 import { integer } from '../core/args.ts';
 import { whoIs } from '../core/client-line.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
@@ -58,7 +58,7 @@ function forget(c: CommandContext): void {
 }
 
 /** Replies with a number of sites, after at most the time in the last argument; 0 is for ever, as with WAIT. */
-function replyCount(c: CommandContext, count: (delivery: Delivery, patience: Patience) => Promise<number>): void {
+function replyCount(c: CommandContext, count: (delivery: Delivery, limit: WaitLimit) => Promise<number>): void {
   const { argv, client, server } = c;
   const ms = argv.int(argv.argc - 1);
   if (Number.isNaN(ms)) throw TIMEOUT_NOT_INTEGER;
@@ -78,11 +78,10 @@ function sites(c: CommandContext): void {
   if (argv.argc === 2) list(c);
   else if (argv.argc === 3 && argv.is(2, 'UNREACHED')) unreached(c);
   else if (argv.argc === 4 && argv.is(2, 'FORGET')) forget(c);
-  else if (argv.argc === 4 && argv.is(2, 'SYNC'))
-    replyCount(c, (delivery, patience) => delivery.awaitReceived(patience));
+  else if (argv.argc === 4 && argv.is(2, 'SYNC')) replyCount(c, (delivery, limit) => delivery.awaitReceived(limit));
   else if (argv.argc === 5 && argv.is(2, 'WAIT')) {
     const wanted = integer(argv, 3);
-    replyCount(c, (delivery, patience) => delivery.awaitDelivered(wanted, patience));
+    replyCount(c, (delivery, limit) => delivery.awaitDelivered(wanted, limit));
   } else throw SYNTAX_ERROR;
 }
 

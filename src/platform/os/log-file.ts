@@ -14,7 +14,7 @@ import { GrammeError } from '../../base/errors.ts';
 const STDOUT = 1;
 const STDERR = 2;
 /** How long a write waits for a slow reader, in ms. Later writes don't wait until a line has got through. */
-const PATIENCE_MS = 50;
+const MAX_WAIT_MS = 50;
 const WAIT_MS = 5;
 
 const clock = new Int32Array(new SharedArrayBuffer(4));
@@ -94,13 +94,13 @@ export class LogFile {
 
   private put(bytes: Buffer): void {
     let at = 0;
-    let waited = this.lost > 0 ? PATIENCE_MS : 0;
+    let waited = this.lost > 0 ? MAX_WAIT_MS : 0;
     try {
       while (at < bytes.length) {
         try {
           at += fs.writeSync(this.fd, bytes, at);
         } catch (error) {
-          if ((error as NodeJS.ErrnoException).code !== 'EAGAIN' || waited >= PATIENCE_MS) throw error;
+          if ((error as NodeJS.ErrnoException).code !== 'EAGAIN' || waited >= MAX_WAIT_MS) throw error;
           Atomics.wait(clock, 0, 0, WAIT_MS);
           waited += WAIT_MS;
         }

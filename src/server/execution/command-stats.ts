@@ -83,8 +83,8 @@ export class CommandStats {
     const { clock, stats } = this.context.server;
     const ms = Math.max(0, clock.monotonic() - started + client.extraMs);
     client.extraMs = 0;
-    if (client.standsFor !== null) {
-      client.standsFor.extraMs += ms;
+    if (client.onBehalfOf !== null) {
+      client.onBehalfOf.extraMs += ms;
       return;
     }
     // A forwarded command is counted as a call by the node that sent it. It still enters this node's latency monitor

@@ -30,7 +30,7 @@ export class ErrorReplies {
     if (client.origin === 'connection') {
       if (command !== null) command.stat.rejected++;
       this.stats.countErrorReply(message, command?.stat.mayWrite ?? false);
-    } else if (client.standsFor !== null) client.standsFor.suspension.isRefused = true;
+    } else if (client.onBehalfOf !== null) client.onBehalfOf.suspension.isRefused = true;
     out.error(message);
   }
 

@@ -21,7 +21,7 @@ export class GroupRequests {
   private readonly tag: number;
   /** Sequence numbers begin at random, so that two processes with the same tag still have different ids. */
   private readonly firstSequence: number;
-  /** When each peer last answered a command on a group, on the patience clock. */
+  /** When each peer last answered a command on a group, on the command clock. */
   private readonly answeredAt = new WeakMap<Peer, number>();
 
   constructor(groups: Groups, tag: number, firstSequence: number) {
@@ -89,8 +89,8 @@ export class GroupRequests {
   }
 
   /** Records that a peer has made progress: it sent a real reply, not a status code, to a command on a key group. */
-  onAnswer(peer: Peer, patience: number): void {
-    this.answeredAt.set(peer, patience);
+  onAnswer(peer: Peer, commandTime: number): void {
+    this.answeredAt.set(peer, commandTime);
   }
 
   /**
@@ -118,16 +118,16 @@ export class GroupRequests {
    * periodic announcements keep arriving.
    * @param pendingBytes The total size of this node's unanswered forwarded commands.
    */
-  isOverdue({ peer, sentAtPatience, group }: PendingCommand, patience: number, pendingBytes: number): boolean {
-    const since = Math.max(sentAtPatience, this.answeredAt.get(peer!) ?? 0);
-    const waitedMs = patience - since - transferMs(pendingBytes);
+  isOverdue({ peer, sentAtCommandTime, group }: PendingCommand, commandTime: number, pendingBytes: number): boolean {
+    const since = Math.max(sentAtCommandTime, this.answeredAt.get(peer!) ?? 0);
+    const waitedMs = commandTime - since - transferMs(pendingBytes);
     if (waitedMs <= ANSWER_MS) return false;
-    return waitedMs > STALLED_MS + ANSWER_MS || !isAtWork(group, peer!, since, patience);
+    return waitedMs > STALLED_MS + ANSWER_MS || !isAtWork(group, peer!, since, commandTime);
   }
 }
 
 /** Returns true if the peer has sent a coordinator's announcement after `since`, and the next one is not overdue. */
-function isAtWork(group: Group | null, peer: Peer, since: number, patience: number): boolean {
+function isAtWork(group: Group | null, peer: Peer, since: number, commandTime: number): boolean {
   const lastAnnouncementAt = group?.lastAnnouncementAt(peer.id) ?? 0;
-  return lastAnnouncementAt > since && patience - lastAnnouncementAt <= ANNOUNCEMENT_MS + ANSWER_MS;
+  return lastAnnouncementAt > since && commandTime - lastAnnouncementAt <= ANNOUNCEMENT_MS + ANSWER_MS;
 }

@@ -5,17 +5,17 @@
 
 import { transferMs } from '../../cluster/bus/fragments.ts';
 import { ANSWER_MS, STALLED_MS } from '../../cluster/consensus/deps.ts';
-import { PATIENCE_MS as ELECTION_MS } from '../../cluster/consensus/log.ts';
+import { ELECTION_TIMEOUT_MS } from '../../cluster/consensus/log.ts';
 
 /** How long a command without a coordinator is retried, in ms. A large command gets its transfer time in addition. */
-const PATIENCE_MS = 5000;
+const COMMAND_TIMEOUT_MS = 5000;
 /**
  * The time limit for a command that was sent to a coordinator, in ms. It is long because the command itself may be what
  * keeps that node busy.
  */
-const BUSY_PATIENCE_MS = 30_000;
+const BUSY_TIMEOUT_MS = 30_000;
 /** How long to wait for the reply of a node that no longer coordinates the command's keys, in ms. */
-const REPLACED_PATIENCE_MS = 1000;
+const REPLACED_TIMEOUT_MS = 1000;
 /** The shortest wait for a reply after which the coordinator may be suspected of having failed, in ms. */
 const MIN_FORWARD_MS = 250;
 
@@ -60,7 +60,7 @@ export function afterWaiting(
   isReplaced = false,
 ): 'wait' | 'suspect' | 'fence' {
   const waited = ms - transferMs(bytes);
-  if (waited > (isReplaced ? REPLACED_PATIENCE_MS : BUSY_PATIENCE_MS)) return 'fence';
+  if (waited > (isReplaced ? REPLACED_TIMEOUT_MS : BUSY_TIMEOUT_MS)) return 'fence';
   return waited > Math.max(MIN_FORWARD_MS, timeoutMs) ? 'suspect' : 'wait';
 }
 
@@ -69,7 +69,7 @@ export function afterWaiting(
  * @param wasServed True if the command's latest attempt was sent to a coordinator.
  */
 export function isLate(ms: number, bytes: number, wasServed: boolean): boolean {
-  return ms > (wasServed ? BUSY_PATIENCE_MS : PATIENCE_MS) + transferMs(bytes);
+  return ms > (wasServed ? BUSY_TIMEOUT_MS : COMMAND_TIMEOUT_MS) + transferMs(bytes);
 }
 
 /**
@@ -83,7 +83,7 @@ export function isLate(ms: number, bytes: number, wasServed: boolean): boolean {
  */
 export function isLateForGroup(waitedMs: number, unservedMs: number | null, isAble: boolean): boolean {
   if (unservedMs === null) return waitedMs > (isAble ? STALLED_MS : ANSWER_MS);
-  return (waitedMs > ANSWER_MS && unservedMs > ELECTION_MS) || isGroupDown(waitedMs, unservedMs);
+  return (waitedMs > ANSWER_MS && unservedMs > ELECTION_TIMEOUT_MS) || isGroupDown(waitedMs, unservedMs);
 }
 
 /** Returns true if a group has had no coordinator for so long that a command fails after a brief wait. */

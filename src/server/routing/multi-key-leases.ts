@@ -28,7 +28,7 @@ import { releaseAfterRetry } from '../execution/write-holds.ts';
 type ClusterView = Pick<Cluster, 'singleCoordinator' | 'locks' | 'leases' | 'readiness' | 'peers'>;
 
 /** A command that loses its leases, or whose grantors fail, is retried for at most this many ms. */
-const PATIENCE_MS = 5000;
+const LEASE_TIMEOUT_MS = 5000;
 /** The most retries of a command that can't acquire its leases. */
 const MAX_TRIES = 64;
 /** The pause after a refused lease request, in ms. It is multiplied by the number of tries so far. */
@@ -43,7 +43,7 @@ interface Attempt {
   age: number;
   tries: number;
   /**
-   * The time of the first try, in ms of the patience clock, which stops while this node is stalled or a peer is busy.
+   * The time of the first try, in ms of the command clock, which stops while this node is stalled or a peer is busy.
    */
   began: number;
 }
@@ -75,7 +75,7 @@ export class MultiKeyLeases {
   }
 
   private get now(): number {
-    return this.cluster.peers.patienceTime(this.runner.clock.monotonic());
+    return this.cluster.peers.commandTime(this.runner.clock.monotonic());
   }
 
   /** Returns true if the client's current command holds the leases on its keys. */
@@ -212,7 +212,7 @@ export class MultiKeyLeases {
       });
       return;
     }
-    // The command may wait for a disk or for other nodes first. That time does not use up its patience.
+    // The command may wait for a disk or for other nodes first. That time does not count towards its timeout.
     attempt.began = this.now;
     releaseAfterRetry(progress, timers, () => {
       forget();
@@ -235,7 +235,7 @@ export class MultiKeyLeases {
   private retryAcquiring(client: Client, attempt: Attempt, request: LeaseRequest): void {
     attempt.age = request.age;
     attempt.tries++;
-    if (attempt.tries > MAX_TRIES || this.now - attempt.began > PATIENCE_MS + request.extraMs) {
+    if (attempt.tries > MAX_TRIES || this.now - attempt.began > LEASE_TIMEOUT_MS + request.extraMs) {
       this.runner.failWaiting(client, KEYS_CONTENDED);
       return;
     }

@@ -15,7 +15,7 @@ const MAX_TRIES = 30;
 
 type ClusterView = Pick<Cluster, 'reads' | 'ring' | 'peers' | 'sleep'>;
 
-export async function readPatiently(
+export async function readWithRetries(
   cluster: ClusterView,
   place: KeyPlace,
   partition: number,

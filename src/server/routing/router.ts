@@ -52,9 +52,9 @@ import type { Reruns } from '../rollback/reruns.ts';
 import type { ConnectionOrder } from './connection-order.ts';
 import type { GroupCommands } from './group-commands.ts';
 import type { MultiKeyLeases } from './multi-key-leases.ts';
-import { readPatiently } from './patient-read.ts';
 import * as placement from './placement.ts';
 import { isPlacedHere, placementOf, runsAsCoordinator } from './placement.ts';
+import { readWithRetries } from './retried-read.ts';
 import { hasAllArguments, scatter } from './scatter.ts';
 import type { WaitForReplicas } from './wait-for-replicas.ts';
 
@@ -636,7 +636,7 @@ export class Router {
     this.stats.freshened++;
     const read = (place: KeyPlace) =>
       command.usesAnyKey && options.min === 1
-        ? readPatiently(cluster, place, runner.keys.partitionOf(place.slot), options)
+        ? readWithRetries(cluster, place, runner.keys.partitionOf(place.slot), options)
         : cluster.reads.read(place, options);
     const reads = places.map(read);
     // A blind write, which does not depend on the old value, is accepted even if no home replica is reachable.

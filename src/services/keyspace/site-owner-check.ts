@@ -5,7 +5,7 @@
  */
 import { TELL_SITE_OWNERS } from '../../cluster/bus/rpc.ts';
 import type { Config } from '../../config/config.ts';
-import { PATIENCE_MS } from '../../sites/messages.ts';
+import { SITE_TIMEOUT_MS } from '../../sites/messages.ts';
 import type { RemoteNode } from '../../sites/remote-site.ts';
 import { siteNameOf } from '../../sites/site-list.ts';
 import type { Sites } from '../../sites/sites.ts';
@@ -22,7 +22,7 @@ export class SiteOwnerCheck {
     const links = sites.links!;
     const { rpc, nodeOf } = links.bus;
     const tell = ({ peer }: RemoteNode) =>
-      void rpc.call(peer, TELL_SITE_OWNERS, (w) => w.str(config.get('site-owner')), PATIENCE_MS).catch(() => {});
+      void rpc.call(peer, TELL_SITE_OWNERS, (w) => w.str(config.get('site-owner')), SITE_TIMEOUT_MS).catch(() => {});
     rpc.on(TELL_SITE_OWNERS, (peer, r) => void this.told.set(nodeOf(peer), r.str()));
     links.linked.add(tell);
     config.onChange('site-owner', () => links.linkedNodes().forEach(tell));

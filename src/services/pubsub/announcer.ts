@@ -26,7 +26,7 @@ export class Announcer {
   private readonly order: MessageOrder;
   private readonly now: () => number;
 
-  /** @param now returns the time on the clock of `Peers.patienceTime`, in ms */
+  /** @param now returns the time on the clock of `Peers.commandTime`, in ms */
   constructor(cluster: ClusterView, order: MessageOrder, now: () => number) {
     this.cluster = cluster;
     this.order = order;

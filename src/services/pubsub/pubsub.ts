@@ -118,7 +118,7 @@ export class Channels {
     this.cluster = cluster;
     this.sites = sites;
     this.remote = new RemoteSubscribers((kind, name) => this.localSubscribers[kind].has(name), deps.memory);
-    this.announcer = cluster && new Announcer(cluster, this.order, () => this.patienceTime);
+    this.announcer = cluster && new Announcer(cluster, this.order, () => this.commandTime);
     if (cluster !== null) this.listenToMembers(cluster);
     if (sites !== null) this.listenToSites(sites);
   }
@@ -218,7 +218,7 @@ export class Channels {
    */
   private receive(node: string, connection: number, kind: Kind | Mark, channel: string, message: string): void {
     const { order } = this;
-    if (kind === BEGIN) order.begin(`${node}/${connection}`, channel, this.patienceTime);
+    if (kind === BEGIN) order.begin(`${node}/${connection}`, channel, this.commandTime);
     else if (kind === END) order.inTurn(`${node}/${connection}`, 0, () => order.end(channel));
     else if (!order.isHolding) this.deliver(kind, channel, message);
     else
@@ -227,13 +227,13 @@ export class Channels {
       );
   }
 
-  private get patienceTime(): number {
-    return this.cluster!.peers.patienceTime(this.deps.monotonic());
+  private get commandTime(): number {
+    return this.cluster!.peers.commandTime(this.deps.monotonic());
   }
 
   /** Called every few ms in a cluster. */
   sweep(): void {
-    this.order.sweep(this.patienceTime);
+    this.order.sweep(this.commandTime);
   }
 
   private deliver(kind: Kind, channel: string, message: string): void {

@@ -25,7 +25,7 @@ async function play(
 }
 
 for (const stallMs of cases([450], [3000, 15_000]))
-  scaledTest(`subscribers of a node are known, and hear, when another one has stood still for ${stallMs} ms`, () =>
+  scaledTest(`subscribers of a node are known, and hear, when another one has stalled for ${stallMs} ms`, () =>
     play(1, async (s, call) => {
       const { cluster } = s;
       const [here, there, idle] = cluster.machines;
@@ -38,7 +38,7 @@ for (const stallMs of cases([450], [3000, 15_000]))
         await s.sleep(stallMs);
         for (const at of cluster.machines) {
           if (at.state !== 'up') continue;
-          assert.deepEqual(await call(at, 'PUBSUB CHANNELS'), ['news'], `${at.name}, ${paused.name} stands still`);
+          assert.deepEqual(await call(at, 'PUBSUB CHANNELS'), ['news'], `${at.name}, ${paused.name} stalls`);
           assert.deepEqual(await call(at, 'PUBSUB NUMSUB news'), ['news', 1]);
         }
         cluster.resume(paused);
@@ -60,7 +60,7 @@ for (const stallMs of cases([450], [3000, 15_000]))
     }),
   );
 
-scaledTest('a library of functions is known to a node that stood still while it was loaded', () =>
+scaledTest('a library of functions is known to a node that stalled while it was loaded', () =>
   play(2, async (s, call) => {
     const { cluster } = s;
     const [first, second, absent] = cluster.machines;

@@ -32,11 +32,11 @@ import {
 import { Shares } from './shares.ts';
 
 /**
- * How long a query waits for nodes that are building their indexes or catching up, in ms. `NODES_PATIENCE_MS` applies
+ * How long a query waits for nodes that are building their indexes or catching up, in ms. `NODES_TIMEOUT_MS` applies
  * while too many nodes are unreachable.
  */
-const BUILD_PATIENCE_MS = 60_000;
-const NODES_PATIENCE_MS = 5000;
+const BUILD_TIMEOUT_MS = 60_000;
+const NODES_TIMEOUT_MS = 5000;
 /** How long a node waits for its index to catch up before it responds that the index is being built, in ms. */
 const CATCH_UP_MS = 1000;
 /** The time that is added to the query's own timeout for an RPC to a peer, in ms. */
@@ -108,7 +108,7 @@ export class Scatter {
         const now = time.monotonic();
         if (!is(error, BUILDING) && !is(error, INCOMPLETE)) throw error;
         if (this.shares?.reachesHomes(this.deps.config.num('cluster-r')) ?? true) heardAt = now;
-        if (this.isStopped || now - began > BUILD_PATIENCE_MS || now - heardAt > NODES_PATIENCE_MS) throw error;
+        if (this.isStopped || now - began > BUILD_TIMEOUT_MS || now - heardAt > NODES_TIMEOUT_MS) throw error;
       }
       await new Promise<void>((resolve) => this.deps.timers.after(REST_MS, resolve));
     }

@@ -34,9 +34,9 @@ for (const nodes of [3, 5])
       };
       await all('calm');
       cluster.pause(absent);
-      await all('one has just stood still');
+      await all('one has just stalled');
       await s.sleep(3000);
-      await all('one stands still');
+      await all('one stalls');
       cluster.resume(absent);
       await all('it goes on');
       cluster.kill(absent);

@@ -1,6 +1,6 @@
 // @isolation simulated
 /**
- * Commands that another node has sent: ones that take long, and ones whose node stands still or dies in the middle.
+ * Commands that another node has sent: ones that take long, and ones whose node stalls or dies in the middle.
  */
 import assert from 'node:assert/strict';
 import { COPY_AT_ONCE } from '../../base/limits.ts';
@@ -36,7 +36,7 @@ longTest('a forwarded command is not sent back because it is worked on for long'
   });
 });
 
-test('what was answered elsewhere while its node stood still does not run again there', async () => {
+test('what was answered elsewhere while its node stalled does not run again there', async () => {
   const s = new Scene({ seed: 1, nodes: 3, partitions: 1 });
   await s.play(async () => {
     const { machines, network } = s.cluster;
@@ -125,7 +125,7 @@ test('a subcommand that writes runs once, though its node dies before it has rep
   });
 });
 
-test('a node that stood still has no command given up whose reply waits to be read', async () => {
+test('a node that stalled has no command given up whose reply waits to be read', async () => {
   const s = new Scene({ seed: 3, nodes: 3 });
   await s.play(async () => {
     const [one] = s.cluster.machines;

@@ -1,6 +1,6 @@
 // @isolation simulated
 /**
- * A large collection that is written to while nodes stand still again and again: what they send one another is as large
+ * A large collection that is written to while nodes stall again and again: what they send one another is as large
  * as what they have missed, and not as large as the collection. Bytes are counted and not ms: in the simulator nothing
  * takes long.
  */
@@ -15,7 +15,7 @@ const ITEM_BYTES = 200;
 const PUSHED_AT_ONCE = 500;
 const SECONDS = 5;
 const CLIENTS_PER_NODE = 4;
-/** Longest moment for which a node stands still, and goes on, in ms. */
+/** Longest moment for which a node stalls, and goes on, in ms. */
 const STALL_MS = 800;
 /**
  * Each command goes to two replicas, and what is missed goes there again. The list has as many as five hundred of them.

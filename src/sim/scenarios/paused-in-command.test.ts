@@ -1,6 +1,6 @@
 // @isolation simulated
 /**
- * A coordinator that stands still in the middle of a forwarded command. Another node runs that command, and later ones.
+ * A coordinator that stalls in the middle of a forwarded command. Another node runs that command, and later ones.
  * When the first goes on, its run must not hide them.
  */
 import assert from 'node:assert/strict';
@@ -12,7 +12,7 @@ import { planted } from '../world/planted.ts';
 const STILL_MS = 1000;
 
 /** Simulated time can't pass within a command. So the rest of it sees the clock of the moment at which it goes on. */
-function standStillInNextCommand(cluster: SimCluster, machine: Machine): void {
+function stallInNextCommand(cluster: SimCluster, machine: Machine): void {
   const forwardReceiver = machine.server!.routing!.forwardReceiver;
   const { mayBegin } = forwardReceiver;
   forwardReceiver.mayBegin = (client) => {
@@ -37,7 +37,7 @@ for (const seed of seeds(1, 31))
         return outcome.kind === 'ok' ? outcome.reply : outcome.message;
       };
       await call('SET', 'k', '0');
-      standStillInNextCommand(cluster, first);
+      stallInNextCommand(cluster, first);
       const still = time.sleep(STILL_MS);
       assert.equal(await call('SET', 'k', '1000'), 'OK');
       assert.equal(await call('SET', 'k', '0'), 'OK');

@@ -1,6 +1,6 @@
 // @isolation simulated
 /**
- * A coordinator runs some pipelined commands and stands still before it has told anybody. Another node runs them, and
+ * A coordinator runs some pipelined commands and stalls before it has told anybody. Another node runs them, and
  * the first goes on at any moment of that. No client gets a wrong result.
  */
 import assert from 'node:assert/strict';
@@ -15,14 +15,14 @@ const DELAYS = [1, 5, 20];
 const upTo = (n: number) => Array.from({ length: n }, (_, i) => i + 1);
 const shown = (outcome: Outcome) => (outcome.kind === 'ok' ? outcome.reply : outcome.message);
 
-type Standstill = (fromMs: number) => Promise<void>;
+type Stall = (fromMs: number) => Promise<void>;
 
 /** @param scene gets a function that stops the coordinator when it has run its next commands, and lets it go on */
-async function play(seed: number, scene: (c: SimCluster, random: SeededRandom, still: Standstill) => Promise<void>) {
+async function play(seed: number, scene: (c: SimCluster, random: SeededRandom, stall: Stall) => Promise<void>) {
   const cluster = new SimCluster({ seed, nodes: 3, partitions: 1 });
   const { time, network } = cluster;
   const random = new SeededRandom(mix(seed, 9));
-  const standStill: Standstill = async (fromMs) => {
+  const stall: Stall = async (fromMs) => {
     const [first] = cluster.homes('k');
     const served = () => first.server!.routing!.stats.served;
     for (let i = 0, before = served(); served() === before && i < 2000; i++) await time.sleep(0.1);
@@ -34,7 +34,7 @@ async function play(seed: number, scene: (c: SimCluster, random: SeededRandom, s
   };
   await cluster.play(async () => {
     network.faults = { ...network.faults, delay: { kind: 'exponential', min: 0.2, mean: DELAYS[seed % 3] } };
-    await scene(cluster, random, standStill);
+    await scene(cluster, random, stall);
   });
 }
 
@@ -61,7 +61,7 @@ function commandOf(line: string, key: string, n: number): string[] {
 
 for (const seed of seeds(0, 13, 100))
   longTest(`a connection gets the replies that it would get in a calm cluster (seed ${seed})`, () =>
-    play(seed, async (cluster, random, standStill) => {
+    play(seed, async (cluster, random, stall) => {
       const [first, ...others] = cluster.homes('k');
       const client = cluster.client();
       for (const [round, lines] of MIXES.entries()) {
@@ -76,9 +76,9 @@ for (const seed of seeds(0, 13, 100))
         const key = `k${round}`;
         const replies = await ask(at, key, 0, 5);
         await cluster.time.sleep(50);
-        const still = standStill(400);
+        const stalled = stall(400);
         replies.push(...(await ask(at, key, 5, 25)), ...(await ask(at, key, 25, 30)));
-        await still;
+        await stalled;
         await cluster.time.sleep(1000);
         replies.push(...(await ask(at, key, 30, 36)));
         assert.deepEqual(replies, await ask(first, `calm${round}`, 0, 36), lines.join(', '));
@@ -90,7 +90,7 @@ const ELEMENTS = 1500;
 
 for (const seed of seeds(0, 6, 60))
   longTest(`clients of all nodes get each number and each element once (seed ${seed})`, () =>
-    play(seed, async (cluster, random, standStill) => {
+    play(seed, async (cluster, random, stall) => {
       const { time, machines } = cluster;
       await cluster.ask(machines[0], ['RPUSH', 'list', ...upTo(ELEMENTS).map(String)]);
       for (const line of ['INCR counter', 'APPEND text x', 'LPOP list']) {
@@ -108,7 +108,7 @@ for (const seed of seeds(0, 6, 60))
           }
         });
         await time.sleep(100);
-        await standStill(300);
+        await stall(300);
         await time.sleep(500);
         stopping = true;
         await Promise.all(clients);

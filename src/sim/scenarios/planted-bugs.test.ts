@@ -249,9 +249,9 @@ test('a replica takes a write that rests on less than it has seen', () =>
       const next = s.ask(second, 'incr', ['INCR', 'c0']);
       await s.sleep(5);
       const { stats } = s.parts(second).receiver;
-      const { unclean } = stats;
+      const { diverged } = stats;
       resume();
-      await s.until('the second has got it', () => stats.unclean > unclean);
+      await s.until('the second has got it', () => stats.diverged > diverged);
       network.clog(first.host, second.host);
       network.clog(first.host, third.host);
       network.unclog(third.host, second.host);

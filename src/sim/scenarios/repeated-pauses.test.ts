@@ -1,6 +1,6 @@
 // @isolation simulated
 /**
- * Nodes that stand still for a moment, again and again, as those do that have just started or share a processor. They
+ * Nodes that stall for a moment, again and again, as those do that have just started or share a processor. They
  * suspect one another, so that several run commands on a key at once; and nobody is told what another has been told.
  */
 import assert from 'node:assert/strict';
@@ -8,7 +8,7 @@ import { type Machine, mix, SimCluster } from '../cluster.ts';
 import { scaledTest, seeds } from '../effort.ts';
 import { SeededRandom } from '../world/random.ts';
 
-/** Longest moment for which a node stands still, and goes on, in ms. */
+/** Longest moment for which a node stalls, and goes on, in ms. */
 const STALL_MS = 400;
 const SECONDS = 3;
 const CLIENTS_PER_NODE = 5;

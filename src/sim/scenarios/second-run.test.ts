@@ -52,7 +52,7 @@ const hasRun = ({ time }: SimCluster, first: Machine) => {
 };
 
 const FAULTS: Record<string, Fault> = {
-  async 'its coordinator stands still'(cluster, first) {
+  async 'its coordinator stalls'(cluster, first) {
     await hasRun(cluster, first);
     cluster.pause(first);
     return () => cluster.resume(first);

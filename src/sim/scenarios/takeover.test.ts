@@ -143,7 +143,7 @@ longTest('peers that have missed the last step are told again', async () => {
 /** What a node's work takes, in ms: a command that it runs, one that must read first, a write as a replica. */
 const COSTS = { local: 2, freshened: 6, replica: 0.5 };
 
-/** From now on the node stands still for as long as its work has taken. */
+/** From now on the node stalls for as long as its work has taken. */
 function chargeWork(cluster: SimCluster, m: Machine, slowness: () => number): void {
   let paid = 0;
   const pay = () => {

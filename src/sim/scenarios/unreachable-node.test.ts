@@ -1,6 +1,6 @@
 // @isolation simulated
 /**
- * Nodes that are cut off or stand still, as clients of the others feel it: a short wait, and then it is as it was. Time
+ * Nodes that are cut off or stall, as clients of the others feel it: a short wait, and then it is as it was. Time
  * is the simulator's, so what is measured is who waits for whom, and not this machine.
  */
 import assert from 'node:assert/strict';

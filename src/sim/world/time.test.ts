@@ -1,5 +1,5 @@
 // @isolation simulated
-/** Virtual time: order, promises between steps, and processes that stand still or die. */
+/** Virtual time: order, promises between steps, and processes that stall or die. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { PausableTime } from '../../ports/pausable-time.ts';

@@ -9,7 +9,7 @@
 
 import { CATCHING_UP, type Task } from '../../background/task.ts';
 import { ByteReader, type ByteWriter } from '../../base/bytes.ts';
-import { AHEAD_BYTES, AHEAD_ITEMS, AHEAD_KEPT_MS, EVICT_PATIENCE, RANGE_PAGE_ROWS } from '../../base/limits.ts';
+import { AHEAD_BYTES, AHEAD_ITEMS, AHEAD_KEPT_MS, EVICT_OVERSHOOT, RANGE_PAGE_ROWS } from '../../base/limits.ts';
 import { minOf } from '../../base/lists.ts';
 import { tunable } from '../../base/tunable.ts';
 import { msOfHlc } from '../../causality/clock.ts';
@@ -142,7 +142,7 @@ export class KeyCache {
   get isShort(): boolean {
     const { bytes, objectBytes } = this.keys.accounts;
     return (
-      !this.eviction.appliesToAllKeys && Math.max(bytes / this.limit, objectBytes / this.objectLimit) > EVICT_PATIENCE
+      !this.eviction.appliesToAllKeys && Math.max(bytes / this.limit, objectBytes / this.objectLimit) > EVICT_OVERSHOOT
     );
   }
 

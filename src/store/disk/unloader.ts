@@ -3,7 +3,7 @@
  * unloads cold keys, which stay on disk, and unloads large collections one leaf at a time (`leaf-cache`). Keys to which
  * `maxmemory-policy` applies are deleted instead (`eviction`).
  */
-import { EVICT_PATIENCE, EVICT_STEP_OBJECTS } from '../../base/limits.ts';
+import { EVICT_OVERSHOOT, EVICT_STEP_OBJECTS } from '../../base/limits.ts';
 import { NONE } from '../../crdt/core/kinds.ts';
 import type { Timers } from '../../ports/clock.ts';
 import type { Database } from '../keyspace/database.ts';
@@ -179,7 +179,7 @@ export class Unloader {
     if (!keys.mayRemove(isPacked ? keys.packed.slot(x) : x.slot)) {
       // Only the key's coordinator may delete it, and that node is usually short of memory too. So this node waits, and
       // unloads the key only when it is well above its limit.
-      if (keys.accounts.bytes > limit * EVICT_PATIENCE && this.isCold(x)) this.unloadKey(db, shard, x);
+      if (keys.accounts.bytes > limit * EVICT_OVERSHOOT && this.isCold(x)) this.unloadKey(db, shard, x);
       return;
     }
     if (!this.isFull) return;

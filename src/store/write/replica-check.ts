@@ -98,11 +98,11 @@ export function applyRecord(
   before: Basis,
   conditional: boolean,
 ): DivergedWrite {
-  const unclean = compactRecord.read(buf, start, end)
+  const diverged = compactRecord.read(buf, start, end)
     ? applyCompact(keys, buf, before, conditional)
     : applyGeneral(keys, buf, start, end, before, conditional);
-  if (unclean?.before !== null) keys.journal.w.copy(buf, start, end);
-  return unclean;
+  if (diverged?.before !== null) keys.journal.w.copy(buf, start, end);
+  return diverged;
 }
 
 /** Returns the context that a write was based on: the one that a compact record implies, or else `before`. */
@@ -240,7 +240,7 @@ function replayEvent(
 ): DivergedWrite {
   const slot = keys.groups.slotOf(key);
   const o = keys.objectOf(db, key, slot);
-  let unclean: DivergedWrite = null;
+  let diverged: DivergedWrite = null;
   const expected = typeof basis === 'number' ? basis : basis.hash();
   if ((o?.contextHash() ?? 0) !== expected) {
     // A differing context does not reject a write that has already arrived by another route, such as a repair, possibly
@@ -250,10 +250,10 @@ function replayEvent(
       const seen = o.context();
       if (!seen.has(event.actor, event.to) && !basis.covers(seen)) return { key: place, before: null };
     }
-    unclean = { key: place, before: differenceOf(o) };
+    diverged = { key: place, before: differenceOf(o) };
   }
   keys.remoteEvents.replay(db, key, event);
-  return unclean;
+  return diverged;
 }
 
 /**
