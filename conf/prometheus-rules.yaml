@@ -69,7 +69,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: '{{ $labels.instance }} has damage that it does not heal'
-          description: docs/STORAGE.md says what to do.
+          description: docs/internals/STORAGE.md says what to do.
       - alert: GrammeKeysHealed
         expr: increase(gramme_keys_healed_total[1h]) > 0
         labels: { severity: warning }
@@ -85,7 +85,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: '{{ $labels.instance }} refuses writes with {{ $labels.code }}'
-          description: gramme status names the cause, and docs/ERRORS.md explains the code. With NOREPLICAS, start or reconnect the replicas.
+          description: gramme status names the cause, and docs/reference/ERRORS.md explains the code. With NOREPLICAS, start or reconnect the replicas.
       - alert: GrammeWritesLackCopies
         expr: rate(gramme_writes_degraded_total[2m]) > 0
         for: 5m
@@ -170,7 +170,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Keys with large contexts are written again and again at {{ $labels.instance }}
-          description: Each such write costs more than usual. docs/CAUSALITY.md says how contexts grow.
+          description: Each such write costs more than usual. docs/internals/CAUSALITY.md says how contexts grow.
 
   - name: gramme-certificates
     rules:

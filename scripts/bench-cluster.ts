@@ -443,6 +443,6 @@ const notes = [
 const table = markdown(rows, notes);
 console.log(`\n${table}`);
 if (!quick && only === null && updatePage(table, 'bench:cluster'))
-  console.log('\ndocs/PERFORMANCE.md has the new table');
+  console.log('\ndocs/reference/PERFORMANCE.md has the new table');
 for (const m of missed) console.log(`below its floor: ${m}`);
 process.exit(flags.check && missed.length > 0 ? 1 : 0);

@@ -443,6 +443,6 @@ notes.push(
 );
 const table = markdown(rows, notes);
 if (rows.length > 0) console.log(`\n${table}`);
-if (!quick && only === null && updatePage(table)) console.log('\ndocs/PERFORMANCE.md has the new table');
+if (!quick && only === null && updatePage(table)) console.log('\ndocs/reference/PERFORMANCE.md has the new table');
 for (const m of missed) console.log(`below its floor: ${m}`);
 process.exit(flags.check && missed.length > 0 ? 1 : 0);

@@ -1,4 +1,4 @@
-/** Generates docs/COMMANDS.md from the command table and the lists of differences from Redis. */
+/** Generates docs/reference/COMMANDS.md from the command table and the lists of differences from Redis. */
 import { KEPT_DIFFERENCES } from '../compat-tests/redis/kept-differences.ts';
 import type { CommandSpec } from '../src/commands/core/command.ts';
 import { plainSyntax } from '../src/commands/core/syntax.ts';
@@ -80,7 +80,7 @@ export function commandsPage(): string {
     paragraph(`Gramme follows Redis 8.8, and \`INFO\` and \`HELLO\` report that version. The tests in \`compat-tests\`
       compare its replies and errors byte for byte with those of a real Redis, on one node and on three. They run with
       \`shortest-doubles yes\`; by default, [numbers](#numbers) are printed as in Redis 7.0.`),
-    paragraph(`[JSON, Bloom filters](JSON.md) and [search](SEARCH.md) are not part of that comparison, and their pages say
+    paragraph(`[JSON, Bloom filters](../JSON.md) and [search](../SEARCH.md) are not part of that comparison, and their pages say
       what differs. Gramme lacks the arrays, vector sets, time series and other sketches of Redis 8.`),
     "## Redis's commands",
     "Redis's manual applies to these commands. `COMMAND DOCS name` shows the arguments of each.",
@@ -101,17 +101,17 @@ export function commandsPage(): string {
     summaries(forms.filter(({ name }) => EXPLAINED.some((pattern) => pattern.test(name)))),
     "## Dynamo's own",
     paragraph(`Redis lacks these commands. \`DGET\`, \`DSET\` and \`DDEL\` let an application read and resolve
-      [concurrent versions](MERGING.md) of a value. The subcommands of \`DYNAMO\` inspect and manage the cluster, and are
+      [concurrent versions](../MERGING.md) of a value. The subcommands of \`DYNAMO\` inspect and manage the cluster, and are
       what [the \`gramme\` tool](TOOL.md) uses.`),
     summaries(inGroup('dynamo').flatMap(formsOf)),
     '## Differences that are kept on purpose',
     'These differences apply to a single node as well as to a cluster.',
     ...topics({ ...DIFFERENCES, 'Smaller differences': [...new Set(KEPT_DIFFERENCES.map(({ reason }) => reason))] }),
-    paragraph(`[kept-differences.ts](../compat-tests/redis/kept-differences.ts) also names the tests of Redis's own suite
+    paragraph(`[kept-differences.ts](../../compat-tests/redis/kept-differences.ts) also names the tests of Redis's own suite
       that Gramme fails, with the reasons.`),
     '## Corners in a cluster',
     paragraph(`This section describes the edge cases of single commands in a cluster. Read
-      [CONSISTENCY.md](CONSISTENCY.md) first for the guarantees, and [GROUPS.md](GROUPS.md) for what differs in a key group.
+      [CONSISTENCY.md](../CONSISTENCY.md) first for the guarantees, and [GROUPS.md](../GROUPS.md) for what differs in a key group.
       A key's *coordinator* is the replica that runs its commands. A *lease* lets another node use the key for one
       command.`),
     ...topics(CORNERS),

@@ -1,4 +1,4 @@
-/** Generates docs/DIRECTIVES.md from the table of directives. */
+/** Generates docs/reference/DIRECTIVES.md from the table of directives. */
 import { ALIKE_DIRECTIVES, CLUSTER_DIRECTIVES } from '../src/config/cluster-directives.ts';
 import { DIRECTIVES, SECTIONS } from '../src/config/directives.ts';
 import { FOREIGN, RENAMED, UNSUPPORTED } from '../src/config/ignored-directives.ts';
@@ -21,20 +21,20 @@ const MOVED: [subject: string, names: RegExp][] = [
 
 /** The subjects in the order of the page, each with the sentence that introduces it. */
 const SUBJECTS: Record<string, string> = {
-  Network: '[DEPLOYING.md](DEPLOYING.md) shows how to run a node on a server or in a container.',
-  TLS: '[SECURITY.md](SECURITY.md) shows how to set up TLS for clients and between nodes.',
+  Network: '[DEPLOYING.md](../DEPLOYING.md) shows how to run a node on a server or in a container.',
+  TLS: '[SECURITY.md](../SECURITY.md) shows how to set up TLS for clients and between nodes.',
   General: 'These directives concern the process and its log.',
-  Security: '[SECURITY.md](SECURITY.md) explains passwords and users.',
-  Data: '[STORAGE.md](STORAGE.md) describes the files in which a node keeps its data.',
-  Memory: '[PRODUCTION.md](PRODUCTION.md) helps you to size a machine.',
+  Security: '[SECURITY.md](../SECURITY.md) explains passwords and users.',
+  Data: '[STORAGE.md](../internals/STORAGE.md) describes the files in which a node keeps its data.',
+  Memory: '[CLUSTER.md](../CLUSTER.md) helps you to size a machine.',
   Clients: '[LIMITS.md](LIMITS.md) lists the other limits that a client can meet.',
-  Scripts: '[CONSISTENCY.md](CONSISTENCY.md) says what a script can rely on.',
-  Search: '[SEARCH.md](SEARCH.md) explains queries and their dialects.',
-  Observation: '[MONITORING.md](MONITORING.md) shows how to watch a cluster.',
-  Cluster: '[CLUSTER.md](CLUSTER.md) shows how to form a cluster.',
-  'Replicas and guarantees': '[CONSISTENCY.md](CONSISTENCY.md) helps you to choose these values.',
-  'Cluster and Sentinel clients': '[CLIENTS.md](CLIENTS.md) says which client library needs which of these.',
-  Sites: '[SITES.md](SITES.md) shows how to link clusters in several data centres.',
+  Scripts: '[CONSISTENCY.md](../CONSISTENCY.md) says what a script can rely on.',
+  Search: '[SEARCH.md](../SEARCH.md) explains queries and their dialects.',
+  Observation: '[MONITORING.md](../MONITORING.md) shows how to watch a cluster.',
+  Cluster: '[CLUSTER.md](../CLUSTER.md) shows how to form a cluster.',
+  'Replicas and guarantees': '[CONSISTENCY.md](../CONSISTENCY.md) helps you to choose these values.',
+  'Cluster and Sentinel clients': '[CLIENTS.md](../CLIENTS.md) says which client library needs which of these.',
+  Sites: '[SITES.md](../SITES.md) shows how to link clusters in several data centres.',
   Encodings: 'These limits shape replies as they do in Redis. Gramme stores values in its own formats.',
 };
 
@@ -143,7 +143,7 @@ export function directivesPage(): string {
   const link = (title: string) => `[${title}](#${title.toLowerCase().replaceAll(' ', '-')})`;
   return pageOf('Directives', 'scripts/directives-doc.ts', [
     paragraph(`This page lists every directive that configures a Gramme node, with its default and the values that it
-      takes. For a configuration to start from, see [PRODUCTION.md](PRODUCTION.md).`),
+      takes. For a configuration to start from, see [CLUSTER.md](../CLUSTER.md).`),
     'As in Redis, you can set a directive in a file, on the command line, or while the node runs:',
     [
       '```sh',
@@ -155,7 +155,7 @@ export function directivesPage(): string {
     list([
       'A *size* is a number of bytes, with an optional unit. `1k` is 1000 bytes and `1kb` is 1024; `m`, `mb`, `g` and `gb` follow the same rule.',
       'A change with `CONFIG SET` *on one node* lasts until that node stops, unless you save it with `CONFIG REWRITE`.',
-      'A change *for the whole cluster* reaches all nodes and survives restarts. [SETTINGS.md](SETTINGS.md) says which value wins when a file disagrees.',
+      'A change *for the whole cluster* reaches all nodes and survives restarts. [SETTINGS.md](../SETTINGS.md) says which value wins when a file disagrees.',
       'A file can also have the lines `include FILE`, `user NAME RULES` and `rename-command NAME NEW-NAME`, as in Redis.',
     ]),
     paragraph(

@@ -8,11 +8,11 @@ import { metricsPage } from './metrics-doc.ts';
 import { toolPage } from './tool-doc.ts';
 
 export const GENERATED_PAGES: Readonly<Record<string, () => string | Promise<string>>> = {
-  'docs/COMMANDS.md': commandsPage,
-  'docs/DIRECTIVES.md': directivesPage,
-  'docs/ERRORS.md': errorsPage,
-  'docs/METRICS.md': metricsPage,
-  'docs/TOOL.md': toolPage,
+  'docs/reference/COMMANDS.md': commandsPage,
+  'docs/reference/DIRECTIVES.md': directivesPage,
+  'docs/reference/ERRORS.md': errorsPage,
+  'docs/reference/METRICS.md': metricsPage,
+  'docs/reference/TOOL.md': toolPage,
 };
 
 if (import.meta.filename === process.argv[1]) {

@@ -1,5 +1,5 @@
 /**
- * Generates docs/ERRORS.md. Each entry pairs errors of the server with their effect and with advice.
+ * Generates docs/reference/ERRORS.md. Each entry pairs errors of the server with their effect and with advice.
  * `compat-tests/server/docs.test.ts` fails if an error that Redis lacks has no entry.
  */
 import * as errors from '../src/base/errors.ts';
@@ -71,7 +71,7 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
       ],
       effect: 'The setting has changed.',
       advice: `A member that does not answer may still be running with the old value, so reconnect it or stop it
-        ([SETTINGS.md](SETTINGS.md)). After the last of these errors, repair this node's disk and set the value again.
+        ([SETTINGS.md](../SETTINGS.md)). After the last of these errors, repair this node's disk and set the value again.
         A change to a library of functions, a search index or the list of sites can get that error too.`,
     },
   ],
@@ -85,7 +85,7 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
       title: 'Many commands compete for the same keys',
       quotes: [errors.TOO_MANY_RERUNS, errors.KEYS_CONTENDED],
       advice: `Send the command again. If this happens often, give the keys one coordinator, with a \`{hash tag}\` or a
-        [key group](GROUPS.md).`,
+        [key group](../GROUPS.md).`,
     },
     {
       title: 'The node keeps stalling',
@@ -97,7 +97,7 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
       title: 'A scan met a change of nodes',
       quotes: [errors.PARTS_UNSETTLED, errors.OLD_MAP, errors.PARTS_CHANGED],
       advice: `A cluster client scans each node for its part of the keys, and those parts have changed. Refresh the
-        client's map of slots, and scan again ([CLIENTS.md](CLIENTS.md)).`,
+        client's map of slots, and scan again ([CLIENTS.md](../CLIENTS.md)).`,
     },
     {
       title: 'A search cannot be complete',
@@ -106,7 +106,7 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
         'TRYAGAIN the keys of the index change faster than they can be read',
         'TRYAGAIN nodes are unreachable or catching up, so the search might not find all keys',
       ],
-      advice: 'Gramme refuses a [search](SEARCH.md#when-a-search-fails) that might miss keys. Send it again later.',
+      advice: 'Gramme refuses a [search](../SEARCH.md#when-a-search-fails) that might miss keys. Send it again later.',
     },
   ],
   'Nodes are missing': [
@@ -118,20 +118,20 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
     {
       title: 'A key group has no coordinator',
       quotes: [errors.NO_GROUP_COORDINATOR, errors.FLUSH_NO_MAJORITY],
-      advice: `The [group](GROUPS.md) is electing a coordinator, which takes a second or two, or it lacks a majority of its
-        voters. If the majority is lost for good, see [RECOVERY.md](RECOVERY.md).`,
+      advice: `The [group](../GROUPS.md) is electing a coordinator, which takes a second or two, or it lacks a majority of its
+        voters. If the majority is lost for good, see [TROUBLE.md](../TROUBLE.md).`,
     },
     {
       title: 'Keys are moving into or out of a group',
       quotes: [errors.KEYS_MOVING],
-      advice: `An operator is [changing the list of groups](GROUPS.md#changing-the-list), and the command needs a key that
+      advice: `An operator is [changing the list of groups](../GROUPS.md#changing-the-list), and the command needs a key that
         moves, or all keys. Try again. If it lasts, \`gramme status\` names the member that the change waits for.`,
     },
     {
       title: 'The list of key groups is changing',
       quotes: [errors.GROUPS_CHANGING],
       advice: `A member is down, or has another value of \`linearizable-keys\`. No key is served until all members run with
-        the same list ([GROUPS.md](GROUPS.md#the-list-and-the-configuration)).`,
+        the same list ([GROUPS.md](../GROUPS.md#the-list-and-the-configuration)).`,
     },
     {
       title: 'A string has too many pending edits',
@@ -150,18 +150,18 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
     {
       title: 'The node is replacing a member',
       quotes: [errors.REBUILDING],
-      advice: 'The node serves once it has [fetched the data](MEMBERS.md#replace-a-disk). Use other nodes meanwhile.',
+      advice: 'The node serves once it has [fetched the data](../MEMBERS.md#replace-a-disk). Use other nodes meanwhile.',
     },
     {
       title: 'The node was expelled',
       quotes: [errors.EXPELLED],
-      advice: `The node was [unreachable for too long](MEMBERS.md#a-node-that-was-away-too-long). Keep its directory for
+      advice: `The node was [unreachable for too long](../MEMBERS.md#a-node-that-was-away-too-long). Keep its directory for
         \`gramme recover\`, and start the node with an empty one.`,
     },
     {
       title: 'Two servers have one identity',
       quotes: [errors.DUPLICATE_NODE],
-      advice: 'A data directory [was copied](MEMBERS.md#two-servers-with-one-identity). Give this server an empty one.',
+      advice: 'A data directory [was copied](../MEMBERS.md#two-servers-with-one-identity). Give this server an empty one.',
     },
   ],
   'The disk has a problem': [
@@ -169,7 +169,7 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
       title: 'The disk refuses writes',
       quotes: [errors.READ_ONLY_DISK],
       advice: `The disk is full or failing, and the log says which. Make room: \`DEL\` and \`FLUSHALL\` still work on a full
-        disk ([STORAGE.md](STORAGE.md#when-things-go-wrong)).`,
+        disk ([STORAGE.md](../internals/STORAGE.md#when-things-go-wrong)).`,
     },
     {
       title: 'Data is damaged',
@@ -178,13 +178,13 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
         'IOERR the key could not be read from disk; see the server log',
         'IOERR <what is wrong with the data file>',
       ],
-      advice: `A node replaces a [damaged key](STORAGE.md#damage) with the copy of another replica. If no replica has one,
-        set the key, delete it, or restore it from a [backup](BACKUP.md).`,
+      advice: `A node replaces a [damaged key](../internals/STORAGE.md#damage) with the copy of another replica. If no replica has one,
+        set the key, delete it, or restore it from a [backup](../BACKUP.md).`,
     },
     {
       title: 'The node has lost data',
       quotes: ['DATALOSS <what is missing>'],
-      advice: `The node has [lost data](STORAGE.md#lost-data), and no replica has supplied it. Start the other replicas, or
+      advice: `The node has [lost data](../internals/STORAGE.md#lost-data), and no replica has supplied it. Start the other replicas, or
         restore a backup. To continue with what is left, run \`DYNAMO ACCEPT-LOSS\`.`,
     },
     {
@@ -200,7 +200,7 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
         'CROSSSLOT the command mixes keys of a group with other keys: <one key>, and <another>. Split the command, or put both keys in one group (linearizable-keys); nothing was changed',
         errors.CONNECTION_IN_GROUP,
       ],
-      advice: `A command, script or transaction on a [group](GROUPS.md) must stay within that group. Split it, or add the
+      advice: `A command, script or transaction on a [group](../GROUPS.md) must stay within that group. Split it, or add the
         other key's prefix to the group.`,
     },
     {
@@ -209,7 +209,7 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
         'READONLY this key is written in site <name> only (site-owner)',
         'READONLY another site owns the group <name>: flush there (site-owner)',
       ],
-      advice: 'Send the write to the [site that owns the key](SITES.md#keys-that-one-site-owns).',
+      advice: 'Send the write to the [site that owns the key](../SITES.md#keys-that-one-site-owns).',
     },
     {
       title: 'No site owns the key group',
@@ -217,7 +217,7 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
         "ERR linked sites need a site-owner for the group <name>: set site-owner to the same site for each of the group's prefixes, written as PREFIX*",
       ],
       advice:
-        'With linked [sites](SITES.md), exactly one site must own each key group. Set `site-owner` in every site.',
+        'With linked [sites](../SITES.md), exactly one site must own each key group. Set `site-owner` in every site.',
     },
     {
       title: 'A cluster cannot run the command',
@@ -235,7 +235,7 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
     {
       title: 'The key has too many siblings',
       quotes: [errors.TOO_MANY_SIBLINGS],
-      advice: `Each \`DSET\` without a context adds a [sibling](MERGING.md), which is a concurrent version of the value. A
+      advice: `Each \`DSET\` without a context adds a [sibling](../MERGING.md), which is a concurrent version of the value. A
         write with the context from \`DGET\` replaces all the siblings that it has read.`,
     },
     {
@@ -292,7 +292,7 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
     {
       title: 'A search index is too large',
       quotes: ['OOM the index does not fit into the memory of a node: index fewer keys or fields'],
-      advice: `Queries of the largest [index](SEARCH.md#limits) fail while the indexes do not fit. Shrink them, or add
+      advice: `Queries of the largest [index](../SEARCH.md#limits) fail while the indexes do not fit. Shrink them, or add
         memory.`,
     },
     {
@@ -301,7 +301,7 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
         'OOM the rows of aggregations and cursors exceed their memory: narrow the query, or use LIMIT or GROUPBY',
         'ERR too many cursors: an index has at most <n> on each node',
       ],
-      advice: `A [cursor](SEARCH.md#cursors) keeps its rows in memory. Read each cursor to its end, or delete it with
+      advice: `A [cursor](../SEARCH.md#cursors) keeps its rows in memory. Read each cursor to its end, or delete it with
         \`FT.CURSOR DEL\`.`,
     },
   ],
@@ -325,7 +325,7 @@ export function errorsPage(): string {
       [may have taken effect](#the-command-may-have-taken-effect).`),
     paragraph(`The effects below are those of the command that got the error. As in Redis, a script or transaction keeps
       its earlier writes when one of its commands fails, unless the entry says otherwise. In the texts, \`<...>\` marks a
-      part that varies. If you have a symptom and no error, see [TROUBLE.md](TROUBLE.md).`),
+      part that varies. If you have a symptom and no error, see [TROUBLE.md](../TROUBLE.md).`),
     ...Object.entries(ERROR_TOPICS).flatMap(([topic, entries]) => [`## ${topic}`, ...entries.flatMap(blocksOf)]),
   ]);
 }

@@ -1,4 +1,4 @@
-/** Generates docs/METRICS.md from the metrics that `src/status` registers, and from the table of `INFO` fields. */
+/** Generates docs/reference/METRICS.md from the metrics that `src/status` registers, and from the table of `INFO` fields. */
 import type { Metrics } from '../src/ports/metrics.ts';
 import type { GrammeServer } from '../src/server/server.ts';
 import { CAUSES } from '../src/services/stats/delays.ts';
@@ -20,9 +20,9 @@ const KINDS = {
   cluster: ['Nodes of a cluster', 'In these names, a "lend" is a lease on a key of another coordinator.'],
   groups: [
     'Nodes with key groups',
-    "The label `group` is a [group's](GROUPS.md) name. Its prefixes are never shown, because the port has no password.",
+    "The label `group` is a [group's](../GROUPS.md) name. Its prefixes are never shown, because the port has no password.",
   ],
-  sites: ['Nodes with sites', 'Two [sites](SITES.md) may have the same name, so the label `id` tells them apart.'],
+  sites: ['Nodes with sites', 'Two [sites](../SITES.md) may have the same name, so the label `id` tells them apart.'],
 } as const;
 type Kind = keyof typeof KINDS;
 
@@ -72,7 +72,7 @@ function metricBlocks(): string[] {
 export function metricsPage(): string {
   return pageOf('Metrics and INFO', 'scripts/metrics-doc.ts', [
     paragraph(`This page lists every number that a node reports: its [Prometheus metrics](#prometheus-metrics), and the
-      [fields of \`INFO\`](#fields-of-info) that Redis lacks. [MONITORING.md](MONITORING.md) explains which of them to
+      [fields of \`INFO\`](#fields-of-info) that Redis lacks. [MONITORING.md](../MONITORING.md) explains which of them to
       watch, and [GLOSSARY.md](GLOSSARY.md) defines the terms.`),
     'Each node reports only its own view, so collect the numbers from all nodes.',
     '## Prometheus metrics',

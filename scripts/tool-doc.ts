@@ -1,4 +1,4 @@
-/** Generates docs/TOOL.md from the help of `gramme`, so that the page always agrees with it. */
+/** Generates docs/reference/TOOL.md from the help of `gramme`, so that the page always agrees with it. */
 import { Command, Help } from 'commander';
 import { accessOptions, nodeCommand } from '../src/cli/client/node-options.ts';
 import { main } from '../src/cli/main.ts';

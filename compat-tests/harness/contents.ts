@@ -1,7 +1,7 @@
 /** All data that a client can see in databases 0 and 3, with deadlines and consumer groups, to compare two servers. */
 import type { Redis } from 'ioredis';
 
-/** Later deadlines are reduced on purpose (docs/COMMANDS.md). */
+/** Later deadlines are reduced on purpose (docs/reference/COMMANDS.md). */
 const FARTHEST = Number.MAX_SAFE_INTEGER;
 
 async function hashOf(redis: Redis, key: Buffer): Promise<unknown> {

@@ -22,7 +22,10 @@ export interface Diagram {
   source: string;
 }
 
-const allPages = () => ['README.md', ...readdirSync(join(ROOT, 'docs')).map((file) => `docs/${file}`)];
+const allPages = () => [
+  'README.md',
+  ...readdirSync(join(ROOT, 'docs'), { recursive: true }).map((file) => `docs/${file}`),
+];
 
 export function diagramsOf(pages = allPages()): Diagram[] {
   return pages

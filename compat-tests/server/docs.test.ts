@@ -49,7 +49,7 @@ const REPORTED = read('compat-tests/public-names/names.txt')
   .split('\n')
   .map((line) => line.split(' '));
 
-test('docs/METRICS.md has the metrics and labels that nodes report', () => {
+test('docs/reference/METRICS.md has the metrics and labels that nodes report', () => {
   const documented = metricsOf('sites').flatMap(({ name, labels }) => [name, ...labels.map((x) => `${name} ${x}`)]);
   const reported = REPORTED.filter(([kind, , label]) => kind === 'metric' && label !== 'le').map(([, ...words]) =>
     words.join(' ').replace(/_seconds_(bucket|count|sum)\b/, '_seconds'),
@@ -57,7 +57,7 @@ test('docs/METRICS.md has the metrics and labels that nodes report', () => {
   assert.deepEqual(new Set(documented), new Set(reported));
 });
 
-test('docs/METRICS.md explains the fields of INFO that nodes report and Redis lacks, and no others', () => {
+test('docs/reference/METRICS.md explains the fields of INFO that nodes report and Redis lacks, and no others', () => {
   const ofRedis = new Set(read('compat-tests/server/redis-info-fields.txt').replace(/^#.*/, '').split(/\s+/));
   const reported = REPORTED.filter(
     ([kind, , section, field]) => kind === 'info' && (section === 'dynamo' || !ofRedis.has(field)),
@@ -82,7 +82,7 @@ test('relative links in the pages lead to a file, and to a heading of it', () =>
 
 test('the pages that sources and configuration files name are there', () => {
   const mentions = FILES.filter((file) => /\.(ts|conf|service|yaml)$|^Dockerfile$/.test(file)).flatMap((from) =>
-    [...read(from).matchAll(/(docs\/[A-Z]+\.md)(?:#([\w-]+))?/g)].map(([, file, anchor]) => ({ from, file, anchor })),
+    [...read(from).matchAll(/(docs\/[\w/-]+\.md)(?:#([\w-]+))?/g)].map(([, file, anchor]) => ({ from, file, anchor })),
   );
   assert.ok(mentions.length > 0);
   assert.deepEqual(
@@ -91,6 +91,7 @@ test('the pages that sources and configuration files name are there', () => {
   );
 });
 
+const GLOSSARY = 'docs/reference/GLOSSARY.md';
 const SOURCES = FILES.filter((file) => /^(src|compat-tests|scripts)\/.*\.ts$/.test(file));
 
 test('the example of a command in CONTRIBUTING.md is the real one', () => {
@@ -100,8 +101,8 @@ test('the example of a command in CONTRIBUTING.md is the real one', () => {
 });
 
 test('the files, classes and methods that the pages for contributors name exist', () => {
-  const internals = 'ARCHITECTURE CONSENSUS GLOSSARY PAPER READINESS REPLICATION SIMULATION TESTING';
-  const pages = ['CONTRIBUTING.md', ...internals.split(' ').map((name) => `docs/${name}.md`)];
+  const internals = 'ARCHITECTURE CONSENSUS PAPER READINESS REPLICATION SIMULATION TESTING'.split(' ');
+  const pages = ['CONTRIBUTING.md', GLOSSARY, ...internals.map((name) => `docs/internals/${name}.md`)];
   const names = new Set(pages.flatMap((file) => [...proseOf(file).matchAll(/`([^`]+)`/g)].map(([, name]) => name)));
   const code = SOURCES.filter((file) => !file.endsWith('.test.ts')).map(read);
   const exists = (name: string) => {
@@ -122,11 +123,8 @@ test('the files, classes and methods that the pages for contributors name exist'
 });
 
 test("the pages for users have Redis's words, and not those of our source", () => {
-  const internals =
-    'ARCHITECTURE BUS CAUSALITY CONSENSUS GLOSSARY PAPER READINESS REPLICATION SIMULATION STORAGE TESTING';
-  const inner = internals.split(' ').map((name) => `docs/${name}.md`);
   const pages = FILES.filter(
-    (file) => /^(README.md|docs\/.*\.md|conf\/gramme.conf)$/.test(file) && !inner.includes(file),
+    (file) => /^(README.md|docs\/(?!internals).*\.md|conf\/gramme.conf)$/.test(file) && file !== GLOSSARY,
   );
   const found = pages.flatMap((file) => {
     const words = proseOf(file)
@@ -140,7 +138,7 @@ test("the pages for users have Redis's words, and not those of our source", () =
 
 const QUOTED_ERRORS = Object.values(ERROR_TOPICS).flatMap((entries) => entries.flatMap(({ quotes }) => quotes));
 
-test('docs/ERRORS.md has each error of src/base/errors.ts that Redis lacks', () => {
+test('docs/reference/ERRORS.md has each error of src/base/errors.ts that Redis lacks', () => {
   const ofRedis =
     /^(WRONG_TYPE|SYNTAX_ERROR|TIMEOUT_\w+|NOT_AN?_\w+|NO_SUCH_KEY|INCR_OVERFLOW|STRING_TOO_LONG|NO_AUTH)$/;
   const missing = Object.entries(errors).filter(
@@ -149,12 +147,12 @@ test('docs/ERRORS.md has each error of src/base/errors.ts that Redis lacks', () 
   assert.deepEqual(missing, []);
 });
 
-test('docs/ERRORS.md quotes the errors of other files as they are, and has all that speak of the cluster', () => {
+test('docs/reference/ERRORS.md quotes the errors of other files as they are, and has all that speak of the cluster', () => {
   const server = SOURCES.filter((file) => /^src\/(?!cli|sim)/.test(file) && !file.endsWith('.test.ts')).map(read);
   const literals = server.flatMap((source) =>
     [...source.matchAll(/(['`])([A-Z]{3,} .*?)\1/g)].map(([, , text]) => text.replace(/\$\{.*?\}/g, '<>')),
   );
-  const page = read('docs/ERRORS.md').replace(/<[\w ]+>/g, '<>');
+  const page = read('docs/reference/ERRORS.md').replace(/<[\w ]+>/g, '<>');
   const gone = QUOTED_ERRORS.filter(
     (quote) => typeof quote === 'string' && !literals.includes(quote.replace(/<.*?>/g, '<>')),
   );
@@ -166,8 +164,8 @@ test('docs/ERRORS.md quotes the errors of other files as they are, and has all t
   );
 });
 
-test('the configuration in docs/PRODUCTION.md is taken, and all its guards hold on three machines', () => {
-  const [, text] = /```conf\n(.*?)```/s.exec(read('docs/PRODUCTION.md'))!;
+test('the configuration in docs/CLUSTER.md is taken, and all its guards hold on three machines', () => {
+  const [, text] = /```conf\n(.*?)```/s.exec(read('docs/CLUSTER.md'))!;
   const config = new Config(parseConfigText(text, () => []));
   assert.deepEqual([...config.warnings, ...config.idle], []);
   assert.deepEqual(weakGuards(config, { hasPeers: true, copies: 3, hosts: 3, isDefaultOpen: false, sites: [] }), []);

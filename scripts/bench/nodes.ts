@@ -2,7 +2,7 @@
  * What a node costs as its cluster grows: the traffic of an idle one, and the bytes that it takes to reap a tombstone.
  * The nodes are simulated, so the figures are exact and the same on any machine.
  *
- *   node --import tsx scripts/bench/nodes.ts                  all sizes, and the table in docs/PERFORMANCE.md
+ *   node --import tsx scripts/bench/nodes.ts                  all sizes, and the table in docs/reference/PERFORMANCE.md
  *   node --import tsx scripts/bench/nodes.ts --nodes 3,24     some sizes
  */
 import { parseArgs } from 'node:util';
@@ -101,4 +101,4 @@ const table = markdown(
 );
 console.log(`\n${table}`);
 if (flags.nodes === undefined && updatePage(table, 'bench:nodes'))
-  console.log('\ndocs/PERFORMANCE.md has the new table');
+  console.log('\ndocs/reference/PERFORMANCE.md has the new table');

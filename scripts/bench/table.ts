@@ -1,9 +1,9 @@
-/** Prints figures as a table, and writes it between the markers in docs/PERFORMANCE.md. */
+/** Prints figures as a table, and writes it between the markers in docs/reference/PERFORMANCE.md. */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { cpus, totalmem } from 'node:os';
 import { fileURLToPath } from 'node:url';
 
-const PAGE = fileURLToPath(new URL('../../docs/PERFORMANCE.md', import.meta.url));
+const PAGE = fileURLToPath(new URL('../../docs/reference/PERFORMANCE.md', import.meta.url));
 
 export type Row = readonly string[];
 const HEAD: Row = ['', 'Gramme', 'redis-server', 'ratio'];

@@ -1,5 +1,5 @@
 /**
- * The prose of docs/COMMANDS.md about differences from Redis. Differences that the comparison with Redis finds are in
+ * The prose of docs/reference/COMMANDS.md about differences from Redis. Differences that the comparison with Redis finds are in
  * `compat-tests/redis/kept-differences.ts` instead. Each topic becomes a heading with a list.
  */
 
@@ -73,7 +73,7 @@ export const CORNERS: Topics = {
     'Commands on a leased key wait. If the lease holder is paused, they wait for up to three seconds.',
     'When two commands need the same leases, the older one goes first. A command that has to give way again and again gets `TRYAGAIN`.',
     'Of several `MSETNX` on the same keys, the first wins. While nodes fail, at most one wins on each side of a network partition.',
-    '`SORT` always reads its source and writes its target in one step. It leases the keys of its `BY` and `GET` patterns too, and is then atomic. So is a `SORT` whose keys all lie in one [group](GROUPS.md), however many they are.',
+    '`SORT` always reads its source and writes its target in one step. It leases the keys of its `BY` and `GET` patterns too, and is then atomic. So is a `SORT` whose keys all lie in one [group](../GROUPS.md), however many they are.',
     "Outside of scripts and transactions, `SORT` reads two kinds of pattern keys at slightly earlier moments, so that they are no snapshot: keys across a group's border from the source, and ordinary keys if there are more than 10,000.",
     'Writes to the source of a `SORT` wait while the command reads its pattern keys, for up to 1.5 seconds at a time.',
     '`SWAPDB` is refused.',
@@ -86,8 +86,8 @@ export const CORNERS: Topics = {
   'Listing and counting keys': [
     "`SCAN`, `KEYS` and `RANDOMKEY` read the coordinators' copies, and do not compare them with other replicas. As in Redis, a full `SCAN` returns every key that exists from its beginning to its end.",
     'If a coordinator does not answer, another replica lists its keys, and may lack the most recent writes. If no replica can, the reply is `TRYAGAIN`.',
-    '`DBSIZE` adds up the counts of the coordinators, and is exact. It is an estimate while a node counts its keys again after a change of `linearizable-keys`, and during and just after [an upgrade](UPGRADING.md).',
-    'With `cluster-enabled yes`, each node lists [only its part of the keys](CLIENTS.md#which-node-lists-which-keys).',
+    '`DBSIZE` adds up the counts of the coordinators, and is exact. It is an estimate while a node counts its keys again after a change of `linearizable-keys`, and during and just after [an upgrade](../UPGRADING.md).',
+    'With `cluster-enabled yes`, each node lists [only its part of the keys](../CLIENTS.md#which-node-lists-which-keys).',
   ],
   'Transactions and scripts': [
     '`WATCH` does not notice a write on the other side of a network partition.',

@@ -1,5 +1,5 @@
 /**
- * The meaning of each field of `INFO` that Redis lacks, for docs/METRICS.md. `compat-tests/server/docs.test.ts` compares
+ * The meaning of each field of `INFO` that Redis lacks, for docs/reference/METRICS.md. `compat-tests/server/docs.test.ts` compares
  * this table with the fields that running nodes report, so a new field needs a line here.
  */
 
@@ -47,7 +47,7 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
     introduction:
       'A field that gives a reason is empty while all is well. A node without a disk lacks the four fields that measure it.',
     fields: {
-      ready: '1 if the node is [ready](MONITORING.md#probes), otherwise 0.',
+      ready: '1 if the node is [ready](../MONITORING.md#probes), otherwise 0.',
       not_ready: 'Why the node is not ready.',
       cluster_trouble: "Why this node may not show all of its cluster's keys.",
       clock_trouble: 'What is wrong with the clock of this node or of a peer.',
@@ -97,7 +97,7 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
       partitions_fetched: 'Partitions that this node has fetched as a new replica.',
       partitions_stray: 'Partitions of which this node holds keys without being a replica.',
       single_coordinator: '1 while one node coordinates all keys (see `cluster-coordinators`).',
-      takeover_percent: 'Below 100 while the node [warms up](MEMBERS.md) and others coordinate some of its keys.',
+      takeover_percent: 'Below 100 while the node [warms up](../MEMBERS.md) and others coordinate some of its keys.',
     },
   },
   {
@@ -131,7 +131,7 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
       commands_borrowing: 'Commands that ran with leases.',
       commands_waited_for_lend: 'Commands that waited for a key that was leased to another node.',
       borrowed_prefixes:
-        'Sets of key prefixes on which scripts have [recently acquired leases](MONITORING.md#the-advice-to-declare-a-group).',
+        'Sets of key prefixes on which scripts have [recently acquired leases](../MONITORING.md#the-advice-to-declare-a-group).',
       lends_given: 'Leases granted to other nodes.',
       lends_taken: 'Leases acquired from other nodes.',
       lends_refused: 'Requests for a lease that this node refused.',
@@ -160,7 +160,7 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
       quorum_reads_hedged: 'Quorum reads that asked a further node because the first ones were slow.',
       quorum_reads_failed: 'Quorum reads that too few replicas answered.',
       reads_with_1_sibling: 'Reads that found a single version of their key.',
-      'reads_with_<n>_siblings': 'Reads that found n [siblings](MERGING.md), for n from 2 to 9.',
+      'reads_with_<n>_siblings': 'Reads that found n [siblings](../MERGING.md), for n from 2 to 9.',
       reads_with_10_or_more_siblings: 'Reads that found 10 or more siblings.',
       changes_with_large_contexts: 'Changes that left a key with an unusually large causal context.',
     },
@@ -192,7 +192,7 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
   {
     title: 'Key groups',
     section: 'dynamo',
-    introduction: 'Only a node with [key groups](GROUPS.md) reports these fields.',
+    introduction: 'Only a node with [key groups](../GROUPS.md) reports these fields.',
     fields: {
       groups: 'Groups that are declared.',
       groups_serving: 'Groups that have a coordinator.',
@@ -209,7 +209,7 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
   {
     title: 'Linked sites',
     section: 'dynamo',
-    introduction: 'Only a node with [sites](SITES.md) reports these fields. They leave out forgotten sites.',
+    introduction: 'Only a node with [sites](../SITES.md) reports these fields. They leave out forgotten sites.',
     fields: {
       site_name: 'The name of this site.',
       sites: 'Other sites that are linked with this one.',
@@ -230,7 +230,7 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
   {
     title: 'Settings',
     section: 'dynamo',
-    introduction: '`gramme status` uses these fields to find [settings](SETTINGS.md) that differ between nodes.',
+    introduction: '`gramme status` uses these fields to find [settings](../SETTINGS.md) that differ between nodes.',
     fields: {
       settings_of_cluster: 'A digest of the users, and of each cluster-wide directive that differs from its default.',
       settings_of_node: 'The same for the directives that each node sets itself, but that should be equal.',
@@ -243,7 +243,7 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
     title: 'Secrets and TLS',
     section: 'dynamo',
     introduction:
-      '`gramme status` uses these fields to follow [a change of the secret or of TLS](SECURITY.md#changes-node-by-node). Links are listed by the bus or site address of their other end.',
+      '`gramme status` uses these fields to follow [a change of the secret or of TLS](../SECURITY.md#changes-node-by-node). Links are listed by the bus or site address of their other end.',
     fields: {
       tls_certificate_expires_in_seconds: "Time until the node's certificate expires. It is empty without TLS.",
       tls_certificate_issuer: 'The authority that has signed that certificate.',
@@ -259,7 +259,7 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
     title: 'Storage',
     section: 'dynamo',
     introduction:
-      'A write goes to the journal first, and a checkpoint later moves it into the data file ([STORAGE.md](STORAGE.md)).',
+      'A write goes to the journal first, and a checkpoint later moves it into the data file ([STORAGE.md](../internals/STORAGE.md)).',
     fields: {
       engine: 'The value of `engine`.',
       journal_policy: 'When the journal is synced to disk (`appendfsync`).',
@@ -280,7 +280,7 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
       keys_healed: 'Damaged rows that were replaced by a good copy.',
       scrubs: 'Completed passes of the scrub, which checks all rows on disk.',
       integrity_check: '`running` until the first scrub has ended, then `ok`; or a description of the trouble.',
-      file_upgrade: 'The [upgrade of older files](UPGRADING.md): `done`, `running`, `waiting for room` or `failing`.',
+      file_upgrade: 'The [upgrade of older files](../UPGRADING.md): `done`, `running`, `waiting for room` or `failing`.',
       file_upgrade_rows: 'Rows that this upgrade has converted since the start.',
     },
   },
@@ -288,7 +288,7 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
     title: 'Latency and background work',
     section: 'dynamo',
     introduction:
-      "Latencies are measured within the node, so they leave out the client's network. Percentiles are accurate to an eighth. Each `wait_*` field has `count` and `ms` since the start, and `recent_count`, `recent_ms` and `recent_longest_ms` for the last 5 minutes ([Why is it slow?](MONITORING.md#why-is-it-slow)).",
+      "Latencies are measured within the node, so they leave out the client's network. Percentiles are accurate to an eighth. Each `wait_*` field has `count` and `ms` since the start, and `recent_count`, `recent_ms` and `recent_longest_ms` for the last 5 minutes ([Why is it slow?](../MONITORING.md#why-is-it-slow)).",
     fields: {
       sla_ms: 'The latency target, `sla-ms`.',
       sla_requests: 'Requests since the start or `CONFIG RESETSTAT`.',
@@ -300,16 +300,16 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
       wait_disk: 'Waits for the disk.',
       wait_replicas: 'Waits for replicas.',
       wait_borrowing: 'Waits for leases on keys of other coordinators.',
-      background_share: 'The share of time that [background work](MONITORING.md#background-work) may take.',
+      background_share: 'The share of time that [background work](../MONITORING.md#background-work) may take.',
       background_rested_ms: 'The time for which background work has paused in favour of clients.',
       background_worked_ms: 'The time that each kind of background work has taken.',
-      history_events: 'Events that the node has [recorded](MONITORING.md#what-happened) since its start.',
+      history_events: 'Events that the node has [recorded](../MONITORING.md#what-happened) since its start.',
     },
   },
   {
     title: 'Events',
     section: 'events',
     introduction: 'You must ask for this section by name. `INFO everything` leaves it out.',
-    fields: { 'event<n>': "One entry of the node's [list of events](MONITORING.md#what-happened)." },
+    fields: { 'event<n>': "One entry of the node's [list of events](../MONITORING.md#what-happened)." },
   },
 ];

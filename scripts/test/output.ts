@@ -118,7 +118,7 @@ export class Output implements RunListener {
       for (const { name, why } of testsOf(result, 'skipped'))
         byReason.set(why, [...(byReason.get(why) ?? []), `${file}: ${name}`]);
     if (byReason.size === 0) return;
-    this.print('\nSkipped (docs/TESTING.md says how to install these programs):');
+    this.print('\nSkipped (docs/internals/TESTING.md says how to install these programs):');
     for (const [reason, tests] of byReason) {
       this.print(`  ${reason}`);
       for (const test of tests) this.print(`      ${test}`);

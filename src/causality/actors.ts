@@ -1,6 +1,6 @@
 /**
  * The table of actors. An *actor* is the replica id in dots and version vectors. It consists of eight random bytes, and
- * a node draws a new one for each incarnation of its data, such as a restored backup (docs/CAUSALITY.md).
+ * a node draws a new one for each incarnation of its data, such as a restored backup (docs/internals/CAUSALITY.md).
  *
  * In memory, a small number represents each actor. These numbers differ between processes, so only the eight-byte names
  * are stored or sent. The table gains one row for each actor that the process encounters and never shrinks. It holds no

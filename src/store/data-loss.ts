@@ -1,5 +1,5 @@
 /**
- * Tracks whether this node has lost data, and refuses commands if nothing makes up for the loss (docs/STORAGE.md, "Lost
+ * Tracks whether this node has lost data, and refuses commands if nothing makes up for the loss (docs/internals/STORAGE.md, "Lost
  * data").
  *
  * Such a node can't tell which of its keys are missing or outdated. So it serves commands only while other replicas can

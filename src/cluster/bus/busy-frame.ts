@@ -1,6 +1,6 @@
 /**
  * Encodes and decodes the BUSY frame. A node's beacon thread sends this frame over a connection of its own while the
- * main thread is blocked, so that peers do not take the node for dead (docs/BUS.md, "Busy nodes").
+ * main thread is blocked, so that peers do not take the node for dead (docs/internals/BUS.md, "Busy nodes").
  */
 import { ByteWriter } from '../../base/bytes.ts';
 import { NODE_ID_DIGITS } from '../../ring/layout.ts';

@@ -1,5 +1,5 @@
 /**
- * Lets peers tell a busy node from a dead one (docs/BUS.md, "Busy nodes"). This file configures the *beacon*, a
+ * Lets peers tell a busy node from a dead one (docs/internals/BUS.md, "Busy nodes"). This file configures the *beacon*, a
  * separate thread that sends BUSY frames to the peers while the main thread is blocked (`ports/beacon`). A node that is
  * working through a backlog of messages is busy too, and signals that over the link itself (`backlog`).
  *

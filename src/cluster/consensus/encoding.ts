@@ -1,5 +1,5 @@
 /**
- * Encodes and decodes a key group's consensus messages (docs/BUS.md) and the saves of its log (docs/STORAGE.md). The
+ * Encodes and decodes a key group's consensus messages (docs/internals/BUS.md) and the saves of its log (docs/internals/STORAGE.md). The
  * readers throw `TruncatedError` for any malformed input.
  */
 import { type ByteReader, type ByteWriter, TruncatedError } from '../../base/bytes.ts';

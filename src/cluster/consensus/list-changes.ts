@@ -1,5 +1,5 @@
 /**
- * Changes the list of key groups while the cluster serves (docs/CONSENSUS.md). A change consists of one or two *moves*
+ * Changes the list of key groups while the cluster serves (docs/internals/CONSENSUS.md). A change consists of one or two *moves*
  * (`ring/key-move`), and the members agree on each move by two-phase commit without a coordinator: every node reports
  * its step to all others, and takes the next step when all members have reached its own.
  *

@@ -1,5 +1,5 @@
 /**
- * Implements `DYNAMO TOP`, which measures one node's keys for `gramme top` (docs/KEYS.md). The command keeps no state
+ * Implements `DYNAMO TOP`, which measures one node's keys for `gramme top` (docs/MONITORING.md). The command keeps no state
  * after it has replied.
  */
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';

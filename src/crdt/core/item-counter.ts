@@ -1,5 +1,5 @@
 /**
- * The counter CRDT for the items of collections, as used by `HINCRBY` and `ZINCRBY` (docs/CAUSALITY.md, *Counters*). It
+ * The counter CRDT for the items of collections, as used by `HINCRBY` and `ZINCRBY` (docs/internals/CAUSALITY.md, *Counters*). It
  * merges an item's siblings into one value: the latest value that was set, then `ZADD GT` and `LT` in timestamp order,
  * then every increment that no *reset* (overwrite or removal) has seen.
  *

@@ -1,5 +1,5 @@
 /**
- * Decides which expiry time (*deadline*) a key has after concurrent writes (docs/CAUSALITY.md, *Deadlines*).
+ * Decides which expiry time (*deadline*) a key has after concurrent writes (docs/internals/CAUSALITY.md, *Deadlines*).
  *
  * A deadline is *asked* if a command set it explicitly, as `EXPIRE`, `PERSIST` and `SET` do. It is *found* if a command
  * only carried it along: the "never" of a newly created key, a TTL that a write keeps, or the TTL that a delete leaves

@@ -1,5 +1,5 @@
 /**
- * The `sqlite` engine: stores a node's data in the SQLite files of its data directory (docs/STORAGE.md).
+ * The `sqlite` engine: stores a node's data in the SQLite files of its data directory (docs/internals/STORAGE.md).
  *
  * `data.db` holds the rows, `journal.db` the journal, and `node.db` small named values. Each is in WAL mode and has one
  * writer. This file opens and closes them, and runs the transactions of checkpoints. It delegates the journal to

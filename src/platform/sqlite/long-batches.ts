@@ -1,6 +1,6 @@
 /**
  * Stores the journal's long batches in plain files beside `journal.db`. A batch's row then holds only its location
- * (docs/STORAGE.md).
+ * (docs/internals/STORAGE.md).
  *
  * SQLite writes a blob twice, page by page: to its log, and from there to its file. For large values that would take
  * more disk and CPU time than everything else together. The rows still define what the journal holds, and in which

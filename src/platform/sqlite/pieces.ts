@@ -1,5 +1,5 @@
 /**
- * Stores the long values of rows in the table `pieces` of `data.db` (docs/STORAGE.md, "Formats").
+ * Stores the long values of rows in the table `pieces` of `data.db` (docs/internals/STORAGE.md, "Formats").
  *
  * SQLite packs long rows badly. In `keys` and `entries` a row of more than 1,002 bytes takes an overflow page, which
  * every search that passes the row must read. In a table with rowids, two rows of just over half a page take two pages.

@@ -1,6 +1,6 @@
 /**
  * Chooses how to roll back a write that this node has applied but could not commit. The choice depends on whether a
- * replica may have the write (docs/REPLICATION.md, "Three ways to roll back"). The functions are pure.
+ * replica may have the write (docs/internals/REPLICATION.md, "Three ways to roll back"). The functions are pure.
  */
 
 /**

@@ -3,7 +3,7 @@
  * same state.
  *
  * Equal contexts with unequal states are reported separately. They violate the invariant on which quorum reads and
- * Merkle trees rely (docs/CAUSALITY.md), and are an error at any time, not only after healing.
+ * Merkle trees rely (docs/internals/CAUSALITY.md), and are an error at any time, not only after healing.
  */
 import { type Verdict, verdict } from './verdict.ts';
 

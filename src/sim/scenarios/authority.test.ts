@@ -1,7 +1,7 @@
 // @isolation simulated
 /**
  * Every message that can remove data, sent by a member, by a stranger, by former members and by a copy. Only the
- * member's has an effect. docs/BUS.md lists the same messages.
+ * member's has an effect. docs/internals/BUS.md lists the same messages.
  */
 import assert from 'node:assert/strict';
 import { ByteWriter } from '../../base/bytes.ts';

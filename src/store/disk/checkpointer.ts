@@ -1,6 +1,6 @@
 /**
  * Checkpoints: writes the current state of every changed key into the rows of `data.db`, so that the journal can be
- * truncated (docs/STORAGE.md).
+ * truncated (docs/internals/STORAGE.md).
  *
  * A checkpoint sorts the changed keys by ring position, encodes them from memory in slices, and writes them in a few
  * large transactions. It keeps two invariants:

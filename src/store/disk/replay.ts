@@ -10,7 +10,7 @@
  * Partitions are independent of each other, except at a flush. All records before a flush are applied before the flush.
  *
  * A key's row may be newer than some of the key's records. The row therefore stores a journal position: records before
- * that position are skipped, and all others are applied (docs/STORAGE.md).
+ * that position are skipped, and all others are applied (docs/internals/STORAGE.md).
  */
 
 import { ByteReader, TruncatedError } from '../../base/bytes.ts';

@@ -1,5 +1,5 @@
 /**
- * Converts keys in memory to rows and back (docs/STORAGE.md, "Formats").
+ * Converts keys in memory to rows and back (docs/internals/STORAGE.md, "Formats").
  *
  * A row holds the canonical encoding of the key's CRDT state (`crdt/state/encoding`). The most common case, a string
  * with a single writer, is encoded and decoded directly, without building a state. Both ways must give the same bytes,

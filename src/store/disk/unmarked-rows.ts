@@ -3,7 +3,7 @@
  * context must show which records it already includes.
  *
  * The context alone is not always enough, because a single node drops deleted and overwritten writes from its contexts
- * (docs/STORAGE.md).
+ * (docs/internals/STORAGE.md).
  */
 import type { KeyEvent } from '../../crdt/core/event.ts';
 import type { CompactRecord } from '../journal/records.ts';

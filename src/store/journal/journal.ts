@@ -1,6 +1,6 @@
 /**
  * The journal: the node's write-ahead log. It holds every change, in order, until a checkpoint has written the change
- * into rows (docs/STORAGE.md).
+ * into rows (docs/internals/STORAGE.md).
  *
  * Commands append records to the buffer `w`. The records of one tick, or of up to 20 ms of ticks, are sealed into a
  * *batch*, which the engine stores as one row (group commit). All records of a command or a transaction are in the same

@@ -1,5 +1,5 @@
 /**
- * Encodes and decodes the journal's records. Each record describes one change of the node's data (docs/STORAGE.md,
+ * Encodes and decodes the journal's records. Each record describes one change of the node's data (docs/internals/STORAGE.md,
  * "Formats").
  *
  * A record consists of its length (u32), a kind, and the fields of that kind. Nearly all writes use one of the two

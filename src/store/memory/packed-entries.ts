@@ -2,7 +2,7 @@
  * Stores the CRDT entries of a packed string that is more than a single value (see the simple forms in `stored-key`).
  * Examples are a string with siblings or edits, and a counter with several writers or a separate expiry time.
  *
- * The entries are of these kinds (docs/CAUSALITY.md):
+ * The entries are of these kinds (docs/internals/CAUSALITY.md):
  * - A *register* holds a value written by `SET`. It is also the base value of a counter.
  * - A *step* holds the sum of a *run*, which is a series of increments by one actor.
  * - A *record* holds the sum that a run had reached when an overwrite reset the counter.

@@ -9,7 +9,7 @@
  * path (`event-writer.ts`).
  *
  * A *deadline* is an expiry time. A collection's *head* is the entry that holds its type and deadline. A *step* is an
- * entry that holds the sum of one actor's increments to an item (docs/CAUSALITY.md).
+ * entry that holds the sum of one actor's increments to an item (docs/internals/CAUSALITY.md).
  */
 
 import { assert } from '../../base/assert.ts';
