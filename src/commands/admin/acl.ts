@@ -63,7 +63,7 @@ function deluser(c: CommandContext): void {
   const names = c.argv.strings(2);
   if (names.includes('default')) throw KEEPS_DEFAULT;
   const removed = names.filter((name) => c.server.users.remove(name)).length;
-  // a user that this node lacks may exist at another
+  // Every name is shared, because a user that this node lacks may exist on another node.
   replyShared(c, names.map(settingOfUser), true, (out) => out.int(removed));
 }
 

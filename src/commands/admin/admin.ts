@@ -80,7 +80,7 @@ async function makeDurable(c: CommandContext): Promise<void> {
   stats.noteSaved(events);
 }
 
-/** Refuses with `engine memory`: callers rely on saved data, and nothing is saved. */
+/** Throws with `engine memory`, because the caller relies on saved data, and that engine saves nothing. */
 function mustLast({ server }: CommandContext): void {
   if (server.config.get('engine') === 'memory') throw IN_MEMORY;
 }
@@ -123,7 +123,11 @@ function replicaof(c: CommandContext): void {
   c.out.ok();
 }
 
-/** The copies of the connection's writes besides one; null on a single node, and where nothing may wait. */
+/**
+ * Waits for the replicas, and returns how many copies of the connection's writes exist besides the first. Returns null
+ * on a single node, inside a script or transaction, and for a command that does not come from a connection of this
+ * node.
+ */
 function copies(c: CommandContext, wanted: number, timeoutMs: number, onDisk: boolean): Promise<number> | null {
   const { routing } = c.server;
   if (routing === null || routing.cluster.status.isAlone || c.whole !== c.argv || c.client.routing.written === null)
@@ -131,7 +135,7 @@ function copies(c: CommandContext, wanted: number, timeoutMs: number, onDisk: bo
   return routing.waitForReplicas.count(c.client, wanted, timeoutMs, onDisk);
 }
 
-/** WAIT: how many other nodes have this client's writes. On a single node it is 0. */
+/** Implements WAIT, which replies how many other nodes have this client's writes. A single node replies 0. */
 function wait(c: CommandContext): void {
   const { argv } = c;
   const timeout = argv.int(2);
@@ -146,8 +150,8 @@ function wait(c: CommandContext): void {
 }
 
 /**
- * WAITAOF: whether this node has the connection's writes on disk, and how many replicas have them. As with WAIT, other
- * nodes count as replicas. Within a transaction it does not wait.
+ * Implements WAITAOF, which replies whether this node has the connection's writes on disk, and how many replicas have
+ * them. As with WAIT, other nodes count as replicas. Within a transaction the command does not wait.
  */
 function waitaof(c: CommandContext): void {
   const { argv, server } = c;
@@ -191,7 +195,7 @@ function moduleRefused(): void {
 
 // ------------------------------------------------------------------ the table's part
 
-/** A command's entry; missing fields have the usual values. */
+/** A command's table entry, in which omitted fields get their defaults. */
 type Entry = Omit<CommandSpec, 'group' | 'categories' | 'complexity' | 'syntax'> & Partial<CommandSpec>;
 
 export function specs(list: Entry[], group: CommandSpec['group'] = 'server'): CommandSpec[] {

@@ -18,7 +18,7 @@ const NO_KEYS = new ReplyError('ERR The command has no key arguments');
 const WRONG_NUMBER = new ReplyError('ERR Invalid number of arguments specified for command');
 const WRONG_ARGUMENTS = new ReplyError('ERR Invalid arguments specified for command');
 
-/** The command that this node's clients call by this name. */
+/** Returns the command that this node's clients call by this name, taking `rename-command` into account. */
 function named({ table }: CommandContext, name: string): CommandSpec | undefined {
   const usual = table.names === null ? name : table.names.usualOf(name.toLowerCase());
   return usual === null ? undefined : table.lookup(usual);
@@ -33,7 +33,7 @@ function find(c: CommandContext, name: string): CommandSpec | undefined {
   return container === undefined ? undefined : table.sub(container, name.slice(bar + 1));
 }
 
-/** All commands, each followed by its subcommands. */
+/** Returns all commands, each followed by its subcommands. */
 export function allCommands(c: CommandContext): CommandSpec[] {
   return c.table.offered.flatMap((spec) => [spec, ...(spec.subcommands ?? [])]);
 }
@@ -121,7 +121,7 @@ function replyInfo(c: CommandContext, spec: CommandSpec): void {
   out.set(keys.length);
   for (const k of keys) replyKeySpec(out, k);
   const subcommands = spec.subcommands ?? [];
-  // Redis replies an empty set, but an array if there is something in it
+  // Redis replies with a set if there are no subcommands, and otherwise with an array.
   if (subcommands.length === 0) out.set(0);
   else out.array(subcommands.length);
   for (const each of subcommands) replyInfo(c, each);
@@ -288,7 +288,7 @@ function list(c: CommandContext): void {
   for (const spec of chosen) out.bulk(table.fullName(spec));
 }
 
-/** Reads the request in the arguments from 2 on: its command, and the positions of its keys. */
+/** Parses the request that begins at argument 2. Returns the request, its command and the positions of its keys. */
 function inner(c: CommandContext): { spec: CommandSpec; request: Argv; positions: number[] } {
   const { table } = c;
   const request = Argv.from(c.argv.strings(2));
@@ -331,7 +331,7 @@ const ANY_ORDER = ['nondeterministic_output_order'];
 const PER_COMMAND = 'O(N) where N is the number of commands to look up';
 const PER_ARGUMENT = 'O(N) where N is the number of arguments to the command';
 
-/** A subcommand's entry; missing fields have the usual values. */
+/** A subcommand's table entry, in which omitted fields get their defaults. */
 type Entry = Omit<CommandSpec, 'group' | 'categories' | 'complexity' | 'syntax' | 'flags'> & Partial<CommandSpec>;
 
 function sub(entry: Entry): CommandSpec {

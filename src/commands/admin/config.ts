@@ -1,4 +1,4 @@
-/** CONFIG: reads and changes the directives of `config/directives` while the server runs. */
+/** Implements `CONFIG`, which reads and changes the directives of `config/directives` while the server runs. */
 
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { CLUSTER_DIRECTIVES, GUARD_DIRECTIVES } from '../../config/cluster-directives.ts';

@@ -53,7 +53,7 @@ function debug(c: CommandContext): void {
   else throw wrongArguments(c);
 }
 
-/** The digest is the same on all replicas of a partition that agree; 40 zeros if it is empty. */
+/** Replies with a digest that is equal on all replicas with the same data. An empty partition has 40 zeros. */
 function debugDigest(c: CommandContext): void {
   const { argv, server } = c;
   const cluster = server.routing?.cluster ?? null;
@@ -72,7 +72,7 @@ function digestValue(c: CommandContext): void {
 }
 
 function debugObject(c: CommandContext): void {
-  // also an expired key, which nobody else sees
+  // `objectOf` also finds an expired key, which other commands do not see.
   const o = c.keys.objectOf(c.db, c.argv.str(2), c.keys.groups.slotOf(c.argv.str(2)));
   if (o === null || o.type === NONE) throw NO_SUCH_KEY;
   const idle = c.server.store.keyCache.eviction.idleSeconds(o);
@@ -82,7 +82,7 @@ function debugObject(c: CommandContext): void {
   );
 }
 
-/** Replies one value of each type of the protocol, for authors of clients. */
+/** Replies with a sample value of the given RESP type, so that authors of clients can test their parsers. */
 function debugProtocol(c: CommandContext, type: string): void {
   const { out } = c;
   const three = (write: (i: number) => void) => {

@@ -11,7 +11,7 @@ import { integerWithin } from '../core/args.ts';
 import { type CommandContext, type CommandSpec, family } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
 
-/** Redis's limits. */
+/** The upper limits of the options, which are the same as in Redis. */
 const MAX_SHOWN = 64;
 const MAX_SECONDS = 1_000_000;
 const MAX_SAMPLE = 2 ** 31 - 1;
@@ -34,7 +34,10 @@ function readMetrics(argv: Argv): { hasCpu: boolean; hasNet: boolean; end: numbe
   return { hasCpu, hasNet, end };
 }
 
-/** Any slot may be named: which node runs its commands changes. @param at where their number is */
+/**
+ * Parses the list of slots. Any slot may be named, because the node that runs a slot's commands can change.
+ * @param at the position of the number of slots
+ */
 function readSlots(argv: Argv, at: number): Set<number> {
   const count = between(argv, at, 'SLOTS count', SLOTS);
   if (at + count >= argv.argc) throw fail('not enough slot numbers provided');
@@ -81,7 +84,7 @@ function reset({ out, server: { hotKeys } }: CommandContext): void {
   out.ok();
 }
 
-/** A single slot is a list of one. */
+/** Returns the slots as ranges `[first, last]`. A range of a single slot is `[slot]`, and null means all slots. */
 function rangesOf(slots: ReadonlySet<number> | null): number[][] {
   if (slots === null) return [[0, SLOTS - 1]];
   const ranges: number[][] = [];

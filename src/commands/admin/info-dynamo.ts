@@ -11,7 +11,7 @@ import type { CommandContext } from '../core/command.ts';
 import { securityFields } from './info-security.ts';
 import { backgroundFields, delayFields, type Fields, hasSingleCoordinator } from './vitals.ts';
 
-/** Fields of a node with peers. */
+/** Returns the fields about the ring and replication. A single node has none. */
 function clusterFields(server: Server): Fields {
   const { routing, nodeId, keys } = server;
   if (routing === null) return [];
@@ -60,7 +60,7 @@ function clusterFields(server: Server): Fields {
     ['lends_late', leases.stats.late],
     ['commands_in_doubt', routing.stats.inDoubt],
     ['writes_dropped', routing.stats.dropped],
-    // 0.3.0 and older could run a command twice, and monitors may still ask
+    // The next two fields are always 0. They remain because existing monitoring may read them.
     ['commands_run_twice', 0],
     ['voids_waiting', 0],
     ['writes_replicated', replicator.stats.writes],
@@ -84,7 +84,9 @@ function clusterFields(server: Server): Fields {
   ];
 }
 
-/** Nothing without groups, unless the last one has just been removed. */
+/**
+ * Returns the fields about key groups. Without groups there are none, unless a change of the list is to be reported.
+ */
 function groupFields(server: Server): Fields {
   const groups = groupsOf(server);
   const isListChanging = server.routing?.cluster.groups.isListChanging ?? false;
@@ -104,7 +106,7 @@ function groupFields(server: Server): Fields {
   ];
 }
 
-/** Nothing without other sites. */
+/** Returns the fields about other sites, or none if there can be no other site. */
 function siteFields({ sites, config }: Server): Fields {
   if (sites === null || !sites.mayExist) return [];
   const { links } = sites;

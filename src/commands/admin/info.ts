@@ -14,7 +14,7 @@ import { dynamoSection } from './info-dynamo.ts';
 import { keysizesSection } from './info-keysizes.ts';
 import { diskFields, eventFields, type Fields } from './vitals.ts';
 
-/** A number of bytes for people: 1.50M. */
+/** Formats a number of bytes for people, such as `1.50M`. */
 export function humanBytes(n: number): string {
   if (n < 1024) return `${Math.floor(n)}B`;
   let unit = -1;
@@ -25,7 +25,7 @@ export function humanBytes(n: number): string {
   return `${n.toFixed(2)}${'KMGTP'[unit]}`;
 }
 
-/** The memory figures of INFO and MEMORY STATS. */
+/** Returns the memory figures of INFO and MEMORY STATS, and updates the recorded peak. */
 export function memoryUse(server: Server): { used: number; rss: number; peak: number; keys: number } {
   const { stats, keys } = server;
   // Packed keys, the buffers of clients, Lua's memory and vector graphs are outside of the JavaScript heap.
@@ -41,7 +41,7 @@ function listenPort(server: Server): number {
   return server.config.num('port');
 }
 
-/** Each kind of listener has its number, as in Redis. */
+/** Returns a field for each listener. As in Redis, each kind of listener has a fixed number. */
 function listeners({ config }: Server): Fields {
   const binds = config.list('bind').map((address) => `bind=${address}`);
   const at = (name: string, port: number) => [`name=${name}`, ...binds, `port=${port}`].join(',');
@@ -187,8 +187,8 @@ function memorySection({ server }: CommandContext): Fields {
 }
 
 /**
- * In ms. Every write is saved, so it is the present time. If nothing is saved, it is the start, as in a Redis that has
- * never saved.
+ * Returns the time of the last save, in ms. Every write is saved, so that is the current time. With `engine memory` it
+ * is the server's start, as in a Redis that has never saved.
  */
 export function lastSave({ server, now }: CommandContext): number {
   return server.config.get('engine') === 'memory' ? server.startedMs : now;
@@ -324,7 +324,7 @@ function statsSection({ server, table }: CommandContext): Fields {
   ];
 }
 
-/** Tools read the replication section of every server that speaks Redis: a master without replicas. */
+/** Describes the node as a master without replicas, because tools expect this section of every Redis server. */
 function replicationSection({ server }: CommandContext): Fields {
   return [
     ['role', 'master'],
@@ -387,7 +387,7 @@ function latencystatsSection({ server, table }: CommandContext): Fields {
   return fields;
 }
 
-/** Redis only has the first field. */
+/** Returns the fields of the cluster section. Redis has only the first of them. */
 function clusterSection({ server }: CommandContext): Fields {
   const fields: Fields = [['cluster_enabled', clusterEnabled(server) ? 1 : 0]];
   if (server.routing === null) return fields;
@@ -424,14 +424,14 @@ function keyspaceSection({ server }: CommandContext): Fields {
 
 interface Section {
   title: string;
-  /** Shown if no section is named. */
+  /** True if INFO shows the section when no section is named. */
   usual: boolean;
-  /** Not even part of `everything`, which exporters ask for every few seconds. */
+  /** True if even `everything` leaves the section out, because exporters ask for that every few seconds. */
   onlyByName?: boolean;
   fields: (c: CommandContext) => Fields;
 }
 
-/** In the order of the output. */
+/** The sections, in the order in which INFO prints them. */
 const SECTIONS: Record<string, Section> = {
   server: { title: 'Server', usual: true, fields: serverSection },
   clients: { title: 'Clients', usual: true, fields: clientsSection },
@@ -458,7 +458,7 @@ const SECTIONS: Record<string, Section> = {
   events: { title: 'Events', usual: false, onlyByName: true, fields: ({ server }) => eventFields(server) },
 };
 
-/** The texts of these sections; without names the usual ones. */
+/** Returns the texts of the named sections, or of the default sections if there are no names. */
 function sectionTexts(c: CommandContext, names: readonly string[]): string[] {
   const wanted = new Set<string>();
   for (const name of names.length === 0 ? ['default'] : names) {
@@ -481,7 +481,7 @@ function sectionText(title: string, fields: Fields): string {
 function info(c: CommandContext): void {
   const names = c.argv.strings(1).map((name) => name.toLowerCase());
   const texts = sectionTexts(c, names);
-  // it walks all keys, so it is only given by name, and later
+  // `keysizes` walks all keys, so it is given only if it is named, and the reply is deferred.
   if (names.includes('keysizes'))
     c.defer(
       keysizesSection(c).then(

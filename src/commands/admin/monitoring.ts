@@ -120,7 +120,7 @@ function latencyGraph(c: CommandContext): void {
   c.out.verbatim(drawLatency(e, Math.floor(c.now / 1000)));
 }
 
-/** Advice for each event of the monitor. */
+/** The advice of LATENCY DOCTOR for each latency event. */
 const ADVICE: Record<string, string> = {
   command: 'Look at SLOWLOG for the commands that took long; commands over large values and KEYS are the usual ones.',
   'fast-command': 'Commands that should be fast were not: is the machine busy, or out of memory?',
@@ -196,7 +196,7 @@ function memoryUsage(c: CommandContext): void {
   else out.int(o.estimateBytes() + (o.state?.absent?.savedBytes ?? 0));
 }
 
-/** A ratio in the form that Redis uses in this reply. */
+/** Formats a ratio. A ratio that is not finite, as after a division by zero, is shown as 0. */
 function ratio(n: number): string {
   return Number.isFinite(n) ? String(n) : '0';
 }
@@ -296,7 +296,7 @@ function monitor(c: CommandContext): void {
 
 // ------------------------------------------------------------------ the table's part
 
-/** A subcommand's entry; missing fields have the usual values. */
+/** A subcommand's table entry, in which omitted fields get their defaults. */
 type Entry = Omit<CommandSpec, 'group' | 'categories' | 'complexity' | 'syntax'> & Partial<CommandSpec>;
 
 function subcommands(list: Entry[]): CommandSpec[] {

@@ -11,9 +11,9 @@ export type Fields = [name: string, value: string | number][];
 export interface DiskRoom {
   readonly sizeBytes: number;
   readonly freeBytes: number;
-  /** As `df` counts it: room that only root may use is left out. */
+  /** The used share of the disk as `df` computes it, which leaves out the space that only root may use. */
   readonly usedPercent: number;
-  /** Until writes are refused; null if that is not in sight. */
+  /** The estimated time until writes are refused, or null if the disk is not expected to fill. */
   readonly secondsLeft: number | null;
 }
 
@@ -69,7 +69,7 @@ export function eventFields({ history }: Server): Fields {
   return history.events.map((event, i) => [`event${i}`, eventLine(event)]);
 }
 
-/** Does one node coordinate the keys of several (`cluster/replication/single-coordinator`)? */
+/** Returns true if one node coordinates the keys of all members (`cluster/replication/single-coordinator`). */
 export function hasSingleCoordinator({ routing }: Server): boolean {
   if (routing === null) return false;
   const { hasLead, members, n } = routing.cluster.ring;

@@ -20,7 +20,10 @@ function reserve(c: CommandContext): void {
   c.out.ok();
 }
 
-/** Adds the arguments from `first` on, until the filter is full. @param settings null if it must exist */
+/**
+ * Adds the arguments from `first` on, until the filter is full. Returns the result for each item.
+ * @param settings the settings of a new filter, or null if the filter must exist
+ */
 function addItems(c: CommandContext, settings: Settings | null, first: number): (boolean | ReplyError)[] {
   const change = c.change(1, BLOOM);
   const filter = new Filter(c, change.items, first);
@@ -48,7 +51,7 @@ function replyAll({ out }: CommandContext, results: readonly (boolean | ReplyErr
   }
 }
 
-/** For Redis a key of another type is an empty filter here. */
+/** Returns the filter for a membership test. As in Redis, a key of another type counts as an empty filter. */
 function filterToAsk(c: CommandContext): Filter {
   let items: Items | null = null;
   try {
@@ -72,7 +75,7 @@ function card(c: CommandContext): void {
   c.out.int(items === null ? 0 : countOf(layersOf(items)));
 }
 
-/** What Redis counts beside the bits, for a filter and for each layer. */
+/** The overhead in bytes that Redis reports for a filter and for each layer, besides the bits. */
 const FILTER_BYTES = 32;
 const LAYER_BYTES = 64;
 

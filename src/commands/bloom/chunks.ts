@@ -23,13 +23,16 @@ import type { CommandContext } from '../core/command.ts';
 import { NOT_FOUND, requireFields } from './filter.ts';
 import { wholeNumber } from './settings.ts';
 
-/** What is given at once, so that nobody waits long; and what is taken, which is what Redis gives. */
+/**
+ * The size of a chunk that `BF.SCANDUMP` sends, which is small so that other clients do not wait long. `BF.LOADCHUNK`
+ * accepts up to MAX_CHUNK_BYTES, the size that Redis sends.
+ */
 const CHUNK_BYTES = 128 * 1024;
 const MAX_CHUNK_BYTES = 16 * 1024 * 1024;
 
 const BAD_DATA = new ReplyError('ERR received bad data');
 
-/** The layer with a byte of the filter, and the byte's offset there. */
+/** Returns the layer that holds the filter's byte at `offset`, and the byte's offset in that layer, or null. */
 function locate(layers: readonly Layer[], offset: number): [layer: Layer, from: number] | null {
   let from = offset;
   for (const layer of layers) {
@@ -76,7 +79,10 @@ function loadHeader(change: CollectionChange, header: string): void {
   }
 }
 
-/** Bits that are set stay so. No tally is written: a part of a filter must not outlive a concurrent `DEL`. */
+/**
+ * Merges a chunk into the filter, so that bits that are already set stay set. No tally of items is written, because a
+ * part of a filter must not outlive a concurrent `DEL`.
+ */
 function loadBits(change: CollectionChange, items: Items, cursor: number, bits: string): void {
   if (cursor <= 0 || cursor < bits.length) throw BAD_DATA;
   const place = locate(layersOf(items), cursor - bits.length - 1);

@@ -36,7 +36,7 @@ import type { Items } from '../../crdt/core/items.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
 import type { CommandContext } from '../core/command.ts';
 
-/** The bits that one command may look at, and the memory that a page takes while it is written, in bytes. */
+/** The most bits that one command may test, and the memory in bytes that a page takes while it is written. */
 const MAX_PROBES = 2 ** 23;
 const WRITTEN_PAGE_BYTES = 256;
 /**
@@ -52,7 +52,7 @@ const TOO_MANY_ITEMS = new ReplyError('ERR too many items at once for this Bloom
 
 const hashes = new ItemHashes();
 
-/** Throws MISS for all absent leaves with these fields together. */
+/** Throws one MISS for all leaves that hold these fields and are only on disk, so that they are read together. */
 export function requireFields({ leaves }: Items, each: (add: (field: string) => void) => void): void {
   if (leaves.absent === null) return;
   const needed = new Set<Leaf>();
@@ -65,12 +65,12 @@ export class Filter {
   private readonly items: Items | null;
   private readonly writer: string;
   private readonly layers: Layer[];
-  /** What the command has written. */
+  /** The pages that the command has changed, by their fields. */
   private readonly pages = new Map<string, string>();
   private readonly tallies = new Set<Layer>();
   private probes = 0;
 
-  /** @param first the first argument that is an item */
+  /** @param first the position of the first argument that is an item */
   constructor(c: CommandContext, items: Items | null, first: number) {
     this.c = c;
     this.items = items;
@@ -98,15 +98,15 @@ export class Filter {
     this.tallies.add(this.layers[0]);
   }
 
-  /** May the item in argument i have been added? */
+  /** Returns true if the item in argument i may have been added. */
   has(i: number): boolean {
     this.hash(i);
-    // the later layers have most items
+    // The search begins with the last layer, because the later layers hold most items.
     for (let k = this.layers.length - 1; k >= 0; k--) if (this.isIn(this.layers[k])) return true;
     return false;
   }
 
-  /** Returns whether the item in argument i is new, or why there is no room for it. */
+  /** Adds the item in argument i. Returns whether the item is new, or an error if there is no room for it. */
   add(i: number): boolean | ReplyError {
     if (this.has(i)) return false;
     const layer = this.layerWithRoom();
@@ -159,11 +159,14 @@ export class Filter {
     const found =
       layers.find((layer) => hasRoom(layer) && !this.hasFilledHalf(layer) && layer.count < this.limitOf(layer)) ??
       this.grow();
-    // a filter that can't grow takes more than its share
+    // If the filter cannot grow, this node exceeds its share of a layer instead of refusing the item.
     return found instanceof ReplyError ? (layers.find(hasRoom) ?? found) : found;
   }
 
-  /** Half of a small layer is left to other sites, unless the key is in a key group, which only one site writes. */
+  /**
+   * Returns true if this node has filled half of a small layer, and must leave the other half to other sites. Always
+   * false for a key in a key group, which only one site writes.
+   */
   private hasFilledHalf({ own, shape: { capacity } }: Layer): boolean {
     const { c } = this;
     if (capacity > QUICKLY_FILLED_ITEMS || 2 * own < capacity) return false;
@@ -184,7 +187,7 @@ export class Filter {
     );
   }
 
-  /** The count up to which this node fills a layer. */
+  /** Returns the number of items up to which this node may fill the layer. */
   private limitOf(layer: Layer): number {
     const { keys, now, server } = this.c;
     const { count, shape, share } = layer;

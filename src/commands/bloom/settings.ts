@@ -12,7 +12,7 @@ import type { CommandContext } from '../core/command.ts';
 
 const MAX_CAPACITY = 2 ** 30;
 const MAX_EXPANSION = 32_768;
-/** A higher error counts as this. */
+/** The highest error rate that is used. A higher rate is reduced to this one. */
 const MAX_ERROR = 0.25;
 const MAX_RESERVE_ARGUMENTS = 7;
 
@@ -34,7 +34,7 @@ function errorRate(argv: Argv, i: number, bad: string, outside = bad): number {
   return Math.min(error, MAX_ERROR);
 }
 
-/** Unknown words are ignored, as by Redis. */
+/** Parses the options of `BF.RESERVE`. As in Redis, unknown words are ignored. */
 export function reserveSettings(c: CommandContext): Settings {
   const { argv } = c;
   if (argv.argc > MAX_RESERVE_ARGUMENTS) throw wrongArity('bf.reserve');
@@ -50,7 +50,7 @@ export function reserveSettings(c: CommandContext): Settings {
   return { capacity, error, expansion, isScaling: expansion > 0 };
 }
 
-/** The settings are null with `NOCREATE`. */
+/** Parses the options of `BF.INSERT`. The returned settings are null with `NOCREATE`. */
 export function insertSettings(c: CommandContext): [settings: Settings | null, firstItem: number] {
   const { argv } = c;
   const settings = { ...USUAL_SETTINGS };

@@ -16,9 +16,12 @@ import type { Client } from '../../session/client.ts';
 import { integer } from '../core/args.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 
-/** Bytes of a file in one reply. */
+/** The most bytes of a file that one reply carries. */
 const PIECE_BYTES = 1024 * 1024;
-/** A download is given up when its client has been silent for this many ms: it takes room, and keeps the journal. */
+/**
+ * A download is abandoned when its client has been silent for this many ms, because the download takes disk space and
+ * keeps the journal from being trimmed.
+ */
 const SILENT_MS = 120_000;
 const LOOK_MS = 250;
 
@@ -35,7 +38,10 @@ function failed(error: unknown): ReplyError {
   return new ReplyError(`ERR backup failed: ${bytesOf(error instanceof Error ? error.message : String(error))}`);
 }
 
-/** A backup waits for acknowledged writes to reach the journal, which they don't while the disk refuses them. */
+/**
+ * Throws if no valid backup can be made now. A backup waits for acknowledged writes to reach the journal, which they
+ * cannot while the disk refuses writes.
+ */
 function expectJournal({ store: { journal, loss }, listChanges }: Server): void {
   // The backups of two nodes would place the same key differently.
   if (listChanges.move !== null) throw failed('the list of groups is changing; try again when that has ended');
@@ -78,7 +84,7 @@ function backup(c: CommandContext): void {
   );
 }
 
-/** A node stages one backup at a time. */
+/** The current download of each server. A node stages only one backup at a time. */
 const downloads = new WeakMap<Server, Download>();
 
 class Download {
@@ -186,7 +192,6 @@ const COMMON = {
   complexity: 'O(N)',
 } as const;
 
-/** Subcommands of DYNAMO. */
 export const backupSubcommands: CommandSpec[] = [
   {
     ...COMMON,

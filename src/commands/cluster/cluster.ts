@@ -29,14 +29,14 @@ const LOOK_MS = 20;
 // ---------------------------------------------------------------------- who serves what
 
 /**
- * Does this node present itself as a member of a Redis Cluster? Programs then ask every node for its share of the keys
- * and add up the answers. So each node only reports its share if `cluster-enabled` is set.
+ * Returns true if this node presents itself as a member of a Redis Cluster. Programs then ask every node for its share
+ * of the keys and add up the answers. So each node only reports its share if `cluster-enabled` is set.
  */
 export function clusterEnabled(server: Server): boolean {
   return server.config.bool('cluster-enabled');
 }
 
-/** Members, and other known nodes. */
+/** Returns the sorted ids of all members and of all other known nodes. */
 export function knownNodes(cluster: Cluster): string[] {
   return [...new Set([...cluster.ring.members, ...cluster.membership.knownNodes().map((k) => k.id)])].sort();
 }
@@ -54,7 +54,7 @@ function withPeers(handler: CommandSpec['handler']): CommandSpec['handler'] {
   };
 }
 
-/** With `cluster-commands no` it is refused as by a standalone Redis. */
+/** Wraps a command so that `cluster-commands no` refuses it, with the error of a standalone Redis. */
 function unlessTurnedOff(spec: CommandSpec): CommandSpec {
   const handler = (c: CommandContext) => {
     if (!c.server.config.bool('cluster-commands')) throw DISABLED;
@@ -70,7 +70,7 @@ function mapOf(server: Server, cluster: Cluster): readonly SlotRange[] {
 
 // ---------------------------------------------------------------------- SLOTS, SHARDS, NODES
 
-/** What a reply about the map is made from. */
+/** The data from which a reply about the slot map is built. */
 interface View {
   server: Server;
   cluster: Cluster;
@@ -86,7 +86,7 @@ async function started(cluster: Cluster): Promise<void> {
   for (let ms = 0; cluster.readiness.isStarting && ms < START_MS; ms += LOOK_MS) await cluster.sleep(LOOK_MS);
 }
 
-/** A command that gives a client the map. */
+/** Returns the handler of a command that sends the slot map to a client. */
 function givingMap(reply: (out: ReplyWriter, view: View) => void): (c: CommandContext) => void {
   return (c) => {
     const cluster = enabled(c);
@@ -138,8 +138,8 @@ function slots(out: ReplyWriter, { server, cluster, asker, ranges }: View): void
 }
 
 /**
- * A shard consists of all slots with the same master and replicas. A node that coordinates nothing is a shard by
- * itself.
+ * Writes the reply of CLUSTER SHARDS. A shard consists of all slots with the same master and replicas. A node that
+ * coordinates nothing is a shard by itself.
  */
 function shards(out: ReplyWriter, { server, cluster, asker, ranges }: View): void {
   const type = server.config.get('cluster-preferred-endpoint-type');
@@ -175,7 +175,8 @@ function shards(out: ReplyWriter, { server, cluster, asker, ranges }: View): voi
 }
 
 /**
- * A node's line of CLUSTER NODES. @param master the node whose replica it is shown as; null for a master with its slots
+ * Returns a node's line of CLUSTER NODES.
+ * @param master the node whose replica it is shown as, or null to show it as a master with its slots
  */
 function nodeLine(view: View, id: string, master: string | null): string {
   const { server, cluster } = view;
@@ -194,7 +195,7 @@ function nodeLine(view: View, id: string, master: string | null): string {
   }
   const words = [
     id,
-    // Redis writes an IPv6 address without brackets here
+    // Redis writes an IPv6 address without brackets in this reply.
     `${ip}:${port}@${busPort}${hostname === '' ? '' : `,${hostname}`}`,
     flags.join(),
     master ?? '-',
@@ -212,7 +213,7 @@ function nodes(out: ReplyWriter, view: View): void {
   out.verbatim(lines.join(''));
 }
 
-/** Reads the full id of a node. */
+/** Returns the full node id in argument i. Throws if the node is unknown. */
 function named(c: CommandContext, cluster: Cluster, i: number): string {
   const id = c.argv.str(i);
   if (!knownNodes(cluster).includes(id)) throw new ReplyError(`ERR Unknown node ${id}`);
@@ -231,12 +232,12 @@ function replicas(c: CommandContext): void {
 
 // ---------------------------------------------------------------------- INFO and what else there is to know
 
-/** The number of slots that can be served. */
+/** Returns the number of slots that can be served. */
 function slotsServed(cluster: Cluster): number {
   return slotRanges(cluster).reduce((n, r) => n + r.end - r.start + 1, 0);
 }
 
-/** The number of nodes that own partitions. */
+/** Returns the number of nodes that own partitions. */
 export function clusterSize(cluster: Cluster): number {
   return new Set(cluster.ring.layout?.owners).size;
 }
@@ -272,7 +273,7 @@ function links(c: CommandContext): void {
   for (const link of list) {
     out.map(6);
     out.bulk('direction');
-    // one link serves both directions, whoever opened it
+    // One link serves both directions, so every link is reported as `to`, whichever node has opened it.
     out.bulk('to');
     out.bulk('node');
     out.bulk(link.nodeId);
@@ -295,7 +296,7 @@ function keyslot(c: CommandContext): void {
   c.out.int(c.keys.groups.slotOf(c.argv.str(2)));
 }
 
-/** This node's own opinion. No other node reports failures to it. */
+/** Replies 1 if this node considers the other node unhealthy, and otherwise 0. Nodes send no failure reports. */
 function failureReports(c: CommandContext): void {
   const cluster = enabled(c);
   const id = named(c, cluster, 2);

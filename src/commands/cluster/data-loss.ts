@@ -7,11 +7,14 @@ import type { ReplyWriter } from '../../resp/reply.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import type { Command } from '../core/table.ts';
 
-/** These show no key, though Redis does not answer them while it loads, or does not have them. */
+/** The commands that reveal no keys, but lack the flag `loading` or do not exist in Redis. */
 const WITHOUT_KEYS =
   /^(ping|echo|dynamo\|(accept-loss|ring|hints|sites|groups|plan|commit|links)|cluster\|(?!.*keysinslot).*)$/;
 
-/** Is it answered by a node that serves nothing? Such a node can be looked at, set up and stopped. */
+/**
+ * Returns true if a node that has lost data still answers the command. An operator can inspect, configure and stop such
+ * a node.
+ */
 export function isAnsweredDespiteLoss({ spec, fullName, internal, keyed }: Command): boolean {
   return !internal && !keyed && (spec.flags.includes('loading') || WITHOUT_KEYS.test(fullName));
 }

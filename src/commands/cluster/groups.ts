@@ -16,7 +16,10 @@ const NO_SUCH_GROUP = new ReplyError('ERR no group has that name: DYNAMO GROUPS 
 const NO_LOG = new ReplyError('ERR this node has no peers, so its groups have no voters and nothing is forced');
 const NOT_IN_TRANSACTION = new ReplyError('ERR DYNAMO GROUPS FORCE is not allowed in a transaction');
 
-/** A node without peers has no log. It is the one voter, unless its data is that of a member. */
+/**
+ * Returns the status of each key group. A single node has no logs and counts as the only voter, unless its data is that
+ * of a cluster's member.
+ */
 export function groupsOf(server: Server): GroupStatus[] {
   if (server.routing !== null) return groupStatuses(server.routing.cluster, server.keys.groups);
   const serves = server.whyIncomplete === null;
@@ -59,7 +62,7 @@ function leased({ out, server }: CommandContext): void {
 function force(c: CommandContext): void {
   const { argv, client, server } = c;
   const name = argv.str(3);
-  // monitors may list the groups; giving up writes needs the rights for removing a member
+  // Monitoring users may list the groups. Forcing may lose writes, so it needs the right to remove a member.
   if (!mayCommit(c)) throw MAY_NOT_FORCE;
   if (c.whole !== argv) throw NOT_IN_TRANSACTION;
   if (!server.keys.groups.list.some((group) => group.name === name)) throw NO_SUCH_GROUP;

@@ -2,12 +2,12 @@
 import { ReplyError } from '../../base/errors.ts';
 import type { Server } from '../../services/context.ts';
 
-/** Each takes time from clients, and up to 5 MB. */
+/** The most measurements that may run at once. Each takes processor time from clients, and up to 5 MB of memory. */
 const MAX_AT_ONCE = 8;
 
 const running = new WeakMap<Server, number>();
 
-/** Begins a measurement of this node's keys, unless too many run. */
+/** Begins a measurement of this node's keys. Throws if too many measurements are running. */
 export function measure<T>(server: Server, command: string, begin: () => Promise<T>): Promise<T> {
   const others = running.get(server) ?? 0;
   if (others >= MAX_AT_ONCE)

@@ -15,7 +15,7 @@ const WEIGHT_UNIT = 100;
 
 export interface RingNode {
   readonly id: string;
-  /** The address for clients of the same kind as the one that asks: with TLS, or without. */
+  /** The node's address for clients. It is the TLS address if the asking client uses TLS. */
   readonly address: string;
   readonly bus: string;
   readonly host: string;
@@ -24,47 +24,48 @@ export interface RingNode {
   /** The number of partitions whose token the node owns. The next field counts those of which it is a home replica. */
   readonly partitions: number;
   readonly replicas: number;
-  /** Its share of all copies, 0 to 1, and the distance from its fair share, 0.1 for 10 % too many. */
+  /** The node's share of all copies, from 0 to 1. `off` is the deviation from its fair share: 0.1 is 10 % too many. */
   readonly share: number;
   readonly off: number;
-  /** `self`, `alive`, `suspect`, `down` or `cut`. */
+  /** One of `self`, `alive`, `suspect`, `down` and `cut`. */
   readonly state: string;
   /**
-   * Why there is no link to it. For `self`, the bus address of another server that runs with the same id. '' for none.
+   * The reason why there is no link to the node, or '' if there is no trouble. For `self`, this is the bus address of
+   * another server that runs with the same id.
    */
   readonly trouble: string;
-  /** It is in the layout. Other known nodes own nothing. */
+  /** True if the node is in the layout. Other known nodes own nothing. */
   readonly member: boolean;
   readonly leaving: boolean;
-  /** The number of partitions that it has not fetched yet. */
+  /** The number of partitions that the node has not fetched yet. */
   readonly moving: number;
   /** The seconds since the node's last message, or null if none has arrived since this node started. */
   readonly silent: number | null;
-  /** The version of its layout. */
+  /** The version of the node's layout. */
   readonly layout: number;
 }
 
 export interface RingFacts {
   readonly partitions: number;
-  /** The version; 0 if there is no layout yet. */
+  /** The version of the layout, or 0 if there is no layout yet. */
   readonly layout: number;
   readonly n: number;
   /** The number of partitions that are not yet complete on their new home replicas. */
   readonly moving: number;
-  /** The largest `off`, without its sign. */
+  /** The largest absolute value of the nodes' `off`. */
   readonly imbalance: number;
   /** The number of members that own slots. */
   readonly size: number;
   readonly nodes: readonly RingNode[];
 }
 
-/** The cluster of this node; null for a single node, or one that has not joined yet. */
+/** Returns this node's cluster, or null for a single node and for a node that has not joined yet. */
 export function clusterOf(server: Server): Cluster | null {
   const cluster = server.routing?.cluster ?? null;
   return cluster === null || cluster.ring.layout === null ? null : cluster;
 }
 
-/** How this node sees another one. */
+/** Returns the state of a node as this node sees it (`RingNode.state`). */
 export function stateOf(cluster: Cluster, id: string): string {
   if (id === cluster.self) return 'self';
   const peer = cluster.peers.byId.get(id);
@@ -83,7 +84,7 @@ function silence({ self, peers }: Cluster, now: number, id: string): number | nu
   return heardAt === null ? null : Math.round((now - heardAt) / 1000);
 }
 
-/** @param asker the connection of the client that wants to know; null for none */
+/** @param asker the connection of the client that asks, or null if no client does */
 export function ringFacts(server: Server, asker: Connection | null = null): RingFacts {
   const cluster = clusterOf(server);
   return cluster === null ? alone(server, asker) : together(server, cluster, asker);
@@ -124,7 +125,7 @@ function alone(server: Server, asker: Connection | null): RingFacts {
   };
 }
 
-/** Cached by layout, because it needs a walk over the whole ring, and pages ask every other second. */
+/** The balance of each layout. Computing it walks the whole ring, and the status page asks every other second. */
 const balances = new WeakMap<Layout, Balance>();
 
 function together(server: Server, cluster: Cluster, asker: Connection | null): RingFacts {

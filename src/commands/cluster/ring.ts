@@ -40,7 +40,7 @@ const CATCH_UP_HEARTBEATS = 5;
 
 export type Value = string | number | null | readonly Value[] | { readonly [name: string]: Value };
 
-/** Writes a value: whole numbers as integers, objects as maps in the order of their fields. */
+/** Writes a value to a reply. Whole numbers become integers, and objects become maps in the order of their fields. */
 export function replyValue(out: ReplyWriter, v: Value): void {
   if (v === null) out.nil();
   else if (typeof v === 'string') out.bulk(v);
@@ -60,7 +60,10 @@ export function replyValue(out: ReplyWriter, v: Value): void {
   }
 }
 
-/** May this user change the members? Some words of subcommands that anybody may run need the same right. */
+/**
+ * Returns true if the user may run `DYNAMO COMMIT`, and so change the members. The dangerous forms of some otherwise
+ * harmless subcommands require the same right.
+ */
 export function mayCommit({ client, table }: CommandContext): boolean {
   const commit = Argv.from(['DYNAMO', 'COMMIT']);
   return client.hasAllRights || denialOf(client.user!, table.resolve(commit)!, commit, table) === null;
@@ -87,7 +90,7 @@ function named(c: CommandContext, cluster: Cluster, i: number): Peer {
 
 interface Holder {
   node: string;
-  /** Null if it did not answer. */
+  /** A summary of the node's copy of the key, or null if the node did not answer. */
   holding: Holding | null;
 }
 
@@ -249,7 +252,7 @@ function links(c: CommandContext): void {
 
 // ---------------------------------------------------------------------- PLAN, COMMIT, LEAVE
 
-/** By cluster: the nodes that the present plan removes. They are expelled when it is committed. */
+/** For each cluster, the nodes that the current plan removes. They are expelled when the plan is committed. */
 const removals = new WeakMap<Cluster, string[]>();
 
 function plan(c: CommandContext): void {
@@ -341,7 +344,6 @@ function sub(entry: Entry): CommandSpec {
 const CHANGES = ['admin', 'noscript'] as const;
 const PER_NODE = 'O(N) where N is the number of nodes.';
 
-/** Subcommands of DYNAMO. */
 export const ringSubcommands: CommandSpec[] = [
   sub({
     name: 'allkeys',

@@ -40,7 +40,7 @@ function namesMaster({ server: { routing, referral }, client }: CommandContext):
   return !(referral!.reason === 'cut-off' ? /^(go-redis|redis-py)/ : /^go-redis/).test(client.libName);
 }
 
-/** Other healthy nodes. */
+/** Returns the ids of the other members that are healthy. */
 function others({ server }: CommandContext): string[] {
   if (server.routing === null) return [];
   const { peers, ring } = server.routing.cluster;
@@ -51,7 +51,7 @@ function nameOf({ server }: CommandContext): string {
   return server.config.get('sentinel-master-name');
 }
 
-/** Throws if the argument is another name. */
+/** Throws unless the client has named the configured master. */
 function checkName(c: CommandContext): void {
   if (c.argv.str(2) !== nameOf(c)) throw NO_MASTER;
 }
@@ -126,7 +126,7 @@ function sub(entry: Entry): CommandSpec {
   };
 }
 
-/** There are no replicas. Clients that want to read from one use the master. */
+/** Replies with an empty list of replicas. Clients that want to read from a replica then use the master. */
 const noReplicas = (c: CommandContext): void => {
   checkName(c);
   c.out.array(0);

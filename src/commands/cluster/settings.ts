@@ -13,8 +13,8 @@ const DIGEST_DIGITS = 8;
 const DEFAULTS = new Map(DIRECTIVES.map(({ name, initial }) => [name, initial]));
 
 /**
- * Digests of all that is not at its default. Any user with `+info` may compare them, and none can guess a password from
- * them: they are signed with the cluster's key.
+ * Returns digests of all settings that differ from their defaults. Any user with `+info` may compare the digests. They
+ * are signed with the cluster's key, so nobody can guess a password from them.
  */
 function digestFields({ config, users, store, sharedSettings, siteOwnerCheck }: Server): [string, string][] {
   if (sharedSettings === null) return [];

@@ -51,20 +51,23 @@ function unreached({ out, server: { sites } }: CommandContext): void {
 
 function forget(c: CommandContext): void {
   const { sites } = c.server;
-  // applications may wait for sites; removing one needs the rights for removing a member
+  // Applications may wait for sites, but forgetting a site needs the right to remove a member.
   if (!mayCommit(c)) throw MAY_NOT_FORGET;
   if (sites === null) throw NO_SITES;
   c.defer(sites.forget(c.argv.str(3), whoIs(c.client)).then(() => (out) => out.ok()));
 }
 
-/** Replies with a number of sites, after at most the time in the last argument; 0 is for ever, as with WAIT. */
+/**
+ * Waits for `count`, and replies with that number of sites. The last argument is the timeout in ms. As with WAIT, 0
+ * means no timeout.
+ */
 function replyCount(c: CommandContext, count: (delivery: Delivery, limit: WaitLimit) => Promise<number>): void {
   const { argv, client, server } = c;
   const ms = argv.int(argv.argc - 1);
   if (Number.isNaN(ms)) throw TIMEOUT_NOT_INTEGER;
   if (ms < 0) throw TIMEOUT_NEGATIVE;
   const delivery = server.sites?.links?.delivery;
-  // nothing waits within a transaction
+  // A command cannot wait inside a transaction or script.
   if (delivery === undefined || c.whole !== argv) {
     c.out.int(0);
     return;

@@ -15,9 +15,9 @@ import { integer, integerWithin } from '../core/args.ts';
 import type { CommandContext } from '../core/command.ts';
 import { measure } from './measurements.ts';
 
-/** Keys of one slot that one step looks at. */
+/** The number of keys that one step of a scan examines. */
 const SLOT_STEP_KEYS = 1000;
-/** Slots that ORDERBY gives without a LIMIT. */
+/** The number of slots that ORDERBY returns without a LIMIT. */
 const DEFAULT_LIMIT = 16;
 
 async function keysInSlot(server: Server, db: Database, slot: number, limit: number): Promise<string[]> {
@@ -55,7 +55,7 @@ export function getKeysInSlot(c: CommandContext): void {
 
 // ---------------------------------------------------------------------- SLOT-STATS
 
-/** By their names, each with a number for every slot. */
+/** Maps each metric's name to its values, which are indexed by slot. */
 type Metrics = Map<string, Float64Array>;
 
 interface Selection {
@@ -104,7 +104,7 @@ function readOrder(argv: Argv, metrics: Metrics): Selection {
   };
 }
 
-/** Adds up the keys of the selected slots. The counts of later slots may be partial. */
+/** Counts the keys of the selected slots into `counts`. The counts of later slots may be partial. */
 async function countKeys(
   { server, db, client }: CommandContext,
   { first, last }: Selection,

@@ -1,6 +1,6 @@
 /**
- * Implements `DYNAMO TOP`, which measures one node's keys for `gramme top` (docs/MONITORING.md). The command keeps no state
- * after it has replied.
+ * Implements `DYNAMO TOP`, which measures one node's keys for `gramme top` (docs/MONITORING.md). The command keeps no
+ * state after it has replied.
  */
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { NONE, TYPE_NAMES } from '../../crdt/core/kinds.ts';
@@ -31,7 +31,10 @@ function hot(c: CommandContext): Promise<Value> {
   });
 }
 
-/** The partitions that this node measures. Those of these nodes that hold one all choose the same among them. */
+/**
+ * Returns the partitions that this node measures. All nodes in `ids` choose the same replica of each partition from
+ * among themselves, so no partition is measured twice.
+ */
 function shareOf({ routing, keys, nodeId }: Server, ids: readonly string[]): number[] {
   const all = Array.from({ length: keys.partitions }, (_, p) => p);
   if (routing === null) return all;

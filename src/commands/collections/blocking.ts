@@ -21,7 +21,7 @@ const NEGATIVE = new ReplyError('ERR timeout is negative');
 const OUT_OF_RANGE = new ReplyError('ERR timeout is out of range');
 const TOO_MANY_MS = 2 ** 63;
 
-/** Reads seconds in argument i. Returns ms; 0 means for ever. */
+/** Parses argument i as a timeout in seconds. Returns the timeout in ms, or 0 for none. */
 export function timeoutOf(argv: Argv, i: number): number {
   const text = argv.str(i);
   if (!INFINITY.test(text) && parseLongDouble(text) === null) throw NOT_A_FLOAT;
@@ -31,7 +31,6 @@ export function timeoutOf(argv: Argv, i: number): number {
   return ms;
 }
 
-/** The timeout is the last argument. */
 const timeoutInLastArgument = (argv: Argv) => timeoutOf(argv, argv.argc - 1);
 const timeoutInFirstArgument = (argv: Argv) => timeoutOf(argv, 1);
 
@@ -51,7 +50,7 @@ const pop = (left: boolean) => (c: CommandContext) => {
   out.nilArray();
 };
 
-/** Puts back what was popped for a client that has disconnected. */
+/** Builds the command that pushes back the elements that were popped for a client that has disconnected. */
 const pushBack =
   (left: boolean) =>
   (_: Argv, [key, ...values]: string[]) =>

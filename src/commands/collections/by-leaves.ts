@@ -13,11 +13,14 @@ import { LEAVES_ON_DEMAND, WHOLE_KEYS } from '../../store/keyspace/command-scope
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import type { CommandSpec, Handler } from '../core/command.ts';
 
-/** Which arguments name items, so that their leaves are read together: none, the second, or all from there on. */
+/**
+ * These functions return the positions of the arguments that name items, so that the items' leaves are read together:
+ * no argument, argument 2, or all arguments from 2 on.
+ */
 const NO_NAMES = () => [];
 export const ONE_NAME = () => [2];
 export const ALL_NAMES = ({ argc }: Argv) => Array.from({ length: argc - 2 }, (_, i) => 2 + i);
-/** Pairs of arguments end the command. The name is the first or the second of each. */
+/** These functions serve commands that end in pairs of arguments, where one argument of each pair names an item. */
 export const FIRST_OF_PAIRS = (argv: Argv) => ALL_NAMES(argv).filter((i) => (argv.argc - i) % 2 === 0);
 export const SECOND_OF_PAIRS = (argv: Argv) => ALL_NAMES(argv).filter((i) => (argv.argc - i) % 2 === 1);
 
@@ -28,7 +31,7 @@ const NAMES = new WeakMap<Handler, Names>();
 export function byLeaves(handler: Handler, names: Names = NO_NAMES): Handler {
   const run: Handler = (c) => {
     const { scope, undoLog } = c.keys;
-    // a part of a script or transaction may only stop if the parts before it can be undone
+    // A nested command may stop for a missing leaf only if the commands before it can be undone.
     if (undoLog.isRecording || c.whole === c.argv) scope.leafUse = LEAVES_ON_DEMAND;
     try {
       handler(c);
@@ -44,7 +47,7 @@ export function usesLeaves({ handler }: CommandSpec): boolean {
   return NAMES.has(handler);
 }
 
-/** The leaves of a partial key with the items that a command names. */
+/** Returns the leaves of a partial key that hold the items which the command names. */
 export function leavesNamedBy({ handler }: CommandSpec, argv: Argv, { type, state }: StoredKey): Leaf[] {
   const items = type === HASH || type === SET || type === ZSET ? state!.itemsOf(type) : null;
   const names = items === null ? [] : (NAMES.get(handler)?.(argv) ?? []);

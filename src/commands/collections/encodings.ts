@@ -17,9 +17,9 @@ import { hasOutgrown } from '../../store/write/collections.ts';
 
 /** The byte limits for a `list-max-listpack-size` of -1 to -5. A positive setting uses the second limit. */
 const LISTPACK_BYTES = [4096, 8192, 16384, 32768, 65536];
-/** What a listpack needs beside the text of a short element. */
+/** The bytes that a listpack needs for a short element, besides the element's text. */
 const ELEMENT_BYTES = 2;
-/** A key and its string of this length together fit into one cache line. */
+/** Redis uses `embstr` if a key and its value have at most this many bytes together, and so fit into a cache line. */
 const EMBEDDED_BYTES = 41;
 
 export function isListpackSet(items: Items, config: Config): boolean {

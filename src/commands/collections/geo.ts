@@ -1,4 +1,7 @@
-/** Geographical indexes (https://redis.io/docs/latest/commands/?group=geo): sorted sets whose scores are positions. */
+/**
+ * Implements geospatial indexes (https://redis.io/docs/latest/commands/?group=geo), which are sorted sets whose scores
+ * encode positions.
+ */
 
 import { formatDouble } from '../../base/double.ts';
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
@@ -37,7 +40,7 @@ const ANY_WITHOUT_COUNT = new ReplyError('ERR the ANY argument requires COUNT ar
 
 // ---------------------------------------------------------------------- arguments and replies
 
-/** The number of metres in the unit that argument i names. */
+/** Returns the number of metres in the unit that argument i names. */
 function readUnit(argv: Argv, i: number): number {
   if (argv.is(i, 'M')) return 1;
   if (argv.is(i, 'KM')) return 1000;
@@ -46,7 +49,7 @@ function readUnit(argv: Argv, i: number): number {
   throw NO_UNIT;
 }
 
-/** The position in arguments i and i + 1. */
+/** Parses the longitude and latitude in arguments i and i + 1. */
 function readPosition(argv: Argv, i: number): Position {
   const position: Position = [double(argv, i), double(argv, i + 1)];
   if (isOnMap(position)) return position;
@@ -59,17 +62,17 @@ function positionOf(items: Items | null, name: string): Position | null {
   return item === null ? null : geoPosition(item.num);
 }
 
-/** A distance with four decimals. */
+/** Formats a distance with four decimals. */
 function formatDistance(n: number): string {
   const scaled = n * 10_000;
   const below = Math.floor(scaled);
-  // halves are rounded to the even number, like llrint does
+  // A half is rounded to the even number, as C's `llrint` does in Redis.
   const rounded = scaled - below === 0.5 ? below + (below % 2) : Math.round(scaled);
   const digits = String(rounded).padStart(5, '0');
   return `${digits.slice(0, -4)}.${digits.slice(-4)}`;
 }
 
-/** No coordinate needs more bits behind the point. */
+/** No coordinate has more than this many bits after the binary point. */
 const FRACTION_BITS = 200;
 
 function withAllDecimals(n: number): string {
@@ -137,9 +140,12 @@ function geodist(c: CommandContext): void {
 // ---------------------------------------------------------------------- searching
 
 interface SearchForm {
-  /** GEOSEARCH and GEOSEARCHSTORE name centre and shape with words; the others by position. */
+  /**
+   * How the centre and the shape are given: with keywords in GEOSEARCH and GEOSEARCHSTORE, and otherwise in fixed
+   * arguments that hold a position or a member.
+   */
   by: 'words' | 'position' | 'member';
-  /** GEOSEARCHSTORE: the first argument is the target. */
+  /** True if the first argument is the destination key, as in GEOSEARCHSTORE. */
   target?: boolean;
   readOnly?: boolean;
 }
@@ -150,13 +156,13 @@ interface Search {
   shape: { radius: number } | { width: number; height: number } | null;
   unit: number;
   order: 'none' | 'asc' | 'desc';
-  /** 0 for all. */
+  /** The most members to return, or 0 for all. */
   count: number;
   any: boolean;
   withDistance: boolean;
   withHash: boolean;
   withPosition: boolean;
-  /** The argument with the target key; 0 for none. */
+  /** The position of the destination key, or 0 if the result is not stored. */
   store: number;
   storesDistance: boolean;
 }
@@ -182,14 +188,17 @@ function readBox(argv: Argv, i: number, search: Search): void {
   search.shape = { width: width * search.unit, height: height * search.unit };
 }
 
-/** The position of the member in argument i. If there is no key, there is nothing to find. */
+/** Returns the coordinates of the member in argument i. For a missing key any coordinates do, as nothing is found. */
 function readMember(argv: Argv, i: number, items: Items | null): Position {
   const position = items === null ? ([0, 0] as const) : positionOf(items, argv.str(i));
   if (position === null) throw NO_SUCH_MEMBER;
   return position;
 }
 
-/** Reads an option of GEOSEARCH for centre or shape. Returns the number of its arguments, or -1 for another option. */
+/**
+ * Parses an option of GEOSEARCH that gives the centre or the shape. Returns the number of the option's arguments, or -1
+ * for any other option.
+ */
 function readCenterOrShape(argv: Argv, i: number, items: Items | null, search: Search, said: Set<string>): number {
   const left = argv.argc - i - 1;
   if (argv.is(i, 'FROMMEMBER') && left >= 1 && !said.has('FROMLONLAT')) {
@@ -265,7 +274,7 @@ function readSearch(argv: Argv, items: Items | null, { by, target, readOnly }: S
   return search;
 }
 
-/** Checks options that are required, or that exclude each other. */
+/** Throws if a required option is missing, or if two options exclude each other. */
 function checkSearchOptions(argv: Argv, search: Search, by: SearchForm['by']): void {
   const { store, withDistance, withHash, withPosition } = search;
   if (store > 0 && (withDistance || withHash || withPosition)) {
@@ -282,7 +291,10 @@ function checkSearchOptions(argv: Argv, search: Search, by: SearchForm['by']): v
   if (search.any && search.count === 0) throw ANY_WITHOUT_COUNT;
 }
 
-/** @param most the number of results that is enough, 0 for all */
+/**
+ * Returns the members that lie in the area.
+ * @param most the number of members after which the search stops, or 0 to find all
+ */
 function findInArea(items: Items, area: Area, most: number): GeoMatch[] {
   const order = scoreOrderOf(items);
   const found: GeoMatch[] = [];
@@ -379,7 +391,7 @@ const IN_CIRCLE =
 const UPPERCASE = ['7.0.0', 'Added support for uppercase unit names.'] as const;
 const ANY = ['6.2.0', 'Added the `ANY` option for `COUNT`.'] as const;
 
-/** Keys of GEORADIUS and its relatives. Options may name the target. */
+/** Returns the key specifications of GEORADIUS and its variants, whose options may name a destination key. */
 function keysWithTargets(from: number): KeySpec[] {
   const range = { last: 0, step: 1 };
   return [
@@ -389,7 +401,7 @@ function keysWithTargets(from: number): KeySpec[] {
   ];
 }
 
-/** The source, and the last target that is named. */
+/** Builds a `getKeys` function that returns the positions of the source and of the last destination that is named. */
 const keysFrom = (from: number) => (argv: Argv) => {
   let target = 0;
   for (let i = from; i + 1 < argv.argc; i++) if (argv.is(i, 'STORE') || argv.is(i, 'STOREDIST')) target = ++i;

@@ -6,7 +6,7 @@
  */
 export type Position = readonly [longitude: number, latitude: number];
 
-/** A square of the map that has been halved `step` times each way. */
+/** A cell of the grid that results from halving the map `step` times in both directions. */
 interface Cell {
   x: number;
   y: number;
@@ -18,12 +18,12 @@ export type Area = { center: Position } & ({ radius: number } | { width: number;
 
 const STEPS = 26;
 const MAX_LONGITUDE = 180;
-/** Beyond this latitude a square map of the world ends. */
+/** The latitude at which a square Mercator map of the world ends. */
 const MAX_LATITUDE = 85.05112878;
 const EARTH_RADIUS = 6372797.560856;
 const HALF_MAP = 20037726.37;
 const RADIANS = Math.PI / 180;
-/** Half of the bits of a coordinate. */
+/** The factor that shifts a number by 13 bits, which is half of a coordinate's bits. */
 const HALF_BITS = 2 ** 13;
 const TWO_26 = 2 ** 26;
 
@@ -33,7 +33,7 @@ export function isOnMap([longitude, latitude]: Position): boolean {
 
 // ---------------------------------------------------------------------- weaving
 
-/** Moves the 16 lowest bits apart: a zero comes before each. */
+/** Spreads the 16 lowest bits of `n` to the even bit positions, with a zero bit above each. */
 function spreadBits(n: number): number {
   let v = (n | (n << 8)) & 0x00ff00ff;
   v = (v | (v << 4)) & 0x0f0f0f0f;
@@ -61,7 +61,7 @@ function cellOf([longitude, latitude]: Position, step: number, maxLatitude = MAX
   return { x: Math.floor(x), y: Math.floor(y), step };
 }
 
-/** The bounds of a cell. */
+/** Returns the bounds of a cell, in degrees. */
 function boundsOf({ x, y, step }: Cell): { west: number; east: number; south: number; north: number } {
   const longitude = (n: number) => -MAX_LONGITUDE + (n / 2 ** step) * (2 * MAX_LONGITUDE);
   const latitude = (n: number) => -MAX_LATITUDE + (n / 2 ** step) * (2 * MAX_LATITUDE);
@@ -75,7 +75,7 @@ export function geoScore(position: Position): number {
 
 /** Returns the centre of the cell that a score encodes. A score that is no geohash still yields a valid position. */
 export function geoPosition(score: number): Position {
-  // the easternmost meridian needs another bit
+  // The limit is 54 bits instead of 52, because the cell of longitude 180 needs one more bit for its coordinate.
   const n = Math.floor(Math.min(Math.max(score, 0), 2 ** 54 - 2));
   const low = n % TWO_26;
   const high = Math.floor(n / TWO_26);
@@ -89,8 +89,8 @@ export function geoPosition(score: number): Position {
 const ALPHABET = '0123456789bcdefghjkmnpqrstuvwxyz';
 
 /**
- * The name of a place that others use too (geohash.org): of a map that goes up to the poles. The last letter is always
- * 0.
+ * Returns the standard geohash string of a position (geohash.org). Unlike a score, the string refers to a map that
+ * extends to the poles. Its last character is always 0.
  */
 export function geohash(position: Position): string {
   const { x, y } = cellOf(position, STEPS, 90);
@@ -106,7 +106,7 @@ function latitudeDistance(a: number, b: number): number {
   return EARTH_RADIUS * Math.abs(b * RADIANS - a * RADIANS);
 }
 
-/** In metres, over a round earth. */
+/** Returns the distance between two positions in metres, by the haversine formula for a spherical earth. */
 export function geoDistance([longitude1, latitude1]: Position, [longitude2, latitude2]: Position): number {
   const v = Math.sin((longitude2 * RADIANS - longitude1 * RADIANS) / 2);
   if (v === 0) return latitudeDistance(latitude1, latitude2);
@@ -116,7 +116,7 @@ export function geoDistance([longitude1, latitude1]: Position, [longitude2, lati
   return 2 * EARTH_RADIUS * Math.asin(Math.sqrt(u * u + Math.cos(from) * Math.cos(to) * v * v));
 }
 
-/** How far a place is from the middle of an area; null when it lies outside. */
+/** Returns the distance of a position from the area's centre in metres, or null if it lies outside the area. */
 export function distanceWithin(area: Area, position: Position): number | null {
   const { center } = area;
   if ('radius' in area) {
@@ -131,18 +131,18 @@ export function distanceWithin(area: Area, position: Position): number | null {
 
 // ---------------------------------------------------------------------- areas
 
-/** How often the map may be halved so that a cell and its neighbours hold a circle. */
+/** Returns how often the map may be halved so that a cell and its neighbours still cover a circle of this radius. */
 function stepsFor(radius: number, latitude: number): number {
   if (radius === 0) return STEPS;
   let step = -1;
   for (let r = radius; r < HALF_MAP; r *= 2) step++;
-  // cells are narrower towards the poles
+  // Cells are narrower towards the poles, so larger cells are needed there.
   if (Math.abs(latitude) > 66) step--;
   if (Math.abs(latitude) > 80) step--;
   return Math.min(Math.max(step, 1), STEPS);
 }
 
-/** The middle, then what lies to its sides, then its corners: the order in which Redis looks. */
+/** The order in which Redis searches the cells: the centre, then the cells at its sides, then those at its corners. */
 const NEIGHBOUR_OFFSETS = [
   [0, 0],
   [0, 1],
@@ -161,7 +161,7 @@ function neighbour({ x, y, step }: Cell, dx: number, dy: number): Cell {
   return { x: moved(x, dx), y: moved(y, dy), step };
 }
 
-/** Ranges of scores, from one to before another, which hold all places of an area, and others. */
+/** Returns half-open ranges of scores that cover all positions in the area, and also some positions outside it. */
 export function scoresAround(area: Area): (readonly [from: number, to: number])[] {
   const { center } = area;
   const [longitude, latitude] = center;
@@ -169,7 +169,7 @@ export function scoresAround(area: Area): (readonly [from: number, to: number])[
   const height = isRound ? area.radius : area.height / 2;
   const width = isRound ? area.radius : area.width / 2;
   const up = height / EARTH_RADIUS / RADIANS;
-  // the side that is nearer to a pole spans more degrees
+  // The edge of the area that is nearer to a pole spans more degrees of longitude.
   const farther = latitude < 0 ? latitude - up : latitude + up;
   const aside = width / EARTH_RADIUS / Math.cos(farther * RADIANS) / RADIANS;
   const [west, east, south, north] = [longitude - aside, longitude + aside, latitude - up, latitude + up];
@@ -190,7 +190,7 @@ export function scoresAround(area: Area): (readonly [from: number, to: number])[
     const { x, y } = neighbour(cell, dx, dy);
     const scale = 2 ** (STEPS - step);
     const from = interleave(x * scale, y * scale);
-    // on a map of few cells one may be a neighbour on both sides
+    // On a grid of few cells, the same cell may be the neighbour on both sides.
     if (!ranges.some(([other]) => other === from)) ranges.push([from, from + scale * scale]);
   }
   return ranges;

@@ -31,7 +31,7 @@ const FIELDS_TWICE = new ReplyError('ERR FIELDS keyword specified multiple times
 const FIELDS_MISSING = new ReplyError('ERR missing FIELDS argument');
 const MAX_FIELDS = 2 ** 31 - 1;
 
-// replies for a field
+// These are the codes that a reply gives for each field.
 const MISSING = -2;
 const NO_DEADLINE = -1;
 const REFUSED = 0;
@@ -47,14 +47,17 @@ function readFieldsClause(argv: Argv, i: number): number {
   return i + 2;
 }
 
-/** Where `FIELDS n field ...` ends, if it begins at argument i and options may follow. @param per arguments a field */
+/**
+ * Returns the position after the clause `FIELDS n field ...` that begins at argument i. Options may follow the clause.
+ * @param per the number of arguments for each field
+ */
 function endOfFields(argv: Argv, i: number, per: number, badCount: string): number {
   const end = i + 2 + per * integerWithin(argv, i + 1, 1, MAX_FIELDS, badCount);
   if (end > argv.argc) throw new ReplyError('ERR wrong number of arguments');
   return end;
 }
 
-/** A deadline in wall-clock ms, from argument i. 0 is allowed, as a time in the past. */
+/** Parses argument i as an expiry time, and returns it in ms since 1970. 0 is allowed, as a time in the past. */
 function readDeadline(c: CommandContext, i: number, seconds: boolean, relative: boolean, name: string): number {
   const n = parseInt64(c.argv.str(i));
   if (n === null) throw NOT_AN_INTEGER;
@@ -64,7 +67,7 @@ function readDeadline(c: CommandContext, i: number, seconds: boolean, relative: 
   return Number(ms);
 }
 
-/** Sets the deadline of an existing field. One in the past deletes the field, which counts as expired. */
+/** Sets the deadline of an existing field. A deadline in the past deletes the field, which then counts as expired. */
 function expireField(c: CommandContext, hash: CollectionChange, field: string, deadline: number): number {
   if (deadline <= c.now) {
     hash.remove(field);
@@ -83,11 +86,11 @@ const CONDITIONS: Readonly<Record<string, Condition>> = {
   NX: (now) => now === 0,
   XX: (now) => now !== 0,
   GT: (now, wanted) => now !== 0 && wanted > now,
-  // a missing deadline counts as infinite
+  // A field without a deadline counts as having an infinite one.
   LT: (now, wanted) => now === 0 || wanted < now,
 };
 
-/** The condition and the fields, in any order. */
+/** Parses the condition and the fields of HEXPIRE and its variants, which may come in any order. */
 function readExpireOptions(argv: Argv): { condition: Condition | null; first: number; end: number } {
   let condition: Condition | null = null;
   let areSeveral = false;
@@ -179,15 +182,15 @@ function hpersist(c: CommandContext): void {
 // ---------------------------------------------------------------------- HGETEX, HSETEX, HGETDEL
 
 interface Options {
-  /** The new deadline; null if none is given. */
+  /** The new deadline, or null if none is given. */
   deadline: number | null;
-  /** PERSIST or KEEPTTL. */
+  /** True if PERSIST or KEEPTTL is given. */
   hasPersistOrKeepTtl: boolean;
-  /** FNX or FXX; '' for neither. */
+  /** The condition on the fields: FNX, FXX, or '' for none. */
   condition: string;
-  /** Valkey's NX or XX, about the key; '' for neither. */
+  /** Valkey's condition on the key: NX, XX, or '' for none. */
   keyCondition: string;
-  /** The argument of the first field, and the end of the fields. */
+  /** The position of the first field. `end` is the position after the last field's arguments. */
   first: number;
   end: number;
 }
@@ -199,7 +202,10 @@ const TIMES: Readonly<Record<string, readonly [seconds: boolean, relative: boole
   PXAT: [false, false],
 };
 
-/** The options of HGETEX and HSETEX, in any order. @param per the number of arguments for each field */
+/**
+ * Parses the options of HGETEX and HSETEX, which may come in any order.
+ * @param per the number of arguments for each field
+ */
 function readOptions(c: CommandContext, name: string, other: 'PERSIST' | 'KEEPTTL', per: number): Options {
   const { argv } = c;
   const options: Options = {
@@ -317,7 +323,7 @@ const CONDITION = '[condition:<NX | XX | GT | LT>]';
 const FIELDS = 'FIELDS numfields field [field ...]';
 const EXPIRATION = 'EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds';
 
-/** What these commands have in common. */
+/** Returns a table entry with the defaults that the commands of this file share. */
 function fieldCommand(spec: Partial<CommandSpec> & Pick<CommandSpec, 'name' | 'summary' | 'handler'>): CommandSpec {
   return {
     arity: -5,

@@ -1,6 +1,4 @@
-/**
- * Hashes (https://redis.io/docs/latest/commands/?group=hash).
- */
+/** Implements the hash commands (https://redis.io/docs/latest/commands/?group=hash). */
 
 import { INFINITY } from '../../base/double.ts';
 import { INCR_OVERFLOW, NOT_A_FLOAT, ReplyError, SYNTAX_ERROR, wrongArity } from '../../base/errors.ts';
@@ -68,7 +66,7 @@ function prepareFieldWriteByName(c: CommandContext, hash: CollectionChange, fiel
   return prepareFieldWrite(c, hash, hash.get(field)?.num ?? null, field.length - PREFIX_BYTES, valueBytes);
 }
 
-/** @param keeps an existing field keeps its deadline */
+/** @param keeps true if an existing field keeps its deadline */
 export function putField(c: CommandContext, hash: CollectionChange, field: string, value: string, keeps = false): void {
   hash.put(field, value, prepareFieldWriteByName(c, hash, field, value.length), keeps);
 }
@@ -136,7 +134,7 @@ function hincrby(c: CommandContext): void {
   out.bigint(result);
 }
 
-/** Adds a step to a value. */
+/** Adds `delta` to a field's value. Throws if the value is not an integer, or if the sum overflows 64 bits. */
 function sumOf(value: string, delta: number | bigint): number | bigint {
   const sum = typeof delta === 'number' ? parseSafeInteger(value) + delta : Number.NaN;
   if (Number.isSafeInteger(sum)) return sum;
@@ -204,10 +202,10 @@ function hlen(c: CommandContext): void {
   c.out.int(c.look(1, HASH)?.size ?? 0);
 }
 
-/** Hashes of up to this many fields are always shown in the order in which these were added. */
+/** Hashes of up to this many fields are always shown in the order in which the fields were added. */
 const ALWAYS_ORDERED = 512;
 
-/** All fields of a small hash, in the order in which they were added; null for a large hash. */
+/** Returns all fields of a small hash in the order in which they were added, or null for a large hash. */
 function fieldsIfCompact(c: CommandContext, items: Items): Item[] | null {
   const most = Math.max(ALWAYS_ORDERED, c.server.config.num('hash-max-listpack-entries'));
   return items.size <= most ? inOrderOfArrival(items) : null;
@@ -220,7 +218,10 @@ function eachField(c: CommandContext, items: Items | null, visit: (item: Item) =
   else items.walk(0, 1, visit);
 }
 
-/** Replies with each field, written by `write`. @param begin writes their number */
+/**
+ * Replies with all fields of the hash in argument 1, each written by `write`.
+ * @param begin writes the reply's header for this number of fields
+ */
 function replyEach(
   c: CommandContext,
   begin: (out: ReplyWriter, size: number) => void,
@@ -285,7 +286,7 @@ function hgetall(c: CommandContext): void {
   );
 }
 
-/** Replies with the names or the values of all fields. */
+/** Returns a handler that replies with the names or the values of all fields. */
 function hkeysOrVals(pick: (item: Item) => string): Handler {
   return (c) =>
     replyEach(

@@ -1,6 +1,4 @@
-/**
- * Lists (https://redis.io/docs/latest/commands/?group=list).
- */
+/** Implements the list commands (https://redis.io/docs/latest/commands/?group=list). */
 
 import { compareBytes } from '../../base/bytes.ts';
 import { NO_SUCH_KEY, ReplyError, SYNTAX_ERROR, wrongArity } from '../../base/errors.ts';
@@ -38,7 +36,9 @@ const RANK_ZERO = new ReplyError(
   "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start from the end of the list",
 );
 
-/** A count whose sign says from which end. The lowest integer has no opposite. */
+/**
+ * Parses a count whose sign chooses the end of the list. The lowest 64-bit integer is refused, as it has no negation.
+ */
 function directedCount(argv: Argv, i: number): number {
   const n = integer(argv, i);
   if (!Number.isSafeInteger(n) && integer64(argv, i) === INT64_MIN) throw NO_OPPOSITE;
@@ -53,7 +53,7 @@ function pushTo(c: CommandContext, list: CollectionChange, left: boolean, values
   for (let i = 0; i < values.length; i++) list.insert(places[left ? values.length - 1 - i : i], values[i]);
 }
 
-/** Takes up to `count` elements from one end, the outermost first. It must be the first change. */
+/** Removes and returns up to `count` elements at one end, the outermost first. `list` must have no changes yet. */
 export function popFrom(list: CollectionChange, left: boolean, count: number): string[] {
   if (count === 1 && list.size > 0) return [list.pop(left)];
   const taken: Item[] = [];
@@ -67,7 +67,7 @@ export function popFrom(list: CollectionChange, left: boolean, count: number): s
   return taken.map((item) => item.data);
 }
 
-/** @param only the list must exist */
+/** @param only true if the list must already exist, as for LPUSHX and RPUSHX */
 function pushHandler(left: boolean, only: boolean): Handler {
   return (c) => {
     const list = c.change(1, LIST);
@@ -103,14 +103,14 @@ function replyAll(c: CommandContext, values: readonly string[]): void {
   for (const value of values) c.out.bulk(value);
 }
 
-/** Reads an end in argument i. Returns true for the left one. */
+/** Parses LEFT or RIGHT in argument i. Returns true for LEFT. */
 function readEnd(argv: Argv, i: number): boolean {
   if (argv.is(i, 'LEFT')) return true;
   if (argv.is(i, 'RIGHT')) return false;
   throw SYNTAX_ERROR;
 }
 
-/** Moves an element from one end of a list to one end of another list, or of the same. */
+/** Moves an element from one end of a list to one end of another list, or of the same list. */
 function moveElement(c: CommandContext, fromLeft: boolean, toLeft: boolean): void {
   const { argv, out } = c;
   const popped = fromLeft ? 'lpop' : 'rpop';
@@ -136,7 +136,7 @@ export function rpoplpush(c: CommandContext): void {
   moveElement(c, false, true);
 }
 
-/** @param checkLast checks the remaining arguments, when the others are valid */
+/** @param checkLast validates the remaining arguments, after the others have proved valid */
 export function lmove(c: CommandContext, checkLast?: (argv: Argv) => unknown): void {
   const fromLeft = readEnd(c.argv, 3);
   const toLeft = readEnd(c.argv, 4);
@@ -144,7 +144,10 @@ export function lmove(c: CommandContext, checkLast?: (argv: Argv) => unknown): v
   moveElement(c, fromLeft, toLeft);
 }
 
-/** @param at the position of the number of keys, @param checkLast as in `lmove` */
+/**
+ * @param at the position of the number of keys
+ * @param checkLast validates the remaining arguments, after the others have proved valid
+ */
 export function lmpop(c: CommandContext, at = 1, checkLast?: (argv: Argv) => unknown): void {
   const { argv, out } = c;
   const { where, end: left, count } = readPops(argv, at, readEnd);
@@ -168,7 +171,7 @@ function llen(c: CommandContext): void {
   c.out.int(c.look(1, LIST)?.size ?? 0);
 }
 
-/** The rank of an index, which may count from the end. */
+/** Converts an index to a rank. A negative index counts from the end of the list. */
 function rankOf(items: Items, index: number): number {
   return index < 0 ? items.size + index : index;
 }
@@ -180,7 +183,7 @@ function lindex(c: CommandContext): void {
   else c.out.bulk(item.data);
 }
 
-/** The ranks of two indexes: the first rank, and the one behind the last. They are equal for an empty range. */
+/** Converts an inclusive range of indexes to a half-open range of ranks. Both ranks are equal for an empty range. */
 function rangeOf(items: Items, start: number, end: number): [from: number, to: number] {
   const from = Math.max(0, rankOf(items, start));
   const to = Math.min(items.size, rankOf(items, end) + 1);
@@ -326,7 +329,7 @@ function lrem(c: CommandContext): void {
   c.out.int(before - list.size);
 }
 
-/** Visits the elements before one rank, and those from another rank on. */
+/** Returns a source of the elements before rank `from`, and of those from rank `to` on. */
 function visitOutside(items: Items, from: number, to: number): MemberSource {
   const count = from + items.size - to;
   let next = 0;
@@ -352,7 +355,7 @@ function ltrim(c: CommandContext): void {
     const count = from + items.size - rest;
     const waiter = isLong(c, count) ? waiterOf(c) : null;
     if (count > 0) list.removeEach(count, [], visitOutside(items, from, rest), waiter);
-    // the event also comes if nothing was removed
+    // As in Redis, the keyspace event is sent even if nothing was removed.
     if (list.size === items.size) c.keys.listener.notify?.(c.db, 'ltrim', c.argv.str(1), 'l');
     list.done('ltrim');
   }

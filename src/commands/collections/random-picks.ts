@@ -10,21 +10,24 @@ import { integer64 } from '../core/args.ts';
 const COUNT_RANGE = new ReplyError(`ERR value is out of range, value must between ${-INT64_MAX} and ${INT64_MAX}`);
 const OUT_OF_RANGE = new ReplyError('ERR value is out of range');
 
-/** The number of choices in argument i. If it is negative, an item may be chosen several times. */
+/** Parses the number of picks in argument i. A negative number means that an item may be picked several times. */
 export function pickCount(argv: Argv, i: number): bigint {
   const count = integer64(argv, i);
   if (count === INT64_MIN) throw COUNT_RANGE;
   return count;
 }
 
-/** Random ranks below `size`: `count` different ones (or all), or for a negative count that many, with repetitions. */
+/**
+ * Returns `count` distinct random ranks below `size`, or all ranks if there are not more. For a negative count, returns
+ * `-count` ranks that may repeat.
+ */
 export function pickRanks(random: Random, size: number, count: number): number[] {
   if (count < 0) {
     if (-count > MAX_RANDOM_PICKS) throw OUT_OF_RANGE;
     return Array.from({ length: -count }, () => Math.floor(random.next() * size));
   }
   if (count >= size) return Array.from({ length: size }, (_, i) => i);
-  // Floyd's algorithm: one random number for each choice, however many items there are
+  // Floyd's algorithm needs one random number for each pick, however many items there are.
   const picked = new Set<number>();
   for (let last = size - count; last < size; last++) {
     const rank = Math.floor(random.next() * (last + 1));

@@ -11,16 +11,16 @@ import { hasOutgrown } from '../../store/write/collections.ts';
 import { integer } from '../core/args.ts';
 import type { CommandContext } from '../core/command.ts';
 
-/** What strtoul accepts, without blanks before it. */
+/** Matches what C's `strtoul` accepts, except for leading blanks. */
 const CURSOR = /^[+-]?\d*$/;
 
-/** The cursor in argument i. */
+/** Parses the cursor in argument i. */
 export function readCursor(argv: Argv, i: number): number {
   const text = argv.str(i);
   if (!CURSOR.test(text) || text.length > 20) throw new ReplyError('ERR invalid cursor');
   const cursor = Number(text === '-' || text === '+' ? 0 : text);
   if (cursor >= 2 ** 64 && text !== '18446744073709551615') throw new ReplyError('ERR invalid cursor');
-  // as in C, a negative one counts from the end
+  // As with `strtoul`, a negative cursor wraps around at 2^64.
   return cursor < 0 ? 2 ** 64 + cursor : cursor;
 }
 
@@ -28,7 +28,7 @@ interface ScanOptions {
   count: number;
   pattern: string | null;
   type: string | null;
-  /** Only names are wanted. */
+  /** True if the reply leaves out values or scores. */
   namesOnly: boolean;
 }
 
@@ -39,7 +39,7 @@ const ONLY_HASHES = new ReplyError('ERR NOVALUES option can only be used in HSCA
 
 const ONLY_ZSETS = new ReplyError('ERR NOSCORES option can only be used in ZSCAN');
 
-/** @param type the type of the collection; 0 for keys */
+/** @param type the type of the scanned collection, or NONE for SCAN */
 export function readScanOptions(argv: Argv, from: number, type = NONE): ScanOptions {
   const options: ScanOptions = { count: 10, pattern: null, type: null, namesOnly: false };
   for (let i = from; i < argv.argc; i += 2) {
@@ -63,7 +63,7 @@ export function readScanOptions(argv: Argv, from: number, type = NONE): ScanOpti
   return options;
 }
 
-/** Has the collection in argument 1 left its first encoding? It does not return to it when it shrinks. */
+/** Returns true if the collection in argument 1 has outgrown its first encoding. Shrinking does not bring that back. */
 export function isOutgrown({ argv, db, keys }: CommandContext): boolean {
   const address = keys.peekRecord(db, argv.buf, argv.offsets[2], argv.offsets[3]);
   if (address !== NOT_PACKED) return keys.packed.hasOutgrown(address);
@@ -72,10 +72,10 @@ export function isOutgrown({ argv, db, keys }: CommandContext): boolean {
 }
 
 /**
- * HSCAN, SSCAN and ZSCAN: one step over items with names. The cursor is a position in their order
+ * Runs one step of HSCAN, SSCAN or ZSCAN. The cursor is a position in the order of the items' hashed names
  * (`crdt/core/hashed-fields`). A collection in Redis's compact encoding is returned in one step.
- * @param compact returns all items of such a collection in its order; null for others
- * @param reply writes the value behind an item's name; null if there is none
+ * @param compact returns all items of such a collection in their order, or null for any other collection
+ * @param reply writes the value that follows an item's name; null if the items have no values
  */
 export function scanItems(
   c: CommandContext,
@@ -103,7 +103,7 @@ export function scanItems(
       let last = -1;
       items.walk(items.rank(firstFieldOfHash(ITEM_KINDS[type], cursor)), 1, (item) => {
         const place = hashIn(item.field);
-        // items with the same place are never divided between two steps
+        // Items with the same hash are returned in the same step, because a cursor cannot point between them.
         if (seen >= count && place !== last) next = place;
         if (next !== 0) return false;
         last = place;

@@ -1,6 +1,4 @@
-/**
- * Sets (https://redis.io/docs/latest/commands/?group=set).
- */
+/** Implements the set commands (https://redis.io/docs/latest/commands/?group=set). */
 
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { parseInt64, parseInteger } from '../../base/integer.ts';
@@ -49,18 +47,20 @@ function maxIntegers(c: CommandContext): number {
   return c.server.config.num('set-max-intset-entries');
 }
 
-/** A double holds every integer of this many digits, and no 64-bit integer is longer than that. */
+/**
+ * A double holds every integer of EXACT_DIGITS digits exactly. No 64-bit integer has a text longer than INT64_BYTES.
+ */
 const EXACT_DIGITS = 15;
 const INT64_BYTES = 20;
 
-/** The 64-bit integer in buf[start, end); null for any other text. */
+/** Returns the 64-bit integer in buf[start, end), or null for any other text. */
 function integerIn(buf: Buffer, start: number, end: number): number | bigint | null {
   if (end - start > EXACT_DIGITS) return end - start > INT64_BYTES ? null : parseInt64(buf.latin1Slice(start, end));
   const n = parseInteger(buf, start, end);
   return Number.isNaN(n) ? null : n;
 }
 
-/** Sorts the members of a small set of integers as Redis shows them; null for other sets. */
+/** Sorts the members of a small set of integers by value, as Redis shows an intset. Returns null for other sets. */
 function inNumericOrder(c: CommandContext, members: Item[]): Item[] | null {
   if (members.length > maxIntegers(c)) return null;
   const numbers = new Map<Item, bigint>();
@@ -72,7 +72,7 @@ function inNumericOrder(c: CommandContext, members: Item[]): Item[] | null {
   return members.sort((a, b) => (numbers.get(a)! < numbers.get(b)! ? -1 : 1));
 }
 
-/** All members of a small set of integers; null for other sets. */
+/** Returns all members of a small set of integers in numeric order, or null for any other set. */
 function membersIfIntset(c: CommandContext, items: Items): Item[] | null {
   return items.size > maxIntegers(c) ? null : inNumericOrder(c, membersOf(items));
 }
@@ -94,13 +94,13 @@ function replyMembers(c: CommandContext, members: Item[]): void {
 function addMember(c: CommandContext, set: CollectionChange, i: number): boolean {
   const { argv } = c;
   const isNew = !set.find(i);
-  // in a cluster an existing member is written again, to survive a concurrent removal
+  // In a cluster an existing member is written again, so that it survives a concurrent removal.
   if (isNew || !c.keys.isSoleMember) set.setFound(NO_DATA, 0);
   if (isNew && !set.isLarge && (set.size > maxIntegers(c) || !isInteger(argv, i))) set.isLarge = true;
   return isNew;
 }
 
-/** Is argument `i` a 64-bit integer? */
+/** Returns true if argument `i` is a 64-bit integer. */
 function isInteger({ buf, offsets }: Argv, i: number): boolean {
   return integerIn(buf, offsets[2 * i], offsets[2 * i + 1]) !== null;
 }
@@ -154,7 +154,7 @@ function spop(c: CommandContext): void {
   else out.bulk(nameIn(found[0].field));
 }
 
-/** Random members, or all of them. */
+/** Returns `count` random members, or all members if the set does not have more. */
 function pickMembers(c: CommandContext, items: Items | null, count: number): Item[] {
   if (items === null || count >= items.size) return membersOf(items);
   return pickRanks(c.server.random, items.size, count).map((rank) => items.at(rank)!);
@@ -216,7 +216,7 @@ function srandmember(c: CommandContext): void {
   const count = many ? Number(pickCount(argv, 2)) : 1;
   const items = c.read(1, SET);
   if (items !== null && count < 0) {
-    // the same member may come any number of times, so each is written before the next is read
+    // A member may be picked any number of times, so each is written to the reply at once instead of being collected.
     const ranks = pickRanks(c.server.random, items.size, count);
     out.array(ranks.length);
     for (const rank of ranks) out.bulk(nameIn(items.at(rank)!.field));
@@ -237,7 +237,7 @@ function sscan(c: CommandContext): void {
 
 // ---------------------------------------------------------------------- several sets
 
-/** The sets in arguments `from` to before `to`. */
+/** Returns cursors over the sets in the arguments [from, to). */
 function readSets(c: CommandContext, from: number, to: number): MemberCursor[] {
   checkRepeats(c, from, to);
   return Array.from({ length: to - from }, (_, i) => new MemberCursor(c.read(from + i, SET)));
@@ -251,7 +251,7 @@ function algebraHandler(operation: SetOperation): Handler {
   };
 }
 
-/** @param event its name in keyspace notifications */
+/** @param event the name of the event in keyspace notifications */
 function algebraStoreHandler(operation: SetOperation, event: string): Handler {
   return (c) => {
     const sets = readSets(c, 2, c.argv.argc);

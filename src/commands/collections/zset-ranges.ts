@@ -30,10 +30,13 @@ const SCORES_BY_NAME = new ReplyError('ERR syntax error, WITHSCORES not supporte
 
 type Ranks = readonly [from: number, to: number];
 
-/** The range in arguments i and i + 1. It is read before the set is known. */
+/** A parsed range. It is a function of the set's order, because the arguments are parsed before the set is read. */
 type Range = (order: ScoreOrder) => Ranks;
 
-/** @param reverse ranks count from the end, or the higher end comes first */
+/**
+ * Parses the range in arguments i and i + 1.
+ * @param reverse true if ranks count from the end, or if the upper bound comes first
+ */
 type ReadRange = (argv: Argv, i: number, reverse: boolean) => Range;
 
 const byRank: ReadRange = (argv, i, reverse) => {
@@ -49,7 +52,7 @@ const byRank: ReadRange = (argv, i, reverse) => {
 /** Parses one bound of a score range. The bound is inclusive unless it begins with `(`. */
 function readBound(text: string): { score: number; open: boolean } {
   const open = text.startsWith('(');
-  // strtod accepts blanks before it, and an empty text
+  // Redis parses a bound with `strtod`, and so accepts leading blanks and an empty text.
   const number = text.slice(open ? 1 : 0).trimStart();
   const score = number === '' ? 0 : parseDouble(number);
   if (Number.isNaN(score)) throw NOT_A_SCORE;
@@ -62,7 +65,7 @@ const scoreRange: ReadRange = (argv, i, reverse) => {
   return (order) => [order.countBelow(min.score, min.open), order.countBelow(max.score, !max.open)];
 };
 
-/** The number of members before one end of a range of names. */
+/** Parses one bound of a lexicographical range. Returns a function that counts the members before that bound. */
 function readNameBound(text: string, isMax: boolean): (order: ScoreOrder) => number {
   if (text === '-') return () => 0;
   if (text === '+') return ({ size }) => size;
@@ -79,17 +82,17 @@ const nameRange: ReadRange = (argv, i, reverse) => {
 // ---------------------------------------------------------------------- ZRANGE and its kin
 
 interface RangeForm {
-  /** Undefined if options choose it. */
+  /** The kind of range. This field and `reverse` are undefined if the command's options choose them. */
   by?: ReadRange;
   reverse?: boolean;
-  /** The first argument is the target. */
+  /** True if the first argument is the destination key. */
   store?: boolean;
 }
 
 interface RangeQuery extends Required<RangeForm> {
   withScores: boolean;
   offset: number;
-  /** Negative for all. */
+  /** The most members to return. A negative number means all. */
   limit: number;
 }
 
@@ -170,7 +173,7 @@ function zrange(form: RangeForm): Handler {
   };
 }
 
-/** Stores these members as a sorted set in argument i, and replies their number. */
+/** Stores the members as a sorted set in the key in argument i, and replies with their number. */
 export function storeMembers(c: CommandContext, found: readonly Item[], event: string, i = 1): void {
   const target = c.change(i, ZSET, true);
   const members = target.memberWriter();
@@ -178,7 +181,7 @@ export function storeMembers(c: CommandContext, found: readonly Item[], event: s
   storeCollected(c, target, members.toBulk(), event);
 }
 
-/** The same for members that were collected before. */
+/** Like `storeMembers`, for members that are already collected as `BulkItems`. */
 export function storeCollected(c: CommandContext, target: CollectionChange, found: BulkItems, event: string): void {
   const { config } = c.server;
   const longest = config.num('zset-max-listpack-value');
@@ -186,7 +189,7 @@ export function storeCollected(c: CommandContext, target: CollectionChange, foun
   else {
     const list = [...found.additions()];
     target.isLarge = list.some(({ field }) => nameIn(field).length > longest);
-    // Redis's compact encoding has no -0
+    // Adding 0 turns -0 into 0, because Redis's compact encoding cannot store -0.
     for (const { field, num, aux } of list) target.insert(field, '', target.isLarge ? num : num + 0, aux);
   }
   target.done(event);
@@ -204,7 +207,7 @@ function countHandler(by: ReadRange): Handler {
   };
 }
 
-/** @param event its name in keyspace notifications */
+/** @param event the name of the event in keyspace notifications */
 function removeRangeHandler(by: ReadRange, event: string): Handler {
   return (c) => {
     const range = by(c.argv, 2, false);

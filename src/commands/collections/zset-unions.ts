@@ -1,4 +1,4 @@
-/** Unions, intersections and differences of sorted sets. Members of plain sets have a score of 1. */
+/** Implements unions, intersections and differences of sorted sets. Members of plain sets have a score of 1. */
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import {
   difference,
@@ -32,15 +32,15 @@ const AGGREGATES: Readonly<Record<string, Aggregate>> = {
   max: Math.max,
 };
 
-/** The result of adding opposite infinities is 0. */
+/** Replaces NaN with 0. As in Redis, the sum of opposite infinities is 0. */
 function zeroIfNaN(n: number): number {
   return Number.isNaN(n) ? 0 : n;
 }
 
-/** One of the sets. */
+/** A cursor over one of the source sets, with that set's weight. */
 class WeightedSet extends MemberCursor {
   weight = 1;
-  /** Each member counts as 1. */
+  /** True for a plain set, whose members all have a score of 1. */
   isPlain: boolean;
 
   constructor(items: Items | null) {
@@ -57,7 +57,7 @@ interface AlgebraQuery {
   sources: WeightedSet[];
   aggregate: Aggregate;
   withScores: boolean;
-  /** 0 for none. */
+  /** The number of members after which counting stops, or 0 for no limit. */
   limit: number;
 }
 
@@ -67,7 +67,7 @@ function visitCombined(
   { sources, aggregate }: AlgebraQuery,
   visit: (set: WeightedSet, score: number) => unknown,
 ): void {
-  // scores are combined in the order of the sets' sizes, as in Redis, because floats are rounded at each step
+  // As in Redis, scores are combined from the smallest set to the largest. The order matters because each step rounds.
   if (operation !== difference) sources.sort((a, b) => a.size - b.size);
   operation(sources, (having) => {
     let { score } = having[0];
@@ -82,7 +82,7 @@ interface AlgebraForm {
   operation: SetOperation;
   /** The name of the event in keyspace notifications, for a command that stores its result in argument 1. */
   event?: string;
-  /** Only the number of members is wanted. */
+  /** True if the command replies only with the number of members. */
   counts?: boolean;
 }
 

@@ -40,7 +40,10 @@ const GT_LT_OR_NX = new ReplyError('ERR GT, LT, and/or NX options at the same ti
 const ONE_INCREMENT = new ReplyError('ERR INCR option supports a single increment-element pair');
 const OUT_OF_RANGE = new ReplyError('ERR value is out of range');
 
-/** Up to this size, a set's order is built with its first write, so that nobody has to wait for that of a large set. */
+/**
+ * Up to this size, a write builds the set's score order at once. The order then grows with the set, and no command has
+ * to wait while that of a large set is built.
+ */
 const ORDERED_EARLY = 1000;
 
 // ---------------------------------------------------------------------- writing
@@ -62,12 +65,15 @@ const OPTIONS: readonly [word: string, flag: number][] = [
 ];
 
 export interface ScoredArgument {
-  /** The argument with the member. */
+  /** The position of the argument that holds the member. */
   name: number;
   score: number;
 }
 
-/** Sets the score of the member that was looked up last. @param isNew it does not exist yet */
+/**
+ * Sets the score of the member that was looked up last.
+ * @param isNew true if the member does not exist yet
+ */
 function setScore(
   c: CommandContext,
   set: CollectionChange,
@@ -83,9 +89,9 @@ function setScore(
     const fits = set.size < config.num('zset-max-listpack-entries');
     if (!fits || argv.len(name) > config.num('zset-max-listpack-value')) set.isLarge = true;
   }
-  // Redis's compact encoding has no -0
+  // Adding 0 turns -0 into 0, because Redis's compact encoding cannot store -0.
   const kept = set.isLarge ? score : score + 0;
-  // an infinite score is set, as nothing can be added to it
+  // Only a finite result is stored as an increment. An infinite score is assigned, since nothing can be added to it.
   if (Number.isFinite(increment) && Number.isFinite(score))
     set.increment(fieldNamedBy(ZSET, argv, name), String(increment), '', kept);
   else if (flags & (GT | LT)) set.boundFound(flags & GT ? RAISES : LOWERS, kept);
@@ -109,7 +115,7 @@ export function addScores(c: CommandContext, flags: number, members: readonly Sc
     if (!isNew && ((flags & GT && next <= old) || (flags & LT && next >= old))) continue;
     result = next;
     if (!isNew && old === next) {
-      // in a cluster the member is written again, to survive a concurrent removal
+      // In a cluster the unchanged member is written again, so that it survives a concurrent removal.
       if (!c.keys.isSoleMember && !incr) set.setFound(NO_DATA, old);
       continue;
     }
@@ -131,7 +137,7 @@ function zadd(given: number): Handler {
     const { argv } = c;
     let flags = given;
     let first = 2;
-    // options begin with a letter, and most scores don't
+    // Options begin with a letter and most scores do not, so the first byte usually ends the search for options.
     for (; first < argv.argc && argv.buf[argv.offsets[2 * first]] >= LETTER_A; first++) {
       const option = OPTIONS.find(([word]) => argv.is(first, word));
       if (option === undefined) break;
@@ -157,7 +163,7 @@ function zrem(c: CommandContext): void {
   out.int(before - set.size);
 }
 
-/** Takes up to `count` members from one end, the outermost first. Call it once. */
+/** Removes and returns up to `count` members at one end, the outermost first. It also completes the change `set`. */
 export function popScored(set: CollectionChange, max: boolean, count: number): Item[] {
   if (set.items === null) return [];
   const order = scoreOrderOf(set.items);
@@ -178,7 +184,7 @@ function zpop(max: boolean): Handler {
   };
 }
 
-/** Reads an end in argument i. Returns true for the highest scores. */
+/** Parses MIN or MAX in argument i. Returns true for MAX. */
 function readEnd(argv: Argv, i: number): boolean {
   if (argv.is(i, 'MIN')) return false;
   if (argv.is(i, 'MAX')) return true;
@@ -187,7 +193,7 @@ function readEnd(argv: Argv, i: number): boolean {
 
 /**
  * @param at the position of the number of keys
- * @param checkLast checks the remaining arguments, when the others are valid
+ * @param checkLast validates the remaining arguments, after the others have proved valid
  */
 export function zmpop(c: CommandContext, at = 1, checkLast?: (argv: Argv) => unknown): void {
   const { argv, out } = c;
@@ -218,7 +224,7 @@ export function replyMembers(
   for (const member of members) write(member);
 }
 
-/** Writes the number of members. Returns the function that writes each of them. */
+/** Writes the header of a reply with `count` members. Returns the function that writes each member. */
 export function memberWriter(
   c: CommandContext,
   out: ReplyWriter,
@@ -234,13 +240,16 @@ export function memberWriter(
   };
 }
 
-/** The order of the sorted set in argument i, valid until the next write; null if there is none. */
+/** Returns the score order of the sorted set in argument i, or null for a missing key. A write invalidates it. */
 export function readOrder(c: CommandContext, i: number): ScoreOrder | null {
   const items = c.look(i, ZSET);
   return items === null ? null : ranksOf(c, i, items);
 }
 
-/** The order of a large set is built in slices, if the command can run twice. */
+/**
+ * Returns the score order of a sorted set. The order of a large set is built in time slices, unless the command is
+ * nested. In that case the function throws MISS, and the command runs again when the order is ready.
+ */
 export function ranksOf(c: CommandContext, i: number, found: ItemLookup): ScoreOrder {
   if (found instanceof EncodedItems) return ScoreOrder.of(found);
   const items = found as Items;
@@ -309,7 +318,7 @@ function zrandmember(c: CommandContext): void {
   if (withScores && (count > INT64_MAX / 2n || count < -INT64_MAX / 2n)) throw OUT_OF_RANGE;
   const order = readOrder(c, 1);
   if (order === null || count >= order.size) {
-    // Redis then returns all members from their end
+    // If the count covers the whole set, Redis returns the members in descending order.
     replyMembers(c, order?.slice(0, order.size, true) ?? [], withScores);
     return;
   }

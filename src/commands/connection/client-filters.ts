@@ -1,4 +1,4 @@
-/** The filters of `CLIENT LIST` and `CLIENT KILL`: those of Redis, and those that Valkey has added. */
+/** Implements the filters of `CLIENT LIST` and `CLIENT KILL`: those of Redis, and those that Valkey has added. */
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { hostAndPort } from '../../services/keyspace/endpoints.ts';
 import type { Client } from '../../session/client.ts';
@@ -8,7 +8,7 @@ import type { CommandContext } from '../core/command.ts';
 
 type Filter = (client: Client) => boolean;
 
-/** A client's type, for TYPE filters. */
+/** Returns the type by which a TYPE filter selects the client. */
 function classOf(client: Client): string {
   return client.subscriptions === null ? 'normal' : 'pubsub';
 }
@@ -32,10 +32,13 @@ function millisecondsArgument(c: CommandContext, i: number, name: string): numbe
   return seconds * 1000;
 }
 
-/** A filter that has a `NOT-` form. @param i where its value is */
+/**
+ * Parses one of the filters that also have a `NOT-` form.
+ * @param i the position of the filter's value
+ */
 function propertyFilter(c: CommandContext, name: string, i: number): Filter {
   const value = c.argv.str(i);
-  // a client without a name does not have the empty one
+  // An empty value matches no client, not even one without a name.
   const equals = (text: (client: Client) => string | undefined) => (client: Client) =>
     value !== '' && text(client) === value;
   switch (name) {
@@ -88,7 +91,7 @@ function readFilter(c: CommandContext, name: string, i: number): Filter {
   return (client) => !filter(client);
 }
 
-/** The clients that pass all filters from an argument on. Of two filters of a kind the later counts. */
+/** Returns the clients that pass all filters from argument `from` on. Of two filters of a kind, the later counts. */
 export function filterClients(
   c: CommandContext,
   skipsSelf: boolean,
@@ -100,7 +103,7 @@ export function filterClients(
   for (let i = from; i < argv.argc; i += 2) {
     if (i + 1 === argv.argc) throw SYNTAX_ERROR;
     const name = argv.lower(i);
-    // but each NOT-ID spares its client
+    // NOT-ID is an exception, because it is stored under its id. Several of these filters exclude several clients.
     if (name !== 'skipme') filters.set(name === 'not-id' ? String(argv.int(i + 1)) : name, readFilter(c, name, i + 1));
     else if (argv.is(i + 1, 'YES') || argv.is(i + 1, 'NO')) skipsSelf = argv.is(i + 1, 'YES');
     else throw SYNTAX_ERROR;

@@ -1,4 +1,4 @@
-/** CLIENT: shows and controls the server's connections. */
+/** Implements `CLIENT`, which shows and controls the server's connections. */
 import { ReplyError, SYNTAX_ERROR, TIMEOUT_NEGATIVE, TIMEOUT_NOT_INTEGER } from '../../base/errors.ts';
 import { type Client, REPLY_OFF, REPLY_ON, REPLY_SKIP_NEXT } from '../../session/client.ts';
 import { integer, wrongArguments } from '../core/args.ts';
@@ -27,7 +27,7 @@ function list(c: CommandContext): void {
 function listed(c: CommandContext): Client[] {
   const { argv, server } = c;
   if (argv.argc < 4 || !argv.is(2, 'ID')) return filterClients(c, false);
-  // these come in the order of their ids, and other filters may follow
+  // The clients are listed in the order in which their ids are given. Other filters may follow the ids.
   const ids: number[] = [];
   let i = 3;
   for (; i < argv.argc && !Number.isNaN(argv.int(i)); i++) ids.push(argv.int(i));
@@ -52,7 +52,7 @@ function kill(c: CommandContext): void {
   const chosen = isOldForm
     ? [...server.clients.values()].filter((client) => client.connection.remote === argv.str(2)).slice(0, 1)
     : filterClients(c, true);
-  // a client that kills itself still gets the reply
+  // A client that kills itself still gets the reply.
   for (const client of chosen) server.closeClient(client, client === c.client);
   if (!isOldForm) out.int(chosen.length);
   else if (chosen.length === 0) throw NO_SUCH_CLIENT;
@@ -92,7 +92,7 @@ function setinfo(c: CommandContext): void {
   c.out.ok();
 }
 
-/** Accepts a client's capabilities. None makes a difference here. */
+/** Accepts the capabilities that a client announces. None of them changes the server's behaviour. */
 function capa(c: CommandContext): void {
   c.out.ok();
 }
@@ -117,7 +117,7 @@ function reply(c: CommandContext): void {
   const { argv, client } = c;
   if (argv.is(2, 'ON')) {
     client.replyMode = REPLY_ON;
-    // `out` may be discarded, as replies are off
+    // The reply is pushed, because `c.out` is discarded if replies were off when the command began.
     c.server.push(client, (out) => out.ok());
   } else if (argv.is(2, 'OFF')) client.replyMode = REPLY_OFF;
   else if (argv.is(2, 'SKIP')) {
@@ -163,7 +163,7 @@ function unblock(c: CommandContext): void {
 const OWN = ['noscript', 'loading', 'stale'] as const;
 const ADMIN = ['admin', 'noscript', 'loading', 'stale'] as const;
 
-/** A subcommand's entry; missing fields have the usual values. */
+/** A subcommand's table entry, in which omitted fields get their defaults. */
 type Entry = Omit<CommandSpec, 'group' | 'categories' | 'complexity' | 'syntax'> & Partial<CommandSpec>;
 
 function sub(entry: Entry): CommandSpec {

@@ -25,7 +25,7 @@ export const BAD_CLIENT_NAME = new ReplyError(
   'ERR Client names cannot contain spaces, newlines or special characters.',
 );
 
-/** Names consist of printable ASCII without blanks, so that each client has one line in CLIENT LIST. */
+/** Returns true if the name is printable ASCII without blanks, so that it cannot break a line of CLIENT LIST. */
 export function isClientName(name: string): boolean {
   return /^[!-~]*$/.test(name);
 }
@@ -83,7 +83,7 @@ function hello(c: CommandContext): void {
   replyModules(out);
 }
 
-/** This reply already uses the new protocol. */
+/** Switches the client's protocol. The reply to the current command already uses the new protocol. */
 function setProtocol(c: CommandContext, resp: 2 | 3): void {
   c.client.resp = resp;
   c.out.resp3 = resp === 3;
@@ -94,11 +94,11 @@ function setProtocol(c: CommandContext, resp: 2 | 3): void {
 function ping(c: CommandContext): void {
   const { argv, out } = c;
   if (argv.argc > 2) throw wrongArity('ping');
-  // a client that asks whether it can begin gets the same answer as its first command would
+  // Clients use PING to test whether the node is ready, so it fails with the error that their first command would get.
   c.server.allKeys.mustHaveJoined();
   if (c.server.routing?.cluster.status.isRebuilding) throw REBUILDING;
   if (c.client.subscriptions !== null && c.client.resp === 2) {
-    // between messages a reply must look like a message
+    // In RESP2, a subscribed client expects every reply in the form of a pub/sub message.
     out.array(2);
     out.bulk('pong');
     out.bulk(argv.argc === 1 ? '' : argv.str(1));
@@ -137,7 +137,7 @@ function reset(c: CommandContext): void {
   client.replyMode = REPLY_ON;
   server.users.beginAsDefault(client);
   setProtocol(c, 2);
-  // this reply is sent even if the client wanted none
+  // The reply is pushed, so that it is sent even if the client had turned replies off.
   server.push(client, (out) => out.simple('RESET'));
 }
 

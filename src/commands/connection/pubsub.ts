@@ -1,13 +1,11 @@
-/**
- * Pub/sub (https://redis.io/docs/latest/develop/interact/pubsub/).
- */
+/** Implements the pub/sub commands (https://redis.io/docs/latest/develop/interact/pubsub/). */
 import { globMatch } from '../../base/glob.ts';
 import { CHANNEL, type Kind, PATTERN, SHARD } from '../../session/subscriptions.ts';
 import { replyInformed } from '../core/barrier-replies.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
 
-/** Confirms a subscription or its end. This also goes to clients that want no replies. */
+/** Confirms a subscription or its end. The confirmation is sent even if the client has turned replies off. */
 function tell(c: CommandContext, word: string, name: string | null, count: number): void {
   c.server.push(c.client, (out) => {
     out.push(3);
@@ -87,7 +85,10 @@ const common = { since: '2.0.0', group: 'pubsub', categories: [] } as const;
 const LISTENING = ['pubsub', 'noscript', 'loading', 'stale'] as const;
 const TELLING = ['pubsub', 'loading', 'stale', 'fast', 'may_replicate'] as const;
 const ASKING = ['pubsub', 'loading', 'stale'] as const;
-/** A sharded channel belongs to the node of a key with its name. No key is read or written. */
+/**
+ * Returns the key specification of sharded channels. A channel belongs to the same node as a key of its name, but no
+ * key is read or written.
+ */
 const SHARDS = (last: number) => [{ flags: ['not_key'], begin: 1, range: { last, step: 1 } }] as const;
 
 export const pubsubCommands: CommandSpec[] = [

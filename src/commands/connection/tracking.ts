@@ -1,4 +1,4 @@
-/** Client-side caching: CLIENT TRACKING and related commands. */
+/** Implements client-side caching: CLIENT TRACKING and its related commands. */
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { integer } from '../core/args.ts';
 import type { CommandContext } from '../core/command.ts';
@@ -48,7 +48,7 @@ function readOptions({ argv, server }: CommandContext): Options {
 
 const overlap = (a: string, b: string) => a.startsWith(b) || b.startsWith(a);
 
-/** Returns the prefixes that overlap with another one of the list. In sorted order, a prefix precedes its extensions. */
+/** Returns the prefixes that overlap with another in the list. In sorted order, a prefix precedes its extensions. */
 function overlapping(prefixes: string[]): Set<string> {
   const found = new Set<string>();
   let shortest: string | null = null;
@@ -58,7 +58,7 @@ function overlapping(prefixes: string[]): Set<string> {
   return found;
 }
 
-/** Each key must match one prefix only. */
+/** Throws if a given prefix overlaps with another of the client's prefixes, because a key may match only one. */
 function checkPrefixes(existing: ReadonlySet<string>, given: readonly string[]): void {
   const suspects = overlapping([...existing, ...given]);
   const i = given.findIndex((prefix) => suspects.has(prefix));

@@ -13,9 +13,9 @@ export interface BegunChange extends Change {
 }
 
 /**
- * Defers the reply until the change is saved.
+ * Makes the change, and defers the reply until the change is saved.
  * @param db the database that the definition belongs to, or 0 if it belongs to none
- * @param ready what the change waits for; with null it is made at once
+ * @param ready the promise that the change waits for, or null to make the change at once
  * @param make checks and makes the change in one step
  */
 export function deferChange(

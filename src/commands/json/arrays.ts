@@ -7,7 +7,10 @@ import { inputsIn } from './input.ts';
 import { changeEach, LEGACY_ROOT, OUT_OF_BOUNDS, pathIn, replyEach } from './matches.ts';
 import { refuseFormat } from './unsupported.ts';
 
-/** Inserts the arguments from `first` on. @param index null for the end */
+/**
+ * Inserts the arguments from `first` on into each matched array.
+ * @param index the index at which they are inserted, or null to append them
+ */
 function insert(c: CommandContext, first: number, index: number | null): void {
   const path = first === 2 ? LEGACY_ROOT : pathIn(c, 2);
   const inputs = inputsIn(c, first, c.argv.argc);

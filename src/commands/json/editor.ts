@@ -34,7 +34,7 @@ import type { CommandContext } from '../core/command.ts';
 import { type Input, inputOf, scalarInput } from './input.ts';
 import { fieldsBetween } from './places.ts';
 
-/** What a path with several matches may write beyond its arguments, counting this much for each item. */
+/** The most bytes that a path's matches may write in addition to the first match. Each item counts ITEM_BYTES more. */
 const MAX_MULTIPLIED_BYTES = 64 * 1024 * 1024;
 const ITEM_BYTES = 256;
 const TOO_MUCH = new ReplyError('ERR the path has too many matches for one write; use several commands');
@@ -47,9 +47,12 @@ const MAX_SWEPT_ITEMS = 4096;
 const SWEPT_ITEM_BYTES = 1024;
 
 export class Editor {
-  /** The key had a document before the command. */
+  /** True if the key had a document before the command. */
   readonly exists: boolean;
-  /** The command would have kept a container that it does not see: `NX`, or a merge. */
+  /**
+   * True if new containers are weak, and so lose against a concurrently written plain value. `NX` and merges set this,
+   * because they would have kept that value if they had seen it.
+   */
   makesWeak = false;
   private readonly c: CommandContext;
   private readonly change: CollectionChange;
@@ -58,7 +61,11 @@ export class Editor {
   private gone: Set<string> | null = null;
   private writtenBytes = 0;
 
-  /** @param i the argument with the key. @param anew it has a document without a deadline, which `setRoot` replaces */
+  /**
+   * @param i the position of the key
+   * @param anew true to replace the whole key. The key must hold a document without a deadline, and `setRoot` must
+   * follow
+   */
   constructor(c: CommandContext, i: number, anew = false) {
     this.c = c;
     this.change = c.change(i, DOCUMENT, anew);
@@ -69,7 +76,7 @@ export class Editor {
     return this.change.size;
   }
 
-  /** The key must exist. */
+  /** Returns the document as it was before the command. The key must exist. */
   get document(): Document {
     return (this.known ??= new Document(this.change.items!));
   }
@@ -80,7 +87,8 @@ export class Editor {
   }
 
   /**
-   * Runs a write for each match, and refuses if they add up to too much. @param bytes of text that each goes through
+   * Runs `write` for each match. Throws if the writes after the first exceed MAX_MULTIPLIED_BYTES together.
+   * @param bytes the length of the text that each write processes
    */
   forEach<T>(matches: readonly Value[], write: (value: Value) => T, bytes = 0): T[] {
     if ((matches.length - 1) * (ITEM_BYTES + bytes) > MAX_MULTIPLIED_BYTES) throw TOO_MUCH;
@@ -93,7 +101,7 @@ export class Editor {
     });
   }
 
-  /** Replaces everything but the key's deadline. Returns the new root. */
+  /** Replaces the whole document, but keeps the key's deadline. Returns the new root. */
   setRoot(input: Input): Value {
     const { change, exists } = this;
     for (let rank = change.size - 1; rank > 0; rank--) change.remove(change.items!.fieldAt(rank)!);
@@ -109,7 +117,10 @@ export class Editor {
     }
   }
 
-  /** Adds a member behind the others, and returns it. @param name a canonical string that the object lacks */
+  /**
+   * Appends a member to an object, and returns the member.
+   * @param name the member's name as a canonical JSON string. The object must not have this member yet
+   */
   add(object: Value, name: string, input: Input): Value {
     return this.write(object, object.prefix + MEMBER + name, this.change.drawTimestamp(), input, true);
   }
@@ -134,12 +145,15 @@ export class Editor {
     this.change.increment(own.field, by, isJoined ? addNumbers(own.text, by) : result, numOf(number), base);
   }
 
-  /** What the member's container and each twin of it have at the member's place. */
+  /** Returns the value that the member's container and each of its twins hold at the member's place, or null. */
   private ownMembers({ parent, field }: Value): (Value | null)[] {
     return alignedWith(parent!).map((container) => this.document.ownMember(container, field.slice(SUFFIX_AT)));
   }
 
-  /** @param members of one container, each once, and all that the command removes from it */
+  /**
+   * Removes members from a container and from its twins.
+   * @param members all members that the command removes from this one container, each listed once
+   */
   remove(members: readonly Value[]): void {
     const byTwin: Value[][] = [];
     for (const member of members) {
@@ -172,7 +186,7 @@ export class Editor {
       } else for (const ordinal of ordinals) change.put(part.at(ordinal).field, MARK);
   }
 
-  /** Where items may lie over its members. */
+  /** Yields the fields of the items that may override the members of a part. */
   private *fieldsOver(part: Part): Generator<string> {
     const { container, first, end } = part;
     if (isObject(container.text)) for (let ordinal = first; ordinal < end; ordinal++) yield part.at(ordinal).field;
@@ -195,7 +209,7 @@ export class Editor {
     return true;
   }
 
-  /** The container itself stays, for what others add to it meanwhile. */
+  /** Removes all members. In a cluster the container itself stays, so that concurrent additions to it survive. */
   clear(container: Value): void {
     const [from, to] = this.document.texts.ranks(container.prefix + PART, container.prefix + END);
     if (this.c.keys.isSoleMember) this.replace(container, inputOf(isObject(container.text) ? '{}' : '[]'));
@@ -203,7 +217,7 @@ export class Editor {
     else this.remove(this.document.list(container));
   }
 
-  /** @param isNew nothing was there */
+  /** @param isNew true if no value existed at this place */
   private write(parent: Value | null, field: string, num: number, input: Input, isNew: boolean): Value {
     const { change } = this;
     const { text, depth } = input;
@@ -216,7 +230,7 @@ export class Editor {
     const id = isContainer(text) ? this.idOf(field, text, isCreation, isShared) : '';
     const [own, ...parts] = itemsOf(input, id, field, num);
     const value = Value.ofItem(field, own.data, parent, '', num);
-    // what a racing write has left in an earlier container of this id
+    // A concurrent write may have left items in an earlier container with the same id. They must not reappear.
     if (isShared && change.items !== null) this.removeItemsWithin(value);
     // Every twin gets the value, so that none keeps an older one.
     const fields = isInTwins(parent, field)
@@ -264,7 +278,7 @@ export class Editor {
     }
   }
 
-  /** @param event its name in keyspace notifications */
+  /** @param event the name of the event in keyspace notifications */
   done(event: string): void {
     if (this.known !== null && this.writtenBytes > 0) this.sweepOrphans(this.known);
     if (this.writtenBytes === 0) this.change.maxShare = UNLIMITED;
@@ -277,14 +291,14 @@ export class Editor {
     const { size } = document.items;
     if (keys.isSoleMember || size === 1 || size > MAX_SWEPT_ITEMS) return;
     const dice = server.random.next() * WRITES_PER_SWEPT_ITEM;
-    // a long text counts as many items
+    // A document with long texts is swept as rarely as one with an item for every SWEPT_ITEM_BYTES bytes.
     if (dice * size > 1 || dice * document.bytes > SWEPT_ITEM_BYTES) return;
     for (const field of orphansOf(document, (timestamp) => keys.isBehindHorizon(timestamp)))
       if (!change.hasWritten(field)) change.remove(field);
   }
 }
 
-/** Is this a place that the twins of the container have too? An added element belongs to only one of them. */
+/** Returns true if the container's twins have this place too. An inserted element belongs to only one of them. */
 function isInTwins(container: Value | null, field: string): boolean {
   return container !== null && container.twins.length > 0 && !isInserted(field);
 }

@@ -49,14 +49,17 @@ class Output implements Printer {
     return this.joined.reduce((text, part) => text + part.latin1Slice(), '') + this.pieces.join('');
   }
 
-  /** As a bulk string. */
+  /** Returns the collected text as a RESP bulk string. */
   reply(): Buffer[] {
     this.join();
     return [Buffer.from(`$${this.bytes}\r\n`), ...this.joined, Buffer.from('\r\n')];
   }
 }
 
-/** Several paths make an object. Each gives an array of its matches, unless all are legacy paths. */
+/**
+ * Prints the matches of the paths. Several paths give an object with a member for each path. Each path gives an array
+ * of its matches, unless all paths are legacy paths, which give their first match.
+ */
 function* print(document: Document, paths: readonly Path[], output: Output): Work<Output> {
   const selection = new Selection(document);
   const isLegacy = paths.every((path) => path.isLegacy);

@@ -9,11 +9,11 @@ import { checkLength } from '../core/size-limits.ts';
 
 /** Reading this much text takes about as long as copying a short item. */
 const ITEM_TEXT_BYTES = 16;
-/** Others have their turn after this many values. */
+/** A time slice may end after this many values, so that other clients are served. */
 const SLICE_INPUTS = 16;
 
 export interface Input extends CutText {
-  /** Its levels of containers, and the length of its canonical text. */
+  /** The number of nested levels of containers. `bytes` is the length of the canonical text. */
   depth: number;
   bytes: number;
 }
@@ -30,10 +30,13 @@ function* prepare(given: readonly string[]): Work<Input[]> {
 }
 
 export const inputOf = (text: string): Input => atOnce(prepare([text]))[0];
-/** @param text canonical */
+/** @param text the value's JSON text, in canonical form */
 export const scalarInput = (text: string): Input => ({ text, parts: [], depth: 0, bytes: text.length });
 
-/** Reads every `step`-th argument of [from, to). Long ones are read in slices, and it throws MISS meanwhile. */
+/**
+ * Parses every `step`-th argument of [from, to) as JSON. Long arguments are parsed in time slices. In that case the
+ * function throws MISS, which suspends the command, until the result is ready.
+ */
 export function inputsIn(c: CommandContext, from: number, to: number, step = 1): Input[] {
   const { argv } = c;
   const positions: number[] = [];
@@ -42,7 +45,7 @@ export function inputsIn(c: CommandContext, from: number, to: number, step = 1):
   const begin = () => prepare(positions.map((i) => argv.str(i)));
   const place = { db: c.db, key: argv.str(1), slot: c.slot(1) };
   const inputs = runSliced(c.keys, place, { waiter: waiterOf(c), most, sources: [], begin });
-  // numbers may be longer in the canonical form
+  // The length is checked again, because numbers may be longer in the canonical form.
   for (const [k, { bytes }] of inputs.entries()) if (bytes > argv.len(positions[k])) checkLength(c, 0, bytes);
   return inputs;
 }

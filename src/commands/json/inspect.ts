@@ -14,8 +14,9 @@ import type { CommandContext, Handler } from '../core/command.ts';
 import { documentIn, hasKind, mismatch, NO_KEY, noSuchPath, pathIn, select } from './matches.ts';
 
 /**
- * Replies about each match, or about the first of a legacy path.
- * @param kind null for any. @param reply returns how many bytes of text it has gone through
+ * Calls `reply` for each match of the path, or only for the first match of a legacy path.
+ * @param kind the kind of value that the command applies to, or null for any kind
+ * @param reply writes the reply for one match, and returns how many bytes of text it has processed
  */
 function replyAbout(
   { out }: CommandContext,
@@ -55,7 +56,7 @@ export function jsonType(c: CommandContext): void {
   for (const { text } of path.isLegacy ? matches.slice(0, 1) : matches) out.bulk(kindOf(text));
 }
 
-/** `JSON.STRLEN`, which counts bytes, `JSON.ARRLEN` and `JSON.OBJLEN`. */
+/** Returns the handler of `JSON.STRLEN`, which counts bytes, of `JSON.ARRLEN` or of `JSON.OBJLEN`. */
 export function lengthCommand(kind: Kind): Handler {
   return (c) =>
     replyAbout(c, documentIn(c, 1), pathIn(c, 2, 3), kind, (document, value) => {
@@ -134,7 +135,7 @@ export function jsonResp(c: CommandContext): void {
   });
 }
 
-/** The bytes of all items for the root, and the length of its text for any other value. */
+/** Replies with the bytes of all stored items for the root, and with the length of the text for any other value. */
 export function jsonDebugMemory(c: CommandContext): void {
   const path = pathIn(c, 3, 4);
   const found = documentIn(c, 2);

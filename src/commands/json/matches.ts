@@ -25,7 +25,10 @@ export function noSuchPath({ text }: Path): ReplyError {
   return new ReplyError(`ERR Path '${full.slice(0, SHOWN_PATH_BYTES)}' does not exist`);
 }
 
-/** The path in argument i, or the root. @param most the most arguments of the command, with its name */
+/**
+ * Parses the path in argument i. A missing path is the root, in legacy syntax.
+ * @param most the most arguments that the command accepts, including its name
+ */
 export function pathIn({ argv }: CommandContext, i: number, most = argv.argc): Path {
   if (argv.argc > most) throw wrongArity(argv.lower(0));
   const text = i < argv.argc ? argv.str(i) : '.';
@@ -41,12 +44,12 @@ export function select(document: Document, steps: readonly Step[]): Value[] {
   return new Selection(document).all(steps);
 }
 
-/** For a write: a value that is matched twice counts once. */
+/** Returns the matches without duplicates, so that a write changes a value that is matched twice only once. */
 export function distinct(matches: Value[]): Value[] {
   return matches.length < 2 ? matches : [...new Map(matches.map((value) => [value.field, value])).values()];
 }
 
-/** The same without those that are inside others. */
+/** Like `distinct`, but also leaves out the matches that lie inside other matches. */
 export function outermost(matches: Value[]): Value[] {
   if (matches.length < 2) return matches;
   const fields = new Set(matches.map(({ field }) => field));
@@ -59,7 +62,7 @@ export function hasKind({ text }: Value, wanted: Kind): boolean {
   return kind === wanted || (kind === 'integer' && wanted === 'number');
 }
 
-/** The error of a legacy path that has found no value of this kind. */
+/** Returns the error for a legacy path that has matched no value of the wanted kind. */
 export function mismatch(path: Path, first: Value | undefined, wanted: Kind): ReplyError {
   // Clients look for these words in the error of `JSON.TOGGLE`.
   if (wanted === 'boolean') return new ReplyError(`${noSuchPath(path).message} or not a bool`);
@@ -68,8 +71,8 @@ export function mismatch(path: Path, first: Value | undefined, wanted: Kind): Re
 }
 
 /**
- * Changes each match of a kind in the document in argument 1. Returns a result for each match, null for one of another
- * kind. A legacy path changes them all too, and has only the last result.
+ * Changes each match of the given kind in the document in argument 1. Returns a result for each match, which is null
+ * for a match of another kind. A legacy path also changes all its matches, but returns only the last result.
  */
 export function changeEach<T>(
   c: CommandContext,

@@ -35,7 +35,10 @@ function resultOf(patches: readonly string[]): string {
   return `{${kept.map(([name, values]) => `${name}:${resultOf(values)}`).join()}}`;
 }
 
-/** Writes a value where none was. In a cluster an object is written member by member, so that two merges both count. */
+/**
+ * Writes a value where none existed. In a cluster an object is written member by member, so that two concurrent merges
+ * both take effect.
+ */
 function create(c: CommandContext, editor: Editor, text: string, write: (input: Input) => Value): void {
   if (c.keys.isSoleMember || !isObject(text)) {
     write(inputOf(text));
@@ -45,7 +48,7 @@ function create(c: CommandContext, editor: Editor, text: string, write: (input: 
   for (const [name, value] of membersOf(text)) create(c, editor, value, (input) => editor.add(object, name, input));
 }
 
-/** @param matches are distinct, and each comes before the matches inside it */
+/** @param matches the distinct matches, each of which comes before the matches inside it */
 function mergeIntoEach(c: CommandContext, editor: Editor, matches: readonly Value[], patch: string): void {
   /** The fields of the matches that no patch has reached yet. */
   const pending = new Set(matches.map(({ field }) => field));

@@ -10,14 +10,19 @@ import { isInserted } from '../../crdt/documents/document.ts';
 import { INSERTED, PLACE_GAP, PREFIX_BYTES } from '../../crdt/documents/layout.ts';
 import type { Value } from '../../crdt/documents/value.ts';
 
-/** A place grows by about a byte with each element that is put between the two newest. */
+/**
+ * The longest position identifier (place). A place grows by about a byte with each element that is inserted between the
+ * two newest elements.
+ */
 const MAX_PLACE_BYTES = 4096;
 const CROWDED = new ReplyError('ERR too many elements were inserted at this place; write the array anew with JSON.SET');
 
-/** In the places of a text's elements. It sorts before all others. */
+/**
+ * The actor in the places of the elements that were written as part of the array's text. It sorts before all others.
+ */
 const FIRST_ACTOR = '\0'.repeat(ACTOR_BYTES);
 
-/** Like a list's, it begins with one byte that does not count. */
+/** Returns an element's place. As in a list, the place begins with one byte that does not affect the order. */
 function placeIn({ field, position }: Value): string {
   return isInserted(field)
     ? field.slice(PREFIX_BYTES)

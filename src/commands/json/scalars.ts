@@ -24,7 +24,10 @@ type Operator = '+' | '*' | '**';
 /** Returns true for an integer from 2^63 on. */
 const isUnsigned = (number: string) => number.length >= SIGNED_DIGITS && !isFloat(number) && BigInt(number) > INT64_MAX;
 
-/** @param most the largest result for two integers */
+/**
+ * Applies the operator to two JSON numbers, and returns the result's text.
+ * @param most the largest allowed result if both operands are integers
+ */
 function calculate(a: string, operator: Operator, b: string, most: bigint): string {
   if (isFloat(a) || isFloat(b) || (operator === '**' && b.startsWith('-'))) {
     const [x, y] = [Number(a), Number(b)];
@@ -33,7 +36,7 @@ function calculate(a: string, operator: Operator, b: string, most: bigint): stri
     return floatText(n);
   }
   const [x, y] = [BigInt(a), BigInt(b)];
-  // only 0, 1 and -1 have a power of 64 or more that fits
+  // Only 0, 1 and -1 can be raised to 64 or more without overflow, so a larger exponent is reduced to 64 or 65.
   const n = operator === '+' ? x + y : operator === '*' ? x * y : x ** (y < 64n ? y : 64n + (y % 2n));
   if (n < INT64_MIN || n > most) throw OVERFLOW;
   return String(n);

@@ -1,4 +1,4 @@
-/** The JSON commands that write or remove values of any kind. */
+/** Implements the JSON commands that write or remove values of any kind. */
 import { ReplyError, SYNTAX_ERROR, wrongArity } from '../../base/errors.ts';
 import { DOCUMENT, eventClassOf } from '../../crdt/core/kinds.ts';
 import type { Value } from '../../crdt/documents/value.ts';
@@ -14,7 +14,7 @@ import { NO_FPHA, refuseFormat } from './unsupported.ts';
 export const NOT_AT_ROOT = new ReplyError('ERR new objects must be created at the root');
 const NOT_STATIC = new ReplyError('ERR wrong static path');
 const NO_ELEMENT = new ReplyError('ERR array index out of range');
-/** From this many items on, it is cheaper to replace the key than its items. */
+/** From this many items on, replacing the whole key is cheaper than replacing its items. */
 const MANY_ITEMS = 64;
 const ZERO = inputOf('0');
 
@@ -30,7 +30,11 @@ export function placeToAdd({ document }: Editor, { steps }: Path): { object: Val
   return parent !== undefined && isObject(parent.text) ? { object: parent, name: last.name } : null;
 }
 
-/** Returns whether it has written. @param i the argument with the key. @param only 'nx', 'xx' or '' */
+/**
+ * Writes a value at a path. Returns true if anything was written.
+ * @param i the position of the key
+ * @param only the condition: 'nx', 'xx', or '' for none
+ */
 function set(c: CommandContext, i: number, path: Path, input: Input, only: string, event: string): boolean {
   let editor = new Editor(c, i);
   editor.makesWeak = only === 'nx';
@@ -71,7 +75,8 @@ export function jsonSet(c: CommandContext): void {
 
 /**
  * Returns, for each write of JSON.MSET, whether it may only replace values. Redis resolves all paths before it writes.
- * So a path is no error there if it has matched at first, and only an earlier write of the command has removed its matches.
+ * So a path is no error there if it has matched at first, and only an earlier write of the command has removed its
+ * matches.
  */
 function onlyReplacing(c: CommandContext, paths: readonly Path[]): boolean[] {
   const written = new Set<string>();
@@ -89,7 +94,7 @@ function onlyReplacing(c: CommandContext, paths: readonly Path[]): boolean[] {
 export function jsonMset(c: CommandContext): void {
   const { argv, keys, db } = c;
   if (argv.argc % 3 !== 1) throw wrongArity('json.mset');
-  // nothing may be missing once the first is written
+  // All keys are looked up first, because no lookup may throw MISS once a key has been written.
   for (let i = 1; i < argv.argc; i += 3) keys.peekForWrite(db, argv.str(i), c.slot(i));
   const inputs = inputsIn(c, 3, argv.argc, 3);
   const paths = inputs.map((_, k) => pathIn(c, 2 + 3 * k));
@@ -97,7 +102,8 @@ export function jsonMset(c: CommandContext): void {
   let isComplete = true;
   const { notify } = keys.listener;
   const events: Parameters<NonNullable<typeof notify>>[] = [];
-  // a later path may lead into an earlier value, so they can't all be checked first
+  // A later path may lead into a value that this command writes, so the paths cannot all be checked first. The writes
+  // are undone if one fails, and so their keyspace events are held back until the end.
   if (notify !== null) keys.listener.notify = (...event) => void events.push(event);
   try {
     keys.undo.allOrNothing(() => {

@@ -1,4 +1,4 @@
-/** DUMP and RESTORE, in Redis's own format. */
+/** Implements DUMP and RESTORE, with Redis's own payload format. */
 
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { COPY_AT_ONCE } from '../../base/limits.ts';
@@ -18,10 +18,10 @@ import { clampDeadline, integer, integer64, waiterOf } from '../core/args.ts';
 import { type CommandContext, type CommandSpec, RO_ACCESS } from '../core/command.ts';
 import { isLong, replyParts } from '../core/long-replies.ts';
 
-/** The usual minimum size of an item in a payload. */
+/** The usual minimum size of an item in a payload, in bytes. */
 const ITEM_BYTES = 16;
 
-/** The tools ask for a dump up to this size, and read a larger key in pages. */
+/** A Bloom filter of up to this size is always dumped. The tools rely on that, and read only larger keys in pages. */
 const SURELY_DUMPED_BYTES = 32 * 1024 * 1024;
 const LONG_FILTER = new ReplyError('ERR there is no memory for a dump of this Bloom filter: use BF.SCANDUMP');
 
@@ -34,7 +34,7 @@ function dump(c: CommandContext): void {
   const write = () => dumpValue(o, c.server.config.num('set-max-intset-entries'), c.now);
   const items = o.type === STRING ? null : o.state!.itemsOf(o.type)!;
   if (o.type === ZSET) ranksOf(c, 1, items!);
-  // a filter's empty pages take room only in its dump
+  // A Bloom filter's empty pages are not stored, but they take space in its dump.
   const bytes = o.type === BLOOM ? bytesOf(layersOf(items!)) : (o.state?.bytes ?? 0);
   if (o.type === BLOOM && bytes > Math.max(c.server.memory.command, SURELY_DUMPED_BYTES)) throw LONG_FILTER;
   const work = isModuleType(o.type) ? bytes / ITEM_BYTES : (items?.size ?? 0);
@@ -59,7 +59,7 @@ function payloadIn({ buf, offsets }: Argv): Buffer {
   return buf.subarray(offsets[6], offsets[7]);
 }
 
-/** Reads a payload. For many items the leaves are built as well. */
+/** Verifies and parses a payload. For a collection with many items, it also builds the B-tree leaves. */
 function* readPayload(argv: () => Argv, place: RestoreTarget): Work<Payload> {
   const bytes = payloadIn(argv());
   if (!(yield* verifyDumpInSlices(bytes))) throw new ReplyError('ERR DUMP payload version or checksum are wrong');
@@ -71,10 +71,10 @@ function* readPayload(argv: () => Argv, place: RestoreTarget): Work<Payload> {
   return { value: { ...(value as CollectionValue), items: made }, eventBytes: made.eventBytes };
 }
 
-/** The value in argument 3. */
+/** Returns the value of the payload in argument 3. A long payload is parsed in time slices. */
 function restoredValue(c: CommandContext, place: RestoreTarget): RestoredValue {
   const { argv, client, db, keys } = c;
-  // a waiting client has a copy of the arguments
+  // `argv` is reused while the command is suspended, so the suspended client's copy of the arguments is read.
   const begin = () => readPayload(() => client.suspension.argv ?? argv, place);
   const task = { waiter: waiterOf(c), most: argv.len(3) / ITEM_BYTES, sources: [], begin };
   return runSliced(keys, { db, key: argv.str(1), slot: c.slot(1) }, task).value;

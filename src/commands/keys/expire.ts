@@ -15,7 +15,7 @@ const NX = 1;
 const XX = 2;
 const GT = 4;
 const LT = 8;
-/** Up to this number, ms can be added exactly. */
+/** Below this number of ms, a deadline can be computed exactly with doubles. */
 const MAX_EXACT = 2 ** 52;
 
 function readConditions(argv: Argv): number {
@@ -34,7 +34,10 @@ function readConditions(argv: Argv): number {
   return flags;
 }
 
-/** The deadline in argument 2, in ms since 1970; 0 for earlier ones. @param seconds the argument's unit */
+/**
+ * Parses the expiry time in argument 2, and returns it in ms since 1970. Any earlier time gives 0.
+ * @param seconds true if the argument is in seconds, false if it is in ms
+ */
 function deadlineIn(c: CommandContext, name: string, seconds: boolean, relative: boolean): number {
   const ms = c.argv.int(2) * (seconds ? 1000 : 1) + (relative ? c.now : 0);
   if (ms > 0 && ms < MAX_EXACT) return ms;
@@ -51,7 +54,10 @@ function deadlineIn(c: CommandContext, name: string, seconds: boolean, relative:
   return when <= 0n ? 0 : clampDeadline(when);
 }
 
-/** Finds a live key whose deadline will change: its record, or its object. Both are empty if there is none. */
+/**
+ * Finds the live key whose deadline will change, and returns its packed record or its object. For a missing key the
+ * address is NOT_PACKED and the object is null.
+ */
 function findForExpire(c: CommandContext): { address: RecordAddress; o: StoredKey | null } {
   const { keys, db } = c;
   const { buf, offsets } = c.argv;
@@ -59,7 +65,10 @@ function findForExpire(c: CommandContext): { address: RecordAddress; o: StoredKe
   return { address, o: address !== NOT_PACKED ? null : keys.peekForWrite(db, c.argv.str(1), c.slot(1)) };
 }
 
-/** @param seconds the argument's unit; @param relative it is counted from now */
+/**
+ * @param seconds true if the time is in seconds, false if it is in ms
+ * @param relative true if the time counts from now
+ */
 function expireHandler(name: string, seconds: boolean, relative: boolean): Handler {
   return (c) => {
     const { argv, keys, db } = c;
@@ -85,7 +94,7 @@ function expireHandler(name: string, seconds: boolean, relative: boolean): Handl
   };
 }
 
-/** A missing deadline counts as infinite. */
+/** Returns true if NX, XX, GT and LT allow the change. A missing deadline (0) counts as infinite. */
 function conditionsHold(flags: number, current: number, wanted: number): boolean {
   if (flags & NX && current !== 0) return false;
   if (flags & XX && current === 0) return false;
@@ -93,7 +102,7 @@ function conditionsHold(flags: number, current: number, wanted: number): boolean
   return !(flags & LT && current !== 0 && wanted >= current);
 }
 
-/** Replies -2 for a missing key, and -1 for a key without a deadline. */
+/** Returns the handler of TTL or a variant, which replies -2 for a missing key, and -1 for a key without a deadline. */
 function ttlHandler(seconds: boolean, absolute: boolean): Handler {
   return (c: CommandContext) => {
     const { keys } = c;

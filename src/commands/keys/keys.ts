@@ -26,15 +26,15 @@ const SUM_TIPS = ['request_policy:multi_shard', 'response_policy:agg_sum'];
 const OBJECT_KEY: KeySpec[] = [{ flags: ['RO'], begin: 2, range: { last: 0, step: 1 } }];
 const DB_RANGE = new ReplyError('ERR DB index is out of range');
 
-/** Redis frees larger keys in the background, and counts them. */
+/** Redis's UNLINK frees keys with more entries than this in the background, and counts them in INFO. */
 const LAZY_ENTRIES = 64;
 
 function del(c: CommandContext): void {
   const { argv, keys, db } = c;
   const { buf, offsets } = argv;
-  // a removal that may be undone needs all items, and so does one that records their increments
+  // A deletion needs all items of a collection in memory if it may be undone, or if it records the items' increments.
   if (keys.undoLog.isRecording || keys.writesChanges) keys.scope.leafUse = WHOLE_KEYS;
-  // no key may be missing from memory once the first is removed
+  // The later keys are looked up first, because no lookup may throw MISS once a key has been removed.
   for (let i = 2; i < argv.argc; i++)
     if (keys.peekRecord(db, buf, offsets[2 * i], offsets[2 * i + 1]) === 0) keys.objectOf(db, argv.str(i), c.slot(i));
   let n = 0;
@@ -92,7 +92,8 @@ function type(c: CommandContext): void {
 // ---------------------------------------------------------------------- names
 
 /**
- * Is the command alone? Other parts of a transaction or script may have run already, and can't run again for a copy.
+ * Returns true if the command is not nested. Only then can it wait for a long copy, because earlier commands of a
+ * transaction or script may have run already, and cannot run again.
  */
 function isStandaloneCommand(c: CommandContext): boolean {
   return c.whole === c.argv;
@@ -122,7 +123,7 @@ function renameHandler(onlyNew: boolean): (c: CommandContext) => void {
   };
 }
 
-/** The database in argument i. */
+/** Returns the database whose number is in argument i. */
 function databaseArgument(c: CommandContext, i: number): Database {
   const n = integer32(c.argv, i);
   const db = c.keys.databasesByNumber[n];
@@ -130,7 +131,7 @@ function databaseArgument(c: CommandContext, i: number): Database {
   return db;
 }
 
-/** The copy may go to another database. */
+/** Returns the key positions of COPY. With the option DB, it also records the destination's database in `argv`. */
 function keysOfCopy(argv: Argv, table: CommandTable): number[] {
   for (let i = 3; i + 1 < argv.argc; i++) {
     const n = argv.is(i, 'DB') ? argv.int(++i) : -1;
@@ -213,7 +214,7 @@ function flushHandler(all: boolean): (c: CommandContext) => void {
     const { argv } = c;
     if (argv.argc > 2 || (argv.argc === 2 && !argv.is(1, 'ASYNC') && !argv.is(1, 'SYNC'))) throw SYNTAX_ERROR;
     const databases = all ? c.keys.databases : [c.db];
-    // an empty database needs no record, unless it may have keys elsewhere
+    // An unused database needs no flush record, unless other nodes or sites may have keys in it.
     const alone = c.server.allKeys.isAlone && !c.server.sites?.mayExist;
     c.server.allKeys.mustHaveAllKeys();
     c.server.routing?.cluster.status.mustBeMember();
@@ -233,7 +234,7 @@ const FLUSH_NOT_ALONE = new ReplyError(
   'ERR a cluster with groups of keys can not flush in a transaction or script; send FLUSHDB or FLUSHALL as a command of its own',
 );
 
-/** With groups of keys a flush is an entry of each log too. */
+/** Flushes a cluster with key groups, where the flush must also be an entry in each group's log. */
 function flushThroughLogs(
   { server, keys, whole, argv }: CommandContext,
   flush: () => Promise<void> | null,

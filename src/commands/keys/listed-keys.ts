@@ -19,34 +19,37 @@ import { type CommandContext, RunAgain } from '../core/command.ts';
 /** The first fetch of a scan covers at least FIRST_KEYS keys, and each further fetch covers GROWTH times as many. */
 const FIRST_KEYS = 512;
 const GROWTH = 16;
-/** What a listed key takes beside its name, in bytes. */
+/** The memory in bytes that a listed key takes besides its name. */
 const LISTED_BYTES = 96;
-/** Lua prints 14 digits of a number, and a cursor has up to 16: those of scripts are multiples of this. */
+/** Lua prints 14 digits of a number, and a cursor has up to 16. So the cursors of scripts are multiples of this. */
 export const LUA_ROUNDING = 100;
 const ALL = Number.POSITIVE_INFINITY;
 
-/** The partitions that are listed for the client; null for all. */
+/** Returns the partitions that this node lists for the client, or null for all. */
 type PortionOf = () => Promise<Portion> | Portion | null;
 
-/** Is every key of the present database in this node's memory? */
+/** Returns true if every key of the current database is in this node's memory. */
 export function areAllAtHand({ client, db, server }: CommandContext): boolean {
   const areHere = server.allKeys.isAlone || client.progress?.listing?.isFlushed(db) === true;
   return areHere && db.shards.every((shard) => shard.complete);
 }
 
-/** Is the present command answered here? After a flush or SWAPDB nothing can be fetched, since these are not undone. */
+/**
+ * Returns true if the current command is nested, and the functions of this file can answer it. After a flush or SWAPDB
+ * no names can be fetched, because those commands cannot be undone.
+ */
 export function isListed(c: CommandContext): boolean {
   c.server.allKeys.mustHaveAllKeys();
   return c.whole !== c.argv && (c.mayRunAgain || areAllAtHand(c));
 }
 
-/** Undoes the whole command, and runs it again when the listing has more. */
+/** Undoes the whole script or transaction, and runs it again when `fetch` has added to the listing. */
 function fetchAndRunAgain(c: CommandContext, fetch: (listing: KeyListing) => Promise<unknown>): never {
   const { client, keys, server } = c;
   const listing = (client.keepProgress().listing ??= new KeyListing(keys));
   if (listing.failure !== null) throw listing.failure;
   if (++listing.fetches > MAX_SCRIPT_WAITS) throw WAITS_TOO_OFTEN;
-  // another node would list another portion
+  // The command must stay on this node, because another node would list a different portion of the keys.
   if (server.allKeys.scanOwners !== null && client.routing.seesMore && keys.groups.isEmpty)
     client.routing.mustRunHere = true;
   const fetched = Promise.resolve(listing).then(fetch);
@@ -95,7 +98,7 @@ function stretchAt(c: CommandContext, search: Search, cursor: number, least: num
   );
 }
 
-/** The keys that are sought among about `count` from the cursor on. */
+/** Runs one SCAN step. Returns the keys that match the search, among about `count` keys from the cursor on. */
 export function listStep(
   c: CommandContext,
   search: Search,
@@ -107,7 +110,7 @@ export function listStep(
   if (!areAllAtHand(c)) {
     const stretch = stretchAt(c, search, cursor, count, portionOf);
     const made = c.client.progress!.listing!.step(stretch, cursor, count);
-    // a cursor may lie just before the end of a stretch
+    // A rounded cursor may lie just before the end of a stretch. The step then continues in the next stretch.
     const isAtEnd = made.keys.length === 0 && made.cursor !== 0 && made.cursor - cursor < LUA_ROUNDING;
     return isAtEnd ? listStep(c, search, made.cursor, count, portionOf) : made;
   }
@@ -127,13 +130,13 @@ export function listAll(c: CommandContext, search: Search, portionOf: PortionOf)
   return pages.flat();
 }
 
-/** Some key, or null if there is none. */
+/** Returns a random key, or null if the database is empty. */
 export function listRandom(c: CommandContext, portionOf: PortionOf): string | null {
   const search: Search = { db: c.db, pattern: null, type: null };
   const fraction = c.server.random.next();
   const isAtHand = areAllAtHand(c);
   let start = Math.floor(fraction * POSITIONS);
-  // all calls of a command choose from the same keys, so that these are fetched once
+  // All RANDOMKEY calls of a script or transaction choose from the same sample, so that it is fetched only once.
   if (!isAtHand) start = (c.client.keepProgress().listing ??= new KeyListing(c.keys)).sampleFrom ??= start;
   const wanted = isAtHand ? 1 : FIRST_KEYS;
   const sample = new Set<string>();
@@ -147,7 +150,7 @@ export function listRandom(c: CommandContext, portionOf: PortionOf): string | nu
   return [...sample][Math.floor(c.server.random.next() * sample.size)] ?? null;
 }
 
-/** The number of keys. */
+/** Returns the number of keys in the current database. */
 export function listSize(c: CommandContext): number {
   const { client, db, server } = c;
   const known = client.progress?.listing;

@@ -16,8 +16,8 @@ import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { isListed, LUA_ROUNDING, listAll, listRandom, listStep } from './listed-keys.ts';
 
 /**
- * Programs look for the keys of a hash tag at the master of its slot alone. So that node lists them, whether or not
- * they are in its portion.
+ * Returns a function that extends this node's portion of the keys by the slot of the pattern's hash tag, if this node
+ * is that slot's master. Programs look for the keys of a hash tag only there.
  */
 function withTag({ server }: CommandContext, pattern: string | null): (portion: Portion) => Portion {
   const tag = /^[^{]*(\{[^}*?[\\]+\})/.exec(pattern ?? '')?.[1];
@@ -28,16 +28,21 @@ function withTag({ server }: CommandContext, pattern: string | null): (portion: 
   return (portion) => ({ ...portion, has: (p) => partitions.includes(p) || portion.has(p) });
 }
 
-/** Asks which partitions this node lists for the client; null for all. It may be called after the handler. */
+/**
+ * Returns a function that asks which partitions this node lists for the client, where null means all. That function may
+ * be called after the handler has returned.
+ */
 function portionFor(c: CommandContext, pattern: string | null): () => Promise<Portion> | null {
   const { client, server } = c;
   return () => (server.allKeys.addsUp(client) ? server.allKeys.portion(client).then(withTag(c, pattern)) : null);
 }
 
-/** A larger COUNT is taken for this many keys. */
+/** A larger COUNT is reduced to this many keys. */
 export const MAX_STEP_KEYS = 100_000;
 
-/** Replies the cursor of a step and the keys that `choose` takes of it, at once or when the step is made. */
+/**
+ * Replies with a step's cursor and with the keys that `choose` selects. The reply is deferred if `step` is a promise.
+ */
 export function replyStep<Step extends ScanStep>(
   c: CommandContext,
   step: Step | Promise<Step>,
@@ -56,7 +61,10 @@ export function replyStep<Step extends ScanStep>(
   else reply(c.out, step);
 }
 
-/** Scripts keep cursors with `tostring`. One that Lua rounded up would skip a key, so it is rounded down here. */
+/**
+ * Rounds a cursor down for a script. Scripts keep cursors with `tostring`, and if Lua rounded up, a key would be
+ * skipped.
+ */
 function cursorForLua(from: number, next: number): number {
   const rounded = next - (next % LUA_ROUNDING);
   return rounded > from ? rounded : next;
@@ -97,7 +105,7 @@ function keysCommand(c: CommandContext): void {
   const portion = portionFor(c, pattern)();
   const collect = async () => {
     const found: string[] = [];
-    // without a portion nothing is awaited first, so the walk begins before the next command of a transaction
+    // Without a portion nothing is awaited first, so the walk begins before the next command of a transaction runs.
     for await (const page of allKeys.all(db, portion === null ? null : await portion))
       for (const key of page) if (pattern === '*' || globMatch(pattern, key)) found.push(key);
     return (out: ReplyWriter) => {

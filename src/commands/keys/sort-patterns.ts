@@ -1,7 +1,7 @@
 /**
- * Looks up the values that the `BY` and `GET` patterns of `SORT` refer to. The names of these *pattern keys* follow from
- * the elements, so a run of the command may find that it lacks some. It then writes nothing, and runs again when they
- * are at hand. Only the last run counts, and that run reads the source and writes the target in one step.
+ * Looks up the values to which the `BY` and `GET` patterns of `SORT` refer. The names of these *pattern keys* follow
+ * from the elements, so a run of the command may find that it lacks some. It then writes nothing, and runs again when
+ * they are at hand. Only the last run counts, and that run reads the source and writes the target in one step.
  *
  * - A single node reads all pattern keys itself.
  * - A script or transaction adds them to its own keys.
@@ -34,7 +34,7 @@ const FETCH_VALUES = tunable('sort-fetch-values', 4096, 1);
 /** The position of the source among the arguments. */
 const SOURCE = 1;
 
-/** The value of a string, or of a hash's field. */
+/** Refers to the value of a string, or with `field` to the value of a hash's field. */
 export interface ValueRef {
   key: string;
   field: string | null;
@@ -55,7 +55,7 @@ export function valueRefOf(pattern: string, element: string): ValueRef | null {
   };
 }
 
-/** Counts the memory that BY and GET take. It grows with the product of elements and patterns, whatever is stored. */
+/** Counts the memory that BY and GET take, which grows with elements times patterns, however little is stored. */
 export class MemoryBudget {
   private readonly most: number;
   private used = 0;

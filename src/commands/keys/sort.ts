@@ -31,19 +31,19 @@ import { lookUpValues, MemoryBudget, type ValueRef, type Values, valueRefOf } fr
 const NOT_NUMBERS = new ReplyError("ERR One or more scores can't be converted into double");
 
 interface Options {
-  /** The pattern of values to sort by; null to sort by the elements. */
+  /** The pattern of the values to sort by, or null to sort by the elements. */
   by: string | null;
   gets: string[];
-  /** The elements keep their order. */
+  /** True if the elements keep their order. */
   unsorted: boolean;
   alpha: boolean;
-  /** The order of ALPHA; null for that of bytes, which STORE always has, as in Redis. */
+  /** The collation for ALPHA, or null to compare bytes. As in Redis, STORE always compares bytes. */
   collator: Intl.Collator | null;
   descending: boolean;
   start: number;
-  /** Negative for all. */
+  /** The most elements to return. A negative number means all. */
   count: number;
-  /** The argument with the target; 0 for none. */
+  /** The position of the destination key, or 0 if the result is not stored. */
   store: number;
 }
 
@@ -79,14 +79,15 @@ function readOptions(argv: Argv, reads: boolean): Options {
 
 // ---------------------------------------------------------------------- the order
 
-/** A number of values. */
+/** The values of the result, which are read by their index. */
 interface SortResult {
   count: number;
   at: (i: number) => string | null;
 }
 
 /**
- * Yields the values that it needs looked up, and returns the result. If it yields nothing, others may have their turn.
+ * Sorts the elements, and returns the result. The generator yields each list of values that the caller must look up. It
+ * yields undefined where a time slice may end.
  */
 function* sortElements(
   elements: Texts,
@@ -107,7 +108,7 @@ function* sortElements(
   const shown = (i: number) => elements.at(order === null ? start + i : order[start + i]);
   if (gets.length === 0) return { count: end - start, at: shown };
   const values = (end - start) * gets.length;
-  // the elements themselves are there anyway, once
+  // A lone `GET #` is not charged, because it only returns the elements, which are in memory anyway.
   for (const get of gets)
     if (get !== '#' || gets.length > 1) budget.charge((end - start) * (SORT_VALUE_BYTES + get.length));
   if (gets.length > 1)
@@ -121,7 +122,10 @@ function* sortElements(
   return { count: values, at: (i) => (gets[i % gets.length] === '#' ? elementOf(i) : found[i]) };
 }
 
-/** @param weights null to sort by the elements themselves */
+/**
+ * Returns the indexes of the elements in ascending order of their weights.
+ * @param weights the values to sort by, or null to sort by the elements themselves
+ */
 function* orderByWeights(elements: Texts, weights: Values | null, { alpha, collator }: Options): Work<Uint32Array> {
   if (collator !== null)
     return yield* collate(collator, elements.count, (i) => (weights === null ? elements.at(i) : weights[i]));
@@ -137,7 +141,7 @@ function* orderByWeights(elements: Texts, weights: Values | null, { alpha, colla
         putScore(w, numberOf(weight));
         w.rawStr(element);
       } else if (weight !== null) {
-        // missing values come first
+        // The leading byte makes a missing weight sort before every other weight, even an empty one.
         w.u8(1);
         w.rawStr(weight);
       }
@@ -149,7 +153,7 @@ function* orderByWeights(elements: Texts, weights: Values | null, { alpha, colla
 
 const DECIMAL = /^[\t-\r ]*[+-]?(\d+\.?\d*|\.\d+)(e[+-]?\d+)?$/i;
 
-/** Reads a number like strtod. A missing one is 0. */
+/** Parses a weight as C's `strtod` does. A missing weight is 0. */
 function numberOf(weight: string | null): number {
   if (weight === null || weight === '') return 0;
   if (INFINITY.test(weight)) return weight.startsWith('-') ? -Infinity : Infinity;
@@ -162,7 +166,7 @@ function numberOf(weight: string | null): number {
 
 const SORTED = [LIST, SET, ZSET];
 
-/** The elements in their own order, reversed if that will not change any more. */
+/** Returns the elements in the collection's own order. With DESC they are reversed here if no sorting follows. */
 function* elementsOf(items: Items, type: number, options: Options, isScripted: boolean): Work<Texts> {
   const { unsorted, descending, store } = options;
   const elements = new Texts(items.size);
@@ -175,14 +179,14 @@ function* elementsOf(items: Items, type: number, options: Options, isScripted: b
   const backwards = unsorted && descending;
   if (type === ZSET) yield* scoreOrderOf(items).each(add, backwards);
   else yield* items.each(add, backwards);
-  // a set has no order, but stored results and scripts must be the same on every node
+  // A set has no order of its own. It is sorted for STORE and for scripts, whose results must be the same on all nodes.
   if (type !== SET || !unsorted || (store === 0 && !isScripted)) return elements;
   const order = yield* elements.orderInSlices();
   if (descending) order.reverse();
   return textsOf(Array.from(order, (i) => elements.at(i)));
 }
 
-/** Returns the result for these elements. */
+/** Sorts the elements, and looks up the values that their patterns refer to. */
 function* resultOf(c: CommandContext, elements: Texts, options: Options): Work<SortResult> {
   const budget = new MemoryBudget(c.server);
   const steps = sortElements(elements, options, budget);
@@ -194,7 +198,10 @@ function* resultOf(c: CommandContext, elements: Texts, options: Options): Work<S
   return step.value;
 }
 
-/** @param timestamp the event's, or a unique one */
+/**
+ * Builds the items of a list from the result.
+ * @param timestamp the timestamp of the write's event, or another unique timestamp
+ */
 function* listOf({ count, at }: SortResult, actor: number, timestamp: number): Work<BulkItems> {
   const list = new ListWriter(actor, timestamp);
   yield* inSlices(count, (from, to) => {
@@ -205,8 +212,8 @@ function* listOf({ count, at }: SortResult, actor: number, timestamp: number): W
 }
 
 /**
- * Stores the elements as a list in argument i.
- * @param to the event's timestamp
+ * Stores the items as a list in the key in argument i. An empty result deletes the key.
+ * @param to the timestamp of the write's event
  */
 function storeList(c: CommandContext, i: number, items: BulkItems, to: number): void {
   const { argv, keys, db } = c;
@@ -252,7 +259,7 @@ function sort(reads: boolean): Handler {
     if (!SORTED.includes(type)) throw WRONG_TYPE;
     const items = o === null ? null : o.state!.itemsOf(type)!;
     if (type === ZSET) {
-      // Redis moves a sorted set out of its compact encoding for this
+      // Redis converts a sorted set from its compact encoding before sorting it, which OBJECT ENCODING shows.
       o!.flags |= RAW;
       ranksOf(c, 1, items!);
     }
@@ -261,7 +268,7 @@ function sort(reads: boolean): Handler {
       const elements = items === null ? new Texts(0) : yield* elementsOf(items, type, options, isScripted);
       return yield* resultOf(c, elements, options);
     };
-    // all looked up values must be from the same moment
+    // A sort that looks up values does not run in time slices, because all values must be from the same moment.
     const isAhead = !looksUp && items !== null && isLong(c, items.size);
     if (options.store === 0) {
       const write = function* (w: ReplyWriter) {
@@ -311,7 +318,7 @@ function keysOfSort(argv: Argv): number[] {
   return [1, ...(target === 0 ? [] : [target]), ...argv.extraPositions()];
 }
 
-/** The first option that names keys by a pattern, if everything before it is valid. */
+/** Returns the first option that names keys by a pattern, or null if there is none or an earlier option is invalid. */
 function patternOption(argv: Argv): string | null {
   for (let i = 2; i < argv.argc; i++) {
     const left = argv.argc - i - 1;

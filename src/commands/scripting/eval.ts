@@ -60,7 +60,7 @@ const NO_SCRIPT = new ReplyError('NOSCRIPT No matching script. Please use EVAL.'
 const NO_FUNCTION = new ReplyError('ERR Function not found');
 const TOO_LONG = new ReplyError('ERR the script took too long in code where it could not be paused, and was ended');
 const KILLED = new ReplyError('ERR Script killed by user with SCRIPT KILL...');
-/** A long script runs in slices of this many ms. */
+/** A long script runs in time slices of this many ms. */
 const SLICE_MS = 20;
 /**
  * A script whose pause has ended in a restart this many times runs without pauses, like one that has written. A node of
@@ -70,7 +70,7 @@ const MAX_LOST_PAUSES = 3;
 
 // ---------------------------------------------------------------------- rewriting
 
-/** The number of keys that a command names. Throws if it is wrong. */
+/** Returns the number of keys that the command names. Throws if that number is invalid. */
 function keyCount(argv: Argv, how: By): number {
   const n = argv.int(2) || parseInt64(argv.str(2));
   if (n === null) throw how === 'function' ? new ReplyError('ERR Bad number of keys provided') : NOT_AN_INTEGER;
@@ -82,7 +82,10 @@ function keyCount(argv: Argv, how: By): number {
 /** The meaning of a command's first argument: a script, the SHA1 of one, or a function's name. */
 export type By = 'source' | 'sha' | 'function';
 
-/** The command that runs a script or function. A script is compiled if necessary, and named by its SHA1. */
+/**
+ * Returns the body, the internal command that runs the script or function. The body names a script by its SHA1, so a
+ * script that is given as source is compiled and cached first.
+ */
 function bodyOf(c: CommandContext, how: By): Argv {
   const { argv, client, server } = c;
   const given = how === 'source' ? '' : nameAt(argv, 1);
@@ -104,7 +107,7 @@ function bodyOf(c: CommandContext, how: By): Argv {
   if (known?.seesAllKeys !== false) (client.transaction ?? client.routing).seesMore = true;
   const seed = Math.floor(server.random.next() * 2 ** 31);
   const db = client.transaction?.db ?? client.db;
-  // the server's own scripts use the usual names
+  // `rename-command` applies only to scripts from connections. The server's own scripts use the usual names.
   const names = client.origin !== 'connection' ? null : (c.table.names?.text ?? null);
   const reach =
     script === undefined || names !== null || server.routing === null ? ANY_KEY : reachOfScript(script, c.table);
@@ -114,7 +117,10 @@ function bodyOf(c: CommandContext, how: By): Argv {
   return writeBody(c, db, called, seed, server.clock.now());
 }
 
-/** The same for a transaction, where EXEC reports errors. */
+/**
+ * Returns the function for `CommandSpec.becomes`. Inside MULTI it returns null instead of throwing, because EXEC
+ * reports the error.
+ */
 function becomes(how: By): (c: CommandContext) => Argv | null {
   return (c) => {
     if (c.client.transaction === null) return bodyOf(c, how);
@@ -129,14 +135,14 @@ function becomes(how: By): (c: CommandContext) => Argv | null {
 
 // ---------------------------------------------------------------------- running
 
-/** Random numbers that are the same in each run of a script. */
+/** A source of random numbers that gives the same sequence in each run of a script. */
 class Seeded implements Random {
   private state: number;
   constructor(seed: number) {
     this.state = seed;
   }
   private word(): number {
-    // mulberry32
+    // This is the Mulberry32 generator.
     this.state = (this.state + 0x6d2b79f5) | 0;
     let x = Math.imul(this.state ^ (this.state >>> 15), this.state | 1);
     x ^= x + Math.imul(x ^ (x >>> 7), x | 61);
@@ -160,46 +166,48 @@ const CAN_NOT_WAIT = errorBytes(WAITS_AFTER_FLUSH);
 const NO_FLUSH = refused('A script can not flush a cluster: send FLUSHDB or FLUSHALL as a command of its own');
 /** The first character of an error reply: '-'. */
 const ERROR = 45;
-/** The first word of an error is its code, which clients use. A script may raise an error without one. */
+/**
+ * The start of the reply for an error that a script raises without a code. Clients take the first word for the code.
+ */
 const NAMELESS = '-ERR unknown error';
 const OK = Buffer.from('+OK\r\n', 'latin1');
 
 const hasArity = ({ arity }: Command, { argc }: Argv) => (arity > 0 ? argc === arity : argc >= -arity);
 
-/** One run of a script, with its calls. */
+/** One run of a script. The Lua VM calls this object for each command that the script sends. */
 class Run implements ScriptHost {
   private readonly c: CommandContext;
   private readonly readOnly: boolean;
   private readonly timeMs: number;
   private readonly random: Random;
-  /** The client's number of the database. SELECT only changes it for the script. */
+  /** The database's number as the client uses it. SELECT changes the database only for the script. */
   private db: number;
   private readonly part = new Argv(0);
   readonly unnamedKeys: UnnamedKeys;
   private readonly reply: ScriptBytes = { buf: OK, start: 0, end: 0 };
-  /** When it began, and when it continued after a pause, in ms of the monotonic clock. */
+  /** The times at which the script began, and at which it continued after a pause, in ms of the monotonic clock. */
   readonly began: number;
   private wentOn: number;
   private readonly mayPause: boolean;
   private hasWritten = false;
   /** True if a call that writes or publishes has succeeded. */
   private hasChanged = false;
-  /** The errors of its calls that a client would answer by sending the script again. */
+  /** The errors of the script's calls to which a client would react by sending the script again. */
   private refusals: Set<string> | null = null;
-  /** The bytes that it has put into the journal, or published. */
+  /** The number of bytes that the script has put into the journal or has published. */
   private written = 0;
   /** The number of calls so far. */
   private calls = 0;
   private readonly seed: number;
-  /** The last error that a command has replied and that was counted for that command. */
+  /** The last error of a call that INFO has already counted. It is not counted again if the script passes it on. */
   private counted: string | null = null;
-  /** Other parts of its transaction have written. */
+  /** True if the script is part of a transaction, whose other commands may have written. */
   private readonly isPart: boolean;
-  /** The user's rights; null for all rights. */
+  /** The user's ACL rights, or null if the user has all rights. */
   private readonly rights: Rights | null;
   private readonly names: CommandNames | null;
 
-  /** @param before the run that was paused. This one begins again, because keys may have changed meanwhile */
+  /** @param before the paused run that this one replaces, because keys may have changed during the pause */
   constructor(
     c: CommandContext,
     db: number,
@@ -250,7 +258,9 @@ class Run implements ScriptHost {
     return this.rights === null || denialOf(this.rights, command, this.part, this.c.table) === null;
   }
 
-  /** A script has the rights of its user. */
+  /**
+   * Returns an error if the script's user may not run the current call, and records it in `ACL LOG`. Otherwise null.
+   */
   private forbids(command: Command): string | null {
     const { c, part, rights } = this;
     if (rights === null) return null;
@@ -291,8 +301,8 @@ class Run implements ScriptHost {
     const option = this.rights && optionDenied(this.rights, command, part);
     if (option !== null) return this.answerItself(command, Buffer.from(`-${option}\r\n`, 'latin1'));
     if (this.readOnly && command.mayReplicate) return this.reject(command, READ_ONLY);
-    // As in Redis when memory is full, a script that has written may go on. Otherwise a job that it moves could be
-    // lost.
+    // A script that has written may continue, as in Redis when memory is full. Otherwise a job that the script moves
+    // from one key to another could be lost.
     if (command.addsData && !this.hasWritten && c.refusesNewData) return this.reject(command, DISK_IS_FULL);
     if (name === 'time') return this.answerItself(command, this.time());
     if (name === 'select') return this.answerItself(command, this.select());
@@ -330,7 +340,10 @@ class Run implements ScriptHost {
     return reply;
   }
 
-  /** Answers a call that may not run with this error, and counts it for INFO. @param command null if it is unknown */
+  /**
+   * Answers a call that may not run with `error`, and counts it for INFO.
+   * @param command the called command, or null if it is unknown
+   */
   private reject(command: Command | null, error: Buffer): ScriptBytes {
     if (this.isCounted) {
       if (command !== null) command.stat.rejected++;
@@ -360,7 +373,10 @@ class Run implements ScriptHost {
     this.c.server.stats.countErrorReply(this.counted, command?.write ?? false);
   }
 
-  /** All that a script writes or publishes stays in memory until it ends. Throws if the present call is too much. */
+  /**
+   * Counts the arguments of a call that writes or publishes, and throws if they exceed the memory limit of a command.
+   * Everything that a script writes or publishes stays in memory until the script ends.
+   */
   private countWrite(command: Command): void {
     const { part } = this;
     const most = this.c.server.memory.command;
@@ -370,15 +386,18 @@ class Run implements ScriptHost {
     if (!command.write) this.written += bytes;
   }
 
-  /** The name of the present call, which is the same in every run of the script. */
+  /** Returns a name for the current call, which is the same in every run of the script. */
   private nameOf(): string {
     return [this.seed, this.calls, ...this.part.strings()].join(' ');
   }
 
-  /** Waits for a reply. The script is undone, and then runs again from its start. */
+  /**
+   * Waits for a call's asynchronous reply. The script is undone, and runs again from its start when the reply is there.
+   * If the script cannot run again, the call gets an error.
+   */
   private wait(later: Promise<(out: ReplyWriter) => void>, resp3: boolean): ScriptBytes {
     const { client } = this.c;
-    // a reply from a rehearsal would not show the flush
+    // A rehearsal skips flushes, so a reply that was fetched during a rehearsal would not reflect the flush.
     const mayRunAgain = this.c.mayRunAgain && !this.c.isRehearsal;
     const progress = client.keepProgress();
     const { replies } = progress;
@@ -399,7 +418,7 @@ class Run implements ScriptHost {
     throw new RunAgain(later.then(keep).catch(failed));
   }
 
-  /** The time does not change while a script runs, and is the same in all of its runs. */
+  /** Returns the reply of TIME. The time does not change while a script runs, and is the same in all of its runs. */
   private time(): Buffer {
     const seconds = String(Math.floor(this.timeMs / 1000));
     const micros = String(Math.floor((this.timeMs % 1000) * 1000));
@@ -451,7 +470,7 @@ class Run implements ScriptHost {
     return this.calls > 0;
   }
 
-  /** Continues after a pause. */
+  /** Starts a new time slice after a pause. */
   goesOn(): void {
     this.wentOn = this.c.server.clock.monotonic();
   }
@@ -474,7 +493,7 @@ function functionNamed(c: CommandContext, name: string): Pick<KnownScript, 'scri
   };
 }
 
-/** The keys that earlier runs have found are read from disk before anything is written. */
+/** Looks up the unnamed keys that earlier runs have found, so that they are read from disk before any write. */
 function needUnnamed({ argv, keys }: CommandContext): void {
   for (let i = 2, end = fixedAt(argv); i < end; i += 2) {
     const [db, key, slot] = [keys.databasesByNumber[argv.int(i)], argv.str(i + 1), argv.slot(i + 1, keys.groups)];
@@ -484,7 +503,10 @@ function needUnnamed({ argv, keys }: CommandContext): void {
 
 const nextTick = ({ server }: CommandContext) => new Promise<void>((resolve) => server.timers.endOfTick(resolve));
 
-/** @param asReader True for the commands whose names end in `_RO`. */
+/**
+ * Runs a script's body, or resumes a paused run.
+ * @param asReader true for the commands whose names end in `_RO`
+ */
 function body(c: CommandContext, by: By, asReader: boolean): void {
   const { argv, keys, out, server } = c;
   const { scripts } = server;
@@ -507,7 +529,7 @@ function body(c: CommandContext, by: By, asReader: boolean): void {
     throw new ReplyError('ERR Can not execute a script with write flag using *_ro command.');
   const firstKey = fixed + FIRST_KEY;
   const seed = argv.int(fixed + SEED);
-  // a script from another node waits for the one that is paused
+  // A script that another node has forwarded waits until the paused script has ended.
   if (scripts.busy !== null && scripts.busy.client !== c.client) throw new RunAgain(nextTick(c));
   if (scripts.busy === null) needUnnamed(c);
   const paused = scripts.resume(c.client, keys.stats.events);
@@ -574,7 +596,7 @@ export function evaluating(name: string, how: By, readOnly: boolean): CommandSpe
     syntax: `${FIRST[how]} numkeys [key [key ...]] [arg [arg ...]]`,
     becomes: becomes(how),
     handler: (c) => {
-      // within EXEC errors were not reported earlier
+      // This handler runs only if `becomes` has suppressed an error inside MULTI. Building the body again throws it.
       bodyOf(c, how);
     },
   };

@@ -1,4 +1,4 @@
-/** FUNCTION and FCALL (https://redis.io/docs/latest/develop/interact/programmability/functions-intro/). */
+/** Implements FUNCTION and FCALL (https://redis.io/docs/latest/develop/interact/programmability/functions-intro/). */
 
 import { ByteReader } from '../../base/bytes.ts';
 import { ReplyError } from '../../base/errors.ts';
@@ -16,19 +16,19 @@ import { container, helpCommand } from '../core/help.ts';
 import { evaluating } from './eval.ts';
 
 const ENGINE = 'LUA';
-/** Precedes each library in a dump. */
+/** The RDB opcode that precedes each library in a dump. */
 const RDB_FUNCTION = 245;
-/** Version and checksum at the end. */
+/** The length of the version and the checksum at the end of a dump. */
 const DUMP_END_BYTES = 10;
 
-/** What a command does to the libraries. `reply` is the name that it replies with, in place of `OK`. */
+/** The change that a command makes to the libraries. `reply` is a name that the command returns in place of `OK`. */
 interface Plan {
   kept?: readonly Library[];
   gone?: readonly string[];
   reply?: string;
 }
 
-/** Changes the libraries, after this node has learnt those of the others. `decide` may throw. */
+/** Changes the libraries, after this node has received its peers' changes. `decide` may throw. */
 function change(c: CommandContext, decide: () => Plan): void {
   const { allKeys, routing, functions } = c.server;
   allKeys.mustHaveJoined();

@@ -12,15 +12,18 @@ import type { KnownScript } from '../../services/scripting/script-store.ts';
 import { ANY_KEY, NAMED_KEYS, type Reach, SIGNALS, widerOf } from '../../session/transaction.ts';
 import type { Command, CommandTable } from '../core/table.ts';
 
-/** Longer sources are not read, in bytes. */
+/** A source of more than this many bytes is not analysed, and counts as using any key. */
 const MAX_SOURCE_BYTES = 16 * 1024;
-/** Lua's comments, strings, names and numbers, `==` and `..`, and single signs. What is left open goes to the end. */
+/**
+ * Matches Lua's tokens: comments, strings, names, numbers, `==`, `..` and single characters. An unterminated comment or
+ * string extends to the end of the source.
+ */
 const TOKEN =
   /^#.*|--\[(=*)\[[\s\S]*?(?:\]\1\]|$)|--.*|\[(=*)\[[\s\S]*?(?:\]\2\]|$)|"(?:\\[\s\S]|[^"\\])*"?|'(?:\\[\s\S]|[^'\\])*'?|\w+|==|\.\.+|\S/g;
-/** An argument that is one value for sure: it does not end in a call or in `...`. */
+/** Matches an argument that is certainly one value. A call or `...` may expand to several. */
 const ONE_VALUE = /^(\w+( \[ \w+ \])*|"[^"]*"|'[^']*')$/;
 const WAYS_ROUND = new Set(['_G', 'getfenv', 'setfenv', 'load', 'loadstring', 'getmetatable']);
-/** `KEYS[n]` is not assigned to behind these. */
+/** After one of these tokens, `KEYS[n]` is read and not assigned. */
 const BEFORE_VALUE = new Set(['=', '==', '..', 'return']);
 const NAMED_KEY = /^KEYS \[ \d+ \]$/;
 const [OPENING, CLOSING] = [new Set('([{'), new Set(')]}')];
@@ -41,7 +44,7 @@ export function reachOfScript(script: KnownScript, table: CommandTable): Reach {
 export function reachOfSource(source: string, table: CommandTable): Reach {
   if (source.length > MAX_SOURCE_BYTES) return ANY_KEY;
   const tokens = (source.match(TOKEN) ?? []).filter((token) => !token.startsWith('--'));
-  /** Where the arguments of calls begin. */
+  /** The indexes of the tokens at which the arguments of calls begin. */
   const starts = new Set<number>();
   let reach: Reach = NAMED_KEYS;
   for (const [i, token] of tokens.entries()) {
@@ -59,7 +62,9 @@ export function reachOfSource(source: string, table: CommandTable): Reach {
   return reach;
 }
 
-/** The arguments of a call, each as its tokens with spaces between them. */
+/**
+ * Returns the arguments of a call, each as its tokens joined by spaces. Adds the index of each argument to `starts`.
+ */
 function argumentsAt(tokens: readonly string[], from: number, starts: Set<number>): string[] {
   const args: string[] = [];
   let [start, depth] = [from, 0];
@@ -82,7 +87,7 @@ function reachOfCall([name, ...args]: readonly string[], table: CommandTable): R
   // Key positions are not fixed if they depend on other arguments, or if the last argument may expand to several.
   const isFixed = getKeys === undefined && keys.every((k) => typeof k.begin === 'number' && k.range !== undefined);
   if (!isFixed || (command.onlyKey === 0 && !ONE_VALUE.test(args.at(-1) ?? ''))) return ANY_KEY;
-  // the commas of a function's body do not part arguments
+  // `argumentsAt` would mistake the commas in a function's body for separators of arguments.
   if (args.some((arg) => /\bfunction\b/.test(arg))) return ANY_KEY;
   const positions = table.keyPositions(command.spec, Argv.from([command.name, ...args])) ?? [];
   return positions.length > 0 && positions.every((i) => NAMED_KEY.test(args[i - 1])) ? reachOf(command) : ANY_KEY;

@@ -21,21 +21,24 @@ export function isFlush({ name }: Command): boolean {
   return name === 'flushdb' || name === 'flushall';
 }
 
-/** May it use other keys than its transaction names, or lead later parts to them? */
+/** Returns true if the command may use keys that its transaction does not name, or make later commands use them. */
 function findsKeys({ name, usesAnyKey, spec }: Command): boolean {
   return usesAnyKey || spec.findsKeys === true || name === 'swapdb';
 }
 
-/** Does a part of a transaction run in a rehearsal? What the others do could not be undone. */
+/** Returns true if a command of a transaction runs in a rehearsal. The effects of the others could not be undone. */
 export function isRehearsed(command: Command): boolean {
   return command.keyed || findsKeys(command);
 }
 
-/** Must the present command be rehearsed before this flush? @param db the one that FLUSHDB empties, if that is known */
+/**
+ * Returns true if the current script or transaction must be rehearsed before this flush.
+ * @param db the database that FLUSHDB empties, or null if that is not known
+ */
 export function needsRehearsal(c: CommandContext, flush: Command, db: Database | null): boolean {
   const { client, keys, server } = c;
   if (c.hasFlushed || client.progress?.isRehearsed) return false;
-  // with groups the flush is refused
+  // A cluster with key groups refuses a nested flush, so there is nothing to rehearse.
   if (server.routing !== null && !keys.groups.isEmpty) return false;
   if (!server.allKeys.isAlone) return true;
   if (flush.name === 'flushall') return false;
@@ -45,7 +48,7 @@ export function needsRehearsal(c: CommandContext, flush: Command, db: Database |
   );
 }
 
-/** The same for a transaction that is about to begin. The keys that it names are here already. */
+/** Like `needsRehearsal`, for a transaction that is about to begin. The keys that it names are already in memory. */
 export function transactionNeedsRehearsal(c: CommandContext, parts: readonly [db: number, part: Argv][]): boolean {
   const at = parts.findIndex(([, part]) => isFlush(c.table.resolve(part)!));
   if (at < 0) return false;

@@ -43,12 +43,12 @@ export function nameAt(argv: Argv, i: number): string {
   return argv.equals(i, recentNames[slot]) ? recentNames[slot] : (recentNames[slot] = argv.str(i));
 }
 
-/** Which script or function, and what it takes along to the node that runs it. */
+/** Identifies the called script or function, with the data that it needs on whichever node runs it. */
 export interface Called {
   name: string;
-  /** Those of a restricted user (`User.encode`). */
+  /** The encoded ACL rules of a restricted user (`User.encode`), or null for a user with all rights. */
   rights: string | null;
-  /** The names of commands at its client's node (`CommandNames.text`). */
+  /** The renamings of commands at the client's node (`CommandNames.text`), or null if there are none. */
   names: string | null;
 }
 
@@ -174,7 +174,7 @@ function putArgument(body: Argv, { buf, offsets }: Argv, i: number): number {
   return copyBytes(body.buf, endOf(body), buf, offsets[2 * i], offsets[2 * i + 1]);
 }
 
-/** Adds an integer that is not negative. */
+/** Adds a non-negative integer as the next argument. */
 function addInteger(body: Argv, n: number): void {
   let end = endOf(body) + 1;
   for (let power = 10; power <= n; power *= 10) end++;
@@ -188,7 +188,7 @@ function addInteger(body: Argv, n: number): void {
 
 /**
  * Returns the body of the current command.
- * @param called The result of `calledText`, or null if that is the command's first argument.
+ * @param called the result of `calledText`, or null if that equals the command's first argument
  */
 export function writeBody(c: CommandContext, db: number, called: string | null, seed: number, timeMs: number): Argv {
   const { argv } = c;

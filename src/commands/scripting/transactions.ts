@@ -37,9 +37,9 @@ const TOO_LARGE = new ReplyError(
   'ERR the transaction is larger than client-query-buffer-limit; split it, or raise that limit',
 );
 
-/** These are not queued between MULTI and EXEC. */
+/** The commands that run at once between MULTI and EXEC, instead of being queued. */
 const AT_ONCE = new Set(['multi', 'exec', 'discard', 'watch', 'quit', 'reset']);
-/** Commands about the connection that any node could answer. */
+/** The connection commands that any node can answer. */
 const ANYWHERE = new Set(['ping', 'echo']);
 
 /** The heap memory of a queued command, and of each of its arguments, in bytes. */
@@ -59,7 +59,7 @@ export const MARKS = 'watch|marks';
 
 // ---------------------------------------------------------------------- queueing
 
-/** Is the connection's command queued until EXEC? */
+/** Returns true if the command must be queued until EXEC. */
 export function isQueued(client: Client, command: Command): boolean {
   return client.transaction !== null && !AT_ONCE.has(command.spec.name);
 }
@@ -80,7 +80,7 @@ export function queue({ client, keys, server }: CommandContext, command: Command
   transaction.heapBytes += heapBytes;
   transaction.commands.push({ db: transaction.db, argv: own });
   const { group, name } = command.spec;
-  // messages can be published from any node; users belong to this node
+  // Commands about the connection, its subscriptions or users must run on this node. PUBLISH can run on any node.
   const isOwn = group === 'pubsub' ? name !== 'publish' : group === 'connection' && !ANYWHERE.has(name);
   if (isOwn || command.fullName.startsWith('acl|')) transaction.concernsConnection = true;
   if (command.follows) transaction.seesMore = true;
@@ -91,7 +91,7 @@ export function queue({ client, keys, server }: CommandContext, command: Command
   if (db >= 0 && db < keys.databasesByNumber.length) transaction.db = db;
 }
 
-/** Ends what MULTI has begun. */
+/** Discards the client's transaction and its watched keys. */
 export function endTransaction({ client, server }: Pick<CommandContext, 'client' | 'server'>): void {
   server.connectionMemory.add(client, -(client.transaction?.heapBytes ?? 0));
   client.transaction = null;
@@ -106,7 +106,9 @@ export function abandonTransaction(c: Pick<CommandContext, 'client' | 'server'>,
 
 // ---------------------------------------------------------------------- EXEC
 
-/** Replaces a queued command that its client may no longer run. It only replies the error. */
+/**
+ * Returns the replacement for a queued command that its client may no longer run, which only replies with the error.
+ */
 function refusedPart(why: string): Argv {
   return Argv.from([REFUSED, why]);
 }
@@ -176,8 +178,8 @@ export function takeTransaction(c: CommandContext): Argv {
 }
 
 /**
- * Visits the watched keys, then the queued commands, with the position of the key, or of the name and the number of
- * arguments.
+ * Visits the watched keys of a transaction's body, and then its queued commands. `watched` gets the position of a key.
+ * `part` gets the position of a command's name, and the number of its arguments.
  */
 function walk(
   argv: Argv,
@@ -229,8 +231,9 @@ function body(c: CommandContext): void {
     return;
   }
   out.array(parts.length);
-  // a script may need more keys, and commands on all keys wait for the replay: then everything runs again. What copies
-  // one key to another may write too much
+  // The undo log is needed if a command may restart or fail the whole transaction. A script may need more keys, and a
+  // command on all keys may have to wait for the replay of the journal. A command that copies one key to another may
+  // write too much.
   const mayBeUndone = ([, part]: [number, Argv]) => {
     const spec = c.table.resolve(part)?.spec;
     const copies = (spec?.keys?.length ?? 0) > 1;
@@ -270,12 +273,12 @@ function undoUnwatched({ argv, keys }: CommandContext, databases: readonly Datab
   argv.replaceBy(Argv.join(list));
 }
 
-/** EXEC as its client has sent it. */
+/** Returns EXEC as its client has sent it, for MONITOR. */
 export function execAsSent(body: Argv): Argv {
   return Argv.from([body.str(0).slice(0, -BODY_MARK.length)]);
 }
 
-/** The commands of a transaction, in the form in which EXEC runs them. */
+/** Returns the commands of a transaction, in the form in which EXEC runs them. */
 export function partsOf(argv: Argv): [db: number, part: Argv][] {
   const parts: [db: number, part: Argv][] = [];
   walk(
@@ -321,12 +324,15 @@ export function needKeys(c: CommandContext, keys: Iterable<string>, database = c
   if (mustAsk) throw new RunAgain();
 }
 
-/** Will the present run be undone, however it ends? */
+/** Returns true if the current run will be undone, however it ends. */
 export function isTentative(c: CommandContext): boolean {
   return c.lookahead !== null || c.isRehearsal;
 }
 
-/** A single node only notes a command's changes if the command may fail halfway. */
+/**
+ * Runs `run` while the undo log records its writes. A single node records writes only for a command that may fail
+ * halfway, so the recording may have to begin here.
+ */
 export function noted(c: CommandContext, run: (c: CommandContext) => void): void {
   const { undoLog } = c.keys;
   if (undoLog.isRecording) {
@@ -337,7 +343,7 @@ export function noted(c: CommandContext, run: (c: CommandContext) => void): void
   try {
     run(c);
   } catch (error) {
-    // if the command runs again, everything is undone
+    // The records are kept if the command runs again, because all its writes are then undone.
     if (error !== MISS && !(error instanceof RunAgain) && !isTentative(c)) undoLog.forget(undoLog.endCommand());
     throw error;
   }
@@ -376,7 +382,7 @@ function markOf(keys: WritableKeyspace, db: Database, key: string, slot: number)
   keys.watchedAt = keys.scope.seconds;
   const o = keys.objectOf(db, key, slot);
   if (o === null || o.type === NONE) return `-${o?.contextHash() ?? 0}`;
-  // an expired key will be removed, which is no visible change
+  // The token of an expired key has no hash, because the key's later removal must not count as a change.
   if (!keys.isLive(o)) return '-';
   return `${o.contextHash()}${o.type === SET || o.type === ZSET ? membersMark(o) : ''}`;
 }

@@ -18,18 +18,21 @@ export const TOO_MANY_KEYS = new ReplyError(
   'ERR the script needs too many keys that it does not name; pass them in KEYS',
 );
 
-/** A script that has begun again so often does not get far with nil for a key that is not here. */
+/**
+ * In a script's first runs, up to this many, a lookahead replies nil for a key that this node lacks. A script that
+ * needs more runs does not get far with nil, and so gets the replies in `examples`.
+ */
 const RUNS_WITH_NIL = 3;
 /** A reply of at least this many bytes may be a list of key names. */
 const LIST_BYTES = 1024;
 
-/** For one run of a script. */
+/** Finds the unnamed keys of one run of a script. */
 export class UnnamedKeys {
   private readonly c: CommandContext;
   /** True if every key must be added to the arguments, because other nodes or key groups may be responsible for it. */
   private readonly namesAll: boolean;
   private steps: Set<string> | null = null;
-  /** The bytes of such lists so far. */
+  /** The total size in bytes of the replies so far that may list key names. */
   private readBytes = 0;
   /** The last reply of each read command. During a lookahead it serves as the reply for keys that this node lacks. */
   private readonly examples: Map<Command, Buffer> | null;
@@ -40,10 +43,12 @@ export class UnnamedKeys {
     this.examples = (c.client.progress?.runs ?? 0) < RUNS_WITH_NIL ? null : new Map();
   }
 
-  /** The script calls a command with keys. Returns a made-up reply if that must not run. */
+  /**
+   * Examines the keys of a call before it runs. Returns a made-up reply if the call must not run, and otherwise null.
+   */
   onCall(command: Command, part: Argv, db: number): Buffer | null {
     const { c } = this;
-    // a single node pays nothing for this until the script has met a key on disk
+    // A single node skips this work until the script has met a key on disk.
     if (!this.namesAll && c.client.progress === null) return null;
     const { namedKeys } = c;
     let step = isStep(command) ? command.name : null;
@@ -91,7 +96,7 @@ export class UnnamedKeys {
     return lookahead;
   }
 
-  /** A call has run. */
+  /** Examines the reply of a call that has run. */
   onReply(command: Command, { buf, start, end }: ScriptBytes): void {
     const { c, examples } = this;
     if (end - start >= LIST_BYTES || command.listsKeys) {
@@ -102,7 +107,7 @@ export class UnnamedKeys {
       examples.set(command, Buffer.from(buf.subarray(start, end)));
   }
 
-  /** The script has needed a key from disk. That will be in memory whenever it runs again. */
+  /** Records a key that the script has needed from disk, so that the key is in memory before each later run. */
   onMiss({ db, key, leaves, needsAllKeys }: KeyPlace): void {
     const { c } = this;
     c.client.keepProgress();

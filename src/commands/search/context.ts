@@ -1,5 +1,6 @@
 /**
- * What all search commands need from their context: their arguments, the user's rights, and the index that they name.
+ * Gives the search commands what they all need from their context: their arguments, the user's rights, and the index
+ * that they name.
  */
 import { ReplyError } from '../../base/errors.ts';
 import type { Indexer } from '../../search/index/indexer.ts';
@@ -9,7 +10,7 @@ import { informed } from '../core/barrier-replies.ts';
 import type { CommandContext } from '../core/command.ts';
 import { type Reply, write } from './replies.ts';
 
-/** Libraries compare this text. */
+/** Client libraries compare this exact text. */
 export const UNKNOWN_INDEX = new ReplyError('Unknown index name');
 
 /** Returns the arguments after the name of the index. All arguments together may have `maxBytes`. */

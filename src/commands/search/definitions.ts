@@ -1,4 +1,4 @@
-/** The commands that create, change and drop search indexes and their aliases. */
+/** Implements the commands that create, change and drop search indexes and their aliases. */
 import { afterSomeSteps, isRepeated } from '../../base/error-codes.ts';
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { Argv } from '../../resp/argv.ts';

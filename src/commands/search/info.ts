@@ -1,6 +1,6 @@
 /**
- * The reply of `FT.INFO`. Libraries rebuild a schema from it and compare that with their own at each start, so the reply
- * shows an option only if `FT.CREATE` has named it, or if Redis always shows it.
+ * Builds the reply of `FT.INFO`. Libraries rebuild a schema from the reply and compare that with their own at each
+ * start, so the reply shows an option only if `FT.CREATE` has named it, or if Redis always shows it.
  */
 import { pushAll } from '../../base/lists.ts';
 import { HASH } from '../../crdt/core/kinds.ts';

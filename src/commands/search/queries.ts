@@ -1,4 +1,4 @@
-/** The commands that read a search index. */
+/** Implements the commands that read a search index. */
 import { longReply, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { readCursorOptions } from '../../search/aggregation/plan.ts';
 import { Arguments, shown } from '../../search/core/arguments.ts';

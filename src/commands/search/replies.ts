@@ -1,4 +1,4 @@
-/** The replies of `FT.SEARCH`, `FT.AGGREGATE` and `FT.CURSOR`, in RESP2 and RESP3. */
+/** Builds the replies of `FT.SEARCH`, `FT.AGGREGATE` and `FT.CURSOR`, in RESP2 and RESP3. */
 import { formatDouble } from '../../base/double.ts';
 import { longReply } from '../../base/errors.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
@@ -6,7 +6,7 @@ import { bytesOf, formatComputed, isList, Matches, NIL, type Row, type Value } f
 import type { Table } from '../../services/search/cursors.ts';
 import type { Result } from '../../services/search/searches.ts';
 
-/** A number is written as an integer, and an object as a map. */
+/** A reply as a tree of values. A number is written as an integer, and an object as a map. */
 export type Reply =
   | null
   | string

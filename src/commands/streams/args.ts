@@ -34,7 +34,7 @@ export const PENDING_POLICIES = ['KEEPREF', 'DELREF', 'ACKED'];
 const INVALID_ID = new ReplyError('ERR Invalid stream ID specified as stream command argument');
 const LONGEST_ID = 127;
 
-// as strtoull reads them
+// Redis parses the parts of an id with `strtoull`, which accepts leading blanks and a plus sign.
 const NUMBER = /^[\t-\r ]*\+?\d+$/;
 
 function readNumber(text: string): bigint {
@@ -44,7 +44,8 @@ function readNumber(text: string): bigint {
 }
 
 /**
- * The two numbers of an id. The second is null for `ms-*`, which only XADD accepts, and `missing` if it is left out.
+ * Parses the two numbers of an id. The second is null for `ms-*`, which only XADD accepts, and `missing` if the id has
+ * no second number.
  */
 export function readIdParts(text: string, missing: bigint): [ms: bigint, seq: bigint | null] {
   if (text.length > LONGEST_ID) throw INVALID_ID;
@@ -60,13 +61,13 @@ export function readId(text: string, missing = 0n): StreamId {
   return makeId(ms, seq);
 }
 
-/** Like `readId`. `-` and `+` are the first and the last possible id. */
+/** Like `readId`, but also accepts `-` and `+` for the first and the last possible id. */
 export function readAnyId(text: string, missing = 0n): StreamId {
   if (text === '-') return FIRST_ID;
   return text === '+' ? LAST_ID : readId(text, missing);
 }
 
-/** The start of a range. `(id` begins behind that id. */
+/** Parses the start of a range. A start of the form `(id` excludes that id. */
 export function readStart(text: string): StreamId {
   if (text.length < 2 || text[0] !== '(') return readAnyId(text);
   const id = idAfter(readId(text.slice(1)));
@@ -111,7 +112,7 @@ export function replyEntries(
     });
 }
 
-/** The entry with an id; if there are several, the earliest. */
+/** Returns the entry with this id, or null. If several entries have the id, returns the earliest. */
 export function entryAt(items: Items, id: StreamId): Item | null {
   const rank = rankOf(items, id);
   return rank < rankAfter(items, id) ? items.at(rank) : null;
@@ -120,17 +121,17 @@ export function entryAt(items: Items, id: StreamId): Item | null {
 // ---------------------------------------------------------------------- XREAD and XREADGROUP
 
 export interface ReadRequest {
-  /** How many ms to wait while there is nothing; 0 for ever, null for not at all. */
+  /** The time in ms to wait for new entries. 0 means no timeout, and null means that the command does not block. */
   block: number | null;
-  /** Infinity for all. */
+  /** The most entries to return from each stream, or Infinity for all. */
   count: number;
-  /** The group, and the consumer. */
+  /** The consumer group of XREADGROUP, or null for XREAD. */
   group: string | null;
   consumer: string;
   noack: boolean;
-  /** Also deliver entries that have been pending for this many ms, as if they were claimed; null for none. */
+  /** The idle time in ms after which a pending entry is delivered too, as if it were claimed. Null without CLAIM. */
   claim: number | null;
-  /** The argument with the first key, and the number of keys. As many ids follow. */
+  /** The position of the first key. `keys` is the number of keys, and as many ids follow them. */
   first: number;
   keys: number;
 }
@@ -139,7 +140,7 @@ function onlyForGroups(option: string): ReplyError {
   return new ReplyError(`ERR The ${option} option is only supported by XREADGROUP. You called XREAD instead.`);
 }
 
-/** The arguments of XREAD and XREADGROUP. */
+/** Parses the arguments of XREAD and XREADGROUP. */
 export function parseReadRequest(argv: Argv, grouped: boolean): ReadRequest {
   const reading: ReadRequest = {
     block: null,
@@ -192,13 +193,13 @@ function readCount(argv: Argv, i: number): number {
 }
 
 /**
- * A client that waits for entries which others leave pending checks them again after this many ms: a tenth of the given
- * time, within these limits.
+ * A client that blocks with CLAIM checks the pending entries at intervals of a tenth of the given idle time. The
+ * interval stays within these limits, in ms.
  */
 const MIN_LOOK_MS = 100;
 const MAX_LOOK_MS = 1000;
 
-/** How both commands wait with BLOCK. */
+/** Returns the description of how XREAD or XREADGROUP waits with BLOCK. */
 export function blockingSpec(grouped: boolean): Blocks {
   return {
     type: STREAM,
@@ -206,7 +207,7 @@ export function blockingSpec(grouped: boolean): Blocks {
       try {
         return parseReadRequest(argv, grouped).block !== null;
       } catch {
-        // the handler reports the error
+        // The arguments are invalid, and the handler will report the error.
         return false;
       }
     },
@@ -241,19 +242,22 @@ function nothingForReader(argv: Argv): (key: string, items: Items) => boolean {
     !items.isPartial && after.every((one) => one.key !== key || rankAfter(items, one.id) === items.size);
 }
 
-/** XREAD with ids in the place of `$` and `+`. */
+/** Returns the arguments of XREAD with each `$` and `+` replaced by the stream's last id. */
 async function withLastIds(argv: Argv, ask: (...args: string[]) => Promise<Buffer>): Promise<Argv> {
   const { first, keys } = parseReadRequest(argv, false);
   const args = argv.strings();
   const ids = args.slice(first + keys).map(async (id, i) => {
-    // if there is an entry, `+` does not wait
+    // `+` can be treated like `$`, because the command waits only if the stream has no entry.
     if (id !== '$' && id !== '+') return id;
     return /\r\n(\d+-\d+)\r\n/.exec(await lastEntry(args[first + i], ask))?.[1] ?? '0';
   });
   return Argv.from([...args.slice(0, first + keys), ...(await Promise.all(ids))]);
 }
 
-/** The last id of a stream, without later writes of this client. */
+/**
+ * Returns the reply of XINFO STREAM, whose first id is the stream's last id. Later writes of this client are not
+ * included.
+ */
 async function lastEntry(key: string, ask: (...args: string[]) => Promise<Buffer>): Promise<string> {
   return (await ask('XINFO', 'STREAM', key)).latin1Slice();
 }
@@ -276,7 +280,7 @@ export function noSuchGroup({ argv }: CommandContext): ReplyError {
 
 // ---------------------------------------------------------------------- the table's part
 
-/** Keys of subcommands. */
+/** The key specifications of subcommands, whose key is argument 2. */
 export const SUBCOMMAND_KEYS: Record<'insert' | 'update' | 'delete' | 'access', KeySpec[]> = {
   insert: [{ flags: ['RW', 'insert'], begin: 2, range: { last: 0, step: 1 } }],
   update: [{ flags: ['RW', 'update'], begin: 2, range: { last: 0, step: 1 } }],
@@ -284,7 +288,7 @@ export const SUBCOMMAND_KEYS: Record<'insert' | 'update' | 'delete' | 'access', 
   access: [{ flags: ['RO', 'access'], begin: 2, range: { last: 0, step: 1 } }],
 };
 
-/** What all of these commands have in common. */
+/** Returns a table entry with the defaults that the stream commands share. */
 export function streamCommand(
   spec: Partial<CommandSpec> & { name: string; arity: number; summary: string; handler: Handler },
 ): CommandSpec {
@@ -299,5 +303,5 @@ export function streamCommand(
   };
 }
 
-/** What the HELP of both containers has in common. */
+/** The fields that the HELP entries of XGROUP and XINFO share. */
 export const HELP = { name: 'help', arity: 2, flags: ['loading', 'stale'] as const, summary: 'Lists the subcommands.' };

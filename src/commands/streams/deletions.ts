@@ -1,6 +1,6 @@
 /**
- * XDELEX and XACKDEL (since Redis 8.2): they remove entries, and control what happens to entries that groups have
- * pending.
+ * Implements XDELEX and XACKDEL (since Redis 8.2). They remove entries, and control what happens to entries that
+ * consumer groups have pending.
  */
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { parseInt64 } from '../../base/integer.ts';
@@ -18,7 +18,7 @@ import { entriesAt, isAwaited, removeEntries } from './streams.ts';
 const NO_COUNT = new ReplyError('ERR Number of IDs must be a positive integer');
 const WRONG_COUNT = new ReplyError('ERR The `numids` parameter must match the number of arguments');
 
-// replies for an id
+// These are the codes that a reply gives for each id.
 const MISSING = -1;
 const DONE = 1;
 const KEPT = 2;
@@ -39,7 +39,7 @@ function readArguments(argv: Argv, from: number): { way: string; ids: string[] }
   return { way, ids: argv.strings(i + 2) };
 }
 
-/** @param group the group that acknowledges them; null for none */
+/** @param group the consumer group that also acknowledges the entries, or null for XDELEX */
 function deleteEntries(c: CommandContext, from: number, group: string | null): void {
   const { argv, out } = c;
   const stream = c.change(1, STREAM);

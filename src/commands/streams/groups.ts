@@ -1,6 +1,6 @@
 /**
- * Consumer groups of streams (https://redis.io/docs/latest/commands/?group=stream). `crdt/collections/stream-groups`
- * describes how they merge.
+ * Implements the consumer groups of streams (https://redis.io/docs/latest/commands/?group=stream).
+ * `crdt/collections/stream-groups` describes how they merge.
  */
 
 import { ReplyError } from '../../base/errors.ts';
@@ -77,12 +77,12 @@ export function writeGroup(
   stream.put(own, encodePositions(positions, lineage), read);
 }
 
-/** A consumer that gets nothing is noted this often, in ms, so that polling does not write all the time. */
+/** A consumer that gets no entry is recorded as seen at most once in this many ms, so that polling rarely writes. */
 const SEEN_EVERY_MS = 100;
 
 /**
- * Notes that a consumer is there. Returns the event to report if it is new.
- * @param gets it gets an entry that it did not have
+ * Records that a consumer was seen. Returns the keyspace events to report, of which only a new consumer has one.
+ * @param gets true if the consumer receives an entry that it did not have
  */
 export function touchConsumer(
   c: CommandContext,
@@ -101,7 +101,7 @@ export function touchConsumer(
 // ---------------------------------------------------------------------- XREADGROUP
 
 interface NewEntries {
-  /** What is delivered now. */
+  /** The entries that are delivered now. */
   entries: Item[];
   positions: GroupPosition[];
   read: number;
@@ -145,7 +145,7 @@ interface IdleEntry {
   at: number;
 }
 
-/** Entries that have been pending since `until` or longer, the oldest first. */
+/** Returns up to `count` pending entries that were last delivered at or before `until`, the oldest first. */
 function findIdle(items: Items, group: Group, until: number, count: number): IdleEntry[] {
   const found: IdleEntry[] = [];
   group.eachPendingByTime(({ field, data, num }) => {
@@ -280,7 +280,7 @@ const NEEDS_KEY = new ReplyError(
   'ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option to create an empty stream automatically.',
 );
 
-/** The options of CREATE and SETID. */
+/** Parses the options of XGROUP CREATE and XGROUP SETID. */
 function readGroupOptions(c: CommandContext, creates: boolean): { make: boolean; read: number } {
   const { argv } = c;
   let make = false;
@@ -295,12 +295,12 @@ function readGroupOptions(c: CommandContext, creates: boolean): { make: boolean;
   return { make, read };
 }
 
-/** A group can't have read more than was added. */
+/** Limits a group's count of read entries to the number of entries that were ever added to the stream. */
 function cappedRead(items: Items | null, read: number): number {
   return Math.min(read, items === null ? 0 : extentOf(items).added);
 }
 
-/** The stream and group of a subcommand. */
+/** Begins a change of the stream that an XGROUP subcommand names, and finds the group. Throws if either is missing. */
 function openGroup(c: CommandContext): { stream: CollectionChange; items: Items; group: Group } {
   const { argv } = c;
   const stream = c.change(2, STREAM);
@@ -311,7 +311,7 @@ function openGroup(c: CommandContext): { stream: CollectionChange; items: Items;
   return { stream, items, group };
 }
 
-/** Sorts by time. '' where nothing needs to name a write. */
+/** Returns a unique name for this write, which sorts by time. Returns '' if the write need not merge with others. */
 function nameOfWrite({ keys }: CommandContext, stream: CollectionChange): string {
   return keys.writesChanges ? sortableDot(keys.actor, stream.drawTimestamp()) : '';
 }

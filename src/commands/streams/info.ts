@@ -124,7 +124,7 @@ function readStream(c: CommandContext): Items {
   return items;
 }
 
-/** A number, or nil if it is unknown. */
+/** Replies with a number, or with nil if the number is unknown. */
 function countOrNil({ out }: CommandContext, n: number | null): void {
   if (n === null) out.nil();
   else out.int(n);

@@ -8,13 +8,13 @@ import type { Item, Items } from '../../crdt/core/items.ts';
 import { NodeSize } from '../../rdb/stream-nodes.ts';
 import type { CommandContext } from '../core/command.ts';
 
-/** Each XADD asks about the first node of its stream again, so this many are remembered. */
+/** The most nodes that are cached. Each XADD that trims would otherwise compute its stream's first node again. */
 const KNOWN_NODES = 1024;
 
-/** A node, as far as its entries have been looked at. */
+/** One of Redis's nodes, with the entries that have been examined so far. */
 class Node {
   entries = 0;
-  /** The next entry does not fit. */
+  /** True if the next entry does not fit into the node. */
   isFull = false;
   readonly firstField: string;
   readonly maxBytes: number;
@@ -41,7 +41,10 @@ class Node {
 /** The nodes computed so far for each keyspace, by the timestamp of a node's first entry. */
 const KNOWN = new WeakMap<object, Map<number, Node>>();
 
-/** How many entries from a rank on fit into the bytes of a node; Infinity if `most` do, or all that there are. */
+/**
+ * Returns how many entries from `rank` on fit into the byte limit of a node. Returns Infinity if `most` entries fit, or
+ * if all remaining entries do.
+ */
 function entriesThatFit(c: CommandContext, items: Items, rank: number, most: number): number {
   const maxBytes = c.server.config.num('stream-node-max-bytes');
   const first = items.at(rank);
@@ -68,8 +71,8 @@ function maxEntries(c: CommandContext): number {
 }
 
 /**
- * How many of the first `most` entries are in whole nodes.
- * @param total the stream's length, with an entry that is being added
+ * Returns how many of the first `most` entries lie in whole nodes.
+ * @param total the stream's length, including an entry that is being added
  */
 export function entriesInWholeNodes(c: CommandContext, items: Items | null, total: number, most: number): number {
   if (items === null || most >= total) return most;
@@ -77,14 +80,14 @@ export function entriesInWholeNodes(c: CommandContext, items: Items | null, tota
   const start = firstRank(items);
   for (let n = 0; ; ) {
     const fit = entriesThatFit(c, items, start + n, size);
-    // exact trimming may have taken a part of the first node
+    // Exact trimming may have removed a part of the first node.
     const entries = fit < size ? fit : n === 0 ? size - (removedCountOf(items) % size) : size;
     if (n + entries > most) return n;
     n += entries;
   }
 }
 
-/** The number of a stream's nodes, if all are like the first. */
+/** Estimates the number of a stream's nodes, by assuming that all are as large as the first. */
 export function nodeCountOf(c: CommandContext, items: Items): number {
   const length = lengthOf(items);
   const size = Math.min(maxEntries(c), entriesThatFit(c, items, firstRank(items), maxEntries(c)));

@@ -40,7 +40,7 @@ function xack(c: CommandContext): void {
   out.int(before - stream.size);
 }
 
-/** What each mode of XNACK makes of the count of deliveries. */
+/** For each mode of XNACK, the function that gives an entry's new delivery count. */
 const RELEASE_MODES = new Map<string, (count: number) => number>([
   ['SILENT', (count) => Math.max(0, count - 1)],
   ['FAIL', (count) => count],
@@ -90,7 +90,7 @@ function xnack(c: CommandContext): void {
   out.int(released);
 }
 
-/** The minimum idle time in ms. 0 and negative numbers mean any. */
+/** Parses the minimum idle time in ms. 0 and negative numbers mean that there is no minimum. */
 function readIdle(c: CommandContext, command: string): number {
   return Math.max(0, integerFrom(c.argv, 4, -Infinity, `Invalid min-idle-time argument for ${command}`));
 }
@@ -208,7 +208,7 @@ function idOrNull(text: string): StreamId | null {
 
 /** The most entries that XAUTOCLAIM takes, as in Redis. */
 const MAX_CLAIMED = 2 ** 63 / 16;
-/** It checks this many pending entries for each one that it may claim. */
+/** XAUTOCLAIM checks this many pending entries for each entry that it may claim. */
 const ATTEMPTS_PER_CLAIM = 10;
 
 function xautoclaim(c: CommandContext): void {

@@ -35,18 +35,18 @@ import { entryAt, readId, streamCommand } from './args.ts';
  * return.
  */
 const SWEPT_MESSAGES = 4;
-/** Multiples of this, taken modulo 1, are spread evenly. */
+/** The multiples of this number, taken modulo 1, are spread evenly. */
 const GOLDEN_RATIO = 0.618033988749895;
 const CONTENT_NAME_BYTES = 16;
 
-/** The option of XADD. */
+/** The value of XADD's option `IDMP` or `IDMPAUTO`. */
 export interface Sender {
   producer: string;
-  /** Null if the content names the message. */
+  /** The message's idempotent id, or null if the id is derived from the message's content. */
   name: string | null;
 }
 
-/** Reads `IDMP` or `IDMPAUTO` at argument `i`; null if neither is there. */
+/** Parses `IDMP` or `IDMPAUTO` at argument `i`. Returns null if the argument is neither. */
 export function readSender(argv: Argv, i: number, earlier: Sender | null): Sender | null {
   const isNamed = i + 2 < argv.argc && argv.is(i, 'IDMP');
   if (!isNamed && !(i + 1 < argv.argc && argv.is(i, 'IDMPAUTO'))) return null;
@@ -58,7 +58,9 @@ export function readSender(argv: Argv, i: number, earlier: Sender | null): Sende
   return { producer: argv.str(i + 1), name: isNamed ? argv.str(i + 2) : null };
 }
 
-/** Names a message by its fields and values from argument `first` on, in whichever order they come. */
+/**
+ * Returns a hash of the message's fields and values from argument `first` on. The order of the pairs does not matter.
+ */
 export function nameOfContent(argv: Argv, first: number): string {
   const pairs: string[] = [];
   for (let i = first; i < argv.argc; i += 2) pairs.push(encodeParts([argv.str(i), argv.str(i + 1)]));
@@ -71,7 +73,7 @@ function limitsFor({ server: { config } }: CommandContext, items: Items | null):
   return limitsOf(items) ?? { seconds: config.num('stream-idmp-duration'), most: config.num('stream-idmp-maxsize') };
 }
 
-/** Messages with a lower id are too old. */
+/** Returns the lowest entry id whose message is still remembered. Messages with lower ids have expired. */
 function oldestKept(c: CommandContext, items: Items | null): StreamId {
   return makeId(Math.max(0, c.now - 1000 * limitsFor(c, items).seconds), 0);
 }
@@ -86,7 +88,7 @@ export function countMessage(stream: CollectionChange, as: keyof MessageCounts):
   put(stream, countsItem(counts));
 }
 
-/** The id of a message that the stream remembers; null for a new one. */
+/** Returns the entry id of a message that the stream remembers, or null for a new message. */
 export function findMessage(c: CommandContext, items: Items | null, producer: string, name: string): StreamId | null {
   const id = idOfMessage(items, producer, name);
   return id !== null && id >= oldestKept(c, items) ? id : null;
@@ -99,7 +101,7 @@ function forget(stream: CollectionChange, message: Message): void {
   stream.remove(byId.field);
 }
 
-/** Notes a new message, and makes room for it. */
+/** Records a new message, and removes the producer's oldest messages beyond the limit. */
 export function rememberMessage(c: CommandContext, stream: CollectionChange, message: Message): void {
   const { items } = stream;
   const limits = limitsFor(c, items);
@@ -123,7 +125,7 @@ function sweep(stream: CollectionChange, items: Items, oldest: StreamId): void {
   }
 }
 
-/** The fields of XINFO STREAM about producers. */
+/** Returns the fields of XINFO STREAM about producers. */
 export function producerFacts(c: CommandContext, items: Items): [name: string, value: number][] {
   const [from, to] = messageRanks(items);
   const live = from === to ? null : indexOfStream(items).messagesSince(oldestKept(c, items));

@@ -61,32 +61,32 @@ const TOO_LARGE = new ReplyError('ERR Elements are too large to be stored');
 // ---------------------------------------------------------------------- trimming
 
 interface Trim {
-  /** Keep this many entries, or ... */
+  /** The number of entries that MAXLEN keeps. */
   length: number;
-  /** ... those from this id on. */
+  /** The lowest id that MINID keeps, or null for MAXLEN. */
   from: StreamId | null;
-  /** Remove whole nodes only, and at most `limit` entries at a time. */
+  /** True if only whole nodes are removed, and at most `limit` entries at a time. */
   approximate: boolean;
   limit: number;
-  /** One of WAYS; '' for the first. */
+  /** One of PENDING_POLICIES, or '' for the default, which is KEEPREF. */
   pendingPolicy: string;
 }
 
 interface Options {
   trim: Trim | null;
-  /** The stream must exist. */
+  /** True if the stream must already exist (NOMKSTREAM). */
   mustExist: boolean;
   sender: Sender | null;
-  /** The position behind the options: XADD's id. */
+  /** The position after the options, which holds the id in XADD. */
   end: number;
 }
 
-/** The default limit of approximate trimming. */
+/** Returns the default LIMIT of approximate trimming. */
 function defaultTrimLimit(c: CommandContext): number {
   return Math.min(100 * c.server.config.num('stream-node-max-entries') || 10_000, 1_000_000);
 }
 
-/** The options of XADD and XTRIM. */
+/** Parses the options of XADD and XTRIM. */
 function readOptions(c: CommandContext, adds: boolean): Options {
   const { argv } = c;
   let trim: Trim | null = null;
@@ -147,7 +147,10 @@ function readTrim(argv: Argv, i: number): Trim {
   return trim;
 }
 
-/** Removes the oldest entries of a stream. @param added the entry that the same command adds at the end */
+/**
+ * Removes the oldest entries of a stream, and returns their number.
+ * @param added the field of the entry that the same command appends, or null if it appends none
+ */
 function trimTo(c: CommandContext, stream: CollectionChange, trim: Trim, added: string | null): number {
   const { items } = stream;
   // A stream has at least as many items as entries, so a short stream needs no search for its first entry.
@@ -226,7 +229,7 @@ function xadd(c: CommandContext): void {
   const name = sender === null ? '' : (sender.name ?? nameOfContent(argv, first));
   const known = sender === null ? null : findMessage(c, stream.items, sender.producer, name);
   if (known !== null) {
-    // as a write it waits for the replicas, which may still lack the entry
+    // Counting the duplicate is a write, so the reply waits for the replicas, which may still lack the entry.
     countMessage(stream, 'duplicates');
     stream.done();
     out.bulk(idText(known));

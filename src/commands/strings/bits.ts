@@ -39,19 +39,19 @@ const ONLY_GET = new ReplyError('ERR BITFIELD_RO only supports the GET subcomman
 
 const NO_BYTES = Buffer.alloc(0);
 
-/** A string's bytes. They are a copy, unless the string is stored as bytes. */
+/** Returns a string's bytes. The result is a copy, unless the string is stored as bytes. */
 function bytesOf(o: StoredKey | null): Buffer {
   if (o === null) return NO_BYTES;
   return o.bytes !== null ? o.bytes.subarray(0, o.length) : Buffer.from(o.text(), 'latin1');
 }
 
-/** Byte i of a string; 0 beyond its end. */
+/** Returns byte i of a string, or 0 beyond the string's end. */
 function byteAt(o: StoredKey | null, i: number): number {
   if (o === null || i >= o.size()) return 0;
   return o.bytes !== null ? o.bytes[i] : o.text().charCodeAt(i);
 }
 
-/** Argument i as the offset of a bit. With `width`, `#n` means the n-th field of that many bits. */
+/** Parses argument i as a bit offset. With `width`, `#n` means the n-th field of that many bits. */
 function bitOffset(c: CommandContext, i: number, width = 0): number {
   const { argv } = c;
   const counted = width > 0 && argv.str(i).startsWith('#');
@@ -135,7 +135,7 @@ function popcount32(v: number): number {
   return Math.imul((v + (v >>> 4)) & 0x0f0f0f0f, 0x01010101) >>> 24;
 }
 
-/** The number of ones in bytes[from, to). */
+/** Returns the number of set bits in bytes[from, to). */
 function countOnes(bytes: Buffer, from: number, to: number): number {
   let n = 0;
   let i = from;
@@ -150,7 +150,7 @@ function countOnes(bytes: Buffer, from: number, to: number): number {
   return n;
 }
 
-/** Reads BYTE or BIT in argument i. True for BIT. */
+/** Parses BYTE or BIT in argument i. Returns true for BIT. */
 function isBitUnit(argv: Argv, i: number): boolean {
   if (argv.is(i, 'BIT')) return true;
   if (argv.is(i, 'BYTE')) return false;
@@ -183,14 +183,15 @@ function bitcount(c: CommandContext): void {
   }
   const first = Math.floor(start / 8);
   const last = Math.floor(end / 8);
-  // the bits of the first and last byte that are outside of the range
+  // The first and the last byte may have bits outside the range, which are subtracted from the count.
   const before = bytes[first] & ~(255 >> (start % 8)) & 255;
   const after = bytes[last] & (127 >> (end % 8));
   out.int(countOnes(bytes, first, last + 1) - ONES[before] - ONES[after]);
 }
 
 /**
- * The offset of the first bit with this value in bytes[from, to], whose first and last byte are masked; -1 for none.
+ * Returns the offset of the first bit with this value in bytes[from, to], or -1 if there is none. The masks select the
+ * bits of the first and the last byte that count.
  */
 function findBit(bytes: Buffer, bit: number, from: number, to: number, firstMask: number, lastMask: number): number {
   const skip = bit === 1 ? 0 : 255;
@@ -232,14 +233,14 @@ function bitpos(c: CommandContext): void {
   const firstMask = bits ? 255 >> (start % 8) : 255;
   const lastMask = bits ? ~(127 >> (end % 8)) & 255 : 255;
   const found = findBit(bytesOf(o), bit, from, to, firstMask, lastMask);
-  // a string is followed by endless zeros, unless the range has an end
+  // As in Redis, a string counts as padded with zeros on the right, unless the range has an explicit end.
   if (found < 0 && bit === 0 && !endGiven) out.int(o.size() * 8);
   else out.int(found);
 }
 
 // ------------------------------------------------------------------ BITOP
 
-/** Operations of the first source with the union of all others. */
+/** The operations that combine the first source with the union of all other sources. */
 const WITH_OTHERS = new Map<string, (first: number, others: number) => number>([
   ['diff', (first, others) => first & ~others],
   ['diff1', (first, others) => ~first & others],
@@ -297,7 +298,7 @@ function bitop(c: CommandContext): void {
   const target = keys.peekForWrite(db, key, slot);
   const length = sources.reduce((n, o) => Math.max(n, o === null ? 0 : o.size()), 0);
   checkLength(c, 0, length);
-  // the result is one register, which is one string of the JavaScript engine
+  // The result is stored as one value, so it must fit into a JavaScript string.
   if (length > MAX_STRING_BYTES) throw STRING_TOO_LONG;
   checkRepeats(c, 3, argv.argc);
   const result = combineBits(operation, sources, length);
@@ -363,7 +364,7 @@ function windowOf(o: StoredKey | null, start: number, end: number): ByteWindow {
   return new ByteWindow(start, bytes);
 }
 
-/** Fields that are further apart are written one by one. */
+/** If a command's fields span more bytes than this, they are processed one by one. */
 const WINDOW_BYTES = 64 * 1024;
 
 function bitfieldOf(c: CommandContext, readonly: boolean): void {
@@ -383,7 +384,7 @@ function bitfieldOf(c: CommandContext, readonly: boolean): void {
     for (const op of list) replies.push(runOperation(op, w));
     if (!w.changed) return;
     changes++;
-    // reading beyond the last written field does not extend the string
+    // A GET beyond the last written field must not extend the string.
     const size = o === null ? 0 : o.size();
     const written = Math.max(
       maxOf(list.filter((op) => op.kind !== 'get').map(endByteOf)),
@@ -398,7 +399,7 @@ function bitfieldOf(c: CommandContext, readonly: boolean): void {
     if (span <= WINDOW_BYTES) runAll(operations);
     else for (const op of operations) runAll([op]);
   }
-  // the string grows up to the last field of a write, even if OVERFLOW FAIL has left that unchanged
+  // As in Redis, the string grows up to the last field of a write, even if OVERFLOW FAIL has left that field unchanged.
   if (end > (o === null ? 0 : o.size())) {
     keys.strings.patch(db, key, slot, end - 1, '\0', [{ kind: 'put', offset: end, data: '' }]);
     changes++;

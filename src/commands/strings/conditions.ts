@@ -27,7 +27,7 @@ function digestOf(o: StoredKey): string {
   return xxh3(Buffer.from(o.text(), 'latin1'));
 }
 
-/** Does a string meet the condition? A missing one equals nothing. */
+/** Returns true if the string meets the condition. A missing key is unequal to every value and digest. */
 export function isMet(condition: string, o: StoredKey | null, match: string): boolean {
   const isEqual = condition === 'IFEQ' || condition === 'IFDEQ';
   if (o === null) return !isEqual;

@@ -13,12 +13,15 @@ import { type CommandContext, family, RW_ACCESS_UPDATE } from '../core/command.t
 
 const NOT_FINITE = new ReplyError('ERR increment would produce NaN or Infinity');
 
-/** The string in argument 1. */
+/** Finds the string in argument 1 for a write. */
 function findCounter(c: CommandContext): StoredKey | null {
   return c.keys.findStringForWrite(c.db, c.argv.str(1), c.slot(1));
 }
 
-/** Adds to the integer in argument 1, and returns the sum. @param delta a bigint if a double can't hold it */
+/**
+ * Adds to the integer in argument 1, and returns the sum.
+ * @param delta the increment, as a bigint if a double cannot hold it exactly
+ */
 export function addInteger(c: CommandContext, delta: number | bigint): number | bigint {
   if (typeof delta !== 'number') return addWide(c, findCounter(c), delta);
   const { argv, keys, db } = c;
@@ -38,7 +41,7 @@ export function addInteger(c: CommandContext, delta: number | bigint): number | 
   return sum;
 }
 
-/** For values or steps that a double can't hold. */
+/** Like `addInteger`, for a value, an increment or a sum that a double cannot hold exactly. */
 function addWide(c: CommandContext, o: StoredKey | null, delta: bigint): bigint {
   const value = o === null ? 0n : parseInt64(o.text());
   if (value === null) throw NOT_AN_INTEGER;
@@ -48,7 +51,10 @@ function addWide(c: CommandContext, o: StoredKey | null, delta: bigint): bigint 
   return sum;
 }
 
-/** Writes a step whose sum is known. @param o the key's object, if it is at hand */
+/**
+ * Writes an increment whose resulting sum the caller has computed.
+ * @param o the key's object if the caller has it, and otherwise null
+ */
 export function writeStep(c: CommandContext, o: StoredKey | null, delta: string, sum: string, isFloat: boolean): void {
   const { keys, db } = c;
   const key = c.argv.str(1);

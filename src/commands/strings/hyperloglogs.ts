@@ -30,7 +30,7 @@ function hllOf(c: CommandContext, o: StoredKey | null): HyperLogLog | null {
   return hllFrom(c, o.bytes === null ? Buffer.from(o.text(), 'latin1') : Buffer.from(o.bytes.subarray(0, o.length)));
 }
 
-/** The same for a packed string. */
+/** Returns a copy of the HyperLogLog in a packed string. */
 function hllIn(c: CommandContext, address: RecordAddress): HyperLogLog {
   const { packed } = c.keys;
   const start = packed.valueStart(address);
@@ -42,18 +42,18 @@ function hllFrom(c: CommandContext, bytes: Buffer): HyperLogLog {
   return new HyperLogLog(bytes, c.server.config.num('hll-sparse-max-bytes'));
 }
 
-/** The HyperLogLog in argument i, for reading. */
+/** Returns the HyperLogLog in argument i for reading, or null if the key does not exist. */
 function readHll(c: CommandContext, i: number): HyperLogLog | null {
   return hllOf(c, c.keys.findString(c.db, c.argv.str(i), c.slot(i)));
 }
 
-/** Writes it to the key in argument i, which keeps its deadline. */
+/** Writes the whole HyperLogLog to the key in argument i, which keeps its deadline. */
 function writeHll({ argv, keys, db }: CommandContext, i: number, hll: HyperLogLog): void {
   keys.strings.setKeepingDeadline(db, argv.str(i), argv.slot(i, keys.groups), hll.bytes.latin1Slice()).flags |= RAW;
 }
 
 /**
- * Writes only what has been raised of it. Returns false where the result must be written.
+ * Writes only the registers that have been raised. Returns false if the caller must write the whole value instead.
  * @param address the key's record, if the caller has it from `Keyspace.editableString`
  */
 function writeRaised(
@@ -74,7 +74,7 @@ function writeRaised(
   );
 }
 
-/** Wraps a handler that reports a damaged HyperLogLog with Redis's error. */
+/** Wraps a handler so that it reports a damaged HyperLogLog with Redis's error. */
 function reportingDamage(handler: Handler): Handler {
   return (c) => {
     try {
@@ -144,12 +144,12 @@ function pfadd(c: CommandContext): void {
   out.int(changed ? 1 : 0);
 }
 
-/** The counts that this node has worked out in a cluster, each for one context of its key. */
+/** The counts that this node has computed in a cluster. Each is valid for one causal context of its key. */
 const counts = new WeakMap<StoredKey, { contextHash: number; count: number }>();
 
 /**
- * The count is stored, so that it need not be computed again. As in Redis, clients that read the string see that. In a
- * cluster it would be a write that outlives a `DEL` elsewhere, so there it stays in memory.
+ * Returns the estimate for the key in argument 1, and caches it. A single node stores the count in the string, where
+ * clients see it as in Redis. In a cluster that write would outlive a concurrent `DEL`, so the count stays in memory.
  */
 function countOne(c: CommandContext): number {
   const o = c.keys.findString(c.db, c.argv.str(1), c.slot(1));
@@ -226,7 +226,7 @@ function pfdebug(c: CommandContext): void {
 
 const TEST_ELEMENTS = 20_000;
 
-/** Both forms must give the same result, close to the true number. */
+/** Checks that the sparse and the dense form give the same estimate, and that it is close to the true number. */
 function pfselftest(c: CommandContext): void {
   const sparse = new HyperLogLog();
   const dense = new HyperLogLog();

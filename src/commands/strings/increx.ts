@@ -32,11 +32,11 @@ const ENX_WITHOUT_TIME = new ReplyError('ERR ENX flag requires an expiration');
 const INFINITE_INCREMENT = new ReplyError('ERR BYFLOAT increment cannot be Infinity');
 const INFINITE_VALUE = new ReplyError('ERR value cannot be Infinity');
 
-/** The numbers that a counter is made of. */
+/** The operations on one kind of counter, which holds either integers or floats. */
 interface Arithmetic<N> {
   readonly least: N;
   readonly most: N;
-  /** What such a number is called in errors. */
+  /** The name of this kind of number in error texts. */
   readonly name: string;
   readonly notANumber: ReplyError;
   readonly stepTooLarge: ReplyError;
@@ -90,11 +90,11 @@ class Options {
   lower: string | null = null;
   upper: string | null = null;
   saturates = false;
-  /** EX or one of its kin in lower case, and the argument with its time; 0 for none. */
+  /** EX, PX, EXAT or PXAT in lower case. `timeAt` is the position of the time, or 0 if no time is given. */
   timeWord = '';
   timeAt = 0;
   persists = false;
-  /** ENX. */
+  /** True with ENX, which keeps an existing deadline. */
   keepsDeadline = false;
 }
 
@@ -106,7 +106,7 @@ function readNumber<N>(numbers: Arithmetic<N>, text: string, what: string): N {
   return n;
 }
 
-/** Each may be given once, in any order. */
+/** Parses the options. Each may be given once, in any order. */
 function readOptions(argv: Argv): Options {
   const o = new Options();
   for (let i = 2; i < argv.argc; i++) {
@@ -130,7 +130,7 @@ function readOptions(argv: Argv): Options {
   return o;
 }
 
-/** The deadline that is asked for: 0 for never, null for no change. */
+/** Returns the requested deadline, 0 to remove the deadline, or null to leave it unchanged. */
 function readDeadline(c: CommandContext, { timeAt, timeWord, persists, keepsDeadline }: Options): number | null {
   if (timeAt > 0) return deadlineArgument(c, timeAt, timeWord.startsWith('ex'), !timeWord.endsWith('at'), 'increx');
   if (keepsDeadline) throw ENX_WITHOUT_TIME;
@@ -143,7 +143,9 @@ function recordOfKey({ keys, db, argv: { buf, offsets } }: CommandContext) {
   return keys.peekRecord(db, buf, offsets[2], offsets[3]);
 }
 
-/** A packed key stays packed: a rate limiter asks for each request. */
+/**
+ * Returns the counter's text and deadline. A packed key is not unpacked, as rate limiters call this for each request.
+ */
 function readCounter(c: CommandContext): { text: string; deadline: number } {
   const { keys } = c;
   const { packed } = keys;
@@ -158,7 +160,7 @@ function readCounter(c: CommandContext): { text: string; deadline: number } {
   return o === null ? { text: '0', deadline: 0 } : { text: o.text(), deadline: deadlineOf(o) };
 }
 
-/** @param deadline 0 for never, null for no change. One in the past deletes the key */
+/** @param deadline the new deadline, 0 to remove it, or null to leave it unchanged. A past deadline deletes the key */
 function writeCounter<N>(c: CommandContext, numbers: Arithmetic<N>, step: N, sum: N, deadline: number | null): void {
   const { argv, keys, db } = c;
   if (deadline !== null && deadline !== 0 && deadline <= c.now) {

@@ -1,4 +1,4 @@
-/** LCS: the longest common subsequence of two strings, computed with the textbook table of lengths. */
+/** Implements LCS, which finds the longest common subsequence of two strings by dynamic programming. */
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { STRING } from '../../crdt/core/kinds.ts';
 import { integer } from '../core/args.ts';
@@ -16,7 +16,7 @@ interface Match {
   b: [from: number, to: number];
 }
 
-/** The lengths of the longest common subsequences of all prefixes. Cell (i, j) is at i * (b.length + 1) + j. */
+/** Returns the lengths of the longest common subsequences of all prefixes. Cell (i, j) is at i * (b.length + 1) + j. */
 function prefixLengths(a: string, b: string): Uint32Array {
   const width = b.length + 1;
   const cells = new Uint32Array((a.length + 1) * width);

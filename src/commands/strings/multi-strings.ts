@@ -1,4 +1,4 @@
-/** Commands on several strings: MGET, MSET and their relatives. */
+/** Implements the commands on several strings: MGET, MSET and their variants. */
 import { ReplyError, wrongArity } from '../../base/errors.ts';
 import { parseInt64 } from '../../base/integer.ts';
 import { deadlineArgument } from '../core/args.ts';
@@ -75,7 +75,7 @@ function msetex(c: CommandContext): void {
     const key = argv.str(i);
     const slot = c.slot(i);
     replaceWithString(c, key, slot, argv.str(i + 1), flags & (KEEP | NX) && given === 0 ? null : given);
-    // a deadline in the past: the key disappears at once
+    // If the deadline is in the past, the lookup removes the key at once.
     if (given !== 0 && given <= c.now) keys.peekForWrite(db, key, slot);
     if (given !== 0) keys.listener.notify?.(db, 'expire', key, 'g');
     keys.listener.notify?.(db, 'set', key, '$');

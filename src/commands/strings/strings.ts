@@ -30,7 +30,7 @@ const OW_UPDATE: KeySpec[] = [{ flags: ['OW', 'update'], begin: 1, range: { last
 
 // ---------------------------------------------------------------------- replies
 
-/** Writes a string's value. */
+/** Replies with a string's value. */
 export function replyValue(out: ReplyWriter, o: StoredKey): void {
   const { value } = o;
   if (typeof value === 'string') out.bulk(value);
@@ -45,7 +45,7 @@ function replyValueOrNil(out: ReplyWriter, o: StoredKey | null): void {
 
 // ---------------------------------------------------------------------- GET and SET
 
-/** Writes the value of a packed key. Returns false, with nothing written, for any other key. */
+/** Replies with the value of a packed key. Returns false, without a reply, for any other key. */
 export function replyRecord(c: CommandContext, i: number): boolean {
   const { argv, keys, out } = c;
   const { buf, offsets } = argv;
@@ -103,7 +103,7 @@ export function readOptions(argv: Argv, from: number, getex: boolean, several = 
   options.relative = options.word === 'EX' || options.word === 'PX';
 }
 
-/** Reads the condition on the key. The same word may be repeated, and the last one counts. */
+/** Parses a condition on the key's value. The same option may be repeated, and its last value counts. */
 function readCondition(argv: Argv, i: number): boolean {
   const word = conditionAt(argv, i);
   if (word === null || (options.condition !== '' && options.condition !== word)) return false;
@@ -111,7 +111,7 @@ function readCondition(argv: Argv, i: number): boolean {
   return true;
 }
 
-/** Reads one of the four options for a time. The same one may be repeated, and the last one counts. */
+/** Parses EX, PX, EXAT or PXAT. The same option may be repeated, and its last value counts. */
 function readDeadlineWord(argv: Argv, i: number): boolean {
   for (const word of DEADLINE_WORDS) {
     if (!argv.is(i, word)) continue;
@@ -124,7 +124,10 @@ function readDeadlineWord(argv: Argv, i: number): boolean {
 
 const DEADLINE_WORDS = ['EX', 'PX', 'EXAT', 'PXAT'];
 
-/** Puts a string in place of whatever a key holds. @param deadline 0 for never; null asks for none */
+/**
+ * Replaces whatever a key holds with a string.
+ * @param deadline the expiry time, 0 for no expiry, or null to keep the key's current deadline
+ */
 export function replaceWithString(
   { keys, db }: CommandContext,
   key: string,
@@ -142,7 +145,10 @@ export function replaceWithString(
   return o;
 }
 
-/** Sets the key to argument `i` as bytes, and replies. Returns false, with nothing done, if that is not enough. */
+/**
+ * Sets the key to argument `i` without decoding it, and replies. Returns false, with nothing done, if the write needs
+ * the general path.
+ */
 function setBytes(c: CommandContext, slot: number, i: number, deadline: number): boolean {
   const { keys, db } = c;
   const { buf, offsets } = c.argv;
@@ -164,7 +170,10 @@ function setBytes(c: CommandContext, slot: number, i: number, deadline: number):
   return true;
 }
 
-/** Is the key live and packed? A write that this refuses must not unpack it: rate limiters make one for each request. */
+/**
+ * Returns true if the key is live and packed. A write that is refused for this reason must not unpack the key, because
+ * rate limiters send such a write for each request.
+ */
 function isPackedAndLive({ argv: { buf, offsets }, keys, db }: CommandContext): boolean {
   const address = keys.peekRecord(db, buf, offsets[2], offsets[3]);
   if (address !== NOT_PACKED) keys.countRecordUse(address);
@@ -203,7 +212,7 @@ function set(c: CommandContext): void {
   else if (refused) out.nil();
   if (refused) return;
   replaceWithString(c, key, slot, argv.str(2), flags & (KEEP | NX) && deadline === 0 ? null : deadline);
-  // a deadline in the past: the key disappears at once
+  // If the deadline is in the past, the lookup removes the key at once.
   if (deadline !== 0 && deadline <= c.now) keys.peekForWrite(db, key, slot);
   if (keys.listener.notify !== null) {
     keys.listener.notify(db, 'set', key, '$');
@@ -265,7 +274,7 @@ function getex(c: CommandContext): void {
   const key = argv.str(1);
   const o = keys.findString(db, key, c.slot(1));
   if (o === null) {
-    // Redis checks the key before it reads the time
+    // Redis looks the key up before it parses the time, so an invalid time is no error for a missing key.
     out.nil();
     return;
   }
@@ -354,7 +363,7 @@ function getrange(c: CommandContext): void {
   else out.bulk(o.text().slice(start, end + 1));
 }
 
-/** A SET that does not depend on the old value. */
+/** Returns true if a SET does not depend on the key's old value. */
 function isPlainSet(argv: Argv): boolean {
   for (let i = 3; i < argv.argc; i++)
     if (
