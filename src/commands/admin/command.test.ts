@@ -9,7 +9,7 @@ import { COMMANDS } from '../index.ts';
 
 const table = new CommandTable(COMMANDS);
 
-/** Every command and subcommand that a client can send. */
+/** Yields every command and subcommand that a client can send. */
 function* all(): IterableIterator<CommandSpec> {
   for (const spec of COMMANDS) {
     if (spec.internal !== undefined) continue;
@@ -37,7 +37,7 @@ test('every command says what COMMAND needs', () => {
     assert.ok(spec.summary.endsWith('.') && spec.complexity !== '' && spec.arity !== 0, name);
     assert.match(spec.since, /^\d+\.\d+\.\d+$/, name);
     for (const category of table.categoriesOf(spec)) {
-      // what Redis doesn't have may have a category of its own
+      // A command that Redis lacks may have an ACL category that Redis lacks too.
       if (spec.group !== 'dynamo') assert.ok(CATEGORIES.includes(category), `${name} is in @${category}`);
     }
     const speed = table.categoriesOf(spec).filter((c) => c === 'fast' || c === 'slow');

@@ -1,5 +1,8 @@
 // @isolation simulated
-/** Bloom filters when two sides write, and against hostile input. `compat-tests/redis/bloom.test` has Redis's replies. */
+/**
+ * Tests how Bloom filters merge after a network partition, and how they handle hostile input.
+ * `compat-tests/redis/bloom.test` compares their replies with those of Redis.
+ */
 import assert from 'node:assert/strict';
 import { firstShape, ItemHashes, USUAL_SETTINGS } from '../../crdt/collections/bloom-shape.ts';
 import { hashHigh, hashLow, murmur64 } from '../../crdt/strings/murmur.ts';
@@ -11,7 +14,7 @@ import { VirtualTime } from '../../sim/world/time.ts';
 const names = (prefix: string, n: number) => Array.from({ length: n }, (_, i) => prefix + i).join(' ');
 const found = (key: string, items: string) => ({ [`BF.MEXISTS ${key} ${items}`]: items.split(' ').map(() => 1) });
 const SMALL = 'BF.RESERVE k 0.0001 2';
-/** Many bits of a new item are set already, in pages that it need not change. */
+/** Builds a filter so full that many bits of a new item are already set, in pages that the item need not change. */
 const CROWDED = ['BF.RESERVE k 0.0001 500', `BF.MADD k ${names('old', 450)}`];
 
 const RACES: Record<string, Race> = {

@@ -10,7 +10,7 @@ import { SLOTS } from '../../ring/slots.ts';
 import { isMasterOf, masterRanges, slotRanges } from '../../services/keyspace/slot-map.ts';
 import { clusterCommands } from './cluster.ts';
 
-/** A cluster of 8 partitions with these homes, in which some nodes are not well. */
+/** Returns a fake cluster of 8 partitions with these home replicas, in which the nodes in `ill` are unhealthy. */
 function cluster(homes: string[][], ill: string[] = [], self = 'a'): Cluster & { peers: { epoch: number } } {
   const isHealthy = (id: string) => id === self || !ill.includes(id);
   const fake = {

@@ -1,5 +1,5 @@
 // @isolation simulated @quick
-/** The corners of geo searches that the comparison with Redis (`compat-tests/redis`) does not reach. */
+/** Tests the corners of geo searches that the comparison with Redis (`compat-tests/redis`) does not reach. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SimCluster } from '../../sim/cluster.ts';

@@ -1,5 +1,5 @@
 // @isolation simulated @quick
-/** Places as numbers: known ones, there and back, and that a search looks where it must. */
+/** Tests geohashes: known values, the round trip of a position, and that the ranges of a search cover its area. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';

@@ -1,5 +1,5 @@
 // @isolation simulated
-/** What hashes come to when two sides of a cut have written to them. */
+/** Tests how hashes merge when both sides of a network partition have written to them. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { HASH, REGISTER } from '../../crdt/core/kinds.ts';
@@ -84,7 +84,7 @@ test('a head alone shows nothing, and its deadline is not inherited', async () =
 test('of two types the later head shows, and the next write settles it', async () => {
   await race({ one: ['SET k v'], other: ['HSET k f 1'], after: { 'TYPE k': 'hash', 'HSET k g 1': 1, 'HLEN k': 2 } });
   await race({ one: ['HSET k f 1'], other: ['SET k v'], after: { 'GET k': 'v', 'DEL k': 1, 'TYPE k': 'none' } });
-  // the hash was made before the string
+  // The string wins because the hash was created before it, although the hash has the latest write.
   await race({ before: ['HSET k f 1'], one: ['SET k v'], other: ['HSET k g 1'], after: { 'GET k': 'v' } });
 });
 

@@ -1,5 +1,5 @@
 // @isolation simulated @quick
-/** What lists come to when two sides of a cut have written to them. */
+/** Tests how lists merge when both sides of a network partition have written to them. */
 import { test } from 'node:test';
 import { race } from '../../sim/sides.ts';
 

@@ -1,5 +1,5 @@
 // @isolation simulated @quick
-/** What sets come to when two sides of a cut have written to them. */
+/** Tests how sets merge when both sides of a network partition have written to them. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { race, Side } from '../../sim/sides.ts';

@@ -1,5 +1,5 @@
 // @isolation simulated @quick
-/** What a cluster has to know of commands: whether a reply rests on what was there, and which may run in parts. */
+/** Tests what a cluster must know of a command: whether it depends on the old value, and whether it can be split. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Argv } from '../../resp/argv.ts';

@@ -1,7 +1,8 @@
 // @isolation simulated
 /**
- * Random commands with random paths, beside a plain object and a plain walk. On three sides that meet now and then, each
- * command must do to its side's document what it does to that object, and all must end alike.
+ * Compares random JSON commands on random paths with a model that uses plain objects. Three sides of a network
+ * partition merge now and then. Each command must change its side's document as it changes the model, and all sides
+ * must converge.
  */
 // biome-ignore-all lint/suspicious/noExplicitAny: the model is any JSON
 import assert from 'node:assert/strict';
@@ -42,7 +43,7 @@ class Maker extends SeededRandom {
     return this.pick(['a', 'b', 'ab', 'q"\\,}', `m${this.int(30)}`]);
   }
 
-  /** Long strings make containers that are cut into parts. */
+  /** Returns a random value. Its long strings make some containers large enough to be split into parts. */
   value(levels: number): any {
     const kind = this.int(levels > 0 ? 10 : 4);
     if (kind < 2) return this.int(20) - 5;
@@ -51,7 +52,7 @@ class Maker extends SeededRandom {
     return kind < 7 ? members : Object.fromEntries(members.map((x) => [this.name(), x]));
   }
 
-  /** A step, and which members it takes. */
+  /** Returns a random step of a path, and a predicate for the members that the step selects. */
   step(sample: any, isStatic: boolean): [string, (place: Place) => boolean] {
     const [n, m] = [this.int(9) - 4, this.int(9) - 4];
     const key = this.pick(inside(sample))[1];

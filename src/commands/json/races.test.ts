@@ -1,5 +1,8 @@
 // @isolation simulated
-/** What JSON commands on two sides of a cut come to: the table of docs/JSON.md, in short and in long containers. */
+/**
+ * Tests how JSON commands on both sides of a network partition merge. The cases are those of the table in docs/JSON.md,
+ * in short and in long containers.
+ */
 import assert from 'node:assert/strict';
 import { DOCUMENT } from '../../crdt/core/kinds.ts';
 import { cases, scaledTest, test } from '../../sim/effort.ts';
@@ -11,7 +14,7 @@ const FILLING = Array.from({ length: 600 }, (_, i) => `"m${i}":${i}`).join();
 const commands = (list: string, key = 'k') =>
   list.split('; ').map((line) => `JSON.${line.replace(/ |$/, () => ` ${key} `).trim()}`);
 
-/** One side, the other side, a path, and what it then matches. */
+/** Each row has the commands of one side, those of the other side, a path, and the path's matches after the merge. */
 const ROWS = [
   ['SET $.a 1', 'SET $.b 2', '$["a","b"]', '[1,2]'],
   ['SET $.a 1', 'SET $.a [2]', '$.a', '[[2]]'],
@@ -24,7 +27,7 @@ const ROWS = [
   ['STRAPPEND $.s "a"', 'STRAPPEND $.s "b"', '$.s', '["xb"]'],
   ['NUMMULTBY $.n 2', 'NUMMULTBY $.n 3', '$.n', '[30]'],
 ];
-/** It does not matter which is the later one. */
+/** In these rows the result is the same whichever side writes later. */
 const IN_ANY_ORDER = [
   ['SET $.q {"n":1} NX; NUMINCRBY $.q.n 2', 'SET $.q {"n":1} NX; NUMINCRBY $.q.n 4', '$.q', '[{"n":7}]'],
   ['SET $.q [1]', 'SET $.q [] NX', '$.q', '[[1]]'],

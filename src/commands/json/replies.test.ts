@@ -1,7 +1,7 @@
 // @isolation simulated
 /**
- * The corners of the JSON commands: unsupported syntax, matches inside one another, missing values, and long integers.
- * Each case runs on a single node and on a member of a cluster, which store their writes differently.
+ * Tests the corners of the JSON commands: unsupported syntax, matches inside one another, missing values, and long
+ * integers. Each case runs on a single node and on a member of a cluster, which store their writes differently.
  */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

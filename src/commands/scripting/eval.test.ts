@@ -1,7 +1,7 @@
 // @isolation simulated @quick
 /**
- * What a script may raise that a redis-server 7.0 can't be asked about: it ends over it. Redis 8 and Valkey 9 say the
- * same.
+ * Tests errors of scripts that cannot be compared with Redis 7.0, because they crash that server. Redis 8 and Valkey 9
+ * give the replies that are expected here.
  */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

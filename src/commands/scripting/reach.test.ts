@@ -1,5 +1,5 @@
 // @isolation simulated @quick
-/** What the source of a script shows of the keys that it can use. */
+/** Tests the analysis that finds out from a script's source which keys the script can use. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ANY_KEY, NAMED_KEYS, type Reach, SIGNALS } from '../../session/transaction.ts';

@@ -1,5 +1,5 @@
 // @isolation simulated @quick
-/** A script gets its own name and arguments, although bodies share a buffer and recent names are kept. */
+/** Checks that a script gets its own name and arguments, although bodies share a buffer and recent names are cached. */
 import assert from 'node:assert/strict';
 import { hash } from 'node:crypto';
 import { test } from 'node:test';

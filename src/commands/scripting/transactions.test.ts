@@ -1,7 +1,7 @@
 // @isolation simulated @quick
 /**
- * Transactions that find out halfway that something of what they need is still on disk: all of it begins anew, and is
- * done once.
+ * Tests transactions that find out halfway that some of their data is still on disk. The whole transaction must then
+ * restart, and take effect only once.
  */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -12,7 +12,7 @@ const TIMEOUT_MS = 20_000;
 
 type Run = (...commands: string[]) => Promise<unknown>;
 
-/** Plays on one node. What runs is a line each; the last reply is given back. */
+/** Runs a scene on a single node. `run` takes one line for each command, and returns the last reply. */
 function play(scene: (cluster: SimCluster, at: Machine, run: Run) => Promise<void>): Promise<void> {
   const cluster = new SimCluster({ seed: 1, nodes: 1, partitions: 64, settings: [['databases', '2']] });
   const [at] = cluster.machines;

@@ -1,5 +1,8 @@
 // @isolation simulated
-/** The steps of `FT.AGGREGATE` in every order: by example, and all short sequences against a model of Redis's rules. */
+/**
+ * Tests the steps of `FT.AGGREGATE` in every order, by examples and by comparing all short sequences with a model of
+ * Redis's rules.
+ */
 import assert from 'node:assert/strict';
 import { AGGREGATION_RULES_VERSION, MIN_BUS_VERSION } from '../../cluster/bus/handshake.ts';
 import type { ClusterOptions } from '../../sim/cluster.ts';

@@ -1,5 +1,5 @@
 // @isolation simulated
-/** Every operator, function and reducer with every kind of value, and the values that JSON documents give them. */
+/** Tests every operator, function and reducer with every kind of value, including those from JSON documents. */
 import assert from 'node:assert/strict';
 import { REDUCERS } from '../../search/aggregation/reducers.ts';
 import { FUNCTIONS } from '../../search/expressions/functions.ts';

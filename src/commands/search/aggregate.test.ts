@@ -1,5 +1,7 @@
 // @isolation simulated
-/** The replies, limits and rights of `FT.AGGREGATE` and its cursors. `aggregate-scan.test.ts` checks the results. */
+/**
+ * Tests the replies, limits and rights of `FT.AGGREGATE` and its cursors. `aggregate-scan.test.ts` checks the results.
+ */
 import assert from 'node:assert/strict';
 import type { SimCluster } from '../../sim/cluster.ts';
 import { cases, longTest, SEED, scaled, scaledTest, test } from '../../sim/effort.ts';

@@ -1,5 +1,8 @@
 // @isolation simulated
-/** Indexes and aliases as they are created, altered and dropped, and as they last through restarts, cuts and sites. */
+/**
+ * Tests how indexes and aliases are created, altered and dropped, and that they survive restarts and network partitions
+ * and reach other sites.
+ */
 import assert from 'node:assert/strict';
 import { cases, longTest, scaledTest, test } from '../../sim/effort.ts';
 import { playSearch, SearchClient } from '../../sim/scenarios/search-client.ts';

@@ -1,5 +1,5 @@
 // @isolation simulated
-/** Whatever a client can make search keep in memory is counted, and is refused with `-OOM` beyond its limit. */
+/** Checks that all memory which clients can make search use is counted, and is refused with `-OOM` beyond its limit. */
 import assert from 'node:assert/strict';
 import type { VectorLibrary } from '../../ports/vectors.ts';
 import { Doc } from '../../search/index/doc.ts';

@@ -1,5 +1,5 @@
 // @isolation simulated
-/** The options of `FT.SEARCH` in every order, fields without an index, mistyped words, and the defaults of a node. */
+/** Tests the options of `FT.SEARCH` in every order, fields without an index, mistyped words, and a node's defaults. */
 import assert from 'node:assert/strict';
 import { cases, longTest, scaledTest, test } from '../../sim/effort.ts';
 import { playSearch, SearchClient } from '../../sim/scenarios/search-client.ts';

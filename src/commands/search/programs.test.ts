@@ -1,6 +1,7 @@
 // @isolation simulated
 /**
- * The kinds of commands on which libraries for language models and object mappers rely, and what they read of replies.
+ * Tests the kinds of commands on which libraries for language models and object mappers rely, and the parts of the
+ * replies that these libraries read.
  */
 import assert from 'node:assert/strict';
 import { cases, scaledTest } from '../../sim/effort.ts';
@@ -12,7 +13,7 @@ const EAST = floats(1, 0);
 const NEAR = '@v:[VECTOR_RANGE $r $v]=>{$YIELD_DISTANCE_AS: far}';
 const CREATE =
   'FT.CREATE i ON HASH PREFIX 1 n SCORE 1.0 SCHEMA text TEXT WEIGHT 1 user TAG SEPARATOR , at NUMERIC v VECTOR FLAT 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC COSINE';
-/** Their distances from `EAST` are 0, 1 and 2. */
+/** The vectors of these notes have the distances 0, 1 and 2 from `EAST`. */
 const NOTES = [
   ['HSET', 'n1', 'text', 'green tea', 'user', 'Ann-1', 'at', '30', 'v', EAST, 'answer', 'yes'],
   ['HSET', 'n2', 'text', 'she likes painting', 'user', 'Ann-1', 'at', '4', 'v', floats(0, 1)],

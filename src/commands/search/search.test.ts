@@ -1,5 +1,7 @@
 // @isolation simulated
-/** The commands of search at one node: replies, syntax, limits, rights, and each way in which a key can change. */
+/**
+ * Tests the search commands on a single node: replies, syntax, limits, rights, and each way in which a key can change.
+ */
 import assert from 'node:assert/strict';
 import { cases, longTest, scaledTest, test } from '../../sim/effort.ts';
 import { playSearch, SearchClient } from '../../sim/scenarios/search-client.ts';

@@ -1,5 +1,5 @@
 // @isolation simulated
-/** What streams come to when two sides of a cut have written to them. */
+/** Tests how streams merge when both sides of a network partition have written to them. */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { scaled, scaledTest, test } from '../../sim/effort.ts';
@@ -8,7 +8,7 @@ import { VirtualTime } from '../../sim/world/time.ts';
 
 const ALL = 'XRANGE k - +';
 
-/** Entries `id value` as a reply has them. */
+/** Converts entries of the form `id value` to the form that they have in a reply. */
 function entries(...list: string[]): unknown[] {
   return list.map((entry) => {
     const [id, value] = entry.split(' ');

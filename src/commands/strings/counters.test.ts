@@ -1,5 +1,5 @@
 // @isolation simulated @quick
-/** What counters come to when two sides add to them: beyond 64 bits, and beyond the bounds of INCREX. */
+/** Tests how counters merge when concurrent increments together exceed 64 bits, or the bounds of INCREX. */
 import { test } from 'node:test';
 import { race } from '../../sim/sides.ts';
 
