@@ -14,7 +14,7 @@ import { ROOT } from '../harness/project.ts';
 import { type Scope, shared } from '../harness/scope.ts';
 import { startNode, startNodes } from '../harness/start.ts';
 import { launchTool } from '../harness/tool.ts';
-import { fails, succeeds } from '../harness/tool-here.ts';
+import { fails, runHere, succeeds } from '../harness/tool-here.ts';
 import { eventually } from '../harness/waiting.ts';
 import { onDisk } from './support.ts';
 
@@ -72,6 +72,11 @@ async function expectAll(redis: Redis, expected: Record<string, unknown>): Promi
 }
 
 const stagedIn = (directory: string) => fs.readdirSync(directory).filter((name) => name.startsWith('backup-'));
+/** Returns the parts of a backup to which other users have rights, except for the list of members, which has no data. */
+const openToOthers = (backup: string) =>
+  ['.', ...fs.readdirSync(backup, { recursive: true, encoding: 'utf8' })].filter(
+    (name) => name !== 'gramme-cluster.json' && (fs.statSync(path.join(backup, name)).mode & 0o077) !== 0,
+  );
 const newPath = (name: string) => path.join(freshDirectory(), name);
 const addressOf = ({ host, port }: TestNode) => ({ host, port: String(port) });
 
@@ -169,8 +174,15 @@ test("one node's backup becomes a data directory, and a password may have any le
   await target.config('SET', 'requirepass', 'schlüssel');
   const [backup, data] = [newPath('backup'), newPath('data')];
   await succeeds('backup', backup, '--cluster', ...node.at, '-a', 'schlüssel');
-  await succeeds('restore', backup, '--dir', data);
+  const { code, out } = await runHere('restore', backup, '--dir', data);
+  assert.deepEqual([code, ...out.split('\n', 2)], [0, `restored  ${backup}`, `into      ${data}`]);
   assert.equal(await (await startTarget(t, data)).target.get('only'), 'here');
+
+  // Only the owner may read a backup, also in a directory that others may enter.
+  const [own, open] = [newPath('own'), freshDirectory()];
+  fs.chmodSync(open, 0o755);
+  for (const directory of [own, open]) await target.call('DYNAMO', 'BACKUP', directory);
+  assert.deepEqual([backup, own, open].map(openToOthers), [[], [], ['.']]);
 });
 
 longTest(

@@ -8,6 +8,7 @@ import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { z } from 'zod';
 import { CHECKSUMS, checksumOf, checksumsIn } from '../../platform/os/backup-checksums.ts';
+import { expectReadable } from '../../platform/os/backup-permissions.ts';
 import { readLosses } from '../../platform/os/loss-file.ts';
 import { DATA, JOURNAL, NODE } from '../../platform/sqlite/files.ts';
 import { longSuffixes } from '../../platform/sqlite/long-batches.ts';
@@ -39,6 +40,7 @@ function readClusterList(file: string): ClusterList {
 
 /** Returns the node backups that a backup directory holds. Throws unless all of them are complete and intact. */
 export async function verifiedNodeBackups(directory: string): Promise<string[]> {
+  expectReadable(directory);
   if (!fs.existsSync(directory)) throw new Error(`${directory} does not exist`);
   if (!isClusterBackup(directory)) {
     await checkNode(directory);
@@ -47,6 +49,7 @@ export async function verifiedNodeBackups(directory: string): Promise<string[]> 
   const found: string[] = [];
   for (const { id, checksum } of readClusterList(path.join(directory, CLUSTER_LIST)).nodes) {
     const node = path.join(directory, id);
+    expectReadable(node);
     const checksums = path.join(node, CHECKSUMS);
     if (!fs.existsSync(checksums)) throw new Error(`${directory} is incomplete: ${checksums} is missing`);
     if ((await checksumOf(checksums)) !== checksum)

@@ -24,8 +24,12 @@ async function restoreAny(backups: string[], options: Options): Promise<void> {
   // copies of the backups are removed when the process exits, which a signal would skip
   for (const signal of ['SIGINT', 'SIGTERM'] as const)
     process.once(signal, () => process.exit(128 + os.constants.signals[signal]));
-  if (options.dir !== undefined) return restore(backups[0], options.dir);
   const started = Date.now();
+  if (options.dir !== undefined) {
+    await restore(backups[0], options.dir);
+    const [restored, into] = [path.resolve(backups[0]), path.resolve(options.dir)];
+    return print(options, { restored, into, seconds: (Date.now() - started) / 1000 });
+  }
   const told = await (options.check ? checkBackups : restoreLive)(backups, options);
   print(options, { ...told, seconds: (Date.now() - started) / 1000 });
   if (told['failed'] === 0) return;

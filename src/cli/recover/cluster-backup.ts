@@ -11,6 +11,7 @@ import { createHash } from 'node:crypto';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { CHECKSUMS, checksumOf, checksumsIn } from '../../platform/os/backup-checksums.ts';
+import { makePrivateDirectory, PRIVATE_FILE_MODE } from '../../platform/os/backup-permissions.ts';
 import { replaceFile, syncDirectory } from '../../platform/os/replace-file.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { connectTo, infoFields, listOf, pairs, sleep, type Target } from '../client/node-options.ts';
@@ -115,10 +116,10 @@ class BackupSource {
     for await (const piece of this.pieces(CHECKSUMS)) list += piece.latin1Slice();
     const checksums = checksumsIn(list);
     if (checksums === null) throw new Error("its list of files can't be read");
-    await fs.promises.writeFile(path.join(directory, CHECKSUMS), '', { flush: true });
+    await fs.promises.writeFile(path.join(directory, CHECKSUMS), '', { flush: true, mode: PRIVATE_FILE_MODE });
     for (const [name, checksum] of checksums) {
       const hash = createHash('sha256');
-      const file = await fs.promises.open(path.join(directory, name), 'wx');
+      const file = await fs.promises.open(path.join(directory, name), 'wx', PRIVATE_FILE_MODE);
       try {
         for await (const piece of this.pieces(name)) {
           hash.update(piece);
@@ -179,7 +180,7 @@ export async function backUpCluster(directory: string, target: Target): Promise<
       await source.expectCalm(view);
     });
     await onAllMembers(sources, (source) => source.awaitHandOver());
-    fs.mkdirSync(directory, { recursive: true });
+    await makePrivateDirectory(directory);
     for (const { id } of sources) {
       // it holds all data, and the key that signs contexts
       fs.mkdirSync(path.join(directory, id), { mode: 0o700 });

@@ -7,9 +7,11 @@
  */
 import * as fs from 'node:fs';
 import * as path from 'node:path';
+import { pipeline } from 'node:stream/promises';
 import { GrammeError } from '../../base/errors.ts';
 import type { Backup } from '../../ports/engine.ts';
 import { CHECKSUMS, checksumLine, checksumOf } from '../os/backup-checksums.ts';
+import { makePrivateDirectory, PRIVATE_FILE_MODE } from '../os/backup-permissions.ts';
 import { replaceFile } from '../os/replace-file.ts';
 import { DATA, Handle, JOURNAL, JOURNAL_PAGE_BYTES, NODE } from './files.ts';
 import { BatchLocation } from './long-batches.ts';
@@ -18,6 +20,8 @@ import { BatchLocation } from './long-batches.ts';
 const STAGED = 'backup-to-download-';
 /** The number of batches that one query copies. The journal can append new batches between the queries. */
 const PAGE_BATCHES = 16;
+/** The number of bytes that one read copies from a file of long batches. */
+const COPY_BYTES = 1024 * 1024;
 /** A backup on the same disk as the data must leave this many bytes free, or this share of a small disk. */
 const LEAVES_BYTES = 64 * 1024 * 1024;
 const LEAVES_SHARE = 1 / 8;
@@ -82,9 +86,10 @@ export class SqliteBackup implements Backup {
     return path.join(this.directory, name);
   }
 
-  /** Records that a file is about to be written, and returns its path. */
-  private make(name: string): string {
+  /** Creates an empty file that only the server's user may read, and returns its path. */
+  private async make(name: string): Promise<string> {
     this.made.push(name);
+    await fs.promises.writeFile(this.fileOf(name), '', { mode: PRIVATE_FILE_MODE });
     return this.fileOf(name);
   }
 
@@ -110,7 +115,7 @@ export class SqliteBackup implements Backup {
       try {
         // This lets the copy shrink even if the original can't. On a file that can shrink, the pragma would be a write.
         if (!(await rows.pages()).canShrink) await rows.exec('PRAGMA auto_vacuum = INCREMENTAL');
-        await rows.exec(vacuumInto(this.make(DATA)));
+        await rows.exec(vacuumInto(await this.make(DATA)));
       } finally {
         await rows.close();
       }
@@ -118,11 +123,11 @@ export class SqliteBackup implements Backup {
   }
 
   private async claim(): Promise<void> {
-    await fs.promises.mkdir(this.directory, { recursive: true });
+    await makePrivateDirectory(this.directory);
     for (const file of [DATA, JOURNAL, NODE, CHECKSUMS].map((name) => this.fileOf(name)))
       if (fs.existsSync(file)) throw new GrammeError('DATA_DIR', `${file} exists already; give an empty directory`);
     // The file is created exclusively, so the second of two backups into one directory fails here.
-    await fs.promises.writeFile(this.fileOf(CHECKSUMS), '', { flag: 'wx', flush: true });
+    await fs.promises.writeFile(this.fileOf(CHECKSUMS), '', { flag: 'wx', flush: true, mode: PRIVATE_FILE_MODE });
     this.made.push(CHECKSUMS);
   }
 
@@ -140,7 +145,7 @@ export class SqliteBackup implements Backup {
     return this.next(async () => {
       await this.copyJournal();
       await this.original.releaseJournal();
-      await this.original.node.exec(vacuumInto(this.make(NODE)));
+      await this.original.node.exec(vacuumInto(await this.make(NODE)));
       let lines = '';
       for (const name of this.made.filter((name) => name !== CHECKSUMS)) {
         this.expectWanted();
@@ -159,8 +164,7 @@ export class SqliteBackup implements Backup {
     const [{ sql }] = await journal.all<{ sql: string }>("SELECT sql FROM sqlite_master WHERE name = 'batches'");
     const [{ user_version: version }] = await journal.all<{ user_version: number }>('PRAGMA user_version');
     const longFiles = new Map<number, number>();
-    const copy = new Handle(this.make(JOURNAL));
-    await fs.promises.writeFile(copy.file, '');
+    const copy = new Handle(await this.make(JOURNAL));
     await copy.open('copier');
     try {
       await copy.exec(
@@ -185,8 +189,12 @@ export class SqliteBackup implements Backup {
       await copy.close();
     }
     for (const first of longFiles.keys()) {
-      const name = `${JOURNAL}-${first}`;
-      await fs.promises.copyFile(`${journal.file}-${first}`, this.make(name), fs.constants.COPYFILE_FICLONE);
+      // `copyFile` would give the copy the mode of the original.
+      const file = await this.make(`${JOURNAL}-${first}`);
+      await pipeline(
+        fs.createReadStream(`${journal.file}-${first}`, { highWaterMark: COPY_BYTES }),
+        fs.createWriteStream(file),
+      );
     }
   }
 

@@ -192,6 +192,7 @@ test('a backup contains long batches', async () => {
   await put(engine, 2, short(2));
   const copy = freshDirectory();
   await engine.backup(copy);
+  assert.equal(fs.statSync(path.join(copy, 'journal.db-1')).mode & 0o777, 0o600, 'only the owner may read them');
   await engine.close();
   const other = await open(copy);
   assert.deepEqual(await read(other), [1, 2]);
