@@ -22,6 +22,8 @@ test('nodes that do not reach each other are named, with the reason that they gi
     `${what}a:6379 reports about b:6379: its certificate is not accepted here`,
   ]);
   assert.match(problems([{}, {}], 'down')[0], /their logs say why/);
+  const heal = (at: string, id: string) => `${at} has cut the link on purpose: run DYNAMO LINKS HEAL ${id} there`;
+  assert.deepEqual(problems([{}, {}], 'cut'), [`${what}${heal('a:6379', 'b')}; ${heal('b:6379', 'a')}`]);
   assert.deepEqual(problems([{}, {}], 'alive'), []);
 });
 

@@ -90,7 +90,12 @@ function findMissingLinks(members: readonly NodeStatus[]): Problem[] {
   return pairs.map(([n, m]) => {
     const says = (a: NodeStatus, b: NodeStatus) =>
       a.troubles[b.id] ? [`${a.address} reports about ${b.address}: ${a.troubles[b.id]}`] : [];
-    const reasons = [...says(n, m), ...says(m, n)];
+    const hasCut = (a: NodeStatus, b: NodeStatus) =>
+      a.sees[b.id] === 'cut'
+        ? [`${a.address} has cut the link on purpose: run DYNAMO LINKS HEAL ${b.id.slice(0, 8)} there`]
+        : [];
+    const cuts = [...hasCut(n, m), ...hasCut(m, n)];
+    const reasons = cuts.length > 0 ? cuts : [...says(n, m), ...says(m, n)];
     return {
       what: `${n.address} and ${m.address} run, but don't reach each other`,
       advice:
