@@ -62,14 +62,14 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: '{{ $labels.instance }} takes no writes'
-          description: Its disk is full or failing, and its log says which. Other nodes coordinate its keys meanwhile.
+          description: Its disk is full or failing, and its log says which. Other nodes coordinate its keys meanwhile. docs/TROUBLE.md#when-a-disk-fails says what to do.
       - alert: GrammeDamage
         expr: gramme_disk_damaged == 1 or gramme_keys_damaged > 0
         for: 5m
         labels: { severity: critical }
         annotations:
           summary: '{{ $labels.instance }} has damage that it does not heal'
-          description: docs/internals/STORAGE.md says what to do.
+          description: Its log names the damage, and docs/TROUBLE.md#damage says what to do.
       - alert: GrammeKeysHealed
         expr: increase(gramme_keys_healed_total[1h]) > 0
         labels: { severity: warning }
@@ -170,7 +170,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Keys with large contexts are written again and again at {{ $labels.instance }}
-          description: Each such write costs more than usual. docs/internals/CAUSALITY.md says how contexts grow.
+          description: Each such write costs more than usual. docs/reference/OPERATING-CORNERS.md#large-contexts says how contexts grow.
 
   - name: gramme-certificates
     rules:

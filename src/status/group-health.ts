@@ -102,7 +102,7 @@ function problemOf(group: SeenGroup, around: AroundGroups): Problem | null {
 
 function regainMajority({ name, voters }: SeenGroup): string {
   if (voters.length === 0) return 'start this node with the directives of its cluster';
-  const force = `DYNAMO GROUPS FORCE ${name}, after which acknowledged writes may be missing (docs/TROUBLE.md)`;
+  const force = `DYNAMO GROUPS FORCE ${name}, after which acknowledged writes may be missing (docs/TROUBLE.md#a-group-whose-majority-is-lost-for-good)`;
   const inState = (state: VoterState) => voters.filter((x) => x.state === state).map((x) => x.address);
   const replaced = inState('replaced');
   if (2 * replaced.length >= voters.length)

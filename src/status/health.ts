@@ -58,7 +58,7 @@ export interface AllWell {
 /** For a node that may not show all keys. */
 export const DOUBT_ADVICE = 'start all nodes of the cluster, with the same cluster-seeds and cluster-secret';
 
-export const DAMAGE_ADVICE = 'its log names the damage, and docs/internals/STORAGE.md says what to do';
+export const DAMAGE_ADVICE = 'its log names the damage, and docs/TROUBLE.md#damage says what to do';
 
 /** For a node whose disk refuses writes. */
 export const WRITES_ADVICE = 'make room on its disk, or repair the disk; its log has the error';

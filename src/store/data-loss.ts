@@ -1,6 +1,6 @@
 /**
- * Tracks whether this node has lost data, and refuses commands if nothing makes up for the loss (docs/internals/STORAGE.md, "Lost
- * data").
+ * Tracks whether this node has lost data, and refuses commands if nothing makes up for the loss
+ * (docs/TROUBLE.md#lost-data).
  *
  * Such a node can't tell which of its keys are missing or outdated. So it serves commands only while other replicas can
  * supply the lost data (`cluster/healing`). The state is stored on disk, and ends only when the node has been healed or

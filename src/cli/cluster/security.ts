@@ -1,6 +1,7 @@
 /**
  * Finds certificates that expire, and tells how far a change of the secret, of TLS or of the certificate authority has
- * got (docs/SECURITY.md). Such a change is a warning until it is finished, so it never holds up a rolling restart.
+ * got (docs/reference/OPERATING-CORNERS.md). Such a change is a warning until it is finished, so it never holds up a
+ * rolling restart.
  */
 import { duration } from '../../status/health.ts';
 import type { NodeStatus, Problem } from './status-model.ts';
@@ -68,7 +69,7 @@ function changeFindings(change: Change, reports: readonly Report[], isComplete: 
   return [
     {
       what: `${old} is no longer used, but is still accepted at ${addressesOf(changing)}`,
-      advice: `${hasSites ? 'when no other site uses it either, ' : ''}${secondPass} (docs/SECURITY.md)`,
+      advice: `${hasSites ? 'when no other site uses it either, ' : ''}${secondPass} (docs/reference/OPERATING-CORNERS.md#secrets-and-certificates)`,
     },
   ];
 }

@@ -277,7 +277,7 @@ export async function recover(directory: string, options: RecoverOptions): Promi
       for (const line of salvage.damage) printLine(`damage: ${line}`);
       if (salvage.keysInDoubt > 0)
         printLine(
-          `${salvage.keysInDoubt} keys are in doubt: their latest writes were read from the log of a group, and may not have been acknowledged (docs/TROUBLE.md)`,
+          `${salvage.keysInDoubt} keys are in doubt: their latest writes were read from the log of a group, and may not have been acknowledged (docs/reference/OPERATING-CORNERS.md#writes-to-groups)`,
         );
       return run.printTotals() && salvage.damage.length === 0 ? 0 : 1;
     } finally {

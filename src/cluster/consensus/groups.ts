@@ -44,7 +44,7 @@ const emptySave = (disk: number): Save => ({ head: newHead(disk), start: 1, entr
 
 const undecidedWrites = (name: string) =>
   new Error(
-    `the group ${name} has no majority, so its latest writes may be missing. Start its other voters and try again. If they are lost for good, run DYNAMO GROUPS FORCE ${name} first (docs/TROUBLE.md)`,
+    `the group ${name} has no majority, so its latest writes may be missing. Start its other voters and try again. If they are lost for good, run DYNAMO GROUPS FORCE ${name} first (docs/TROUBLE.md#a-group-whose-majority-is-lost-for-good)`,
   );
 
 const unappliedFormerGroup = (name: string) =>

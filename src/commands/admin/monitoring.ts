@@ -261,7 +261,7 @@ function memoryDoctor(c: CommandContext): void {
   const findings: string[] = [];
   if (used > limit * HEAP_WORRY) {
     findings.push(
-      `The heap uses ${humanBytes(used)} of the ${humanBytes(limit)} that it may: lower maxmemory, or start node with a larger --max-old-space-size.`,
+      `The heap uses ${humanBytes(used)} of the ${humanBytes(limit)} that it may: lower maxmemory, or raise the heap with NODE_OPTIONS=--max-old-space-size=MB (docs/CLUSTER.md#raise-the-heap).`,
     );
   }
   if (server.store.journal.backlogBytes > BACKLOG_WORRY) {

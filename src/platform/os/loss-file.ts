@@ -1,6 +1,6 @@
 /**
  * Reads and writes the file `data-lost`, which records what a data directory has lost, with one line for each finding
- * (docs/internals/STORAGE.md, "Lost data").
+ * (docs/TROUBLE.md#lost-data).
  *
  * A finding is written before the damaged file is moved or replaced. So no later start can mistake the remaining data
  * for complete.

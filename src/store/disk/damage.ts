@@ -1,5 +1,5 @@
 /**
- * Tracks the damaged rows of `data.db`, and replaces them (docs/internals/STORAGE.md, "Damage").
+ * Tracks the damaged rows of `data.db`, and replaces them (docs/TROUBLE.md#damage).
  *
  * A damaged row stays on disk until there is a replacement: the key's value in memory, the copies on the key's other
  * home replicas, or a client's overwrite. Until then the key must not look missing, so every command that needs the key
