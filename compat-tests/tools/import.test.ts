@@ -145,7 +145,10 @@ test('as a replica during writes, and back; existing keys are only replaced with
 
   // The same command is the way back, although Gramme takes no replicas.
   await theirs.flushall();
-  await succeeds('import', gramme.url, ...redis.at);
+  const back = await runHere('import', gramme.url, ...redis.at);
+  assert.equal(back.code, 0, back.said);
+  assert.match(back.said, /is a Gramme node; its keys are read one by one/);
+  assert.doesNotMatch(back.said, /ERR|REPLCONF/);
   await assertSame(theirs, ours);
 });
 

@@ -28,7 +28,7 @@ import { ChangeStream } from './change-stream.ts';
 import { readIndexes } from './index-reader.ts';
 import { askForAllKeys, KeyReader, login } from './key-reader.ts';
 import { type Position, RedisReplica, SourceRefusalError } from './redis-replica.ts';
-import { Followers, isOf, nameOf, type Source, sourcesAt } from './sources.ts';
+import { Followers, isGramme, isOf, nameOf, type Source, sourcesAt } from './sources.ts';
 import { limitsOf, watchEvictions } from './target-limits.ts';
 import { NoDatabaseError, TargetWriter } from './target-writer.ts';
 import { TrackingMirror } from './tracking-mirror.ts';
@@ -223,7 +223,9 @@ async function beReplica(source: Source, targetWriter: TargetWriter, changes: Ch
     replica = await RedisReplica.open(source.address);
   } catch (error) {
     if (!(error instanceof SourceRefusalError)) throw error;
-    printProgress(`${nameOf(source)} takes no replicas (${error.message}); its keys are read one by one`);
+    // Gramme never takes replicas, so its error reply would only alarm the operator.
+    const why = (await isGramme(source)) ? 'is a Gramme node' : `takes no replicas (${error.message})`;
+    printProgress(`${nameOf(source)} ${why}; its keys are read one by one`);
     return false;
   }
   await changes?.fallBehind();

@@ -42,6 +42,12 @@ export async function sourcesAt(address: Address): Promise<Source[]> {
   }
 }
 
+/** True if the source is a node of Gramme. */
+export async function isGramme({ address }: Source): Promise<boolean> {
+  const server = await login(address);
+  return askForAllKeys(server).finally(() => server.close());
+}
+
 /** What a source had this many ms ago must have been copied, or it is not up to date. */
 const FRESH_MS = 2000;
 /** The copy no longer counts as up to date when a source was last confirmed this many ms ago. */
