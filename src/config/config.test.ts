@@ -410,6 +410,11 @@ test('what only tunes Redis is accepted and listed', () => {
   );
 });
 
+test('the directives that a takeover reads are not listed as having no effect', () => {
+  const lines = ['dbfilename a.rdb', 'appendfilename a.aof', 'appenddirname a', 'aof-load-truncated no', 'hz 20'];
+  assert.deepEqual([...read(lines.join('\n')).idle], ['hz']);
+});
+
 test('a guard that can not do its job says so', () => {
   const well = { hasPeers: true, copies: 3, hosts: 3, isDefaultOpen: false, sites: ['b'] };
   const cases: [lines: string, facts: Partial<GuardFacts>, said: RegExp][] = [

@@ -65,13 +65,31 @@ const shutdownWays: Form = (t) => redisWays(t.replace(/\b(safe|failover)\b/gi, '
 
 export const IDLE_SECTIONS: Record<string, Row[]> = {
   'Redis files and replicas: accepted so that a redis.conf works; most have no effect': [
-    ['dbfilename', 'dump.rdb', 'protected', text, 'Accepted; the name of a Redis snapshot file.'],
+    [
+      'dbfilename',
+      'dump.rdb',
+      'protected',
+      text,
+      'Name of the Redis snapshot in dir that the first start takes over. Gramme writes no such file.',
+    ],
     ['rdbcompression', 'yes', 'run', yesNo, 'Accepted.'],
     ['rdbchecksum', 'yes', 'start', yesNo, 'Accepted.'],
     ['rdb-del-sync-files', 'no', 'run', yesNo, 'Accepted.'],
     ['rdb-save-incremental-fsync', 'yes', 'run', yesNo, 'Accepted.'],
-    ['appendfilename', 'appendonly.aof', 'start', text, 'Accepted.'],
-    ['appenddirname', 'appendonlydir', 'start', text, 'Accepted.'],
+    [
+      'appendfilename',
+      'appendonly.aof',
+      'start',
+      text,
+      'Name of the append-only file of Redis that the first start takes over. Gramme writes no such file.',
+    ],
+    [
+      'appenddirname',
+      'appendonlydir',
+      'start',
+      text,
+      'Name of the folder in dir that has the append-only files of Redis, which the first start takes over.',
+    ],
     ['no-appendfsync-on-rewrite', 'no', 'run', yesNo, 'Accepted; nothing holds up an fsync.'],
     [
       'auto-aof-rewrite-percentage',
@@ -81,7 +99,13 @@ export const IDLE_SECTIONS: Record<string, Row[]> = {
       'Accepted; checkpoints move the journal into data.db continually.',
     ],
     ['auto-aof-rewrite-min-size', '67108864', 'run', bytes, 'Accepted; see auto-aof-rewrite-percentage.', amount],
-    ['aof-load-truncated', 'yes', 'run', yesNo, 'Accepted.'],
+    [
+      'aof-load-truncated',
+      'yes',
+      'run',
+      yesNo,
+      'With yes, the first start takes over the append-only files of Redis even if the last one is truncated.',
+    ],
     ['aof-use-rdb-preamble', 'yes', 'run', yesNo, 'Accepted.'],
     ['aof-timestamp-enabled', 'no', 'run', yesNo, 'Accepted; every event carries its time.'],
     ['aof-rewrite-incremental-fsync', 'yes', 'run', yesNo, 'Accepted.'],
