@@ -80,8 +80,8 @@ export function commandsPage(): string {
     paragraph(`Gramme follows Redis 8.8, and \`INFO\` and \`HELLO\` report that version. The tests in \`compat-tests\`
       compare its replies and errors byte for byte with those of a real Redis, on one node and on three. They run with
       \`shortest-doubles yes\`; by default, [numbers](#numbers) are printed as in Redis 7.0.`),
-    paragraph(`[JSON, Bloom filters](../JSON.md) and [search](../SEARCH.md) are not part of that comparison, and their pages say
-      what differs. Gramme lacks the arrays, vector sets, time series and other sketches of Redis 8.`),
+    paragraph(`[JSON, Bloom filters](../JSON.md) and [search](../SEARCH.md) are not part of that comparison, and
+      [COMPATIBILITY.md](COMPATIBILITY.md) says what differs. Gramme lacks the arrays, vector sets, time series and other sketches of Redis 8.`),
     "## Redis's commands",
     "Redis's manual applies to these commands. `COMMAND DOCS name` shows the arguments of each.",
     table(
@@ -113,7 +113,7 @@ export function commandsPage(): string {
     paragraph(`This section describes the edge cases of single commands in a cluster. Read
       [CONSISTENCY.md](../CONSISTENCY.md) first for the guarantees, and [GROUPS.md](../GROUPS.md) for what differs in a key group.
       A key's *coordinator* is the replica that runs its commands. A *lease* lets another node use the key for one
-      command.`),
+      command. [ERRORS.md](ERRORS.md) says when each error of a cluster occurs.`),
     ...topics(CORNERS),
   ]);
 }

@@ -3,7 +3,7 @@ import { ALIKE_DIRECTIVES, CLUSTER_DIRECTIVES } from '../src/config/cluster-dire
 import { DIRECTIVES, SECTIONS } from '../src/config/directives.ts';
 import { FOREIGN, RENAMED, UNSUPPORTED } from '../src/config/ignored-directives.ts';
 import * as forms from '../src/config/value-forms.ts';
-import { code, list, pageOf, paragraph, plain } from './docs/markdown.ts';
+import { code, list, pageOf, paragraph, plain, table } from './docs/markdown.ts';
 
 type Directive = forms.Directive;
 
@@ -16,7 +16,7 @@ const MOVED: [subject: string, names: RegExp][] = [
   ],
   ['Cluster and Sentinel clients', /^(cluster-(enabled|commands|redirects|preferred.*)|sentinel-.*|availability-.*)$/],
   ['Clients', /^shortest-doubles$/],
-  ['Data', /^preload-file$/],
+  ['Files of Redis', /^(preload-file|dbfilename|append(file|dir)name|aof-load-truncated)$/],
 ];
 
 /** The subjects in the order of the page, each with the sentence that introduces it. */
@@ -25,8 +25,10 @@ const SUBJECTS: Record<string, string> = {
   TLS: '[SECURITY.md](../SECURITY.md) shows how to set up TLS for clients and between nodes.',
   General: 'These directives concern the process and its log.',
   Security: '[SECURITY.md](../SECURITY.md) explains passwords and users.',
-  Data: '[STORAGE.md](../internals/STORAGE.md) describes the files in which a node keeps its data.',
-  Memory: '[CLUSTER.md](../CLUSTER.md) helps you to size a machine.',
+  Data: 'These directives say where a node keeps its data, and for how long.',
+  'Files of Redis':
+    'These directives matter only when a server [takes over the directory](../MIGRATING.md#take-over-a-directory) of a Redis.',
+  Memory: '[CLUSTER.md](../CLUSTER.md#which-machine) helps you to size a machine.',
   Clients: '[LIMITS.md](LIMITS.md) lists the other limits that a client can meet.',
   Scripts: '[CONSISTENCY.md](../CONSISTENCY.md) says what a script can rely on.',
   Search: '[SEARCH.md](../SEARCH.md) explains queries and their dialects.',
@@ -85,13 +87,14 @@ function formOf(directive: Directive): string {
   return names(choices.split(', ')).replace(/, (?=[^,]*$)/, ' or ');
 }
 
+/** Returns the words of the column "change", which the page's introduction explains. */
 function scopeOf({ name, changeable }: Directive): string {
-  const change = changeable === 'run' ? '`CONFIG SET` changes it' : 'A change needs a restart';
   // The password is part of the default user, and users are shared.
-  if (CLUSTER_DIRECTIVES.includes(name) || name === 'requirepass') return `${change} for the whole cluster.`;
-  const onNode = changeable === 'run' ? `${change} on one node.` : `${change}.`;
+  const isShared = CLUSTER_DIRECTIVES.includes(name) || name === 'requirepass';
+  if (isShared && changeable === 'run') return 'cluster';
+  const change = changeable === 'run' ? 'node' : 'restart';
   const mustBeEqual = ALIKE_DIRECTIVES.includes(name) || /^(linearizable-keys|cluster-(new-)?secret)$/.test(name);
-  return mustBeEqual ? `${onNode} Give all nodes the same value.` : onNode;
+  return isShared || mustBeEqual ? `${change}, all alike` : change;
 }
 
 /** Formats a description, with the names of directives as code. */
@@ -105,18 +108,27 @@ function otherNames({ name, aliases }: Directive): string[] {
   return [...aliases, ...Object.keys(RENAMED).filter((later) => RENAMED[later] === name)];
 }
 
-function entryOf(directive: Directive): string[] {
+/** The most characters that a description may have in its row. Of a longer one, the row has the first sentence. */
+const MAX_ROW_CHARACTERS = 160;
+
+const isLong = ({ about }: Directive) => about.length > MAX_ROW_CHARACTERS && about.includes('. ');
+
+function rowOf(directive: Directive): string[] {
   const { name, initial, about } = directive;
-  const others = otherNames(directive);
   return [
-    `### ${code(name)}`,
-    paragraph(prose(about)),
-    list([
-      `Default: ${initial === '' ? 'empty' : code(initial)}. Value: ${formOf(directive)}.`,
-      scopeOf(directive),
-      ...(others.length === 0 ? [] : [`It is also called ${names(others)}.`]),
-    ]),
+    names([name, ...otherNames(directive)]),
+    initial === '' ? 'empty' : code(initial),
+    formOf(directive),
+    scopeOf(directive),
+    isLong(directive) ? `${prose(about.split('. ')[0])}. See below.` : prose(about),
   ];
+}
+
+/** Returns the table of one subject, and below it the whole text of its long descriptions. */
+function blocksOf(directives: readonly Directive[]): string[] {
+  const notes = directives.filter(isLong).map(({ name, about }) => `${code(name)}: ${prose(about)}`);
+  const rows = table(['directive', 'default', 'value', 'change', 'meaning'], directives.map(rowOf));
+  return notes.length === 0 ? [rows] : [rows, list(notes)];
 }
 
 function subjectOf({ name }: Directive): string {
@@ -143,7 +155,7 @@ export function directivesPage(): string {
   const link = (title: string) => `[${title}](#${title.toLowerCase().replaceAll(' ', '-')})`;
   return pageOf('Directives', 'scripts/directives-doc.ts', [
     paragraph(`This page lists every directive that configures a Gramme node, with its default and the values that it
-      takes. For a configuration to start from, see [CLUSTER.md](../CLUSTER.md).`),
+      takes. For a configuration to start from, see [CLUSTER.md](../CLUSTER.md#one-whole-configuration).`),
     'As in Redis, you can set a directive in a file, on the command line, or while the node runs:',
     [
       '```sh',
@@ -154,9 +166,15 @@ export function directivesPage(): string {
     ].join('\n'),
     list([
       'A *size* is a number of bytes, with an optional unit. `1k` is 1000 bytes and `1kb` is 1024; `m`, `mb`, `g` and `gb` follow the same rule.',
-      'A change with `CONFIG SET` *on one node* lasts until that node stops, unless you save it with `CONFIG REWRITE`.',
-      'A change *for the whole cluster* reaches all nodes and survives restarts. [SETTINGS.md](../SETTINGS.md) says which value wins when a file disagrees.',
+      'Where a row has several names, they all mean the same directive.',
       'A file can also have the lines `include FILE`, `user NAME RULES` and `rename-command NAME NEW-NAME`, as in Redis.',
+    ]),
+    'The column *change* says how a directive gets a new value:',
+    list([
+      '*restart*: a change needs a restart.',
+      '*node*: `CONFIG SET` changes the directive on one node. The change lasts until that node stops, unless you save it with `CONFIG REWRITE`.',
+      '*cluster*: `CONFIG SET` changes the directive for the whole cluster. The change reaches all nodes and survives restarts. [SETTINGS.md](../SETTINGS.md) says which value wins when a file disagrees.',
+      '*all alike*: give all nodes the same value.',
     ]),
     paragraph(
       `The subjects: ${[...Object.keys(SUBJECTS), 'Ignored directives', 'Refused directives'].map(link).join(', ')}.`,
@@ -164,7 +182,7 @@ export function directivesPage(): string {
     ...Object.entries(SUBJECTS).flatMap(([subject, introduction]) => [
       `## ${subject}`,
       introduction,
-      ...effective.filter((directive) => subjectOf(directive) === subject).flatMap(entryOf),
+      ...blocksOf(effective.filter((directive) => subjectOf(directive) === subject)),
     ]),
     '## Ignored directives',
     paragraph(`Gramme accepts these directives so that an existing \`redis.conf\` works, but they have no effect. Most
@@ -182,5 +200,7 @@ export function directivesPage(): string {
     ]),
     paragraph(`A \`loadmodule\` line that names \`rejson.so\`, \`redisbloom.so\` or \`redisearch.so\` is ignored. One that
       names \`redistimeseries.so\` is ignored with a warning.`),
+    paragraph(`In a [takeover](../MIGRATING.md#take-over-a-directory), \`appendonly\` still chooses between the snapshot
+      and the append-only files of Redis.`),
   ]);
 }

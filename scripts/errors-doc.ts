@@ -3,7 +3,7 @@
  * `compat-tests/server/docs.test.ts` fails if an error that Redis lacks has no entry.
  */
 import * as errors from '../src/base/errors.ts';
-import { pageOf, paragraph } from './docs/markdown.ts';
+import { list, pageOf, paragraph } from './docs/markdown.ts';
 
 /**
  * An error of `src/base/errors.ts`, or the text of one that is built elsewhere. In a text, `<...>` marks a part that
@@ -17,6 +17,8 @@ export interface ErrorEntry {
   /** Whether the command has changed anything. The default is that it has not. */
   readonly effect?: string;
   readonly advice: string;
+  /** The cases in which the errors occur, if they need a list. */
+  readonly cases?: readonly string[];
 }
 
 const UNKNOWN = 'The outcome is unknown.';
@@ -32,14 +34,23 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
       effect: UNKNOWN,
       advice: `The command takes effect once or not at all, perhaps later. Treat this error like a broken connection: read
         the key to find out, or repeat the command if that is safe. A second \`SET\` is usually harmless, but a second
-        \`INCR\` may count twice.`,
+        \`INCR\` may count twice. A write whose coordinator stops answering normally runs on another node, and gets this
+        error only in these cases:`,
+      cases: [
+        'Your node cannot reach a second node either.',
+        'Only two replicas of the key are up, and one of them pauses.',
+        'Two nodes pause within half a second.',
+        'Replicas refuse a command on keys of several nodes.',
+        'A link has just failed. This case is rare.',
+        "The write was in flight during a [group's failover](../GROUPS.md#failover), and its outcome can't be learned.",
+      ],
     },
     {
       title: 'Only some keys were reached',
       quotes: [errors.PARTLY_RUN],
       effect: UNKNOWN,
-      advice: `A command such as \`DEL\` runs in parts when its keys have several coordinators, and one part has failed.
-        Repeat the command if that is safe. \`FT.DROPINDEX\` with \`DD\` gives this code, or \`ERR\`, if it fails after it has
+      advice: `A command such as \`DEL\` runs in parts when its keys have several coordinators or cross a group's
+        border, and one part has failed. It may have taken effect for only some of its keys. Repeat the command if that is safe. \`FT.DROPINDEX\` with \`DD\` gives this code, or \`ERR\`, if it fails after it has
         deleted some keys.`,
     },
     {
@@ -79,7 +90,8 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
     {
       title: 'A node is failing or joining',
       quotes: [errors.OTHERS_SILENT, errors.REPLY_OVERTAKEN, errors.CHANGING_CLUSTER],
-      advice: 'Send the command again after a short pause.',
+      advice: `Send the command again after a short pause. A command whose reply was lost has written nothing. Its node
+        can't run it again, because its connection has sent a write after it.`,
     },
     {
       title: 'Many commands compete for the same keys',
@@ -96,8 +108,13 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
     {
       title: 'A scan met a change of nodes',
       quotes: [errors.PARTS_UNSETTLED, errors.OLD_MAP, errors.PARTS_CHANGED],
-      advice: `A cluster client scans each node for its part of the keys, and those parts have changed. Refresh the
-        client's map of slots, and scan again ([CLIENTS.md](../CLIENTS.md)).`,
+      advice: `A cluster client scans each node for its part of the keys, and the nodes can tell that
+        [the parts would not add up](COMPATIBILITY.md#which-node-lists-which-keys).`,
+      cases: [
+        '`TRYAGAIN` means that the nodes have disagreed for 3 s about which of them are healthy. Send the command again.',
+        '`CLUSTERDOWN` means that every master which the client knows has restarted since it fetched its map. The client must fetch a new map. redis-py does that by itself.',
+        '`ERR` means that a listing node has come or gone, or that the ring has changed. Start the scan again from cursor 0, at all masters.',
+      ],
     },
     {
       title: 'A search cannot be complete',
@@ -106,20 +123,25 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
         'TRYAGAIN the keys of the index change faster than they can be read',
         'TRYAGAIN nodes are unreachable or catching up, so the search might not find all keys',
       ],
-      advice: 'Gramme refuses a [search](../SEARCH.md#when-a-search-fails) that might miss keys. Send it again later.',
+      advice: `Gramme refuses a [search](../SEARCH.md#what-a-search-sees) that might miss keys. Send it again later. A search
+        first waits up to 60 s for a node that builds its index or catches up. If fewer than \`cluster-r\` replicas of some
+        keys can be reached, it waits 5 s.`,
     },
   ],
   'Nodes are missing': [
     {
       title: 'Too few replicas answer',
       quotes: [errors.NO_COORDINATOR, errors.NO_HOMES_TO_READ, errors.NO_HOMES_TO_WRITE, errors.KEYS_INCOMPLETE],
-      advice: 'Run `gramme status` to see which nodes are unreachable, and start or reconnect them.',
+      advice: `Run \`gramme status\` to see which nodes are unreachable, and start or reconnect them. A command looks for
+        a coordinator for 5 s before it gets \`CLUSTERDOWN\`.`,
     },
     {
       title: 'A key group has no coordinator',
       quotes: [errors.NO_GROUP_COORDINATOR, errors.FLUSH_NO_MAJORITY],
       advice: `The [group](../GROUPS.md) is electing a coordinator, which takes a second or two, or it lacks a majority of its
-        voters. If the majority is lost for good, see [TROUBLE.md](../TROUBLE.md).`,
+        voters. Your node looks for a coordinator for about two seconds, and refuses later commands sooner. Time in which the
+        group waits for a busy voter does not count. If the majority is lost for good,
+        [an operator must act](../TROUBLE.md#a-group-whose-majority-is-lost-for-good).`,
     },
     {
       title: 'Keys are moving into or out of a group',
@@ -144,13 +166,16 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
     {
       title: 'The node has not joined yet',
       quotes: [errors.WAITING_TO_JOIN, errors.NO_MEMBER],
-      advice: `The node's log says what it is waiting for. Without \`cluster-auto-join\`, run \`gramme plan\` and
-        \`gramme commit\` to make it a member. Until then, send flushes and changes of functions to a member.`,
+      advice: `A node answers \`LOADING\` until it has found its cluster and has the layout of the ring. Its log says what it
+        is waiting for. From then on it forwards commands to the members, but refuses flushes and changes of functions with
+        \`CLUSTERDOWN\` until it is a member itself. Without \`cluster-auto-join\`, run \`gramme plan\` and \`gramme commit\` to
+        make it one.`,
     },
     {
       title: 'The node is replacing a member',
       quotes: [errors.REBUILDING],
-      advice: 'The node serves once it has [fetched the data](../MEMBERS.md#replace-a-disk). Use other nodes meanwhile.',
+      advice:
+        'The node serves once it has [fetched the data](../MEMBERS.md#replace-a-disk). Use other nodes meanwhile.',
     },
     {
       title: 'The node was expelled',
@@ -161,7 +186,8 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
     {
       title: 'Two servers have one identity',
       quotes: [errors.DUPLICATE_NODE],
-      advice: 'A data directory [was copied](../MEMBERS.md#two-servers-with-one-identity). Give this server an empty one.',
+      advice:
+        'A data directory [was copied](../MEMBERS.md#two-servers-with-one-identity). Give this server an empty one.',
     },
   ],
   'The disk has a problem': [
@@ -169,7 +195,8 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
       title: 'The disk refuses writes',
       quotes: [errors.READ_ONLY_DISK],
       advice: `The disk is full or failing, and the log says which. Make room: \`DEL\` and \`FLUSHALL\` still work on a full
-        disk ([STORAGE.md](../internals/STORAGE.md#when-things-go-wrong)).`,
+        disk ([When a disk fails](../TROUBLE.md#when-a-disk-fails)). A write to a key group gets this error if no majority of
+        the voters has room for it.`,
     },
     {
       title: 'Data is damaged',
@@ -178,13 +205,13 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
         'IOERR the key could not be read from disk; see the server log',
         'IOERR <what is wrong with the data file>',
       ],
-      advice: `A node replaces a [damaged key](../internals/STORAGE.md#damage) with the copy of another replica. If no replica has one,
+      advice: `A node replaces a [damaged key](../TROUBLE.md#damage) with the copy of another replica. If no replica has one,
         set the key, delete it, or restore it from a [backup](../BACKUP.md).`,
     },
     {
       title: 'The node has lost data',
       quotes: ['DATALOSS <what is missing>'],
-      advice: `The node has [lost data](../internals/STORAGE.md#lost-data), and no replica has supplied it. Start the other replicas, or
+      advice: `The node has [lost data](../TROUBLE.md#lost-data), and no replica has supplied it. Start the other replicas, or
         restore a backup. To continue with what is left, run \`DYNAMO ACCEPT-LOSS\`.`,
     },
     {
@@ -200,8 +227,8 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
         'CROSSSLOT the command mixes keys of a group with other keys: <one key>, and <another>. Split the command, or put both keys in one group (linearizable-keys); nothing was changed',
         errors.CONNECTION_IN_GROUP,
       ],
-      advice: `A command, script or transaction on a [group](../GROUPS.md) must stay within that group. Split it, or add the
-        other key's prefix to the group.`,
+      advice: `A command, script or transaction on a [group](../GROUPS.md) must stay within that group, also on a single
+        node. Watched keys count too. Split the command, or add the other key's prefix to the group.`,
     },
     {
       title: 'Another site owns the key',
@@ -242,7 +269,7 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
       title: 'The key is too large for memory',
       quotes: [errors.KEY_IS_FULL],
       advice: `Some keys can only be used while they are wholly in memory, such as a stream with consumer groups, a hash
-        with TTLs of fields, and a JSON document. Their size is [limited](LIMITS.md#limits-that-depend-on-memory). Reads
+        with TTLs of fields, and a JSON document. Their size is [limited](LIMITS.md#memory-that-cant-move-to-disk). Reads
         and removals still work. \`XGROUP DELCONSUMER\` removes a consumer that is no longer used.`,
     },
     {
@@ -281,7 +308,7 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
       ],
       effect: 'Its writes are undone.',
       advice: `The exception is a script within a transaction, which keeps its earlier writes, as after any error. Split the
-        work ([LIMITS.md](LIMITS.md)).`,
+        work ([LIMITS.md](LIMITS.md#scripts-and-transactions)).`,
     },
     {
       title: 'A script or transaction lists keys too often',
@@ -292,7 +319,7 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
     {
       title: 'A search index is too large',
       quotes: ['OOM the index does not fit into the memory of a node: index fewer keys or fields'],
-      advice: `Queries of the largest [index](../SEARCH.md#limits) fail while the indexes do not fit. Shrink them, or add
+      advice: `Queries of the largest [index](LIMITS.md#json-bloom-filters-and-search) fail while the indexes do not fit. Shrink them, or add
         memory.`,
     },
     {
@@ -309,10 +336,10 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
 
 const textOf = (quote: Quote) => (typeof quote === 'string' ? quote : quote.message.replace(`${SOME_MB}`, '<n>'));
 
-function blocksOf({ title, quotes, effect = 'Nothing has changed.', advice }: ErrorEntry): string[] {
+function blocksOf({ title, quotes, effect = 'Nothing has changed.', advice, cases }: ErrorEntry): string[] {
   // Quotations wrap in a browser, where a block of code would hide the end of a long error.
   const quoted = quotes.map((quote) => `> \`${textOf(quote)}\``).join('\n>\n');
-  return [`### ${title}`, quoted, paragraph(`**${effect}** ${advice}`)];
+  return [`### ${title}`, quoted, paragraph(`**${effect}** ${advice}`), ...(cases ? [list(cases)] : [])];
 }
 
 export function errorsPage(): string {
@@ -320,9 +347,10 @@ export function errorsPage(): string {
     paragraph(`This page lists the errors that Gramme adds to those of Redis. For each one it says whether the command has
       changed anything, and what to do. Errors that Redis also has mean the same here, and errors about the arguments of a
       single command explain themselves.`),
-    paragraph(`A client needs only two rules. After \`NOREPLICAS\`, \`TRYAGAIN\`, \`CLUSTERDOWN\` or \`LOADING\`, nothing has
-      changed, and it is safe to send the command again. After \`NOREPLICAS_INDOUBT\`, the command
-      [may have taken effect](#the-command-may-have-taken-effect).`),
+    paragraph(`A client needs only two rules. After \`NOREPLICAS\`, \`TRYAGAIN\`, \`CLUSTERDOWN\`, \`LOADING\`, \`READONLY\` or
+      \`MOVED\`, nothing has changed, and it is safe to send the command again. Some clients do that by themselves. After
+      \`NOREPLICAS_INDOUBT\` or a broken connection, the command [may have taken effect](#the-command-may-have-taken-effect).
+      \`INFO errorstats\` counts \`NOREPLICAS_INDOUBT\` under \`errorstat_NOREPLICAS\`.`),
     paragraph(`The effects below are those of the command that got the error. As in Redis, a script or transaction keeps
       its earlier writes when one of its commands fails, unless the entry says otherwise. In the texts, \`<...>\` marks a
       part that varies. If you have a symptom and no error, see [TROUBLE.md](../TROUBLE.md).`),

@@ -57,6 +57,14 @@ test('docs/reference/METRICS.md has the metrics and labels that nodes report', (
   assert.deepEqual(new Set(documented), new Set(reported));
 });
 
+test('docs/reference/METRICS.md has exactly one row for each metric', () => {
+  const rows = [...read('docs/reference/METRICS.md').matchAll(/\| `(gramme_(?!version)[\w<>]+)/g)].map(
+    ([, name]) => name,
+  );
+  const names = metricsOf('sites').map(({ name }) => name.replace(/_[2-9]_siblings/, '_<n>_siblings'));
+  assert.deepEqual(rows.sort(), [...new Set(names)].sort());
+});
+
 test('docs/reference/METRICS.md explains the fields of INFO that nodes report and Redis lacks, and no others', () => {
   const ofRedis = new Set(read('compat-tests/server/redis-info-fields.txt').replace(/^#.*/, '').split(/\s+/));
   const reported = REPORTED.filter(

@@ -23,7 +23,7 @@ export const DIFFERENCES: Topics = {
   ],
   Streams: [
     'An `XREADGROUP` that finds nothing new renews the `seen-time` of its consumer at most every 100 ms.',
-    'One `XREADGROUP` delivers at most one entry of each stream for every 512 bytes of the [command limit](LIMITS.md#limits-that-depend-on-memory), even without `COUNT`. That is about 49,000 entries with 512 MB of memory.',
+    'One `XREADGROUP` delivers a [limited number of entries](LIMITS.md#keys-and-commands), even without `COUNT`.',
     'A stream takes the values of `stream-idmp-*` when it gets its first idempotent message.',
     "`DUMP` and exports lack a consumer's `active-time`. After a restore it equals `seen-time`.",
   ],
@@ -35,7 +35,7 @@ export const DIFFERENCES: Topics = {
   ],
   Memory: [
     '`maxmemory` counts keys, and not clients or their output.',
-    'Keys that do not fit, and that no `maxmemory-policy` deletes, stay on disk. A write is refused with `OOM` only if it would enlarge a [key that must be wholly in memory](LIMITS.md#limits-that-depend-on-memory) beyond its limit. The script flag `allow-oom` has no effect.',
+    'Keys that do not fit, and that no `maxmemory-policy` deletes, stay on disk. A write is refused with `OOM` only if it would enlarge a [key that must be wholly in memory](LIMITS.md#memory-that-cant-move-to-disk) beyond its limit. The script flag `allow-oom` has no effect.',
     '`RENAME`, `RENAMENX` and `MOVE` copy the value, because the new name may belong to other nodes. They take time in proportion to its size, as `COPY` does. Other clients are served while most of a large collection is copied, except in a script or transaction.',
     'Eviction happens soon after the write that exceeded the limit (20 ms), and not before it. In a cluster, the coordinator of a key evicts it when that node is short of memory.',
     '`used_memory` includes deleted values until the garbage collector has run.',
@@ -87,7 +87,7 @@ export const CORNERS: Topics = {
     "`SCAN`, `KEYS` and `RANDOMKEY` read the coordinators' copies, and do not compare them with other replicas. As in Redis, a full `SCAN` returns every key that exists from its beginning to its end.",
     'If a coordinator does not answer, another replica lists its keys, and may lack the most recent writes. If no replica can, the reply is `TRYAGAIN`.',
     '`DBSIZE` adds up the counts of the coordinators, and is exact. It is an estimate while a node counts its keys again after a change of `linearizable-keys`, and during and just after [an upgrade](../UPGRADING.md).',
-    'With `cluster-enabled yes`, each node lists [only its part of the keys](../CLIENTS.md#which-node-lists-which-keys).',
+    'With `cluster-enabled yes`, each node lists [only its part of the keys](COMPATIBILITY.md#which-node-lists-which-keys).',
   ],
   'Transactions and scripts': [
     '`WATCH` does not notice a write on the other side of a network partition.',
@@ -126,10 +126,5 @@ export const CORNERS: Topics = {
     '`INFO commandstats` counts a command as a call that has failed, and not as rejected, if another node has refused it. The same holds for a `DEBUG` or `MODULE` command that is not allowed.',
     '`SLOWLOG` records a slow command on the node that ran it.',
     '`INFO` counts an expired or unlinked key on the node that removes it.',
-  ],
-  'When errors occur': [
-    'A write whose coordinator stops answering normally runs on another node. It gets `it may have run` if your node cannot reach a second node either, or if only two replicas of the key are up and one of them pauses.',
-    'A write may also get `it may have run` if two nodes pause within half a second, if replicas refuse a command on keys of several nodes, or, rarely, just after a link has failed.',
-    'A command gets `CLUSTERDOWN` if no coordinator was found for 5 s, if the node was expelled, or if only members may run the command. It gets `LOADING` while the node has no layout of the ring. [ERRORS.md](ERRORS.md) says what to do.',
   ],
 };

@@ -3,6 +3,8 @@
  * this table with the fields that running nodes report, so a new field needs a line here.
  */
 
+import { LARGE_CONTEXT_INTERVALS } from '../../src/base/limits.ts';
+
 export interface FieldTopic {
   readonly title: string;
   /** The section of `INFO` that has the fields. */
@@ -45,18 +47,19 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
     title: 'Health',
     section: 'persistence',
     introduction:
-      'A field that gives a reason is empty while all is well. A node without a disk lacks the four fields that measure it.',
+      'A field that gives a reason is empty while all is well. A node without a disk lacks the four fields and metrics that measure it.',
     fields: {
       ready: '1 if the node is [ready](../MONITORING.md#probes), otherwise 0.',
       not_ready: 'Why the node is not ready.',
       cluster_trouble: "Why this node may not show all of its cluster's keys.",
-      clock_trouble: 'What is wrong with the clock of this node or of a peer.',
+      clock_trouble: 'What is wrong with the clock of this node or of a peer. The metric is 1 while something is.',
       clock_error_ms: "How far this machine's clock is ahead of the time that the node uses.",
       disk_trouble: 'Why the disk refuses writes.',
       disk_size_bytes: 'The size of the file system that has the data.',
       disk_free_bytes: 'The free space that the node may use on it.',
       disk_used_percent: 'Its used share, as `df` counts it.',
-      disk_full_in_seconds: 'The time until it is full at the present rate; -1 without a forecast.',
+      disk_full_in_seconds:
+        'The time until it is full at the present rate; -1 without a forecast, or +Inf in the metric.',
     },
   },
   {
@@ -162,7 +165,7 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
       reads_with_1_sibling: 'Reads that found a single version of their key.',
       'reads_with_<n>_siblings': 'Reads that found n [siblings](../MERGING.md), for n from 2 to 9.',
       reads_with_10_or_more_siblings: 'Reads that found 10 or more siblings.',
-      changes_with_large_contexts: 'Changes that left a key with an unusually large causal context.',
+      changes_with_large_contexts: `Changes that left a key with a causal context of more than ${LARGE_CONTEXT_INTERVALS} intervals.`,
     },
   },
   {
@@ -215,7 +218,8 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
       sites: 'Other sites that are linked with this one.',
       sites_in_step: 'Other sites that get each write as it is made.',
       sites_unreachable: 'Other sites of which this node does not reach all keys.',
-      site_lag_ms: 'The longest lag of any other site.',
+      site_lag_ms:
+        'The longest lag of any other site. All sites have the writes of this node that are older than this.',
       'site<n>': 'One other site: its `name`, `id`, `state`, `nodes`, `linked_nodes` and `lag_ms`.',
       site_nodes_refused: 'Nodes of other sites that answer and are not admitted.',
       site_records_sent: 'Writes sent to other sites as they were made.',
@@ -245,7 +249,8 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
     introduction:
       '`gramme status` uses these fields to follow [a change of the secret or of TLS](../SECURITY.md#changes-node-by-node). Links are listed by the bus or site address of their other end.',
     fields: {
-      tls_certificate_expires_in_seconds: "Time until the node's certificate expires. It is empty without TLS.",
+      tls_certificate_expires_in_seconds:
+        "Time until the node's certificate expires, negative afterwards. Without TLS the field is empty, and the metric +Inf.",
       tls_certificate_issuer: 'The authority that has signed that certificate.',
       secret_changing: '1 while the node accepts two secrets.',
       links_with_old_secret: 'The links that use `cluster-secret` although the node has a `cluster-new-secret`.',
@@ -259,7 +264,7 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
     title: 'Storage',
     section: 'dynamo',
     introduction:
-      'A write goes to the journal first, and a checkpoint later moves it into the data file ([STORAGE.md](../internals/STORAGE.md)).',
+      'A write goes to the journal first, and a checkpoint later moves it into the data file. [STORAGE.md](../internals/STORAGE.md) explains how that works.',
     fields: {
       engine: 'The value of `engine`.',
       journal_policy: 'When the journal is synced to disk (`appendfsync`).',
@@ -280,7 +285,8 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
       keys_healed: 'Damaged rows that were replaced by a good copy.',
       scrubs: 'Completed passes of the scrub, which checks all rows on disk.',
       integrity_check: '`running` until the first scrub has ended, then `ok`; or a description of the trouble.',
-      file_upgrade: 'The [upgrade of older files](../UPGRADING.md): `done`, `running`, `waiting for room` or `failing`.',
+      file_upgrade:
+        'The [upgrade of older files](../UPGRADING.md): `done`, `running`, `waiting for room` or `failing`.',
       file_upgrade_rows: 'Rows that this upgrade has converted since the start.',
     },
   },
