@@ -4,7 +4,7 @@ import type { HostFunction, Machine } from './machine.ts';
 export function bitLibrary(m: Machine): Record<string, HostFunction> {
   /** Argument i modulo 2^32, rounded to the nearest integer, halves to even. */
   const word = (L: number, i: number): number => {
-    DOUBLE[0] = m.ex.checkNumber(L, i) + ROUND;
+    DOUBLE[0] = m.ex.luaL_checknumber(L, i) + ROUND;
     return WORDS[0];
   };
   const give = (L: number, x: number): number => {

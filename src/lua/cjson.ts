@@ -67,17 +67,17 @@ export class Cjson {
   /** Leaves the library's table on the stack. */
   open(L: number, n = 0): number {
     const { m } = this;
-    m.ex.createtable(L, 0, 0);
+    m.ex.lua_createtable(L, 0, 0);
     for (const [name, run] of Object.entries(this.functions)) {
       m.pushFunction(L, run, n);
-      m.ex.V(L, -2, m.text(name));
+      m.ex.lua_setfield(L, -2, m.text(name));
     }
     m.pushNull(L);
-    m.ex.V(L, -2, m.text('null'));
+    m.ex.lua_setfield(L, -2, m.text('null'));
     m.pushString(L, 'cjson');
-    m.ex.V(L, -2, m.text('_NAME'));
+    m.ex.lua_setfield(L, -2, m.text('_NAME'));
     m.pushString(L, '2.1.0');
-    m.ex.V(L, -2, m.text('_VERSION'));
+    m.ex.lua_setfield(L, -2, m.text('_VERSION'));
     return 1;
   }
 
@@ -121,7 +121,7 @@ export class Cjson {
   private integer(L: number, s: Settings, i: number, name: keyof Settings, min: number, max: number): number {
     const { m } = this;
     if (m.type(m.at(L, i)) !== NIL) {
-      const x = m.ex.checkInteger(L, i);
+      const x = m.ex.luaL_checkinteger(L, i);
       if (x < min || x > max) m.failArgument(L, 1, `expected integer between ${min} and ${max}`);
       s[name] = x;
     }
@@ -134,7 +134,7 @@ export class Cjson {
     const value = m.at(L, i);
     if (m.type(value) === BOOLEAN) s[name] = m.word(value);
     else if (m.type(value) !== NIL) {
-      m.ex.checkString(L, i, 0);
+      m.ex.luaL_checklstring(L, i, 0);
       const word = m.string(m.at(L, i));
       const n = words.indexOf(word);
       if (n < 0) m.failArgument(L, i, `invalid option '${word}'`);
@@ -218,12 +218,12 @@ export class Cjson {
   /** Lua's `#`, which is not exported. */
   private lengthOf(L: number, table: number): number {
     const { m } = this;
-    m.ex.T(L, GLOBALS, m.text('table'));
-    m.ex.T(L, -1, m.text('getn'));
+    m.ex.lua_getfield(L, GLOBALS, m.text('table'));
+    m.ex.lua_getfield(L, -1, m.text('getn'));
     m.pushObject(L, TABLE, table);
-    if (m.ex.X(L, 1, 1, 0) !== 0) m.raise(L);
+    if (m.ex.lua_pcall(L, 1, 1, 0) !== 0) m.raise(L);
     const n = m.number(m.at(L, -1));
-    m.ex.I(L, -3);
+    m.ex.lua_settop(L, -3);
     return n;
   }
 
@@ -274,7 +274,7 @@ export class Cjson {
     const { m } = this;
     if (m.count(L) !== 1) m.failArgument(L, 1, 'expected 1 argument');
     const s = this.of(L);
-    m.ex.checkString(L, 1, 0);
+    m.ex.luaL_checklstring(L, 1, 0);
     const text = m.at(L, 1);
     const at = m.bytesAt(text);
     this.start = this.at = at;
@@ -362,7 +362,7 @@ export class Cjson {
     let at = ++this.at;
     while (u8[at] !== 34 && u8[at] !== 92 && u8[at] !== 0) at++;
     if (u8[at] === 34) {
-      m.ex.pushlstring(L, this.at, at - this.at);
+      m.ex.lua_pushlstring(L, this.at, at - this.at);
       this.at = at + 1;
       return 'string';
     }
@@ -423,7 +423,7 @@ export class Cjson {
     if (++this.depth > s.decodeDepth || this.depth > MAX_DEPTH)
       this.m.fail(L, `Found too many nested data structures (${this.depth}) at character ${this.at - this.start}`);
     this.m.reserve(L, 4);
-    this.m.ex.createtable(L, 0, 0);
+    this.m.ex.lua_createtable(L, 0, 0);
   }
 
   private object(L: number, s: Settings): void {
@@ -434,7 +434,7 @@ export class Cjson {
       token = this.token(L, s);
       if (token !== ':') this.unexpected(L, 'colon', token);
       this.value(L, s, this.token(L, s));
-      this.m.ex.rawset(L, -3);
+      this.m.ex.lua_rawset(L, -3);
       token = this.token(L, s);
       more = token !== '}';
       if (more && token !== ',') this.unexpected(L, 'comma or object end', token);
@@ -447,13 +447,13 @@ export class Cjson {
   private markArray(L: number): void {
     const { m } = this;
     m.reserve(L, 4);
-    m.ex.T(L, GLOBALS, m.text('setmetatable'));
-    m.ex.M(L, -2);
-    m.ex.createtable(L, 0, 1);
+    m.ex.lua_getfield(L, GLOBALS, m.text('setmetatable'));
+    m.ex.lua_pushvalue(L, -2);
+    m.ex.lua_createtable(L, 0, 1);
     m.pushBoolean(L, true);
-    m.ex.V(L, -2, m.text(ARRAY_MARK));
+    m.ex.lua_setfield(L, -2, m.text(ARRAY_MARK));
     m.readOnly(m.word(m.at(L, -1)), true);
-    if (m.ex.X(L, 2, 0, 0) !== 0) m.raise(L);
+    if (m.ex.lua_pcall(L, 2, 0, 0) !== 0) m.raise(L);
   }
 
   private array(L: number, s: Settings): void {
@@ -463,7 +463,7 @@ export class Cjson {
     let more = token !== ']';
     for (let i = 1; more; i++) {
       this.value(L, s, token);
-      this.m.ex.rawseti(L, -2, i);
+      this.m.ex.lua_rawseti(L, -2, i);
       token = this.token(L, s);
       more = token !== ']';
       if (more && token !== ',') this.unexpected(L, 'comma or array end', token);

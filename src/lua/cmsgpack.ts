@@ -119,19 +119,19 @@ export function cmsgpackLibrary(m: Machine, out: Output): Record<string, HostFun
   const readString = (L: number, n: number): void => {
     need(L, n);
     at += n;
-    ex.pushlstring(L, at - n, n);
+    ex.lua_pushlstring(L, at - n, n);
   };
   let depth = 0;
   const table = (L: number): void => {
     if (++depth > MAX_READ_NESTING) m.fail(L, 'stack overflow (in function mp_decode_to_lua_array)');
-    ex.createtable(L, 0, 0);
+    ex.lua_createtable(L, 0, 0);
     m.reserve(L, 2, 'in function mp_decode_to_lua_array');
   };
   const readArray = (L: number, n: number): void => {
     table(L);
     for (let i = 1; i <= n; i++) {
       read(L);
-      ex.rawseti(L, -2, i);
+      ex.lua_rawseti(L, -2, i);
     }
     depth--;
   };
@@ -140,7 +140,7 @@ export function cmsgpackLibrary(m: Machine, out: Output): Record<string, HostFun
     for (let i = 0; i < n; i++) {
       read(L);
       read(L);
-      ex.rawset(L, -3);
+      ex.lua_rawset(L, -3);
     }
     depth--;
   };
@@ -189,7 +189,7 @@ export function cmsgpackLibrary(m: Machine, out: Output): Record<string, HostFun
   };
 
   const unpackSome = (L: number, limit: number, offset: number): number => {
-    ex.checkString(L, 1, 0);
+    ex.luaL_checklstring(L, 1, 0);
     const data = m.at(L, 1);
     const start = m.bytesAt(data);
     const n = m.length(data);
@@ -204,7 +204,7 @@ export function cmsgpackLibrary(m: Machine, out: Output): Record<string, HostFun
     if (all) return count;
     m.reserve(L, 1, 'in function mp_unpack_full');
     m.pushNumber(L, at === end ? -1 : at - start);
-    ex.K(L, 2);
+    ex.lua_insert(L, 2);
     return count + 1;
   };
 
@@ -212,14 +212,14 @@ export function cmsgpackLibrary(m: Machine, out: Output): Record<string, HostFun
     pack,
     unpack: (L) => unpackSome(L, 0, 0),
     unpack_one: (L) => {
-      const offset = ex.optInteger(L, 2, 0);
-      ex.I(L, 1);
+      const offset = ex.luaL_optinteger(L, 2, 0);
+      ex.lua_settop(L, 1);
       return unpackSome(L, 1, offset);
     },
     unpack_limit: (L) => {
-      const limit = ex.checkInteger(L, 2);
-      const offset = ex.optInteger(L, 3, 0);
-      ex.I(L, 1);
+      const limit = ex.luaL_checkinteger(L, 2);
+      const offset = ex.luaL_optinteger(L, 3, 0);
+      ex.lua_settop(L, 1);
       return unpackSome(L, limit, offset);
     },
   };

@@ -36,18 +36,18 @@ export class FunctionLibraries {
     this.replies = replies;
     this.nextNumber = nextNumber;
     const { ex, L } = m;
-    const put = (table: number, name: string) => ex.V(L, table, m.text(name));
+    const put = (table: number, name: string) => ex.lua_setfield(L, table, m.text(name));
     const strict = () => {
       // an unknown name is an error, as for globals
-      ex.T(L, GLOBALS, m.text('setmetatable'));
-      ex.M(L, -2);
-      ex.createtable(L, 0, 1);
+      ex.lua_getfield(L, GLOBALS, m.text('setmetatable'));
+      ex.lua_pushvalue(L, -2);
+      ex.lua_createtable(L, 0, 1);
       m.pushFunction(L, unknownGlobal);
       put(-2, '__index');
-      ex.X(L, 2, 0, 0);
+      ex.lua_pcall(L, 2, 0, 0);
     };
-    ex.createtable(L, 0, 0);
-    ex.createtable(L, 0, 0);
+    ex.lua_createtable(L, 0, 0);
+    ex.lua_createtable(L, 0, 0);
     m.pushFunction(L, (state) => this.register(state));
     put(-2, 'register_function');
     m.pushFunction(L, api.functions['log']);
@@ -60,35 +60,35 @@ export class FunctionLibraries {
     }
     strict();
     m.readOnly(m.word(m.at(L, -1)), true);
-    ex.M(L, -1);
+    ex.lua_pushvalue(L, -1);
     put(-3, VALKEY_NAME);
     put(-2, 'redis');
     strict();
     m.readOnly(m.word(m.at(L, -1)), true);
-    ex.rawseti(L, REGISTRY, WHILE_LOADING);
-    ex.createtable(L, 0, 1);
-    ex.rawseti(L, REGISTRY, METATABLE);
-    ex.T(L, GLOBALS, m.text('setmetatable'));
-    ex.createtable(L, 0, 0);
-    ex.rawgeti(L, REGISTRY, METATABLE);
-    ex.X(L, 2, 1, 0);
+    ex.lua_rawseti(L, REGISTRY, WHILE_LOADING);
+    ex.lua_createtable(L, 0, 1);
+    ex.lua_rawseti(L, REGISTRY, METATABLE);
+    ex.lua_getfield(L, GLOBALS, m.text('setmetatable'));
+    ex.lua_createtable(L, 0, 0);
+    ex.lua_rawgeti(L, REGISTRY, METATABLE);
+    ex.lua_pcall(L, 2, 1, 0);
     m.readOnly(m.word(m.at(L, -1)), true);
-    ex.rawseti(L, REGISTRY, ENVIRONMENT);
+    ex.lua_rawseti(L, REGISTRY, ENVIRONMENT);
     this.readThrough(false);
-    ex.I(L, 0);
+    ex.lua_settop(L, 0);
   }
 
   private readThrough(loading: boolean): void {
     const { m } = this;
     const { ex, L } = m;
-    ex.rawgeti(L, REGISTRY, METATABLE);
+    ex.lua_rawgeti(L, REGISTRY, METATABLE);
     const metatable = m.word(m.at(L, -1));
     m.readOnly(metatable, false);
-    if (loading) ex.rawgeti(L, REGISTRY, WHILE_LOADING);
-    else ex.M(L, GLOBALS);
-    ex.V(L, -2, m.text('__index'));
+    if (loading) ex.lua_rawgeti(L, REGISTRY, WHILE_LOADING);
+    else ex.lua_pushvalue(L, GLOBALS);
+    ex.lua_setfield(L, -2, m.text('__index'));
     m.readOnly(metatable, true);
-    ex.I(L, -2);
+    ex.lua_settop(L, -2);
   }
 
   /** Runs a library's source in a coroutine, and returns the functions that it registers. Throws `ScriptError`. */
@@ -97,23 +97,23 @@ export class FunctionLibraries {
     const { ex, L } = m;
     if (!m.load(source, '@user_function')) throw new ScriptError(`Error compiling function: ${m.string(m.at(L, -1))}`);
     const chunk = m.word(m.at(L, -1));
-    ex.rawgeti(L, REGISTRY, ENVIRONMENT);
+    ex.lua_rawgeti(L, REGISTRY, ENVIRONMENT);
     m.u32[(chunk + FUNCTION_GLOBALS) >> 2] = m.word(m.at(L, -1));
-    ex.I(L, -2);
+    ex.lua_settop(L, -2);
     const number = this.nextNumber();
-    ex.rawseti(L, REGISTRY, number);
+    ex.lua_rawseti(L, REGISTRY, number);
     this.readThrough(true);
     const registered: RegisteredFunction[] = [];
     this.registered = registered;
     try {
-      ex.rawgeti(thread, REGISTRY, number);
+      ex.lua_rawgeti(thread, REGISTRY, number);
       if (m.resume(thread, 0) < 0) throw new ScriptError(`Error registering functions: ${failure()}`);
     } finally {
       this.registered = null;
       if (!m.broken) {
         this.readThrough(false);
         m.pushNil(L);
-        ex.rawseti(L, REGISTRY, number);
+        ex.lua_rawseti(L, REGISTRY, number);
       }
     }
     return registered;
@@ -137,7 +137,7 @@ export class FunctionLibraries {
       if (!m.isString(m.at(L, 1))) this.refuse(L, 'first argument to redis.register_function must be a string');
       if (m.type(m.at(L, 2)) !== FUNCTION)
         this.refuse(L, 'second argument to redis.register_function must be a function');
-      m.ex.checkString(L, 1, 0);
+      m.ex.luaL_checklstring(L, 1, 0);
       name = m.string(m.at(L, 1));
       callback = m.word(m.at(L, 2));
     } else {
@@ -183,7 +183,7 @@ export class FunctionLibraries {
     if (this.registered!.some((f) => f.name === name)) this.refuse(L, 'Function already exists in the library');
     const number = this.nextNumber();
     m.pushObject(L, FUNCTION, callback);
-    m.ex.rawseti(L, REGISTRY, number);
+    m.ex.lua_rawseti(L, REGISTRY, number);
     this.registered!.push({ name, description, flags, number });
     return 0;
   }

@@ -10,7 +10,8 @@
 import { copyBytes, moveBytes, putText, withWords } from '../base/bytes.ts';
 import { LUA_CALL_MS, LUA_LOOP_TURNS, LUA_MEMORY_BYTES } from '../base/limits.ts';
 import { parsed, parseNumber } from './numbers.ts';
-import { IMPORTS, type LuaExports, luaModule, READ_ONLY_BIT, READ_ONLY_TEXT_AT } from './wasm-patch.ts';
+import { IMPORT_MODULE, IMPORTS, type LuaExports, namedExports } from './symbols.ts';
+import { luaModule, READ_ONLY_BIT, READ_ONLY_TEXT_AT } from './wasm-patch.ts';
 
 export const NIL = 0;
 export const BOOLEAN = 1;
@@ -93,6 +94,7 @@ export const LUA_ERROR = { name: 'a Lua error' };
 export type HostFunction = (L: number) => number;
 
 export class Machine {
+  /** The module's exports, which are mostly the functions of Lua's C API. */
   readonly ex: LuaExports;
   /** The main state, which the host uses. Scripts run in coroutines. */
   readonly L: number;
@@ -127,44 +129,43 @@ export class Machine {
   constructor(now: () => number, maxBytes = () => LUA_MEMORY_BYTES) {
     this.maxBytes = maxBytes;
     this.now = now;
-    const a: Record<string, (...args: number[]) => number | undefined> = {};
+    const imports: Record<string, (...args: number[]) => number | undefined> = {};
     const module = luaModule();
-    for (const i of WebAssembly.Module.imports(module)) a[i.name] = () => -1;
-    a[IMPORTS.exit] = () => {
+    for (const i of WebAssembly.Module.imports(module)) imports[i.name] = () => -1;
+    imports[IMPORTS.exit.name] = () => {
       throw new Error('Lua has given up');
     };
-    a[IMPORTS.errorOrHook] = (state) => {
+    imports[IMPORTS.errorOrHook.name] = (state) => {
       if (state === this.jump + 4) throw LUA_ERROR;
       this.hook(state);
       return undefined;
     };
-    a[IMPORTS.growMemory] = (bytes) => this.grow(bytes >>> 0);
-    a[IMPORTS.copyMemory] = (to, from, bytes) => {
+    imports[IMPORTS.growMemory.name] = (bytes) => this.grow(bytes >>> 0);
+    imports[IMPORTS.copyMemory.name] = (to, from, bytes) => {
       moveBytes(this.u8, to, from, from + bytes);
       this.countCopiedBytes(bytes);
       return to;
     };
-    a[IMPORTS.protectedCall] = (L, f, argument) => this.protectedCall(L, f, argument);
-    a[IMPORTS.loopsCounted] = () => this.loopsCounted();
-    a[IMPORTS.hostFunction] = (L) => {
+    imports[IMPORTS.protectedCall.name] = (L, f, argument) => this.protectedCall(L, f, argument);
+    imports[IMPORTS.loopsCounted.name] = () => this.loopsCounted();
+    imports[IMPORTS.hostFunction.name] = (L) => {
       const called = this.u32[(this.u32[(L + CALL_INFO) >> 2] + CALLED) >> 2];
       return this.functions[this.f64[(this.u32[called >> 2] + UPVALUES) >> 3]](L);
     };
-    // The exports are copied, because V8 keeps the original as a hash table and would search it at each call.
-    this.ex = Object.fromEntries(Object.entries(new WebAssembly.Instance(module, { a }).exports)) as LuaExports;
+    this.ex = namedExports(new WebAssembly.Instance(module, { [IMPORT_MODULE]: imports }));
     this.view();
-    this.ex.G();
-    this.jump = this.ex.pa(JUMP_BYTES);
-    this.scratch = this.ex.pa(SCRATCH_BYTES);
+    this.ex.__wasm_call_ctors();
+    this.jump = this.ex.malloc(JUMP_BYTES);
+    this.scratch = this.ex.malloc(SCRATCH_BYTES);
     this.running = 0;
-    this.L = this.running = this.ex.$();
+    this.L = this.running = this.ex.luaL_newstate();
     const { L, u32, ex } = this;
     // errors outside of protected calls are thrown to the host instead of calling `exit`
     u32[(L + ERROR_JUMP) >> 2] = this.jump;
     this.u8.latin1Write('Attempt to modify a readonly table\0', READ_ONLY_TEXT_AT);
-    const first = ex.qa.grow(2);
-    ex.qa.set(first, ex.hostFunction);
-    ex.qa.set(first + 1, ex.hook);
+    const first = ex.functionTable.grow(2);
+    ex.functionTable.set(first, ex.hostFunction);
+    ex.functionTable.set(first + 1, ex.hook);
     this.hostFunctionAt = first;
     // all coroutines inherit this hook
     u32[(L + HOOK) >> 2] = first + 1;
@@ -175,7 +176,7 @@ export class Machine {
   private readonly hostFunctionAt: number;
 
   private view(): void {
-    const { buffer } = this.ex.F;
+    const { buffer } = this.ex.memory;
     this.u8 = withWords(Buffer.from(buffer));
     this.u32 = new Uint32Array(buffer);
     this.i32 = new Int32Array(buffer);
@@ -185,7 +186,7 @@ export class Machine {
   private grow(bytes: number): number {
     if (bytes > this.maxBytes()) return 0;
     try {
-      this.ex.F.grow((bytes - this.u8.length + 65535) >>> 16);
+      this.ex.memory.grow((bytes - this.u8.length + 65535) >>> 16);
     } catch {
       return 0;
     }
@@ -207,7 +208,7 @@ export class Machine {
 
   private protectedCall(L: number, f: number, argument: number): number {
     const { ex, running } = this;
-    const stack = ex.la();
+    const stack = ex.stackSave();
     const jump = this.u32[(L + ERROR_JUMP) >> 2];
     this.u32[(L + ERROR_JUMP) >> 2] = this.jump;
     this.running = L;
@@ -217,11 +218,11 @@ export class Machine {
       this.u8.writeUInt16LE(this.u8.readUInt16LE(L + BASE_C_CALLS) - 1, L + BASE_C_CALLS);
     }
     try {
-      this.entries[f] ??= ex.qa.get(f);
+      this.entries[f] ??= ex.functionTable.get(f);
       this.entries[f](L, argument);
       return 0;
     } catch (error) {
-      ex.ma(stack);
+      ex.stackRestore(stack);
       if (error !== LUA_ERROR) throw error;
       return this.u32[(this.jump + JUMP_STATUS) >> 2];
     } finally {
@@ -295,7 +296,7 @@ export class Machine {
     this.passingException = null;
     this.ex.loops.value = LUA_LOOP_TURNS;
     try {
-      return this.ex.resume(this.L, thread, args);
+      return this.ex.auxresume(this.L, thread, args);
     } catch (error) {
       if (this.passingException === null || error !== this.passingException) this.broken = true;
       this.running = this.L;
@@ -306,14 +307,14 @@ export class Machine {
   /** Makes a coroutine with an empty stack. The registry keeps it under `n`. */
   newThread(n: number): number {
     const { ex, L } = this;
-    ex.I(L, 0);
+    ex.lua_settop(L, 0);
     this.load(Buffer.from(''), 'thread');
-    ex.createThread(L);
+    ex.luaB_cocreate(L);
     // the memory may have grown, which ends earlier views of it
     const thread = this.word(this.at(L, -1));
-    ex.rawseti(L, REGISTRY, n);
-    ex.I(thread, 0);
-    ex.I(L, 0);
+    ex.lua_rawseti(L, REGISTRY, n);
+    ex.lua_settop(thread, 0);
+    ex.lua_settop(L, 0);
     return thread;
   }
 
@@ -324,8 +325,8 @@ export class Machine {
     const { ex } = this;
     const info = this.scratchAddress(DEBUG_BYTES);
     for (let level = 0; level < 2; level++) {
-      if (ex.getstack(thread, level, info) !== 1) return null;
-      ex.getinfo(thread, this.text('Sl'), info);
+      if (ex.lua_getstack(thread, level, info) !== 1) return null;
+      ex.lua_getinfo(thread, this.text('Sl'), info);
       const line = this.i32[(info + DEBUG_LINE) >> 2];
       const source = this.u32[(info + DEBUG_SOURCE) >> 2];
       if (line >= 0 || level === 1) return { source: this.u8.latin1Slice(source, this.u8.indexOf(0, source)), line };
@@ -339,7 +340,7 @@ export class Machine {
     this.u8.set(source, at);
     this.ex.loops.value = LUA_LOOP_TURNS;
     this.busySince = NOT_BUSY;
-    const ok = this.ex.Z(this.L, at, source.length, this.text(name)) === 0;
+    const ok = this.ex.luaL_loadbuffer(this.L, at, source.length, this.text(name)) === 0;
     this.freeScratch();
     return ok;
   }
@@ -438,7 +439,7 @@ export class Machine {
     const { ex, L } = this;
     this.pushString(L, name);
     const key = this.word(this.at(L, -1));
-    ex.rawseti(L, REGISTRY, NAMES + this.names.size);
+    ex.lua_rawseti(L, REGISTRY, NAMES + this.names.size);
     this.names.set(name, key);
     return key;
   }
@@ -525,12 +526,12 @@ export class Machine {
   pushString(L: number, s: string): void {
     const at = this.scratchAddress(s.length);
     putText(this.u8, at, s);
-    this.ex.pushlstring(L, at, s.length);
+    this.ex.lua_pushlstring(L, at, s.length);
   }
   pushBytes(L: number, bytes: Uint8Array, from: number, to: number): void {
     const at = this.scratchAddress(to - from);
     copyBytes(this.u8, at, bytes, from, to);
-    this.ex.pushlstring(L, at, to - from);
+    this.ex.lua_pushlstring(L, at, to - from);
   }
   /** Pushes a string repeated `n` times. */
   pushRepeated(L: number, value: number, n: number): void {
@@ -539,14 +540,14 @@ export class Machine {
     const at = this.scratchAddress(all);
     this.u8.copyWithin(at, this.bytesAt(value), this.bytesAt(value) + length);
     for (let done = length; done < all; done *= 2) this.u8.copyWithin(at + done, at, at + Math.min(done, all - done));
-    this.ex.pushlstring(L, at, all);
+    this.ex.lua_pushlstring(L, at, all);
   }
   pushFunction(L: number, run: HostFunction, ...upvalues: number[]): void {
     let n = this.functions.indexOf(run);
     if (n < 0) n = this.functions.push(run) - 1;
     this.pushNumber(L, n);
     for (const x of upvalues) this.pushNumber(L, x);
-    this.ex.pushcclosure(L, this.hostFunctionAt, 1 + upvalues.length);
+    this.ex.lua_pushcclosure(L, this.hostFunctionAt, 1 + upvalues.length);
   }
   /** An upvalue of the running host function, from 1 up. */
   upvalue(L: number, i: number): number {
@@ -556,14 +557,14 @@ export class Machine {
   reserve(L: number, values: number, what = 'too many values'): void {
     const { u32 } = this;
     if (u32[(L + TOP) >> 2] + VALUE * values <= u32[(u32[(L + CALL_INFO) >> 2] + CALL_TOP) >> 2]) return;
-    if (this.ex.checkstack(L, values) === 0) this.fail(L, `stack overflow (${what})`);
+    if (this.ex.lua_checkstack(L, values) === 0) this.fail(L, `stack overflow (${what})`);
   }
 
   /** Address of a C string that stays in the machine's memory. Only for constants in our source. */
   text(s: string): number {
     let at = this.texts.get(s);
     if (at === undefined) {
-      at = this.ex.pa(s.length + 1);
+      at = this.ex.malloc(s.length + 1);
       this.u8.latin1Write(`${s}\0`, at);
       this.texts.set(s, at);
     }
@@ -576,9 +577,9 @@ export class Machine {
     this.countCopiedBytes(bytes);
     this.ex.free(this.scratch);
     this.scratchBytes = 0;
-    this.scratch = bytes < MAX_ALLOCATION ? this.ex.pa(bytes) : 0;
+    this.scratch = bytes < MAX_ALLOCATION ? this.ex.malloc(bytes) : 0;
     if (this.scratch === 0) {
-      this.scratch = this.ex.pa(SCRATCH_BYTES);
+      this.scratch = this.ex.malloc(SCRATCH_BYTES);
       if (this.scratch === 0) throw new Error('no memory left');
       this.scratchBytes = SCRATCH_BYTES;
       this.fail(this.running, 'not enough memory');
@@ -592,7 +593,7 @@ export class Machine {
     if (this.scratchBytes === SCRATCH_BYTES) return;
     this.ex.free(this.scratch);
     this.scratchBytes = SCRATCH_BYTES;
-    this.scratch = this.ex.pa(SCRATCH_BYTES);
+    this.scratch = this.ex.malloc(SCRATCH_BYTES);
   }
 
   // Errors
@@ -603,7 +604,7 @@ export class Machine {
     const text = (at + 16) & ~7;
     this.u8.latin1Write(`${message}\0`, text);
     this.u32[at >> 2] = text;
-    this.ex.luaError(L, this.text('%s'), at);
+    this.ex.luaL_error(L, this.text('%s'), at);
     throw LUA_ERROR;
   }
 
@@ -611,13 +612,13 @@ export class Machine {
   failArgument(L: number, i: number, message: string): never {
     const at = this.scratchAddress(message.length + 1);
     this.u8.latin1Write(`${message}\0`, at);
-    this.ex.argError(L, i, at);
+    this.ex.luaL_argerror(L, i, at);
     throw LUA_ERROR;
   }
 
   /** Raises the value on top of the stack as an error. */
   raise(L: number): never {
-    this.ex.error(L);
+    this.ex.lua_error(L);
     throw LUA_ERROR;
   }
 }

@@ -62,7 +62,7 @@ export class RedisApi {
       if (m.type(value) === NUMBER) {
         // Lua's own conversion gives only 14 digits; adding 0 takes the sign from a zero
         m.pushString(L, this.replies.doubleText(m.number(value) + 0));
-        m.ex.L(L, i + 1);
+        m.ex.lua_replace(L, i + 1);
       } else if (m.type(value) !== STRING) return 'Lua redis lib command arguments must be strings or integers';
     }
     for (let i = 0; i < argc; i++) {
@@ -101,7 +101,7 @@ export class RedisApi {
       if (m.count(L) !== 1) this.raise(L, 'wrong number of arguments');
       const hash = createHash('sha1');
       if (m.isString(m.at(L, 1))) {
-        m.ex.checkString(L, 1, 0);
+        m.ex.luaL_checklstring(L, 1, 0);
         const value = m.at(L, 1);
         const at = m.bytesAt(value);
         hash.update(m.u8.subarray(at, at + m.length(value)));
@@ -116,9 +116,9 @@ export class RedisApi {
     status_reply: (L) =>
       this.single(L, () => {
         const { m } = this;
-        m.ex.createtable(L, 0, 1);
-        m.ex.M(L, 1);
-        m.ex.V(L, -2, m.text('ok'));
+        m.ex.lua_createtable(L, 0, 1);
+        m.ex.lua_pushvalue(L, 1);
+        m.ex.lua_setfield(L, -2, m.text('ok'));
       }),
 
     log: (L) => {
@@ -131,7 +131,7 @@ export class RedisApi {
       const words: string[] = [];
       for (let i = 2, left = LUA_LOG_BYTES; i <= argc && left > 0; i++) {
         if (!m.isString(m.at(L, i))) continue;
-        m.ex.checkString(L, i, 0);
+        m.ex.luaL_checklstring(L, i, 0);
         const word = m.string(m.at(L, i)).slice(0, left);
         words.push(word);
         left -= word.length;

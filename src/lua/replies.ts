@@ -57,12 +57,12 @@ export class Replies {
   /** Pushes `{ err = text }`. */
   pushError(L: number, text: string, counted = false): void {
     const { m } = this;
-    m.ex.createtable(L, 0, 0);
+    m.ex.lua_createtable(L, 0, 0);
     m.pushString(L, text.split('\0', 1)[0]);
-    m.ex.V(L, -2, m.text('err'));
+    m.ex.lua_setfield(L, -2, m.text('err'));
     if (!counted) return;
     m.pushBoolean(L, true);
-    m.ex.V(L, -2, m.text('ignore_error_stats_update'));
+    m.ex.lua_setfield(L, -2, m.text('ignore_error_stats_update'));
   }
 
   private integer(): number {
@@ -96,9 +96,9 @@ export class Replies {
 
   /** Pushes `{ [name] = value }`, with the value that `push` pushes. */
   private pushWrapped(L: number, name: string, push: () => void): void {
-    this.m.ex.createtable(L, 0, 1);
+    this.m.ex.lua_createtable(L, 0, 1);
     push();
-    this.m.ex.V(L, -2, this.m.text(name));
+    this.m.ex.lua_setfield(L, -2, this.m.text(name));
   }
 
   /**
@@ -125,10 +125,10 @@ export class Replies {
           return;
         }
         // without holes it would grow to the next power of two
-        ex.createtable(L, this.mayHaveHoles || n === 0 ? 0 : 1 << (32 - Math.clz32(n - 1)), 0);
+        ex.lua_createtable(L, this.mayHaveHoles || n === 0 ? 0 : 1 << (32 - Math.clz32(n - 1)), 0);
         for (let i = 1; i <= n; i++) {
           this.value(L);
-          ex.rawseti(L, -2, i);
+          ex.lua_rawseti(L, -2, i);
         }
         return;
       }
@@ -154,12 +154,12 @@ export class Replies {
       case VERBATIM: {
         const n = this.integer();
         this.pushWrapped(L, 'verbatim_string', () => {
-          ex.createtable(L, 0, 2);
+          ex.lua_createtable(L, 0, 2);
           m.pushBytes(L, this.buf, this.at, this.at + 3);
-          ex.V(L, -2, m.text('format'));
+          ex.lua_setfield(L, -2, m.text('format'));
           this.at += 4;
           this.string(L, n - 4);
-          ex.V(L, -2, m.text('string'));
+          ex.lua_setfield(L, -2, m.text('string'));
         });
         return;
       }
@@ -168,12 +168,12 @@ export class Replies {
         const isMap = this.buf[this.at] === MAP;
         const n = this.integer();
         this.pushWrapped(L, isMap ? 'map' : 'set', () => {
-          ex.createtable(L, 0, 0);
+          ex.lua_createtable(L, 0, 0);
           for (let i = 0; i < n; i++) {
             this.value(L);
             if (isMap) this.value(L);
             else m.pushBoolean(L, true);
-            ex.rawset(L, -3);
+            ex.lua_rawset(L, -3);
           }
         });
         return;
@@ -182,7 +182,7 @@ export class Replies {
         // attributes are not shown to scripts
         for (let n = 2 * this.integer(); n > 0; n--) {
           this.value(L);
-          ex.I(L, -2);
+          ex.lua_settop(L, -2);
         }
         this.value(L);
         return;

@@ -34,8 +34,8 @@ export class Sandbox {
     this.m = m;
     this.random = random;
     const { ex, L } = m;
-    for (const open of [ex.aa, ex.ea, ex.fa, ex.da]) open(L);
-    ex.I(L, 0);
+    for (const open of [ex.luaopen_base, ex.luaopen_table, ex.luaopen_string, ex.luaopen_math]) open(L);
+    ex.lua_settop(L, 0);
     for (const name of REMOVED) this.set(GLOBALS, name, () => m.pushNil(L));
     this.change('', this.base());
     this.change('coroutine', { running: (state) => this.runningCoroutine(state) });
@@ -43,7 +43,7 @@ export class Sandbox {
       format: this.format(this.native('string', 'format')),
       // Lua's own `rep` copies byte by byte
       rep: (state) => {
-        ex.checkString(state, 1, 0);
+        ex.luaL_checklstring(state, 1, 0);
         const n = this.int(state, 2);
         if (n > 0 && m.length(m.at(state, 1)) > 0) m.pushRepeated(state, m.at(state, 1), n);
         else m.pushString(state, '');
@@ -52,52 +52,52 @@ export class Sandbox {
     });
     this.change('math', { random: (state) => this.nextRandom(state), randomseed: (state) => this.seed(state) });
     for (const [name, functions] of Object.entries(libraries)) {
-      ex.createtable(L, 0, 0);
-      ex.V(L, GLOBALS, m.text(name));
+      ex.lua_createtable(L, 0, 0);
+      ex.lua_setfield(L, GLOBALS, m.text(name));
       this.change(name, functions);
     }
     cjson.open(L);
-    ex.V(L, GLOBALS, m.text('cjson'));
-    ex.M(L, GLOBALS);
+    ex.lua_setfield(L, GLOBALS, m.text('cjson'));
+    ex.lua_pushvalue(L, GLOBALS);
     this.globals = m.word(m.at(L, -1));
-    ex.I(L, 0);
+    ex.lua_settop(L, 0);
   }
 
   /** Sets constants of a library. */
   constants(library: string, values: Record<string, number | string>): void {
     const { m } = this;
-    m.ex.T(m.L, GLOBALS, m.text(library));
+    m.ex.lua_getfield(m.L, GLOBALS, m.text(library));
     for (const [name, value] of Object.entries(values))
       this.set(-2, name, () => (typeof value === 'number' ? m.pushNumber(m.L, value) : m.pushString(m.L, value)));
-    m.ex.I(m.L, 0);
+    m.ex.lua_settop(m.L, 0);
   }
 
   /** Gives a library a second name. */
   alias(library: string, name: string): void {
     const { m } = this;
-    this.set(GLOBALS, name, () => m.ex.T(m.L, GLOBALS, m.text(library)));
+    this.set(GLOBALS, name, () => m.ex.lua_getfield(m.L, GLOBALS, m.text(library)));
   }
 
   /** Makes everything that can be reached from the globals read-only, and reading an unknown global an error. */
   lock(): void {
     const { m } = this;
     const { ex, L } = m;
-    ex.M(L, GLOBALS);
-    ex.createtable(L, 0, 1);
+    ex.lua_pushvalue(L, GLOBALS);
+    ex.lua_createtable(L, 0, 1);
     this.set(-2, '__index', () => m.pushFunction(L, (state) => this.unknownGlobal(state)));
     // `lua_setmetatable` is not exported, so this calls Lua's `setmetatable(globals, metatable)`
-    ex.T(L, GLOBALS, m.text('setmetatable'));
-    ex.M(L, -3);
-    ex.M(L, -3);
-    ex.X(L, 2, 0, 0);
-    ex.I(L, 1);
+    ex.lua_getfield(L, GLOBALS, m.text('setmetatable'));
+    ex.lua_pushvalue(L, -3);
+    ex.lua_pushvalue(L, -3);
+    ex.lua_pcall(L, 2, 0, 0);
+    ex.lua_settop(L, 1);
     // the metatable that all strings share
-    ex.T(L, GLOBALS, m.text('getmetatable'));
+    ex.lua_getfield(L, GLOBALS, m.text('getmetatable'));
     m.pushString(L, '');
-    ex.X(L, 1, 1, 0);
+    ex.lua_pcall(L, 1, 1, 0);
     this.protect(m.word(m.at(L, -1)));
     this.protect(this.globals);
-    ex.I(L, 0);
+    ex.lua_settop(L, 0);
   }
 
   private protect(table: number): void {
@@ -119,36 +119,36 @@ export class Sandbox {
   setGlobal(name: string): void {
     const { m } = this;
     m.readOnly(this.globals, false);
-    m.ex.V(m.L, GLOBALS, m.text(name));
+    m.ex.lua_setfield(m.L, GLOBALS, m.text(name));
     m.readOnly(this.globals, true);
   }
 
   private set(table: number, name: string, push: () => void): void {
     push();
-    this.m.ex.V(this.m.L, table, this.m.text(name));
+    this.m.ex.lua_setfield(this.m.L, table, this.m.text(name));
   }
 
   /** Adds host functions to a library, or to the globals for ''. */
   private change(library: string, functions: Record<string, HostFunction>): void {
     const { m } = this;
     const { ex, L } = m;
-    if (library === '') ex.M(L, GLOBALS);
-    else ex.T(L, GLOBALS, m.text(library));
+    if (library === '') ex.lua_pushvalue(L, GLOBALS);
+    else ex.lua_getfield(L, GLOBALS, m.text(library));
     for (const [name, run] of Object.entries(functions)) this.set(-2, name, () => m.pushFunction(L, run));
-    ex.I(L, 0);
+    ex.lua_settop(L, 0);
   }
 
   /** A function of Lua's library that host functions can call with their own stack. */
   private native(library: string, name: string): HostFunction {
     const { m } = this;
     const { ex, L } = m;
-    if (library === '') ex.M(L, GLOBALS);
-    else ex.T(L, GLOBALS, m.text(library));
-    ex.T(L, -1, m.text(name));
-    const run = ex.qa.get(m.libraryFunctionIndex(m.at(L, -1)));
+    if (library === '') ex.lua_pushvalue(L, GLOBALS);
+    else ex.lua_getfield(L, GLOBALS, m.text(library));
+    ex.lua_getfield(L, -1, m.text(name));
+    const run = ex.functionTable.get(m.libraryFunctionIndex(m.at(L, -1)));
     // the registry keeps it alive when its name gets another function
-    ex.rawseti(L, REGISTRY, ++this.kept);
-    ex.I(L, 0);
+    ex.lua_rawseti(L, REGISTRY, ++this.kept);
+    ex.lua_settop(L, 0);
     return run;
   }
   private kept = 1000;
@@ -169,7 +169,7 @@ export class Sandbox {
         const from = bound(2) ?? 1;
         const to = bound(3) ?? m.number(m.at(L, -getn(L)));
         if (to - from >= MAX_RESULTS) m.fail(L, 'too many results to unpack');
-        ex.I(L, 1);
+        ex.lua_settop(L, 1);
         m.pushNumber(L, from);
         m.pushNumber(L, to);
         return unpack(L);
@@ -185,21 +185,21 @@ export class Sandbox {
         const args = m.count(L);
         if (args === 0) m.failArgument(L, 1, 'value expected');
         m.pushBoolean(L, true);
-        ex.K(L, 1);
-        if (ex.X(L, args - 1, -1, 0) === 0) return m.count(L);
-        ex.J(L, 1);
+        ex.lua_insert(L, 1);
+        if (ex.lua_pcall(L, args - 1, -1, 0) === 0) return m.count(L);
+        ex.lua_remove(L, 1);
         if (m.type(m.at(L, -1)) === TABLE) {
-          ex.T(L, -1, m.text('err'));
-          if (m.isString(m.at(L, -1))) ex.L(L, -2);
+          ex.lua_getfield(L, -1, m.text('err'));
+          if (m.isString(m.at(L, -1))) ex.lua_replace(L, -2);
         }
         m.pushBoolean(L, false);
-        ex.K(L, 1);
+        ex.lua_insert(L, 1);
         return m.count(L);
       },
       tonumber: (L) => {
-        const base = ex.optInteger(L, 2, 10);
+        const base = ex.luaL_optinteger(L, 2, 10);
         if (base === 10) return tonumber(L);
-        ex.checkString(L, 1, 0);
+        ex.luaL_checklstring(L, 1, 0);
         if (base < 2 || base > 36) m.failArgument(L, 2, 'base out of range');
         const x = unsignedLong(m.string(m.at(L, 1)), base);
         if (x === null) m.pushNil(L);
@@ -209,7 +209,7 @@ export class Sandbox {
       // a script must not change the garbage collector's settings for later ones
       collectgarbage: (L) => {
         if (m.count(L) > 0) {
-          ex.checkString(L, 1, 0);
+          ex.luaL_checklstring(L, 1, 0);
           if (!['collect', 'count', 'step'].includes(m.string(m.at(L, 1)))) {
             m.pushNumber(L, 0);
             return 1;
@@ -229,7 +229,7 @@ export class Sandbox {
   unknownGlobal(L: number): number {
     const { m } = this;
     if (!m.isString(m.at(L, 2))) m.fail(L, 'Second argument to luaProtectedTableError must be a string or number');
-    m.ex.checkString(L, 2, 0);
+    m.ex.luaL_checklstring(L, 2, 0);
     return m.fail(L, `Script attempted to access nonexistent global variable '${m.string(m.at(L, 2))}'`);
   }
 
@@ -256,7 +256,7 @@ export class Sandbox {
   }
 
   private int(L: number, i: number): number {
-    return Number(BigInt.asIntN(32, toInt64(this.m.ex.checkNumber(L, i))));
+    return Number(BigInt.asIntN(32, toInt64(this.m.ex.luaL_checknumber(L, i))));
   }
 
   // string.format
@@ -281,12 +281,12 @@ export class Sandbox {
         if (type === '%') return all;
         arg++;
         if (!'diouxX'.includes(type) || arg > args || Number.isNaN(m.toNumber(m.at(L, arg)))) return all;
-        m.pushString(L, integerText(m.ex.checkNumber(L, arg), flags, width, precision, type));
-        m.ex.L(L, arg);
+        m.pushString(L, integerText(m.ex.luaL_checknumber(L, arg), flags, width, precision, type));
+        m.ex.lua_replace(L, arg);
         return '%s';
       });
       m.pushString(L, format);
-      m.ex.L(L, 1);
+      m.ex.lua_replace(L, 1);
       return native(L);
     };
   }

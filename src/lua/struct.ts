@@ -22,7 +22,7 @@ class Format {
   constructor(m: Machine, L: number) {
     this.m = m;
     this.L = L;
-    m.ex.checkString(L, 1, 0);
+    m.ex.luaL_checklstring(L, 1, 0);
     // the original reads a C string, which ends at the first zero
     this.text = m.string(m.at(L, 1)).split('\0', 1)[0];
   }
@@ -101,16 +101,16 @@ export function structLibrary(m: Machine, out: Output): Record<string, HostFunct
       for (let n = f.padding(out.pos); n > 0; n--) out.u8(0);
       const { option } = f;
       out.ensure(MAX_INTEGER_BYTES);
-      if ('bBhHlLTiI'.includes(option)) integer(ex.checkNumber(L, arg++), f.size, f.isLittle);
+      if ('bBhHlLTiI'.includes(option)) integer(ex.luaL_checknumber(L, arg++), f.size, f.isLittle);
       else if (option === 'x') out.u8(0);
       else if (option === 'f') {
-        const x = ex.checkNumber(L, arg++);
+        const x = ex.luaL_checknumber(L, arg++);
         out.pos = f.isLittle ? out.buf.writeFloatLE(x, out.pos) : out.buf.writeFloatBE(x, out.pos);
       } else if (option === 'd') {
-        const x = ex.checkNumber(L, arg++);
+        const x = ex.luaL_checknumber(L, arg++);
         out.pos = f.isLittle ? out.buf.writeDoubleLE(x, out.pos) : out.buf.writeDoubleBE(x, out.pos);
       } else if (option === 'c' || option === 's') {
-        ex.checkString(L, arg, 0);
+        ex.luaL_checklstring(L, arg, 0);
         const value = m.at(L, arg++);
         const size = f.size === 0 ? m.length(value) : f.size;
         if (m.length(value) < size) m.failArgument(L, arg, 'string too short');
@@ -125,11 +125,11 @@ export function structLibrary(m: Machine, out: Output): Record<string, HostFunct
 
   const unpack: HostFunction = (L) => {
     const f = new Format(m, L);
-    ex.checkString(L, 2, 0);
+    ex.luaL_checklstring(L, 2, 0);
     const data = m.at(L, 2);
     const start = m.bytesAt(data);
     const length = m.length(data);
-    let at = ex.optInteger(L, 3, 1) - 1;
+    let at = ex.luaL_optinteger(L, 3, 1) - 1;
     if (at === -1) m.failArgument(L, 3, 'offset must be 1 or greater');
     const need = (size: number): void => {
       if (at < 0 || size > length || at > length - size) m.failArgument(L, 2, 'data string too short');
@@ -155,18 +155,18 @@ export function structLibrary(m: Machine, out: Output): Record<string, HostFunct
           const previous = results === 0 ? Number.NaN : m.toNumber(m.at(L, -1));
           if (Number.isNaN(previous)) m.fail(L, "format 'c0' needs a previous size");
           size = Math.trunc(previous);
-          ex.I(L, -2);
+          ex.lua_settop(L, -2);
           results--;
           if (size < 0) size = Number.POSITIVE_INFINITY;
           need(size);
         }
-        ex.pushlstring(L, start + at, size);
+        ex.lua_pushlstring(L, start + at, size);
         results++;
       } else if (option === 's') {
         const end = m.u8.indexOf(0, start + at);
         if (end < 0 || end >= start + length) m.fail(L, 'unfinished string in data');
         size = end - start - at + 1;
-        ex.pushlstring(L, start + at, size - 1);
+        ex.lua_pushlstring(L, start + at, size - 1);
         results++;
       } else if (option !== 'x') f.control();
       at += size;

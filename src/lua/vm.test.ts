@@ -256,10 +256,10 @@ longTest('exceptions of the host pass through scripts ten thousand times and lea
   };
   const { m } = (vm as unknown as { place: { m: Machine } }).place;
   for (let i = 0; i < 300; i++) once();
-  m.ex.gc(m.L, 2, 0);
+  m.ex.lua_gc(m.L, 2, 0);
   const { used, size } = m;
   for (let i = 0; i < 1500; i++) once();
-  m.ex.gc(m.L, 2, 0);
+  m.ex.lua_gc(m.L, 2, 0);
   assert.ok(m.used < used + 20_000, `${used} bytes have become ${m.used}`);
   assert.equal(m.size, size);
   assertClean();

@@ -162,7 +162,7 @@ export class LuaVM implements ScriptVM {
     const { place: generation, number } = script as CompiledScript;
     if (place?.generation !== generation) return;
     place.m.pushNil(place.m.L);
-    place.m.ex.rawseti(place.m.L, REGISTRY, number);
+    place.m.ex.lua_rawseti(place.m.L, REGISTRY, number);
   }
 
   library(source: Uint8Array): ScriptFunction[] {
@@ -212,14 +212,14 @@ export class LuaVM implements ScriptVM {
       const ok = m.load(script.source, '@user_script');
       if (!ok) throw new ScriptError(m.string(m.at(m.L, -1)));
       script.number = place.nextNumber();
-      m.ex.rawseti(m.L, REGISTRY, script.number);
+      m.ex.lua_rawseti(m.L, REGISTRY, script.number);
       script.place = place.generation;
     } catch (error) {
       if (error instanceof ScriptError) throw error;
       this.place = null;
       throw new ScriptError(crashReason(error) ?? String(error));
     } finally {
-      m.ex.I(m.L, 0);
+      m.ex.lua_settop(m.L, 0);
     }
     return place;
   }
@@ -244,7 +244,7 @@ export class LuaVM implements ScriptVM {
         else this.list(m, run, run.firstArg, run.args.argc);
         sandbox.setGlobal(name);
       }
-      m.ex.rawgeti(sandbox.thread, REGISTRY, (script as CompiledScript).number);
+      m.ex.lua_rawgeti(sandbox.thread, REGISTRY, (script as CompiledScript).number);
       if (!isFunction) return m.resume(sandbox.thread, 0);
       this.list(m, run, run.firstKey, run.firstArg);
       this.list(m, run, run.firstArg, run.args.argc);
@@ -263,10 +263,10 @@ export class LuaVM implements ScriptVM {
 
   private list(m: Machine, { args }: ScriptRun, from: number, to: number): void {
     const { ex, L } = m;
-    ex.createtable(L, to - from, 0);
+    ex.lua_createtable(L, to - from, 0);
     for (let i = from; i < to; i++) {
       m.pushBytes(L, args.buf, args.offsets[2 * i], args.offsets[2 * i + 1]);
-      ex.rawseti(L, -2, i - from + 1);
+      ex.lua_rawseti(L, -2, i - from + 1);
     }
   }
 

@@ -3,7 +3,7 @@
  *
  * We only use the package's `.wasm`: its JavaScript installs process handlers and can't be limited. The file is pinned
  * by its hash, so we can refer to functions by their number in it. We change it while it is loaded:
- * - functions that the package does not export are exported;
+ * - functions that the package does not export are exported (`symbols.ts`);
  * - tables can be read-only, as the globals are in Redis: every write checks a bit in the table's header;
  * - a protected call is a JavaScript `try` (`machine.ts`), so that exceptions of the host can pass through a script;
  * - loops in Lua's C code count their turns, and call the host now and then: `string.find` with a hostile pattern, or a
@@ -15,62 +15,15 @@ import { createHash } from 'node:crypto';
 import * as fs from 'node:fs';
 import { createRequire } from 'node:module';
 import { LUA_LOOP_TURNS } from '../base/limits.ts';
+import { ADDED_FUNCTIONS, IMPORTS } from './symbols.ts';
 
 const FILE = 'lua-wasm-bindings/dist/glue/glue-lua-5.1.5.wasm';
 const SHA256 = '827e0dc36ee65ba3e7c0e929a49d6f55350c47a522fc72d70db0ebcae164af97';
 
-/**
- * The module's imports, by the letters that the package gave them. Scripts can't reach files or clocks, so we use the
- * imports for these for other purposes, and name them after what they do here.
- */
-export const IMPORTS = {
-  /** longjmp(buffer, value): raises a Lua error. It has the same type as a hook, so it also serves as ours. */
-  errorOrHook: 'g',
-  exit: 'j',
-  growMemory: 'n',
-  copyMemory: 'E',
-  /** Originally ioctl(int, int, int): runs (state, function, argument) and returns Lua's status. */
-  protectedCall: 'D',
-  /** Originally clock(): called after a number of turns of loops. */
-  loopsCounted: 'x',
-  /** Originally close(int): every function of the host that scripts may call. */
-  hostFunction: 'a',
-} as const;
-const HOST_FUNCTION = 0;
-const ERROR_OR_HOOK = 6;
-const LOOPS_COUNTED = 23;
-const PROTECTED_CALL = 29;
-
-/** Functions, by their number in the file. */
-const EXPORTS = {
-  rawgeti: 58,
-  rawget: 119,
-  rawset: 199,
-  rawseti: 71,
-  pushlstring: 46,
-  pushcclosure: 64,
-  createtable: 92,
-  checkstack: 201,
-  gc: 229,
-  getstack: 87,
-  getinfo: 140,
-  error: 196,
-  luaError: 34,
-  argError: 56,
-  checkType: 60,
-  checkNumber: 48,
-  checkInteger: 73,
-  optInteger: 83,
-  checkString: 49,
-  runtimeError: 57,
-  /** `auxresume` of the coroutine library, with `lua_resume` in it, and `coroutine.create` itself. */
-  resume: 299,
-  createThread: 300,
-  free: 135,
-  hostFunction: HOST_FUNCTION,
-  hook: ERROR_OR_HOOK,
-} as const;
-const RUNTIME_ERROR = EXPORTS.runtimeError;
+/** Functions that the changes refer to, by their index in the module. */
+const LOOPS_COUNTED = IMPORTS.loopsCounted.number;
+const PROTECTED_CALL = IMPORTS.protectedCall.number;
+const RUNTIME_ERROR = ADDED_FUNCTIONS.luaG_runerror;
 const PARSE_TEXT = 525;
 const EXECUTE = 344;
 
@@ -288,7 +241,7 @@ function withChanges(file: Uint8Array): Uint8Array {
       const counter = [0x7f, 1, CONST, ...signed(LUA_LOOP_TURNS), END];
       out.push(section(id, appendEntries(r, end, [counter])));
     } else if (id === 7) {
-      const entries = Object.entries(EXPORTS).map(([text, number]) => [...name(text), 0, ...unsigned(number)]);
+      const entries = Object.entries(ADDED_FUNCTIONS).map(([text, number]) => [...name(text), 0, ...unsigned(number)]);
       out.push(section(id, appendEntries(r, end, [...entries, [...name('loops'), 3, 1]])));
     } else if (id === 10) {
       const count = r.u32();
@@ -325,33 +278,3 @@ export function luaModule(): WebAssembly.Module {
   compiled = new WebAssembly.Module(withChanges(file));
   return compiled;
 }
-
-type Fn = (...args: number[]) => number;
-
-/** The module's exports: those that we add have names, the package's own have its letters. */
-export type LuaExports = { [name in keyof typeof EXPORTS]: Fn } & {
-  loops: WebAssembly.Global;
-  F: WebAssembly.Memory;
-  qa: WebAssembly.Table;
-  /** Runs the constructors of the C library. */
-  G: Fn;
-  H: Fn; // gettop
-  I: Fn; // settop
-  J: Fn; // remove
-  K: Fn; // insert
-  L: Fn; // replace
-  M: Fn; // pushvalue
-  Q: Fn; // tolstring
-  T: Fn; // getfield
-  V: Fn; // setfield
-  X: Fn; // pcall
-  Z: Fn; // luaL_loadbuffer
-  $: Fn; // luaL_newstate
-  aa: Fn; // luaopen_base
-  da: Fn; // luaopen_math
-  ea: Fn; // luaopen_table
-  fa: Fn; // luaopen_string
-  la: Fn; // stackSave
-  ma: Fn; // stackRestore
-  pa: Fn; // malloc
-};

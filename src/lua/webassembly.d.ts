@@ -6,7 +6,7 @@ declare namespace WebAssembly {
   }
   class Instance {
     constructor(module: Module, imports: object);
-    readonly exports: object;
+    readonly exports: Record<string, unknown>;
   }
   class RuntimeError extends Error {}
   interface Memory {
