@@ -1,8 +1,8 @@
-/** The library `bit`: 32-bit operations, as in LuaBitOp 1.0.2. */
+/** Implements the Lua library `bit`, which has the 32-bit operations of LuaBitOp 1.0.2. */
 import type { HostFunction, Machine } from './machine.ts';
 
 export function bitLibrary(m: Machine): Record<string, HostFunction> {
-  /** Argument i modulo 2^32, rounded to the nearest integer, halves to even. */
+  /** Returns argument `i` modulo 2^32, rounded to the nearest integer. Ties are rounded to even. */
   const word = (L: number, i: number): number => {
     DOUBLE[0] = m.ex.luaL_checknumber(L, i) + ROUND;
     return WORDS[0];

@@ -1,5 +1,5 @@
 /**
- * The library `cjson`: JSON as in lua-cjson 2.1.0, with the same settings and error texts.
+ * Implements the Lua library `cjson`, with the same settings and error texts as lua-cjson 2.1.0.
  *
  * In Redis the settings of a script also apply to later scripts. Here each run starts with the defaults, so that it
  * makes no difference which node runs a script.
@@ -19,7 +19,7 @@ class Settings {
   sparseSafe = 10;
   encodeDepth = 1000;
   decodeDepth = 1000;
-  /** 2: as null. */
+  /** How NaN and infinity are encoded: 0 refuses them, 1 writes their names, and 2 writes `null`. */
   encodeInvalid = 0;
   decodeInvalid = 1;
   precision = 14;
@@ -27,7 +27,7 @@ class Settings {
   marksArrays = 0;
 }
 
-/** Escapes, for bytes that can't be written as they are. */
+/** The escape sequence for each byte that a JSON string can't contain literally. */
 const ESCAPES: (string | undefined)[] = Array.from({ length: 32 }, (_, c) => `\\u${c.toString(16).padStart(4, '0')}`);
 for (const [c, text] of Object.entries({ 8: '\\b', 9: '\\t', 10: '\\n', 12: '\\f', 13: '\\r', 34: '\\"', 47: '\\/' }))
   ESCAPES[Number(c)] = text;
@@ -64,7 +64,7 @@ export class Cjson {
     this.settings = [new Settings()];
   }
 
-  /** Leaves the library's table on the stack. */
+  /** Creates the library's table, and leaves it on the stack. Its functions use the settings with the index `n`. */
   open(L: number, n = 0): number {
     const { m } = this;
     m.ex.lua_createtable(L, 0, 0);
@@ -177,7 +177,7 @@ export class Cjson {
     else out.rawStr(s.encodeInvalid === 1 ? 'nan' : 'null');
   }
 
-  /** The highest index of a table whose keys are all positive integers, else -1. */
+  /** Returns the highest index of a table that is encoded as an array, or -1 if the table is encoded as an object. */
   private arrayLength(L: number, s: Settings, table: number): number {
     const { m } = this;
     let max = 0;
@@ -185,7 +185,7 @@ export class Cjson {
     const array = m.pairs(table, (index, key) => {
       const n = key === 0 ? index : m.type(key) === NUMBER ? m.number(key) : 0;
       if (n < 1 || Math.floor(n) !== n) return false;
-      // as a C cast to int
+      // The original library casts the index to a C `int`, which turns one that is too large into the lowest integer.
       if (n > max) max = n > MAX_INT ? -MAX_INT - 1 : n;
       items++;
       return true;
@@ -215,7 +215,7 @@ export class Cjson {
     return mark !== 0 && (m.type(mark) !== BOOLEAN || m.word(mark) !== 0);
   }
 
-  /** Lua's `#`, which is not exported. */
+  /** Returns what Lua's `#` gives for the table. `lua_objlen` is not exported, so this calls `table.getn`. */
   private lengthOf(L: number, table: number): number {
     const { m } = this;
     m.ex.lua_getfield(L, GLOBALS, m.text('table'));
@@ -261,7 +261,7 @@ export class Cjson {
     out.u8(125);
   }
 
-  // Decoding: directly from the string in the machine's memory, which ends with a zero byte
+  // The decoder reads directly from the string in the machine's memory, which ends with a zero byte.
 
   private start = 0;
   private at = 0;

@@ -1,4 +1,4 @@
-/** The library `cmsgpack`: MessagePack as in lua-cmsgpack 0.4.0. */
+/** Implements the Lua library `cmsgpack`, which encodes and decodes MessagePack like lua-cmsgpack 0.4.0. */
 import { BOOLEAN, type HostFunction, type Machine, NUMBER, STRING, TABLE } from './machine.ts';
 import type { Output } from './output.ts';
 
@@ -50,7 +50,7 @@ export function cmsgpackLibrary(m: Machine, out: Output): Record<string, HostFun
     else put(0xd3, () => buf.writeBigInt64BE(BigInt(x), out.pos));
   };
 
-  /** The length of a table whose keys are exactly 1 to n, else -1. */
+  /** Returns the length of a table whose keys are exactly 1 to n, and -1 for any other table. */
   const arrayLength = (table: number): number => {
     let count = 0;
     let max = 0;
@@ -169,13 +169,13 @@ export function cmsgpackLibrary(m: Machine, out: Output): Record<string, HostFun
       const { u8 } = m;
       if (type === 0xca) m.pushNumber(L, u8.readFloatBE(from));
       else if (type === 0xcb) m.pushNumber(L, u8.readDoubleBE(from));
-      // unsigned 64-bit numbers are read as signed ones, like Lua's integers
+      // Unsigned 64-bit numbers are read as signed ones, because Lua's integers are signed.
       else if (fixed === 8) m.pushNumber(L, Number(u8.readBigInt64BE(from)));
       else m.pushNumber(L, type < 0xd0 ? u8.readUIntBE(from, fixed) : u8.readIntBE(from, fixed));
       return;
     }
     if (type >= 0xd9 && type <= 0xdf) {
-      // strings with a length of 1, 2 or 4 bytes; arrays with 2 or 4; maps with 2 or 4
+      // These types are strings, whose length takes 1, 2 or 4 bytes, and arrays and maps, whose length takes 2 or 4.
       const n = length(L, [1, 2, 4, 2, 4, 2, 4][type - 0xd9]);
       if (type <= 0xdb) readString(L, n);
       else if (type <= 0xdd) readArray(L, n);
@@ -225,5 +225,5 @@ export function cmsgpackLibrary(m: Machine, out: Output): Record<string, HostFun
   };
 }
 
-/** Sizes of the types 0xca to 0xd3: floats, unsigned and signed integers. */
+/** The sizes in bytes of the types 0xca to 0xd3, which are floats, unsigned integers and signed integers. */
 const FIXED_BYTES = [4, 8, 1, 2, 4, 8, 1, 2, 4, 8];

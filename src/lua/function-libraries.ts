@@ -9,11 +9,11 @@ import { FUNCTION, GLOBALS, type HostFunction, type Machine, NIL, REGISTRY, STRI
 import { REDIS_CONSTANTS, type RedisApi, VALKEY_NAME } from './redis-api.ts';
 import { errorText, type Replies } from './replies.ts';
 
-/** Registry index of the functions' globals. */
+/** The registry index of the functions' globals. */
 const ENVIRONMENT = 10;
 const METATABLE = 11;
 const WHILE_LOADING = 12;
-/** Offset of a function's globals in memory. */
+/** The offset in a Lua function's object at which the address of its globals is stored. */
 const FUNCTION_GLOBALS = 12;
 const FLAGS = ['no-writes', 'allow-oom', 'allow-stale', 'no-cluster', 'allow-cross-slot-keys'];
 const NAME = /^[a-zA-Z0-9_]+$/;
@@ -38,7 +38,7 @@ export class FunctionLibraries {
     const { ex, L } = m;
     const put = (table: number, name: string) => ex.lua_setfield(L, table, m.text(name));
     const strict = () => {
-      // an unknown name is an error, as for globals
+      // Reading an unknown name raises an error, as it does for the globals of scripts.
       ex.lua_getfield(L, GLOBALS, m.text('setmetatable'));
       ex.lua_pushvalue(L, -2);
       ex.lua_createtable(L, 0, 1);

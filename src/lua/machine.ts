@@ -1,11 +1,13 @@
 /**
- * One Lua machine: an instance of the module with its memory, and functions for the host to work with the values in it.
+ * A machine is one instance of the Lua module with its memory. The host uses this class to work with the values in it.
  *
  * Values are read directly from memory, in the layout of Lua 5.1 on 32 bits, and made by Lua's own functions. A Lua
  * error is a JavaScript exception (`LUA_ERROR`) until a protected call catches it. Any other exception passes through
- * all protected calls and ends the run. If it was thrown by a host function (`leave`) or at a safe point, the machine
- * can be used again. An exception from the middle of Lua's own code (stack overflow, or no memory outside of protected
- * calls) leaves the machine `broken`, and it is discarded.
+ * all protected calls and ends the run.
+ *
+ * A safe point is a call of Lua's instruction hook. If the exception was thrown there or by a host function (`leave`),
+ * the machine can be used again. An exception from the middle of Lua's own code (stack overflow, or no memory outside
+ * of protected calls) leaves the machine `broken`, and it is discarded.
  */
 import { copyBytes, moveBytes, putText, withWords } from '../base/bytes.ts';
 import { LUA_CALL_MS, LUA_LOOP_TURNS, LUA_MEMORY_BYTES } from '../base/limits.ts';
@@ -34,7 +36,7 @@ const TYPE = 8;
 const STRING_HASH = 8;
 const STRING_LENGTH = 12;
 const STRING_BYTES = 16;
-// offsets in a table
+// These offsets are in a table and in the nodes of its hash part.
 const MARKED = 5;
 const NODES_LOG2 = 7;
 const METATABLE = 8;
@@ -44,7 +46,7 @@ const ARRAY_LENGTH = 28;
 const NODE = 32;
 const NODE_KEY = 16;
 const NODE_NEXT = 28;
-// offsets in a state (a coroutine, or the main one)
+// These offsets are in a `lua_State`, which is a coroutine or the main state.
 const STATUS = 6;
 const TOP = 8;
 const BASE = 12;
@@ -57,24 +59,27 @@ const HOOK_PERIOD = 60;
 const HOOK_COUNT = 64;
 const HOOK = 68;
 const ERROR_JUMP = 112;
-/** Offset in the global state: allocated bytes. */
+/** The offset in the global state of the number of allocated bytes. */
 const TOTAL_BYTES = 68;
-/** Offset in a call: the end of the stack space that the call may use. */
+/** The offset in a call's record (`CallInfo`) of the end of the stack space that the call may use. */
 const CALL_TOP = 8;
-/** Offsets in a call: its function, whose first upvalue is the number of the host function. */
+/**
+ * The offset of the called function in a call's record, and those of the code and the upvalues in a C closure. The
+ * first upvalue of a host function is its index in `Machine.functions`.
+ */
 const CALLED = 4;
 const C_FUNCTION = 16;
 const UPVALUES = 24;
 
 const YIELDED = 1;
 const HOOK_BY_COUNT = 8;
-/** Where `luaD_throw` stores the status, in what it believes to be a jump buffer. */
+/** The offset at which `luaD_throw` stores the status in the buffer that it passes to `longjmp`. */
 const JUMP_STATUS = 160;
 const JUMP_BYTES = 256;
-/** Table index of the function that starts a coroutine. */
+/** The index in the module's function table of the C function that starts a coroutine. */
 const RESUME = 5;
 
-/** Size of Lua's debug record of a call, and offsets in it. */
+/** The size of Lua's debug record of a call (`lua_Debug`), and the offsets in it. */
 const DEBUG_BYTES = 128;
 const DEBUG_SOURCE = 16;
 const DEBUG_LINE = 20;
@@ -82,9 +87,12 @@ const DEBUG_LINE = 20;
 const SCRATCH_BYTES = 64 * 1024;
 /** The largest allocation on 32 bits, in bytes. */
 const MAX_ALLOCATION = 2 ** 31;
-/** Instructions between two safe points. */
+/** The number of Lua instructions between two safe points. */
 const HOOK_INSTRUCTIONS = 100_000;
-/** In place of a time. It is no integer, because V8 would discard all code that uses the machine at the first time. */
+/**
+ * The value of `busySince` while no loop has been reported. It is no integer, because V8 would otherwise deoptimize all
+ * code that uses the machine when the field first holds a fractional time.
+ */
 const NOT_BUSY = Number.NEGATIVE_INFINITY;
 
 /** Thrown for a Lua error. The error's value is on top of the stack on which it was raised. */
@@ -102,9 +110,9 @@ export class Machine {
   u32!: Uint32Array;
   i32!: Int32Array;
   f64!: Float64Array;
-  /** Lua's own code was interrupted: the machine must be discarded. */
+  /** True if Lua's own code was interrupted, so that the machine must be discarded. */
   broken = false;
-  /** Called at each safe point. It returns whether to pause; an exception ends the script. */
+  /** The callback for each safe point. It returns true to pause the script, and throws to end it. */
   atSafePoint: (mayPause: boolean) => boolean = () => false;
   paused = false;
 
@@ -123,7 +131,7 @@ export class Machine {
   private turns = 0;
   /** The exception that `leave` has let through. */
   private passingException: unknown = null;
-  /** The limit of its memory. */
+  /** Returns the limit of the machine's memory, in bytes. */
   readonly maxBytes: () => number;
 
   constructor(now: () => number, maxBytes = () => LUA_MEMORY_BYTES) {
@@ -160,14 +168,14 @@ export class Machine {
     this.running = 0;
     this.L = this.running = this.ex.luaL_newstate();
     const { L, u32, ex } = this;
-    // errors outside of protected calls are thrown to the host instead of calling `exit`
+    // With a jump buffer set, Lua throws an error outside of protected calls to the host, and does not call `exit`.
     u32[(L + ERROR_JUMP) >> 2] = this.jump;
     this.u8.latin1Write('Attempt to modify a readonly table\0', READ_ONLY_TEXT_AT);
     const first = ex.functionTable.grow(2);
     ex.functionTable.set(first, ex.hostFunction);
     ex.functionTable.set(first + 1, ex.hook);
     this.hostFunctionAt = first;
-    // all coroutines inherit this hook
+    // All coroutines inherit this hook from the main state.
     u32[(L + HOOK) >> 2] = first + 1;
     u32[(L + HOOK_PERIOD) >> 2] = HOOK_INSTRUCTIONS;
     u32[(L + HOOK_COUNT) >> 2] = HOOK_INSTRUCTIONS;
@@ -194,12 +202,12 @@ export class Machine {
     return 1;
   }
 
-  /** Memory of the machine, in bytes. It never shrinks. */
+  /** The size of the machine's memory, in bytes. It never shrinks. */
   get size(): number {
     return this.u8.length;
   }
 
-  /** The part of it that Lua's values use, in bytes. */
+  /** The memory that Lua's values use, in bytes. */
   get used(): number {
     return this.u32[(this.u32[(this.L + GLOBAL_STATE) >> 2] + TOTAL_BYTES) >> 2];
   }
@@ -213,8 +221,8 @@ export class Machine {
     this.u32[(L + ERROR_JUMP) >> 2] = this.jump;
     this.running = L;
     if (f === RESUME && L === this.script) {
-      // in Redis a script is no coroutine; so that `coroutine.yield` fails here too, it must find itself within a C
-      // call
+      // In Redis a script is no coroutine, so `coroutine.yield` fails there. Lowering the base count of C calls makes
+      // it fail here too, because Lua refuses to yield across a C call.
       this.u8.writeUInt16LE(this.u8.readUInt16LE(L + BASE_C_CALLS) - 1, L + BASE_C_CALLS);
     }
     try {
@@ -246,8 +254,8 @@ export class Machine {
   }
 
   /**
-   * Called while Lua's C code runs loops. It makes the next instruction a safe point. If none comes for too long, a
-   * single call is taking all the time, and the script is ended.
+   * Handles a report from the loops in Lua's C code, and makes the next instruction a safe point. If no safe point
+   * comes within `LUA_CALL_MS`, a single call is taking all the time, and the script is ended.
    */
   private loopsCounted(): number {
     this.ex.loops.value = LUA_LOOP_TURNS;
@@ -266,7 +274,7 @@ export class Machine {
     if ((++this.turns & 1023) === 0) this.loopsCounted();
   }
 
-  /** Counts bytes that the host has copied for a script: 64 bytes are as much as a turn of a loop. */
+  /** Counts bytes that the host has copied for a script. 64 bytes count as one turn of a loop. */
   countCopiedBytes(bytes: number): void {
     if (bytes < SCRATCH_BYTES) return;
     const left = this.ex.loops.value - (bytes >> 6);
@@ -310,7 +318,7 @@ export class Machine {
     ex.lua_settop(L, 0);
     this.load(Buffer.from(''), 'thread');
     ex.luaB_cocreate(L);
-    // the memory may have grown, which ends earlier views of it
+    // The memory may have grown, so a view that was taken before the call would be detached.
     const thread = this.word(this.at(L, -1));
     ex.lua_rawseti(L, REGISTRY, n);
     ex.lua_settop(thread, 0);
@@ -319,7 +327,8 @@ export class Machine {
   }
 
   /**
-   * The place of the error that ended `thread`: in the innermost function, or in its caller if that was a C function.
+   * Returns the place of the error that ended `thread`. It is in the innermost function, or in that function's caller
+   * if the innermost one is a C function.
    */
   errorPlace(thread: number): { source: string; line: number } | null {
     const { ex } = this;
@@ -347,7 +356,7 @@ export class Machine {
 
   // Reading values
 
-  /** Address of a value on the stack: 1 is the first argument, -1 the top. */
+  /** Returns the address of a value on the stack. Index 1 is the first argument, and -1 is the top. */
   at(L: number, i: number): number {
     return i > 0 ? this.u32[(L + BASE) >> 2] + VALUE * (i - 1) : this.u32[(L + TOP) >> 2] + VALUE * i;
   }
@@ -365,7 +374,7 @@ export class Machine {
     return this.u32[(value + TYPE) >> 2];
   }
 
-  /** Type of argument i; -1 if it is missing. */
+  /** Returns the type of argument `i`, or -1 if the argument is missing. */
   argType(L: number, i: number): number {
     return i > this.count(L) ? -1 : this.type(this.at(L, i));
   }
@@ -374,12 +383,12 @@ export class Machine {
     return this.f64[value >> 3];
   }
 
-  /** A value's first word: a boolean, or the address of an object. */
+  /** Returns a value's first word, which is a boolean or the address of an object. */
   word(value: number): number {
     return this.u32[value >> 2];
   }
 
-  /** Address of a string's first byte, and its length. */
+  /** Returns the address of a string's first byte. */
   bytesAt(value: number): number {
     return this.u32[value >> 2] + STRING_BYTES;
   }
@@ -387,7 +396,7 @@ export class Machine {
     return this.u32[(this.u32[value >> 2] + STRING_LENGTH) >> 2];
   }
 
-  /** A string as latin1. */
+  /** Returns a string's bytes, decoded as latin1. */
   string(value: number): string {
     const at = this.bytesAt(value);
     return this.u8.latin1Slice(at, at + this.length(value));
@@ -397,7 +406,7 @@ export class Machine {
     return this.type(value) === STRING || this.type(value) === NUMBER;
   }
 
-  /** The value as a number, also from a string; NaN if it is none. */
+  /** Converts a number or a numeric string to a number. Returns NaN for any other value. */
   toNumber(value: number): number {
     if (this.type(value) === NUMBER) return this.number(value);
     if (this.type(value) !== STRING) return Number.NaN;
@@ -410,17 +419,17 @@ export class Machine {
     return taken > 0 && at === end ? x : Number.NaN;
   }
 
-  /** A table's metatable, or 0. */
+  /** Returns the address of a table's metatable, or 0 if the table has none. */
   metatable(table: number): number {
     return this.u32[(table + METATABLE) >> 2];
   }
 
-  /** Table index of a function of Lua's library. */
+  /** Returns the index in the module's function table of a C function of Lua's library. */
   libraryFunctionIndex(value: number): number {
     return this.u32[(this.word(value) + C_FUNCTION) >> 2];
   }
 
-  /** Address of a table's field by name; 0 if there is none. Metatables are ignored. */
+  /** Returns the address of a table's field, or 0 if the table has no such field. Metatables are ignored. */
   field(table: number, name: string): number {
     const key = this.names.get(name) ?? this.intern(name);
     const { u8, u32 } = this;
@@ -434,7 +443,9 @@ export class Machine {
   }
   private readonly names = new Map<string, number>();
 
-  /** Address of the string object for a name. Equal strings are one object in Lua, and it does not move. */
+  /**
+   * Returns the address of the string object for a name. Equal strings are one object in Lua, and objects never move.
+   */
   private intern(name: string): number {
     const { ex, L } = this;
     this.pushString(L, name);
@@ -444,13 +455,13 @@ export class Machine {
     return key;
   }
 
-  /** Address of a table's element by its positive index; 0 if there is none. */
+  /** Returns the address of a table's element with the positive index `n`, or 0 if there is none. */
   element(table: number, n: number): number {
     const { u8, u32 } = this;
     let value = 0;
     if (n <= u32[(table + ARRAY_LENGTH) >> 2]) value = u32[(table + ARRAY) >> 2] + VALUE * (n - 1);
     else {
-      // Lua's hash of a number is the sum of its two halves
+      // Lua's hash of a number is the sum of the double's two 32-bit halves.
       const size = 1 << u8[table + NODES_LOG2];
       DOUBLE[0] = n;
       const hash = (WORDS[0] + WORDS[1]) >>> 0;
@@ -498,7 +509,7 @@ export class Machine {
     return (this.u8[table + MARKED] & READ_ONLY_BIT) !== 0;
   }
 
-  // Making values. A function may push twenty; for more it must call `reserve`.
+  // Making values. A host function may push twenty values, and must call `reserve` before it pushes more.
 
   private push(L: number, type: number): number {
     const top = this.u32[(L + TOP) >> 2];
@@ -522,7 +533,7 @@ export class Machine {
   pushObject(L: number, type: number, address: number): void {
     this.u32[this.push(L, type) >> 2] = address;
   }
-  /** Pushes a string that has one character a byte. */
+  /** Pushes a string in which each character stands for one byte. */
   pushString(L: number, s: string): void {
     const at = this.scratchAddress(s.length);
     putText(this.u8, at, s);
@@ -549,7 +560,7 @@ export class Machine {
     for (const x of upvalues) this.pushNumber(L, x);
     this.ex.lua_pushcclosure(L, this.hostFunctionAt, 1 + upvalues.length);
   }
-  /** An upvalue of the running host function, from 1 up. */
+  /** Returns an upvalue of the running host function. The first upvalue has the index 1. */
   upvalue(L: number, i: number): number {
     const called = this.u32[(this.u32[(L + CALL_INFO) >> 2] + CALLED) >> 2];
     return this.f64[(this.u32[called >> 2] + UPVALUES + VALUE * i) >> 3];
@@ -560,7 +571,7 @@ export class Machine {
     if (this.ex.lua_checkstack(L, values) === 0) this.fail(L, `stack overflow (${what})`);
   }
 
-  /** Address of a C string that stays in the machine's memory. Only for constants in our source. */
+  /** Returns the address of a C string with this text. The string is never freed, so the text must be a constant. */
   text(s: string): number {
     let at = this.texts.get(s);
     if (at === undefined) {
@@ -571,7 +582,7 @@ export class Machine {
     return at;
   }
 
-  /** Address of `bytes` bytes of memory, valid until the next call. */
+  /** Returns the address of a scratch buffer of `bytes` bytes, which is valid until the next call. */
   private scratchAddress(bytes: number): number {
     if (bytes <= this.scratchBytes) return this.scratch;
     this.countCopiedBytes(bytes);
@@ -626,7 +637,7 @@ export class Machine {
 const DOUBLE = new Float64Array(1);
 const WORDS = new Uint32Array(DOUBLE.buffer);
 
-/** A single call of a library function has taken too long, such as a hostile pattern or a sort. */
+/** Thrown when a single call of a library function takes too long, as with a hostile pattern or a large sort. */
 export class StuckCallError extends Error {
   constructor() {
     super('Script stopped: a single function call took too long');

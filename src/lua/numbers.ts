@@ -1,6 +1,6 @@
 /** Writes and reads numbers like C's printf and strtod, so that scripts and JSON have the same digits as in Redis. */
 
-/** `%.<digits>g`. */
+/** Formats a number like `%.<digits>g` in printf. */
 export function formatG(x: number, digits: number): string {
   if (Number.isSafeInteger(x) && (digits > 15 || Math.abs(x) < 10 ** digits))
     return Object.is(x, -0) ? '-0' : String(x);
@@ -18,7 +18,7 @@ export function formatG(x: number, digits: number): string {
   return negative + plain.replace(/\.?0*$/, '');
 }
 
-/** JavaScript rounds exact ties up, C rounds them to even. */
+/** Formats a number like `toExponential`, but rounds exact ties to even, as C does. JavaScript rounds them up. */
 function exponential(x: number, fraction: number): string {
   const text = x.toExponential(fraction);
   const exact = x.toExponential(100);
@@ -26,7 +26,7 @@ function exponential(x: number, fraction: number): string {
   if (exact[from] !== '5' || !/^50*e/.test(exact.slice(from))) return text;
   const last = text.charCodeAt(text.indexOf('e') - 1) - 48;
   if (last % 2 === 0) return text;
-  // the tie was rounded up to an odd digit, so the even one is one less; this needs no carry
+  // The tie was rounded up to an odd digit. The even digit is one less, so no other digit changes.
   const e = text.indexOf('e');
   return text.slice(0, e - 1) + (last - 1) + text.slice(e);
 }
@@ -43,10 +43,12 @@ export function toUint64(x: number): bigint {
   return x >= 2 ** 63 ? BigInt(x) : BigInt.asUintN(64, toInt64(x));
 }
 
-/** strtod on bytes[at, end): returns how many bytes the number takes, and stores it in `parsed`. */
+/**
+ * The number that `parseNumber` has read last. That function works like strtod, and returns how many bytes it has read.
+ */
 export let parsed = 0;
 export function parseNumber(bytes: Buffer, at: number, end: number): number {
-  // the common case, an integer of a few digits, is parsed here
+  // The common case is an integer of up to 15 digits, which is parsed without creating a string.
   let p = at;
   const negative = bytes[p] === 45;
   if (negative) p++;
@@ -61,7 +63,7 @@ export function parseNumber(bytes: Buffer, at: number, end: number): number {
   return parseAny(bytes.latin1Slice(at, Math.min(end, at + MAX_NUMBER_BYTES)));
 }
 
-/** Longer runs of digits are cut: the rest would not change the number. */
+/** Only this many bytes of a number are parsed, because further digits would not change it. */
 const MAX_NUMBER_BYTES = 2048;
 const DECIMAL = /^[ \t\n\v\f\r]*[-+]?(?:\d+\.?\d*|\.\d+)(?:[eE][-+]?\d+)?/;
 const HEX = /^[ \t\n\v\f\r]*([-+]?)0[xX](?:([\da-fA-F]+)\.?([\da-fA-F]*)|\.([\da-fA-F]+))(?:[pP]([-+]?\d+))?/;

@@ -24,7 +24,7 @@ export class Output extends ByteWriter {
     if (this.buf.length > KEPT_BYTES) this.buf = Buffer.allocUnsafeSlow(KEPT_BYTES);
   }
 
-  /** The string is in this buffer and then in the machine as well, so it may have half of a script's memory. */
+  /** Limits the string to half of a script's memory, because the string is copied from this buffer into the machine. */
   protected override grow(n: number): void {
     if (this.pos + n > this.m.maxBytes() / 2) this.m.fail(this.L, 'not enough memory');
     super.grow(n);

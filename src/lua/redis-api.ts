@@ -32,7 +32,7 @@ export class RedisApi {
   private readonly m: Machine;
   private readonly replies: Replies;
   private readonly args = new Argv();
-  /** Runs the script's commands; null while no script runs. */
+  /** The host that runs the script's commands, or null while no script runs. */
   host: ScriptHost | null = null;
   resp3 = false;
 
@@ -41,7 +41,7 @@ export class RedisApi {
     this.replies = replies;
   }
 
-  /** Throws an error table. */
+  /** Raises a Lua error whose value is the table `{ err = text }`. */
   private raise(L: number, text: string): never {
     this.replies.pushError(L, errorText(text));
     return this.m.raise(L);
@@ -51,7 +51,10 @@ export class RedisApi {
     return this.host ?? this.raise(L, `redis.${name} can only be called inside a script invocation`);
   }
 
-  /** Finds the arguments on the stack. Returns what is wrong with them, if anything. */
+  /**
+   * Makes `args` refer to the command's arguments on the stack. Returns an error text if they are invalid, or else
+   * null.
+   */
   private command(L: number): string | null {
     const { m, args } = this;
     const argc = m.count(L);
@@ -60,7 +63,7 @@ export class RedisApi {
     for (let i = 0; i < argc; i++) {
       const value = m.at(L, i + 1);
       if (m.type(value) === NUMBER) {
-        // Lua's own conversion gives only 14 digits; adding 0 takes the sign from a zero
+        // Lua's own conversion would give only 14 digits. Adding 0 turns -0 into 0.
         m.pushString(L, this.replies.doubleText(m.number(value) + 0));
         m.ex.lua_replace(L, i + 1);
       } else if (m.type(value) !== STRING) return 'Lua redis lib command arguments must be strings or integers';
@@ -150,7 +153,7 @@ export class RedisApi {
       return 0;
     },
 
-    // scripts can't choose how their writes are replicated: all of them are
+    // All writes of a script are replicated, so `replicate_commands` and `set_repl` have no effect.
     replicate_commands: (L) => {
       this.m.pushBoolean(L, true);
       return 1;
@@ -164,7 +167,7 @@ export class RedisApi {
       return 0;
     },
 
-    // there is no debugger
+    // Gramme has no script debugger, so `breakpoint` and `debug` do nothing.
     breakpoint: (L) => {
       this.m.pushBoolean(L, false);
       return 1;

@@ -9,7 +9,7 @@ import { formatG, toInt64 } from './numbers.ts';
 /** The deepest nesting of tables in a reply. Redis stops at the end of Lua's stack. */
 const MAX_NESTING = 1000;
 
-// types in RESP
+// These are the first bytes of the types of RESP.
 const SIMPLE = 43;
 const ERROR = 45;
 const INTEGER = 58;
@@ -25,7 +25,9 @@ const SET = 126;
 const ATTRIBUTE = 124;
 const CR = 13;
 
-/** An error as scripts see it: it begins with a code, `ERR` if it has none, and has no line break at the end. */
+/**
+ * Returns an error's text as scripts see it. It begins with a code, by default `ERR`, and has no line break at the end.
+ */
 export function errorText(reply: string): string {
   const space = reply.indexOf(' ');
   if (reply[0] !== '-') return `ERR ${reply.replace(/^[\r\n]+|[\r\n]+$/g, '')}`;
@@ -34,12 +36,12 @@ export function errorText(reply: string): string {
 }
 
 export class Replies {
-  /** See `ScriptRun`. */
+  /** The value of `ScriptRun.shortestDoubles` for the current run. */
   shortestDoubles = false;
   private readonly m: Machine;
   private buf!: Buffer;
   private at = 0;
-  /** Only a null of RESP3 becomes nil. */
+  /** True if the reply's arrays may contain nil. Only a null of RESP3 becomes nil. */
   private mayHaveHoles = false;
 
   constructor(m: Machine) {
@@ -73,13 +75,13 @@ export class Replies {
     let n = 0;
     const from = at;
     for (let c = buf[at]; c !== CR; c = buf[++at]) n = n * 10 + c - 48;
-    // beyond 2^53 adding digit by digit would not give the nearest double
+    // Beyond 2^53, adding digit by digit would not give the nearest double.
     if (at - from > 15) n = Number(Buffer.from(buf.subarray(from, at)).latin1Slice());
     this.at = at + 2;
     return negative ? -n : n;
   }
 
-  /** The rest of the line, after the type. */
+  /** Reads the rest of the line after the type byte. */
   private line(): string {
     const { buf } = this;
     let end = this.at;
@@ -102,7 +104,8 @@ export class Replies {
   }
 
   /**
-   * Tables grow as they are filled, as in Redis: the order of `pairs` and the length of tables with holes depend on it.
+   * Pushes the next value of the reply. Tables grow as they are filled, as in Redis, because the order of `pairs` and
+   * the length of tables with holes depend on that.
    */
   private value(L: number): void {
     const { m } = this;
@@ -124,7 +127,7 @@ export class Replies {
           m.pushBoolean(L, false);
           return;
         }
-        // without holes it would grow to the next power of two
+        // A table without holes would grow to the next power of two, so it gets that size at once.
         ex.lua_createtable(L, this.mayHaveHoles || n === 0 ? 0 : 1 << (32 - Math.clz32(n - 1)), 0);
         for (let i = 1; i <= n; i++) {
           this.value(L);
@@ -179,7 +182,7 @@ export class Replies {
         return;
       }
       case ATTRIBUTE: {
-        // attributes are not shown to scripts
+        // Scripts do not see attributes, so they are read and dropped.
         for (let n = 2 * this.integer(); n > 0; n--) {
           this.value(L);
           ex.lua_settop(L, -2);
@@ -196,7 +199,10 @@ export class Replies {
     return this.shortestDoubles ? formatDouble(n) : formatG(n, 17);
   }
 
-  /** Writes a value as a reply. @param resp3 what the script has set: it decides how false is written */
+  /**
+   * Writes a value as a reply.
+   * @param resp3 true if the script has chosen RESP3, which decides how booleans are written
+   */
   write(out: ReplyWriter, value: number, resp3: boolean, depth = 0): void {
     const { m } = this;
     const type = value === 0 ? 0 : m.type(value);

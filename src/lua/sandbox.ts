@@ -1,7 +1,7 @@
 /**
- * The globals of scripts: Lua's library with Redis's changes, and without access to files, processes and environments.
- * A script can leave nothing behind for the next one. Integers have 64 bits, as in Redis's Lua, although this machine's
- * C has 32.
+ * Builds the globals of scripts, which are Lua's library with Redis's changes, and without access to files, processes
+ * and environments. A script can leave nothing behind for the next one. Integers have 64 bits, as in Redis's Lua,
+ * although the module's C code has only 32.
  */
 import type { Cjson } from './cjson.ts';
 import {
@@ -19,7 +19,7 @@ import {
 import { toInt64, toUint64 } from './numbers.ts';
 
 const REMOVED = ['dofile', 'loadfile', 'print', 'getfenv', 'setfenv', 'newproxy'];
-/** The values that Lua's stack takes from one function. */
+/** The most results that a C function may put on Lua's stack. */
 const MAX_RESULTS = 8000;
 const MAX_INT = 2 ** 31 - 1;
 
@@ -41,7 +41,7 @@ export class Sandbox {
     this.change('coroutine', { running: (state) => this.runningCoroutine(state) });
     this.change('string', {
       format: this.format(this.native('string', 'format')),
-      // Lua's own `rep` copies byte by byte
+      // Lua's own `rep` is slow, because it copies byte by byte.
       rep: (state) => {
         ex.luaL_checklstring(state, 1, 0);
         const n = this.int(state, 2);
@@ -85,13 +85,13 @@ export class Sandbox {
     ex.lua_pushvalue(L, GLOBALS);
     ex.lua_createtable(L, 0, 1);
     this.set(-2, '__index', () => m.pushFunction(L, (state) => this.unknownGlobal(state)));
-    // `lua_setmetatable` is not exported, so this calls Lua's `setmetatable(globals, metatable)`
+    // `lua_setmetatable` is not exported, so this calls Lua's `setmetatable(globals, metatable)`.
     ex.lua_getfield(L, GLOBALS, m.text('setmetatable'));
     ex.lua_pushvalue(L, -3);
     ex.lua_pushvalue(L, -3);
     ex.lua_pcall(L, 2, 0, 0);
     ex.lua_settop(L, 1);
-    // the metatable that all strings share
+    // All strings share one metatable, which must be read-only too.
     ex.lua_getfield(L, GLOBALS, m.text('getmetatable'));
     m.pushString(L, '');
     ex.lua_pcall(L, 1, 1, 0);
@@ -128,7 +128,7 @@ export class Sandbox {
     this.m.ex.lua_setfield(this.m.L, table, this.m.text(name));
   }
 
-  /** Adds host functions to a library, or to the globals for ''. */
+  /** Adds host functions to a library, or to the globals if `library` is empty. */
   private change(library: string, functions: Record<string, HostFunction>): void {
     const { m } = this;
     const { ex, L } = m;
@@ -138,7 +138,7 @@ export class Sandbox {
     ex.lua_settop(L, 0);
   }
 
-  /** A function of Lua's library that host functions can call with their own stack. */
+  /** Returns a C function of Lua's library, which a host function can call with its own stack. */
   private native(library: string, name: string): HostFunction {
     const { m } = this;
     const { ex, L } = m;
@@ -146,7 +146,7 @@ export class Sandbox {
     else ex.lua_getfield(L, GLOBALS, m.text(library));
     ex.lua_getfield(L, -1, m.text(name));
     const run = ex.functionTable.get(m.libraryFunctionIndex(m.at(L, -1)));
-    // the registry keeps it alive when its name gets another function
+    // The registry keeps the original function alive after a host function has taken its name.
     ex.lua_rawseti(L, REGISTRY, ++this.kept);
     ex.lua_settop(L, 0);
     return run;
@@ -162,7 +162,7 @@ export class Sandbox {
     const unpack = this.native('', 'unpack');
     const getn = this.native('table', 'getn');
     return {
-      // Lua's own count of the results overflows
+      // Lua's own `unpack` overflows when it counts the results of a huge range, so the range is checked first.
       unpack: (L) => {
         if (m.count(L) < 2 || m.argType(L, 1) !== TABLE) return unpack(L);
         const bound = (i: number) => (m.count(L) < i || m.argType(L, i) === NIL ? null : this.int(L, i));
@@ -174,13 +174,13 @@ export class Sandbox {
         m.pushNumber(L, to);
         return unpack(L);
       },
-      // scripts compare the text of `cjson.null`
+      // Scripts compare the text of `cjson.null`, so it must be the same as in Redis.
       tostring: (L) => {
         if (m.argType(L, 1) !== POINTER || m.word(m.at(L, 1)) !== 0) return tostring(L);
         m.pushString(L, 'userdata: (nil)');
         return 1;
       },
-      // an error table with a text becomes that text, as before Redis 7
+      // An error table is replaced by its `err` text, which scripts written for Redis 6 and older expect.
       pcall: (L) => {
         const args = m.count(L);
         if (args === 0) m.failArgument(L, 1, 'value expected');
@@ -206,7 +206,7 @@ export class Sandbox {
         else m.pushNumber(L, Number(x));
         return 1;
       },
-      // a script must not change the garbage collector's settings for later ones
+      // A script must not change the garbage collector's settings, because later scripts would inherit them.
       collectgarbage: (L) => {
         if (m.count(L) > 0) {
           ex.luaL_checklstring(L, 1, 0);
@@ -261,7 +261,7 @@ export class Sandbox {
 
   // string.format
 
-  /** Lua's own `format` can't write integers of more than 32 bits. We write those, and pass it the text. */
+  /** Wraps Lua's own `format`, which can't write integers of more than 32 bits, and passes it such integers as text. */
   private format(native: HostFunction): HostFunction {
     const { m } = this;
     const isLarge = (L: number, i: number): boolean => {
@@ -294,7 +294,7 @@ export class Sandbox {
 
 const SPECIFIER = /%([-+ #0]{0,5})(\d{0,2})(?:\.(\d{0,2}))?([a-zA-Z%])/g;
 
-/** C libraries also differ in how they write a zero with precision 0. */
+/** Matches an integer format with precision 0, for which C libraries write a zero differently. */
 const NO_DIGITS = /\.0?[diouxX]/;
 
 /** Writes an integer like printf. */
@@ -315,7 +315,7 @@ function integerText(value: number, flags: string, width: string, precision: str
   return (sign + digits).padStart(Number(width));
 }
 
-/** Like strtoul, with spaces allowed around the number; null for any other text. */
+/** Parses a number like strtoul, with spaces allowed around it. Returns null for any other text. */
 function unsignedLong(text: string, base: number): bigint | null {
   const parts = /^[ \t\n\v\f\r]*([-+]?)([\da-zA-Z]+)[ \t\n\v\f\r]*(?:\0|$)/.exec(text);
   if (parts === null) return null;
@@ -336,14 +336,14 @@ export class Random {
   private low = 0;
 
   seed(x: number): void {
-    // the low 16 bits are always 0x330e
+    // As in `srand48`, the low 16 bits of the state are always 0x330e.
     this.high = (x >>> 8) & 0xffffff;
     this.low = ((x & 0xff) << 16) | 0x330e;
   }
 
-  /** The next number, of 31 bits. */
+  /** Returns the next random number, which has 31 bits. */
   next(): number {
-    // times 0x5deece66d, plus 11
+    // The new state is the old state times 0x5deece66d, plus 11, modulo 2^48.
     const low = this.low * 0xece66d + 11;
     const high = this.high * 0xece66d + this.low * 0x5de + Math.floor(low / 2 ** 24);
     this.low = low % 2 ** 24;

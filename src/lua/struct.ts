@@ -1,4 +1,7 @@
-/** The library `struct`: C structures as strings, as in Roberto Ierusalimschy's library on 64 bits, little-endian. */
+/**
+ * Implements the Lua library `struct`, which packs C structures into strings. It behaves like Roberto Ierusalimschy's
+ * library on a little-endian machine with 64 bits.
+ */
 import type { HostFunction, Machine } from './machine.ts';
 import { toUint64 } from './numbers.ts';
 import type { Output } from './output.ts';
@@ -23,7 +26,7 @@ class Format {
     this.m = m;
     this.L = L;
     m.ex.luaL_checklstring(L, 1, 0);
-    // the original reads a C string, which ends at the first zero
+    // The original library reads the format as a C string, which ends at the first zero byte.
     this.text = m.string(m.at(L, 1)).split('\0', 1)[0];
   }
 
@@ -53,14 +56,14 @@ class Format {
     return n < 0 ? otherwise : n;
   }
 
-  /** Padding before a value at `position`, in bytes. */
+  /** Returns the padding before a value at `position`, in bytes. */
   padding(position: number): number {
     if (this.size === 0 || this.option === 'c') return 0;
     const size = Math.min(this.size, this.alignment);
     return (size - (position & (size - 1))) & (size - 1);
   }
 
-  /** Applies an option that is no value: byte order or alignment. */
+  /** Applies an option that sets the byte order or the alignment. */
   control(): void {
     const { option } = this;
     if (option === ' ') return;
@@ -94,7 +97,7 @@ export function structLibrary(m: Machine, out: Output): Record<string, HostFunct
   const pack: HostFunction = (L) => {
     const f = new Format(m, L);
     let arg = 2;
-    // a missing argument must be nil, and not absent: error texts show the difference
+    // The first missing argument must be nil rather than absent, because the error texts show the difference.
     m.pushNil(L);
     out.begin(L);
     while (f.next()) {

@@ -1,5 +1,5 @@
 // @isolation shared
-/** Limits for hostile scripts, and pauses and exceptions of the host in the middle of a script. */
+/** Tests the limits for hostile scripts, and pauses and exceptions of the host in the middle of a script. */
 import assert from 'node:assert/strict';
 import { LUA_CALL_MS, LUA_KEPT_BYTES } from '../base/limits.ts';
 import { type ScriptArguments, ScriptError, type ScriptHost } from '../ports/script-vm.ts';
@@ -9,7 +9,7 @@ import { Machine } from './machine.ts';
 import { Random } from './sandbox.ts';
 import { LuaVM } from './vm.ts';
 
-/** A clock that advances by this many ms at each reading. */
+/** The clock advances by this many ms at each reading. */
 let pace = 0;
 let time = 1;
 const vm = new LuaVM({ now: () => 0, monotonic: () => (time += pace) });
@@ -26,7 +26,7 @@ const quiet: ScriptHost = {
 };
 
 const TIME_OVER = new Error('time is over');
-/** Ends a script after this many safe points. */
+/** Returns a host that ends a script after this many safe points. */
 const stoppingAfter = (points: number): ScriptHost => ({
   ...quiet,
   interrupt: () => {
@@ -219,7 +219,7 @@ test('random numbers depend only on the seed', () => {
   const three = 'return {math.random(1000), math.random(1000), tostring(math.random())}';
   assert.equal(start(three, quiet, [], 0, 5), start(three, quiet, [], 0, 5));
   assert.notEqual(start(three, quiet, [], 0, 5), start(three, quiet, [], 0, 6));
-  // lrand48 after srand48(1), the same in every C library
+  // Every C library gives these numbers for `lrand48` after `srand48(1)`.
   const random = new Random();
   random.seed(1);
   assert.deepEqual([random.next(), random.next(), random.next()], [89400484, 976015093, 1792756325]);

@@ -40,13 +40,13 @@ import { Replies } from './replies.ts';
 import { Random, Sandbox } from './sandbox.ts';
 import { structLibrary } from './struct.ts';
 
-/** Registry indexes of the script's coroutine and of compiled scripts. */
+/** The registry indexes of the script's coroutine and of the compiled scripts. */
 const THREAD = 1;
 const FIRST_SCRIPT = 1_000_000;
 /** The buffer for replies begins with this size. One that has grown beyond KEPT_BYTES is not used again. */
 const REPLY_BYTES = 16 * 1024;
 
-/** `os.clock`: seconds, to measure how long something takes. Unlike TIME it goes on while a script runs. */
+/** Creates `os.clock`, which gives seconds for measuring durations. Unlike `TIME`, it advances while a script runs. */
 function osClock(m: Machine, clock: Clock): HostFunction {
   const began = clock.monotonic();
   return (L) => {
@@ -64,7 +64,7 @@ class Interpreter {
   readonly cjson: Cjson;
   readonly sandbox: Sandbox;
   readonly libraries: FunctionLibraries;
-  /** Tells this machine from the earlier ones of its VM. The first has 1. */
+  /** The number that distinguishes this machine from the earlier ones of its VM. The first machine has 1. */
   readonly generation: number;
   private lastNumber = FIRST_SCRIPT;
 
@@ -100,7 +100,7 @@ class Interpreter {
     this.libraries = new FunctionLibraries(m, this.replies, this.api, unknown, () => this.nextNumber());
   }
 
-  /** A free registry index for a script or a function. */
+  /** Returns a free registry index for a script or a function. */
   nextNumber(): number {
     return ++this.lastNumber;
   }
@@ -118,7 +118,7 @@ interface CompiledScript extends Script {
   /** The `generation` of the machine that has compiled it, or 0, and its number there. */
   place: number;
   number: number;
-  /** For a function: its library, and its name there. */
+  /** The library of a function, and the function's name there. A script has no library. */
   library: Library | null;
   name: string;
 }
@@ -270,7 +270,7 @@ export class LuaVM implements ScriptVM {
     }
   }
 
-  /** Runs the script, and turns its result into a reply. Null when it has paused. */
+  /** Runs the script, and turns its result into a reply. Returns null if the script has paused. */
   private finish(place: Interpreter, go: () => number): ScriptBytes | null {
     const { m, sandbox } = place;
     const { out } = this;
@@ -296,7 +296,10 @@ export class LuaVM implements ScriptVM {
     return this.reply;
   }
 
-  /** Cleans up after a run. @param broken the coroutine did not reach its end, so it can't be used again */
+  /**
+   * Cleans up after a run.
+   * @param broken true if the coroutine did not reach its end, so that it can't be used again
+   */
   private end(place: Interpreter, broken: boolean): void {
     const { m, sandbox, api } = place;
     api.host = null;
@@ -310,7 +313,7 @@ export class LuaVM implements ScriptVM {
     m.freeScratch();
   }
 
-  /** The text of the error on top of the stack, with the place where it was raised. */
+  /** Returns the text of the error on top of the stack, with the place where the error was raised. */
   private failure(m: Machine, thread: number): string {
     const text = this.reason(m);
     const place = m.errorPlace(thread);
@@ -331,7 +334,7 @@ export class LuaVM implements ScriptVM {
   }
 }
 
-/** How a script has broken its machine; null for other errors, which are bugs of ours. */
+/** Returns how a script has broken its machine. Returns null for any other error, which is a bug in the host. */
 function crashReason(error: unknown): string | null {
   if (error instanceof StuckCallError) return error.message;
   if (error === LUA_ERROR) return 'not enough memory';

@@ -20,7 +20,7 @@ import { ADDED_FUNCTIONS, IMPORTS } from './symbols.ts';
 const FILE = 'lua-wasm-bindings/dist/glue/glue-lua-5.1.5.wasm';
 const SHA256 = '827e0dc36ee65ba3e7c0e929a49d6f55350c47a522fc72d70db0ebcae164af97';
 
-/** Functions that the changes refer to, by their index in the module. */
+/** The indexes in the module of the functions that the changes refer to. */
 const LOOPS_COUNTED = IMPORTS.loopsCounted.number;
 const PROTECTED_CALL = IMPORTS.protectedCall.number;
 const RUNTIME_ERROR = ADDED_FUNCTIONS.luaG_runerror;
@@ -28,14 +28,14 @@ const PARSE_TEXT = 525;
 const EXECUTE = 344;
 
 /**
- * Address of the error text for writes to read-only tables. It replaces the search path of `package`, which is unused.
+ * The address of the error text for writes to read-only tables. The text replaces the unused search path of `package`.
  */
 export const READ_ONLY_TEXT_AT = 8430;
 /** The read-only bit in `marked` of a table's header. The garbage collector does not use this bit. */
 export const READ_ONLY_BIT = 0x80;
 const MARKED_OFFSET = 5;
 
-// Opcodes that the changes need.
+// These are the WebAssembly opcodes that the changes need.
 const END = 0x0b;
 const CALL = 0x10;
 const DROP = 0x1a;
@@ -70,7 +70,7 @@ function unsigned(n: number): number[] {
   return bytes;
 }
 
-/** Constants are signed: bit 6 of the last byte is the sign. */
+/** Encodes a constant as signed LEB128, in which bit 6 of the last byte is the sign. */
 function signed(n: number): number[] {
   const bytes: number[] = [];
   for (;;) {
@@ -92,17 +92,17 @@ const REFUSE_IF_READ_ONLY = [
   ...[GET, 0, CONST, ...signed(READ_ONLY_TEXT_AT), CONST, 0, CALL, ...unsigned(RUNTIME_ERROR), END],
 ];
 
-/** Inserted at the beginning of each loop. Global 1 is the counter. */
+/** The instructions that are inserted at the beginning of each loop. Global 1 is the counter of turns. */
 const COUNT = [
   ...[GET_GLOBAL, 1, CONST, 1, SUB, SET_GLOBAL, 1],
   ...[GET_GLOBAL, 1, EQZ, ...IF_VOID, CALL, ...unsigned(LOOPS_COUNTED), DROP, END],
 ];
 
-/** Functions whose body is replaced: no locals, then instructions. */
+/** The new bodies of functions, by their index. Each body begins with 0, the number of its locals. */
 const BODIES: Record<number, number[]> = {
-  // luaD_rawrunprotected(L, f, ud)
+  // `luaD_rawrunprotected(L, f, ud)` leaves the protected call to the host.
   203: [0, GET, 0, GET, 1, GET, 2, CALL, ...unsigned(PROTECTED_CALL), END],
-  // luaU_undump(L, stream, buffer, name): only source text is allowed
+  // `luaU_undump(L, stream, buffer, name)` parses its input as source text, because bytecode is not allowed.
   527: [0, GET, 0, GET, 1, GET, 2, GET, 3, CALL, ...unsigned(PARSE_TEXT), END],
 };
 
@@ -114,8 +114,8 @@ const PROLOGUES: Record<number, number[]> = {
 
 /** Instructions that are replaced in a function. Each sequence occurs there exactly once. */
 const REPLACED: Record<number, [from: number[], to: number[]]> = {
-  // lua_tointeger: integers have 32 bits here and 64 in Redis. Larger ones become the lowest; `s:sub(1, 2^40)` means
-  // the end
+  // In `lua_tointeger`, integers have 32 bits here and 64 in Redis. A number from 2^31 up to 2^63 becomes the highest
+  // integer instead of the lowest, so that `s:sub(1, 2^40)` reaches the end of the string.
   105: [
     [CONST, ...signed(-(2 ** 31))],
     [
@@ -124,17 +124,18 @@ const REPLACED: Record<number, [from: number[], to: number[]]> = {
       ...[AND, SELECT],
     ],
   ],
-  // setmetatable: its table is argument 1, at the base of the frame
+  // `setmetatable` refuses a read-only table. The table is argument 1, at the base of the frame.
   481: [
     [GET, 0, CONST, 1, CALL, ...unsigned(88)],
     [GET, 0, LOAD, 2, 12, LOAD, 2, 0, ...REFUSE_IF_READ_ONLY, GET, 0, CONST, 1, CALL, ...unsigned(88)],
   ],
-  // luaS_newlstr hashes each (length >> 5) + 1st byte
+  // `luaS_newlstr` hashes every byte, whereas the original advances in steps of (length >> 5) + 1.
   43: [
     [CONST, 5, SHR_U, TEE, 5],
     [CONST, 31, SHR_U, TEE, 5],
   ],
-  // luaD_precall makes room for `maxstacksize` values; parameters before `...` are copied, so for `numparams` more
+  // `luaD_precall` makes room for `maxstacksize` values. It needs room for `numparams` more, because it copies the
+  // parameters before `...`.
   202: [
     [LOAD_BYTE, 0, 75, TEE, 4, CONST, 4, SHL, LE],
     [LOAD_BYTE, 0, 75, GET, 9, LOAD_BYTE, 0, 73, ADD, TEE, 4, CONST, 4, SHL, LE],
@@ -206,7 +207,7 @@ function patchSection(number: number, original: Uint8Array): Uint8Array {
   const r = new Reader(body);
   r.at = start;
   let from = start;
-  // the interpreter loop is not counted: Lua's hook counts its instructions
+  // The interpreter's loops are not counted, because Lua's hook counts the instructions that they run.
   while (number !== EXECUTE && r.at < body.length) {
     if (r.instruction() !== LOOP) continue;
     pieces.push(body.subarray(from, r.at), Uint8Array.from(COUNT));
@@ -259,12 +260,12 @@ function withChanges(file: Uint8Array): Uint8Array {
   return Buffer.concat(out);
 }
 
-/** Scripts are unavailable: the package is missing, or is another version than the expected one. */
+/** Thrown if scripts are unavailable, because the package is missing or has another version than expected. */
 export class NoLuaError extends Error {}
 
 let compiled: WebAssembly.Module | null = null;
 
-/** The module, compiled once per process. Throws `NoLuaError`. */
+/** Returns the module, which is compiled once per process. Throws `NoLuaError`. */
 export function luaModule(): WebAssembly.Module {
   if (compiled !== null) return compiled;
   let file: Buffer;

@@ -1,4 +1,6 @@
-/** Types for the parts of WebAssembly that we use: TypeScript only has them in its library for browsers. */
+/**
+ * Declares the parts of WebAssembly that we use, because TypeScript has these types only in its library for browsers.
+ */
 declare namespace WebAssembly {
   class Module {
     constructor(bytes: Uint8Array);
