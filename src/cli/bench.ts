@@ -21,7 +21,7 @@ export async function bench(options: BenchOptions): Promise<void> {
   const isCluster = await withNode(options, async (node) => {
     const info = infoFields(String(await node.call('INFO', 'cluster')));
     if (info['cluster_enabled'] === '1') return true;
-    // nodes give a map without `cluster-enabled` too, unless `cluster-commands` is off
+    // Nodes also give a slot map without `cluster-enabled`, unless `cluster-commands` is off.
     return Number(info['cluster_size']) > 1 && Array.isArray(await node.call('CLUSTER', 'SLOTS').catch(() => null));
   });
   const [seconds, clients, keys, size, reads] = [
@@ -38,9 +38,9 @@ export async function bench(options: BenchOptions): Promise<void> {
   const node = { host: options.host, port: Number(options.port) };
   const [password, username] = loginOf(options)?.reverse() ?? [];
   const access = { username, password, tls: options.tls ? connectionOptions(options) : undefined };
-  // a certificate may be for the name, so names stay names
+  // Host names are not resolved here, because a node's certificate may be valid only for its name.
   const dnsLookup = (name: string, found: (error: null, address: string) => void) => found(null, name);
-  // ioredis leaves it to Node, which gives each address of a name but the last 250 ms
+  // By default, Node allows ioredis only 250 ms for each address of a name except the last.
   setDefaultAutoSelectFamilyAttemptTimeout(CONNECT_MS);
   const redis = isCluster
     ? new Cluster([node], { redisOptions: access, dnsLookup })

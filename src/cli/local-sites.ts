@@ -4,22 +4,22 @@ import { parseArguments } from '../config/config.ts';
 import { MAX_SITES } from '../sites/site-list.ts';
 import { isRtt, MAX_RTT_MS, Relay } from './relay.ts';
 
-/** `a`, `b`, `c` and so on. */
+/** Returns the names `a`, `b`, `c` and so on. */
 export function siteNames(count: number): string[] {
   return Array.from({ length: count }, (_, i) => String.fromCharCode('a'.charCodeAt(0) + i));
 }
 
 export class LocalSites {
   readonly names: readonly string[];
-  /** Nodes of one site, and of all. */
+  /** The number of nodes in one site, and in all sites together. */
   private readonly size: number;
   private readonly total: number;
   private readonly rttMs: number;
-  /** The first node's site port. Those of the others follow, and then those of their relays. */
+  /** The first node's site port. The ports of the other nodes follow it, and then the ports of their relays. */
   private readonly firstPort: number;
   private readonly relays: Relay[] = [];
 
-  /** Throws if the options make no sense. */
+  /** Throws if the options are invalid. */
   constructor(size: number, options: { port: string; sites?: string; rtt?: string }, directives: readonly string[]) {
     const count = Number(options.sites);
     if (!Number.isInteger(count) || count < 2 || count > MAX_SITES)
@@ -38,7 +38,7 @@ export class LocalSites {
       throw new Error(`--port must leave room for the site ports, ${SITE_PORT_OFFSET} above the client ports`);
   }
 
-  /** The site of node `i`, counted from 0 over all sites. */
+  /** Returns the site of node `i`, where nodes are counted from 0 across all sites. */
   siteOf(i: number): string {
     return this.names[Math.floor(i / this.size)];
   }
@@ -57,7 +57,7 @@ export class LocalSites {
     ];
   }
 
-  /** Puts a relay before each node, if the sites are to be far apart. */
+  /** Starts a delaying relay in front of each node, if `--rtt` is set. */
   async open(): Promise<void> {
     if (this.rttMs === 0) return;
     for (let i = 0; i < this.total; i++) {

@@ -47,26 +47,26 @@ export interface LocalOptions {
 }
 
 interface Place {
-  /** From 1, within its site. */
+  /** The node's number within its site, counted from 1. */
   number: number;
-  /** Absent without sites. */
+  /** The name of the node's site. It is absent without sites. */
   site?: string;
   port: number;
 }
 
 interface LocalNode extends Place {
-  /** `2`, or with sites `b2`. */
+  /** The node's name, such as `2`, or `b2` with sites. */
   name: string;
   child: ChildProcess;
   ended: boolean;
-  /** Its log file, and the offset at which this start's lines begin. */
+  /** The node's log file, and the offset at which the lines of this start begin. */
   log: string;
   logFrom: number;
 }
 
 const SERVER = fileURLToPath(new URL('../../bin/gramme-server', import.meta.url));
 
-/** The cluster's secret. It is kept with the data, so that the same cluster can be started again. */
+/** Returns the cluster's secret. It is kept with the data, so that the same cluster can be started again. */
 function secretIn(directory: string): string {
   const file = path.join(directory, 'secret');
   if (!fs.existsSync(file)) fs.writeFileSync(file, randomBytes(32).toString('hex'), { mode: 0o600 });
@@ -80,13 +80,13 @@ function start(place: Place, directives: string[], directory: string): LocalNode
   const logFrom = fs.fstatSync(log).size;
   const data = path.join(directory, `node-${name}`);
   fs.mkdirSync(data, { recursive: true });
-  // plain node can load the guard only when it is compiled
+  // The servers run without a TypeScript loader, so they can load the guard only when it is compiled.
   const guard = import.meta.url.endsWith('.js')
     ? ['--import', new URL('../cli/parent-guard.js', import.meta.url).href]
     : [];
   const args = [
     '--max-semi-space-size=32',
-    // these nodes share the machine's cores; one with a core to spare would lose by it
+    // Parallel scavenging needs spare cores, and these nodes share the cores of one machine.
     '--no-parallel-scavenge',
     ...guard,
     SERVER,
@@ -104,7 +104,7 @@ function start(place: Place, directives: string[], directory: string): LocalNode
   return { ...place, name, child, ended: false, log: file, logFrom };
 }
 
-/** The last error that a server printed before it ended. */
+/** Returns the last error that a server printed before it ended. */
 function lastWords({ log, logFrom }: LocalNode): string {
   const said = fs.readFileSync(log).subarray(logFrom).toString();
   return (
@@ -115,7 +115,7 @@ function lastWords({ log, logFrom }: LocalNode): string {
   );
 }
 
-/** Ports that nodes on one machine can't share: each node gets the next number. */
+/** The directives for ports that nodes on one machine can't share. Each node gets the next port number. */
 const OWN_PORTS = [
   'tls-port',
   'metrics-port',
@@ -135,7 +135,7 @@ export function directivesOf(i: number, directives: readonly string[]): string[]
   ]);
 }
 
-/** A node's reply to a command; null when the node does not answer. */
+/** Sends one command to a node. Resolves with null if the node does not answer, or replies with an error. */
 async function ask(port: number, password: string | undefined, ...command: string[]): Promise<Reply> {
   try {
     const node = await ToolConnection.open(
@@ -154,7 +154,7 @@ async function ask(port: number, password: string | undefined, ...command: strin
   }
 }
 
-/** Does every node own partitions, have their data, and see the others? */
+/** Returns true if every node owns partitions, has their data, and sees all other nodes. */
 async function isFormed(nodes: readonly LocalNode[], password: string | undefined): Promise<boolean> {
   const replies = await Promise.all(nodes.map((n) => ask(n.port, password, 'DYNAMO', 'RING')));
   const rings = replies.map((reply): Fields | null => (reply === null ? null : pairs(reply)));
@@ -247,14 +247,14 @@ class Cluster {
   }
 
   private readonly stop = (): void => {
-    // the second signal kills
+    // The first signal stops the servers gracefully, and a second one kills them.
     this.signal(this.stopping ? 'SIGKILL' : 'SIGTERM');
     if (this.stopping) return;
     this.stopping = true;
     setTimeout(() => this.signal('SIGKILL'), STOP_MS).unref();
   };
 
-  /** A node could not start, so the cluster will never be complete: the others are stopped. */
+  /** Stops all nodes after one has failed to start, because the cluster can then never be complete. */
   private giveUp(node: LocalNode): void {
     printProgress(`gramme: node ${node.name} could not start: ${lastWords(node)}`);
     this.failed = true;
@@ -272,10 +272,10 @@ class Cluster {
       const input = fs.fstatSync(0);
       piped = input.isFIFO() || input.isSocket();
     } catch {
-      // standard input is closed
+      // Standard input is closed, so there is no pipe to watch.
     }
     if (!piped) return;
-    // an input that ends before the cluster is ready was empty from the start, and means nothing
+    // An input that ends before the cluster is ready was empty from the start, so its end is ignored.
     process.stdin.on('end', () => {
       if (this.ready && !this.stopping) this.stop();
     });

@@ -22,7 +22,7 @@ import { addBackupCommands } from './recover/backup.ts';
 import { type RecoverOptions, recover } from './recover/recover.ts';
 import { type TopCommandOptions, top } from './top/command.ts';
 
-/** Reads the number of an option. */
+/** Returns a parser for an option whose value is a whole number within these limits. */
 const numberFrom =
   (least: number, most = Number.POSITIVE_INFINITY) =>
   (text: string): number => {
@@ -41,7 +41,9 @@ export async function main(argv: string[]): Promise<number> {
     .showHelpAfterError()
     .helpOption('--help', 'show this help');
   const onNode = (name: string, description: string) => nodeCommand(program, name, description);
-  /** A command without other arguments takes the node's URL as one. Its action finds that in the options. */
+  /**
+   * Adds a command whose only argument is the node's URL. The command's action finds the URL merged into the options.
+   */
   const onServer = (name: string, description: string) =>
     onNode(name, description).argument('[server]', 'the same as --url');
   const waiting = (command: Command) =>
@@ -161,7 +163,7 @@ export async function main(argv: string[]): Promise<number> {
     .action(async (directory: string, options: RecoverOptions) => {
       code = await recover(directory, options);
     });
-  // `gramme status | head` is no failure
+  // A reader that closes the pipe early, as in `gramme status | head`, is not a failure.
   process.stdout.on('error', (error: NodeJS.ErrnoException) => {
     if (error.code === 'EPIPE') process.exit(code);
     throw error;

@@ -1,6 +1,6 @@
 /**
- * Loaded into each server of `gramme local`. A server stops when its parent process is gone, so none is left behind
- * when the tool is killed.
+ * This module is loaded into each server of `gramme local`. It stops the server when the parent process is gone, so
+ * that none is left behind when the tool is killed.
  */
 const LOOK_MS = 300;
 

@@ -9,7 +9,7 @@ import { pipeline, Transform } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
 
 const HOST = '127.0.0.1';
-/** With a longer round trip, in ms, nodes would give up their handshakes. */
+/** The longest round trip that a relay may add, in ms. With a longer one, the handshakes of nodes would time out. */
 export const MAX_RTT_MS = 1000;
 /** At most this many chunks of data may be in flight in one direction. Beyond that, the sender has to wait. */
 const MAX_CHUNKS = 1024;
@@ -22,20 +22,20 @@ interface Chunk {
 export const isRtt = (ms: number) => ms >= 0 && ms <= MAX_RTT_MS;
 
 export class Relay {
-  /** What it adds to a round trip, in ms. */
+  /** The delay that the relay adds to a round trip, in ms. */
   rttMs = 0;
   private isCut = false;
   private readonly target: number;
-  /** One for each connection, which it ends. */
+  /** One controller for each open connection. Aborting it closes that connection. */
   private readonly connections = new Set<AbortController>();
   private readonly server = createServer({ noDelay: true, allowHalfOpen: true }, (socket) => this.accept(socket));
 
-  /** @param target the port that it leads to */
+  /** @param target the port to which connections are forwarded */
   constructor(target: number) {
     this.target = target;
   }
 
-  /** Resolves with its port. @param port 0 for any free one */
+  /** Starts listening, and resolves with the port. Port 0 stands for any free one. */
   async listen(port: number): Promise<number> {
     await once(this.server.listen(port, HOST), 'listening');
     return (this.server.address() as AddressInfo).port;

@@ -7,7 +7,7 @@ import type { Socket } from 'node:net';
 import type { Reply, Words } from './connection.ts';
 import { inWords } from './dial.ts';
 
-/** How much of a reply is read: bytes, values in it, and arrays within one another. */
+/** The limits of what is read of one reply: its bytes, its values, and the nesting of its arrays. */
 const MAX_REPLY_BYTES = 256 * 1024;
 const MAX_REPLY_VALUES = 5000;
 const MAX_REPLY_DEPTH = 32;
@@ -22,15 +22,15 @@ export type Value =
 
 export interface BoundedReply {
   value: Value;
-  /** There was more than the limits allow. */
+  /** True if the reply exceeded the limits, so that only its beginning was read. */
   isCut: boolean;
 }
 
 export const LINES = { '+': 'status', '-': 'error', ':': 'integer' } as const;
 
-/** Reads as much of one reply as these bytes have. */
+/** Parses as much of one reply as the given bytes contain. */
 class ReplyReader {
-  /** Why it has stopped before the reply's end. */
+  /** Why the reader has stopped before the reply's end: the bytes ran out, or a limit was reached. */
   stop: 'bytes' | 'limit' | null = null;
   private readonly bytes: string;
   private at = 0;
@@ -40,7 +40,7 @@ class ReplyReader {
     this.bytes = bytes;
   }
 
-  /** Null if nothing of it is there. */
+  /** Reads the next value. Returns null if no part of the value could be read. */
   value(depth = 0): Value | null {
     if (++this.values > MAX_REPLY_VALUES || depth > MAX_REPLY_DEPTH) this.stop = 'limit';
     else if (this.at >= this.bytes.length) this.stop = 'bytes';
@@ -62,7 +62,7 @@ class ReplyReader {
     return { kind: 'array', length, items };
   }
 
-  /** Takes the text before a line's end, and that end. */
+  /** Returns the text up to `end`, and skips the line break there. */
   private upTo(end: number): string {
     const text = this.bytes.slice(this.at, end);
     this.at = end + 2;
@@ -71,7 +71,7 @@ class ReplyReader {
   }
 }
 
-/** One command at a time. */
+/** A connection that runs one command at a time, and limits the size of each reply. */
 export class BoundedConnection {
   private readonly socket: Socket;
   private received = '';
@@ -105,7 +105,10 @@ export class BoundedConnection {
     this.close();
   }
 
-  /** An error that the node replies is a reply too. Without an answer in time it rejects, and the connection ends. */
+  /**
+   * Sends a command, and resolves with its reply, even if that is an error. After the timeout it rejects and
+   * disconnects.
+   */
   send(timeoutMs: number, args: readonly string[]): Promise<BoundedReply> {
     if (this.failure !== null) return Promise.reject(this.failure);
     const timer = setTimeout(() => this.fail(new Error(`no answer in ${timeoutMs / 1000} s`)), timeoutMs);
@@ -115,7 +118,7 @@ export class BoundedConnection {
     }).finally(() => clearTimeout(timer));
   }
 
-  /** For commands that only have to succeed, as at the login. */
+  /** Sends a command that only has to succeed, such as `AUTH`. Rejects on an error reply. */
   async ask(timeoutMs: number, ...args: Words[]): Promise<Reply> {
     const { value } = await this.send(timeoutMs, args.flat());
     if (value.kind === 'error') throw new Error(value.text);

@@ -13,7 +13,7 @@ export type Words = string | readonly string[];
 
 export type Reply = string | number | null | Error | Reply[];
 
-/** Turns the buffers of a reply into strings of one character a byte. */
+/** Converts the buffers of a reply into strings with one character per byte. */
 export function latin1(reply: Reply | Buffer): Reply {
   if (Buffer.isBuffer(reply)) return reply.latin1Slice();
   return Array.isArray(reply) ? reply.map(latin1) : reply;
@@ -24,12 +24,12 @@ export class ToolConnection {
   private readonly waiting: { resolve: (reply: Reply) => void; reject: (error: Error) => void }[] = [];
 
   private readonly bytes: boolean;
-  /** Gets messages after a SUBSCRIBE. They may come between a command and its reply. */
+  /** The listener for messages after a `SUBSCRIBE`. A message may arrive between a command and its reply. */
   onMessage: ((message: Reply[]) => void) | null = null;
   /** Why the connection can't be used any more. */
   failure: Error | null = null;
 
-  /** @param bytes as in `open` */
+  /** @param bytes true if strings hold one character per byte, in both directions */
   constructor(socket: net.Socket, bytes: boolean) {
     this.socket = socket;
     this.bytes = bytes;
@@ -54,7 +54,7 @@ export class ToolConnection {
     else this.waiting.shift()?.resolve(reply);
   }
 
-  /** Connects without TLS. The rest is as in `to`. */
+  /** Connects without TLS. The other parameters are those of `to`. */
   static open(
     host: string,
     port: number,
@@ -66,9 +66,10 @@ export class ToolConnection {
   }
 
   /**
+   * Connects to a server, and logs in.
    * @param login a password, or a user and a password
-   * @param timeoutMs for connecting, and for logging in; 0 for no limit
-   * @param bytes strings hold one character a byte, in both directions: for keys and values that may not be text
+   * @param timeoutMs the timeout for connecting, and again for logging in; 0 for no limit
+   * @param bytes true if strings hold one character per byte in both directions, as binary keys and values require
    */
   static async to(
     place: DialTarget,
@@ -83,7 +84,7 @@ export class ToolConnection {
         await (timeoutMs > 0 ? connection.ask(timeoutMs, 'AUTH', words) : connection.call('AUTH', words));
       return connection;
     } catch (error) {
-      // an open connection would keep the process from ending
+      // An open connection would keep the process from ending.
       connection.close();
       throw error;
     }
@@ -96,7 +97,7 @@ export class ToolConnection {
       this.waiting.push({ resolve, reject });
       const encoding = this.bytes ? 'latin1' : 'utf8';
       const parts = args.flat().map((a) => `$${Buffer.byteLength(a, encoding)}\r\n${a}\r\n`);
-      // commands of one tick leave in one write
+      // All commands of one tick are sent in one write.
       if (this.socket.writableCorked === 0) {
         this.socket.cork();
         process.nextTick(() => this.socket.uncork());
@@ -105,7 +106,7 @@ export class ToolConnection {
     });
   }
 
-  /** As `call`, but without an answer in time it rejects and the connection is closed. */
+  /** Works like `call`, but rejects and closes the connection if no reply arrives in time. */
   async ask(timeoutMs: number, ...args: Words[]): Promise<Reply> {
     const timer = setTimeout(() => this.socket.destroy(new Error('no answer in time')), timeoutMs);
     try {

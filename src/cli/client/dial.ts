@@ -28,9 +28,11 @@ export interface DialTarget {
   host: string;
   port: number;
   isSecure: boolean;
-  /** Without them the system's authorities count, and no certificate is shown. */
+  /** The TLS options. Without them the system's authorities are trusted, and no client certificate is sent. */
   tls?: TlsChoices;
-  /** The host that the user has named. A node that was found by its IP address may show a certificate for that. */
+  /**
+   * The host that the user has named. A node that was found by its IP address may present a certificate for this name.
+   */
   named?: string;
 }
 
@@ -42,7 +44,7 @@ function read(file: string, option: string): Buffer {
   }
 }
 
-/** The choices as Node takes them. Throws when the files can't be read. */
+/** Converts the choices into the options of Node's `tls.connect`. Throws if the files can't be read. */
 export function connectionOptions(choices: TlsChoices = {}): tls.ConnectionOptions {
   const { cacert, cacertdir, cert, key, sni } = choices;
   if (key && !cert) throw new Error('--key needs --cert');
@@ -58,7 +60,7 @@ export function connectionOptions(choices: TlsChoices = {}): tls.ConnectionOptio
   };
 }
 
-/** What helps against errors of TLS, by their codes. */
+/** The advice for errors of TLS, by their codes. */
 const ADVICE: [RegExp, string][] = [
   [/SELF_SIGNED|UNABLE_TO_(VERIFY|GET_ISSUER)/, '--cacert names the authority that has signed its certificate'],
   [/CERT_ALTNAME/, '--sni gives the name in its certificate'],
@@ -66,14 +68,16 @@ const ADVICE: [RegExp, string][] = [
   [/WRONG_VERSION_NUMBER|PACKET_LENGTH_TOO_LONG/, 'that port may not speak TLS'],
 ];
 
-/** An error of a socket in one line. OpenSSL's own text names its source files. */
+/**
+ * Describes a socket's error in one line. OpenSSL's own message is avoided, because it names OpenSSL's source files.
+ */
 export function inWords(error: NodeJS.ErrnoException & { reason?: string; library?: string }): string {
   const text = (error.library !== undefined && error.reason) || error.message || String(error.code);
   const advice = ADVICE.find(([code]) => code.test(error.code ?? ''))?.[1];
   return advice === undefined ? text : `${text} (${advice})`;
 }
 
-/** @param timeoutMs 0 for no limit */
+/** Opens a socket to the target, and completes the TLS handshake if there is one. A timeout of 0 means no limit. */
 export async function dial(
   { host, port, isSecure, tls: choices, named = '' }: DialTarget,
   timeoutMs: number,

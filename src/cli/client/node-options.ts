@@ -9,7 +9,7 @@ import { hostAndPort } from '../../services/keyspace/endpoints.ts';
 import { type Reply, ToolConnection } from './connection.ts';
 import type { DialTarget, TlsChoices } from './dial.ts';
 
-/** How to reach the node. A URL is worked into these fields before a command runs. */
+/** The options that say how to reach the node. A URL is merged into these fields before a command runs. */
 export interface Target extends TlsChoices {
   host: string;
   port: string;
@@ -27,7 +27,9 @@ export interface Address extends DialTarget {
 
 export const URL_FORM = 'redis://[[user]:password@]host[:port], rediss:// for TLS';
 
-/** The address in a URL; null for a text that is none. Throws if it begins as one and can't be read. */
+/**
+ * Returns the address in a Redis URL, or null if the text has another scheme or none. Throws if the URL is malformed.
+ */
 export function addressIn(text: string): Address | null {
   if (!/^rediss?:\/\//.test(text)) return null;
   try {
@@ -44,7 +46,7 @@ export function addressIn(text: string): Address | null {
   }
 }
 
-/** The error leaves out the password, since it may end in a log. */
+/** Returns the error for a malformed URL. The message leaves out the password, since it may end up in a log. */
 function noAddress(text: string): Error {
   return new Error(`${text.replace(/^(\w+:\/\/)?.*@/, '$1')} is no address: ${URL_FORM}`);
 }
@@ -76,7 +78,7 @@ export function accessOptions(command: Command): Command {
   return command;
 }
 
-/** The fields of a target that a URL gives. */
+/** Returns the fields of a target that a URL specifies. */
 export function targetIn(url: string): Pick<Target, 'host' | 'port' | 'user' | 'password' | 'tls'> {
   const address = addressIn(url);
   if (address === null) throw noAddress(url);
@@ -90,7 +92,10 @@ export function targetIn(url: string): Pick<Target, 'host' | 'port' | 'user' | '
   };
 }
 
-/** Works the URL into the other options. One in the command line goes before them, one in the environment after. */
+/**
+ * Merges the URL into the other options. A URL on the command line overrides the options that are given there, and a
+ * URL from the environment does not.
+ */
 function applyUrl(command: Command): void {
   const argument = command.args[command.registeredArguments.findIndex((a) => a.name() === 'server')];
   const url: string = argument ?? command.getOptionValue('url') ?? '';
@@ -115,14 +120,17 @@ export function nodeCommand(program: Command, name: string, description: string)
 /** How long connecting to a node may take, in ms. */
 export const CONNECT_MS = 3000;
 
-/** The arguments of AUTH; undefined when no login is needed. */
+/** Returns the arguments of `AUTH`, or undefined if no login is needed. */
 export function loginOf({ user, password }: Pick<Target, 'user' | 'password'>): string[] | undefined {
   const given = password ?? process.env['GRAMME_PASSWORD'];
   if (user !== undefined) return [user, given ?? ''];
   return given === undefined ? undefined : [given];
 }
 
-/** Where the target is, or another node of its cluster. @param address `host:port`, as `DYNAMO RING` has it */
+/**
+ * Returns how to dial the target, or another node of its cluster.
+ * @param address the other node's `host:port`, as `DYNAMO RING` reports it
+ */
 export function placeOf(target: Target, address?: string): DialTarget {
   const { host, port } = address === undefined ? target : splitAddress(address);
   return { host, port: Number(port), isSecure: target.tls === true, tls: target, named: target.host };
@@ -130,8 +138,8 @@ export function placeOf(target: Target, address?: string): DialTarget {
 
 /**
  * Connects to the target, or in the same way to another node of its cluster.
- * @param address `host:port`, as `DYNAMO RING` has it
- * @param binary replies are bytes
+ * @param address the other node's `host:port`, as `DYNAMO RING` reports it
+ * @param binary true if strings hold one character per byte
  */
 export function connectTo(target: Target, address?: string, binary = false): Promise<ToolConnection> {
   return ToolConnection.to(placeOf(target, address), loginOf(target), CONNECT_MS, binary);
@@ -176,7 +184,7 @@ export function printLine(line: string): void {
   process.stdout.write(`${line}\n`);
 }
 
-/** Prints progress and warnings: to standard error, so that standard output holds only the answer. */
+/** Prints progress and warnings to standard error, so that standard output holds only the answer. */
 export function printProgress(line: string): void {
   process.stderr.write(`${line}\n`);
 }
@@ -185,7 +193,7 @@ export function sayJson(value: unknown): void {
   printLine(JSON.stringify(value, null, 2));
 }
 
-/** Prints one name and value a line, or a JSON object. */
+/** Prints one name and value per line, or a JSON object. */
 export function print(target: Target, fields: Record<string, unknown>): void {
   if (target.json) {
     sayJson(fields);
@@ -198,7 +206,7 @@ export function print(target: Target, fields: Record<string, unknown>): void {
   }
 }
 
-/** A table with numbers aligned to the right. */
+/** Formats a table, with numbers aligned to the right. */
 export function table(head: readonly string[], rows: readonly (readonly (string | number)[])[]): string {
   const widths = head.map((h, i) => Math.max(h.length, maxOf(rows.map((r) => String(r[i]).length))));
   const line = (cells: readonly (string | number)[]) =>

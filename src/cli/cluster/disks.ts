@@ -3,7 +3,7 @@ import type { DiskRoom } from '../../commands/admin/vitals.ts';
 import { type Level, roomFindings, roomWords } from '../../status/disk-health.ts';
 import type { NodeStatus, Problem } from './status-model.ts';
 
-/** Null for a node without a disk, and for one of 0.4.0. */
+/** Returns the space on a node's disk. Returns null for a node without a disk, and for a node of 0.4.0. */
 export function roomOf(info: Record<string, string>): DiskRoom | null {
   if (info['disk_size_bytes'] === undefined) return null;
   const left = Number(info['disk_full_in_seconds']);
@@ -15,7 +15,7 @@ export function roomOf(info: Record<string, string>): DiskRoom | null {
   };
 }
 
-/** The disk that has least room, and the one that is full first if that is another. */
+/** Describes the fullest disk, and also the disk that will be full first if that is another one. */
 export function fullestDisks(nodes: readonly NodeStatus[]): string[] {
   const disks = nodes.flatMap(({ address, room }) => (room === null ? [] : [{ address, ...room }]));
   const [fullest] = disks.sort((a, b) => b.usedPercent - a.usedPercent);
@@ -24,6 +24,6 @@ export function fullestDisks(nodes: readonly NodeStatus[]): string[] {
 }
 
 export function diskFindings(nodes: readonly NodeStatus[], level: Level): Problem[] {
-  // a node that takes no writes is a problem already
+  // A node that takes no writes is already reported as a problem.
   return nodes.flatMap(({ address, room, disk }) => (disk === '' ? roomFindings(address, room, level) : []));
 }

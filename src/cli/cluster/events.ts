@@ -9,12 +9,12 @@ const SAME_EVENT_MS = 15_000;
 /** The kinds of events that reflect one node's view. They are shown together with the nodes that reported them. */
 const OPINIONS = ['down', 'up', 'group', 'site'];
 
-/** Characters that steer a terminal, or turn text round. */
+/** Matches the characters that control a terminal or change the direction of text. */
 const UNSEEN = /[\p{C}\p{Zl}\p{Zp}]/gu;
 
-/** One node's list. */
+/** The recent events of one node. */
 export interface NodeEvents {
-  /** It changes when the list does. */
+  /** A text that changes whenever the list changes. */
   version: string;
   list: HistoryEvent[];
 }
@@ -74,7 +74,7 @@ export function eventWords({ kind, text, seenBy }: ClusterEvent): string {
   return `${text} (seen by ${seenBy.length === 1 ? seenBy[0] : `${seenBy.length} nodes`})`;
 }
 
-/** `2026-12-28 03:00:12 +01:00`: the time of this machine, in a form that `grep` and `sort` take. */
+/** Formats a time in this machine's time zone, as `2026-12-28 03:00:12 +01:00`, which suits `grep` and `sort`. */
 export function eventTime(ms: number): string {
   const ahead = -new Date(ms).getTimezoneOffset();
   const local = new Date(ms + ahead * 60_000).toISOString().slice(0, 19).replace('T', ' ');

@@ -17,11 +17,11 @@ const MAX_ADVICE = 3;
 const MAX_NAMES = 20;
 const NAME_LENGTH = 32;
 
-/** Characters that can't be seen, or that steer a terminal. */
+/** Matches the characters that are invisible, or that control a terminal. */
 const UNSEEN = /[\p{C}\p{Z}]/gu;
 const isReadable = (prefix: string) => prefix.search(UNSEEN) < 0;
 
-/** A prefix for people. A readable one is written as the configuration takes it. */
+/** Formats a prefix for display. A readable prefix is written in the form that the configuration accepts. */
 export function prefixWord(prefix: string): string {
   if (isReadable(prefix) && !/["'#\\]/.test(prefix)) return prefix;
   return quoteWord(prefix).replace(UNSEEN, (c) => `\\u{${c.codePointAt(0)!.toString(16)}}`);
@@ -50,7 +50,7 @@ function nameFor(prefixes: readonly string[], lines: readonly string[]): string 
       // A name that is already in use would extend the existing group instead of creating a new one.
       if (new KeyGroups(joinGroups([...lines, [name, ...prefixes].join(' ')])).list.length > lines.length) return name;
     } catch {
-      // it does not fit
+      // The configuration would refuse this name, so the next one is tried.
     }
   }
   return null;

@@ -18,7 +18,10 @@ interface ChangeOptions extends Target {
   timeout?: number;
 }
 
-/** @param seconds parses the value of `--timeout` */
+/**
+ * Adds the subcommands of `gramme group`.
+ * @param seconds the parser for the value of `--timeout`
+ */
 export function addGroupCommands(program: Command, seconds: (text: string) => number): void {
   const group = program.command('group').description('change the groups of linearizable keys while the cluster serves');
   const changing = (name: string, description: string) =>

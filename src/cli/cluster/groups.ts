@@ -14,7 +14,7 @@ export interface LeasedPrefixes {
 
 /** One node's report on the key groups. */
 export interface GroupView {
-  /** The rows of `DYNAMO GROUPS`; null if the user may not ask. */
+  /** The rows of `DYNAMO GROUPS`, or null if the user may not run that command. */
   rows: Fields[] | null;
   isSettled: boolean;
   isListChanging: boolean;
@@ -28,7 +28,7 @@ export interface MemberGroups extends GroupView {
 
 const words = (reply: Reply) => (reply as Reply[]).map(String);
 
-/** By a node's `INFO dynamo`: do all groups serve, and are no other voters about to follow? */
+/** Returns true if a node's `INFO dynamo` shows that all groups serve, and that neither voters nor the list change. */
 export function areGroupsSettled(info: Record<string, string>): boolean {
   if (info['groups'] === undefined) return true;
   return (

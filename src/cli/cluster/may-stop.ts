@@ -19,21 +19,23 @@ import { QUORUM_SETTINGS, reasonsNotToStop, type StopReason } from './stop-reaso
 /** The timeout for each reply of a node, and the pause between two checks, in ms. */
 const ANSWER_MS = 3000;
 const PAUSE_MS = 500;
-/** While it waits, other reasons are printed at most this often, in ms: numbers in them change all the time. */
+/**
+ * While the command waits, it prints changed reasons at most this often, in ms, because their numbers keep changing.
+ */
 const PROGRESS_MS = 5000;
 
 export interface MayStopOptions extends Target {
   wait?: boolean;
-  /** In seconds. */
+  /** How long to wait, in seconds. */
   timeout?: number;
 }
 
-/** Rejects if the node itself does not answer. */
+/** Returns the reasons why the node may not stop now. Rejects if the node itself does not answer. */
 export async function whyNotStop(target: Target): Promise<StopReason[]> {
   const [ring, settings] = await withNode(target, (node) =>
     Promise.all([
       node.ask(ANSWER_MS, 'DYNAMO', 'RING').then(pairs),
-      // CONFIG may be renamed, or beyond this user's rights
+      // `CONFIG` may be renamed, or this user may lack the right to run it.
       node.ask(ANSWER_MS, 'CONFIG', 'GET', QUORUM_SETTINGS).then(pairs, () => ({})),
     ]),
   );
@@ -50,7 +52,7 @@ export async function whyNotStop(target: Target): Promise<StopReason[]> {
   return reasonsNotToStop({ id, status, infos, settings });
 }
 
-/** @returns whether it may */
+/** Runs the command, and resolves with true if the node may stop. */
 export async function mayStop(options: MayStopOptions): Promise<boolean> {
   const timeoutMs = (options.timeout ?? (options.wait ? Number.POSITIVE_INFINITY : 0)) * 1000;
   const until = performance.now() + timeoutMs;

@@ -8,7 +8,7 @@ export interface PingOptions extends Target {
   ready?: boolean;
 }
 
-/** Whoever must give a password, or wait, has been answered too. */
+/** Rejects unless the node answers `PING`. The errors `NOAUTH` and `LOADING` count as answers. */
 async function checkAlive(target: Target): Promise<void> {
   const node = await ToolConnection.to(placeOf(target), undefined, CONNECT_MS);
   try {
@@ -21,7 +21,8 @@ async function checkAlive(target: Target): Promise<void> {
 }
 
 /**
- * Why a server is not ready, by its `INFO persistence`; null if it is. One without `ready` is ready unless it loads.
+ * Returns why a server is not ready according to its `INFO persistence`, or null if it is ready. A server that lacks
+ * the field `ready` is ready unless it is loading.
  */
 export function whyNotReady(info: Record<string, string>): string | null {
   if (info['ready'] === undefined) return info['loading'] === '0' ? null : 'it is loading';

@@ -17,7 +17,7 @@ import {
 /** How often the progress of a transfer is read, in ms. */
 const POLL_MS = 250;
 
-/** A plan for `--json`: without the text for people, and with the nodes as objects. */
+/** Converts a plan for `--json`. The result has the nodes as objects, and lacks the descriptive text. */
 function planObject(p: Fields): Record<string, unknown> {
   const { text, nodes, ...rest } = p;
   void text;

@@ -6,7 +6,10 @@ import type { ClusterStatus, NodeStatus } from './status-model.ts';
 
 const IDS = ['a', 'b'];
 
-/** The problems of two nodes that run. @param troubles what each node says of the others */
+/**
+ * Returns the problems of two running nodes.
+ * @param troubles what each node reports about the other
+ */
 function problems(troubles: Record<string, string>[], state: string): string[] {
   const nodes = IDS.map((id, i) => ({
     ...{ id, address: `${id}:6379`, up: true, member: true, reason: '', clockOffset: 0, disk: '' },

@@ -9,10 +9,10 @@ import * as dns from 'node:dns/promises';
 
 const PING_MS = 1000;
 
-/** `replaced`: another node answers at its address. */
+/** Why a node does not answer. `replaced` means that another node answers at its address. */
 export type Reason = 'process down' | 'host down' | 'no answer' | 'other password' | 'replaced';
 
-/** Does the machine answer an ICMP echo? Null when none can be sent. */
+/** Resolves with true if the machine answers an ICMP echo, and with null if no echo can be sent. */
 async function pings(host: string): Promise<boolean | null> {
   try {
     const { createSession } = await import('net-ping');
@@ -31,7 +31,10 @@ async function pings(host: string): Promise<boolean | null> {
   }
 }
 
-/** @param error the error of connecting or of a command */
+/**
+ * Returns the reason why a node does not answer.
+ * @param error the error of connecting or of a command
+ */
 export async function whyNot(host: string, error: unknown): Promise<Reason> {
   const text = error instanceof Error ? error.message : String(error);
   if (/^(NOAUTH|WRONGPASS|NOPERM)|without any password configured/.test(text)) return 'other password';

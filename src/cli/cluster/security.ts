@@ -53,7 +53,10 @@ function reachesAllSites({ info }: Report): boolean {
   return sites.every((site) => /,nodes=(\d+),linked_nodes=\1,/.test(site));
 }
 
-/** @param isComplete true if all links are up, so that every node has shown which form it has */
+/**
+ * Reports the next step of a change that is under way.
+ * @param isComplete true if all links are up, so that every node has shown which form it has
+ */
 function changeFindings(change: Change, reports: readonly Report[], isComplete: boolean): Problem[] {
   const { old, firstPass, secondPass } = change;
   const changing = reports.filter(({ info }) => info[change.flag] === '1');
@@ -109,7 +112,10 @@ function expiryFindings(reports: readonly Report[], hasExpired: boolean): Proble
   });
 }
 
-/** @param answers the replies of the nodes that are up, by node id */
+/**
+ * Returns the problems and warnings about certificates and secrets.
+ * @param answers the replies of the nodes that are up, by node id
+ */
 export function securityFindingsOf(
   nodes: readonly Node[],
   answers: ReadonlyMap<string, Pick<Report, 'info'>>,

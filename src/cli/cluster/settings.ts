@@ -14,12 +14,12 @@ interface MemberInfo {
   info: Record<string, string>;
 }
 
-/** The latest changes that `gramme status` prints. */
+/** `gramme status` prints this many of the latest changes. */
 const SHOWN_CHANGES = 8;
-/** What releases before 0.5.0 call themselves. */
+/** The version that all releases before 0.5.0 report. */
 const UNNAMED = '0.1.0';
 
-/** The addresses of the members that have each value; null if all have the same. */
+/** Returns the addresses of the members that have each value, or null if all members have the same value. */
 function sidesOf(members: readonly MemberInfo[], of: (member: MemberInfo) => string): Map<string, string> | null {
   const sides = new Map<string, string>();
   for (const member of members) {
@@ -93,7 +93,7 @@ export function settingFindingsOf(
         ? 'ACL LIST at each node shows the difference. ACL SETUSER, DELUSER or LOAD at the node that is right updates all nodes'
         : `CONFIG SET ${name} at any node sets one value on all nodes`,
   });
-  // in 0.4.0 each node had its own users and limits, and an upgrade keeps them
+  // Users and limits that differ are only warnings, because an upgrade from 0.4.0 keeps those that each node had.
   const isGuard = ({ name }: { name: string }) => GUARD_DIRECTIVES.includes(name);
   const ofNodes = differences(members, 'settings_of_node').map(({ what }) => ({
     what,
@@ -110,7 +110,10 @@ export function settingFindingsOf(
   return { problems: serious, warnings };
 }
 
-/** The settings that were changed since the cluster began, the latest first. None for a user who may not see them. */
+/**
+ * Returns the settings that were changed since the cluster began, the latest first. The list is empty if the user may
+ * not see them.
+ */
 export async function askChangedSettings(node: ToolConnection): Promise<ChangedSetting[]> {
   const changed = Number(infoFields(String(await node.call('INFO', 'dynamo')))['settings_changed'] ?? 0);
   const rows = changed === 0 ? [] : listOf(await node.call('DYNAMO', 'SETTINGS').catch(() => null));

@@ -12,7 +12,10 @@ const MAX_ADDRESSES = 4;
 
 export const lagWords = (ms: number) => (ms < 1000 ? `${ms} ms` : duration(ms / 1000));
 
-/** @param members those that are up */
+/**
+ * Returns the problems with the other sites.
+ * @param members the members that are up
+ */
 export function siteProblemsOf(members: readonly MemberView[]): Problem[] {
   if (members.every(({ view }) => view === null)) return [];
   const seeded = members.filter(({ view }) => view?.hasSeeds);
@@ -28,7 +31,9 @@ export function siteProblemsOf(members: readonly MemberView[]): Problem[] {
   return [...problems, ...sites.flatMap((site) => problemsWith(site, seeded, sites)), ...findRefusals(members)];
 }
 
-/** Seeds that lead nowhere although a site has been met: a new node would not find the other sites by them. */
+/**
+ * Warns of seeds that are unreachable although a site has been met. A new node could not find the other sites by them.
+ */
 export function siteWarningsOf(members: readonly MemberView[]): Problem[] {
   const met = members.filter(({ view }) => view?.hasMetNone === false);
   return [...reasonsOf(met, '')].map(([address, why]) => ({
@@ -37,7 +42,10 @@ export function siteWarningsOf(members: readonly MemberView[]): Problem[] {
   }));
 }
 
-/** By address. @param site its id; '' for seeds that belong to no known site */
+/**
+ * Returns why each address of a site is unreachable.
+ * @param site the site's id, or '' for the seeds that belong to no known site
+ */
 function reasonsOf(members: readonly MemberView[], site: string): Map<string, string> {
   const all = members.flatMap(({ view }) => view?.unreached ?? []).filter((x) => x.site === site);
   return new Map(all.map(({ address, why }) => [address, why]));
@@ -52,7 +60,7 @@ function adviceOn(members: readonly MemberView[], site: string): string {
 
 function problemsWith(site: OtherSite, members: readonly MemberView[], all: readonly OtherSite[]): Problem[] {
   const { name, id, state, lagMs } = site;
-  // a node counts the lag from its own start at most
+  // The real lag may be longer, because a node counts it from its own start at the earliest.
   const lag = `may lack the writes of the last ${lagWords(lagMs)} or more`;
   if (state !== 'unreachable') {
     if (lagMs <= FAR_BEHIND_MS) return [];
@@ -75,7 +83,7 @@ function problemsWith(site: OtherSite, members: readonly MemberView[], all: read
   return [{ what, advice }];
 }
 
-/** One problem for each reason. */
+/** Finds refused links with other sites, and returns one problem for each reason. */
 function findRefusals(members: readonly MemberView[]): Problem[] {
   const byReason = new Map<string, Set<string>>();
   for (const { address, why } of members.flatMap(({ view }) => view?.refused ?? []))

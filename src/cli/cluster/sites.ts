@@ -7,18 +7,18 @@ import type { ToolConnection } from '../client/connection.ts';
 import { listOf, pairs } from '../client/node-options.ts';
 import type { OtherSite } from './status-model.ts';
 
-/** From good to bad. */
+/** The states of a site, from the best to the worst. */
 const STATES: readonly string[] = ['in-step', 'catching-up', 'unreachable'];
 
 /** One node's report on the other sites. */
 export interface SiteView {
-  /** The name of its own site. */
+  /** The name of the node's own site. */
   name: string;
   others: (OtherSite & { linkedNodes: number })[];
   refused: { address: string; why: string }[];
-  /** Empty at a node of 0.4.0. */
+  /** The addresses in other sites that the node can't reach. A node of 0.4.0 reports none. */
   unreached: Unreached[];
-  /** It knows no other site, not even a forgotten one. */
+  /** True if the node knows no other site, not even a forgotten one. */
   hasMetNone: boolean;
   /** False only if the node reports an empty `site-seeds`. */
   hasSeeds: boolean;
@@ -28,7 +28,7 @@ export interface SiteView {
 
 export interface MemberView {
   address: string;
-  /** Null if it knows nothing of sites. */
+  /** The member's report, or null if the member reports nothing about sites. */
   view: SiteView | null;
 }
 

@@ -16,7 +16,7 @@ export interface NodeStatus {
   id: string;
   address: string;
   up: boolean;
-  /** Why it is not up, or ''. */
+  /** Why the node is not up, or ''. */
   reason: Reason | '';
   member: boolean;
   leaving: boolean;
@@ -29,7 +29,7 @@ export interface NodeStatus {
   partitions: number;
   replicas: number;
   coordinates: number;
-  /** Share of all copies, and how far that is off the fair share. */
+  /** The node's share of all copies, and how far that differs from its fair share. */
   share: number;
   off: number;
   keys: number;
@@ -38,28 +38,31 @@ export interface NodeStatus {
   opsPerSecond: number;
   version: string;
   layout: number;
-  /** Hints that it holds, by owner. */
+  /** The number of hints that the node holds, by their owner. */
   hints: Record<string, number>;
-  /** Partitions that it has to fetch. */
+  /** The number of partitions that the node has yet to fetch. */
   fetching: number;
   treesReady: string;
   /** The state of each other node as this node sees it: `alive`, `suspect`, `down` or `cut`. */
   sees: Record<string, string>;
-  /** Why it has no link with another; of itself, where another server runs with its id. */
+  /**
+   * Why the node has no link with another node, by that node's id. An entry under the node's own id gives the address
+   * of another server that runs with the same id.
+   */
   troubles: Record<string, string>;
-  /** Seconds by which its time is ahead of this machine's clock. */
+  /** The seconds by which the node's clock is ahead of this machine's clock. */
   clockOffset: number;
-  /** What it finds wrong with its clock or a peer's, or ''. */
+  /** What the node finds wrong with its clock or a peer's, or ''. */
   clockTrouble: string;
-  /** Why it takes no writes, or ''. */
+  /** Why the node takes no writes, or ''. */
   disk: string;
-  /** What is damaged on its disk, or ''. */
+  /** What is damaged on the node's disk, or ''. */
   damage: string;
-  /** Why what it shows may not be all that its cluster has, or ''. */
+  /** Why the node may lack keys that its cluster has, or ''. */
   doubt: string;
   /** The space on the node's disk, or null if the node has no disk or does not report it. */
   room: DiskRoom | null;
-  /** What its commands have waited for in the last minutes. */
+  /** What the node's commands have waited for in the last minutes. */
   waits: Partial<Record<Cause, Lately>>;
   background: Background;
 }
@@ -75,7 +78,7 @@ export interface ClusterEvent {
   /** When the first node saw it, in ms since 1970. */
   at: number;
   kind: string;
-  /** The id of the node that it is about, or ''. */
+  /** The id of the node that the event is about, or ''. */
   node: string;
   text: string;
   /** The addresses of the nodes that reported the event. */
@@ -99,7 +102,7 @@ export interface ListedGroup {
   state: GroupState;
   term: number;
   voters: { id: string; address: string; state: VoterState; hangs: HungPart }[];
-  /** Its address, or ''. */
+  /** The address of the group's coordinator, or ''. */
   coordinator: string;
   hasMajority: boolean;
   votersAreHomes: boolean;
@@ -111,17 +114,17 @@ export interface ListedGroup {
 
 /** A suggestion to declare a key group. It does not indicate a fault. */
 export interface GroupAdvice extends Problem {
-  /** For the configuration. */
+  /** The line to add to the configuration. */
   line: string;
 }
 
 /** A setting of the cluster that somebody has changed. */
 export interface ChangedSetting {
   name: string;
-  /** Null for a deleted user. */
+  /** The new value, or null for a deleted user. */
   value: string | null;
   by: string;
-  /** In ms since 1970. */
+  /** When the setting was changed, in ms since 1970. */
   at: number;
 }
 
@@ -137,21 +140,24 @@ export interface ClusterStatus {
   moving: number;
   hints: number;
   problems: Problem[];
-  /** What needs a person soon, and must not hold up a rolling upgrade. It has no part in `ok`. */
+  /** Findings that need attention soon, but must not hold up a rolling upgrade. They do not affect `ok`. */
   warnings: Problem[];
-  /** It has no part in `ok`. */
+  /** The suggested key groups. They do not affect `ok`. */
   advice: GroupAdvice[];
-  /** Only `gramme status` asks for them. */
+  /** The changed settings, which only `gramme status` fetches. */
   settings?: ChangedSetting[];
-  /** The largest first. They have no part in `ok`. */
+  /** The longest waits, the largest first. They do not affect `ok`. */
   waits: Wait[];
-  /** Oldest first. */
+  /** The recent events of all nodes, oldest first. */
   events: ClusterEvent[];
-  /** The address of the node that coordinates all keys. Absent while each has its share. */
+  /** The address of the node that coordinates all keys. It is absent while each node coordinates its share. */
   singleCoordinator?: string;
-  /** Absent without groups. */
+  /** The key groups. The field is absent if the cluster has none. */
   groups?: ListedGroup[];
-  /** Absent unless the list of groups is changing, or has been changed while the cluster served. */
+  /**
+   * The change of the list of groups. It is absent unless the list is changing, or has changed while the cluster
+   * served.
+   */
   groupChange?: GroupChange;
   /** This site's name, and the other sites. Both are absent without sites. */
   site?: string;
@@ -176,9 +182,9 @@ export interface GroupChange {
 }
 
 export interface Background {
-  /** The share of the time that it may take now. */
+  /** The share of the node's time that background work may take now. */
   share: number;
-  /** Since the start, by the kind of work. Empty for a node of 0.4.0. */
+  /** The time that each kind of work has taken since the start, in ms. It is empty for a node of 0.4.0. */
   workedMs: Record<string, number>;
   /** How much of its coordination the node has taken over. */
   takeoverPercent: number;

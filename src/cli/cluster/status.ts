@@ -36,7 +36,7 @@ import { backgroundLines, backgroundOf, largestWaits, waitsOf } from './waits.ts
 
 /** How long a node has for each answer, in ms. */
 const ANSWER_MS = 3000;
-/** Events that are shown unless more are asked for. */
+/** This many events are shown unless `--events` is given. */
 const SHOWN_EVENTS = 5;
 
 /** One node's replies to the status requests. */
@@ -50,11 +50,11 @@ export interface Answers {
   events: NodeEvents;
 }
 
-/** For one who asks again and again. */
+/** The state and the callback of a caller that polls the nodes repeatedly. */
 interface Watcher {
   /** The events that the nodes have reported earlier, by node id. */
   events: ReadonlyMap<string, NodeEvents>;
-  /** Is called before the node is asked anything more. */
+  /** Receives the node's `INFO` before any further request is sent to the node. */
   onInfo(info: Record<string, string>): void;
 }
 
@@ -73,7 +73,7 @@ export async function askNode(node: Pick<ToolConnection, 'ask'>, watcher?: Watch
   return { clockOffset, info, ring: pairs(ring), hints: pairs(hints), sites, groups, events };
 }
 
-/** Keys of all databases. */
+/** Returns the number of keys in all databases. */
 function keysOf(info: Record<string, string>): number {
   let n = 0;
   for (const [name, value] of Object.entries(info))
@@ -210,7 +210,7 @@ export async function statusOf(
   return status;
 }
 
-/** What a node is called in tables. */
+/** Returns the short form of a node's id, which tables show. */
 export const shortId = (id: string) => id.slice(0, 8);
 
 function stateWords(n: NodeStatus): string {
@@ -220,7 +220,7 @@ function stateWords(n: NodeStatus): string {
   return words.join(', ');
 }
 
-/** One letter for each node, in the table's order: how this one sees it. */
+/** Returns one letter for each node, in the table's order. The letter shows the state in which `n` sees that node. */
 function opinionLetters(n: NodeStatus, nodes: readonly NodeStatus[]): string {
   if (!n.up) return '?'.repeat(nodes.length);
   return nodes.map((m) => (m === n ? '-' : (n.sees[m.id]?.charAt(0) ?? '?'))).join('');
@@ -240,7 +240,7 @@ function groupTable(groups: readonly ListedGroup[]): string {
 }
 
 export interface StatusOptions extends Target {
-  /** How many events to show; true for all. */
+  /** How many events to show, or true for all of them. */
   events?: string | true;
 }
 
@@ -260,7 +260,7 @@ function verdict({ ok, warnings }: ClusterStatus): string {
   return warnings.length === 0 ? words : `${words}, with ${warningCount(warnings.length)}`;
 }
 
-/** @returns whether all is well */
+/** Runs the command, and resolves with true if the cluster has no problem. */
 export async function status(target: StatusOptions): Promise<boolean> {
   const shown = eventCount(target);
   const s = await clusterStatus(target);
@@ -324,7 +324,7 @@ export async function status(target: StatusOptions): Promise<boolean> {
     'background',
     s.nodes.flatMap((n) => backgroundLines(n.address, n.background)),
   );
-  // the largest comes with what to do about it
+  // Only the largest wait is printed with its advice.
   printLines(
     'waits',
     s.waits.flatMap(({ what, advice }, i) => (i === 0 ? [what, `  ${advice}`] : [what])),

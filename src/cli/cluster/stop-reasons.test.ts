@@ -6,7 +6,7 @@ import { reasonsNotToStop, type StopFacts } from './stop-reasons.ts';
 
 type Changes = Record<string, Partial<NodeStatus> & { info?: Record<string, string> }>;
 
-/** Why `a` may not stop. A reason that lasts ends with `!`. */
+/** Returns the reasons why node `a` may not stop. A lasting reason ends with `!`. */
 function why(changes: Changes, more: Partial<StopFacts['status']> = {}, ids = 'abc', settings = {}): string[] {
   const sees = Object.fromEntries([...ids].map((id) => [id, 'alive']));
   const well = { up: true, member: true, layout: 1, keys: 1, hints: {}, sees, disk: '', damage: '', doubt: '' };

@@ -11,7 +11,7 @@ import type { ClusterStatus, ListedGroup, NodeStatus } from './status-model.ts';
 
 export interface StopReason {
   what: string;
-  /** Waiting does not help: it comes from the size or the settings of the cluster. */
+  /** True if waiting does not help, because the reason follows from the size or the settings of the cluster. */
   isLasting: boolean;
 }
 
@@ -19,13 +19,13 @@ export interface StopFacts {
   /** The id of the node that is to stop. */
   id: string;
   status: Pick<ClusterStatus, 'nodes' | 'n' | 'moving' | 'groups' | 'groupChange'>;
-  /** `INFO` of the nodes that answer, by id. */
+  /** The `INFO` of each node that answers, by node id. */
   infos: ReadonlyMap<string, Record<string, string>>;
   /** The node's reply to `CONFIG GET` for `QUORUM_SETTINGS`. */
   settings: Record<string, unknown>;
 }
 
-/** Settings with which commands fail when too few nodes are left. */
+/** The settings that make commands fail when too few nodes are left. */
 export const QUORUM_SETTINGS = [
   'majority-keys',
   'read-min-nodes',
@@ -39,7 +39,7 @@ const forNow = (what: string): StopReason => ({ what, isLasting: false });
 const lasting = (what: string): StopReason => ({ what, isLasting: true });
 const counted = (n: number, thing: string) => `${n} ${thing}${n === 1 ? '' : 's'}`;
 
-/** Empty if it may stop. */
+/** Returns the reasons why the node may not stop. The list is empty if it may. */
 export function reasonsNotToStop(facts: StopFacts): StopReason[] {
   const { id, status, infos } = facts;
   const self = status.nodes.find((node) => node.id === id)!;
@@ -49,7 +49,7 @@ export function reasonsNotToStop(facts: StopFacts): StopReason[] {
   const reasons = hintsAt(self, status.nodes).map(({ hints, to }) => forNow(`this node holds ${hints} for ${to}`));
   if (strays > 0) reasons.push(forNow(`this node has yet to hand over keys of ${counted(strays, 'partition')}`));
   if (status.groupChange?.isUnderWay) reasons.push(forNow('the list of groups is changing, which needs every member'));
-  // a node that has left is no member while its partitions are still on their way
+  // A node that has left is no member any more, even while its partitions are still being transferred.
   if (status.moving > 0 && (self.member || self.leaving || self.keys > 0))
     reasons.push(forNow(`${counted(status.moving, 'partition')} in transfer`));
   pushAll(
@@ -94,7 +94,7 @@ function ofOther(node: NodeStatus, self: NodeStatus, others: readonly NodeStatus
   const notReady = whyNotReady(facts.infos.get(node.id)!);
   if (notReady !== null) return [`${address} is not ready: ${notReady}`];
   const unseen = others.filter((other) => other !== node && other.up && node.sees[other.id] !== 'alive');
-  // hints for the node that stops wait for it, as those of the next minute will
+  // Hints for the node that stops do not forbid the stop. They wait for its return, like the hints of later writes.
   const hints = hintsAt(node, facts.status.nodes).filter(({ id }) => id !== self.id);
   return [
     node.disk && `${address} takes no writes: ${node.disk}`,

@@ -6,7 +6,7 @@ import { CAUSES, type Cause, LATELY_MINUTES, type Lately } from '../../services/
 import { count } from '../../status/health.ts';
 import type { Background, NodeStatus, Wait } from './status-model.ts';
 
-/** Less than this in all of the last minutes is not worth a line. */
+/** A wait or a kind of work is reported only if it has taken at least this many ms. */
 const NAMED_FROM_MS = 250;
 
 const WORDS: Record<Cause, { did: string; counted: [string, string]; advice: string }> = {
@@ -32,7 +32,7 @@ const WORDS: Record<Cause, { did: string; counted: [string, string]; advice: str
   },
 };
 
-/** Empty for a node of 0.4.0. */
+/** Parses the waits in a node's `INFO`. A node of 0.4.0 reports none. */
 export function waitsOf(info: Record<string, string>): Partial<Record<Cause, Lately>> {
   const waits: Partial<Record<Cause, Lately>> = {};
   for (const cause of CAUSES) {
@@ -46,7 +46,7 @@ export function waitsOf(info: Record<string, string>): Partial<Record<Cause, Lat
 
 const time = (ms: number) => (ms < 1000 ? `${ms} ms` : `${(ms / 1000).toFixed(1)} s`);
 
-/** For each cause the node that has waited longest. The largest comes first. */
+/** Returns for each cause the node that has waited longest. The largest wait comes first. */
 export function largestWaits(nodes: readonly NodeStatus[]): Wait[] {
   const worst = CAUSES.flatMap((cause) => {
     const msOf = (n: NodeStatus) => n.waits[cause]?.ms ?? 0;

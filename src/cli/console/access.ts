@@ -11,10 +11,10 @@ import type { IncomingHttpHeaders } from 'node:http';
 
 const KEY_BYTES = 24;
 
-/** Names by which a browser on this machine reaches it, a tunnel's end too. */
+/** The host names by which a browser reaches the console, on this machine or through a tunnel. */
 const LOOPBACK = ['127.0.0.1', 'localhost', '[::1]'];
 
-/** Takes as long whether much of it is right or nothing. */
+/** Compares a text with a secret in constant time, so that the timing does not reveal how much of the text is right. */
 function isSame(text: string, secret: string): boolean {
   const [given, wanted] = [Buffer.from(text), Buffer.from(secret)];
   return given.length === wanted.length && timingSafeEqual(given, wanted);
@@ -22,7 +22,10 @@ function isSame(text: string, secret: string): boolean {
 
 export class Access {
   readonly key = randomBytes(KEY_BYTES).toString('base64url');
-  /** Opens the page once, so that it may be seen where the key may not: in the list of this machine's processes. */
+  /**
+   * A secret that opens the page only once. Unlike the key, it may therefore appear in this machine's list of
+   * processes.
+   */
   private ticket = '';
 
   newTicket(): string {
@@ -36,7 +39,7 @@ export class Access {
     return true;
   }
 
-  /** Why a request is refused, or null. */
+  /** Returns why a request is refused, or null if it is allowed. */
   refusal(headers: IncomingHttpHeaders): string | null {
     const host = headers.host ?? '';
     if (!LOOPBACK.includes(host.replace(/:\d+$/, ''))) return 'this page is only for a browser on its own machine';
@@ -44,14 +47,14 @@ export class Access {
     if (origin !== undefined && origin !== `http://${host}`) return 'another page may not ask this';
     const site = headers['sec-fetch-site'];
     if (site === 'cross-site' || site === 'same-site') {
-      // a link in a mail or a terminal opens the page itself, and nothing else
+      // A link from elsewhere, such as a mail or a terminal, may open the page itself and nothing else.
       if (headers['sec-fetch-mode'] !== 'navigate' || headers['sec-fetch-dest'] !== 'document')
         return 'another page may not ask this';
     }
     return null;
   }
 
-  /** `/KEY/rest` or `/?key=KEY`: what is asked for, `null` for a wrong key. */
+  /** Parses a URL of the form `/KEY/path` or `/?key=KEY`. Returns the requested path, or null if the key is wrong. */
   pathIn(url: string): { path: string; isEntrance: boolean } | null {
     const { pathname, searchParams } = new URL(url, 'http://localhost');
     if (pathname === '/') {

@@ -9,11 +9,11 @@ import { ask, CLIENT_NAME, type Nodes, textOf } from './nodes.ts';
 import type { Observer } from './observer.ts';
 import type { SentCommands } from './own-work.ts';
 
-/** Entries of each node's slow log that are asked for. */
+/** This many entries are requested from each node's slow log. */
 const SLOW_COMMANDS = 64;
-/** Rows that a list has at most: the slowest, and the busiest clients. */
+/** A list has at most this many rows. It keeps the slowest commands, or the busiest clients. */
 const ROWS = 500;
-/** Longest command that is shown, in characters. */
+/** A command is cut after this many characters. */
 const COMMAND_CHARS = 500;
 const TOP: TopOptions = { hotMs: 3000, sizesMs: 10_000, count: 20, separator: ':', depth: 1 };
 /** Matches the polling commands of the console and `gramme status`, even if their connection has no name. */
@@ -21,7 +21,7 @@ const LOOKS = /^(INFO (everything|events)|DYNAMO (RING|HINTS|GROUPS|GROUPS BORRO
 
 export interface SlowCommand {
   node: string;
-  /** Ms since 1970. */
+  /** When the command ran, in ms since 1970. */
   at: number;
   ms: number;
   command: string;
@@ -34,10 +34,10 @@ export interface ListedClient {
   name: string;
   user: string;
   command: string;
-  /** Seconds. */
+  /** The connection's age and its idle time, in seconds. */
   age: number;
   idle: number;
-  /** Bytes. */
+  /** The connection's memory, in bytes. */
   memory: number;
 }
 
@@ -45,7 +45,7 @@ export interface CountedError {
   node: string;
   error: string;
   count: number;
-  /** When it was counted last, in ms since 1970; 0 for before the console was started. */
+  /** When the count last rose, in ms since 1970. It is 0 if that was before the console started. */
   at: number;
 }
 
@@ -53,10 +53,10 @@ export interface Activity {
   events: ReturnType<Observer['events']>;
   slow: SlowCommand[];
   clients: ListedClient[];
-  /** All that there are, shown or not, but for those of consoles. */
+  /** The number of all clients, including those that are not listed. The connections of consoles are not counted. */
   clientCount: number;
   errors: CountedError[];
-  /** What could not be asked, and why. */
+  /** The requests that failed, each with its reason. */
   refused: string[];
 }
 
@@ -68,7 +68,7 @@ export async function activity(nodes: Nodes, observer: Observer): Promise<Activi
       up.map(async (node) => {
         const { address, id } = node;
         try {
-          // the node that was named is asked where it was found
+          // The entry node is reached at the address that the user gave, which may differ from the one that it reports.
           const at = observer.isEntry(id) ? nodes.entry : address;
           return read(await ask(await nodes.at(at, 'activity'), command), node);
         } catch (error) {

@@ -16,7 +16,7 @@ import type { Nodes } from './nodes.ts';
 import type { OwnWork } from './own-work.ts';
 import { replyText } from './reply-text.ts';
 
-/** Longest line, in bytes. */
+/** The maximum length of a line, in bytes. */
 const MAX_LINE_BYTES = 1024 * 1024;
 /** How long a command has for its reply, in ms. */
 const REPLY_MS = 10_000;
@@ -24,7 +24,7 @@ const REPLY_MS = 10_000;
 export interface Ran {
   text: string;
   isError: boolean;
-  /** The reply is longer than what is shown. */
+  /** True if the reply is longer than what is shown. */
   isCut: boolean;
   /** The database for the next line. */
   db: number;
@@ -58,7 +58,7 @@ function readBlocks([name, ...rest]: readonly string[]): boolean {
   return false;
 }
 
-/** @param words in lower case */
+/** Returns why a command is refused, or null. The words must be in lower case. */
 function refusalOf(words: readonly string[]): string | null {
   if (readBlocks(words)) return `${words[0].toUpperCase()} with BLOCK ${BLOCKS}`;
   for (const name of [words[0], words.slice(0, 2).join(' ')])
@@ -80,7 +80,10 @@ class LineConnection extends BoundedConnection {
   }
 }
 
-/** @param line bytes, one character each, quoted as for `redis-cli` */
+/**
+ * Runs a line on a new connection.
+ * @param line the command, with one character per byte, and quoted as for `redis-cli`
+ */
 export async function runLine(nodes: Nodes, address: string, db: number, line: string): Promise<Ran> {
   if (line.length > MAX_LINE_BYTES) throw new Refused(`a line may have ${MAX_LINE_BYTES / 1024} KB: use a client`);
   // Anything after a zero byte would be dropped silently.

@@ -10,7 +10,7 @@ export interface ConsoleOptions extends Target {
   open?: boolean;
 }
 
-/** What opens a page in the user's browser. */
+/** The command that opens a page in the user's browser, by platform. */
 const OPENERS: Partial<Record<NodeJS.Platform, string[]>> = {
   darwin: ['open'],
   win32: ['rundll32', 'url.dll,FileProtocolHandler'],
@@ -28,12 +28,12 @@ function addressOf(target: Target): Address {
   return { ...placeOf(target), user: target.user ?? '', password };
 }
 
-/** Resolves when the command is ended. */
+/** Serves the console, and resolves when the process receives SIGINT or SIGTERM. */
 export async function openConsole(options: ConsoleOptions): Promise<void> {
   const port = options.listen === undefined ? null : Number(options.listen);
   if (port !== null && !(Number.isInteger(port) && port >= 0 && port < 65536))
     throw new Error(`--listen takes a port from 0 to 65535, not ${options.listen}`);
-  // the other commands start faster without it
+  // The console is imported only here, so that the tool's other commands start faster.
   const { startConsole } = await import('./console.ts');
   const page = await startConsole(addressOf(options), port);
   printLine(page.url);

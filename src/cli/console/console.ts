@@ -17,12 +17,12 @@ import { Versions } from './versions.ts';
 
 /** The first port that is tried for the page. */
 const FIRST_PORT = 8600;
-/** Keys that the page may ask about at once. */
+/** The page may ask about this many keys in one request. */
 const MAX_ASKED_KEYS = 200;
-/** Longest time to live of a new key, in seconds: a hundred years. */
+/** The longest TTL of a new key, in seconds. It is a hundred years. */
 const MAX_TTL_SECONDS = 100 * 365 * 86_400;
 
-/** Bytes, one character each. */
+/** The schema of a binary string, which has one character per byte. */
 const bytes = z.string().regex(/^[\0-\xff]*$/);
 const db = z.number().int().min(0).max(65535);
 const time = z.number().int().min(0);
@@ -66,14 +66,14 @@ function question<T>(shape: z.ZodType<T>, answer: (asked: T) => Promise<unknown>
 export interface Console {
   /** The page's address, with its key. */
   readonly url: string;
-  /** An address that opens the page once, for a browser that is started with it. */
+  /** Returns an address that opens the page only once, and can therefore be passed to a browser as an argument. */
   ticket(): string;
   stop(): void;
 }
 
 /**
- * Resolves when the page is served; rejects when the node can't be asked.
- * @param port 0 for any; null for the first free one from 8600 on
+ * Starts the console, and resolves when the page is served. Rejects if the node can't be queried.
+ * @param port the page's port; 0 for any port, and null for the first free one from 8600 on
  */
 export async function startConsole(address: Address, port: number | null = null): Promise<Console> {
   const nodes = new Nodes(address);
@@ -81,7 +81,7 @@ export async function startConsole(address: Address, port: number | null = null)
   const versions = new Versions(nodes, observer);
   const steps = new MembershipSteps(nodes, observer);
   const key = { db, key: bytes };
-  /** Pages that ask meanwhile get the same. */
+  /** The measurement of the top keys that is under way. Pages that ask meanwhile share its result. */
   let measuring: Promise<unknown> | null = null;
   const answers: Record<string, Answer> = {
     about: question(z.object({}), async () => ({

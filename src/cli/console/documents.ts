@@ -9,19 +9,22 @@ import { pairs } from '../client/node-options.ts';
 import { Refused } from './http.ts';
 import { ask, type Nodes } from './nodes.ts';
 
-/** A document that takes more memory than this is shown by its parts only, in bytes. */
+/** A document that takes more bytes of memory than this is shown only part by part. */
 const WHOLE_BYTES = 4 * 1024 * 1024;
-/** Its members are named if there are no more than this. */
+/** The names of a large document's members are listed only if there are at most this many. */
 const MAX_NAMES = 1000;
 const READ_MS = 10_000;
 const ROOT = '$';
 
 export interface ShownDocument {
-  /** Of the root, or a list of what another path matches. Null for the root of a large document. */
+  /**
+   * The JSON text of the root, or of the list of values that another path matches. It is null for the root of a large
+   * document.
+   */
   text: string | null;
-  /** It is only the beginning. */
+  /** True if `text` is only the beginning. */
   isCut: boolean;
-  /** In place of a text: the root's type, and the names of its members. */
+  /** The root's type and the names of its members, which replace the text of a large document. */
   outline?: { type: string; names: string[] };
 }
 
@@ -45,7 +48,7 @@ export async function readDocument(nodes: Nodes, db: number, key: string, path: 
   return { text: texts[0], isCut };
 }
 
-/** 0 where the user may not ask. */
+/** Resolves with the memory that a document takes, in bytes, or with 0 if the user may not query it. */
 function memoryOf(node: ToolConnection, key: string): Promise<number> {
   return ask(node, 'JSON.DEBUG', 'MEMORY', key).then(Number, () => 0);
 }

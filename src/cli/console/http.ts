@@ -15,12 +15,12 @@ export type Answer = (question: unknown) => Promise<unknown>;
 export class Refused extends Error {}
 
 const HOST = '127.0.0.1';
-/** Ports that are tried when none was named, one after the other. */
+/** This many consecutive ports are tried if the user has named none. */
 const PORTS = 20;
 /** The size limit of a request body. It fits the largest value that the page may write, encoded as JSON. */
 const MAX_QUESTION_BYTES = 16 * 1024 * 1024;
 
-/** The page's own files, and those of the chart library. */
+/** The directories of the page's own files and of the chart library. */
 const PAGE = fileURLToPath(new URL('../console/page/', import.meta.url));
 const CHARTS = path.dirname(createRequire(import.meta.url).resolve('uplot'));
 const FILES: Readonly<Record<string, string>> = {
@@ -34,7 +34,7 @@ const TYPES: Record<string, string> = {
   '.svg': 'image/svg+xml',
 };
 
-/** Nothing but what is served here. */
+/** The headers of every response. They let the page load nothing but what this server serves. */
 const HEADERS = {
   'content-security-policy':
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
@@ -48,7 +48,7 @@ const HEADERS = {
 export class ConsoleServer {
   private readonly access = new Access();
   private readonly answers: Readonly<Record<string, Answer>>;
-  /** Text of files that are made and not read, by name. */
+  /** The content of the files that are generated rather than read from disk, by name. */
   private readonly made: Readonly<Record<string, string>>;
   private server: Server | null = null;
 
@@ -58,8 +58,8 @@ export class ConsoleServer {
   }
 
   /**
-   * Resolves with the page's address, key and all.
-   * @param port 0 for any; null for the first free one from `first` on
+   * Starts listening, and resolves with the page's URL, which includes the key.
+   * @param port 0 for any port, and null for the first free one from `first` on
    */
   async listen(port: number | null, first: number): Promise<string> {
     const ports = port === null ? Array.from({ length: PORTS }, (_, i) => first + i) : [port];
@@ -70,7 +70,7 @@ export class ConsoleServer {
     throw new Error('no port is free for the page: name one with --listen');
   }
 
-  /** As the address that `listen` gave, but it opens the page once. */
+  /** Returns a URL like the one from `listen`, but with a ticket that opens the page only once in place of the key. */
   ticketFor(url: string): string {
     return `${new URL(url).origin}/?ticket=${this.access.newTicket()}`;
   }
@@ -127,7 +127,7 @@ export class ConsoleServer {
     const json = (status: number, value: unknown) => send(response, status, 'application/json', JSON.stringify(value));
     if (!Object.hasOwn(this.answers, name)) return json(404, { error: 'the console has no such request' });
     if (request.method !== 'POST') return json(405, { error: 'a request must use POST' });
-    // a form of another page can't send this
+    // Requiring JSON stops forms on other pages, because a form can't send this content type.
     if (request.headers['content-type'] !== 'application/json')
       return json(415, { error: 'a request must have the content type application/json' });
     const body = await read(request);
@@ -153,7 +153,7 @@ export class ConsoleServer {
 
 const typeOf = (name: string) => TYPES[path.extname(name)] ?? '';
 
-/** A request's text; null when it is too long. */
+/** Reads a request's body. Resolves with null if the body is too long. */
 async function read(request: IncomingMessage): Promise<string | null> {
   const parts: Buffer[] = [];
   let size = 0;

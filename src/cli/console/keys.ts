@@ -11,23 +11,23 @@ import { Refused } from './http.ts';
 import { ask, forBytes, type Nodes } from './nodes.ts';
 import { patternOf, SEARCH_MS } from './search.ts';
 
-/** Items that are looked at in one step of a search. */
+/** One step of a search examines this many items. */
 const SCAN_STEP = 1000;
-/** Items of a collection that a page of it has. */
+/** A page of a collection has this many items. */
 const PAGE_ITEMS = 100;
-/** Longest item that is shown whole, in bytes. */
+/** An item is truncated after this many bytes. */
 const ITEM_BYTES = 8192;
 
 export interface FoundKey {
   key: string;
   type: string;
-  /** Ms since 1970; 0 for never. */
+  /** The expiry time in ms since 1970, or 0 if the key does not expire. */
   deadline: number;
-  /** Memory in bytes; null where the user may not ask. */
+  /** The key's memory in bytes, or null if the user may not query it. */
   bytes: number | null;
 }
 
-/** An item of a collection: fields have values, members of a sorted set scores. */
+/** An item of a collection. `value` holds the value of a field, or the score of a sorted set's member. */
 export interface Item {
   name: string;
   value: string | null;
@@ -37,19 +37,19 @@ export interface Item {
 
 export interface ItemPage {
   items: Item[];
-  /** Where to go on; '' at the end. */
+  /** The position at which the next page begins, or '' after the last page. */
   next: string;
 }
 
-/** Databases that have keys; of a user who may not select, the one that commands are about. */
+/** Returns the databases that have keys. If the user may not select databases, only database 0 is returned. */
 export async function databases(nodes: Nodes): Promise<number[]> {
   return new KeyReader(await nodes.any('databases')).databases().catch(() => [0]);
 }
 
-/** Of the keys that the page has in sight. */
+/** Returns the type, expiry time and memory of the keys that the page shows. */
 export async function aboutKeys(nodes: Nodes, db: number, keys: string[]): Promise<(FoundKey | null)[]> {
   const node = await nodes.database(db, 'facts');
-  // a user may see the names of keys that are not theirs
+  // A user may see the names of keys that the user may not read. The result for such a key is null.
   return Promise.all(keys.map((key) => aboutKey(node, key).catch(() => null)));
 }
 
@@ -76,7 +76,7 @@ const SIZES: Record<string, string> = {
   stream: 'XLEN',
 };
 
-/** Bytes of a string, or items of anything else. */
+/** Returns the length of a string in bytes, or the number of items of a collection. */
 export async function sizeOf(node: ToolConnection, { key, type }: FoundKey): Promise<number> {
   const command = SIZES[type];
   return command === undefined ? 0 : Number(await ask(node, command, key));
@@ -92,7 +92,10 @@ function item(name: string, value: string | null = null): Item {
 const inPairs = (list: string[]): Item[] =>
   list.flatMap((name, i) => (i % 2 === 0 ? [item(name, String(list[i + 1]))] : []));
 
-/** @param from '' for the beginning, or what the page before gave as `next` */
+/**
+ * Reads one page of a collection.
+ * @param from '' for the first page, or the `next` of the previous page
+ */
 export async function pageOf(nodes: Nodes, db: number, key: string, match: string, from: string): Promise<ItemPage> {
   const node = await nodes.database(db);
   const type = String(await ask(node, 'TYPE', key));
@@ -150,7 +153,7 @@ async function exactly(node: ToolConnection, type: string, key: string, name: st
   return found === null ? [] : [item(name, String(found))];
 }
 
-/** The latest first, as people read a log. */
+/** Reads a page of a stream's entries, the latest first. */
 async function entries(node: ToolConnection, key: string, from: string): Promise<ItemPage> {
   const count = String(PAGE_ITEMS);
   const list = (await ask(node, 'XREVRANGE', key, from === '' ? '+' : `(${from}`, '-', 'COUNT', count)) as [
@@ -166,7 +169,7 @@ const lines = (fields: string[]) =>
 
 // ---------------------------------------------------------------------- changes
 
-/** What the page can do to a key, and the commands that do it. `old` is what the page showed. */
+/** A change that the page can make to a key. `old` is the value that the page showed. */
 export type Change =
   | { do: 'remove' }
   | { do: 'expire'; deadline: number }
@@ -225,7 +228,7 @@ function done(count: Reply): void {
   if (count === 0) throw new Refused(CHANGED);
 }
 
-/** Writes when the item still is what the page showed. */
+/** Runs `write` only if the item still has the value that the page showed. */
 async function unlessChanged(
   node: ToolConnection,
   key: string,
@@ -239,7 +242,10 @@ async function unlessChanged(
   await transact(node, [write], CHANGED);
 }
 
-/** @param conflict the words for a watched key that has changed */
+/**
+ * Runs the commands in a transaction.
+ * @param conflict the error text for the case that a watched key has changed
+ */
 async function transact(node: ToolConnection, commands: string[][], conflict: string): Promise<void> {
   for (const command of [['MULTI'], ...commands]) await ask(node, command);
   const replies = (await ask(node, 'EXEC')) as Reply[] | null;
@@ -248,13 +254,13 @@ async function transact(node: ToolConnection, commands: string[][], conflict: st
   if (failed !== undefined) throw new Refused(failed.message);
 }
 
-/** A key that is to be made, with its value or its first item. */
+/** A key that is to be created, with its value or its first item. */
 export interface NewKey {
   type: 'string' | 'hash' | 'list' | 'set' | 'zset' | 'stream' | 'json';
-  /** A field, or the score of a member. */
+  /** The name of the first field, or the score of the first member. */
   name: string;
   value: string;
-  /** Its time to live; 0 for none. */
+  /** The key's TTL in seconds, or 0 for none. */
   seconds: number;
 }
 

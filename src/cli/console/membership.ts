@@ -31,8 +31,8 @@ export interface ShownPlan {
 }
 
 /**
- * `join`: everybody who is known. `remove`: without nodes that are lost. `leave`: a node that runs hands over what it
- * has.
+ * A change of the membership. `join` adds all known nodes, `remove` drops a node that is lost, and `leave` makes a
+ * running node hand over its keys.
  */
 export type Step = { kind: 'join' } | { kind: 'remove' | 'leave'; id: string };
 
@@ -45,12 +45,16 @@ export class MembershipSteps {
     this.observer = observer;
   }
 
-  /** What a step would move; null for nothing. */
+  /** Returns what a step would move, or null if it would change nothing. */
   async preview(step: Step): Promise<ShownPlan | null> {
     return this.previewOn(await this.planner(step), step);
   }
 
-  /** @param shown what `preview` gave @returns null when it is done; another plan when that is what would happen now */
+  /**
+   * Commits a step, unless its plan has changed since the preview.
+   * @param shown the plan that `preview` returned
+   * @returns null if the step was committed, or else the new plan
+   */
   async commit(step: Step, shown: ShownPlan): Promise<ShownPlan | null> {
     const planner = await this.planner(step);
     const now = await this.previewOn(planner, step);
@@ -72,7 +76,7 @@ export class MembershipSteps {
 
   private async previewOn(node: ToolConnection, step: Step): Promise<ShownPlan | null> {
     const plan = await this.plan(node, step);
-    // nobody is to commit this: it would expel a node that runs
+    // Planning again discards the preview's plan, which would expel a running node if somebody committed it.
     if (step.kind === 'leave') await ask(node, 'DYNAMO', 'PLAN');
     return this.shown(plan);
   }
@@ -87,7 +91,7 @@ export class MembershipSteps {
     return this.observer.isEntry(id) ? this.nodes.entry : node.address;
   }
 
-  /** A member that is up and is not this one: a node can't plan without itself. */
+  /** Connects to another member that is up, because a node can't make a plan that leaves itself out. */
   private async another(id: string): Promise<ToolConnection> {
     const other = this.observer.status.nodes.find((n) => n.id !== id && n.up && n.member);
     if (other === undefined)

@@ -14,21 +14,21 @@ import { OwnWork, SentCommands } from './own-work.ts';
 /** Matches the errors of a node that has just started or has left its cluster. Another node should then be asked. */
 const NOT_READY = /\b(LOADING|CLUSTERDOWN)\b/;
 
-/** What these connections are called in lists of clients. */
+/** The name of the console's connections in `CLIENT LIST`. */
 export const CLIENT_NAME = 'gramme-console';
 /** How long a node has for each answer, in ms. */
 export const ANSWER_MS = 5000;
 
-/** Strings of replies are bytes, one character each. This is their text, wherever bytes are of no interest. */
+/** Decodes the strings of a reply, which have one character per byte, as UTF-8. */
 export function textOf(reply: Reply): Reply {
   if (typeof reply === 'string') return Buffer.from(reply, 'latin1').toString('utf8');
   return Array.isArray(reply) ? reply.map(textOf) : reply;
 }
 
-/** Sends one command, whose strings are bytes. */
+/** Sends one command, whose strings have one character per byte. */
 export const ask = (node: Asked, ...args: Words[]): Promise<Reply> => node.ask(ANSWER_MS, ...args);
 
-/** A connection whose strings are bytes. It rejects with an error that the node replies. */
+/** A connection whose strings have one character per byte. `ask` rejects if the node replies with an error. */
 interface Asked {
   ask(timeoutMs: number, ...args: Words[]): Promise<Reply>;
   close(): void;
@@ -38,14 +38,14 @@ async function opened<T extends Asked>(address: Address, over: (socket: Socket) 
   const login = [...(address.user === '' ? [] : [address.user]), address.password];
   const node = over(await dial(address, CONNECT_MS));
   try {
-    // a user without a password logs in too, or the connection would have the rights of the default user
+    // A user without a password must log in too, or the connection would have the rights of the default user.
     if (login.join('') !== '')
       await ask(
         node,
         'AUTH',
         login.map((word) => Buffer.from(word).latin1Slice()),
       );
-    // only a name, which some users may not give
+    // Some users may not set a name, and the console works without one.
     await ask(node, 'CLIENT', 'SETNAME', CLIENT_NAME).catch(() => null);
     await askForAllKeys({ call: (...args) => ask(node, ...args) });
     return node;
@@ -71,12 +71,12 @@ class CountingConnection extends ToolConnection {
 }
 
 export class Nodes {
-  /** The node that was named. */
+  /** The address of the node that was named on the command line. */
   readonly named: string;
   readonly address: Address;
   readonly sent = new SentCommands();
   private readonly ownWork = new Map<string, OwnWork>();
-  /** Where the cluster's nodes are, the one that is asked first. */
+  /** The addresses of the cluster's nodes, in the order in which they are tried. */
   private known: string[];
   private readonly open = new Map<string, Promise<ToolConnection>>();
   private isClosed = false;
@@ -87,7 +87,7 @@ export class Nodes {
     this.known = [this.named];
   }
 
-  /** The node that is asked for the whole cluster. */
+  /** The address of the entry node, which is queried about the whole cluster. */
   get entry(): string {
     return this.known[0];
   }
@@ -96,15 +96,15 @@ export class Nodes {
     return this.address.user || 'default';
   }
 
-  /** Takes note of the cluster's nodes: those that answer are asked first. */
+  /** Records the addresses of the cluster's nodes. The nodes that are up are tried first. */
   learn(up: readonly string[], others: readonly string[]): void {
     const first = up.includes(this.entry) ? [this.entry] : [];
     this.known = [...new Set([...first, ...up, this.named, ...others])];
   }
 
   /**
-   * A connection to one node, which stays open.
-   * @param purpose connections for different purposes do not wait for one another
+   * Returns a connection to one node, which stays open.
+   * @param purpose selects the connection, so that requests for different purposes do not wait for one another
    */
   async at(address: string, purpose: string): Promise<ToolConnection> {
     if (this.isClosed) throw new Error('the console has ended');
@@ -113,7 +113,7 @@ export class Nodes {
     if (there !== undefined) {
       const node = await there.catch(() => null);
       if (node !== null && node.failure === null) return node;
-      // whoever comes first opens it anew
+      // The first caller that finds the connection lost removes it, and the others share the new connection.
       if (this.open.get(name) === there) this.open.delete(name);
       return this.at(address, purpose);
     }
@@ -131,7 +131,7 @@ export class Nodes {
     return this.ownWork.get(address)!;
   }
 
-  /** Does some work on a connection that nothing else uses, and closes it. Only nodes of the cluster are dialled. */
+  /** Runs `work` on a connection that nothing else uses, and closes it. Only nodes of the cluster are dialled. */
   async alone<C extends Asked, T>(
     address: string,
     db: number,
@@ -151,7 +151,7 @@ export class Nodes {
     }
   }
 
-  /** A connection to the node that was named, or to the first other one that takes it. */
+  /** Returns a connection to the entry node, or else to the first other node that accepts one. */
   any(purpose: string): Promise<ToolConnection> {
     return this.first(purpose, async (node) => node);
   }
@@ -178,10 +178,10 @@ export class Nodes {
     throw failure;
   }
 
-  /** A connection for a database's keys. */
+  /** Returns a connection on which the database is selected. */
   async database(db: number, purpose = 'keys'): Promise<ToolConnection> {
     const node = await this.any(`${purpose} ${db}`);
-    // only the first time does anything, and users who may not select see database 0
+    // A new connection is in database 0, so users who may not run `SELECT` can still use that database.
     if (db > 0) await ask(node, 'SELECT', String(db));
     return node;
   }

@@ -23,20 +23,20 @@ const LOOK_MS = 2000;
 const LOOK_MS_A_NODE = 40;
 /** How long a node may take to report the ring before another node is asked, in ms. */
 const RING_MS = 2000;
-/** A transfer's speed is known after this many ms. */
+/** A transfer's speed is estimated only after this many ms. */
 const SPEED_MS = 3000;
 
 /** A node as the page lists it. The node's view of each other node is left out, because that grows quadratically. */
 export interface ListedNode extends Omit<NodeStatus, 'hints' | 'sees' | 'troubles'> {
   number: number;
-  /** Keys that others keep for it. */
+  /** The number of hints that other nodes hold for this node. */
   waiting: number;
   /**
    * The number of partitions in which the node has keys without being a home replica. A leaving node still has to hand
    * these keys over.
    */
   strays: number;
-  /** Groups in which it has a vote. */
+  /** The number of key groups in which the node is a voter. */
   votes: number;
 }
 
@@ -54,7 +54,7 @@ export interface Overview {
   waits: Wait[];
   /** The address of the node that coordinates all keys, if one does. */
   singleCoordinator?: string;
-  /** Their prefixes are written as in the configuration. Absent without groups. */
+  /** The key groups, with their prefixes written as in the configuration. The field is absent without groups. */
   groups?: ListedGroup[];
   /** A sentence about the change of the list of groups that is under way, or else about the latest one. */
   groupChange?: string;
@@ -79,12 +79,12 @@ export class Observer {
   private isStopped = false;
   /** The latest `INFO` fields of each node. */
   readonly info = new Map<string, Record<string, string>>();
-  /** When an error was counted last, by node and name, since the console was started. */
+  /** When each error's count last rose while the console ran, by node id and error name. */
   readonly errorAt = new Map<string, number>();
   /** The events of each node, including nodes that have gone down since. */
   private readonly eventsByNode = new Map<string, NodeEvents>();
   private readonly heardAt = new Map<string, number>();
-  /** Since when partitions have been moving, and how many there were. */
+  /** When partitions began to move, and how many were moving then. */
   private transfer: { at: number; moving: number } | null = null;
 
   constructor(nodes: Nodes) {
@@ -120,7 +120,7 @@ export class Observer {
     return this.keyGroups.at(this.keyGroups.slotOf(key))?.name ?? '';
   }
 
-  /** The newest first. */
+  /** Returns the events of all nodes, the newest first. */
   events(): { at: number; kind: string; text: string }[] {
     const events = mergeEvents(this.eventsByNode, this.status.nodes).reverse();
     return events.map((event) => ({ at: event.at, kind: event.kind, text: eventWords(event) }));
@@ -182,7 +182,7 @@ export class Observer {
       if (name.startsWith('errorstat_') && count !== before[name]) this.errorAt.set(`${id} ${name}`, now);
   }
 
-  /** Nobody can be asked: all that is known is that. */
+  /** Marks all nodes as down when none can be reached, and drops the findings that may be out of date. */
   private loseAll(): void {
     if (this.last === null) return;
     const { status } = this.last;
@@ -200,7 +200,7 @@ export class Observer {
     this.series.add(Date.now(), nodes, new Map(), status.n);
   }
 
-  /** How long partitions will go on moving, judged by how many have arrived. */
+  /** Estimates the seconds until the transfer ends, from the partitions that have arrived. Returns null if unknown. */
   private secondsLeft(): number | null {
     const { at, status } = this.last!;
     if (this.transfer === null || at - this.transfer.at < SPEED_MS) return null;
@@ -208,7 +208,10 @@ export class Observer {
     return done <= 0 ? null : (status.moving * (at - this.transfer.at)) / done / 1000;
   }
 
-  /** @param after samples that are newer, in ms since 1970 */
+  /**
+   * Returns what the page shows of the cluster.
+   * @param after only samples after this time are included, in ms since 1970
+   */
   overview(after: number): Overview {
     if ((this.failure as Error | null)?.name === 'ReplyError') throw this.failure;
     const { status, ring, at } = this.last!;

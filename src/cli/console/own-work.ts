@@ -20,7 +20,7 @@ function signatureOf(args: readonly string[]): string {
   return JSON.stringify(words.map((word) => word.slice(0, SIGNATURE_BYTES)));
 }
 
-/** The commands that the console has sent lately to any node. Their words are bytes, one character each. */
+/** The commands that the console has sent lately to any node. Their words have one character per byte. */
 export class SentCommands {
   /** The sending times by signature, in ms since 1970. The least recently sent command comes first. */
   private readonly times = new Map<string, number[]>();

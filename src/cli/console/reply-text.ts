@@ -2,11 +2,11 @@
 import { quote } from '../../session/monitor.ts';
 import type { Value } from '../client/bounded-connection.ts';
 
-/** Commands whose reply is a report for people, which is shown without quotes. */
+/** Matches the commands whose reply is a readable report, which is shown without quotes. */
 export const REPORTS =
   /^(info|lolwut|client (list|info)|cluster (nodes|info)|memory (doctor|malloc-stats)|latency (doctor|graph))( |$)/;
 
-/** Bytes as text, with `\x1b` in place of what can't be seen. */
+/** Decodes bytes as UTF-8, and writes invisible characters as escapes such as `\x1b`. */
 function plain(bytes: string): string {
   const text = Buffer.from(bytes, 'latin1').toString('utf8').replaceAll('\r\n', '\n');
   return text.replace(/(?![\n\t])[\p{Cc}\p{Cf}]/gu, (c) => quote(Buffer.from(c).latin1Slice()).slice(1, -1));
@@ -33,7 +33,10 @@ function linesOf(value: Value): string[] {
   }
 }
 
-/** @param command its first two words, in lower case */
+/**
+ * Formats a command's reply.
+ * @param command the command's first two words, in lower case
+ */
 export function replyText(command: string, value: Value): string {
   return value.kind === 'string' && REPORTS.test(command) ? plain(value.text).trimEnd() : linesOf(value).join('\n');
 }

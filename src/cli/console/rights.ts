@@ -8,17 +8,17 @@ import { ask } from './nodes.ts';
 
 export interface Rights {
   user: string;
-  /** Values of Redis's own types. */
+  /** True if the user may write values of Redis's own types. */
   write: boolean;
   documents: boolean;
   remove: boolean;
   settle: boolean;
-  /** Plans, commits and leaves. */
+  /** True if the user may change the cluster's membership. */
   members: boolean;
 }
 
 export async function rightsOf(node: ToolConnection, user: string): Promise<Rights> {
-  // a key that nobody has: what is tried changes nothing
+  // No key has this random name, so the commands that are tried change nothing.
   const key = `gramme:console:${randomBytes(16).toString('hex')}`;
   const may = async (...command: string[]) => {
     try {
@@ -39,7 +39,7 @@ export async function rightsOf(node: ToolConnection, user: string): Promise<Righ
   return { user, write: set && hset, documents, remove, settle, members };
 }
 
-/** Who may not ask about rights finds out: by commands that have nothing to change. */
+/** Finds out whether the user may run a command by running it. This serves users who may not run `ACL DRYRUN`. */
 async function tried(node: ToolConnection, command: string[]): Promise<boolean> {
   try {
     await ask(node, command);

@@ -11,27 +11,27 @@ export const SEARCH_MS = 700;
 /** A request ends early when it has found this many names. The next constant limits their total size in bytes. */
 const FOUND_KEYS = 10_000;
 const FOUND_BYTES = 4 * 1024 * 1024;
-/** Keys that each node looks at in one step: few at first, since their names may be long, and then more. */
+/** The number of keys that each node examines in one step. It starts low, since names may be long, and then doubles. */
 const FIRST_STEP_KEYS = 100;
 const STEP_KEYS = 1000;
 
 export interface Search {
   db: number;
-  /** A part of the name, or a pattern. */
+  /** A part of a key's name, or a glob pattern. */
   text: string;
-  /** Only keys with siblings. */
+  /** True to find only keys that have siblings. */
   siblings: boolean;
-  /** '0' to begin. */
+  /** The cursor at which the search continues, or '0' to begin. */
   cursor: string;
 }
 
 export interface Found {
   keys: string[];
-  /** Where to go on; '0' when all have been looked at. */
+  /** The cursor for the next request, or '0' when all keys have been examined. */
   cursor: string;
 }
 
-/** What people mean who type no pattern: names that contain the text. */
+/** Returns the glob pattern for a search text. A text without wildcards matches the names that contain it. */
 export function patternOf(text: string): string {
   if (text === '') return '*';
   return /[*?[]/.test(text) ? text : `*${text.replace(/\\/g, '\\\\')}*`;

@@ -7,40 +7,44 @@ const KEPT_MS = 15 * 60_000;
 /** A node's latencies are computed over a window of this many ms. */
 const LATENCY_MS = 60_000;
 
-/** What is drawn, in the order in which a sample has it. */
+/** The measures of the charts, in the order in which a sample holds them. */
 export const MEASURES = ['commands', 'p50', 'p99', 'memory', 'keys', 'traffic', 'hints', 'background', 'disk'] as const;
 
 export interface Sample {
-  /** Ms since 1970. */
+  /** When the sample was taken, in ms since 1970. */
   at: number;
-  /** Keys of the whole cluster, copies not counted. */
+  /** The number of keys in the whole cluster, without counting copies. */
   keys: number;
   /**
-   * By node, one number for each measure; null for a latency that nobody has felt, and without a disk. A node that did not answer is not
-   * there.
+   * The value of each measure, by node id. The latencies are null for an idle node, and `disk` is null for a node
+   * without a disk. A node that did not answer is absent.
    */
   nodes: Record<string, (number | null)[]>;
 }
 
-/** Counters whose growth a second is drawn. */
+/** The counters whose growth per second is drawn. */
 interface Counters {
   commands: number;
   traffic: number;
   background: number;
   at: number;
-  /** The count begins anew when a node restarts, or is asked at another address: own work is counted by address. */
+  /**
+   * Identifies the node's run and its address. Rates start again when either changes, because the console's own work is
+   * counted by address.
+   */
   run: string;
 }
 
 export class Series {
   private samples: Sample[] = [];
   private readonly last = new Map<string, Counters>();
-  /** When a client has asked a node last. */
+  /** When each node last served a client, by node id. */
   private readonly busyAt = new Map<string, number>();
 
   /**
-   * @param info without the console's own commands
-   * @param n copies of each key
+   * Adds a sample, and drops those that are too old.
+   * @param info each node's `INFO`, without the console's own commands
+   * @param n the number of replicas of each key
    */
   add(now: number, nodes: readonly NodeStatus[], info: ReadonlyMap<string, Record<string, string>>, n: number): void {
     const sample: Sample = { at: now, keys: keysOf(nodes, n), nodes: {} };
@@ -86,7 +90,7 @@ export class Series {
     ].map((x) => (x === null ? null : Math.round(x * 1000) / 1000));
   }
 
-  /** Keys of the cluster now. */
+  /** The number of keys in the cluster, as of the latest sample. */
   get keys(): number {
     return this.samples.at(-1)?.keys ?? 0;
   }
@@ -96,13 +100,13 @@ export class Series {
     return this.samples.at(-1)?.nodes[id]?.[MEASURES.indexOf('commands')] ?? 0;
   }
 
-  /** What has come since `after`, in ms since 1970. */
+  /** Returns the samples that were taken after the given time, in ms since 1970. */
   since(after: number): Sample[] {
     return this.samples.filter((s) => s.at > after);
   }
 }
 
-/** Each key is counted once: nodes that answer hold a known share of all copies. */
+/** Estimates the number of distinct keys from the nodes that answer, which hold a known share of all copies. */
 export function keysOf(nodes: readonly NodeStatus[], n: number): number {
   const up = nodes.filter((x) => x.up && x.member);
   const share = up.reduce((sum, x) => sum + x.share, 0);

@@ -10,13 +10,13 @@ import { aboutKey, type FoundKey, sizeOf } from './keys.ts';
 import { ask, type Nodes } from './nodes.ts';
 import type { Observer } from './observer.ts';
 
-/** Strings beyond this are shown in part, and not edited on a page, in bytes. All versions count. */
+/** A string whose versions together have more bytes than this is shown only in part, and can't be edited. */
 const WHOLE_BYTES = 2 * 1024 * 1024;
 const PART_BYTES = 64 * 1024;
 
 export interface Version {
   value: string;
-  /** Ms since 1970; 0 for a value that is too long to be read whole. */
+  /** When the version was written, in ms since 1970. It is 0 for a value that is too long to be read whole. */
   at: number;
   /** The address of the node that accepted the write, or '' if that node is no longer known. */
   node: string;
@@ -26,11 +26,11 @@ export interface Version {
 export interface ShownKey extends FoundKey {
   /** The name of the key's group, or '' if the key is in none. */
   group: string;
-  /** Bytes of a string, or items of anything else. */
+  /** The length of a string in bytes, or the number of items of a collection. */
   size: number;
-  /** Of a string: all versions, latest first; only the beginning of one that is too long. */
+  /** The versions of a string, the latest first. A string that is too long has only its beginning here. */
   versions: Version[];
-  /** '' where nothing can be settled here. */
+  /** The causal context of the versions, or '' if they can't be resolved here. */
   context: string;
 }
 
@@ -64,7 +64,7 @@ export class Versions {
     return { context, versions };
   }
 
-  /** The node that writes as this actor. */
+  /** Returns the address of the node that writes as this actor, or '' if no known node does. */
   private writer(actor: string): string {
     const { nodes } = this.observer.status;
     return nodes.find((n) => this.observer.info.get(n.id)?.['actor'] === actor)?.address ?? '';
@@ -81,7 +81,7 @@ export class Versions {
     return this.read(db, key);
   }
 
-  /** Deletes what the context covers. */
+  /** Deletes the siblings that the context covers. */
   async remove(db: number, key: string, context: string): Promise<ShownKey> {
     await ask(await this.nodes.database(db), 'DDEL', key, 'CONTEXT', context);
     return this.read(db, key);
@@ -121,9 +121,11 @@ export class Versions {
 export interface Where {
   partition: number;
   slot: number;
-  /** All replicas that answer have the same. */
+  /** True if all replicas that answer hold the same state. */
   agree: boolean;
-  /** `copy`: those with the same number hold the same; -1 for none. */
+  /**
+   * The nodes that hold the key. Nodes with the same `copy` hold the same state, and -1 means that no state is known.
+   */
   holders: { node: string; role: string; holds: string; copy: number; siblings: number; isCoordinator: boolean }[];
   hints: { owner: string; heldBy: string }[];
 }

@@ -19,19 +19,19 @@ const READ_BYTES = 1024 * 1024;
 const STAR = 0x2a;
 const DOLLAR = 0x24;
 const HASH = 0x23;
-/** A file of commands begins with a command or with a timestamp, or as much of it as has been written. */
+/** Matches the start of a file of commands, which is a command or a timestamp, even if it is only partly written. */
 const COMMANDS = /^(\*(\d|$)|#(TS:|T?S?$))/;
 
 export interface AofOptions {
-  /** The last file may end in the middle of a command, as with `aof-load-truncated yes`. */
+  /** True if the last file may end in the middle of a command, as with `aof-load-truncated yes`. */
   mayBeCut: boolean;
-  /** The usual name of a command, if the server had `rename-command`. */
+  /** Returns the original name of a command that the server has renamed with `rename-command`. */
   usualName(name: string): string;
 }
 
 const AS_USUAL: AofOptions = { mayBeCut: true, usualName: (name) => name };
 
-/** The end of a file that is not a whole command or transaction: the server died while writing it. */
+/** The end of a file that is not a whole command or transaction, because the server died while writing it. */
 interface TruncatedTail {
   cutAt: number;
   size: number;
@@ -58,7 +58,7 @@ export async function importFiles(
         `${file} has the unknown version ${version}. It can be read safely, because all its opcodes and values are known and its checksum holds`,
       );
   }
-  // commands may follow any other snapshot
+  // TTLs are shifted whenever commands may follow the snapshot, which is the case unless it is a single RDB file.
   if (files.length > 1 || !files[0].isSnapshot) targetWriter.ttlShift.begin();
   try {
     for (const one of files) await importFile(one, targetWriter, how);
@@ -90,7 +90,7 @@ async function importFile(one: RedisFile, targetWriter: TargetWriter, how: AofOp
       );
     else {
       if (!hasBegun) {
-        // a key must arrive before the commands that change it
+        // The snapshot's keys must arrive before the commands that change them.
         await targetWriter.idle();
         await targetWriter.change(['SELECT', '0']);
         hasBegun = true;
@@ -125,7 +125,7 @@ async function* partsOf({ file, isSnapshot }: RedisFile, how: AofOptions): Async
   try {
     const input = new ByteStream(stream);
     if (hasSnapshot) yield* readSnapshot(input, true);
-    // Redis does not look behind the checksum of a dump.rdb
+    // Redis ignores whatever follows the checksum of a dump.rdb, so that part is read only if it looks like commands.
     if (!isSnapshot || COMMANDS.test(textAt(file, input.consumedBytes))) yield* commandsOf(input, size, how);
   } finally {
     stream.destroy();
@@ -160,7 +160,7 @@ async function* commandsOf(input: ByteStream, size: number, how: AofOptions): As
 
 class DamagedFileError extends Error {}
 
-/** The next command; empty for an annotation, such as a timestamp. */
+/** Reads the next command. Returns an empty list for an annotation, such as a timestamp. */
 function readCommand(r: ByteReader): string[] {
   const kind = r.u8();
   if (kind === HASH) {

@@ -9,14 +9,14 @@ import { SourceLag } from './source-lag.ts';
 import { type Followers, isOf, type Source } from './sources.ts';
 import type { TargetWriter } from './target-writer.ts';
 
-/** Commands that are only about replication. */
+/** The commands that only maintain the replication link, and are not replayed. */
 const THEIRS = new Set(['ping', 'replconf']);
 
 export class ChangeStream {
   private readonly targetWriter: TargetWriter;
   readonly followers: Followers;
   private readonly source: Source;
-  /** Opens another connection to the server that imports. */
+  /** Opens another connection to the target server. */
   private readonly open: () => Promise<ToolConnection>;
   /** Resolves when all keys have their real deadlines (`ttl-shift`). */
   private current = Promise.resolve();
@@ -33,7 +33,7 @@ export class ChangeStream {
     this.source = source;
   }
 
-  /** Called after each snapshot: changes start at a whole command, in database 0. */
+  /** Resets the parser after a snapshot. The changes then start with a whole command, in database 0. */
   async begin(): Promise<void> {
     this.transaction = null;
     this.commands = [];
@@ -45,7 +45,7 @@ export class ChangeStream {
     await this.targetWriter.change(['SELECT', '0']);
   }
 
-  /** Resolves when the other server has closed the connection. */
+  /** Replays the changes, and resolves when the source has closed the connection. */
   async readFrom(replica: RedisReplica): Promise<void> {
     const { targetWriter, source, followers } = this;
     const sourceLag = new SourceLag(source.address, replica, targetWriter, (askedAt) => {
@@ -66,10 +66,10 @@ export class ChangeStream {
       for (const args of this.commands.splice(0)) await this.command(args);
       if (!targetWriter.ttlShift.isOn || !replica.isDrained || this.transaction !== null) continue;
       await targetWriter.idle();
-      // the first time, a large backlog may only just have begun to arrive
+      // When the stream is drained for the first time, a large backlog may only just have begun to arrive.
       if (++timesEmpty === 1 && !replica.isDrained) continue;
       targetWriter.ttlShift.end();
-      // changes go on meanwhile, or they would lie in the past again
+      // Changes are replayed while the deadlines are moved back, or the replay would fall behind again.
       this.current = this.moveBack().then(() => {
         this.hasRealDeadlines = true;
       });
@@ -91,19 +91,19 @@ export class ChangeStream {
     }
   }
 
-  /** One master of a Redis Cluster flushes only its own keys. */
+  /** Returns true for a flush of one master of a Redis Cluster, which removes only that master's keys. */
   private isPartialFlush(args: readonly string[]): boolean {
     return this.source.slots !== null && /^flush(all|db)$/i.test(args[0]);
   }
 
-  /** What comes next lies in the past: a snapshot, or what a broken link has held up. */
+  /** Starts shifting TTLs before old data is replayed, such as a snapshot or the changes that a broken link held up. */
   async fallBehind(): Promise<void> {
     await this.current;
     this.hasRealDeadlines = false;
     this.targetWriter.ttlShift.begin();
   }
 
-  /** Nothing more comes. */
+  /** Gives the keys their real deadlines after the last change has been replayed. */
   async end(): Promise<void> {
     await this.current;
     if (!this.targetWriter.ttlShift.isOn || this.targetWriter.isGone) return;

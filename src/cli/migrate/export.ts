@@ -63,7 +63,7 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
           printProgress(`${keyName(read.key)}: ${unfit}`);
           continue;
         }
-        // a stream has the latest form only if it needs that
+        // A stream is written in the latest format only if it has idempotent producers, which need that format.
         const plain = withoutProducers(read);
         const hasProducers = plain.whyNoProducers === NO_PRODUCERS;
         const part = hasProducers ? read : plain;

@@ -33,7 +33,7 @@ import { limitsOf, watchEvictions } from './target-limits.ts';
 import { NoDatabaseError, TargetWriter } from './target-writer.ts';
 import { TrackingMirror } from './tracking-mirror.ts';
 
-/** How often progress is shown: on a terminal, and in a log. */
+/** How often progress is shown on a terminal and in a log, in ms. */
 const SHOW_MS = 1000;
 const LOG_MS = 10_000;
 /** The pause before reconnecting to an unreachable server, in ms. */
@@ -54,7 +54,7 @@ export interface ImportOptions extends Target {
   sourceInsecure?: boolean;
 }
 
-/** The options for TLS apply to the source too, except where it has its own. */
+/** Returns the TLS options for the source. They are those for the target, unless a `--source-*` option is given. */
 function sourceTls(options: ImportOptions): TlsChoices {
   const { sourceCacert, sourceCert, sourceKey, sourceSni, sourceInsecure } = options;
   return {
@@ -94,7 +94,7 @@ async function open(options: Target) {
   return node;
 }
 
-/** Connects to the importing server, and calls `give` with what writes to it. */
+/** Connects to the target server, and calls `give` with a writer for it. */
 async function withTargetWriter(
   options: ImportOptions,
   give: (targetWriter: TargetWriter) => Promise<void>,
@@ -192,7 +192,7 @@ async function mirror(
   }
 }
 
-/** Does the copy have keys in the slots of this source? */
+/** Returns true if the target has keys in the slots of this source. */
 async function hasOthers(source: Source, copy: KeyReader): Promise<boolean> {
   for (const db of await copy.databases())
     for await (const names of copy.names(db)) if (names.some((name) => isOf(source, name))) return true;
@@ -216,7 +216,10 @@ async function* snapshotOf({ address }: Source, replica: RedisReplica): AsyncGen
     else if (listed.indexes.length + listed.unread.length === 0) yield part;
 }
 
-/** Copies a server as its replica. Returns false if it takes none. @param changes null if they are not followed */
+/**
+ * Copies a server by acting as its replica. Returns false if the server must be read key by key instead.
+ * @param changes null if changes are not followed
+ */
 async function beReplica(source: Source, targetWriter: TargetWriter, changes: ChangeStream | null): Promise<boolean> {
   let replica: RedisReplica;
   try {
@@ -275,9 +278,7 @@ async function beReplica(source: Source, targetWriter: TargetWriter, changes: Ch
   }
 }
 
-/**
- * Connects again, to continue where the last replica stopped. Tries until it works; null when following was stopped.
- */
+/** Reconnects to continue at the given position. Retries until that works, and returns null if following is stopped. */
 async function reconnect(source: Source, from: Position, followers: Followers): Promise<RedisReplica | null> {
   while (!followers.isStopped) {
     await sleep(AGAIN_MS);
@@ -287,7 +288,9 @@ async function reconnect(source: Source, from: Position, followers: Followers): 
   return null;
 }
 
-/** Takes a new snapshot: its keys replace those that are here, and keys that it lacks are removed. */
+/**
+ * Copies a new snapshot. Its keys replace those of the target, and the source's keys that it lacks are removed there.
+ */
 async function resyncFully(replica: RedisReplica, targetWriter: TargetWriter, source: Source): Promise<void> {
   const there = new Set<string>();
   targetWriter.replaces = targetWriter.isMirror = true;

@@ -19,7 +19,7 @@ export interface IndexTarget {
   leaveOut(what: string, why: string): void;
 }
 
-/** The target has refused a command. */
+/** Thrown when the target has refused a command. */
 class RefusalError extends Error {}
 
 const idOf = ({ db, name }: IndexName) => `${db} ${name}`;

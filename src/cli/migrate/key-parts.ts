@@ -16,29 +16,29 @@ import { EMPTY_STREAM, readStreamEnd, withReleased, writeStreamEnd } from '../..
 import { kindOf, RDB, STREAMS } from '../../rdb/values.ts';
 import { partsOfModuleValue } from './module-parts.ts';
 
-/** The most elements in one command, and what each takes there beside its bytes. */
+/** The most elements in one command, and the bytes that each word takes in addition to its content. */
 const MAX_ELEMENTS = 2000;
 const WORD_BYTES = 16;
 
 export interface KeyParts {
-  /** What `RESTORE` makes the key of, without its frame. */
+  /** The value from which `RESTORE` creates the key, without the version and checksum of a `DUMP` payload. */
   seed: Buffer;
-  /** Makes the key anew, if the seed has only taken its name. */
+  /** The command that creates the real key, if the seed has only reserved the key's name. */
   create?: string[];
   commands: Iterable<string[]>;
-  /** Of a stream. */
+  /** True if the key is a stream whose idempotent producers can't be copied. */
   hasLostProducers?: boolean;
-  /** Of a string. */
+  /** The length in bytes, if the key is a string. */
   length?: number;
 }
 
 export interface PartRules {
   key: string;
-  /** About the size of a command. */
+  /** The approximate size of one command, in bytes. */
   partBytes: number;
-  /** Otherwise the server is only sent what Redis 7.0 knows of streams. */
+  /** True if the target knows the latest features of streams. Otherwise it is sent only what Redis 7.0 knows. */
   hasLatestStreams: boolean;
-  /** The deadline to write for that of a field; 0 for none. */
+  /** Converts a field's deadline into the one to write, which is 0 for none. */
   fieldDeadline(deadline: number): number;
 }
 
@@ -49,7 +49,10 @@ const TYPES: Readonly<Record<number, { kind: number; add: string }>> = {
   [HASH]: { kind: RDB.hash, add: 'HSET' },
 };
 
-/** Null for a hash whose fields have all expired. Throws TruncatedError for a damaged value, now or later. */
+/**
+ * Splits a dumped value into parts. Returns null for a hash whose fields have all expired. A damaged value throws
+ * `TruncatedError`, either here or while the commands are generated.
+ */
 export function partsOfValue(value: Buffer, version: number, rules: PartRules): KeyParts | null {
   const r = new ByteReader(value, 1);
   const kind = kindOf(value[0], version);
@@ -73,7 +76,7 @@ export function partsOfString(text: string, { key, partBytes }: PartRules): KeyP
   return { seed: seedOf(RDB.string, (w) => writeString(w, '')), commands: commands(), length: text.length };
 }
 
-/** Null if none is left. */
+/** Splits the elements of a collection into parts. Returns null if all elements have expired. */
 export function partsOfElements({ type, all }: Elements, rules: PartRules): KeyParts | null {
   const rest = unexpired(all, rules);
   const next = rest.next();
@@ -136,8 +139,8 @@ function* expireFields(key: string, batch: readonly Element[]): Generator<string
 }
 
 /**
- * `XCLAIM` only makes an entry pending that is there. So a pending entry that was deleted is added without its content,
- * and deleted again.
+ * Splits a stream into parts. `XCLAIM` can only make an existing entry pending, so a pending entry that was deleted is
+ * added without its content, and then deleted again.
  */
 function partsOfStream(value: Buffer, edition: number, { key, hasLatestStreams }: PartRules): KeyParts {
   const behind = new ByteReader(value, 1);
@@ -179,7 +182,7 @@ function partsOfStream(value: Buffer, edition: number, { key, hasLatestStreams }
         for (const { id, count } of released)
           yield ['XNACK', key, group, 'FAIL', 'IDS', '1', idText(id), 'RETRYCOUNT', String(shownCount(count)), 'FORCE'];
     }
-    // unlike XDEL, trimming leaves the highest deleted id alone
+    // Unlike `XDEL`, trimming does not change the stream's highest deleted id.
     if (standIns.length > 0) yield ['XTRIM', key, ...(first === null ? ['MAXLEN', '0'] : ['MINID', idText(first)])];
     for (const id of standIns) if (first !== null && id > first) yield ['XDEL', key, idText(id)];
     const highest = deleted === FIRST_ID ? [] : ['MAXDELETEDID', idText(deleted)];

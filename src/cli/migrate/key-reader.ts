@@ -10,22 +10,27 @@ import { readLargeValue } from './large-values.ts';
 import { readWithoutDump } from './plain-reads.ts';
 
 const SCAN_KEYS = 500;
-/** Databases that are asked for at once. */
+/** The sizes of this many databases are requested at once. */
 const DATABASES = 16;
-/** Values that are requested at once. */
+/** At most this many values are requested at once. */
 const VALUES = 100;
-/** Their size together, in bytes. A larger collection is read in pages. */
+/**
+ * The values that are requested at once take at most this many bytes. A collection above `PAGED_BYTES` is read in
+ * pages.
+ */
 const VALUES_BYTES = 8 * 1024 * 1024;
 const PAGED_BYTES = 32 * 1024 * 1024;
 
-/** A connection that is logged in. */
+/** Opens a binary connection, and logs in if the address has a password. */
 export async function login(address: Address): Promise<ToolConnection> {
   const { user, password } = address;
   const words = password === '' ? undefined : [...(user === '' ? [] : [user]), password];
   return ToolConnection.to(address, words, CONNECT_MS, true);
 }
 
-/** Has a node of Gramme list and serve the keys of all nodes on this connection. False if the server does not do that. */
+/**
+ * Asks a node of Gramme to list and serve the keys of all nodes on this connection. Resolves with false if it refuses.
+ */
 export function askForAllKeys(server: Pick<ToolConnection, 'call'>): Promise<boolean> {
   return server.call('DYNAMO', 'ALLKEYS').then(
     () => true,
@@ -35,7 +40,7 @@ export function askForAllKeys(server: Pick<ToolConnection, 'call'>): Promise<boo
 
 const missing = (db: number, key: string): SnapshotKey => ({ db, key, deadline: 0, value: null, version: RDB_VERSION });
 
-/** Returns true if the key does not exist. A key that exists but can't be read has no value either, and a reason. */
+/** Returns true if the key does not exist. A key that exists but can't be read also lacks a value, but has a reason. */
 export const isMissing = ({ value, why }: SnapshotKey): boolean => value === null && why === undefined;
 
 export class KeyReader {
@@ -51,7 +56,7 @@ export class KeyReader {
     this.pagedBytes = pagedBytes;
   }
 
-  /** Databases that have keys. */
+  /** Returns the databases that have keys. */
   async databases(): Promise<number[]> {
     if (this.isOurs === null) {
       this.isOurs = infoFields(String(await this.server.call('INFO', 'server')))['gramme_version'] !== undefined;
@@ -62,7 +67,9 @@ export class KeyReader {
     return Object.keys(fields).map((name) => Number(name.slice(2)));
   }
 
-  /** For Gramme: `INFO` counts the keys of one node, `DBSIZE` those of the whole cluster. */
+  /**
+   * Finds the databases of Gramme by `DBSIZE`, which counts the whole cluster's keys, whereas `INFO` counts one node's.
+   */
   private async databasesOfAll(): Promise<number[]> {
     const found: number[] = [];
     for (let first = 0; ; first += DATABASES) {
@@ -86,12 +93,12 @@ export class KeyReader {
   }
 
   /**
-   * Yields all libraries, indexes and keys. This is no snapshot: a key that changes meanwhile is given in its old or its
-   * new state.
+   * Yields all libraries, indexes and keys. This is no snapshot: a key that changes meanwhile is given in its old or
+   * its new state.
    */
   async *readAll(): AsyncGenerator<SnapshotPart> {
     const libraries = await this.server.call('FUNCTION', 'LIST', 'WITHCODE').catch((error: Error) => {
-      // FUNCTION exists since Redis 7.0
+      // Servers before Redis 7.0 lack `FUNCTION`, which needs no warning.
       if (!/unknown command/i.test(error.message)) printProgress(`functions are left out: ${error.message}`);
       return [];
     });
@@ -102,7 +109,7 @@ export class KeyReader {
         for await (const key of this.values(db, names)) if (!isMissing(key)) yield key;
   }
 
-  /** The names of a database's keys, in batches. */
+  /** Yields the names of a database's keys, in batches. */
   async *names(db: number): AsyncGenerator<string[]> {
     for (let cursor = '0', isFirst = true; isFirst || cursor !== '0'; isFirst = false) {
       await this.server.call('SELECT', String(db));
@@ -112,7 +119,7 @@ export class KeyReader {
     }
   }
 
-  /** These keys as they are now, in the same order. Keys that do not exist are among them (`isMissing`). */
+  /** Yields the current values of these keys, in the same order. Keys that do not exist are included (`isMissing`). */
   async *values(db: number, names: readonly string[]): AsyncGenerator<SnapshotKey> {
     await this.server.call('SELECT', String(db));
     for (let i = 0; i < names.length; i += VALUES) {
@@ -139,7 +146,7 @@ export class KeyReader {
       this.usageOf(key),
       this.isOurs && this.server.call('TYPE', key).catch(() => null),
     ]);
-    // the empty pages of our filters take no memory, but are in their dumps
+    // The empty pages of Gramme's Bloom filters take no memory, but are part of their dumps.
     return type === TYPE_NAMES[BLOOM] ? this.server.call('BF.INFO', key, 'SIZE').then(Number, () => usage) : usage;
   }
 
@@ -158,7 +165,7 @@ export class KeyReader {
     return deadline === null ? missing(db, key) : paged && { db, key, deadline, ...paged };
   }
 
-  /** One that can't be read in pages is left to `DUMP`, which is of one moment, or fails. */
+  /** Reads a large key in pages. If that is impossible, it uses `DUMP`, which gives a consistent value or fails. */
   private async largeValue(db: number, key: string, bytes: number): Promise<SnapshotKey> {
     const paged = await this.inPages(db, key, bytes);
     if (paged !== null) return paged;
@@ -170,20 +177,20 @@ export class KeyReader {
 
   private async value(db: number, key: string): Promise<SnapshotKey> {
     const [dump, deadline] = await Promise.all([this.server.call('DUMP', key), this.deadline(key)]);
-    // the key may have been deleted between the two commands
+    // The key may have been deleted between the two commands.
     if (dump === null || deadline === null) return missing(db, key);
     const known = valueIn(Buffer.from(String(dump), 'latin1'));
     return { db, key, deadline, ...(known ?? (await readWithoutDump((...args) => this.server.call(...args), key))) };
   }
 
-  /** A key's deadline, 0 for none; null when the key does not exist. */
+  /** Returns a key's deadline, which is 0 if the key does not expire. Returns null if the key does not exist. */
   private async deadline(key: string): Promise<number | null> {
     if (this.tellsDeadlines) {
       try {
         const at = Number(await this.server.call('PEXPIRETIME', key));
         return at === -2 ? null : Math.max(0, at);
       } catch (error) {
-        // PEXPIRETIME exists since Redis 7.0. PTTL is less exact: its answer is late by the time it travels
+        // Servers before Redis 7.0 lack `PEXPIRETIME`. `PTTL` is less exact, because its reply ages in transit.
         if (!/unknown command/i.test((error as Error).message)) throw error;
         this.tellsDeadlines = false;
       }
@@ -192,7 +199,7 @@ export class KeyReader {
     return left === -2 ? null : left < 0 ? 0 : Date.now() + left;
   }
 
-  /** Which of these keys do not exist? */
+  /** Returns those of the keys that do not exist. */
   async findMissing(db: number, names: readonly string[]): Promise<string[]> {
     await this.server.call('SELECT', String(db));
     const found = await Promise.all(names.map((key) => this.server.call('EXISTS', key)));

@@ -31,10 +31,10 @@ import type { Reply, ToolConnection } from '../client/connection.ts';
 import { listOf, pairs } from '../client/node-options.ts';
 import { writeElement } from './key-parts.ts';
 
-/** About the size of a page, and the most elements in one. */
+/** The approximate size of a page in bytes, and the most elements in one. */
 const PAGE_BYTES = 1024 * 1024;
 const PAGE_ELEMENTS = 2000;
-/** How often a key is read that changes meanwhile. */
+/** A key that changes while it is read is tried this many times. */
 const TRIES = 2;
 
 const LENGTHS: Readonly<Record<string, string>> = {
@@ -48,13 +48,16 @@ const LENGTHS: Readonly<Record<string, string>> = {
 export type Call = ToolConnection['call'];
 
 export interface DumpedValue {
-  /** Without its frame. */
+  /** The encoded value, without the version and checksum of a `DUMP` payload. */
   value: Buffer;
   version: number;
   whyNoProducers?: string;
 }
 
-/** Null if it is no collection, or keeps changing. @param bytes about its size */
+/**
+ * Reads a collection or a Bloom filter in pages. Returns null if the key has another type, or keeps changing.
+ * @param bytes the key's approximate size
+ */
 export async function readLargeValue(call: Call, key: string, bytes: number): Promise<DumpedValue | null> {
   for (let tries = 0; tries < TRIES; tries++) {
     await call('WATCH', key);
@@ -79,7 +82,7 @@ export async function readLargeValue(call: Call, key: string, bytes: number): Pr
   return null;
 }
 
-/** A Bloom filter; null if its chunks do not add up. */
+/** Reads a Bloom filter with `BF.SCANDUMP`. Returns null if the chunks do not fit together. */
 async function readChunks(call: Call, key: string): Promise<DumpedValue | null> {
   const chunkAt = (cursor: number) => call('BF.SCANDUMP', key, String(cursor)) as Promise<[number, string]>;
   const layers = readHeader((await chunkAt(0))[1]);
@@ -126,7 +129,10 @@ export function elementsIn(type: string, words: readonly string[]): Element[] {
   });
 }
 
-/** Encodes elements. @param deadlines of the fields of a hash; null if none of its fields has one */
+/**
+ * Encodes the elements of one page.
+ * @param deadlines the deadlines of a hash's fields; null if none of the hash's fields has one
+ */
 export function encodePage(page: readonly Element[], deadlines: readonly number[] | null): Buffer {
   return bytesOf((w) => {
     for (const [i, element] of page.entries()) {
@@ -140,7 +146,7 @@ export function encodePage(page: readonly Element[], deadlines: readonly number[
 export function joinPages(type: string, count: number, pages: readonly Buffer[], isTimed: boolean): DumpedValue {
   const head = bytesOf((w) => {
     w.u8(isTimed ? RDB.timedFields : RDB[type as 'list' | 'set' | 'zset' | 'hash']);
-    // deadlines are written as their distance from this time, plus one
+    // Each deadline is stored as its distance from this base time, plus one. With base 1, that is the deadline itself.
     if (isTimed) writeTime(w, 1);
     writeLength(w, count);
   });
@@ -171,7 +177,7 @@ class Pages {
     this.count = count;
   }
 
-  /** Null if the pages do not add up to its length. */
+  /** Reads a list, set, sorted set or hash. Returns null if the pages do not add up to the collection's length. */
   async collection(type: string): Promise<DumpedValue | null> {
     const isTimed = type === 'hash' && (await this.hasDeadlines());
     const parts: Buffer[] = [];

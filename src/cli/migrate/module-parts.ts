@@ -9,7 +9,7 @@ import { readModuleType } from '../../rdb/modules.ts';
 import { RDB } from '../../rdb/values.ts';
 import type { KeyParts, PartRules } from './key-parts.ts';
 
-/** What an element takes in a command beside its bytes, and the most elements in one. */
+/** The bytes that an element takes in a command in addition to its content, and the most elements in one command. */
 const WORD_BYTES = 16;
 const MAX_ELEMENTS = 2000;
 
@@ -21,7 +21,9 @@ export function partsOfModuleValue(value: Buffer, rules: PartRules): KeyParts {
   throw new TruncatedError();
 }
 
-/** Even an empty filter has all its bits in a dump. So an empty string takes the key first. */
+/**
+ * Splits a Bloom filter into chunks. The seed is an empty string, because even an empty filter's dump has all its bits.
+ */
 function partsOfFilter({ layers, bits }: DumpedFilter, { key, partBytes }: PartRules): KeyParts {
   function* commands() {
     let cursor = 1;
@@ -37,7 +39,7 @@ function partsOfFilter({ layers, bits }: DumpedFilter, { key, partBytes }: PartR
 
 function partsOfDocument(whole: string, { key, partBytes }: PartRules): KeyParts {
   const isLong = (text: string) => text.length > partBytes && isContainer(text);
-  /** A long container is written empty, and then filled. */
+  /** Returns the text that is written first for a value. A long container is written empty, and then filled. */
   const begun = (text: string) => (isLong(text) ? text[0] + text.at(-1) : text);
 
   function* fill(path: string, text: string): Generator<string[]> {

@@ -18,7 +18,7 @@ import { bytesOfCommand, type Limit } from './target-limits.ts';
 export const UNFINISHED_MS = 60_000;
 /** The TTL is renewed after a part's worth of bytes, or after this many commands. */
 const RENEWAL_COMMANDS = 1000;
-/** The memory that the target needs for an argument of a part beside its bytes, roughly. */
+/** The approximate bytes of memory that the target needs for each argument of a part, in addition to its content. */
 const STORED_WORD_BYTES = 20;
 const STAGING_MARK = '.gramme-staging-';
 const STAGING_ID_BYTES = 6;
@@ -35,7 +35,7 @@ export interface PartsConnection {
   askAtomically(commands: readonly string[][]): Promise<Reply>;
 }
 
-/** The key would take more memory than the target has for renaming it. */
+/** Signals that the key would take more memory than the target has for renaming it. */
 export class RenameLimitError extends Error {
   constructor({ bytes, name }: Limit) {
     super(`it is too large to be renamed there: the limit is ${bytes} bytes, ${name}`);
@@ -44,7 +44,8 @@ export class RenameLimitError extends Error {
 
 /**
  * Returns a new name for the staging key of `key`. The name begins with `key`, so it is in the same key group and
- * matches the same ACL prefixes. It also has the same slot, so the value does not move between nodes when it is renamed.
+ * matches the same ACL prefixes. It also has the same slot, so the value does not move between nodes when it is
+ * renamed.
  */
 export function stagingKeyOf(key: string): string {
   const start = `${key}${STAGING_MARK}${randomBytes(STAGING_ID_BYTES).toString('hex')}-`;
@@ -52,7 +53,7 @@ export function stagingKeyOf(key: string): string {
   for (let n = 0; ; n++) if (slotOf(start + n) === slot) return start + n;
 }
 
-/** `EXEC` and `BF.MADD` have their errors among their replies. */
+/** Returns the error in a reply, if there is one. `EXEC` and `BF.MADD` report errors as elements of their reply. */
 export function errorIn(reply: Reply): Error | undefined {
   return (Array.isArray(reply) ? reply : [reply]).find((x) => x instanceof Error);
 }
@@ -68,7 +69,10 @@ export class PartsWriter {
     this.name = name;
   }
 
-  /** @param limit the writer gives up when the key has grown beyond it */
+  /**
+   * Sends all parts of the key.
+   * @param limit the size of the key at which the writer gives up; null for none
+   */
   async addParts({ create, commands }: KeyParts, partBytes: number, limit: Limit | null): Promise<Error | null> {
     const { connection, name } = this;
     const expire = ['PEXPIRE', name, String(UNFINISHED_MS)];
@@ -96,7 +100,10 @@ export class PartsWriter {
     return renew();
   }
 
-  /** Gives a key that was written in place its final TTL. @param deadline in ms since 1970; 0 for none */
+  /**
+   * Gives a key that was written in place its final TTL.
+   * @param deadline the expiry time in ms since 1970; 0 for none
+   */
   finishInPlace(deadline: number): Promise<Error | null> {
     return this.confirm(this.finalTtl(deadline));
   }

@@ -7,32 +7,35 @@ import { type Address, CONNECT_MS } from '../client/node-options.ts';
 import { ByteStream } from '../redis-files/byte-stream.ts';
 import { Spool } from './spool.ts';
 
-/** The release that we claim to be: Valkey sends a snapshot that it can read. Redis ignores it. */
+/**
+ * The release that this replica announces, so that Valkey sends a snapshot which that release can read. Redis ignores
+ * it.
+ */
 const VALKEY_RELEASE = '9.0.0';
 /** How often the replication offset is acknowledged to the server, in ms. */
 const ACK_MS = 1000;
-/** After this many of those without a byte the link counts as dead, as with Redis's `repl-timeout`. */
+/** The link counts as dead after this many intervals of `ACK_MS` without a byte, as with Redis's `repl-timeout`. */
 const SILENT_ACKS = 60;
 /** The length of the end marker that follows a snapshot whose size the server did not know in advance. */
 const MARK_BYTES = 40;
 
-/** How far a replica is in a server's stream of changes. */
+/** A replica's position in a server's replication stream. */
 export interface Position {
   id: string;
   offset: number;
 }
 
 export class RedisReplica {
-  /** This replica continues where an earlier one stopped: there is no snapshot. */
+  /** True if this replica continues where an earlier one stopped, so that no snapshot is sent. */
   goesOn = false;
-  /** The id of the stream of changes. */
+  /** The replication id of the server's stream. */
   private id = '';
-  /** Begins with the snapshot; what follows is read through `change-stream`. */
+  /** The bytes from the server, which begin with the snapshot. `change-stream` reads the commands that follow it. */
   readonly input: ByteStream;
   private readonly spool = new Spool();
   private readonly socket: net.Socket;
   private hasMark = false;
-  /** Bytes of the stream of changes that have been used, as the server counts them. */
+  /** The replication offset up to which the stream has been consumed. */
   private offset = 0;
   private isAccepted = false;
   private silentAcks = 0;
@@ -50,8 +53,9 @@ export class RedisReplica {
   }
 
   /**
+   * Connects to a server, and asks it for its replication stream.
    * @param from where an earlier replica stopped; the server continues there if it still can
-   * @throws Refused when the server does not accept this replica
+   * @throws SourceRefusalError if the server does not accept this replica
    */
   static async open(address: Address, from: Position | null = null): Promise<RedisReplica> {
     const replica = new RedisReplica(await dial(address, CONNECT_MS));
@@ -68,7 +72,9 @@ export class RedisReplica {
     this.socket.write(`*${args.length}\r\n${args.map((a) => `$${Buffer.byteLength(a)}\r\n${a}\r\n`).join('')}`);
   }
 
-  /** The next line that is not empty. Empty lines only show that the server is still at work. */
+  /**
+   * Reads the next line that is not empty. The server sends empty lines as keep-alives while it prepares a snapshot.
+   */
   private line(): Promise<string> {
     return this.input.parse((r) => {
       for (;;) {
@@ -128,12 +134,12 @@ export class RedisReplica {
     return !this.socket.destroyed;
   }
 
-  /** Everything that has arrived has been used. */
+  /** True if all bytes that have arrived have been read. */
   get isDrained(): boolean {
     return this.spool.isEmpty;
   }
 
-  /** The bytes that follow the snapshot, until the server closes the connection or `close` is called. */
+  /** Yields the bytes that follow the snapshot, until the server closes the connection or `close` is called. */
   async *changes(): AsyncGenerator<Buffer> {
     if (this.hasMark) await this.input.parse((r) => r.skip(MARK_BYTES));
     this.acknowledge();
@@ -150,5 +156,5 @@ export class RedisReplica {
   }
 }
 
-/** The server answered with an error. */
+/** Thrown when the source has replied with an error. */
 export class SourceRefusalError extends Error {}

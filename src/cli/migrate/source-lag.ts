@@ -11,13 +11,15 @@ import type { RedisReplica } from './redis-replica.ts';
 import type { TargetWriter } from './target-writer.ts';
 
 /**
- * In ms: the pause between two requests to the source, the pause between two checks of the copied offset, and the
- * timeout for a reply.
+ * The pause between two requests to the source, the pause between two checks of the copied offset, and the timeout for
+ * a reply, all in ms.
  */
 const ASK_MS = 250;
 const LOOK_MS = 10;
 const ANSWER_MS = 5000;
-/** A user who may only replicate gets such an answer. It still shows that the server is there. */
+/**
+ * Matches the errors that a user gets who may only replicate. Such an error still shows that the server is reachable.
+ */
 const NOT_TOLD = /^(NOPERM|ERR unknown command)/;
 
 export class SourceLag {
@@ -68,7 +70,7 @@ export class SourceLag {
       return '';
     });
     const { master_replid: id, master_repl_offset: offset } = infoFields(String(text));
-    // another server has its address now
+    // A different replication id means that another server now has the source's address.
     if (id !== undefined && id !== replica.position.id) return;
     const isHere = () => (offset === undefined ? replica.isDrained : replica.position.offset >= Number(offset));
     while (this.isOn && !isHere()) await sleep(LOOK_MS);

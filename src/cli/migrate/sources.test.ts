@@ -16,7 +16,7 @@ test('all sources must have been heard since the last one caught up', (t) => {
   assert.equal(said(), 'up to date');
   followers.onSourceLost(a);
   followers.onCaughtUp(b, now);
-  // an answer from long ago, whose changes have only now been copied
+  // This confirmation is old, because the changes before it have only now been copied.
   followers.onCaughtUp(a, now - 60_000);
   assert.equal(said(), 'up to date,behind a');
 });

@@ -10,7 +10,7 @@ import { askForAllKeys, login } from './key-reader.ts';
 
 export interface Source {
   address: Address;
-  /** The slots that it serves, as flags; null for all. */
+  /** One flag for each slot, which is 1 if the source serves that slot. It is null if the source serves all slots. */
   slots: Uint8Array | null;
 }
 
@@ -20,7 +20,7 @@ export function isOf({ slots }: Source, key: string): boolean {
 
 export const nameOf = ({ address }: Source): string => `${address.host}:${address.port}`;
 
-/** The server at this address, or all masters of its cluster. A node of Gramme answers for all others. */
+/** Returns the server at this address, or all masters of its Redis Cluster. One node of Gramme serves all keys. */
 export async function sourcesAt(address: Address): Promise<Source[]> {
   const server = await login(address);
   try {
@@ -29,7 +29,7 @@ export async function sourcesAt(address: Address): Promise<Source[]> {
     const masters = new Map<string, Source>();
     for (const range of (await server.call('CLUSTER', 'SLOTS')) as [number, number, Reply[]][]) {
       const [first, last, [host, port]] = range;
-      // a node that does not know its own address leaves it out
+      // A node that does not know its own address reports an empty host.
       const found = { ...address, host: String(host ?? '') || address.host, port: Number(port) };
       const name = `${found.host}:${found.port}`;
       const source = masters.get(name) ?? { address: found, slots: new Uint8Array(SLOTS) };
@@ -48,7 +48,7 @@ export async function isGramme({ address }: Source): Promise<boolean> {
   return askForAllKeys(server).finally(() => server.close());
 }
 
-/** What a source had this many ms ago must have been copied, or it is not up to date. */
+/** The copy becomes up to date only by a confirmation that is at most this many ms old. */
 const FRESH_MS = 2000;
 /** The copy no longer counts as up to date when a source was last confirmed this many ms ago. */
 const STALE_MS = 5000;
@@ -57,12 +57,12 @@ const LOOK_MS = 500;
 /** Knows how far the sources have been copied, reports when all are up to date, and stops them together. */
 export class Followers {
   isStopped = false;
-  /** What the sources are copied by. */
+  /** The writers that copy the sources. Their failures are counted in the message that the copy is up to date. */
   readonly writers: { readonly failed: number }[] = [];
   private isUpToDate = false;
   private readonly sources: readonly Source[];
   /**
-   * For each responding source: since when it has been caught up, and the time up to which all its changes have been
+   * The time since which each responding source has been caught up, and the time up to which all its changes have been
    * copied. Both are times of `performance.now`.
    */
   private readonly copied = new Map<Source, { since: number; upTo: number }>();
@@ -72,7 +72,10 @@ export class Followers {
     this.sources = sources;
   }
 
-  /** A source has been copied, and its changes are followed from now on. @param end called to stop following */
+  /**
+   * Registers a source that has been copied, and whose changes are followed from now on.
+   * @param end called to stop following
+   */
   add(end: () => void): void {
     if (this.stopListeners.length === 0) {
       process.once('SIGINT', () => this.stop());
@@ -82,13 +85,13 @@ export class Followers {
     if (this.isStopped) end();
   }
 
-  /** A source was asked at this moment and has answered, and all that it had then is here. */
+  /** Records that everything which the source had at the time `askedAt` has been copied. */
   onCaughtUp(source: Source, askedAt: number): void {
     const { copied } = this;
     if (!this.isUpToDate && performance.now() - askedAt > FRESH_MS) return;
     copied.set(source, { since: copied.get(source)?.since ?? askedAt, upTo: askedAt });
     if (this.isUpToDate || this.isStopped || copied.size < this.sources.length) return;
-    // the others may have fallen silent while this one caught up
+    // The other sources may have fallen silent while this one caught up, so all must be confirmed for a common time.
     const last = maxOf([...copied.values()].map(({ since }) => since));
     if ([...copied.values()].some(({ upTo }) => upTo < last)) return;
     this.isUpToDate = true;
@@ -100,7 +103,7 @@ export class Followers {
     );
   }
 
-  /** A source can't be followed at the moment. */
+  /** Records that a source can't be followed at the moment. */
   onSourceLost(source: Source): void {
     this.copied.delete(source);
     if (this.isUpToDate && !this.isStopped)

@@ -20,11 +20,11 @@ export class Spool {
     const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'gramme-import-'));
     const name = path.join(directory, 'spool');
     this.file = fs.openSync(name, 'w+');
-    // the open file has no name any more, so it is gone when the process ends, however that happens
+    // The file is unlinked while it is open, so that it disappears however the process ends.
     fs.rmSync(directory, { recursive: true });
   }
 
-  /** Has everything been read? */
+  /** True if all appended bytes have been read. */
   get isEmpty(): boolean {
     return this.read === this.written;
   }
@@ -36,14 +36,14 @@ export class Spool {
     this.wake();
   }
 
-  /** Nothing more will come. */
+  /** Marks the end of the input. A failure is thrown to the reader after the remaining bytes. */
   end(failure: Error | null = null): void {
     this.ended = true;
     this.failure ??= failure;
     this.wake();
   }
 
-  /** Everything that has been appended, and will be until `end`. */
+  /** Yields the appended bytes as they arrive, until `end` is called. */
   async *chunks(): AsyncGenerator<Buffer> {
     for (;;) {
       if (this.isEmpty) {

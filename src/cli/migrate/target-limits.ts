@@ -7,13 +7,15 @@ import { COMMAND_SHARE, MIN_COMMAND_BYTES } from '../../base/limits.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { connectTo, infoFields, listOf, pairs, sleep, type Target } from '../client/node-options.ts';
 
-/** The longest argument that the tool can send: its command is one string. */
+/** The most bytes that the tool can send in one command, because it builds each command as one JavaScript string. */
 const MAX_TOOL_BYTES = 511 * 1024 * 1024;
-/** How long a node has to answer, how long to evict what is above its limit, and how often it is asked, in ms. */
+/**
+ * The timeout for a node's reply, the time that it has to evict keys above its limit, and the polling interval, in ms.
+ */
 const ANSWER_MS = 5000;
 const SETTLE_MS = 30_000;
 const LOOK_MS = 200;
-/** What a command takes beside its arguments, at most, for each of them. */
+/** The most bytes that the protocol adds to a command for each of its arguments. */
 const WORD_BYTES = 16;
 /** While Gramme renames a key, its memory holds the staging key, the copy, and the value that is replaced. */
 const RENAME_COPIES = 3;
@@ -22,16 +24,16 @@ const MAX_RENAMED_BYTES = 512 * 1024 * 1024;
 
 export interface Limit {
   bytes: number;
-  /** What sets it. */
+  /** The name of the setting or rule that sets the limit. */
   name: string;
 }
 
 export interface TargetLimits {
-  /** For an argument, and for a string. */
+  /** The limit for one argument, and for the length of a string. */
   argument: Limit;
-  /** For what a client has sent and the server has not run yet. */
+  /** The limit for the commands that a client has sent and the server has not run yet. */
   input: Limit;
-  /** For a key that `RENAME` moves; null if its size does not matter. */
+  /** The limit for a key that `RENAME` moves, or null if the key's size does not matter. */
   rename: Limit | null;
 }
 
@@ -46,7 +48,7 @@ export const bytesOfCommand = (args: readonly string[]) =>
 
 const lowestOf = (limits: Limit[]) => limits.reduce((a, b) => (b.bytes < a.bytes ? b : a));
 
-/** Redis renames a key without touching its value. Gramme copies the value, and needs memory for that. */
+/** Returns the limit for renaming a key. Redis has none, but Gramme copies the value and needs memory for that. */
 async function renameLimitOf(node: Pick<ToolConnection, 'call'>): Promise<Limit | null> {
   const info = infoFields(String(await node.call('INFO').catch(() => '')));
   if (info['gramme_version'] === undefined) return null;
@@ -85,10 +87,10 @@ export const exceeds = (what: string, bytes: number, limit: Limit) =>
 type Info = Record<string, string>;
 
 const mayEvict = (info: Info) => Number(info['maxmemory']) > 0 && info['maxmemory_policy'] !== 'noeviction';
-/** Gramme evicts in the background. */
+/** Returns true if the server is about to evict keys. Gramme evicts in the background. */
 const isOver = (info: Info) => mayEvict(info) && Number(info['used_memory_dataset']) > Number(info['maxmemory']);
 
-/** The `INFO` of each member that can be reached, by its id; only the server's own if it does not evict. */
+/** Returns the `INFO` of each reachable member, by its id. If the server does not evict, only its own is returned. */
 async function infosOf(node: ToolConnection, target: Target): Promise<Map<string, Info>> {
   const infoOf = async (one: ToolConnection) => infoFields(String(await one.call('INFO', 'everything')));
   const own = await infoOf(node).catch((): Info => ({}));

@@ -31,13 +31,16 @@ import {
 import { bytesOfCommand, exceeds, NO_LIMITS, type TargetLimits } from './target-limits.ts';
 import { TtlShift } from './ttl-shift.ts';
 
-/** How many commands may wait for replies, and how many bytes of them. */
+/** The most commands that may be waiting for their replies, and the most bytes that they may have together. */
 const MAX_UNDER_WAY = 1000;
 const MAX_BYTES_UNDER_WAY = 16 * 1024 * 1024;
-/** A larger collection goes in parts, which have about the second size. */
+/** A collection with more than `WHOLE_BYTES` is sent in parts of about `PART_BYTES`. */
 const WHOLE_BYTES = 32 * 1024 * 1024;
 const PART_BYTES = 1024 * 1024;
-/** No server refuses a smaller value for want of memory. One with compressed strings may become 88 times as large. */
+/**
+ * No server refuses a value up to this size for lack of memory. The limit is lower for a value with compressed strings,
+ * which may become 88 times as large.
+ */
 const SURELY_TAKEN_BYTES = MIN_COMMAND_BYTES / 2;
 const SURELY_TAKEN_COMPRESSED_BYTES = MIN_COMMAND_BYTES / 128;
 /** The first byte of a compressed string. */
@@ -50,26 +53,26 @@ const NOT_AVAILABLE = /^(NOPERM|ERR unknown command)/;
 const MAY_BE_UNFINISHED = `it is there with a TTL of at most ${UNFINISHED_MS / 1000} s, as a large key is that an interrupted run has not finished: run this again when it is gone`;
 const NOT_REPLACED =
   'the target keeps its value, which an interruption would destroy. To overwrite it all the same, delete the key there and run this again';
-/** Failures that are reported one by one; further ones are only counted. */
+/** This many failures are reported one by one. Further ones are only counted. */
 const MAX_COMPLAINTS = 20;
 
-/** What the commands are sent to: a connection, or a server in this process. */
+/** The receiver of the commands, which is a connection or a server in this process. */
 export type CommandSink = Pick<ToolConnection, 'call' | 'failure'>;
 
-/** The server lacks a database of the source. */
+/** Thrown when the target lacks a database of the source. */
 export class NoDatabaseError extends Error {}
 
-/** Where a key goes, and its deadline in ms since 1970; 0 for none. */
+/** A key's database and name, and its deadline in ms since 1970, which is 0 for none. */
 export type KeyTarget = Pick<SnapshotKey, 'db' | 'key' | 'deadline' | 'whyNoProducers'>;
 
-/** A command, and what reports its failure. */
+/** A command, and the callback that reports its failure. */
 type Change = [args: string[], failed: (why: string) => void];
 
 /** Makes the parts of a key. Returns null if nothing of the key is left. */
 type MakeParts = (rules: PartRules) => KeyParts | null;
 
 const isBusy = (error: Error | null) => error?.message.startsWith('BUSYKEY') === true;
-/** Has a key failed only because it was staged? */
+/** Returns true if the error may be due only to staging, so that writing the key in place could succeed. */
 const cannotBeStaged = (error: Error) =>
   error instanceof RenameLimitError || TOO_LARGE.test(error.message) || NOT_AVAILABLE.test(error.message);
 
@@ -79,44 +82,51 @@ function isSurelyTaken(value: Buffer): boolean {
   return value.length <= SURELY_TAKEN_BYTES && !mayBeCompressed;
 }
 
-/** Sends many commands at once, in their order. */
+/** Writes to one target server, and counts what was written and what has failed. */
 export class TargetWriter implements PartsConnection {
   keys = 0;
   libraries = 0;
   changes = 0;
-  /** Keys that the server had already, and kept. */
+  /** The number of keys that the target already had, and has kept. */
   there = 0;
   failed = 0;
-  /** Hashes that lost the deadlines of their fields, because the server does not know such deadlines. */
+  /** The number of hashes that lost the deadlines of their fields, because the target does not support them. */
   private lostFieldTtls = 0;
   private readonly omissions = new Omissions((line) => this.say(line));
-  /** Keys that have not arrived, each behind its database. `BF.ADD` would make a filter there that misses items. */
+  /**
+   * The keys that could not be copied, as database and name. `BF.ADD` on one would create a filter that misses items.
+   */
   private readonly leftOut = new Set<string>();
   readonly ttlShift = new TtlShift();
-  /** Null if another writer copies the indexes, which all masters of a Redis Cluster have in common. */
+  /**
+   * The writer of search indexes. It is null if another writer copies them, since all masters of a Redis Cluster share
+   * them.
+   */
   indexes: IndexWriter | null;
   private readonly node: CommandSink;
-  /** Replace keys that exist already? */
+  /** True if keys that already exist are replaced. */
   replaces: boolean;
-  /** The target holds nothing but copies of the source's keys, so even a large key may be overwritten in place. */
+  /**
+   * True if the target holds only copies of the source's keys, so that even a large key may be overwritten in place.
+   */
   isMirror = false;
   limits: TargetLimits = NO_LIMITS;
-  /** See `WHOLE_BYTES`. */
+  /** The size above which a collection is sent to Gramme in parts, in bytes. */
   wholeBytes = WHOLE_BYTES;
   private db = 0;
-  /** Databases that the server is known to have. */
+  /** The databases that the target is known to have. */
   private readonly databases = new Set([0]);
-  /** Resolves when the commands so far have their replies. */
+  /** Resolves when all commands that were sent so far have their replies. */
   answered: Promise<void> = Promise.resolve();
   private underWay = 0;
   private bytes = 0;
   private waiting: (() => void)[] = [];
 
   private readonly format: Format | null;
-  /** Reports failures. */
+  /** Prints a line for the operator, such as a failure. */
   readonly say: (line: string) => void;
 
-  /** @param format the one that the server reads; null when it reads all */
+  /** @param format the RDB format that the target reads; null for Gramme, which reads all formats */
   constructor(
     node: CommandSink,
     replaces: boolean,
@@ -159,7 +169,10 @@ export class TargetWriter implements PartsConnection {
     this.expectThere();
   }
 
-  /** The server would close the connection. */
+  /**
+   * Returns why a command exceeds the target's limits, or null. The target would close the connection on such a
+   * command.
+   */
   private whyTooLong(args: readonly string[]): string | null {
     const { argument, input } = this.limits;
     const long = args.find((a) => a.length > argument.bytes);
@@ -173,7 +186,7 @@ export class TargetWriter implements PartsConnection {
     throw this.limits === NO_LIMITS ? this.node.failure : new Error(`${this.node.failure.message}; ${why}`);
   }
 
-  /** Sends a command and waits for all replies. An error is returned. */
+  /** Sends a command and waits for all replies. An error reply is returned, not thrown. */
   async ask(...args: Words[]): Promise<Reply> {
     let answer: Reply = null;
     await this.send(
@@ -185,7 +198,7 @@ export class TargetWriter implements PartsConnection {
     return answer;
   }
 
-  /** Does the same as `ask` in another database. Later changes still go to the database that the source has selected. */
+  /** Works like `ask`, in another database. Later commands still go to the database that was selected before. */
   async askIn(db: number, ...args: Words[]): Promise<Reply> {
     const selected = this.db;
     try {
@@ -247,7 +260,7 @@ export class TargetWriter implements PartsConnection {
     if (db !== this.db) await this.selectAgain(db);
   }
 
-  /** Throws if there is no such database: what follows would go to another one. */
+  /** Sends `SELECT` in any case. Throws if the database is missing, because later commands would go to another one. */
   private async selectAgain(db: number): Promise<void> {
     if (this.databases.has(db))
       await this.send(['SELECT', String(db)], (why) => this.reportFailure(`database ${db}`, why));
@@ -266,7 +279,8 @@ export class TargetWriter implements PartsConnection {
     if (unfit !== null) return this.leaveOut(given, unfit);
     const inParts = (refusal?: string) =>
       this.keyInParts(given, value.length, (rules) => partsOfValue(value, version, rules), refusal);
-    // a server must hold a string in one piece anyway, and a document takes less room if it comes so
+    // Strings and documents are sent whole if possible. A server must hold a string in one piece anyway, and a document
+    // takes less memory if it arrives whole.
     const isText = value[0] === RDB.string || moduleTypeOf(value)?.type === DOCUMENT;
     if (value.length > (isText ? this.maxPayloadBytes(key) : this.maxWholeBytes(key))) return inParts();
     const { format, ttlShift } = this;
@@ -335,12 +349,14 @@ export class TargetWriter implements PartsConnection {
     return Math.min(argument.bytes, input.bytes - key.length) - FRAME_BYTES;
   }
 
-  /** A larger collection goes in parts. Redis takes whatever its limits allow. */
+  /** Returns the size above which a collection is sent in parts. Redis gets whole values as far as its limits allow. */
   maxWholeBytes(key: string): number {
     return Math.min(this.maxPayloadBytes(key), this.format === null ? this.wholeBytes : Number.POSITIVE_INFINITY);
   }
 
-  /** The server has the key already. */
+  /**
+   * Counts a large key that the target already has. One with a short TTL may be unfinished, and counts as a failure.
+   */
   private async keepLargeKey(key: string): Promise<void> {
     const left = await this.ask('PTTL', key);
     if (typeof left === 'number' && left !== -1 && left <= UNFINISHED_MS)
@@ -351,8 +367,8 @@ export class TargetWriter implements PartsConnection {
   /**
    * Writes a key in parts, through a staging key if the target can rename that. Otherwise the key is written in place,
    * but only where that destroys nothing.
-   * @param bytes the key has at least this size
-   * @param refusal what the server has said of the whole value
+   * @param bytes a lower bound of the key's size
+   * @param refusal the error with which the target has refused the whole value, if it has
    */
   async keyInParts(target: KeyTarget, bytes: number, make: MakeParts, refusal = ''): Promise<void> {
     const { db, key } = target;
@@ -416,7 +432,7 @@ export class TargetWriter implements PartsConnection {
     return isStaged ? error : new Error(`${error.message}; the unfinished key is removed`);
   }
 
-  /** A string that the server can't hold must not cost it the value that it has. */
+  /** Returns an error if the target can't hold the string, so that its old value is not destroyed in a vain attempt. */
   private whyNoString({ length = 0 }: KeyParts, refusal: string): Error | null {
     const { argument } = this.limits;
     if (length > argument.bytes) return new Error(exceeds('the string', length, argument));
@@ -431,7 +447,7 @@ export class TargetWriter implements PartsConnection {
     await this.send(['UNLINK', ...keys], (why) => this.reportFailure(`${keys.length} keys to be removed`, why));
   }
 
-  /** One master of a Redis Cluster has been flushed: removes only the keys that belong to it, and its indexes. */
+  /** Replays a flush of one master of a Redis Cluster. Removes only that master's keys, and the copied indexes. */
   async flush(isTheirs: (key: string) => boolean): Promise<void> {
     await this.idle();
     for await (const names of new KeyReader(this.node).names(this.db))
@@ -440,13 +456,13 @@ export class TargetWriter implements PartsConnection {
     this.changes++;
   }
 
-  /** Removes all keys but these. */
+  /** Removes all keys for which `stays` returns false. */
   async keepOnly(stays: (db: number, key: string) => boolean): Promise<void> {
     await this.idle();
     const here = new KeyReader(this.node);
     for (const db of await here.databases())
       for await (const names of here.names(db)) {
-        // reading the names has selected the database on this connection
+        // Reading the names has selected the database on this connection.
         this.db = db;
         await this.remove(
           db,
@@ -460,7 +476,7 @@ export class TargetWriter implements PartsConnection {
     await this.send(['FUNCTION', 'LOAD', 'REPLACE', code], failed, () => this.libraries++);
   }
 
-  /** Runs a command that the other server has run. */
+  /** Replays a command of the source. */
   async change(args: string[]): Promise<void> {
     if (isSelect(args)) {
       await this.selectAgain(Number(args[1]));
@@ -479,7 +495,7 @@ export class TargetWriter implements PartsConnection {
     });
   }
 
-  /** Runs the commands that the other server has run between MULTI and EXEC. */
+  /** Replays the commands that the source has run between `MULTI` and `EXEC`. */
   async transaction(commands: readonly string[][]): Promise<void> {
     // Redis sends SELECT after MULTI, which is not allowed in a transaction on the keys of a key group.
     if (commands.length > 0 && isSelect(commands[0])) {
@@ -490,7 +506,7 @@ export class TargetWriter implements PartsConnection {
     for (const args of commands)
       if (isSelect(args) && !this.databases.has(Number(args[1]))) await this.selectAgain(Number(args[1]));
     await this.select(db);
-    // it must not run without one of its commands
+    // A transaction must not run without one of its commands, so none is sent if one is too long.
     const refusal = commands.map((args) => this.whyTooLong(args)).find((why) => why !== null);
     if (refusal !== undefined) {
       this.reportFailure('a transaction', refusal);
@@ -519,7 +535,7 @@ export class TargetWriter implements PartsConnection {
       if (!Array.isArray(replies)) return;
       for (const [i, error] of replies.map(errorIn).entries()) if (error !== undefined) sent[i][1](error.message);
     });
-    // if the transaction is refused, its SELECT is too
+    // If the transaction was refused, its `SELECT` has not run either.
     if (commands.some(isSelect)) await this.selectAgain(this.db);
     for (const one of ofSearch) await this.indexes?.replay(one.db, one.args);
   }
@@ -575,7 +591,7 @@ export class TargetWriter implements PartsConnection {
     };
   }
 
-  /** Takes this, unless it is a key that has expired for good. */
+  /** Writes one part of a snapshot. A key that has expired is skipped, unless a replayed command may extend its TTL. */
   async writeItem(part: SnapshotPart): Promise<void> {
     if ('code' in part) await this.library(part.code);
     else if ('indexes' in part) await this.indexes?.copy(part);
@@ -590,7 +606,10 @@ export class TargetWriter implements PartsConnection {
 
 const isSelect = (args: readonly string[]) => args[0].toLowerCase() === 'select';
 
-/** @param ttl in ms from now, unless the options say `ABSTTL` */
+/**
+ * Builds a `RESTORE` command.
+ * @param ttl the TTL in ms from now, or an expiry time if the options include `ABSTTL`
+ */
 function restoreCommand(
   key: string,
   value: Buffer,

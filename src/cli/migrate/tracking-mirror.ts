@@ -12,7 +12,7 @@ import { isMissing, KeyReader, login } from './key-reader.ts';
 import { type Followers, isOf, type Source } from './sources.ts';
 import { NoDatabaseError, type TargetWriter } from './target-writer.ts';
 
-/** Pause between two rounds of reading changed keys, in ms. */
+/** The pause between two rounds of reading changed keys, in ms. */
 const ROUND_MS = 100;
 /** A source that sends nothing for ANSWER_MS counts as unreachable. AGAIN_MS is the pause before reconnecting. */
 const ANSWER_MS = 10_000;
@@ -23,14 +23,14 @@ const INDEXES_MS = 10_000;
 export class TrackingMirror {
   private readonly source: Source;
   private readonly targetWriter: TargetWriter;
-  /** Reads the copy. */
+  /** The reader of the target's keys. */
   private readonly copy: KeyReader;
-  /** Keys that have changed since they were read. */
+  /** The keys that have changed since they were read. */
   private readonly changed = new Set<string>();
-  /** Any key may have changed. */
+  /** True if any key may have changed, so that all keys must be compared. */
   private isUnsure = true;
   private isAdded = false;
-  /** Databases that have had keys. */
+  /** The databases in which the source has had keys. */
   private readonly databases = new Set<number>();
   private readonly followers: Followers;
 
@@ -82,7 +82,7 @@ export class TrackingMirror {
     let indexesReadAt = performance.now();
     for (; !followers.isStopped; await sleep(ROUND_MS)) {
       const askedAt = performance.now();
-      // what has changed before this is named before the listener's answer
+      // The source reports all earlier changes on the listener's connection before it answers the `PING` there.
       await Promise.all([source.ask(ANSWER_MS, 'PING'), listener.ask(ANSWER_MS, 'PING')]);
       if (this.isUnsure) {
         await this.compare(there);
@@ -115,11 +115,11 @@ export class TrackingMirror {
   }
 
   private async copyChangedKeys(there: KeyReader): Promise<void> {
-    // a server may name keys of other masters, too
+    // A master of a Redis Cluster may also report keys that belong to other masters.
     const names = [...this.changed].filter((name) => isOf(this.source, name));
     this.changed.clear();
     for (const db of await there.databases()) this.databases.add(db);
-    // the source does not say in which database a key has changed
+    // The source does not say in which database a key has changed, so the key is read in all of them.
     for (const db of this.databases) {
       const gone: string[] = [];
       for await (const key of there.values(db, names))

@@ -10,10 +10,13 @@ import type { ToolConnection } from '../client/connection.ts';
 import { KeyReader } from './key-reader.ts';
 
 const SHIFT_MS = 1000 * 365 * 86_400_000;
-/** No import is expected to take longer, so later deadlines stay as they are. */
+/** Only deadlines within this many ms are shifted, because no import is expected to take longer. */
 const NEAR_MS = 6 * 3_600_000;
 
-/** Scripts read and set a deadline in one step, because changes keep arriving. ARGV[1] is the highest moved one. */
+/**
+ * The common part of the scripts below. A script reads and sets a deadline atomically, because changes keep arriving.
+ * ARGV[1] is the highest shifted deadline.
+ */
 const REAL = `local function real(at)
   return at > ${SHIFT_MS} and at <= tonumber(ARGV[1]) and at - ${SHIFT_MS} or at
 end
@@ -32,7 +35,7 @@ local at = redis.call('PEXPIRETIME', key)
 if real(at) ~= at then moved = 1 redis.call('PEXPIREAT', key, real(at)) end
 return moved`;
 
-/** HPEXPIREAT with GT or LT, which must compare the real deadlines. */
+/** The script that replaces `HPEXPIREAT` with `GT` or `LT`, which must compare the real deadlines. */
 const COMPARE_FIELDS = `${REAL}
 local new = real(tonumber(ARGV[2]))
 for i = 6, #ARGV do
@@ -43,7 +46,7 @@ for i = 6, #ARGV do
   end
 end`;
 
-/** The position of the deadline in a command as servers pass it on; 0 if it has none. */
+/** Returns the position of the deadline in a replicated command, or 0 if the command has none. */
 function deadlineIn(name: string, args: readonly string[]): number {
   const behind = (word: RegExp, from: number) => args.findIndex((arg, i) => i >= from && word.test(arg)) + 1;
   switch (name) {
@@ -57,7 +60,7 @@ function deadlineIn(name: string, args: readonly string[]): number {
     case 'msetex':
       return behind(/^pxat$/i, 2 + 2 * Number(args[1]));
     case 'hsetex': {
-      // options come before the fields or behind them
+      // The options may come before the fields or after them.
       const count = behind(/^fields$/i, 2);
       const at = behind(/^pxat$/i, 2);
       return at < count ? at : behind(/^pxat$/i, count + 1 + 2 * Number(args[count]));
@@ -68,29 +71,29 @@ function deadlineIn(name: string, args: readonly string[]): number {
 }
 
 export class TtlShift {
-  /** Deadlines up to this time are moved; 0 in the present. */
+  /** The time up to which deadlines are shifted, or 0 while none are shifted. */
   private until = 0;
-  /** The highest moved deadline; 0 if there is none. */
+  /** The highest shifted deadline, or 0 if there is none. */
   private highest = 0;
   private hasFields = false;
-  /** Keys have got other names or databases, so a walk may have missed them. */
+  /** True if keys were renamed, copied or moved to another database, so that a scan may have missed them. */
   private hasRenamed = false;
 
   get isOn(): boolean {
     return this.until > 0;
   }
 
-  /** What comes from now on lies in the past. */
+  /** Starts shifting deadlines, because old data is about to be replayed. */
   begin(): void {
     this.until = Date.now() + NEAR_MS;
   }
 
-  /** What comes from now on is current. */
+  /** Stops shifting deadlines, because the import has caught up. */
   end(): void {
     this.until = 0;
   }
 
-  /** The deadline to write in place of this one; 0 is none. */
+  /** Returns the deadline to write in place of this one. A deadline of 0 means none, and stays 0. */
   of(deadline: number, isField = false): number {
     if (!(deadline > 0 && deadline <= this.until)) return deadline;
     this.hasFields ||= isField;
@@ -98,7 +101,7 @@ export class TtlShift {
     return deadline + SHIFT_MS;
   }
 
-  /** The command to send in place of this one. */
+  /** Returns the command to send in place of this one. */
   command(given: string[]): string[] {
     const name = given[0].toLowerCase();
     this.hasRenamed ||= /^(rename|renamenx|copy|move|swapdb)$/.test(name);
@@ -107,7 +110,7 @@ export class TtlShift {
     const moved = this.of(Number(given[at]), name.startsWith('h'));
     const args = moved > Number(given[at]) ? given.with(at, String(moved)) : given;
     if (this.highest === 0) return args;
-    // its condition was met, or it would not have been passed on
+    // The condition is dropped, because it was met at the source, and would compare shifted deadlines here.
     if (name === 'pexpireat') return args.slice(0, 3);
     if (name !== 'hpexpireat' || !/^[gl]t$/i.test(args[3])) return args;
     return ['EVAL', COMPARE_FIELDS, '1', args[1], String(this.highest), ...args.slice(2)];

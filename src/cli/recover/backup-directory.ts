@@ -20,7 +20,7 @@ export const NODE_ID = /^[0-9a-f]{40}$/;
 const ClusterList = z.object({
   format: z.literal(LIST_FORMAT),
   began: z.string(),
-  /** `checksum` is that of the node's list of checksums. */
+  /** Each `checksum` covers the file with the checksums of that node's backup. */
   nodes: z.array(z.object({ id: z.string().regex(NODE_ID), address: z.string(), checksum: z.string() })).min(1),
 });
 export type ClusterList = z.infer<typeof ClusterList>;
@@ -60,7 +60,7 @@ export async function verifiedNodeBackups(directory: string): Promise<string[]> 
   return found;
 }
 
-/** The names of the files in a node's backup. Only a data directory of a killed server has write-ahead logs. */
+/** Returns the names of the files in a node's backup. Only a killed server's data directory has write-ahead logs. */
 export function filesOf(node: string): string[] {
   return [NODE, JOURNAL, DATA]
     .flatMap((name) => ['', '-wal', ...longSuffixes(path.join(node, name))].map((suffix) => name + suffix))
@@ -78,7 +78,7 @@ async function checkNode(node: string): Promise<void> {
   if (checksums === null) throw new Error(`${node} is a backup that was not finished, or its ${CHECKSUMS} is damaged`);
   for (const name of [DATA, JOURNAL, NODE, ...checksums.keys()]) {
     if (!fs.existsSync(fileOf(name))) throw new Error(`${node} is not a backup, or not a whole one: it has no ${name}`);
-    // SQLite would take an empty file for an empty database
+    // SQLite would accept an empty file as an empty database.
     if (fs.statSync(fileOf(name)).size === 0) throw new Error(`${fileOf(name)} is damaged: it is empty`);
   }
   if (!hasChecksums) return;

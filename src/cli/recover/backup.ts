@@ -9,7 +9,7 @@ import { restore } from './restore.ts';
 
 async function backup(given: string, options: Target & { cluster?: boolean }): Promise<void> {
   if (given === '') throw new Error('the name of the directory is empty');
-  // the server has another working directory
+  // The path is made absolute, because the server has another working directory.
   const directory = path.resolve(given);
   const started = Date.now();
   const told = options.cluster
@@ -21,7 +21,7 @@ async function backup(given: string, options: Target & { cluster?: boolean }): P
 type Options = RestoreOptions & { dir?: string; check?: boolean };
 
 async function restoreAny(backups: string[], options: Options): Promise<void> {
-  // copies of the backups are removed when the process exits, which a signal would skip
+  // The copies of the backups are removed on the process's `exit` event, which a signal would skip.
   for (const signal of ['SIGINT', 'SIGTERM'] as const)
     process.once(signal, () => process.exit(128 + os.constants.signals[signal]));
   const started = Date.now();
@@ -66,7 +66,8 @@ export function addBackupCommands(program: Command): void {
       ]),
     )
     .action((backups: string[], options: Options) => {
-      // nothing is written to whatever happens to run at the usual port
+      // The target must be named explicitly, so that nothing is written to a server that happens to use the default
+      // port.
       const isNamed = naming.some((name) => command.getOptionValueSource(name) === 'cli');
       if (isNamed === (options.dir !== undefined || options.check === true))
         command.error('error: give one of these: --port or --host of a running node, --dir, --check');

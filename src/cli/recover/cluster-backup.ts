@@ -20,13 +20,13 @@ import { CLUSTER_LIST, type ClusterList, LIST_FORMAT, NODE_ID } from './backup-d
 /** The timeout for a node's reply, and the pause between two polls of a step's progress, in ms. */
 const ANSWER_MS = 60_000;
 const POLL_MS = 50;
-/** How long the backup waits for nodes to hand over what they hold for others, in ms. */
+/** How long the backup waits for nodes to hand over the keys that they hold for other nodes, in ms. */
 const HAND_OVER_MS = 3000;
 
 /** A node's view of its cluster. */
 export interface ClusterView {
   self: string;
-  /** The version of the layout; 0 before it has joined. */
+  /** The version of the layout, which is 0 before the node has joined a cluster. */
   layout: number;
   moving: number;
   members: { id: string; address: string }[];
@@ -64,7 +64,7 @@ class BackupSource {
 
   async step(...args: string[]): Promise<Reply> {
     return this.node!.ask(ANSWER_MS, 'DYNAMO', 'DOWNLOAD', ...args).catch((error: Error) => {
-      // replies are bytes
+      // The connection is binary, so the error's text must be decoded as UTF-8.
       throw new Error(Buffer.from(error.message, 'latin1').toString());
     });
   }
@@ -76,14 +76,19 @@ class BackupSource {
     if (view.moving > 0) throw new Error(`${view.moving} partitions are moving; try again when that is over`);
   }
 
-  /** What it holds for other nodes, and how many keys it has dropped because those have them. */
+  /**
+   * Returns how many hints and stray partitions the node holds, and how many stray keys it has handed over and dropped.
+   */
   private async strays(): Promise<{ held: number; dropped: number }> {
     const info = infoFields(String(await this.node!.ask(ANSWER_MS, 'INFO', 'dynamo')));
     const count = (name: string) => Number(info[name] ?? 0);
     return { held: count('hints_held') + count('partitions_stray'), dropped: count('strays_handed_over') };
   }
 
-  /** Once it has held nothing for others, all that it hands over later was written after the backup began. */
+  /**
+   * Waits a while for the node to hold nothing for others. Whatever it hands over after that was written after the
+   * backup began.
+   */
   async awaitHandOver(): Promise<void> {
     for (const until = performance.now() + HAND_OVER_MS; ; await sleep(POLL_MS)) {
       this.hasHandedOver = (await this.strays()).held === 0;
@@ -137,7 +142,7 @@ class BackupSource {
   }
 }
 
-/** Does something with all members at once. Its error names each one that has failed. */
+/** Runs `work` for all members at once. If any fail, the error names each of them. */
 async function onAllMembers<T>(
   sources: readonly BackupSource[],
   work: (source: BackupSource) => Promise<T>,
@@ -151,7 +156,9 @@ async function onAllMembers<T>(
   return results.map((result) => (result as PromiseFulfilledResult<T>).value);
 }
 
-/** Has all members begin a step, and waits for its end. Those that are done are asked too, so that they wait. */
+/**
+ * Starts a step on all members, and waits for its end. Members that are done are polled too, so that they keep waiting.
+ */
 async function runStepOnAll(sources: readonly BackupSource[], step: string, done: string): Promise<void> {
   let states = await onAllMembers(sources, (source) => source.step(step));
   while (states.some((state) => state !== done)) {
@@ -160,10 +167,12 @@ async function runStepOnAll(sources: readonly BackupSource[], step: string, done
   }
 }
 
-/** Returns the number of nodes and of bytes. What a failure leaves is removed. */
+/**
+ * Backs up the cluster, and returns the number of nodes and of bytes. After a failure the partial backup is removed.
+ */
 export async function backUpCluster(directory: string, target: Target): Promise<{ nodes: number; bytes: number }> {
   const began = new Date().toISOString();
-  // the top of a volume is never quite empty
+  // The root directory of a volume may contain `lost+found`, and still counts as empty.
   if (fs.existsSync(directory) && fs.readdirSync(directory).some((name) => name !== 'lost+found'))
     throw new Error(`${directory} is not empty`);
   const first = await connectTo(target, undefined, true);
@@ -173,7 +182,7 @@ export async function backUpCluster(directory: string, target: Target): Promise<
     const view = await clusterViewOf(first);
     if (view.layout === 0) throw new Error('this node has not joined a cluster yet');
     if (!view.members.every(({ id }) => NODE_ID.test(id))) throw new Error("the ids of the members can't be read");
-    // the node that was named may not know the address by which it is reached from here
+    // The first connection is reused, because that node may not know the address by which it is reached from here.
     sources = view.members.map((member) => new BackupSource(member, member.id === view.self ? first : null));
     await onAllMembers(sources, async (source) => {
       source.node ??= await connectTo(target, source.address, true);
@@ -182,7 +191,7 @@ export async function backUpCluster(directory: string, target: Target): Promise<
     await onAllMembers(sources, (source) => source.awaitHandOver());
     await makePrivateDirectory(directory);
     for (const { id } of sources) {
-      // it holds all data, and the key that signs contexts
+      // Only the owner may read the directory, because it holds all data and the key that signs contexts.
       fs.mkdirSync(path.join(directory, id), { mode: 0o700 });
       made.push(path.join(directory, id));
     }

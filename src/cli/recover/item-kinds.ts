@@ -12,7 +12,7 @@ import { BLOOM, DOCUMENT, HASH, LIST, SET, STREAM, ZSET } from '../../crdt/core/
 import type { Reply, Words } from '../client/connection.ts';
 import { pairs } from '../client/node-options.ts';
 
-/** Elements of a list that are read at once. */
+/** This many elements of a list are read at once. */
 const PAGE_ELEMENTS = 1000;
 
 /**
@@ -24,11 +24,17 @@ export type Comparison = 'same' | 'nothing' | 'beside' | 'instead';
 export type Ask = (...args: Words[]) => Promise<Reply>;
 
 interface ItemKind {
-  /** The item for printing; strings are bytes. */
+  /** Returns the item's fields for printing. Their strings have one character per byte. */
   describe(item: Item): Record<string, string | number | string[]>;
-  /** Reads what is needed of a collection in the cluster. The function it gives must get the batches in order. */
+  /**
+   * Reads what is needed of the cluster's collection, and returns a function that compares batches of items with it.
+   * That function must be given the batches in order.
+   */
   readFromCluster(ask: Ask, key: string): Promise<(items: readonly Item[]) => Promise<Comparison[]>>;
-  /** @param deadline the item's own; 0 for none. Only fields of hashes have one */
+  /**
+   * Returns the command that adds the item.
+   * @param deadline the item's own deadline, which only fields of hashes have; 0 for none
+   */
   addCommand(key: string, item: Item, deadline: number): string[];
 }
 
@@ -37,7 +43,7 @@ function compareValues(there: Reply, value: string): Comparison {
   return there === value ? 'same' : 'instead';
 }
 
-/** Counts each element of a list. The elements may be large, so their hashes are the keys. */
+/** Counts how often each element occurs in a list. The elements may be large, so the map's keys are their hashes. */
 async function countElements(ask: Ask, key: string): Promise<Map<number, number>> {
   const counts = new Map<number, number>();
   for (let at = 0; ; at += PAGE_ELEMENTS) {
@@ -47,7 +53,7 @@ async function countElements(ask: Ask, key: string): Promise<Map<number, number>
   }
 }
 
-/** Writes a sibling that replaces nothing. */
+/** Returns the command that adds a value as a sibling, without replacing anything. */
 export function siblingCommand(key: string, { value, deadline }: { value: string; deadline: number }): string[] {
   return ['DSET', key, value, ...(deadline === 0 ? [] : ['PX', String(Math.max(1, deadline - Date.now()))])];
 }
@@ -90,14 +96,14 @@ export const KINDS: Readonly<Record<number, ItemKind>> = {
         key,
         items.map(({ field }) => nameIn(field)),
       )) as Reply[];
-      // a node of 0.4.0 prints more digits
+      // The scores are formatted again, because a node of 0.4.0 prints more digits.
       const texts = scores.map((score) => (score === null ? null : formatDouble(parseDouble(String(score)))));
       return items.map(({ num }, i) => compareValues(texts[i], formatDouble(num)));
     },
     addCommand: (key, { field, num }) => ['ZADD', key, 'NX', formatDouble(num), nameIn(field)],
   },
 
-  // these two are a single item
+  // A JSON document or a Bloom filter is treated as a single item.
   [DOCUMENT]: {
     describe: ({ data }) => ({ value: data }),
     readFromCluster: async (ask, key) => async (items) => [compareValues(await ask('JSON.GET', key), items[0].data)],
@@ -110,7 +116,7 @@ export const KINDS: Readonly<Record<number, ItemKind>> = {
     addCommand: (key, { data }) => ['RESTORE', key, '0', data],
   },
 
-  // an element has no name and its position is unknown, so it can't be added to a list that has others
+  // An element has no name and its position is unknown, so it can't be added to a list that has other elements.
   [LIST]: {
     describe: ({ data }) => ({ value: data }),
     readFromCluster: async (ask, key) => {
@@ -126,7 +132,7 @@ export const KINDS: Readonly<Record<number, ItemKind>> = {
     addCommand: (key, { data }) => ['RPUSH', key, data],
   },
 
-  // an entry can only be added while its id is above the stream's last one
+  // An entry can be added only while its id is above the stream's last id.
   [STREAM]: {
     describe: ({ field, data }) => ({ id: idText(idIn(field)), fields: decodeParts(data) }),
     readFromCluster: async (ask, key) => {

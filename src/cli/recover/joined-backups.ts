@@ -36,16 +36,18 @@ const CACHE_BYTES = 8 * 1024 * 1024;
 /** The memory for keys, in bytes. The store only writes a checkpoint, so it need not keep keys in memory. */
 const KEYS_BYTES = 16 * 1024 * 1024;
 
-/** One node's backup, with everything in rows. */
+/** One node's backup, whose journal has been checkpointed into its rows. */
 interface CheckpointedBackup {
   backup: string;
   engine: SqliteEngine;
   remove(): void;
   nodeId: string;
   clusterId: string;
-  /** The ids of its cluster's members. */
+  /** The ids of the members of the node's cluster. */
   members: string[];
-  /** By a database's number in rows: its flush floor, its count of keys, and its number for clients. */
+  /**
+   * Each database's flush floor, its count of keys, and its number for clients. The index is its number in the rows.
+   */
   databases: { floor: number; keys: number; number: number }[];
 }
 
@@ -57,7 +59,7 @@ async function checkpointBackup(backup: string, work: string | undefined, log: L
       await store.checkpointer.drain().catch((error: Error) => {
         throw new Error(`the copy of ${backup} in ${directory} can't be written: ${error.message}`);
       });
-      // before the close, which interrupts the store's reading in the background: that is logged too
+      // This check precedes the close, which interrupts the store's background reads and logs that like damage.
       if (damage.length > 0) throw new Error(`${backup} is damaged ('gramme recover' reads the rest): ${damage[0]}`);
     } finally {
       await store.close();
@@ -84,18 +86,21 @@ async function checkpointBackup(backup: string, work: string | undefined, log: L
 type Copies = { engine: SqliteEngine; row: KeyRow }[];
 
 export class JoinedBackups {
-  /** The code of each library of functions, by its name; one character a byte. */
+  /** The code of each library of functions, by its name. The code has one character per byte. */
   readonly libraries = new Map<string, string>();
   private readonly nodes: CheckpointedBackup[] = [];
 
-  /** @param work where the backups are copied to */
+  /**
+   * Opens the backups.
+   * @param work the directory to which the backups are copied
+   */
   static async open(backups: readonly string[], work: string | undefined): Promise<JoinedBackups> {
     const all = new JoinedBackups();
     const refuse = (fields: object, message: string) => {
       throw new Error(`${message} ${JSON.stringify(fields)}`);
     };
     const log: Log = { debug() {}, info() {}, warn() {}, error: refuse };
-    // the other commands of the tool start sooner without it
+    // Lua is imported only here, so that the tool's other commands start faster.
     const { LuaVM } = await import('../../lua/vm.ts');
     const functions = new Functions(new LuaVM(systemClock), log, () => 0, null, null);
     try {
@@ -119,14 +124,14 @@ export class JoinedBackups {
     return indexesOf(this.nodes);
   }
 
-  /** The ids of members whose backups are not among these. */
+  /** The ids of the members whose backups were not given. */
   get missingMembers(): string[] {
     const members = new Set(this.nodes.flatMap((node) => node.members));
     for (const { nodeId } of this.nodes) members.delete(nodeId);
     return [...members];
   }
 
-  /** How many databases a server needs for the keys. */
+  /** The number of databases that a server needs to hold the keys. */
   get databases(): number {
     return Math.max(
       0,
@@ -182,7 +187,7 @@ export class JoinedBackups {
   }
 }
 
-/** Null for a key that is deleted or has expired. */
+/** Merges the copies of one key. Returns null if the key is deleted or has expired. */
 async function joinCopies(
   copies: Copies,
   floor: number,
@@ -195,7 +200,7 @@ async function joinCopies(
   const taken: Buffer[] = [];
   let all: KeyState | null = null;
   for (const { engine, row } of copies) {
-    // most copies are the same
+    // Most copies are identical, and each distinct copy is decoded only once.
     if (taken.some((state) => state.equals(row.state))) continue;
     const copy = fresh();
     try {

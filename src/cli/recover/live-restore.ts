@@ -35,17 +35,23 @@ const MAX_INTEGERS = 512;
 const PROGRESS_MS = 10_000;
 
 export interface RestoreOptions extends Target {
-  /** Keys and libraries that the target has are replaced, or kept. With neither it must be empty. */
+  /**
+   * These two options say whether the target's own keys and libraries are replaced or kept. With neither, it must be
+   * empty.
+   */
   replace?: boolean;
   keep?: boolean;
-  /** The backups of some members may be missing. */
+  /** True if the backups of some members may be missing. */
   partial?: boolean;
   work?: string;
-  /** Only keys that match one of these, and no libraries. Those that the target has are kept, unless `replace`. */
+  /**
+   * The patterns of the keys to restore. With them, no libraries are restored, and existing keys stay unless `replace`
+   * is set.
+   */
   match?: string[];
 }
 
-/** Counts for the operator; `failed` is 0 when all is well. */
+/** The counts that are reported to the operator. `failed` is 0 if everything has succeeded. */
 export type RestoreCounts = Record<string, number>;
 
 async function withBackups(
@@ -126,7 +132,10 @@ export function checkBackups(directories: readonly string[], options: RestoreOpt
   });
 }
 
-/** @param wholeBytes a larger collection goes in parts */
+/**
+ * Restores the backups into a running server or cluster.
+ * @param wholeBytes the size above which a collection is sent in parts
+ */
 export async function restoreLive(
   directories: readonly string[],
   given: RestoreOptions,
@@ -134,7 +143,7 @@ export async function restoreLive(
 ): Promise<RestoreCounts> {
   const choice = new KeyChoice(given);
   const options = { ...given, keep: given.keep || (!choice.isAll && !given.replace) };
-  // opening the backups takes long, so the target is looked at before that, and again after it
+  // Opening the backups takes long, so the target is checked before that, and again afterwards.
   (await openTarget(options)).node.close();
   return withBackups(directories, options, async (backups) => {
     const { node, databases } = await openTarget(options);
@@ -218,13 +227,13 @@ async function countDatabases(node: ToolConnection, mustBeEmpty: boolean): Promi
       if (/out of range/.test((error as Error).message)) return db;
       throw error;
     }
-    // DBSIZE is only an estimate in a large cluster
+    // `RANDOMKEY` is used because `DBSIZE` is only an estimate in a large cluster.
     if (mustBeEmpty && (await node.call('RANDOMKEY')) !== null)
       throw new Error(`the target has keys in database ${db}: ${SAY_WHICH}`);
   }
 }
 
-/** A flush leaves functions, so a library that is there with the same code is not in the way. */
+/** Returns the code of the libraries to load. A flush keeps libraries, so one with the same code is no conflict. */
 async function librariesToLoad(
   node: ToolConnection,
   libraries: ReadonlyMap<string, string>,
@@ -256,7 +265,7 @@ class KeyWriter {
     const { targetWriter } = this;
     const k = salvageKey(o, db)!;
     if ('siblings' in k) await this.writeString(k);
-    // its payload would only take memory
+    // A large collection is split into parts directly, because building its whole payload would waste memory.
     else if (k.type !== STREAM && !isModuleType(k.type) && o.state!.bytes > targetWriter.maxWholeBytes(k.key))
       await targetWriter.keyInParts(k, o.state!.bytes, (rules) =>
         partsOfElements({ type: k.type, all: elementsOf(k) }, rules),
@@ -272,7 +281,7 @@ class KeyWriter {
   private async writeString({ db, key, siblings }: SalvagedString): Promise<void> {
     const { targetWriter } = this;
     const now = Date.now();
-    // the oldest first, so that GET shows the latest
+    // The oldest sibling is written first, so that `GET` shows the latest.
     const [first, ...later] = siblings.filter(({ deadline }) => deadline === 0 || deadline > now).reverse();
     if (first === undefined) return;
     const restore = () => this.restore({ db, key, deadline: first.deadline }, stringPayload(first.value));
@@ -291,7 +300,7 @@ class KeyWriter {
       await targetWriter.idle();
     }
     if (targetWriter.keys === keys || targetWriter.failed === failed) return;
-    // GET must not show an older sibling as if it were the latest
+    // A later sibling has failed. Only the latest is kept then, because `GET` must not show an older one in its place.
     const { value, deadline } = later.at(-1)!;
     if (!targetWriter.replaces) await targetWriter.remove(db, [key]);
     targetWriter.keys--;

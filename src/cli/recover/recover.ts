@@ -37,7 +37,7 @@ import {
   type WriteInfo,
 } from './salvage.ts';
 
-/** Keys that are compared at once. A large collection is compared alone. */
+/** This many keys are compared at once. A large collection is compared alone. */
 const BATCH_KEYS = 64;
 /** How long the cluster may take for a command, in ms. */
 const BATCH_MS = 60_000;
@@ -56,7 +56,7 @@ export type Outcome = (typeof OUTCOMES)[number];
 
 // ---------------------------------------------------------------------- lines
 
-/** Bytes as text if they are valid UTF-8, else as `{ base64 }`. */
+/** Returns bytes as text if they are valid UTF-8, and otherwise as `{ base64 }`. */
 export function printable(bytes: string): string | { base64: string } {
   const buffer = Buffer.from(bytes, 'latin1');
   const text = buffer.toString('utf8');
@@ -118,14 +118,14 @@ class LongLine {
     });
   }
 
-  /** The text since the last call. */
+  /** Returns the text that was built since the last call. */
   takeText(): string {
     const { text } = this;
     this.text = '';
     return text;
   }
 
-  /** The rest of the line; '' when there were no items. */
+  /** Returns the rest of the line, or '' if there were no items. */
   end(): string {
     return this.items === 0 ? '' : `${this.takeText()}],"deadline":${orNull(this.k.deadline)}}\n`;
   }
@@ -136,7 +136,7 @@ class LongLine {
 /** What the replicas that answer have seen of a key. */
 export interface ReplicaContext {
   context: Context;
-  /** Did all of them answer? */
+  /** True if all replicas have answered. */
   allAnswered: boolean;
 }
 
@@ -149,7 +149,10 @@ function replicaContextIn(explained: Reply): ReplicaContext {
   return { context, allAnswered: !contexts.includes(null) };
 }
 
-/** @param since the time of `--since`: writes from then on never reached the cluster; null when not given */
+/**
+ * Decides the outcome for a salvaged value.
+ * @param since the time of `--since`, from which on writes never reached the cluster; null if it is not given
+ */
 export function outcomeOf(
   w: WriteInfo,
   there: Comparison,
@@ -204,7 +207,9 @@ class ClusterConnection {
     return (await Promise.all(all.map((command) => this.ask(command)))).at(-1) as Reply[];
   }
 
-  /** A busy replica may miss the second that it has to answer, so it is asked once more. */
+  /**
+   * Fetches the contexts of a key's replicas. A busy replica may miss its timeout of a second, so it is asked twice.
+   */
   readonly seen = async (key: string): Promise<ReplicaContext> => {
     const explain = async () => replicaContextIn(await this.ask('DYNAMO', 'EXPLAIN', key));
     const first = await explain();
@@ -229,7 +234,7 @@ function printLine(line: string): void {
   process.stderr.write(`${line}\n`);
 }
 
-/** Writes to standard output or to a file. The file gets its name when it is complete. */
+/** Writes to standard output or to a file. The file gets its final name only when it is complete. */
 class LineWriter {
   private readonly file: string | null;
   private readonly fd: number;
@@ -252,7 +257,9 @@ class LineWriter {
   }
 }
 
-/** Resolves with the exit code: 1 when something could not be read, compared or written. */
+/**
+ * Runs the command, and resolves with the exit code, which is 1 if something could not be read, compared or written.
+ */
 export async function recover(directory: string, options: RecoverOptions): Promise<number> {
   const since = parseSince(options.since);
   if (options.yes && options.to === undefined) throw new Error('--yes needs --to');
@@ -292,7 +299,7 @@ function isLarge(k: SalvagedKey): boolean {
   return 'isLarge' in k && k.isLarge;
 }
 
-/** Is the value missing in the cluster? Values that were replaced there are not. */
+/** Returns true if the value is missing in the cluster. A value that was replaced there does not count as missing. */
 function isMissing(o: Outcome): boolean {
   return o !== 'has' && o !== 'replaced';
 }
@@ -355,7 +362,7 @@ class Recovery {
     this.siblings += k.siblings.length;
     const outcomes = this.cluster && (await this.compare(k, this.cluster));
     if (outcomes === null || outcomes.some(isMissing)) this.lines.write(`${lineOf(k, outcomes)}\n`);
-    // the oldest first, so that GET shows the latest
+    // The oldest sibling is written first, so that `GET` shows the latest.
     const wanted = k.siblings.filter((_, i) => this.isWanted(outcomes?.[i])).reverse();
     await this.add(
       k,
@@ -366,7 +373,7 @@ class Recovery {
   private async compare(k: SalvagedString, { ask, seen }: ClusterConnection): Promise<Outcome[]> {
     try {
       const [got, known] = await Promise.all([ask('DGET', k.key).catch(nullIfWrongType), seen(k.key)]);
-      // null when the key has another type now
+      // `got` is null if the key now has another type.
       const values = got === null ? null : ((got as Reply[])[1] as string[]);
       const other = values?.length === 0 ? 'nothing' : values === null || k.counter ? 'instead' : 'beside';
       const there = k.siblings.map((s) => (values?.includes(s.value) ? 'same' : other));
@@ -433,7 +440,7 @@ class Recovery {
 
   /**
    * Sends commands that each add one value.
-   * @param deadline for the key that they create; 0 for none, or when the key exists
+   * @param deadline the expiry time of the key that they create; 0 for none, or if the key exists
    */
   private async add(k: SalvagedKey, commands: string[][], deadline = 0): Promise<void> {
     this.wanted += commands.length;
@@ -441,7 +448,7 @@ class Recovery {
     const dated = deadline === 0 ? [] : [['PEXPIREAT', k.key, String(deadline), 'NX']];
     try {
       const replies = await this.cluster!.transact([...commands, ...dated]);
-      // 0 or null: another client has written a value there meanwhile
+      // A reply of 0 or null means that another client has written a value there meanwhile.
       this.written += replies
         .slice(0, commands.length)
         .filter((r) => r !== 0 && r !== null && !(r instanceof Error)).length;

@@ -41,7 +41,7 @@ export async function restore(backup: string, directory: string): Promise<void> 
     const names = filesOf(copy);
     for (const name of names) await syncFile(path.join(copy, name));
     for (const name of names) fs.renameSync(path.join(copy, name), path.join(directory, name));
-    // of the files that these replace
+    // These two files describe the data that has just been replaced, and do not apply to the restored files.
     for (const name of [LOSS_FILE, JOURNAL + HIGH_WATER_SUFFIX]) fs.rmSync(path.join(directory, name), { force: true });
     await syncDirectory(directory);
   } finally {

@@ -52,19 +52,21 @@ const DATABASES = 16;
 const LOAD_KEYS = 256;
 const MEMORY_BYTES = 256 * 1024 * 1024;
 const CACHE_BYTES = 32 * 1024 * 1024;
-/** Each failed try sets one damaged file aside, and there are three files. */
+/** The most attempts to open a copy. Each failed attempt sets one damaged file aside, and there are three files. */
 const MAX_OPENS = 4;
 
-/** Size of a batch, in items and in (about) bytes. */
+/** The size of a batch in items, and its approximate size in bytes. */
 const BATCH_ITEMS = 1000;
 const BATCH_BYTES = 1024 * 1024;
 
 export interface WriteInfo {
-  /** The writes that made it: one, unless it was incremented, patched, or has siblings. */
+  /**
+   * The dots of the writes that made the value. There is one, unless it was incremented or patched, or has siblings.
+   */
   dots: Dot[];
-  /** Time of the last write, in ms since 1970. */
+  /** The time of the last write, in ms since 1970. */
   at: number;
-  /** Ms since 1970; 0 for never. */
+  /** The expiry time in ms since 1970, or 0 for none. */
   deadline: number;
 }
 
@@ -81,7 +83,7 @@ export interface SalvagedItem extends WriteInfo {
 interface SalvagedBase {
   /** The database's number, as clients know it. */
   db: number;
-  /** One character a byte, as in values. */
+  /** The key's name. Like the values, it has one character per byte. */
   key: string;
   deadline: number;
   /** True if the key's latest write comes from a key group's log, and may not have been committed (`group-entries`). */
@@ -90,15 +92,15 @@ interface SalvagedBase {
 
 export interface SalvagedString extends SalvagedBase {
   type: typeof STRING;
-  /** The value contains increments, so it can't be a sibling beside another count. */
+  /** True if the value contains increments, so that it can't be written as a sibling beside another count. */
   counter: boolean;
   siblings: Sibling[];
 }
 
-/** A hash, a list ... There may be millions of items, so they are decoded batch by batch. */
+/** A key of any type but string. It may have millions of items, so they are decoded batch by batch. */
 export interface SalvagedCollection extends SalvagedBase {
   type: number;
-  /** There may be more than one batch. */
+  /** True if there may be more than one batch. */
   isLarge: boolean;
   batches(): Generator<SalvagedItem[]>;
 }
@@ -114,7 +116,7 @@ export interface Salvage {
   close(): Promise<void>;
 }
 
-/** The original may be kept read-only. */
+/** Copies a file and makes the copy writable, because the original may be read-only. */
 export function copyWritable(from: string, to: string): void {
   fs.copyFileSync(from, to, fs.constants.COPYFILE_FICLONE);
   fs.chmodSync(to, fs.statSync(to).mode | 0o600);
@@ -151,7 +153,7 @@ export async function refuseIfInUse(directory: string): Promise<void> {
   if (await isInUse(directory)) throw new Error(`${directory} is in use by a server; stop it first`);
 }
 
-/** How many databases the rows and the journal have. */
+/** Returns the number of databases that the rows and the journal use. */
 async function databasesIn(engine: SqliteEngine): Promise<number> {
   const meta = await engine.getMeta('rows.meta');
   let n = meta === null ? DATABASES : (JSON.parse(meta.latin1Slice()) as { keys: number[] }).keys.length;
@@ -188,7 +190,7 @@ async function openStore(directory: string, log: Log): Promise<Store> {
       sole: false,
       isSalvage: true,
     });
-    // expired keys are reported, too
+    // Active expiry is turned off, because expired keys are reported too.
     store.expiry.active = false;
     store.setMemoryLimit(MEMORY_BYTES);
     store.start(REMOVES_NOTHING);
@@ -199,7 +201,7 @@ async function openStore(directory: string, log: Log): Promise<Store> {
   }
 }
 
-/** A store on a copy of a directory. */
+/** A store that is open on a copy of a data directory. */
 export interface StoreCopy {
   store: Store;
   directory: string;
@@ -225,7 +227,10 @@ async function readGroupLogs(directory: string, { store, directory: copy, damage
   });
 }
 
-/** @param work directory for the copy, which is removed by `remove` or when the process ends */
+/**
+ * Copies a data directory, and opens a store on the copy.
+ * @param work the directory for the copy, which is removed by `remove` or when the process ends
+ */
 export async function openCopy(directory: string, work: string = os.tmpdir()): Promise<StoreCopy> {
   if (!fs.existsSync(directory)) throw new Error(`${directory} does not exist`);
   await refuseIfInUse(directory);
@@ -242,12 +247,13 @@ export async function openCopy(directory: string, work: string = os.tmpdir()): P
   const log: Log = { debug() {}, info() {}, warn: found, error: found };
   try {
     copyFiles(directory, copy, damage);
-    // a server that started meanwhile may have written during the copy
+    // A server that has started meanwhile may have written during the copy.
     await refuseIfInUse(directory);
     for (let tries = 1; ; tries++) {
       try {
         const store = await openStore(copy, log);
-        // Report missing files too, which no error has named. `node.db` is left out because it holds no keys.
+        // Missing files are reported too, because no error has named them. `node.db` is left out since it holds no
+        // keys.
         const gone = store.engine.losses!.findings.filter((finding) => /^(?!node).* was missing/.test(finding));
         pushAll(damage, gone);
         return { store, directory: copy, damage, remove };
@@ -287,7 +293,9 @@ class OpenSalvage implements Salvage {
     }
   }
 
-  /** Asks the rows themselves: the counts of a damaged directory may be wrong. */
+  /**
+   * Returns true if a database has no keys. It reads the rows, because the counts of a damaged directory may be wrong.
+   */
   private async isEmpty(db: Database): Promise<boolean> {
     if (db.shards.some((shard) => shard.size > 0)) return false;
     const rows = await this.store.engine.range(db.index, 0, POSITIONS, 1).catch(() => null);
@@ -300,7 +308,7 @@ class OpenSalvage implements Salvage {
       const places = names.slice(i, i + LOAD_KEYS).map((key) => this.store.placeOf(db, key));
       const bad = await this.load(places);
       for (const place of places) {
-        // with little memory a key may have been unloaded before its turn
+        // The key is loaded again, because with little memory it may have been unloaded before its turn.
         if (bad.has(place.key) || (await this.load([place])).size > 0) continue;
         const o = this.store.keys.shard(db, place.slot).get(place.key);
         const key = o?.slot !== place.slot ? null : salvageKey(o, n);
@@ -309,7 +317,7 @@ class OpenSalvage implements Salvage {
     }
   }
 
-  /** Names of the keys in rows, and of those that were only in the journal. */
+  /** Returns the names of a partition's keys, both from the rows and from the journal. */
   private async namesIn(db: Database, p: number): Promise<string[]> {
     const span = POSITIONS / db.shards.length;
     const names = new Set<string>(db.shards[p].names());
@@ -341,13 +349,13 @@ class OpenSalvage implements Salvage {
   }
 
   async close(): Promise<void> {
-    // the copy is removed even if closing it fails
+    // The copy is removed even if closing it fails.
     await this.store.close().catch(() => {});
     this.remove();
   }
 }
 
-/** Null for a tombstone. */
+/** Converts a stored key into its salvaged form. Returns null for a tombstone. */
 export function salvageKey(o: StoredKey, db: number): SalvagedKey | null {
   if (o.type === NONE) return null;
   const key = { db, key: o.key, deadline: deadlineOf(o) };
@@ -355,7 +363,7 @@ export function salvageKey(o: StoredKey, db: number): SalvagedKey | null {
     const state = o.state!;
     const items = state.itemsOf(o.type)!;
     const isLarge = items.size > BATCH_ITEMS || state.bytes > BATCH_BYTES;
-    // a filter's dump may be far larger than its items
+    // A Bloom filter always counts as large, because its dump may be far larger than its items.
     if (isModuleType(o.type))
       return {
         ...key,
@@ -363,7 +371,7 @@ export function salvageKey(o: StoredKey, db: number): SalvagedKey | null {
         isLarge: isLarge || o.type === BLOOM,
         batches: () => asOneItem(items, key.deadline),
       };
-    // the items before a stream's entries describe the stream itself
+    // The items before a stream's entries describe the stream itself, and are skipped.
     const first = o.type === STREAM ? firstRank(items) : 0;
     return { ...key, type: o.type, isLarge, batches: () => batchesOf(items, first, key.deadline, o.fieldDeadlines) };
   }
@@ -391,9 +399,9 @@ function siblingsOf(o: StoredKey): { counter: boolean; siblings: Sibling[] } {
   const state = o.toState();
   const all = [...state.entries()];
   const counter = o.state === null ? (o.flags & COUNTER) !== 0 : all.some((e) => e.field.charAt(0) === INCREMENT);
-  // with time 0 none is expired: the caller decides about deadlines
+  // At time 0 no sibling has expired, which leaves the decision about deadlines to the caller.
   const siblings = liveSiblings(state, 0).map((e) => ({ value: e.data, ...writeInfoOf([e], e.num) }));
-  // a value made by several writes replaces the latest sibling
+  // A value that several writes have made, such as a counter, takes the place of the latest sibling.
   if (counter || o.bytes !== null || all.some((e) => e.field.charAt(0) === RAISED))
     siblings.splice(0, 1, { value: o.text(), ...writeInfoOf(all, o.deadline) });
   return { counter, siblings };

@@ -66,7 +66,7 @@ export class CliConnection {
     }
   }
 
-  /** @param args a character a byte */
+  /** Sends a command, and resolves with its reply. The arguments have one character per byte. */
   call(args: readonly string[]): Promise<Value> {
     this.socket.write(`*${args.length}\r\n${args.map((a) => `$${a.length}\r\n${a}\r\n`).join('')}`, 'latin1');
     return this.next();

@@ -14,7 +14,7 @@ import { REPORTS, replyText } from '../console/reply-text.ts';
 import { CliConnection, placeOf } from './connection.ts';
 import { type Options, parseOptions, USAGE } from './options.ts';
 
-/** What it needs of its process. */
+/** The parts of `process` that the program uses. */
 export interface Terminal {
   readonly stdin: Readable & { isTTY?: boolean };
   readonly stdout: Writable & { isTTY?: boolean };
@@ -24,7 +24,7 @@ export interface Terminal {
 
 const PASSWORD_WARNING =
   "Warning: Using a password with '-a' or '-u' option on the command line interface may not be safe.\n";
-/** Commands after which the server goes on sending. */
+/** Matches the commands after which the server keeps sending messages. */
 const LISTENS = /^(monitor|[ps]?subscribe)( |$)/;
 const MOVED = /^MOVED \d+ (.*):(\d+)$/;
 const MAX_REDIRECTS = 16;
@@ -61,7 +61,7 @@ class Session {
     }
   }
 
-  /** A server without a password refuses AUTH, and runs the command all the same. */
+  /** Logs in, and selects the database. A failed `AUTH` is only reported, because the server may need no password. */
   private async logIn(): Promise<void> {
     const { env, stderr } = this.terminal;
     const { user, password = env['VALKEYCLI_AUTH'] ?? env['REDISCLI_AUTH'], db = '0' } = this.options;
@@ -71,7 +71,7 @@ class Session {
     }
     if (db === '0') return;
     const reply = await this.connection.call(['SELECT', bytesOf(db)]);
-    // Redis's own goes on, and so may write to the wrong database
+    // The real `redis-cli` continues after this error, and so may write to the wrong database.
     if (reply.kind === 'error') throw new Error(`SELECT ${db} failed: ${reply.text}`);
   }
 
@@ -84,12 +84,12 @@ class Session {
     return ['EVAL', readFileSync(script, 'latin1'), String(keys), ...args.filter((_, i) => i !== keys)];
   }
 
-  /** With `-c` the session moves to the node that a reply names. */
+  /** Sends a command. With `-c`, the session follows a `MOVED` reply to the node that it names. */
   private async call(args: readonly string[]): Promise<Value> {
     for (let redirects = 0; ; redirects++) {
       const reply = await this.connection.call(args);
       const moved = this.options.followsRedirects && reply.kind === 'error' ? MOVED.exec(reply.text) : null;
-      // at another node the rest of a transaction would run by itself
+      // A transaction is not redirected, because its remaining commands would run at the other node outside of it.
       if (moved === null || this.isInTransaction || redirects === MAX_REDIRECTS) {
         if (/^(exec|discard|reset)$/i.test(args[0])) this.isInTransaction = false;
         else if (/^multi$/i.test(args[0]) && reply.kind !== 'error') this.isInTransaction = true;
@@ -126,7 +126,7 @@ class Session {
     );
     let isOpen = true;
     lines.once('close', () => (isOpen = false));
-    // ^C must also end a command that waits
+    // Readline intercepts ^C, which must also end a command that is blocked.
     lines.on('SIGINT', () => process.kill(process.pid, 'SIGINT'));
     try {
       lines.prompt();
@@ -155,7 +155,7 @@ class Session {
     } while (cursor !== '0');
   }
 
-  /** Rejects when nobody reads any more. */
+  /** Prints a reply. Rejects if standard output has been closed. */
   private print(value: Value, isReport = false): Promise<void> {
     const { stdout } = this.terminal;
     const { isRaw = !stdout.isTTY, between = '\n', after = '\n' } = this.options;

@@ -72,7 +72,7 @@ const SWITCHES: Record<string, Partial<Options>> = {
   '-e': { failsOnError: true },
   '-x': { readsArgument: true },
   '-c': { followsRedirects: true },
-  // RESP2 is spoken anyway, and all addresses of a name are tried
+  // These options have no effect, because RESP2 is always used, and all addresses of a name are tried.
   '-2': {},
   '-4': {},
   '-6': {},
@@ -80,7 +80,7 @@ const SWITCHES: Record<string, Partial<Options>> = {
 
 const URL_PARTS = /^(?:redis|valkey)(s?):\/\/(?:(?:([^:@]*):)?([^@]*)@)?(?:\[(.*)\]|([^:/]*))(?::(\d+))?(?:\/(\d*))?$/i;
 
-/** Unlike in other URLs, a single word before the `@` is the password. */
+/** Copies the parts of a URL into the options. Unlike in other URLs, a single word before the `@` is the password. */
 function applyUrl(options: Options, url: string): void {
   const parts = URL_PARTS.exec(url);
   if (parts === null) throw new Error('Invalid URI scheme');

@@ -11,16 +11,16 @@ const MAX_BYTES = 2 ** 31;
  */
 const SILENCE_MS = 20;
 
-/** The stream has ended without an error, and more bytes were needed. */
+/** Thrown if the stream has ended without an error while more bytes were needed. */
 export class EarlyEndError extends Error {}
 
 export class ByteStream {
-  /** Bytes that have been used. */
+  /** The number of bytes that parsers have consumed. */
   consumedBytes = 0;
   private buf: Buffer = Buffer.alloc(0);
   private pos = 0;
   private readonly chunks: AsyncIterator<Buffer>;
-  /** The next chunk, until it is taken. */
+  /** The pending read of the next chunk, or null if none has been started. */
   private nextChunk: Promise<IteratorResult<Buffer>> | null = null;
 
   constructor(chunks: AsyncIterable<Buffer>) {
@@ -33,10 +33,10 @@ export class ByteStream {
     return next;
   }
 
-  /** Resolves with false when nothing comes within `SILENCE_MS`. */
+  /** Resolves with false if no chunk arrives within `SILENCE_MS`. */
   private async isComing(): Promise<boolean> {
     this.nextChunk ??= this.chunks.next();
-    // a failure is thrown when the chunk is taken
+    // A failure counts as an arrival here, and is thrown when the chunk is taken.
     const came = this.nextChunk.then(
       () => true,
       () => true,
@@ -51,8 +51,8 @@ export class ByteStream {
   }
 
   /**
-   * Waits for more bytes; false at the end of the stream. It tries to double what there is, so that reading a long
-   * value does not start again too often.
+   * Waits for more bytes, and returns false at the end of the stream. It tries to double the buffered bytes, so that
+   * the parsing of a long value does not start again too often.
    */
   private async readMore(): Promise<boolean> {
     const list = [this.buf.subarray(this.pos)];
@@ -70,7 +70,8 @@ export class ByteStream {
   }
 
   /**
-   * Returns the result of `read`, which may be called several times: until it returns it must change only its reader.
+   * Returns the result of `read`. That function may be called several times, so it must change only its reader until it
+   * returns.
    */
   async parse<T>(read: (r: ByteReader) => T): Promise<T> {
     for (;;) {
@@ -89,7 +90,7 @@ export class ByteStream {
     }
   }
 
-  /** The rest of the stream, as it comes. */
+  /** Yields the rest of the stream as it arrives. */
   async *rest(): AsyncGenerator<Buffer> {
     const left = this.buf.subarray(this.pos);
     this.buf = Buffer.alloc(0);

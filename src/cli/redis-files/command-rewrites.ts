@@ -9,13 +9,16 @@ import { FRAME_BYTES, framePayload, hasChecksum, isTooNew, verifyDump, versionOf
 import { Argv } from '../../resp/argv.ts';
 import { valueIn, versionToSend } from './later-formats.ts';
 
-/** The length of the option of XADD or XTRIM that begins at `i`. */
+/** Returns the number of words in the option of `XADD` or `XTRIM` that begins at `i`. */
 function wordsOfOption(args: readonly string[], i: number): number {
   if (/^(maxlen|minid)$/i.test(args[i])) return /^[=~]$/.test(args[i + 1]) ? 3 : 2;
   return /^idmp$/i.test(args[i]) ? 3 : /^(limit|idmpauto)$/i.test(args[i]) ? 2 : 1;
 }
 
-/** XADD without the options of idempotent producers. A duplicate has added nothing, and is passed on without an id. */
+/**
+ * Returns `XADD` without the options of idempotent producers. Returns null for a duplicate message, which has added
+ * nothing, and is replicated without an id.
+ */
 function plainAdd(args: string[]): string[] | null {
   let plain = args;
   let i = 2;
@@ -27,13 +30,13 @@ function plainAdd(args: string[]): string[] | null {
 }
 
 export interface PassedMessage {
-  /** The `XIDMPRECORD` that says which message the entry is. */
+  /** The `XIDMPRECORD` command that links the producer's message id to the entry. */
   record: string[];
-  /** Its content names it, which Redis does in another way. */
+  /** True if the message id is derived from the content (`IDMPAUTO`), which Redis does differently from Gramme. */
   isAuto: boolean;
 }
 
-/** What `plainAdd` leaves out of a command; null for nothing. */
+/** Returns the producer's message that `plainAdd` removes from a command, or null if there is none. */
 export function messageIn(args: string[]): PassedMessage | null {
   if (!/^xadd$/i.test(args[0])) return null;
   let [at, i] = [0, 2];
@@ -46,18 +49,20 @@ export function messageIn(args: string[]): PassedMessage | null {
   return { record: ['XIDMPRECORD', args[1], args[at + 1], name, args[i]], isAuto };
 }
 
-/** Valkey passes a new Bloom filter on with the seed of its hashes, or whole. */
+/**
+ * Returns true if Valkey replicates a new Bloom filter by this command, either whole or with the seed of its hashes.
+ */
 export function makesValkeyFilter(args: readonly string[]): boolean {
   if (!/^bf\.insert$/i.test(args[0])) return /^bf\.load$/i.test(args[0]);
   return /^seed$/i.test(args.slice(2).find((word) => /^(seed|items)$/i.test(word)) ?? '');
 }
 
-/** True for the commands of search, which `index-writer` replays. */
+/** Returns true for the search commands, which `index-writer` replays. */
 export const isOfSearch = (args: readonly string[]) => /^_?ft\./i.test(args[0]);
 
 /**
- * Redis passes `MAXLEN ~ n LIMIT m` on as `MAXLEN = n LIMIT m`, with the length that was left. It ignores that limit,
- * and refuses it from clients.
+ * Removes `LIMIT` from an exact trim. Redis replicates `MAXLEN ~ n LIMIT m` as `MAXLEN = n LIMIT m`, with the length
+ * that was left. A replica ignores that limit, but a client's command is refused with it.
  */
 function withoutExactLimit(args: string[]): string[] {
   let isApproximate = false;
@@ -83,7 +88,9 @@ function plainRestore(args: string[]): string[] {
   return known === null ? args : args.with(3, framePayload((w) => w.bytes(known.value), known.version).latin1Slice());
 }
 
-/** Does what LMOVEM does. The keys are the source and the destination, and the arguments are those that follow them. */
+/**
+ * The script that does what `LMOVEM` does. Its keys are the source and the destination, and its arguments are the rest.
+ */
 const MOVE_ELEMENTS = `
 local from, to, how, order = ARGV[1], ARGV[2], ARGV[3] or 'COUNT', ARGV[5]
 local count, length = tonumber(ARGV[4] or 1), redis.call('LLEN', KEYS[1])
@@ -102,7 +109,7 @@ function scriptedMove(args: string[]): string[] {
   return isKnown ? ['EVAL', MOVE_ELEMENTS, '2', args[1], args[2], ...words] : args;
 }
 
-/** The command that a client sends in place of this one; null for none. */
+/** Returns the command that a client sends in place of this one, or null if nothing must be sent. */
 export function forClients(args: string[]): string[] | null {
   if (/^xadd$/i.test(args[0])) return plainAdd(withoutExactLimit(args));
   if (/^restore(-asking)?$/i.test(args[0])) return plainRestore(args);

@@ -6,7 +6,10 @@ function hashOf(name: string): bigint {
   return (BigInt(high) << 32n) | BigInt(low);
 }
 
-/** A name that comes twice; null for none. @param names is called again only if two have the same hash */
+/**
+ * Returns a name that occurs twice, or null if there is none.
+ * @param names yields all names; it is called a second time only if two names have the same hash
+ */
 export async function repeatedIn(names: () => AsyncIterable<string>): Promise<string | null> {
   let hashes = new BigUint64Array(1024);
   let count = 0;

@@ -1,6 +1,6 @@
 /**
- * Keeps the templates of a snapshot (`rdb/compact-hashes`), and turns compact hashes into plain ones. A hash that refers
- * to a template can't be sent to `RESTORE` as it is, and every target can read a plain hash.
+ * Keeps the templates of a snapshot (`rdb/compact-hashes`), and turns compact hashes into plain ones. A hash that
+ * refers to a template can't be sent to `RESTORE` as it is, and every target can read a plain hash.
  */
 import { type ByteReader, ByteWriter, TruncatedError } from '../../base/bytes.ts';
 import { COMPACT, PACKED_NAMES, readCompactHash, readNames, type TemplateLookup } from '../../rdb/compact-hashes.ts';
@@ -11,7 +11,7 @@ import { keyName } from './omissions.ts';
 
 /** The templates stay in memory until the end of the snapshot. They may take this many bytes in all. */
 const MAX_TEMPLATE_BYTES = 256 * 1024 * 1024;
-/** The memory of a name and of a template, beside their text, in bytes. */
+/** The memory that a name and a template take in addition to their text, in bytes. */
 const NAME_BYTES = 32;
 const TEMPLATE_BYTES = 128;
 

@@ -8,14 +8,14 @@ import { ByteReader } from '../../base/bytes.ts';
 import { readString } from '../../rdb/encoding.ts';
 import type { RedisFile } from './manifest.ts';
 
-/** The note with the time, which is among the first of a snapshot. */
+/** The start of the AUX field with the creation time, which is among the first fields of a snapshot. */
 const MADE_AT = '\xfa\x05ctime';
 const HEAD_BYTES = 256;
 /** Writing a snapshot is assumed to take at most WRITE_MS ms, plus one ms for every BYTES_PER_MS bytes. */
 const WRITE_MS = 5000;
 const BYTES_PER_MS = 5000;
 
-/** When a snapshot was begun, in ms since 1970; null if it does not say. */
+/** Returns when a snapshot was begun, in ms since 1970, or null if the snapshot does not record that. */
 function madeAt(file: string): number | null {
   const head = Buffer.alloc(2 * HEAD_BYTES);
   const handle = fs.openSync(file, 'r');
@@ -39,7 +39,7 @@ function hasOwnTime(snapshot: string): boolean {
 export function isSnapshotLater(snapshot: string, appendOnly: readonly RedisFile[]): boolean | null {
   const made = madeAt(snapshot);
   if (made === null) return null;
-  // a copy only makes these times later
+  // Copying a file can only make its modification time later, so an earlier time is conclusive.
   if (appendOnly.every(({ file }) => fs.statSync(file).mtimeMs < made)) return true;
   const first = appendOnly[0].file;
   if ((madeAt(first) ?? 0) > made) return false;

@@ -7,22 +7,27 @@ import * as path from 'node:path';
 import { splitInline } from '../../resp/parser.ts';
 
 export const MANIFEST = '.manifest';
-/** Redis writes a new manifest under such a name first. */
+/** Redis writes a new manifest under a name with this prefix, and then renames it. */
 const UNFINISHED = 'temp-';
-/** Types of files in a manifest: the base; what came after it; what a later base has replaced. */
+/**
+ * The types of files in a manifest: the base, the increments after it, and the files that a later base has replaced.
+ */
 const [BASE, INCREMENT, HISTORY] = ['b', 'i', 'h'];
 
 export interface RedisFile {
   file: string;
-  /** Redis loads it as its `dump.rdb`, and not as an append-only file. */
+  /** True if Redis loads the file as its `dump.rdb`, and not as an append-only file. */
   isSnapshot: boolean;
 }
 
-/** The files to read, in order. @param from a snapshot, an append-only file, a manifest, or a folder with one */
+/**
+ * Returns the files to read, in order.
+ * @param from a snapshot, an append-only file, a manifest, or a folder with a manifest
+ */
 export function filesIn(from: string): RedisFile[] {
   if (fs.statSync(from).isDirectory()) return listedIn(manifestIn(from));
   if (from.endsWith(MANIFEST)) return listedIn(from);
-  // an append-only file may be empty, and any other empty file is a copy that has failed
+  // Only an append-only file may be empty. Any other empty file is a failed copy, and is refused as a snapshot.
   const isSnapshot = from.endsWith('.rdb') || (fs.statSync(from).size === 0 && !from.endsWith('.aof'));
   return [{ file: from, isSnapshot }];
 }
@@ -70,7 +75,7 @@ function entryIn(line: string): { name: string; seq: number; type: string } | nu
   const isName = name !== '' && !/[/\\]/.test(name);
   if (words.length % 2 === 1 || !isName || !(Number(seq) > 0) || ![BASE, INCREMENT, HISTORY].includes(type))
     return null;
-  // bytes that are not ASCII are written as escapes
+  // The manifest writes the bytes of a name that are not ASCII as escapes, and these must be decoded as UTF-8.
   const isBytes = line.includes('\\x');
   return { name: isBytes ? Buffer.from(name, 'latin1').toString() : name, seq: Number(seq), type };
 }

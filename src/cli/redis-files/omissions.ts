@@ -14,7 +14,7 @@ const MAX_NAMED = 20;
 export const keyName = (key: string) => JSON.stringify(Buffer.from(key, 'latin1').toString());
 
 export class Omissions {
-  /** What is copied again counts once. */
+  /** The ids of the omissions, by kind. They form sets, so that something that is copied again counts only once. */
   private readonly byKind = new Map<string, Set<string>>();
   private readonly say: (line: string) => void;
 
@@ -36,7 +36,7 @@ export class Omissions {
     this.note(PRODUCERS, `${db} ${key}`, `${keyName(key)} may not recognize a repeated XADD IDMP: ${why}`);
   }
 
-  /** Redis passes an addition on even if it has refused it. */
+  /** Records that a Bloom filter has refused an item. Redis replicates an addition even if it has refused it itself. */
   noteFullFilter(db: number, key: string): void {
     this.note(
       FULL_FILTERS,

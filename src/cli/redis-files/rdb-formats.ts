@@ -24,13 +24,13 @@ import { hasFieldDeadlines, kindOf, PACKED, RDB, readTimedFields, STREAMS } from
 import type { SnapshotKey } from './rdb-reader.ts';
 
 export interface Format {
-  /** The version that payloads and snapshots name. */
+  /** The RDB version that payloads and snapshots declare. */
   version: number;
   /** The type for hashes whose fields have deadlines; null when the deadlines must be left out. */
   timed: typeof RDB.timedFields | typeof RDB.valkeyTimedFields | null;
-  /** The form of its listpacks. */
+  /** True if listpacks are written in the padded form (`hasAmbiguousLength`). */
   isPadded: boolean;
-  /** It reads streams as Redis 8.8 writes them. */
+  /** True if the server reads streams as Redis 8.8 writes them, with their idempotent producers. */
   hasProducers?: true;
   isValkey?: true;
 }
@@ -53,7 +53,7 @@ function formatFor(name: string, release: string): Format {
   return isSince(8, 8) ? REDIS_8_8 : isSince(7, 4) ? REDIS_7_4 : REDIS_7;
 }
 
-/** @param text `7.0`, `redis-8.8`, `valkey-9` */
+/** Returns the format of a release, which is named like `7.0`, `redis-8.8` or `valkey-9`. */
 export function formatNamed(text: string): Format {
   const found = /^(?:(redis|valkey)[- ]?)?(\d+(?:\.\d+)?)(?:\.\d+)*$/i.exec(text.trim());
   if (found === null)
@@ -61,7 +61,7 @@ export function formatNamed(text: string): Format {
   return formatFor((found[1] ?? 'redis').toLowerCase(), found[2]);
 }
 
-/** The format for a running server; null for Gramme, which reads all of them. @param info fields of its INFO */
+/** Returns the format for a running server, given its `INFO`. Returns null for Gramme, which reads all formats. */
 export function formatOf(info: Record<string, string>): Format | null {
   if (info['gramme_version'] !== undefined) return null;
   const valkey = info['valkey_version'];
@@ -71,7 +71,7 @@ export function formatOf(info: Record<string, string>): Format | null {
 export const NO_PRODUCERS = 'only Redis 8.8 and Gramme take producers';
 export const takesProducers = (format: Format | null) => format === null || format.hasProducers === true;
 
-/** Why a server can't take a key; null if it may. Redis and Valkey may have any module. */
+/** Returns why a server can't take a key, or null if it may. Redis and Valkey are assumed to have any module. */
 export function whyUnfit({ value }: SnapshotKey, format: Format | null): string | null {
   const module = moduleTypeOf(value);
   if (module === null) return null;
@@ -85,7 +85,7 @@ const ONE_LISTPACK: readonly number[] = [RDB.hashListpack, RDB.zsetListpack, RDB
 /** No shorter listpack has an element in which releases differ. */
 const DISPUTED_BYTES = 16_383;
 
-/** A value with its listpacks in this form; null if it is the same in both. */
+/** Returns a value with its listpacks in the given form. Returns null if the value is the same in both forms. */
 export function repackValue(value: Buffer, isPadded: boolean): Buffer | null {
   const r = new ByteReader(value, 1);
   const parts: Buffer[] = [];
@@ -114,7 +114,7 @@ export function repackValue(value: Buffer, isPadded: boolean): Buffer | null {
   return parts.length === 0 ? null : Buffer.concat([...parts, value.subarray(copied)]);
 }
 
-/** A stream of Redis 8.6 or later as Redis 7.0 has it, which is without its producers; any other value as it is. */
+/** Converts a stream of Redis 8.6 or later to the form of Redis 7.0, without producers. Other values stay unchanged. */
 export function withoutProducers(key: SnapshotKey): SnapshotKey {
   const { value } = key;
   if (value === null || (value[0] !== RDB.stream4 && value[0] !== RDB.stream5)) return key;
@@ -133,9 +133,9 @@ export function withoutProducers(key: SnapshotKey): SnapshotKey {
 }
 
 /**
- * Converts a key to a format. `lost`: its fields had deadlines, which the format can't hold.
- * @param wanted null for Gramme
- * @param moved gives the deadline to write for that of a field
+ * Converts a key to a format. `lost` is true if the key's fields had deadlines, which the format can't hold.
+ * @param wanted the format; null for Gramme
+ * @param moved converts a field's deadline into the one to write
  */
 export function fitToFormat(
   given: SnapshotKey,

@@ -54,24 +54,24 @@ const CHECKSUM_VERSION = 5;
 
 /** The types under which Redis and Valkey keep the definitions of search indexes. */
 const INDEX_TYPES = ['ft_index0', 'Vk-Search'];
-/** Small hashes of Redis 2.4 and before. */
+/** The type of small hashes in Redis 2.4 and older. */
 const ZIPMAP = 9;
-/** Arrays of Redis 8.8: numbered elements, with gaps. */
+/** The type of the arrays of Redis 8.8, which have numbered elements with gaps. */
 const ARRAY = 28;
 const ARRAY_TEXTS = [0n, 3n];
 
 export interface SnapshotKey {
   db: number;
   key: string;
-  /** Ms since 1970; 0 for none. */
+  /** The expiry time in ms since 1970, or 0 for none. */
   deadline: number;
-  /** What `RESTORE` takes, without its frame; null for a value that can't be imported. */
+  /** The payload for `RESTORE` without its version and checksum, or null for a value that can't be imported. */
   value: Buffer | null;
   /** The version of the value's format. */
   version: number;
   /** Why there is no value. */
   why?: string;
-  /** Of a stream: why the value lacks the messages of its idempotent producers. */
+  /** Why a stream's value lacks the messages of its idempotent producers, if it does. */
   whyNoProducers?: string;
 }
 
@@ -82,7 +82,7 @@ export interface SnapshotLibrary {
 
 export type SnapshotPart = SnapshotKey | SnapshotLibrary | SourceIndexes | UnlistedIndexes;
 
-/** The version in the first bytes of a snapshot; null when this is no snapshot. */
+/** Returns the version in the first bytes of a snapshot, or null if the bytes do not begin a snapshot. */
 export function versionIn(head: string): number | null {
   const found = /^(?:REDIS(\d{4})|VALKEY(\d{3}))$/.exec(head);
   return found === null ? null : Number(found[1] ?? found[2]);
@@ -92,9 +92,9 @@ export function versionIn(head: string): number | null {
 export const HEAD_BYTES = 9;
 
 /**
- * Gives all keys, libraries and indexes.
- * @param input starts at the snapshot, and is right behind it afterwards
- * @param triesLater True to read a version that Gramme does not know. The snapshot is then safe only if it is read to
+ * Yields all keys, libraries and indexes.
+ * @param input a stream at the start of the snapshot; afterwards it is right behind the snapshot
+ * @param triesLater true to read a version that Gramme does not know. The snapshot is then safe only if it is read to
  *   its end without an error, so the caller must have done that once before it writes anything.
  */
 export async function* readSnapshot(input: ByteStream, triesLater = false): AsyncGenerator<SnapshotPart> {
@@ -144,7 +144,7 @@ async function* readParts(input: ByteStream, head: string, version: number): Asy
   }
 }
 
-/** A server with `rdbchecksum no` writes 0. */
+/** Verifies the snapshot's checksum. A server with `rdbchecksum no` writes 0, which is accepted unless `isNeeded`. */
 function expectChecksum(r: ByteReader, [high, low]: Crc, isNeeded: boolean): void {
   const written = r.buf.readBigUInt64LE(r.skip(8));
   if (written === 0n && isNeeded) throw new UnknownFormatError('it has no checksum');
@@ -166,7 +166,7 @@ const NOTHING = {};
 
 const unknownOpcode = (opcode: number) => new UnknownFormatError(`it has the unknown opcode ${opcode}`);
 
-/** The next part of the snapshot; null at its end. */
+/** Reads the next part of the snapshot. Returns null at its end. */
 function readPart(r: ByteReader, version: number, templates: HashTemplates): RdbItem | null {
   const kind = r.u8();
   // Valkey has no templates, and uses the opcode of notes for something that it only sends to nodes of its own cluster.
@@ -198,7 +198,7 @@ function readPart(r: ByteReader, version: number, templates: HashTemplates): Rdb
       return NOTHING;
     case MODULE: {
       const { name } = readModuleType(r);
-      // an index has at least a name
+      // Module data without any string holds no index, because an index has at least a name.
       return skipModule(r) > 0 && INDEX_TYPES.includes(name) ? IN_PRIVATE_FORMAT : NOTHING;
     }
     case HASH_TEMPLATE:
@@ -315,7 +315,8 @@ const TIME_BYTES = 8;
 function skipStream(r: ByteReader, kind: number): void {
   const numbers = (n: number) => repeat(n, () => readNumber(r));
   repeat(2n * readNumber(r), () => skipString(r));
-  // length and last id; since Redis 7 also the first id, the highest deleted id, and how many entries were ever added
+  // A stream has its length and last id here. Since Redis 7 the first id, the highest deleted id, and the number of
+  // entries ever added follow them.
   numbers(kind === RDB.stream ? 3 : 8);
   repeat(readNumber(r), () => {
     skipString(r);

@@ -21,7 +21,10 @@ export class SnapshotFile {
     this.w.rawStr(version < VALKEY_RDB_VERSION ? `REDIS${String(version).padStart(4, '0')}` : `VALKEY0${version}`);
   }
 
-  /** The file gets its name in `finish`, when it is complete. @param version of the format */
+  /**
+   * Creates the file under a temporary name, which `finish` changes when the file is complete.
+   * @param version the version of the RDB format
+   */
   static async open(path: string, version: number): Promise<SnapshotFile> {
     return new SnapshotFile(await fs.promises.open(partOf(path), 'w'), path, version);
   }

@@ -16,7 +16,7 @@ export interface IndexName {
 
 export interface SearchIndex extends IndexName {
   definition: Definition;
-  /** Null if the source cannot list aliases. */
+  /** The index's aliases, or null if the source cannot list aliases. */
   aliases: string[] | null;
 }
 

@@ -32,7 +32,7 @@ export interface TopCommandOptions extends Target {
 
 const bytesOf = (text: string) => Buffer.from(text).latin1Slice();
 
-/** As `redis-cli` shows and reads it, and without quotes where none are needed. */
+/** Formats a name as `redis-cli` shows and reads it, but without quotes where none are needed. */
 function shown(name: string): string {
   if (name.length > SHOWN_BYTES) return `${quote(name.slice(0, SHOWN_BYTES))}...`;
   return /^[!#-&*-[\]-~]+$/.test(name) ? name : quote(name);
@@ -69,7 +69,7 @@ function sizeLines({ keys, measuredKeys, bytes, memoryBytes, largest, prefixes }
   const rest = { keys, bytes, memoryBytes };
   for (const x of prefixes) for (const field of ['keys', 'bytes', 'memoryBytes'] as const) rest[field] -= x[field];
   const named = prefixes.map((x) => ({ ...x, name: x.prefix === '' ? '(none)' : shown(x.prefix) }));
-  // estimates are rounded
+  // The estimates are rounded, so the remainder may fall outside of its possible range.
   rest.memoryBytes = Math.max(0, Math.min(rest.memoryBytes, rest.bytes));
   if (rest.keys > (about === '' ? 0 : prefixes.length) && rest.bytes > 0)
     named.push({ ...rest, prefix: '', name: '(others)' });
@@ -82,7 +82,7 @@ function sizeLines({ keys, measuredKeys, bytes, memoryBytes, largest, prefixes }
   ];
 }
 
-/** A name that is no UTF-8 is `{ base64 }`. Characters that terminals obey or hide are escaped. */
+/** Formats the result as JSON. A name that is not UTF-8 becomes `{ base64 }`, and invisible characters are escaped. */
 function jsonOf(top: Top): string {
   const named = (field: string, value: unknown) => {
     if (field !== 'key' && field !== 'prefix') return value;

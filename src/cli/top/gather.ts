@@ -9,7 +9,7 @@ import { MAX_ROWS } from '../../services/stats/top-limits.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { type Fields, pairs } from '../client/node-options.ts';
 
-/** A node has this long for its answer, beyond the time that it was given, in ms. */
+/** The timeout for a node's reply, in addition to the duration of the measurement, in ms. */
 const ANSWER_MS = 10_000;
 /**
  * Each node returns this many times as many rows as are shown, because a row with a large total may be small at one
@@ -28,34 +28,34 @@ export interface TopNode {
 }
 
 export interface TopOptions {
-  /** For how long commands are counted, and for how long at most keys are measured; 0 leaves that part out. */
+  /** How long commands are counted, and how long at most keys are measured, in ms. A value of 0 skips that part. */
   hotMs: number;
   sizesMs: number;
-  /** Rows of each list. */
+  /** The number of rows in each list. */
   count: number;
-  /** As bytes. */
+  /** The separator that ends a prefix, with one character per byte. */
   separator: string;
   depth: number;
 }
 
-/** Names of keys and prefixes are bytes, one a character, and end after 1,024. */
+/** A key with many commands. Names of keys and prefixes have one character per byte, and are cut after 1,024 bytes. */
 export interface HotKey {
   db: number;
   key: string;
   calls: number;
   cpuMicroseconds: number;
   netBytes: number;
-  /** Of the node that has run most of its commands. */
+  /** The address of the node that has run most of the key's commands. */
   address: string;
 }
 
 export interface HotKeys extends Omit<HotKey, 'db' | 'key' | 'address'> {
   seconds: number;
-  /** Ordered by their largest share of calls, time or bytes. */
+  /** The keys, ordered by their largest share of calls, time or bytes. */
   keys: HotKey[];
 }
 
-/** Of one replica. `memoryBytes` are those of `bytes` that are in memory now. */
+/** The size of one replica. `memoryBytes` is the part of `bytes` that is in memory now. */
 export interface Size {
   bytes: number;
   memoryBytes: number;
@@ -63,11 +63,14 @@ export interface Size {
 
 export interface Sizes extends Size {
   keys: number;
-  /** If this is less than `keys`, all sums are estimates, and a larger key may exist. */
+  /**
+   * The number of keys that were measured. If it is less than `keys`, all sums are estimates, and a larger key may
+   * exist.
+   */
   measuredKeys: number;
-  /** The type is '' if it is not known. */
+  /** The largest keys. A key's type is '' if it is not known. */
   largest: (Size & { db: number; key: string; type: string })[];
-  /** The prefix is '' for keys without the separator. */
+  /** The sizes by prefix. The prefix is '' for keys without the separator. */
   prefixes: (Size & { prefix: string; keys: number })[];
 }
 
@@ -95,7 +98,7 @@ export async function gatherTop(nodes: readonly TopNode[], partitions: number, o
   const { hotMs, sizesMs, count, separator, depth } = options;
   const rows = String(Math.min(MAX_ROWS, SPARE * count));
   const notes: string[] = [];
-  // this also finds out which nodes can share the measuring
+  // This request is sent even if `hotMs` is 0, because it shows which nodes can take part in measuring the sizes.
   const counted = await askAll(nodes, notes, hotMs, ['HOT', String(hotMs), rows]);
   const hot = hotMs === 0 ? null : hotKeysOf(counted, count);
   if (sizesMs === 0) return { hot, sizes: null, notes };
@@ -123,7 +126,7 @@ async function askAll(nodes: readonly TopNode[], notes: string[], ms: number, ar
   const failures = answers.flatMap((answer, i) => {
     if (answer.status === 'fulfilled') return [];
     const why = String(answer.reason.message).replace(/^ERR unknown subcommand.*/, 'it needs release 0.5.0 or later');
-    // an error may name a key
+    // An error may contain a key's name, so its unprintable characters are replaced.
     return [`${nodes[i].address} is left out: ${why.replace(/[^ -~]/g, '?')}`];
   });
   if (parts.length === 0) throw new Error(failures.join('; ') || 'the node belongs to no cluster yet');
@@ -135,7 +138,7 @@ function hotKeysOf(parts: readonly Part[], count: number): HotKeys {
   const totals = [0, 1, 2].map((i) => sum(parts.map(({ fields }) => (fields['totals'] as number[])[i])));
   const keys = new Map<string, HotKey>();
   const told = parts.flatMap(({ node, fields }) => rowsOf(fields['keys']).map((row) => ({ node, row })));
-  // the node with most calls comes first, and is named
+  // The row with the most calls comes first, so that its node becomes the key's `address`.
   for (const { node, row } of told.sort((a, b) => Number(b.row[2]) - Number(a.row[2]))) {
     const [db, key, calls, us, bytes] = row as [number, string, number, number, number];
     const hot = keys.get(`${db}:${key}`) ?? {
@@ -167,7 +170,7 @@ function sizesOf(parts: readonly Part[], count: number): Sizes {
   let measuredKeys = 0;
   for (const { fields } of parts) {
     const [totals, unmeasured] = [fields['totals'] as number[], Number(fields['unmeasured'])];
-    // keys that a node has not measured are taken to be like those that it has
+    // The keys that a node has not measured are assumed to be like those that it has measured.
     const scale = totals[0] === 0 ? 0 : 1 + unmeasured / totals[0];
     const add = (to: typeof all, [keys, bytes, memory]: readonly number[]) => {
       to.keys += Math.round(keys * scale);

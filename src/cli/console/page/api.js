@@ -1,7 +1,7 @@
 // Sends the page's API requests to the console. The page's URL has the access key in its path, so relative URLs include
 // the key too.
 
-/** Rejects with words for people. */
+/** Sends a request, and resolves with its result. Rejects with an error whose message can be shown to the user. */
 export async function api(question, asked = {}) {
   let answer;
   try {

@@ -8,13 +8,13 @@ const most = (numbers) => numbers.reduce((a, b) => Math.max(a, b), 0);
 const least = (numbers) => numbers.reduce((a, b) => Math.min(a, b), Infinity);
 const ms = (n) => (n >= 1000 ? `${(n / 1000).toFixed(1)} s` : `${n >= 10 ? Math.round(n) : n.toFixed(1)} ms`);
 
-/** Steps of an axis: whole numbers, and for bytes those that are round in KB, MB and GB. */
+/** Returns the possible steps of an axis. They are whole numbers, which base 1024 makes round in KB, MB and GB. */
 const steps = (base) =>
   Array.from({ length: 5 }, (_, i) => [1, 2, 5, 10, 20, 50, 100, 200, 500].map((n) => n * base ** i)).flat();
 const WHOLE = steps(1000);
 const BYTES = steps(1024);
 
-/** `all`: what becomes of the nodes' numbers in the cluster's. */
+/** The charts. `all` is the function that combines the nodes' numbers into that of the cluster. */
 const CHARTS = [
   { title: 'Commands a second', lines: ['commands'], all: sum, words: short, incrs: WHOLE },
   { title: 'Latency', lines: ['p50', 'p99'], all: most, words: ms },
@@ -26,12 +26,12 @@ const CHARTS = [
   { title: 'Background copies a second', lines: ['background'], all: sum, words: short, incrs: WHOLE },
 ];
 const HEIGHT = 120;
-/** The shortest time that is drawn, in s. */
+/** The time axis spans at least this many seconds. */
 const SHORTEST_S = 120;
 /** The possible steps of the time axis, in seconds. The first step that leaves room for the labels is used. */
 const TIME_STEPS_S = [30, 60, 120, 180, 300];
 
-/** `03:15`, and between the minutes `:30`. */
+/** Formats a label of the time axis: `03:15` at a full minute, and `:30` in between. */
 function timeMark(seconds) {
   const time = new Date(seconds * 1000).toLocaleTimeString('en-GB');
   return time.endsWith(':00') ? time.slice(0, -3) : time.slice(-3);
@@ -91,7 +91,7 @@ function build(section, state) {
   return { select, charts };
 }
 
-/** Numbers of one line; null where nobody has answered. */
+/** Returns the values of one line of a chart. A value is null if no node has reported it. */
 function lineOf({ samples, about }, measure, all, node) {
   const at = about.measures.indexOf(measure);
   return samples.map((sample) => {
@@ -120,7 +120,7 @@ function draw(state) {
   }
 }
 
-/** The numbers of one moment, beside the title. */
+/** Shows the values of sample `i` beside the chart's title. */
 function say({ about, value, data }, i) {
   const texts = about.lines.map((name, k) => {
     const n = data[k + 1][i];

@@ -4,7 +4,7 @@ import { showCharts } from './charts.js';
 import { ask, drawn, el, show, table } from './dom.js';
 import { count, short, size, span } from './words.js';
 
-/** The parts of the view, made once. */
+/** The elements of the view, which are created only once. */
 let parts = null;
 
 const HEAD = [
@@ -164,7 +164,7 @@ function stateOf(n, isMoving) {
   return words.join(', ');
 }
 
-/** Rows stay, and their text changes: a button keeps the focus while the numbers beside it move. */
+/** Updates the rows in place, so that a button keeps the focus while the numbers beside it change. */
 function showNodes(nodes, rights, isMoving) {
   const ids = new Set(nodes.map((n) => n.id));
   const hasSpare = nodes.some(isWaiting);
@@ -244,7 +244,7 @@ const EXPLAINED = {
 const FEWER_COPIES =
   'No node takes its place. With fewer members than cluster-n, every key has fewer copies, so consider replacing it instead.';
 
-/** First what would move, then the button that does it. */
+/** Shows what a step would move, together with a button that commits the step. */
 async function preview(step, title, changed = false) {
   let plan;
   try {

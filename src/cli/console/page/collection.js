@@ -3,10 +3,10 @@ import { api } from './api.js';
 import { ask, el, fragment, table } from './dom.js';
 import { bytesOf, count, formattedJson, fromHex, hexOf, nameOf, size, textOf } from './words.js';
 
-/** Steps that are taken in search of one item before somebody has to ask for more. */
+/** A search that finds no item pauses after this many requests, until the user asks for more. */
 export const MOST_STEPS = 15;
 
-/** For each type: its columns, and the changes that the page offers. */
+/** The columns of each type, and the changes that the page offers for it. */
 const TYPES = {
   hash: {
     head: ['Field', 'Value'],
@@ -29,7 +29,11 @@ const TYPES = {
   stream: { head: ['Id', 'Fields'], remove: 'remove-entry' },
 };
 
-/** @param {{db: number, key: string, type: string, rights: any, change: (what: any) => Promise<void>, again: () => any}} shown */
+/**
+ * @param {{
+ *   db: number, key: string, type: string, rights: any, change: (what: any) => Promise<void>, again: () => any
+ * }} shown
+ */
 export function showCollection(section, shown) {
   const type = TYPES[shown.type];
   let from = '';
@@ -44,7 +48,7 @@ export function showCollection(section, shown) {
     status.textContent = 'Reading …';
     try {
       let page;
-      // each answer is of a small step: a rare name takes many of them
+      // Each request scans only a small part of the collection, so a rare name takes many requests.
       for (let steps = 0; steps < MOST_STEPS; steps++) {
         page = await api('page', { db: shown.db, key: shown.key, match: bytesOf(match), from });
         if (asked !== match) return;
@@ -151,7 +155,7 @@ function row(shown, type, item) {
   return el('tr', {}, cells, el('td', { class: 'actions' }, buttons));
 }
 
-/** A box, and how its text becomes bytes. */
+/** Creates a text area for a value, and a function that converts the area's text back into bytes. */
 function box(id, bytes) {
   const text = textOf(bytes);
   const input = el('textarea', {

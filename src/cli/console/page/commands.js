@@ -4,7 +4,7 @@ import { api } from './api.js';
 import { el, show } from './dom.js';
 import { bytesOf, shortName } from './words.js';
 
-/** Lines that the arrow keys bring back, and replies that stay on the page. */
+/** The number of lines that the arrow keys can recall, and the number of replies that stay on the page. */
 const HISTORY_LINES = 200;
 const SHOWN_REPLIES = 50;
 
@@ -45,7 +45,7 @@ export function showCommands(section, state) {
   if (state.overview === null) return;
   parts ??= build(section, state);
   const { node, input } = parts;
-  // the node stays the one that was chosen, also when it is down: a line such as SHUTDOWN must not go to another
+  // The chosen node stays selected even while it is down, because a line such as SHUTDOWN must not go to another.
   const chosen = node.value || state.overview.entry;
   const addresses = [...new Set([chosen, ...state.overview.nodes.map((n) => n.address)])].sort();
   show(node, addresses, () => addresses.map((value) => el('option', { value }, value)));
@@ -60,7 +60,7 @@ export function showCommands(section, state) {
 function build(section, state) {
   const history = new History();
   let db = 0;
-  /** Lines run in the order in which they were typed. */
+  /** Each line waits for this promise, so that lines run in the order in which they were typed. */
   let turn = Promise.resolve();
   const log = el('div', { class: 'replies', role: 'log', 'aria-label': 'Replies', tabindex: 0 });
   const node = el('select', { 'aria-label': 'Node' });
@@ -101,7 +101,7 @@ function build(section, state) {
   };
   /** @param {ClipboardEvent} event */
   const onpaste = (event) => {
-    // the browser would join the lines, and so make one command of several
+    // Pasting several lines is refused, because the browser would join them into one command.
     if (!/[\r\n]/.test(event.clipboardData.getData('text').trim())) return;
     event.preventDefault();
     log.append(el('p', { class: 'problem' }, 'Paste one line at a time.'));

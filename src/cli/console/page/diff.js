@@ -1,12 +1,18 @@
 // Computes the differences between two texts, word by word.
 
-/** Longer texts are compared line by line, and still longer ones not at all: the work grows with the product. */
+/**
+ * Texts with more words than this are compared line by line, and texts with more lines are not compared. The work grows
+ * with the product of the two lengths.
+ */
 const MOST_PIECES = 1500;
 
 const words = (text) => text.match(/\s+|[\p{L}\p{N}_]+|[^\s\p{L}\p{N}_]/gu) ?? [];
 const lines = (text) => text.match(/[^\n]*\n|[^\n]+$/g) ?? [];
 
-/** @returns {{text: string, isOwn: boolean}[]} the text in pieces; `isOwn`: the other one lacks it */
+/**
+ * Splits `text` into pieces. A piece has `isOwn` if the other text lacks it.
+ * @returns {{text: string, isOwn: boolean}[]}
+ */
 export function compared(text, other) {
   for (const split of [words, lines]) {
     const [a, b] = [split(text), split(other)];
@@ -34,7 +40,7 @@ function common(a, b, at) {
   return n;
 }
 
-/** Indices of the pieces of `a` that are in the longest sequence which both have. */
+/** Returns the indexes of the pieces of `a` that are in the longest common subsequence of `a` and `b`. */
 function longest(a, b) {
   const width = b.length + 1;
   const lengths = new Uint16Array((a.length + 1) * width);

@@ -6,9 +6,13 @@ import { bytesOf, indented, shortName, size } from './words.js';
 
 const ROOT = '$';
 
-/** @typedef {{db: number, key: string, rights: any, change: (what: any) => Promise<void>, again: () => Promise<void>}} Shown */
+/**
+ * @typedef {{
+ *   db: number, key: string, rights: any, change: (what: any) => Promise<void>, again: () => Promise<void>
+ * }} Shown
+ */
 
-/** A truncated text may end in the middle of a character. */
+/** Decodes and indents JSON. Decoding is lenient, because a truncated text may end in the middle of a character. */
 const setOut = (bytes) => indented(new TextDecoder().decode(Uint8Array.from(bytes, (c) => c.charCodeAt(0))));
 
 /** @param {Shown} shown */

@@ -1,8 +1,9 @@
 // Builds DOM elements without parsing HTML, so that data from keys, nodes and clients is always treated as text.
 
 /**
+ * Creates an element.
  * @param {string} tag
- * @param {Record<string, any>} [attributes] `onclick` and its kin are listeners; null and false are left out
+ * @param {Record<string, any>} [attributes] names that begin with `on` add listeners; null and false are left out
  * @param {...any} children elements and text; null is left out
  * @returns {any}
  */
@@ -31,7 +32,7 @@ export function fragment(children) {
 const SVG = 'http://www.w3.org/2000/svg';
 const DRAWN = ['svg', 'defs', 'pattern', 'rect', 'g', 'title', 'path', 'text'];
 
-/** A picture that came as data: `[tag, attributes, ...children]`. */
+/** Creates the SVG elements of a picture that is given as `[tag, attributes, ...children]`. */
 export function drawn(picture) {
   if (typeof picture === 'string') return document.createTextNode(picture);
   const [tag, attributes, ...children] = picture;
@@ -42,7 +43,7 @@ export function drawn(picture) {
   return node;
 }
 
-/** Puts new content into an element, unless it shows the same already: what has the focus, or is selected, stays. */
+/** Replaces an element's content only if the facts have changed, so that the focus and the selection are kept. */
 export function show(node, facts, make) {
   const text = JSON.stringify(facts);
   if (node.shownFacts === text) return;
@@ -50,7 +51,7 @@ export function show(node, facts, make) {
   node.replaceChildren(fragment([make(facts)].flat()));
 }
 
-/** Text with a button that copies it. */
+/** Creates a text with a button that copies it. */
 export function copyable(text) {
   const button = el('button', { type: 'button', class: 'small', 'aria-label': `Copy ${text}` }, 'Copy');
   button.addEventListener('click', async () => {
@@ -64,11 +65,11 @@ export function copyable(text) {
 }
 
 /**
- * Asks in a window of its own. Escape closes it.
+ * Opens a dialog, which the Escape key closes.
  * @param {string} title
  * @param {any[]} content
- * @param {{label: string, kind?: string, run: () => Promise<any>}[]} actions each closes the window when it has worked; what
- *   goes wrong is shown in it
+ * @param {{label: string, kind?: string, run: () => Promise<any>}[]} actions an action closes the dialog when it
+ *   succeeds, and shows its error there when it fails
  */
 export function ask(title, content, actions) {
   const problem = el('p', { class: 'problem', role: 'alert' });
@@ -105,7 +106,7 @@ export function ask(title, content, actions) {
 }
 
 /**
- * A table that can be scrolled with the keyboard where it is too wide.
+ * Creates a table that can be scrolled with the keyboard if it is too wide.
  * @param {string} label
  * @param {string[]} head
  * @param {any[]} rows

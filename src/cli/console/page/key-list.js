@@ -18,12 +18,15 @@ import { count, lasts, shortName, size, typeName } from './words.js';
  * @property {(prefix: string) => string | null} linkToAll a search for all keys of a folder; null if there is none
  */
 
-/** Rows of a folder that are drawn at a time. */
+/** This many rows of a folder are drawn at a time. */
 const PAGE_ROWS = 100;
 /** With no more keys than this, all folders begin open. */
 const FEW_KEYS = 20;
 
-/** @param {Facts | null} facts null where they could not be had */
+/**
+ * Describes a key's type, size, expiry and group in one line.
+ * @param {Facts | null} facts null if they could not be fetched
+ */
 function inWords(facts) {
   if (facts === null) return '';
   const { type, bytes, deadline, group } = facts;
@@ -45,14 +48,17 @@ export class KeyList {
   #found;
   /** @type {string | null} */
   #current = null;
-  /** Folders that were opened or closed, by prefix. @type {Map<string, boolean>} */
+  /**
+   * Whether each folder is open, by prefix, once it has been opened or closed.
+   * @type {Map<string, boolean>}
+   */
   #isOpen = new Map();
   /** How many rows of a folder are wanted, by prefix. @type {Map<string, number>} */
   #rows = new Map();
   /** @type {Map<string, Promise<Facts | null>>} */
   #facts = new Map();
 
-  /** Forgets what it knows of the keys of the last search. */
+  /** Forgets the folders and the details of the last search. */
   clear() {
     for (const known of [this.#isOpen, this.#rows, this.#facts]) known.clear();
     this.element.replaceChildren();
@@ -74,7 +80,10 @@ export class KeyList {
         ?.focus({ preventScroll: true });
   }
 
-  /** @param {string | null} key the one that is looked at */
+  /**
+   * Highlights the row of the selected key.
+   * @param {string | null} key
+   */
   mark(key) {
     this.#current = key;
     for (const row of this.#all()) {
@@ -84,8 +93,9 @@ export class KeyList {
   }
 
   /**
+   * Updates a key's row with newer facts.
    * @param {string} key
-   * @param {Facts} facts newer than those in its row
+   * @param {Facts} facts
    */
   learn(key, facts) {
     this.#facts.set(key, Promise.resolve(facts));
@@ -141,7 +151,8 @@ export class KeyList {
   }
 
   /**
-   * @param {string} prefix of its folder
+   * Creates the row of a key.
+   * @param {string} prefix the prefix of the key's folder
    * @param {string} key
    */
   #key(prefix, key) {

@@ -7,7 +7,7 @@ import { ask, el, fragment, table } from './dom.js';
 import { showString } from './string.js';
 import { count, DOCUMENT, FILTER, lasts, moment, shortName, size, typeName } from './words.js';
 
-/** The key that is shown: an answer for another one comes too late. */
+/** Identifies the key that is shown, so that a late response for another key can be ignored. */
 let current = null;
 
 const ITEMS = { hash: 'fields', set: 'members', zset: 'members', list: 'elements', stream: 'entries' };
@@ -34,7 +34,7 @@ export async function showKey(section, state, db, key) {
 function render(place, found) {
   const { section, state, db, key } = place;
   const { rights } = state.about;
-  // the list of keys follows
+  // This event lets the list of keys update the key's row.
   section.dispatchEvent(new CustomEvent('keyread', { detail: { db, key, found } }));
   const again = async () => {
     section.shownFacts = null;
@@ -141,7 +141,7 @@ function setDeadline(db, key, found, again) {
   );
 }
 
-/** The replicas of a key, and whether they agree. */
+/** Shows the replicas of a key, and whether they agree. */
 async function locate(section, db, key) {
   section.replaceChildren(el('p', { class: 'muted' }, 'Asking its replicas …'));
   try {

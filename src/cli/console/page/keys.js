@@ -23,7 +23,7 @@ const SEPARATORS = {
 };
 
 /**
- * What the page's address asks for.
+ * The parameters of the search in the page's URL.
  * @typedef {{db: string, text: string, siblings: boolean, separators: string}} Asked
  */
 
@@ -72,7 +72,7 @@ export function showKeys(section, state, query) {
   showForm([...state.about.databases, Number(asked.db)]);
   section.classList.toggle('one', key !== null);
   parts.list.mark(key);
-  // a command that was typed may have changed any key
+  // The search starts again after a typed command, because the command may have changed any key.
   const name = JSON.stringify([asked.db, asked.text, asked.siblings, state.linesRun]);
   if (search.name !== name) {
     search = newSearch(name);
@@ -153,7 +153,10 @@ function build(section, state) {
   return { db, text, siblings, separators, list, status, next, back, key };
 }
 
-/** Shows a key that was just made, among all keys. @param {string} key */
+/**
+ * Shows a key that was just created, and lists all keys beside it.
+ * @param {string} key
+ */
 function made(key) {
   search.name = null;
   parts.key.shownFacts = null;
@@ -163,7 +166,8 @@ function made(key) {
 }
 
 /**
- * A key leaves the list when it was deleted, and the list of siblings when they were settled.
+ * Updates the list after a key was read. A deleted key leaves the list, and so does a key whose siblings were resolved
+ * if the search is for siblings.
  * @param {number} db
  * @param {string} key
  * @param {import('./key-list.js').Facts & {versions: unknown[], context: string}} found
@@ -171,7 +175,7 @@ function made(key) {
 function keepUpWith(db, key, found) {
   if (db !== Number(asked.db)) return;
   parts.list.learn(key, { type: found.type, deadline: found.deadline, bytes: found.bytes, group: found.group });
-  // a string without a context is too long for its versions to be read
+  // A string without a context was too long for its versions to be read, so it may still have siblings.
   const isSettled = found.type !== 'string' || (found.context !== '' && found.versions.length < 2);
   if (!(found.type === 'none' || (asked.siblings && isSettled)) || !search.names.delete(key)) return;
   draw();

@@ -20,7 +20,7 @@ const state = { about: null, overview: null, samples: [], linesRun: 0 };
 
 const byId = (id) => document.getElementById(id);
 
-/** `#keys?db=0&key=cart`: the view, and what it is asked for. */
+/** Returns the view and its parameters from the URL's fragment, such as `#keys?db=0&key=cart`. */
 function place() {
   const [view, query] = location.hash.slice(1).split('?');
   return { view: Object.hasOwn(VIEWS, view) ? view : 'cluster', query: new URLSearchParams(query ?? '') };

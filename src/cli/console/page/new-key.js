@@ -4,7 +4,7 @@ import { ask, el } from './dom.js';
 import { bytesOf } from './words.js';
 
 /**
- * What each type is called, and the parts of its first item: a collection can't be empty.
+ * The label of each type, and the labels for its first item, which is needed because a collection can't be empty.
  * @type {Record<string, {label: string, name?: string, value: string}>}
  */
 const TYPES = {

@@ -4,10 +4,10 @@ import { compared } from './diff.js';
 import { el, fragment } from './dom.js';
 import { bytesOf, formattedJson, fromHex, hexLines, hexOf, moment, size, textOf } from './words.js';
 
-/** Longest value that is set out as JSON or as hex, in bytes. */
+/** JSON is indented only up to this many bytes, and a hex dump ends after as many. */
 const SET_OUT_BYTES = 256 * 1024;
 
-/** How a value is read: set out as JSON, as text, or byte by byte. */
+/** Chooses how a value is shown: as indented JSON, as text, or as a hex dump. */
 function readable(bytes) {
   const text = textOf(bytes);
   if (text === null) return { form: 'bytes', text: hexLines(bytes.slice(0, SET_OUT_BYTES)) };
@@ -16,7 +16,10 @@ function readable(bytes) {
 }
 
 /**
- * @param {{db: number, key: string, rights: any, found: any, render: (found: any, notice: {kind: string, text: string}) => void}} shown
+ * @param {{
+ *   db: number, key: string, rights: any, found: any,
+ *   render: (found: any, notice: {kind: string, text: string}) => void
+ * }} shown
  */
 export function showString(section, shown) {
   const { found } = shown;
@@ -70,7 +73,7 @@ function siblings(shown) {
   const { versions } = shown.found;
   const texts = versions.map((v) => readable(v.value));
   const cards = versions.map((version, i) => {
-    // each beside the latest, and the latest beside the next
+    // Each version is compared with the latest one, and the latest with the second.
     const marked = compared(texts[i].text, texts[i === 0 ? 1 : 0].text);
     const keep = el(
       'button',
@@ -112,7 +115,7 @@ function siblings(shown) {
   ].filter((x) => x !== null);
 }
 
-/** A box for the value: text as it is, anything else as hex digits. */
+/** Creates an editor for the value. Text is edited as it is, and anything else as hex digits. */
 function editor(shown, bytes, label, title) {
   const text = textOf(bytes);
   const box = el('textarea', {
@@ -163,7 +166,7 @@ function editor(shown, bytes, label, title) {
   );
 }
 
-/** Replaces what was shown, and nothing else: what somebody else has written meanwhile stays, and is shown. */
+/** Replaces only the versions that were shown. A value that another client has written meanwhile is kept and shown. */
 async function save(shown, value, button, problem = null) {
   const { db, key, found, render } = shown;
   button.disabled = true;

@@ -2,15 +2,16 @@
 // opened.
 
 /**
+ * A folder of key names.
  * @typedef {object} Folder
- * @property {string} prefix all that its keys begin with, up to a separator
- * @property {string[]} keys two or more, also those of the folders in it
+ * @property {string} prefix the common beginning of its keys, up to a separator
+ * @property {string[]} keys two or more keys, including those of its subfolders
  */
 
 const inOrder = new Intl.Collator('en', { numeric: true });
 
 /**
- * Where the part of a name ends that begins at `from`: behind its separator, or -1 if it has none.
+ * Returns the index after the first separator from `from` on, or -1 if the name has none there.
  * @param {string} name
  * @param {number} from
  * @param {string} separators
@@ -21,7 +22,8 @@ function endOfPart(name, from, separators) {
 }
 
 /**
- * A folder that holds nothing but one other folder is joined with it.
+ * Returns the keys' longest common prefix that ends with a separator. A folder that holds nothing but one other folder
+ * is thereby joined with it.
  * @param {string} prefix
  * @param {string[]} keys
  * @param {string} separators
@@ -37,9 +39,9 @@ function longestPrefix(prefix, keys, separators) {
 }
 
 /**
- * What a folder shows: its folders, and then its keys. A key that would be alone in a folder gets none.
+ * Returns a folder's subfolders, and then its keys. A key that would be alone in a subfolder is listed directly.
  * @param {Folder} folder
- * @param {string} separators each character is one; '' for a plain list
+ * @param {string} separators each character is one separator; '' gives a plain list
  * @returns {(Folder | string)[]}
  */
 export function contentOf({ prefix, keys }, separators) {

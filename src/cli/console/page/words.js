@@ -1,7 +1,7 @@
 // Formats bytes, numbers and times for display.
 
 const strict = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
-/** Characters that no text has; tabs and line ends are fine. */
+/** Matches the control characters that mark a value as binary. Tabs and line ends are allowed in text. */
 const CONTROLS = /[\0-\x08\x0b\x0c\x0e-\x1f\x7f]/;
 
 /** Decodes a binary string (one character per byte) as text. Returns null for invalid text or control characters. */
@@ -22,29 +22,30 @@ export function bytesOf(text) {
 
 const hex = (c) => c.charCodeAt(0).toString(16).padStart(2, '0');
 
-/** A name in one line: as text, or with `\x00` for bytes that are none. */
+/** Formats a name as text. If the name is binary, its unprintable bytes are written like `\x00`. */
 export function nameOf(bytes) {
   return textOf(bytes) ?? bytes.replace(/[^ -~]|\\/g, (c) => (c === '\\' ? '\\\\' : `\\x${hex(c)}`));
 }
 
-/** Longest name in a list or a heading, in bytes. */
+/** A name in a list or a heading is truncated after this many bytes. */
 const SHOWN_NAME_BYTES = 300;
 
 /**
- * A name in one line, cut if it is long, with `\x0a` for the bytes of whatever can't be seen or would turn the text round.
+ * Formats a name for one line, and truncates a long one. Characters that are invisible or change the direction of text
+ * are written as their bytes, like `\x0a`.
  * @param {string} bytes
  */
 export function shortName(bytes) {
   if (bytes === '') return '""';
   let end = Math.min(bytes.length, SHOWN_NAME_BYTES);
-  // not within a character, which has at most four bytes
+  // The cut must not fall within a UTF-8 character, which has at most four bytes.
   while (end > SHOWN_NAME_BYTES - 3 && /[\x80-\xbf]/.test(bytes.charAt(end))) end--;
   const escaped = (c) => Array.from(bytesOf(c), (byte) => `\\x${hex(byte)}`).join('');
   const name = nameOf(bytes.slice(0, end)).replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, escaped);
   return end < bytes.length ? `${name}… (${size(bytes.length)})` : name;
 }
 
-/** Lines of offset, bytes and what can be read of them. */
+/** Formats a hex dump, whose lines have an offset, 16 bytes, and their printable characters. */
 export function hexLines(bytes) {
   const lines = [];
   for (let i = 0; i < bytes.length; i += 16) {
@@ -64,7 +65,7 @@ export function fromHex(text) {
   return digits.replace(/../g, (pair) => String.fromCharCode(Number.parseInt(pair, 16)));
 }
 
-/** JSON of an object or a list, with one item a line; null for anything else. Long numbers stay as they were written. */
+/** Indents a JSON object or array, and keeps all digits of its numbers. Returns null for any other text. */
 export function formattedJson(text) {
   if (!/^\s*[[{]/.test(text)) return null;
   try {
@@ -75,7 +76,7 @@ export function formattedJson(text) {
   return indented(text);
 }
 
-/** Sets valid JSON, or its beginning, out again without reading its values, so that nothing of them is lost. */
+/** Indents valid JSON, or the beginning of it. The values are not parsed, so nothing of them is lost. */
 export function indented(text) {
   let out = '';
   let depth = 0;
@@ -98,7 +99,7 @@ export function indented(text) {
 export const DOCUMENT = 'ReJSON-RL';
 export const FILTER = 'MBbloom--';
 
-/** What TYPE says, in words that people know. */
+/** Returns a readable name for a reply of `TYPE`. */
 export const typeName = (type) => ({ [DOCUMENT]: 'JSON', [FILTER]: 'Bloom filter' })[type] ?? type;
 
 export const count = (n) => Math.round(n).toLocaleString('en');
@@ -115,7 +116,7 @@ export function size(bytes) {
   return `${unit === 0 || n >= 100 ? Math.round(n) : n.toFixed(1)} ${UNITS[unit]}`;
 }
 
-/** Three digits are enough to see what changes. */
+/** Abbreviates a large number to about three digits, which are enough to see a change. */
 export function short(n) {
   if (n >= 1e6) return `${(n / 1e6).toFixed(n >= 1e7 ? 0 : 1)}M`;
   if (n >= 1e4) return `${(n / 1e3).toFixed(n >= 1e5 ? 0 : 1)}k`;
