@@ -113,7 +113,7 @@ async function takeOverFiles(server: GrammeServer, left: RedisFiles): Promise<Ta
   // Large keys are written in place and not under a temporary name first. No client can see a partial key yet, and an
   // interrupted import starts again from Redis's files.
   targetWriter.isMirror = true;
-  targetWriter.limits = { ...NO_LIMITS, rename: { bytes: 0, name: 'during a takeover' } };
+  targetWriter.pipeline.limits = { ...NO_LIMITS, rename: { bytes: 0, name: 'during a takeover' } };
   // Remove whatever an earlier, interrupted import has left.
   await clearServer(server);
   const timer = setInterval(

@@ -5,8 +5,9 @@ import assert from 'node:assert/strict';
 import { type Reply, ToolConnection } from '../../src/cli/client/connection.ts';
 import { KeyReader } from '../../src/cli/migrate/key-reader.ts';
 import { stagingKeyOf } from '../../src/cli/migrate/parts-writer.ts';
+import type { CommandSink } from '../../src/cli/migrate/pipeline.ts';
 import { NO_LIMITS } from '../../src/cli/migrate/target-limits.ts';
-import { type CommandSink, TargetWriter } from '../../src/cli/migrate/target-writer.ts';
+import { TargetWriter } from '../../src/cli/migrate/target-writer.ts';
 import type { SnapshotKey } from '../../src/cli/redis-files/rdb-reader.ts';
 import { RDB_VERSION } from '../../src/rdb/encoding.ts';
 import { RDB } from '../../src/rdb/values.ts';
@@ -96,7 +97,7 @@ async function writeUntil(
     },
   };
   const writer = new TargetWriter(sink, replaces, null, (line) => assert.match(line, /is unfinished/));
-  writer.limits = SHORT_ARGUMENTS;
+  writer.pipeline.limits = SHORT_ARGUMENTS;
   try {
     await write(writer);
     assert.deepEqual(writer.summary(), { keys: 1, failed: 0 });
@@ -154,7 +155,7 @@ test('a key that cannot be staged is written in place, but never over an old val
   ] as const) {
     const said: string[] = [];
     const writer = new TargetWriter(connection, true, null, (line) => said.push(line));
-    writer.limits = limits;
+    writer.pipeline.limits = limits;
     await target.call('SET', 'list', 'old');
     await writer.key(dump);
     assert.match(said.join('\n'), why);

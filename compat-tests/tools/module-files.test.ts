@@ -87,9 +87,9 @@ test('large keys are read in pages and written in parts', async (t) => {
   await from.ask('XADD stream IDMP p m * f v');
   const said: string[] = [];
   const writer = new TargetWriter(to.connection, false, null, (line) => said.push(line));
-  writer.limits = { ...NO_LIMITS, argument: { bytes: 500, name: 'the limit' } };
+  writer.pipeline.limits = { ...NO_LIMITS, argument: { bytes: 500, name: 'the limit' } };
   await writer.writeAll(new KeyReader(from.connection, 0).readAll());
-  await writer.idle();
+  await writer.pipeline.idle();
   assert.match(said.join('\n'), /^"stream" may not recognize .* pages.*$/);
   assert.deepEqual(writer.summary(), { keys: 5, 'streams without their idempotent producers': 1, failed: 0 });
   assert.doesNotMatch(String(await from.ask('INFO commandstats')), /cmdstat_dump:calls=[^2]/);

@@ -92,7 +92,7 @@ async function copyInParts(from: Node, to: Node): Promise<void> {
     const writer = new TargetWriter(target, false, null, assert.fail);
     writer.wholeBytes = 0;
     await writer.writeAll(new KeyReader({ call }, 0).readAll());
-    await writer.idle();
+    await writer.pipeline.idle();
   } finally {
     source.close();
     target.close();

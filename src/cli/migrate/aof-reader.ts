@@ -91,14 +91,14 @@ async function importFile(one: RedisFile, targetWriter: TargetWriter, how: AofOp
     else {
       if (!hasBegun) {
         // The snapshot's keys must arrive before the commands that change them.
-        await targetWriter.idle();
+        await targetWriter.pipeline.idle();
         await targetWriter.change(['SELECT', '0']);
         hasBegun = true;
       }
       await ('command' in part ? targetWriter.change(part.command) : targetWriter.transaction(part.transaction));
     }
   }
-  await targetWriter.idle();
+  await targetWriter.pipeline.idle();
 }
 
 function textAt(file: string, at: number): string {

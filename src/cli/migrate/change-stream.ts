@@ -65,7 +65,7 @@ export class ChangeStream {
       this.parser.execute(bytes);
       for (const args of this.commands.splice(0)) await this.command(args);
       if (!targetWriter.ttlShift.isOn || !replica.isDrained || this.transaction !== null) continue;
-      await targetWriter.idle();
+      await targetWriter.pipeline.idle();
       // When the stream is drained for the first time, a large backlog may only just have begun to arrive.
       if (++timesEmpty === 1 && !replica.isDrained) continue;
       targetWriter.ttlShift.end();
@@ -106,9 +106,9 @@ export class ChangeStream {
   /** Gives the keys their real deadlines after the last change has been replayed. */
   async end(): Promise<void> {
     await this.current;
-    if (!this.targetWriter.ttlShift.isOn || this.targetWriter.isGone) return;
+    if (!this.targetWriter.ttlShift.isOn || this.targetWriter.pipeline.isGone) return;
     this.targetWriter.ttlShift.end();
-    await this.targetWriter.idle();
+    await this.targetWriter.pipeline.idle();
     await this.moveBack();
   }
 

@@ -27,10 +27,11 @@ import { importFiles } from './aof-reader.ts';
 import { ChangeStream } from './change-stream.ts';
 import { readIndexes } from './index-reader.ts';
 import { askForAllKeys, KeyReader, login } from './key-reader.ts';
+import { NoDatabaseError } from './pipeline.ts';
 import { type Position, RedisReplica, SourceRefusalError } from './redis-replica.ts';
 import { Followers, isGramme, isOf, nameOf, type Source, sourcesAt } from './sources.ts';
 import { limitsOf, watchEvictions } from './target-limits.ts';
-import { NoDatabaseError, TargetWriter } from './target-writer.ts';
+import { TargetWriter } from './target-writer.ts';
 import { TrackingMirror } from './tracking-mirror.ts';
 
 /** How often progress is shown on a terminal and in a log, in ms. */
@@ -103,11 +104,11 @@ async function withTargetWriter(
   try {
     const format = formatOf(infoFields(String(await node.call('INFO', 'server'))));
     const targetWriter = new TargetWriter(node, options.replace === true, format);
-    targetWriter.limits = await limitsOf(node);
+    targetWriter.pipeline.limits = await limitsOf(node);
     const evictions = await watchEvictions(node, options);
     const end = showProgress(targetWriter);
     await give(targetWriter).finally(end);
-    await targetWriter.idle();
+    await targetWriter.pipeline.idle();
     const evicted = await evictions();
     if (evicted !== null) targetWriter.reportFailure('the target', evicted);
     return targetWriter;
@@ -244,7 +245,7 @@ async function beReplica(source: Source, targetWriter: TargetWriter, changes: Ch
     replica.close();
     return true;
   }
-  await targetWriter.idle();
+  await targetWriter.pipeline.idle();
   printProgress(
     `the snapshot of ${nameOf(source)} is copied (${targetWriter.keys} keys), and later changes follow: don't move programs yet`,
   );
@@ -259,7 +260,7 @@ async function beReplica(source: Source, targetWriter: TargetWriter, changes: Ch
     replica.close();
     if (why instanceof NoDatabaseError) throw why;
     if (followers.isStopped) return true;
-    if (targetWriter.isGone) throw new Error(`the server that imports is gone: ${why.message}`);
+    if (targetWriter.pipeline.isGone) throw new Error(`the server that imports is gone: ${why.message}`);
     followers.onSourceLost(source);
     printProgress(`${nameOf(source)} is gone (${why.message}): trying again until it answers`);
     const next = await reconnect(source, replica.position, followers);

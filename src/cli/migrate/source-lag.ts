@@ -74,7 +74,7 @@ export class SourceLag {
     if (id !== undefined && id !== replica.position.id) return;
     const isHere = () => (offset === undefined ? replica.isDrained : replica.position.offset >= Number(offset));
     while (this.isOn && !isHere()) await sleep(LOOK_MS);
-    await this.targetWriter.answered;
+    await this.targetWriter.pipeline.answered;
     if (this.isOn) this.heard(askedAt);
   }
 }

@@ -1,6 +1,6 @@
 /**
  * Writes the source's keys and commands to the target server. A key is sent as one RESTORE if the target accepts that,
- * and otherwise in parts (`key-parts`, `parts-writer`).
+ * and otherwise in parts (`key-parts`, `parts-writer`). All commands go through one `Pipeline`.
  */
 
 import { TruncatedError } from '../../base/bytes.ts';
@@ -11,7 +11,6 @@ import { DOCUMENT } from '../../crdt/core/kinds.ts';
 import { FRAME_BYTES, framePayload, RDB_VERSION } from '../../rdb/encoding.ts';
 import { moduleTypeOf } from '../../rdb/modules.ts';
 import { RDB } from '../../rdb/values.ts';
-import type { Reply, ToolConnection, Words } from '../client/connection.ts';
 import { printProgress } from '../client/node-options.ts';
 import { forClients, isOfSearch, makesValkeyFilter, messageIn } from '../redis-files/command-rewrites.ts';
 import { keyName, Omissions } from '../redis-files/omissions.ts';
@@ -20,20 +19,11 @@ import type { SnapshotKey, SnapshotPart } from '../redis-files/rdb-reader.ts';
 import { IndexWriter } from './index-writer.ts';
 import { type KeyParts, type PartRules, partsOfValue } from './key-parts.ts';
 import { KeyReader } from './key-reader.ts';
-import {
-  errorIn,
-  type PartsConnection,
-  PartsWriter,
-  RenameLimitError,
-  stagingKeyOf,
-  UNFINISHED_MS,
-} from './parts-writer.ts';
-import { bytesOfCommand, exceeds, NO_LIMITS, type TargetLimits } from './target-limits.ts';
+import { errorIn, PartsWriter, RenameLimitError, stagingKeyOf, UNFINISHED_MS } from './parts-writer.ts';
+import { type CommandSink, Pipeline } from './pipeline.ts';
+import { bytesOfCommand, exceeds } from './target-limits.ts';
 import { TtlShift } from './ttl-shift.ts';
 
-/** The most commands that may be waiting for their replies, and the most bytes that they may have together. */
-const MAX_UNDER_WAY = 1000;
-const MAX_BYTES_UNDER_WAY = 16 * 1024 * 1024;
 /** A collection with more than `WHOLE_BYTES` is sent in parts of about `PART_BYTES`. */
 const WHOLE_BYTES = 32 * 1024 * 1024;
 const PART_BYTES = 1024 * 1024;
@@ -56,12 +46,6 @@ const NOT_REPLACED =
 /** This many failures are reported one by one. Further ones are only counted. */
 const MAX_COMPLAINTS = 20;
 
-/** The receiver of the commands, which is a connection or a server in this process. */
-export type CommandSink = Pick<ToolConnection, 'call' | 'failure'>;
-
-/** Thrown when the target lacks a database of the source. */
-export class NoDatabaseError extends Error {}
-
 /** A key's database and name, and its deadline in ms since 1970, which is 0 for none. */
 export type KeyTarget = Pick<SnapshotKey, 'db' | 'key' | 'deadline' | 'whyNoProducers'>;
 
@@ -83,7 +67,8 @@ function isSurelyTaken(value: Buffer): boolean {
 }
 
 /** Writes to one target server, and counts what was written and what has failed. */
-export class TargetWriter implements PartsConnection {
+export class TargetWriter {
+  readonly pipeline: Pipeline;
   keys = 0;
   libraries = 0;
   changes = 0;
@@ -103,25 +88,14 @@ export class TargetWriter implements PartsConnection {
    * them.
    */
   indexes: IndexWriter | null;
-  private readonly node: CommandSink;
   /** True if keys that already exist are replaced. */
   replaces: boolean;
   /**
    * True if the target holds only copies of the source's keys, so that even a large key may be overwritten in place.
    */
   isMirror = false;
-  limits: TargetLimits = NO_LIMITS;
   /** The size above which a collection is sent to Gramme in parts, in bytes. */
   wholeBytes = WHOLE_BYTES;
-  private db = 0;
-  /** The databases that the target is known to have. */
-  private readonly databases = new Set([0]);
-  /** Resolves when all commands that were sent so far have their replies. */
-  answered: Promise<void> = Promise.resolve();
-  private underWay = 0;
-  private bytes = 0;
-  private waiting: (() => void)[] = [];
-
   private readonly format: Format | null;
   /** Prints a line for the operator, such as a failure. */
   readonly say: (line: string) => void;
@@ -133,111 +107,18 @@ export class TargetWriter implements PartsConnection {
     format: Format | null,
     say: (line: string) => void = printProgress,
   ) {
-    this.node = node;
+    this.pipeline = new Pipeline(node, (what, why) => this.reportFailure(what, why));
     this.replaces = replaces;
     this.format = format;
     this.say = say;
     this.indexes = new IndexWriter(
       {
-        ask: (db, ...args) => this.askIn(db, ...args),
+        ask: (db, ...args) => this.pipeline.askIn(db, ...args),
         say,
         leaveOut: (what, why) => this.omissions.noteIndex(what, why),
       },
       replaces,
     );
-  }
-
-  /** Sends a command, and resolves when there is room for another. Throws if the connection to the server is lost. */
-  async send(args: string[], failed: (why: string) => void, done: (reply: Reply) => void = () => {}): Promise<void> {
-    const refusal = this.whyTooLong(args);
-    if (refusal !== null) return failed(refusal);
-    const bytes = bytesOfCommand(args);
-    const room = Math.min(MAX_BYTES_UNDER_WAY, this.limits.input.bytes / 4);
-    if (this.bytes + bytes > room) await this.until(() => this.underWay === 0 || this.bytes + bytes <= room);
-    this.underWay++;
-    this.bytes += bytes;
-    const over = () => {
-      this.underWay--;
-      this.bytes -= bytes;
-      for (const look of this.waiting.splice(0)) look();
-    };
-    this.answered = this.node
-      .call(args)
-      .then(done, (error: Error) => this.isGone || failed(error.message))
-      .then(over);
-    await this.until(() => this.underWay < MAX_UNDER_WAY);
-    this.expectThere();
-  }
-
-  /**
-   * Returns why a command exceeds the target's limits, or null. The target would close the connection on such a
-   * command.
-   */
-  private whyTooLong(args: readonly string[]): string | null {
-    const { argument, input } = this.limits;
-    const long = args.find((a) => a.length > argument.bytes);
-    if (long !== undefined) return exceeds('a value', long.length, argument);
-    return bytesOfCommand(args) > input.bytes ? exceeds('a command', bytesOfCommand(args), input) : null;
-  }
-
-  private expectThere(): void {
-    if (this.node.failure === null) return;
-    const why = 'if it still runs, its log says why (client-query-buffer-limit, maxmemory-clients, proto-max-bulk-len)';
-    throw this.limits === NO_LIMITS ? this.node.failure : new Error(`${this.node.failure.message}; ${why}`);
-  }
-
-  /** Sends a command and waits for all replies. An error reply is returned, not thrown. */
-  async ask(...args: Words[]): Promise<Reply> {
-    let answer: Reply = null;
-    await this.send(
-      args.flat(),
-      (why) => (answer = new Error(why)),
-      (reply) => (answer = reply),
-    );
-    await this.idle();
-    return answer;
-  }
-
-  /** Works like `ask`, in another database. Later commands still go to the database that was selected before. */
-  async askIn(db: number, ...args: Words[]): Promise<Reply> {
-    const selected = this.db;
-    try {
-      await this.select(db);
-      return await this.ask(...args);
-    } catch (error) {
-      if (!(error instanceof NoDatabaseError)) throw error;
-      return new Error(`the target has no database ${db}`);
-    } finally {
-      if (db !== selected) await this.selectAgain(selected);
-    }
-  }
-
-  /** Runs a transaction. Resolves with the reply of `EXEC`, or with the error that has prevented it. */
-  async askAtomically(commands: readonly string[][]): Promise<Reply> {
-    const begun = await this.ask('MULTI');
-    if (begun instanceof Error) return begun;
-    for (const args of commands) {
-      const queued = await this.ask(args);
-      if (!(queued instanceof Error)) continue;
-      // If DISCARD is refused, that has spoilt the transaction, and EXEC only ends it.
-      if ((await this.ask('DISCARD')) instanceof Error) await this.ask('EXEC');
-      return queued;
-    }
-    return this.ask('EXEC');
-  }
-
-  get isGone(): boolean {
-    return this.node.failure !== null;
-  }
-
-  private async until(isSo: () => boolean): Promise<void> {
-    while (!isSo()) await new Promise<void>((look) => this.waiting.push(look));
-  }
-
-  /** Resolves when every command has its reply. */
-  async idle(): Promise<void> {
-    await this.until(() => this.underWay === 0);
-    this.expectThere();
   }
 
   reportFailure(what: string, why: string): void {
@@ -256,22 +137,6 @@ export class TargetWriter implements PartsConnection {
     if (whyNoProducers !== undefined) this.omissions.noteProducers(db, key, whyNoProducers);
   }
 
-  private async select(db: number): Promise<void> {
-    if (db !== this.db) await this.selectAgain(db);
-  }
-
-  /** Sends `SELECT` in any case. Throws if the database is missing, because later commands would go to another one. */
-  private async selectAgain(db: number): Promise<void> {
-    if (this.databases.has(db))
-      await this.send(['SELECT', String(db)], (why) => this.reportFailure(`database ${db}`, why));
-    else
-      await this.node.call('SELECT', String(db)).catch((error: Error) => {
-        throw this.isGone ? error : new NoDatabaseError(`the import has stopped at database ${db}: ${error.message}`);
-      });
-    this.databases.add(db);
-    this.db = db;
-  }
-
   async key(given: SnapshotKey): Promise<void> {
     const { key, value, version } = given;
     if (value === null) return this.leaveOut(given, given.why ?? 'it has no value');
@@ -288,7 +153,7 @@ export class TargetWriter implements PartsConnection {
       format === null && !ttlShift.isOn
         ? { key: given, lost: false }
         : fitToFormat(given, format, (at) => ttlShift.of(at, true));
-    await this.select(given.db);
+    await this.pipeline.select(given.db);
     const args = restoreCommand(
       key,
       fits.value!,
@@ -297,11 +162,11 @@ export class TargetWriter implements PartsConnection {
       this.replaces,
       'ABSTTL',
     );
-    if (this.whyTooLong(args) !== null) return inParts();
+    if (this.pipeline.whyTooLong(args) !== null) return inParts();
     const failed = (why: string) => (why.startsWith('BUSYKEY') ? this.there++ : this.leaveOut(given, why));
-    if (isSurelyTaken(value)) await this.send(args, failed, () => this.countKey(fits));
+    if (isSurelyTaken(value)) await this.pipeline.send(args, failed, () => this.countKey(fits));
     else {
-      const reply = await this.ask(args);
+      const reply = await this.pipeline.ask(args);
       if (!(reply instanceof Error)) this.countKey(fits);
       else if (TOO_LARGE.test(reply.message)) return inParts(reply.message);
       else if (reply.message.startsWith('BUSYKEY')) await this.keepLargeKey(key);
@@ -318,20 +183,21 @@ export class TargetWriter implements PartsConnection {
     const { db, key, deadline } = given;
     const commands = [restoreCommand(key, value, version, String(deadline), this.replaces, 'ABSTTL'), ...more];
     const bytes = commands.reduce((sum, args) => sum + bytesOfCommand(args), 0);
-    if (bytes > this.limits.input.bytes || commands.some((args) => this.whyTooLong(args) !== null)) return false;
-    await this.select(db);
+    if (bytes > this.pipeline.limits.input.bytes || commands.some((args) => this.pipeline.whyTooLong(args) !== null))
+      return false;
+    await this.pipeline.select(db);
     if (!this.replaces) {
       // The other commands must not add to a key that RESTORE has left alone.
-      const found = errorIn(await this.ask('WATCH', key)) ?? (await this.ask('EXISTS', key));
+      const found = errorIn(await this.pipeline.ask('WATCH', key)) ?? (await this.pipeline.ask('EXISTS', key));
       if (found !== 0) {
-        await this.ask('UNWATCH');
+        await this.pipeline.ask('UNWATCH');
         if (found === 1) this.there++;
         return found === 1;
       }
     }
-    const replies = await this.askAtomically(commands);
+    const replies = await this.pipeline.askAtomically(commands);
     if (replies instanceof Error) {
-      await this.ask('UNWATCH');
+      await this.pipeline.ask('UNWATCH');
       return false;
     }
     if (!Array.isArray(replies)) this.there++;
@@ -345,7 +211,7 @@ export class TargetWriter implements PartsConnection {
   }
 
   private maxPayloadBytes(key: string): number {
-    const { argument, input } = this.limits;
+    const { argument, input } = this.pipeline.limits;
     return Math.min(argument.bytes, input.bytes - key.length) - FRAME_BYTES;
   }
 
@@ -358,7 +224,7 @@ export class TargetWriter implements PartsConnection {
    * Counts a large key that the target already has. One with a short TTL may be unfinished, and counts as a failure.
    */
   private async keepLargeKey(key: string): Promise<void> {
-    const left = await this.ask('PTTL', key);
+    const left = await this.pipeline.ask('PTTL', key);
     if (typeof left === 'number' && left !== -1 && left <= UNFINISHED_MS)
       this.reportFailure(keyName(key), MAY_BE_UNFINISHED);
     else this.there++;
@@ -372,9 +238,9 @@ export class TargetWriter implements PartsConnection {
    */
   async keyInParts(target: KeyTarget, bytes: number, make: MakeParts, refusal = ''): Promise<void> {
     const { db, key } = target;
-    const { rename } = this.limits;
-    await this.select(db);
-    if (!this.replaces && (await this.ask('EXISTS', key)) === 1) return this.keepLargeKey(key);
+    const { rename } = this.pipeline.limits;
+    await this.pipeline.select(db);
+    if (!this.replaces && (await this.pipeline.ask('EXISTS', key)) === 1) return this.keepLargeKey(key);
     let error =
       rename !== null && bytes > rename.bytes
         ? new RenameLimitError(rename)
@@ -394,7 +260,8 @@ export class TargetWriter implements PartsConnection {
    */
   private async writeParts(target: KeyTarget, name: string, make: MakeParts, refusal: string): Promise<Error | null> {
     const { db, key } = target;
-    const { format, ttlShift, limits } = this;
+    const { format, ttlShift } = this;
+    const { limits } = this.pipeline;
     const isStaged = name !== key;
     let hasLostTtls = false;
     const fieldDeadline = (at: number) => {
@@ -402,14 +269,14 @@ export class TargetWriter implements PartsConnection {
       return hasLostTtls ? 0 : ttlShift.of(at, true);
     };
     const partBytes = Math.floor(Math.min(PART_BYTES, limits.input.bytes / 8, limits.argument.bytes));
-    const writer = new PartsWriter(this, name);
+    const writer = new PartsWriter(this.pipeline, name);
     let isMade = false;
     let error: Error | null;
     try {
       const parts = make({ key: name, partBytes, fieldDeadline, hasLatestStreams: takesProducers(format) });
       if (parts === null) return await this.remove(db, this.replaces ? [key] : []).then(() => null);
       const seed = restoreCommand(name, parts.seed, RDB_VERSION, String(UNFINISHED_MS), this.isMirror);
-      const made = this.whyNoString(parts, refusal) ?? (await this.ask(seed));
+      const made = this.whyNoString(parts, refusal) ?? (await this.pipeline.ask(seed));
       if (made instanceof Error) return made;
       isMade = true;
       error = await writer.addParts(parts, partBytes, isStaged ? limits.rename : null);
@@ -421,20 +288,20 @@ export class TargetWriter implements PartsConnection {
         return null;
       }
     } catch (thrown) {
-      if (this.isGone && isMade)
+      if (this.pipeline.isGone && isMade)
         this.say(`${keyName(name)} is unfinished, and expires within ${UNFINISHED_MS / 1000} s`);
       if (!(thrown instanceof TruncatedError || thrown instanceof ReplyError)) throw thrown;
       error = new Error(thrown instanceof ReplyError ? thrown.message : 'ERR Bad data format');
     }
     // A key of another type belongs to somebody else.
     if (!isMade || error.message.startsWith('WRONGTYPE')) return error;
-    await this.ask('UNLINK', name);
+    await this.pipeline.ask('UNLINK', name);
     return isStaged ? error : new Error(`${error.message}; the unfinished key is removed`);
   }
 
   /** Returns an error if the target can't hold the string, so that its old value is not destroyed in a vain attempt. */
   private whyNoString({ length = 0 }: KeyParts, refusal: string): Error | null {
-    const { argument } = this.limits;
+    const { argument } = this.pipeline.limits;
     if (length > argument.bytes) return new Error(exceeds('the string', length, argument));
     const [, mb] = TOO_LARGE.exec(refusal) ?? [];
     return length >= (Number(mb) + 1) * 2 ** 20 ? new Error(refusal) : null;
@@ -443,27 +310,29 @@ export class TargetWriter implements PartsConnection {
   /** Removes keys that the source does not have any more. */
   async remove(db: number, keys: readonly string[]): Promise<void> {
     if (keys.length === 0) return;
-    await this.select(db);
-    await this.send(['UNLINK', ...keys], (why) => this.reportFailure(`${keys.length} keys to be removed`, why));
+    await this.pipeline.select(db);
+    await this.pipeline.send(['UNLINK', ...keys], (why) =>
+      this.reportFailure(`${keys.length} keys to be removed`, why),
+    );
   }
 
   /** Replays a flush of one master of a Redis Cluster. Removes only that master's keys, and the copied indexes. */
   async flush(isTheirs: (key: string) => boolean): Promise<void> {
-    await this.idle();
-    for await (const names of new KeyReader(this.node).names(this.db))
-      await this.remove(this.db, names.filter(isTheirs));
+    await this.pipeline.idle();
+    for await (const names of new KeyReader(this.pipeline.node).names(this.pipeline.db))
+      await this.remove(this.pipeline.db, names.filter(isTheirs));
     await this.indexes?.copy({ indexes: [], unread: [] });
     this.changes++;
   }
 
   /** Removes all keys for which `stays` returns false. */
   async keepOnly(stays: (db: number, key: string) => boolean): Promise<void> {
-    await this.idle();
-    const here = new KeyReader(this.node);
+    await this.pipeline.idle();
+    const here = new KeyReader(this.pipeline.node);
     for (const db of await here.databases())
       for await (const names of here.names(db)) {
         // Reading the names has selected the database on this connection.
-        this.db = db;
+        this.pipeline.db = db;
         await this.remove(
           db,
           names.filter((key) => !stays(db, key)),
@@ -473,22 +342,22 @@ export class TargetWriter implements PartsConnection {
 
   async library(code: string): Promise<void> {
     const failed = (why: string) => this.reportFailure('a library of functions', why);
-    await this.send(['FUNCTION', 'LOAD', 'REPLACE', code], failed, () => this.libraries++);
+    await this.pipeline.send(['FUNCTION', 'LOAD', 'REPLACE', code], failed, () => this.libraries++);
   }
 
   /** Replays a command of the source. */
   async change(args: string[]): Promise<void> {
     if (isSelect(args)) {
-      await this.selectAgain(Number(args[1]));
+      await this.pipeline.selectAgain(Number(args[1]));
       this.changes++;
       return;
     }
-    if (isOfSearch(args)) await this.indexes?.replay(this.db, args);
+    if (isOfSearch(args)) await this.indexes?.replay(this.pipeline.db, args);
     else for (const change of this.toSend(args)) await this.sendChange(change);
   }
 
   private sendChange([args, failed]: Change): Promise<void> {
-    return this.send(args, failed, (reply) => {
+    return this.pipeline.send(args, failed, (reply) => {
       const error = errorIn(reply);
       if (error === undefined) this.changes++;
       else failed(error.message);
@@ -502,12 +371,13 @@ export class TargetWriter implements PartsConnection {
       await this.change(commands[0]);
       return this.transaction(commands.slice(1));
     }
-    const { db } = this;
+    const { db } = this.pipeline;
     for (const args of commands)
-      if (isSelect(args) && !this.databases.has(Number(args[1]))) await this.selectAgain(Number(args[1]));
-    await this.select(db);
+      if (isSelect(args) && !this.pipeline.hasDatabase(Number(args[1])))
+        await this.pipeline.selectAgain(Number(args[1]));
+    await this.pipeline.select(db);
     // A transaction must not run without one of its commands, so none is sent if one is too long.
-    const refusal = commands.map((args) => this.whyTooLong(args)).find((why) => why !== null);
+    const refusal = commands.map((args) => this.pipeline.whyTooLong(args)).find((why) => why !== null);
     if (refusal !== undefined) {
       this.reportFailure('a transaction', refusal);
       for (const args of commands.filter(isSelect)) await this.change(args);
@@ -518,11 +388,11 @@ export class TargetWriter implements PartsConnection {
     // Gramme allows no search command in a transaction, so these follow it, unless a flush has undone them by then.
     let ofSearch: { db: number; args: string[] }[] = [];
     for (const args of commands) {
-      if (isSelect(args)) this.db = Number(args[1]);
+      if (isSelect(args)) this.pipeline.db = Number(args[1]);
       else if (/^flushall$/i.test(args[0])) ofSearch = [];
-      else if (/^flushdb$/i.test(args[0])) ofSearch = ofSearch.filter((one) => one.db !== this.db);
+      else if (/^flushdb$/i.test(args[0])) ofSearch = ofSearch.filter((one) => one.db !== this.pipeline.db);
       else if (isOfSearch(args)) {
-        ofSearch.push({ db: this.db, args });
+        ofSearch.push({ db: this.pipeline.db, args });
         continue;
       }
       for (const change of this.toSend(args)) {
@@ -530,18 +400,19 @@ export class TargetWriter implements PartsConnection {
         await this.sendChange(change);
       }
     }
-    await this.send(['EXEC'], this.failureReporter(['EXEC']), (replies) => {
+    await this.pipeline.send(['EXEC'], this.failureReporter(['EXEC']), (replies) => {
       this.changes++;
       if (!Array.isArray(replies)) return;
       for (const [i, error] of replies.map(errorIn).entries()) if (error !== undefined) sent[i][1](error.message);
     });
     // If the transaction was refused, its `SELECT` has not run either.
-    if (commands.some(isSelect)) await this.selectAgain(this.db);
+    if (commands.some(isSelect)) await this.pipeline.selectAgain(this.pipeline.db);
     for (const one of ofSearch) await this.indexes?.replay(one.db, one.args);
   }
 
   private toSend(args: string[]): Change[] {
-    const { db, format, omissions } = this;
+    const { format, omissions } = this;
+    const { db } = this.pipeline;
     const [name, key] = args;
     if ((makesValkeyFilter(args) && !format?.isValkey) || (/^bf\./i.test(name) && this.leftOut.has(`${db} ${key}`))) {
       this.leaveOut({ db, key: key ?? '' }, `${name} is left out, since its Bloom filter can't be copied`);
@@ -560,7 +431,7 @@ export class TargetWriter implements PartsConnection {
   }
 
   private failureReporter(args: readonly string[]): (why: string) => void {
-    const { db } = this;
+    const { db } = this.pipeline;
     return (why) =>
       why === FULL.message
         ? this.omissions.noteFullFilter(db, args[1])
@@ -572,8 +443,8 @@ export class TargetWriter implements PartsConnection {
    */
   async endPast(): Promise<void> {
     this.ttlShift.end();
-    await this.idle();
-    await this.ttlShift.moveBack(this.node, () => true);
+    await this.pipeline.idle();
+    await this.ttlShift.moveBack(this.pipeline.node, () => true);
   }
 
   summary(): Record<string, number> {

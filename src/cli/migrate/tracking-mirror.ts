@@ -9,8 +9,9 @@ import type { ToolConnection } from '../client/connection.ts';
 import { printProgress, sleep } from '../client/node-options.ts';
 import { readIndexes } from './index-reader.ts';
 import { isMissing, KeyReader, login } from './key-reader.ts';
+import { NoDatabaseError } from './pipeline.ts';
 import { type Followers, isOf, type Source } from './sources.ts';
-import { NoDatabaseError, type TargetWriter } from './target-writer.ts';
+import type { TargetWriter } from './target-writer.ts';
 
 /** The pause between two rounds of reading changed keys, in ms. */
 const ROUND_MS = 100;
@@ -57,7 +58,7 @@ export class TrackingMirror {
           listener.close();
         }
       } catch (error) {
-        if (!wasThere || this.targetWriter.isGone || error instanceof NoDatabaseError) throw error;
+        if (!wasThere || this.targetWriter.pipeline.isGone || error instanceof NoDatabaseError) throw error;
         this.followers.onSourceLost(this.source);
         if (!this.isUnsure) printProgress(`${(error as Error).message}: trying again until it answers`);
         this.isUnsure = true;
@@ -93,7 +94,7 @@ export class TrackingMirror {
         await targetWriter.writeItem(await readIndexes(source));
         indexesReadAt = performance.now();
       }
-      await targetWriter.idle();
+      await targetWriter.pipeline.idle();
       if (!this.isAdded) followers.add(() => {});
       this.isAdded = true;
       if (!this.isUnsure) followers.onCaughtUp(this.source, askedAt);

@@ -150,7 +150,7 @@ export async function restoreLive(
     const targetWriter = new TargetWriter(node, options.replace === true, null);
     const progress = setInterval(() => printProgress(`${targetWriter.keys} keys so far`), PROGRESS_MS);
     try {
-      targetWriter.limits = await limitsOf(node);
+      targetWriter.pipeline.limits = await limitsOf(node);
       targetWriter.wholeBytes = wholeBytes ?? targetWriter.wholeBytes;
       const evictions = await watchEvictions(node, options);
       if (choice.isAll && backups.databases > databases)
@@ -159,7 +159,7 @@ export async function restoreLive(
       const fail = (what: string, why: string) => targetWriter.reportFailure(what, why);
       // A restore must be complete, so an index that is left out counts as a failure here, unlike in an import.
       const indexWriter = new IndexWriter(
-        { ask: (db, ...args) => targetWriter.askIn(db, ...args), say: printProgress, leaveOut: fail },
+        { ask: (db, ...args) => targetWriter.pipeline.askIn(db, ...args), say: printProgress, leaveOut: fail },
         options.replace === true,
       );
       if (choice.isAll) await indexWriter.copy({ indexes: await backups.indexes(), unread: [] });
@@ -171,7 +171,7 @@ export async function restoreLive(
         if (db < databases) await writer.write(db, o);
         else targetWriter.reportFailure(keyName(o.key), `the target has no database ${db}`);
       }
-      await targetWriter.idle();
+      await targetWriter.pipeline.idle();
       choice.reportUnmatched(fail);
       const evicted = await evictions();
       if (evicted !== null) targetWriter.reportFailure('the target', evicted);
@@ -286,7 +286,7 @@ class KeyWriter {
     if (first === undefined) return;
     const restore = () => this.restore({ db, key, deadline: first.deadline }, stringPayload(first.value));
     if (later.length === 0) return restore();
-    await targetWriter.idle();
+    await targetWriter.pipeline.idle();
     const { keys, failed } = targetWriter;
     const payload = stringPayload(first.value);
     const target = { db, key, deadline: first.deadline };
@@ -295,9 +295,9 @@ class KeyWriter {
       !(await targetWriter.keyWithCommands(target, payload.subarray(0, -FRAME_BYTES), versionOf(payload), commands))
     ) {
       await restore();
-      await targetWriter.idle();
+      await targetWriter.pipeline.idle();
       if (targetWriter.keys > keys) for (const args of commands) await targetWriter.change(args);
-      await targetWriter.idle();
+      await targetWriter.pipeline.idle();
     }
     if (targetWriter.keys === keys || targetWriter.failed === failed) return;
     // A later sibling has failed. Only the latest is kept then, because `GET` must not show an older one in its place.
