@@ -4,6 +4,8 @@
  */
 
 import assert from 'node:assert/strict';
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import type { Redis } from 'ioredis';
@@ -195,6 +197,21 @@ test('an import that cannot work fails with a sentence that says why', async (t)
   fs.writeFileSync(other, 'something else altogether');
   for (const file of [TOOL, other])
     assert.match(await said(file), /neither a snapshot of Redis or Valkey nor an append-only file/);
+});
+
+longTest('a Sentinel is refused as the source, also with --replace', { skip }, async (t) => {
+  const [gramme, port, file] = [await startNode(t), await freePort(), path.join(freshDirectory(), 'sentinel.conf')];
+  fs.writeFileSync(file, `port ${port}\nbind 127.0.0.1\n`);
+  const sentinel = spawn('redis-server', [file, '--sentinel'], { stdio: 'ignore' });
+  t.after(() => sentinel.kill() && once(sentinel, 'exit'));
+  await eventually(() => succeeds('ping', '--port', String(port)));
+  await gramme.call('SET', 'kept', '1');
+  for (const options of [[], ['--scan'], ['--follow', '--replace']]) {
+    const { code, said } = await runHere('import', `redis://127.0.0.1:${port}`, ...options, ...gramme.at);
+    assert.equal(code, 1);
+    assert.match(said, /is a Sentinel, which has no keys: name the primary/);
+  }
+  assert.equal(await gramme.call('GET', 'kept'), '1');
 });
 
 longTest('after a broken link the import continues where it was, or starts again', { skip }, async (t) => {

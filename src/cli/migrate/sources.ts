@@ -4,7 +4,7 @@
  */
 import { maxOf } from '../../base/lists.ts';
 import { SLOTS, slotOf } from '../../ring/slots.ts';
-import type { Reply } from '../client/connection.ts';
+import type { Reply, ToolConnection } from '../client/connection.ts';
 import { type Address, infoFields, printProgress } from '../client/node-options.ts';
 import { askForAllKeys, login } from './key-reader.ts';
 
@@ -24,6 +24,7 @@ export const nameOf = ({ address }: Source): string => `${address.host}:${addres
 export async function sourcesAt(address: Address): Promise<Source[]> {
   const server = await login(address);
   try {
+    await refuseSentinel(server, address);
     const info = infoFields(String(await server.call('INFO', 'cluster').catch(() => '')));
     if (info['cluster_enabled'] !== '1' || (await askForAllKeys(server))) return [{ address, slots: null }];
     const masters = new Map<string, Source>();
@@ -40,6 +41,15 @@ export async function sourcesAt(address: Address): Promise<Source[]> {
   } finally {
     server.close();
   }
+}
+
+/** Throws if the server is a Sentinel, which has no keys, and would otherwise look like an empty source. */
+async function refuseSentinel(server: ToolConnection, { host, port }: Address): Promise<void> {
+  const info = infoFields(String(await server.call('INFO', 'server').catch(() => '')));
+  if ((info['redis_mode'] ?? info['server_mode']) === 'sentinel')
+    throw new Error(
+      `${host}:${port} is a Sentinel, which has no keys: name the primary, whose address SENTINEL GET-MASTER-ADDR-BY-NAME gives`,
+    );
 }
 
 /** True if the source is a node of Gramme. */
