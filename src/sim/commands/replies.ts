@@ -76,7 +76,10 @@ const MASKS: Readonly<Record<string, Mask>> = {
   hgetall: (reply) => pairs(reply as Resp[]).sort(),
 };
 
-/** The cached count in a HyperLogLog's header, which `PFCOUNT` does not store in a cluster (docs/MERGING.md). */
+/**
+ * The cached count in a HyperLogLog's header, which `PFCOUNT` does not store in a cluster
+ * (docs/reference/CLUSTER-CORNERS.md).
+ */
 const CACHED_COUNT = /^(HYLL[\s\S]{4})[\s\S]{8}/;
 
 /** Removes the cached count from each HyperLogLog in a reply. `SORT` can copy one into a list. */
