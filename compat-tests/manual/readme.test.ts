@@ -14,7 +14,7 @@ import { Terminal } from './terminal.ts';
 
 const { scripts } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8'));
 
-test('the code prints what its comments say, with the server of npm start', async (t) => {
+test('the code prints what its comments say, with the server of npm start, also when it runs again', async (t) => {
   const project = scratchProject(t);
   const port = await freePort();
   // This runs the script without npm, so that the server is the child that the test ends.
@@ -26,8 +26,10 @@ test('the code prints what its comments say, with the server of npm start', asyn
   const file = join(project, 'readme.mjs');
   writeFileSync(file, code.replaceAll('127.0.0.1:6379', `127.0.0.1:${port}`));
   const shown = [...code.matchAll(/^console\.log.*; \/\/ (.*\n)/gm)].map(([, line]) => line).join('');
-  const program = new Child(t, [process.execPath, file], { env: { ...process.env, FORCE_COLOR: '0' } });
-  assert.deepEqual(await program.exited(), { code: 0, output: shown });
+  for (const run of ['first', 'second']) {
+    const program = new Child(t, [process.execPath, file], { env: { ...process.env, FORCE_COLOR: '0' } });
+    assert.deepEqual({ run, ...(await program.exited()) }, { run, code: 0, output: shown });
+  }
 });
 
 longTest('a reader starts three nodes and kills one', { skip: needs('redis-cli') }, async (t) => {
