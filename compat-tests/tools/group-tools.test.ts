@@ -39,7 +39,9 @@ longTest('local, status, import, backup and restore work with groups', async (t)
   const redis = await connected(connectTo(port));
   atEnd(t, () => redis.disconnect());
   assert.match(await redis.info('dynamo'), /groups_serving:1\r\ngroups_moving:0/);
-  assert.match((await runHere('status', ...at)).out, /^money +serving +yes +127\.0\.0\.1:\d+ .* balance: ledger:$/m);
+  const printed = (await runHere('status', ...at)).out;
+  assert.match(printed, /^money +serving +yes +127\.0\.0\.1:\d+ .* balance: ledger:$/m);
+  assert.doesNotMatch(printed, /the change to/, 'the list of groups has never changed');
   assert.match((await runHere('explain', 'ledger:a', ...at)).out, /^group +money$/m);
 
   writeFileSync(join(dir, 'a.aof'), AOF);

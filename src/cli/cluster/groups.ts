@@ -96,9 +96,9 @@ export function groupsOf(members: readonly MemberGroups[], nodes: readonly NodeS
   });
 }
 
-/** Returns the change of the list as the member that knows of the latest one reports it. */
+/** Returns the change of the list as the member that knows of the latest one reports it, if there has been a change. */
 export function latestGroupChange(members: readonly MemberGroups[]): GroupChange | undefined {
-  const all = members.flatMap(({ change }) => change ?? []);
+  const all = members.flatMap(({ change }) => change ?? []).filter((x) => x.isUnderWay || x.lastOutcome !== 'none');
   return all.sort((a, b) => b.lastVersion - a.lastVersion || Number(b.isUnderWay) - Number(a.isUnderWay))[0];
 }
 
