@@ -318,7 +318,7 @@ test('a hash that others have written is changed as bytes from the first write o
     side.run(line);
     const [made] = side.made.splice(0);
     (side === first ? next : first).receive(made);
-    const isBytes = keys.edits.apply(made.record, 0, made.record.length, before);
+    const isBytes = keys.inPlaceEvents.apply(made.record, 0, made.record.length, before);
     if (!isBytes) replica.receive(made);
     return isBytes;
   };
@@ -384,9 +384,9 @@ test('a replica changes a large collection in its leaves', async () => {
     for (const line of rest) {
       writer.run(line);
       const [{ record }] = writer.made.splice(0);
-      const { edits } = replica.store.keys;
-      assert.equal(edits.apply(record, 0, record.length, null), true, line);
-      assert.equal(edits.apply(record, 0, record.length, null), false, 'it is not applied twice');
+      const { inPlaceEvents } = replica.store.keys;
+      assert.equal(inPlaceEvents.apply(record, 0, record.length, null), true, line);
+      assert.equal(inPlaceEvents.apply(record, 0, record.length, null), false, 'it is not applied twice');
       assert.equal(stateOf(replica, 'k', false), stateOf(writer, 'k', false), line);
     }
   }

@@ -22,9 +22,9 @@ const RUNS = runs(200, 300);
 const isPacked = ({ store }: Side) => store.keys.packed.findKey(0, 'k') !== NOT_PACKED;
 
 function turnOffFastPaths(keys: WritableKeyspace): void {
-  const { residents, packed, packedStringEdits, packedDeletes, edits } = keys;
+  const { residents, packed, packedStringEdits, packedDeletes, inPlaceEvents } = keys;
   packedStringEdits.write = packedStringEdits.apply = packedDeletes.remove = packedDeletes.apply = () => false;
-  edits.apply = keys.canReplaceTombstone = () => false;
+  inPlaceEvents.apply = keys.canReplaceTombstone = () => false;
   const repack = residents.repack.bind(residents);
   residents.repack = (shard, o) => (isEdited(o.state) ? NOT_PACKED : repack(shard, o));
   const isEditable = keys.isEditable.bind(keys);

@@ -5,9 +5,11 @@
 
 import type { CompactRecord } from '../journal/records.ts';
 import { Keyspace, type KeyspaceOptions } from '../keyspace/keyspace.ts';
+import { CollectionEditor } from './collection-editor.ts';
 import { EventWriter } from './event-writer.ts';
 import { WholeDatabases } from './flush-and-swap.ts';
 import { InPlaceEdits } from './in-place-edits.ts';
+import { InPlaceEvents } from './in-place-events.ts';
 import { PackedCounters } from './packed-counters.ts';
 import { PackedDeletes } from './packed-deletes.ts';
 import { PackedStringEdits } from './packed-string-edits.ts';
@@ -25,7 +27,9 @@ export class WritableKeyspace extends Keyspace {
   readonly packedDeletes: PackedDeletes = new PackedDeletes(this);
   readonly sharedStrings: SharedStrings = new SharedStrings(this);
   readonly counters: PackedCounters = new PackedCounters(this);
-  readonly edits: InPlaceEdits = new InPlaceEdits(this);
+  private readonly editor: CollectionEditor = new CollectionEditor(this);
+  readonly edits: InPlaceEdits = new InPlaceEdits(this, this.editor);
+  readonly inPlaceEvents: InPlaceEvents = new InPlaceEvents(this, this.editor);
   readonly undo: Undo = new Undo(this);
   readonly wholeDatabases: WholeDatabases = new WholeDatabases(this);
   readonly remoteEvents: RemoteEvents = new RemoteEvents(this);
@@ -46,7 +50,7 @@ export class WritableKeyspace extends Keyspace {
     return (
       this.counters.apply(record, buf, before) ||
       this.sharedStrings.apply(record, buf, before) ||
-      this.edits.apply(buf, start, record.end, before) ||
+      this.inPlaceEvents.apply(buf, start, record.end, before) ||
       this.packedStringEdits.apply(record, buf, before) ||
       this.packedDeletes.apply(record, buf, before)
     );
