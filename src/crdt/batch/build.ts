@@ -8,7 +8,7 @@ import { ByteReader } from '../../base/bytes.ts';
 import { AHEAD_ITEMS } from '../../base/limits.ts';
 import { pushAll } from '../../base/lists.ts';
 import type { Work } from '../../base/time-slices.ts';
-import { LEAF_BYTES } from '../btree/leaf.ts';
+import { LEAF_BYTES } from '../btree/leaf-buffers.ts';
 import { type BulkItems, ItemOffsets } from '../core/bulk-items.ts';
 import { DOT_BYTES } from '../core/entry.ts';
 import { bulkOf, type CopiedLeaf, copiedLeafOf } from './copy.ts';

@@ -21,61 +21,19 @@ import {
   workBuffer,
 } from '../../base/bytes.ts';
 import type { AbsentLeaves } from './absent-leaves.ts';
+import {
+  allocate,
+  allocateBriefly,
+  allocateToChange,
+  LEAF_BYTES,
+  LEAST_BYTES,
+  NO_BYTES,
+  SMALL_BYTES,
+  withSpare,
+} from './leaf-buffers.ts';
 
-/** The size limit of a leaf in bytes. A larger leaf is split, unless it has only one record. */
-export const LEAF_BYTES = 4096;
-/** The smallest buffer that a growing leaf gets. The buffer doubles in size until it reaches `SMALL_BYTES`. */
-const LEAST_BYTES = 64;
-const SMALL_BYTES = 512;
 /** The largest buffer, in bytes, that uses 2-byte record offsets. Larger buffers use 4-byte offsets. */
 const MAX_NARROW = 65_536;
-
-const NO_BYTES = Buffer.alloc(0);
-
-/** The size of one pooled buffer from which short-lived leaves are allocated. */
-const BRIEF_BYTES = 65_536;
-let shortLivedPool: Buffer = NO_BYTES;
-let shortLivedPoolUsed = 0;
-
-/**
- * The size of one pooled buffer for small leaves, for which a separate allocation would cost more than the content. The
- * pool is kept small because it is freed only when its last leaf is.
- */
-const SHARED_BYTES = 2048;
-let sharedPool: Buffer = NO_BYTES;
-let sharedPoolUsed = 0;
-
-function allocate(bytes: number): Buffer {
-  if (bytes > SMALL_BYTES) return Buffer.allocUnsafeSlow(bytes);
-  if (sharedPoolUsed + bytes > sharedPool.length) {
-    sharedPool = Buffer.allocUnsafeSlow(SHARED_BYTES);
-    sharedPoolUsed = 0;
-  }
-  sharedPoolUsed += bytes;
-  return sharedPool.subarray(sharedPoolUsed - bytes, sharedPoolUsed);
-}
-
-/** Allocates the buffer for a leaf that is being modified. A large buffer is a `workBuffer`, for faster copying. */
-function allocateToChange(bytes: number): Buffer {
-  return bytes > LEAF_BYTES / 2 ? workBuffer(bytes) : allocate(bytes);
-}
-
-/** Allocates the buffer for a leaf that will be discarded soon, from the pool for short-lived leaves if it fits. */
-function allocateBriefly(bytes: number): Buffer {
-  if (bytes > LEAF_BYTES) return Buffer.allocUnsafeSlow(bytes);
-  if (shortLivedPoolUsed + bytes > shortLivedPool.length) {
-    shortLivedPool = Buffer.allocUnsafeSlow(BRIEF_BYTES);
-    shortLivedPoolUsed = 0;
-  }
-  shortLivedPoolUsed += bytes;
-  return shortLivedPool.subarray(shortLivedPoolUsed - bytes, shortLivedPoolUsed);
-}
-
-/** Returns the capacity for a growing leaf of this size: 25% more, capped at `LEAF_BYTES` if the content fits. */
-function withSpare(bytes: number): number {
-  const room = bytes + (bytes >> 2);
-  return bytes <= LEAF_BYTES ? Math.min(room, LEAF_BYTES) : room;
-}
 
 export function lengthBytes(n: number): number {
   return n < 0x80 ? 1 : n < 0x4000 ? 2 : n < 0x200000 ? 3 : n < 0x10000000 ? 4 : 5;
@@ -609,29 +567,3 @@ export class Leaf {
 
 /** The scratch leaf through which `Leaf.compact` copies the records. */
 const compacted = Leaf.withRoom();
-
-/** Bulk-loads records that arrive in sorted order into a sequence of full leaves. */
-export class LeafFiller {
-  readonly leaves: Leaf[] = [];
-  private leaf = new Leaf();
-
-  /** Reserves space for the next record, in a new leaf if necessary. Returns the record's offset in `buffer`. */
-  openRecord(bytes: number): number {
-    const at = this.leaf.openRecord(bytes);
-    if (at >= 0) return at;
-    this.close();
-    this.leaf = new Leaf();
-    return this.leaf.openRecord(bytes);
-  }
-
-  get buffer(): Buffer {
-    return this.leaf.buffer;
-  }
-
-  /** Finishes the current leaf and adds it to `leaves`. Must be called after the last record. */
-  close(): void {
-    if (this.leaf.count === 0) return;
-    this.leaf.trim();
-    this.leaves.push(this.leaf);
-  }
-}

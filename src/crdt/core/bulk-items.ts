@@ -21,7 +21,8 @@ import { BULK_ITEMS } from '../../base/limits.ts';
 import { Texts } from '../../base/sorting.ts';
 import { atOnce, inSlices, type Work } from '../../base/time-slices.ts';
 import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
-import { type Leaf, LeafFiller, lengthBytes, putLength } from '../btree/leaf.ts';
+import { type Leaf, lengthBytes, putLength } from '../btree/leaf.ts';
+import { LeafFiller } from '../btree/leaf-filler.ts';
 import type { Remainder } from './bulk-remove.ts';
 import {
   DOT_BYTES,

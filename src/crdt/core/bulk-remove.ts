@@ -5,7 +5,7 @@
 import { ByteWriter, copyBytes } from '../../base/bytes.ts';
 import { addHash, crcOf, spread52 } from '../../base/hash.ts';
 import type { Work } from '../../base/time-slices.ts';
-import type { LeafFiller } from '../btree/leaf.ts';
+import type { LeafFiller } from '../btree/leaf-filler.ts';
 import type { BulkRemovals } from './bulk-items.ts';
 import { DOT_BYTES, dataStart, encodeShown } from './entry.ts';
 import type { Items } from './items.ts';

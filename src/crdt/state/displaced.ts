@@ -1,7 +1,7 @@
 /**
  * Collects the entries that a write removes from a key's state, so that they can be restored if the write is undone.
  */
-import type { LeafFiller } from '../btree/leaf.ts';
+import type { LeafFiller } from '../btree/leaf-filler.ts';
 import type { Entry } from '../core/entry.ts';
 import { Items } from '../core/items.ts';
 

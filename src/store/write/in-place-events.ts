@@ -12,7 +12,7 @@ import { MAX_PACKED_INTERVALS } from '../../base/limits.ts';
 import { ACTOR_BYTES, actorAt } from '../../causality/actors.ts';
 import type { Context } from '../../causality/context.ts';
 import type { Dot } from '../../causality/dot.ts';
-import { LEAF_BYTES } from '../../crdt/btree/leaf.ts';
+import { LEAF_BYTES } from '../../crdt/btree/leaf-buffers.ts';
 import { contentOf, countEntries, DOT_BYTES, decodePayload, PLAIN } from '../../crdt/core/entry.ts';
 import { type Addition, EventCursor, NOTHING } from '../../crdt/core/event.ts';
 import { ItemSteps, NO_STEP } from '../../crdt/core/item-steps.ts';
