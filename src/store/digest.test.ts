@@ -83,7 +83,7 @@ test('siblings count', async () => {
   const [db] = store.keys.databases;
   set(store, 'k', 'v');
   const one = await digestOf(store, time, ALL);
-  store.keys.strings.putSibling(db, 'k', slotOf('k'), 'w', 0, null);
+  store.keys.siblings.putSibling(db, 'k', slotOf('k'), 'w', 0, null);
   const two = await digestOf(store, time, ALL);
   assert.notEqual(two, one);
 });

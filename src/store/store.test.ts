@@ -31,7 +31,7 @@ import { StoredKey } from './memory/stored-key.ts';
 import type { Store } from './store.ts';
 import { CollectionChange } from './write/collection-change.ts';
 import { readItems } from './write/collections.ts';
-import type { TokenView } from './write/strings.ts';
+import type { TokenView } from './write/siblings.ts';
 
 async function open(engine: MemoryEngine, time: VirtualTime, options: { sole?: boolean } = {}): Promise<Store> {
   const opening = startStore({
@@ -215,8 +215,8 @@ class Driver {
       case 'ddel': {
         const seen = o.stale ? (this.remembered.get(name) ?? null) : seenOf(any);
         try {
-          if (o.op === 'dset') keys.strings.putSibling(db, name, slot, o.value, 0, seen);
-          else if (seen !== null) keys.strings.removeSeen(db, name, slot, seen);
+          if (o.op === 'dset') keys.siblings.putSibling(db, name, slot, o.value, 0, seen);
+          else if (seen !== null) keys.siblings.removeSeen(db, name, slot, seen);
         } catch (error) {
           if (!String((error as { message: string }).message).startsWith('TOOMANYSIBLINGS')) throw error;
         }
@@ -667,15 +667,15 @@ test('two writes with the same old context stay side by side; one that has seen 
   const s = slotOf('k');
   keys.strings.set(db, null, 'k', s, 'base', 0);
   const seen = seenOf(keys.objectOf(db, 'k', s));
-  keys.strings.putSibling(db, 'k', s, 'x', 0, seen);
-  keys.strings.putSibling(db, 'k', s, 'y', 0, seen);
+  keys.siblings.putSibling(db, 'k', s, 'x', 0, seen);
+  keys.siblings.putSibling(db, 'k', s, 'y', 0, seen);
   const o = keys.peek(db, 'k')!;
   assert.equal(o.toState().count, 2);
   assert.equal(o.text(), 'y');
-  keys.strings.putSibling(db, 'k', s, 'z', 0, seenOf(o));
+  keys.siblings.putSibling(db, 'k', s, 'z', 0, seenOf(o));
   assert.equal(keys.peek(db, 'k')!.toState().count, 1);
-  for (let i = 0; i < 9; i++) keys.strings.putSibling(db, 'k', s, `${i}`, 0, null);
-  assert.throws(() => keys.strings.putSibling(db, 'k', s, 'one more', 0, null), { message: /^TOOMANYSIBLINGS/ });
+  for (let i = 0; i < 9; i++) keys.siblings.putSibling(db, 'k', s, `${i}`, 0, null);
+  assert.throws(() => keys.siblings.putSibling(db, 'k', s, 'one more', 0, null), { message: /^TOOMANYSIBLINGS/ });
 });
 
 longTest('a node that crashes again and again does not run away from the wall clock', async () => {
@@ -731,7 +731,7 @@ test('reads are counted by the versions that they find', async () => {
     );
   };
   const put = (value: string, deadline = 0, seen: TokenView | null = null) =>
-    keys.strings.putSibling(db, 'k', slotOf('k'), value, deadline, seen);
+    keys.siblings.putSibling(db, 'k', slotOf('k'), value, deadline, seen);
   assert.deepEqual(read('k'), {}, 'a key that is not there has no versions');
   keys.strings.set(db, null, 'plain', slotOf('plain'), 'v', 0);
   assert.deepEqual(read('plain'), { 1: 1 });

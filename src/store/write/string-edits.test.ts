@@ -134,7 +134,7 @@ test('DSET without a context leaves an edited string as a sibling', async () => 
   a.run('APPEND k x');
   const whole = bytesAt(a);
   const { keys } = a.store;
-  keys.strings.putSibling(keys.databases[0], 'k', slotOf('k'), 'other', 0, null);
+  keys.siblings.putSibling(keys.databases[0], 'k', slotOf('k'), 'other', 0, null);
   assert.equal(bytesAt(a), 'other');
   assert.deepEqual([...a.state('k').entries()].map(({ data }) => data).sort(), [whole, 'other']);
 });

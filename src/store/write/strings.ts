@@ -11,21 +11,18 @@
  */
 
 import { ByteWriter } from '../../base/bytes.ts';
-import { TOO_MANY_SIBLINGS, WRONG_TYPE } from '../../base/errors.ts';
 import { parseInteger } from '../../base/integer.ts';
 import { CHUNK_BYTES, MAX_RAISED } from '../../base/limits.ts';
-import type { Context } from '../../causality/context.ts';
 import { addDecimals } from '../../crdt/core/decimals.ts';
 import type { Entry } from '../../crdt/core/entry.ts';
 import type { Addition, EntryRef, KeyEvent } from '../../crdt/core/event.ts';
-import { DEADLINE, INCREMENT, NONE, RAISED, RECORD, REGISTER, STRING } from '../../crdt/core/kinds.ts';
+import { INCREMENT, NONE, RAISED, RECORD, REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import { basisOf, runField, runStart, sumPayload, sumText } from '../../crdt/state/counter.ts';
 import { foundDeadline, registerName } from '../../crdt/state/key-deadline.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import { chunkField, hasChunks } from '../../crdt/strings/chunks.ts';
 import { isEdited } from '../../crdt/strings/edit-log.ts';
 import type { Edit } from '../../crdt/strings/edits.ts';
-import { liveSiblings } from '../../crdt/strings/register.ts';
 import { recordEvent, recordOverwrite, recordOverwriteBytes, recordStepBytes } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import { COLLECTION, HAS_CONTEXT, HAS_ENTRIES, isPackable } from '../memory/packed-records.ts';
@@ -42,14 +39,6 @@ const DIGITS_BYTES = 24;
 /** A reusable buffer in which a key and its new value are assembled. */
 const scratch = new ByteWriter(4096);
 
-/** The version of a key that a client has read, decoded from the context token that DGET returned to the client. */
-export interface TokenView {
-  context: Context;
-  gone: EntryRef[];
-  /** For each run (a series of one actor's increments), the timestamp and the sum that the client has seen. */
-  sums: Map<string, { hlc: number; sum: string }>;
-}
-
 export class StringWriter {
   private readonly keys: WritableKeyspace;
 
@@ -58,12 +47,12 @@ export class StringWriter {
   }
 
   /**
-   * Begins a write to a string and returns the write's timestamp. The methods of this class call it before they change
-   * a value, so a limit on strings belongs here and may throw. Edits in a cluster (`string-edits.ts`) and writes from
-   * other nodes do not pass through here.
+   * Begins a write to a string and returns the write's timestamp. This class and `siblings.ts` call it before they
+   * change a value, so a limit on strings belongs here and may throw. Edits in a cluster (`string-edits.ts`) and writes
+   * from other nodes do not pass through here.
    * @param _valueBytes The length that the string will have. For a small counter, an upper bound on that length.
    */
-  private beginWrite(_valueBytes: number): number {
+  beginWrite(_valueBytes: number): number {
     return this.keys.clock.next();
   }
 
@@ -597,63 +586,4 @@ export class StringWriter {
     o.value = null;
     keys.afterChange(db, o);
   }
-
-  /**
-   * Writes a new version of a string, for DSET. It replaces exactly the versions that the client has seen (`seen`), and
-   * all other versions remain as siblings.
-   */
-  putSibling(
-    db: Database,
-    key: string,
-    slot: number,
-    value: string,
-    deadline: number,
-    seen: TokenView | null,
-  ): StoredKey {
-    const { keys } = this;
-    const found = keys.objectOf(db, key, slot);
-    if (found !== null && keys.isLive(found) && found.type !== STRING) throw WRONG_TYPE;
-    keys.writer.clearHidden(db, found);
-    // The TTL that a deletion has left must not apply to increments of the new value, if this write is rolled back.
-    const hasOldTtl = found?.type === NONE && found.state?.siblings(DEADLINE).some(({ num }) => num !== 0);
-    if (hasOldTtl) keys.writer.prepareAddition(db, found);
-    if (found !== null && !seen?.context.covers(found.context())) keys.stringEdits.makePlain(db, found);
-    const before = found?.toState();
-    const covered = coverage(seen);
-    if (before !== undefined) {
-      const kept = liveSiblings(before, keys.scope.now).filter((e) => !covered.covers?.has(e.actor, e.hlc));
-      if (kept.length >= keys.maxSiblings) throw TOO_MANY_SIBLINGS;
-    }
-    const to = this.beginWrite(value.length);
-    const o = found ?? keys.ensureObject(db, key, slot);
-    const adds: Addition[] = [{ field: REGISTER, data: value, num: deadline, aux: '' }];
-    keys.writer.commit(db, o, { ...covered, adds: [...adds, ...seenRecords(seen)] }, to);
-    return o;
-  }
-
-  /** Removes exactly the versions of the key that the client has seen (`seen`). Concurrent versions remain. */
-  removeSeen(db: Database, key: string, slot: number, seen: TokenView): StoredKey {
-    const { keys } = this;
-    const o = keys.objectOf(db, key, slot) ?? keys.ensureObject(db, key, slot);
-    if (!seen.context.covers(o.context())) keys.stringEdits.makePlain(db, o);
-    keys.writer.commit(db, o, { ...coverage(seen), adds: seenRecords(seen) }, this.beginWrite(0));
-    return o;
-  }
-}
-
-/** Returns the fields of an event that make it remove everything that the client's token has seen. */
-function coverage(seen: TokenView | null): { covers: Context | null; gone: EntryRef[] } {
-  if (seen === null || seen.context.size === 0) return { covers: null, gone: [] };
-  return { covers: seen.context.clone(), gone: seen.gone };
-}
-
-/**
- * Returns entries that record the counter sums that the client has seen. An overwrite adds them, so that it cancels
- * only those increments and later ones still count.
- */
-function seenRecords(seen: TokenView | null): Addition[] {
-  const adds: Addition[] = [];
-  if (seen !== null)
-    for (const [run, { hlc, sum }] of seen.sums) adds.push({ field: RECORD + run, data: sum, num: hlc, aux: '' });
-  return adds;
 }

@@ -75,7 +75,7 @@ async function setUp(sole = false, engine = new MemoryEngine(), seed = 7) {
       const o = keys.peekForWrite(db, 'k', SLOT);
       if (o !== null) keys.writer.setDeadline(db, o, deadline);
     },
-    sibling: (value: string) => keys.strings.putSibling(db, 'k', SLOT, value, 0, null),
+    sibling: (value: string) => keys.siblings.putSibling(db, 'k', SLOT, value, 0, null),
   };
   /** Runs `work` while the undo log is recording, and returns the latest undo record. */
   const noted = (work: () => void): UndoRecord | null => {

@@ -15,6 +15,7 @@ import { PackedDeletes } from './packed-deletes.ts';
 import { PackedStringEdits } from './packed-string-edits.ts';
 import { RemoteEvents } from './remote-events.ts';
 import { SharedStrings } from './shared-strings.ts';
+import { SiblingWriter } from './siblings.ts';
 import { StringEdits } from './string-edits.ts';
 import { StringWriter } from './strings.ts';
 import { Undo } from './undo.ts';
@@ -22,6 +23,7 @@ import { Undo } from './undo.ts';
 export class WritableKeyspace extends Keyspace {
   readonly writer: EventWriter = new EventWriter(this);
   readonly strings: StringWriter = new StringWriter(this);
+  readonly siblings: SiblingWriter = new SiblingWriter(this);
   readonly stringEdits: StringEdits = new StringEdits(this);
   readonly packedStringEdits: PackedStringEdits = new PackedStringEdits(this);
   readonly packedDeletes: PackedDeletes = new PackedDeletes(this);
