@@ -19,7 +19,7 @@ import type { Engine, KeyRow, RowName } from '../ports/engine.ts';
 import { KeyGroups } from '../ring/key-groups.ts';
 import { KeyMove } from '../ring/key-move.ts';
 import { firstPositionOfSlot, POSITIONS, positionOf, slotOfPosition } from '../ring/position.ts';
-import type { RowsMeta } from './disk/checkpointer.ts';
+import type { RowsMeta } from './disk/rows.ts';
 import { decodeObject, readEntries, readWithoutLeaves } from './disk/rows.ts';
 import type { Database, KeyPlace } from './keyspace/database.ts';
 import { CHECKPOINTING, DIRTY, StoredKey } from './memory/stored-key.ts';

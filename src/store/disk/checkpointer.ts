@@ -12,12 +12,14 @@
  *
  * A failed checkpoint is retried. If checkpoints keep failing, the server refuses writes as it does on a full disk, and
  * still serves reads.
+ *
+ * This file decides when a checkpoint runs, and drives its transactions. `listed-keys` keeps the flags of its keys, and
+ * `row-encoder` makes their rows.
  */
 
 import type { Scheduler } from '../../background/scheduler.ts';
 import type { Task } from '../../background/task.ts';
 import { assert } from '../../base/assert.ts';
-import { ByteWriter } from '../../base/bytes.ts';
 import {
   CHECKPOINT_EXPIRED_MS,
   CHECKPOINT_POLITE_BYTES,
@@ -25,30 +27,20 @@ import {
   CHECKPOINT_START_BYTES,
   CHECKPOINT_START_MS,
   CHECKPOINT_TRANSACTION_ROWS,
-  CHECKPOINT_WRITE_BYTES,
   CHECKPOINT_WRITE_ROWS,
-  INLINE_STATE_BYTES,
 } from '../../base/limits.ts';
-import { tunable } from '../../base/tunable.ts';
-import { isTombstone } from '../../crdt/collections/head.ts';
-import { NONE } from '../../crdt/core/kinds.ts';
 import type { Clock } from '../../ports/clock.ts';
 import type { Engine, RowBatch } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
-import { positionOf } from '../../ring/position.ts';
-import { SLOTS } from '../../ring/slots.ts';
 import type { Journal } from '../journal/journal.ts';
 import type { Database } from '../keyspace/database.ts';
-import { DEAD, LISTED_CHECKPOINT, LISTED_DIRTY } from '../memory/packed-records.ts';
-import { refreshView } from '../memory/simple-forms.ts';
-import type { RecordAddress } from '../memory/slab.ts';
-import { NOT_PACKED } from '../memory/slab.ts';
-import { CHECKPOINTING, DIRTY, ROW_EXISTS, ROW_EXPIRES, ROW_LIVE, type StoredKey } from '../memory/stored-key.ts';
+import type { StoredKey } from '../memory/stored-key.ts';
 import type { WritableKeyspace } from '../write/writable-keyspace.ts';
-import type { Damage, DamagedRow } from './damage.ts';
+import type { Damage } from './damage.ts';
 import { LargeCheckpoints } from './large-checkpoints.ts';
-import { encodeObject, rowDeadline } from './rows.ts';
-import { distrustRows, SpreadRows } from './spread-rows.ts';
+import { type ListedKey, ListedKeys, NOTHING_TO_WRITE } from './listed-keys.ts';
+import { RowEncoder } from './row-encoder.ts';
+import type { RowsMeta } from './rows.ts';
 
 const RETRY_MS = 1000;
 /** After this many consecutive failures, writes are refused until a checkpoint succeeds. */
@@ -63,12 +55,6 @@ const LAST_ROOM_BYTES = 4 * 1024 * 1024;
  * The most disk space that SQLite may need for a row beyond the row's bytes: one page in its log and one in its file.
  */
 const ROW_ROOM_BYTES = 2 * 4096;
-/** The flags that describe a key's row on disk. */
-const ROW_FLAGS = ROW_EXISTS | ROW_LIVE | ROW_EXPIRES;
-/** The number of keys that the sort handles before it checks whether clients should get a turn. */
-const CHECKPOINT_SORT_OBJECTS = tunable('checkpoint-sort-keys', 1024, 1);
-/** The most entry rows in one write to the engine. */
-const ENTRY_ROWS = tunable('checkpoint-entry-rows', 2048, 1);
 /** The interval in ms between checks whether large collections are due for a checkpoint. */
 const LARGE_CHECK_MS = 250;
 /**
@@ -81,29 +67,6 @@ const QUIET_MS = 10_000;
 const BACKLOG_ROWS_FACTOR = 4;
 /** One transaction, or the journal's backlog, may take at most this share of the free disk space. */
 const FREE_SPACE_SHARE = 1 / 4;
-
-/** A key on a checkpoint's list: an object, or the address of a packed record. */
-type ListedKey = StoredKey | RecordAddress;
-/** Replaces a key on the list that turned out to need no write. No record has this address. */
-const SKIPPED = 0;
-/** The result of encoding a key that needs no write. Every other result is the `ROW_` flags of the key's new row. */
-const NOTHING_TO_WRITE = -1;
-/** The `ROW_` flags of a key that has no row after the checkpoint. */
-const NO_ROW = 0;
-
-/** The key counts, flush floors and database numbering as of the last committed transaction. Stored as `rows.meta`. */
-export interface RowsMeta {
-  keys: number[];
-  expires: number[];
-  /** The key counts for each partition, by database. Files of 0.4.0 and older lack this field. */
-  byPartition: Record<number, number[]>;
-  floors: number[];
-  names: number[];
-  /** The last journal batch when the transaction committed. `names` includes every `SWAPDB` up to that batch. */
-  swapsUpTo: number;
-  /** The version of the set of types that the counts include (`upgrade/recount`). Files of 0.2.0 and older lack it. */
-  types?: number;
-}
 
 export interface CheckpointListener {
   /** Called after each write of rows and at the end of each checkpoint, so that throttled clients can resume. */
@@ -127,17 +90,10 @@ export class Checkpointer {
   readonly large: LargeCheckpoints;
 
   private listener: CheckpointListener | null = null;
-  private readonly writer = new ByteWriter();
-  /**
-   * The entry rows that the open transaction has yet to write. `partialRows` holds all its entry rows of partial keys
-   * (large collections that are only partly in memory), which must be put back if the transaction fails.
-   */
-  private pendingEntries: { object: StoredKey; rows: SpreadRows }[] = [];
-  private partialRows: SpreadRows[] = [];
-  /** The damaged rows that the open transaction deletes. */
-  private replacedRows: DamagedRow[] = [];
+  private readonly encoder: RowEncoder;
+  private readonly listedKeys: ListedKeys;
   /** The databases flushed since the last checkpoint began. The next checkpoint deletes all their rows. */
-  private flushedDatabases = new Set<Database>();
+  private readonly flushedDatabases = new Set<Database>();
   private pauses = 0;
   /** The number of consecutive failures, and the monotonic time in ms of the next attempt. */
   private failures = 0;
@@ -183,6 +139,8 @@ export class Checkpointer {
     this.task.backlog = () => this.backlog;
     this.log = deps.log;
     this.meta = deps.meta;
+    this.encoder = new RowEncoder(deps.keys, deps.journal, deps.damage);
+    this.listedKeys = new ListedKeys(deps.keys, this.encoder, this.task, this.flushedDatabases);
     this.large = new LargeCheckpoints(deps.keys, deps.journal, deps.isMemoryShort);
     this.keys.wholeDatabases.onFlush = (db) => {
       this.flushedDatabases.add(db);
@@ -348,7 +306,7 @@ export class Checkpointer {
       if (!this.stopped) this.onFailure(error instanceof Error ? error.message : String(error));
     } finally {
       this.running = false;
-      this.writer.clear();
+      this.encoder.clear();
       this.lastMs = this.clock.monotonic() - started;
       this.wakeWaiters();
       this.listener?.onProgress();
@@ -398,7 +356,7 @@ export class Checkpointer {
     let clears = [...this.flushedDatabases];
     this.flushedDatabases.clear();
     // The keys are sorted by slot across all transactions, so that each page of the table is written only once.
-    const list = await this.inSlotOrder(written);
+    const list = await this.listedKeys.inSlotOrder(written);
     let done = 0;
     try {
       do {
@@ -414,7 +372,7 @@ export class Checkpointer {
         }
         // After a flush, all listed keys may have been deleted. The checkpoint then succeeds even on a full disk, and
         // deleting the journal makes room.
-        if (isShort && list.some((listed, i) => i >= done && this.currentFormOf(listed) !== null))
+        if (isShort && list.some((listed, i) => i >= done && this.listedKeys.currentFormOf(listed) !== null))
           throw new Error('the disk is full');
         const end = Math.min(list.length, done + this.rowsOfNextTransaction(free));
         await this.checkpointTransaction(list, done, end, clears);
@@ -424,7 +382,7 @@ export class Checkpointer {
     } catch (error) {
       // At a shutdown the keys are not listed again: there may be millions, and no further checkpoint will run.
       if (this.stopped) throw error;
-      for (let i = done; i < list.length; i++) this.relist(list[i]);
+      for (let i = done; i < list.length; i++) this.listedKeys.relist(list[i]);
       for (const db of clears) this.flushedDatabases.add(db);
       throw error;
     }
@@ -437,87 +395,6 @@ export class Checkpointer {
       : 1;
     const rowsThatFit = Math.ceil((freeBytes * FREE_SPACE_SHARE) / ROW_ROOM_BYTES);
     return Math.min(this.transactionRows * factor, rowsThatFit);
-  }
-
-  /** Puts a key back on the list of dirty keys after its checkpoint has failed. */
-  private relist(listed: ListedKey): void {
-    if (listed === SKIPPED) return;
-    const { keys } = this;
-    const { packed } = keys;
-    if (typeof listed !== 'number') {
-      // The object may have been checkpointed and unloaded since it was listed. It then needs no further checkpoint.
-      if (listed.flags & (DIRTY | CHECKPOINTING) && this.isCurrent(listed)) this.relistObject(listed);
-      return;
-    }
-    if ((packed.flags(listed) & LISTED_CHECKPOINT) === 0) {
-      // The record has not been encoded yet, so its flags need no change.
-      keys.dirtyLists.dirtyRecords.push(listed);
-      return;
-    }
-    const current = this.currentFormOfRecord(listed);
-    if (typeof current === 'number') {
-      const flags = packed.flags(current);
-      if ((flags & LISTED_DIRTY) === 0) keys.dirtyLists.dirtyRecords.push(current);
-      packed.setFlags(current, (flags & ~CHECKPOINTING) | DIRTY | LISTED_DIRTY);
-    } else if (current !== null) this.relistObject(current);
-    packed.unlist(listed, LISTED_CHECKPOINT);
-  }
-
-  private relistObject(object: StoredKey): void {
-    object.flags = (object.flags & ~CHECKPOINTING) | DIRTY;
-    if (object.state !== null) distrustRows(object.state);
-    // A key that was written again meanwhile is now on the list twice, but it will be encoded only once.
-    this.keys.dirtyLists.dirty.push(object);
-  }
-
-  /**
-   * Returns the record or object that now holds a listed key, which may have been packed, unpacked or moved since it
-   * was listed. Returns null if the key has been flushed or is no longer in memory.
-   */
-  private currentFormOf(listed: ListedKey): ListedKey | null {
-    const { keys } = this;
-    const { packed } = keys;
-    const isRecord = typeof listed === 'number';
-    // When an object is packed, its DIRTY and CHECKPOINTING flags move to the new record.
-    const isUnchanged = isRecord ? (packed.flags(listed) & DEAD) === 0 : (listed.flags & (DIRTY | CHECKPOINTING)) !== 0;
-    if (isUnchanged) return listed;
-    const db = keys.databases[isRecord ? packed.db(listed) : listed.db];
-    if (this.flushedDatabases.has(db)) return null;
-    const key = isRecord ? packed.key(listed) : listed.key;
-    const shard = keys.shard(db, isRecord ? packed.slot(listed) : listed.slot);
-    const address = shard.recordOf(key);
-    return address !== NOT_PACKED ? address : (shard.objects.get(key) ?? null);
-  }
-
-  /** Returns the current form of a record that has been encoded, or null if a flush has deleted that key since. */
-  private currentFormOfRecord(address: RecordAddress): ListedKey | null {
-    const current = this.currentFormOf(address);
-    if (current === null) return null;
-    const flags = typeof current === 'number' ? this.keys.packed.flags(current) : current.flags;
-    return flags & CHECKPOINTING ? current : null;
-  }
-
-  /** Sorts keys by slot with a counting sort. With a long list, clients get a turn between the steps. */
-  private async inSlotOrder(list: readonly ListedKey[]): Promise<ListedKey[]> {
-    const { packed } = this.keys;
-    const slotOf = (listed: ListedKey) => (typeof listed === 'number' ? packed.slot(listed) : listed.slot);
-    const starts = new Int32Array(SLOTS + 1);
-    const sorted = new Array<ListedKey>(list.length);
-    const inSteps = async (step: (listed: ListedKey) => void): Promise<void> => {
-      for (let at = 0; at < list.length; ) {
-        const end = at + CHECKPOINT_SORT_OBJECTS.cap(list.length - at);
-        for (; at < end; at++) step(list[at]);
-        if (this.task.mustYield()) await this.task.turn();
-      }
-    };
-    await inSteps((listed) => {
-      starts[slotOf(listed) + 1]++;
-    });
-    for (let i = 0; i < SLOTS; i++) starts[i + 1] += starts[i];
-    await inSteps((listed) => {
-      sorted[starts[slotOf(listed)]++] = listed;
-    });
-    return sorted;
   }
 
   /**
@@ -549,16 +426,16 @@ export class Checkpointer {
         delete meta.byPartition[clears[i].index];
       }
       for (let at = start; at < end; ) {
-        const batch = this.newBatch();
+        const batch = this.encoder.newBatch();
         // Each call to the engine costs as much as a few hundred rows, so a busy node always writes full batches.
         const rows = CHECKPOINT_WRITE_ROWS.cap(end - at);
         const last = at + (this.scheduler.isBusy ? rows : this.task.pieceOf(rows));
-        while (at < last && !CHECKPOINT_WRITE_BYTES.isReachedBy(this.writer.pos)) {
+        while (at < last && !this.encoder.isBatchFull()) {
           if (this.task.mustYield()) await this.task.turn();
-          rowFlags.push(this.encodeNext(list, at++, batch));
+          rowFlags.push(this.listedKeys.encodeNext(list, at++, batch));
         }
         await this.write(batch);
-        await this.writeEntries();
+        await this.encoder.writeEntries((entries) => this.write(entries));
       }
       const lastEncodedBatch = this.journal.latestBatch;
       await this.journal.flush();
@@ -566,32 +443,24 @@ export class Checkpointer {
       // that would stop the replay from applying the key's older records.
       await this.journal.sync(true);
       assert(this.journal.committed >= lastEncodedBatch, 'the journal holds every write that the rows show');
-      assert(this.pendingEntries.length === 0, 'a key and its entries are committed together');
+      assert(!this.encoder.hasPendingEntries, 'a key and its entries are committed together');
       meta.names = this.keys.databasesByNumber.map((db) => db.index);
       meta.swapsUpTo = this.journal.committed;
-      for (let i = start; i < end; i++) this.updateRowCounts(meta, list[i], rowFlags[i - start]);
+      for (let i = start; i < end; i++) this.listedKeys.updateRowCounts(meta, list[i], rowFlags[i - start]);
       await this.engine.commitRows({ 'rows.meta': Buffer.from(JSON.stringify(meta)) });
     } catch (error) {
-      this.pendingEntries = [];
-      for (const rows of this.partialRows.splice(0)) rows.putBack();
-      this.replacedRows = [];
+      this.encoder.onRollback();
       await this.engine.rollbackRows();
       throw error;
     }
     this.meta = meta;
-    this.partialRows = [];
-    this.damage.forgetRows(this.replacedRows.splice(0));
-    for (let i = start; i < end; i++) this.afterCommit(list[i], rowFlags[i - start]);
+    this.encoder.onCommit();
+    for (let i = start; i < end; i++) this.listedKeys.afterCommit(list[i], rowFlags[i - start]);
     for (const flags of rowFlags) if (flags !== NOTHING_TO_WRITE) this.rows++;
   }
 
-  private newBatch(): RowBatch {
-    this.writer.reset();
-    return { bytes: this.writer.buf, puts: [], deletes: [], entryPuts: [], entryDeletes: [], entryClears: [] };
-  }
-
   private async write(batch: RowBatch): Promise<void> {
-    batch.bytes = this.writer.buf.subarray(0, this.writer.pos) as Buffer;
+    this.encoder.seal(batch);
     await this.task.runPiece(() => this.engine.writeRows(batch));
     this.listener?.onProgress();
   }
@@ -606,172 +475,4 @@ export class Checkpointer {
     const used = this.journal.backlogBytes / Math.min(this.politeBytes, Math.max(1, this.journal.room.free));
     return Math.min(1, Math.max(0, 4 * used - 3));
   }
-
-  /** Returns false if the object's database was flushed after this checkpoint began, which makes its row obsolete. */
-  private isCurrent(object: StoredKey): boolean {
-    return !this.flushedDatabases.has(this.keys.databases[object.db]);
-  }
-
-  private updateRowCounts(meta: RowsMeta, listed: ListedKey, flags: number): void {
-    if (listed === SKIPPED) return;
-    if (typeof listed !== 'number' && !this.isCurrent(listed)) return;
-    const current = typeof listed === 'number' ? this.currentFormOfRecord(listed) : listed;
-    if (current === null) return;
-    const { packed } = this.keys;
-    const isRecord = typeof current === 'number';
-    const before = isRecord ? packed.flags(current) : current.flags;
-    const db = isRecord ? packed.db(current) : current.db;
-    const slot = isRecord ? packed.slot(current) : current.slot;
-    const addedKeys = changeOfFlag(ROW_LIVE, before, flags);
-    meta.keys[db] += addedKeys;
-    meta.byPartition[db] ??= new Array<number>(this.keys.partitions).fill(0);
-    meta.byPartition[db][this.keys.partitionOf(slot)] += addedKeys;
-    meta.expires[db] += changeOfFlag(ROW_EXPIRES, before, flags);
-  }
-
-  /** Updates a key's flags after the commit, so that it may leave memory. A key without a row is unloaded at once. */
-  private afterCommit(listed: ListedKey, flags: number): void {
-    if (listed === SKIPPED) return;
-    if (typeof listed === 'number') {
-      this.afterRecordCommit(listed, flags);
-      return;
-    }
-    listed.flags &= ~CHECKPOINTING;
-    if (!this.isCurrent(listed)) return;
-    listed.flags = (listed.flags & ~ROW_FLAGS) | flags;
-    if (flags === NO_ROW && (listed.flags & DIRTY) === 0)
-      this.keys.residents.unload(this.keys.databases[listed.db], listed);
-  }
-
-  private afterRecordCommit(address: RecordAddress, flags: number): void {
-    const { packed } = this.keys;
-    const current = this.currentFormOfRecord(address);
-    if (typeof current === 'number')
-      packed.setFlags(current, (packed.flags(current) & ~(ROW_FLAGS | CHECKPOINTING)) | flags);
-    else if (current !== null) current.flags = (current.flags & ~(ROW_FLAGS | CHECKPOINTING)) | flags;
-    packed.unlist(address, LISTED_CHECKPOINT);
-  }
-
-  /**
-   * Encodes the key at list[at] in its current form. The key must not be left out because it has changed form, since
-   * this checkpoint deletes the journal batches with its writes. Returns the row's `ROW_` flags, or `NOTHING_TO_WRITE`,
-   * in which case list[at] becomes `SKIPPED`.
-   */
-  private encodeNext(list: ListedKey[], at: number, batch: RowBatch): number {
-    const { packed } = this.keys;
-    const listed = list[at];
-    const current = this.currentFormOf(listed);
-    if (typeof listed === 'number') packed.unlist(listed, LISTED_DIRTY);
-    let flags = NOTHING_TO_WRITE;
-    list[at] = current ?? SKIPPED;
-    if (typeof current === 'number') flags = this.encodeRecord(current, batch);
-    else if (current !== null) flags = this.encode(current, batch);
-    if (flags === NOTHING_TO_WRITE) list[at] = SKIPPED;
-    return flags;
-  }
-
-  /** Encodes a packed record, unless the record is clean or this transaction has already encoded it. */
-  private encodeRecord(address: RecordAddress, batch: RowBatch): number {
-    const { packed } = this.keys;
-    const { dirtyRecords } = this.keys.dirtyLists;
-    const flags = packed.flags(address);
-    if ((flags & DIRTY) === 0) return NOTHING_TO_WRITE;
-    if (flags & CHECKPOINTING) {
-      // The key was written again after this transaction encoded it, so it is left to the next checkpoint.
-      if ((flags & LISTED_DIRTY) === 0) dirtyRecords.push(address);
-      packed.setFlags(address, flags | LISTED_DIRTY);
-      return NOTHING_TO_WRITE;
-    }
-    packed.setFlags(address, (flags & ~DIRTY) | CHECKPOINTING | LISTED_CHECKPOINT);
-    return this.encodeRow(packed.toObject(address), batch);
-  }
-
-  /** Encodes an object, unless the object is clean, is already encoded, or belongs to a flushed database. */
-  private encode(object: StoredKey, batch: RowBatch): number {
-    if ((object.flags & (DIRTY | CHECKPOINTING)) !== DIRTY || !this.isCurrent(object)) return NOTHING_TO_WRITE;
-    object.flags = (object.flags & ~DIRTY) | CHECKPOINTING;
-    return this.encodeRow(object, batch);
-  }
-
-  /** Adds the key's row, or the deletion of that row, to the batch. Returns the `ROW_` flags that the key then has. */
-  private encodeRow(object: StoredKey, batch: RowBatch): number {
-    const writer = this.writer;
-    const pos = positionOf(object.slot, object.key);
-    const rowName = [object.db, pos, writer.pos, object.key.length];
-    writer.rawStr(object.key);
-    const { state } = object;
-    if (state?.absent?.count === 0) state.setAbsent(null);
-    const isPartial = state !== null && state.absent !== null;
-    for (const row of this.damage.rowsReplacedBy(object)) {
-      this.replacedRows.push(row);
-      // Deleting the row of a partial key would also delete the leaves that are on disk only.
-      if (!isPartial) batch.deletes.push(rowName);
-      if (row.key !== object.key || row.pos !== pos) batch.deletes.push([row.db, row.pos, writer.pos, row.key.length]);
-      writer.rawStr(row.key);
-      if (state !== null) distrustRows(state);
-    }
-    const wasSpread = state !== null && state.rowChanges !== null;
-    const isSpread = isPartial || (state !== null && state.count > 1 && INLINE_STATE_BYTES.isExceededBy(state.bytes));
-    if (wasSpread && !isSpread) {
-      batch.entryClears.push(rowName);
-      state.rowChanges = null;
-      refreshView(object, this.keys.scope.now);
-    }
-    if (this.needsNoRow(object)) {
-      if (object.flags & ROW_EXISTS) batch.deletes.push(rowName);
-      return NO_ROW;
-    }
-    let entryRows: SpreadRows | null = null;
-    if (isSpread) {
-      // Entry rows may be left from an earlier spread form of the key, or from an interrupted checkpoint.
-      const hasOldEntries = wasSpread ? state.rowChanges!.cleared : (object.flags & ROW_EXISTS) !== 0;
-      if (hasOldEntries) batch.entryClears.push(rowName);
-      entryRows = new SpreadRows(state);
-      this.pendingEntries.push({ object, rows: entryRows });
-      if (isPartial) this.partialRows.push(entryRows);
-    }
-    const start = writer.pos;
-    encodeObject(writer, object, isSpread, entryRows?.leafRows);
-    const length = writer.pos - start;
-    const { position } = this.journal;
-    batch.puts.push([
-      ...rowName,
-      rowDeadline(object),
-      start,
-      length,
-      isSpread ? 1 : 0,
-      position.batch,
-      position.offset,
-    ]);
-    if (object.type === NONE) return ROW_EXISTS;
-    return ROW_EXISTS | ROW_LIVE | (object.deadline !== 0 ? ROW_EXPIRES : 0);
-  }
-
-  /** Returns true for a key that this node has forgotten, and for a tombstone that no other node could need. */
-  private needsNoRow(object: StoredKey): boolean {
-    const isForgotten = object.state === null && object.to === 0 && object.olderContext === null;
-    if (isForgotten) return true;
-    return this.keys.isSoleMember && object.type === NONE && (object.state === null || isTombstone(object.state));
-  }
-
-  /** Writes, in slices, the entry rows of the keys that were encoded since the last call. */
-  private async writeEntries(): Promise<void> {
-    const { writer } = this;
-    for (const { object, rows } of this.pendingEntries.splice(0)) {
-      const key = [object.db, positionOf(object.slot, object.key), 0, object.key.length];
-      for (let at = 0; at < rows.count; ) {
-        const batch = this.newBatch();
-        writer.rawStr(object.key);
-        const end = at + ENTRY_ROWS.cap(rows.count - at);
-        do rows.encode(at, writer, key, batch);
-        while (++at < end && !CHECKPOINT_WRITE_BYTES.isReachedBy(writer.pos));
-        await this.write(batch);
-      }
-    }
-  }
-}
-
-/** Returns 1 if the flag was set, -1 if it was cleared, and 0 if it has not changed. */
-function changeOfFlag(flag: number, before: number, after: number): number {
-  return (after & flag ? 1 : 0) - (before & flag ? 1 : 0);
 }

@@ -30,6 +30,20 @@ import { COUNTER, type StoredKey } from '../memory/stored-key.ts';
 import { checksumOfPage, DirectoryReader, LEAST_LISTED_LEAVES } from './directory.ts';
 import { DIRECTORY, decodeLeaf, isLeafRow, numberOfRow, rowBefore } from './leaf-rows.ts';
 
+/** The key counts, flush floors and database numbering as of the last committed transaction. Stored as `rows.meta`. */
+export interface RowsMeta {
+  keys: number[];
+  expires: number[];
+  /** The key counts for each partition, by database. Files of 0.4.0 and older lack this field. */
+  byPartition: Record<number, number[]>;
+  floors: number[];
+  names: number[];
+  /** The last journal batch when the transaction committed. `names` includes every `SWAPDB` up to that batch. */
+  swapsUpTo: number;
+  /** The version of the set of types that the counts include (`upgrade/recount`). Files of 0.2.0 and older lack it. */
+  types?: number;
+}
+
 /**
  * Encodes a key's state for its row.
  * @param spread true if the entries are left out because they have rows of their own

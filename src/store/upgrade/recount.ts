@@ -9,7 +9,7 @@
 import { NONE } from '../../crdt/core/kinds.ts';
 import type { Engine } from '../../ports/engine.ts';
 import { POSITIONS, slotOfPosition } from '../../ring/position.ts';
-import type { RowsMeta } from '../disk/checkpointer.ts';
+import type { RowsMeta } from '../disk/rows.ts';
 import { decodeObject, readEntries } from '../disk/rows.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { StoredKey } from '../memory/stored-key.ts';
