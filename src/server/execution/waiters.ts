@@ -1,0 +1,301 @@
+/**
+ * Keeps the *waiters* of the keys that this node coordinates, and wakes them. A waiter represents a client, of this
+ * node or of another, that is blocked on a key (`blocking.ts`).
+ *
+ * When a key changes, one waiter is woken for each element, the oldest waiter first. Stream readers consume nothing, so
+ * all of them are woken. A wake-up carries no element, and only makes the client's node run the command again.
+ *
+ * This file has both ends of the two messages: AWAIT registers a waiter, and WAKE_WAITER wakes its client.
+ */
+
+import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { AWAIT, WAKE_WAITER } from '../../cluster/bus/messages.ts';
+import type { Peer } from '../../cluster/bus/peers.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
+import { COLLECTIONS } from '../../crdt/collections/index.ts';
+import { progressMark } from '../../crdt/collections/stream-index.ts';
+import type { Items } from '../../crdt/core/items.ts';
+import { NONE, STREAM } from '../../crdt/core/kinds.ts';
+import type { Database, KeyPlace } from '../../store/keyspace/database.ts';
+import type { Runner } from './runner.ts';
+
+type ClusterView = Pick<Cluster, 'messages' | 'status' | 'routeOf'>;
+
+/** If a woken waiter has not reacted within this many ms, the next waiter is woken in its place. */
+const WAKE_TIMEOUT_MS = 1000;
+/**
+ * The interval at which a blocked client renews its registration with the coordinators, in ms. A coordinator drops a
+ * waiter that has not been renewed for three intervals.
+ */
+export const RENEW_MS = 5000;
+
+/** The actions of an AWAIT message: remove a waiter, register a new waiter, or renew a registration. */
+export const REMOVE = 0;
+export const REGISTER = 1;
+export const RENEW = 2;
+
+/** The commands that this node's own clients are blocked in, by the id of their waiters. */
+interface LocalCommands {
+  /** Runs the command again. */
+  wake(id: number): void;
+  /** Returns true if the command would certainly find nothing in the stream. */
+  hasNothingIn(id: number, key: string, items: Items): boolean;
+}
+
+/** A coordinator's record of a client that is blocked on one of the coordinator's keys. */
+interface Waiter {
+  readonly id: number;
+  /** The node that the client is connected to, or null for a client of this node. */
+  readonly peer: Peer | null;
+  readonly type: number;
+  renewedAt: number;
+  /** The time of the last wake-up in monotonic ms, or 0 if the waiter has not been woken since it last registered. */
+  wokenAt: number;
+  /** The stream's version token (`progressMark`) when this waiter was last woken, or '' if there is none. */
+  versionToken: string;
+}
+
+/** The waiters of one key, oldest first, by `waiterName`. */
+class WaiterList extends Map<string, Waiter> {
+  /** The number of waiters that read a stream. */
+  streamReaders = 0;
+
+  add(waiter: Waiter): void {
+    this.set(waiterName(waiter.peer, waiter.id), waiter);
+    if (waiter.type === STREAM) this.streamReaders++;
+  }
+
+  remove(waiter: Waiter): void {
+    this.delete(waiterName(waiter.peer, waiter.id));
+    if (waiter.type === STREAM) this.streamReaders--;
+  }
+}
+
+const waiterName = (peer: Peer | null, id: number) => `${peer?.id ?? ''}/${id}`;
+export const nameOf = (db: number, key: string) => `${db}:${key}`;
+
+export class Waiters {
+  /** True if a key or database has changed and its waiters have not been checked yet. */
+  isDue = false;
+  /** The waiters of each key, oldest first. The map's keys have the form `db:key`. */
+  private readonly waiters = new Map<string, WaiterList>();
+  private readonly touchedKeys = new Map<string, { db: number; key: string }>();
+  /** Work that a flush or a swap of databases has caused, and that runs at the next check of the waiters. */
+  private readonly databaseTasks: (() => void)[] = [];
+  private isChecking = false;
+  private checksAtTickEnd = false;
+  private readonly runner: Runner;
+  private readonly cluster: ClusterView | null;
+  private readonly commands: LocalCommands;
+
+  constructor(runner: Runner, cluster: ClusterView | null, commands: LocalCommands) {
+    this.runner = runner;
+    this.cluster = cluster;
+    this.commands = commands;
+    cluster?.messages.on(AWAIT, (peer, r) => this.onAwait(peer, r));
+    cluster?.messages.on(WAKE_WAITER, (_, r) => commands.wake(r.u53()));
+  }
+
+  get isEmpty(): boolean {
+    return this.waiters.size === 0;
+  }
+
+  private get isAlone(): boolean {
+    return this.cluster === null || this.cluster.status.isAlone;
+  }
+
+  /**
+   * Wakes the waiters of changed keys if this node runs alone. It is called before a command begins, if `isDue` is set.
+   */
+  serve(): void {
+    if (this.isAlone) this.checkTouchedKeys();
+  }
+
+  /** Runs `task` at the next check of the waiters. */
+  atNextCheck(task: () => void): void {
+    this.databaseTasks.push(task);
+    this.scheduleCheck();
+  }
+
+  /** Registers, renews or removes a waiter at the coordinator of a key, which may be this node. */
+  notifyCoordinator(id: number, type: number, place: KeyPlace, action: number): void {
+    const { cluster, runner } = this;
+    const { db, key, slot } = place;
+    const route = cluster === null || cluster.status.isAlone ? null : cluster.routeOf(slot);
+    const peer = route?.coordinator ?? null;
+    if (peer === null) {
+      this.registerWaiter(null, id, type, action, db.index, key);
+      return;
+    }
+    const w = new ByteWriter(key.length + 16);
+    w.u53(id);
+    w.u8(action);
+    w.u8(type);
+    w.u8(db.index);
+    w.str(key);
+    if (peer.link?.send(AWAIT, w.buf, 0, w.pos)) runner.output.wake();
+  }
+
+  /** Handles an AWAIT message, with which a peer registers, renews or removes a waiter. */
+  private onAwait(peer: Peer, r: ByteReader): void {
+    const id = r.u53();
+    const action = r.u8();
+    const type = r.u8();
+    const db = r.u8();
+    this.registerWaiter(peer, id, type, action, db, r.str());
+  }
+
+  private registerWaiter(peer: Peer | null, id: number, type: number, action: number, db: number, key: string): void {
+    const name = nameOf(db, key);
+    const list = this.waiters.get(name) ?? new WaiterList();
+    const known = list.get(waiterName(peer, id));
+    if (action === REMOVE) {
+      if (known === undefined) return;
+      list.remove(known);
+      if (list.size === 0) this.waiters.delete(name);
+      this.updateListening();
+    } else if (known?.peer !== peer || known.type !== type) {
+      // A node that has restarted uses the ids of its earlier waiters again.
+      if (known !== undefined) list.remove(known);
+      list.add({ id, peer, type, renewedAt: this.now(), wokenAt: 0, versionToken: '' });
+      this.waiters.set(name, list);
+      this.updateListening();
+    } else {
+      known.renewedAt = this.now();
+      known.wokenAt = 0;
+      if (action === REGISTER) known.versionToken = '';
+    }
+    // Check the key now: an element may have arrived before the waiter registered, and a waiter that leaves may not
+    // have taken the element that it was woken for. For a stream, only a new registration needs this check.
+    if (action !== REGISTER && type === STREAM) return;
+    if (!this.isAlone) this.wakeWaitersOf(name, db, key);
+    // A renewal during a check comes from a waiter that was just woken and found nothing, so no new check is needed.
+    else if (action !== RENEW || !this.isChecking) this.onKeyChange(db, key);
+  }
+
+  private now(): number {
+    return this.runner.clock.monotonic();
+  }
+
+  /** Subscribes to changes of keys while there is at least one waiter, and unsubscribes otherwise. */
+  private updateListening(): void {
+    this.runner.keys.listener.listenToChanges(this.onKeyChange, this.waiters.size > 0);
+  }
+
+  private readonly onKeyChange = (db: number, key: string): void => {
+    const name = nameOf(db, key);
+    if (!this.waiters.has(name)) return;
+    this.touchedKeys.set(name, { db, key });
+    this.scheduleCheck();
+  };
+
+  private scheduleCheck(): void {
+    this.isDue = true;
+    if (this.checksAtTickEnd || this.isChecking) return;
+    this.checksAtTickEnd = true;
+    this.runner.timers.endOfTick(() => {
+      this.checksAtTickEnd = false;
+      this.checkTouchedKeys();
+    });
+  }
+
+  /**
+   * Wakes the waiters of all changed keys. A woken command such as BLMOVE may change a key on which another client is
+   * blocked, so the check repeats until nothing changes.
+   */
+  private checkTouchedKeys(): void {
+    if (this.isChecking) return;
+    this.isChecking = true;
+    try {
+      while (this.isDue) {
+        this.isDue = false;
+        for (const task of this.databaseTasks.splice(0)) task();
+        const all = [...this.touchedKeys];
+        this.touchedKeys.clear();
+        for (const [name, { db, key }] of all) this.wakeWaitersOf(name, db, key);
+      }
+    } finally {
+      this.isChecking = false;
+    }
+  }
+
+  /** Wakes the clients that are blocked on streams of a flushed database, so that they notice the deletion. */
+  onFlush(db: Database): void {
+    for (const [name, list] of this.waiters) if (name.startsWith(nameOf(db.index, ''))) this.wakeStreamReaders(list);
+  }
+
+  private wakeStreamReaders(list: WaiterList): void {
+    if (list.streamReaders > 0) for (const w of [...list.values()]) if (w.type === STREAM) this.wakeWaiter(w);
+  }
+
+  /** Wakes the waiters of one key: as many as the key has elements, and every stream reader that may find something. */
+  private wakeWaitersOf(name: string, db: number, key: string): void {
+    const list = this.waiters.get(name);
+    if (list === undefined) return;
+    const { keys } = this.runner;
+    const { slot } = this.runner.store.placeOf(keys.databases[db], key);
+    const o = keys.shard(keys.databases[db], slot).peek(key);
+    if (o === undefined) {
+      // The key is not in memory. If it may be on disk, it has not been written to, and nobody is woken. If it does not
+      // exist, stream readers are woken, because the stream may have been deleted before they registered.
+      if (keys.isResident(keys.databases[db], key, slot)) this.wakeStreamReaders(list);
+      return;
+    }
+    const type = keys.isLive(o) && COLLECTIONS[o.type] !== undefined ? o.type : NONE;
+    let left = type === NONE ? 0 : o.state!.itemsOf(type)!.size;
+    // A group read that finds nothing still writes to the stream, to record its consumer. The version token ignores
+    // such writes, so that readers do not keep waking one another.
+    const stream = type === STREAM ? o.state!.itemsOf(STREAM)! : null;
+    const versionToken = stream === null || stream.isPartial || this.isAlone ? '' : progressMark(stream);
+    const now = this.now();
+    for (const waiter of list.values()) {
+      if (left <= 0 && list.streamReaders === 0) return;
+      // Only waiters that pop are limited by the number of elements. Stream readers consume nothing, and are also woken
+      // when the stream is deleted.
+      if (waiter.type !== STREAM) {
+        if (waiter.type !== type || left <= 0) continue;
+        left--;
+        if (waiter.wokenAt > 0) {
+          // A waiter that has not reacted to its wake-up in time leaves its element to the next waiter.
+          if (now - waiter.wokenAt > WAKE_TIMEOUT_MS) left++;
+          continue;
+        }
+      } else if (
+        versionToken !== ''
+          ? versionToken === waiter.versionToken
+          : stream !== null && this.wouldFindNothing(waiter, key, stream)
+      )
+        continue;
+      this.wakeWaiter(waiter, versionToken);
+    }
+  }
+
+  /**
+   * Returns true if the waiter's command would certainly find nothing in the stream. A node that runs alone checks its
+   * waiters after every change, and uses this test to avoid useless runs.
+   */
+  private wouldFindNothing({ id, peer }: Waiter, key: string, items: Items): boolean {
+    return peer === null && this.isAlone && this.commands.hasNothingIn(id, key, items);
+  }
+
+  private wakeWaiter(waiter: Waiter, versionToken = ''): void {
+    waiter.versionToken = versionToken;
+    waiter.wokenAt = this.now();
+    if (waiter.peer === null) this.commands.wake(waiter.id);
+    else {
+      const w = new ByteWriter(16);
+      w.u53(waiter.id);
+      if (waiter.peer.link?.send(WAKE_WAITER, w.buf, 0, w.pos)) this.runner.output.wake();
+    }
+  }
+
+  /** Drops the waiters of peers that are unhealthy or have stopped renewing. */
+  dropAbandoned(now: number): void {
+    for (const [name, list] of this.waiters) {
+      for (const w of list.values())
+        if (w.peer !== null && (!w.peer.isHealthy || now - w.renewedAt >= 3 * RENEW_MS)) list.remove(w);
+      if (list.size === 0) this.waiters.delete(name);
+    }
+    this.updateListening();
+  }
+}
