@@ -46,7 +46,7 @@ export function listenToCluster(
     () => output.flush(),
   );
   events.sweep.add(
-    () => output.drainDelayed(),
+    () => output.queues.drainDelayed(),
     (now) => forwardSender.sweep(now),
     (now) => backpressure.sweep(now, sweepCongestion(routing.cluster.peers)),
     (now) => blocking.sweep(now),

@@ -134,7 +134,7 @@ export class Connections {
     client.input.buffer = null;
     this.clients.delete(client.id);
     this.heldClients.delete(client);
-    this.output.onClientGone(client);
+    this.output.queues.onClientGone(client);
     this.onGone(client);
   }
 

@@ -55,7 +55,7 @@ test('replies behind a placeholder wait for it, and other clients do not', () =>
   output.select(a.client).raw('+3\r\n');
   output.select(b.client).raw('+b\r\n');
   endTick();
-  output.drainDelayed();
+  output.queues.drainDelayed();
   assert.equal(a.sent(), '+1\r\n');
   assert.equal(b.sent(), '+b\r\n');
   output.select(a.client).raw('+4\r\n');
@@ -88,7 +88,7 @@ test('a tick is held for its quorum batch, later ticks too, and a patch takes th
   quorumBatch.isDone = true;
   output.releaseReady();
   endTick();
-  output.drainDelayed();
+  output.queues.drainDelayed();
   assert.equal(a.sent(), '+1\r\n');
   assert.equal(b.sent(), '+b\r\n');
   output.fill(placeholder, Buffer.from('+2\r\n'));
