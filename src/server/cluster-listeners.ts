@@ -14,7 +14,7 @@ export function listenToCluster(
   routing: ClusterRouting,
   connections: Connections,
 ): void {
-  const { router, forwardSender, backpressure } = routing;
+  const { gate, forwardSender, backpressure } = routing;
   const { events } = routing.cluster;
   const { invalidation } = server.tracking;
   events.reminderDue.add(
@@ -35,11 +35,11 @@ export function listenToCluster(
     (peer) => forwardSender.onPeerLost(peer),
   );
   events.routesChanged.add(
-    () => router.onRoutesChanged(),
+    () => gate.onRoutesChanged(),
     () => forwardSender.onRoutesChanged(),
   );
   events.starved.add(
-    () => router.onStarved(),
+    () => gate.onStarved(),
     () => forwardSender.onStarved(),
     // A starved process gets almost no processor time and may be paused again before this tick (turn of the event loop)
     // ends. So the error replies are sent at once.

@@ -18,11 +18,13 @@ import { Commit } from '../rollback/commit.ts';
 import { CurrentCommand } from '../rollback/current-command.ts';
 import { Operations } from '../rollback/operations.ts';
 import { ReplicaAcks } from '../rollback/replica-acks.ts';
+import { CommandQuorums } from './command-quorums.ts';
 import { ConnectionOrder } from './connection-order.ts';
 import { GroupCommands } from './group-commands.ts';
 import { MultiKeyLeases } from './multi-key-leases.ts';
 import { Redirects } from './redirects.ts';
 import { Router } from './router.ts';
+import { ServingGate } from './serving-gate.ts';
 import { WaitForReplicas } from './wait-for-replicas.ts';
 
 /**
@@ -34,6 +36,7 @@ const DRAIN_POLL_MS = 5;
 export class ClusterRouting implements Routing, CommandRouting {
   readonly cluster: Cluster;
   readonly redirects: Redirects;
+  readonly gate: ServingGate;
   readonly router: Router;
   readonly commit: Commit;
   readonly order: ConnectionOrder;
@@ -41,6 +44,7 @@ export class ClusterRouting implements Routing, CommandRouting {
   readonly waitForReplicas: WaitForReplicas;
   readonly forwardSender: ForwardSender;
   readonly forwardReceiver: ForwardReceiver;
+  private readonly quorums: CommandQuorums;
   private readonly groupCommands: GroupCommands;
   private readonly commandUndo: CommandUndo;
   private readonly replicaAcks: ReplicaAcks;
@@ -72,8 +76,12 @@ export class ClusterRouting implements Routing, CommandRouting {
 
     const { forwardSender, forwardReceiver, multiKeyLeases, order, waitForReplicas, groupCommands } = this;
     const { reruns, laterCommands } = this.replicaAcks;
+    this.gate = new ServingGate(runner, cluster, forwardReceiver);
+    this.quorums = new CommandQuorums(runner, cluster, current);
     this.router = new Router(runner, cluster, {
       current,
+      gate: this.gate,
+      quorums: this.quorums,
       order,
       forwardSender,
       forwardReceiver,
@@ -121,7 +129,7 @@ export class ClusterRouting implements Routing, CommandRouting {
       this.multiKeyLeases.pausing +
       leases.outstanding;
     for (let ms = 0; ms < DRAIN_MS && inFlight() > 0; ms += DRAIN_POLL_MS) await this.cluster.sleep(DRAIN_POLL_MS);
-    this.router.hasStopped = true;
+    this.gate.hasStopped = true;
   }
 
   /** The number of replicas of each key: N, or the number of members if that is smaller. */
@@ -134,6 +142,7 @@ export class ClusterRouting implements Routing, CommandRouting {
   get stats() {
     return {
       ...this.router.stats,
+      ...this.quorums.stats,
       followed: this.order.timesWaited,
       ...this.forwardSender.stats,
       ...this.forwardReceiver.stats,

@@ -13,29 +13,18 @@
  *   (`multi-key-leases`). Other commands on a leased key wait until the lease is released.
  * - At the leader of a replicated log, if its keys belong to a key group (`group-commands`).
  *
- * A connection's commands keep their order wherever they run (`connection-order`).
+ * A connection's commands keep their order wherever they run (`connection-order`). `serving-gate` holds commands back
+ * while this node can't serve, and `command-quorums` makes the reads from R replicas.
  *
  * `enter` is called before a command's handler, and `server/rollback/commit` takes over after the handler. `enter` is
  * on the hot path: it allocates nothing for a single-key read or plain write that can run at once.
  */
 
 import { assert } from '../../base/assert.ts';
-import {
-  DUPLICATE_NODE,
-  EXPELLED,
-  GROUPS_CHANGING,
-  NO_HOMES_TO_READ,
-  NO_HOMES_TO_WRITE,
-  REPLY_OVERTAKEN,
-  ReplyError,
-  STARVED,
-  WAITING_TO_JOIN,
-  wrongArity,
-} from '../../base/errors.ts';
+import { NO_HOMES_TO_READ, NO_HOMES_TO_WRITE, REPLY_OVERTAKEN, wrongArity } from '../../base/errors.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Group } from '../../cluster/consensus/group.ts';
-import type { ReadOptions } from '../../cluster/replication/read-coordinator.ts';
 import { lacksHomes, type Route } from '../../cluster/replication/routes.ts';
 import type { Command } from '../../commands/core/table.ts';
 import type { Argv } from '../../resp/argv.ts';
@@ -49,24 +38,23 @@ import type { ForwardSender } from '../forwarding/sender.ts';
 import type { CurrentCommand } from '../rollback/current-command.ts';
 import type { LaterCommands } from '../rollback/later-commands.ts';
 import type { Reruns } from '../rollback/reruns.ts';
+import type { CommandQuorums } from './command-quorums.ts';
 import type { ConnectionOrder } from './connection-order.ts';
 import type { GroupCommands } from './group-commands.ts';
 import type { MultiKeyLeases } from './multi-key-leases.ts';
 import * as placement from './placement.ts';
 import { isPlacedHere, placementOf, runsAsCoordinator } from './placement.ts';
-import { readWithRetries } from './retried-read.ts';
 import { hasAllArguments, scatter } from './scatter.ts';
+import type { ServingGate } from './serving-gate.ts';
 import type { WaitForReplicas } from './wait-for-replicas.ts';
 
 /** The value of `CurrentCommand.partition` for a command that uses more than one key. */
 const SEVERAL_PARTITIONS = -1;
-/** A forwarded write needs this many copies, so that it survives the failure of the node that ran it. */
-const FORWARDED_WRITE_COPIES = 2;
-/** The index of the key among the arguments of DGET, DSET and DDEL. */
-const QUORUM_KEY_POSITION = 1;
 
 interface Deps {
   current: CurrentCommand;
+  gate: ServingGate;
+  quorums: CommandQuorums;
   order: ConnectionOrder;
   forwardSender: ForwardSender;
   forwardReceiver: ForwardReceiver;
@@ -78,16 +66,13 @@ interface Deps {
 }
 
 export class Router {
-  /**
-   * Counters of commands that ran here as coordinator (`local`), that were served here as a replica (`replicaReads`),
-   * and that needed a quorum read first (`freshened`).
-   */
-  readonly stats = { local: 0, replicaReads: 0, freshened: 0 };
-  /** True once this node is shutting down. A command that began now would reach no replica. */
-  hasStopped = false;
+  /** Counters of commands that ran here as coordinator (`local`), and as a replica (`replicaReads`). */
+  readonly stats = { local: 0, replicaReads: 0 };
   private readonly runner: Runner;
   private readonly cluster: Cluster;
   private readonly current: CurrentCommand;
+  private readonly gate: ServingGate;
+  private readonly quorums: CommandQuorums;
   private readonly order: ConnectionOrder;
   private readonly forwardSender: ForwardSender;
   private readonly forwardReceiver: ForwardReceiver;
@@ -96,13 +81,13 @@ export class Router {
   private readonly laterCommands: LaterCommands;
   private readonly waitForReplicas: WaitForReplicas;
   private readonly groupCommands: GroupCommands;
-  /** The clients whose commands wait until this node is ready to serve, after its start or after a stall. */
-  private readonly waitingForStart: Client[] = [];
 
   constructor(runner: Runner, cluster: Cluster, deps: Deps) {
     this.runner = runner;
     this.cluster = cluster;
     this.current = deps.current;
+    this.gate = deps.gate;
+    this.quorums = deps.quorums;
     this.order = deps.order;
     this.forwardSender = deps.forwardSender;
     this.forwardReceiver = deps.forwardReceiver;
@@ -111,20 +96,6 @@ export class Router {
     this.laterCommands = deps.laterCommands;
     this.waitForReplicas = deps.waitForReplicas;
     this.groupCommands = deps.groupCommands;
-  }
-
-  /** Retries the commands that wait for this node to become ready, if the node is serving now. */
-  onRoutesChanged(): void {
-    if (this.cluster.readiness.node() === 'serving' && this.waitingForStart.length > 0)
-      for (const client of this.waitingForStart.splice(0)) this.runner.retry(client);
-  }
-
-  /**
-   * Retries the commands that wait for this node to become ready, so that they get an error. It is called when the node
-   * is starved of processor time and can't expect to serve soon.
-   */
-  onStarved(): void {
-    for (const client of this.waitingForStart.splice(0)) this.runner.retry(client);
   }
 
   /**
@@ -139,7 +110,7 @@ export class Router {
     if (!cluster.status.isAlone && !isInternal(client) && !this.order.mayBegin(client, command, argv)) return false;
     if (command.write && (cluster.status.isAlone || !command.keyed)) this.noteWrite(client, command, ANYWHERE);
     if (!command.keyed || command.local) return true;
-    if (!this.mayUseKeys(client, argv)) return false;
+    if (!this.gate.mayUseKeys(client, argv)) return false;
     const declared = this.runner.groupGuard.group;
     if (declared !== null) {
       const group = cluster.groups.at(declared.slot);
@@ -152,50 +123,8 @@ export class Router {
         return false;
       }
     }
-    if (!this.isReadyFor(client, argv)) return false;
+    if (!this.gate.isReadyFor(client, argv)) return false;
     return cluster.status.isAlone || this.enterByKeys(client, command, argv);
-  }
-
-  /**
-   * Returns true if this node is a running member of its cluster, and the order of forwarded commands lets the command
-   * begin. Otherwise the command has been refused, suspended or sent back.
-   */
-  private mayUseKeys(client: Client, argv: Argv): boolean {
-    const { cluster } = this;
-    if (cluster.ring.layout === null) {
-      this.runner.refuseNow(client, WAITING_TO_JOIN);
-      return false;
-    }
-    if (isForwarded(client) && !this.forwardReceiver.mayBegin(client)) return false;
-    if (this.hasStopped) {
-      if (isForwarded(client) && client.peer !== null) this.forwardReceiver.sendBack(client);
-      else this.runner.suspend(client, argv);
-      return false;
-    }
-    if (cluster.status.isExpelled) {
-      this.runner.refuseNow(client, cluster.membership.hasGivenWay ? DUPLICATE_NODE : EXPELLED);
-      return false;
-    }
-    if (cluster.groups.isListChanging) {
-      this.runner.refuseNow(client, GROUPS_CHANGING);
-      return false;
-    }
-    return true;
-  }
-
-  /** Returns true if this node is serving. Otherwise suspends the command, or refuses it if the node is starved. */
-  private isReadyFor(client: Client, argv: Argv): boolean {
-    const nodeState = this.cluster.readiness.node();
-    if (nodeState === 'serving') return true;
-    if (nodeState === 'starved') {
-      this.runner.refuseNow(client, STARVED);
-      return false;
-    }
-    // A quorum read from before a stall may have missed later writes, so it must be repeated.
-    client.routing.hasQuorumRead = false;
-    this.runner.suspend(client, argv);
-    this.waitingForStart.push(client);
-    return false;
   }
 
   /** Routes a command whose keys all belong to one key group. Returns true if the command may run here now. */
@@ -332,7 +261,7 @@ export class Router {
       if (
         quorumAt !== undefined &&
         argv.argc > quorumAt &&
-        !this.applyQuorumOptions(client, argv, quorumAt, hasQuorumRead)
+        !this.quorums.applyQuorumOptions(client, argv, quorumAt, hasQuorumRead)
       )
         return false;
     }
@@ -340,7 +269,7 @@ export class Router {
       case placement.RUN:
         return this.admitHere(client, command, argv, command.write && this.isUndecided(slot));
       case placement.READ_FIRST:
-        this.quorumReadThenRetry(client, argv, [i]);
+        this.quorums.quorumReadThenRetry(client, argv, [i]);
         return false;
       case placement.ANSWER_AS_REPLICA:
         return this.admitAsReplica(client, command);
@@ -447,43 +376,6 @@ export class Router {
   }
 
   /**
-   * Applies the options `R n`, `W n` and `TIMEOUT ms` of DGET, DSET or DDEL, which begin at argument `from`.
-   * @returns False if the command was suspended in order to read its key from R replicas first.
-   */
-  private applyQuorumOptions(client: Client, argv: Argv, from: number, hasQuorumRead: boolean): boolean {
-    let readQuorum = 0;
-    let writeQuorum = 0;
-    let timeoutMs = 0;
-    for (let i = from; i + 1 < argv.argc; i += 2) {
-      if (argv.is(i, 'R')) readQuorum = argv.int(i + 1);
-      else if (argv.is(i, 'W')) writeQuorum = argv.int(i + 1);
-      else if (argv.is(i, 'TIMEOUT')) timeoutMs = argv.int(i + 1);
-    }
-    if (writeQuorum > 0) this.applyWriteQuorum(client, writeQuorum);
-    this.current.timeoutMs = timeoutMs;
-    if (readQuorum > 0) {
-      this.current.isCompared = false;
-      if (!hasQuorumRead) {
-        const min = Math.max(readQuorum, this.current.routes.readMin());
-        this.quorumReadThenRetry(client, argv, [QUORUM_KEY_POSITION], { r: readQuorum, min, timeoutMs });
-        return false;
-      }
-    }
-    return true;
-  }
-
-  /** Chooses the replica set for a write whose client has given its own W. */
-  private applyWriteQuorum(client: Client, writeQuorum: number): void {
-    const { partition, routes } = this.current;
-    const requested = Math.min(writeQuorum, this.cluster.ring.homes(partition).length);
-    const wanted = isForwarded(client) ? Math.max(FORWARDED_WRITE_COPIES, requested) : requested;
-    // The client's W never lowers a configured minimum of copies. Without such a minimum, fallback nodes count too.
-    const min = Math.max(requested, routes.writeMin());
-    const mayUseFallbacks = routes.writeMin() === 1;
-    this.current.replicaSet = routes.writeSet(partition, wanted, min, false, mayUseFallbacks);
-  }
-
-  /**
    * Routes a command with several keys, or with one key that needs a lease. Returns true if the command may run here
    * now.
    */
@@ -543,7 +435,7 @@ export class Router {
       case placement.RUN:
         return this.admitHere(client, command, argv, command.write && slots.some((slot) => this.isUndecided(slot)));
       case placement.READ_FIRST:
-        this.quorumReadThenRetry(client, argv, positions);
+        this.quorums.quorumReadThenRetry(client, argv, positions);
         return false;
       case placement.ANSWER_AS_REPLICA:
         return this.admitAsReplica(client, command);
@@ -593,65 +485,13 @@ export class Router {
     routes: readonly Route[],
   ): boolean {
     assert(!this.multiKeyLeases.hasKeys(client), 'a command that holds its leases does not acquire them again');
-    const options = this.usualReadOptions();
-    const read = (places: readonly KeyPlace[]) => this.quorumRead(command, places, options);
+    const options = this.quorums.usualReadOptions();
+    const read = (places: readonly KeyPlace[]) => this.quorums.quorumRead(command, places, options);
     if (command.spec.group === 'scripting') {
       const names = positions.map((i) => argv.str(i));
       this.cluster.leases.prefixes.note(names, this.runner.keys.groups);
     }
     return this.multiKeyLeases.beginAcquiring(client, argv, positions, routes, read, client.routing.needsQuorumRead);
-  }
-
-  /** Suspends the command, reads its keys from R replicas, and then runs the command again. */
-  private quorumReadThenRetry(
-    client: Client,
-    argv: Argv,
-    positions: number[],
-    options = this.usualReadOptions(),
-  ): void {
-    const { runner } = this;
-    const places = new Map<string, KeyPlace>();
-    for (const i of positions) {
-      const db = runner.dbOf(argv, i);
-      const key = argv.str(i);
-      places.set(`${db.index}:${key}`, runner.store.placeOf(db, key));
-    }
-    runner.suspend(client, argv);
-    this.quorumRead(runner.table.resolve(argv)!, [...places.values()], options).then(
-      () => {
-        client.routing.hasQuorumRead = true;
-        runner.retry(client);
-      },
-      (error) =>
-        runner.failWaiting(client, error instanceof ReplyError ? error : new ReplyError(`ERR ${String(error)}`)),
-    );
-  }
-
-  /**
-   * Reads keys from R replicas for a command. A script or transaction waits for replicas that may only be slow, unless
-   * a minimum of copies is configured; then the read fails at once.
-   */
-  private async quorumRead(command: Command, places: readonly KeyPlace[], options: ReadOptions): Promise<void> {
-    const { cluster, runner } = this;
-    this.stats.freshened++;
-    const read = (place: KeyPlace) =>
-      command.usesAnyKey && options.min === 1
-        ? readWithRetries(cluster, place, runner.keys.partitionOf(place.slot), options)
-        : cluster.reads.read(place, options);
-    const reads = places.map(read);
-    // A blind write, which does not depend on the old value, is accepted even if no home replica is reachable.
-    const all = command.spec.blind === true && options.min === 1 ? Promise.allSettled(reads) : Promise.all(reads);
-    const { delays } = runner.server;
-    const since = delays.now();
-    try {
-      await all;
-    } finally {
-      delays.waited(delays.replicas, since);
-    }
-  }
-
-  private usualReadOptions(): ReadOptions {
-    return { r: this.cluster.options.r, min: this.current.routes.readMin(), timeoutMs: 0 };
   }
 
   /**

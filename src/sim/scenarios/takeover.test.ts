@@ -148,7 +148,7 @@ function chargeWork(cluster: SimCluster, m: Machine, slowness: () => number): vo
   let paid = 0;
   const pay = () => {
     if (m.server === null) return;
-    const { local, freshened } = m.server.routing!.router.stats;
+    const { local, freshened } = m.server.routing!.stats;
     const total = local * COSTS.local + freshened * COSTS.freshened + parts(m).receiver.stats.writes * COSTS.replica;
     const ms = m.state === 'up' ? (total - paid) * slowness() : 0;
     paid = total;

@@ -1,0 +1,85 @@
+/**
+ * Keeps commands on keys from running while this node can't serve them, whichever keys they name. The node may not have
+ * joined yet, be starting or recovering from a stall, be shutting down, or have been expelled. `router` asks the gate
+ * before it looks at a command's keys.
+ */
+
+import { DUPLICATE_NODE, EXPELLED, GROUPS_CHANGING, STARVED, WAITING_TO_JOIN } from '../../base/errors.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
+import type { Argv } from '../../resp/argv.ts';
+import type { Client } from '../../session/client.ts';
+import { isForwarded } from '../execution/internal-client.ts';
+import type { Runner } from '../execution/runner.ts';
+import type { ForwardReceiver } from '../forwarding/receiver.ts';
+
+export class ServingGate {
+  /** True once this node is shutting down. A command that began now would reach no replica. */
+  hasStopped = false;
+  private readonly runner: Runner;
+  private readonly cluster: Cluster;
+  private readonly forwardReceiver: ForwardReceiver;
+  /** The clients whose commands wait until this node is ready to serve, after its start or after a stall. */
+  private readonly waitingForStart: Client[] = [];
+
+  constructor(runner: Runner, cluster: Cluster, forwardReceiver: ForwardReceiver) {
+    this.runner = runner;
+    this.cluster = cluster;
+    this.forwardReceiver = forwardReceiver;
+  }
+
+  /**
+   * Returns true if this node is a running member of its cluster, and the order of forwarded commands lets the command
+   * begin. Otherwise the command has been refused, suspended or sent back.
+   */
+  mayUseKeys(client: Client, argv: Argv): boolean {
+    const { cluster } = this;
+    if (cluster.ring.layout === null) {
+      this.runner.refuseNow(client, WAITING_TO_JOIN);
+      return false;
+    }
+    if (isForwarded(client) && !this.forwardReceiver.mayBegin(client)) return false;
+    if (this.hasStopped) {
+      if (isForwarded(client) && client.peer !== null) this.forwardReceiver.sendBack(client);
+      else this.runner.suspend(client, argv);
+      return false;
+    }
+    if (cluster.status.isExpelled) {
+      this.runner.refuseNow(client, cluster.membership.hasGivenWay ? DUPLICATE_NODE : EXPELLED);
+      return false;
+    }
+    if (cluster.groups.isListChanging) {
+      this.runner.refuseNow(client, GROUPS_CHANGING);
+      return false;
+    }
+    return true;
+  }
+
+  /** Returns true if this node is serving. Otherwise suspends the command, or refuses it if the node is starved. */
+  isReadyFor(client: Client, argv: Argv): boolean {
+    const nodeState = this.cluster.readiness.node();
+    if (nodeState === 'serving') return true;
+    if (nodeState === 'starved') {
+      this.runner.refuseNow(client, STARVED);
+      return false;
+    }
+    // A quorum read from before a stall may have missed later writes, so it must be repeated.
+    client.routing.hasQuorumRead = false;
+    this.runner.suspend(client, argv);
+    this.waitingForStart.push(client);
+    return false;
+  }
+
+  /** Retries the commands that wait for this node to become ready, if the node is serving now. */
+  onRoutesChanged(): void {
+    if (this.cluster.readiness.node() === 'serving' && this.waitingForStart.length > 0)
+      for (const client of this.waitingForStart.splice(0)) this.runner.retry(client);
+  }
+
+  /**
+   * Retries the commands that wait for this node to become ready, so that they get an error. It is called when the node
+   * is starved of processor time and can't expect to serve soon.
+   */
+  onStarved(): void {
+    for (const client of this.waitingForStart.splice(0)) this.runner.retry(client);
+  }
+}
