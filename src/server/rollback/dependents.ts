@@ -1,6 +1,6 @@
 /**
  * Finds the later commands that must be rolled back together with a retracted command (a cascading abort; see
- * `replica-acks.ts`). A later command is a dependent in two cases:
+ * `rollbacks.ts`). A later command is a dependent in two cases:
  *
  * - It uses a key that a retracted command has changed.
  * - It comes from the same connection as a retracted command and shares any key with it, so their order must be kept.

@@ -1,6 +1,6 @@
 /**
  * An index by key of the uncommitted operations. A rollback uses it to find the operations that share keys with a
- * refused write (`replica-acks.ts`).
+ * refused write (`rollbacks.ts`).
  *
  * Replicas can refuse thousands of writes of a pipeline at once. Scanning all uncommitted operations for each refusal
  * would take quadratic time, so the first refusal builds the index and later refusals reuse it.

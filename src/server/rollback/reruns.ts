@@ -1,5 +1,5 @@
 /**
- * Schedules the second runs of commands that were rolled back (`replica-acks.ts`), so that commands on the same hash
+ * Schedules the second runs of commands that were rolled back (`rollbacks.ts`), so that commands on the same hash
  * slot run in their original order.
  *
  * A rerun may have to wait, for example for a quorum read. Later reruns and new commands on any of its slots then wait

@@ -18,6 +18,7 @@ import { Commit } from '../rollback/commit.ts';
 import { CurrentCommand } from '../rollback/current-command.ts';
 import { Operations } from '../rollback/operations.ts';
 import { ReplicaAcks } from '../rollback/replica-acks.ts';
+import { Rollbacks } from '../rollback/rollbacks.ts';
 import { CommandQuorums } from './command-quorums.ts';
 import { ConnectionOrder } from './connection-order.ts';
 import { GroupCommands } from './group-commands.ts';
@@ -47,7 +48,7 @@ export class ClusterRouting implements Routing, CommandRouting {
   private readonly quorums: CommandQuorums;
   private readonly groupCommands: GroupCommands;
   private readonly commandUndo: CommandUndo;
-  private readonly replicaAcks: ReplicaAcks;
+  private readonly rollbacks: Rollbacks;
   private readonly multiKeyLeases: MultiKeyLeases;
 
   constructor(runner: Runner, cluster: Cluster) {
@@ -66,7 +67,8 @@ export class ClusterRouting implements Routing, CommandRouting {
     };
     this.groupCommands = new GroupCommands(runner, this.forwardSender, this.forwardReceiver);
     this.commandUndo = new CommandUndo(runner, cluster.fanOut);
-    this.replicaAcks = new ReplicaAcks(runner, cluster, operations, this.commandUndo, receiverOrder, (quorumBatch) => {
+    this.rollbacks = new Rollbacks(runner, cluster, operations, this.commandUndo, receiverOrder);
+    cluster.replicator.owner = new ReplicaAcks(runner, cluster, operations, this.rollbacks, (quorumBatch) => {
       this.commit.onQuorumBatchDone(quorumBatch);
       this.multiKeyLeases.onQuorumBatchDone(quorumBatch);
     });
@@ -75,7 +77,7 @@ export class ClusterRouting implements Routing, CommandRouting {
     this.waitForReplicas = new WaitForReplicas(runner, cluster);
 
     const { forwardSender, forwardReceiver, multiKeyLeases, order, waitForReplicas, groupCommands } = this;
-    const { reruns, laterCommands } = this.replicaAcks;
+    const { reruns, laterCommands } = this.rollbacks;
     this.gate = new ServingGate(runner, cluster, forwardReceiver);
     this.quorums = new CommandQuorums(runner, cluster, current);
     this.router = new Router(runner, cluster, {
@@ -146,8 +148,8 @@ export class ClusterRouting implements Routing, CommandRouting {
       followed: this.order.timesWaited,
       ...this.forwardSender.stats,
       ...this.forwardReceiver.stats,
-      ...this.replicaAcks.stats,
-      inDoubt: this.forwardSender.stats.inDoubt + this.replicaAcks.stats.inDoubt + this.groupCommands.stats.inDoubt,
+      ...this.rollbacks.stats,
+      inDoubt: this.forwardSender.stats.inDoubt + this.rollbacks.stats.inDoubt + this.groupCommands.stats.inDoubt,
       logged: this.groupCommands.stats.logged,
       replayed: this.groupCommands.stats.replayed,
       ...this.commandUndo.stats,
