@@ -93,8 +93,8 @@ export class Scanner {
         if (shard.pendingReplay !== null)
           return this.keys.catchUp(db, partition).then(() => this.step(db, at, count, wanted, sought));
         // A scan that enters a partition at its start will read all of it, so the partition is loaded if there is room.
-        if (this.keyCache.hasRoom && at === this.partitionEnd(partition - 1))
-          return this.keyCache
+        if (this.keyCache.partitions.hasRoom && at === this.partitionEnd(partition - 1))
+          return this.keyCache.partitions
             .loadPartition(db, partition)
             .then((isHere) =>
               isHere

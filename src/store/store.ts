@@ -37,6 +37,7 @@ import { EvictionLoader } from './disk/eviction-loader.ts';
 import { KeyCache } from './disk/key-cache.ts';
 import { Replay } from './disk/replay.ts';
 import type { RowsMeta } from './disk/rows.ts';
+import { Slicer } from './disk/slicer.ts';
 import { Expiry } from './expiry.ts';
 import { type GroupList, openGroupList } from './group-list.ts';
 import { type Identity, noteNewGroups, openIdentity, parseMeta, saveIdentity } from './identity.ts';
@@ -87,6 +88,7 @@ export class Store {
   readonly scheduler: Scheduler;
   readonly checkpointer: Checkpointer;
   readonly keyCache: KeyCache;
+  readonly slicer: Slicer;
   readonly expiry: Expiry;
   readonly scanner: Scanner;
   readonly engine: Engine;
@@ -168,7 +170,8 @@ export class Store {
     const scheduler = (this.scheduler = new Scheduler(clock, timers));
     const isMemoryShort = () => this.keyCache.isShort;
     this.checkpointer = new Checkpointer({ engine, keys, journal, damage, clock, scheduler, log, meta, isMemoryShort });
-    this.keyCache = new KeyCache(engine, keys, damage, timers, log);
+    this.slicer = new Slicer(journal, timers);
+    this.keyCache = new KeyCache(engine, keys, damage, this.slicer, timers, log);
     this.replay = new Replay({ keys, keyCache: this.keyCache, damage, hlc, clock, timers, log });
     this.scrub = new Scrub(this, options);
     this.expiry = new Expiry({
@@ -347,11 +350,11 @@ export class Store {
     this.keys.scope.seconds = Math.floor(clock.now() / 1000);
     this.expiry.start(timers);
     this.regrouper.onSwitch.push(() => {
-      if (!this.keyCache.warming) void this.keyCache.warmUp(this.scheduler.tasks.loading);
+      if (!this.keyCache.partitions.warming) void this.keyCache.partitions.warmUp(this.scheduler.tasks.loading);
     });
     void this.finishReplay()
       .then(() => this.recount())
-      .then(() => this.keyCache.warmUp(this.scheduler.tasks.loading))
+      .then(() => this.keyCache.partitions.warmUp(this.scheduler.tasks.loading))
       .then(() => this.options.isSalvage || this.scrub.start());
   }
 

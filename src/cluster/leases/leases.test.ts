@@ -84,8 +84,8 @@ class Node {
       setEncodingFlags: ({ key }: KeyPlace, encodings: number) => this.encodings.set(key, encodings),
     };
     const encode = async (w: ByteWriter, state: KeyState) => encodeState(w, state, false);
-    const keyCache = { load: async () => {}, pin: () => () => {}, encode };
-    const store = { keys, placeOf: (_: unknown, key: string) => place(key), keyCache };
+    const keyCache = { load: async () => {}, pin: () => () => {} };
+    const store = { keys, placeOf: (_: unknown, key: string) => place(key), keyCache, slicer: { encode } };
     this.leases = new Leases({
       store: store as unknown as Store,
       self: name,

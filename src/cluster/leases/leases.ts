@@ -287,7 +287,7 @@ export class Leases {
         delta.encode(w);
       } else {
         w.u8(DIFFERS);
-        await store.keyCache.encode(w, delta);
+        await store.slicer.encode(w, delta);
       }
     }
     if (claim.isOver) return;
@@ -465,7 +465,7 @@ export class Leases {
       const lacking: (Delta | null)[] = [];
       for (let i = 0; i < grantor.places.length; i++) {
         const form = r.u8();
-        if (form === DIFFERS && r.end - r.pos > PART_BYTES) await this.deps.store.keyCache.readAhead(r.buf, r.pos);
+        if (form === DIFFERS && r.end - r.pos > PART_BYTES) await this.deps.store.slicer.readAhead(r.buf, r.pos);
         lacking.push(readDelta(form, r));
       }
       this.stats.taken++;

@@ -229,7 +229,7 @@ export class Takeover {
     const { routes, readiness } = this.cluster;
     for (let partition = 0; partition < this.upTo; partition++)
       if (routes.coordinates(partition) && !readiness.isInSync(partition)) return false;
-    if (this.store.keyCache.warming) return false;
+    if (this.store.keyCache.partitions.warming) return false;
     return 2 * this.countResponses(FINDS_SENDER_SLOW) <= this.responses.size;
   }
 

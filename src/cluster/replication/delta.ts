@@ -53,7 +53,11 @@ export function wholeDelta(o: StoredKey | null): KeyState {
  * Applies the bulk of the missed events in slices, so that other work can run in between. When the promise resolves,
  * the key is in memory and the remaining events are few enough for the caller to apply at once.
  */
-export async function applyAhead({ keys, keyCache }: Store, place: KeyPlace, missed: MissedEvents): Promise<void> {
+export async function applyAhead(
+  { keys, keyCache, slicer }: Store,
+  place: KeyPlace,
+  missed: MissedEvents,
+): Promise<void> {
   const { db, key, slot } = place;
   const step = (most: number) => {
     if (!keys.isResident(db, key, slot)) return false;
@@ -61,6 +65,6 @@ export async function applyAhead({ keys, keyCache }: Store, place: KeyPlace, mis
   };
   do {
     while (!keys.isResident(db, key, slot)) await keyCache.load([place]);
-    await keyCache.inSlices({ step });
+    await slicer.inSlices({ step });
   } while (!keys.isResident(db, key, slot));
 }

@@ -245,7 +245,7 @@ export class KeyFetcher {
     }
     w.u8(failed ? FAILED : theirs === null ? EQUAL : theirs instanceof MissedEvents ? MISSED : DIFFERS);
     if (theirs instanceof MissedEvents) theirs.encode(w);
-    else if (theirs !== null) await this.store.keyCache.encode(w, theirs);
+    else if (theirs !== null) await this.store.slicer.encode(w, theirs);
     if (theirs !== null) peer.noteKey(place.slot);
     peer.link?.send(FETCHED, w.buf, 0, w.pos);
   }
@@ -286,13 +286,13 @@ export class KeyFetcher {
 
   /** Decodes a large response in slices, so that other work can run in between. */
   private async readAhead({ place, isWhole }: PendingFetch, status: number, r: ByteReader): Promise<Delta> {
-    const { keyCache } = this.store;
+    const { slicer } = this.store;
     if (status === MISSED) {
       const missed = MissedEvents.decode(r);
       await applyAhead(this.store, place, missed);
       return missed;
     }
-    await keyCache.readAhead(r.buf, r.pos);
+    await slicer.readAhead(r.buf, r.pos);
     if (!isWhole) await this.load(place);
     return decodeState(r);
   }

@@ -336,7 +336,7 @@ export class StateTransfer {
     w.u8(want.durable ? DURABLE : 0);
     writeName(w, want, want.replace ? REPLACE : JOINED);
     try {
-      await this.store.keyCache.encode(w, state);
+      await this.store.slicer.encode(w, state);
     } catch (error) {
       // Encoding can fail if there is no memory for the buffer.
       this.log.warn(
@@ -436,7 +436,7 @@ export class StateTransfer {
       if (end - r.pos > PART_BYTES && (buf[r.pos] & (OFFER | EVENTS)) === 0) {
         const next = new ByteReader(buf, r.pos + 2);
         next.str();
-        await this.store.keyCache.readAhead(buf, next.pos);
+        await this.store.slicer.readAhead(buf, next.pos);
       }
       items.push(this.read(r));
     }

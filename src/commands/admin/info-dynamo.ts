@@ -178,7 +178,7 @@ export function dynamoSection({ server }: CommandContext): Fields {
     ['keys_damaged', store.damage.unreplacedRows().length],
     ['keys_healed', store.damage.healedRows],
     ['scrubs', store.scrub.passes],
-    ['warming_up', store.keyCache.warming ? 1 : 0],
+    ['warming_up', store.keyCache.partitions.warming ? 1 : 0],
     ['integrity_check', store.trouble ?? store.scrub.failure ?? (store.scrub.passes > 0 ? 'ok' : 'running')],
     ['file_upgrade', store.engine.upgrade?.state ?? 'done'],
     ['file_upgrade_rows', store.engine.upgrade?.rows ?? 0],

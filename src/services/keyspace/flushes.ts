@@ -177,8 +177,9 @@ export class Flushes {
       const floor = floors[db.index] ?? 0;
       if (db.floor >= floor) continue;
       // A flush deletes all rows on disk, so the keys that are newer than the floor must be in memory first.
-      if (!FEW_KEYS.isReachedBy(db.keys)) await keyCache.loadPartitions(db, 0, db.shards.length);
-      for (let p = 0; p < db.shards.length; p++) if (!db.shards[p].complete) await keyCache.loadPartition(db, p);
+      if (!FEW_KEYS.isReachedBy(db.keys)) await keyCache.partitions.loadPartitions(db, 0, db.shards.length);
+      for (let p = 0; p < db.shards.length; p++)
+        if (!db.shards[p].complete) await keyCache.partitions.loadPartition(db, p);
       const partial = () => keys.wholeDatabases.partialAbove(db, floor).map((o) => keys.partialKeys.placeOf(o));
       while (partial().length > 0) await keyCache.load(partial());
       if (db.floor >= floor) continue;

@@ -23,9 +23,9 @@ longTest('a forwarded command is not sent back because it is worked on for long'
     const ask = (...args: string[]) => client.call(other.address, args, 8000);
     for (let i = 0; i < MEMBERS; i += AT_ONCE)
       await ask('SADD', 'many', ...Array.from({ length: AT_ONCE }, (_, k) => `member${i + k}`));
-    const { keyCache } = coordinator.server!.store;
-    const inSlices = keyCache.inSlices.bind(keyCache);
-    keyCache.inSlices = async (work) => {
+    const { slicer } = coordinator.server!.store;
+    const inSlices = slicer.inSlices.bind(slicer);
+    slicer.inSlices = async (work) => {
       await s.sleep(SLICES_MS);
       await inSlices(work);
     };

@@ -68,7 +68,7 @@ longTest('rows that were read before two moves do not count as damaged', () => {
       keys.shard(db, slot).complete = false;
       return rows;
     };
-    await keyCache.loadPartition(db, keys.partitionOf(slot));
+    await keyCache.partitions.loadPartition(db, keys.partitionOf(slot));
     assert.deepEqual(s.damage, []);
     assert.equal(await s.call(machine, 'GET', BYSTANDER), 'value');
   });

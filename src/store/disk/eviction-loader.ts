@@ -28,7 +28,8 @@ export class EvictionLoader {
   async step(): Promise<void> {
     const { keys, keyCache } = this;
     const { eviction, unloader } = keyCache;
-    if (!eviction.appliesToAllKeys || keyCache.warming || this.isLoading || keys.partitionsToReplay > 0) return;
+    if (!eviction.appliesToAllKeys || keyCache.partitions.warming || this.isLoading || keys.partitionsToReplay > 0)
+      return;
     for (const db of keys.databases) {
       if (db.keys === 0) continue;
       const p = db.shards.findIndex((x, i) => x.hasKeysOnDiskOnly && !x.complete && this.mayEvictFrom(i));
@@ -75,13 +76,13 @@ export class EvictionLoader {
     const { keys } = this;
     const skipped = keys.groups.list.map(({ slot }) => slot).filter((slot) => keys.partitionOf(slot) === partition);
     if (skipped.length === 0) {
-      await this.keyCache.loadPartition(db, partition);
+      await this.keyCache.partitions.loadPartition(db, partition);
       return;
     }
     const slots = SLOTS / keys.partitions;
     let first = partition * slots;
     for (const last of [...skipped.sort((a, b) => a - b), (partition + 1) * slots]) {
-      if (first < last) await this.keyCache.loadSlots(db, first, last);
+      if (first < last) await this.keyCache.partitions.loadSlots(db, first, last);
       first = last + 1;
     }
   }

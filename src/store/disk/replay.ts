@@ -175,7 +175,7 @@ export class Replay {
         // Keys that are newer than another node's flush survive it. They must be loaded, because the next checkpoint
         // deletes all of the database's rows.
         if (!this.keys.isSoleMember)
-          for (let p = 0; p < db.shards.length; p++) await this.keyCache.loadPartition(db, p);
+          for (let p = 0; p < db.shards.length; p++) await this.keyCache.partitions.loadPartition(db, p);
         this.keys.wholeDatabases.applyFlush(db, record.floor);
       }
     } else if (record.kind === 'swap') {
@@ -385,7 +385,7 @@ export class Replay {
 
   private async apply({ db, partition }: PendingPartition, behind: PendingReplay): Promise<void> {
     // Each partition is checked separately, because an interrupted checkpoint may have written only some of them.
-    const hasNoRows = behind.complete || (await this.keyCache.hasNoRows(db, partition));
+    const hasNoRows = behind.complete || (await this.keyCache.partitions.hasNoRows(db, partition));
     const journalPositions = new Map<string, JournalPosition>();
     const found = hasNoRows ? [] : await this.keyCache.fetch(db, this.placesOf(behind), journalPositions);
     const isDamaged = this.damage.mayHideKeysOf(db, partition);

@@ -202,7 +202,7 @@ class Driver {
       else {
         // Load all keys first. The flush deletes all rows, so writes newer than the flush floor must be in memory.
         for (let p = 0; p < PARTITIONS; p++)
-          while (!d.shards[p].complete) await time.during(store.keyCache.loadPartition(d, p));
+          while (!d.shards[p].complete) await time.during(store.keyCache.partitions.loadPartition(d, p));
         store.keys.wholeDatabases.flushBelow(d, floor);
       }
       for (const [name, seen] of this.model) {

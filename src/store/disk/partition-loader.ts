@@ -1,0 +1,193 @@
+/**
+ * Loads whole partitions into memory, in the background after a start and for work that needs all keys of a partition.
+ *
+ * A partition whose keys are all in memory is *complete*, so that looking up a missing key needs no disk read. A
+ * partition that does not fit gets a Bloom filter of its key names for the same purpose.
+ */
+
+import { CATCHING_UP, type Task } from '../../background/task.ts';
+import { RANGE_PAGE_ROWS } from '../../base/limits.ts';
+import type { Engine, KeyRow } from '../../ports/engine.ts';
+import type { Log } from '../../ports/log.ts';
+import { firstPositionOfSlot, POSITIONS, slotOfPosition } from '../../ring/position.ts';
+import { SLOTS } from '../../ring/slots.ts';
+import type { Database, KeyPlace } from '../keyspace/database.ts';
+import { BloomFilter } from '../memory/bloom-filter.ts';
+import { ITEM_BYTES } from '../memory/stored-key.ts';
+import type { WritableKeyspace } from '../write/writable-keyspace.ts';
+import { type Damage, isMisplaced } from './damage.ts';
+import type { Eviction } from './eviction.ts';
+import type { RowReads } from './row-reads.ts';
+import { leafSummaryOfRow } from './rows.ts';
+
+/** Keys that no command has requested are loaded only until memory reaches this share of the limit. */
+const WARM_SHARE = 0.7;
+
+/** The part of `KeyCache` that the loader uses. */
+interface Cache {
+  readonly limit: number;
+  readonly objectLimit: number;
+  readonly isStopped: boolean;
+  readonly evictions: number;
+  readonly eviction: Eviction;
+  load(places: KeyPlace[]): Promise<void>;
+}
+
+export class PartitionLoader {
+  /** True while `warmUp` runs. */
+  warming = false;
+  private readonly cache: Cache;
+  private readonly rows: RowReads;
+  private readonly engine: Engine;
+  private readonly keys: WritableKeyspace;
+  private readonly damage: Damage;
+  private readonly log: Log;
+
+  constructor(cache: Cache, rows: RowReads, engine: Engine, keys: WritableKeyspace, damage: Damage, log: Log) {
+    this.cache = cache;
+    this.rows = rows;
+    this.engine = engine;
+    this.keys = keys;
+    this.damage = damage;
+    this.log = log;
+  }
+
+  /** True if memory has enough room to load whole partitions ahead of their use. */
+  get hasRoom(): boolean {
+    return this.keys.accounts.bytes <= this.cache.limit * WARM_SHARE;
+  }
+
+  /** Resolves to true if the partition certainly has no rows on disk. */
+  async hasNoRows(db: Database, partition: number): Promise<boolean> {
+    if (this.damage.fileDamage !== null) return false;
+    const slots = SLOTS / this.keys.partitions;
+    const [from, to] = [partition, partition + 1].map((p) => firstPositionOfSlot(p * slots));
+    return (await this.engine.range(db.index, from, to, 1)).length === 0;
+  }
+
+  /** Loads a whole partition. Resolves to false if it is still incomplete, because of unloading or damage. */
+  loadPartition(db: Database, partition: number): Promise<boolean> {
+    return this.loadPartitions(db, partition, partition + 1);
+  }
+
+  /**
+   * Loads the partitions [first, last) page by page, so that one query can cover many small partitions. Resolves to
+   * true if all of them are then completely in memory.
+   */
+  async loadPartitions(db: Database, first: number, last: number, task?: Task): Promise<boolean> {
+    for (let p = first; p < last; p++) if (db.shards[p].pendingReplay !== null) await this.keys.catchUp(db, p);
+    const shards = db.shards.slice(first, last);
+    if (shards.every((shard) => shard.complete)) return true;
+    const slots = SLOTS / this.keys.partitions;
+    const evictions = this.cache.evictions;
+    await this.loadSlots(db, first * slots, last * slots, task);
+    // A partition with damaged keys is never marked complete, or those keys would look missing.
+    if (evictions === this.cache.evictions && this.keys.lock.move === null)
+      for (const [i, shard] of shards.entries()) {
+        if (db.shards[first + i] !== shard || this.damage.mayHideKeysOf(db, first + i)) continue;
+        shard.complete = true;
+        shard.filter = null;
+      }
+    return db.shards.slice(first, last).every((shard) => shard.complete);
+  }
+
+  /** Loads the keys of the slots [first, last), page by page. Their partitions must have been replayed. */
+  loadSlots(db: Database, first: number, last: number, task?: Task): Promise<void> {
+    const end = firstPositionOfSlot(last);
+    let from = firstPositionOfSlot(first);
+    return this.rows.trackRead(async (read) => {
+      for (;;) {
+        const most = task?.pieceOf(RANGE_PAGE_ROWS.value) ?? RANGE_PAGE_ROWS.value;
+        const rows = await this.engine.range(db.index, from, end, most);
+        for (const row of rows) {
+          if (task?.mustYield()) await task.turn();
+          const shard = db.shards[this.keys.partitionOf(slotOfPosition(row.pos))];
+          // A large key takes long to read, so `install` is not called for one that is in memory already.
+          if (row.spread && !isMisplaced(row, this.keys.groups) && shard.has(row.key)) await this.completeIfRoom(row);
+          else if (!shard.complete)
+            await this.rows.install(row, read, this.hasRoomFor(row), this.cache.eviction.appliesToAllKeys);
+        }
+        if (!RANGE_PAGE_ROWS.countIf(rows.length >= most)) break;
+        from = rows[rows.length - 1].pos + 1;
+      }
+    });
+  }
+
+  /**
+   * Loads the rest of a partial key if memory has room, because commands are faster on a whole key. Errors are ignored
+   * here, and are reported to the commands that need the key.
+   */
+  private async completeIfRoom(row: KeyRow): Promise<void> {
+    const place = { db: this.keys.databases[row.db], key: row.key, slot: slotOfPosition(row.pos) };
+    if (this.keys.partialKeys.lacks(place) && this.hasRoomFor(row)) await this.cache.load([place]).catch(() => {});
+  }
+
+  private hasRoomFor(row: KeyRow): boolean {
+    const { accounts } = this.keys;
+    const summary = leafSummaryOfRow(row);
+    const room = Math.min(
+      this.cache.limit * WARM_SHARE - accounts.bytes,
+      this.cache.objectLimit * WARM_SHARE - accounts.objectBytes,
+    );
+    return summary === null || summary.bytes + summary.entries * ITEM_BYTES <= room;
+  }
+
+  /** Builds a Bloom filter of a partition's key names, for a partition whose keys don't fit into memory. */
+  private async loadKeyNames(db: Database, partition: number): Promise<void> {
+    if (db.shards[partition].pendingReplay !== null) await this.keys.catchUp(db, partition);
+    const shard = db.shards[partition];
+    if (shard.complete || shard.filter !== null) return;
+    const slots = SLOTS / this.keys.partitions;
+    const filter = new BloomFilter();
+    const { groups } = this.keys;
+    // A key that is checkpointed and unloaded during this read may be missing from the result, so it is added too.
+    await this.rows.trackRead(async (read) => {
+      const from = firstPositionOfSlot(partition * slots);
+      const names = await this.engine.keyNames(db.index, from, firstPositionOfSlot((partition + 1) * slots));
+      for (const name of names) filter.add(name);
+      for (const name of this.rows.unloadedSince(db, read)) filter.add(name);
+    });
+    if (this.keys.lock.move !== null || this.keys.groups !== groups) return;
+    if (db.shards[partition] === shard && !shard.complete && !this.damage.mayHideKeysOf(db, partition))
+      shard.filter = filter;
+  }
+
+  /** Loads partitions after a start while memory has room, and builds Bloom filters for the remaining partitions. */
+  async warmUp(task: Task): Promise<void> {
+    task.backlog = () => 2 * CATCHING_UP;
+    this.warming = true;
+    let loaded = 0;
+    let partly = false;
+    try {
+      for (const db of this.keys.databases) {
+        if (db.keys === 0 && this.damage.isEmpty) {
+          // The key counts are exact, so an empty database needs no loading, unless it has tombstones on disk.
+          const bare = this.keys.isSoleMember || (await this.engine.range(db.index, 0, POSITIONS, 1)).length === 0;
+          if (bare) for (const shard of db.shards) if (shard.size === 0) shard.complete = true;
+          if (this.keys.isSoleMember || bare) continue;
+        }
+        for (let p = 0; p < db.shards.length; p++) {
+          if (this.cache.isStopped) return;
+          if (db.shards[p].complete) continue;
+          if (!this.hasRoom) {
+            await this.loadKeyNames(db, p);
+            partly = true;
+            continue;
+          }
+          await this.loadPartitions(db, p, p + 1, task);
+          loaded++;
+        }
+      }
+      if (loaded > 0 || partly) {
+        this.log.info(
+          { partitions: loaded, bytes: this.keys.accounts.bytes },
+          partly ? 'as many keys as fit are in memory; the others are read on demand' : 'all keys are in memory',
+        );
+      }
+    } catch (error) {
+      this.log.error({ error: String(error) }, 'loading keys after the start has failed; the rest are read on demand');
+    } finally {
+      this.warming = false;
+    }
+  }
+}
