@@ -77,7 +77,6 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
       title: 'A setting has not reached every node',
       quotes: [
         'ERR set, but not at <address>: the change is sent there <when>',
-        'ERR set, but not at <address>: an older release runs there, so set it there too',
         'ERR set, but not kept on the disk of this node: <reason>',
       ],
       effect: 'The setting has changed.',

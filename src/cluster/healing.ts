@@ -9,7 +9,7 @@
 import type { Timer } from '../ports/clock.ts';
 import type { DataLoss } from '../store/data-loss.ts';
 import type { Peer } from './bus/peers.ts';
-import { ASK_LOSS, CallError } from './bus/rpc.ts';
+import { ASK_LOSS } from './bus/rpc.ts';
 import type { Cluster, ClusterDeps } from './cluster.ts';
 
 /** The interval between checks of the healing's progress, in ms. */
@@ -70,8 +70,7 @@ export class Healing {
     const isSound = await this.cluster.rpc
       .call(peer, ASK_LOSS, () => {}, ASK_MS)
       .then((r) => r.u8() === 0)
-      // A node of 0.4.0 does not know this RPC and keeps no record of losses, so it counts as intact.
-      .catch((error) => error instanceof CallError && error.isUnknown);
+      .catch(() => false);
     if (isSound && link !== null) this.soundLinks.add(link);
     this.decide();
   }

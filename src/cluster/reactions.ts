@@ -35,8 +35,6 @@ export class Reactions {
       deadLinks,
     } = cluster;
     events.linkUp.add(
-      // This listener comes first, because one that sends a message may find the link broken.
-      (peer) => cluster.releases.onLink(peer.id, peer.link!.version),
       (peer) => cluster.listPeers.onLinkUp(peer),
       (peer) => laggingPeers.onLinkUp(peer),
       (peer) => cluster.takeover.onLinkUp(peer),
@@ -140,7 +138,6 @@ export class Reactions {
     const { ring, peers, repair, status, events } = this.cluster;
     const { keys } = this.deps.store;
     keys.isSoleMember = status.isSole;
-    this.cluster.releases.update();
     // No command is running now, so the outbox holds only records that no command produced.
     keys.outbox!.clear();
     this.cluster.listChanges.step();

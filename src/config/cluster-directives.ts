@@ -24,8 +24,3 @@ export const ALIKE_DIRECTIVES: readonly string[] = [
   ...['cluster-n', 'cluster-r', 'cluster-w', 'cluster-enabled', 'databases', 'appendfsync', 'engine'],
   ...['proto-max-bulk-len', 'site-name', 'sentinel-master-name', 'cluster-commands', 'cluster-redirects'],
 ];
-
-/** Returns true if a node of 0.4.0 accepts this cluster-wide directive from another node. */
-export function isSharedByOldRelease(name: string): boolean {
-  return ENCODINGS.test(name) || /^(majority-keys|site-owner|notify-.*|cluster-.*|maxmemory-.*|lfu-.*)$/.test(name);
-}

@@ -43,10 +43,7 @@ interface SiteFacts {
   /** True if the sender has the receiver in its `site-seeds`. */
   readonly hasAsSeed: boolean;
   readonly partitions: number;
-  /**
-   * The hash of the site's `linearizable-keys`, which affects the slots of keys. It comes last in a message, because
-   * 0.4.0 does not send it.
-   */
+  /** The hash of the site's `linearizable-keys`, which affects the slots of keys. It comes last in a message. */
   readonly groups: number;
   /** The internal index of the database for each number that clients `SELECT`. `SWAPDB` changes this mapping. */
   readonly databases: readonly number[];
@@ -238,7 +235,7 @@ function writeFacts(w: ByteWriter, facts: SiteFacts): void {
 }
 
 function withGroups(facts: Omit<SiteFacts, 'groups'>, r: ByteReader): SiteFacts {
-  return { ...facts, groups: r.done ? 0 : r.u53() };
+  return { ...facts, groups: r.u53() };
 }
 
 function readFacts(r: ByteReader): Omit<SiteFacts, 'groups'> {

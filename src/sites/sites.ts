@@ -79,7 +79,6 @@ export class Sites implements OtherSites {
     list.start({ onChange: () => this.onListChange() });
     cluster.otherSites = this;
     this.onListChange();
-    links?.linked.add(({ nodeId, link }) => cluster.releases.onLink(nodeId, link.version));
     if (links === null && this.sites.size > 0)
       log.warn(
         {},
@@ -244,7 +243,6 @@ export class Sites implements OtherSites {
       this.heardUpTo = 0;
     }
     this.rank = list.ids.indexOf(store.identity.clusterId);
-    this.deps.cluster.releases.update();
     store.foreignTokenKeys.clear();
     for (const { tokenCluster, tokenKey } of list.all) store.foreignTokenKeys.set(tokenCluster, tokenKey);
   }

@@ -522,27 +522,33 @@ test('versions: an old and a new node speak the older; two with none in common d
   await close(old, both, both2, late);
 });
 
-test('a node of 0.3.0 is refused whoever dials, and the log says how to upgrade', async () => {
+test('a node of 0.5.0 is refused whoever dials, and both logs say once how to upgrade', async () => {
   for (const oldDials of [true, false]) {
-    const old = await node(1, { versions: [1, 5] });
+    const old = await node(1, { versions: [6, 7] });
     const now = await node(2);
     if (oldDials) old.bus.dialer.want(now.address);
     else now.bus.dialer.want(old.address);
-    await soon('the refusals', () => now.refusals.length > 0 && old.refusals.length > 0);
-    const why = /it speaks versions 1 to 5, this node versions 6 to 9\. Upgrade all nodes from one/;
-    assert.match(now.refusals[0], why);
-    assert.match(JSON.stringify(now.log.lines.filter((l) => l.level === 'warn')), why);
+    await soon('repeated refusals', () => now.refusals.length > 2 && old.refusals.length > 2);
+    for (const [end, why] of [
+      [now, /versions 6 to 7, this node versions 8 to 9\. It runs a release older than 0\.6\.0\. Stop all such nodes/],
+      [old, /versions 8 to 9, this node versions 6 to 7\. Upgrade all nodes from one release to the next/],
+    ] as const) {
+      assert.match(end.refusals[0], why);
+      const warnings = end.log.lines.filter((l) => l.level === 'warn');
+      assert.equal(warnings.length, 1);
+      assert.match(JSON.stringify(warnings), why);
+    }
     assert.equal(now.bus.link(old.id), null);
     await close(old, now);
   }
 });
 
-test('this build and 0.4.0 speak version 6', async () => {
-  const before = await node(1, { versions: [5, 6] });
+test('this build and 0.6.0 speak version 8', async () => {
+  const before = await node(1, { versions: [6, 8] });
   const now = await node(2);
   now.bus.dialer.want(before.address);
   await linked(now, before);
-  assert.deepEqual([now.bus.link(before.id)!.version, before.bus.link(now.id)!.version], [6, 6]);
+  assert.deepEqual([now.bus.link(before.id)!.version, before.bus.link(now.id)!.version], [8, 8]);
   await close(now, before);
 });
 

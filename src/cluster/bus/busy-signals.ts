@@ -13,7 +13,6 @@ import { breaks } from '../../base/planted-bugs.ts';
 import type { Beacon, BeaconTarget } from '../../ports/beacon.ts';
 import type { Bus } from './bus.ts';
 import { encodeBusyFrame } from './busy-frame.ts';
-import { BUSY_VERSION } from './handshake.ts';
 
 /** The minimum time between two signs of life that are sent to the peers between long commands, in ms. */
 const REPORT_PROGRESS_MS = 1000;
@@ -56,7 +55,7 @@ export class BusySignals {
     const targets: BeaconTarget[] = [];
     for (const wire of bus.linksByNode.values()) {
       const address = parseAddress(wire.address);
-      if (address === null || wire.isMuted || wire.version < BUSY_VERSION) continue;
+      if (address === null || wire.isMuted) continue;
       const { own, proof, source } = wire;
       const frame = encodeBusyFrame({ nodeId: own.nodeId, token: proof.busyToken('own'), limitMs }, own.bus);
       targets.push({ ...address, frame: frame.latin1Slice(), isPlain: source.isTls !== true });

@@ -41,7 +41,7 @@ export interface Standing {
   readonly seeds: readonly number[];
   /** The node's `cluster-announce-hostname` together with its bus port, or '' if no host name is set. */
   readonly name: string;
-  /** The hash of the node's `linearizable-keys`, or 0 if it has none. Bus version 6 does not send this field. */
+  /** The hash of the node's `linearizable-keys`, or 0 if it has none. */
   readonly groups: number;
   /**
    * A number that grows whenever a move to another list of groups begins or ends, and is even during a move. It is 0
@@ -82,7 +82,7 @@ export function decodeStanding(r: ByteReader): Standing {
     origins: Array.from({ length: atMost(MAX_ORIGINS) }, () => readField(r)),
     seeds: Array.from({ length: atMost(MAX_SEED_HASHES) }, () => r.u53()),
     name: readField(r),
-    groups: r.done ? 0 : r.u53(),
+    groups: r.u53(),
     ...(r.done ? {} : { listStage: r.varint() }),
   };
 }

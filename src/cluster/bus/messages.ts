@@ -56,11 +56,6 @@ export const OP_SYNC = 5;
  * checks that context as it checks the previous context of a written key.
  */
 export const OP_BASE = 6;
-/**
- * A write like `OP_WRITE_AFTER` whose record omits the value, because the key keeps its current value. A replica with
- * any other context than the expected one refuses the write. Only 0.4.0 sends this operation.
- */
-export const OP_WRITE_SAME_VALUE = 7;
 /** Flags a conditional write, whose reply depends on the old value. A replica that has newer state refuses it. */
 export const OP_CONDITIONAL = 0x20;
 /** Flags a comparison that only inspects the key, and must not count as an access to the key. */

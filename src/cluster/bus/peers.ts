@@ -13,7 +13,6 @@ import { BEACON_MS, type Beacon } from '../../ports/beacon.ts';
 import { type Clock, DOZE_MS, type Timer, type Timers } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
 import { FailureDetector, type PeerState, type StateChange } from './failure-detector.ts';
-import { BUSY_VERSION } from './handshake.ts';
 import type { Link } from './link.ts';
 import { PING, PONG, ROLL_CALL } from './messages.ts';
 import { type Stall, SWEEP_MS, WaitingClocks } from './waiting-clocks.ts';
@@ -393,17 +392,6 @@ export class Peers {
     peer.excusedUntil = Math.max(peer.excusedUntil, this.listeningTime(now));
     this.busyPeers.add(peer);
     this.clocks.noteBusy(now - BUSY_SIGNAL_MS, now);
-  }
-
-  /**
-   * Suspends the timeouts for peers of 0.5.0 and older for the next `ms`. These releases cannot signal that they are
-   * busy, so they are assumed to be busy while a command with many keys runs.
-   */
-  assumeOldNodesBusy(ms: number): void {
-    const until = this.listeningTime(this.clock.monotonic()) + ms;
-    for (const peer of this.byId.values())
-      if (peer.link !== null && peer.link.version < BUSY_VERSION)
-        peer.excusedUntil = Math.max(peer.excusedUntil, until);
   }
 
   /**

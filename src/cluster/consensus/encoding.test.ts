@@ -134,22 +134,11 @@ const diskReport = record<DiskReport>({
 });
 testForm('disk report', diskReport, writeDiskReport, readDiskReport);
 
-test('neither the disk nor an older node gets receipts or the decided entry of an announcement', () => {
+test('receipts are not written to disk', () => {
   const plain: Entry = { kind: 'records', bytes: Buffer.from('records') };
   const receipts = [{ tag: 1, sequence: 2, connection: 3, reply: '+OK\r\n', published: [] }];
   const saveOf = (entry: Entry) => encode(writeSave, { head: newHead(1), start: 1, entries: [entry] });
   assert.deepEqual(saveOf({ ...plain, receipts }), saveOf(plain));
-  const atOlderNode = (body: Body) =>
-    readMessage(
-      new ByteReader(encode((w) => writeMessage(w, { configuration: NO_CONFIGURATION, disk: 1, body }, false), null)),
-    ).body;
-  const promiseOf = (entry: Entry): Body => ({
-    kind: 'promise',
-    ballot: 1,
-    tail: { ballot: 1, first: 1, entries: [entry] },
-  });
-  assert.deepEqual(atOlderNode(promiseOf({ ...plain, receipts })), promiseOf(plain));
-  assert.deepEqual(atOlderNode({ kind: 'announcement', serves: 1, decided: 2 }), { kind: 'announcement', serves: 1 });
 });
 
 test('unknown kinds are refused, and so are counts and lengths that the bytes do not bear out', () => {

@@ -22,9 +22,9 @@ const BODY_KINDS = [
   'outvoted',
   'invite',
 ] as const;
-/** The kind of an entry that carries receipts. It is sent from `RECEIPTS_VERSION` on, and is never written to disk. */
+/** The kind of an entry that carries receipts. It is never written to disk. */
 const RECORDS_WITH_RECEIPTS = 3;
-/** The kind of an announcement that carries `decided`. It is sent from `RECEIPTS_VERSION` on. */
+/** The kind of an announcement that carries `decided`. */
 const ANNOUNCEMENT_WITH_DECIDED = 10;
 
 function writeList<T>(w: ByteWriter, list: readonly T[], write: (w: ByteWriter, item: T) => void): void {
@@ -111,16 +111,15 @@ function readEntry(r: ByteReader, mayHaveReceipts = true): Entry {
   return hasReceipts ? { kind, bytes, receipts: readList(r, readReceipt) } : { kind, bytes };
 }
 
-/** @param withReceipts false if the receiver is older than `RECEIPTS_VERSION` */
-export function writeMessage(w: ByteWriter, { configuration, disk, body }: Message, withReceipts = true): void {
+export function writeMessage(w: ByteWriter, { configuration, disk, body }: Message): void {
   writeConfiguration(w, configuration);
   w.u53(disk);
-  const decided = withReceipts && body.kind === 'announcement' ? body.decided : undefined;
+  const decided = body.kind === 'announcement' ? body.decided : undefined;
   w.u8(decided === undefined ? BODY_KINDS.indexOf(body.kind) : ANNOUNCEMENT_WITH_DECIDED);
   writeNumbers(w, ...numbersOf(body));
   if (decided !== undefined) w.u53(decided);
   const entries = body.kind === 'promise' ? body.tail.entries : body.kind === 'append' ? body.entries : null;
-  if (entries !== null) writeList(w, entries, (_, entry) => writeEntry(w, entry, withReceipts));
+  if (entries !== null) writeList(w, entries, (_, entry) => writeEntry(w, entry, true));
 }
 
 function numbersOf(body: Body): number[] {
@@ -189,7 +188,7 @@ export function readSaveCounts(r: ByteReader): SaveCount[] {
   return readList(r, () => ({ disk: r.u53(), run: r.u53(), saves: r.u53() }));
 }
 
-/** The sender's save counts and disk state, which follow each message from `DISK_REPORTS_VERSION` on. */
+/** The sender's save counts and disk state, which follow each message. */
 export interface DiskReport extends CountReport {
   readonly state: DiskState;
 }

@@ -9,11 +9,11 @@
 
 import { assert } from '../../base/assert.ts';
 import { ByteWriter } from '../../base/bytes.ts';
+import { breaks } from '../../base/planted-bugs.ts';
 import type { KeyGroup } from '../../ring/key-groups.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { UndoRecord } from '../../store/memory/undo-log.ts';
 import { transferMs } from '../bus/fragments.ts';
-import { DISK_REPORTS_VERSION, RECEIPTS_VERSION } from '../bus/handshake.ts';
 import { GROUP } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
 import { nameOf } from '../leases/lock-table.ts';
@@ -51,7 +51,10 @@ interface Holder {
   readonly id: string;
   /** The latest ballot of the present configuration under which a node has served. */
   readonly ballot: number;
-  /** The index of the coordinator's last decided entry. It is missing unless all voters keep receipts. */
+  /**
+   * The index of the coordinator's last decided entry. A coordinator of 0.6.0 leaves it out while it knows of a voter of
+   * 0.5.0, which keeps no receipts.
+   */
   readonly decided?: number;
 }
 
@@ -83,8 +86,6 @@ export class Group implements Surroundings {
   private holder: Holder = { id: '', ballot: 0 };
   /** When each peer's latest announcement arrived, on the clock of `Peers.commandTime`. */
   private readonly announcementTimes = new Map<string, number>();
-  /** The peers whose latest message came over a link without `RECEIPTS_VERSION`. */
-  private readonly olderPeers = new Set<string>();
   /** The number of the configuration that this node last announced. */
   private announcedConfigurationNumber: number;
   /** When this node last broadcast an announcement, on the listening clock. */
@@ -259,14 +260,11 @@ export class Group implements Surroundings {
 
   // ------------------------------------------------------------------ inputs of the log
 
-  /**
-   * Handles a peer's message about this group.
-   * @param report the state of the sender's disk; null if the sender is older than `DISK_REPORTS_VERSION`
-   */
-  onMessage(peer: Peer, message: Message, report: DiskReport | null, hang: Hang): void {
+  /** Handles a peer's message about this group. */
+  onMessage(peer: Peer, message: Message, report: DiskReport, hang: Hang): void {
     const { log } = this;
     const { configuration, disk, body } = message;
-    if (report !== null && this.saveCounts.isSenderRolledBack(disk, report)) {
+    if (this.saveCounts.isSenderRolledBack(disk, report) && !breaks.votesAfterRollback) {
       // The sender's disk was rolled back, so ignore the message. The response carries the save count from which the
       // sender learns of the rollback and gives up its vote.
       this.announceTo(peer);
@@ -278,13 +276,11 @@ export class Group implements Surroundings {
     // The log ignores a rival configuration. A later one replaces both.
     if (this.coordinator !== null && areRivals(configuration, log.head.configuration))
       this.coordinator.wantsNewConfiguration = true;
-    this.voterDisks.onReport(peer.id, report?.state ?? null, hang);
+    this.voterDisks.onReport(peer.id, report.state, hang);
     this.disks.set(peer.id, disk);
-    if (keepsReceipts(peer)) this.olderPeers.delete(peer.id);
-    else this.olderPeers.add(peer.id);
     log.setTime(this.now);
     log.step(peer.id, message);
-    if (report !== null) this.saveCounts.learn(report, log.head.configuration);
+    this.saveCounts.learn(report, log.head.configuration);
     // If another node serves under a higher ballot, this node can decide nothing more under its own.
     const isOusted =
       body.kind === 'announcement' && configuration.n === log.head.configuration.n && body.serves > log.head.ballot;
@@ -316,13 +312,9 @@ export class Group implements Surroundings {
     this.log.send(to, { kind: 'announcement', serves, decided: this.decidedToAnnounce });
   }
 
-  /**
-   * The `decided` index for this node's announcements. It is undefined unless this node serves and all voters keep
-   * receipts.
-   */
+  /** The `decided` index for this node's announcements. It is undefined unless this node serves. */
   private get decidedToAnnounce(): number | undefined {
-    const { head, decided } = this.log;
-    return this.isServing && !head.configuration.voters.some(({ id }) => this.olderPeers.has(id)) ? decided : undefined;
+    return this.isServing ? this.log.decided : undefined;
   }
 
   /** Queues an announcement for every peer. The caller sends the log's messages afterwards. */
@@ -435,11 +427,9 @@ export class Group implements Surroundings {
       if (!peer?.link) continue;
       const w = new ByteWriter(512);
       w.str(this.name);
-      writeMessage(w, message, keepsReceipts(peer));
-      if (peer.link.version >= DISK_REPORTS_VERSION) {
-        writeDiskReport(w, { ...this.saveCounts.report, state: this.diskState });
-        writeHang(w, this.diskWatch.hang);
-      }
+      writeMessage(w, message);
+      writeDiskReport(w, { ...this.saveCounts.report, state: this.diskState });
+      writeHang(w, this.diskWatch.hang);
       peer.link.send(GROUP, w.buf, 0, w.pos);
     }
     const save = log.takeSave();
@@ -604,8 +594,4 @@ export class Group implements Surroundings {
     for (const { resolve } of this.waits.splice(0)) resolve();
     await this.saving;
   }
-}
-
-function keepsReceipts({ link }: Peer): boolean {
-  return (link?.version ?? 0) >= RECEIPTS_VERSION;
 }

@@ -18,7 +18,7 @@ import type { Route } from '../replication/routes.ts';
 import { applyEntry, keysOf, syncStore } from './applier.ts';
 import { Copies, reportOf } from './copies.ts';
 import { ANSWER_MS, type GroupDeps, servesList } from './deps.ts';
-import { DiskWatch, NO_HANG } from './disk-watch.ts';
+import { DiskWatch } from './disk-watch.ts';
 import { readDiskReport, readFloors, readHang, readMessage, writeFloors } from './encoding.ts';
 import { Group } from './group.ts';
 import { GroupLog } from './log.ts';
@@ -317,9 +317,9 @@ export class Groups {
     const group = this.named(r.str());
     if (group === undefined) return;
     const message = readMessage(r);
-    const report = r.done || breaks.votesAfterRollback ? null : readDiskReport(r);
-    if (report !== null) this.checkForRollback(peer, group, report);
-    if (this.clusterId !== null) group.onMessage(peer, message, report, report === null ? NO_HANG : readHang(r));
+    const report = readDiskReport(r);
+    if (!breaks.votesAfterRollback) this.checkForRollback(peer, group, report);
+    if (this.clusterId !== null) group.onMessage(peer, message, report, readHang(r));
   }
 
   /** Checks a peer's save counts for proof that this node's disk was rolled back. */

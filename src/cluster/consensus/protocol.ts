@@ -83,7 +83,7 @@ export function bytesOfReceipts(receipts: readonly Receipt[]): number {
 export type Entry =
   /**
    * The journal records of one command. `receipts` is empty if the command had no id. The field is missing if the
-   * receipts are unknown, because the entry was read from disk or came through a node older than `RECEIPTS_VERSION`.
+   * receipts are unknown, because the entry was read from disk or came through a node of 0.5.0.
    */
   | { readonly kind: 'records'; readonly bytes: Buffer; readonly receipts?: readonly Receipt[] }
   /** A FLUSHDB or FLUSHALL. It holds each database's flush floor: the timestamp up to which writes are deleted. */

@@ -25,7 +25,7 @@ export interface DiskState {
   readonly isWhole: boolean;
 }
 
-/** The state assumed for a voter that has reported none, such as a node of 0.5.0. */
+/** The state assumed for a voter that has reported none yet. */
 const UNKNOWN: DiskState = { takes: TAKES_ALL, freeBytes: Number.MAX_SAFE_INTEGER, isWhole: true };
 
 /**
@@ -77,13 +77,10 @@ export class VoterDisks {
     return this.reported.get(peerId) ?? UNKNOWN;
   }
 
-  /**
-   * Records the disk state from a peer's message.
-   * @param state null if the message carries none
-   */
-  onReport(peerId: string, state: DiskState | null, hang: Hang): void {
+  /** Records the disk state from a peer's message. */
+  onReport(peerId: string, state: DiskState, hang: Hang): void {
     this.hangs.set(peerId, hang);
-    this.reported.set(peerId, state ?? UNKNOWN);
+    this.reported.set(peerId, state);
   }
 
   /**

@@ -11,7 +11,7 @@ import { CLOCK_TOLERANCE_MS } from '../../base/limits.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { describeOff, isOff, type NodeTime, nearestIn, type Vote, voteOf } from '../../causality/node-time.ts';
 import type { Peers } from '../bus/peers.ts';
-import { ASK_TIME, CallError, type Rpc } from '../bus/rpc.ts';
+import { ASK_TIME, type Rpc } from '../bus/rpc.ts';
 import { SMALL_CLUSTER_NODES } from '../bus/watch-list.ts';
 import type { OtherSites, Voter } from '../events/other-sites.ts';
 import type { Ring } from '../membership/ring-state.ts';
@@ -125,9 +125,7 @@ export class ClockVote {
     const results = await Promise.allSettled(asked.map((voter) => this.ask(voter)));
     this.rounds--;
     const answers = results.flatMap((x) => (x.status === 'fulfilled' && x.value !== null ? [x.value] : []));
-    // A site that runs 0.4.0 does not know this RPC, so its nodes do not count as voters.
-    const mute = results.filter((x) => x.status === 'rejected' && x.reason instanceof CallError && x.reason.isUnknown);
-    const voters = this.voters - mute.length;
+    const { voters } = this;
     if (voters <= 1) time.followWall();
     else this.count(answers, voters);
   }
@@ -155,8 +153,6 @@ export class ClockVote {
     const after = time.monotonic();
     if (after - before >= CLOCK_TOLERANCE_MS) return null;
     const theirs = voteOf(r.f64(), before, after);
-    // A node of 0.4.0 sends a single time, which is that of its wall clock.
-    if (r.done) return { voter, time: theirs, wall: theirs, isConfirmed: false };
     return { voter, time: theirs, wall: voteOf(r.f64(), before, after), isConfirmed: r.u8() === 1 };
   }
 }

@@ -89,7 +89,7 @@ class Node {
     this.leases = new Leases({
       store: store as unknown as Store,
       self: name,
-      peers: { commandTime: (x: number) => x, assumeOldNodesBusy: () => {} },
+      peers: { commandTime: (x: number) => x },
       clock: { now: () => 1_700_000_000_000 + now, monotonic: () => now },
       locks: this.locks,
       mayGrant: () => this.serves,

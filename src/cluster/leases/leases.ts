@@ -59,11 +59,6 @@ export const ASK_MS = 1000;
  * without isolation, so the simulator can't lower this limit.
  */
 export const MAX_GRANTS = 4096;
-/**
- * How long a node of 0.5.0 or older, which cannot report that it is busy, may be silent during a transaction with many
- * keys before it is suspected, in ms.
- */
-const OLD_NODE_BUSY_MS = 8000;
 /** How many keys of one lease a grantor reads from their replicas concurrently. */
 const READS_AT_ONCE = tunable('lease-reads', 256, 1);
 
@@ -97,7 +92,7 @@ interface Grant {
 export interface LeasesDeps {
   store: Store;
   self: string;
-  peers: Pick<Peers, 'commandTime' | 'assumeOldNodesBusy'>;
+  peers: Pick<Peers, 'commandTime'>;
   clock: Clock;
   locks: LockTable;
   /** Returns true if this node may grant leases in the partition: it serves, and coordinates it as a home replica. */
@@ -176,14 +171,9 @@ export class Leases {
     });
   }
 
-  /**
-   * Prepares for the next step of a transaction with many keys. Such a step keeps nodes busy, so old nodes that cannot
-   * signal this are allowed to be silent. The step also needs all its keys in memory, so unloading is suspended.
-   */
+  /** Suspends unloading for the next step of a transaction with many keys, which needs all of them in memory. */
   private allowForManyKeys({ extraMs }: Grant | LeaseRequest): void {
-    if (extraMs === 0) return;
-    this.deps.peers.assumeOldNodesBusy(OLD_NODE_BUSY_MS);
-    this.deps.store.keyCache.unloader.keepAll(extraMs);
+    if (extraMs > 0) this.deps.store.keyCache.unloader.keepAll(extraMs);
   }
 
   // ------------------------------------------------------------------ the grantor

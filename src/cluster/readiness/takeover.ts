@@ -5,8 +5,8 @@
  * coordinate its partitions if they can (`cluster/replication/routes`). Once it has caught up, and its peers find that
  * it responds as fast as the others, it takes over its partitions in steps. Each step waits until the node is in sync
  * with the partitions of the previous steps, so that few commands at a time need a quorum read. The node takes over all
- * partitions at once if there is no client load, or if a node of the cluster still runs 0.4.0. After a start, it
- * takes over none until it has built its search indexes, because only a partition's coordinator searches it.
+ * partitions at once if there is no client load. After a start, it takes over none until it has built its search
+ * indexes, because only a partition's coordinator searches it.
  *
  * A warming node announces its progress as one number, `upTo`, and coordinates only partitions below that number.
  * Nodes may briefly disagree about it. `handover` hides that disagreement from clients.
@@ -214,10 +214,10 @@ export class Takeover {
     return this.cluster.rpc.call(peer, TELL_TAKEOVER, fill, HANDOVER_MS);
   }
 
-  /** True if this node is held or any node is under client load, and all nodes' releases support warming nodes. */
+  /** True if this node is held or any node is under client load. */
   private get needsGradualTakeover(): boolean {
-    const { keys, scheduler } = this.store;
-    if (!keys.areAllUpgraded || this.cluster.status.isAlone || breaks.takesOverAtOnce) return false;
+    const { scheduler } = this.store;
+    if (this.cluster.status.isAlone || breaks.takesOverAtOnce) return false;
     return this.isHeld || scheduler.isAsked || (this.isWarming && this.countResponses(HAS_CLIENTS) > 0);
   }
 
@@ -266,8 +266,8 @@ export class Takeover {
       const response = await rpc.call(peer, TELL_TAKEOVER, (request) => request.varint(upTo), ANNOUNCE_TIMEOUT_MS);
       this.responses.set(peer, response.u8());
     } catch (error) {
-      // A retry is useless after a refusal, which comes from a node of 0.4.0. It is also useless if the link is down,
-      // because the peer then forgets that this node is warming, and `onLinkUp` announces it again.
+      // A retry is useless after a refusal. It is also useless if the link is down, because the peer then forgets that
+      // this node is warming, and `onLinkUp` announces it again.
       if (error instanceof CallError && !error.isRefused && peer.link !== null) this.uninformedPeers.add(peer);
       this.responses.delete(peer);
     }

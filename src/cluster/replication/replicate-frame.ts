@@ -14,7 +14,6 @@ import {
   OP_SYNC,
   OP_WRITE,
   OP_WRITE_AFTER,
-  OP_WRITE_SAME_VALUE,
   OP_WRITE_UPON,
 } from '../bus/messages.ts';
 
@@ -42,7 +41,7 @@ export function writeForm(basisHash: number | null): number {
  */
 export function readBasis(kind: number, r: ByteReader, spare: Context | null = null): Basis {
   const plain = kind & OP_KIND;
-  if (plain === OP_WRITE_AFTER || plain === OP_WRITE_SAME_VALUE || plain === OP_COMPARE) return r.u53();
+  if (plain === OP_WRITE_AFTER || plain === OP_COMPARE) return r.u53();
   return plain === OP_WRITE_UPON || plain === OP_BASE ? Context.decode(r, spare) : SAID_BY_RECORD;
 }
 

@@ -4,17 +4,13 @@
  */
 import { ReplyError } from '../../base/errors.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
-import type { Untold } from '../../services/metadata/settings-exchange.ts';
 import { whoIs } from './client-line.ts';
 import type { CommandContext } from './command.ts';
 
-function refusalOf({ silent, old }: Untold, isGuard: boolean, isMember: boolean): string | null {
-  if (!isGuard) return null;
-  if (old.length > 0)
-    return `ERR set, but not at ${old.join(' and ')}: an older release runs there, so set it there too`;
-  if (silent.length === 0) return null;
+function refusalOf(untold: readonly string[], isGuard: boolean, isMember: boolean): string | null {
+  if (!isGuard || untold.length === 0) return null;
   const when = isMember ? 'as soon as that node answers' : 'when this node is a member';
-  return `ERR set, but not at ${silent.join(' and ')}: the change is sent there ${when}`;
+  return `ERR set, but not at ${untold.join(' and ')}: the change is sent there ${when}`;
 }
 
 /**

@@ -252,7 +252,7 @@ export class Editor {
     const { keys, db } = this.c;
     const unique = () => uniqueId(keys.actor, change.drawTimestamp());
     if (!isCreation) return unique();
-    if (keys.isSoleMember || !keys.areAllOnVersion8) return isShared ? sharedId(field, text) : unique();
+    if (keys.isSoleMember) return isShared ? sharedId(field, text) : unique();
     // Nodes that have seen the same writes choose the same id, so they fill one container and create no twins. A
     // deletion or a flush changes the id.
     const origin = isShared ? `${db.floor} ${change.contextOrTombstone()?.hash() ?? 0}` : unique();

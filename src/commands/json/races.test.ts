@@ -159,14 +159,15 @@ test('an item that is added to a deleted cart does not show up in a new one, eve
     });
 });
 
-test('containers are not joinable while a node of 0.5.0 is there, and keep that meaning afterwards', async () => {
+test('containers with the ids that 0.5.0 gave them are not joinable', async () => {
   const time = new VirtualTime();
   const [a, b] = [await Side.open(1, time), await Side.open(2, time)];
   for (const [i, side] of [a, b].entries()) {
-    side.store.keys.areAllOnVersion8 = false;
+    // A sole member chooses its ids as 0.5.0 did.
+    side.store.keys.isSoleMember = true;
     side.run(`JSON.SET k $ {"made":${i},"items":[]} NX`);
     side.run(`JSON.ARRAPPEND k $.items ${i}`);
-    side.store.keys.areAllOnVersion8 = true;
+    side.store.keys.isSoleMember = false;
     await time.advance(5);
   }
   a.join('k', b.state('k'));

@@ -54,7 +54,7 @@ export interface Called {
 
 /**
  * The rights follow the script's name. The names of commands are written as a last selector that allows nothing:
- * version 6 of the bus has no other place for them.
+ * a forwarded command has no other place for them.
  */
 const NAMES_BEGIN = ',["resetkeys","~';
 const NAMES_END = '"]]';

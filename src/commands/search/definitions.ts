@@ -8,7 +8,6 @@ import type { Server } from '../../services/context.ts';
 import { bytesOfEntry, indexId, nameOfId } from '../../services/metadata/index-definitions.ts';
 import { subjectOf } from '../../services/metadata/repeated-changes.ts';
 import type { Access, Question } from '../../services/search/messages.ts';
-import { NEEDS_UPGRADE, OLD_RELEASE } from '../../services/search/scatter.ts';
 import { WRITE } from '../../session/acl-rules.ts';
 import type { Database } from '../../store/keyspace/database.ts';
 import { informed, replyInformed } from '../core/barrier-replies.ts';
@@ -74,11 +73,6 @@ function change(c: CommandContext, decide: () => [id: string, value: Definition 
   });
 }
 
-/** Throws unless every node of every site can read the definitions that 0.6.0 has introduced. */
-function mustBeUpgraded({ keys }: Server): void {
-  if (!keys.areAllOnVersion8) throw NEEDS_UPGRADE;
-}
-
 export function create(c: CommandContext): void {
   const { server } = c;
   const { indexes } = server.searches;
@@ -91,12 +85,10 @@ export function create(c: CommandContext): void {
     });
     return;
   }
-  const { language, filter } = parseSchema(args);
+  const { language } = parseSchema(args);
   if (language !== null) checkLanguage(language);
   change(c, () => {
     if (indexes.resolve(id) !== null) throw EXISTS;
-    if (!server.keys.areAllUpgraded) throw OLD_RELEASE;
-    if (filter !== null) mustBeUpgraded(server);
     if (indexes.size >= MAX_INDEXES) throw new ReplyError(`ERR there can be at most ${MAX_INDEXES} indexes`);
     return [id, args];
   });
@@ -117,7 +109,6 @@ export function alter(c: CommandContext): void {
     if (definition.filter(Array.isArray).join().length > MAX_DEFINITION_BYTES)
       throw new ReplyError(`ERR the fields that are added to an index may have ${MAX_DEFINITION_BYTES} bytes in all`);
     parseSchema(definition);
-    mustBeUpgraded(server);
     return [id, definition];
   });
 }
@@ -134,7 +125,6 @@ function setAlias(c: CommandContext, mayExist: boolean): void {
     if (present !== null && !mayExist) throw ALIAS_EXISTS;
     if (!indexes.aliases.has(id) && indexes.aliases.size >= MAX_ALIASES)
       throw new ReplyError(`ERR there can be at most ${MAX_ALIASES} aliases`);
-    mustBeUpgraded(server);
     return [id, name];
   });
 }
@@ -165,8 +155,7 @@ export function list(c: CommandContext): void {
 /** Deletes the keys of an index, also those that are too large for it. Deletes none unless the user may delete all. */
 async function deleteDocuments(server: Server, db: Database, id: string, access: Access | null): Promise<void> {
   const { searches, keys } = server;
-  // A node of 0.5.0 does not list the keys that are too large, so it must fail on them.
-  const all = { id, access, countsFailures: keys.areAllOnVersion8, listsTooLarge: true };
+  const all = { id, access, countsFailures: true, listsTooLarge: true };
   const forbidden =
     access && (await searches.search({ ...all, args: COUNT_ALL, access: { ...access, isInverted: true } }));
   if (forbidden?.total) throw new ReplyError('NOPERM No permissions to access a key');

@@ -12,8 +12,8 @@
  * - A *step* holds the sum of one run, which is the item's value if the step has no siblings. A step with siblings also
  *   keeps the result that its command returned. That result is the value while the siblings stay the same, because
  *   floats are rounded after each increment.
- * - A *result* entry copies the base and all runs. It is written while the cluster has a node of version 0.4.0, and for
- *   the counts of streams.
+ * - A *result* entry copies the base and all runs. It is written for the counts of streams. Releases before 0.7.0
+ *   also write it for other items, while their cluster has a node of 0.4.0.
  *
  * In a sorted set the values are scores, which are stored in `num` and added as doubles.
  *

@@ -6,9 +6,7 @@ import { ReplyError } from '../../base/errors.ts';
 const SHOWN_BYTES = 64;
 
 export const shown = (text: string) => text.slice(0, SHOWN_BYTES).replace(/[\r\n]/g, ' ');
-const NOT_BUILT = "is not built into Gramme's search";
-export const notBuilt = (what: string) => new ReplyError(`ERR ${what} ${NOT_BUILT}`);
-export const isNotBuilt = ({ message }: ReplyError) => message.endsWith(NOT_BUILT);
+export const notBuilt = (what: string) => new ReplyError(`ERR ${what} is not built into Gramme's search`);
 /** Redis's error for a word that it does not know either. `notBuilt` is only for names that Redis has. */
 export const unknownArgument = (word: string) => new ReplyError(`Unknown argument \`${shown(word)}\``);
 export const badValue = (what: string, value: string) => new ReplyError(`ERR bad value for ${what}: '${shown(value)}'`);

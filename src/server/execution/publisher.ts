@@ -7,7 +7,6 @@
  * (`services/pubsub/message-order`).
  */
 import { breaks } from '../../base/planted-bugs.ts';
-import { MARKS_VERSION } from '../../cluster/bus/handshake.ts';
 import type { Published } from '../../cluster/consensus/protocol.ts';
 import type { Server } from '../../services/context.ts';
 import { BEGIN, END, type Mark, NO_CONNECTION } from '../../services/pubsub/pubsub.ts';
@@ -62,8 +61,7 @@ export class Publisher {
     const { client, effects, server } = this.command;
     if (!this.hasPublished || changes === null || effects === null || this.listeners.size === 0) return null;
     const origin = isInternal(client) ? client.originPeer : null;
-    const passesMarkers =
-      origin === null ? connectionOf(client) !== NO_CONNECTION : (origin.link?.version ?? 0) >= MARKS_VERSION;
+    const passesMarkers = origin === null ? connectionOf(client) !== NO_CONNECTION : origin.link !== null;
     if (!passesMarkers) return null;
     const name = server.channels.announcer!.announce(
       changes,

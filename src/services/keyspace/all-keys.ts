@@ -455,7 +455,7 @@ export class AllKeys {
     return Math.max(0, db.keysByPartition.reduce((sum, n, p) => sum + (wanted(p) ? n : 0), 0) - overdue);
   }
 
-  /** Sums the counts of the assigned nodes. Resolves with null if a node cannot count by partition, as in 0.4.0. */
+  /** Sums the counts of the assigned nodes. Resolves with null if a node has not counted by partition yet. */
   private async countShares(db: Database, portion: Portion | null): Promise<number | null> {
     if (portion?.division === null) return this.countHere(db, portion.has);
     const counts = await this.askShares(0, portion, (peer, asked, timeoutMs) => {
@@ -464,10 +464,7 @@ export class AllKeys {
         asked.write(w);
         w.u8(db.index);
       };
-      return this.cluster!.rpc.call(peer, ASK_COUNT_OF, fill, timeoutMs).then(
-        (r) => (r.done ? null : r.varint()),
-        (error: CallError) => (error.isUnknown ? null : Promise.reject(error)),
-      );
+      return this.cluster!.rpc.call(peer, ASK_COUNT_OF, fill, timeoutMs).then((r) => (r.done ? null : r.varint()));
     });
     return counts.reduce((sum, n) => (sum === null || n === null ? null : sum + n), 0);
   }

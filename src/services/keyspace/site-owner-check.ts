@@ -11,7 +11,7 @@ import { siteNameOf } from '../../sites/site-list.ts';
 import type { Sites } from '../../sites/sites.ts';
 
 export class SiteOwnerCheck {
-  /** The `site-owner` value that each remote node has sent. A node of 0.4.0 sends none. */
+  /** The `site-owner` value that each remote node has sent. */
   private readonly told = new WeakMap<RemoteNode, string>();
   private readonly config: Config;
   private readonly sites: Sites;

@@ -60,7 +60,7 @@ interface Users {
 export interface SettingsDeps {
   config: Config;
   users: Users;
-  store: Pick<Store, 'engine' | 'identity' | 'keys'>;
+  store: Pick<Store, 'engine' | 'identity'>;
   clock: Clock;
   log: Log;
   /** Records each change that is made at this node. */
@@ -298,7 +298,7 @@ export class Settings {
     const changes: Entries = new Map();
     for (const name of names) {
       const change = this.changeOf(name, this.valueInUse(name), `${by}, at ${this.nodeLabel}`);
-      const needsHistory = !isDirective(name) && change.value !== null && this.deps.store.keys.areAllOnVersion8;
+      const needsHistory = !isDirective(name) && change.value !== null;
       const entry = needsHistory ? withHistory(change, this.previousUser(name, change, by), words) : change;
       this.put(name, entry);
       changes.set(name, entry);

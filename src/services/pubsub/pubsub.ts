@@ -356,7 +356,7 @@ export class Channels {
     if (kind > END) return;
     const channel = r.str();
     const message = r.str();
-    this.receive(peer.id, r.done ? NO_CONNECTION : r.varint(), kind, channel, message);
+    this.receive(peer.id, r.varint(), kind, channel, message);
   }
 
   /** Publishes a message that a command of a local connection produced while it ran on another node. */

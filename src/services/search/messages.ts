@@ -20,7 +20,8 @@ export interface Question {
   readonly id: string;
   /**
    * The command: `FT.SEARCH`, `FT.AGGREGATE` or `FT.TAGVALS`. A question without a task is a search in the manner of
-   * 0.5.0, which neither stems nor ranks, and whose answer has no scores and no parts.
+   * 0.5.0, which neither stems nor ranks, and whose answer has no scores and no parts. Only a node of 0.6.0 sends
+   * one, while it has a link to a node of 0.5.0.
    */
   readonly task?: 'search' | 'aggregate' | 'tags';
   /** The arguments of the command after the index's name. */

@@ -5,13 +5,11 @@
  */
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { EXPELLED, longReply, ReplyError } from '../../base/errors.ts';
-import { SEARCH_TASKS_VERSION } from '../../cluster/bus/handshake.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
-import { ASK_SEARCH, type CallError } from '../../cluster/bus/rpc.ts';
+import { ASK_SEARCH } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Config } from '../../config/config.ts';
 import { withAllowance } from '../../search/core/allowance.ts';
-import { isNotBuilt } from '../../search/core/arguments.ts';
 import { bytesOf } from '../../search/core/values.ts';
 import { BUILDING, type Indexer } from '../../search/index/indexer.ts';
 import type { Definitions } from '../metadata/index-definitions.ts';
@@ -47,12 +45,9 @@ const REST_MS = 50;
 const INCOMPLETE = new ReplyError(
   'TRYAGAIN nodes are unreachable or catching up, so the search might not find all keys',
 );
-export const OLD_RELEASE = new ReplyError('ERR search needs every node to run release 0.5.0 or later');
-export const NEEDS_UPGRADE = new ReplyError('ERR this part of search needs every node to run release 0.6.0 or later');
 
 /** Compares errors by their messages, because an error from another node is a different object. */
 const is = (error: unknown, known: ReplyError) => error instanceof ReplyError && error.message === known.message;
-const isOld = ({ link }: Peer) => link !== null && link.version < SEARCH_TASKS_VERSION;
 const speaks = ({ link }: Peer, version: number) => link === null || link.version >= version;
 
 interface Deps extends AnswersDeps {
@@ -76,11 +71,6 @@ export class Scatter {
     this.indexes = indexes;
     this.answers = answers;
     cluster?.rpc.on(ASK_SEARCH, (peer, r, w) => this.onQuestion(peer, r, w));
-  }
-
-  /** True if a peer runs 0.5.0, and so knows only questions without a task. */
-  get hasOldPeer(): boolean {
-    return [...(this.cluster?.peers.byId.values() ?? [])].some(isOld);
   }
 
   /** Returns true if no link to a peer has a lower bus version. */
@@ -141,19 +131,18 @@ export class Scatter {
   }
 
   private async ask(peer: Peer, question: Question, { timeoutMs, allowance }: Job, share: Buffer): Promise<Answer> {
-    // The peer may have connected since the task was chosen.
-    if (isOld(peer) && question.task !== undefined) throw INCOMPLETE;
+    // The peer may have connected since the rules were chosen.
     if (!speaks(peer, question.rules ?? 0)) throw INCOMPLETE;
     const fill = (w: ByteWriter) => {
       w.str(share.latin1Slice());
       writeEntries(w, new Map([[question.id, this.definitions.map.entries.get(question.id)!]]));
       writeQuestion(w, question);
     };
-    const call = this.cluster!.rpc.call(peer, ASK_SEARCH, fill, timeoutMs + ANSWER_MS).catch((error: CallError) => {
-      throw error.isUnknown ? OLD_RELEASE : INCOMPLETE;
+    const call = this.cluster!.rpc.call(peer, ASK_SEARCH, fill, timeoutMs + ANSWER_MS).catch(() => {
+      throw INCOMPLETE;
     });
     const outcome = readOutcome(await this.unless(call, REST_MS, () => (peer.isHealthy ? null : INCOMPLETE)), question);
-    if (outcome instanceof ReplyError) throw isOld(peer) && isNotBuilt(outcome) ? NEEDS_UPGRADE : outcome;
+    if (outcome instanceof ReplyError) throw outcome;
     // The parts of an aggregation are rows, which have a budget of their own.
     const hasRows = question.task === 'aggregate' && !question.countsTerms;
     allowance.take(bytesOfHits(outcome.hits) + (hasRows ? 0 : bytesOf(outcome.parts)));

@@ -1,8 +1,7 @@
 // @isolation simulated
 /** Search in a cluster and in sites: under faults its answer is complete or an error, and definitions reach everybody. */
 import assert from 'node:assert/strict';
-import { MIN_BUS_VERSION } from '../../cluster/bus/handshake.ts';
-import type { ClusterOptions, Machine, SimCluster } from '../../sim/cluster.ts';
+import type { Machine, SimCluster } from '../../sim/cluster.ts';
 import { longTest, seeds, test } from '../../sim/effort.ts';
 import { playSearch, SearchClient } from '../../sim/scenarios/search-client.ts';
 import { SiteScene } from '../../sim/site-scene.ts';
@@ -126,13 +125,6 @@ longTest('a write that is taken back is never found', () =>
     await c.finds('@t:{a}', 'g:1 g:2');
   }),
 );
-
-longTest('no index is made while a member runs 0.4.0', () => {
-  const tamper: ClusterOptions['tamper'] = (ports, { index }) => {
-    if (index === 2) ports.busVersions = [MIN_BUS_VERSION, MIN_BUS_VERSION];
-  };
-  return playSearch({ nodes: 3, tamper }, (c) => c.fails(CREATE, /every node to run release/));
-});
 
 test('a search is answered although only one node wants a single coordinator', () => {
   const cluster = { nodes: 3, settings: [['cluster-coordinators', 'each']] };

@@ -25,7 +25,7 @@ import { Answers, type AnswersDeps, type Job } from './answers.ts';
 import { Cursors, type Table } from './cursors.ts';
 import { Indexes } from './indexes.ts';
 import { type Answer, bytesOfQuestion, lengthOf, type Question } from './messages.ts';
-import { NEEDS_UPGRADE, Scatter } from './scatter.ts';
+import { Scatter } from './scatter.ts';
 
 /** From this offset on, the keys of a page are found first, so that the hits before the page are not read. */
 const FAR_OFFSET = tunable('search-far-offset', 64, 1);
@@ -90,7 +90,7 @@ export class Searches {
 
   search(asked: Question): Promise<Result> {
     return this.withIndexer(asked, async (indexer, allowance) => {
-      const task = this.scatter.hasOldPeer ? undefined : 'search';
+      const task = 'search';
       const first = this.answers.parse({ ...asked, task }, indexer.schema, allowance) as Job & { task: 'search' };
       const question = await this.withCounts(indexer, { ...asked, task }, first);
       const { hasContent, offset, count } = first.search;
@@ -113,7 +113,6 @@ export class Searches {
       const question: Question = { ...asked, task: 'aggregate', rules };
       const job = this.answers.parse(question, indexer.schema, allowance) as Job & { task: 'aggregate' };
       const plan = job.search;
-      if (this.scatter.hasOldPeer) throw NEEDS_UPGRADE;
       const arrived = new Allowance(this.answers.rowMemory);
       try {
         const counted = await this.withCounts(indexer, question, job);
@@ -137,7 +136,6 @@ export class Searches {
     return this.withIndexer(asked, async (indexer, allowance) => {
       const question: Question = { ...asked, task: 'tags' };
       const job = this.answers.parse(question, indexer.schema, allowance);
-      if (this.scatter.hasOldPeer) throw NEEDS_UPGRADE;
       const answers = await this.scatter.gather(indexer, question, job);
       return new QueryPace(this.indexes, indexer, job.timeoutMs).run(sortedTags(answers));
     });
@@ -165,7 +163,7 @@ export class Searches {
    */
   private async withCounts(indexer: Indexer, question: Question, job: Job): Promise<Question> {
     const needsCounts = job.task !== 'tags' && job.search.scorer !== null && !job.search.words.isEmpty;
-    if (!needsCounts || question.task === undefined || this.scatter.isAlone) return question;
+    if (!needsCounts || this.scatter.isAlone) return question;
     const answers = await this.scatter.gather(indexer, { ...question, countsTerms: true }, job);
     const counts = answers.flatMap(({ parts }) => (parts.length === 0 ? [] : [parts as Counts]));
     return { ...question, counts: addCounts(counts) };

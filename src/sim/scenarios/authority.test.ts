@@ -66,15 +66,6 @@ const MESSAGES: Record<string, Message> = {
     write: (w) => writeEntries(w, new Map([['lfu-log-factor', { value: '7', timestamp: 1, by: '' }]])),
     hasEffect: ({ target }) => target.server!.config.get('lfu-log-factor') === '7',
   },
-  DIRECTIVES: {
-    kind: m.CALL,
-    question: rpc.TELL_DIRECTIVES,
-    write(w) {
-      w.varint(1);
-      for (const text of ['maxmemory-policy', 'allkeys-lru']) w.str(text);
-    },
-    hasEffect: ({ target }) => target.server!.config.get('maxmemory-policy') !== 'noeviction',
-  },
   LEAVE: {
     kind: m.CALL,
     question: rpc.ASK_LEAVE,

@@ -2,7 +2,6 @@
 /** Peers wait for a node that is busy, up to a limit, and notice as quickly as ever when it falls silent. */
 import assert from 'node:assert/strict';
 import { BUSY_MARGIN_MS, SCRIPT_OVERRUN_MS } from '../../base/limits.ts';
-import { BUSY_VERSION, MIN_BUS_VERSION } from '../../cluster/bus/handshake.ts';
 import { problemsOf } from '../checkers/verdict.ts';
 import type { ClusterOptions, Machine } from '../cluster.ts';
 import { longTest, scaledTest, seeds, test } from '../effort.ts';
@@ -205,24 +204,6 @@ longTest('DYNAMO LINKS CUT also cuts the beacon, at whichever end it is given', 
       await work;
     });
   }
-});
-
-longTest('a node of an older release gets no signals, and fails over as it always has', async () => {
-  const s = new Busy({
-    tamper: (ports, { index }) => {
-      if (index === 2) ports.busVersions = [MIN_BUS_VERSION, BUSY_VERSION - 1];
-    },
-  });
-  await s.run('k', async () => {
-    const [busy, current, old] = s.cluster.machines;
-    const { refused } = s.parts(old).bus.stats;
-    const work = s.block(busy, 2000);
-    await s.sleep(1000);
-    assert.deepEqual([s.trusts(current, busy), s.trusts(old, busy)], [true, false]);
-    await work;
-    assert.equal((await s.send(old, 'INCR', 'k')).text, '1');
-    assert.equal(s.parts(old).bus.stats.refused, refused);
-  });
 });
 
 longTest('a busy node whose signals were lost does not rely on what it had before', async () => {

@@ -6,7 +6,6 @@
 
 import assert from 'node:assert/strict';
 import type { Break } from '../../base/planted-bugs.ts';
-import { MIN_BUS_VERSION, RECEIPTS_VERSION } from '../../cluster/bus/handshake.ts';
 import { ANSWER_MS, STALLED_MS } from '../../cluster/consensus/deps.ts';
 import { ANNOUNCEMENT_MS } from '../../cluster/consensus/group.ts';
 import { MAX_RECEIPT_BYTES } from '../../cluster/consensus/requests.ts';
@@ -76,12 +75,9 @@ class Failover extends GroupScene {
     for (const { disk } of this.machines) disk.times = { ...FAST_DISK, sync: { min: ms, mean: ms } };
   }
 
-  /** From now on the node speaks the bus protocol of the release before receipts. The coordinator keeps its ballot. */
-  async downgrade(machine: Machine): Promise<void> {
-    Object.assign(machine.server!.routing!.cluster.bus.setup, { versions: [MIN_BUS_VERSION, RECEIPTS_VERSION - 1] });
-    this.keepCoordinator();
-    for (const { host } of this.machines) this.network.reset(host, machine.host);
-    await this.time.sleep(2 * ANNOUNCEMENT_MS);
+  /** From now on the node announces itself as a coordinator of 0.6.0 does that knows of a voter without receipts. */
+  announceWithoutReceipts(machine: Machine): void {
+    Object.defineProperty(this.groupAt(machine), 'decidedToAnnounce', { value: undefined });
   }
 
   /** Keeps the coordinator from stepping aside when one of its links breaks. */
@@ -327,9 +323,8 @@ longTest('a write that changed nothing does not run again behind a later write o
 
 longTest('nothing is repeated while a voter keeps no receipts', () =>
   assertNeeds('repeatsBesideOldVoter', /'2' !== '1'/, async (s) => {
-    // The coordinator does not tell of the older voter, so the first sending has a request.
-    Object.assign(s.groupAt(s.coordinator), { queueAnnouncement() {} });
-    await s.downgrade(s.third);
+    // Only the next coordinator tells of such a voter, so the first sending has a request.
+    for (const machine of [s.sender, s.third]) s.announceWithoutReceipts(machine);
     assert.notEqual(s.groupAt(s.sender).position, null);
     s.loseReplies();
     const replies = s.send(INCREMENT);
@@ -342,7 +337,8 @@ longTest('nothing is repeated while a voter keeps no receipts', () =>
 
 longTest('commands get no request while the coordinator knows of a voter that keeps no receipts', () =>
   Failover.run(async (s) => {
-    await s.downgrade(s.third);
+    s.announceWithoutReceipts(s.coordinator);
+    await s.time.sleep(2 * ANNOUNCEMENT_MS);
     assert.equal(s.groupAt(s.sender).position, null);
     for (const [i, at] of s.machines.entries()) assert.equal(await s.call(at, 'INCR', 'balance:n'), i + 1);
   }),

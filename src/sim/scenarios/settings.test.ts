@@ -3,10 +3,8 @@
 import assert from 'node:assert/strict';
 import { Operator } from '../../../compat-tests/harness/simulated-operator.ts';
 import { listOf } from '../../cli/client/node-options.ts';
-import { CONCURRENT_FORMS_VERSION, MIN_BUS_VERSION } from '../../cluster/bus/handshake.ts';
 import type { Machine } from '../cluster.ts';
 import { longTest, seeds, test } from '../effort.ts';
-import { Scene } from '../scene.ts';
 import { SeededRandom } from '../world/random.ts';
 
 const BOB = ['user', 'bob', 'on', '>secret', '+@all', '~*'];
@@ -156,40 +154,6 @@ test('a change at an isolated node undoes no deletion, no removal of a password 
 
     await o.say(c, ...users.map((user) => `ACL SETUSER ${user} on >leaked`));
     await expectLogins(true, true, true, true);
-  });
-});
-
-longTest('users have no histories while a member speaks an older version of the bus, even if it is down', async () => {
-  let isUpgraded = false;
-  const s = new Scene({
-    seed: 1,
-    nodes: 3,
-    partitions: 4,
-    appendfsync: 'everysec',
-    tamper: (ports, { index }) => {
-      if (index === 2 && !isUpgraded) ports.busVersions = [MIN_BUS_VERSION, CONCURRENT_FORMS_VERSION - 1];
-    },
-  });
-  await s.play(async () => {
-    const { cluster } = s;
-    const [a, , old] = cluster.machines;
-    const getsHistory = async () => {
-      await cluster.client().call(a.address, ['ACL', 'SETUSER', 'bob', 'off'], 8000);
-      return a.server!.sharedSettings!.settings.all.get('user bob')!.history !== undefined;
-    };
-    const restartWithoutOld = async () => {
-      for (const m of [old, a]) await cluster.stop(m);
-      await cluster.start(a);
-    };
-    assert.equal(await getsHistory(), false);
-    await restartWithoutOld();
-    assert.equal(await getsHistory(), false);
-    isUpgraded = true;
-    await cluster.start(old);
-    await s.until('the upgraded node is linked', () => s.trusts(a, old));
-    await restartWithoutOld();
-    assert.equal(await getsHistory(), true);
-    await cluster.start(old);
   });
 });
 

@@ -101,15 +101,6 @@ export class Keyspace {
    * context intervals across restarts, and drop causal metadata that only other replicas would need.
    */
   isSoleMember = true;
-  /** True if every member of every site can read the kinds of entries of storage schema 6 (`cluster/releases`). */
-  areAllUpgraded = true;
-  /**
-   * True if some node may be unable to read storage schema 6. This is the negation of `areAllUpgraded`, except that a
-   * node that joins an upgraded cluster is assumed to be upgraded until its link reports its version.
-   */
-  mayHaveOldNodes = false;
-  /** True if every member of every site can read the data formats of bus version 8 (`cluster/releases`). */
-  areAllOnVersion8 = true;
   /**
    * This node's own timestamps up to this value belong to an earlier chain of writes, such as that of the process
    * before a restart. In a cluster, new writes do not extend their context intervals (see `canFollow`).
@@ -538,10 +529,10 @@ export class Keyspace {
 
   /**
    * True if commands write only their change, such as an increment, so that it merges with concurrent writes. False if
-   * they write the resulting value, as on a single node or while some node is not upgraded.
+   * they write the resulting value, as on a single node.
    */
   get writesChanges(): boolean {
-    return !this.isSoleMember && this.areAllUpgraded;
+    return !this.isSoleMember;
   }
 
   /**

@@ -49,16 +49,7 @@ import {
   withTextBase,
 } from '../../crdt/core/item-counter.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
-import {
-  COUNTING_TYPES,
-  DEADLINE,
-  eventClassOf,
-  HASH,
-  ITEM_KINDS,
-  isModuleType,
-  LIST,
-  NONE,
-} from '../../crdt/core/kinds.ts';
+import { COUNTING_TYPES, DEADLINE, eventClassOf, HASH, ITEM_KINDS, LIST, NONE } from '../../crdt/core/kinds.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import { LEAVES_AT_HAND, LEAVES_ON_DEMAND } from '../keyspace/command-scope.ts';
 import type { Database, KeyPlace } from '../keyspace/database.ts';
@@ -68,7 +59,7 @@ import { NEEDS_OBJECT, NOT_PACKED, type RecordAddress } from '../memory/slab.ts'
 import { ITEM_BYTES, RAW, type StoredKey } from '../memory/stored-key.ts';
 import type { ItemIncrement } from '../memory/undo-log.ts';
 import { ArgvItems, FieldItems } from './changed-items.ts';
-import { checkTypeIsKnown, overwriteWithItems, refOf, strangersIn } from './collections.ts';
+import { overwriteWithItems, refOf, strangersIn } from './collections.ts';
 import { FieldDeadlineChanges } from './field-deadline-changes.ts';
 import { exceedsShare, GROWING_SHARE, isUsedWhole } from './key-size-limit.ts';
 import { entriesBesideOrphans } from './orphans.ts';
@@ -146,7 +137,6 @@ export class CollectionChange implements KeyPlace {
    * @param anew If true, the collection replaces whatever the key holds, including its expiry time.
    */
   constructor(keys: WritableKeyspace, db: Database, argv: Arguments, i: number, type: number, anew = false) {
-    checkTypeIsKnown(keys, type);
     const { packed } = keys;
     const found = packed.find(db.index, argv.buf, argv.offsets[2 * i], argv.offsets[2 * i + 1]);
     this.keys = keys;
@@ -475,8 +465,7 @@ export class CollectionChange implements KeyPlace {
 
   /** True if an increment of an item is stored as a step: a per-actor sum that merges with concurrent increments. */
   private get hasSteps(): boolean {
-    const { keys, type } = this;
-    return COUNTING_TYPES.includes(type) && (isModuleType(type) ? !keys.isSoleMember : keys.writesChanges);
+    return COUNTING_TYPES.includes(this.type) && this.keys.writesChanges;
   }
 
   private get writer(): Writer {

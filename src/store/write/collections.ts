@@ -3,7 +3,7 @@
  * its expiry time, which the code calls its *deadline*. Changes to single items go through `collection-change.ts`.
  */
 
-import { ReplyError, WRONG_TYPE } from '../../base/errors.ts';
+import { WRONG_TYPE } from '../../base/errors.ts';
 import { COPY_AT_ONCE, COPY_PASSES, EXPIRE_ROUND_FIELDS } from '../../base/limits.ts';
 import { Context } from '../../causality/context.ts';
 import { SlicedCopy } from '../../crdt/batch/copy.ts';
@@ -25,7 +25,7 @@ import {
   withoutIncrement,
 } from '../../crdt/core/item-counter.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
-import { FIELD_DEADLINE, HASH, ITEM_KINDS, ITEM_RECORDS, isModuleType, RECORD } from '../../crdt/core/kinds.ts';
+import { FIELD_DEADLINE, HASH, ITEM_KINDS, ITEM_RECORDS, RECORD } from '../../crdt/core/kinds.ts';
 import { askedDeadline } from '../../crdt/state/key-deadline.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import type { Database } from '../keyspace/database.ts';
@@ -239,18 +239,6 @@ export function undoItemIncrement(
   return true;
 }
 
-const OLD_NODES = new ReplyError(
-  'ERR JSON and Bloom filters need 0.5.0 or later on every node of every site; see gramme status',
-);
-
-/**
- * Throws if `type` is JSON or a Bloom filter and some node may run a release before 0.5.0. Such a node would treat the
- * key as deleted.
- */
-export function checkTypeIsKnown(keys: WritableKeyspace, type: number): void {
-  if (isModuleType(type) && keys.mayHaveOldNodes) throw OLD_NODES;
-}
-
 /** A complete new value for a collection. */
 export interface CollectionValue {
   type: number;
@@ -270,7 +258,6 @@ export function replaceCollection(
   to: number,
 ): void {
   const { type, deadline, large, items, fieldDeadlines = [] } = whole;
-  checkTypeIsKnown(keys, type);
   const adds =
     items instanceof BulkItems ? items : items.map(({ field, data, num }) => ({ field, data, num, aux: '' }));
   overwriteWithItems(keys, db, o, [makeHead(type, deadline, large)], adds, to);

@@ -217,7 +217,7 @@ test('a score keeps the sign of zero, whatever siblings its member has', async (
       }
 });
 
-test('while a node of the last release is there, nothing is written that it would misread', async () => {
+test('counters and strings in the formats of 0.4.0 are read and continued', async () => {
   const time = new VirtualTime();
   const sides = [await Side.open(1, time), await Side.open(2, time)];
   const run = (i: number, line: string) => {
@@ -225,7 +225,11 @@ test('while a node of the last release is there, nothing is written that it woul
     for (const m of sides[i].made.splice(0)) sides[1 - i].receive(m);
     return reply;
   };
-  for (const { store } of sides) store.keys.areAllUpgraded = false;
+  // Like 0.4.0, a node that does not write changes writes the resulting values.
+  const setWritesChanges = (value: boolean) => {
+    for (const { store } of sides) Object.defineProperty(store.keys, 'writesChanges', { value, configurable: true });
+  };
+  setWritesChanges(false);
   for (const line of ['HSET k f 10', 'HINCRBY k f 5', 'HINCRBY k g 1', 'SETBIT b 1 1', 'INCR c', 'EXPIRE c 99'])
     run(0, line);
   for (const line of ['HDEL k g', 'SETBIT b 2 1', 'DEL c']) run(1, line);
@@ -244,7 +248,7 @@ test('while a node of the last release is there, nothing is written that it woul
     [false, 19],
     [true, 21],
   ] as const) {
-    for (const { store } of sides) store.keys.areAllUpgraded = isUpgraded;
+    setWritesChanges(isUpgraded);
     await time.advance(1);
     assert.deepEqual([run(0, 'HINCRBY k f 1'), run(1, 'HINCRBY k f 1')], [sum - 1, sum]);
     run(0, `SETBIT b ${sum} 1`);

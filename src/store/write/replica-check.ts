@@ -15,13 +15,11 @@ import { intervalHash } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import type { Leaf } from '../../crdt/btree/leaf.ts';
 import type { KeyEvent } from '../../crdt/core/event.ts';
-import { REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import { leavesNeededBy } from '../../crdt/state/needed-leaves.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import { CompactRecord, eventOf, OVERWRITE, overwriteEvent, readRecord, stepEvent } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import type { StoredKey } from '../memory/stored-key.ts';
-import { COUNTER } from '../memory/stored-key.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
 export interface RecordKey {
@@ -78,10 +76,6 @@ export type DivergedWrite = { key: RecordKey; before: ReplicaDifference | null }
 /** The context that a key had at the coordinator before a write, or only the hash of that context. */
 export type Basis = Context | number;
 export const SAID_BY_RECORD = -1;
-
-export function hashOf(basis: Basis): number {
-  return typeof basis === 'number' ? basis : basis.hash();
-}
 
 /**
  * Applies the replicated record buf[start, end) and copies it into the journal, unless it is rejected. The key must be
@@ -254,37 +248,4 @@ function replayEvent(
   }
   keys.remoteEvents.replay(db, key, event);
   return diverged;
-}
-
-/**
- * Returns the value of a plain string without siblings or other entries, or null for any other key. The key must be in
- * memory.
- */
-function plainValueOf(keys: WritableKeyspace, { db, key, slot }: RecordKey): string | null {
-  const o = keys.shard(db, slot).peek(key);
-  if (o?.type !== STRING) return null;
-  if (o.state === null) return o.flags & COUNTER ? null : o.text();
-  return o.state.count === 1 ? (o.state.get(REGISTER)?.data ?? null) : null;
-}
-
-/**
- * Completes a record that a node of 0.4.0 has sent without the key's value, by appending this replica's value. Returns
- * null unless this replica's context has the hash `base`, which guarantees that the values are the same.
- */
-export function withValue(
-  keys: WritableKeyspace,
-  buf: Buffer,
-  start: number,
-  end: number,
-  base: number,
-): Buffer | null {
-  const place = keyOfRecord(keys, buf, start);
-  const name = bytesOfText(place.key);
-  if (keys.contextHashOf(place.db, name, 0, name.length, place.slot, false) !== base) return null;
-  const value = plainValueOf(keys, place);
-  if (value === null) return null;
-  const record = Buffer.allocUnsafe(end - start + value.length);
-  record.write(value, buf.copy(record, 0, start, end), 'latin1');
-  record.writeUInt32LE(record.length - 4, 0);
-  return record;
 }

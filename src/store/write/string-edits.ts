@@ -46,8 +46,8 @@ export class StringEdits {
 
   /**
    * Stores `edits` as one write to a string, creating the key if necessary. Returns null, with nothing changed, if the
-   * caller must write the resulting value instead. That is the case on a single node, in a cluster with nodes of 0.4.0,
-   * and for a counter, whose increments are applied after all edits.
+   * caller must write the resulting value instead. That is the case on a single node, and for a counter, whose
+   * increments are applied after all edits.
    */
   write(db: Database, key: string, slot: number, edits: readonly Edit[]): StoredKey | null {
     const { keys } = this;
