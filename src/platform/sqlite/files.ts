@@ -17,7 +17,7 @@ import { addChecksums } from './meta.ts';
 import { findBadFrame } from './wal-check.ts';
 
 /**
- * The schema that this release writes. Data of older schemas is read as it is (see docs/UPGRADING.md).
+ * The schema that this release writes. Data of older schemas is read as it is (see docs/reference/OLD-RELEASES.md).
  * - 2: a row holds a leaf of a collection instead of a single item.
  * - 3: long journal batches are in files beside the journal.
  * - 4: keys and named values have checksums.
