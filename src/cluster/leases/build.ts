@@ -3,9 +3,9 @@ import { ASK_LEASE, LEASE_GRANTED, PIN, PINNED, RECALL, RETURN } from '../bus/me
 import type { MessageHandlers } from '../events/message-handlers.ts';
 import type { Replication } from '../replication/build.ts';
 import type { RouteOptions } from '../replication/routes.ts';
-import type { LeasesDeps } from './leases.ts';
 import { Leases } from './leases.ts';
 import { LockTable } from './lock-table.ts';
+import type { LeasesDeps } from './protocol.ts';
 
 interface Deps extends Pick<LeasesDeps, 'store' | 'peers' | 'clock' | 'mayGrant' | 'isInSync' | 'flush' | 'wake'> {
   self: string;
@@ -30,11 +30,11 @@ export function buildLeases(
     },
     whenTaken: (peer, tell) => receiver.whenTaken(peer, tell),
   });
-  messages.on(ASK_LEASE, (peer, r) => leases.onLeaseRequest(peer, r));
-  messages.onAsync(LEASE_GRANTED, (peer, r) => leases.onGranted(peer, r));
-  messages.on(PIN, (peer, r) => leases.onPin(peer, r));
-  messages.on(PINNED, (peer, r) => leases.onPinned(peer, r));
-  messages.on(RETURN, (peer, r) => leases.onReturn(peer, r));
-  messages.on(RECALL, (peer, r) => leases.onRecall(peer, r));
+  messages.on(ASK_LEASE, (peer, r) => leases.grantor.onLeaseRequest(peer, r));
+  messages.onAsync(LEASE_GRANTED, (peer, r) => leases.holder.onGranted(peer, r));
+  messages.on(PIN, (peer, r) => leases.grantor.onPin(peer, r));
+  messages.on(PINNED, (peer, r) => leases.holder.onPinned(peer, r));
+  messages.on(RETURN, (peer, r) => leases.grantor.onReturn(peer, r));
+  messages.on(RECALL, (peer, r) => leases.holder.onRecall(peer, r));
   return { locks, leases };
 }

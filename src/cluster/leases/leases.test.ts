@@ -14,8 +14,9 @@ import type { Link } from '../bus/link.ts';
 import * as m from '../bus/messages.ts';
 import { Peer } from '../bus/peers.ts';
 import type { LeaseRequest } from './lease-request.ts';
-import { ASK_MS, COMMIT_MS, GRANT_MS, Leases, PINNED_MS } from './leases.ts';
+import { Leases } from './leases.ts';
 import { LockTable } from './lock-table.ts';
+import { ASK_MS, COMMIT_MS, GRANT_MS, PINNED_MS } from './protocol.ts';
 
 const DB = { index: 0 };
 const soon = () => new Promise<void>((resolve) => setImmediate(resolve));
@@ -122,7 +123,7 @@ class Node {
       grantedKeys.set(peer, [...(grantedKeys.get(peer) ?? []), place(key)]);
     }
     const asked: Asked = { fate: 'waits', transaction: null, unleased: [] };
-    this.leases.acquireKeys(
+    this.leases.holder.acquireKeys(
       {
         own: keys.filter(mine).map(place),
         grantedKeys,
@@ -181,12 +182,12 @@ function connect(from: Node, to: Node): void {
 
 function take(at: Node, peer: Peer, kind: number, r: ByteReader): void {
   const { leases } = at;
-  if (kind === m.ASK_LEASE) leases.onLeaseRequest(peer, r);
-  else if (kind === m.LEASE_GRANTED) leases.onGranted(peer, r);
-  else if (kind === m.PIN) leases.onPin(peer, r);
-  else if (kind === m.PINNED) leases.onPinned(peer, r);
-  else if (kind === m.RETURN) leases.onReturn(peer, r);
-  else leases.onRecall(peer, r);
+  if (kind === m.ASK_LEASE) leases.grantor.onLeaseRequest(peer, r);
+  else if (kind === m.LEASE_GRANTED) leases.holder.onGranted(peer, r);
+  else if (kind === m.PIN) leases.grantor.onPin(peer, r);
+  else if (kind === m.PINNED) leases.holder.onPinned(peer, r);
+  else if (kind === m.RETURN) leases.grantor.onReturn(peer, r);
+  else leases.holder.onRecall(peer, r);
 }
 
 function release(): void {
@@ -210,8 +211,8 @@ story('a single grantor pins the lease at once, and unlocks the key when the lea
   assert.equal(asked.fate, 'ready');
   assert.deepEqual(frames, ['ASK_LEASE a>b', 'LEASE_GRANTED b>a']);
   assert.deepEqual([isHeld(a, 'a1'), isHeld(b, 'b1')], [true, true]);
-  assert.equal(a.leases.mayRun(asked.transaction!), true);
-  a.leases.giveBack(asked.transaction!);
+  assert.equal(a.leases.holder.mayRun(asked.transaction!), true);
+  a.leases.holder.giveBack(asked.transaction!);
   await soon();
   nothingLeft();
   assert.deepEqual([b.leases.stats.given, a.leases.stats.taken], [1, 1]);
@@ -225,7 +226,7 @@ story('the encoding of a key passes to the lease holder, and back to the grantor
   await soon();
   assert.deepEqual([a.encodings.get('b1'), a.encodings.get('b2')], [1, 0]);
   a.encodings.set('b2', 2);
-  a.leases.giveBack(asked.transaction!);
+  a.leases.holder.giveBack(asked.transaction!);
   await soon();
   assert.deepEqual([b.encodings.get('b1'), b.encodings.get('b2')], [1, 2]);
 });
@@ -239,7 +240,7 @@ story('several grantors are sent PIN only after all have granted their leases', 
     frames.map((f) => f.split(' ')[0]),
     ['ASK_LEASE', 'ASK_LEASE', 'LEASE_GRANTED', 'LEASE_GRANTED', 'PIN', 'PIN', 'PINNED', 'PINNED'],
   );
-  a.leases.giveBack(asked.transaction!);
+  a.leases.holder.giveBack(asked.transaction!);
   await soon();
   nothingLeft();
 });
@@ -248,11 +249,11 @@ story('from the request to the return, a leased key must not be dropped as a str
   const [a] = [new Node('a'), new Node('b')];
   const asked = a.acquireKeys(['a1', 'b1']);
   // The key counts as leased at once, because the grantor may soon be told that this node has a copy.
-  assert.deepEqual([a.leases.holdsLease(place('b1')), a.leases.holdsLease(place('b2'))], [true, false]);
+  assert.deepEqual([a.leases.holder.holdsLease(place('b1')), a.leases.holder.holdsLease(place('b2'))], [true, false]);
   await soon();
-  assert.equal(a.leases.holdsLease(place('b1')), true);
-  a.leases.giveBack(asked.transaction!);
-  assert.equal(a.leases.holdsLease(place('b1')), false);
+  assert.equal(a.leases.holder.holdsLease(place('b1')), true);
+  a.leases.holder.giveBack(asked.transaction!);
+  assert.equal(a.leases.holder.holdsLease(place('b1')), false);
 });
 
 story(
@@ -301,9 +302,9 @@ story('a pinned lease lasts longer, and its holder may no longer run by the time
   const asked = a.acquireKeys(['b1']);
   await soon();
   now += COMMIT_MS;
-  assert.equal(a.leases.mayRun(asked.transaction!), true);
+  assert.equal(a.leases.holder.mayRun(asked.transaction!), true);
   now++;
-  assert.equal(a.leases.mayRun(asked.transaction!), false);
+  assert.equal(a.leases.holder.mayRun(asked.transaction!), false);
   now += PINNED_MS - COMMIT_MS - 1;
   b.leases.sweep();
   assert.equal(isHeld(b, 'b1'), true);
@@ -312,7 +313,7 @@ story('a pinned lease lasts longer, and its holder may no longer run by the time
   assert.equal(isHeld(b, 'b1'), false);
   await soon();
   assert.equal(asked.fate, 'ready', 'it has been run by now: its end is not put back');
-  a.leases.giveBack(asked.transaction!);
+  a.leases.holder.giveBack(asked.transaction!);
   await soon();
   nothingLeft();
 });
@@ -327,7 +328,7 @@ story('PIN extends a lease', async () => {
   now++;
   b.leases.sweep();
   assert.equal(isHeld(b, 'b1'), false);
-  a.leases.giveBack(asked.transaction!);
+  a.leases.holder.giveBack(asked.transaction!);
   await soon();
 });
 
@@ -363,10 +364,10 @@ story('the older of two transactions gets the keys, and the younger is aborted a
   const again = a.acquireKeys(['b1', 'd1'], young.transaction!.age);
   await soon();
   assert.equal(again.fate, 'waits');
-  c.leases.giveBack(old.transaction!);
+  c.leases.holder.giveBack(old.transaction!);
   await soon();
   assert.equal(again.fate, 'ready');
-  a.leases.giveBack(again.transaction!);
+  a.leases.holder.giveBack(again.transaction!);
   await soon();
   nothingLeft();
 });
@@ -378,7 +379,7 @@ story('an older transaction waits for a pinned lease', async () => {
   const old = c.acquireKeys(['b1'], 10);
   await soon();
   assert.deepEqual([young.fate, old.fate], ['ready', 'waits']);
-  a.leases.giveBack(young.transaction!);
+  a.leases.holder.giveBack(young.transaction!);
   await soon();
   assert.equal(old.fate, 'ready');
   assert.equal(b.leases.stats.recalled, 0);
@@ -390,7 +391,7 @@ story('two transactions that want each other’s keys do not deadlock', async ()
   const second = b.acquireKeys(['a1', 'b1'], 2);
   await soon();
   assert.deepEqual([first.fate, second.fate], ['ready', 'put back']);
-  a.leases.giveBack(first.transaction!);
+  a.leases.holder.giveBack(first.transaction!);
   await soon();
   nothingLeft();
 });
@@ -442,7 +443,7 @@ story('a node that does not coordinate, or is starting, grants no lease: the key
   assert.equal(asked.fate, 'ready');
   assert.deepEqual(asked.unleased, ['b1']);
   assert.equal(b.leases.stats.refused, 1);
-  a.leases.giveBack(asked.transaction!);
+  a.leases.holder.giveBack(asked.transaction!);
   await soon();
   nothingLeft();
 });
@@ -452,7 +453,7 @@ story('a key stays locked until the writes of its lease holder are applied', asy
   const asked = a.acquireKeys(['b1']);
   await soon();
   b.behind = [];
-  a.leases.giveBack(asked.transaction!);
+  a.leases.holder.giveBack(asked.transaction!);
   await soon();
   assert.equal(isHeld(b, 'b1'), true, 'a frame still waits for the disk');
   for (const tell of b.behind) tell();

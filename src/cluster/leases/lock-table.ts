@@ -7,7 +7,7 @@
  * a younger claim waits for an older one. The exception is a *pinned* claim, whose command is about to run. It cannot
  * be wounded, but it waits for no lock either. All nodes agree on the ages, so no cycle of waits can form.
  *
- * This file sends no messages and has no timeouts; `leases.ts` does both. Waiting work resumes in a microtask and never
+ * This file sends no messages and has no timeouts; the leases do both. Waiting work resumes in a microtask and never
  * from within `release`, which may be called while a command runs.
  */
 import { SLOTS } from '../../ring/slots.ts';

@@ -165,7 +165,7 @@ export class MultiKeyLeases {
     };
     if (isInternal(client)) client.askedAt = runner.clock.monotonic();
     runner.suspend(client, argv);
-    cluster.leases.acquireKeys({ own, grantedKeys, age: attempt.age, needsAllGrants, toRead, read }, callbacks);
+    cluster.leases.holder.acquireKeys({ own, grantedKeys, age: attempt.age, needsAllGrants, toRead, read }, callbacks);
     return true;
   }
 
@@ -173,9 +173,9 @@ export class MultiKeyLeases {
   private run(client: Client, attempt: Attempt, request: LeaseRequest): void {
     const { leases, singleCoordinator } = this.cluster;
     singleCoordinator.noteWait(this.now - attempt.began);
-    if (!leases.mayRun(request)) {
+    if (!leases.holder.mayRun(request)) {
       // This node has stalled, so the leases may have expired.
-      leases.giveBack(request);
+      leases.holder.giveBack(request);
       this.retryAcquiring(client, attempt, request);
       return;
     }
@@ -196,7 +196,7 @@ export class MultiKeyLeases {
     const { leases } = this.cluster;
     const { progress, suspension } = client;
     if (!suspension.isWaiting || !(suspension.beginsAnew || progress?.keepsKeys)) {
-      leases.giveBack(request);
+      leases.holder.giveBack(request);
       return;
     }
     // The command starts again with more keys. It keeps its priority, and keeps the old leases until it has requested
@@ -208,7 +208,7 @@ export class MultiKeyLeases {
     if (!progress?.keepsKeys) {
       timers.endOfTick(() => {
         forget();
-        leases.giveBack(request);
+        leases.holder.giveBack(request);
       });
       return;
     }
@@ -216,7 +216,7 @@ export class MultiKeyLeases {
     attempt.began = this.now;
     releaseAfterRetry(progress, timers, () => {
       forget();
-      timers.endOfTick(() => leases.giveBack(request));
+      timers.endOfTick(() => leases.holder.giveBack(request));
     });
   }
 
@@ -255,7 +255,7 @@ export class MultiKeyLeases {
     assert(leaseRequest !== null, 'a command that ran with leases still holds them');
     this.leaseRequest = null;
     this.stats.leaseHolders++;
-    if (quorumBatch === null) this.cluster.leases.giveBack(leaseRequest);
+    if (quorumBatch === null) this.cluster.leases.holder.giveBack(leaseRequest);
     else this.committed.push({ quorumBatch, leaseRequest });
   }
 
@@ -264,7 +264,7 @@ export class MultiKeyLeases {
     if (this.committed.length === 0) return;
     const rest: Committed[] = [];
     for (const c of this.committed) {
-      if (c.quorumBatch === quorumBatch) this.cluster.leases.giveBackWritten(c.leaseRequest);
+      if (c.quorumBatch === quorumBatch) this.cluster.leases.holder.giveBackWritten(c.leaseRequest);
       else rest.push(c);
     }
     this.committed = rest;

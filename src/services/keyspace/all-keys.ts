@@ -352,7 +352,9 @@ export class AllKeys {
    * the write has arrived when the lease holder has responded to an RPC.
    */
   private hearWriters({ leases, rpc, groups }: Cluster, wanted: (partition: number) => boolean): Promise<unknown> {
-    const leaseHolders = [...leases.leaseHolders].map((peer) => rpc.call(peer, ASK_TIME, () => {}, LEASE_HOLDER_MS));
+    const leaseHolders = [...leases.grantor.leaseHolders].map((peer) =>
+      rpc.call(peer, ASK_TIME, () => {}, LEASE_HOLDER_MS),
+    );
     return Promise.allSettled([...leaseHolders, groups.whenCurrent(wanted)]);
   }
 

@@ -77,7 +77,9 @@ export class Shares {
    */
   hearLeaseHolders(): Promise<unknown> {
     const { leases, rpc } = this.cluster;
-    return Promise.all([...leases.leaseHolders].map((peer) => rpc.call(peer, ASK_TIME, () => {}, LEASE_HOLDER_MS)));
+    return Promise.all(
+      [...leases.grantor.leaseHolders].map((peer) => rpc.call(peer, ASK_TIME, () => {}, LEASE_HOLDER_MS)),
+    );
   }
 
   /**

@@ -1,0 +1,99 @@
+import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import type { Clock } from '../../ports/clock.ts';
+import type { KeyPlace } from '../../store/keyspace/database.ts';
+import type { Store } from '../../store/store.ts';
+import type { Peer, Peers } from '../bus/peers.ts';
+import type { Delta } from '../replication/delta.ts';
+import type { LockTable } from './lock-table.ts';
+
+/** How long a lease lasts until it is pinned, in ms on the grantor's clock. It should cover two round trips. */
+export const GRANT_MS = 1000;
+/**
+ * How long a pinned lease lasts, in ms. It is longer than a healthy holder needs. A stalled holder blocks the keys for
+ * this long.
+ */
+export const PINNED_MS = 3000;
+/**
+ * The holder must run its command within this time of requesting the pin, in ms, or else start over. The limit is well
+ * below `PINNED_MS`, so that the writes arrive before the leases expire.
+ */
+export const COMMIT_MS = 1500;
+/** How long a transaction waits for its leases to be granted, in ms. */
+export const ASK_MS = 1000;
+
+/** A flag of ASK_LEASE: the lease is pinned as soon as it is granted. */
+export const PINS = 1;
+/** A flag of ASK_LEASE: the request carries the holder's context of each key. This flag is always set. */
+export const HAS_CONTEXTS = 2;
+/** The number of flag bits in ASK_LEASE. The higher bits of the byte hold `LeaseRequest.extraMs`, in seconds. */
+export const FLAG_BITS = 2;
+/** The status byte of LEASE_GRANTED and PINNED. */
+export const GRANTED = 0;
+export const REFUSED = 1;
+/** What LEASE_GRANTED carries for a key: nothing, the key's whole state, or the events that the holder has missed. */
+export const EQUAL = 0;
+export const DIFFERS = 1;
+export const MISSED = 2;
+
+/**
+ * Counters of leases. As grantor: `given`, `refused`, `recalled` for an older transaction, `expired`, and `late` for a
+ * RETURN of a lease that had already ended. As holder: `taken`.
+ */
+export type LeaseStats = Record<'given' | 'refused' | 'recalled' | 'expired' | 'late' | 'taken', number>;
+
+export interface LeasesDeps {
+  store: Store;
+  self: string;
+  peers: Pick<Peers, 'commandTime'>;
+  clock: Clock;
+  locks: LockTable;
+  /** Returns true if this node may grant leases in the partition: it serves, and coordinates it as a home replica. */
+  mayGrant(partition: number): boolean;
+  /** Returns true if this node knows that it has missed no write to the partition. */
+  isInSync(partition: number): boolean;
+  /** Reads a key from R replicas. */
+  read(place: KeyPlace): Promise<unknown>;
+  /** Resolves when all writes so far to the slot's keys are committed or undone. Returns null if none is pending. */
+  whenDecided(slot: number): Promise<void> | null;
+  /** Sends this tick's writes to the replicas now, so that they arrive before the next message. */
+  flush(): void;
+  /** Sends the whole state of a large key to a lease holder. Resolves with true when the state has arrived. */
+  sendAll(peer: Peer, place: KeyPlace): Promise<boolean>;
+  /** Merges a grantor's state of a key into this node's store. */
+  merge(place: KeyPlace, theirs: Delta): void;
+  /** Calls back when all writes received from the peer so far have been applied. */
+  whenTaken(peer: Peer, tell: () => void): void;
+  /** Schedules the end of the tick, at which queued messages are sent. */
+  wake(): void;
+}
+
+/**
+ * Returns the time for lease timeouts, in ms. This clock stops while this node is stalled or a peer reports that it is
+ * busy.
+ */
+export function leaseTime({ peers, clock }: LeasesDeps): number {
+  return peers.commandTime(clock.monotonic());
+}
+
+/** Queues a message for the peer. Returns false if it could not be sent. */
+export function sendTo(deps: LeasesDeps, peer: Peer, kind: number, w: ByteWriter): boolean {
+  const sent = peer.link?.send(kind, w.buf, 0, w.pos) ?? false;
+  if (sent) deps.wake();
+  return sent;
+}
+
+/** Suspends unloading for the next step of a transaction with many keys, which needs all of them in memory. */
+export function allowForManyKeys(store: Store, { extraMs }: { readonly extraMs: number }): void {
+  if (extraMs > 0) store.keyCache.unloader.keepAll(extraMs);
+}
+
+/** Reads the keys' flags for OBJECT ENCODING from the end of a message. The list is empty if the peer sent none. */
+export function readEncodings(r: ByteReader): number[] {
+  const encodings: number[] = [];
+  while (!r.done) encodings.push(r.u8());
+  return encodings;
+}
+
+export function setEncodings(store: Store, places: readonly KeyPlace[], encodings: readonly number[]): void {
+  for (const [i, flags] of encodings.entries()) if (i < places.length) store.keys.setEncodingFlags(places[i], flags);
+}
