@@ -32,7 +32,7 @@ export class TickEnd implements OutputListener {
   onTickEnd(): void {
     if (this.routing === null) return;
     this.routing.cluster.groups.onTickEnd();
-    this.routing.cluster.receiver.onTickEnd();
+    this.routing.cluster.receiver.acks.onTickEnd();
   }
 
   batchToAwait(): number {

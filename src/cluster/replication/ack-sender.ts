@@ -1,0 +1,164 @@
+/**
+ * Sends a replica's acknowledgements of REPLICATE frames (`receiver.ts`). The frames of one peer are applied in order, so
+ * one sequence number acknowledges all frames so far. It is sent at the end of the tick.
+ *
+ * A frame that must reach the disk is acknowledged twice: as *taken* once it is applied in memory, and as *stored* once
+ * it is on disk. A single acknowledgement after the fsync could deadlock. Every node also coordinates, and its journal
+ * may hold a batch back until replicas have accepted the writes in it (`JournalGate.whenDecided`). Two nodes could then
+ * each wait for the other's fsync.
+ */
+import { assert } from '../../base/assert.ts';
+import { ByteWriter } from '../../base/bytes.ts';
+import type { Log } from '../../ports/log.ts';
+import type { Store } from '../../store/store.ts';
+import { ACK, ACK_REFUSED, ACK_STORED, ACK_TAKEN } from '../bus/messages.ts';
+import type { Peer } from '../bus/peers.ts';
+
+/** The offset of the status byte in an ACK, after the sequence number. */
+const ACK_STATUS_AT = 7;
+
+/** The contents of the next ACK to one peer, and the earlier ACKs that wait for an fsync. */
+export interface PendingAck {
+  peer: Peer;
+  /** The sequence number of the last frame that was processed. */
+  seq: number;
+  /** True if a frame since the last ACK was not applied because the journal has failed. */
+  refused: boolean;
+  /** The number of differences and refusals to report. `w` holds the encoded reports. */
+  reportCount: number;
+  w: ByteWriter;
+  /** True if a frame covered by the next ACK has requested an fsync (`durable-writes`). */
+  needsSync: boolean;
+  /** True if a reply may wait for the next ACK, which otherwise travels with a later message. */
+  isAwaited: boolean;
+  /** True while `syncThenAck` is running for this peer. */
+  isSyncing: boolean;
+  /** The encoded acknowledgements that wait for an fsync, oldest first. */
+  unsynced: Buffer[];
+  /** True if this entry is in `dueAcks`. */
+  isListed: boolean;
+  /** True if the link on which the frames arrived has closed. */
+  isClosed: boolean;
+}
+
+export function newPendingAck(peer: Peer): PendingAck {
+  return {
+    peer,
+    seq: 0,
+    refused: false,
+    reportCount: 0,
+    w: new ByteWriter(256),
+    needsSync: false,
+    isAwaited: false,
+    isSyncing: false,
+    unsynced: [],
+    isListed: false,
+    isClosed: false,
+  };
+}
+
+export class AckSender {
+  private readonly store: Store;
+  private readonly log: Log;
+  private dueAcks: PendingAck[] = [];
+  /** Encoded acknowledgements that are sent once their journal batch is on disk, oldest first. */
+  private acksAwaitingJournal: { batch: number; peer: Peer; bytes: Buffer }[] = [];
+  private readonly ackWriter = new ByteWriter(256);
+
+  constructor(store: Store, log: Log) {
+    this.store = store;
+    this.log = log;
+  }
+
+  /** Schedules the acknowledgement of the peer's frames up to `seq` for the end of this tick. */
+  schedule(pending: PendingAck, seq: number, isAwaited: boolean): void {
+    pending.seq = seq;
+    pending.isAwaited ||= isAwaited;
+    if (pending.isListed) return;
+    pending.isListed = true;
+    this.dueAcks.push(pending);
+  }
+
+  /** Discards the pending acknowledgement of a peer whose link has closed. */
+  discard(pending: PendingAck): void {
+    pending.isClosed = true;
+    this.dueAcks = this.dueAcks.filter((other) => other !== pending);
+  }
+
+  /** Queues one ACK for each peer whose frames were applied in this tick. */
+  onTickEnd(): void {
+    if (this.dueAcks.length === 0) return;
+    const batch = this.store.journal.tickEnd();
+    const { dueAcks } = this;
+    this.dueAcks = [];
+    const { ackWriter } = this;
+    for (const pending of dueAcks) {
+      pending.isListed = false;
+      // Under `appendfsync always` the journal batch is fsynced anyway, so no separate fsync is needed.
+      const syncs = batch === 0 && (pending.needsSync || pending.isSyncing);
+      const waits = syncs || batch > 0;
+      const isPrompt = pending.isAwaited || pending.refused || pending.reportCount > 0;
+      this.writeAck(pending, waits ? ACK_TAKEN : ACK_STORED);
+      pending.peer.link?.send(ACK, ackWriter.buf, 0, ackWriter.pos, isPrompt ? 'prompt' : 'riding');
+      pending.needsSync = pending.isAwaited = false;
+      if (!waits) continue;
+      this.writeAck(pending, ACK_STORED);
+      const bytes = Buffer.from(ackWriter.buf.subarray(0, ackWriter.pos));
+      if (syncs) pending.unsynced.push(bytes);
+      else this.acksAwaitingJournal.push({ batch, peer: pending.peer, bytes });
+      if (syncs && !pending.isSyncing) void this.syncThenAck(pending);
+    }
+  }
+
+  /** Encodes the peer's next ACK into `ackWriter`, and clears the differences and the refusal that it reports. */
+  private writeAck(pending: PendingAck, status: number): void {
+    const { ackWriter } = this;
+    ackWriter.reset();
+    ackWriter.u53(pending.seq);
+    ackWriter.u8(pending.refused ? ACK_REFUSED : status);
+    ackWriter.varint(pending.reportCount);
+    if (pending.reportCount > 0) ackWriter.bytes(pending.w.buf.subarray(0, pending.w.pos));
+    pending.w.reset();
+    pending.reportCount = 0;
+    pending.refused = false;
+  }
+
+  /**
+   * Fsyncs the journal and then sends the waiting acknowledgements, in order. If the fsync fails, they are sent as
+   * refusals, so that the coordinator stops waiting.
+   */
+  private async syncThenAck(pending: PendingAck): Promise<void> {
+    const { journal } = this.store;
+    assert(!pending.isSyncing, 'only one loop sends the fsync acknowledgements of a peer, so that they stay in order');
+    pending.isSyncing = true;
+    while (pending.unsynced.length > 0) {
+      const count = pending.unsynced.length;
+      let ok = true;
+      try {
+        await journal.flush();
+        await journal.sync(true);
+      } catch (error) {
+        ok = false;
+        this.log.warn(
+          { error: String(error) },
+          'the fsync of a replicated durable write failed, so this node does not count as a copy. Check the disk of this node',
+        );
+      }
+      const acks = pending.unsynced.splice(0, count);
+      if (pending.isClosed) continue;
+      for (const bytes of acks) {
+        if (!ok) bytes[ACK_STATUS_AT] = ACK_REFUSED;
+        pending.peer.link?.send(ACK, bytes, 0, bytes.length);
+      }
+    }
+    pending.isSyncing = false;
+  }
+
+  /** Sends the acknowledgements that were waiting for the journal batches up to `upTo`, which are now on disk. */
+  onJournalCommitted(upTo: number): void {
+    while (this.acksAwaitingJournal.length > 0 && this.acksAwaitingJournal[0].batch <= upTo) {
+      const { peer, bytes } = this.acksAwaitingJournal.shift()!;
+      peer.link?.send(ACK, bytes, 0, bytes.length);
+    }
+  }
+}
