@@ -18,16 +18,15 @@ import type { Log } from '../../ports/log.ts';
 import { type Layout, layoutHash, type Member } from '../../ring/layout.ts';
 import type { Store } from '../../store/store.ts';
 import type { Bus } from '../bus/bus.ts';
-import type { Hello } from '../bus/handshake.ts';
 import type { Link } from '../bus/link.ts';
-import { KNOWN_NODE, MET, type Reason } from '../bus/link-policy.ts';
+import { KNOWN_NODE, MET } from '../bus/link-policy.ts';
 import { GOSSIP, RING, RING_NAME } from '../bus/messages.ts';
 import type { Peers } from '../bus/peers.ts';
 import type { Rpc } from '../bus/rpc.ts';
 import { SMALL_CLUSTER_NODES } from '../bus/watch-list.ts';
 import { AddressBook } from '../discovery/address-book.ts';
 import type { OwnAddress } from '../discovery/own-address.ts';
-import { LOOKUP_CALM_MS, LOOKUP_MS, type Seeds, seedsText } from '../discovery/seeds.ts';
+import type { Seeds } from '../discovery/seeds.ts';
 import type { OtherSites } from '../events/other-sites.ts';
 import { AbsenceWatch } from './absence-watch.ts';
 import { ClusterMerge, type ClusterPast } from './cluster-merge.ts';
@@ -37,8 +36,10 @@ import { Join } from './join.ts';
 import { LastHeard } from './last-heard.ts';
 import { LayoutPlanner } from './layout-planner.ts';
 import { MembershipStorage } from './membership-storage.ts';
+import { OwnHello } from './own-hello.ts';
 import { ReplicaCount } from './replica-count.ts';
 import { Ring, type RingState } from './ring-state.ts';
+import { SeedLookup } from './seed-lookup.ts';
 
 const STEP_MS = 100;
 
@@ -81,6 +82,8 @@ export class Membership {
   readonly absences: AbsenceWatch;
   private readonly replicaCount: ReplicaCount;
   readonly storage: MembershipStorage;
+  readonly ownHello: OwnHello;
+  private readonly seedLookup: SeedLookup;
   /**
    * Resolves when this node is a member. Without `cluster-auto-join` it resolves at startup, as an operator decides.
    */
@@ -92,10 +95,6 @@ export class Membership {
   private readonly runningTimers: Timer[] = [];
   /** When this node started, in monotonic ms. */
   startedAt = 0;
-  /** When the seeds' names were last resolved, in monotonic ms. */
-  private lookedUpAt = Number.NEGATIVE_INFINITY;
-  /** When the links to the seeds were last checked, in monotonic ms, and the value of `Peers.epoch` at that time. */
-  private seedsChecked = { at: 0, epoch: -1 };
   /** True if this node was a member as of the last layout change. Used to detect that it has been removed. */
   private wasMember = false;
   /** For each link, the hash of the layout that was last received over it. */
@@ -126,6 +125,8 @@ export class Membership {
     );
     this.addressBook = new AddressBook(deps.bus, deps.seeds, deps.ownAddress);
     this.storage = new MembershipStorage(deps, this);
+    this.ownHello = new OwnHello(deps, options, this);
+    this.seedLookup = new SeedLookup(deps, this);
     this.planner = new LayoutPlanner(deps, this);
     this.lastHeard = new LastHeard(deps, this);
     this.absences = new AbsenceWatch(deps, options, this);
@@ -211,34 +212,6 @@ export class Membership {
     return this.ring.layout === null ? '' : this.deps.store.identity.clusterId;
   }
 
-  /** Builds this node's HELLO for the handshake of a connection whose local address is `local`. */
-  hello(local: string, reason: Reason): Omit<Hello, 'run'> {
-    const { store, ownAddress, seeds } = this.deps;
-    const { nodeId, session, founded, era, origins } = store.identity;
-    const at = ownAddress.at(local);
-    // This node counts its own address among its seeds only if it joined at that address. Otherwise two clusters that
-    // have swapped addresses would appear to have the same seeds, and would merge.
-    const joinedAt = this.ring.layout?.members.find((m) => m.id === nodeId)?.bus ?? at.bus;
-    const names = [ownAddress.name, joinedAt === at.bus || seeds.list.length === 0 ? at.bus : ''].filter(
-      (x) => x !== '',
-    );
-    const seeks =
-      !this.isExpelled && (seeds.list.length > 0 || (this.options.autoJoin && this.ring.members.length <= 1));
-    const standing = {
-      reason,
-      isMember: this.isMember,
-      founded,
-      era,
-      origins,
-      hasForked: origins.length > 0 && store.identity.seeds !== seedsText(seeds.list),
-      seeds: seeks ? seeds.hashes(names, store.keys.partitions) : [],
-      name: ownAddress.name,
-      groups: store.keys.groups.hash,
-      listStage: this.deps.listStage(),
-    };
-    return { nodeId, clusterId: this.clusterId, session, ...at, standing };
-  }
-
   /** Sets the listener. This is separate from `start`, because peers can connect before this node begins to dial. */
   reportTo(listener: MembershipListener): void {
     this.listener = listener;
@@ -249,7 +222,7 @@ export class Membership {
     this.startedAt = clock.monotonic();
     this.joining.start();
     this.addressBook.dial();
-    this.lookUpSeeds();
+    this.seedLookup.step();
     if (!this.options.autoJoin || this.ring.isMember(this.self)) this.resolveJoined();
     if (this.ring.layout !== null) this.storage.save();
     this.runningTimers.push(timers.every(STEP_MS, () => this.step()));
@@ -260,22 +233,6 @@ export class Membership {
     for (const t of this.runningTimers) t.cancel();
     this.joining.stop();
     this.replicaCount.stop();
-  }
-
-  private lookUpSeeds(): void {
-    const { clock, seeds } = this.deps;
-    const now = clock.monotonic();
-    const { epoch } = this.deps.peers;
-    const isUnchanged = epoch === this.seedsChecked.epoch && now - this.seedsChecked.at < LOOKUP_MS;
-    if (isUnchanged || now - this.lookedUpAt < LOOKUP_MS) return;
-    this.seedsChecked = { at: now, epoch };
-    const isCalm =
-      seeds.list.every((seed) => this.addressBook.reachOf(seed).isComplete) &&
-      this.ring.members.length > 1 &&
-      this.ring.members.every((id) => this.deps.peers.isHealthy(id));
-    if (isCalm && now - this.lookedUpAt < LOOKUP_CALM_MS) return;
-    this.lookedUpAt = now;
-    seeds.lookUp(() => this.addressBook.dial());
   }
 
   /** Dials a node at the address in its gossip entry, or stops dialing it if it has left or was expelled. */
@@ -293,7 +250,7 @@ export class Membership {
 
   private step(): void {
     this.duplicateNode.step(this.isLinked);
-    this.lookUpSeeds();
+    this.seedLookup.step();
     if (this.addressBook.settleMove(this.deps.clock.monotonic() - this.startedAt)) this.storage.save();
     this.joining.step();
   }

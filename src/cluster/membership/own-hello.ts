@@ -1,0 +1,48 @@
+/**
+ * Describes this node for the handshake of the bus. From the two descriptions, both ends decide whether they may have a
+ * link, and which of their clusters survives a merge (`cluster/bus/link-policy`).
+ */
+import type { Hello } from '../bus/handshake.ts';
+import type { Reason } from '../bus/link-policy.ts';
+import { seedsText } from '../discovery/seeds.ts';
+import type { Membership, MembershipDeps, MembershipOptions } from './membership.ts';
+
+export class OwnHello {
+  private readonly deps: MembershipDeps;
+  private readonly options: MembershipOptions;
+  private readonly membership: Membership;
+
+  constructor(deps: MembershipDeps, options: MembershipOptions, membership: Membership) {
+    this.deps = deps;
+    this.options = options;
+    this.membership = membership;
+  }
+
+  /** Builds this node's HELLO for the handshake of a connection whose local address is `local`. */
+  at(local: string, reason: Reason): Omit<Hello, 'run'> {
+    const { store, ownAddress, seeds } = this.deps;
+    const { ring, isExpelled, isMember, clusterId } = this.membership;
+    const { nodeId, session, founded, era, origins } = store.identity;
+    const at = ownAddress.at(local);
+    // This node counts its own address among its seeds only if it joined at that address. Otherwise two clusters that
+    // have swapped addresses would appear to have the same seeds, and would merge.
+    const joinedAt = ring.layout?.members.find((m) => m.id === nodeId)?.bus ?? at.bus;
+    const names = [ownAddress.name, joinedAt === at.bus || seeds.list.length === 0 ? at.bus : ''].filter(
+      (x) => x !== '',
+    );
+    const seeks = !isExpelled && (seeds.list.length > 0 || (this.options.autoJoin && ring.members.length <= 1));
+    const standing = {
+      reason,
+      isMember,
+      founded,
+      era,
+      origins,
+      hasForked: origins.length > 0 && store.identity.seeds !== seedsText(seeds.list),
+      seeds: seeks ? seeds.hashes(names, store.keys.partitions) : [],
+      name: ownAddress.name,
+      groups: store.keys.groups.hash,
+      listStage: this.deps.listStage(),
+    };
+    return { nodeId, clusterId, session, ...at, standing };
+  }
+}
