@@ -52,8 +52,8 @@ interface Holder {
   /** The latest ballot of the present configuration under which a node has served. */
   readonly ballot: number;
   /**
-   * The index of the coordinator's last decided entry. A coordinator of 0.6.0 leaves it out while it knows of a voter of
-   * 0.5.0, which keeps no receipts.
+   * The index of the coordinator's last decided entry. A coordinator of 0.6.0 leaves it out while it knows of a voter
+   * of 0.5.0, which keeps no receipts.
    */
   readonly decided?: number;
 }

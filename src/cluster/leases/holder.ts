@@ -1,6 +1,7 @@
 /**
- * The lease holder's side of leases (`leases.ts`). The holder acquires the keys of a transaction from its own lock table
- * and from their grantors, merges the state that they send, pins the leases, and returns them after the command.
+ * The lease holder's side of leases (`leases.ts`). The holder acquires the keys of a transaction from its own lock
+ * table and from their grantors, merges the state that they send, pins the leases, and returns them after the
+ * command.
  */
 import { assert } from '../../base/assert.ts';
 import { type ByteReader, ByteWriter } from '../../base/bytes.ts';

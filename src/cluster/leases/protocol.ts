@@ -1,3 +1,7 @@
+/**
+ * What the two sides of a lease share: the time limits, the fields of the messages, and the handling of the keys' flags
+ * for OBJECT ENCODING, which travel with a lease. `leases.ts` describes the exchange.
+ */
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import type { Clock } from '../../ports/clock.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';

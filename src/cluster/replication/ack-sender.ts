@@ -1,6 +1,6 @@
 /**
- * Sends a replica's acknowledgements of REPLICATE frames (`receiver.ts`). The frames of one peer are applied in order, so
- * one sequence number acknowledges all frames so far. It is sent at the end of the tick.
+ * Sends a replica's acknowledgements of REPLICATE frames (`receiver.ts`). The frames of one peer are applied in order,
+ * so one sequence number acknowledges all frames so far. It is sent at the end of the tick.
  *
  * A frame that must reach the disk is acknowledged twice: as *taken* once it is applied in memory, and as *stored* once
  * it is on disk. A single acknowledgement after the fsync could deadlock. Every node also coordinates, and its journal
