@@ -285,7 +285,8 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
       keys_healed: 'Damaged rows that were replaced by a good copy.',
       scrubs: 'Completed passes of the scrub, which checks all rows on disk.',
       integrity_check: '`running` until the first scrub has ended, then `ok`; or a description of the trouble.',
-      file_upgrade: 'The [upgrade of older files](OLD-RELEASES.md#the-data-file): `done`, `running`, `waiting for room` or `failing`.',
+      file_upgrade:
+        'The [upgrade of older files](OLD-RELEASES.md#the-data-file): `done`, `running`, `waiting for room` or `failing`.',
       file_upgrade_rows: 'Rows that this upgrade has converted since the start.',
     },
   },
