@@ -152,7 +152,7 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
       title: 'The list of key groups is changing',
       quotes: [errors.GROUPS_CHANGING],
       advice: `A member is down, or has another value of \`linearizable-keys\`. No key is served until all members run with
-        the same list ([GROUPS.md](../GROUPS.md#the-list-and-the-configuration)).`,
+        the same list ([CLUSTER-CORNERS.md](CLUSTER-CORNERS.md#the-list-and-the-configuration)).`,
     },
     {
       title: 'A string has too many pending edits',

@@ -88,6 +88,15 @@ test('relative links in the pages lead to a file, and to a heading of it', () =>
   assert.deepEqual(broken, []);
 });
 
+test('the index of the manual lists every page', () => {
+  const index = read('docs/README.md');
+  const pages = FILES.filter((file) => /^docs\/.*\.md$/.test(file) && file !== 'docs/README.md');
+  assert.deepEqual(
+    pages.filter((file) => !index.includes(`](${path.relative('docs', file)})`)),
+    [],
+  );
+});
+
 test('the pages that sources and configuration files name are there', () => {
   const mentions = FILES.filter((file) => /\.(ts|conf|service|yaml)$|^Dockerfile$/.test(file)).flatMap((from) =>
     [...read(from).matchAll(/(docs\/[\w/-]+\.md)(?:#([\w-]+))?/g)].map(([, file, anchor]) => ({ from, file, anchor })),

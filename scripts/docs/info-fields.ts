@@ -100,7 +100,7 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
       partitions_fetched: 'Partitions that this node has fetched as a new replica.',
       partitions_stray: 'Partitions of which this node holds keys without being a replica.',
       single_coordinator: '1 while one node coordinates all keys (see `cluster-coordinators`).',
-      takeover_percent: 'Below 100 while the node [warms up](../MEMBERS.md) and others coordinate some of its keys.',
+      takeover_percent: 'Below 100 while the node [warms up](../CLUSTER.md#warming-nodes) and others coordinate some of its keys.',
     },
   },
   {
@@ -247,7 +247,7 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
     title: 'Secrets and TLS',
     section: 'dynamo',
     introduction:
-      '`gramme status` uses these fields to follow [a change of the secret or of TLS](../SECURITY.md#changes-node-by-node). Links are listed by the bus or site address of their other end.',
+      '`gramme status` uses these fields to follow [a change of the secret or of TLS](OPERATING-CORNERS.md#changes-node-by-node). Links are listed by the bus or site address of their other end.',
     fields: {
       tls_certificate_expires_in_seconds:
         "Time until the node's certificate expires, negative afterwards. Without TLS the field is empty, and the metric +Inf.",
@@ -306,7 +306,7 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
       wait_disk: 'Waits for the disk.',
       wait_replicas: 'Waits for replicas.',
       wait_borrowing: 'Waits for leases on keys of other coordinators.',
-      background_share: 'The share of time that [background work](../MONITORING.md#background-work) may take.',
+      background_share: 'The share of time that [background work](OPERATING-CORNERS.md#background-work) may take.',
       background_rested_ms: 'The time for which background work has paused in favour of clients.',
       background_worked_ms: 'The time that each kind of background work has taken.',
       history_events: 'Events that the node has [recorded](../MONITORING.md#what-happened) since its start.',
