@@ -3,8 +3,8 @@
  *
  * Modules that are shared go to `dist/parts`. So a module that looks for a file beside it names its folder too
  * (`../console/page/`), which is right from there as well. Constants must stay constants: with variables in their place
- * the engine makes writes a tenth slower. Likewise `tsconfig.json` turns `useDefineForClassFields` off: V8 knows no type
- * of a field that began as undefined.
+ * the engine makes writes a tenth slower. Likewise `tsconfig.json` turns `useDefineForClassFields` off: V8 knows no
+ * type of a field that began as undefined.
  */
 import { execSync } from 'node:child_process';
 import { cpSync, rmSync } from 'node:fs';

@@ -1,6 +1,6 @@
 /**
- * Generates docs/reference/METRICS.md from the metrics that `src/status` registers, and from the table of `INFO` fields.
- * A number that has both a field and a metric gets one row.
+ * Generates docs/reference/METRICS.md from the metrics that `src/status` registers, and from the table of `INFO`
+ * fields. A number that has both a field and a metric gets one row.
  */
 import type { Metrics } from '../src/ports/metrics.ts';
 import type { GrammeServer } from '../src/server/server.ts';

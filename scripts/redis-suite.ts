@@ -1,7 +1,7 @@
 /**
  * Runs Redis's own test suite against a real redis-server and against Gramme, and lists the tests that only Redis
- * passes. Those that differ on purpose (`compat-tests/redis/kept-differences.ts`) count as failures too. They are not played
- * with Gramme, as they would leave the server or their connection in a state that the next tests don't expect.
+ * passes. Those that differ on purpose (`compat-tests/redis/kept-differences.ts`) count as failures too. They are not
+ * played with Gramme, as they would leave the server or their connection in a state that the next tests don't expect.
  *
  *   npm run redis-suite -- --redis ~/redis                    a checkout of github.com/redis/redis at 7.0; all units below
  *   npm run redis-suite -- --redis ~/redis --units unit/type/hash,unit/geo

@@ -1,12 +1,12 @@
 /**
- * The part of the image's entry point that runs as root. It prints copies of the configuration file, the included files,
- * the ACL file and the TLS files, as far as the server's user can't read them (`platform/os/lent-files`). It prints
- * nothing if that user can read them all.
+ * The part of the image's entry point that runs as root. It prints copies of the configuration file, the included
+ * files, the ACL file and the TLS files, as far as the server's user can't read them (`platform/os/lent-files`). It
+ * prints nothing if that user can read them all.
  *
  *     node private-files.js UID GID [the server's arguments]
  *
- * Whoever controls the server must not be able to make root read another file at the next start. So this program ignores
- * a file that the server's user may have written or redirected, together with all paths that the file names.
+ * Whoever controls the server must not be able to make root read another file at the next start. So this program
+ * ignores a file that the server's user may have written or redirected, together with all paths that the file names.
  */
 import * as fs from 'node:fs';
 import * as path from 'node:path';

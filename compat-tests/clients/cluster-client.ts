@@ -7,8 +7,8 @@ import { DEADLINE_MS } from '../harness/waiting.ts';
 const RETRY_MS = 100;
 
 /**
- * Connects a cluster client, which is closed when the scope ends. By default ioredis gives a node 1 s to send its slots,
- * and a cluster 1.6 s to replace a node. This client has the deadline of all other waits.
+ * Connects a cluster client, which is closed when the scope ends. By default ioredis gives a node 1 s to send its
+ * slots, and a cluster 1.6 s to replace a node. This client has the deadline of all other waits.
  */
 export function clusterClient(scope: Scope, nodes: ClusterNode[], Client = Cluster): Cluster {
   const client = new Client(nodes, {

@@ -1,6 +1,6 @@
 // @isolation shared
-// Common cluster clients on three nodes, of which one is killed. Cluster clients find the coordinators by themselves, so
-// almost nothing is forwarded. Plain clients talk to any node.
+// Common cluster clients on three nodes, of which one is killed. Cluster clients find the coordinators by themselves,
+// so almost nothing is forwarded. Plain clients talk to any node.
 
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
@@ -64,8 +64,9 @@ async function forwardsIn(cluster: TestCluster): Promise<number> {
 }
 
 /**
- * Waits for a run of `work` in which no command is forwarded. When the machine stalls a node, others coordinate its keys
- * for a while, and a client's map is outdated. With a wrong map every run would forward. An error of `work` is final.
+ * Waits for a run of `work` in which no command is forwarded. When the machine stalls a node, others coordinate its
+ * keys for a while, and a client's map is outdated. With a wrong map every run would forward. An error of `work` is
+ * final.
  */
 async function assertNotForwarded(cluster: TestCluster, work: () => Promise<void>): Promise<void> {
   await eventually(async () => {

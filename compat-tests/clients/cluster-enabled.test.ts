@@ -64,7 +64,8 @@ test("socket.io's adapter counts its servers, and reaches them", async (t) => {
   await eventually(async () => assert.equal(await adapter.serverCount(), 2));
   there.on('question', (answer: (text: string) => void) => answer('here'));
   assert.deepEqual(await here.serverSideEmitWithAck('question'), ['here']);
-  // socket.io does not wait for its last commands. They go over another connection than QUIT, which would make them fail.
+  // socket.io does not wait for its last commands. They go over another connection than QUIT, which would make them
+  // fail.
   const ends = clients.flatMap((client) => [
     t.mock.method(client, 'unsubscribe'),
     t.mock.method(client, 'punsubscribe'),

@@ -34,8 +34,8 @@ const MAX_IN_ONE = 5;
 const STUTTER_MS = 600;
 
 /**
- * Two nodes that pause together may leave a write in doubt (docs/reference/COMMANDS.md), and one that pauses again and again refuses
- * commands (docs/CLUSTER.md#slow-nodes). Nothing after that can be compared.
+ * Two nodes that pause together may leave a write in doubt (docs/reference/COMMANDS.md), and one that pauses again and
+ * again refuses commands (docs/CLUSTER.md#slow-nodes). Nothing after that can be compared.
  */
 export const IN_DOUBT = 'in doubt';
 const ENDINGS = [MAY_HAVE_RUN.message, STARVED.message];

@@ -85,8 +85,8 @@ class Traffic {
   }
 
   /**
-   * Waits until all readers have the last value of every key in their caches. A cache drops a value only when the server
-   * invalidates it, so a missing invalidation fails this wait.
+   * Waits until all readers have the last value of every key in their caches. A cache drops a value only when the
+   * server invalidates it, so a missing invalidation fails this wait.
    */
   async cachesAreFresh(): Promise<void> {
     await eventually(async () => {

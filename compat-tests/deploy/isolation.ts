@@ -12,7 +12,9 @@ import { needs } from '../harness/programs.ts';
 const SCRATCH = '/run';
 const UNSHARE = ['--pdeathsig', 'KILL', 'unshare', '--net', '--mount', '--pid', '--mount-proc', '--kill-child'];
 
-/** Returns why this machine can't do it. If it can, the file runs again inside, and only there does this return: false. */
+/**
+ * Returns why this machine can't do it. If it can, the file runs again inside, and only there does this return: false.
+ */
 export function isolate(): string | false {
   if (process.env['GRAMME_TEST_ISOLATED'] === 'yes' && process.pid === 1) {
     execFileSync('mount', ['-t', 'tmpfs', '-o', 'mode=755', 'scratch', SCRATCH]);

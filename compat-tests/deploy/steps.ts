@@ -1,4 +1,6 @@
-/** Steps of a story that build on each other. When one fails, the containers' logs are shown and the rest is skipped. */
+/**
+ * Steps of a story that build on each other. When one fails, the containers' logs are shown and the rest is skipped.
+ */
 
 import type { TestContext } from 'node:test';
 import { recentLogs } from '../harness/logs.ts';

@@ -1,5 +1,7 @@
 // @isolation exclusive
-/** Under `everysec`, kill -9 loses only the last writes. The bound is in real time, so nothing else may run meanwhile. */
+/**
+ * Under `everysec`, kill -9 loses only the last writes. The bound is in real time, so nothing else may run meanwhile.
+ */
 import { effort, longTest } from '../../src/sim/effort.ts';
 import { killUnderLoad, roundsOf } from './kill-rounds.ts';
 

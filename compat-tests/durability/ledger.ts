@@ -43,7 +43,8 @@ export class Ledger {
   }
 
   /**
-   * Starts writing on several connections, and resolves when some writes have been acknowledged. The result ends the load.
+   * Starts writing on several connections, and resolves when some writes have been acknowledged. The result ends the
+   * load.
    * @param restMs see `load`
    */
   async begin(port: number, restMs = 0): Promise<() => Promise<unknown>> {

@@ -1,4 +1,6 @@
-/** Servers on a data directory that belongs to the test, which can damage the files and start another server on them. */
+/**
+ * Servers on a data directory that belongs to the test, which can damage the files and start another server on them.
+ */
 import assert from 'node:assert/strict';
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';

@@ -1,6 +1,6 @@
 /**
- * A client at each node, on the keys with one prefix: a counter, a queue, locks and accounts. They send at a fixed rate,
- * and do not wait for replies: otherwise a node that keeps them waiting would hardly show in the counts.
+ * A client at each node, on the keys with one prefix: a counter, a queue, locks and accounts. They send at a fixed
+ * rate, and do not wait for replies: otherwise a node that keeps them waiting would hardly show in the counts.
  */
 import type { Redis } from 'ioredis';
 import { connected, connectTo } from '../harness/clients.ts';

@@ -1,6 +1,7 @@
 /**
  * What clients were told about one set of keys, and how much of it one Redis would not have said. Pure: replies and the
- * final values go in, counts come out. A command without an answer may have run, so it is never held against the server.
+ * final values go in, counts come out. A command without an answer may have run, so it is never held against the
+ * server.
  */
 
 /** What is there when the faults are over and the replicas agree. */

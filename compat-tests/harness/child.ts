@@ -1,6 +1,6 @@
 /**
- * A child process: a server, the tool or a client program. It is killed when its scope ends, and at the latest when this
- * process exits. No other process ever gets a signal.
+ * A child process: a server, the tool or a client program. It is killed when its scope ends, and at the latest when
+ * this process exits. No other process ever gets a signal.
  */
 import { type ChildProcess, type SpawnOptions, spawn } from 'node:child_process';
 import { readFileSync } from 'node:fs';

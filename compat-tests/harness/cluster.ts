@@ -1,4 +1,6 @@
-/** A cluster under test, or several linked sites: its network partitions, and the waits for it to recover from faults. */
+/**
+ * A cluster under test, or several linked sites: its network partitions, and the waits for it to recover from faults.
+ */
 import assert from 'node:assert/strict';
 import type { RunningCluster } from '../../src/index.ts';
 import { fieldsOf } from './clients.ts';

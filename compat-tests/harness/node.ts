@@ -96,7 +96,9 @@ export interface Launch {
   env?: NodeJS.ProcessEnv;
 }
 
-/** Turns directives into arguments: `{ port: 1, 'cluster-auto-join': true }` into `--port 1 --cluster-auto-join yes`. */
+/**
+ * Turns directives into arguments: `{ port: 1, 'cluster-auto-join': true }` into `--port 1 --cluster-auto-join yes`.
+ */
 export function argumentsOf(directives: Directives): string[] {
   return Object.entries(directives).flatMap(([name, value]) => {
     if (value === undefined) return [];

@@ -1,4 +1,6 @@
-/** Programs that some tests need. A test without its program is skipped, and the summary of the run names the program. */
+/**
+ * Programs that some tests need. A test without its program is skipped, and the summary of the run names the program.
+ */
 import { accessSync, constants } from 'node:fs';
 import { delimiter, join } from 'node:path';
 

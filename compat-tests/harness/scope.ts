@@ -1,6 +1,6 @@
 /**
- * A scope is the lifetime of a server, a client or a directory. It is usually a test: the `t` that `node:test` passes to
- * a test is a scope. Everything that the harness starts is stopped when its scope ends, also after a failure.
+ * A scope is the lifetime of a server, a client or a directory. It is usually a test: the `t` that `node:test` passes
+ * to a test is a scope. Everything that the harness starts is stopped when its scope ends, also after a failure.
  */
 import { after } from 'node:test';
 

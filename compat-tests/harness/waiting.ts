@@ -60,7 +60,9 @@ export async function eventually<T>(check: () => T | Promise<T>, timeoutMs = DEA
   }
 }
 
-/** Waits for an event, such as a message or the end of a process. After the timeout it throws with the servers' logs. */
+/**
+ * Waits for an event, such as a message or the end of a process. After the timeout it throws with the servers' logs.
+ */
 export function arrival<T>(what: string, event: Promise<T>, timeoutMs = DEADLINE_MS): Promise<T> {
   return withTimeout(event, timeoutMs, () => new Error(`waited ${timeoutMs} ms for ${what}${recentLogs()}`));
 }

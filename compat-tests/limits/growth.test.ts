@@ -16,7 +16,9 @@ import { expectNoError, Growth, MEASURED_ITEMS, STRUCTURES, type Structure, type
 const MB = 2 ** 20;
 /** What monitors ask for every few seconds. */
 const MONITORING: Words[][] = [[['INFO', 'clients', 'stats', 'keyspace']], [['INFO'], ['MEMORY', 'STATS']]];
-/** With ten times the items, a cost in proportion to them is ten times as high. Caches and logarithms explain this much. */
+/**
+ * With ten times the items, a cost in proportion to them is ten times as high. Caches and logarithms explain this much.
+ */
 const MOST_SLOWDOWN = 3;
 const ROUNDS = 8;
 const REPEATS = 4;

@@ -7,7 +7,9 @@ import type { TestNode } from '../harness/node.ts';
 import { reasonOf, sleep } from '../harness/waiting.ts';
 
 const CLIENTS_PER_NODE = 4;
-/** The rest after every fourth command, in ms. On two cores busy clients would slow down the servers that they measure. */
+/**
+ * The rest after every fourth command, in ms. On two cores busy clients would slow down the servers that they measure.
+ */
 const REST_MS = 20;
 
 /** Measurements since the last call of `lap`. */

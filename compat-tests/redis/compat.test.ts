@@ -17,7 +17,9 @@ import { AS_REDIS_8, startNode } from '../harness/start.ts';
 import { FAMILIES } from './families/index.ts';
 import { KEPT_DIFFERENCES } from './kept-differences.ts';
 
-/** `npm test` plays these families in both protocols, and the others in RESP3, whose replies tell more of their types. */
+/**
+ * `npm test` plays these families in both protocols, and the others in RESP3, whose replies tell more of their types.
+ */
 const ABOUT_PROTOCOLS = ['pubsub', 'tracking'];
 /** These families have most of the steps, and are played in pipelines. `npm run compat` plays each step by itself. */
 const ABOUT_DATA = 'strings counters bits hashes lists sets zsets geo streams hyperloglogs sorting'.split(' ');

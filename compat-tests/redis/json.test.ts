@@ -1,5 +1,8 @@
 // @isolation shared
-/** JSON as clients see it, on real sockets. The replies are those of Redis's manual; no server with its module is at hand. */
+/**
+ * JSON as clients see it, on real sockets. The replies are those of Redis's manual; no server with its module is at
+ * hand.
+ */
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';

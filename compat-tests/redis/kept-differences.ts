@@ -1,6 +1,6 @@
 // The deliberate differences from Redis, each with its reason. A difference listed here does not fail the suite. An
-// entry that no longer matches any difference is reported, so that the list stays true. docs/reference/COMMANDS.md prints the
-// reasons of `KEPT_DIFFERENCES`, so each must be a sentence that can stand alone.
+// entry that no longer matches any difference is reported, so that the list stays true. docs/reference/COMMANDS.md
+// prints the reasons of `KEPT_DIFFERENCES`, so each must be a sentence that can stand alone.
 
 import type { Protocol } from '../harness/sequences/play.ts';
 

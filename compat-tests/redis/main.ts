@@ -39,7 +39,9 @@ const { values: options } = parseArgs({
   },
 });
 
-/** A server that is named by `--port` may never answer some commands, so each reply is awaited only this long, in ms. */
+/**
+ * A server that is named by `--port` may never answer some commands, so each reply is awaited only this long, in ms.
+ */
 const FOREIGN_TIMEOUT_MS = 3000;
 
 const scope = new ManualScope();

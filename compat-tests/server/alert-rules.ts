@@ -31,7 +31,9 @@ export interface Scrape {
   readonly values: ReadonlyMap<string, number>;
 }
 
-/** Scrapes the metrics port at this URL. As in Prometheus, a node that does not answer has only `up` with the value 0. */
+/**
+ * Scrapes the metrics port at this URL. As in Prometheus, a node that does not answer has only `up` with the value 0.
+ */
 export async function scrape(url: string): Promise<Scrape> {
   const page = await fetch(`${url}/metrics`).then(
     async (response) => `${await response.text()}\nup 1`,

@@ -1,7 +1,7 @@
 // @isolation process
 /**
- * Causes the trouble of each shipped alert on real nodes, and evaluates the rules on their metrics. Most nodes run within
- * the test's process, and the monitors of their metrics stay until that process ends.
+ * Causes the trouble of each shipped alert on real nodes, and evaluates the rules on their metrics. Most nodes run
+ * within the test's process, and the monitors of their metrics stay until that process ends.
  */
 import assert from 'node:assert/strict';
 import { existsSync, readFileSync, rmSync, statfsSync, writeFileSync } from 'node:fs';

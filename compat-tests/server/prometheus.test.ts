@@ -1,5 +1,8 @@
 // @isolation shared
-/** The rules and the dashboard in `conf/` ask for metrics that exist, and `promtool` accepts them where it is on the PATH. */
+/**
+ * The rules and the dashboard in `conf/` ask for metrics that exist, and `promtool` accepts them where it is on the
+ * PATH.
+ */
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import * as fs from 'node:fs';

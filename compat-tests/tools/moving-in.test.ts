@@ -1,5 +1,7 @@
 // @isolation shared
-/** Moving in loses nothing in silence: the right files are read, damaged ones are refused, and a silent source is named. */
+/**
+ * Moving in loses nothing in silence: the right files are read, damaged ones are refused, and a silent source is named.
+ */
 
 import assert from 'node:assert/strict';
 import * as fs from 'node:fs';

@@ -117,8 +117,8 @@ async function hashRows(count: number): Promise<Row[]> {
 }
 
 /**
- * Makes vectors that resemble embeddings, which have far fewer degrees of freedom than dimensions. Among uniformly random
- * vectors all are about equally far apart, and no graph helps.
+ * Makes vectors that resemble embeddings, which have far fewer degrees of freedom than dimensions. Among uniformly
+ * random vectors all are about equally far apart, and no graph helps.
  */
 function embeddings(): () => Float32Array {
   const random = new SeededRandom(1);

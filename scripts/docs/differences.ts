@@ -1,6 +1,6 @@
 /**
- * The prose of docs/reference/COMMANDS.md about differences from Redis. Differences that the comparison with Redis finds are in
- * `compat-tests/redis/kept-differences.ts` instead. Each topic becomes a heading with a list.
+ * The prose of docs/reference/COMMANDS.md about differences from Redis. Differences that the comparison with Redis
+ * finds are in `compat-tests/redis/kept-differences.ts` instead. Each topic becomes a heading with a list.
  */
 
 export type Topics = Readonly<Record<string, readonly string[]>>;

@@ -1,6 +1,7 @@
 /**
- * The meaning of each field of `INFO` that Redis lacks, for docs/reference/METRICS.md. `compat-tests/server/docs.test.ts` compares
- * this table with the fields that running nodes report, so a new field needs a line here.
+ * The meaning of each field of `INFO` that Redis lacks, for docs/reference/METRICS.md.
+ * `compat-tests/server/docs.test.ts` compares this table with the fields that running nodes report, so a new field
+ * needs a line here.
  */
 
 import { LARGE_CONTEXT_INTERVALS } from '../../src/base/limits.ts';

@@ -1,6 +1,6 @@
 /**
- * Finds the test files, and reads what each of them declares. The first line of a test file names its isolation, and may
- * add the file to `npm run test:quick`:
+ * Finds the test files, and reads what each of them declares. The first line of a test file names its isolation, and
+ * may add the file to `npm run test:quick`:
  *
  *     // @isolation simulated @quick
  */

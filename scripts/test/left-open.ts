@@ -1,6 +1,6 @@
 /**
- * Loaded before each test file that has a process of its own. A client, server or timer that a test leaves open keeps its process
- * alive. This makes the file fail soon after its last test, and names what is open.
+ * Loaded before each test file that has a process of its own. A client, server or timer that a test leaves open keeps
+ * its process alive. This makes the file fail soon after its last test, and names what is open.
  */
 import { after, beforeEach } from 'node:test';
 import { isMainThread } from 'node:worker_threads';

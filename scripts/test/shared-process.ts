@@ -1,7 +1,7 @@
 /**
  * A process that runs one test file after the other, as the runner names them on its input. So the code is loaded and
- * optimised once, which takes longer than most files' tests. With `--suites` each file is a suite, so that its hooks are
- * for its own tests.
+ * optimised once, which takes longer than most files' tests. With `--suites` each file is a suite, so that its hooks
+ * are for its own tests.
  */
 import { createInterface } from 'node:readline';
 import { describe, test } from 'node:test';

@@ -1,5 +1,7 @@
 // @isolation simulated
-/** Periodic work keeps its period while a node is in use, an idle node wakes rarely, and failures are noticed as soon. */
+/**
+ * Periodic work keeps its period while a node is in use, an idle node wakes rarely, and failures are noticed as soon.
+ */
 import assert from 'node:assert/strict';
 import { DOZE_MS } from '../ports/clock.ts';
 import { problemsOf } from '../sim/checkers/verdict.ts';

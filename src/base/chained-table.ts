@@ -1,9 +1,9 @@
 /**
  * A hash table for short-lived objects, which link themselves into its buckets (intrusive chaining).
  *
- * A `Map` whose entries come and go keeps replacing its internal table, and each replaced table refers to the next. Once
- * one of them has reached V8's old generation, it keeps all later ones alive, together with their entries, until a full
- * collection. This table allocates nothing while its size is steady.
+ * A `Map` whose entries come and go keeps replacing its internal table, and each replaced table refers to the next.
+ * Once one of them has reached V8's old generation, it keeps all later ones alive, together with their entries, until a
+ * full collection. This table allocates nothing while its size is steady.
  */
 
 export interface Chained<T> {

@@ -1,4 +1,6 @@
-/** Counts how often each name is in use, so that the number of distinct names is known without a walk over all users. */
+/**
+ * Counts how often each name is in use, so that the number of distinct names is known without a walk over all users.
+ */
 export class NameTally {
   private readonly counts = new Map<string, number>();
 

@@ -1,10 +1,10 @@
 /**
- * Limits that the simulator can lower, like the knobs of FoundationDB. A real server's queues, windows and tables are so
- * large that a short run never fills them, and the code that handles a full one would go untested.
+ * Limits that the simulator can lower, like the knobs of FoundationDB. A real server's queues, windows and tables are
+ * so large that a short run never fills them, and the code that handles a full one would go untested.
  *
  * A server never changes a limit's value, so V8 compiles it into the code like a constant. Code compares through the
- * methods of `Tunable`, which count how often the limit was reached. `npm run sim:coverage` lists the limits that no run
- * has reached.
+ * methods of `Tunable`, which count how often the limit was reached. `npm run sim:coverage` lists the limits that no
+ * run has reached.
  */
 
 /** Every limit of the modules that are loaded, by name. */

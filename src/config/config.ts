@@ -376,7 +376,9 @@ function addsUp({ merge }: Directive): boolean {
   return merge === appendRepeated || merge === appendGroups;
 }
 
-/** Of several declarations of a user, the command line overrides the file, and a file overrides those that it includes. */
+/**
+ * Of several declarations of a user, the command line overrides the file, and a file overrides those that it includes.
+ */
 function withoutOverridden(users: readonly Setting[]): Setting[] {
   const rankOf = ({ depth = 0, isArgument }: Setting) => (isArgument && depth === 0 ? -1 : depth);
   const best = new Map<string, number>();

@@ -3,7 +3,9 @@
  * mark. The result is a latin1 string with one character for each byte, because a password may be any bytes.
  */
 
-/** The file without its byte order mark. UTF-16, which some editors call Unicode, becomes UTF-8, and a bare CR an LF. */
+/**
+ * The file without its byte order mark. UTF-16, which some editors call Unicode, becomes UTF-8, and a bare CR an LF.
+ */
 export function fileBytes(file: Buffer): string {
   const start = file.toString('latin1', 0, 3);
   const bytes = start.startsWith('\xff\xfe')

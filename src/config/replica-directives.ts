@@ -16,8 +16,8 @@ export function writeMinOf(config: Config): number {
 }
 
 /**
- * Throws CONFIG if data would travel unencrypted in spite of `tls-replication`, and refuses such changes. It also throws
- * if the names of peers are expected to be checked.
+ * Throws CONFIG if data would travel unencrypted in spite of `tls-replication`, and refuses such changes. It also
+ * throws if the names of peers are expected to be checked.
  */
 export function followReplicaDirectives(config: Config, hasPeers: boolean, log: Log): void {
   if (hasPeers && config.get('tls-expected-peer-name') !== '')

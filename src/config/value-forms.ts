@@ -232,7 +232,9 @@ export function mergeOutputLimits(was: string, now: string): string {
 
 /** What `A` stands for. */
 export const EVENT_CLASSES = 'g$lshzxetda';
-/** Redis leaves n, o and c out when it prints `A`. They stay here, or CONFIG REWRITE and other nodes would lose them. */
+/**
+ * Redis leaves n, o and c out when it prints `A`. They stay here, or CONFIG REWRITE and other nodes would lose them.
+ */
 const OTHER_EVENT_FLAGS = 'nocKEmSTIV';
 
 export const keyspaceEvents: Form = (t) => {

@@ -5,8 +5,8 @@
  * quickly as they would without a beacon.
  *
  * `Beacon` is the main thread's interface. `BeaconLoop` runs beside the main thread, in `platform/net/beacon-thread`
- * and in the simulator. The two communicate through four integers in shared memory, the *cells*. The loop is a watchdog:
- * it sleeps until the last pulse that it has seen would be overdue.
+ * and in the simulator. The two communicate through four integers in shared memory, the *cells*. The loop is a
+ * watchdog: it sleeps until the last pulse that it has seen would be overdue.
  */
 import { type Clock, DOZE_MS, type Timer, type Timers } from './clock.ts';
 import { type Connection, NOBODY, type TlsOptions, type Transport } from './transport.ts';

@@ -26,7 +26,8 @@ export function quote(text: string): string {
 }
 
 /**
- * Returns a line as a RESP simple string. It is built as bytes, because a long value would not fit into the heap as text.
+ * Returns a line as a RESP simple string. It is built as bytes, because a long value would not fit into the heap as
+ * text.
  * @param from the source that the line shows; by default the client's address
  */
 export function formatMonitorLine(nowMs: number, client: Client, argv: Argv, from = client.connection.remote): Buffer {

@@ -1,6 +1,6 @@
 /**
- * Keeps the keys under `WATCH` for all connections. A key that a connection watches again keeps its first version token,
- * so a client that repeats `WATCH` without `EXEC` does not grow.
+ * Keeps the keys under `WATCH` for all connections. A key that a connection watches again keeps its first version
+ * token, so a client that repeats `WATCH` without `EXEC` does not grow.
  */
 import { NameTally } from '../base/name-tally.ts';
 import type { Client } from './client.ts';

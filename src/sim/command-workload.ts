@@ -1,6 +1,6 @@
 /**
- * The part of a random run that sends generated commands: one contest after another (`contest`), and chatter beside them
- * (`chatter`). It also gives the verdicts on what these clients have seen.
+ * The part of a random run that sends generated commands: one contest after another (`contest`), and chatter beside
+ * them (`chatter`). It also gives the verdicts on what these clients have seen.
  */
 import { Chatter } from './chatter.ts';
 import { findOneOrder } from './checkers/one-order.ts';

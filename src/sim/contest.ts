@@ -1,7 +1,7 @@
 /**
  * A *contest*: a few clients at random nodes send generated commands to four new keys at the same time, and then one
- * client reads the keys. Each contest uses one type of value and a random handful of commands, so that the same commands
- * meet again and again. Contests are short, which keeps the search for one order (`checkers/one-order`) cheap.
+ * client reads the keys. Each contest uses one type of value and a random handful of commands, so that the same
+ * commands meet again and again. Contests are short, which keeps the search for one order (`checkers/one-order`) cheap.
  */
 import type { Step } from './checkers/one-order.ts';
 import type { Ground, Machine } from './cluster.ts';

@@ -1,5 +1,6 @@
 /**
- * Judges the liveness of a key group. One client at each node keeps writing a key of the group, and two verdicts follow:
+ * Judges the liveness of a key group. One client at each node keeps writing a key of the group, and two verdicts
+ * follow:
  *
  * - While a majority of the voters is well and connected, each node that is well serves the group within `SERVE_MS`.
  * - While a majority of the voters is down, each node that is well answers a command within `REFUSE_MS`.

@@ -1,6 +1,6 @@
 /**
- * The simulator's command line. A seed draws everything that the options leave open (`plan`). A run is a function of its
- * arguments and of the code: the same ones give the same digest.
+ * The simulator's command line. A seed draws everything that the options leave open (`plan`). A run is a function of
+ * its arguments and of the code: the same ones give the same digest.
  */
 import { parseArgs } from 'node:util';
 import { TUNABLES } from '../base/tunable.ts';

@@ -51,7 +51,9 @@ export const USUAL_FAULTS: Fault[] = FAULTS.filter((f) => !['join', 'leave', 'wi
 
 /** Faults in which a process loses its memory. The header explains when they are allowed. */
 const DEADLY: ReadonlySet<Fault> = new Set<Fault>(['kill', 'power', 'wipe', 'address', 'rollback', 'outage']);
-/** Faults that change the ring or take data from a node. They come one at a time, with enough time for the data to move. */
+/**
+ * Faults that change the ring or take data from a node. They come one at a time, with enough time for the data to move.
+ */
 const MOVING: ReadonlySet<Fault> = new Set<Fault>(['join', 'leave', 'wipe', 'site-lost', 'address', 'rollback']);
 /** Faults that the clients of a site must not notice. */
 const BETWEEN: ReadonlySet<Fault> = new Set<Fault>(['site-cut', 'thin']);

@@ -1,6 +1,6 @@
 /**
- * The model of the checker `one-order`: a standalone node in a world of its own, without faults and with the limits of a
- * real server. The replies of such a node are compared with those of Redis by `compat-tests/redis`.
+ * The model of the checker `one-order`: a standalone node in a world of its own, without faults and with the limits of
+ * a real server. The replies of such a node are compared with those of Redis by `compat-tests/redis`.
  */
 import type { Model, Step } from './checkers/one-order.ts';
 import { SimCluster } from './cluster.ts';

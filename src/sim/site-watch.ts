@@ -16,7 +16,9 @@ const PAUSE_MS = 400;
 /** A value that is too long for the feed. */
 const LONG_BYTES = 140_000;
 
-/** A client that changes site: it writes in one, waits there (`WAIT`) or in the other (`SYNC`), and reads in the other. */
+/**
+ * A client that changes site: it writes in one, waits there (`WAIT`) or in the other (`SYNC`), and reads in the other.
+ */
 class Traveller {
   readonly journeys: Journey[] = [];
   private isStopped = false;

@@ -4,7 +4,9 @@
  */
 import { Worker } from 'node:worker_threads';
 
-/** The main thread counts as stuck when it has used this much processor time without a turn of its event loop, in µs. */
+/**
+ * The main thread counts as stuck when it has used this much processor time without a turn of its event loop, in µs.
+ */
 const STUCK_USEC = 10_000_000;
 const CHECK_MS = 500;
 

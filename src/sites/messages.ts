@@ -1,4 +1,7 @@
-/** The kinds of messages and RPCs that replication between sites adds to those of the cluster bus (docs/internals/BUS.md). */
+/**
+ * The kinds of messages and RPCs that replication between sites adds to those of the cluster bus
+ * (docs/internals/BUS.md).
+ */
 
 /** Reports which partitions the sender coordinates, and up to which time the receiver's site has its writes. */
 export const HEARTBEAT = 56;

@@ -62,7 +62,9 @@ export class Regrouper {
     this.timers = timers;
   }
 
-  /** Runs work that needs all rows to stay where they are. It waits for a running move, and no move begins meanwhile. */
+  /**
+   * Runs work that needs all rows to stay where they are. It waits for a running move, and no move begins meanwhile.
+   */
   async whileSteady<T>(work: () => Promise<T>): Promise<T> {
     const { lock } = this.store.keys;
     while (lock.move !== null) await lock.whenReleased();

@@ -128,8 +128,8 @@ export class Scrub {
 
   /**
    * Reads a suspect position again while checkpoints are paused, and reports the rows that are still unsound. The first
-   * read may have failed only because a checkpoint changed the key between its row and its entries, or because the row was
-   * moving to another slot.
+   * read may have failed only because a checkpoint changed the key between its row and its entries, or because the row
+   * was moving to another slot.
    */
   private confirmDamage(db: Database, pos: number): Promise<void> {
     const { engine, checkpointer, damage, regrouper } = this.store;

@@ -106,7 +106,9 @@ export class Store {
   readonly scrub: Scrub;
   readonly loss: DataLoss;
   readonly regrouper: Regrouper;
-  /** The stored list of key groups, as the start has left it. `cluster/consensus/list-changes` keeps it from then on. */
+  /**
+   * The stored list of key groups, as the start has left it. `cluster/consensus/list-changes` keeps it from then on.
+   */
   readonly groupListAtStart: GroupList;
   /** The number of backups that are being made. */
   backups = 0;

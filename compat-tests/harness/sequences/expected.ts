@@ -75,7 +75,10 @@ async function play(sequence: ExpectedSequences[string], send: Send, way: Send):
  */
 export const REFERENCE = Number(process.env['NEWER_REDIS'] ?? 0);
 
-/** Opens the connections of a test. The first result is for commands about the connection itself, which need the same one. */
+/**
+ * Opens the connections of a test. The first result is for commands about the connection itself, which need the same
+ * one.
+ */
 type Way = (t: TestContext) => Promise<[own: Send, send: Send]>;
 
 /** Returns the tests that play all sequences in every way, for `scaledTest`. Call it at the top of the file. */

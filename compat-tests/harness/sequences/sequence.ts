@@ -217,7 +217,9 @@ export function pipelined(label: string, commands: readonly (string | readonly A
   };
 }
 
-/** Commands that must run before a short deadline. They are sent at once: on a busy machine a round trip can outlast it. */
+/**
+ * Commands that must run before a short deadline. They are sent at once: on a busy machine a round trip can outlast it.
+ */
 export function inTime(...lines: string[]): Step {
   return pipelined(lines.join('; '), lines);
 }

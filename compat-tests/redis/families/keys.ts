@@ -149,7 +149,9 @@ const RESTORABLE: [string, StepLike[]][] = [
   ['leading zeros', ['SET k 007']],
 ];
 
-/** A dump ends with the version of its format, which is older in Gramme, and a checksum. `dumps.test.ts` checks those. */
+/**
+ * A dump ends with the version of its format, which is older in Gramme, and a checksum. `dumps.test.ts` checks those.
+ */
 const withoutFooter = replaced(/.{10}$/s, '');
 
 export const keys: Family = {

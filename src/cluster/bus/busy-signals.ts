@@ -1,7 +1,7 @@
 /**
- * Lets peers tell a busy node from a dead one (docs/internals/BUS.md, "Busy nodes"). This file configures the *beacon*, a
- * separate thread that sends BUSY frames to the peers while the main thread is blocked (`ports/beacon`). A node that is
- * working through a backlog of messages is busy too, and signals that over the link itself (`backlog`).
+ * Lets peers tell a busy node from a dead one (docs/internals/BUS.md, "Busy nodes"). This file configures the *beacon*,
+ * a separate thread that sends BUSY frames to the peers while the main thread is blocked (`ports/beacon`). A node that
+ * is working through a backlog of messages is busy too, and signals that over the link itself (`backlog`).
  *
  * A peer that receives a signal restarts its timeouts for the sender. Signals affect only how long nodes wait, and
  * never safety: a lost, late or false signal has the same effect as a slow network, which the protocol must tolerate

@@ -1,7 +1,7 @@
 /**
  * The numeric codes of the messages on the cluster bus, and of the operations and flags inside REPLICATE and ACK
- * frames. They are part of the wire protocol, and docs/internals/BUS.md has their payloads. This file also defines which kinds of
- * messages must not overtake one another.
+ * frames. They are part of the wire protocol, and docs/internals/BUS.md has their payloads. This file also defines
+ * which kinds of messages must not overtake one another.
  */
 
 /** Carries a coordinator's writes and key comparisons of one tick (one turn of the event loop) to a replica. */

@@ -435,7 +435,8 @@ export class Peers {
 
   private sweep(): void {
     const now = this.clock.monotonic();
-    // An idle node's heartbeats are answered long before its next check. Otherwise their timeouts must be checked often.
+    // An idle node's heartbeats are answered long before its next check. Otherwise their timeouts must be checked
+    // often.
     if (this.pings.size > 0 || this.busyPeers.size > 0) this.timers.stir?.();
     const sleepMs = this.timers.isDozing ? DOZE_MS - SWEEP_MS : 0;
     const stall = this.clocks.sweep(now, this.sweepBusyPeers(now), sleepMs);

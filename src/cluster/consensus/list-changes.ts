@@ -1,7 +1,7 @@
 /**
- * Changes the list of key groups while the cluster serves (docs/internals/CONSENSUS.md). A change consists of one or two *moves*
- * (`ring/key-move`), and the members agree on each move by two-phase commit without a coordinator: every node reports
- * its step to all others, and takes the next step when all members have reached its own.
+ * Changes the list of key groups while the cluster serves (docs/internals/CONSENSUS.md). A change consists of one or
+ * two *moves* (`ring/key-move`), and the members agree on each move by two-phase commit without a coordinator: every
+ * node reports its step to all others, and takes the next step when all members have reached its own.
  *
  *     step       what the node has done                                   it goes on when
  *     holding    holds back its clients' new commands on moving keys      its earlier commands are answered
@@ -304,7 +304,9 @@ export class ListChanges {
     return this.isUnderWay || this.hasOpenRequest || this.isWishShared;
   }
 
-  /** Takes every step that is due. It is called on each report and change of the ring, and by a timer during a change. */
+  /**
+   * Takes every step that is due. It is called on each report and change of the ring, and by a timer during a change.
+   */
   step(): void {
     if (this.isStopped) return;
     for (let before: unknown = null; !this.isBusy && before !== (this.attempt?.step ?? ''); ) {

@@ -1,8 +1,8 @@
 /**
- * The replicated log of one key group at one node: Multi-Paxos with one ballot for the whole log (docs/internals/CONSENSUS.md).
- * The class is a pure state machine, like etcd's raft. Its inputs are messages, the time and finished disk writes. Its
- * outputs are messages to send and *saves* (writes to the log's file). Safety never depends on a clock, and messages
- * may be lost, duplicated or delayed.
+ * The replicated log of one key group at one node: Multi-Paxos with one ballot for the whole log
+ * (docs/internals/CONSENSUS.md). The class is a pure state machine, like etcd's raft. Its inputs are messages, the time
+ * and finished disk writes. Its outputs are messages to send and *saves* (writes to the log's file). Safety never
+ * depends on a clock, and messages may be lost, duplicated or delayed.
  *
  * A *ballot* is what Raft calls a term. A *configuration* is a numbered set of voters, and has a log of its own. The
  * log's *leader* is the group's coordinator. A voter changes its role as follows:

@@ -1,7 +1,7 @@
 /**
  * Makes sure that a command forwarded to a key group takes effect at most once, however often it is sent
- * (docs/internals/CONSENSUS.md, "Repeating a command"). This is the coordinator's side; `server/forwarding/group-requests.ts` is
- * the sender's.
+ * (docs/internals/CONSENSUS.md, "Repeating a command"). This is the coordinator's side;
+ * `server/forwarding/group-requests.ts` is the sender's.
  *
  * A *request* is one attempt to send a command. It is a *repeat* if an earlier attempt may have run. A *receipt* is the
  * recorded reply of a command, which travels with its log entry. Three rules apply:

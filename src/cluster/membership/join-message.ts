@@ -1,4 +1,7 @@
-/** Encodes and decodes the JOIN RPC, by which a node asks to enter a cluster. docs/internals/BUS.md describes the format. */
+/**
+ * Encodes and decodes the JOIN RPC, by which a node asks to enter a cluster. docs/internals/BUS.md describes the
+ * format.
+ */
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import type { Member } from '../../ring/layout.ts';
 import type { Charter } from '../../store/identity.ts';

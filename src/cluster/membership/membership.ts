@@ -536,8 +536,8 @@ export class Membership {
   }
 
   /**
-   * Announces that this node wants to leave, so that the next planned layout omits it. The entry itself is sent, and not
-   * a digest, so that a peer which has asked this node to leave has the news before it gets the response.
+   * Announces that this node wants to leave, so that the next planned layout omits it. The entry itself is sent, and
+   * not a digest, so that a peer which has asked this node to leave has the news before it gets the response.
    */
   leave(): void {
     this.gossip.change({ leaving: true });

@@ -66,7 +66,8 @@ export class ReplicaCount {
 
   /**
    * Returns true if all members request `n`, and this node has the lowest id among those that still use another N. The
-   * members are asked in the order of their ids, so most nodes learn from their first request that it is not their turn.
+   * members are asked in the order of their ids, so most nodes learn from their first request that it is not their
+   * turn.
    */
   private async mayPublish(n: number): Promise<boolean> {
     const { ring, self } = this.membership;

@@ -240,8 +240,8 @@ export class PartitionTransfer {
     }
     for (const peer of sources) {
       if (m.agreedSources.has(peer.id) || !this.isCurrent(m) || this.isWhole(m)) continue;
-      // An exchange repairs both sides, and does not say which side still lacks keys. A bulk fetch succeeds only if this
-      // node has everything, also when the peer can't accept repairs because its disk is full.
+      // An exchange repairs both sides, and does not say which side still lacks keys. A bulk fetch succeeds only if
+      // this node has everything, also when the peer can't accept repairs because its disk is full.
       if (!(await this.exchanges.exchange(peer, p))) await this.fetchAll(peer, p);
       m.agreedSources.add(peer.id);
     }

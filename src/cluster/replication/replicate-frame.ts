@@ -1,6 +1,6 @@
 /**
- * Helpers that parse the operations of a REPLICATE frame (docs/internals/BUS.md). The replica uses them to apply a frame, and the
- * coordinator to turn an unacknowledged frame into hints and hedged reads.
+ * Helpers that parse the operations of a REPLICATE frame (docs/internals/BUS.md). The replica uses them to apply a
+ * frame, and the coordinator to turn an unacknowledged frame into hints and hedged reads.
  */
 import type { ByteReader } from '../../base/bytes.ts';
 import { Context } from '../../causality/context.ts';

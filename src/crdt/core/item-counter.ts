@@ -1,7 +1,7 @@
 /**
- * The counter CRDT for the items of collections, as used by `HINCRBY` and `ZINCRBY` (docs/internals/CAUSALITY.md, *Counters*). It
- * merges an item's siblings into one value: the latest value that was set, then `ZADD GT` and `LT` in timestamp order,
- * then every increment that no *reset* (overwrite or removal) has seen.
+ * The counter CRDT for the items of collections, as used by `HINCRBY` and `ZINCRBY` (docs/internals/CAUSALITY.md,
+ * *Counters*). It merges an item's siblings into one value: the latest value that was set, then `ZADD GT` and `LT` in
+ * timestamp order, then every increment that no *reset* (overwrite or removal) has seen.
  *
  * A *run* is a series of increments by one actor (writer), stored as their sum. A *record* is the sum of a run that a
  * reset saw, and is subtracted from the run. An entry has its value in `data`, a type-specific number in `num`, and its

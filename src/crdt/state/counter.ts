@@ -1,6 +1,6 @@
 /**
- * The counter CRDT behind `INCR` and its relatives on strings (docs/internals/CAUSALITY.md, *Counters*). Increments are stored
- * apart from the string's base value, so that concurrent increments all count.
+ * The counter CRDT behind `INCR` and its relatives on strings (docs/internals/CAUSALITY.md, *Counters*). Increments are
+ * stored apart from the string's base value, so that concurrent increments all count.
  *
  * - A *run* is a series of increments by one actor (writer). An actor begins a new run after a restart, after losing
  *   contact with a peer, and after each overwrite that it sees.

@@ -3,7 +3,8 @@
  * commutative and associative.
  *
  * An entry survives if both states have it. An entry that only one state has survives unless the other state has
- * removed it, which means that the other state has seen the entry's dot or remembers its removal (docs/internals/CAUSALITY.md).
+ * removed it, which means that the other state has seen the entry's dot or remembers its removal
+ * (docs/internals/CAUSALITY.md).
  */
 
 import { BULK_ITEMS } from '../../base/limits.ts';

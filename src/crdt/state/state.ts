@@ -3,9 +3,9 @@
  * `(field, dot, payload)`, as in an observed-remove set (OR-set). An entry is immutable. A write, called an *event*,
  * adds entries and removes others.
  *
- * This file alone defines what an event does to a state, and `join` merges two states (docs/internals/CAUSALITY.md). If a removal
- * arrives before the entry that it removes, the state keeps it as a *remembered removal* until that entry's event
- * arrives. Invariant: two states with equal contexts are equal.
+ * This file alone defines what an event does to a state, and `join` merges two states (docs/internals/CAUSALITY.md). If
+ * a removal arrives before the entry that it removes, the state keeps it as a *remembered removal* until that entry's
+ * event arrives. Invariant: two states with equal contexts are equal.
  *
  * The first character of a field is the entry's *kind* (`crdt/core/kinds`), which determines the meaning of the
  * payload: bytes (`data`), a number (`num`) and a short string (`aux`). The *items* of a collection can number

@@ -1,7 +1,7 @@
 /**
  * Stores the edits of a string, such as `APPEND` or `SETBIT`, as an operation log in the key's CRDT state, and compacts
- * that log (docs/internals/CAUSALITY.md, *Edits*). The string's value is its base value, overlaid with the compacted chunks, with
- * the remaining edits applied in timestamp order.
+ * that log (docs/internals/CAUSALITY.md, *Edits*). The string's value is its base value, overlaid with the compacted
+ * chunks, with the remaining edits applied in timestamp order.
  *
  * Edits are stored like the items of a collection, so there can be many of them. A *fold* compacts the log: it replaces
  * the oldest edits with the chunks that they produce. A fold takes only edits that all replicas have, so of two

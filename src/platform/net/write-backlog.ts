@@ -1,9 +1,9 @@
 /**
  * Collects the short writes to a socket that is not taking bytes at the moment.
  *
- * A pending write keeps its whole buffer alive, and costs several hundred bytes of its own. A stalled `MONITOR` gets one
- * short line from each of the server's large output buffers, so it would hold far more memory than `pending()` reports.
- * Short writes are therefore copied into chunks, and the socket gets whole chunks.
+ * A pending write keeps its whole buffer alive, and costs several hundred bytes of its own. A stalled `MONITOR` gets
+ * one short line from each of the server's large output buffers, so it would hold far more memory than `pending()`
+ * reports. Short writes are therefore copied into chunks, and the socket gets whole chunks.
  */
 
 const CHUNK_BYTES = 16 * 1024;

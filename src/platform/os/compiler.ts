@@ -1,6 +1,6 @@
 /**
- * Tunes V8's optimizing compiler. A node runs thousands of functions, and compiling them takes many seconds of processor
- * time, which commands must not wait for.
+ * Tunes V8's optimizing compiler. A node runs thousands of functions, and compiling them takes many seconds of
+ * processor time, which commands must not wait for.
  */
 import * as fs from 'node:fs';
 import * as os from 'node:os';

@@ -1,6 +1,6 @@
 /**
- * `journal.db`: stores the journal with one row and one checksum for each batch (docs/internals/STORAGE.md). The bytes of a long
- * batch go into a file beside the database (`long-batches`), and the batch's row holds their location.
+ * `journal.db`: stores the journal with one row and one checksum for each batch (docs/internals/STORAGE.md). The bytes
+ * of a long batch go into a file beside the database (`long-batches`), and the batch's row holds their location.
  *
  * A batch that fails its checksum is damage, and the journal is set aside. The exception is a long batch that was never
  * fsynced: a power cut may leave its row without its bytes, and the journal then ends before that batch.

@@ -1,6 +1,6 @@
 /**
- * Parses the arguments of `FT.AGGREGATE` into a plan. A plan is a list of *stages*. Each stage changes or drops rows one
- * at a time (`APPLY`, `FILTER`), and ends in a step that collects them (`collectors.ts`).
+ * Parses the arguments of `FT.AGGREGATE` into a plan. A plan is a list of *stages*. Each stage changes or drops rows
+ * one at a time (`APPLY`, `FILTER`), and ends in a step that collects them (`collectors.ts`).
  *
  * Each node parses the arguments for itself, and the rows of the first stage travel without their names. So while a
  * node runs 0.6.0, all nodes make a *legacy* plan, whose first stage and slots are those of that release.

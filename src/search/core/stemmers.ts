@@ -1,6 +1,7 @@
 /**
  * Reduces words to their stems with the Snowball algorithms, as Redis does. The stemmer of a language is loaded when it
- * is first used. English has a library of its own, because the other library has only the older Porter algorithm for it.
+ * is first used. English has a library of its own, because the other library has only the older Porter algorithm for
+ * it.
  */
 import { isUtf8 } from 'node:buffer';
 import { createRequire } from 'node:module';

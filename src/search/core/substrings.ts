@@ -1,6 +1,6 @@
 /**
- * Finds one text in another in linear time. V8's own search may take the product of both lengths if the part is long, so
- * a long part is sought with the algorithm of Knuth, Morris and Pratt.
+ * Finds one text in another in linear time. V8's own search may take the product of both lengths if the part is long,
+ * so a long part is sought with the algorithm of Knuth, Morris and Pratt.
  */
 
 /** V8 finds a part of up to this many bytes faster, whatever the text is. */

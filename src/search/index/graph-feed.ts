@@ -1,6 +1,7 @@
 /**
- * Keeps an HNSW graph up to date with the rows of a `VectorStore`. Adding a vector to a graph takes about a millisecond,
- * so the graph lags behind the store. A search therefore also tests the rows that the graph does not have yet.
+ * Keeps an HNSW graph up to date with the rows of a `VectorStore`. Adding a vector to a graph takes about a
+ * millisecond, so the graph lags behind the store. A search therefore also tests the rows that the graph does not have
+ * yet.
  */
 import type { Log } from '../../ports/log.ts';
 import type { Neighbours, Vector, VectorGraph, VectorLibrary } from '../../ports/vectors.ts';

@@ -3,8 +3,8 @@
  *
  * A write only records its key's name. A background *pass* then indexes the current state of the recorded keys, so it
  * does not matter what changed them, or how often. A new index is *built* by a walk that records the existing keys
- * (`key-walks.ts`). Passes run one at a time. A query waits for the walk, and for a pass that begins after the query has
- * arrived, and so sees all earlier writes.
+ * (`key-walks.ts`). Passes run one at a time. A query waits for the walk, and for a pass that begins after the query
+ * has arrived, and so sees all earlier writes.
  */
 import { ReplyError } from '../../base/errors.ts';
 import type { Work } from '../../base/time-slices.ts';

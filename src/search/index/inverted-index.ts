@@ -16,7 +16,9 @@ import { type VectorDeps, VectorStore } from './vector-store.ts';
 const KEY_MAPS = 64;
 /** Replaced docs are listed this many at a time. */
 const LISTED_DOCS = 8;
-/** Estimates in bytes: a doc, each of its cells, each use of a term, and the header of a text, an array and a vector. */
+/**
+ * Estimates in bytes: a doc, each of its cells, each use of a term, and the header of a text, an array and a vector.
+ */
 const DOC_BYTES = 220;
 const CELL_BYTES = 8;
 const USE_BYTES = 20;

@@ -63,8 +63,8 @@ export class Postings {
   /** Finds most words of a text several times faster than the tree. */
   private readonly frequent = new Map<Term, PostingList>();
   /**
-   * The terms that are not in the tree yet. While an index is built, it collects its terms in hash tables, which is much
-   * faster. `sort` then moves them to the tree, while queries already run.
+   * The terms that are not in the tree yet. While an index is built, it collects its terms in hash tables, which is
+   * much faster. `sort` then moves them to the tree, while queries already run.
    */
   private unsorted: Map<Term, Entry>[] | null = [];
 
@@ -127,8 +127,8 @@ export class Postings {
   }
 
   /**
-   * Yields the terms from `low` to `high`, both included, with their docs. Until `sort` has ended, a term may come twice,
-   * and terms outside of the range come with no docs, as a chance for a break.
+   * Yields the terms from `low` to `high`, both included, with their docs. Until `sort` has ended, a term may come
+   * twice, and terms outside of the range come with no docs, as a chance for a break.
    */
   *range(low: Term, high: Term): Generator<[Term, readonly Doc[]]> {
     // The tree comes last, so that a term that `sort` moves meanwhile is not missed.

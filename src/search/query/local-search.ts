@@ -157,7 +157,9 @@ export class LocalSearch {
     return { total: gatherer.total, matches: await pace.run(top.sorted()) };
   }
 
-  /** Returns a function that tests lists of candidates. It passes each match to `use` once, however often it is listed. */
+  /**
+   * Returns a function that tests lists of candidates. It passes each match to `use` once, however often it is listed.
+   */
   private visitor(snapshot: Snapshot, meter: Meter, selection: Selection | undefined, use: (match: Match) => void) {
     const seen = new Uint8Array((this.index.idLimit >> 3) + 1);
     meter.keep(seen.length);

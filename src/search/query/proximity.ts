@@ -1,6 +1,6 @@
 /**
- * Tests how close together the words of a query stand in a doc, for phrases, `SLOP` and `INORDER`. The *slop* of a match
- * is the number of other words between its first word and its last.
+ * Tests how close together the words of a query stand in a doc, for phrases, `SLOP` and `INORDER`. The *slop* of a
+ * match is the number of other words between its first word and its last.
  */
 import { maxOf, minOf } from '../../base/lists.ts';
 import type { Meter } from '../core/meter.ts';

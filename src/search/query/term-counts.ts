@@ -1,4 +1,6 @@
-/** Reads a node's posting lists without testing docs: to count the words of a query, and to list the tags of a field. */
+/**
+ * Reads a node's posting lists without testing docs: to count the words of a query, and to list the tags of a field.
+ */
 import type { Work } from '../../base/time-slices.ts';
 import { Meter } from '../core/meter.ts';
 import type { Doc } from '../index/doc.ts';

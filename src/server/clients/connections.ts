@@ -483,7 +483,9 @@ export class Connections {
     return at;
   }
 
-  /** Stops a client's input if too many replies are unsent: its own, or those that the node holds. Returns true if so. */
+  /**
+   * Stops a client's input if too many replies are unsent: its own, or those that the node holds. Returns true if so.
+   */
   private pausesForOutput(client: Client): boolean {
     this.output.flushIfLarge();
     if (this.output.holdsTooMuchFor(client)) this.holdInput(client);

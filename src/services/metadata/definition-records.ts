@@ -12,7 +12,9 @@ import { readEntries, type SettingEntries, type SettingEntry, writeEntries } fro
 
 export const INDEXES_META = 'indexes';
 const RECENT_META = 'indexes.recent';
-/** Up to this many indexes and aliases are all in the whole record, because 0.6.0 allows so many and reads only that. */
+/**
+ * Up to this many indexes and aliases are all in the whole record, because 0.6.0 allows so many and reads only that.
+ */
 const MAX_ALWAYS_WHOLE = 256 + 1024;
 /** With this many recent entries, the whole record is rewritten. */
 const MAX_RECENT = 512;

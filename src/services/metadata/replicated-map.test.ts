@@ -1,5 +1,7 @@
 // @isolation simulated
-/** Nodes reach the same settings, libraries and indexes, in whatever order changes arrive and whichever message fails. */
+/**
+ * Nodes reach the same settings, libraries and indexes, in whatever order changes arrive and whichever message fails.
+ */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { ASK_SETTINGS, CallError, TELL_FUNCTIONS } from '../../cluster/bus/rpc.ts';

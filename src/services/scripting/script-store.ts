@@ -13,7 +13,9 @@ import { MAX_EVAL_SCRIPTS } from '../../base/limits.ts';
 import type { Clock } from '../../ports/clock.ts';
 import { type Script, ScriptError, type ScriptVM } from '../../ports/script-vm.ts';
 
-/** The memory of a script beside its source and its compiled form, in bytes. That form is about as long as the source. */
+/**
+ * The memory of a script beside its source and its compiled form, in bytes. That form is about as long as the source.
+ */
 const SCRIPT_BYTES = 800;
 
 const bytesOf = (source: Buffer) => SCRIPT_BYTES + 2 * source.length;

@@ -137,7 +137,9 @@ export class Scripts {
     busy.isKilled = true;
   }
 
-  /** Ends this client's paused script, if it has one, because the client has disconnected or its command has moved on. */
+  /**
+   * Ends this client's paused script, if it has one, because the client has disconnected or its command has moved on.
+   */
   abandon(client: Client): void {
     if (this.busy?.client !== client) return;
     this.busy = null;

@@ -1,5 +1,7 @@
 // @isolation simulated
-/** Search in a cluster and in sites: under faults its answer is complete or an error, and definitions reach everybody. */
+/**
+ * Search in a cluster and in sites: under faults its answer is complete or an error, and definitions reach everybody.
+ */
 import assert from 'node:assert/strict';
 import type { Machine, SimCluster } from '../../sim/cluster.ts';
 import { longTest, seeds, test } from '../../sim/effort.ts';

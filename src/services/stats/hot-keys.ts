@@ -1,5 +1,6 @@
 /**
- * Measures the calls, time and bytes that each key costs this node, while a measurement is running (docs/MONITORING.md).
+ * Measures the calls, time and bytes that each key costs this node, while a measurement is running
+ * (docs/MONITORING.md).
  *
  * `HOTKEYS` and each `gramme top` have separate measurements, so they do not disturb each other. A command is counted
  * on the node where it runs, and not on a node that only forwards it, so the counts of all nodes can be summed.

@@ -1,6 +1,6 @@
 /**
- * Measures the sizes of this node's keys, to report the largest keys and the totals by prefix (docs/MONITORING.md). A large
- * key on disk is measured without loading its contents.
+ * Measures the sizes of this node's keys, to report the largest keys and the totals by prefix (docs/MONITORING.md). A
+ * large key on disk is measured without loading its contents.
  */
 import { ENTRY_CODEC } from '../../crdt/core/entry.ts';
 import { NONE, STRING, typeOfField, ZSET } from '../../crdt/core/kinds.ts';

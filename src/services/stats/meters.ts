@@ -1,4 +1,6 @@
-/** A node's counters and timings. They are built first, because the output, the settings and the server all use them. */
+/**
+ * A node's counters and timings. They are built first, because the output, the settings and the server all use them.
+ */
 import type { Config } from '../../config/config.ts';
 import type { Clock } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';

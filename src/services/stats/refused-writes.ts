@@ -2,7 +2,8 @@
  * Counts the writes that fail because of the state of the node or its cluster, for the alert `GrammeWritesFail`.
  *
  * Many parts of the server refuse writes. The count is therefore taken from the error replies, at the node that the
- * client is connected to, so that it covers all of them. Errors in the command itself, such as `WRONGTYPE`, do not count.
+ * client is connected to, so that it covers all of them. Errors in the command itself, such as `WRONGTYPE`, do not
+ * count.
  */
 import { IN_DOUBT } from '../../base/errors.ts';
 

@@ -1,7 +1,7 @@
 /**
- * The *one order* checker: the concurrent commands of a contest must fit one order in which a single node gives the same
- * replies. That is linearizability, with a real node as the model (the search is that of Wing and Gong, with Lowe's
- * cache of states). The checker therefore needs to know nothing about what a command does.
+ * The *one order* checker: the concurrent commands of a contest must fit one order in which a single node gives the
+ * same replies. That is linearizability, with a real node as the model (the search is that of Wing and Gong, with
+ * Lowe's cache of states). The checker therefore needs to know nothing about what a command does.
  */
 import type { Resp } from '../world/resp-reader.ts';
 import { shown, type Words } from '../world/strict-client.ts';

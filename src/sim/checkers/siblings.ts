@@ -2,10 +2,10 @@
  * The *siblings* checker: a key that only DSET and DDEL write must end with exactly the versions that no write has
  * replaced.
  *
- * The oracle models contexts as sets (docs/internals/CAUSALITY.md). A read's context covers the versions that the read returned.
- * A write's context covers the context that it was given, and the write itself. A version must survive unless a write
- * was given a context that covers it. Writes with an unknown outcome may or may not count, both as versions and as
- * replacements.
+ * The oracle models contexts as sets (docs/internals/CAUSALITY.md). A read's context covers the versions that the read
+ * returned. A write's context covers the context that it was given, and the write itself. A version must survive unless
+ * a write was given a context that covers it. Writes with an unknown outcome may or may not count, both as versions and
+ * as replacements.
  */
 import { byKey, type Op, show } from './history.ts';
 import type { FinalValues } from './lost.ts';

@@ -39,7 +39,9 @@ export const LEFT_OUT: Readonly<Record<string, string>> = {
   'dynamo|download': 'The simulated disk makes no backups.',
 };
 
-/** The commands on keys that are sent, but whose replies are not compared with a single node's, each with its reason. */
+/**
+ * The commands on keys that are sent, but whose replies are not compared with a single node's, each with its reason.
+ */
 export const NOT_JUDGED: Readonly<Record<string, string>> = {
   dget: 'A context names the nodes that have written. The checker `siblings` judges this command.',
   dset: 'A context names the nodes that have written. The checker `siblings` judges this command.',

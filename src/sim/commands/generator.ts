@@ -41,7 +41,9 @@ export function keysOf(words: readonly string[]): string[] {
   return (command && TABLE.keyPositions(command.spec, argv))?.map((i) => words[i]) ?? [];
 }
 
-/** The arguments of one command. All its repeatable arguments are repeated equally often, so that their counts agree. */
+/**
+ * The arguments of one command. All its repeatable arguments are repeated equally often, so that their counts agree.
+ */
 class Sentence {
   private readonly entry: Entry;
   private readonly scope: Scope;

@@ -119,7 +119,9 @@ export function effectsOf(request: Request, reply: Resp | undefined, allKeys: st
   return [effect([withId], keys, mask)];
 }
 
-/** Returns what the reply to a command that ran in parts says about the part for key `i`, or null if it says nothing. */
+/**
+ * Returns what the reply to a command that ran in parts says about the part for key `i`, or null if it says nothing.
+ */
 function shareOf(reply: Resp | undefined, i: number, keys: readonly string[]): string | null {
   if (Array.isArray(reply)) return text([reply[i]]);
   if (reply === 0) return '0';

@@ -1,4 +1,6 @@
-/** The Lua code of random runs: one script that runs any list of commands, and the same code as a library of functions. */
+/**
+ * The Lua code of random runs: one script that runs any list of commands, and the same code as a library of functions.
+ */
 import { hash } from 'node:crypto';
 
 /**

@@ -1,7 +1,8 @@
 // @isolation simulated
 /**
- * A group's coordinator fails while another node's commands are under way. They are repeated, and each takes effect once.
- * Where that can't be proved, the client is told so. Each rule is also left out in turn, and then its scene must fail.
+ * A group's coordinator fails while another node's commands are under way. They are repeated, and each takes effect
+ * once. Where that can't be proved, the client is told so. Each rule is also left out in turn, and then its scene must
+ * fail.
  */
 
 import assert from 'node:assert/strict';

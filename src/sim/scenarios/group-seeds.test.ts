@@ -1,5 +1,7 @@
 // @isolation simulated
-/** With all keys in one group, a cluster is judged as one Redis is: under every fault, and whatever `appendfsync` says. */
+/**
+ * With all keys in one group, a cluster is judged as one Redis is: under every fault, and whatever `appendfsync` says.
+ */
 import assert from 'node:assert/strict';
 import { problemsOf } from '../checkers/verdict.ts';
 import { longTest, seeds } from '../effort.ts';

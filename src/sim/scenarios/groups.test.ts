@@ -1,5 +1,8 @@
 // @isolation simulated
-/** Groups of keys (`linearizable-keys`): their borders, what else writes to them, and how soon they answer after a fault. */
+/**
+ * Groups of keys (`linearizable-keys`): their borders, what else writes to them, and how soon they answer after a
+ * fault.
+ */
 
 import assert from 'node:assert/strict';
 import { cases, longTest, scaledTest, seeds, test } from '../effort.ts';

@@ -15,8 +15,9 @@ const COUNT = 130_000;
 const NUMBERS = Array.from({ length: COUNT }, (_, i) => String(i + 1));
 
 /**
- * A command, and after ` -> ` the beginning of its error if it must be refused. The words in braces are repeated `COUNT`
- * times, with `#` as the number of the repetition. `N` stands for `COUNT`. The commands of one list run in order.
+ * A command, and after ` -> ` the beginning of its error if it must be refused. The words in braces are repeated
+ * `COUNT` times, with `#` as the number of the repetition. `N` stands for `COUNT`. The commands of one list run in
+ * order.
  */
 const FAMILIES: Record<string, string[]> = {
   strings: [

@@ -14,7 +14,9 @@ const KEYS = 6;
 const CONNECTIONS = 3;
 const FAULT_MS = 1500;
 const LONGEST_WAIT_MS = 400;
-/** A replica that has answered a read, and pauses before its disk has that state, is waited for until it is given up. */
+/**
+ * A replica that has answered a read, and pauses before its disk has that state, is waited for until it is given up.
+ */
 const LONGEST_UNSTORED_MS = SILENT_MS + 50;
 const LONGEST_DETOUR_MS = 500;
 const LINKS = ['link', 'link after another'];

@@ -1,7 +1,7 @@
 // @isolation simulated
 /**
- * The matrix of races (`sim/checkers/race-matrix`): on stores alone, across a cut within a cluster, and between sites. The judge
- * is a single node, which the compatibility suite holds against Redis.
+ * The matrix of races (`sim/checkers/race-matrix`): on stores alone, across a cut within a cluster, and between sites.
+ * The judge is a single node, which the compatibility suite holds against Redis.
  */
 import assert from 'node:assert/strict';
 import { isDeepStrictEqual } from 'node:util';

@@ -1,5 +1,7 @@
 // @isolation simulated
-/** A replica that has answered from a stale copy repeats the read. The reads of one pipeline must not go back in time. */
+/**
+ * A replica that has answered from a stale copy repeats the read. The reads of one pipeline must not go back in time.
+ */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SimCluster } from '../cluster.ts';

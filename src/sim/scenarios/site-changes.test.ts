@@ -1,5 +1,7 @@
 // @isolation simulated
-/** Linked sites while they change: one is forgotten, two clusters of one merge, a cut ends under load, a fault lasts. */
+/**
+ * Linked sites while they change: one is forgotten, two clusters of one merge, a cut ends under load, a fault lasts.
+ */
 import assert from 'node:assert/strict';
 import type { Machine } from '../cluster.ts';
 import { longTest, scaledTest, seeds, test } from '../effort.ts';
@@ -103,7 +105,9 @@ for (const linked of [0, 1])
     });
   });
 
-/** Faults that a cluster lives with for any time. Each may leave its nodes with different opinions of who coordinates. */
+/**
+ * Faults that a cluster lives with for any time. Each may leave its nodes with different opinions of who coordinates.
+ */
 const LASTING: Record<string, (s: SiteScene, machine: Machine, next: Machine) => unknown> = {
   'only one node wants a single coordinator': (_, m) => m.server!.config.set([['cluster-coordinators', 'one']]),
   'a link is down': (s, m, next) => s.network.partition([m.host], [next.host]),

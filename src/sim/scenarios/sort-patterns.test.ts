@@ -1,7 +1,8 @@
 // @isolation simulated
 /**
- * A `SORT` with patterns reads its source and writes its target in one step, wherever its pattern keys are, and finishes
- * while others keep writing. It reads a snapshot unless it crosses a group's border or has too many keys to lease.
+ * A `SORT` with patterns reads its source and writes its target in one step, wherever its pattern keys are, and
+ * finishes while others keep writing. It reads a snapshot unless it crosses a group's border or has too many keys to
+ * lease.
  */
 
 import assert from 'node:assert/strict';

@@ -1,6 +1,7 @@
 /**
  * The beacon of a simulated process. It runs the real `BeaconLoop` on the world's time, which goes on while the process
- * is busy. The loop runs only then: a process that is not blocked has nothing to signal, and the checks would cost time.
+ * is busy. The loop runs only then: a process that is not blocked has nothing to signal, and the checks would cost
+ * time.
  */
 import {
   type Beacon,

@@ -1,7 +1,7 @@
 /**
- * A model of one key on one replica, for tests and the simulator. It creates events by the rules of docs/internals/CAUSALITY.md,
- * applies them in any order, merges states, and restarts from a snapshot. It uses the real CRDT states. Only the
- * creation of events is simplified: the caller names the fields.
+ * A model of one key on one replica, for tests and the simulator. It creates events by the rules of
+ * docs/internals/CAUSALITY.md, applies them in any order, merges states, and restarts from a snapshot. It uses the real
+ * CRDT states. Only the creation of events is simplified: the caller names the fields.
  */
 import { actorNumber } from '../../causality/actors.ts';
 import type { Context } from '../../causality/context.ts';

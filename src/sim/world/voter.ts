@@ -1,7 +1,7 @@
 /**
  * A minimal model of a node around a key group's log (`cluster/consensus/log`), for testing the log in isolation. It
- * replaces the other files of `cluster/consensus` by a few lines each. Its store is a set of writes with one bit for each,
- * and stores merge by union.
+ * replaces the other files of `cluster/consensus` by a few lines each. Its store is a set of writes with one bit for
+ * each, and stores merge by union.
  */
 import { GroupLog } from '../../cluster/consensus/log.ts';
 import {

@@ -121,7 +121,10 @@ export class Voters {
     return list[this.random.int(list.length)];
   }
 
-  /** Each seed has its own mix of faults, and lacks some. Afterwards the disks are quick. Returns the largest entry's bytes. */
+  /**
+   * Each seed has its own mix of faults, and lacks some. Afterwards the disks are quick. Returns the largest entry's
+   * bytes.
+   */
   storm(ms: number): number {
     const faults = this.faults().map(([perSecond, fault]) => ({ fault, rate: perSecond * this.any([0, 0.2, 0.5, 1]) }));
     const sizes = this.any([[1], [1], [1, 1, 1, LARGE_BYTES]]);

@@ -1,6 +1,6 @@
 /**
- * Encodes and decodes the rows that hold the B-tree leaves of a large collection (docs/internals/STORAGE.md, "Formats"). They are
- * entry rows whose field is a prefix and a row number, and whose actor and timestamp are zero.
+ * Encodes and decodes the rows that hold the B-tree leaves of a large collection (docs/internals/STORAGE.md,
+ * "Formats"). They are entry rows whose field is a prefix and a row number, and whose actor and timestamp are zero.
  */
 import { ByteReader, type ByteWriter } from '../../base/bytes.ts';
 import { crcOf } from '../../base/hash.ts';

@@ -1,6 +1,6 @@
 /**
- * Encodes and decodes the journal's records. Each record describes one change of the node's data (docs/internals/STORAGE.md,
- * "Formats").
+ * Encodes and decodes the journal's records. Each record describes one change of the node's data
+ * (docs/internals/STORAGE.md, "Formats").
  *
  * A record consists of its length (u32), a kind, and the fields of that kind. Nearly all writes use one of the two
  * *compact* kinds, `OVERWRITE` and `STEP`, which are short forms of a `KEY_EVENT`. A test checks that both forms mean

@@ -509,8 +509,8 @@ export class Keyspace {
   }
 
   /**
-   * Returns true if another node's event, which begins after the timestamp `from`, is later than all writes of its actor
-   * in a key's `context`, and no flush has deleted a part of it.
+   * Returns true if another node's event, which begins after the timestamp `from`, is later than all writes of its
+   * actor in a key's `context`, and no flush has deleted a part of it.
    * @param before the hash of the context that the event was based on, which must be that of `context`, or null
    */
   canAppend(db: Database, context: Context, actor: number, from: number, before: number | null): boolean {

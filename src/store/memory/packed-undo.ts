@@ -108,7 +108,8 @@ export class PackedUndo {
 
   private newProxy(address: RecordAddress): KeyProxy {
     const { packed, proxies } = this;
-    // A record that was dropped, for example by a flush, leaves its proxy behind. That proxy is not this key's any more.
+    // A record that was dropped, for example by a flush, leaves its proxy behind. That proxy is not this key's any
+    // more.
     const former = this.find(address);
     if (former !== null) proxies.remove(former);
     packed.setFlags(address, packed.flags(address) | HAS_UNDO_RECORDS);

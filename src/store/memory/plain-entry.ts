@@ -1,6 +1,6 @@
 /**
- * The only CRDT entry of a plain string or counter. A packed record does not store this entry, because the entry follows
- * from the record's header and value (`packed-records`).
+ * The only CRDT entry of a plain string or counter. A packed record does not store this entry, because the entry
+ * follows from the record's header and value (`packed-records`).
  */
 import { ByteReader, textOf } from '../../base/bytes.ts';
 import { Entry } from '../../crdt/core/entry.ts';

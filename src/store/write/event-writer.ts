@@ -1,7 +1,8 @@
 /**
  * The general write path for this node's commands. Every write is an *event* on one key: a dot, the entries that the
- * write adds, and the entries that it removes (docs/internals/CAUSALITY.md). This file builds events for overwrites, deletions,
- * expiry times and copies. Simple writes to strings take a faster path that builds no event object (`strings.ts`).
+ * write adds, and the entries that it removes (docs/internals/CAUSALITY.md). This file builds events for overwrites,
+ * deletions, expiry times and copies. Simple writes to strings take a faster path that builds no event object
+ * (`strings.ts`).
  *
  * Each event is applied to the key and recorded in the journal in one synchronous step, so replaying the journal gives
  * the same state.
@@ -161,7 +162,8 @@ export class EventWriter {
 
   /**
    * Shrinks a key's context to this node's own interval after an overwrite, if this node is the only member. No other
-   * node can hold the replaced writes, so this equals tombstone collection in a cluster of one (docs/internals/CAUSALITY.md).
+   * node can hold the replaced writes, so this equals tombstone collection in a cluster of one
+   * (docs/internals/CAUSALITY.md).
    * @param isOwn True if the caller knows that this node has written all of the key's remaining entries.
    */
   compactSoleContext(o: StoredKey, isOwn: boolean): void {

@@ -1,7 +1,7 @@
 // @isolation simulated
 /**
- * Tests the fast paths that keep edits of strings, deletions, creations over tombstones and the first writes of an actor
- * away from a key's full state. They must do exactly what the general path does (`sim/twin-stores.ts`).
+ * Tests the fast paths that keep edits of strings, deletions, creations over tombstones and the first writes of an
+ * actor away from a key's full state. They must do exactly what the general path does (`sim/twin-stores.ts`).
  */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';

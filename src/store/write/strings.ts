@@ -7,7 +7,8 @@
  * building an event.
  *
  * A *register* is the entry that holds a string's value, and a *deadline* is an expiry time. A counter consists of
- * *runs*: each is a series of one actor's increments, stored as one *step* entry with their sum (docs/internals/CAUSALITY.md).
+ * *runs*: each is a series of one actor's increments, stored as one *step* entry with their sum
+ * (docs/internals/CAUSALITY.md).
  */
 
 import { ByteWriter } from '../../base/bytes.ts';

@@ -131,8 +131,8 @@ export class Undo {
   }
 
   /**
-   * An increment of a hash field rewrites the field's expiry time, and that copy stays when the increment is undone. This
-   * makes the copy count as the work of the write that has set the expiry time, which may be undone next.
+   * An increment of a hash field rewrites the field's expiry time, and that copy stays when the increment is undone.
+   * This makes the copy count as the work of the write that has set the expiry time, which may be undone next.
    */
   private passOnCopy(o: StoredKey, change: UndoRecord, field: string, makerOf?: MakerOf): void {
     const me = this.keys.actor;
