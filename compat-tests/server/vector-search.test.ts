@@ -64,11 +64,12 @@ longTest('a server without usearch warns once, and searches exactly', async (t) 
     `const Module = require('node:module');
     const { require: load } = Module.prototype;
     Module.prototype.require = function (name) {
-      return load.call(this, name === 'usearch' ? './absent' : name);
+      // From the hook's own folder, no package is found.
+      return load.call(name === 'usearch' ? module : this, name);
     };`,
   );
   const node = await startNode(t, { ...AS_PROCESS, command: [GRAMME[0], '--require', hook, ...GRAMME.slice(1)] });
   await fill(node);
   assert.equal(await createAndSearch(node), 'exact');
-  await eventually(() => assert.equal(node.log.match(/usearch cannot be loaded/g)?.length, 1));
+  await eventually(() => assert.equal(node.log.match(/usearch cannot be loaded.*Install it/g)?.length, 1));
 });

@@ -11,7 +11,7 @@ import type { GraphOptions, LoadVectorLibrary, Neighbours, VectorGraph, VectorLi
 import { systemHost } from '../os/system.ts';
 import { newExitGuard, prepareExit } from './exit-guard.ts';
 import type { GraphAnswer, GraphOrder } from './graph-thread.ts';
-import { METRIC_NAMES, neighboursOf, ONE_THREAD, requireUsearch } from './usearch.ts';
+import { METRIC_NAMES, neighboursOf, ONE_THREAD, requireUsearch, warningAbout } from './usearch.ts';
 
 /** `.js` when compiled, `.ts` when a loader runs the sources. */
 const EXTENSION = path.extname(fileURLToPath(import.meta.url));
@@ -166,10 +166,7 @@ function load(log: Log, mostThreads: number): VectorLibrary | null {
       threadBytes: () => threads.running.length * THREAD_BYTES,
     };
   } catch (error) {
-    log.warn(
-      { error: String(error).split('\n')[0] },
-      'the optional package usearch cannot be loaded, so searches of vectors are exact and slower. Install it for speed',
-    );
+    log.warn({ error: String(error).split('\n')[0] }, warningAbout(error));
     return null;
   }
 }

@@ -25,6 +25,14 @@ export const ONE_THREAD = 1;
 
 export const requireUsearch = (): Usearch => createRequire(import.meta.url)('usearch');
 
+/** Returns the warning for an error of `requireUsearch`. Installing the package helps only if it is missing. */
+export function warningAbout(error: unknown): string {
+  const advice = String(error).includes("Cannot find module 'usearch'")
+    ? 'Install it for speed'
+    : 'It is installed, but does not run on this machine; docs/INSTALLING.md#supported-platforms says what it needs';
+  return `the optional package usearch cannot be loaded, so searches of vectors are exact and slower. ${advice}`;
+}
+
 export function neighboursOf({ keys, distances }: Matches): Neighbours {
   const ids = new Array<number>(keys.length);
   for (let i = 0; i < ids.length; i++) ids[i] = Number(keys[i]);
