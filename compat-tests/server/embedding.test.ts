@@ -10,6 +10,7 @@ import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
+import { assertContents } from '../../scripts/release/contents.ts';
 import { cases, longTest, scaledTest, test } from '../../src/sim/effort.ts';
 import { Child } from '../harness/child.ts';
 import { temporaryDirectory } from '../harness/directories.ts';
@@ -37,8 +38,8 @@ function link(name: string, from = MODULES): void {
   fs.symlinkSync(path.join(from, name), to);
 }
 
-/** Unpacks the package into an empty project. Returns the names of its files. */
-function install(): string[] {
+/** Unpacks the package into an empty project. */
+function install(): void {
   const npm = ['pack', '--json', '--ignore-scripts', '--pack-destination', directory];
   const [packed] = JSON.parse(execFileSync('npm', npm, { cwd: ROOT, encoding: 'utf8' }));
   fs.mkdirSync(modules, { recursive: true });
@@ -47,7 +48,6 @@ function install(): string[] {
   fs.writeFileSync(path.join(project, 'package.json'), '{"name": "project"}');
   const { dependencies } = JSON.parse(fs.readFileSync(path.join(ROOT, 'package.json'), 'utf8'));
   for (const name of Object.keys(dependencies)) link(name);
-  return packed.files.map((file: { path: string }) => file.path);
 }
 
 /** Writes the examples whose first line names a file. Returns these names. */
@@ -70,18 +70,11 @@ async function passes(program: string, args: readonly string[], cwd = project): 
   return output;
 }
 
-const files = install();
+install();
 const examples = examplesOf('docs/EMBEDDING.md').filter((file) => file.endsWith('.test.mjs'));
 
-test('the package holds only what is used: no simulator, no tests, and only the types of its interface', () => {
-  const others = /(^|\/)(sim|src|compat-tests|scripts)\/|\.test\.|\.map$/;
-  assert.deepEqual(
-    files.filter((file) => others.test(file)),
-    [],
-  );
-  assert.deepEqual(files.filter((file) => /\.d\.[cm]?ts$/.test(file)).sort(), ['dist/index.d.cts', 'dist/index.d.ts']);
-  for (const file of ['bin/gramme', 'bin/gramme-server', 'conf/gramme.conf', 'dist/index.js', 'LICENSE'])
-    assert.ok(files.includes(file), file);
+test('the package holds only what is used, and every page that its messages and configuration files name', () => {
+  assertContents(path.join(modules, 'gramme'));
 });
 
 for (const name of cases(examples.slice(0, 1), examples.slice(1))) {

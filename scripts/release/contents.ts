@@ -1,0 +1,32 @@
+/** Checks which files the npm package holds. */
+import assert from 'node:assert/strict';
+import * as fs from 'node:fs';
+import * as path from 'node:path';
+
+const NEEDED = ['bin/gramme', 'bin/gramme-server', 'conf/gramme.conf', 'dist/index.js', 'docs/README.md', 'LICENSE'];
+const UNWANTED = /(^|\/)(sim|src|compat-tests|scripts|internals)\/|\.test\.|\.map$|(^|\/)\.env$/;
+
+/** Throws if the unpacked package lacks a file that users need, or has one that only contributors need. */
+export function assertContents(folder: string): void {
+  const files = fs
+    .readdirSync(folder, { recursive: true, encoding: 'utf8' })
+    .filter((file) => !file.startsWith('node_modules') && fs.statSync(path.join(folder, file)).isFile());
+  const none = (found: string[], what: string) => assert.ok(found.length === 0, `${what}: ${found.join(', ')}`);
+  none(
+    NEEDED.filter((file) => !files.includes(file)),
+    'the package lacks files',
+  );
+  none(
+    files.filter((file) => UNWANTED.test(file)),
+    'the package has files for contributors',
+  );
+  assert.deepEqual(files.filter((file) => /\.d\.[cm]?ts$/.test(file)).sort(), ['dist/index.d.cts', 'dist/index.d.ts']);
+
+  // A page may link to the internals for how something works, but a message or a configuration file may not.
+  const isShipped = (page: string) => files.some((file) => `/${file}`.endsWith(`/${page}`));
+  const missingPages = (file: string) =>
+    (fs.readFileSync(path.join(folder, file), 'utf8').match(/\b(docs\/[\w/]*)?[A-Z][A-Z-]+\.md\b/g) ?? [])
+      .filter((page) => !isShipped(page))
+      .map((page) => `${page} in ${file}`);
+  none(files.filter((file) => /^(bin|conf|dist)\//.test(file)).flatMap(missingPages), 'the package lacks cited pages');
+}

@@ -1,0 +1,111 @@
+/**
+ * Packs Gramme, installs the tarball into an empty project, and uses it there as in docs/EMBEDDING.md.
+ * `fresh-install.ts` and `release.ts` differ only in the Node.js and the options with which they install it.
+ */
+import assert from 'node:assert/strict';
+import { execFileSync, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import * as fs from 'node:fs';
+import * as path from 'node:path';
+import { freePort } from '../../compat-tests/harness/ports.ts';
+import { ROOT } from '../../compat-tests/harness/project.ts';
+import { assertContents } from './contents.ts';
+
+/** Builds and packs Gramme into a folder, and returns the path of the tarball. */
+export function pack(folder: string): string {
+  const args = ['pack', '--silent', '--ignore-scripts=false', '--pack-destination', folder];
+  return path.join(folder, execFileSync('npm', args, { cwd: ROOT, encoding: 'utf8' }).trim().split('\n').at(-1)!);
+}
+
+/** An npm project outside the clone. */
+export class Project {
+  readonly env: NodeJS.ProcessEnv;
+  /** The version of the project's Node.js, with which each line of output begins. */
+  private readonly name: string;
+
+  /**
+   * @param folder must not exist yet
+   * @param programs the project's PATH
+   */
+  constructor(
+    readonly folder: string,
+    programs: string,
+  ) {
+    // npm sets variables about Gramme's own project for its scripts, which must not reach the npm of the new project.
+    const inherited = Object.entries(process.env).filter(([name]) => !/^(npm_|NODE_TEST_CONTEXT)/.test(name));
+    this.env = { ...Object.fromEntries(inherited), PATH: programs };
+    fs.mkdirSync(folder);
+    this.name = this.run('node', '--version');
+  }
+
+  /** Runs a program in the project, and returns its output. Throws if the program fails. */
+  run(program: string, ...args: string[]): string {
+    const { folder: cwd, env } = this;
+    return execFileSync(program, args, { cwd, env, encoding: 'utf8', stdio: ['ignore', 'pipe', 'inherit'] }).trim();
+  }
+
+  /** @param options further options of `npm install` */
+  install(tarball: string, ...options: string[]): void {
+    const started = Date.now();
+    this.run('npm', 'init', '-y');
+    this.run('npm', 'install', '--no-audit', '--no-fund', ...options, tarball, 'ioredis');
+    console.log(`${this.name}: installed in ${Math.round((Date.now() - started) / 1000)} s`);
+  }
+
+  /** Checks the installed files, both programs, and the module. */
+  async check(): Promise<void> {
+    assertContents(path.join(this.folder, 'node_modules', 'gramme'));
+    const { version } = JSON.parse(fs.readFileSync(path.join(ROOT, 'package.json'), 'utf8'));
+    assert.equal(this.run(this.program('gramme'), '--version'), version);
+    await this.checkServer();
+    console.log(`${this.name}: the server has kept what was written`);
+    this.checkExample();
+    console.log(`${this.name}: the example with a cluster passes`);
+  }
+
+  private program(name: string): string {
+    return path.join(this.folder, 'node_modules', '.bin', name);
+  }
+
+  private async checkServer(): Promise<void> {
+    const port = await freePort();
+    const client = `const redis = new (require('ioredis').Redis)(${port}); redis.on('error', () => {});`;
+    const script = (code: string) =>
+      this.run('node', '-e', `${client} (async () => { ${code}; await redis.quit(); })()`);
+    for (const [signal, code, answer] of [
+      ['SIGKILL', `console.log(await redis.set('greeting', 'hello'), await redis.hset('user', 'name', 'Ada'))`, 'OK 1'],
+      ['SIGTERM', `console.log(await redis.get('greeting'), await redis.hget('user', 'name'))`, 'hello Ada'],
+      ['SIGTERM', `console.log(await redis.dbsize())`, '2'],
+    ] as const) {
+      const server = spawn(this.program('gramme-server'), ['--port', String(port)], {
+        cwd: this.folder,
+        env: this.env,
+        stdio: ['ignore', 'pipe', 'inherit'],
+      });
+      const ended = once(server, 'exit');
+      // A failed check or a signal ends this process, and the server must not outlive it.
+      const kill = () => server.kill('SIGKILL');
+      process.once('exit', kill);
+      let log = '';
+      for await (const chunk of server.stdout.iterator({ destroyOnReturn: false })) {
+        log += chunk;
+        if (log.includes('Ready to accept connections')) break;
+      }
+      assert.match(log, /Ready to accept connections/, log);
+      assert.equal(script(code), answer);
+      // Acknowledged writes are in the journal after 50 ms.
+      if (signal === 'SIGKILL') await new Promise((resolve) => setTimeout(resolve, 100));
+      server.kill(signal);
+      await ended;
+      process.off('exit', kill);
+    }
+    assert.ok(fs.existsSync(path.join(this.folder, 'data', 'data.db')), 'the files are in ./data');
+  }
+
+  private checkExample(): void {
+    const page = fs.readFileSync(path.join(ROOT, 'docs/EMBEDDING.md'), 'utf8');
+    const [, file, example] = page.match(/```js\n\/\/ (siblings\.test\.mjs)\n(.*?)```/s)!;
+    fs.writeFileSync(path.join(this.folder, file), example);
+    assert.match(this.run('node', '--test', file), /pass 1\n/);
+  }
+}

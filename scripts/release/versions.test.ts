@@ -1,0 +1,62 @@
+// @isolation simulated @quick
+import assert from 'node:assert/strict';
+import * as fs from 'node:fs';
+import * as path from 'node:path';
+import { test } from 'node:test';
+import { ROOT } from '../../compat-tests/harness/project.ts';
+import { VERSION } from '../../src/base/version.ts';
+import { CHANGELOG, PLACES, sectionsOf, versionsIn, withRelease, withVersion } from './versions.ts';
+
+const read = (file: string) => fs.readFileSync(path.join(ROOT, file), 'utf8');
+
+test('all places hold the same version', () => {
+  for (const file of Object.keys(PLACES))
+    assert.deepEqual([file, ...new Set(versionsIn(file, read(file)))], [file, VERSION]);
+});
+
+test('a release leaves the old version nowhere', () => {
+  const below = (folder: string) =>
+    fs.readdirSync(path.join(ROOT, folder), { recursive: true, encoding: 'utf8' }).map((file) => `${folder}/${file}`);
+  const files = ['README.md', 'Dockerfile', 'package.json', ...['bin', 'conf', 'docs', 'src'].flatMap(below)].filter(
+    (file) => !/\.(test\.ts|png)$/.test(file) && fs.statSync(path.join(ROOT, file)).isFile(),
+  );
+  // Prose and comments may name a release as history. The name of a tarball, an image or a package, a field `version`,
+  // and a constant mean the current one.
+  const current = new RegExp(`(gramme[-:@]v?|version["']?: ?["']?|= ["'])${VERSION.replaceAll('.', '\\.')}\\b`, 'i');
+  const afterRelease = (file: string) => (file in PLACES ? withVersion(file, read(file), '999.0.0') : read(file));
+  assert.deepEqual(
+    files.filter((file) => current.test(afterRelease(file))),
+    [],
+  );
+});
+
+test("a release changes only Gramme's own version in the lock file", () => {
+  const lock = JSON.parse(read('package-lock.json'));
+  lock.version = lock.packages[''].version = '999.0.0';
+  assert.deepEqual(JSON.parse(withVersion('package-lock.json', read('package-lock.json'), '999.0.0')), lock);
+});
+
+test('the lock file names no registry', () => {
+  assert.equal(read('package-lock.json').match(/"resolved": .*/), null);
+});
+
+test("the changelog has the package's version, and calls no earlier one unreleased", () => {
+  const sections = sectionsOf(read(CHANGELOG));
+  assert.ok([sections[0], sections.find(({ isReleased }) => isReleased)].some((x) => x?.version === VERSION));
+});
+
+test('a release marks the first section of the changelog, and refuses any other', () => {
+  const changelog = (first: string, second = '0.9.0') => `# Changelog\n\n## ${first}\n\n## ${second}\n\nOld.\n`;
+  const waiting = changelog('0.10.0 (unreleased)\n\nNew.');
+  assert.equal(withRelease(waiting, '0.10.0'), changelog('0.10.0\n\nNew.'));
+  for (const [text, version, error] of [
+    [waiting, 'v0.10.0', /no version/],
+    [waiting, '0.11.0', /first section/],
+    [waiting, '0.9.0', /released already/],
+    [changelog('0.10.0 (unreleased)'), '0.10.0', /is empty/],
+    [changelog('0.8.0 (unreleased)\n\nNew.'), '0.8.0', /not later/],
+    [changelog('0.10.0 (unreleased)\n\nNew.', '0.9.0 (unreleased)'), '0.10.0', /says unreleased/],
+    [changelog('Unreleased\n\nNew.'), '0.10.0', /is neither/],
+  ] as const)
+    assert.throws(() => withRelease(text, version), error);
+});
