@@ -54,7 +54,8 @@ async function writeOnBothSides(cluster: ProcessCluster): Promise<void> {
   await cluster.cut([cluster.node(0)]);
   await cluster.settled();
   for (const [i, node] of cluster.nodes.entries()) {
-    await node.call('JSON.SET', 'merged:json', '$', `{"side${i}":[${i}]}`, 'NX');
+    await node.call('JSON.SET', 'merged:json', '$', `{"creator":${i}}`, 'NX');
+    await node.call('JSON.SET', 'merged:json', `$.side${i}`, `[${i}]`);
     await node.call('SADD', 'merged:set', `side ${i}`);
     await node.call('INCRBY', 'merged:counter', 10 + i);
     await node.call('SET', 'merged:siblings', `side ${i}`);
