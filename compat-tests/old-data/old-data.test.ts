@@ -47,11 +47,14 @@ for (const recording of RECORDINGS) {
     await assertAnswers(t, nodes[0], answers);
 
     // The answers stay the same when the old rows are converted, and the old journal has become rows of today.
-    for (const node of nodes) {
-      await eventually(async () => assert.equal(await field(node, 'file_upgrade'), 'done'));
-      await node.call('DEBUG', 'RELOAD');
+    // Only files before schema 5 are converted, so `npm test` saves the time for the others.
+    if (recording.schema < effort(5, Number.POSITIVE_INFINITY)) {
+      for (const node of nodes) {
+        await eventually(async () => assert.equal(await field(node, 'file_upgrade'), 'done'));
+        await node.call('DEBUG', 'RELOAD');
+      }
+      await assertAnswers(t, nodes.at(-1)!, answers);
     }
-    await assertAnswers(t, nodes.at(-1)!, answers);
     assert.doesNotMatch(readFileSync(logfile, 'utf8'), /"level":[56]0/);
   });
 }
