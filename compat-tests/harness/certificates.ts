@@ -1,12 +1,24 @@
 // Temporary CAs and certificates, made by `openssl`.
 
-import { execFileSync } from 'node:child_process';
+import { execFileSync, spawnSync } from 'node:child_process';
 import { join } from 'node:path';
 import { needs } from './programs.ts';
 
 const NEW_KEY = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256'];
 /** A certificate that expires within a month makes `gramme status` warn. */
 const YEAR_DAYS = 365;
+
+/**
+ * Returns the options of `openssl x509` for a certificate that ends in this many days, which may be negative. OpenSSL
+ * 3.4 and later refuse an end before the start, and only they can be given the start.
+ */
+export function validFor(days: number): string[] {
+  if (days >= 0) return ['-days', String(days)];
+  const { stdout, stderr } = spawnSync('openssl', ['x509', '-help'], { encoding: 'utf8' });
+  if (!`${stdout}${stderr}`.includes('-not_before')) return ['-days', String(days)];
+  const inDays = (n: number) => new Date(Date.now() + n * 86_400_000).toISOString().replace(/[-:T]|\.\d+/g, '');
+  return ['-not_before', inDays(days - 1), '-not_after', inDays(days)];
+}
 
 /** The `skip` option of a test that makes certificates. */
 export const noOpenssl = needs('openssl');
@@ -61,7 +73,7 @@ export class Certificates {
 
   /** Issues `<file>.crt` anew. With -1 days it has expired already. */
   sign(file: string, days: number): void {
-    const signed = ['-CA', 'ca.crt', '-CAkey', 'ca.key', '-CAcreateserial', '-days', `${days}`, '-out', `${file}.crt`];
+    const signed = ['-CA', 'ca.crt', '-CAkey', 'ca.key', '-CAcreateserial', ...validFor(days), '-out', `${file}.crt`];
     this.run('x509', '-req', '-in', `${file}.csr`, ...signed);
   }
 }

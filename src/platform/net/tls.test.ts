@@ -9,6 +9,7 @@ import * as os from 'node:os';
 import * as path from 'node:path';
 import { after, type TestContext } from 'node:test';
 import * as tls from 'node:tls';
+import { validFor } from '../../../compat-tests/harness/certificates.ts';
 import { needs } from '../../../compat-tests/harness/programs.ts';
 import { DEADLINE_MS, eventually, sleep } from '../../../compat-tests/harness/waiting.ts';
 import { GrammeError } from '../../base/errors.ts';
@@ -296,8 +297,7 @@ scaledTest('a failed handshake is reported with its reason, and a probe of the p
     'ca.crt',
     '-CAkey',
     'ca.key',
-    '-days',
-    '-1',
+    ...validFor(-1),
     '-out',
     'expired.crt',
   );
