@@ -102,7 +102,9 @@ const OTHER_READS: Command[] = [
   ['FT.SEARCH', 'books', 'dynamo @tags:{paper}', 'NOCONTENT', 'SORTBY', 'year'],
 ];
 
-/** Reads every key of every database, and then the functions and indexes. Commands that the server lacks are left out. */
+/**
+ * Reads every key of every database, and then the functions and indexes. Commands that the server lacks are left out.
+ */
 export async function allAnswers(client: Client): Promise<Answer[]> {
   const known = await client.commands();
   const answers: Answer[] = [];

@@ -21,7 +21,9 @@ import { allAnswers, Client } from './answers.ts';
 import { directivesOf, RECORDINGS, type Recording, save, schemaOf } from './recordings.ts';
 import { type Round, writesOf } from './writes.ts';
 
-/** The commands of one pipeline. Each batch of the journal adds a page to a write-ahead log, so few batches save room. */
+/**
+ * The commands of one pipeline. Each batch of the journal adds a page to a write-ahead log, so few batches save room.
+ */
 const PIPELINE = 20;
 
 /** Builds a commit in a folder of `trees` unless that folder exists, and returns the path of its server. */

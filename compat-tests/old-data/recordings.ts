@@ -44,7 +44,9 @@ const LOCK_PORT = 10_100;
 
 const folderOf = ({ schema }: Recording) => path.join(ROOT, 'compat-tests/old-data/recorded', `schema-${schema}`);
 
-/** Returns the directives of each node. For a cluster, it waits for the bus ports and owns them until the scope ends. */
+/**
+ * Returns the directives of each node. For a cluster, it waits for the bus ports and owns them until the scope ends.
+ */
 export async function directivesOf(scope: Scope, { nodes }: Recording): Promise<Directives[]> {
   const common = { 'enable-debug-command': true };
   if (nodes === 1) return [common];

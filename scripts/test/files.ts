@@ -35,7 +35,9 @@ export function readTestFile(file: string): TestFile {
   const own = fs.readFileSync(file, 'utf8');
   const declared = DECLARATION.exec(own);
   if (declared === null)
-    throw new Error(`${file} must begin with "// @isolation" and one of: ${ISOLATIONS.join(', ')} (docs/internals/TESTING.md)`);
+    throw new Error(
+      `${file} must begin with "// @isolation" and one of: ${ISOLATIONS.join(', ')} (docs/internals/TESTING.md)`,
+    );
   const parts = [...own.matchAll(/^import '(\.[^']+)';/gm)].map(([, part]) => path.join(path.dirname(file), part));
   const text = [own, ...parts.map((part) => fs.readFileSync(part, 'utf8'))].join('\n');
   return { path: file, isolation: declared[1] as Isolation, isQuick: declared[2] !== undefined, text };
