@@ -1,6 +1,7 @@
 // @isolation simulated
 /** Changes of the list of groups that meet slow reads, restored volumes and other rare events. */
 import assert from 'node:assert/strict';
+import { Cluster } from '../../cluster/cluster.ts';
 import type { Machine } from '../cluster.ts';
 import { longTest, test } from '../effort.ts';
 import { Pods } from '../pods.ts';
@@ -165,13 +166,14 @@ longTest('a node that is still starting reports the state of a change', () => {
     const [, machine] = s.machines;
     await s.change('ADD', 'jobs', 'bull:');
     s.kill(machine);
-    const outcomes: unknown[] = [];
-    const asking = s.time.every(0.1, () => {
-      if (machine.state === 'starting' && machine.server !== null)
-        outcomes.push(machine.server.listChanges.status.goal);
-    });
-    await s.start(machine);
-    asking.cancel();
-    assert.deepEqual(new Set(outcomes), new Set([null]));
+    // The node is asked at the last moment before its cluster starts.
+    const goals: unknown[] = [];
+    const { start } = Cluster.prototype;
+    Cluster.prototype.start = function (this: Cluster) {
+      goals.push(this.listChanges.status.goal);
+      return start.call(this);
+    };
+    await s.start(machine).finally(() => (Cluster.prototype.start = start));
+    assert.deepEqual(goals, [null]);
   });
 });
