@@ -57,9 +57,11 @@ function milliseconds(random: Prng): string {
   const drawn = seconds(random);
   return /^\d{4,9}$/.test(drawn) ? `${drawn}000` : drawn;
 }
+/** Absolute times are whole thousands of seconds from this moment on, which lies far behind every relative time. */
+const FIRST_MOMENT = 4_000_000_000;
 function moment(random: Prng): string {
   if (random.chance(0.15)) return random.pick(['0', '-1', 'x', '1', '9223372036854775807']);
-  return String(4_000_000_000 + random.int(50_000) * 1000);
+  return String(FIRST_MOMENT + random.int(50_000) * 1000);
 }
 function momentMs(random: Prng): string {
   const drawn = moment(random);
@@ -528,13 +530,26 @@ export function drawCommand(random: Prng, all = true): Buffer[] {
 
 const KILO = 1000;
 
-// Absolute times are made relative to now before they are rounded.
+// A time is rounded in the form in which it was drawn, absolute or relative, because only that form is close to a whole
+// thousand. In the other form two servers could answer from either side of the point at which rounding goes up.
+
+/** For replies that state the time left. */
+function relative(unitMs: 1 | 1000): Normaliser {
+  const unit = unitMs === 1 ? KILO * KILO : KILO;
+  return (reply) => {
+    const deadline = Math.round((Number(textOf(reply)) + Date.now() / unitMs) / unit) * unit;
+    if (deadline >= FIRST_MOMENT * (1000 / unitMs)) return { ...reply, text: `until about ${deadline}` };
+    return roundedTo(unit)(reply);
+  };
+}
+
+/** For replies that state a deadline. */
 function absolute(unitMs: 1 | 1000): Normaliser {
   const unit = unitMs === 1 ? KILO * KILO : KILO;
   return (reply) => {
     const value = Number(textOf(reply));
     if (reply.type !== ':' || value <= 0) return reply;
-    if (value >= 4_000_000_000 * (1000 / unitMs)) return reply;
+    if (value >= FIRST_MOMENT * (1000 / unitMs)) return reply;
     return { ...reply, text: `about now + ${Math.round((value - Date.now() / unitMs) / unit) * unit}` };
   };
 }
@@ -549,8 +564,8 @@ const unlessForEver =
 
 // For RANDOMKEY only whether it finds a key is compared.
 const NORMALISERS: Record<string, Normaliser> = {
-  TTL: unlessForEver(roundedTo(KILO)),
-  PTTL: unlessForEver(roundedTo(KILO * KILO)),
+  TTL: unlessForEver(relative(1000)),
+  PTTL: unlessForEver(relative(1)),
   EXPIRETIME: unlessForEver(absolute(1000)),
   PEXPIRETIME: unlessForEver(absolute(1)),
   XADD: replaced(TIMED_ID, 'some id'),

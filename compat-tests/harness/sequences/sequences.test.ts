@@ -11,6 +11,7 @@ import { KeptList } from './compare.ts';
 import { about, normalised, roundedTo, sorted, sortedPairs } from './normalise.ts';
 import { pretty } from './pretty.ts';
 import { drawSequence } from './random.ts';
+import { normaliserFor } from './random-commands.ts';
 
 const REPLIES = [
   '+OK\r\n',
@@ -64,6 +65,27 @@ test('normalisers rewrite what may differ', () => {
   assert.equal(normalised('*2\r\n+b\r\n+a\r\n', sorted), '*2\r\n+a\r\n+b\r\n');
   assert.equal(normalised('%2\r\n+b\r\n:1\r\n+a\r\n:2\r\n', sortedPairs), '%2\r\n+a\r\n:2\r\n+b\r\n:1\r\n');
   assert.equal(normalised('<closed>', sorted), '<closed>');
+});
+
+test('the replies about a drawn deadline are the same at whichever second they are given', (t) => {
+  const START = 1_800_000_000;
+  let now = START;
+  t.mock.method(Date, 'now', () => now * 1000);
+  const replies = (deadline: number) =>
+    Object.entries({
+      TTL: deadline - now,
+      PTTL: (deadline - now) * 1000,
+      EXPIRETIME: deadline,
+      PEXPIRETIME: deadline * 1000,
+    }).map(([name, value]) => normalised(`:${value}\r\n`, normaliserFor([Buffer.from(name)])));
+  for (let setAt = START; setAt < START + 1000; setAt++)
+    for (const deadline of [4_000_007_000, setAt + 7000]) {
+      now = setAt;
+      const [first, later] = [replies(deadline), replies(deadline + 1000)];
+      for (const [i, reply] of first.entries()) assert.notEqual(reply, later[i]);
+      now++;
+      assert.deepEqual(replies(deadline), first);
+    }
 });
 
 test('command lines are split into arguments', () => {
