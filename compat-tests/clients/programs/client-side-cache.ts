@@ -36,6 +36,9 @@ onEveryServer('client-side caching', (target) => {
       eventually(() => assert.equal((reader.clientSideCache as BasicClientSideCache).size(), entries));
     await writer.mSet({ a: '1', b: '1' });
     await writer.hSet('h', { f: '1' });
+    // If these writes reached the reader's node only after its first reads, they would invalidate what it has cached.
+    const replicas = target.others.filter(({ port }) => port !== target.port).length;
+    assert.equal(await writer.wait(replicas, 0), replicas);
     const read = () => Promise.all([reader.get('a'), reader.get('b'), reader.hGet('h', 'f'), reader.get('none')]);
     for (let i = 0; i < 10; i++) assert.deepEqual(await read(), ['1', '1', '1', null]);
     assert.equal(stats().hitCount, 36);
