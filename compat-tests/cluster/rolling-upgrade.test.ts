@@ -42,7 +42,9 @@ async function buildOldServer(t: TestContext): Promise<string> {
   const threads = ['sqlite/thread', 'net/beacon-thread'].map((name) => `${name}=src/platform/${name}.ts`);
   const entries = ['dist/main=src/main.ts', ...threads];
   const options = ['--bundle', '--platform=node', '--format=esm', '--packages=external', '--outdir=.'];
-  await run(directory, path.join(ROOT, 'node_modules/.bin/esbuild'), ...entries, ...options);
+  // A single file would import the optional package `sqlite3` at its start, and fail where that is not installed.
+  const lazyImports = ['--splitting', '--chunk-names=dist/[name]-[hash]'];
+  await run(directory, path.join(ROOT, 'node_modules/.bin/esbuild'), ...entries, ...options, ...lazyImports);
   return path.join(directory, 'bin/gramme-server');
 }
 
