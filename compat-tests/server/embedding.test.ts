@@ -14,6 +14,7 @@ import { assertContents } from '../../scripts/release/contents.ts';
 import { cases, longTest, scaledTest, test } from '../../src/sim/effort.ts';
 import { Child } from '../harness/child.ts';
 import { temporaryDirectory } from '../harness/directories.ts';
+import { registryEnvironment } from '../harness/environment.ts';
 import { needs } from '../harness/programs.ts';
 import { ROOT } from '../harness/project.ts';
 import { fileScope } from '../harness/scope.ts';
@@ -124,7 +125,7 @@ longTest('vitest and jest run their examples', async (t) => {
   fs.mkdirSync(tools);
   const wanted = RUNNERS.map(([name, version]) => `${name}@${version}`);
   const npm = ['install', '--ignore-scripts', '--no-audit', '--no-fund', '--prefix', tools, ...wanted];
-  const { code } = await new Child(t, ['npm', ...npm], { cwd: tools }).exited(INSTALL_MS);
+  const { code } = await new Child(t, ['npm', ...npm], { cwd: tools, env: registryEnvironment() }).exited(INSTALL_MS);
   const skip = needs('a registry from which npm can install vitest and jest', code === 0);
   if (skip) return t.skip(skip);
   const from = path.join(tools, 'node_modules');

@@ -2,6 +2,7 @@
 import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process';
 import * as os from 'node:os';
 import { createInterface } from 'node:readline';
+import { testEnvironment } from '../../compat-tests/harness/environment.ts';
 import { MARK, type Report } from './reports.ts';
 
 export interface Result {
@@ -37,7 +38,7 @@ export class TestProcess {
   /** @param args those of Node.js */
   constructor(args: readonly string[], options: ProcessOptions) {
     this.options = options;
-    this.child = spawn(options.node ?? process.execPath, args);
+    this.child = spawn(options.node ?? process.execPath, args, { env: testEnvironment() });
     if (options.hasLowPriority) os.setPriority(this.child.pid!, os.constants.priority.PRIORITY_BELOW_NORMAL);
     for (const input of [this.child.stdout, this.child.stderr])
       createInterface({ input }).on('line', (line) => this.onLine(line));
