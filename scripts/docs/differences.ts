@@ -105,7 +105,7 @@ export const CORNERS: Topics = {
     '`PUBSUB` and `FUNCTION` answer for all nodes. The subscribers of a node that has stopped answering are listed for five more minutes, because the node may only be paused.',
   ],
   'Client-side caching': [
-    'A client with `CLIENT TRACKING` gets an invalidation one network delay after a change. Its next read returns the new value or a later one.',
+    'A client with `CLIENT TRACKING` gets an invalidation one network delay after a change. Its next read returns the new value or a later one. If the client has read the new value during that delay, the invalidation costs it one more read.',
     'If a read races with a write, the invalidation arrives after the old value. The invalidation for a write of the client itself arrives with the reply.',
     'An expiry is announced within half a second, and again when the key is removed.',
     'A change may be announced more than once, and a key that moves to another node may be announced without a change. With more nodes than replicas, a client may be notified of its own write despite `NOLOOP`.',
