@@ -87,6 +87,8 @@ longTest('the same with the tool, four nodes, a hostile name, and a HOTKEYS of s
   assert.deepEqual(found.sizes!.largest[0].key, { base64: hostile.toString('base64') });
   assert.deepEqual(await redis.call('HOTKEYS', 'GET'), own);
 
+  // A write that the killed node has not acknowledged would leave a hint, which is one more reason not to stop.
+  assert.equal(await redis.wait(2, 0), 2);
   await cluster.node(3).kill();
   await cluster.settled();
   const { said } = await runHere('top', ...node.at, '--seconds', '0', '--scan', '60');
