@@ -76,8 +76,12 @@ class Traveller {
     }
   }
 
-  /** The reply; undefined for an error or none. */
-  private async call(at: Machine, ...words: string[]): Promise<Reply | undefined> {
+  /**
+   * Returns the reply, or undefined for an error or no reply.
+   * @param at undefined if the site has lost all its members since the journey began
+   */
+  private async call(at: Machine | undefined, ...words: string[]): Promise<Reply | undefined> {
+    if (at === undefined) return undefined;
     const { trace } = this.linked;
     trace.note(`traveller > ${at.name} ${words.join(' ').slice(0, 40)}`);
     const outcome = await this.client.call(at.address, words, 2 * WAIT_MS);

@@ -2,7 +2,7 @@
 /** Random runs whose seeds draw the cluster, the features, the faults and the limits, as `npm run sim` does. */
 import assert from 'node:assert/strict';
 import { problemsOf } from '../checkers/verdict.ts';
-import { scaledTest, seeds, test } from '../effort.ts';
+import { longTest, scaledTest, seeds, test } from '../effort.ts';
 import { drawPlan, type Wishes } from '../plan.ts';
 import { runSeed } from '../run.ts';
 
@@ -19,3 +19,8 @@ test('generated commands fit one order, in a group and in a healthy cluster', as
 
 for (const seed of seeds(0, 5, 200))
   scaledTest(`the plan of seed ${seed} passes`, async () => void (await play(seed, {})));
+
+longTest('a run goes on when a site is destroyed between two steps of the client that changes site', async () => {
+  const { verdicts } = await runSeed(drawPlan(7403020, {}));
+  assert.deepEqual(problemsOf(verdicts), []);
+});
