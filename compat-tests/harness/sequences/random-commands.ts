@@ -57,7 +57,7 @@ function milliseconds(random: Prng): string {
   const drawn = seconds(random);
   return /^\d{4,9}$/.test(drawn) ? `${drawn}000` : drawn;
 }
-/** Absolute times are whole thousands of seconds from this moment on, which lies far behind every relative time. */
+/** Absolute times are whole thousands of seconds from this moment on, which is later than any relative time ends. */
 const FIRST_MOMENT = 4_000_000_000;
 function moment(random: Prng): string {
   if (random.chance(0.15)) return random.pick(['0', '-1', 'x', '1', '9223372036854775807']);
