@@ -29,8 +29,10 @@ type Digests = Record<string, string>;
 
 async function digestsOfTree(tree: string): Promise<Digests> {
   const digests: Digests = {};
+  // Each tree says itself where its simulator begins.
+  const [, ...simulator] = JSON.parse(readFileSync(join(tree, 'package.json'), 'utf8')).scripts.sim.split(' ');
   for (const run of RUNS) {
-    const args = ['--import', 'tsx', 'src/sim/main.ts', ...run.split(' ')];
+    const args = [...simulator, ...run.split(' ')];
     const { stdout } = await promisify(execFile)(process.execPath, args, { cwd: tree }).catch((error) => {
       throw new Error(`the run ${run} has failed in ${tree}:\n${error.stdout}${error.stderr}`);
     });

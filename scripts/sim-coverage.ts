@@ -22,7 +22,7 @@ const c8 = [
   ...['c8', '--reporter', 'json-summary', '--reports-dir', directory, '--temp-directory', join(directory, 'v8')],
   ...Object.keys(FLOORS).flatMap((folder) => ['--include', `src/${folder}/**`]),
 ];
-const simulator = [process.execPath, '--import', 'tsx', 'src/sim/main.ts', ...options, '--reached'];
+const simulator = [process.execPath, '--import', 'tsx', 'src/sim/runs/main.ts', ...options, '--reached'];
 let isGood = spawnSync('npx', [...c8, ...simulator], { stdio: 'inherit' }).status === 0;
 const summary: Summary = JSON.parse(readFileSync(join(directory, 'coverage-summary.json'), 'utf8'));
 rmSync(directory, { recursive: true });

@@ -7,7 +7,7 @@ import { DOZE_MS } from '../ports/clock.ts';
 import { problemsOf } from '../sim/checkers/verdict.ts';
 import { type ClusterOptions, SimCluster } from '../sim/cluster.ts';
 import { longTest, seeds, test } from '../sim/effort.ts';
-import { runSeed } from '../sim/run.ts';
+import { runSeed } from '../sim/runs/run.ts';
 import { VirtualTime } from '../sim/world/time.ts';
 import { AWAKE_BEATS, BEAT_MS, Metronome } from './metronome.ts';
 

@@ -9,7 +9,7 @@ import { leafTerm, MerkleTree, partitionRange } from '../../merkle/tree.ts';
 import { positionOf, slotOfPosition } from '../../ring/position.ts';
 import { slotOf } from '../../ring/slots.ts';
 import { scaled, scaledTest } from '../../sim/effort.ts';
-import { withLimits } from '../../sim/limits.ts';
+import { withLimits } from '../../sim/faults/limits.ts';
 import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';

@@ -5,7 +5,7 @@ import { BUSY_MARGIN_MS, SCRIPT_OVERRUN_MS } from '../../base/limits.ts';
 import { problemsOf } from '../checkers/verdict.ts';
 import type { ClusterOptions, Machine } from '../cluster.ts';
 import { longTest, scaledTest, seeds, test } from '../effort.ts';
-import { runSeed } from '../run.ts';
+import { runSeed } from '../runs/run.ts';
 import { Scene } from '../scene.ts';
 import { planted } from '../world/planted.ts';
 

@@ -5,7 +5,7 @@ import { hash } from 'node:crypto';
 import { MAX_EVAL_SCRIPTS } from '../../base/limits.ts';
 import { type ClusterOptions, SimCluster } from '../cluster.ts';
 import { cases, longTest, scaledTest, test } from '../effort.ts';
-import { withLimits } from '../limits.ts';
+import { withLimits } from '../faults/limits.ts';
 import type { Manners, Words } from '../world/strict-client.ts';
 
 const MB = 2 ** 20;

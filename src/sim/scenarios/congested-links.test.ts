@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { MAX_LINK_QUEUE_BYTES } from '../../cluster/bus/wire.ts';
-import { withLimits } from '../limits.ts';
+import { withLimits } from '../faults/limits.ts';
 import { GroupScene } from './group-scene.ts';
 
 const SMALL = { 'link-queue-bytes': 8192, 'socket-buffer-bytes': 4096 };

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { problemsOf } from '../checkers/verdict.ts';
 import { longTest, scaledTest, seeds, test } from '../effort.ts';
-import { drawPlan, type Wishes } from '../plan.ts';
-import { runSeed } from '../run.ts';
+import { drawPlan, type Wishes } from '../runs/plan.ts';
+import { runSeed } from '../runs/run.ts';
 
 async function play(seed: number, wishes: Wishes) {
   const { verdicts } = await runSeed(drawPlan(seed, { seconds: 2, ...wishes }));

@@ -5,7 +5,7 @@ import { groupsOf } from '../../commands/cluster/groups.ts';
 import { groupProblems } from '../../status/group-health.ts';
 import type { Machine } from '../cluster.ts';
 import { cases, longTest, scaledTest, test } from '../effort.ts';
-import { withLimits } from '../limits.ts';
+import { withLimits } from '../faults/limits.ts';
 import { DISK_PARTS, type Hang } from '../world/disk.ts';
 import { assertCountsUp, GROUPS, GroupScene } from './group-scene.ts';
 

@@ -5,8 +5,8 @@
 import assert from 'node:assert/strict';
 import { problemsOf } from '../checkers/verdict.ts';
 import { longTest, seeds } from '../effort.ts';
-import { type Fault, USUAL_FAULTS } from '../nemesis.ts';
-import { type RunOptions, runSeed } from '../run.ts';
+import { type Fault, USUAL_FAULTS } from '../faults/nemesis.ts';
+import { type RunOptions, runSeed } from '../runs/run.ts';
 
 const workload: RunOptions['workload'] = {
   bursts: 0.3,

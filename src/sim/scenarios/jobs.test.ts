@@ -2,8 +2,8 @@
 /** Queues of jobs and groups of streams in whole runs: with one link down, and across cuts. */
 import assert from 'node:assert/strict';
 import { longTest } from '../effort.ts';
-import type { Fault } from '../nemesis.ts';
-import { type RunResult, runSeed } from '../run.ts';
+import type { Fault } from '../faults/nemesis.ts';
+import { type RunResult, runSeed } from '../runs/run.ts';
 
 function run(seed: number, nodes: number, faults: Fault[], thinkMs = 60): Promise<RunResult> {
   return runSeed({ seed, nodes, seconds: 5, faults, workload: { thinkMs, classes: { j: 5, g: 3, c: 2 } } });

@@ -5,7 +5,7 @@ import { Cluster } from '../../cluster/cluster.ts';
 import type { Machine } from '../cluster.ts';
 import { longTest, test } from '../effort.ts';
 import { Pods } from '../pods.ts';
-import { auditStores } from '../store-audit.ts';
+import { auditStores } from '../watches/store-audit.ts';
 import { BYSTANDER, ListChangeScene } from './list-change-scene.ts';
 import { WatchedScene } from './watched-scene.ts';
 

@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict';
 import { problemsOf } from '../checkers/verdict.ts';
 import { scaledTest, seeds } from '../effort.ts';
-import { runOperators } from '../operators.ts';
-import { drawPlan, type Wishes } from '../plan.ts';
-import { runSeed } from '../run.ts';
+import { runOperators } from '../faults/operators.ts';
+import { drawPlan, type Wishes } from '../runs/plan.ts';
+import { runSeed } from '../runs/run.ts';
 
 const SHAPES: Record<string, Wishes> = {
   'three nodes': { nodes: 3, faults: ['kill', 'power', 'cut', 'pause', 'full'] },

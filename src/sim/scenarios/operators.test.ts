@@ -1,10 +1,10 @@
 // @isolation simulated
 /**
- * Whatever operators do in whatever order (`sim/operators`), no acknowledged write is lost while a copy of it exists.
+ * Whatever operators do in whatever order (`sim/faults/operators`), no acknowledged write is lost while a copy of it exists.
  */
 import assert from 'node:assert/strict';
 import { scaledTest, seeds } from '../effort.ts';
-import { runOperators } from '../operators.ts';
+import { runOperators } from '../faults/operators.ts';
 
 const ACTIONS = 6;
 

@@ -14,7 +14,7 @@ import { checkIsolation } from '../checkers/isolation.ts';
 import { problemsOf, type Verdict } from '../checkers/verdict.ts';
 import type { ClusterOptions, Machine } from '../cluster.ts';
 import { longTest, test } from '../effort.ts';
-import { type RunOptions, runSeed } from '../run.ts';
+import { type RunOptions, runSeed } from '../runs/run.ts';
 import { Scene } from '../scene.ts';
 import { SLOW_DISK } from '../world/disk.ts';
 import { planted } from '../world/planted.ts';

@@ -5,8 +5,8 @@ import { op } from '../checkers/history.ts';
 import { checkConfirmed, checkInStep, checkLocal } from '../checkers/sites.ts';
 import { problemsOf } from '../checkers/verdict.ts';
 import { longTest, seeds, test } from '../effort.ts';
-import { FAULTS, type Fault, SITE_FAULTS } from '../nemesis.ts';
-import { runSeed } from '../run.ts';
+import { FAULTS, type Fault, SITE_FAULTS } from '../faults/nemesis.ts';
+import { runSeed } from '../runs/run.ts';
 
 /** Few commands on few keys of many kinds: the time goes to faults. */
 const SPARSE = {

@@ -5,7 +5,7 @@ import { JOURNAL_FLUSH_MS } from '../../base/limits.ts';
 import { NOT_PACKED } from '../../store/memory/slab.ts';
 import { SimCluster } from '../cluster.ts';
 import { test } from '../effort.ts';
-import { withLimits } from '../limits.ts';
+import { withLimits } from '../faults/limits.ts';
 
 test('clients that wait for the journal continue as soon as it is written', () =>
   withLimits({ 'journal-unwritten-bytes': 128 }, async () => {

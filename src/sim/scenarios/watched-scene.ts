@@ -3,9 +3,9 @@ import assert from 'node:assert/strict';
 import { hasReached, type Step } from '../../cluster/consensus/list-members.ts';
 import { problemsOf } from '../checkers/verdict.ts';
 import type { ClusterOptions, Machine } from '../cluster.ts';
-import { ListWatch } from '../list-watch.ts';
 import { Scene } from '../scene.ts';
-import { auditStores } from '../store-audit.ts';
+import { ListWatch } from '../watches/list-watch.ts';
+import { auditStores } from '../watches/store-audit.ts';
 import { FAST_DISK } from '../world/disk.ts';
 
 /** The suffix spreads these keys over the partitions. */

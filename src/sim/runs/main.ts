@@ -3,15 +3,15 @@
  * its arguments and of the code: the same ones give the same digest.
  */
 import { parseArgs } from 'node:util';
-import { TUNABLES } from '../base/tunable.ts';
-import { show } from './checkers/history.ts';
-import type { Limits } from './limits.ts';
-import { FAULTS, type Fault, NAMED_FAULTS, SITE_FAULTS } from './nemesis.ts';
-import { runOperators } from './operators.ts';
+import { TUNABLES } from '../../base/tunable.ts';
+import { show } from '../checkers/history.ts';
+import { USUAL, withShare } from '../clients/workload.ts';
+import type { Limits } from '../faults/limits.ts';
+import { FAULTS, type Fault, NAMED_FAULTS, SITE_FAULTS } from '../faults/nemesis.ts';
+import { runOperators } from '../faults/operators.ts';
 import { drawPlan, FEATURES, type Feature, type Wishes } from './plan.ts';
 import { type RunOptions, type RunResult, runSeed } from './run.ts';
 import { startWatchdog } from './watchdog.ts';
-import { USUAL, withShare } from './workload.ts';
 
 const USAGE = `Usage: npm run sim -- (--seed N | --seeds A-B) [--nodes M,... | --sites M,M,... ...] [--seconds S]
          [--faults a,b,...|none|all] [--features a,b,...|all] [--limits usual|name=value,...]

@@ -2,11 +2,11 @@
  * *Ballast* is data that rests while the list of key groups changes: cold keys, a large collection, keys with TTLs, and
  * documents in a search index. It must be the same at the end. A second client fills and flushes a database of its own.
  */
-import { type Verdict, verdict } from './checkers/verdict.ts';
-import type { Ground } from './cluster.ts';
+import { type Verdict, verdict } from '../checkers/verdict.ts';
+import type { Ground } from '../cluster.ts';
+import type { Reply, SimClient } from '../world/client.ts';
+import type { SeededRandom } from '../world/random.ts';
 import { DATABASES } from './command-workload.ts';
-import type { Reply, SimClient } from './world/client.ts';
-import type { SeededRandom } from './world/random.ts';
 
 /** The database that is flushed. It follows those of the other clients. */
 export const FLUSHED_DATABASE = DATABASES;

@@ -3,10 +3,10 @@
  * No action destroys the last copy of a write. So after each action the cluster must recover by itself, with every
  * acknowledged write (`pods`).
  */
-import { mix } from './cluster.ts';
-import type { Pod } from './pods.ts';
-import { Pods } from './pods.ts';
-import { SeededRandom } from './world/random.ts';
+import { mix } from '../cluster.ts';
+import type { Pod } from '../pods.ts';
+import { Pods } from '../pods.ts';
+import { SeededRandom } from '../world/random.ts';
 
 const SET = 'live';
 const MAX_PODS = 5;

@@ -2,8 +2,8 @@
  * Draws small values for a server's limits (`base/tunable`), so that a short run fills its queues, windows and tables.
  * All nodes of a process share these values.
  */
-import { TUNABLES, type Tunable } from '../base/tunable.ts';
-import type { SeededRandom } from './world/random.ts';
+import { TUNABLES, type Tunable } from '../../base/tunable.ts';
+import type { SeededRandom } from '../world/random.ts';
 
 /** Values of limits, by name. */
 export type Limits = Readonly<Record<string, number>>;

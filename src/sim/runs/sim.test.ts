@@ -1,13 +1,13 @@
 // @isolation simulated
 /** Whole runs: a seed is a history, real nodes pass, and faults that the settings don't cover are found. */
 import assert from 'node:assert/strict';
-import { checkConvergence } from './checkers/convergence.ts';
-import { SimCluster } from './cluster.ts';
-import { cases, longTest, scaledTest, seeds, test } from './effort.ts';
-import { FAULTS, type Fault, USUAL_FAULTS } from './nemesis.ts';
+import { checkConvergence } from '../checkers/convergence.ts';
+import { withShare } from '../clients/workload.ts';
+import { SimCluster } from '../cluster.ts';
+import { cases, longTest, scaledTest, seeds, test } from '../effort.ts';
+import { FAULTS, type Fault, USUAL_FAULTS } from '../faults/nemesis.ts';
+import { Scene } from '../scene.ts';
 import { type RunOptions, type RunResult, runSeed } from './run.ts';
-import { Scene } from './scene.ts';
-import { withShare } from './workload.ts';
 
 const ALONE: RunOptions = { seed: 1, nodes: 1, seconds: 6, faults: FAULTS };
 const FEW_COMMANDS = { thinkMs: 100 };

@@ -3,17 +3,25 @@
  * client reads the keys. Each contest uses one type of value and a random handful of commands, so that the same
  * commands meet again and again. Contests are short, which keeps the search for one order (`checkers/one-order`) cheap.
  */
-import type { Step } from './checkers/one-order.ts';
-import type { Ground, Machine } from './cluster.ts';
-import { type Entry, entryNamed, JUDGED } from './commands/catalog.ts';
-import { generate, keysOf } from './commands/generator.ts';
-import { errorsIn, kindOf, TTL_STEP_MS } from './commands/replies.ts';
-import { choosesFreely, effectsOf, type Part, type Request, script, single, transaction } from './commands/requests.ts';
-import { CODE_BY_COMMAND } from './commands/scripts.ts';
-import type { Scope } from './commands/vocabulary.ts';
-import type { SeededRandom } from './world/random.ts';
-import { ErrorReply, type Resp } from './world/resp-reader.ts';
-import { type Manners, type StrictClient, shown, type Words } from './world/strict-client.ts';
+import type { Step } from '../checkers/one-order.ts';
+import type { Ground, Machine } from '../cluster.ts';
+import { type Entry, entryNamed, JUDGED } from '../commands/catalog.ts';
+import { generate, keysOf } from '../commands/generator.ts';
+import { errorsIn, kindOf, TTL_STEP_MS } from '../commands/replies.ts';
+import {
+  choosesFreely,
+  effectsOf,
+  type Part,
+  type Request,
+  script,
+  single,
+  transaction,
+} from '../commands/requests.ts';
+import { CODE_BY_COMMAND } from '../commands/scripts.ts';
+import type { Scope } from '../commands/vocabulary.ts';
+import type { SeededRandom } from '../world/random.ts';
+import { ErrorReply, type Resp } from '../world/resp-reader.ts';
+import { type Manners, type StrictClient, shown, type Words } from '../world/strict-client.ts';
 
 /** Where the keys of a contest are: in a key group, under one hash tag, or each in a slot of its own. */
 export type Placement = 'group' | 'tagged' | 'spread';

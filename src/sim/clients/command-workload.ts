@@ -2,16 +2,17 @@
  * The part of a random run that sends generated commands: one contest after another (`contest`), and chatter beside
  * them (`chatter`). It also gives the verdicts on what these clients have seen.
  */
+
+import { findOneOrder } from '../checkers/one-order.ts';
+import type { Window } from '../checkers/order.ts';
+import { type Verdict, verdict } from '../checkers/verdict.ts';
+import { type Ground, mix } from '../cluster.ts';
+import { LIBRARY, SCRIPT } from '../commands/scripts.ts';
+import { SingleNode } from '../single-node.ts';
+import { SeededRandom } from '../world/random.ts';
+import type { StrictClient, Words } from '../world/strict-client.ts';
 import { Chatter } from './chatter.ts';
-import { findOneOrder } from './checkers/one-order.ts';
-import type { Window } from './checkers/order.ts';
-import { type Verdict, verdict } from './checkers/verdict.ts';
-import { type Ground, mix } from './cluster.ts';
-import { LIBRARY, SCRIPT } from './commands/scripts.ts';
 import { Contest, GROUP_PREFIX, type Placement, type Refusal, type Rudeness } from './contest.ts';
-import { SingleNode } from './single-node.ts';
-import { SeededRandom } from './world/random.ts';
-import type { StrictClient, Words } from './world/strict-client.ts';
 
 export interface CommandOptions extends Rudeness {
   /** Where the keys of contests may be. Without any, there are no contests. */

@@ -6,10 +6,10 @@
  * therefore read that number or a later one.
  */
 
-import type { Heard, Listening, Told } from './checkers/history.ts';
-import { type Machine, mix, type SimCluster } from './cluster.ts';
-import type { Outcome, SimClient } from './world/client.ts';
-import { SeededRandom } from './world/random.ts';
+import type { Heard, Listening, Told } from '../checkers/history.ts';
+import { type Machine, mix, type SimCluster } from '../cluster.ts';
+import type { Outcome, SimClient } from '../world/client.ts';
+import { SeededRandom } from '../world/random.ts';
 
 const CHANNEL = 'news';
 const TIMEOUT_MS = 4000;

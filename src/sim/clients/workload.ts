@@ -18,14 +18,14 @@
  * - `n` and `u`: JSON documents (`documents`).
  */
 
-import type { FamilyOp, Op, OpName } from './checkers/history.ts';
-import { NO_SUCH_KEY } from './checkers/isolation.ts';
-import { DELIVERED_AT_ONCE } from './checkers/jobs.ts';
-import { type Ground, type Machine, mix } from './cluster.ts';
+import type { FamilyOp, Op, OpName } from '../checkers/history.ts';
+import { NO_SUCH_KEY } from '../checkers/isolation.ts';
+import { DELIVERED_AT_ONCE } from '../checkers/jobs.ts';
+import { type Ground, type Machine, mix } from '../cluster.ts';
+import type { Outcome, Reply, SimClient } from '../world/client.ts';
+import { SeededRandom } from '../world/random.ts';
 import { addElement, HOT_DOCUMENT, increment, readDocument } from './documents.ts';
 import { Messages, readNumber } from './messages.ts';
-import type { Outcome, Reply, SimClient } from './world/client.ts';
-import { SeededRandom } from './world/random.ts';
 
 export type KeyClass =
   | 'r'

@@ -2,10 +2,10 @@
  * An operator who keeps changing the list of key groups during a random run, whatever the nemesis does. The changes
  * move the keys that the run's clients use. No configuration file is updated, so every restart has an outdated one.
  */
-import type { KeyGroups } from '../ring/key-groups.ts';
-import type { Ground, Machine, SimCluster } from './cluster.ts';
-import { GROUP_PREFIX } from './contest.ts';
-import type { SeededRandom } from './world/random.ts';
+import type { KeyGroups } from '../../ring/key-groups.ts';
+import { GROUP_PREFIX } from '../clients/contest.ts';
+import type { Ground, Machine, SimCluster } from '../cluster.ts';
+import type { SeededRandom } from '../world/random.ts';
 
 /** The group of the run's contests. It gains and loses other prefixes, but keeps `GROUP_PREFIX`. */
 export const CONTEST_GROUP = 'contests';

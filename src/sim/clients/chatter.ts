@@ -3,14 +3,14 @@
  * are judged. Its replies are not compared with anything. They must only follow the rules of `world/strict-client`, and
  * its commands must not disturb the other clients.
  */
-import type { Ground } from './cluster.ts';
-import { type Entry, SENT } from './commands/catalog.ts';
-import { generate } from './commands/generator.ts';
-import { errorsIn, kindOf } from './commands/replies.ts';
-import type { Scope } from './commands/vocabulary.ts';
+import type { Ground } from '../cluster.ts';
+import { type Entry, SENT } from '../commands/catalog.ts';
+import { generate } from '../commands/generator.ts';
+import { errorsIn, kindOf } from '../commands/replies.ts';
+import type { Scope } from '../commands/vocabulary.ts';
+import type { SeededRandom } from '../world/random.ts';
+import { type Manners, type Received, type StrictClient, shown, type Words } from '../world/strict-client.ts';
 import type { Refusal, Rudeness } from './contest.ts';
-import type { SeededRandom } from './world/random.ts';
-import { type Manners, type Received, type StrictClient, shown, type Words } from './world/strict-client.ts';
 
 /** The commands after which a connection does not get one reply for each command, or is back in database 0. */
 const CHANGES_REPLIES = /subscribe$|^(monitor|quit|reset|client\|reply)$/;

@@ -1,15 +1,15 @@
 /** Collects during a run what the checkers of sites (`checkers/sites`) need, and then runs those checkers. */
-import { PART_BYTES } from '../cluster/bus/fragments.ts';
-import { WINDOW_BYTES } from '../sites/feed-sender.ts';
-import { checkBounded } from './checkers/bounded.ts';
-import type { Op } from './checkers/history.ts';
-import { checkConfirmed, checkInStep, checkLocal, type Journey } from './checkers/sites.ts';
-import { type Verdict, verdict } from './checkers/verdict.ts';
-import type { Machine, SimCluster } from './cluster.ts';
-import type { Nemesis } from './nemesis.ts';
-import type { LinkedSites } from './sites.ts';
-import type { Reply, SimClient } from './world/client.ts';
-import type { SeededRandom } from './world/random.ts';
+import { PART_BYTES } from '../../cluster/bus/fragments.ts';
+import { WINDOW_BYTES } from '../../sites/feed-sender.ts';
+import { checkBounded } from '../checkers/bounded.ts';
+import type { Op } from '../checkers/history.ts';
+import { checkConfirmed, checkInStep, checkLocal, type Journey } from '../checkers/sites.ts';
+import { type Verdict, verdict } from '../checkers/verdict.ts';
+import type { Machine, SimCluster } from '../cluster.ts';
+import type { Nemesis } from '../faults/nemesis.ts';
+import type { LinkedSites } from '../sites.ts';
+import type { Reply, SimClient } from '../world/client.ts';
+import type { SeededRandom } from '../world/random.ts';
 
 const WAIT_MS = 3000;
 const PAUSE_MS = 400;

@@ -3,13 +3,14 @@
  * its limits. Each seed turns on a random subset (swarm testing), because a run with everything at once hides rare
  * cases. One fault keeps ending the state that another needs, and each command gets too small a share.
  */
-import { mix } from './cluster.ts';
-import type { Placement } from './contest.ts';
-import { drawLimits } from './limits.ts';
-import { NAMED_FAULTS } from './nemesis.ts';
+
+import type { Placement } from '../clients/contest.ts';
+import { type KeyClass, USUAL } from '../clients/workload.ts';
+import { mix } from '../cluster.ts';
+import { drawLimits } from '../faults/limits.ts';
+import { NAMED_FAULTS } from '../faults/nemesis.ts';
+import { SeededRandom } from '../world/random.ts';
 import type { RunOptions } from './run.ts';
-import { type KeyClass, USUAL } from './workload.ts';
-import { SeededRandom } from './world/random.ts';
 
 export const FEATURES = {
   keys: 'clients with fixed kinds of keys, whose writes are judged under every fault',

@@ -2,16 +2,16 @@
  * The part of a random run in which the list of key groups changes (the feature `regroup`). It starts and stops the
  * operator, the ballast and the watch together, and gives their verdicts.
  */
-import { hasReached, STEPS } from '../cluster/consensus/list-members.ts';
-import { Ballast, FLUSHED_DATABASE } from './ballast.ts';
-import type { Window } from './checkers/order.ts';
-import type { Verdict } from './checkers/verdict.ts';
-import { type Ground, type Machine, mix } from './cluster.ts';
-import { GROUP_PREFIX } from './contest.ts';
-import { ListOperator, siteOwnersOfPrefixes } from './list-operator.ts';
-import { ListWatch } from './list-watch.ts';
-import { auditStores } from './store-audit.ts';
-import { SeededRandom } from './world/random.ts';
+import { hasReached, STEPS } from '../../cluster/consensus/list-members.ts';
+import type { Window } from '../checkers/order.ts';
+import type { Verdict } from '../checkers/verdict.ts';
+import { Ballast, FLUSHED_DATABASE } from '../clients/ballast.ts';
+import { GROUP_PREFIX } from '../clients/contest.ts';
+import { type Ground, type Machine, mix } from '../cluster.ts';
+import { ListOperator, siteOwnersOfPrefixes } from '../faults/list-operator.ts';
+import { ListWatch } from '../watches/list-watch.ts';
+import { auditStores } from '../watches/store-audit.ts';
+import { SeededRandom } from '../world/random.ts';
 
 /** Nodes may still move their keys and hand them over for this long after all faults have healed, in ms. */
 const END_MS = 120_000;

@@ -5,13 +5,13 @@
  * - The keys that do not move are served throughout.
  * - After healing, every change has finished or was abandoned, and all members have one list.
  */
-import { KEYS_MOVING } from '../base/errors.ts';
-import type { KeyMove } from '../ring/key-move.ts';
-import type { GrammeServer } from '../server/server.ts';
-import type { Window } from './checkers/order.ts';
-import { type Verdict, verdict } from './checkers/verdict.ts';
-import type { Ground, Machine, SimCluster } from './cluster.ts';
-import type { Refusal } from './contest.ts';
+import { KEYS_MOVING } from '../../base/errors.ts';
+import type { KeyMove } from '../../ring/key-move.ts';
+import type { GrammeServer } from '../../server/server.ts';
+import type { Window } from '../checkers/order.ts';
+import { type Verdict, verdict } from '../checkers/verdict.ts';
+import type { Refusal } from '../clients/contest.ts';
+import type { Ground, Machine, SimCluster } from '../cluster.ts';
 
 const SAMPLE_MS = 10;
 const PAUSE_MS = 150;

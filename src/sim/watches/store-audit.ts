@@ -3,17 +3,17 @@
  * only on its replicas, and the key counts and Merkle trees must match the keys. No node may ever have reported a
  * damaged row, because no fault of the nemesis damages one.
  */
-import { addHash } from '../base/hash.ts';
-import { NONE } from '../crdt/core/kinds.ts';
-import { leafTerm } from '../merkle/tree.ts';
-import { POSITIONS, slotOfPosition } from '../ring/position.ts';
-import type { GrammeServer } from '../server/server.ts';
-import { isMisplaced } from '../store/disk/damage.ts';
-import { decodeObject, readEntries } from '../store/disk/rows.ts';
-import type { Database } from '../store/keyspace/database.ts';
-import { StoredKey } from '../store/memory/stored-key.ts';
-import { type Verdict, verdict } from './checkers/verdict.ts';
-import type { Ground } from './cluster.ts';
+import { addHash } from '../../base/hash.ts';
+import { NONE } from '../../crdt/core/kinds.ts';
+import { leafTerm } from '../../merkle/tree.ts';
+import { POSITIONS, slotOfPosition } from '../../ring/position.ts';
+import type { GrammeServer } from '../../server/server.ts';
+import { isMisplaced } from '../../store/disk/damage.ts';
+import { decodeObject, readEntries } from '../../store/disk/rows.ts';
+import type { Database } from '../../store/keyspace/database.ts';
+import { StoredKey } from '../../store/memory/stored-key.ts';
+import { type Verdict, verdict } from '../checkers/verdict.ts';
+import type { Ground } from '../cluster.ts';
 
 /** Expiry and the reaping of tombstones may change a store during a look, so a complaint must last for this many. */
 const LOOKS = 5;

@@ -8,10 +8,10 @@
  * A machine is *well* if its process runs and its disk works. Both times count from the latest change of a voter's
  * health. What happens to a node that is neither a voter nor asked excuses nothing.
  */
-import { type Verdict, verdict } from './checkers/verdict.ts';
-import type { Ground, Machine } from './cluster.ts';
-import type { Fault, Nemesis } from './nemesis.ts';
-import { FAST_DISK } from './world/disk.ts';
+import { type Verdict, verdict } from '../checkers/verdict.ts';
+import type { Ground, Machine } from '../cluster.ts';
+import type { Fault, Nemesis } from '../faults/nemesis.ts';
+import { FAST_DISK } from '../world/disk.ts';
 
 /** This covers the detection of a hung disk, an election, and the new coordinator's catching up. */
 const SERVE_MS = 6000;

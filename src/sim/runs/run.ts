@@ -1,12 +1,12 @@
 /**
  * Runs one seed: a cluster starts, clients work, faults happen, everything heals, and the checkers look at the result.
  */
-import { CLOCK_TOLERANCE_MS } from '../base/limits.ts';
-import { checkBounded, type Gauges } from './checkers/bounded.ts';
-import { checkConvergence, checkSameContextSameState } from './checkers/convergence.ts';
-import type { Op } from './checkers/history.ts';
-import { checkIsolation } from './checkers/isolation.ts';
-import { checkGroups, checkJobs } from './checkers/jobs.ts';
+import { CLOCK_TOLERANCE_MS } from '../../base/limits.ts';
+import { checkBounded, type Gauges } from '../checkers/bounded.ts';
+import { checkConvergence, checkSameContextSameState } from '../checkers/convergence.ts';
+import type { Op } from '../checkers/history.ts';
+import { checkIsolation } from '../checkers/isolation.ts';
+import { checkGroups, checkJobs } from '../checkers/jobs.ts';
 import {
   checkAppends,
   checkIncrements,
@@ -14,26 +14,26 @@ import {
   checkPushes,
   checkQueues,
   checkTransfers,
-} from './checkers/lost.ts';
-import { checkHeard, checkMessages } from './checkers/messages.ts';
-import { checkOrder, type Window } from './checkers/order.ts';
-import { checkSiblingReads, checkSiblings } from './checkers/siblings.ts';
-import { checkNothingUndead } from './checkers/undead.ts';
-import { type Verdict, verdict } from './checkers/verdict.ts';
-import { type ClusterOptions, type Ground, mix, SimCluster, START_STEP_MS } from './cluster.ts';
-import { type CommandOptions, CommandWorkload, DATABASES } from './command-workload.ts';
-import { GROUP_PREFIX } from './contest.ts';
-import { GroupWatch } from './group-watch.ts';
-import { type Limits, withLimits } from './limits.ts';
+} from '../checkers/lost.ts';
+import { checkHeard, checkMessages } from '../checkers/messages.ts';
+import { checkOrder, type Window } from '../checkers/order.ts';
+import { checkSiblingReads, checkSiblings } from '../checkers/siblings.ts';
+import { checkNothingUndead } from '../checkers/undead.ts';
+import { type Verdict, verdict } from '../checkers/verdict.ts';
+import { type CommandOptions, CommandWorkload, DATABASES } from '../clients/command-workload.ts';
+import { GROUP_PREFIX } from '../clients/contest.ts';
+import { isAddedTo, USUAL, Workload, type WorkloadOptions } from '../clients/workload.ts';
+import { type ClusterOptions, type Ground, mix, SimCluster, START_STEP_MS } from '../cluster.ts';
+import { type Limits, withLimits } from '../faults/limits.ts';
+import { CONTEST_GROUP } from '../faults/list-operator.ts';
+import { type Fault, Nemesis, ORDERLY } from '../faults/nemesis.ts';
+import { SiteFaults } from '../faults/site-faults.ts';
+import { isOwned, LinkedSites, SimSites } from '../sites.ts';
+import { GroupWatch } from '../watches/group-watch.ts';
+import { SiteWatch } from '../watches/site-watch.ts';
+import { SeededRandom } from '../world/random.ts';
+import { SOCKET_BUFFER_BYTES } from '../world/transport.ts';
 import { ListChanging } from './list-changing.ts';
-import { CONTEST_GROUP } from './list-operator.ts';
-import { type Fault, Nemesis, ORDERLY } from './nemesis.ts';
-import { SiteFaults } from './site-faults.ts';
-import { SiteWatch } from './site-watch.ts';
-import { isOwned, LinkedSites, SimSites } from './sites.ts';
-import { isAddedTo, USUAL, Workload, type WorkloadOptions } from './workload.ts';
-import { SeededRandom } from './world/random.ts';
-import { SOCKET_BUFFER_BYTES } from './world/transport.ts';
 
 export interface RunOptions {
   seed: number;
