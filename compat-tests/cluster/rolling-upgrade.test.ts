@@ -16,11 +16,11 @@ import { needs } from '../harness/programs.ts';
 import { ROOT } from '../harness/project.ts';
 import { atEnd } from '../harness/scope.ts';
 import { GRAMME, startNodes } from '../harness/start.ts';
-import { fails, succeeds } from '../harness/tool-here.ts';
+import { succeeds } from '../harness/tool-here.ts';
 import { DEADLINE_MS, eventually } from '../harness/waiting.ts';
 
-/** The commit of 0.6.0. */
-const OLD = 'e1a29dda';
+/** The commit of 0.7.0. */
+const OLD = '4b711288';
 const KEYS = Array.from({ length: 60 }, (_, i) => `h${i}`);
 
 const hasHistory = spawnSync('git', ['cat-file', '-e', `${OLD}^{commit}`], { cwd: ROOT }).status === 0;
@@ -71,9 +71,7 @@ test('nodes are upgraded one by one', { skip }, async (t) => {
   await cluster.node(0).call('FT.CREATE', 'i', 'FILTER', '@f>=10', 'SCHEMA', 'f', 'NUMERIC');
   await allAggregate('LOAD * FILTER @f<50 SORTBY 2 @f DESC LIMIT 1 2', ['f', '48'], ['f', '47']);
   await allAggregate('APPLY year("x") AS y GROUPBY 1 @y REDUCE MIN 1 @f AS f', ['y', null, 'f', '10']);
-  // All nodes plan as the old release does, whose `MAX` also limits a later `LIMIT`.
-  await allAggregate('SORTBY 1 @f MAX 1 LIMIT 1 1');
-  await fails(/runs an older release/, 'group', 'add', 'jobs', 'bull:', ...cluster.node(0).at);
+  await allAggregate('SORTBY 1 @f MAX 1 LIMIT 1 1', ['f', '11']);
   await upgrade(cluster.node(1));
   await upgrade(cluster.node(2));
   await allCount(KEYS.length);

@@ -530,8 +530,8 @@ test('a node of 0.5.0 is refused whoever dials, and both logs say once how to up
     else now.bus.dialer.want(old.address);
     await soon('repeated refusals', () => now.refusals.length > 2 && old.refusals.length > 2);
     for (const [end, why] of [
-      [now, /versions 6 to 7, this node versions 8 to 9\. It runs a release older than 0\.6\.0\. Stop all such nodes/],
-      [old, /versions 8 to 9, this node versions 6 to 7\. Upgrade all nodes from one release to the next/],
+      [now, /versions 6 to 7, this node versions 8 to 10\. It runs a release older than 0\.6\.0\. Stop all such nodes/],
+      [old, /versions 8 to 10, this node versions 6 to 7\. Upgrade all nodes from one release to the next/],
     ] as const) {
       assert.match(end.refusals[0], why);
       const warnings = end.log.lines.filter((l) => l.level === 'warn');
