@@ -57,7 +57,8 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
       title: 'One command of a script or transaction failed',
       quotes: ['ERR the script or transaction may have written, but one of its commands failed: <reason>'],
       effect: 'The other writes are kept.',
-      advice: `The command got an error such as \`TRYAGAIN\` or \`READONLY\`, whose text follows. That code is replaced,
+      advice: `The command got an error such as \`TRYAGAIN\` or \`READONLY\`, whose text follows. That happens after a
+        flush, which can't be undone, and in a script that catches such an error and then writes. The code is replaced,
         because clients would run the whole script or transaction again. Repeat it only if that is safe.`,
     },
     {
@@ -295,8 +296,9 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
     {
       title: 'The reply is too large',
       quotes: [errors.longReply(SOME_BYTES), errors.REPLY_TOO_LONG],
-      effect: 'A script or a write may have run.',
-      advice: 'Only the reply is refused. Ask for less at a time, for example with `HSCAN` instead of `HGETALL`.',
+      effect: 'A write may have run.',
+      advice:
+        'That is so only for a reply that nodes cannot send each other. Ask for less at a time, for example with `HSCAN` instead of `HGETALL`.',
     },
     {
       title: 'A script or transaction does too much',
@@ -304,16 +306,22 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
         errors.writesTooMuch(SOME_BYTES),
         'ERR the script needs too many keys that it does not name; pass them in KEYS',
         'ERR the script took too long in code where it could not be paused, and was ended',
+        'ERR <not enough memory> script: <name>',
       ],
       effect: 'Its writes are undone.',
-      advice: `The exception is a script within a transaction, which keeps its earlier writes, as after any error. Split the
-        work ([LIMITS.md](LIMITS.md#scripts-and-transactions)).`,
+      advice: 'Split the work ([LIMITS.md](LIMITS.md#scripts-and-transactions)).',
     },
     {
       title: 'A script or transaction lists keys too often',
       quotes: [errors.WAITS_TOO_OFTEN],
-      effect: 'Its earlier writes stay.',
+      effect: 'Its writes are undone.',
       advice: 'Each pattern of `KEYS` or `SCAN` needs a list from other nodes or from disk. Use fewer patterns.',
+    },
+    {
+      title: 'Connections or tables take too much',
+      quotes: [errors.outOfMemory('<what>', SOME_BYTES, '<advice>')],
+      advice: `Subscriptions, watched keys, scripts, libraries and users
+        [can't move to disk](LIMITS.md#memory-that-cant-move-to-disk). Remove some, or give the server more memory.`,
     },
     {
       title: 'A search index is too large',
@@ -350,8 +358,9 @@ export function errorsPage(): string {
       \`MOVED\`, nothing has changed, and it is safe to send the command again. Some clients do that by themselves. After
       \`NOREPLICAS_INDOUBT\` or a broken connection, the command [may have taken effect](#the-command-may-have-taken-effect).
       \`INFO errorstats\` counts \`NOREPLICAS_INDOUBT\` under \`errorstat_NOREPLICAS\`.`),
-    paragraph(`The effects below are those of the command that got the error. As in Redis, a script or transaction keeps
-      its earlier writes when one of its commands fails, unless the entry says otherwise. In the texts, \`<...>\` marks a
+    paragraph(`As in Redis, a script or transaction keeps its other writes when one of its commands fails with an error
+      such as \`WRONGTYPE\`. An error on this page that says that nothing has changed
+      [undoes the whole script or transaction](LIMITS.md#scripts-and-transactions) instead. In the texts, \`<...>\` marks a
       part that varies. If you have a symptom and no error, see [TROUBLE.md](../TROUBLE.md).`),
     ...Object.entries(ERROR_TOPICS).flatMap(([topic, entries]) => [`## ${topic}`, ...entries.flatMap(blocksOf)]),
   ]);

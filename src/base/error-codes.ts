@@ -4,6 +4,8 @@
  * go-redis, for example, sends a command again after any error with one of the codes in `REPEATED`, because Redis gives
  * them only before a write has run. Wherever such an error ends a command that has already changed something, the
  * client must get another code, or the write would count twice.
+ *
+ * This file also tells Gramme's own errors from those that Redis has too.
  */
 import {
   errorBytes,
@@ -11,7 +13,9 @@ import {
   FLUSH_UNCONFIRMED,
   IN_DOUBT,
   MAY_HAVE_RUN,
+  OwnError,
   PARTLY_RUN,
+  ReplyError,
   TOO_FEW_COPIES,
 } from './errors.ts';
 
@@ -21,6 +25,18 @@ const REPEATED = /^(-?)(?:NOREPLICAS|TRYAGAIN|CLUSTERDOWN|LOADING|READONLY|MASTE
 /** Returns true if a client may send a command again by itself after this error. */
 export function isRepeated(error: string): boolean {
   return REPEATED.test(error);
+}
+
+/** Matches the other codes that Redis never gives in the middle of a script or transaction. */
+const OWN_CODES = /^(?:OOM|MISCONF|IOERR|DATALOSS|CROSSSLOT|BADCONTEXT|TOOMANYSIBLINGS) /;
+
+/**
+ * Returns true if a command has failed for a reason of Gramme's own. Programs rely on Redis to finish a script or
+ * transaction that has begun to write, so such an error undoes all of it.
+ */
+export function isOwnError(error: unknown): error is ReplyError {
+  if (!(error instanceof ReplyError)) return false;
+  return error instanceof OwnError || isRepeated(error.message) || OWN_CODES.test(error.message);
 }
 
 /**

@@ -97,6 +97,8 @@ const NOT_BUSY = Number.NEGATIVE_INFINITY;
 
 /** Thrown for a Lua error. The error's value is on top of the stack on which it was raised. */
 export const LUA_ERROR = { name: 'a Lua error' };
+/** Lua's message for a failed allocation. */
+export const NO_MEMORY = 'not enough memory';
 
 /** A function for scripts. It takes its arguments from the stack and returns how many results it has pushed. */
 export type HostFunction = (L: number) => number;
@@ -110,6 +112,8 @@ export class Machine {
   u32!: Uint32Array;
   i32!: Int32Array;
   f64!: Float64Array;
+  /** True if the running script has been refused memory. */
+  hasLackedMemory = false;
   /** True if Lua's own code was interrupted, so that the machine must be discarded. */
   broken = false;
   /** The callback for each safe point. It returns true to pause the script, and throws to end it. */
@@ -192,7 +196,10 @@ export class Machine {
   }
 
   private grow(bytes: number): number {
-    if (bytes > this.maxBytes()) return 0;
+    if (bytes > this.maxBytes()) {
+      this.hasLackedMemory = true;
+      return 0;
+    }
     try {
       this.ex.memory.grow((bytes - this.u8.length + 65535) >>> 16);
     } catch {
@@ -593,10 +600,16 @@ export class Machine {
       this.scratch = this.ex.malloc(SCRATCH_BYTES);
       if (this.scratch === 0) throw new Error('no memory left');
       this.scratchBytes = SCRATCH_BYTES;
-      this.fail(this.running, 'not enough memory');
+      this.failForMemory(this.running);
     }
     this.scratchBytes = bytes;
     return this.scratch;
+  }
+
+  /** Raises Lua's error for a lack of memory. */
+  failForMemory(L: number): void {
+    this.hasLackedMemory = true;
+    this.fail(L, NO_MEMORY);
   }
 
   /** Frees the memory that `scratchAddress` took for a long string. */

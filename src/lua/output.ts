@@ -26,7 +26,7 @@ export class Output extends ByteWriter {
 
   /** Limits the string to half of a script's memory, because the string is copied from this buffer into the machine. */
   protected override grow(n: number): void {
-    if (this.pos + n > this.m.maxBytes() / 2) this.m.fail(this.L, 'not enough memory');
+    if (this.pos + n > this.m.maxBytes() / 2) this.m.failForMemory(this.L);
     super.grow(n);
   }
 

@@ -3,6 +3,7 @@
  * and environments. A script can leave nothing behind for the next one. Integers have 64 bits, as in Redis's Lua,
  * although the module's C code has only 32.
  */
+import { SeededNumbers } from '../base/seeded-numbers.ts';
 import type { Cjson } from './cjson.ts';
 import {
   GLOBALS,
@@ -330,12 +331,25 @@ function unsignedLong(text: string, base: number): bigint | null {
   return parts[1] === '-' ? BigInt.asUintN(64, -x) : x;
 }
 
-/** The generator behind `math.random`: `lrand48`, the same on every machine. Its 48 bits are kept in two halves. */
+/**
+ * The generator behind `math.random`. After `math.randomseed` it is `lrand48`, and so gives the numbers of Redis. That
+ * generator's seeds have only 32 bits, so that scripts would soon repeat each other's numbers if they began with it.
+ */
 export class Random {
+  private readonly unseeded = new SeededNumbers();
+  private isSeeded = false;
+  /** The 48 bits of `lrand48`, in two halves. */
   private high = 0;
   private low = 0;
 
+  /** Begins the numbers of a script, which follow from a seed of up to 53 bits. */
+  begin(seed: number): void {
+    this.unseeded.seed(seed);
+    this.isSeeded = false;
+  }
+
   seed(x: number): void {
+    this.isSeeded = true;
     // As in `srand48`, the low 16 bits of the state are always 0x330e.
     this.high = (x >>> 8) & 0xffffff;
     this.low = ((x & 0xff) << 16) | 0x330e;
@@ -343,6 +357,7 @@ export class Random {
 
   /** Returns the next random number, which has 31 bits. */
   next(): number {
+    if (!this.isSeeded) return this.unseeded.word() >>> 1;
     // The new state is the old state times 0x5deece66d, plus 11, modulo 2^48.
     const low = this.low * 0xece66d + 11;
     const high = this.high * 0xece66d + this.low * 0x5de + Math.floor(low / 2 ** 24);

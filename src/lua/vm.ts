@@ -29,6 +29,7 @@ import {
   LUA_ERROR,
   Machine,
   NIL,
+  NO_MEMORY,
   REGISTRY,
   STRING,
   StuckCallError,
@@ -232,7 +233,8 @@ export class LuaVM implements ScriptVM {
     api.host = host;
     place.replies.shortestDoubles = run.shortestDoubles === true;
     api.resp3 = false;
-    place.random.seed(run.seed);
+    place.random.begin(run.seed);
+    m.hasLackedMemory = false;
     place.cjson.begin();
     m.atSafePoint = (mayPause) => host.interrupt(mayPause);
     return this.finish(place, () => {
@@ -274,7 +276,9 @@ export class LuaVM implements ScriptVM {
   private finish(place: Interpreter, go: () => number): ScriptBytes | null {
     const { m, sandbox } = place;
     const { out } = this;
+    const { host } = place.api;
     let ended = false;
+    let reason: string | null = null;
     out.pos = 0;
     if (out.buf.length > KEPT_BYTES) out.buf = workBuffer(REPLY_BYTES);
     try {
@@ -284,13 +288,15 @@ export class LuaVM implements ScriptVM {
       if (ended) place.replies.write(out, results === 0 ? 0 : m.at(m.L, 1), place.api.resp3);
       else out.error(this.failure(m, sandbox.thread));
     } catch (error) {
-      const reason = m.broken ? crashReason(error) : null;
+      reason = m.broken ? crashReason(error) : null;
       if (reason === null) throw error;
       out.pos = 0;
       out.error(`ERR ${reason} script: ${this.name}`);
     } finally {
       if (!m.paused) this.end(place, !ended);
     }
+    if (m.hasLackedMemory) reason ??= NO_MEMORY;
+    if (reason !== null) host?.onLimit?.(`ERR ${reason} script: ${this.name}`);
     this.reply.buf = out.buf;
     this.reply.end = out.pos;
     return this.reply;
@@ -337,7 +343,7 @@ export class LuaVM implements ScriptVM {
 /** Returns how a script has broken its machine. Returns null for any other error, which is a bug in the host. */
 function crashReason(error: unknown): string | null {
   if (error instanceof StuckCallError) return error.message;
-  if (error === LUA_ERROR) return 'not enough memory';
+  if (error === LUA_ERROR) return NO_MEMORY;
   if (error instanceof RangeError || error instanceof WebAssembly.RuntimeError) return 'stack overflow';
   return null;
 }

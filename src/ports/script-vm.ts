@@ -34,6 +34,11 @@ export interface ScriptHost {
    * `mayPause` is true, which it is not within a `pcall` or a coroutine. An exception ends the script.
    */
   interrupt(mayPause: boolean): boolean;
+  /**
+   * Called at the end of a script that has met a limit of the VM, such as its memory, even if the script has caught that
+   * error. An exception propagates out of `ScriptVM.run`.
+   */
+  onLimit?(error: string): void;
 }
 
 export interface ScriptRun {
@@ -43,7 +48,7 @@ export interface ScriptRun {
   args: ScriptArguments;
   firstKey: number;
   firstArg: number;
-  /** The seed of `math.random`: 32 bits. */
+  /** The seed of `math.random`: up to 53 bits. */
   seed: number;
   /** True if the client uses RESP3. */
   resp3: boolean;

@@ -24,7 +24,7 @@ const NO_MASTER = new ReplyError(
 
 function time(c: CommandContext): void {
   const { out } = c;
-  const now = c.server.clock.now();
+  const now = c.whole === c.argv ? c.server.clock.now() : c.runClock.read(c.client);
   out.array(2);
   out.bulk(String(Math.floor(now / 1000)));
   out.bulk(String(Math.floor((now % 1000) * 1000)));

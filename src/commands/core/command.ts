@@ -7,6 +7,7 @@
  * handler throws a `ReplyError` before it has changed anything.
  */
 
+import type { ReplyError } from '../../base/errors.ts';
 import type { Items } from '../../crdt/core/items.ts';
 import type { Random } from '../../ports/clock.ts';
 import type { Argv } from '../../resp/argv.ts';
@@ -20,6 +21,7 @@ import type { ItemLookup } from '../../store/write/collections.ts';
 import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
 import type { Lookahead } from './lookahead.ts';
 import type { NamedKeys } from './named-keys.ts';
+import type { RunClock } from './run-clock.ts';
 import type { Command, CommandTable } from './table.ts';
 
 /** The flags of a command, as `COMMAND INFO` names them. */
@@ -266,6 +268,14 @@ export class RunAgain {
   }
 }
 
+/** Thrown to end a script or transaction with an error, and to have all of its writes and messages undone. */
+export class Abort {
+  readonly error: ReplyError;
+  constructor(error: ReplyError) {
+    this.error = error;
+  }
+}
+
 export type Handler = (c: CommandContext) => void;
 
 /**
@@ -299,7 +309,7 @@ export interface CommandContext {
   change(i: number, type: number, anew?: boolean): CollectionChange;
   /**
    * Runs `parts` as nested commands of this one, each in the given database, and appends their replies in order. Throws
-   * a `TooLargeError` if the parts have written more than `maxBytes` and all their writes can still be undone.
+   * `Abort` if the parts have written more than `maxBytes` and all their writes can still be undone.
    */
   inOne(parts: readonly (readonly [db: number, argv: Argv])[], maxBytes: number): void;
   /**
@@ -314,6 +324,13 @@ export interface CommandContext {
   readonly namedKeys: NamedKeys;
   /** Sends a long reply that is already encoded. The buffer is not copied, so the caller must not change it later. */
   give(reply: Buffer): void;
+  /**
+   * Throws `Abort` if this is one of Gramme's own errors, and would leave the enclosing script or transaction half done.
+   * Otherwise the error is an ordinary reply.
+   */
+  abortOn(error: unknown): void;
+  /** The time within a script or transaction. */
+  readonly runClock: RunClock;
   /** True if all writes of the enclosing command can still be undone. False after a flush or SWAPDB. */
   readonly mayRunAgain: boolean;
   /** True if a nested command has flushed. The script or transaction can then never be restarted. */

@@ -54,9 +54,10 @@ export class NamedKeys {
     this.added.push([db, key]);
   }
 
-  /** Writes the added keys into the command's arguments. Called at the end of a run. */
-  addToArguments(): void {
+  /** Writes the added keys into the command's arguments at the end of a run. Returns true if there are any. */
+  addToArguments(): boolean {
     const { whole, added } = this;
     if (added.length > 0) whole.replaceBy(this.table.find(whole)!.spec.withKeys!(whole, added));
+    return added.length > 0;
   }
 }

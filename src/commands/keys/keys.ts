@@ -3,7 +3,7 @@
  * (https://redis.io/docs/latest/commands/?group=generic).
  */
 
-import { NO_SUCH_KEY, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { NO_SUCH_KEY, OwnError, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { parseInt64 } from '../../base/integer.ts';
 import { NONE, TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
@@ -193,7 +193,7 @@ function swapdb(c: CommandContext): void {
   });
   for (const n of numbers) if (n < 0 || n >= c.keys.databasesByNumber.length) throw DB_RANGE;
   if (!c.server.allKeys.isAlone || c.server.sites?.mayExist)
-    throw new ReplyError(
+    throw new OwnError(
       'ERR SWAPDB works only on a single node, because the nodes of a cluster or of linked sites can not all swap two databases at the same moment. Have clients SELECT the other database, or MOVE the keys',
     );
   if (numbers[0] !== numbers[1]) c.keys.wholeDatabases.swap(numbers[0], numbers[1]);
@@ -230,7 +230,7 @@ function flushHandler(all: boolean): (c: CommandContext) => void {
   };
 }
 
-const FLUSH_NOT_ALONE = new ReplyError(
+const FLUSH_NOT_ALONE = new OwnError(
   'ERR a cluster with groups of keys can not flush in a transaction or script; send FLUSHDB or FLUSHALL as a command of its own',
 );
 

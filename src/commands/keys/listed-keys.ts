@@ -6,7 +6,7 @@
  * names are fetched (`session/key-listing`), and it runs again. Each fetch covers a longer stretch of the keyspace than
  * the previous one, so a single SCAN step is cheap and a full scan needs only a few runs.
  */
-import { ReplyError, TooLargeError, WAITS_TOO_OFTEN } from '../../base/errors.ts';
+import { OwnError, ReplyError, TooLargeError, WAITS_TOO_OFTEN } from '../../base/errors.ts';
 import { MAX_SCRIPT_WAITS } from '../../base/limits.ts';
 import { TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import { POSITIONS, positionOf } from '../../ring/position.ts';
@@ -52,10 +52,11 @@ function fetchAndRunAgain(c: CommandContext, fetch: (listing: KeyListing) => Pro
   // The command must stay on this node, because another node would list a different portion of the keys.
   if (server.allKeys.scanOwners !== null && client.routing.seesMore && keys.groups.isEmpty)
     client.routing.mustRunHere = true;
+  c.runClock.onRequest(client);
   const fetched = Promise.resolve(listing).then(fetch);
   throw new RunAgain(
     fetched.catch((error) => {
-      listing.failure = error instanceof ReplyError ? error : new ReplyError(`ERR ${error}`);
+      listing.failure = error instanceof ReplyError ? error : new OwnError(`ERR ${error}`);
     }),
   );
 }

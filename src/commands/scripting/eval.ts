@@ -3,13 +3,13 @@
  *
  * A script is a single command over all keys that it names. It is routed, waits for its keys, and is replicated,
  * refused and undone as a unit. As with EXEC, an internal command runs in its place, the *body* (`script-body.ts`). Its
- * arguments contain everything that could differ between two runs: the random seed and the time. Both keep the values
- * of the first run, wherever and however often the script runs.
+ * arguments contain the random seed, which is the same wherever and however often the script runs. The time is that of
+ * each run (`commands/core/run-clock`).
  *
  * `script-run.ts` handles the commands that a running script calls.
  */
 
-import { NOT_AN_INTEGER, ReplyError, TooLargeError } from '../../base/errors.ts';
+import { NOT_AN_INTEGER, ReplyError } from '../../base/errors.ts';
 import { parseInt64 } from '../../base/integer.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { KnownScript } from '../../services/scripting/script-store.ts';
@@ -30,15 +30,13 @@ import {
   nameAt,
   SEED,
   scriptOf,
-  TIME,
   withKeys,
   withRights,
   writeBody,
 } from './script-body.ts';
 import { COMMON, SHA1, scriptCommand } from './script-cache.ts';
-import { ERROR, Run, TOO_LONG } from './script-run.ts';
+import { ERROR, Run } from './script-run.ts';
 import { isTentative, noted } from './transactions.ts';
-import { TOO_MANY_KEYS } from './unnamed-keys.ts';
 
 const NO_SCRIPT = new ReplyError('NOSCRIPT No matching script. Please use EVAL.');
 const NO_FUNCTION = new ReplyError('ERR Function not found');
@@ -70,7 +68,8 @@ function bodyOf(c: CommandContext, how: By): Argv {
   const { argv, client, server } = c;
   const given = how === 'source' ? '' : nameAt(argv, 1);
   let sha = given;
-  if (how === 'function' && server.functions.find(sha) === undefined) throw NO_FUNCTION;
+  // An earlier command of a transaction may load the function.
+  if (how === 'function' && client.transaction === null && server.functions.find(sha) === undefined) throw NO_FUNCTION;
   keyCount(argv, how);
   let script: KnownScript | undefined;
   if (how === 'sha') {
@@ -85,7 +84,7 @@ function bodyOf(c: CommandContext, how: By): Argv {
   }
   const known = how === 'function' ? server.functions.libraryOf(sha) : script;
   if (known?.seesAllKeys !== false) (client.transaction ?? client.routing).seesMore = true;
-  const seed = Math.floor(server.random.next() * 2 ** 31);
+  const seed = server.scripts.nextSeed();
   const db = client.transaction?.db ?? client.db;
   // `rename-command` applies only to scripts from connections. The server's own scripts use the usual names.
   const names = client.origin !== 'connection' ? null : (c.table.names?.text ?? null);
@@ -172,13 +171,12 @@ function body(c: CommandContext, by: By, asReader: boolean): void {
   if (scripts.busy !== null && scripts.busy.client !== c.client) throw new RunAgain(nextTick(c));
   if (scripts.busy === null) needUnnamed(c);
   const paused = scripts.resume(c.client, keys.stats.events);
-  if (paused?.isKilled) throw KILLED;
+  if (c.client.progress?.isKilled) throw KILLED;
   const before = paused?.run as Run | undefined;
   const run =
     paused?.isFresh && before !== undefined
       ? before
-      : new Run(c, argv.int(fixed + DB), seed, argv.int(fixed + TIME), asReader || flags.noWrites, called, before);
-  const isAlone = c.whole === argv;
+      : new Run(c, argv.int(fixed + DB), seed, asReader || flags.noWrites, called);
   try {
     const firstArg = firstKey + argv.int(fixed + KEYS);
     const shortestDoubles = server.config.bool('shortest-doubles');
@@ -199,8 +197,7 @@ function body(c: CommandContext, by: By, asReader: boolean): void {
     } else out.rawBytes(reply.buf, reply.start, reply.end);
   } catch (error) {
     if (error === MISS) run.unnamedKeys.onMiss(keys.scope.missing!);
-    const isTooMuch = error === TOO_MANY_KEYS || error instanceof TooLargeError;
-    if ((error === TOO_LONG || (isTooMuch && c.mayRunAgain)) && isAlone) keys.undo.undoFailedCommand();
+    c.abortOn(error);
     throw error;
   }
 }

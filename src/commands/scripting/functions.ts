@@ -14,6 +14,7 @@ import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { deferChange } from '../core/definition-changes.ts';
 import { container, helpCommand } from '../core/help.ts';
 import { evaluating } from './eval.ts';
+import { kill } from './script-cache.ts';
 
 const ENGINE = 'LUA';
 /** The RDB opcode that precedes each library in a dump. */
@@ -34,11 +35,29 @@ function change(c: CommandContext, decide: () => Plan): void {
   allKeys.mustHaveJoined();
   routing?.cluster.status.mustBeMember();
   const by = whoIs(c.client);
+  if (c.whole !== c.argv) {
+    changeInTransaction(c, decide(), by);
+    return;
+  }
   deferChange(c, 0, informed(c), () => {
     const { kept = [], gone = [], reply = null } = decide();
     const subjects = [...kept.map(({ name }) => name), ...gone].map((name) => subjectOf('library', name));
     return { subjects, reply, saved: functions.keep(kept, gone, by) };
   });
+}
+
+/**
+ * Shows a change to the later commands of its transaction at once, and makes it when the transaction's writes are final.
+ * Until then the transaction may be undone or run again, also at another node.
+ */
+function changeInTransaction(c: CommandContext, { kept = [], gone = [], reply }: Plan, by: string): void {
+  const { functions } = c.server;
+  functions.tryOut(kept, gone);
+  const make = async () => {
+    await functions.keep(kept, gone, by);
+    return (out: ReplyWriter) => (reply === undefined ? out.ok() : out.bulk(reply));
+  };
+  c.defer(new Promise((resolve) => c.effect(() => resolve(make()))));
 }
 
 function load(c: CommandContext): void {
@@ -185,11 +204,6 @@ function restore(c: CommandContext): void {
   });
 }
 
-function kill(c: CommandContext): void {
-  c.server.scripts.kill(true);
-  c.out.ok();
-}
-
 const COMMON = { categories: ['scripting'], group: 'scripting', since: '7.0.0' } as const;
 const ALL = ['request_policy:all_shards', 'response_policy:all_succeeded'];
 
@@ -202,6 +216,7 @@ export const functionCommands: CommandSpec[] = [
       name: 'load',
       arity: -3,
       flags: ['write', 'denyoom', 'noscript'],
+      follows: true,
       summary: 'Keeps a library, and gives its name.',
       complexity: 'O(1) (considering compilation time is redundant)',
       syntax: '[REPLACE] function-code',
@@ -261,7 +276,7 @@ export const functionCommands: CommandSpec[] = [
       complexity: 'O(1)',
       syntax: '',
       tips: ['request_policy:all_shards', 'response_policy:one_succeeded'],
-      handler: kill,
+      handler: (c) => kill(c, true),
     },
     {
       ...COMMON,
@@ -278,6 +293,7 @@ export const functionCommands: CommandSpec[] = [
       name: 'restore',
       arity: -3,
       flags: ['write', 'denyoom', 'noscript'],
+      follows: true,
       summary: 'Brings back the libraries of a dump.',
       complexity: 'O(N) where N is the number of functions on the payload',
       syntax: 'serialized-value [FLUSH | APPEND | REPLACE]',

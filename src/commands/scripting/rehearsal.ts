@@ -28,7 +28,7 @@ function findsKeys({ name, usesAnyKey, spec }: Command): boolean {
 
 /** Returns true if a command of a transaction runs in a rehearsal. The effects of the others could not be undone. */
 export function isRehearsed(command: Command): boolean {
-  return command.keyed || findsKeys(command);
+  return command.keyed || findsKeys(command) || (command.write && command.spec.group === 'scripting');
 }
 
 /**

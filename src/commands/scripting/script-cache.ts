@@ -51,8 +51,14 @@ function debug(c: CommandContext): void {
   else throw new ReplyError('ERR Use SCRIPT DEBUG YES/SYNC/NO');
 }
 
-function kill(c: CommandContext): void {
-  c.server.scripts.kill(false);
+/** Implements SCRIPT KILL and FUNCTION KILL. They end this node's script or, if there is none, those of other nodes. */
+export function kill(c: CommandContext, isFunction: boolean): void {
+  const { scripts, config } = c.server;
+  if (scripts.killable === null && !scripts.isAlone) {
+    c.defer(scripts.killAtPeers(isFunction, config.num('busy-reply-threshold')).then(() => (out) => out.ok()));
+    return;
+  }
+  scripts.kill(isFunction);
   c.out.ok();
 }
 
@@ -115,7 +121,7 @@ export const scriptCommand = container('script', 'scripting', '2.6.0', 'Scripts 
     complexity: 'O(1)',
     syntax: '',
     tips: ['request_policy:all_shards', 'response_policy:one_succeeded'],
-    handler: kill,
+    handler: (c) => kill(c, false),
   },
   {
     ...COMMON,

@@ -3,14 +3,14 @@
  * then runs as a nested command of the script's body (`eval.ts`).
  *
  * A script may be undone and run again, for example when a call must wait for a key or a reply. Every run of a script
- * therefore sees the same time and the same random numbers.
+ * therefore sees the same random numbers.
  */
 
 import { besideWrites, isRepeated } from '../../base/error-codes.ts';
-import { errorBytes, READ_ONLY_DISK, ReplyError, WAITS_TOO_OFTEN, writesTooMuch } from '../../base/errors.ts';
+import { errorBytes, OwnError, READ_ONLY_DISK, ReplyError, WAITS_TOO_OFTEN, writesTooMuch } from '../../base/errors.ts';
 import { parseInt64 } from '../../base/integer.ts';
 import { MAX_SCRIPT_WAITS, SCRIPT_OVERRUN_MS } from '../../base/limits.ts';
-import type { Random } from '../../ports/clock.ts';
+import { SeededNumbers } from '../../base/seeded-numbers.ts';
 import type { ScriptArguments, ScriptBytes, ScriptHost } from '../../ports/script-vm.ts';
 import { Argv } from '../../resp/argv.ts';
 import { ReplyWriter } from '../../resp/reply.ts';
@@ -24,9 +24,7 @@ import type { Called } from './script-body.ts';
 import { isTentative } from './transactions.ts';
 import { UnnamedKeys } from './unnamed-keys.ts';
 
-export const TOO_LONG = new ReplyError(
-  'ERR the script took too long in code where it could not be paused, and was ended',
-);
+const TOO_LONG = new OwnError('ERR the script took too long in code where it could not be paused, and was ended');
 /** A long script runs in time slices of this many ms. */
 const SLICE_MS = 20;
 /**
@@ -35,35 +33,16 @@ const SLICE_MS = 20;
  */
 const MAX_LOST_PAUSES = 3;
 
-/** A source of random numbers that gives the same sequence in each run of a script. */
-class Seeded implements Random {
-  private state: number;
-  constructor(seed: number) {
-    this.state = seed;
-  }
-  private word(): number {
-    // This is the Mulberry32 generator.
-    this.state = (this.state + 0x6d2b79f5) | 0;
-    let x = Math.imul(this.state ^ (this.state >>> 15), this.state | 1);
-    x ^= x + Math.imul(x ^ (x >>> 7), x | 61);
-    return (x ^ (x >>> 14)) >>> 0;
-  }
-  next(): number {
-    return this.word() / 2 ** 32;
-  }
-  bytes(n: number): Buffer {
-    return Buffer.from(Array.from({ length: n }, () => this.word() & 255));
-  }
-}
+/** The commands that a script calls draw from this stream of its seed, and `math.random` from another. */
+const COMMANDS_STREAM = 1;
 
 const refused = (message: string) => Buffer.from(`-ERR ${message}\r\n`, 'latin1');
 const UNKNOWN = refused('Unknown Redis command called from script');
 const WRONG_NUMBER = refused('Wrong number of args calling Redis command from script');
 const NOT_ALLOWED = refused('This Redis command is not allowed from script');
 const READ_ONLY = refused('Write commands are not allowed from read-only scripts.');
-const DISK_IS_FULL = errorBytes(READ_ONLY_DISK);
 const CAN_NOT_WAIT = errorBytes(WAITS_AFTER_FLUSH);
-const NO_FLUSH = refused('A script can not flush a cluster: send FLUSHDB or FLUSHALL as a command of its own');
+const NO_FLUSH = new OwnError('ERR A script can not flush a cluster: send FLUSHDB or FLUSHALL as a command of its own');
 /** The first character of an error reply: '-'. */
 export const ERROR = 45;
 const OK = Buffer.from('+OK\r\n', 'latin1');
@@ -74,8 +53,9 @@ const hasArity = ({ arity }: Command, { argc }: Argv) => (arity > 0 ? argc === a
 export class Run implements ScriptHost {
   private readonly c: CommandContext;
   private readonly readOnly: boolean;
-  private readonly timeMs: number;
-  private readonly random: Random;
+  /** The time that the script has read, in ms since 1970, or null. */
+  private timeMs: number | null = null;
+  private readonly random: SeededNumbers;
   /** The database's number as the client uses it. SELECT changes the database only for the script. */
   private db: number;
   private readonly part = new Argv(0);
@@ -103,29 +83,19 @@ export class Run implements ScriptHost {
   private readonly rights: Rights | null;
   private readonly names: CommandNames | null;
 
-  /** @param before the paused run that this one replaces, because keys may have changed during the pause */
-  constructor(
-    c: CommandContext,
-    db: number,
-    seed: number,
-    timeMs: number,
-    readOnly: boolean,
-    { rights, names }: Called,
-    before?: Run,
-  ) {
+  constructor(c: CommandContext, db: number, seed: number, readOnly: boolean, { rights, names }: Called) {
     this.c = c;
     this.isPart = c.whole !== c.argv;
     this.unnamedKeys = new UnnamedKeys(c);
     this.wentOn = c.server.clock.monotonic();
     this.mayPause = (c.client.progress?.lostPauses ?? 0) < MAX_LOST_PAUSES;
-    this.began = (this.mayPause ? (before?.began ?? c.client.progress?.began) : null) ?? this.wentOn;
+    this.began = (this.mayPause ? c.client.progress?.began : null) ?? this.wentOn;
     this.rights = rights === null ? null : c.server.users.decode(rights);
     this.names = names === null ? null : CommandNames.decode(names);
     this.seed = seed;
     this.db = db;
-    this.timeMs = timeMs;
     this.readOnly = readOnly;
-    this.random = new Seeded(seed);
+    this.random = new SeededNumbers().seed(seed, COMMANDS_STREAM);
   }
 
   private answer(bytes: Buffer): ScriptBytes {
@@ -193,17 +163,17 @@ export class Run implements ScriptHost {
     if (!hasArity(command, part)) return this.reject(command, WRONG_NUMBER);
     if (command.noScript && !c.server.scripts.mayRunAll) return this.reject(command, NOT_ALLOWED);
     const forbidden = this.forbids(command) ?? c.table.siteOwners?.refusalOf(command, part, c.table) ?? null;
-    if (forbidden !== null) return this.reject(command, Buffer.from(`-${forbidden}\r\n`, 'latin1'));
+    if (forbidden !== null) return this.refuse(command, new ReplyError(forbidden));
     const option = this.rights && optionDenied(this.rights, command, part);
     if (option !== null) return this.answerItself(command, Buffer.from(`-${option}\r\n`, 'latin1'));
     if (this.readOnly && command.mayReplicate) return this.reject(command, READ_ONLY);
     // A script that has written may continue, as in Redis when memory is full. Otherwise a job that the script moves
     // from one key to another could be lost.
-    if (command.addsData && !this.hasWritten && c.refusesNewData) return this.reject(command, DISK_IS_FULL);
+    if (command.addsData && !this.hasWritten && c.refusesNewData) return this.refuse(command, READ_ONLY_DISK);
     if (name === 'time') return this.answerItself(command, this.time());
     if (name === 'select') return this.answerItself(command, this.select());
     if (command.write && !command.keyed && isFlush(command)) {
-      if (!c.server.allKeys.isAlone) return this.reject(command, NO_FLUSH);
+      if (!c.server.allKeys.isAlone) return this.refuse(command, NO_FLUSH);
       this.hasWritten = true;
       c.isRehearsal ||= needsRehearsal(c, command, c.keys.databasesByNumber[this.db]);
       if (c.isRehearsal) return this.answer(OK);
@@ -212,7 +182,7 @@ export class Run implements ScriptHost {
     const madeUp = command.keyed ? this.unnamedKeys.onCall(command, part, this.db) : null;
     const waitedFor = c.client.progress?.replies;
     const known = madeUp ?? (waitedFor?.size ? waitedFor.get(this.nameOf()) : undefined);
-    if (known !== undefined) return this.answer(known);
+    if (known !== undefined) return known instanceof ReplyError ? this.fail(known) : this.answer(known);
     // Only a run's changes to keys and its pub/sub messages can be undone, so any other command ends the lookahead.
     if (c.lookahead !== null && !command.keyed && !command.publishes && !command.listsKeys) throw new RunAgain();
     if (command.mayReplicate) this.countWrite(command);
@@ -246,6 +216,22 @@ export class Run implements ScriptHost {
       this.countError(command, error);
     }
     return this.answer(error);
+  }
+
+  /** Like `reject`, for an error that may be Gramme's own and may then undo the script. */
+  private refuse(command: Command, error: ReplyError): ScriptBytes {
+    this.c.abortOn(error);
+    return this.reject(command, errorBytes(error));
+  }
+
+  /** Answers a call that has run with an error, unless that error undoes the script. */
+  private fail(error: ReplyError): ScriptBytes {
+    this.c.abortOn(error);
+    return this.answer(errorBytes(error));
+  }
+
+  onLimit(error: string): void {
+    this.c.abortOn(new OwnError(error));
   }
 
   /** Answers a call without its command's handler, and counts it as a call for INFO. */
@@ -299,9 +285,10 @@ export class Run implements ScriptHost {
     const { replies } = progress;
     if (!mayRunAgain || replies.size >= MAX_SCRIPT_WAITS) {
       later.catch(() => {});
-      return this.answer(mayRunAgain ? errorBytes(WAITS_TOO_OFTEN) : CAN_NOT_WAIT);
+      return mayRunAgain ? this.fail(WAITS_TOO_OFTEN) : this.answer(CAN_NOT_WAIT);
     }
     progress.began = this.began;
+    this.c.runClock.onRequest(client);
     const name = this.nameOf();
     const keep = (write: (out: ReplyWriter) => void) => {
       const out = new ReplyWriter(1024);
@@ -310,12 +297,13 @@ export class Run implements ScriptHost {
       replies.set(name, Buffer.from(out.buf.subarray(0, out.pos)));
     };
     const failed = (error: unknown) =>
-      keep((out) => out.error(error instanceof ReplyError ? error.message : `ERR ${error}`));
+      replies.set(name, error instanceof ReplyError ? error : new OwnError(`ERR ${error}`));
     throw new RunAgain(later.then(keep).catch(failed));
   }
 
-  /** Returns the reply of TIME. The time does not change while a script runs, and is the same in all of its runs. */
+  /** Returns the reply of TIME. The time does not change while a script runs. */
   private time(): Buffer {
+    this.timeMs = this.c.runClock.read(this.c.client);
     const seconds = String(Math.floor(this.timeMs / 1000));
     const micros = String(Math.floor((this.timeMs % 1000) * 1000));
     return Buffer.from(`*2\r\n$${seconds.length}\r\n${seconds}\r\n$${micros.length}\r\n${micros}\r\n`, 'latin1');
@@ -338,8 +326,8 @@ export class Run implements ScriptHost {
 
   /**
    * Pauses a long script, so that other clients can be served and may stop it. That is only possible while it has
-   * written nothing, and outside of calls that can't be interrupted. Otherwise nobody is served until the script ends
-   * or is stopped.
+   * written and published nothing, and outside of calls that can't be interrupted. Otherwise nobody is served until
+   * the script ends or is stopped.
    */
   interrupt(mayPause: boolean): boolean {
     const { clock, config } = this.c.server;
@@ -348,7 +336,8 @@ export class Run implements ScriptHost {
     if (this.c.lookahead !== null) return false;
     const busyAfter = config.num('busy-reply-threshold');
     if (busyAfter === 0 || now - this.began < busyAfter) return false;
-    if (mayPause && this.mayPause && !this.hasWritten && !this.isPart) return now - this.wentOn > SLICE_MS;
+    if (mayPause && this.mayPause && !this.hasWritten && !this.hasChanged && !this.isPart)
+      return now - this.wentOn > SLICE_MS;
     if (now - this.began > busyAfter + SCRIPT_OVERRUN_MS) throw TOO_LONG;
     return false;
   }
@@ -368,6 +357,7 @@ export class Run implements ScriptHost {
 
   /** Starts a new time slice after a pause. */
   goesOn(): void {
+    this.c.runClock.begin(this.timeMs);
     this.wentOn = this.c.server.clock.monotonic();
   }
 }

@@ -9,7 +9,7 @@
  * context, which every write changes. EXEC compares the tokens once it has exclusive use of all its keys. If replicas
  * refuse the transaction's own writes, the token has changed too. The client then sees a conflict and retries.
  */
-import { READ_ONLY_DISK, ReplyError, TooLargeError, writesTooMuch } from '../../base/errors.ts';
+import { READ_ONLY_DISK, ReplyError, writesTooMuch } from '../../base/errors.ts';
 import { addHash, hash52 } from '../../base/hash.ts';
 import { NONE, SET, ZSET } from '../../crdt/core/kinds.ts';
 import { Argv } from '../../resp/argv.ts';
@@ -23,7 +23,7 @@ import { deadlineOf } from '../../store/write/collections.ts';
 import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
 import { usesLeaves } from '../collections/by-leaves.ts';
 import { denialOf, deniedSince, optionDenied, remember, withRights } from '../core/acl-check.ts';
-import { type CommandContext, family, type NeededKey, RunAgain } from '../core/command.ts';
+import { Abort, type CommandContext, family, type NeededKey, RunAgain } from '../core/command.ts';
 import type { Command, CommandTable } from '../core/table.ts';
 import { reachOf } from './reach.ts';
 import { isFlush, transactionNeedsRehearsal, WAITS_AFTER_FLUSH } from './rehearsal.ts';
@@ -52,7 +52,7 @@ export const BODY = `exec${BODY_MARK}`;
 const REFUSED = 'exec|refused';
 /** A version token includes the members of a set that has at most this many. */
 const MAX_MARKED = 512;
-const DISK_IS_FULL = new ReplyError(`EXECABORT Transaction discarded because of: ${READ_ONLY_DISK.message}`);
+const DISK_IS_FULL = discarded(READ_ONLY_DISK.message);
 const ANY_MARK = '*';
 /** The internal command that returns the version tokens of keys. */
 export const MARKS = 'watch|marks';
@@ -101,7 +101,12 @@ export function endTransaction({ client, server }: Pick<CommandContext, 'client'
 /** Drops the transaction because EXEC itself is refused. Returns the error for the client. */
 export function abandonTransaction(c: Pick<CommandContext, 'client' | 'server'>, why: string): string {
   endTransaction(c);
-  return `EXECABORT Transaction discarded because of: ${why.replace(/^ERR /, '')}`;
+  return discarded(why).message;
+}
+
+/** Returns the error of an EXEC that has no effect because of another error. */
+export function discarded(why: string): ReplyError {
+  return new ReplyError(`EXECABORT Transaction discarded because of: ${why.replace(/^ERR /, '')}`);
 }
 
 // ---------------------------------------------------------------------- EXEC
@@ -231,26 +236,20 @@ function body(c: CommandContext): void {
     return;
   }
   out.array(parts.length);
-  // The undo log is needed if a command may restart or fail the whole transaction. A script may need more keys, and a
-  // command on all keys may have to wait for the replay of the journal. A command that copies one key to another may
-  // write too much.
-  const mayBeUndone = ([, part]: [number, Argv]) => {
+  // The queued commands fit into the command limit, so only a command that copies or finds data can write much more.
+  const mayWriteMore = ([, part]: [number, Argv]) => {
     const spec = c.table.resolve(part)?.spec;
     const copies = (spec?.keys?.length ?? 0) > 1;
     return copies || spec?.withKeys !== undefined || spec?.findsKeys === true || spec?.follows === true;
   };
-  if (!hasPartialKey && !parts.some(mayBeUndone)) {
-    c.inOne(parts, Number.POSITIVE_INFINITY);
-    return;
-  }
+  const maxBytes = hasPartialKey || parts.some(mayWriteMore) ? c.server.memory.command : Number.POSITIVE_INFINITY;
   const databases = [...keys.databasesByNumber];
   c.isRehearsal = transactionNeedsRehearsal(c, parts);
   noted(c, () => {
     try {
-      c.inOne(parts, c.server.memory.command);
+      c.inOne(parts, maxBytes);
     } catch (error) {
       if (error === MISS || error instanceof RunAgain || isTentative(c)) undoUnwatched(c, databases);
-      else if (error instanceof TooLargeError) keys.undo.undoFailedCommand();
       throw error;
     }
     if (isTentative(c)) undoUnwatched(c, databases);
@@ -343,8 +342,9 @@ export function noted(c: CommandContext, run: (c: CommandContext) => void): void
   try {
     run(c);
   } catch (error) {
-    // The records are kept if the command runs again, because all its writes are then undone.
-    if (error !== MISS && !(error instanceof RunAgain) && !isTentative(c)) undoLog.forget(undoLog.endCommand());
+    // The records are kept if the command is aborted or runs again, because all its writes are then undone.
+    const isUndone = error === MISS || error instanceof RunAgain || error instanceof Abort || isTentative(c);
+    if (!isUndone) undoLog.forget(undoLog.endCommand());
     throw error;
   }
   if (!isTentative(c)) undoLog.forget(undoLog.endCommand());

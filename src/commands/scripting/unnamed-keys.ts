@@ -4,7 +4,7 @@
  * the script continues. Otherwise the script looks ahead for more keys (`commands/core/lookahead`), and then runs
  * again.
  */
-import { errorBytes, ReplyError } from '../../base/errors.ts';
+import { errorBytes, OwnError } from '../../base/errors.ts';
 import { MAX_UNNAMED_KEYS } from '../../base/limits.ts';
 import type { ScriptBytes } from '../../ports/script-vm.ts';
 import type { Argv } from '../../resp/argv.ts';
@@ -14,9 +14,7 @@ import { isStep, Lookahead, NIL } from '../core/lookahead.ts';
 import type { Command } from '../core/table.ts';
 import { WAITS_AFTER_FLUSH } from './rehearsal.ts';
 
-export const TOO_MANY_KEYS = new ReplyError(
-  'ERR the script needs too many keys that it does not name; pass them in KEYS',
-);
+const TOO_MANY_KEYS = new OwnError('ERR the script needs too many keys that it does not name; pass them in KEYS');
 
 /**
  * In a script's first runs, up to this many, a lookahead replies nil for a key that this node lacks. A script that

@@ -1,14 +1,17 @@
 /**
  * Runs nested commands: the queued commands of a transaction, and the commands that a script calls. A nested command,
  * also called a *part*, temporarily takes over the context of its outer command.
+ *
+ * As in Redis, the other commands still take effect if one fails with an error such as `WRONGTYPE`. An error that only
+ * Gramme gives undoes them all (`abortOn`), because no program that was written for Redis expects it.
  */
-import { besideWrites, isRepeated } from '../../base/error-codes.ts';
+import { besideWrites, isOwnError, isRepeated } from '../../base/error-codes.ts';
 import { ReplyError, writesTooMuch } from '../../base/errors.ts';
-import { type CommandContext, RunAgain } from '../../commands/core/command.ts';
+import { Abort, type CommandContext, RunAgain } from '../../commands/core/command.ts';
 import type { Command } from '../../commands/core/table.ts';
 import { areAllAtHand } from '../../commands/keys/listed-keys.ts';
 import { isRehearsed, WAITS_AFTER_FLUSH } from '../../commands/scripting/rehearsal.ts';
-import { isTentative } from '../../commands/scripting/transactions.ts';
+import { discarded, isTentative, mayWrite } from '../../commands/scripting/transactions.ts';
 import type { Random } from '../../ports/clock.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
@@ -36,6 +39,11 @@ export interface OuterCommand extends CommandContext, Runner {
 
 type Parts = readonly (readonly [db: number, argv: Argv])[];
 
+/** Returns true if a transaction's command may change something that no undo restores, such as a user or a directive. */
+function isLasting({ keyed, write, listsKeys, publishes, name }: Command): boolean {
+  return !keyed && !write && !listsKeys && !publishes && name !== 'time';
+}
+
 export class NestedCommands {
   /** See `Runner.partsThatAddData`. */
   partsThatAddData = 0;
@@ -50,6 +58,9 @@ export class NestedCommands {
   private unswapped: Database[] | null = null;
   /** Each database's flush floor (the timestamp of its last flush) when `unswapped` was saved, by database index. */
   private floors: number[] = [];
+  /** The commands of the running transaction, or null outside of one. `queued` is the one that runs. */
+  private transaction: Parts | null = null;
+  private queued: Argv | null = null;
 
   constructor(whole: OuterCommand, errors: ErrorReplies, commandStats: CommandStats, trackedReads: TrackedReads) {
     this.whole = whole;
@@ -81,6 +92,22 @@ export class NestedCommands {
   /** Returns true if a nested command of the current script or transaction has flushed this database. */
   hasFlushed(db: Database): boolean {
     return !this.whole.mayRunAgain && db.floor !== this.floors[db.index];
+  }
+
+  /** See `CommandContext.abortOn`. */
+  abortOn(error: unknown): void {
+    const c = this.whole;
+    if (!isOwnError(error) || !c.mayRunAgain || isTentative(c)) return;
+    const { transaction } = this;
+    const hasChanged = c.keys.undoLog.latest !== null || c.publisher.hasPublished;
+    if (transaction === null && hasChanged) throw new Abort(error);
+    if (transaction !== null && (hasChanged || this.othersWrite(this.queued!, transaction)))
+      throw new Abort(discarded(error.message));
+  }
+
+  private othersWrite(part: Argv, transaction: Parts): boolean {
+    const c = this.whole;
+    return transaction.some(([, other]) => other !== part && mayWrite(c, c.table.resolve(other)!, other));
   }
 
   /**
@@ -132,7 +159,8 @@ export class NestedCommands {
       command.handler(c);
     } catch (error) {
       const waits = error === MISS || error instanceof RunAgain;
-      if (waits && !c.hasFlushed) throw error;
+      if ((waits && !c.hasFlushed) || error instanceof Abort) throw error;
+      this.abortOn(error);
       const shown = waits ? WAITS_AFTER_FLUSH : transaction === null ? error : this.errorOf(part, transaction, error);
       this.errors.replyThrown(client, command, out, before, shown);
     }
@@ -147,10 +175,7 @@ export class NestedCommands {
   /** Returns the error of a queued command, with a code that no client repeats if the other commands may write. */
   private errorOf(part: Argv, transaction: Parts, error: unknown): unknown {
     if (!(error instanceof ReplyError) || !isRepeated(error.message)) return error;
-    const othersWrite = transaction.some(
-      ([, other]) => other !== part && this.whole.table.resolve(other)!.mayReplicate,
-    );
-    return othersWrite ? new ReplyError(besideWrites(error.message)) : error;
+    return this.othersWrite(part, transaction) ? new ReplyError(besideWrites(error.message)) : error;
   }
 
   /**
@@ -174,6 +199,21 @@ export class NestedCommands {
     c.out.pos = before;
   }
 
+  /** Runs a queued command that can't be undone. If the transaction runs again, the command only repeats its reply. */
+  private runOnce(position: number, command: Command, parts: Parts): void {
+    const c = this.whole;
+    const { lastingReplies } = c.client.keepProgress();
+    const before = c.out.pos;
+    const known = lastingReplies.get(position);
+    if (known instanceof Promise) c.deferred = known;
+    else if (known !== undefined) c.out.rawBytes(known);
+    else {
+      const [db, part] = parts[position];
+      this.run(db, command, part, parts);
+      lastingReplies.set(position, c.deferred ?? Buffer.from(c.out.buf.subarray(before, c.out.pos)));
+    }
+  }
+
   /** Runs the queued commands of a transaction, and writes their replies in order. */
   runTransaction(parts: Parts, maxBytes: number): void {
     const c = this.whole;
@@ -181,18 +221,22 @@ export class NestedCommands {
     const { journal } = c.keys;
     const began = journal.w.pos;
     c.parent = argv;
+    this.transaction = parts;
     // If some replies are deferred, `pieces` holds the finished output between them, and all are joined at the end.
     const pieces: Buffer[] = [];
     const late: Promise<Reply>[] = [];
     try {
       for (const [number, part] of parts) this.listAhead(number, part);
-      for (const [number, part] of parts) {
+      for (let position = 0; position < parts.length; position++) {
+        const [number, part] = parts[position];
         const command = c.table.resolve(part)!;
         if (c.lookahead !== null && !command.usesAnyKey) continue;
         if (c.isRehearsal && !isRehearsed(command)) continue;
         if (client.tracking !== null) this.trackedReads.trackNested(client, part, argv);
-        this.run(number, command, part, parts);
-        if (journal.w.pos - began > maxBytes && c.mayRunAgain) throw writesTooMuch(maxBytes);
+        this.queued = part;
+        if (isLasting(command)) this.runOnce(position, command, parts);
+        else this.run(number, command, part, parts);
+        if (journal.w.pos - began > maxBytes && c.mayRunAgain) throw new Abort(writesTooMuch(maxBytes));
         if (c.deferred === null) continue;
         pieces.push(Buffer.from(out.buf.subarray(replyStart, out.pos)));
         const started = c.clock.monotonic();
@@ -206,10 +250,15 @@ export class NestedCommands {
         c.deferred = null;
         out.pos = replyStart;
       }
+    } catch (error) {
+      // A client whose transaction is discarded does not expect that a `SELECT` in it has run.
+      if (error instanceof Abort) client.db = parts[0][0];
+      throw error;
     } finally {
       c.argv = argv;
       c.db = db;
-      c.parent = null;
+      c.parent = this.transaction = this.queued = null;
+      c.server.functions.endTrial();
     }
     if (late.length === 0 || isTentative(c)) return;
     pieces.push(Buffer.from(out.buf.subarray(replyStart, out.pos)));

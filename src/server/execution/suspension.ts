@@ -149,7 +149,7 @@ export class Suspension {
   }
 
   /** Undoes the current command's writes. Keys that were removed because they had expired stay removed. */
-  private undoWrites(): void {
+  undoWrites(): void {
     const { keys } = this.executor;
     keys.undo.undoFailedCommand();
     keys.listener.onBackgroundWrite?.();

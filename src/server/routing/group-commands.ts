@@ -228,10 +228,12 @@ export class GroupCommands {
         resolve(isCommitted ? null : this.replyInDoubt(client, group, changes));
       group.add(changes, onOutcome, receipt);
     });
-    runner.deferred = Promise.all([deferred!, failure]).then(([reply, instead]) => {
+    // The deferred reply may wait for the effects, so they must not wait for that reply. It may fail in the meantime.
+    deferred!.catch(() => {});
+    runner.deferred = failure.then((instead) => {
       if (instead === null) {
         for (const run of effects ?? []) run();
-        return reply;
+        return deferred!;
       }
       retract?.();
       if (instead === MAY_BE_DONE) throw MAY_HAVE_RUN;

@@ -107,6 +107,8 @@ export class Functions {
   private readonly cluster: ClusterView | null;
   /** The client that requested the latest change. */
   private askedBy = '';
+  /** The libraries that the running transaction has replaced on trial, by name. Null stands for none. */
+  private readonly beforeTrial = new Map<string, Library | null>();
 
   constructor(
     vm: Pick<ScriptVM, 'library'>,
@@ -169,11 +171,10 @@ export class Functions {
   }
 
   /**
-   * Keeps libraries, here and on all nodes, in place of those with the same names. Throws at once if a function's
-   * name belongs to another library, or if the libraries do not fit. Resolves when the change is saved.
-   * @param by the client that asks
+   * Returns the names of the libraries that a change deletes or replaces. Throws if a function's name belongs to another
+   * library, or if the libraries do not fit.
    */
-  keep(list: readonly Library[], gone: readonly string[] = [], by = ''): Promise<unknown> {
+  private check(list: readonly Library[], gone: readonly string[]): Set<string> {
     const leaves = new Set([...gone, ...list.map((l) => l.name)]);
     const taken = new Set<string>();
     const staysElsewhere = (name: string) => this.byName.get(name)?.some(({ library }) => !leaves.has(library.name));
@@ -187,6 +188,31 @@ export class Functions {
     for (const name of leaves) growth -= bytesOf(this.libraries.get(name));
     if (growth > 0 && this.bytes + growth > this.maxBytes)
       throw outOfMemory('the libraries of functions', this.maxBytes, 'use FUNCTION DELETE');
+    return leaves;
+  }
+
+  /** Like `keep`, but the change is only in this node's memory, and only until `endTrial`. */
+  tryOut(list: readonly Library[], gone: readonly string[]): void {
+    for (const name of this.check(list, gone)) {
+      if (!this.beforeTrial.has(name)) this.beforeTrial.set(name, this.libraries.get(name) ?? null);
+      this.register(name, null);
+    }
+    for (const library of list) this.register(library.name, library);
+  }
+
+  endTrial(): void {
+    if (this.beforeTrial.size === 0) return;
+    for (const [name, library] of this.beforeTrial) this.register(name, library);
+    this.beforeTrial.clear();
+  }
+
+  /**
+   * Keeps libraries, here and on all nodes, in place of those with the same names. Throws at once if `check` does.
+   * Resolves when the change is saved.
+   * @param by the client that asks
+   */
+  keep(list: readonly Library[], gone: readonly string[] = [], by = ''): Promise<unknown> {
+    const leaves = this.check(list, gone);
     const author = this.cluster === null ? by : `${by}, at node ${this.cluster.self.slice(0, 8)}`;
     const changes: SettingEntries = new Map();
     const change = (name: string, library: Library | null) => {
@@ -219,6 +245,11 @@ export class Functions {
     const before = this.libraries.get(name);
     if (before !== undefined && value !== before.source.latin1Slice())
       this.log.info({ library: name, by }, 'a library of functions was deleted or replaced');
+    this.register(name, library);
+  }
+
+  private register(name: string, library: Library | null): void {
+    const before = this.libraries.get(name);
     this.libraries.delete(name);
     this.bytes += bytesOf(library) - bytesOf(before);
     for (const f of before?.functions ?? []) {

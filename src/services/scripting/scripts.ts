@@ -11,11 +11,12 @@
 import { hash } from 'node:crypto';
 import type { ByteWriter } from '../../base/bytes.ts';
 import { ReplyError } from '../../base/errors.ts';
-import { ASK_SCRIPT, FORGET_SCRIPTS, TELL_SCRIPT } from '../../cluster/bus/rpc.ts';
+import { SCRIPT_OVERRUN_MS } from '../../base/limits.ts';
+import { ASK_KILL, ASK_SCRIPT, FORGET_SCRIPTS, TELL_SCRIPT } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
-import type { Clock } from '../../ports/clock.ts';
+import type { Clock, Random } from '../../ports/clock.ts';
 import type { ScriptHost, ScriptVM } from '../../ports/script-vm.ts';
-import type { Client } from '../../session/client.ts';
+import type { Client, Progress } from '../../session/client.ts';
 import { type KnownScript, ScriptStore } from './script-store.ts';
 
 type ClusterView = Pick<Cluster, 'status' | 'peers' | 'rpc'>;
@@ -43,27 +44,44 @@ interface PausedScript {
   readonly beganAt: number;
   /** The number of this node's writes when the pause began. Null if the script has read nothing that could change. */
   readonly events: number | null;
-  isKilled: boolean;
+  /** What the script keeps between its runs. The client has this object until the script ends. */
+  readonly progress: Progress;
   /** True if no write has happened during the pause, so the script can continue. Otherwise it restarts. */
   isFresh: boolean;
 }
+
+const isUnfinished = ({ client, progress }: PausedScript) => client.progress === progress && !client.isClosed;
 
 export class Scripts {
   readonly cache: ScriptStore;
   readonly vm: ScriptVM;
   /** The paused script; other clients are refused meanwhile. */
   busy: PausedScript | null = null;
+  /** The scripts that have lost their pause because they wait, for example for a quorum read. They can be killed too. */
+  private waiting: PausedScript[] = [];
   /** Set by tests: scripts may run every command. */
   mayRunAll = false;
   private readonly clock: Clock;
   private readonly cluster: ClusterView | null;
+  private lastSeed: number;
 
-  constructor(vm: ScriptVM, clock: Clock, cluster: ClusterView | null) {
+  constructor(vm: ScriptVM, clock: Clock, random: Random, cluster: ClusterView | null) {
+    // The first seed has 52 bits, which leaves as many again for counting.
+    const bytes = random.bytes(7);
+    this.lastSeed = bytes.readUIntBE(0, 6) * 16 + (bytes[6] & 15);
     this.cache = new ScriptStore(vm, clock);
     this.clock = clock;
     this.vm = vm;
     this.cluster = cluster;
     if (cluster !== null) this.answerPeers(cluster);
+  }
+
+  /**
+   * Returns the random seed for a script. Seeds count up from a random start, so a process never repeats one, and is
+   * very unlikely to meet those of another process.
+   */
+  nextSeed(): number {
+    return ++this.lastSeed;
   }
 
   get(sha: string): KnownScript | undefined {
@@ -84,8 +102,9 @@ export class Scripts {
     return known;
   }
 
-  /** Forgets the retired scripts that no waiting command or open transaction of these clients can need any more. */
+  /** Forgets the scripts that have ended, and the retired ones that no command or transaction of these clients needs. */
   cron(clients: ReadonlyMap<number, Client>): void {
+    if (this.waiting.length > 0) this.waiting = this.waiting.filter(isUnfinished);
     if (!this.cache.hasRetired) return;
     let oldest = this.clock.monotonic();
     for (const { transaction, isInExec, scriptSince } of clients.values())
@@ -96,7 +115,10 @@ export class Scripts {
   // ------------------------------------------------------------------ one that takes long
 
   pause(client: Client, run: ScriptHost, call: readonly string[] | null, began: number, events: number | null): void {
-    this.busy = { client, run, call, beganAt: began, events, isKilled: false, isFresh: true };
+    const progress = client.keepProgress();
+    // A script that starts again is paused after its first slice, and does not block its node for the whole threshold.
+    progress.began = began;
+    this.busy = { client, run, call, beganAt: began, events, progress, isFresh: true };
   }
 
   /** Returns the `-BUSY` error that most of this client's commands get during a pause, or null if it is served. */
@@ -114,9 +136,9 @@ export class Scripts {
     const { busy } = this;
     if (busy === null || busy.client !== client) return null;
     this.busy = null;
-    busy.isFresh = busy.isFresh && (busy.events ?? events) === events && !busy.isKilled;
+    busy.isFresh = busy.isFresh && (busy.events ?? events) === events && !busy.progress.isKilled;
     if (busy.isFresh) return busy;
-    client.keepProgress().lostPauses++;
+    busy.progress.lostPauses++;
     this.vm.abandon();
     return busy;
   }
@@ -128,22 +150,46 @@ export class Scripts {
     this.vm.abandon();
   }
 
+  /** The script that SCRIPT KILL or FUNCTION KILL would end on this node, or null. */
+  get killable(): PausedScript | null {
+    return this.busy ?? this.waiting.find(isUnfinished) ?? null;
+  }
+
   /** SCRIPT KILL and FUNCTION KILL: each ends only its own kind. */
   kill(isFunction: boolean): void {
-    const { busy } = this;
+    const busy = this.killable;
     if (busy === null) throw NOT_BUSY;
     if (busy.call === null && isFunction) throw BUSY;
     if (busy.call !== null && !isFunction) throw BUSY_FUNCTION;
-    busy.isKilled = true;
+    busy.progress.isKilled = true;
+  }
+
+  /**
+   * Like `kill`, for the scripts that run at the peers, since a script runs where its keys are. A peer responds only
+   * once it pauses its script, which is after `busyAfterMs`.
+   */
+  async killAtPeers(isFunction: boolean, busyAfterMs: number): Promise<void> {
+    let refusal = NOT_BUSY;
+    const timeoutMs = busyAfterMs + SCRIPT_OVERRUN_MS;
+    const asked = this.peers().map(async (peer) => {
+      const r = await this.cluster!.rpc.call(peer, ASK_KILL, (w) => w.u8(Number(isFunction)), timeoutMs);
+      if (r.done) return;
+      const why = r.str();
+      if (why !== NOT_BUSY.message) refusal = new ReplyError(why);
+      throw refusal;
+    });
+    await Promise.any(asked).catch(() => Promise.reject(refusal));
   }
 
   /**
    * Ends this client's paused script, if it has one, because the client has disconnected or its command has moved on.
    */
   abandon(client: Client): void {
-    if (this.busy?.client !== client) return;
+    const { busy } = this;
+    if (busy?.client !== client) return;
     this.busy = null;
-    if (client.suspension.isWaiting) client.keepProgress().lostPauses++;
+    busy.progress.lostPauses++;
+    this.waiting.push(busy);
     this.vm.abandon();
   }
 
@@ -160,6 +206,14 @@ export class Scripts {
       const source = isEval ? this.cache.sourceOf(sha) : this.get(sha)?.source;
       w.u8(source === undefined ? 0 : this.cache.isLoaded(sha) ? 2 : 1);
       if (source !== undefined) w.str(source.latin1Slice());
+    });
+    rpc.on(ASK_KILL, (_, r, w) => {
+      try {
+        this.kill(r.u8() === 1);
+      } catch (error) {
+        if (!(error instanceof ReplyError)) throw error;
+        w.str(error.message);
+      }
     });
     rpc.on(FORGET_SCRIPTS, () => this.cache.clear());
   }

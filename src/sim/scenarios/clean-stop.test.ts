@@ -6,7 +6,7 @@ import { SERVE_MS } from '../../server/failover/failover.ts';
 import type { Machine } from '../cluster.ts';
 import { cases, scaledTest, test } from '../effort.ts';
 import { DURABLE, FailoverScene, REDIRECTING, switchMessage } from './failover-scene.ts';
-import { GROUPS } from './group-scene.ts';
+import { GROUPS, GroupScene } from './group-scene.ts';
 
 const KEYS = Array.from({ length: 40 }, (_, i) => `key${i}`);
 
@@ -184,3 +184,28 @@ test('a single node stops at once, with clients too', () => {
     assert.ok((await msToStop(scene, scene.machines[0])) < 100);
   });
 });
+
+for (const nodes of [1, 3])
+  test(`a stop of ${nodes} nodes keeps every acknowledged write, whenever its command ends its wait`, () => {
+    const scene = new GroupScene(nodes, { settings: [] });
+    return scene.play(async () => {
+      const keys = Array.from({ length: 200 }, (_, i) => `key${i}`);
+      await scene.call(scene.machines[0], 'MSET', ...keys.flatMap((key) => [key, 1]));
+      await scene.time.sleep(100);
+      // Every read from disk takes a little longer than the one before, so that reads end in each phase of the stop.
+      let ms = 200;
+      for (const { server } of scene.machines) {
+        const { store } = server!;
+        await store.reload();
+        const load = store.keyCache.loadForUse.bind(store.keyCache);
+        store.keyCache.loadForUse = (...args) => load(...args).then(() => scene.time.sleep((ms += 0.5)));
+      }
+      const replies = Promise.all(keys.map((key) => scene.call(scene.machines[0], 'INCR', key)));
+      await scene.time.sleep(10);
+      await Promise.all(scene.machines.map((machine) => scene.stop(machine, { isUrgent: true })));
+      const acknowledged = (await replies).flatMap((reply, i) => (reply === 2 ? [keys[i]] : []));
+      assert.ok(acknowledged.length > 0);
+      await scene.heal();
+      for (const key of acknowledged) assert.equal(await scene.call(scene.machines[0], 'GET', key), '2', key);
+    });
+  });

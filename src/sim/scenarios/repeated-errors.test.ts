@@ -6,7 +6,6 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { IN_DOUBT_VERSION, MIN_BUS_VERSION } from '../../cluster/bus/handshake.ts';
 import type { Machine } from '../cluster.ts';
-import { SiteScene } from '../site-scene.ts';
 import { ErrorReply } from '../world/resp-reader.ts';
 import { GroupScene } from './group-scene.ts';
 
@@ -26,7 +25,7 @@ test('a write without enough copies is in doubt, a refused one is not, and error
   });
 });
 
-test('a script or transaction passes on TRYAGAIN only if it has written nothing', () => {
+test('a script or transaction passes on TRYAGAIN only if it has no effect', () => {
   // With one copy of each key, `KEYS` fails while a node is down.
   const scene = new GroupScene(2, { n: 1, r: 1, w: 1, settings: [] });
   return scene.play(async () => {
@@ -38,34 +37,23 @@ test('a script or transaction passes on TRYAGAIN only if it has written nothing'
     const [write, list] = ["redis.call('incr', KEYS[1])", "redis.pcall('keys', '*')"];
     assert.match(await run(`redis.call('get', KEYS[1]) return ${list}`), /^-TRYAGAIN /);
     assert.match(await run(`redis.pcall('lpush', KEYS[1]) return ${list}`), /^-TRYAGAIN /);
-    assert.match(await run(`${write} return redis.call('keys', '*')`), BESIDE_WRITES);
+    assert.match(await run(`${write} return redis.call('keys', '*')`), /^-TRYAGAIN /);
+    assert.equal(await scene.call(node, 'GET', key), null);
     assert.match(await run(`local failed = ${list} ${write} return failed`), BESIDE_WRITES);
-    assert.match(await run(`redis.call('publish', 'c', 'm') return ${list}`), BESIDE_WRITES);
+    assert.match(await run(`redis.call('publish', 'c', 'm') return ${list}`), /^-TRYAGAIN /);
     assert.equal(await run(`${write} return redis.error_reply('TRYAGAIN my own')`), '-TRYAGAIN my own');
-    assert.equal(await scene.call(node, 'GET', key), '3');
+    assert.equal(await scene.call(node, 'GET', key), '2');
 
     const client = scene.strictClient();
     await client.connect(node.address);
     const errorIn = async (...commands: string[][]) => {
-      const replies = (await client.send([['multi'], ...commands, ['exec']])).at(-1)!.reply as unknown[];
-      return replies.find((reply) => reply instanceof ErrorReply)!.message;
+      const { reply } = (await client.send([['multi'], ...commands, ['exec']])).at(-1)!;
+      return [reply].flat().find((reply) => reply instanceof ErrorReply)!.message;
     };
     assert.match(await errorIn(['get', key], ['keys', '*']), /^TRYAGAIN /);
-    assert.match(await errorIn(['keys', '*'], ['incr', key]), BESIDE_WRITES);
-    assert.match(await errorIn(['incr', key], ['eval', `return ${list}`, '0']), BESIDE_WRITES);
-    assert.equal(await scene.call(node, 'GET', key), '5');
-  });
-});
-
-test('a script passes on READONLY only if it has written nothing', async () => {
-  const scene = new SiteScene({ seed: 1, sizes: [1, 1], partitions: 8, settings: [['site-owner', 'jobs:*', 'b']] });
-  await scene.play(async () => {
-    await scene.startAll();
-    const run = async (script: string) => String(await scene.call(scene.sites[0], 'EVAL', script, 0));
-    assert.match(await run("redis.call('incr', 'jobs:n')"), /^-READONLY /);
-    const error = await run("redis.call('incr', 'n') redis.call('incr', 'jobs:n')");
-    assert.match(error, BESIDE_WRITES);
-    assert.doesNotMatch(error, /READONLY/);
+    assert.match(await errorIn(['keys', '*'], ['incr', key]), /^EXECABORT .*: TRYAGAIN /);
+    assert.match(await errorIn(['incr', key], ['eval', `return ${list}`, '0']), /^EXECABORT .*: TRYAGAIN /);
+    assert.equal(await scene.call(node, 'GET', key), '2');
   });
 });
 

@@ -1,0 +1,167 @@
+// @isolation simulated
+/** What a script or transaction sees and does is the same as on one Redis, wherever and however often it runs. */
+import assert from 'node:assert/strict';
+import { SeededNumbers } from '../../base/seeded-numbers.ts';
+import type { ClusterOptions, Machine } from '../cluster.ts';
+import { longTest, test } from '../effort.ts';
+import { ErrorReply } from '../world/resp-reader.ts';
+import { GROUPS, GroupScene } from './group-scene.ts';
+
+class Runs extends GroupScene {
+  /** Returns a function that sends a pipeline on one connection, and gives the last reply. Errors become their text. */
+  async connect(at: Machine) {
+    const client = this.strictClient();
+    await client.connect(at.address);
+    const plain = (reply: unknown): unknown =>
+      reply instanceof ErrorReply ? `-${reply.message}` : Array.isArray(reply) ? reply.map(plain) : reply;
+    return async (...commands: string[][]) => plain((await client.send(commands)).at(-1)?.reply);
+  }
+}
+
+/** Plays a scene with the prefix of its keys: on one node, on three, and in a group. */
+function everywhere(
+  name: string,
+  story: (scene: Runs, prefix: string) => Promise<void>,
+  { settings = [], ...options }: Partial<ClusterOptions> = {},
+) {
+  for (const [place, nodes, prefix] of [
+    ['one node', 1, 'k:'],
+    ['three nodes', 3, 'k:'],
+    ['a group', 3, 'balance:'],
+  ] as const)
+    (place === 'three nodes' ? test : longTest)(`${name}, on ${place}`, () => {
+      const scene = new Runs(nodes, { ...options, settings: [...(place === 'a group' ? GROUPS : []), ...settings] });
+      return scene.play(() => story(scene, prefix));
+    });
+}
+
+const NOW = "local t = redis.call('TIME') local now = t[1] * 1000000 + t[2] ";
+const STAMP = `${NOW} return now - (redis.call('SET', ARGV[1], string.format('%.0f', now), 'GET') or now)`;
+
+everywhere('TIME in scripts never runs backwards', async (scene, prefix) => {
+  const stamp = ['EVAL', STAMP, '1', `${prefix}t`, `${prefix}t`];
+  const unnamed = ['EVAL', STAMP, '1', `${prefix}other`, `${prefix}t`];
+  const queuing = await scene.connect(scene.machines[0]);
+  await queuing(['MULTI'], stamp, ['TIME']);
+  const work = async (i: number) => {
+    const send = await scene.connect(scene.machines[i % scene.machines.length]);
+    for (let n = 0; n < 20; n++) assert.ok(((await send(n % 2 === 0 ? stamp : unnamed)) as number) >= 0);
+  };
+  await Promise.all([0, 1, 2, 3, 4, 5].map(work));
+  const [passed, [seconds, micros]] = (await queuing(['EXEC'])) as [number, string[]];
+  assert.ok(passed >= 0);
+  assert.equal(await queuing(['GET', `${prefix}t`]), seconds + micros.padStart(6, '0'));
+});
+
+everywhere('a script that makes names from the time ends, and writes once', async (scene, prefix) => {
+  const send = await scene.connect(scene.machines[0]);
+  const count = `${NOW} for i = 1, 9 do redis.call('INCR', string.format('%s:%.0f:%d', KEYS[1], now, i)) end return 1`;
+  const list = `${NOW} return #redis.call('KEYS', string.format('none%.0f*', now))`;
+  assert.equal(await send(['EVAL', count, '1', `${prefix}a`]), 1);
+  assert.equal(await send(['EVAL', list, '1', `${prefix}a`]), 0);
+  const store = ['EVAL', `${NOW} return redis.call('SET', KEYS[1], string.format('%.0f', now))`, '1', `${prefix}name`];
+  const use = "for i = 1, 9 do redis.call('INCR', KEYS[1] .. redis.call('GET', KEYS[1]) .. i) end return 1";
+  assert.deepEqual(await send(['MULTI'], store, ['EVAL', use, '1', `${prefix}name`], ['EXEC']), ['OK', 1]);
+  assert.equal(await send(['DBSIZE']), 19);
+});
+
+test('seeds that differ in any bit give different numbers, and neighbours give unrelated ones', () => {
+  const first = (seed: number) => new SeededNumbers().seed(seed).bytes(16).toString('hex');
+  const seeds = [0, ...Array.from({ length: 53 }, (_, bit) => 2 ** bit)];
+  assert.equal(new Set(seeds.map(first)).size, seeds.length);
+  const sixteenths = Array.from({ length: 16 }, () => 0);
+  for (let seed = 0; seed < 16_000; seed++) sixteenths[new SeededNumbers().seed(2 ** 52 + seed).word() >>> 28]++;
+  for (const count of sixteenths) assert.ok(Math.abs(count - 1000) < 150, `${sixteenths}`);
+});
+
+test('a node repeats no seed, and math.random uses all bits of it', () => {
+  const scene = new Runs(1);
+  return scene.play(async () => {
+    const send = await scene.connect(scene.machines[0]);
+    const { scripts } = scene.machines[0].server!;
+    assert.equal(new Set(Array.from({ length: 300_000 }, () => scripts.nextSeed())).size, 300_000);
+    const tokens = new Set();
+    for (const seed of [1, 1 + 2 ** 31, 1 + 2 ** 32, 1 + 2 ** 52, 1]) {
+      scripts.nextSeed = () => seed;
+      tokens.add(await send(['EVAL', 'return tostring(math.random())', '0']));
+    }
+    assert.equal(tokens.size, 4);
+  });
+});
+
+/** The function writes keys that it does not name, so that its transaction runs again in a cluster. */
+const library = (version: number) => `#!lua name=shop
+redis.register_function('version', function(keys)
+  for i = 1, 9 do redis.call('INCR', keys[1] .. i) end
+  return ${version}
+end)`;
+
+everywhere('a transaction sees its own changes of functions in order, and makes them once', async (scene, prefix) => {
+  for (const [i, machine] of scene.machines.entries()) {
+    const send = await scene.connect(machine);
+    const inMulti = (...commands: string[][]) => send(['MULTI'], ...commands, ['EXEC']);
+    const call = ['FCALL', 'version', '1', `${prefix}${i}:`];
+    const load = (version: number) => ['FUNCTION', 'LOAD', 'REPLACE', library(version)];
+    const allCall = async (expected: unknown) => {
+      for (const other of scene.machines) assert.equal(await scene.call(other, ...call), expected);
+    };
+    assert.deepEqual(await inMulti(['FUNCTION', 'LOAD', library(1)], call), ['shop', 1]);
+    assert.deepEqual(await inMulti(call, load(2), call, load(3)), [1, 'shop', 2, 'shop']);
+    assert.equal(await send(['GET', `${prefix}${i}:9`]), '3');
+    assert.match(String(await inMulti(load(4), call, ['DSET', prefix, 'v', 'CONTEXT', 'bad'])), /^-EXECABORT /);
+    await allCall(3);
+    assert.deepEqual(await inMulti(call, ['FUNCTION', 'DELETE', 'shop'], call), [3, 'OK', '-ERR Function not found']);
+    await allCall('-ERR Function not found');
+  }
+});
+
+test("a transaction that runs again does not repeat a command that can't be undone", () => {
+  const scene = new Runs(3, { settings: [] });
+  return scene.play(async () => {
+    const send = await scene.connect(scene.machines[0]);
+    await send(['ACL', 'SETUSER', 'guest']);
+    const script = ['EVAL', "for i = 1, 9 do redis.call('INCR', 'k' .. i) end return 9", '0'];
+    const commands = [['CLIENT', 'GETNAME'], ['CLIENT', 'SETNAME', 'me'], ['ACL', 'DELUSER', 'guest'], script];
+    assert.deepEqual(await send(['MULTI'], ...commands, ['EXEC']), [null, 'OK', 1, 9]);
+  });
+});
+
+const LONG_SCRIPTS = { scriptsTakeTime: true, settings: [['busy-reply-threshold', '500']] };
+const SPIN = "redis.call('GET', KEYS[1]) while os.clock() do for i = 1, 1e5 do end end";
+
+everywhere(
+  'SCRIPT KILL and FUNCTION KILL end a script at any node',
+  async (scene, prefix) => {
+    const user = await scene.connect(scene.machines[0]);
+    await user(['FUNCTION', 'LOAD', `#!lua name=l\nredis.register_function('spin', function(KEYS) ${SPIN} end)`]);
+    for (const [i, machine] of scene.machines.entries())
+      for (const [kind, other, ...call] of [
+        ['SCRIPT', 'FUNCTION', 'EVAL', SPIN],
+        ['FUNCTION', 'SCRIPT', 'FCALL', 'spin'],
+      ]) {
+        const admin = await scene.connect(machine);
+        assert.match(String(await admin([kind, 'KILL'])), /^-NOTBUSY /);
+        const ended = user([...call, '1', `${prefix}${i}`]);
+        // The first attempt comes before the threshold, and waits for it as in Redis.
+        await scene.time.sleep(100);
+        assert.match(String(await admin([other, 'KILL'])), new RegExp(`^-BUSY .* ${kind} KILL`));
+        assert.equal(await admin([kind, 'KILL']), 'OK');
+        assert.match(String(await ended), /^-ERR Script killed/);
+        await scene.time.sleep(2000);
+      }
+  },
+  LONG_SCRIPTS,
+);
+
+test('a long script loses none of its messages', () => {
+  const scene = new Runs(1, LONG_SCRIPTS);
+  return scene.play(async () => {
+    const { channels } = scene.machines[0].server!;
+    const published: string[] = [];
+    channels.publish = (_kind, _channel, message) => void published.push(message);
+    const script =
+      "redis.call('PUBLISH', 'c', 'first') local t = os.clock() while os.clock() < t + 1 do for i = 1, 1e5 do end end return 1";
+    assert.equal(await scene.call(scene.machines[0], 'EVAL', script, 0), 1);
+    assert.deepEqual(published, ['first']);
+  });
+});
