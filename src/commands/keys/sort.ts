@@ -20,6 +20,7 @@ import type { Item, Items } from '../../crdt/core/items.ts';
 import { LIST, NONE, SET, ZSET } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
+import type { StoredKey } from '../../store/memory/stored-key.ts';
 import { RAW } from '../../store/memory/stored-key.ts';
 import { replaceCollection } from '../../store/write/collections.ts';
 import { ranksOf } from '../collections/zsets.ts';
@@ -213,12 +214,12 @@ function* listOf({ count, at }: SortResult, actor: number, timestamp: number): W
 
 /**
  * Stores the items as a list in the key in argument i. An empty result deletes the key.
+ * @param old the key, or null if it does not exist
  * @param to the timestamp of the write's event
  */
-function storeList(c: CommandContext, i: number, items: BulkItems, to: number): void {
+function storeList(c: CommandContext, i: number, old: StoredKey | null, items: BulkItems, to: number): void {
   const { argv, keys, db } = c;
   const key = argv.str(i);
-  const old = keys.peekForWrite(db, key, c.slot(i));
   if (items.count === 0) {
     if (old === null) return;
     keys.writer.remove(db, old);
@@ -278,12 +279,14 @@ function sort(reads: boolean): Handler {
       else atOnce(write(out));
       return;
     }
+    // The lookup removes an expired destination. That removal must get an earlier timestamp than the write.
+    const old = keys.peekForWrite(c.db, argv.str(options.store), c.slot(options.store));
     const to = keys.clock.next();
     const make = function* () {
       return yield* listOf(yield* find(), keys.actor, to);
     };
     const list = isAhead ? workOutOf(c, 1, items, make) : atOnce(make());
-    storeList(c, options.store, list, to);
+    storeList(c, options.store, old, list, to);
     out.int(list.count);
   };
 }
