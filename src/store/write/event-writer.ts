@@ -328,7 +328,9 @@ export class EventWriter {
    * a write needs no separate deletion, so only statistics and keyspace notifications remain to be done.
    */
   noteReplaced(db: Database, o: StoredKey | null): void {
-    if (this.isHidden(o)) this.reportOfExpiry(db, o!)();
+    if (!this.isHidden(o)) return;
+    this.reportOfExpiry(db, o!)();
+    this.keys.listener.notify?.(db, 'new', o!.key, 'n');
   }
 
   private isHidden(o: StoredKey | null): boolean {
