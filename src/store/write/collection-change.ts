@@ -49,7 +49,16 @@ import {
   withTextBase,
 } from '../../crdt/core/item-counter.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
-import { COUNTING_TYPES, DEADLINE, eventClassOf, HASH, ITEM_KINDS, LIST, NONE } from '../../crdt/core/kinds.ts';
+import {
+  COUNTING_TYPES,
+  DEADLINE,
+  eventClassOf,
+  HASH,
+  ITEM_KINDS,
+  isModuleType,
+  LIST,
+  NONE,
+} from '../../crdt/core/kinds.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import { LEAVES_AT_HAND, LEAVES_ON_DEMAND } from '../keyspace/command-scope.ts';
 import type { Database, KeyPlace } from '../keyspace/database.ts';
@@ -713,7 +722,8 @@ export class CollectionChange implements KeyPlace {
     if (increments !== null) keys.undoLog.noteIncrements(increments);
     if (keys.listener.notify === null) return;
     const { key } = this;
-    keys.listener.notifyOverwrite(db, key, oldType, type);
+    // In Redis, the commands of a module change a value in place, even if they replace all of it.
+    if (!isModuleType(type)) keys.listener.notifyOverwrite(db, key, oldType, type);
     if (fieldDeadlines?.expiredCount) keys.listener.notify(db, 'hexpired', key, 'h', fieldDeadlines.expiredNames);
     this.notify(events);
   }
