@@ -192,6 +192,11 @@ for (const count of cases([3], [5]))
       );
     });
 
+    scaledTest('PFCOUNT is tracked, although it may write', async () => {
+      const scene = { tracking: 'ON', own: ['PFCOUNT %'], other: 'PFADD % a' };
+      assert.deepEqual(await told(await started(), 'count', scene), twenty('count'));
+    });
+
     scaledTest(count === 3 ? 'two nodes lose their link' : 'a node dies', async (t) => {
       const cluster = await started();
       const traffic = await Traffic.at(t, cluster.nodes.slice(0, 4), 'fault');

@@ -160,7 +160,7 @@ function countOne(c: CommandContext): number {
   const count = hll.count();
   if (hll.isStale && c.keys.isSoleMember) {
     hll.setCount(count);
-    writeHll(c, 1, hll);
+    c.server.tracking.writeBeforeRead(c.client, o.key, () => writeHll(c, 1, hll));
   } else if (hll.isStale && o.changes === null) counts.set(o, { contextHash: o.contextHash(), count });
   return count;
 }

@@ -18,7 +18,7 @@ export class TrackedReads {
     this.table = table;
   }
 
-  /** Tracks the keys of a command that does not write, just before it runs. */
+  /** Tracks the keys of a command for which `isRead` is true, just before it runs. */
   trackCommand(client: Client, command: Command, argv: Argv): void {
     const tracking = client.tracking!;
     tracking.cachesAll = command.spec.name === 'multi' && tracking.cachingOf === client.commands;
@@ -41,7 +41,7 @@ export class TrackedReads {
    * is unknown here, so all of its declared keys are tracked.
    */
   trackElsewhere(client: Client, command: Command, argv: Argv): void {
-    if (!command.write) {
+    if (isRead(command)) {
       this.trackCommand(client, command, argv);
       return;
     }
@@ -57,7 +57,7 @@ export class TrackedReads {
       const one = this.table.resolve(part)!;
       this.trackNested(client, part, argv);
       if (part === lastScript) this.writes(client, command, argv);
-      else if (one.write && !one.internal) this.writes(client, one, part);
+      else if (!isRead(one) && !one.internal) this.writes(client, one, part);
     }
   }
 
@@ -73,6 +73,11 @@ export class TrackedReads {
   private keysOf(command: Command, argv: Argv): string[] {
     return (this.table.keyPositions(command.spec, argv) ?? []).map((i) => argv.str(i));
   }
+}
+
+/** Returns true if clients know the command as one that does not write. `PFCOUNT` is one, although it may write. */
+export function isRead({ write, spec }: Command): boolean {
+  return !write || spec.alsoWrites === true;
 }
 
 function keeps({ tracking, commands }: Client, { keyed, spec }: Command): boolean {

@@ -155,6 +155,17 @@ export class Tracking {
     if (this.isAbove(1)) this.scheduleInvalidation();
   }
 
+  /**
+   * Runs a write that a reading command makes to its own key. The client's read counts as later than that write, so the
+   * client remains a reader and keeps the reply in its cache.
+   */
+  writeBeforeRead(client: Client, key: string, write: () => void): void {
+    const isReader = this.hasRead(client, key);
+    this.release(client, key);
+    write();
+    if (isReader) this.remember(client, [key]);
+  }
+
   /** Removes the client as a reader of the key. */
   private release(client: Client, key: string): void {
     if (!this.hasRead(client, key)) return;
