@@ -125,6 +125,8 @@ function restore(c: CommandContext): void {
   }
   if (freq >= 0) o.flags = withUses(o.flags, freq);
   if (idle > 0) o.used = keys.scope.seconds - idle;
+  // Redis deletes a key that exists, so the restored key counts as new.
+  if (old !== null) keys.listener.notify?.(db, 'new', key, 'n');
   keys.listener.notify?.(db, 'restore', key, 'g');
   keys.listener.notifyOverwrite(db, key, oldType, o.type);
   c.out.ok();

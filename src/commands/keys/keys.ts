@@ -115,6 +115,8 @@ function renameHandler(onlyNew: boolean): (c: CommandContext) => void {
     const [oldType, newType] = [target?.type ?? NONE, source.type];
     keys.writer.copyTo(source, db, to, c.slot(2), isStandaloneCommand(c));
     keys.writer.remove(db, source);
+    // Redis deletes a destination that exists, so the key counts as new.
+    if (target !== null) keys.listener.notify?.(db, 'new', to, 'n');
     keys.listener.notify?.(db, 'rename_from', from, 'g');
     keys.listener.notify?.(db, 'rename_to', to, 'g');
     keys.listener.notifyOverwrite(db, to, oldType, newType);
@@ -160,6 +162,8 @@ function copy(c: CommandContext): void {
   }
   const oldType = old?.type ?? NONE;
   keys.writer.copyTo(source, target, to, c.slot(2), isStandaloneCommand(c));
+  // Redis deletes a destination that exists, so the key counts as new.
+  if (old !== null) keys.listener.notify?.(target, 'new', to, 'n');
   keys.listener.notify?.(target, 'copy_to', to, 'g');
   keys.listener.notifyOverwrite(target, to, oldType, source.type);
   c.out.int(1);

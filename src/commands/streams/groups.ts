@@ -184,13 +184,13 @@ function xreadgroup(c: CommandContext): void {
       );
     ids.push(text === '>' ? null : readId(text));
   }
-  const served: number[] = [];
+  const served = new Set<number>();
   const idle = ids.map((id, i) => {
     const items = c.read(first + i, STREAM)!;
     const from = groupIn(items, group)!;
     const found = id !== null || claim === null ? [] : findIdle(items, from, now - claim, count);
     const hasNew = id === null && hasUndelivered(items, from);
-    if (id !== null || found.length > 0 || hasNew) served.push(first + i);
+    if (id !== null || found.length > 0 || hasNew) served.add(first + i);
     if ((hasNew && !noack) || from.consumer(consumer) === null) {
       const stream = c.change(first + i, STREAM);
       stream.maxShare = DELIVERING_SHARE;
@@ -198,24 +198,17 @@ function xreadgroup(c: CommandContext): void {
     }
     return found;
   });
-  for (let key = first, next = 0; key < first + keys; key++) {
-    if (key === served[next]) {
-      next++;
-      continue;
-    }
-    const stream = changeToDeliver(c, key);
-    stream.done(...touchConsumer(c, stream, groupIn(stream.items, group)!, consumer, false));
-  }
-  if (served.length === 0) {
-    out.nilArray();
-    return;
-  }
-  if (out.resp3) out.map(served.length);
-  else out.array(served.length);
-  for (const key of served) {
+  if (served.size === 0) out.nilArray();
+  else if (out.resp3) out.map(served.size);
+  else out.array(served.size);
+  for (let key = first; key < first + keys; key++) {
     const stream = changeToDeliver(c, key);
     const items = stream.items!;
     const from = groupIn(items, group)!;
+    if (!served.has(key)) {
+      stream.done(...touchConsumer(c, stream, from, consumer, false));
+      continue;
+    }
     const after = ids[key - first];
     const events = touchConsumer(c, stream, from, consumer, after === null);
     replyStream(c, key);

@@ -75,8 +75,6 @@ function msetex(c: CommandContext): void {
     const key = argv.str(i);
     const slot = c.slot(i);
     replaceWithString(c, key, slot, argv.str(i + 1), flags & (KEEP | NX) && given === 0 ? null : given);
-    // If the deadline is in the past, the lookup removes the key at once.
-    if (given !== 0 && given <= c.now) keys.peekForWrite(db, key, slot);
     if (given !== 0) keys.listener.notify?.(db, 'expire', key, 'g');
     keys.listener.notify?.(db, 'set', key, '$');
   }

@@ -212,12 +212,12 @@ function set(c: CommandContext): void {
   else if (refused) out.nil();
   if (refused) return;
   replaceWithString(c, key, slot, argv.str(2), flags & (KEEP | NX) && deadline === 0 ? null : deadline);
-  // If the deadline is in the past, the lookup removes the key at once.
-  if (deadline !== 0 && deadline <= c.now) keys.peekForWrite(db, key, slot);
   if (keys.listener.notify !== null) {
     keys.listener.notify(db, 'set', key, '$');
     if (options.deadlineAt > 0) keys.listener.notify(db, 'expire', key, 'g');
   }
+  // If the deadline is in the past, the lookup removes the key at once.
+  if (deadline !== 0 && deadline <= c.now) keys.peekForWrite(db, key, slot);
   if (!(flags & GET)) out.ok();
 }
 
