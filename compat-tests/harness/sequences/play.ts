@@ -47,20 +47,20 @@ export async function play(server: Target, sequence: Sequence, protocol: Protoco
   const connections = new Map<string, RawConnection>();
   const saved: Saved = new Map();
   const transcript: string[] = [];
+  const connectionOf = async (name: string) => {
+    if (!connections.has(name)) connections.set(name, await open(server, protocol));
+    return connections.get(name)!;
+  };
   try {
     await emptied(server);
     while (transcript.length < sequence.steps.length) {
       const step = sequence.steps[transcript.length];
-      let connection = connections.get(step.connection);
-      if (!connection) {
-        connection = await open(server, protocol);
-        connections.set(step.connection, connection);
-      }
+      const connection = await connectionOf(step.connection);
       if (server.isPipelined && step.plain !== undefined) {
         const run = plainRun(sequence.steps, transcript.length);
         connection.write(Buffer.concat(run.map(({ args }) => encodeCommand(args))));
         for (const { normalise } of run) transcript.push(normalised(await connection.next(), normalise));
-      } else transcript.push(await step.run(connection, saved));
+      } else transcript.push(await step.run(connection, saved, connectionOf));
     }
   } catch (error) {
     const reason = error instanceof Error ? error.message : String(error);

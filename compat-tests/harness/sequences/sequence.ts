@@ -14,7 +14,8 @@ export type Saved = Map<string, string>;
 export interface Step {
   label: string;
   connection: string;
-  run(connection: RawConnection, saved: Saved): Promise<string>;
+  /** @param connectionOf returns another connection of the sequence, for a step that needs several */
+  run(connection: RawConnection, saved: Saved, connectionOf: (name: string) => Promise<RawConnection>): Promise<string>;
   /** Set if the step is a fixed command with one reply, which can be sent in a pipeline. */
   plain?: { args: readonly Argument[]; normalise?: Normaliser };
 }
@@ -303,9 +304,9 @@ export function heldFor(ms: number, ...lines: string[]): Step {
   const inner = inTime(...lines);
   return {
     ...inner,
-    run: async (connection, saved) => {
+    run: async (connection, saved, connectionOf) => {
       const began = Date.now();
-      const replies = await inner.run(connection, saved);
+      const replies = await inner.run(connection, saved, connectionOf);
       // Clocks count whole milliseconds.
       return `${replies}${Date.now() - began >= ms - 1 ? '(held)' : '(not held)'}`;
     },

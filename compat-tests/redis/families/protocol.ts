@@ -8,6 +8,7 @@ import {
   raw,
   rawUntilClosed,
   type Sequence,
+  type Step,
   sequence,
 } from '../../harness/sequences/sequence.ts';
 
@@ -152,15 +153,15 @@ export const protocol: Family = {
   ],
 };
 
-function dripSplit(at: number) {
+function dripSplit(at: number): Step {
   const bytes = Buffer.from(COMMAND, 'latin1');
   const whole = raw(bytes, 3);
   return {
     ...whole,
     label: `split at byte ${at}`,
-    run: async (connection: Parameters<typeof whole.run>[0], saved: Parameters<typeof whole.run>[1]) => {
+    run: async (connection, saved, connectionOf) => {
       await connection.flush(bytes.subarray(0, at));
-      return raw(bytes.subarray(at), 3).run(connection, saved);
+      return raw(bytes.subarray(at), 3).run(connection, saved, connectionOf);
     },
   };
 }
