@@ -1,5 +1,5 @@
 /** Generates docs/reference/COMMANDS.md from the command table and the lists of differences from Redis. */
-import { KEPT_DIFFERENCES } from '../compat-tests/redis/kept-differences.ts';
+import { KEPT_EFFECTS, KEPT_REPLIES, type KeptDifference } from '../compat-tests/redis/kept-differences.ts';
 import type { CommandSpec } from '../src/commands/core/command.ts';
 import { plainSyntax } from '../src/commands/core/syntax.ts';
 import { COMMANDS } from '../src/commands/index.ts';
@@ -62,6 +62,8 @@ function summaries(forms: readonly CommandSpec[]): string {
   );
 }
 
+const reasonsOf = (kept: readonly KeptDifference[]) => [...new Set(kept.map(({ reason }) => reason))];
+
 const topics = (all: Topics) => Object.entries(all).flatMap(([title, items]) => [`### ${title}`, list(items)]);
 
 export function commandsPage(): string {
@@ -106,7 +108,11 @@ export function commandsPage(): string {
     summaries(inGroup('dynamo').flatMap(formsOf)),
     '## Differences that are kept on purpose',
     'These differences apply to a single node as well as to a cluster.',
-    ...topics({ ...DIFFERENCES, 'Smaller differences': [...new Set(KEPT_DIFFERENCES.map(({ reason }) => reason))] }),
+    ...topics({
+      ...DIFFERENCES,
+      'Keyspace events, client-side caching and WATCH': reasonsOf(KEPT_EFFECTS),
+      'Smaller differences': reasonsOf(KEPT_REPLIES),
+    }),
     paragraph(`[kept-differences.ts](../../compat-tests/redis/kept-differences.ts) also names the tests of Redis's own suite
       that Gramme fails, with the reasons.`),
     '## Corners in a cluster',

@@ -13,7 +13,10 @@ import { PROTOCOLS, type Protocol } from '../harness/sequences/play.ts';
 import { compareRandom, RANDOM_FAMILY } from '../harness/sequences/random.ts';
 import { NOT_RECORDED, recordedReference } from '../harness/sequences/recorded.ts';
 import { describeAll } from '../harness/sequences/report.ts';
+import type { Family } from '../harness/sequences/sequence.ts';
 import { AS_REDIS_8, startNode } from '../harness/start.ts';
+import { WITH_DEBUG } from './effects/observe.ts';
+import { effects, effectsOnRareKeys, FURTHER_EFFECTS } from './effects/trials.ts';
 import { FAMILIES } from './families/index.ts';
 import { KEPT_DIFFERENCES } from './kept-differences.ts';
 
@@ -34,6 +37,8 @@ const onDisk = shared((scope) =>
   startNode(scope, { directives: { ...DIRECTIVES, engine: 'sqlite', dir: temporaryDirectory(scope) } }),
 );
 const redis = shared((scope) => startReference(scope));
+const debuggable = shared((scope) => startNode(scope, { directives: { ...DIRECTIVES, ...WITH_DEBUG } }));
+const debuggableRedis = shared((scope) => startReference(scope, { directives: WITH_DEBUG }));
 const recorded = recordedReference();
 /** `npm test` compares a server in memory with recorded replies. The other runs use files, and ask a real Redis. */
 const isThorough = cases([false], [true]).includes(true);
@@ -44,13 +49,25 @@ function check(result: FamilyResult): void {
   assert.equal(result.different, 0, `${result.different} steps differ\n\n${told}`);
 }
 
+/** Returns the protocols in which this suite plays the family. Side effects are observed only in RESP3. */
+function protocolsOf(family: Family): readonly Protocol[] {
+  if (family === effects) return cases([3], []);
+  if (FURTHER_EFFECTS.includes(family)) return cases([], [3]);
+  return ABOUT_PROTOCOLS.includes(family.name) ? cases(PROTOCOLS, []) : cases([3], [2]);
+}
+
+function serversFor(family: Family) {
+  if (family === effectsOnRareKeys) return [debuggable, debuggableRedis];
+  // The family `server` saves its data.
+  return [isThorough || family.name === 'server' ? onDisk : inMemory, redis];
+}
+
 for (const family of FAMILIES) {
-  for (const protocol of ABOUT_PROTOCOLS.includes(family.name) ? cases(PROTOCOLS, []) : cases<Protocol>([3], [2])) {
+  for (const protocol of protocolsOf(family)) {
     scaledTest(`replies are those of Redis: ${family.name} in RESP${protocol}`, async () => {
       const targetOf = ({ host, port }: Address) => ({ host, port, isPipelined: ABOUT_DATA.includes(family.name) });
-      const reference = isThorough && !noReference ? liveReference(targetOf(await redis())) : recorded;
-      // The family `server` saves its data.
-      const gramme = isThorough || family.name === 'server' ? onDisk : inMemory;
+      const [gramme, real] = serversFor(family);
+      const reference = isThorough && !noReference ? liveReference(targetOf(await real())) : recorded;
       check(await compareFamily(family, protocol, targetOf(await gramme()), reference, kept));
     });
   }

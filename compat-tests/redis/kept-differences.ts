@@ -6,13 +6,15 @@ import type { Protocol } from '../harness/sequences/play.ts';
 
 export interface KeptDifference {
   /** The family's name; `random` for the random sequences. */
-  family: string;
+  family: string | RegExp;
   /** The sequence's name; left out, every sequence of the family. */
   sequence?: string | RegExp;
   /** The step's label as the report prints it; left out, every step of the sequence. */
   step?: string | RegExp;
   /** Left out, both protocols. */
   protocol?: Protocol;
+  /** The parts in which the two texts may differ, as a global pattern. Left out, they may differ in any way. */
+  onlyIn?: RegExp;
   /** Why Gramme answers something else on purpose. */
   reason: string;
 }
@@ -24,7 +26,93 @@ const CURSORS =
 const VALKEY = '`COMMAND` also lists the options and subcommands that come from Valkey.';
 const IN_SCRIPTS = 'scripts may call commands that wait, as in Redis 7.2; there they do not wait';
 
-export const KEPT_DIFFERENCES: readonly KeptDifference[] = [
+/** The families of side effects. `effects/observe.ts` explains the items of their texts. */
+const EFFECTS = /^effects/;
+const RARE = 'effects-on-rare-keys';
+/** The items that report a change to caches and to `WATCH`. */
+const CHANGE = /(invalidates \w|breaks WATCH);/g;
+const EARLY_EXPIRY =
+  'A command on several keys may remove an expired one, and publish `expired`, earlier or later than in Redis. So may `MEMORY USAGE`. A command that stores an empty result publishes `expired` for an expired destination, where Redis publishes `del`.';
+const TRACKED_FIRST =
+  'A key is tracked from the start of a read, so that no change during the read is missed. If the read removes an expired key, or is an `XREAD` that waits, an invalidation therefore follows the reply, and the client does not keep that reply. Redis tracks the key from the end of the read.';
+const FIELD_EXPIRY =
+  '`hexpired` is published once for each field, by the next write to the hash or by background work. A read publishes it only if no other field is left. Redis publishes it when a command reads the field, and not at all when a command overwrites or deletes the field first.';
+
+/** The differences in keyspace events, in invalidations of client-side caches, and in what breaks a `WATCH`. */
+export const KEPT_EFFECTS: readonly KeptDifference[] = [
+  {
+    family: EFFECTS,
+    sequence: 'a missing key',
+    onlyIn: /event keymiss k;/g,
+    reason: '`keymiss` is never published.',
+  },
+  {
+    family: EFFECTS,
+    step: /^SET k 1 (EXAT|PXAT) 1\b/,
+    reason:
+      'A `SET` with an expiry time in the past is a write like any other, and publishes `set`, `expire` and `expired`. Redis deletes the key and publishes `del`.',
+  },
+  {
+    family: EFFECTS,
+    step: /^(APPEND k ""|LTRIM k 0 -1|HSETEX k (FNX )?EXAT 1 .* k (missing|expired))/,
+    onlyIn: CHANGE,
+    reason:
+      'Three writes that leave a key as it was publish their events, but invalidate no cache and break no `WATCH`: an `APPEND` of nothing, an `LTRIM` that removes nothing, and an `HSETEX` of expired fields to a missing key.',
+  },
+  {
+    family: EFFECTS,
+    sequence: /^(sets|sorted sets|places|corners)$/,
+    step: /STORE|^SREM k a; SADD k a/,
+    onlyIn: /breaks WATCH;/g,
+    reason:
+      '`WATCH` compares a set or sorted set of up to 512 members by its members, scores and TTL. Writes that leave all of these as they were do not break it.',
+  },
+  {
+    family: EFFECTS,
+    step: /^(XGROUP|XREADGROUP|XN?ACK |X(AUTO)?CLAIM|XSETID|XCFGSET|XIDMPRECORD|XADD k IDMP .*, after|X(DELEX|ACKDEL) .*, after)/,
+    onlyIn: CHANGE,
+    reason:
+      'Every change to a stream invalidates caches and breaks `WATCH`, because its groups, pending entries and producers are part of its value. Redis does so only when entries change, so that a cached `XPENDING` or `XINFO` goes stale there. An `XREADGROUP` between `WATCH` and `EXEC` can therefore make the transaction fail.',
+  },
+  {
+    family: EFFECTS,
+    step: /^(PFDEBUG (GETREG|TODENSE)|BITFIELD k OVERFLOW FAIL .* k (missing|expired))/,
+    onlyIn: /(event setbit k|invalidates k|breaks WATCH);/g,
+    reason:
+      'A `BITFIELD` that creates a key although it overflows, and a `PFDEBUG` that converts a key, count as writes for events, caches and `WATCH`. Redis changes the key unnoticed.',
+  },
+  {
+    family: EFFECTS,
+    step: /^SWAPDB 0 1$/,
+    onlyIn: /breaks WATCH;/g,
+    reason:
+      '`WATCH` may count a missing key as changed when `SWAPDB` puts an expired or just deleted key in its place.',
+  },
+  {
+    family: RARE,
+    step: /^(RENAME|COPY|MSET[NE]X|SMOVE).* d expired$/,
+    onlyIn: /(event expired|invalidates) d;/g,
+    reason: EARLY_EXPIRY,
+  },
+  { family: RARE, step: /(STORE|BITOP).* d expired$/, onlyIn: /event (del|expired) d;/g, reason: EARLY_EXPIRY },
+  {
+    family: RARE,
+    step: /^MEMORY USAGE .* expired$/,
+    onlyIn: /(event expired|invalidates|drops|tracks) k;/g,
+    reason: EARLY_EXPIRY,
+  },
+  { family: RARE, step: /k expired/, onlyIn: /(drops|tracks) k;/g, reason: TRACKED_FIRST },
+  { family: EFFECTS, step: /^XREAD BLOCK 0/, onlyIn: /tracks k;/g, reason: TRACKED_FIRST },
+  {
+    family: RARE,
+    step: /expired field$/,
+    onlyIn: /(event (hexpired k|\(hexpired\|1:a\)|del k|new k)|(invalidates|drops|tracks|leaves) k|breaks WATCH);/g,
+    reason: FIELD_EXPIRY,
+  },
+  { family: RARE, step: /^H(DEL|P?EXPIRE(AT)?) .*expired field$/, reason: FIELD_EXPIRY },
+];
+
+export const KEPT_REPLIES: readonly KeptDifference[] = [
   { family: 'strings', step: /^OBJECT ENCODING/, reason: ENCODING },
   {
     family: 'strings',
@@ -105,6 +193,8 @@ export const KEPT_DIFFERENCES: readonly KeptDifference[] = [
     reason: 'Gramme finds the end of an inline command that contains a zero byte. Redis does not, and keeps waiting.',
   },
 ];
+
+export const KEPT_DIFFERENCES: readonly KeptDifference[] = [...KEPT_REPLIES, ...KEPT_EFFECTS];
 
 /** Tests of Redis's own suite that only Redis passes (`npm run redis-suite`), and why. */
 export interface KeptTests {

@@ -9,7 +9,10 @@ import { PROTOCOLS, type Target } from '../harness/sequences/play.ts';
 import { compareRandom, RANDOM_FAMILY } from '../harness/sequences/random.ts';
 import { record, recordedReference } from '../harness/sequences/recorded.ts';
 import { describeAll, describeUnused, table } from '../harness/sequences/report.ts';
+import type { Family } from '../harness/sequences/sequence.ts';
 import { AS_REDIS_8, startNode } from '../harness/start.ts';
+import { WITH_DEBUG } from './effects/observe.ts';
+import { effectsOnRareKeys } from './effects/trials.ts';
 import { FAMILIES } from './families/index.ts';
 import { KEPT_DIFFERENCES } from './kept-differences.ts';
 
@@ -44,10 +47,13 @@ const { values: options } = parseArgs({
  */
 const FOREIGN_TIMEOUT_MS = 3000;
 
+/** One family needs `DEBUG`, which another expects to be refused. It is therefore played only if it is named. */
+const debugDirectives = options.family?.includes(effectsOnRareKeys.name) ? WITH_DEBUG : {};
+
 const scope = new ManualScope();
 
 async function startRedis(password?: string): Promise<Target> {
-  const { host, port } = await startReference(scope, { directives: { requirepass: password } });
+  const { host, port } = await startReference(scope, { directives: { requirepass: password, ...debugDirectives } });
   return { host, port, password };
 }
 
@@ -56,15 +62,19 @@ function chosenFamilies(): Set<string> {
   for (const name of options.family ?? []) {
     if (!all.includes(name)) throw new Error(`there is no family '${name}'; there are: ${all.join(', ')}`);
   }
-  return new Set(options.family ?? all);
+  return new Set(options.family ?? all.filter((name) => name !== effectsOnRareKeys.name));
 }
+
+const protocolsOf = ({ sequences }: Family) =>
+  PROTOCOLS.filter((protocol) => sequences.some(({ only = protocol }) => only === protocol));
 
 async function recordAll(chosen: Set<string>): Promise<number> {
   const redis = await startRedis();
   const unstable: string[] = [];
   for (const family of FAMILIES) {
     if (!chosen.has(family.name)) continue;
-    for (const protocol of PROTOCOLS) unstable.push(...(await record(family, protocol, redis, REFERENCE_RELEASE)));
+    for (const protocol of protocolsOf(family))
+      unstable.push(...(await record(family, protocol, redis, REFERENCE_RELEASE)));
   }
   for (const step of unstable) console.log(`not the same twice on one server: ${step}`);
   console.log(`recorded the replies of Redis ${REFERENCE_RELEASE}`);
@@ -74,7 +84,7 @@ async function recordAll(chosen: Set<string>): Promise<number> {
 async function compareAll(chosen: Set<string>): Promise<number> {
   const target: Target =
     options.port === undefined
-      ? await startNode(scope, { mode: 'process', directives: { save: '', ...AS_REDIS_8 } })
+      ? await startNode(scope, { mode: 'process', directives: { save: '', ...AS_REDIS_8, ...debugDirectives } })
       : { host: options.host, port: Number(options.port), password: options.password, timeoutMs: FOREIGN_TIMEOUT_MS };
   const redis = noReference ? undefined : await startRedis(options.password);
   const reference = redis ? liveReference(redis) : recordedReference();
@@ -82,7 +92,8 @@ async function compareAll(chosen: Set<string>): Promise<number> {
   const results: FamilyResult[] = [];
   for (const family of FAMILIES) {
     if (!chosen.has(family.name)) continue;
-    for (const protocol of PROTOCOLS) results.push(await compareFamily(family, protocol, target, reference, kept));
+    for (const protocol of protocolsOf(family))
+      results.push(await compareFamily(family, protocol, target, reference, kept));
   }
   // Random sequences are always new, so there are no recorded replies for them.
   if (chosen.has(RANDOM_FAMILY) && redis) {

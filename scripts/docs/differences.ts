@@ -19,19 +19,12 @@ export const DIFFERENCES: Topics = {
     'A field of a hash is gone for every command as soon as its TTL ends. Redis shows such a field to `HEXPIRE`, `HDEL`, `HSET` and `HLEN` until it has removed it, and its `EXISTS` still finds a hash that has no other field.',
     '`RANDOMKEY` picks a key near a random place on the ring, so its choice is nearly uniform, but not exactly.',
     '`DUMP` writes the oldest format that can hold the value, starting with that of Redis 7.0.',
-    '`WATCH` counts a missing key as changed when `SWAPDB` puts an expired key in its place.',
   ],
   Streams: [
     'An `XREADGROUP` that finds nothing new renews the `seen-time` of its consumer at most every 100 ms.',
     'One `XREADGROUP` delivers a [limited number of entries](LIMITS.md#keys-and-commands), even without `COUNT`.',
     'A stream takes the values of `stream-idmp-*` when it gets its first idempotent message.',
     "`DUMP` and exports lack a consumer's `active-time`. After a restore it equals `seen-time`.",
-  ],
-  'Keyspace events': [
-    'A `SET` with an expiry time in the past publishes `set`, `expire` and `expired`, and not `del`.',
-    '`new` is not published for a key that `RENAME`, `COPY` or `RESTORE` replaces.',
-    '`keymiss` is never published.',
-    '`hexpired` is published once for each field, by the next write to the hash or by background work. Reading the field does not publish it.',
   ],
   Memory: [
     '`maxmemory` counts keys, and not clients or their output.',

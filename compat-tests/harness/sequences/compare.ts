@@ -51,9 +51,10 @@ export class KeptList {
   reasonFor(difference: Difference): string | undefined {
     let reason: string | undefined;
     for (const entry of this.entries) {
-      if (entry.family !== difference.family) continue;
+      if (!matches(entry.family, difference.family)) continue;
       if (entry.protocol !== undefined && entry.protocol !== difference.protocol) continue;
       if (!matches(entry.sequence, difference.sequence) || !matches(entry.step, difference.label)) continue;
+      if (!isWithin(entry.onlyIn, difference)) continue;
       this.used.add(entry);
       reason ??= entry.reason;
     }
@@ -62,13 +63,20 @@ export class KeptList {
 
   /** Entries of the played families that have matched nothing. */
   unused(families: ReadonlySet<string>): KeptDifference[] {
-    return this.entries.filter((entry) => families.has(entry.family) && !this.used.has(entry));
+    return this.entries.filter(
+      (entry) => !this.used.has(entry) && [...families].some((family) => matches(entry.family, family)),
+    );
   }
 }
 
 function matches(pattern: string | RegExp | undefined, text: string): boolean {
   if (pattern === undefined) return true;
   return typeof pattern === 'string' ? pattern === text : pattern.test(text);
+}
+
+/** Returns true if the two texts differ only in what the pattern matches. */
+function isWithin(pattern: RegExp | undefined, { expected, actual }: Difference): boolean {
+  return pattern === undefined || expected.replace(pattern, '') === actual.replace(pattern, '');
 }
 
 export function differencesOf(

@@ -1,6 +1,7 @@
 // All families. A new one is a file beside this one and a line in this list.
 
 import type { Family } from '../../harness/sequences/sequence.ts';
+import { effects, FURTHER_EFFECTS } from '../effects/trials.ts';
 import { bits } from './bits.ts';
 import { blocking } from './blocking.ts';
 import { connection } from './connection.ts';
@@ -49,4 +50,6 @@ export const FAMILIES: readonly Family[] = [
   protocol,
   sorting,
   users,
+  effects,
+  ...FURTHER_EFFECTS,
 ];
