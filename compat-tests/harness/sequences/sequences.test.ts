@@ -116,6 +116,13 @@ test('the list of kept differences knows which entries have matched', () => {
   );
 });
 
+test('a kept difference with onlyIn excuses nothing else in the step', () => {
+  const kept = new KeptList([{ family: /^effects/, onlyIn: /b;/g, reason: 'b' }]);
+  const difference = { family: 'effects', sequence: '', protocol: 3 as const, step: 1, label: '', expected: 'a;' };
+  assert.equal(kept.reasonFor({ ...difference, actual: 'b;a;b;' }), 'b');
+  assert.equal(kept.reasonFor({ ...difference, actual: 'a;b;c;' }), undefined);
+});
+
 test('names of sequences are unique, as recorded replies are stored under them', () => {
   for (const family of FAMILIES) {
     const names = family.sequences.map((sequence) => sequence.name);
