@@ -20,7 +20,8 @@ const LEFT = 'leaves k;';
 const wrote = (...events: string[]) => `${published(...events)}${CHANGED}${LEFT}`;
 
 const DOCUMENT = `JSON.SET k $ '{"n":2,"s":"a","b":true,"a":[1,2],"e":[]}'`;
-const LARGE_DOCUMENT = `JSON.SET k $ ${JSON.stringify(Array.from({ length: 200 }, (_, i) => [i]))}`;
+/** A document of so many items that a write to its root replaces the whole key. */
+const LARGE_DOCUMENT = `JSON.SET k $ []; JSON.ARRAPPEND k $${' 1'.repeat(100)}`;
 const JSON_READS = lines(
   'JSON.{GET,TYPE,STRLEN,ARRLEN,OBJKEYS,OBJLEN,RESP,MGET} k $',
   'JSON.ARRINDEX k $.a 1',
