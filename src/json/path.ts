@@ -3,7 +3,7 @@
  * is a *legacy* path, which asks for one value. Both have the same steps.
  */
 import { isUtf8 } from 'node:buffer';
-import { ReplyError } from '../base/errors.ts';
+import { OwnError, ReplyError } from '../base/errors.ts';
 import { canonical } from './scanner.ts';
 import { quote } from './text.ts';
 
@@ -204,7 +204,7 @@ class Parser {
 
 /** Throws a `ReplyError` that says what was expected, and where. */
 export function parsePath(text: string): Path {
-  if (text.length > MAX_PATH_BYTES) throw new ReplyError(`ERR a path has at most ${MAX_PATH_BYTES} bytes`);
+  if (text.length > MAX_PATH_BYTES) throw new OwnError(`ERR a path has at most ${MAX_PATH_BYTES} bytes`);
   if (/[\x80-\xff]/.test(text) && !isUtf8(Buffer.from(text, 'latin1')))
     throw new ReplyError('ERR a path must be valid UTF-8');
   return new Parser(text).path();

@@ -3,7 +3,7 @@
  * matches.
  */
 import { RE2JS } from 're2js';
-import { ReplyError } from '../base/errors.ts';
+import { OwnError } from '../base/errors.ts';
 import { atOnce, type Work } from '../base/time-slices.ts';
 import { type Comparison, isStatic, type Operand, type Selector, type Step, type Test } from './path.ts';
 import { compare, isArray, isContainer, isEqual, isObject, isString, unquote } from './text.ts';
@@ -24,9 +24,9 @@ const MAX_PATTERN_INSTRUCTIONS = 4096;
 /** Compiling one counts as this many visits. */
 const PATTERN_VISITS = 200;
 
-const TOO_MUCH_WORK = new ReplyError('ERR the path looks at too many values; use fewer `..`, `*` and filters');
-const TOO_MANY_MATCHES = new ReplyError(`ERR the path matches more than ${MAX_MATCHES} values`);
-const LONG_PATTERN = new ReplyError('ERR the pattern of `=~` is too long, or has too many repeats');
+const TOO_MUCH_WORK = new OwnError('ERR the path looks at too many values; use fewer `..`, `*` and filters');
+const TOO_MANY_MATCHES = new OwnError(`ERR the path matches more than ${MAX_MATCHES} values`);
+const LONG_PATTERN = new OwnError('ERR the pattern of `=~` is too long, or has too many repeats');
 
 export interface Node {
   /** The JSON text of a scalar. For a container only the first character is meaningful. */

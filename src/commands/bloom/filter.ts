@@ -5,7 +5,7 @@
  * layer belongs to the node that adds it, and a node that has lost contact with others uses only its share of a layer's
  * remaining capacity.
  */
-import { ReplyError } from '../../base/errors.ts';
+import { OwnError, ReplyError } from '../../base/errors.ts';
 import { actorName } from '../../causality/actors.ts';
 import { msOfHlc } from '../../causality/clock.ts';
 import type { Leaf } from '../../crdt/btree/leaf.ts';
@@ -48,7 +48,7 @@ const QUICKLY_FILLED_ITEMS = 10_000;
 export const NOT_FOUND = new ReplyError('ERR not found');
 export const FULL = new ReplyError('ERR non scaling filter is full');
 const CANNOT_GROW = new ReplyError('ERR problem inserting into filter');
-const TOO_MANY_ITEMS = new ReplyError('ERR too many items at once for this Bloom filter: send fewer in each command');
+const TOO_MANY_ITEMS = new OwnError('ERR too many items at once for this Bloom filter: send fewer in each command');
 
 const hashes = new ItemHashes();
 

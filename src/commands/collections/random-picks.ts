@@ -1,6 +1,6 @@
 /** Picks random items from a collection, for HRANDFIELD and similar commands. */
 
-import { ReplyError } from '../../base/errors.ts';
+import { OwnError, ReplyError } from '../../base/errors.ts';
 import { INT64_MAX, INT64_MIN } from '../../base/integer.ts';
 import { MAX_RANDOM_PICKS } from '../../base/limits.ts';
 import type { Random } from '../../ports/clock.ts';
@@ -8,7 +8,7 @@ import type { Argv } from '../../resp/argv.ts';
 import { integer64 } from '../core/args.ts';
 
 const COUNT_RANGE = new ReplyError(`ERR value is out of range, value must between ${-INT64_MAX} and ${INT64_MAX}`);
-const OUT_OF_RANGE = new ReplyError('ERR value is out of range');
+const OUT_OF_RANGE = new OwnError('ERR value is out of range');
 
 /** Parses the number of picks in argument i. A negative number means that an item may be picked several times. */
 export function pickCount(argv: Argv, i: number): bigint {

@@ -3,7 +3,7 @@
  * changes of a command form one event. Nothing is written until `done`, so reads return the document as it was before
  * the command.
  */
-import { ReplyError } from '../../base/errors.ts';
+import { OwnError } from '../../base/errors.ts';
 import { DOCUMENT } from '../../crdt/core/kinds.ts';
 import { Document, isInserted } from '../../crdt/documents/document.ts';
 import {
@@ -37,7 +37,7 @@ import { fieldsBetween } from './places.ts';
 /** The most bytes that a path's matches may write in addition to the first match. Each item counts ITEM_BYTES more. */
 const MAX_MULTIPLIED_BYTES = 64 * 1024 * 1024;
 const ITEM_BYTES = 256;
-const TOO_MUCH = new ReplyError('ERR the path has too many matches for one write; use several commands');
+const TOO_MUCH = new OwnError('ERR the path has too many matches for one write; use several commands');
 /**
  * On average, one write in this many per item of a document collects the orphaned items. Only documents of up to
  * MAX_SWEPT_ITEMS items are checked.

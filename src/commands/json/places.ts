@@ -2,7 +2,7 @@
  * Generates position identifiers for elements that are inserted into a JSON array. Lists use the same scheme
  * (`crdt/collections/list`).
  */
-import { ReplyError } from '../../base/errors.ts';
+import { OwnError } from '../../base/errors.ts';
 import { ACTOR_BYTES, actorNumber } from '../../causality/actors.ts';
 import { placeBetween, placeOf } from '../../crdt/collections/list.ts';
 import { numberAt } from '../../crdt/core/list-position.ts';
@@ -15,7 +15,7 @@ import type { Value } from '../../crdt/documents/value.ts';
  * two newest elements.
  */
 const MAX_PLACE_BYTES = 4096;
-const CROWDED = new ReplyError('ERR too many elements were inserted at this place; write the array anew with JSON.SET');
+const CROWDED = new OwnError('ERR too many elements were inserted at this place; write the array anew with JSON.SET');
 
 /**
  * The actor in the places of the elements that were written as part of the array's text. It sorts before all others.

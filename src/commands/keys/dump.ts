@@ -1,6 +1,6 @@
 /** Implements DUMP and RESTORE, with Redis's own payload format. */
 
-import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { OwnError, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { COPY_AT_ONCE } from '../../base/limits.ts';
 import { atOnce, type Work } from '../../base/time-slices.ts';
 import { loadLeaves } from '../../crdt/batch/build.ts';
@@ -23,7 +23,7 @@ const ITEM_BYTES = 16;
 
 /** A Bloom filter of up to this size is always dumped. The tools rely on that, and read only larger keys in pages. */
 const SURELY_DUMPED_BYTES = 32 * 1024 * 1024;
-const LONG_FILTER = new ReplyError('ERR there is no memory for a dump of this Bloom filter: use BF.SCANDUMP');
+const LONG_FILTER = new OwnError('ERR there is no memory for a dump of this Bloom filter: use BF.SCANDUMP');
 
 function dump(c: CommandContext): void {
   const o = c.keys.find(c.db, c.argv.str(1), c.slot(1));

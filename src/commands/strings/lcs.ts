@@ -1,12 +1,12 @@
 /** Implements LCS, which finds the longest common subsequence of two strings by dynamic programming. */
-import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { OwnError, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { STRING } from '../../crdt/core/kinds.ts';
 import { integer } from '../core/args.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 
 const NOT_STRINGS = new ReplyError('ERR The specified keys must contain string values');
 const LENGTH_AND_INDEXES = new ReplyError('ERR If you want both the length and indexes, please just use IDX.');
-const TOO_LARGE = new ReplyError('ERR Insufficient memory, failed allocating transient memory for LCS');
+const TOO_LARGE = new OwnError('ERR Insufficient memory, failed allocating transient memory for LCS');
 
 /** The largest table of one call, in cells of 4 bytes. */
 const MAX_CELLS = 2 ** 28;

@@ -5,7 +5,7 @@
  * A filter is a chain of *layers* (sub-filters), each with its own bit array. Adding an item sets bits in one layer.
  * When the layers are full, a new layer is added, with `expansion` times the capacity and half the error rate.
  */
-import { ReplyError } from '../../base/errors.ts';
+import { OwnError } from '../../base/errors.ts';
 import { hashHigh, hashLow, murmur64 } from '../strings/murmur.ts';
 
 /**
@@ -13,7 +13,7 @@ import { hashHigh, hashLow, murmur64 } from '../strings/murmur.ts';
  * concurrent writes can produce a larger filter.
  */
 export const MAX_FILTER_BYTES = 500 * 1024 * 1024;
-export const FILTER_TOO_LARGE = new ReplyError(`ERR a Bloom filter has at most ${MAX_FILTER_BYTES / 2 ** 20} MB`);
+export const FILTER_TOO_LARGE = new OwnError(`ERR a Bloom filter has at most ${MAX_FILTER_BYTES / 2 ** 20} MB`);
 /** The maximum number of hash functions. Each halves the error rate, and no positive double is below 2^-1075. */
 export const MAX_HASHES = 1075;
 /**

@@ -86,6 +86,27 @@ const CASES: Case[] = [
     before: [`SET k:x ${LONG.repeat(50)}`],
     fails: `BITOP OR k:y${' k:x'.repeat(40)}`,
   },
+  // These limits concern the arguments of one command, and have no entry of their own.
+  {
+    entry: 'The command is too large',
+    error: /out of range/,
+    before: ['SADD k:x 1'],
+    fails: 'SRANDMEMBER k:x -2000000',
+  },
+  { entry: 'The command is too large', error: /a Bloom filter has at most/, fails: 'BF.RESERVE k:x 1e-99 1000000000' },
+  {
+    entry: 'The command is too large',
+    error: /a path has at most/,
+    before: ['JSON.SET k:x $ {}'],
+    fails: `JSON.GET k:x $.${LONG.repeat(4)}`,
+  },
+  {
+    entry: 'The command is too large',
+    error: /memory for LCS/,
+    before: [`SET k:x ${LONG}`],
+    fails: 'LCS k:x k:x',
+    arrange: lowered({ objects: 10 * KB }),
+  },
   {
     entry: 'The reply is too large',
     error: /the reply is longer/,
