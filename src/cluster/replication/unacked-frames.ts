@@ -31,12 +31,10 @@ import { namesKey, readBasis, skipOperation, skipRecord, skipRequest } from './r
 const MAX_UNACKED_BYTES = tunable('unacked-bytes', 32 * 1024 * 1024, 64);
 /**
  * The limit on unacknowledged bytes for a healthy peer. It is higher than `MAX_UNACKED_BYTES` because the peer is
- * making progress, and because a single frame may exceed that limit.
- *
- * The simulator can't lower this limit. A healthy coordinator that misses a lease holder's write runs later commands on
- * the old state, so commands are isolated only below the limit.
+ * making progress, and because a single frame may exceed that limit. At the limit new writes wait. They must not become
+ * hints, because a healthy peer serves reads and coordinates keys, and would do so with old state.
  */
-const MAX_UNACKED_HEALTHY_BYTES = 512 * 1024 * 1024;
+const MAX_UNACKED_HEALTHY_BYTES = tunable('unacked-healthy-bytes', 512 * 1024 * 1024, 256);
 /**
  * The timeout for a replica's fsync, in ms, if a command would fail without the fsync. It is long because a busy disk
  * can take seconds even though the network is fine. It is shorter than the timeout of a forwarded command.
@@ -62,11 +60,15 @@ export interface UnackedFrameEvents {
   onWriteMissed(owner: string, buf: Buffer, start: number): void;
 }
 
-/** Returns true if the peer has a link, and its backlog of unacknowledged frames leaves room for more. */
+/** Returns true if the peer is healthy, or has a link and a backlog of unacknowledged frames with room for more. */
 export function canSend(peer: Peer): boolean {
-  const { unackedBytes } = peer;
-  if (peer.link === null || (peer.link.isCongested && !peer.isHealthy)) return false;
-  return !MAX_UNACKED_BYTES.isReachedBy(unackedBytes) || (peer.isHealthy && unackedBytes < MAX_UNACKED_HEALTHY_BYTES);
+  if (peer.isHealthy) return true;
+  return peer.link !== null && !peer.link.isCongested && !MAX_UNACKED_BYTES.isReachedBy(peer.unackedBytes);
+}
+
+/** Returns true if the peer is healthy, and has so many unacknowledged bytes that no new write may begin. */
+export function isBacklogged(peer: Peer): boolean {
+  return peer.isHealthy && MAX_UNACKED_HEALTHY_BYTES.isReachedBy(peer.unackedBytes);
 }
 
 export class UnackedFrames {

@@ -350,12 +350,27 @@ export class Router {
   }
 
   /**
-   * Admits the command to run on this node, and returns true.
+   * Admits the command to run on this node and returns true, unless it is a write that must wait for the replicas.
    * @param followsUncommitted True if the command writes to a slot on which an earlier command may still be rerun.
    */
   private admitHere(client: Client, command: Command, argv: Argv, followsUncommitted: boolean): boolean {
+    if (command.write && this.waitForBacklog(client, argv)) return false;
     this.stats.local++;
     if (command.write) this.beginWrite(client, command, argv, followsUncommitted);
+    return true;
+  }
+
+  /**
+   * Suspends a write and returns true if a healthy replica has too many unacknowledged writes. A rerun does not wait,
+   * because other commands wait for it. Neither does a command with leases (`multi-key-leases`).
+   */
+  private waitForBacklog(client: Client, argv: Argv): boolean {
+    const { replicator } = this.cluster;
+    if (!replicator.isBacklogged || isRerun(client) || this.multiKeyLeases.hasKeys(client)) return false;
+    const acknowledged = replicator.whenAcknowledged();
+    if (acknowledged === null) return false;
+    this.runner.suspend(client, argv);
+    acknowledged.then(() => this.runner.retry(client));
     return true;
   }
 
