@@ -24,6 +24,7 @@ import {
   type LeasesDeps,
   leaseTime,
   MISSED,
+  OVERLOADED,
   PINNED_MS,
   PINS,
   REFUSED,
@@ -32,11 +33,8 @@ import {
   setEncodings,
 } from './protocol.ts';
 
-/**
- * The most leases that a node has granted or queued at one time. It refuses further requests, whose commands then run
- * without isolation, so the simulator can't lower this limit.
- */
-export const MAX_GRANTS = 4096;
+/** The most leases that a node has granted or queued at one time. Further transactions must try again later. */
+const MAX_GRANTS = tunable('granted-leases', 4096, 2);
 /** How many keys of one lease a grantor reads from their replicas concurrently. */
 const READS_AT_ONCE = tunable('lease-reads', 256, 1);
 
@@ -82,7 +80,7 @@ export class LeaseGrantor {
     return [...this.grants.values()].some(({ claim }) => claim.places.some(isMeant));
   }
 
-  /** Handles ASK_LEASE: refuses the request, or queues a claim for its keys in the lock table. */
+  /** Handles ASK_LEASE: declines the request, or queues a claim for its keys in the lock table. */
   onLeaseRequest(peer: Peer, r: ByteReader): void {
     const { keys } = this.deps.store;
     const number = r.u53();
@@ -99,8 +97,14 @@ export class LeaseGrantor {
       holderContexts.push(Context.decode(r));
     }
     const mayGrantAll = places.every((place) => this.deps.mayGrant(keys.partitionOf(place.slot)));
-    if (!mayGrantAll || this.grants.size >= MAX_GRANTS) {
+    if (!mayGrantAll) {
       this.refuse(peer, number);
+      return;
+    }
+    // After a refusal the command would run without the lease. RECALL makes the holder try again.
+    if (MAX_GRANTS.isReachedBy(this.grants.size)) {
+      this.stats.refused++;
+      this.sendRecall(peer, number, true);
       return;
     }
     const name = { age, by: peer.id, number };
@@ -256,10 +260,15 @@ export class LeaseGrantor {
   /** Ends a lease that the holder has not returned, and sends the holder RECALL. */
   private recall(grant: Grant): void {
     this.endGrant(grant);
+    this.sendRecall(grant.peer, grant.number, false);
+  }
+
+  private sendRecall(peer: Peer, number: number, isOverloaded: boolean): void {
     const { w } = this;
     w.reset();
-    w.u53(grant.number);
-    sendTo(this.deps, grant.peer, RECALL, w);
+    w.u53(number);
+    if (isOverloaded) w.u8(OVERLOADED);
+    sendTo(this.deps, peer, RECALL, w);
   }
 
   /** Ends the leases granted to a peer whose link is lost. */

@@ -28,6 +28,7 @@ import {
   type LeasesDeps,
   leaseTime,
   MISSED,
+  OVERLOADED,
   PINS,
   REFUSED,
   readEncodings,
@@ -180,6 +181,7 @@ export class LeaseHolder {
   onRecall(peer: Peer, r: ByteReader): void {
     const request = this.transactions.get(r.u53());
     if (request === undefined || !request.grantors.has(peer) || request.isOver) return;
+    request.isOverloaded = !r.done && r.u8() === OVERLOADED;
     if (request.isReady) request.grantors.delete(peer);
     else this.putBack(request);
   }

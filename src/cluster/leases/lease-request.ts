@@ -82,6 +82,8 @@ export class LeaseRequest {
   isPinning = false;
   /** True once the keys have been given back, because the command has finished or the attempt was aborted. */
   isOver = false;
+  /** True if the attempt was aborted because a grantor has too many leases, or this node too many writes in flight. */
+  isOverloaded = false;
   /**
    * The extra time that a transaction with many keys gets, here and at its grantors, in ms. It is a multiple of 1000.
    */

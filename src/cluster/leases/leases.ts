@@ -19,8 +19,12 @@
  *
  * Leases provide only isolation. Atomicity comes from conditional writes: a grantor that has changed a key since the
  * grant rejects the holder's writes. A lost lease is therefore never an error and needs no repair. A lease may be
- * unavailable, because the peer is suspected, does not coordinate the key, or has granted too many. The key is then
- * read from R replicas, and the command runs atomically but without isolation.
+ * unavailable, because the peer is suspected or does not coordinate the key. The key is then read from R replicas, and
+ * the command runs atomically but without isolation.
+ *
+ * A grantor that has too many leases responds to ASK_LEASE with RECALL. The holder then returns all its leases and
+ * tries again. It must not wait for room with the leases that it has, because the lock table could not see that wait,
+ * and two transactions could deadlock.
  */
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Peer } from '../bus/peers.ts';

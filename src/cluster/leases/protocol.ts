@@ -34,6 +34,8 @@ export const FLAG_BITS = 2;
 /** The status byte of LEASE_GRANTED and PINNED. */
 export const GRANTED = 0;
 export const REFUSED = 1;
+/** The optional last byte of RECALL: the lease was not queued, because the grantor has too many leases. */
+export const OVERLOADED = 1;
 /** What LEASE_GRANTED carries for a key: nothing, the key's whole state, or the events that the holder has missed. */
 export const EQUAL = 0;
 export const DIFFERS = 1;

@@ -10,7 +10,7 @@
  */
 
 import { assert } from '../../base/assert.ts';
-import { KEYS_CONTENDED, ReplyError } from '../../base/errors.ts';
+import { KEYS_CONTENDED, NODE_OVERLOADED, ReplyError } from '../../base/errors.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
@@ -25,13 +25,13 @@ import { isInternal } from '../execution/internal-client.ts';
 import type { Runner } from '../execution/runner.ts';
 import { releaseAfterRetry } from '../execution/write-holds.ts';
 
-type ClusterView = Pick<Cluster, 'singleCoordinator' | 'locks' | 'leases' | 'readiness' | 'peers'>;
+type ClusterView = Pick<Cluster, 'singleCoordinator' | 'locks' | 'leases' | 'readiness' | 'peers' | 'replicator'>;
 
 /** A command that loses its leases, or whose grantors fail, is retried for at most this many ms. */
 const LEASE_TIMEOUT_MS = 5000;
 /** The most retries of a command that can't acquire its leases. */
 const MAX_TRIES = 64;
-/** The pause after a refused lease request, in ms. It is multiplied by the number of tries so far. */
+/** The pause after a refused lease request or an overload, in ms. It is multiplied by the number of tries so far. */
 const REFUSED_PAUSE_MS = 4;
 
 /** The retry state of a command that is acquiring leases. */
@@ -157,7 +157,8 @@ export class MultiKeyLeases {
       },
       onPutBack: (request) => {
         delays.waited(delays.borrowing, since);
-        if (needsAllGrants && request.unleased.length > 0) this.retryAfterPause(client, attempt, request);
+        const isRefused = needsAllGrants && request.unleased.length > 0;
+        if (isRefused || request.isOverloaded) this.retryAfterPause(client, attempt, request);
         else this.retryAcquiring(client, attempt, request);
       },
       onError: (error) =>
@@ -171,12 +172,19 @@ export class MultiKeyLeases {
 
   /** Runs a command that has acquired its leases. If the command can't run now, the leases are released. */
   private run(client: Client, attempt: Attempt, request: LeaseRequest): void {
-    const { leases, singleCoordinator } = this.cluster;
+    const { leases, singleCoordinator, replicator } = this.cluster;
     singleCoordinator.noteWait(this.now - attempt.began);
     if (!leases.holder.mayRun(request)) {
       // This node has stalled, so the leases may have expired.
       leases.holder.giveBack(request);
       this.retryAcquiring(client, attempt, request);
+      return;
+    }
+    if (replicator.isBacklogged) {
+      // Waiting for the replicas with the leases would block the keys at their coordinators.
+      request.isOverloaded = true;
+      leases.holder.giveBack(request);
+      this.retryAfterPause(client, attempt, request);
       return;
     }
     this.client = client;
@@ -229,14 +237,14 @@ export class MultiKeyLeases {
   }
 
   /**
-   * Retries a command after a competing command got its keys first or a grantor failed. The command fails when its
-   * tries or its time are used up.
+   * Retries a command after a competing command got its keys first, a grantor failed or a node was overloaded. The
+   * command fails when its tries or its time are used up.
    */
   private retryAcquiring(client: Client, attempt: Attempt, request: LeaseRequest): void {
     attempt.age = request.age;
     attempt.tries++;
     if (attempt.tries > MAX_TRIES || this.now - attempt.began > LEASE_TIMEOUT_MS + request.extraMs) {
-      this.runner.failWaiting(client, KEYS_CONTENDED);
+      this.runner.failWaiting(client, request.isOverloaded ? NODE_OVERLOADED : KEYS_CONTENDED);
       return;
     }
     this.client = client;
