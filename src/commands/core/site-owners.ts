@@ -53,7 +53,7 @@ export class SiteOwners {
    */
   refusalOf(command: Command, argv: Argv, table: CommandTable): string | null {
     // A script or transaction passes here, because its nested commands are checked one by one.
-    if (this.isOpen || !command.write || !command.keyed || command.internal) return null;
+    if (this.isOpen || !command.write || !command.keyed || command.usesAnyKey) return null;
     for (const [i, flags] of table.keyFlags(command.spec, argv) ?? []) {
       // Redis flags the keys of XREADGROUP as read-only, although the command consumes their entries.
       if (flags.includes('RO') && command.name !== 'xreadgroup') continue;

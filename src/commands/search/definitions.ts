@@ -1,20 +1,17 @@
 /** Implements the commands that create, change and drop search indexes and their aliases. */
-import { afterSomeSteps, isRepeated } from '../../base/error-codes.ts';
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
-import { Argv } from '../../resp/argv.ts';
 import { Arguments, notBuilt } from '../../search/core/arguments.ts';
 import { bytesOfSchema, checkLanguage, type Definition, parseSchema } from '../../search/index/schema.ts';
 import type { Server } from '../../services/context.ts';
 import { bytesOfEntry, indexId, nameOfId } from '../../services/metadata/index-definitions.ts';
 import { subjectOf } from '../../services/metadata/repeated-changes.ts';
-import type { Access, Question } from '../../services/search/messages.ts';
 import { WRITE } from '../../session/acl-rules.ts';
-import type { Database } from '../../store/keyspace/database.ts';
 import { informed, replyInformed } from '../core/barrier-replies.ts';
 import { whoIs } from '../core/client-line.ts';
 import type { CommandContext } from '../core/command.ts';
 import { type BegunChange, deferChange } from '../core/definition-changes.ts';
 import { accessOf, argumentsOf, UNKNOWN_INDEX, withIndex } from './context.ts';
+import { deleteDocuments } from './documents.ts';
 import { setOf } from './replies.ts';
 
 const MAX_INDEXES = 200_000;
@@ -23,10 +20,6 @@ const MAX_ALIASES = 200_000;
 const MAX_DEFINITION_BYTES = 64 * 1024;
 /** The definitions, with their indexes but without the docs in them, may fill this share of the heap. */
 const DEFINITIONS_HEAP_SHARE = 1 / 8;
-/** The option `DD` finds up to FOUND_KEYS keys per search, and deletes DELETED_KEYS keys concurrently. */
-const FOUND_KEYS = 20_000;
-const DELETED_KEYS = 256;
-export const COUNT_ALL = ['*', 'LIMIT', '0', '0'];
 
 // Libraries compare these texts. Redis has the capital letter only in the error of FT.DROPINDEX.
 const EXISTS = new ReplyError('Index already exists');
@@ -150,37 +143,6 @@ export function list(c: CommandContext): void {
   const { db, server } = c;
   server.allKeys.mustHaveJoined();
   replyInformed(c, (out) => setOf(server.searches.indexes.namesIn(db).sort())(out));
-}
-
-/** Deletes the keys of an index, also those that are too large for it. Deletes none unless the user may delete all. */
-async function deleteDocuments(server: Server, db: Database, id: string, access: Access | null): Promise<void> {
-  const { searches, keys } = server;
-  const all = { id, access, countsFailures: true, listsTooLarge: true };
-  const forbidden =
-    access && (await searches.search({ ...all, args: COUNT_ALL, access: { ...access, isInverted: true } }));
-  if (forbidden?.total) throw new ReplyError('NOPERM No permissions to access a key');
-  let mayHaveDeleted = false;
-  const remove = async ({ key }: { key: string }) => {
-    const reply = (await server.ask(Argv.from(['DEL', key]), keys.databasesByNumber.indexOf(db), 2)).latin1Slice();
-    mayHaveDeleted ||= !isRepeated(reply);
-    return reply;
-  };
-  const question: Question = { ...all, args: ['*', 'NOCONTENT', 'LIMIT', '0', String(FOUND_KEYS)] };
-  try {
-    for (let after: string | undefined; ; ) {
-      const { hits } = await searches.search(after === undefined ? question : { ...question, after });
-      for (let at = 0; at < hits.length; at += DELETED_KEYS) {
-        const replies = await Promise.all(hits.slice(at, at + DELETED_KEYS).map(remove));
-        const failed = replies.find((reply) => reply.startsWith('-'));
-        if (failed !== undefined) throw new ReplyError(failed.slice(1, -2));
-      }
-      if (hits.length < FOUND_KEYS) return;
-      after = hits[hits.length - 1].key;
-    }
-  } catch (error) {
-    if (!(error instanceof ReplyError) || !mayHaveDeleted) throw error;
-    throw new ReplyError(`${afterSomeSteps(error.message)}; the index stays, and some of its keys may be deleted`);
-  }
 }
 
 export function dropindex(c: CommandContext): void {

@@ -10,7 +10,7 @@ import { noSuchIndex } from '../../services/search/searches.ts';
 import { READ } from '../../session/acl-rules.ts';
 import type { CommandContext } from '../core/command.ts';
 import { accessOf, argumentsOf, UNKNOWN_INDEX, withIndex } from './context.ts';
-import { COUNT_ALL } from './definitions.ts';
+import { COUNT_ALL } from './documents.ts';
 import { replyInfo } from './info.ts';
 import { type Reply, replyHits, rowsReply, setOf } from './replies.ts';
 

@@ -2,9 +2,10 @@
  * The table of the search commands (`FT.*`). They wait for other nodes and for indexes, so they cannot run inside a
  * transaction or script.
  */
-import { family } from '../core/command.ts';
+import { family, RW_DELETE } from '../core/command.ts';
 import { containerAlone } from '../core/help.ts';
 import { aliasadd, aliasdel, aliaslist, aliasupdate, alter, create, dropindex, list } from './definitions.ts';
+import { DELETE_DOCUMENT, deleteDocument } from './documents.ts';
 import { aggregate, cursorDel, cursorRead, info, search, tagvals } from './queries.ts';
 
 const READS = { flags: ['readonly', 'noscript', 'no_multi'], follows: true, since: '8.0.0' } as const;
@@ -112,6 +113,19 @@ export const searchCommands = family({ group: 'search', categories: ['search'] }
     complexity: 'O(1); with DD O(N), where N is the number of documents.',
     syntax: 'index [DD]',
     handler: dropindex,
+  },
+  {
+    name: DELETE_DOCUMENT,
+    internal: 'del',
+    arity: 3,
+    flags: ['write', 'skip_monitor', 'skip_slowlog'],
+    categories: [],
+    keys: RW_DELETE,
+    summary: 'Deletes a key if it belongs to an index.',
+    since: '8.0.0',
+    complexity: 'O(N), where N is the size of the key.',
+    syntax: 'key definition',
+    handler: deleteDocument,
   },
   {
     ...CREATES,

@@ -88,6 +88,11 @@ export class Searches {
     this.cursors.closeAll();
   }
 
+  /** Returns true if the links to all other nodes have at least this version of the bus protocol. */
+  allSpeak(version: number): boolean {
+    return this.scatter.allSpeak(version);
+  }
+
   search(asked: Question): Promise<Result> {
     return this.withIndexer(asked, async (indexer, allowance) => {
       const task = 'search';

@@ -105,6 +105,7 @@ export const WITHOUT_EXAMPLES: Readonly<Record<string, readonly string[]>> = {
     'bf.reserve',
     'bf.loadchunk',
   ],
+  'writes as DEL does': ['ft.dropindex|document'],
   'keeps siblings on purpose': ['dset', 'ddel'],
   'changes no contents': ['pfdebug', 'xcfgset', 'xidmprecord'],
 };

@@ -1,0 +1,68 @@
+// @isolation simulated
+/** `FT.DROPINDEX ... DD` deletes a key only if the key still belongs to the index at that moment. */
+import assert from 'node:assert/strict';
+import { CHECKED_DROP_VERSION, MIN_BUS_VERSION } from '../../cluster/bus/handshake.ts';
+import type { Machine } from '../cluster.ts';
+import { cases, longTest, scaledTest } from '../effort.ts';
+import { GROUPS } from './group-scene.ts';
+import { playSearch, SearchClient } from './search-client.ts';
+
+const INDEXES = {
+  HASH: { create: 'FILTER @n>0 SCHEMA n NUMERIC', write: (n: string) => `HSET K n ${n}` },
+  JSON: { create: 'FILTER @n>0 SCHEMA $.n AS n NUMERIC', write: (n: string) => `JSON.SET K $ {"n":${n}}` },
+};
+
+for (const [nodes, prefix, type] of cases<[number, string, keyof typeof INDEXES]>(
+  [[3, 'doc:', 'HASH']],
+  [
+    [1, 'doc:', 'JSON'],
+    [5, 'doc:', 'JSON'],
+    [3, 'balance:', 'HASH'],
+  ],
+))
+  scaledTest(`DD spares the keys that have left an index on ${type} ${prefix} since it found them, on ${nodes}`, () =>
+    playSearch({ nodes, settings: nodes > 1 ? GROUPS : [] }, async (c, cluster) => {
+      const { create, write } = INDEXES[type];
+      const leaving = [['SET K text'], ['DEL K', 'RPUSH K x'], [write('0')], ['DEL K', 'SET K 1', 'INCR K']];
+      const staying = [[], [write('2')], ['DEL K', write('3')]];
+      const changes = [...leaving, ...staying, ...leaving, ...staying];
+      const onKey = (line: string, i: number) => line.replace('K', prefix + i);
+      await c.run(
+        `FT.CREATE i ON ${type} PREFIX 1 ${prefix} ${create}`,
+        ...changes.map((_, i) => onKey(write('1'), i)),
+      );
+      // Another client writes between the command's search and its deletions.
+      const { searches } = cluster.machines[0].server!;
+      const search = searches.search.bind(searches);
+      searches.search = async (question) => {
+        const found = await search(question);
+        assert.equal(found.hits.length, changes.length);
+        const other = new SearchClient(cluster, cluster.machines.at(-1));
+        await other.run(...changes.flatMap((lines, i) => lines.map((line) => onKey(line, i))));
+        return found;
+      };
+      assert.equal(await c.run('FT.DROPINDEX i DD'), 'OK');
+      assert.deepEqual(
+        await c.pipeline(...changes.map((_, i) => onKey('EXISTS K', i))),
+        changes.map((lines) => Number(leaving.includes(lines))),
+      );
+    }),
+  );
+
+longTest('DD sends a coordinator of an older version only commands that it knows', () => {
+  const tamper = (ports: { busVersions?: unknown }, { index }: Machine) => {
+    if (index === 1) ports.busVersions = [MIN_BUS_VERSION, CHECKED_DROP_VERSION - 1];
+  };
+  return playSearch({ nodes: 2, tamper }, async (c, { machines }) => {
+    const server = machines[0].server!;
+    const ask = server.ask.bind(server);
+    const asked = new Set<string>();
+    server.ask = (argv, db, resp) => {
+      asked.add(argv.str(0));
+      return ask(argv, db, resp);
+    };
+    await c.run('FT.CREATE i SCHEMA n NUMERIC', ...Array.from({ length: 20 }, (_, i) => `HSET k${i} n 1`));
+    assert.equal(await c.run('FT.DROPINDEX i DD', 'DBSIZE'), 0);
+    assert.deepEqual([...asked], ['DEL']);
+  });
+});
