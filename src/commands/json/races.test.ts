@@ -204,11 +204,11 @@ test('a key without its root does not exist, though it has a TTL, and a new docu
 test('a side that creates a document keeps the writes that have overtaken the creation of its twin', async () => {
   const creations = ['SET $ {"n":0,"l":[]} NX', 'MERGE $ {"n":0,"l":[]}', 'SET $ {}; SET $.n 0 NX; SET $.l [] NX'];
   for (const create of creations)
-    for (const [ttl, shown] of [
-      [[], '{"n":7,"l":["a","b"],"x":1}'],
-      [['PEXPIRE k 9000'], '{"n":7,"l":["a","b"],"x":1}'],
+    for (const [ttl, shown, msLeft] of [
+      [[], '{"n":7,"l":["a","b"],"x":1}', -1],
+      [['PEXPIRE k 9000'], '{"n":7,"l":["a","b"],"x":1}', 8995],
       // These writes have expired before the second document is created.
-      [['PEXPIRE k 1'], '{"n":1,"l":["b"]}'],
+      [['PEXPIRE k 1'], '{"n":1,"l":["b"]}', -1],
     ] as const) {
       const time = new VirtualTime();
       const [a, b] = [await Side.open(1, time), await Side.open(2, time)];
@@ -216,7 +216,7 @@ test('a side that creates a document keeps the writes that have overtaken the cr
       for (const event of a.made.slice(1)) b.receive(event);
       await time.advance(5);
       for (const line of commands(`${create}; NUMINCRBY $.n 1; ARRAPPEND $.l "b"`)) b.run(line);
-      assert.deepEqual([b.run('JSON.GET k'), b.run('PTTL k')], ['{"n":1,"l":["b"]}', -1]);
+      assert.deepEqual([b.run('JSON.GET k'), b.run('PTTL k')], ['{"n":1,"l":["b"]}', msLeft]);
       b.receive(a.made[0]);
       for (const event of b.made) a.receive(event);
       for (const side of [a, b])

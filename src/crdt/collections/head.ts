@@ -4,8 +4,8 @@
  * of different types.
  *
  * The head is written when the collection is created, and when one of these properties changes. A head alone is
- * invisible: a collection without items is a tombstone. Emptying a collection keeps the head, so that concurrently
- * added items keep the expiry time. Deleting or recreating the collection replaces the head.
+ * invisible: a collection without items is a tombstone. Deleting or recreating the collection replaces the head. So
+ * does emptying it, if it has an expiry time.
  */
 
 import { laterDot } from '../../causality/dot.ts';

@@ -83,8 +83,8 @@ export const RECORD = 'r';
 export const TWIN = 't';
 /**
  * The kind of entry that holds an expiry time of the key (`crdt/state/key-deadline`). `num` is the time in ms, or 0 for
- * never, and `data` is `FOUND` or ''. `aux` names what the time applies to: the dot of a string's version, or a
- * collection's `HEAD` field.
+ * never, and `data` is `FOUND` or ''. `aux` names what the time applies to: the dot of a string's value
+ * (`valueName`), or a collection's `HEAD` field.
  */
 export const DEADLINE = 'd';
 /** The `data` of an expiry time that a command only carried along, and did not set explicitly. */

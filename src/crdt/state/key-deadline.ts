@@ -16,7 +16,7 @@ import { msOfHlc } from '../../causality/clock.ts';
 import { type Dot, laterDot } from '../../causality/dot.ts';
 import type { Entry } from '../core/entry.ts';
 import type { Addition } from '../core/event.ts';
-import { DEADLINE, FOUND, INCREMENT, RECORD, REGISTER } from '../core/kinds.ts';
+import { ANCHOR, DEADLINE, FOUND, INCREMENT, RECORD, REGISTER } from '../core/kinds.ts';
 import { runStart } from './counter.ts';
 import type { KeyState } from './state.ts';
 
@@ -31,8 +31,31 @@ export function namedDot(name: string): Dot {
 }
 
 /**
+ * Returns the name by which an expiry time refers to a string's value: that of its visible version, or else of its
+ * latest increment, or else of its latest anchor.
+ */
+export function valueName(state: KeyState, register: Entry | null): string {
+  return registerName(register ?? latestOfKind(state, INCREMENT) ?? latestOfKind(state, ANCHOR));
+}
+
+function latestOfKind(state: KeyState, kind: string): Entry | null {
+  let latest: Entry | null = null;
+  for (const e of state.nonItemEntries())
+    if (e.field.charAt(0) === kind && (latest === null || laterDot(e.actor, e.hlc, latest.actor, latest.hlc)))
+      latest = e;
+  return latest;
+}
+
+/** Returns the write that a string's expiry time refers to, if the state has not seen that write. Otherwise null. */
+export function awaitedValue({ context }: KeyState, { field, aux }: Entry): Dot | null {
+  const isNamed = field === DEADLINE && aux.length > ACTOR_BYTES;
+  const dot = isNamed ? namedDot(aux) : null;
+  return dot === null || context.has(dot.actor, dot.hlc) ? null : dot;
+}
+
+/**
  * Returns the entry for an expiry time that a command has set explicitly.
- * @param of What the expiry time applies to: the `registerName` of a string's version, or a collection's `HEAD` field.
+ * @param of What the expiry time applies to: the `valueName` of a string, or a collection's `HEAD` field.
  */
 export function askedDeadline(deadline: number, of: string): Addition {
   return { field: DEADLINE, data: '', num: deadline, aux: of };

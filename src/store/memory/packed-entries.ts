@@ -37,7 +37,7 @@ import {
   hashEncoded,
 } from '../../crdt/core/entry.ts';
 import { ANCHOR, DEADLINE, EDITS, EXPIRED, FOLDED, INCREMENT, RECORD, REGISTER } from '../../crdt/core/kinds.ts';
-import { laterDeadline } from '../../crdt/state/key-deadline.ts';
+import { awaitedValue, laterDeadline } from '../../crdt/state/key-deadline.ts';
 import { ENTRY_ROOM, KeyState } from '../../crdt/state/state.ts';
 import { anchorOf, editsOf } from '../../crdt/strings/edit-log.ts';
 import { putU16, u16At } from './packed-collection.ts';
@@ -101,11 +101,14 @@ export function canPackEntries(s: KeyState): boolean {
   if (isEdited ? register?.next : s.hasItems) return false;
   const kinds = isEdited ? EDITED_KINDS : PACKED_KINDS;
   let edits = 0;
-  for (const { field, actor, hlc, num, aux } of s.entries()) {
+  for (const e of s.entries()) {
+    const { field, actor, hlc, num, aux } = e;
     if (field.charAt(0) === EDITS) edits++;
     // Rolling back a write may have removed this entry's dot from the context. A removal of the entry would then have
     // to be remembered separately, which the packed form cannot do.
     if (!s.context.has(actor, hlc)) return false;
+    // Only the general path keeps an expiry time that has arrived before its value (`store/write/early-deadlines`).
+    if (awaitedValue(s, e) !== null) return false;
     if (!kinds.includes(field.charAt(0)) || Math.max(field.length, aux.length) > MAX_SHORT_BYTES) return false;
     // Siblings with their own expiry times expire one by one, so the visible value would depend on the time.
     if (field === REGISTER && num !== 0 && register!.next !== null) return false;
@@ -195,8 +198,13 @@ export function writeDigits(w: ByteWriter, n: number, radix: 10 | 36): void {
  * @param at the offset of the field's length byte
  */
 export function runStartAt(buf: Buffer, at: number): number {
+  return timestampAt(buf, at + 2 + ACTOR_BYTES, at + 1 + buf[at]);
+}
+
+/** Returns the timestamp that buf[start, end) holds in base 36. */
+export function timestampAt(buf: Buffer, start: number, end: number): number {
   let n = 0;
-  for (let p = at + 2 + ACTOR_BYTES; p <= at + buf[at]; p++) n = 36 * n + buf[p] - (buf[p] < 97 ? 48 : 87);
+  for (let p = start; p < end; p++) n = 36 * n + buf[p] - (buf[p] < 97 ? 48 : 87);
   return n;
 }
 
@@ -350,12 +358,15 @@ export class PackedEntries {
     return best;
   }
 
-  /**
-   * Writes the name (see `registerName`) of the latest register, which holds the visible value. Writes nothing if there
-   * is no register.
-   */
-  writeRegisterName(w: ByteWriter): void {
-    const i = this.latest(REGISTER_CODE);
+  /** Writes the name by which an expiry time refers to the string's value, like `valueName`. */
+  writeValueName(w: ByteWriter): void {
+    let i = this.latest(REGISTER_CODE);
+    if (i < 0) i = this.latest(INCREMENT_CODE);
+    this.writeName(w, i < 0 ? this.latest(ANCHOR_CODE) : i);
+  }
+
+  /** Writes the name (see `registerName`) of entry `i`, or nothing if `i` is -1. */
+  private writeName(w: ByteWriter, i: number): void {
     if (i < 0) return;
     w.copy(this.buf, this.dotAt(i), this.dotAt(i) + ACTOR_BYTES);
     writeDigits(w, this.hlc(i), 36);
@@ -458,7 +469,7 @@ export class PackedEntries {
     const step = this.latest(INCREMENT_CODE);
     if (step >= 0 && this.hasDeadlineUpTo(msOfHlc(this.hlc(step)))) return -1;
     expected.reset();
-    this.writeRegisterName(expected);
+    this.writeName(expected, this.latest(REGISTER_CODE));
     let deadline = -1;
     for (let i = 0; i < this.count; i++) {
       if (this.kind(i) !== DEADLINE_CODE) continue;

@@ -30,7 +30,7 @@ import {
   NO_DATA,
   REMOVED_ITEM,
 } from '../../crdt/collections/argv-fields.ts';
-import { eachDue, firstDue, isDue, NEVER_DUE } from '../../crdt/collections/field-expiry.ts';
+import { deadlineField, eachDue, firstDue, isDue, NEVER_DUE } from '../../crdt/collections/field-expiry.ts';
 import { headDeadline, headField, isLarge, makeHead } from '../../crdt/collections/head.ts';
 import { numberAtEnd, placeOf } from '../../crdt/collections/list.ts';
 import { type BulkItems, BulkRemovals, dotOf } from '../../crdt/core/bulk-items.ts';
@@ -59,6 +59,7 @@ import {
   LIST,
   NONE,
 } from '../../crdt/core/kinds.ts';
+import { foundDeadline } from '../../crdt/state/key-deadline.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import { LEAVES_AT_HAND, LEAVES_ON_DEMAND } from '../keyspace/command-scope.ts';
 import type { Database, KeyPlace } from '../keyspace/database.ts';
@@ -69,6 +70,7 @@ import { ITEM_BYTES, RAW, type StoredKey } from '../memory/stored-key.ts';
 import type { ItemIncrement } from '../memory/undo-log.ts';
 import { ArgvItems, FieldItems } from './changed-items.ts';
 import { overwriteWithItems, refOf, strangersIn } from './collections.ts';
+import { isEarlyFieldDeadline } from './early-deadlines.ts';
 import { FieldDeadlineChanges } from './field-deadline-changes.ts';
 import { exceedsShare, GROWING_SHARE, isUsedWhole } from './key-size-limit.ts';
 import { entriesBesideOrphans } from './orphans.ts';
@@ -137,6 +139,8 @@ export class CollectionChange implements KeyPlace {
   private records: Map<string, Addition> | null = null;
   /** The expiry times of the hash's fields. Null if no field has or gets an expiry time. */
   private fieldDeadlines: FieldDeadlineChanges | null = null;
+  /** The new hash fields that keep an expiry time which has arrived before them. Null if there are none. */
+  private earlyFields: Set<string> | null = null;
   private notedFields: string[] | undefined = undefined;
 
   /**
@@ -657,7 +661,18 @@ export class CollectionChange implements KeyPlace {
     const isNew = this.get(field) === null;
     this.records?.delete(field);
     if (isNew) this.size++;
-    this.write(field, { field, data, num, aux }, keeps && !isNew);
+    const isEarly = keeps && isNew && this.hasEarlyDeadline(field);
+    if (isEarly) (this.earlyFields ??= new Set()).add(field);
+    this.write(field, { field, data, num, aux }, isEarly || (keeps && !isNew));
+  }
+
+  /** Returns true if the expiry time of this missing hash field has arrived before the write that created the field. */
+  private hasEarlyDeadline(field: string): boolean {
+    const { keys } = this;
+    if (this.isPacked || this.type !== HASH || !keys.writesChanges) return false;
+    const o = this.o ?? keys.objectOf(this.db, this.key, this.slot);
+    if (!o?.state || (this.state === null && o.type !== NONE)) return false;
+    return o.state.siblings(deadlineField(field)).some((e) => isEarlyFieldDeadline(keys, o.state!, e));
   }
 
   /**
@@ -786,9 +801,10 @@ export class CollectionChange implements KeyPlace {
     if (state === null) {
       if (size === 0) return false;
       keys.writer.noteReplaced(db, o);
-      // The key is new or is being replaced, so the collection must not inherit any old expiry time.
+      // The key is new or is being replaced, so the collection must not inherit the expiry time of an old key.
       const head = makeHead(type, 0, isLarge);
-      const removes = this.bulk === null ? entriesBesideOrphans(keys, o, type, adds) : null;
+      const undated = adds.filter(({ field }) => !this.earlyFields?.has(field));
+      const removes = this.bulk === null ? entriesBesideOrphans(keys, o, type, undated) : null;
       if (removes === null) overwriteWithItems(keys, db, o, [head], this.bulk ?? adds, to);
       else {
         o.flags &= ~RAW;
@@ -813,6 +829,13 @@ export class CollectionChange implements KeyPlace {
   private settleHead(state: KeyState, adds: Addition[]): boolean {
     const { keys, type, isLarge, removes } = this;
     const head = state.get(headField(type));
+    const deadline = this.size === 0 ? headDeadline(state, type) : 0;
+    if (deadline !== 0) {
+      // Like a deletion, emptying leaves the expiry time as a found one, which a new key does not inherit.
+      pushAll(removes, [...state.siblings(headField(type)), ...strangersIn(state, type)].map(refOf));
+      adds.push(foundDeadline(deadline));
+      return false;
+    }
     if (head !== null && state.isOneCollection && isLarge === this.wasLarge) return this.size > 0;
     // Keep an expiry time that is stored separately from the head for as long as a concurrent one may still arrive.
     const isOpen = (e: Entry) => e.field === DEADLINE && e.aux === headField(type) && !keys.isBehindHorizon(e.hlc);

@@ -8,7 +8,8 @@
  * the same state.
  *
  * A key in memory is either a `StoredKey` object or *packed*: a record of bytes outside of the JavaScript heap. A
- * *deadline* is a key's expiry time. A key is *hidden* if it has expired but has not been removed yet.
+ * *deadline* is a key's expiry time. A key is *hidden* if it has expired but has not been removed yet. A deadline is
+ * *early* if it has arrived before its key's creation (`early-deadlines.ts`).
  */
 
 import { parseLongDouble } from '../../base/longdouble.ts';
@@ -17,11 +18,11 @@ import { Context } from '../../causality/context.ts';
 import type { BulkItems, BulkRemovals } from '../../crdt/core/bulk-items.ts';
 import type { Entry } from '../../crdt/core/entry.ts';
 import type { Addition, EntryRef, KeyEvent } from '../../crdt/core/event.ts';
-import { ANNOUNCED, DEADLINE, HASH, NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';
+import { ANNOUNCED, DEADLINE, FOUND, HASH, NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import { eventAboveFloor } from '../../crdt/flush-floor.ts';
 import { recordsForOverwrite, runStart } from '../../crdt/state/counter.ts';
 import { DisplacedEntries } from '../../crdt/state/displaced.ts';
-import { askedDeadline, foundDeadline, registerName } from '../../crdt/state/key-deadline.ts';
+import { askedDeadline, foundDeadline, valueName } from '../../crdt/state/key-deadline.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import { isSiblingLive, liveSiblings, shownSibling, siblingDeadline } from '../../crdt/strings/register.ts';
 import { recordEvent, recordStep } from '../journal/records.ts';
@@ -33,6 +34,7 @@ import type { RecordAddress } from '../memory/slab.ts';
 import { CHECKPOINTING, COUNTER, DIRTY, RAW, ROW_EXISTS, type StoredKey } from '../memory/stored-key.ts';
 import type { LazyEntries } from '../memory/undo-log.ts';
 import { copyCollection, deadlineOf, namesOfFields, refOf, setCollectionDeadline } from './collections.ts';
+import { earlyDeadlines } from './early-deadlines.ts';
 import { keepsBytes } from './string-edits.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
@@ -178,13 +180,21 @@ export class EventWriter {
     if (to > 0) s.context = Context.of(keys.actor, from, to);
   }
 
-  /** Replaces the key's contents: removes every entry that this node has seen, and adds `adds` and `bulk`. */
+  /**
+   * Replaces the key's contents: removes every entry that this node has seen except for early deadlines, and adds
+   * `adds` and `bulk`.
+   */
   overwrite(db: Database, o: StoredKey, adds: Addition[], to = this.keys.clock.next(), bulk?: BulkItems): void {
     const { keys } = this;
     const s = expandToState(o);
     const all = keys.isSoleMember ? adds : [...adds, ...recordsForOverwrite(s, keys.actor, keys.chainStart)];
     const records = s.hasItems ? recordsOfAllItems(keys, s, to) : [];
-    this.commit(db, o, { covers: s.context.clone(), gone: s.listRememberedRemovals(), adds: all, bulk }, to);
+    const early = earlyDeadlines(keys, o);
+    const removal =
+      early.length === 0
+        ? { covers: s.context.clone(), gone: s.listRememberedRemovals() }
+        : { removes: [...s.entries()].filter((e) => !early.includes(e)).map(refOf) };
+    this.commit(db, o, { ...removal, adds: all, bulk }, to);
     // The records of replaced counters need a second event: an event has one entry per field, and the new contents may
     // use the same fields.
     if (records.length > 0) this.commit(db, o, { adds: records });
@@ -201,8 +211,10 @@ export class EventWriter {
    */
   remove(db: Database, o: StoredKey, content: Entry[] | LazyEntries | null = null): void {
     const { keys } = this;
-    if (keys.writesChanges && this.leavesDeadline(o)) {
-      this.overwrite(db, o, [foundDeadline(deadlineOf(o))]);
+    const left = keys.writesChanges && this.leavesDeadline(o) ? foundDeadline(deadlineOf(o)) : null;
+    this.overruleEarlyDeadlines(db, o);
+    if (left !== null) {
+      this.overwrite(db, o, [left]);
       return;
     }
     if (o.hasOneInterval && keys.canFollow(o.actor, o.to) && (keys.isSoleMember || (o.flags & COUNTER) === 0)) {
@@ -218,6 +230,22 @@ export class EventWriter {
       return;
     }
     this.overwrite(db, o, []);
+  }
+
+  /**
+   * Turns a string's early deadlines into found ones, before a command that deletes the string or sets its deadline.
+   * They then yield to that command and to a new key, but still apply to their own values when those arrive.
+   */
+  private overruleEarlyDeadlines(db: Database, o: StoredKey): void {
+    for (const e of earlyDeadlines(this.keys, o))
+      if (e.field === DEADLINE && e.data !== FOUND)
+        this.commit(db, o, { removes: [refOf(e)], adds: [foundDeadline(e.num, e.aux)] });
+  }
+
+  /** Returns the entries with a string's deadlines that a write may replace: those that are not early. */
+  private replaceableDeadlines(o: StoredKey): Entry[] {
+    const early = earlyDeadlines(this.keys, o);
+    return o.state!.siblings(DEADLINE).filter((e) => !early.includes(e));
   }
 
   /**
@@ -349,7 +377,7 @@ export class EventWriter {
       return;
     }
     if (o.state === null || (o.type !== NONE && (o.deadline !== 0 || o.state.fields.has(REGISTER)))) return;
-    const old = o.state.siblings(DEADLINE);
+    const old = this.replaceableDeadlines(o);
     const isSettled = old.every(({ num }) => num === 0) && (o.type !== NONE || old.length > 0 || made.length === 0);
     if (isSettled) return;
     this.commit(db, o, { removes: old.map(refOf), adds: made });
@@ -487,8 +515,9 @@ export class EventWriter {
     const register = shownSibling(s, keys.scope.now);
     // Remove the siblings that have expired, so that the new deadline does not revive them.
     const expired = s.siblings(REGISTER).filter((e) => e !== register && !isSiblingLive(s, e, keys.scope.now));
-    const removes = [...expired, ...s.siblings(DEADLINE)].map(refOf);
-    this.commit(db, o, { removes, adds: [askedDeadline(deadline, registerName(register))] });
+    this.overruleEarlyDeadlines(db, o);
+    const removes = [...expired, ...this.replaceableDeadlines(o)].map(refOf);
+    this.commit(db, o, { removes, adds: [askedDeadline(deadline, valueName(s, register))] });
   }
 
   /**

@@ -12,26 +12,18 @@
 import { deadlineField } from '../../crdt/collections/field-expiry.ts';
 import { headDeadline, headField } from '../../crdt/collections/head.ts';
 import { COLLECTIONS } from '../../crdt/collections/index.ts';
-import type { Entry } from '../../crdt/core/entry.ts';
 import type { Addition, EntryRef } from '../../crdt/core/event.ts';
 import { listOf } from '../../crdt/core/item-counter.ts';
 import { FIELD_DEADLINE, HASH, ITEM_KINDS, NONE } from '../../crdt/core/kinds.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import type { StoredKey } from '../memory/stored-key.ts';
 import { refOf, strangersIn } from './collections.ts';
-
-/**
- * Returns true if the entry may belong to a creation that this node has not seen. That is impossible for a write of
- * this process, and for a write so old that all earlier writes have arrived.
- */
-export function mayHaveOvertaken(keys: Keyspace, { actor, hlc }: Entry): boolean {
-  return !keys.isSoleMember && !keys.canFollow(actor, hlc) && !keys.isBehindHorizon(hlc);
-}
+import { earlyDeadlines, mayHaveOvertaken } from './early-deadlines.ts';
 
 /**
  * Returns the entries that a new collection must remove from a missing key in which orphans stay. Returns null if no
  * orphan stays, so that the collection replaces everything. Orphans do not outlive the key's expiry time.
- * @param adds The new collection's items.
+ * @param adds The new collection's items, without the hash fields that keep their expiry times.
  */
 export function entriesBesideOrphans(
   keys: Keyspace,
@@ -47,7 +39,9 @@ export function entriesBesideOrphans(
   // Writing a hash field removes the field's TTL, whether the hash is new or not.
   const replaced = new Set(type === HASH ? adds.map(({ field }) => deadlineField(field)) : []);
   const isLeftover = COLLECTIONS[type].leftoversIn?.(orphans, state.context);
-  const removes = [...state.siblings(headField(type)), ...strangersIn(state, type)].map(refOf);
+  const early = earlyDeadlines(keys, o);
+  const others = [...state.siblings(headField(type)), ...strangersIn(state, type)];
+  const removes = others.filter((e) => !early.includes(e)).map(refOf);
   let staysAny = false;
   for (const head of orphans.all())
     for (const e of listOf(head)) {

@@ -36,7 +36,9 @@ import {
   MAX_VALUE_BYTES,
   PackedEntries,
   packEntries,
+  REGISTER_CODE,
   runStartAt,
+  timestampAt,
   writeDigits,
 } from '../memory/packed-entries.ts';
 import { COLLECTION, HAS_ENTRIES, isPackable } from '../memory/packed-records.ts';
@@ -60,7 +62,7 @@ export class PackedCounters {
   private readonly simple = new ByteWriter();
   /** The latest interval of the event's actor in the key's context. Its ends are 0 if there is none. */
   private readonly interval = new LatestInterval();
-  /** The latest context interval of the actor that wrote an entry which the event removes. */
+  /** The latest context interval of the actor that wrote an entry which the event removes or names. */
   private readonly otherInterval = new LatestInterval();
   /**
    * The encoded entry that the event adds. `note` holds that entry's `aux` text, and `isRemoved` flags, by index, the
@@ -157,7 +159,7 @@ export class PackedCounters {
       displaced?.push(entries.entry(i));
     }
     added.str(DEADLINE);
-    entries.writeRegisterName(this.note);
+    entries.writeValueName(this.note);
     this.finishAdded(keys.actor, to, deadline);
     if (displaced === null && keys.packedUndo.proxyOf(address)?.changes) keys.writer.lastUnrecordedTimestamp = to;
     this.record(db, address, to);
@@ -239,6 +241,7 @@ export class PackedCounters {
     this.added.copy(buf, entry.start, entry.fieldEnd);
     this.note.copy(buf, entry.auxAt, entry.auxAt + entry.auxBytes);
     this.finishAdded(actor, to, entry.numIn(buf));
+    if (kind === DEADLINE_CODE && this.entries.latest(REGISTER_CODE) < 0 && !this.hasNamedValue()) return false;
     for (let i = 0; i < removes; i++) if (!this.remove(address, buf, removalStarts[i])) return false;
     return this.applyAdded(db, address, from, to, before);
   }
@@ -268,7 +271,7 @@ export class PackedCounters {
    * needed: the entry has another field than the added one, or has not arrived yet, or undo records may refer to it.
    */
   private remove(address: RecordAddress, buf: Buffer, at: number): boolean {
-    const { keys, entries, added, otherInterval } = this;
+    const { keys, entries, added } = this;
     const dot = at + 1 + buf[at];
     const hasChanges = keys.packedUndo.proxyOf(address) !== null;
     for (let i = 0; i < entries.count; i++) {
@@ -277,8 +280,19 @@ export class PackedCounters {
       return entries.hasField(i, added.buf, 0) && !(hasChanges && entries.isOf(i, keys.actor));
     }
     // The entry is missing. That is harmless if the context includes its dot: a concurrent event has removed it.
-    if (hasChanges || !otherInterval.find(entries.buf, this.contextAt, actorAt(buf, dot))) return false;
-    const hlc = u53At(buf, dot + ACTOR_BYTES);
+    return !hasChanges && this.hasSeen(actorAt(buf, dot), u53At(buf, dot + ACTOR_BYTES));
+  }
+
+  /** Returns true unless the added expiry time may have arrived before the value that it names (`early-deadlines`). */
+  private hasNamedValue(): boolean {
+    const { buf, pos } = this.note;
+    return pos <= ACTOR_BYTES || this.hasSeen(actorAt(buf, 0), timestampAt(buf, ACTOR_BYTES, pos));
+  }
+
+  /** Returns true if the write is in its actor's latest interval of the key's context. */
+  private hasSeen(actor: number, hlc: number): boolean {
+    const { otherInterval } = this;
+    if (!otherInterval.find(this.entries.buf, this.contextAt, actor)) return false;
     return otherInterval.from < hlc && hlc <= otherInterval.to;
   }
 

@@ -1,0 +1,174 @@
+// @isolation simulated
+/** Checks that a TTL which overtakes its key's creation is kept, and that a new key gets no TTL of a deleted one. */
+import assert from 'node:assert/strict';
+import { fingerprint } from '../../crdt/state/encoding.ts';
+import { cases, longTest, scaledTest, test } from '../../sim/effort.ts';
+import { race, Side } from '../../sim/sides.ts';
+import { VirtualTime } from '../../sim/world/time.ts';
+
+const STRINGS = ['SETNX k 1', 'SET k 1 NX', 'SET k 1 KEEPTTL', 'INCR k', 'APPEND k 1', 'SETRANGE k 0 1'];
+/** For each type, the commands that create a key without saying anything about its TTL. */
+const CREATIONS = [
+  STRINGS,
+  ['PFADD k a'],
+  ['RPUSH k a'],
+  ['SADD k a', `SADD k ${Array.from({ length: 600 }, (_, i) => `m${i}`).join(' ')}`],
+  ['ZADD k 1 a', 'ZINCRBY k 1 a'],
+  ['HSET k f 1', 'HINCRBY k f 1', 'HSETEX k EX 500 FIELDS 1 f 1'],
+  ['XADD k * f v', 'XGROUP CREATE k g 0 MKSTREAM'],
+  ['JSON.SET k $ {"n":0} NX'],
+  ['BF.ADD k a'],
+];
+
+async function twoSides(): Promise<[Side, Side]> {
+  const time = new VirtualTime();
+  return [await Side.open(1, time), await Side.open(2, time)];
+}
+
+function exchange(a: Side, b: Side): void {
+  for (const event of a.made.splice(0)) b.receive(event);
+  for (const event of b.made.splice(0)) a.receive(event);
+  assert.equal(fingerprint(a.state('k')), fingerprint(b.state('k')));
+}
+
+interface Overtaking {
+  /** What the receiving side has run, and the other side has seen, before the rest. */
+  before?: readonly string[];
+  delayed: readonly string[];
+  overtaking: readonly string[];
+  /** What the receiving side runs when it has only the overtaking commands. */
+  meanwhile: readonly string[];
+  /** Commands and their replies at that side, right after that. */
+  atOnce?: Readonly<Record<string, unknown>>;
+  after: Readonly<Record<string, unknown>>;
+}
+
+async function overtake(story: Overtaking): Promise<void> {
+  const { before = [], delayed, overtaking, meanwhile, atOnce = {}, after } = story;
+  const [a, b] = await twoSides();
+  const expect = (side: Side, replies: typeof after) => {
+    for (const [line, reply] of Object.entries(replies)) assert.deepEqual(side.run(line), reply, JSON.stringify(story));
+  };
+  for (const line of before) b.run(line);
+  exchange(a, b);
+  for (const line of delayed) a.run(line);
+  const count = a.made.length;
+  for (const line of overtaking) a.run(line);
+  assert.ok(a.made.length > count, `${overtaking} writes`);
+  for (const event of a.made.slice(count)) b.receive(event);
+  await a.time.advance(5);
+  for (const line of meanwhile) b.run(line);
+  expect(b, atOnce);
+  exchange(a, b);
+  for (const side of [a, b]) expect(side, after);
+}
+
+for (const history of cases(['no'], ['a deleted', 'an existing']))
+  scaledTest(`a TTL that overtakes the creation of its key is kept, at a node that has ${history} key`, async () => {
+    for (const creations of CREATIONS)
+      for (const first of creations)
+        for (const second of cases([first], creations)) {
+          const before = { no: [], 'a deleted': [second, 'EXPIRE k 7', 'DEL k'], 'an existing': [second] }[history];
+          const story = { before, delayed: ['DEL k', first], meanwhile: [second] };
+          await overtake({ ...story, overtaking: ['EXPIRE k 100'], after: { 'TTL k': 100 } });
+        }
+  });
+
+longTest('every command that sets or removes a TTL may overtake a creation', async () => {
+  for (const second of STRINGS) {
+    const story = { delayed: ['SET k 1 EX 50'], meanwhile: [second] };
+    for (const line of ['GETEX k EX 100', 'PEXPIRE k 100000 GT'])
+      await overtake({ ...story, overtaking: [line], after: { 'TTL k': 100 } });
+    for (const line of ['GETEX k PERSIST', 'PERSIST k'])
+      await overtake({ ...story, overtaking: [line], after: { 'TTL k': -1 } });
+  }
+  const story = { delayed: ['SADD k a', 'EXPIRE k 50'], meanwhile: ['SADD k b'] };
+  await overtake({ ...story, overtaking: ['EXPIRE k 20', 'EXPIRE k 10'], after: { 'TTL k': 10 } });
+  await overtake({ ...story, overtaking: ['PERSIST k'], after: { 'TTL k': -1 } });
+});
+
+test('a client can overrule a TTL that has overtaken a creation, and the delayed value still expires', async () => {
+  for (const [first, second] of [
+    ['SET k 1', 'SETNX k 1'],
+    ['SET k 1', 'INCR k'],
+    ['INCR k', 'INCR k'],
+    ['APPEND k a', 'APPEND k b'],
+    ['RPUSH k a', 'RPUSH k b'],
+  ]) {
+    const story = { delayed: [first], overtaking: ['EXPIRE k 100'] };
+    await overtake({ ...story, meanwhile: [second, 'EXPIRE k 10'], atOnce: { 'TTL k': 10 }, after: { 'TTL k': 10 } });
+    await overtake({ ...story, meanwhile: [second, 'PERSIST k'], atOnce: { 'TTL k': -1 }, after: { 'TTL k': -1 } });
+    await overtake({ ...story, meanwhile: [second, 'DEL k'], atOnce: { 'TTL k': -2 }, after: { 'TTL k': 100 } });
+    await overtake({ ...story, meanwhile: [second, 'DEL k', second], atOnce: { 'TTL k': -1 }, after: {} });
+  }
+  const story = { delayed: ['SET k 1'], overtaking: ['EXPIRE k 100'] };
+  await overtake({ ...story, meanwhile: ['SET k 2'], atOnce: { 'TTL k': -1 }, after: { 'TTL k': -1 } });
+});
+
+scaledTest('a new key does not get a TTL that has survived the deletion of the old key', async () => {
+  for (const creations of CREATIONS)
+    for (const first of creations)
+      for (const second of cases([first], creations)) {
+        const [a, b] = await twoSides();
+        a.run(first);
+        exchange(a, b);
+        for (const line of ['EXPIRE k 50', 'EXPIRE k 100']) a.run(line);
+        b.run('DEL k');
+        exchange(a, b);
+        b.run(second);
+        exchange(a, b);
+        assert.equal(a.run('TTL k'), -1, `${first}, then ${second}`);
+      }
+});
+
+test('a new key does not get the TTL of a key whose deletion has overtaken its creation too', async () => {
+  for (const [first, removal] of [
+    ['RPUSH k a', 'LPOP k'],
+    ['SADD k a', 'DEL k'],
+    ['HSET k f 1', 'HDEL k f'],
+    ['INCR k', 'DEL k'],
+    ['SETNX k 1', 'GETDEL k'],
+  ]) {
+    const story = { delayed: [first], overtaking: ['EXPIRE k 100', removal], meanwhile: [first] };
+    await overtake({ ...story, atOnce: { 'TTL k': -1 }, after: { 'TTL k': -1 } });
+  }
+});
+
+longTest('a new key does not get a TTL that has overtaken a creation and has passed', async () => {
+  for (const [first] of CREATIONS)
+    await overtake({
+      delayed: [first],
+      overtaking: ['PEXPIRE k 2'],
+      meanwhile: [first],
+      atOnce: { 'TTL k': -1 },
+      after: { 'TTL k': -1 },
+    });
+});
+
+test('an increment keeps the TTL that has overtaken the creation of its field', async () => {
+  for (const second of ['HINCRBY k f 1', 'HINCRBYFLOAT k f 1', 'HSETEX k KEEPTTL FIELDS 1 f 2'])
+    await overtake({
+      delayed: ['HSET k f 1'],
+      overtaking: ['HEXPIRE k 100 FIELDS 1 f'],
+      meanwhile: [second],
+      after: { 'HTTL k FIELDS 1 f': [100], 'HGET k f': '2' },
+    });
+  const [a, b] = await twoSides();
+  for (const line of ['HSET k g 1', 'HSET k f 1', 'HEXPIRE k 100 FIELDS 1 f']) a.run(line);
+  b.receive(a.made[0]);
+  b.run('HSET k h 1');
+  b.receive(a.made[2]);
+  b.run('HINCRBY k f 1');
+  exchange(a, b);
+  assert.deepEqual([a.run('HGET k f'), a.run('HTTL k FIELDS 1 f')], ['2', [100]]);
+});
+
+test('a new hash field does not get a TTL that has survived the deletion of the old field', async () => {
+  for (const deletion of ['HDEL k f', 'DEL k'])
+    await race({
+      before: ['HSET k f 1 g 1'],
+      one: ['HEXPIRE k 100 FIELDS 1 f'],
+      other: [deletion],
+      after: { 'HINCRBY k f 1': 1, 'HTTL k FIELDS 1 f': [-1] },
+    });
+});
