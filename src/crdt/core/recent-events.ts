@@ -89,8 +89,7 @@ export class RecentEvents {
 
   /**
    * Replaces the actor's rolled-back events with empty events, so that the buffer still matches the key's context.
-   * @param drops True if the events' dots have left the context too. The events are then deleted, and one empty event
-   *   covers any timestamps between the preceding event and the first deleted event.
+   * @param drops True if the events' dots have left the context too. The events are then deleted.
    */
   erase(actor: number, timestamps: Set<number>, drops: boolean): void {
     const cursor = new EventCursor();
@@ -102,9 +101,9 @@ export class RecentEvents {
         const { actor: by, to, from } = cursor.open(buf, start, end);
         w.pos = start;
         if (by !== actor || !timestamps.delete(to)) kept.push(Buffer.from(buf.subarray(start, end)));
-        else if (!drops || (timestamps.size === 0 && from < to - 1)) {
+        else if (!drops) {
           const empty = new ByteWriter(end - start);
-          beginEvent(empty, actor, drops ? to - 1 : to, from);
+          beginEvent(empty, actor, to, from);
           kept.push(empty.toBuffer());
         }
       }

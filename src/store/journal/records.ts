@@ -117,6 +117,18 @@ function putTimestamps(w: ByteWriter, actor: number, to: number, from: number, s
   w.u53(start);
 }
 
+/** Removes the records of writes to keys from `offset` on. Other records, such as a flush or a swap, stay. */
+export function dropWrites(w: ByteWriter, offset: number): void {
+  const { buf, pos: end } = w;
+  w.pos = offset;
+  for (let at = offset; at < end; ) {
+    const next = at + 4 + buf.readUInt32LE(at);
+    const kind = buf[at + 4] & ~WIDE_DATABASES;
+    if (kind !== KEY_EVENT && kind !== OVERWRITE && kind !== STEP) w.pos += buf.copy(buf, w.pos, at, next);
+    at = next;
+  }
+}
+
 export function finishRecord(w: ByteWriter, at: number): void {
   const length = w.pos - at - 4;
   w.buf[at] = length;

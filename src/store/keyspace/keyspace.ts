@@ -126,7 +126,7 @@ export class Keyspace {
    */
   readonly undoCounts = new Uint16Array(SLOTS);
   /** The undo records of commands that may still have to be rolled back. */
-  readonly undoLog = new UndoLog();
+  readonly undoLog: UndoLog = new UndoLog(this);
   /** True while `CLIENT PAUSE` is in effect, during which expired keys must not be removed. */
   keepsExpired = false;
   /** The rules for when this node may remove expired or evicted keys. It removes none until `Store.start` sets them. */

@@ -87,12 +87,12 @@ export class PartialKeys {
 
   /**
    * Returns true if an expired partial key can be removed without loading its remaining leaves. The removed items must
-   * be known if the node has peers, if the key has writes that may be undone, or if a keyspace notification must name
-   * the expired fields.
+   * be known if the node has peers, if the removal or an earlier write may be undone, or if a keyspace notification
+   * must name the expired fields.
    */
   mayExpireUnread(o: StoredKey): boolean {
     if (this.keys.listener.wantsFields && o.state!.mayHaveFieldDeadlines) return false;
-    return this.keys.isSoleMember && o.changes === null;
+    return this.keys.isSoleMember && o.changes === null && !this.keys.undoLog.isRecording;
   }
 
   /**

@@ -70,8 +70,8 @@ export class PackedUndo {
   }
 
   /** Adds an undo record for a write to a packed key, as `UndoLog.noteEvent` does for an object. */
-  noteEvent(address: RecordAddress, to: number): UndoRecord {
-    return this.undoLog.noteEvent(this.proxyOf(address) ?? this.newProxy(address), to);
+  noteEvent(address: RecordAddress, from: number, to: number): UndoRecord {
+    return this.undoLog.noteEvent(this.proxyOf(address) ?? this.newProxy(address), from, to);
   }
 
   /** Returns the proxy that holds a packed key's undo records, or null if the key has none. */

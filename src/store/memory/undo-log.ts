@@ -4,9 +4,9 @@
  *
  * Each write to a key is an *event*, which adds and removes CRDT *entries*. An undo record holds the timestamp of the
  * added entries, and the removed entries themselves. So its size depends on what the write replaced, not on the size of
- * the key. Replicas may already have the write, so an undo is a new, compensating event, and the entries that it
- * restores get a new timestamp. The undo records of a key form a linked list, because changes may be undone in any
- * order and each undo must take the other changes into account.
+ * the key. If replicas already have the write, the undo is a new, compensating event, and the entries that it restores
+ * get a new timestamp. The undo records of a key form a linked list, because changes may be undone in any order and
+ * each undo must take the other changes into account.
  *
  * This file only keeps the records. `store/write/undo` builds the compensating events. `store/write/erase` rolls back
  * writes that no replica has, and needs no such events.
@@ -19,6 +19,9 @@ import type { EntryRef } from '../../crdt/core/event.ts';
 import { INCREMENT, REGISTER } from '../../crdt/core/kinds.ts';
 import { runField } from '../../crdt/state/counter.ts';
 import type { DisplacedEntries } from '../../crdt/state/displaced.ts';
+import type { KeyState } from '../../crdt/state/state.ts';
+import type { Journal } from '../journal/journal.ts';
+import type { Outbox } from '../journal/outbox.ts';
 import { arenaFor } from './undo-arena.ts';
 
 const NOTHING: readonly never[] = [];
@@ -89,6 +92,8 @@ export class UndoRecord {
   o: ChangedKey;
   /** The timestamp of the write, which is also the timestamp of the entries that the write added. */
   readonly to: number;
+  /** The write has added this node's timestamps in the interval (from, to] to the key's context. */
+  readonly from: number;
   private writtenFields: readonly string[] = NOTHING;
   /** Further items that the write added in bulk. The `fields` getter lists their fields on first use. */
   bulk: BulkItems | undefined = undefined;
@@ -104,6 +109,11 @@ export class UndoRecord {
    * write. Null if there is no such part.
    */
   unseen: Context | null = null;
+  /**
+   * The key's context and remembered removals before the write. Null if the write has changed nothing of these, apart
+   * from adding its own interval.
+   */
+  before: Pick<KeyState, 'context' | 'rememberedRemovals'> | null = null;
   /** For an increment, the amount added. */
   incrementBy: number | string = 0;
   /** For an increment, the first timestamp of its run (a series of increments by one actor). Otherwise 0. */
@@ -142,8 +152,9 @@ export class UndoRecord {
   /** The previous change made by the same command. A command's undo records are linked from newest to oldest. */
   next: UndoRecord | null = null;
 
-  constructor(o: ChangedKey, to: number) {
+  constructor(o: ChangedKey, from: number, to: number) {
     this.o = o;
+    this.from = from;
     this.to = to;
   }
 
@@ -278,6 +289,24 @@ function isIncrement(e: Entry): boolean {
   return e.field.charAt(0) === INCREMENT;
 }
 
+/** The parts of the keyspace to which a command's writes add something, beside the keys themselves. */
+interface Outputs {
+  readonly journal: Journal;
+  readonly outbox: Outbox | null;
+  readonly stats: { readonly expired: number; readonly expiredFields: number };
+}
+
+/** How far the journal, the outbox and the counts of expiries had got when the recording of a command began. */
+export interface Savepoint {
+  /** The number of the journal's last sealed batch, and the length of the open batch in bytes. */
+  readonly sealed: number;
+  readonly offset: number;
+  /** The number of records in the outbox. */
+  readonly unsent: number;
+  readonly expired: number;
+  readonly expiredFields: number;
+}
+
 export class UndoLog {
   /** True if the current command may have to be undone, so that its changes must be recorded. */
   isRecording = false;
@@ -285,8 +314,24 @@ export class UndoLog {
   onFree: (o: ChangedKey) => void = () => {};
   /** The undo record of the current command's latest change. */
   latest: UndoRecord | null = null;
+  /** The point to which the current command returns if it fails. Null until the first command is recorded. */
+  savepoint: Savepoint | null = null;
+  private readonly outputs: Outputs;
+
+  constructor(outputs: Outputs) {
+    this.outputs = outputs;
+  }
 
   begin(): void {
+    const { journal, outbox, stats } = this.outputs;
+    const { expired, expiredFields } = stats;
+    this.savepoint = {
+      sealed: journal.sealed,
+      offset: journal.w.pos,
+      unsent: outbox?.count ?? 0,
+      expired,
+      expiredFields,
+    };
     this.isRecording = true;
   }
 
@@ -307,7 +352,8 @@ export class UndoLog {
    * Resumes recording a command after `endCommand`. The records in `earlier`, which `endCommand` returned, are linked
    * behind any records that were added since.
    */
-  resume(earlier: UndoRecord | null): void {
+  resume(earlier: UndoRecord | null, savepoint: Savepoint | null): void {
+    this.savepoint = savepoint;
     this.isRecording = true;
     let oldest = this.latest;
     while (oldest?.next) oldest = oldest.next;
@@ -315,9 +361,9 @@ export class UndoLog {
     else oldest.next = earlier;
   }
 
-  /** Adds an undo record for the current command's write to key `o` with timestamp `to`, and returns the record. */
-  noteEvent(o: ChangedKey, to: number): UndoRecord {
-    const c = new UndoRecord(o, to);
+  /** Adds an undo record for the current command's event (from, to] on key `o`, and returns the record. */
+  noteEvent(o: ChangedKey, from: number, to: number): UndoRecord {
+    const c = new UndoRecord(o, from, to);
     c.next = this.latest;
     this.latest = c;
     c.earlier = o.changes;

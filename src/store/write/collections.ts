@@ -193,8 +193,6 @@ export function expireFields(keys: WritableKeyspace, db: Database, o: StoredKey,
 
 /**
  * Undoes an increment of a collection's item by subtracting it, since other writes may have added to the same number.
- * @param isLatest True if no write has followed. The exact previous value is then restored, which avoids the rounding
- *   error of a floating-point subtraction.
  * @returns False if nothing was subtracted. The caller then removes the entry that the event added, if it still exists.
  */
 export function undoItemIncrement(
@@ -203,7 +201,6 @@ export function undoItemIncrement(
   o: StoredKey,
   change: UndoRecord,
   { field, by, isNew }: ItemIncrement,
-  isLatest: boolean,
 ): boolean {
   const me = keys.actor;
   const head = o.state?.get(field) ?? null;
@@ -211,7 +208,7 @@ export function undoItemIncrement(
   const writer = writerOf(keys, keys.clock.next(), o.state!.context);
   const step = ownStep(head, writer);
   const isOwn = o.state!.siblings(field).some((e) => change.hasAdded(e, me));
-  if (isOwn && (isNew || (isLatest && step !== null && !change.earlier?.undone))) return false;
+  if (isOwn && isNew) return false;
   // The subtraction replaces an entry, so the undo record of the write that added that entry must learn the new dot. If
   // that write is `change` itself, the earlier writes to the field must learn it instead.
   const owners: UndoRecord[] = [];
@@ -225,13 +222,12 @@ export function undoItemIncrement(
     }
   const difference = withoutIncrement(shownOf(head), by);
   const { delta } = difference;
-  const before = isLatest ? change.displaced.filter((e) => e.field === field) : [];
   const { hlc } = writer;
   if (step !== null) {
     const opposite = stepOf({ ...difference, field }, head, delta, writer, false);
     keys.writer.commit(db, o, { removes: [refOf(step)], adds: [opposite.step] }, hlc);
   } else {
-    const { data, num } = before.length === 1 ? before[0] : difference;
+    const { data, num } = difference;
     const aux = auxOfIncrement(field, head, delta, { actor: me, hlc, since: keys.chainStart });
     keys.writer.commit(db, o, { removes: o.state!.siblings(field).map(refOf), adds: [{ field, data, num, aux }] }, hlc);
   }

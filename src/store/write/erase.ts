@@ -5,14 +5,14 @@
  * coordinator is replacing the original at that moment, the restored entry would survive that write or hide it. Here
  * the original itself returns, so other nodes' writes to it keep their effect.
  *
- * There are three modes, which differ in what happens to the dots of the rolled-back writes:
+ * There are three ways, which differ in what happens to the dots of the rolled-back writes:
  * - `erase` is for writes that no other node has accepted. Their dots stay in the context, as writes without effect.
  * - `drop` is for writes that another node may have. Their dots leave the context, as if a crash had lost them, so that
  *   the writes can still be merged in from such a node.
- * - `vanish` is for writes that never left this node. Their dots leave the context, and later writes continue as if
- *   these had never happened.
+ * - `rewind` is for the writes of a command that is still running, which neither another node nor the disk has got. The
+ *   key gets exactly its former state, and later writes continue as if these had never happened.
  *
- * In every mode, the entries that the writes added are gone, and the rollback itself adds no dot to the context.
+ * In every way, the entries that the writes added are gone, and the rollback itself adds no dot to the context.
  */
 import { assert } from '../../base/assert.ts';
 import { Context } from '../../causality/context.ts';
@@ -29,8 +29,8 @@ import type { StoredKey } from '../memory/stored-key.ts';
 import type { UndoRecord } from '../memory/undo-log.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
-/** What happens to the dots of rolled-back writes. The header of this file describes the three modes. */
-type RollbackMode = 'erase' | 'drop' | 'vanish';
+/** What happens to the dots of rolled-back writes. The header of this file describes both modes. */
+type RollbackMode = 'erase' | 'drop';
 
 /** The value of `UndoRecord.run` for a write that is not an increment of a string counter. */
 const NO_RUN = 0;
@@ -67,7 +67,7 @@ export function erase(keys: WritableKeyspace, writes: readonly UndoRecord[], mod
 
   const contextBefore = state.context;
   const contextHashBefore = contextBefore.hash();
-  const dropsDots = mode !== 'erase';
+  const dropsDots = mode === 'drop';
   const timestamps = changes.map((change) => change.to);
   restoreEntries(state, changes, keys.actor, db.floor);
   state.forgetEvents(keys.actor, timestamps, dropsDots);
@@ -85,7 +85,7 @@ export function erase(keys: WritableKeyspace, writes: readonly UndoRecord[], mod
     assert(state.context.hash() === contextHashBefore, 'erasing a write leaves the context of its key unchanged');
   }
   // As after a restart, later writes must not claim to follow the dropped ones, and counters start new sums.
-  if (mode === 'drop') keys.chainStart = keys.clock.current();
+  if (dropsDots) keys.chainStart = keys.clock.current();
 
   if (state.bytes >= LARGE_BYTES && listsEveryRemovedEntry(keys, changes, dropsDots)) {
     recordErasure(keys.journal.w, db.index, key, describeErasure(state, contextBefore, changes, keys.actor));
@@ -97,6 +97,29 @@ export function erase(keys: WritableKeyspace, writes: readonly UndoRecord[], mod
   refreshView(storedKey, keys.scope.now);
   keys.afterChange(db, storedKey);
   return true;
+}
+
+/**
+ * Gives a key the state that it had before the running command's writes. Nothing is journaled, so the caller must take
+ * the records of these writes out of the journal and the outbox.
+ * @param writes The undo records of the writes, the latest first. The leaves that they have used must be in memory.
+ */
+export function rewind(keys: WritableKeyspace, writes: readonly UndoRecord[]): void {
+  const { key, slot } = writes[0].o;
+  const db = keys.databases[writes[0].o.db];
+  const changes = writes.filter((change) => change.to > db.floor);
+  if (changes.length === 0) return;
+  const storedKey = keys.ensureObject(db, key, slot);
+  const state = expandToState(storedKey);
+  const isRestored = restoreEntries(state, changes, keys.actor, db.floor);
+  assert(isRestored, 'no other write has come between the writes of a running command');
+  const timestamps = changes.map((change) => change.to);
+  state.forgetEvents(keys.actor, timestamps, true);
+  const { context, rememberedRemovals } = changes.findLast((change) => change.before !== null)?.before ?? state;
+  state.context = context.without(dotsSince(changes, keys.actor));
+  state.rememberedRemovals = rememberedRemovals;
+  refreshView(storedKey, keys.scope.now);
+  keys.afterChange(db, storedKey);
 }
 
 /**
@@ -189,11 +212,16 @@ function stepBefore(step: Entry, { previousStep, incrementBy }: UndoRecord): Ent
  * this node counted as seen only because one of the writes replaced them.
  */
 function contextWithout(context: Context, changes: readonly UndoRecord[], actor: number): Context {
-  let remaining = context.without(Context.of(actor, earliestTimestamp(changes) - 1, Number.MAX_SAFE_INTEGER));
+  let remaining = context.without(dotsSince(changes, actor));
   for (const { unseen } of changes) {
     if (unseen !== null) remaining = remaining.without(unseen);
   }
   return remaining;
+}
+
+/** Returns the actor's dots from the interval of the earliest of the writes onwards. */
+function dotsSince(changes: readonly UndoRecord[], actor: number): Context {
+  return Context.of(actor, changes[changes.length - 1].from, Number.MAX_SAFE_INTEGER);
 }
 
 function earliestTimestamp(changes: readonly UndoRecord[]): number {

@@ -149,11 +149,15 @@ export class EventWriter {
         keys.undoLog.dropDisplaced(o, keys.actor, (e) => covers.has(e.actor, e.hlc));
       return s.apply(event, keys.outbox !== null);
     }
-    const change = keys.undoLog.noteEvent(o, event.to);
+    const change = keys.undoLog.noteEvent(o, event.from, event.to);
     change.fields = event.adds.map((addition) => addition.field);
     change.bulk = event.bulk;
     change.covers = covers;
-    if (covers !== null && !s.context.covers(covers)) change.unseen = covers.without(s.context);
+    if (covers !== null) {
+      const rememberedRemovals = s.rememberedRemovals && new Map(s.rememberedRemovals);
+      change.before = { context: s.context.clone(), rememberedRemovals };
+      if (!s.context.covers(covers)) change.unseen = covers.without(s.context);
+    }
     change.replacedAll = covers?.covers(s.context) ?? false;
     const displaced = new DisplacedEntries();
     change.displaced = s.displaced = displaced;
@@ -220,12 +224,13 @@ export class EventWriter {
     if (o.hasOneInterval && keys.canFollow(o.actor, o.to) && (keys.isSoleMember || (o.flags & COUNTER) === 0)) {
       const displaced = content ?? keys.strings.displacedBy(o);
       if (keys.outbox !== null) this.noteBasis(o.slot, o.contextHash(), o);
-      o.to = this.recordRemoval(db, o.key, o.from, o.to);
+      const from = o.to;
+      o.to = this.recordRemoval(db, o.key, o.from, from);
       o.type = NONE;
       o.value = null;
       o.deadline = 0;
       o.flags &= ~COUNTER;
-      keys.strings.noteOverwrite(o, displaced, []);
+      if (displaced !== null) keys.strings.noteOverwrite(o, from, o.to, displaced, []);
       keys.afterChange(db, o);
       return;
     }
@@ -281,21 +286,17 @@ export class EventWriter {
   }
 
   /**
-   * Removes an expired key. Normally the removal is final, even if the command that found the key is undone. It is
-   * recorded in the undo log in two cases: if an earlier write to the key may still be undone, since that write may
-   * have set the deadline; and in a key group, where the replicated log decides what is committed.
+   * Removes an expired key. If a command has found the key and is undone, the removal is undone with it, because the
+   * command's keyspace notifications are never sent. The key then expires again.
    * @param leaves The entries to leave in the tombstone in place of the key's deadline.
    */
   expire(db: Database, o: StoredKey, leaves: Addition[] | null = null): void {
     const { keys } = this;
-    const { isRecording } = keys.undoLog;
-    if (o.changes === null && !keys.isLogged(o.slot)) keys.undoLog.isRecording = false;
     const tell = this.reportOfExpiry(db, o);
     keys.scope.isExpiring = true;
     if (leaves === null) this.remove(db, o);
     else this.overwrite(db, o, leaves);
     keys.scope.isExpiring = false;
-    keys.undoLog.isRecording = isRecording;
     keys.expiredToCheckpoint.push(o);
     tell();
   }

@@ -264,7 +264,7 @@ for (const [type, own] of Object.entries({ hash, set, zset, list, string }))
         const { keys } = one.store;
         for (const [commands, counts] of scripts) {
           keys.undoLog.begin();
-          const replies = commands.map((command) => one.run(command));
+          const replies = commands.map((command) => one.reply(command));
           if (counts) {
             keys.undoLog.forget(keys.undoLog.endCommand());
             assert.deepEqual(
@@ -272,6 +272,7 @@ for (const [type, own] of Object.entries({ hash, set, zset, list, string }))
               commands.map((command) => plain.run(command)),
             );
           } else keys.undo.undoFailedCommand();
+          one.collect();
           one.store.keyCache.pack();
           assert.deepEqual(seenOf(one), seenOf(plain));
           for (const m of one.made.splice(0)) replayed.receive(m);

@@ -181,7 +181,7 @@ export class InPlaceEdits {
     this.writeJournalRecord(isNew, from, seen);
     editor.storeValue(from, seen);
     if (keys.undoLog.isRecording) {
-      const change = keys.packedUndo.noteEvent(keys.scope.lastRecord, to);
+      const change = keys.packedUndo.noteEvent(keys.scope.lastRecord, from, to);
       this.fillUndoRecord(change, isNew);
       if (isNew) change.covers = seen;
     } else if (keys.packedUndo.proxyOf(keys.scope.lastRecord)?.changes) keys.writer.lastUnrecordedTimestamp = to;
@@ -200,7 +200,7 @@ export class InPlaceEdits {
     const event = this.writeJournalRecord(false, from, null);
     editor.storeInObject(from);
     if (keys.outbox !== null) state.rememberEvent(journal.w.buf, event, journal.w.pos);
-    if (undoLog.isRecording) this.fillUndoRecord(undoLog.noteEvent(o, to), false);
+    if (undoLog.isRecording) this.fillUndoRecord(undoLog.noteEvent(o, from, to), false);
     else if (o.changes !== null) writer.lastUnrecordedTimestamp = to;
     keys.afterChange(editor.db, o);
   }

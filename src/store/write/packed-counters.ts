@@ -20,6 +20,7 @@ import { beginKeyRecord, type CompactRecord, finishRecord, KEY_EVENT } from '../
 import type { Database } from '../keyspace/database.ts';
 import {
   ENCODING_AT,
+  isActorAt,
   LatestInterval,
   MAX_CONTEXT_BYTES,
   MAX_STRING_INTERVALS,
@@ -101,7 +102,9 @@ export class PackedCounters {
       // The latest increment determines the value that a counter shows. If an existing increment is ahead of this
       // node's clock, the new one would not be the latest, so the general path must compute the value.
       if (hlc > keys.clock.current()) return false;
-      if (run >= 0 || !entries.isOf(i, keys.actor)) continue;
+      // The field of a step names the run's actor, after the field's length and kind.
+      if (run >= 0 || !entries.isOf(i, keys.actor) || !isActorAt(entries.buf, entries.starts[i] + 2, keys.actor))
+        continue;
       const isRecent = keys.runsSince === 0 || runStartAt(entries.buf, entries.starts[i]) > keys.runsSince;
       if (isRecent && keys.canFollow(keys.actor, hlc) && entries.recordOf(i) < 0) run = i;
     }
@@ -132,11 +135,11 @@ export class PackedCounters {
     const before = undoLog.isRecording && run >= 0 ? entries.entry(run) : 0;
     const changes = keys.packedUndo.proxyOf(address)?.changes ?? null;
     if (changes !== null) keys.writer.lastUnrecordedTimestamp = to;
-    this.record(db, address, to);
+    const from = this.record(db, address, to);
     const written = this.store(db, address, packed.deadline(address), RAW | TEXT);
     keys.scope.lastRecord = written;
     if (undoLog.isRecording) {
-      const change = keys.packedUndo.noteEvent(written, to);
+      const change = keys.packedUndo.noteEvent(written, from, to);
       change.incrementBy = delta;
       change.run = runStartAt(added.buf, 0);
       change.previousStep = before;
@@ -162,20 +165,23 @@ export class PackedCounters {
     entries.writeValueName(this.note);
     this.finishAdded(keys.actor, to, deadline);
     if (displaced === null && keys.packedUndo.proxyOf(address)?.changes) keys.writer.lastUnrecordedTimestamp = to;
-    this.record(db, address, to);
+    const from = this.record(db, address, to);
     this.keepValue(address);
     const written = this.store(db, address, deadline, 0);
     keys.scope.lastRecord = written;
     if (displaced !== null) {
-      const change = keys.packedUndo.noteEvent(written, to);
+      const change = keys.packedUndo.noteEvent(written, from, to);
       change.fields = DEADLINE_ONLY;
       change.displaced = displaced;
     }
     return true;
   }
 
-  /** Journals this node's event and queues it for replication. Then encodes the key's new state into `next`. */
-  private record(db: Database, address: RecordAddress, to: number): void {
+  /**
+   * Journals this node's event and queues it for replication. Then encodes the key's new state into `next`. Returns the
+   * event's `from`.
+   */
+  private record(db: Database, address: RecordAddress, to: number): number {
     const { keys, entries, added, isRemoved } = this;
     const { packed, journal } = keys;
     if (keys.outbox !== null) {
@@ -205,6 +211,7 @@ export class PackedCounters {
     w.copy(added.buf, dot + DOT_BYTES, added.pos);
     finishRecord(w, at);
     this.writeNext(from, to);
+    return from;
   }
 
   // ------------------------------------------------------------------ other nodes and the journal

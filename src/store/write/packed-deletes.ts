@@ -45,7 +45,7 @@ export class PackedDeletes {
     const o = keys.residents.replaceByEmptyObject(db, address);
     recordEvent(journal.w, db.index, o.key, { actor, from, to, covers, coversGone: [], removes: [], adds: [] });
     if (displaced !== null) {
-      const change = undoLog.noteEvent(o, to);
+      const change = undoLog.noteEvent(o, from, to);
       change.replacedAll = true;
       change.covers = covers.clone();
       change.displaced = displaced;

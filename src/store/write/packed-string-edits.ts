@@ -108,7 +108,7 @@ export class PackedStringEdits {
     const written = this.store(db, buf, keyStart, keyEnd, slot, address, from, to);
     keys.scope.lastRecord = written;
     keys.afterRecordChange(written, (packed.flags(written) & ~TEXT) | RAW);
-    if (undoLog.isRecording) keys.packedUndo.noteEvent(written, to).fields = additions.map(({ field }) => field);
+    if (undoLog.isRecording) keys.packedUndo.noteEvent(written, from, to).fields = additions.map(({ field }) => field);
     else if (keys.packedUndo.proxyOf(written)?.changes) keys.writer.lastUnrecordedTimestamp = to;
     return true;
   }

@@ -66,7 +66,8 @@ export class SharedStrings {
     const keyStart = packed.keyStart(address);
     const contextAt = packed.valueEnd(address);
     const at = beginKeyRecord(w, KEY_EVENT, db.index, memory, keyStart, keyStart + packed.keyLength(address));
-    const event = beginEvent(w, keys.actor, to, this.interval.to);
+    const from = this.interval.to;
+    const event = beginEvent(w, keys.actor, to, from);
     putCovers(w, event, memory, contextAt + ENCODING_AT, contextAt + packedContextBytes(memory, contextAt));
     beginAdditions(w, event, 1);
     w.str(REGISTER);
@@ -78,7 +79,7 @@ export class SharedStrings {
     keys.scope.lastRecord = written;
     if (displaced === null) keys.packedUndo.forgetOverwritten(written);
     else {
-      const change = keys.packedUndo.noteEvent(written, to);
+      const change = keys.packedUndo.noteEvent(written, from, to);
       change.replacedAll = true;
       change.fields = REGISTER_ONLY;
       change.displaced = displaced;

@@ -30,7 +30,7 @@ import { COLLECTION, HAS_CONTEXT, HAS_ENTRIES, isPackable } from '../memory/pack
 import { expandToState, setUnknown } from '../memory/simple-forms.ts';
 import { NEEDS_OBJECT, NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
 import { COUNTER, RAW, type StoredKey, TEXT } from '../memory/stored-key.ts';
-import { type LazyEntries, REGISTER_ONLY } from '../memory/undo-log.ts';
+import { type LazyEntries, REGISTER_ONLY, type UndoRecord } from '../memory/undo-log.ts';
 import { deadlineOf } from './collections.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
@@ -120,7 +120,7 @@ export class StringWriter {
     keys.scope.lastRecord = address;
     keys.afterRecordChange(address, packed.flags(address) & ~(RAW | TEXT | COUNTER));
     if (undoLog.isRecording) {
-      const change = keys.packedUndo.noteEvent(address, to);
+      const change = keys.packedUndo.noteEvent(address, from, to);
       change.replacedAll = true;
       change.fields = REGISTER_ONLY;
       change.displaced = displaced;
@@ -208,7 +208,7 @@ export class StringWriter {
     address = this.putCounter(db, address, buf, keyStart, keyEnd, slot, me, start, to, result);
     keys.scope.lastRecord = address;
     if (keys.undoLog.isRecording) {
-      const change = keys.packedUndo.noteEvent(address, to);
+      const change = keys.packedUndo.noteEvent(address, from, to);
       change.incrementBy = delta;
       change.run = start;
       change.previousStep = start === to ? 0 : from;
@@ -334,13 +334,16 @@ export class StringWriter {
             removes: [],
             adds: [{ field: REGISTER, data: value, num: deadline, aux: '' }],
           });
-          if (keys.isSoleMember) o.olderContext = null;
+        }
+        const change = displaced === null ? null : this.noteOverwrite(o, from, to, displaced, REGISTER_ONLY);
+        if (keys.isSoleMember && o.olderContext !== null) {
+          if (change !== null) change.before = { context: o.context(), rememberedRemovals: null };
+          o.olderContext = null;
         }
         o.to = to;
         o.type = STRING;
         o.value = value;
         o.deadline = deadline;
-        this.noteOverwrite(o, displaced, REGISTER_ONLY);
         keys.afterChange(db, o);
         return o;
       }
@@ -391,12 +394,18 @@ export class StringWriter {
     return null;
   }
 
-  noteOverwrite(o: StoredKey, displaced: Entry[] | LazyEntries | null, fields: readonly string[]): void {
-    if (displaced === null) return;
-    const change = this.keys.undoLog.noteEvent(o, o.to);
+  noteOverwrite(
+    o: StoredKey,
+    from: number,
+    to: number,
+    displaced: Entry[] | LazyEntries,
+    fields: readonly string[],
+  ): UndoRecord {
+    const change = this.keys.undoLog.noteEvent(o, from, to);
     change.replacedAll = true;
     change.fields = fields;
     change.displaced = displaced;
+    return change;
   }
 
   /**
@@ -408,8 +417,11 @@ export class StringWriter {
     // A single node discards a deleted key's context now, as its next checkpoint would. With the old context the new
     // counter would need a full `KeyState` and could not use compact records.
     const isTombstone = o?.type === NONE && o.hasOneInterval && o.changes === null;
-    if (isTombstone && keys.isSoleMember && keys.outbox === null && o.actor === keys.actor) setUnknown(o);
+    const discards = isTombstone && keys.isSoleMember && keys.outbox === null && o.actor === keys.actor;
+    const context = discards && keys.undoLog.isRecording ? o.context() : null;
+    if (discards) setUnknown(o);
     this.incrementBy(db, o, key, slot, String(result - value), String(result));
+    if (context !== null) keys.undoLog.latest!.before = { context, rememberedRemovals: null };
   }
 
   /**
@@ -445,7 +457,7 @@ export class StringWriter {
     keys.writer.commit(db, o, { removes, adds: [step], isStep: isOnlyRun && step.data === '' && aux === '' }, to);
     undoLog.isRecording = isRecording;
     if (isRecording) {
-      const change = undoLog.noteEvent(o, to);
+      const change = undoLog.noteEvent(o, keys.scope.lastInterval.from, to);
       change.incrementBy = delta;
       change.run = runStart(field);
       change.previousStep = run ?? 0;
@@ -463,7 +475,9 @@ export class StringWriter {
 
   canContinueRun(s: KeyState, run: Entry): boolean {
     const { keys } = this;
-    if (runStart(run.field) <= keys.runsSince) return false;
+    const start = runStart(run.field);
+    // An undo restores another actor's step under a dot of this node, but the run still belongs to that actor.
+    if (start <= keys.runsSince || run.field !== runField(keys.actor, start)) return false;
     return keys.canFollow(run.actor, run.hlc) && s.get(RECORD + run.field.slice(1)) === null;
   }
 

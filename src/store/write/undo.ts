@@ -1,9 +1,11 @@
 /**
- * Undoes this node's writes with compensating events: new writes that remove what the original added and restore what
- * it removed. This is needed when replicas reject a write, or when a command handler fails halfway. A compensating
- * event replicates like any other write, so replicas that have accepted the original converge too.
+ * Undoes this node's writes, with the undo records of `store/memory/undo-log.ts`.
  *
- * The undo records come from `store/memory/undo-log.ts`. `erase.ts` rolls writes back without a new event.
+ * A command that fails halfway or must run again is undone while its writes are still in this node's memory alone. Its
+ * keys get their former states (`erase.ts`), and its records leave the journal, so no replica and no disk ever sees it.
+ *
+ * A write that some replicas have accepted is undone by compensating events: new writes that remove what the original
+ * added and restore what it removed. They replicate like any other write, so those replicas converge too.
  */
 
 import { assert } from '../../base/assert.ts';
@@ -15,9 +17,9 @@ import type { Addition, EntryRef } from '../../crdt/core/event.ts';
 import {
   DEADLINE,
   FOUND,
+  HASH,
   INCREMENT,
   isItem,
-  isModuleType,
   NONE,
   RECORD,
   REGISTER,
@@ -27,11 +29,14 @@ import { isInJoinable, PREFIX_BYTES, ROOT } from '../../crdt/documents/layout.ts
 import { isVoid } from '../../crdt/flush-floor.ts';
 import { runField, sumPayload, sumText } from '../../crdt/state/counter.ts';
 import { registerName } from '../../crdt/state/key-deadline.ts';
+import { copyEntry } from '../../crdt/state/state.ts';
+import { viewOf } from '../../crdt/view.ts';
+import { dropWrites } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import type { StoredKey } from '../memory/stored-key.ts';
-import { type ChangedKey, type MakerOf, makerLookupOf, type UndoRecord } from '../memory/undo-log.ts';
-import { undoItemIncrement } from './collections.ts';
-import { changesByKey, erase } from './erase.ts';
+import { makerLookupOf, type Savepoint, type UndoRecord } from '../memory/undo-log.ts';
+import { refOf, undoItemIncrement } from './collections.ts';
+import { changesByKey, rewind } from './erase.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
 function isLeftByRemoval({ field, data, aux }: Entry): boolean {
@@ -63,6 +68,21 @@ function eventsToRestore(entries: Entry[]): Entry[][] {
   return events;
 }
 
+/**
+ * Returns the entries to restore, without those of a type that a concurrent write of another type had hidden. Under
+ * their new timestamps they would hide that write in turn.
+ */
+function withoutHiddenTypes(o: StoredKey, removes: readonly EntryRef[], entries: Entry[], now: number): Entry[] {
+  const types = new Set(entries.map(({ field }) => typeOfField(field))).add(o.type);
+  types.delete(NONE);
+  if (types.size < 2) return entries;
+  const before = o.copyState();
+  for (const { field, actor, hlc } of removes) before.removeOne(field, actor, hlc);
+  for (const e of entries) if (before.find(e.field, e.actor, e.hlc) === null) before.insert(copyEntry(e));
+  const { type } = viewOf(before, now, null);
+  return entries.filter(({ field }) => typeOfField(field) === type || typeOfField(field) === NONE);
+}
+
 export class Undo {
   private readonly keys: WritableKeyspace;
 
@@ -73,11 +93,9 @@ export class Undo {
   /**
    * Undoes one event of this node: removes the entries that it added, and restores the entries that it removed, unless
    * another write has removed those as well. The key must be in memory.
-   * @param makerOf Finds the undo record of the write that added an entry. Pass it to avoid building the lookup again.
-   * @param isLatest True if every later write to the key has been undone.
    * @returns False if other writes have already removed what the event added.
    */
-  undoChange(change: UndoRecord, makerOf?: MakerOf, isLatest = false): boolean {
+  undoChange(change: UndoRecord): boolean {
     const { keys } = this;
     assert(!keys.undoLog.isRecording, 'the undo log is not recording while a write is undone, since an undo is final');
     const db = keys.databases[change.o.db];
@@ -86,11 +104,11 @@ export class Undo {
     if (change.isPreparation && o.type !== NONE) return true;
     if (change.run !== 0) return this.undoIncrement(db, o, change);
     const subtracted = new Set<string>();
-    for (const x of change.increments) if (undoItemIncrement(keys, db, o, change, x, isLatest)) subtracted.add(x.field);
-    // Except in JSON and Bloom filters, whatever else an increment has written is housekeeping and is not undone.
-    if (subtracted.size > 0 && !isModuleType(typeOfField(change.increments[0].field))) {
-      for (const field of subtracted) this.passOnCopy(o, change, deadlineField(field), makerOf);
-      return true;
+    for (const x of change.increments) if (undoItemIncrement(keys, db, o, change, x)) subtracted.add(x.field);
+    // An increment of a hash field has only copied the field's expiry time, so that copy stays.
+    for (const field of [...subtracted].filter((field) => typeOfField(field) === HASH)) {
+      this.passOnCopy(o, change, deadlineField(field));
+      subtracted.add(deadlineField(field));
     }
     const me = keys.actor;
     const s = o.toState();
@@ -106,7 +124,7 @@ export class Undo {
         if (x.actor === me && x.hlc > since && !change.hasAdded(x, me) && !isMarkOfNewKey(x)) return true;
       return false;
     };
-    const earlierMakerOf = makerOf ?? makerLookupOf(change.earlier, me);
+    const earlierMakerOf = makerLookupOf(change.earlier, me);
     const ofEarlier = change.displaced.filter((e) => isItem(e.field) && earlierMakerOf(e) !== null && !isCovered(e));
     // The expiry time of an overwritten tombstone would apply to later writes. So it is not restored, and is not left
     // to the undo of a later change either.
@@ -116,7 +134,8 @@ export class Undo {
     const released = change.release(me, earlierMakerOf);
     const wasTombstone = isTombstone(released);
     const isStale = (e: Entry) => isVoid(e, e.hlc, db.floor) || (wasTombstone && e.field === DEADLINE);
-    const back = released.filter((e) => !isCovered(e) && !isStale(e) && !subtracted.has(e.field));
+    const missing = released.filter((e) => !isCovered(e) && !isStale(e) && !subtracted.has(e.field));
+    const back = withoutHiddenTypes(o, removes, missing, keys.scope.now);
     const isAdded = removes.length > 0 || subtracted.size > 0;
     // If the old key's expiry time is restored, remove the "no expiry time" entry that marked the key as new.
     if (back.some((e) => e.field === DEADLINE && !isLeftByRemoval(e)))
@@ -124,7 +143,7 @@ export class Undo {
         removes,
         s.siblings(DEADLINE).filter((e) => isMarkOfNewKey(e) && !change.hasAdded(e, me)),
       );
-    if (removes.length > 0 || back.length > 0) this.restore(db, o, removes, back, makerOf);
+    if (removes.length > 0 || back.length > 0) this.restore(db, o, removes, back);
     // Restored entries have new timestamps. An earlier write that is undone next must not take them for newer values.
     for (const e of ofEarlier) earlierMakerOf(e)!.noteRestoredUpTo(e.field, o.toState().siblings(e.field), me);
     return isAdded || change.fields.length === 0;
@@ -134,86 +153,93 @@ export class Undo {
    * An increment of a hash field rewrites the field's expiry time, and that copy stays when the increment is undone.
    * This makes the copy count as the work of the write that has set the expiry time, which may be undone next.
    */
-  private passOnCopy(o: StoredKey, change: UndoRecord, field: string, makerOf?: MakerOf): void {
+  private passOnCopy(o: StoredKey, change: UndoRecord, field: string): void {
     const me = this.keys.actor;
     const siblings = o.toState().siblings(field);
     const copy = siblings.find((e) => change.hasAdded(e, me));
     if (copy === undefined) return;
-    makerOf ??= makerLookupOf(o.changes, me);
+    const makerOf = makerLookupOf(o.changes, me);
     // A copy replaces an earlier copy, but stands beside an expiry time that a client has set.
     for (const original of [...siblings, ...change.displaced])
       if (original !== copy && original.field === field && original.num === copy.num)
         makerOf(original)?.noteRestored(copy);
   }
 
-  /** Runs a command, or a part of a transaction or script. If it throws, what it has written is undone. */
+  /**
+   * Runs a command, or a part of a transaction or script. If it throws, what it has written is undone. Its keyspace
+   * notifications are therefore held back until it has ended.
+   */
   allOrNothing(run: () => void): void {
-    const { undoLog } = this.keys;
-    const wasOn = undoLog.isRecording;
+    const { undoLog, listener } = this.keys;
+    const { isRecording, savepoint } = undoLog;
+    const { notify } = listener;
+    const events: Parameters<NonNullable<typeof notify>>[] = [];
+    if (notify !== null) listener.notify = (...event) => void events.push(event);
     const earlier = undoLog.endCommand();
-    const records = this.keys.outbox?.count ?? 0;
     undoLog.begin();
     try {
       run();
     } catch (error) {
-      this.undoFailedCommand(records);
+      this.undoFailedCommand();
       throw error;
     } finally {
-      if (wasOn) undoLog.resume(earlier);
+      listener.notify = notify;
+      if (isRecording) undoLog.resume(earlier, savepoint);
       else undoLog.forget(undoLog.endCommand());
     }
+    for (const event of events) notify!(...event);
   }
 
   /**
-   * Undoes the recorded changes of the current command, which has failed halfway.
-   * @param records The number of records that the replication outbox held before these changes.
+   * Undoes the recorded changes of the current command, which has failed halfway or will run again. The caller must
+   * discard the keyspace notifications that the command has caused.
    */
-  undoFailedCommand(records = 0): void {
+  undoFailedCommand(): void {
     const { keys } = this;
-    const changes = keys.undoLog.endCommand();
-    keys.undoLog.markForUndo(changes);
-    // In a key group the changes are erased. A compensating event would stay on top of earlier uncommitted writes,
-    // which then could not be dropped any more.
-    if (changes !== null && keys.isLogged(changes.o.slot)) {
-      for (const ofKey of changesByKey([changes]))
-        assert(erase(keys, ofKey, 'vanish'), 'the writes of a failed command in a key group can be erased');
-      keys.undoLog.forget(changes);
-      keys.outbox!.count = records;
+    const { undoLog, listener } = keys;
+    const changes = undoLog.endCommand();
+    if (changes === null) return;
+    undoLog.markForUndo(changes);
+    // A key that comes back is not new to the subscribers, who have not learned of its removal.
+    const { notify } = listener;
+    listener.notify = null;
+    try {
+      // The undo needs only the leaves (pages of items) that the writes have just used, so it reads none from disk.
+      keys.scope.withLeavesAtHand(() => this.returnTo(undoLog.savepoint!, changes));
+    } finally {
+      listener.notify = notify;
+    }
+    undoLog.forget(changes);
+  }
+
+  /** Puts the keys, the journal and the outbox back to where they were before the current command's changes. */
+  private returnTo(savepoint: Savepoint, changes: UndoRecord): void {
+    const { keys } = this;
+    const { journal, outbox, stats } = keys;
+    const byKey = changesByKey([changes]);
+    const count = byKey.reduce((sum, ofKey) => sum + ofKey.length, 0);
+    stats.expired = savepoint.expired;
+    stats.expiredFields = savepoint.expiredFields;
+    // A nested BGSAVE seals the journal's batch, and a nested flush may send the outbox. Only compensating events can
+    // follow the writes to where they have gone.
+    if (journal.sealed !== savepoint.sealed || (outbox !== null && outbox.count !== savepoint.unsent + count)) {
+      for (let c: UndoRecord | null = changes; c !== null; c = c.next) this.undoChange(c);
       return;
     }
-    // A script may have written one key a million times. To avoid quadratic time, each undo record is released as soon
-    // as it is undone, and the lookup from entries to undo records is built only once per key.
-    const known = new Map<ChangedKey, MakerOf>();
-    for (let c = changes; c !== null; c = c.next) {
-      const change = c;
-      const makerOf: MakerOf = (e) => {
-        if (e.actor !== keys.actor) return null;
-        // Read `change.o` only now, because undoing may have unpacked the key into a new object.
-        const { o } = change;
-        // Build the lookup on first use, but completely, because this loop unlinks the key's undo records.
-        if (!known.has(o)) known.set(o, makerLookupOf(o.changes, keys.actor));
-        return known.get(o)!(e);
-      };
-      // The undo needs only the leaves (pages of items) that the write has just used, so it reads none from disk.
-      keys.scope.withLeavesAtHand(() => this.undoChange(change, makerOf, true));
-      keys.undoLog.forgetOne(c);
-    }
+    for (const ofKey of byKey) rewind(keys, ofKey);
+    dropWrites(journal.w, savepoint.offset);
+    if (outbox !== null) outbox.count = savepoint.unsent;
   }
 
   /**
    * Writes the compensating events that remove `removes` and restore `back`. Restored entries get new timestamps, so
    * two versions of one field need two events.
    */
-  private restore(
-    db: Database,
-    o: StoredKey,
-    removes: EntryRef[],
-    back: Entry[],
-    // The undo record of the write that added an entry must learn the entry's new timestamp.
-    makerOf = makerLookupOf(o.changes, this.keys.actor),
-  ): void {
+  private restore(db: Database, o: StoredKey, removes: EntryRef[], back: Entry[]): void {
     const { keys } = this;
     const me = keys.actor;
+    // The undo record of the write that added an entry must learn the entry's new timestamp.
+    const makerOf = makerLookupOf(o.changes, me);
     // An expiry time refers to its string value by the value's dot. This map leads from old dots to new ones.
     const names = new Map<string, string>();
     // The undo records of the restored expiry times, by new timestamp. `makerOf` knows only the old timestamps.
@@ -229,27 +255,27 @@ export class Undo {
         maker?.noteRestored({ field: e.field, actor: me, hlc: to });
         if (e.field === DEADLINE) dated.set(to, maker);
       }
-      const last = now === events.at(-1);
-      if (last && names.size > 0) {
-        for (const addition of adds)
-          if (addition.field === DEADLINE) addition.aux = names.get(addition.aux) ?? addition.aux;
-        for (let c = o.changes; c !== null; c = c.earlier) {
-          c.isRewritten = true;
-          c.displaced = c.displaced.map((e) => {
-            const aux = e.field === DEADLINE ? names.get(e.aux) : undefined;
-            return aux === undefined ? e : new Entry(e.field, e.actor, e.hlc, e.data, e.num, aux);
-          });
-        }
-        for (let e = o.state?.get(DEADLINE) ?? null; e !== null; e = e.next) {
-          const aux = names.get(e.aux);
-          if (aux === undefined) continue;
-          removes.push({ field: DEADLINE, actor: e.actor, hlc: e.hlc });
-          adds.push({ field: DEADLINE, data: '', num: e.num, aux });
-          const maker = (e.actor === me ? dated.get(e.hlc) : null) ?? makerOf(e);
-          maker?.noteRestored({ field: DEADLINE, actor: me, hlc: to });
-        }
-      }
-      keys.writer.commit(db, o, { removes: last ? removes : [], adds }, to);
+      for (const addition of adds)
+        if (addition.field === DEADLINE) addition.aux = names.get(addition.aux) ?? addition.aux;
+      keys.writer.commit(db, o, { removes: now === events.at(-1) ? removes : [], adds }, to);
+    }
+    if (names.size === 0) return;
+    for (let c = o.changes; c !== null; c = c.earlier) {
+      c.isRewritten = true;
+      c.displaced = c.displaced.map((e) => {
+        const aux = e.field === DEADLINE ? names.get(e.aux) : undefined;
+        return aux === undefined ? e : new Entry(e.field, e.actor, e.hlc, e.data, e.num, aux);
+      });
+    }
+    // An event has one entry for each field, so each expiry time that still names an old dot needs an event of its own.
+    for (const e of (o.state?.siblings(DEADLINE) ?? []).sort(compareWrites)) {
+      const aux = names.get(e.aux);
+      if (aux === undefined) continue;
+      const to = keys.clock.next();
+      const maker = (e.actor === me ? dated.get(e.hlc) : null) ?? makerOf(e);
+      maker?.noteRestored({ field: DEADLINE, actor: me, hlc: to });
+      const renamed = { field: DEADLINE, data: e.data, num: e.num, aux };
+      keys.writer.commit(db, o, { removes: [refOf(e)], adds: [renamed] }, to);
     }
   }
 
