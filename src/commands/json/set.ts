@@ -100,20 +100,12 @@ export function jsonMset(c: CommandContext): void {
   const paths = inputs.map((_, k) => pathIn(c, 2 + 3 * k));
   const replacing = onlyReplacing(c, paths);
   let isComplete = true;
-  const { notify } = keys.listener;
-  const events: Parameters<NonNullable<typeof notify>>[] = [];
   // A later path may lead into a value that this command writes, so the paths cannot all be checked first. The writes
-  // are undone if one fails, and so their keyspace events are held back until the end.
-  if (notify !== null) keys.listener.notify = (...event) => void events.push(event);
-  try {
-    keys.undo.allOrNothing(() => {
-      for (const [k, input] of inputs.entries())
-        if (!set(c, 1 + 3 * k, paths[k], input, replacing[k] ? 'xx' : '', 'json.mset')) isComplete = false;
-    });
-  } finally {
-    keys.listener.notify = notify;
-  }
-  for (const event of events) notify!(...event);
+  // are undone if one fails.
+  keys.undo.allOrNothing(() => {
+    for (const [k, input] of inputs.entries())
+      if (!set(c, 1 + 3 * k, paths[k], input, replacing[k] ? 'xx' : '', 'json.mset')) isComplete = false;
+  });
   if (isComplete) c.out.ok();
   else c.out.nil();
 }
