@@ -1,7 +1,7 @@
 /**
  * Compares a fast path of the store with the general path (differential testing). Three writers change the key `k` and
  * exchange their records. Each has a *twin* with the same actor and clock, which takes the general path. A writer and
- * its twin must give the same replies, write the same records and hold the same states.
+ * its twin must give the same replies, write the same records, hold the same states and have the same side effects.
  */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
@@ -58,6 +58,9 @@ interface Sent {
 class Writer {
   readonly side: Side;
   private readonly undecided: UndoRecord[] = [];
+  /** The keyspace notifications, and the changes that invalidate clients' caches, since the last `take`. */
+  private readonly events: string[] = [];
+  private readonly invalidations = new Set<string>();
 
   constructor(side: Side) {
     this.side = side;
@@ -65,6 +68,10 @@ class Writer {
     // Only commands may remove expired keys here, so that `take` sees every record.
     side.store.expiry.active = false;
     if (!keys.isSoleMember) keys.outbox = new Outbox();
+    keys.listener.wantsFields = true;
+    keys.listener.notify = (_, ...event) => this.events.push(event.join(' '));
+    // A client is spared the invalidations of its own writes, but not those of an expiry.
+    keys.listener.listenToChanges((_, key) => this.invalidations.add(`${key} ${keys.scope.isExpiring}`), true);
   }
 
   /** Performs one action, and returns everything that a caller could observe of it. */
@@ -100,8 +107,8 @@ class Writer {
     return reply;
   }
 
-  /** Returns and clears the journal's new bytes and the records that are queued for other nodes. */
-  take(): { journal: string; sent: Sent[] } {
+  /** Returns and clears the journal's new bytes, the records that are queued for other nodes, and the side effects. */
+  take(): { journal: string; sent: Sent[]; effects: unknown } {
     const { keys, journal } = this.side.store;
     const bytes = journal.w.toBuffer();
     const sent = Array.from({ length: keys.outbox?.count ?? 0 }, (_, i) => {
@@ -110,7 +117,9 @@ class Writer {
     });
     keys.outbox?.clear();
     journal.w.reset();
-    return { journal: bytes.latin1Slice(), sent };
+    const effects = [this.events.splice(0), [...this.invalidations], keys.stats.expired, keys.stats.expiredFields];
+    this.invalidations.clear();
+    return { journal: bytes.latin1Slice(), sent, effects };
   }
 
   /** Applies a record as a replica does, or as the coordinator of another site. */

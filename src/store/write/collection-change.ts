@@ -812,7 +812,7 @@ export class CollectionChange implements KeyPlace {
       }
       const deadlines = fieldDeadlines?.entries([]) ?? [];
       if (deadlines.length > 0) keys.writer.commit(db, o, { adds: deadlines });
-    } else if (size === 0 && keys.isSoleMember) keys.writer.remove(db, o);
+    } else if (size === 0 && keys.isSoleMember) keys.writer.overwrite(db, o, []);
     else {
       const shows = this.settleHead(state, adds) && fieldDeadlines === null;
       if (fieldDeadlines !== null) pushAll(adds, fieldDeadlines.entries(this.removes));

@@ -153,20 +153,28 @@ export function strangersIn(state: KeyState, type: number): Entry[] {
   return found;
 }
 
-/** Returns the names of all fields of a hash, including expired fields. */
-export function namesOfFields(o: StoredKey): string[] {
-  return Array.from(o.state!.itemsOf(HASH)!.all(), ({ field }) => nameIn(field));
+/** Returns the number of fields that had expired by the time `until`, if the key is a hash, and otherwise 0. */
+export function countExpiredFields({ fieldDeadlines, state }: StoredKey, until: number): number {
+  if (fieldDeadlines === null) return 0;
+  return state!.itemsOf(HASH)!.size - (itemsShown(state!, HASH, until)?.size ?? 0);
+}
+
+export function namesOfExpiredFields(o: StoredKey, until: number): string[] {
+  return dueFields(o, until).fields.map((field) => nameIn(field));
 }
 
 /**
- * Removes the fields of a hash that had expired by the time `until`. Removing the last field deletes the key. One call
- * removes at most `EXPIRE_ROUND_FIELDS` fields, and leaves the rest for the next call.
+ * Returns the fields of a hash with field TTLs that had expired by the time `until`, and the entries that a removal of
+ * these fields must name.
+ * @param isEnough Ends the search early. It gets the number of expiry times found so far.
  */
-export function expireFields(keys: WritableKeyspace, db: Database, o: StoredKey, until: number): void {
-  const { state } = o;
-  const deadlines = o.fieldDeadlines;
-  if (deadlines === null || firstDue(deadlines) > until) return;
-  const items = state!.itemsOf(HASH)!;
+function dueFields(
+  o: StoredKey,
+  until: number,
+  isEnough = (_due: number) => false,
+): { fields: string[]; removes: EntryRef[] } {
+  const items = o.state!.itemsOf(HASH)!;
+  const deadlines = o.fieldDeadlines!;
   const removes: EntryRef[] = [];
   const timed: EntryRef[] = [];
   const fields: string[] = [];
@@ -176,15 +184,26 @@ export function expireFields(keys: WritableKeyspace, db: Database, o: StoredKey,
     if (head !== null) fields.push(field);
     for (let e = head; e !== null; e = e.next) removes.push(refOf(e));
     for (let e = deadlines.entry(deadlineField(field)); e !== null; e = e.next) timed.push(refOf(e));
-    return !EXPIRE_ROUND_FIELDS.isReachedBy(++due);
+    return !isEnough(++due);
   });
-  if (fields.length === items.size) {
+  return { fields, removes: [...removes, ...timed] };
+}
+
+/**
+ * Removes the fields of a hash that had expired by the time `until`. Removing the last field deletes the key. One call
+ * removes at most `EXPIRE_ROUND_FIELDS` fields, and leaves the rest for the next call.
+ */
+export function expireFields(keys: WritableKeyspace, db: Database, o: StoredKey, until: number): void {
+  const deadlines = o.fieldDeadlines;
+  if (deadlines === null || firstDue(deadlines) > until) return;
+  const { fields, removes } = dueFields(o, until, (due) => EXPIRE_ROUND_FIELDS.isReachedBy(due));
+  if (fields.length === o.state!.itemsOf(HASH)!.size) {
     keys.writer.expire(db, o);
     return;
   }
   keys.stats.expiredFields += fields.length;
   keys.scope.isExpiring = true;
-  keys.writer.commit(db, o, { removes: [...removes, ...timed] });
+  keys.writer.commit(db, o, { removes });
   keys.scope.isExpiring = false;
   keys.expiredToCheckpoint.push(o);
   const names = keys.listener.wantsFields ? fields.map((field) => nameIn(field)) : undefined;
@@ -256,6 +275,7 @@ export function replaceCollection(
   const { type, deadline, large, items, fieldDeadlines = [] } = whole;
   const adds =
     items instanceof BulkItems ? items : items.map(({ field, data, num }) => ({ field, data, num, aux: '' }));
+  keys.writer.noteReplaced(db, o);
   overwriteWithItems(keys, db, o, [makeHead(type, deadline, large)], adds, to);
   if (fieldDeadlines.length > 0)
     keys.writer.commit(db, o, { adds: fieldDeadlines.map((item) => ({ ...item, aux: '' })) });
@@ -314,6 +334,11 @@ export function copyCollection(
   const deadlines = source.fieldDeadlines;
   const bulk = copying.toBulk(seen);
   const timed = deadlines === null ? null : new SlicedCopy(deadlines, keys.actor, null).toBulk(seen);
+  keys.writer.noteReplaced(db, target);
   keys.writer.overwrite(db, target, [head], to, bulk);
-  if (timed !== null) keys.writer.commit(db, target, { bulk: timed });
+  if (timed === null) return;
+  keys.writer.commit(db, target, { bulk: timed });
+  // Fields that have expired are reported for the source, and must not expire a second time in the copy.
+  const { removes } = dueFields(target, keys.scope.now);
+  if (removes.length > 0) keys.writer.commit(db, target, { removes });
 }

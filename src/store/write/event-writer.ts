@@ -33,7 +33,14 @@ import { expandToState, refreshView } from '../memory/simple-forms.ts';
 import type { RecordAddress } from '../memory/slab.ts';
 import { CHECKPOINTING, COUNTER, DIRTY, RAW, ROW_EXISTS, type StoredKey } from '../memory/stored-key.ts';
 import type { LazyEntries } from '../memory/undo-log.ts';
-import { copyCollection, deadlineOf, namesOfFields, refOf, setCollectionDeadline } from './collections.ts';
+import {
+  copyCollection,
+  countExpiredFields,
+  deadlineOf,
+  namesOfExpiredFields,
+  refOf,
+  setCollectionDeadline,
+} from './collections.ts';
 import { earlyDeadlines } from './early-deadlines.ts';
 import { keepsBytes } from './string-edits.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
@@ -215,6 +222,7 @@ export class EventWriter {
    */
   remove(db: Database, o: StoredKey, content: Entry[] | LazyEntries | null = null): void {
     const { keys } = this;
+    this.reportExpired(db, o);
     const left = keys.writesChanges && this.leavesDeadline(o) ? foundDeadline(deadlineOf(o)) : null;
     this.overruleEarlyDeadlines(db, o);
     if (left !== null) {
@@ -292,36 +300,36 @@ export class EventWriter {
    */
   expire(db: Database, o: StoredKey, leaves: Addition[] | null = null): void {
     const { keys } = this;
-    const tell = this.reportOfExpiry(db, o);
     keys.scope.isExpiring = true;
     if (leaves === null) this.remove(db, o);
-    else this.overwrite(db, o, leaves);
+    else {
+      this.reportExpired(db, o);
+      this.overwrite(db, o, leaves);
+    }
     keys.scope.isExpiring = false;
     keys.expiredToCheckpoint.push(o);
-    tell();
   }
 
   /**
-   * Returns a function that counts the key's expiry in the statistics and sends its keyspace notifications. Call this
-   * method before the key is removed, because it reads the key's contents.
+   * Counts what has expired of a key in the statistics, and sends its keyspace notifications: for hash fields, and for
+   * the key itself if it is hidden. Every write that removes or replaces a whole key calls this first.
    */
-  private reportOfExpiry(db: Database, o: StoredKey): () => void {
+  private reportExpired(db: Database, o: StoredKey): void {
     const { stats, listener, scope } = this.keys;
     const own = deadlineOf(o);
-    const isAnnounced = this.isAnnounced(o);
+    // Fields whose expiry time is not before that of their key go with the key.
+    const until = own !== 0 && own <= scope.now ? own - 1 : scope.now;
+    const fields = countExpiredFields(o, until);
+    stats.expiredFields += fields;
+    if (fields > 0)
+      listener.notify?.(db, 'hexpired', o.key, 'h', listener.wantsFields ? namesOfExpiredFields(o, until) : undefined);
+    if (!scope.isExpiring && !this.isHidden(o)) return;
     // If a hash has expired because its last fields did, the fields are reported and not the key.
-    const fields = o.type === HASH && (own === 0 || own > scope.now) ? o.state!.itemsOf(HASH)!.size : 0;
-    const names = fields > 0 && listener.wantsFields ? namesOfFields(o) : undefined;
-    return () => {
-      stats.expiredFields += fields;
-      if (fields > 0) {
-        listener.notify?.(db, 'hexpired', o.key, 'h', names);
-        listener.notify?.(db, 'del', o.key, 'g');
-        return;
-      }
+    if (fields > 0 && fields === o.state!.itemsOf(HASH)!.size) listener.notify?.(db, 'del', o.key, 'g');
+    else {
       stats.expired++;
-      if (!isAnnounced) listener.notify?.(db, 'expired', o.key, 'x');
-    };
+      if (!this.isAnnounced(o)) listener.notify?.(db, 'expired', o.key, 'x');
+    }
   }
 
   /**
@@ -353,13 +361,13 @@ export class EventWriter {
   }
 
   /**
-   * Reports the expiry of a key that has expired but is still stored, before a write that replaces the whole key. Such
-   * a write needs no separate deletion, so only statistics and keyspace notifications remain to be done.
+   * Reports what has expired of a key but is still stored, before a write that replaces the whole key. Such a write
+   * needs no separate deletion, so only statistics and keyspace notifications remain to be done.
    */
   noteReplaced(db: Database, o: StoredKey | null): void {
-    if (!this.isHidden(o)) return;
-    this.reportOfExpiry(db, o!)();
-    this.keys.listener.notify?.(db, 'new', o!.key, 'n');
+    if (o === null) return;
+    this.reportExpired(db, o);
+    if (this.isHidden(o)) this.keys.listener.notify?.(db, 'new', o.key, 'n');
   }
 
   private isHidden(o: StoredKey | null): boolean {
@@ -529,7 +537,6 @@ export class EventWriter {
   copyTo(source: StoredKey, targetDb: Database, key: string, slot: number, mayWait = false): void {
     const { keys } = this;
     const old = keys.objectOf(targetDb, key, slot);
-    if (source.type !== STRING) this.noteReplaced(targetDb, old);
     if (source.type !== STRING) {
       copyCollection(keys, source, targetDb, old ?? keys.createObject(targetDb, key, slot), mayWait);
       return;

@@ -6,6 +6,7 @@
 import { parseLongDouble } from '../../base/longdouble.ts';
 import { deadlineField, NEVER_DUE, orNone } from '../../crdt/collections/field-expiry.ts';
 import type { Addition, EntryRef } from '../../crdt/core/event.ts';
+import { nameIn } from '../../crdt/core/hashed-fields.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { FOUND } from '../../crdt/core/kinds.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
@@ -16,7 +17,7 @@ const holdsNumber = (item: Item | null) => item !== null && parseLongDouble(item
 export class FieldDeadlineChanges {
   /** The expiry times before the command, or null if there were none. */
   readonly old: Items | null;
-  /** The number of expired fields that this change removes. Any write to the hash also removes expired fields. */
+  /** The number of expired fields that this change removes or replaces. Any write to the hash removes some. */
   expiredCount = 0;
   /** The names of the expired fields that this change removes, if keyspace notifications need them. */
   expiredNames: string[] | undefined = undefined;
@@ -67,12 +68,20 @@ export class FieldDeadlineChanges {
    */
   drop(keys: Keyspace, field: string, item: Addition | null, items: Items | null): void {
     const old = this.old?.get(deadlineField(field)) ?? null;
+    if (this.hasMoreExpired && old !== null && old.num <= keys.scope.now && !this.newDeadlines.has(old.field))
+      if (items?.entry(field)) this.noteExpired(keys, field);
     if (old === null || item === null || !keys.writesChanges) this.set(field, 0);
     else if (old.num === NEVER_DUE && old.data === FOUND) {
       if (keys.isBehindHorizon(old.hlc)) this.set(field, 0);
       else this.newDeadlines.delete(old.field);
     } else if (holdsNumber(item) || holdsNumber(items?.get(field) ?? null)) this.set(field, NEVER_DUE, false);
     else this.set(field, 0);
+  }
+
+  /** Counts an expired field that was still stored, and that the command now replaces. */
+  private noteExpired(keys: Keyspace, field: string): void {
+    this.expiredCount++;
+    if (keys.listener.wantsFields) (this.expiredNames ??= []).push(nameIn(field));
   }
 
   /** Returns the entries for the new expiry times, and adds the replaced entries to `removes`. */

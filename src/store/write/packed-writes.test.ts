@@ -1,7 +1,8 @@
 // @isolation simulated
 /**
- * Tests the fast paths that keep edits of strings, deletions, creations over tombstones and the first writes of an
- * actor away from a key's full state. They must do exactly what the general path does (`sim/twin-stores.ts`).
+ * Tests the fast paths that keep overwrites and edits of strings, deletions, creations over tombstones and the first
+ * writes of an actor away from a key's full state. They must do exactly what the general path does
+ * (`sim/twin-stores.ts`).
  */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
@@ -24,7 +25,7 @@ const isPacked = ({ store }: Side) => store.keys.packed.findKey(0, 'k') !== NOT_
 function turnOffFastPaths(keys: WritableKeyspace): void {
   const { residents, packed, packedStringEdits, packedDeletes, inPlaceEvents } = keys;
   packedStringEdits.write = packedStringEdits.apply = packedDeletes.remove = packedDeletes.apply = () => false;
-  inPlaceEvents.apply = keys.canReplaceTombstone = () => false;
+  inPlaceEvents.apply = keys.canReplaceTombstone = keys.strings.setBytes = () => false;
   const repack = residents.repack.bind(residents);
   residents.repack = (shard, o) => (isEdited(o.state) ? NOT_PACKED : repack(shard, o));
   const isEditable = keys.isEditable.bind(keys);
@@ -32,7 +33,11 @@ function turnOffFastPaths(keys: WritableKeyspace): void {
 }
 
 /** Compares the two paths on random steps, and checks that each named fast path has been taken often. */
-async function compare(steps: fc.Arbitrary<Step[]>, paths: (keys: WritableKeyspace) => [object, string][]) {
+async function compare(
+  steps: fc.Arbitrary<Step[]>,
+  paths: (keys: WritableKeyspace) => [object, string][],
+  numRuns = RUNS,
+) {
   const taken: number[] = [];
   const prepare = (keys: WritableKeyspace, usesBytes: boolean) => {
     if (!usesBytes) return turnOffFastPaths(keys);
@@ -47,8 +52,8 @@ async function compare(steps: fc.Arbitrary<Step[]>, paths: (keys: WritableKeyspa
     }
   };
   const property = fc.asyncProperty(steps, async (all) => void (await playTwins(all, { prepare })));
-  await fc.assert(property, { numRuns: RUNS });
-  assert.ok(Math.min(...taken) > RUNS / 3, `the fast paths were taken ${taken} times`);
+  await fc.assert(property, { numRuns });
+  assert.ok(Math.min(...taken) > numRuns / 3, `the fast paths were taken ${taken} times`);
 }
 
 const ROLLBACKS = oneOf(5, 'undo', 'erase', 'drop', 'decide', 'decide', 'decide');
@@ -101,6 +106,18 @@ for (const [name, lines] of Object.entries({
       [residents, 'replaceTombstone'],
     ]);
   });
+
+scaledTest('a string that three actors overwrite as bytes is what they make of an object', async () => {
+  const steps = stepsOf(
+    oneOf(20, 'SET k a', 'SET k b PX 500', 'SET k b PX 500', 'PSETEX k 900 c', `SET k ${'v'.repeat(200)} PX 500`),
+    oneOf(3, 'PEXPIRE k 500', 'PERSIST k', 'DEL k', 'GET k', 'SADD k a'),
+    oneOf(8, 'wait', 'pack'),
+    ROLLBACKS,
+    UPKEEP,
+    RARE,
+  );
+  await compare(steps, ({ strings }) => [[strings, 'setBytes']], runs(40, 300));
+});
 
 for (const lines of [
   ['SETBIT k 3 1', 'SETBIT k 900 1', 'EXPIRE k 500', 'SETBIT k 3 0'],

@@ -64,6 +64,7 @@ export class SiblingWriter {
   removeSeen(db: Database, key: string, slot: number, seen: TokenView): StoredKey {
     const { keys } = this;
     const o = keys.objectOf(db, key, slot) ?? keys.ensureObject(db, key, slot);
+    keys.writer.clearHidden(db, o);
     if (!seen.context.covers(o.context())) keys.stringEdits.makePlain(db, o);
     keys.writer.commit(db, o, { ...coverage(seen), adds: seenRecords(seen) }, keys.strings.beginWrite(0));
     return o;

@@ -83,6 +83,8 @@ export class StringWriter {
     if (address !== NOT_PACKED) {
       from = packed.to(address);
       const flags = packed.flags(address);
+      // Only the general path reports the expiry of the key that a write replaces.
+      if (!keys.isLiveRecord(address)) return false;
       if (flags & HAS_CONTEXT) return this.setShared(db, address, deadline, buf, valueStart, valueEnd);
       if (flags & COLLECTION || !keys.canFollow(packed.actor(address), from)) return false;
       // In a cluster, overwriting a counter must record which increments it has seen, and a compact record can't.
