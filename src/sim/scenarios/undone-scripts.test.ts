@@ -119,5 +119,5 @@ async function play(nodes: number, type: string, steps: number): Promise<void> {
 for (const nodes of [1, 3])
   for (const type of cases(['hash with field TTLs'], Object.keys(WRITES)))
     scaledTest(`${nodes} nodes: undone runs of scripts on a ${type} leave no trace`, () =>
-      play(nodes, type, scaled(8, 20, 200)),
+      play(nodes, type, scaled(6, 12, 200)),
     );

@@ -672,6 +672,16 @@ const moves = fc.array(
   { maxLength: 40, size: 'max' },
 );
 
+/** A regression case: the peer creates a hash over the records of a deleted counter, which takes two events. */
+const TWO_RECORDS: [string, number][] = [
+  ['noted', 10],
+  ['noted', 0],
+  ['drop', 0],
+  ['del', 0],
+  ['toPeer', 0],
+  ['theirs', 0],
+];
+
 scaledTest(
   'a start finds a large key as it was, whatever has been erased or dropped and whatever its rows hold',
   async () => {
@@ -727,7 +737,11 @@ scaledTest(
             const at = w.pos;
             peer.hlc.observe(node.hlc.current());
             writeTo(peer, type, n);
-            if (move === 'theirs' && w.pos > at) applyRecord(keys, w.buf, at, w.pos, 0, false);
+            for (let start = at; move === 'theirs' && start < w.pos; ) {
+              const end = start + 4 + w.buf.readUInt32LE(start);
+              applyRecord(keys, w.buf, start, end, 0, false);
+              start = end;
+            }
           } else if (move === 'toPeer') {
             const byEvents = stateOf(peer);
             const missed = node.object()?.state?.eventsMissedBy(byEvents.context) ?? null;
@@ -771,7 +785,7 @@ scaledTest(
           }
         }
       }),
-      { numRuns: scaled(10, 250, 600) },
+      { numRuns: scaled(10, 250, 600), examples: [[HASH, TWO_RECORDS]] },
     );
     assert.ok(erasures > 0);
   },
