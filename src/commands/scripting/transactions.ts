@@ -144,8 +144,8 @@ function asAllowed(c: CommandContext, part: Argv, isLast: boolean): Argv {
 
 /**
  * Returns true if the transaction must not be forwarded. A forwarded command may be returned and then sent again with
- * its original arguments. By then the transaction may have flushed, or a run that found more keys may have changed the
- * version tokens of the watched keys. Neither happens in a key group.
+ * its original arguments. By then the transaction may have flushed. At a node before 0.8.0, a run that found more keys
+ * may also have changed the version tokens of the watched keys. Neither happens in a key group.
  */
 function canNotBeSentTwice(
   { keys, table }: CommandContext,
@@ -243,33 +243,8 @@ function body(c: CommandContext): void {
     return copies || spec?.withKeys !== undefined || spec?.findsKeys === true || spec?.follows === true;
   };
   const maxBytes = hasPartialKey || parts.some(mayWriteMore) ? c.server.memory.command : Number.POSITIVE_INFINITY;
-  const databases = [...keys.databasesByNumber];
   c.isRehearsal = transactionNeedsRehearsal(c, parts);
-  noted(c, () => {
-    try {
-      c.inOne(parts, maxBytes);
-    } catch (error) {
-      if (error === MISS || error instanceof RunAgain || isTentative(c)) undoUnwatched(c, databases);
-      throw error;
-    }
-    if (isTentative(c)) undoUnwatched(c, databases);
-  });
-}
-
-/**
- * Undoes a transaction that is about to restart. The undo changes the version tokens of the watched keys, which must
- * not count as a conflict.
- * @param databases the databases, indexed by the numbers that they had when the transaction began
- */
-function undoUnwatched({ argv, keys }: CommandContext, databases: readonly Database[]): void {
-  keys.undo.undoFailedCommand();
-  const list: (string | Argv)[] = [argv.part(0, 2)];
-  const renew = (db: number, i: number) => {
-    if (argv.str(i + 1) === ANY_MARK) list.push(argv.part(i - 1, 3));
-    else list.push(argv.part(i - 1, 2), markOf(keys, databases[db], argv.str(i), argv.slot(i, keys.groups)));
-  };
-  walk(argv, renew, (_, from, argc) => list.push(argv.part(from - 2, argc + 2)));
-  argv.replaceBy(Argv.join(list));
+  noted(c, () => c.inOne(parts, maxBytes));
 }
 
 /** Returns EXEC as its client has sent it, for MONITOR. */
@@ -352,8 +327,7 @@ export function noted(c: CommandContext, run: (c: CommandContext) => void): void
 
 /**
  * Loads all keys into memory before the transaction runs. Returns true if leaves of a large collection may still be on
- * disk. The transaction is then undone and run again when it needs such a leaf, which would change the version tokens
- * of watched keys.
+ * disk. The transaction is then undone and run again when it needs such a leaf.
  */
 function needAll(c: CommandContext, parts: readonly [db: number, part: Argv][]): boolean {
   const { argv, keys, table } = c;

@@ -222,6 +222,7 @@ export class NestedCommands {
     const began = journal.w.pos;
     c.parent = argv;
     this.transaction = parts;
+    journal.isInTransaction = true;
     // If some replies are deferred, `pieces` holds the finished output between them, and all are joined at the end.
     const pieces: Buffer[] = [];
     const late: Promise<Reply>[] = [];
@@ -258,6 +259,7 @@ export class NestedCommands {
       c.argv = argv;
       c.db = db;
       c.parent = this.transaction = this.queued = null;
+      journal.isInTransaction = false;
       c.server.functions.endTrial();
     }
     if (late.length === 0 || isTentative(c)) return;

@@ -165,3 +165,28 @@ test('a long script loses none of its messages', () => {
     assert.deepEqual(published, ['first']);
   });
 });
+
+test('a BGSAVE within a transaction does not let a crash keep half of it', () => {
+  const scene = new Runs(1);
+  return scene.play(async () => {
+    const [node] = scene.machines;
+    const { engine } = node.server!.store;
+    const append = engine.append.bind(engine);
+    // The process dies as soon as one batch of the journal is stored.
+    engine.append = (...batch) => append(...batch).then(() => scene.kill(node));
+    await (await scene.connect(node))(['MULTI'], ['SET', 'a', '1'], ['BGSAVE'], ['SET', 'b', '1'], ['EXEC']);
+    await scene.time.waitFor('the crash', () => node.state === 'down', 1000, 1);
+    await scene.heal();
+    assert.deepEqual(await scene.call(node, 'MGET', 'a', 'b'), ['1', '1']);
+  });
+});
+
+everywhere('a transaction that runs again does not break its own WATCH', async (scene, prefix) => {
+  const send = await scene.connect(scene.machines[0]);
+  const script = ['EVAL', "for i = 1, 9 do redis.call('INCR', KEYS[1] .. i) end return 9", '1', `${prefix}n`];
+  for (const count of [1, 2]) {
+    for (const { server } of scene.machines) await server!.store.reload();
+    await send(['WATCH', `${prefix}n`]);
+    assert.deepEqual(await send(['MULTI'], ['INCR', `${prefix}n`], script, ['EXEC']), [count, 9]);
+  }
+});

@@ -68,6 +68,8 @@ export class Journal {
   /** The buffer of the open batch, to which commands append their records. */
   w = new ByteWriter(FIRST_BYTES.value);
   policy: SyncPolicy;
+  /** True while a transaction runs. Its commands may ask for a flush, which must not split its records. */
+  isInTransaction = false;
   /** The bytes of all sealed batches that no checkpoint has deleted yet. */
   backlogBytes = 0;
   /**
@@ -375,8 +377,9 @@ export class Journal {
     if (this.waiters.length > 0 && this.policy !== 'always') this.flushIfIdle();
   }
 
-  /** Resolves when the engine has stored every record so far. Call it only between ticks. */
+  /** Resolves when the engine has stored every record so far. Call it only between commands. */
   flush(): Promise<void> {
+    if (this.isInTransaction) return Promise.resolve().then(() => this.flush());
     const target = this.latestBatch;
     if (target <= this.committed) return Promise.resolve();
     this.flushIfIdle();

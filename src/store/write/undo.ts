@@ -220,8 +220,7 @@ export class Undo {
     const count = byKey.reduce((sum, ofKey) => sum + ofKey.length, 0);
     stats.expired = savepoint.expired;
     stats.expiredFields = savepoint.expiredFields;
-    // A nested BGSAVE seals the journal's batch, and a nested flush may send the outbox. Only compensating events can
-    // follow the writes to where they have gone.
+    // A nested flush may send the outbox. Only compensating events can follow the writes to where they have gone.
     if (journal.sealed !== savepoint.sealed || (outbox !== null && outbox.count !== savepoint.unsent + count)) {
       for (let c: UndoRecord | null = changes; c !== null; c = c.next) this.undoChange(c);
       return;
