@@ -196,7 +196,9 @@ scaledTest('a move that is interrupted goes on with what is missing', async () =
     await s.cluster.time.sleep(3000);
     await s.settled();
     assert.equal(s.held(joined), KEYS);
-    assert.ok(sent() >= KEYS && sent() < 1.4 * KEYS, `${sent()} states for ${KEYS} keys`);
+    // Any number of states may have been in flight. Only those of a bucket that was cut in two arrive twice.
+    const { received } = parts(joined).stateTransfer.stats;
+    assert.ok(received >= KEYS && received < 1.02 * KEYS, `${received} states for ${KEYS} keys`);
   });
 });
 
