@@ -15,7 +15,7 @@ const BOUNDED: Record<string, string[]> = {
   'a tuple': [
     'commands/bloom/bloom.ts insertSettings(',
     'commands/collections/hash-expiry.ts TIMES[',
-    'commands/json/set.ts event',
+    'store/write/undo.ts event',
     'crdt/documents/texts.ts ordinalsOf(',
     'platform/net/tcp.ts whyNotConnected(',
     'platform/os/compiler.ts V8_WORKERS',
