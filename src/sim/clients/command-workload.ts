@@ -3,10 +3,12 @@
  * them (`chatter`). It also gives the verdicts on what these clients have seen.
  */
 
-import { findOneOrder } from '../checkers/one-order.ts';
+import { type Heard, NOTHING_HEARD } from '../checkers/effects.ts';
+import { findOneOrder, type Step } from '../checkers/one-order.ts';
 import type { Window } from '../checkers/order.ts';
 import { type Verdict, verdict } from '../checkers/verdict.ts';
 import { type Ground, mix } from '../cluster.ts';
+import { ALL_EVENTS } from '../commands/forms.ts';
 import { LIBRARY, SCRIPT } from '../commands/scripts.ts';
 import { SingleNode } from '../single-node.ts';
 import { SeededRandom } from '../world/random.ts';
@@ -21,6 +23,8 @@ export interface CommandOptions extends Rudeness {
   chatters: number;
   /** The run's directives for compact encodings. They can show in a reply, so the model gets them too. */
   encodings: readonly Words[];
+  /** True if each contest has a listener, and its side effects are judged. The nodes then need `ALL_EVENTS`. */
+  listens: boolean;
 }
 
 /** The databases that these clients need: two for contests, and two that chatter may flush and swap. */
@@ -29,6 +33,8 @@ export const DATABASES = 4;
 const MAX_CONTENDERS = 4;
 /** The mean pause between two contests, in ms. */
 const PAUSE_MS = 350;
+/** The clients of a contest with a listener stay connected for this many ms after it, to hear late side effects. */
+const LINGER_MS = 4000;
 
 export class CommandWorkload {
   private readonly ground: Ground;
@@ -73,7 +79,9 @@ export class CommandWorkload {
   }
 
   private async playContest(): Promise<void> {
-    const { ground, random, contenders, options } = this;
+    const { ground, random, options } = this;
+    const newClient = () => ground.sites[0].strictClient();
+    const contenders = options.listens ? this.contenders.map(newClient) : this.contenders;
     // Chatter deletes scripts and functions.
     await contenders[0].connect(random.pick(ground.sites[0].members).address);
     await contenders[0].send([
@@ -82,8 +90,18 @@ export class CommandWorkload {
     ]);
     const contest = new Contest(ground, random, `${this.contests.length}`, random.pick(options.placements), options);
     this.contests.push({ contest, beganMs: ground.time.monotonic() });
-    await contest.play(contenders.slice(0, 2 + random.int(MAX_CONTENDERS - 1)));
-    for (const client of contenders) client.close();
+    const players = contenders.slice(0, 2 + random.int(MAX_CONTENDERS - 1));
+    if (options.listens) {
+      const [listener, reader] = [newClient(), newClient()];
+      await contest.listen(listener);
+      await contest.play(players, reader);
+      ground.time.after(LINGER_MS, () => {
+        for (const client of [listener, reader, ...players]) client.close();
+      });
+    } else {
+      await contest.play(players, players[0]);
+      for (const client of players) client.close();
+    }
     await ground.time.sleep(random.next() * 2 * PAUSE_MS);
   }
 
@@ -102,24 +120,67 @@ export class CommandWorkload {
   }
 
   /**
-   * Searches for one order of each contest. The run's own time must have stopped, because the model has its own.
-   * @param windowsOf returns when an order was promised for keys in this place
+   * Searches for one order of each contest, which must explain its replies and its side effects. The run's own time
+   * must have stopped, because the model has its own.
+   * @param windowsOf returns when an order was promised for this contest
+   * @param healthy the times at which nothing was wrong
    */
-  async judgeOrder(windowsOf: (placement: Placement) => readonly Window[]): Promise<Verdict> {
-    const v = verdict('one order of all commands');
+  async judgeContests(
+    windowsOf: (contest: Contest) => readonly Window[],
+    healthy: readonly Window[],
+  ): Promise<Verdict[]> {
+    const order = verdict('one order of all commands');
+    const events = verdict('keyspace events');
+    const invalidations = verdict('invalidations');
+    const { encodings, listens } = this.options;
     const [site] = this.ground.sites;
-    await SingleNode.use([...this.options.encodings, ['databases', String(DATABASES)]], async (node) => {
+    const settings = [...encodings, ['databases', String(DATABASES)], ...(listens ? [ALL_EVENTS] : [])];
+    await SingleNode.use(settings, async (node) => {
       for (const { contest, beganMs } of this.contests) {
-        const window = windowsOf(contest.placement).find(({ fromMs, toMs }) => fromMs <= beganMs && beganMs < toMs);
+        const hasBegunIn = ({ fromMs, toMs }: Window) => fromMs <= beganMs && beganMs < toMs;
+        const window = windowsOf(contest).find(hasBegunIn);
         if (window === undefined) continue;
         const steps = contest.steps(window.toMs, site.machines.length > site.n);
+        const hearing = contest.hearing(window.toMs, healthy.find(hasBegunIn)?.toMs ?? 0);
+        const trials: Trial[] = [
+          { verdict: order, steps, heard: NOTHING_HEARD, size: steps.filter((step) => step.seen !== null).length },
+        ];
+        if (hearing !== null) {
+          const { heard, cacheHits, tracked } = hearing;
+          trials.push(
+            { verdict: events, steps, heard: { ...heard, keepers: [] }, size: heard.events.length },
+            { verdict: invalidations, steps: [...steps, ...cacheHits], heard, size: tracked },
+          );
+        }
         node.keys = contest.keys;
-        const found = await findOneOrder(steps, node);
-        if (found === 'undecided') v.undecided++;
-        else v.judged += steps.filter((step) => step.seen !== null).length;
-        if (found !== null && found !== 'undecided') v.problems.push(found);
+        await judge(trials, node);
       }
     });
-    return v;
+    return listens ? [order, events, invalidations] : [order];
+  }
+}
+
+/** One search for an order, and the verdict that gets its result. `size` is how much the search judges. */
+interface Trial {
+  verdict: Verdict;
+  steps: readonly Step[];
+  heard: Heard;
+  size: number;
+}
+
+/**
+ * Makes trials of which each demands more than the one before. If the last one passes, so do all others, and it is the
+ * only search. Otherwise the first trial that fails gets the blame.
+ */
+async function judge(trials: readonly Trial[], node: SingleNode): Promise<void> {
+  const last = trials.at(-1)!;
+  const ofLast = await findOneOrder(last.steps, node, last.heard);
+  for (const trial of trials) {
+    const found = ofLast === null || trial === last ? ofLast : await findOneOrder(trial.steps, node, trial.heard);
+    if (found === 'undecided') trial.verdict.undecided++;
+    else trial.verdict.judged += trial.size;
+    if (found === null) continue;
+    if (found !== 'undecided') trial.verdict.problems.push(found);
+    return;
   }
 }

@@ -2,13 +2,18 @@
  * A *contest*: a few clients at random nodes send generated commands to four new keys at the same time, and then one
  * client reads the keys. Each contest uses one type of value and a random handful of commands, so that the same
  * commands meet again and again. Contests are short, which keeps the search for one order (`checkers/one-order`) cheap.
+ *
+ * In a contest with a *listener*, one more client subscribes to the events and invalidations of the keys, and the other
+ * clients use `CLIENT TRACKING`. Such a contest may begin with keys or fields whose TTL has just run out.
  */
+import type { Heard, Keeper } from '../checkers/effects.ts';
 import type { Step } from '../checkers/one-order.ts';
 import type { Ground, Machine } from '../cluster.ts';
 import { type Entry, entryNamed, JUDGED } from '../commands/catalog.ts';
 import { generate, keysOf } from '../commands/generator.ts';
 import { errorsIn, kindOf, TTL_STEP_MS } from '../commands/replies.ts';
 import {
+  cacheableKeys,
   choosesFreely,
   effectsOf,
   type Part,
@@ -16,12 +21,14 @@ import {
   script,
   single,
   transaction,
+  usedKeys,
 } from '../commands/requests.ts';
 import { CODE_BY_COMMAND } from '../commands/scripts.ts';
 import type { Scope } from '../commands/vocabulary.ts';
 import type { SeededRandom } from '../world/random.ts';
 import { ErrorReply, type Resp } from '../world/resp-reader.ts';
-import { type Manners, type StrictClient, shown, type Words } from '../world/strict-client.ts';
+import { type Inbox, type Manners, type StrictClient, shown, type Words } from '../world/strict-client.ts';
+import { broadcasting, eventsIn, invalidates, listening, tracking } from './listener.ts';
 
 /** Where the keys of a contest are: in a key group, under one hash tag, or each in a slot of its own. */
 export type Placement = 'group' | 'tagged' | 'spread';
@@ -70,6 +77,18 @@ const THINK_MS = 2;
 /** A contest ends early when this many requests are in doubt, since each doubles the orders that must be tried. */
 const MAX_DOUBTS = 4;
 const LONG_SCRIPT_SECONDS = [0.03, 0.3, 1.5, 3];
+/** The share of the tracking clients that use the mode `BCAST`. */
+const BROADCAST_SHARE = 0.3;
+/** The share of the contests with a listener that begin with lapsed keys, and the TTL of those keys in ms. */
+const LAPSE_SHARE = 0.3;
+const SHORT_TTL_MS = 30;
+/**
+ * The pauses between the end of a short TTL and the contest, in ms. In a cluster the key is only hidden at first, and
+ * the last pause makes the contest meet its removal (`expire-settle`).
+ */
+const LAPSED_MS = [5, 5, 5, 50, 50, 600, 600, 5000];
+/** Side effects must be complete if the clients could listen to a healthy cluster for this many ms after a contest. */
+export const ARRIVAL_MS = 1000;
 
 /** A request, and what its client knows about it. */
 interface Call {
@@ -82,6 +101,18 @@ interface Call {
   reply?: Resp;
   /** The earlier calls of its pipeline. */
   before: readonly Call[];
+  /** The inbox of its connection, and the number of messages that had arrived there before the reply. */
+  inbox: Inbox;
+  pushesBefore: number;
+}
+
+/** What the clients of a contest have heard, and what they would answer from their caches. */
+export interface Hearing {
+  heard: Heard;
+  /** The replies that no invalidation has followed, as reads after the contest. */
+  cacheHits: Step[];
+  /** The number of replies and keys whose invalidations are judged. */
+  tracked: number;
 }
 
 /** An error that only a failure explains, with the time of its reply and the commands of its request. */
@@ -95,6 +126,8 @@ export class Contest {
   readonly keys: string[];
   readonly placement: Placement;
   readonly refusals: Refusal[] = [];
+  /** True if the contest has begun with short TTLs, so that its replies depend on the nodes' clocks. */
+  hasLapses = false;
   private readonly ground: Ground;
   private readonly random: SeededRandom;
   private readonly rudeness: Rudeness;
@@ -104,7 +137,16 @@ export class Contest {
   private readonly dumps: string[] = [];
   /** The calls that have run or may have. */
   private readonly calls: Call[] = [];
+  /** The requests that set short TTLs, each with the command that removes what lapses. */
+  private readonly lapsing = new Map<Request, Words>();
   private tokens = 0;
+  private isTracked = false;
+  /** True if the last deletes have failed, so that an expiry may be published after the listener has left. */
+  private mayOweExpiries = false;
+  /** Infinite until the contest has been played to its end. */
+  private endedMs = Number.POSITIVE_INFINITY;
+  /** Null unless a listener has subscribed. */
+  private listener: { who: string; inbox: Inbox } | null = null;
 
   constructor(ground: Ground, random: SeededRandom, name: string, placement: Placement, rudeness: Rudeness) {
     this.ground = ground;
@@ -146,26 +188,69 @@ export class Contest {
     ];
   }
 
-  /** Lets the clients contend, and then reads the keys. */
-  async play(clients: readonly StrictClient[]): Promise<void> {
+  /** Makes a client the listener of this contest. All clients must then stay connected for a while after `play`. */
+  async listen(client: StrictClient): Promise<void> {
+    const machine = await this.connect(client, listening(this.scope.prefix));
+    this.isTracked = true;
+    // Another site may remove an ordinary key that has lapsed. No order is promised between its writes and ours.
+    const isRemovedHere = this.placement === 'group' || this.ground.sites.length === 1;
+    this.hasLapses = isRemovedHere && this.random.next() < LAPSE_SHARE;
+    if (machine !== null) this.listener = { who: `listener@${machine.name}`, inbox: client.inbox };
+  }
+
+  /** Lets the clients contend, and then lets `reader` read the keys. */
+  async play(clients: readonly StrictClient[], reader: StrictClient): Promise<void> {
+    if (this.hasLapses && !(await this.letKeysLapse(reader))) return;
     const usesDatabases = this.entries.some(({ spec }) => /\bdb\b/.test(spec.syntax));
     const dbOf = (i: number) => Number(usesDatabases && i === 2);
     await Promise.all(clients.map((client, i) => this.contend(client, `c${i}`, dbOf(i))));
-    for (const db of usesDatabases ? [0, 1] : [0]) await this.readKeys(clients[0], db);
+    for (const db of usesDatabases ? [0, 1] : [0]) await this.readKeys(reader, db);
+    this.endedMs = this.ground.time.monotonic();
   }
 
-  /** Connects to a random node of the first site, and returns that node. Returns null if that has failed. */
-  private async connect(client: StrictClient, db: number): Promise<Machine | null> {
+  /** Creates keys, and waits until some of them or of their fields have lapsed. Returns false if that is in doubt. */
+  private async letKeysLapse(client: StrictClient): Promise<boolean> {
+    const { random, scope, theme } = this;
+    const machine = await this.enter(client, 0);
+    if (machine === null) return false;
+    const ttl = String(SHORT_TTL_MS);
+    const creator = entryNamed(THEMES[theme][0]);
+    const creations = Array.from({ length: 4 }, () => single({ entry: creator, words: generate(creator, scope) }));
+    await this.send(client, `first@${machine.name}`, 0, creations, {});
+    for (const key of scope.keys) {
+      const field = random.pick(['1', '2']);
+      if (theme === 'hash' && random.next() < 0.7)
+        this.lapsing.set(plain(['hsetex', key, 'PX', ttl, 'FIELDS', '1', field, '1']), ['hdel', key, field]);
+      else if (random.next() < 0.6) this.lapsing.set(plain(['pexpire', key, ttl]), ['del', key]);
+      else this.lapsing.set(plain(['set', key, '1', 'PX', ttl]), ['del', key]);
+    }
+    await this.send(client, `first@${machine.name}`, 0, [...this.lapsing.keys()], {});
+    await this.ground.time.sleep(SHORT_TTL_MS + random.pick(LAPSED_MS) * (1 + random.next() / 10));
+    return !this.calls.some(isInDoubt);
+  }
+
+  /** Connects a client that sends requests, like `connect`. */
+  private enter(client: StrictClient, db: number): Promise<Machine | null> {
+    const setup: Words[] = db === 0 ? [] : [['select', String(db)]];
+    if (!this.isTracked) return this.connect(client, setup);
+    const mode = this.random.next() < BROADCAST_SHARE ? broadcasting(this.scope.prefix) : tracking();
+    return this.connect(client, [...setup, ...mode]);
+  }
+
+  /** Connects to a random node of the first site, sends `setup`, and returns that node. Returns null on a failure. */
+  private async connect(client: StrictClient, setup: readonly Words[]): Promise<Machine | null> {
     const machine = this.random.pick(this.ground.sites[0].members);
     if (!(await client.connect(machine.address))) return null;
-    return db === 0 || (await client.send([['select', String(db)]]))[0]?.reply === 'OK' ? machine : null;
+    const received = setup.length === 0 ? [] : await client.send(setup);
+    const isSetUp = received.length === setup.length && !received.some(({ reply }) => reply instanceof ErrorReply);
+    return isSetUp ? machine : null;
   }
 
   private async contend(client: StrictClient, name: string, db: number): Promise<void> {
     const { random } = this;
     let machine: Machine | null = null;
     for (let i = 0; i < PIPELINES && this.calls.filter(isInDoubt).length < MAX_DOUBTS; i++) {
-      if (machine === null || !client.isConnected) machine = await this.connect(client, db);
+      if (machine === null || !client.isConnected) machine = await this.enter(client, db);
       await this.ground.time.sleep(-Math.log(1 - random.next()) * THINK_MS);
       const requests = Array.from({ length: random.pick(PIPELINE_LENGTHS) }, () => this.request());
       if (machine !== null) await this.send(client, `${name}@${machine.name}`, db, requests, this.mannersFor(requests));
@@ -173,8 +258,11 @@ export class Contest {
   }
 
   private async readKeys(client: StrictClient, db: number): Promise<void> {
-    const machine = await this.connect(client, db);
-    if (machine === null) return;
+    const machine = await this.enter(client, db);
+    if (machine === null) {
+      this.mayOweExpiries = true;
+      return;
+    }
     const read = (key: string, [name, ...rest]: readonly string[]) =>
       single({ entry: entryNamed(name), words: [...name.split('|'), key, ...rest] });
     const send = (requests: Request[]) => this.send(client, `last@${machine.name}`, db, requests, {});
@@ -184,6 +272,13 @@ export class Contest {
       return all === undefined ? [] : [read(key, all), read(key, ['pexpiretime'])];
     });
     if (reads.length > 0) await send(reads);
+    if (!this.isTracked) return;
+    // A cluster publishes an expiry seconds later, unless a write comes first. So whatever may be hidden is deleted.
+    const hidden = this.keys.filter(
+      (_, i) => typeof types[i] !== 'string' || types[i] === 'none' || (this.hasLapses && types[i] === 'hash'),
+    );
+    const counts = hidden.length === 0 ? [] : await send(hidden.map((key) => plain(['del', key])));
+    this.mayOweExpiries ||= hidden.some((_, i) => typeof counts[i] !== 'number');
   }
 
   private part(): Part {
@@ -248,7 +343,16 @@ export class Contest {
           ))
       )
         return last?.reply;
-      const call: Call = { request, who, db, invokeMs, respondMs: Number.POSITIVE_INFINITY, before: [...pipeline] };
+      const call: Call = {
+        request,
+        who,
+        db,
+        invokeMs,
+        respondMs: Number.POSITIVE_INFINITY,
+        before: [...pipeline],
+        inbox: client.inbox,
+        pushesBefore: last?.pushesBefore ?? 0,
+      };
       if (last !== undefined && errorsIn(last.reply).every((error) => kindOf(error) === 'answer')) {
         call.respondMs = last.atMs;
         call.reply = last.reply;
@@ -280,6 +384,7 @@ export class Contest {
         who,
         db,
         invokeMs,
+        lapsesLike: this.lapsing.get(request),
         respondMs: hides(call) ? Number.POSITIVE_INFINITY : call.respondMs,
         // Outside of a group, other clients may see the commands of a pipeline on different keys in another order.
         follows: earlier.filter((x) => this.placement === 'group' || x.keys.some((key) => effect.keys.includes(key))),
@@ -293,6 +398,61 @@ export class Contest {
         if (steps.some((x) => x.mayWrite && new Set(x.keys).size > 1 && overlap(x, read))) read.seen = null;
     return steps;
   }
+
+  /**
+   * Returns what the clients have heard, or null if the steps do not tell all that may have caused it.
+   * @param healthyUntilMs the end of the time without faults in which the contest has begun, or 0 if there was none
+   */
+  hearing(untilMs: number, healthyUntilMs: number): Hearing | null {
+    const { listener, calls, endedMs } = this;
+    if (listener === null || endedMs >= untilMs) return null;
+    if (calls.some((call) => isInDoubt(call) && call.request.parts.some(choosesFreely))) return null;
+    const isComplete = ({ closedMs }: Inbox) => endedMs + ARRIVAL_MS <= Math.min(closedMs, healthyUntilMs);
+    const keepers: Keeper[] = [];
+    const cacheHits: Step[] = [];
+    let tracked = 0;
+    for (const key of isComplete(listener.inbox) ? this.keys : []) {
+      const last = listener.inbox.pushes.findLast((push) => invalidates(push, key));
+      keepers.push({ who: listener.who, key, sinceMs: last?.atMs ?? 0 });
+      tracked++;
+    }
+    for (const { request, reply, who, db, respondMs, inbox, pushesBefore } of calls) {
+      const keys = cacheableKeys(request);
+      if (keys === null || reply === undefined || errorsIn(reply).length > 0 || !isComplete(inbox)) continue;
+      tracked++;
+      if (inbox.pushes.slice(pushesBefore).some((push) => keys.some((key) => invalidates(push, key)))) continue;
+      for (const key of keys) keepers.push({ who, key, sinceMs: respondMs });
+      const hit = {
+        who: `the cache of ${who} from ${respondMs.toFixed(1)}`,
+        db,
+        invokeMs: endedMs,
+        respondMs: endedMs,
+      };
+      for (const effect of effectsOf(request, reply, this.keys, false))
+        cacheHits.push({ ...effect, ...hit, follows: [] });
+    }
+    const mayLackEvents = this.mayOweExpiries || !isComplete(listener.inbox);
+    const unordered = this.keysOfWideWrites();
+    const isOrdered = (channel: string) => !mayLackEvents && !unordered.some((key) => channel.includes(key));
+    return {
+      heard: { events: eventsIn(listener.inbox.pushes), mayLackEvents, isOrdered, keepers },
+      cacheHits,
+      tracked,
+    };
+  }
+
+  /** Returns the keys of the writes that may have had several coordinators, whose events have no promised order. */
+  private keysOfWideWrites(): string[] {
+    if (this.placement !== 'spread' || this.ground.sites[0].machines.length === 1) return [];
+    const writes = this.calls.filter(({ request }) => request.parts.some((x) => x.entry.spec.flags.includes('write')));
+    return writes
+      .map(({ request }) => usedKeys(request, this.keys))
+      .flatMap((keys) => (keys.size > 1 ? [...keys] : []));
+  }
+}
+
+function plain(words: Words): Request {
+  return single({ entry: entryNamed(words[0]), words });
 }
 
 function isInDoubt(call: Call): boolean {

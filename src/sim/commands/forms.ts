@@ -5,6 +5,9 @@
 import { CODE_BY_COMMAND, scriptWords } from './scripts.ts';
 import type { Scope } from './vocabulary.ts';
 
+/** The directive under which a node publishes every event, also on a channel for each field of a hash. */
+export const ALL_EVENTS = ['notify-keyspace-events', 'KEIAnoc'];
+
 type Form = (scope: Scope) => string[];
 
 /** Returns forms whose words are separated by blanks. An underscore between two blanks joins two words. */
@@ -34,7 +37,7 @@ export const FORMS: Readonly<Record<string, readonly Form[]>> = {
   'config|set': forms(
     'slowlog-log-slower-than 0',
     'latency-monitor-threshold 1',
-    'notify-keyspace-events KEA',
+    ALL_EVENTS.join(' '),
     'slowlog-max-len 2 acllog-max-len 2',
     'nothing 1',
   ),

@@ -5,6 +5,7 @@
  * This file holds all that a cluster may do differently from one node (guarantee 2 of CONSISTENCY.md), and tells the
  * model the choices that a server makes freely, such as the member that `SPOP` takes.
  */
+import type { SideEffects } from '../checkers/effects.ts';
 import type { Step } from '../checkers/one-order.ts';
 import { ErrorReply, type Resp } from '../world/resp-reader.ts';
 import type { Words } from '../world/strict-client.ts';
@@ -27,7 +28,9 @@ export interface Request {
 }
 
 /** What differs between the steps of one request. */
-export type Effect = Pick<Step, 'commands' | 'mayWrite' | 'seen' | 'compare'> & { keys: readonly string[] };
+export type Effect = Pick<Step, 'commands' | 'mayWrite' | 'seen' | 'compare' | 'translate'> & {
+  keys: readonly string[];
+};
 
 export function single(part: Part): Request {
   return { sent: [part.words], parts: [part], container: null };
@@ -49,6 +52,23 @@ export function choosesFreely({ entry, words }: Part): boolean {
   return entry.name === 'spop' || (entry.name === 'xadd' && words.some((word) => word.endsWith('*')));
 }
 
+/**
+ * Returns the keys that a request only reads, if a client with `CLIENT TRACKING` may cache its reply. No server tracks
+ * the pattern keys of `SORT_RO`, and a cluster may track only those keys of a script that the script names.
+ */
+export function cacheableKeys({ parts, container }: Request): string[] | null {
+  if (!parts.every(({ entry: { spec } }) => spec.flags.includes('readonly') && !spec.findsKeys)) return null;
+  const keys = parts.flatMap(({ words }) => keysOf(words));
+  const isScript = container !== null && container !== 'transaction';
+  return isScript && !keys.every((key) => container.keys.includes(key)) ? null : keys;
+}
+
+/** Returns the keys that a request may use, and that its node may therefore have to lease. */
+export function usedKeys({ parts, container }: Request, allKeys: readonly string[]): Set<string> {
+  const named = container === null || container === 'transaction' ? [] : container.keys;
+  return new Set([...named, ...parts.flatMap(({ entry, words }) => (entry.spec.findsKeys ? allKeys : keysOf(words)))]);
+}
+
 /** The commands that run in parts if their keys have several coordinators. */
 const KEY_BY_KEY = ['mget', 'exists', 'del', 'unlink', 'touch'];
 
@@ -57,8 +77,12 @@ const POP_THESE = `
 local size = redis.pcall('scard', KEYS[1])
 if type(size) == 'table' then return size end
 if #ARGV - 1 ~= math.min(size, ARGV[1]) then return 0 end
-for i = 2, #ARGV do if redis.call('srem', KEYS[1], ARGV[i]) == 0 then return 0 end end
+if #ARGV > 1 and redis.call('srem', KEYS[1], unpack(ARGV, 2)) < #ARGV - 1 then return 0 end
 return 1`;
+
+function asPops({ events, invalidated }: SideEffects): SideEffects {
+  return { events: events.map((x) => (x.message === 'srem' ? { ...x, message: 'spop' } : x)), invalidated };
+}
 
 /** No entry of a contest has a higher id. */
 const LAST_ID = '9999999999999999-0';
@@ -113,7 +137,8 @@ export function effectsOf(request: Request, reply: Resp | undefined, allKeys: st
   if (!choosesFreely(part) || reply instanceof ErrorReply) return [effect([words], keys, mask)];
   if (entry.name === 'spop') {
     const popped = reply === null ? [] : ([reply].flat() as string[]);
-    return [effect([['eval', POP_THESE, '1', words[1], words[2] ?? '1', ...popped]], keys, (x) => x, 1)];
+    const pop = ['eval', POP_THESE, '1', words[1], words[2] ?? '1', ...popped];
+    return [{ ...effect([pop], keys, (x) => x, 1), translate: asPops }];
   }
   const withId = reply === null ? words : words.map((word) => (word.endsWith('*') ? String(reply) : word));
   return [effect([withId], keys, mask)];

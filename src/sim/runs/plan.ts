@@ -26,6 +26,7 @@ export const FEATURES = {
   parts: 'messages between nodes in small parts',
   mixed: 'joins and leaves during other faults',
   regroup: 'changes of the list of groups',
+  effects: 'clients that listen to the keyspace events and invalidations of generated commands',
 } as const;
 
 export type Feature = keyof typeof FEATURES;
@@ -43,6 +44,8 @@ const MORE_CLASSES: KeyClass[] = ['m', 'h', 'f', 'l', 't', 'q', 'z', 's', 'o', '
 const SECONDS = 20;
 /** The share of the runs that have the feature `regroup`. */
 const REGROUP_SHARE = 0.25;
+/** The share of the runs that have the feature `effects`. The others take the paths of a node without listeners. */
+const EFFECTS_SHARE = 0.6;
 
 /** Directives, each with the values to choose from. */
 type Choices = Readonly<Record<string, readonly (string | number)[]>>;
@@ -77,6 +80,7 @@ export function drawPlan(seed: number, wishes: Wishes = {}): RunOptions & { feat
   const features = wishes.features ?? [
     ...drawFeatures(forFeatures, wishes.workload !== undefined),
     ...((wishes.regroup ?? mayRegroup) ? (['regroup'] as const) : []),
+    ...(new SeededRandom(mix(seed, 16)).next() < EFFECTS_SHARE ? (['effects'] as const) : []),
   ];
   const regroup = !wishes.linearizable && (wishes.regroup ?? features.includes('regroup'));
   const has = (feature: Feature) => features.includes(feature);
@@ -117,6 +121,7 @@ export function drawPlan(seed: number, wishes: Wishes = {}): RunOptions & { feat
       hangsUp: has('hangup'),
       longScripts: has('scripts') ? 0.15 : 0,
       encodings,
+      listens: has('effects') && placements.length > 0,
     },
     cluster: {
       scriptsTakeTime: has('scripts'),
@@ -134,7 +139,7 @@ export function drawPlan(seed: number, wishes: Wishes = {}): RunOptions & { feat
 
 /** @param needsKeys true if the command line asks for certain classes of keys */
 function drawFeatures(random: SeededRandom, needsKeys: boolean): Feature[] {
-  const all = (Object.keys(FEATURES) as Feature[]).filter((feature) => feature !== 'regroup');
+  const all = (Object.keys(FEATURES) as Feature[]).filter((feature) => !['regroup', 'effects'].includes(feature));
   for (;;) {
     const features = all.filter((feature) => random.next() < 0.4 || (needsKeys && feature === 'keys'));
     if (features.some((feature) => ['keys', 'contests', 'group'].includes(feature))) return features;

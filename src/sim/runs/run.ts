@@ -21,9 +21,10 @@ import { checkSiblingReads, checkSiblings } from '../checkers/siblings.ts';
 import { checkNothingUndead } from '../checkers/undead.ts';
 import { type Verdict, verdict } from '../checkers/verdict.ts';
 import { type CommandOptions, CommandWorkload, DATABASES } from '../clients/command-workload.ts';
-import { GROUP_PREFIX } from '../clients/contest.ts';
+import { ARRIVAL_MS, type Contest, GROUP_PREFIX } from '../clients/contest.ts';
 import { isAddedTo, USUAL, Workload, type WorkloadOptions } from '../clients/workload.ts';
 import { type ClusterOptions, type Ground, mix, SimCluster, START_STEP_MS } from '../cluster.ts';
+import { ALL_EVENTS } from '../commands/forms.ts';
 import { type Limits, withLimits } from '../faults/limits.ts';
 import { CONTEST_GROUP } from '../faults/list-operator.ts';
 import { type Fault, Nemesis, ORDERLY } from '../faults/nemesis.ts';
@@ -105,13 +106,14 @@ const FLOORS: Gauges = {
 export async function runSeed(options: RunOptions): Promise<RunResult> {
   const { result, judgeContests } = await withLimits(options.limits ?? {}, () => run(options));
   // The model of this checker has the limits of a real server.
-  if (judgeContests !== null) result.verdicts.push(await judgeContests());
+  if (judgeContests !== null) result.verdicts.push(...(await judgeContests()));
   return { ...result, passed: result.verdicts.every((v) => v.problems.length === 0) };
 }
 
 /** Returns the directives that the options imply. */
 function directivesOf({ nodes, linearizable, regroup, commands }: RunOptions): string[][] {
   const directives = commands === undefined ? [] : [['databases', String(DATABASES)]];
+  if (commands?.listens) directives.push(ALL_EVENTS);
   if (linearizable) directives.push(['linearizable-keys', 'all', '*']);
   else if (commands?.placements.includes('group')) {
     directives.push(['linearizable-keys', CONTEST_GROUP, GROUP_PREFIX]);
@@ -262,6 +264,7 @@ async function run(options: RunOptions) {
     commands?.start();
     await cluster.time.sleep(CALM_MS);
     await Promise.all([workload.stop(), commands?.stop()]);
+    if (options.commands?.listens) await cluster.time.sleep(ARRIVAL_MS);
     const endMs = cluster.time.monotonic();
     const firstFaultMs = nemesis.episodes.length === 0 ? troubleMs : Math.min(nemesis.firstLocalMs, healedMs);
     const { faults } = options;
@@ -329,8 +332,12 @@ async function run(options: RunOptions) {
     history,
   };
   const always = nemesis.mayHaveLostWrites ? [] : [{ fromMs: 0, toMs: Number.POSITIVE_INFINITY }];
-  const judgeContests =
-    commands && (() => commands.judgeOrder((placement) => (linearizable || placement === 'group' ? always : calm)));
+  const windowsOf = ({ placement, hasLapses }: Contest) => {
+    // With wrong clocks, nobody knows when a short TTL has run out.
+    if (hasLapses && options.faults.includes('clock')) return calm;
+    return linearizable || placement === 'group' ? always : calm;
+  };
+  const judgeContests = commands && (() => commands.judgeContests(windowsOf, calm));
   return { result, judgeContests: judgeContests ?? null };
 }
 

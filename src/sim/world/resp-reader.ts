@@ -13,21 +13,32 @@ export class ErrorReply {
 
 export type Resp = string | number | null | ErrorReply | Resp[];
 
+/** A message of RESP3 that no command has asked for, such as an invalidation. */
+export class Push {
+  readonly items: Resp[];
+
+  constructor(items: Resp[]) {
+    this.items = items;
+  }
+}
+
 const INCOMPLETE = Symbol('incomplete');
 
 export class RespReader {
   private text = '';
   private at = 0;
 
-  /** Returns the replies that these bytes complete, without push messages. Throws if the bytes are not RESP. */
-  read(bytes: string): Resp[] {
+  /** Returns the replies and push messages that these bytes complete. Throws if the bytes are not RESP. */
+  read(bytes: string): (Resp | Push)[] {
     this.text += bytes;
-    const replies: Resp[] = [];
+    const replies: (Resp | Push)[] = [];
     for (;;) {
       this.at = 0;
       const reply = this.value();
       if (reply === INCOMPLETE) return replies;
-      if (this.text[0] !== '>') replies.push(reply);
+      // The confirmation of a subscription has the form of a push message, but it answers a command.
+      const isPush = this.text[0] === '>' && Array.isArray(reply) && !String(reply[0]).endsWith('subscribe');
+      replies.push(isPush ? new Push(reply) : reply);
       this.text = this.text.slice(this.at);
     }
   }

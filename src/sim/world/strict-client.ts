@@ -7,7 +7,7 @@ import { PausableTime } from '../../ports/pausable-time.ts';
 import { type Connection, NOBODY } from '../../ports/transport.ts';
 import type { SimNetwork } from './network.ts';
 import { SeededRandom } from './random.ts';
-import { type Resp, RespReader } from './resp-reader.ts';
+import { Push, type Resp, RespReader } from './resp-reader.ts';
 import type { VirtualTime } from './time.ts';
 import { SimTransport } from './transport.ts';
 
@@ -21,6 +21,21 @@ export type Words = readonly string[];
 export interface Received {
   reply: Resp;
   atMs: number;
+  /** The number of push messages that the connection had got before the reply. */
+  pushesBefore: number;
+}
+
+/** A push message, and the time at which it arrived in monotonic ms. */
+export interface Pushed {
+  items: readonly Resp[];
+  atMs: number;
+}
+
+/** The push messages of one connection. */
+export interface Inbox {
+  readonly pushes: Pushed[];
+  /** When the connection has ended, in monotonic ms. It is infinite until then. */
+  closedMs: number;
 }
 
 export interface Manners {
@@ -42,6 +57,8 @@ interface Pipeline {
 }
 
 export class StrictClient {
+  /** The inbox of the present connection, or of the last one. */
+  inbox: Inbox = { pushes: [], closedMs: 0 };
   private readonly time: PausableTime;
   private readonly transport: SimTransport;
   private readonly report: (problem: string) => void;
@@ -76,6 +93,7 @@ export class StrictClient {
     };
     this.connection = connection;
     this.address = address;
+    this.inbox = { pushes: [], closedMs: Number.POSITIVE_INFINITY };
     return true;
   }
 
@@ -106,6 +124,7 @@ export class StrictClient {
     if (this.connection !== null) {
       this.connection.handler = NOBODY;
       this.connection.destroy();
+      this.inbox.closedMs = this.time.monotonic();
     }
     this.connection = null;
     this.endPipeline();
@@ -122,7 +141,7 @@ export class StrictClient {
   }
 
   private onData(reader: RespReader, bytes: string): void {
-    let replies: Resp[];
+    let replies: (Resp | Push)[];
     try {
       replies = reader.read(bytes);
     } catch (error) {
@@ -130,12 +149,18 @@ export class StrictClient {
       this.close();
       return;
     }
+    const { pushes } = this.inbox;
+    const atMs = this.time.monotonic();
     for (const reply of replies) {
+      if (reply instanceof Push) {
+        pushes.push({ items: reply.items, atMs });
+        continue;
+      }
       const { pipeline } = this;
       if (/"message":"[^"]*internal error/.test(JSON.stringify(reply))) this.complain('got an internal error');
       if (pipeline === null) this.complain(`got a reply too many: ${JSON.stringify(reply).slice(0, 200)}`);
       else if (!pipeline.manners.isListening) {
-        pipeline.received.push({ reply, atMs: this.time.monotonic() });
+        pipeline.received.push({ reply, atMs, pushesBefore: pushes.length });
         if (pipeline.received.length === pipeline.commands.length) this.endPipeline();
       }
     }
