@@ -17,10 +17,17 @@ export function hookIntoStore(store: Store, cluster: Cluster): void {
   store.keys.outbox = new Outbox();
   store.keys.remoteEvents.onRemoteChange = (slot) => uncommitted.markDoubtful(slot);
   store.keys.listener.onBackgroundWrite = () => {
-    const { outbox, undoLog } = store.keys;
+    const { outbox, undoLog, listener } = store.keys;
     const group = outbox!.count > 0 ? groups.at(outbox!.slots[0]) : null;
     if (group === null) fanOut.flush();
-    else group.add(undoLog.endCommand(), null);
+    else group.add(undoLog.endCommand(), runOnCommit(listener.removalEffects));
+  };
+}
+
+/** Returns the listener to a log entry's outcome that runs these effects if the entry is committed. */
+function runOnCommit(effects: readonly (() => void)[] | null): (isCommitted: boolean) => void {
+  return (isCommitted) => {
+    if (isCommitted) for (const run of effects ?? []) run();
   };
 }
 

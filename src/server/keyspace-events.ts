@@ -43,10 +43,12 @@ export function publishKeyspaceEvents(dispatch: Dispatch, letters: string): void
     if (!chosen.has(kind) || (kind === 'n' && !dispatch.isRunning)) return;
     if (!wantsKeys && fields === undefined) return;
     const db = keys.databasesByNumber.indexOf(database);
-    dispatch.effect(() => {
+    const send = () => {
       if (chosen.has('K')) publish(`__keyspace@${db}__:${key}`, event);
       if (chosen.has('E')) publish(`__keyevent@${db}__:${event}`, key);
       if (fields !== undefined) publishFields(db, event, key, fields);
-    });
+    };
+    if (listener.removalEffects === null) dispatch.effect(send);
+    else listener.removalEffects.push(send);
   };
 }

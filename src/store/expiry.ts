@@ -269,9 +269,11 @@ export class Expiry {
    * back until that entry is committed.
    */
   private removeLogged(db: Database, o: StoredKey): number {
-    const { undoLog, scope } = this.keys;
+    const { undoLog, scope, listener } = this.keys;
     undoLog.begin();
+    listener.removalEffects = [];
     const removed = this.remove(db, o, scope.now);
+    listener.removalEffects = null;
     assert(undoLog.endCommand() === null, 'the log has taken what was removed');
     return removed;
   }

@@ -31,6 +31,11 @@ export class KeyspaceListener {
    * `notify-keyspace-events`, and `fields` lists the changed fields of a hash.
    */
   notify: ((db: Database, event: string, key: string, kind: string, fields?: readonly string[]) => void) | null = null;
+  /**
+   * Null unless an expired key of a key group is being removed. That removal is a log entry of its own, even if a
+   * command has found the key. So the functions that publish its notifications wait here for that entry's commit.
+   */
+  removalEffects: (() => void)[] | null = null;
   /** True if keyspace notifications include the names of changed hash fields, so that writers must collect them. */
   wantsFields = false;
   /**
