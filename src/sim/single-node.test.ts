@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type Heard, NOTHING_HEARD } from './checkers/effects.ts';
 import { findOneOrder, type Step } from './checkers/one-order.ts';
-import { ALL_EVENTS } from './commands/forms.ts';
+import { ALL_EVENTS } from './commands/listening.ts';
 import { SingleNode } from './single-node.ts';
 
 const NEVER = Number.POSITIVE_INFINITY;

@@ -4,9 +4,8 @@
  */
 import type { SideEffects } from './checkers/effects.ts';
 import type { Model, Step } from './checkers/one-order.ts';
-import { eventsIn, invalidates, listening } from './clients/listener.ts';
 import { SimCluster } from './cluster.ts';
-import { ALL_EVENTS } from './commands/forms.ts';
+import { ALL_EVENTS, eventsIn, invalidates, listening } from './commands/listening.ts';
 import { LIBRARY, SCRIPT } from './commands/scripts.ts';
 import type { Resp } from './world/resp-reader.ts';
 import type { StrictClient, Words } from './world/strict-client.ts';

@@ -8,7 +8,7 @@ import { findOneOrder, type Step } from '../checkers/one-order.ts';
 import type { Window } from '../checkers/order.ts';
 import { type Verdict, verdict } from '../checkers/verdict.ts';
 import { type Ground, mix } from '../cluster.ts';
-import { ALL_EVENTS } from '../commands/forms.ts';
+import { ALL_EVENTS } from '../commands/listening.ts';
 import { LIBRARY, SCRIPT } from '../commands/scripts.ts';
 import { SingleNode } from '../single-node.ts';
 import { SeededRandom } from '../world/random.ts';

@@ -11,6 +11,7 @@ import type { Step } from '../checkers/one-order.ts';
 import type { Ground, Machine } from '../cluster.ts';
 import { type Entry, entryNamed, JUDGED } from '../commands/catalog.ts';
 import { generate, keysOf } from '../commands/generator.ts';
+import { broadcasting, eventsIn, invalidates, listening, tracking } from '../commands/listening.ts';
 import { errorsIn, kindOf, TTL_STEP_MS } from '../commands/replies.ts';
 import {
   cacheableKeys,
@@ -28,7 +29,6 @@ import type { Scope } from '../commands/vocabulary.ts';
 import type { SeededRandom } from '../world/random.ts';
 import { ErrorReply, type Resp } from '../world/resp-reader.ts';
 import { type Inbox, type Manners, type StrictClient, shown, type Words } from '../world/strict-client.ts';
-import { broadcasting, eventsIn, invalidates, listening, tracking } from './listener.ts';
 
 /** Where the keys of a contest are: in a key group, under one hash tag, or each in a slot of its own. */
 export type Placement = 'group' | 'tagged' | 'spread';

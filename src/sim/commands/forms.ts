@@ -2,11 +2,9 @@
  * Whole argument lists, for the commands whose syntax string does not say enough to make a useful one. The generator
  * picks one form of such a command.
  */
+import { ALL_EVENTS } from './listening.ts';
 import { CODE_BY_COMMAND, scriptWords } from './scripts.ts';
 import type { Scope } from './vocabulary.ts';
-
-/** The directive under which a node publishes every event, also on a channel for each field of a hash. */
-export const ALL_EVENTS = ['notify-keyspace-events', 'KEIAnoc'];
 
 type Form = (scope: Scope) => string[];
 

@@ -24,7 +24,7 @@ import { type CommandOptions, CommandWorkload, DATABASES } from '../clients/comm
 import { ARRIVAL_MS, type Contest, GROUP_PREFIX } from '../clients/contest.ts';
 import { isAddedTo, USUAL, Workload, type WorkloadOptions } from '../clients/workload.ts';
 import { type ClusterOptions, type Ground, mix, SimCluster, START_STEP_MS } from '../cluster.ts';
-import { ALL_EVENTS } from '../commands/forms.ts';
+import { ALL_EVENTS } from '../commands/listening.ts';
 import { type Limits, withLimits } from '../faults/limits.ts';
 import { CONTEST_GROUP } from '../faults/list-operator.ts';
 import { type Fault, Nemesis, ORDERLY } from '../faults/nemesis.ts';

@@ -1,8 +1,8 @@
 // @isolation simulated
 /** The reply to a blocked read is tracked for client-side caching, although its key was invalidated during the wait. */
 import assert from 'node:assert/strict';
-import { invalidates, tracking } from '../clients/listener.ts';
 import { SimCluster } from '../cluster.ts';
+import { invalidates, tracking } from '../commands/listening.ts';
 import { cases, scaledTest } from '../effort.ts';
 
 const BLOCK_MS = 300;

@@ -1,8 +1,8 @@
 // @isolation simulated
 /** The event `expired` belongs to the removal of a key, whatever becomes of the command that has found the key. */
 import assert from 'node:assert/strict';
-import { eventsIn, listening } from '../clients/listener.ts';
 import type { Machine, SimCluster } from '../cluster.ts';
+import { eventsIn, listening } from '../commands/listening.ts';
 import { longTest, test } from '../effort.ts';
 import { GROUPS, GroupScene } from './group-scene.ts';
 

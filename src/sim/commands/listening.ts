@@ -5,6 +5,9 @@
 import type { KeyEvent } from '../checkers/effects.ts';
 import type { Pushed, Words } from '../world/strict-client.ts';
 
+/** The directive under which a node publishes every event, also on a channel for each field of a hash. */
+export const ALL_EVENTS = ['notify-keyspace-events', 'KEIAnoc'];
+
 /** Returns the commands after which a connection gets the invalidations of all keys with this prefix. */
 export function broadcasting(prefix: string): Words[] {
   return [
