@@ -148,10 +148,15 @@ export class Suspension {
     if (isInternal(client) && client.progress !== null) client.askedAt = this.executor.clock.monotonic();
   }
 
-  /** Undoes the current command's writes. Keys that were removed because they had expired stay removed. */
+  /** Undoes the current command's recorded writes. */
   undoWrites(): void {
-    const { keys } = this.executor;
+    const { client, keys, server } = this.executor;
+    // Under `NOLOOP` a client's own write ends its tracking of a key, but the client now still caches the old value.
+    const cached: string[] = [];
+    if (client.tracking?.noLoop && client.tracking.prefixes === null)
+      for (let change = keys.undoLog.latest; change !== null; change = change.next) cached.push(change.o.key);
     keys.undo.undoFailedCommand();
+    server.tracking.remember(client, cached);
     keys.listener.onBackgroundWrite?.();
   }
 

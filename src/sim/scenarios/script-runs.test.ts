@@ -190,3 +190,21 @@ everywhere('a transaction that runs again does not break its own WATCH', async (
     assert.deepEqual(await send(['MULTI'], ['INCR', `${prefix}n`], script, ['EXEC']), [count, 9]);
   }
 });
+
+test('a client with NOLOOP still hears of a key that only its undone script has written', () => {
+  const scene = new Runs(1);
+  return scene.play(async () => {
+    const [node] = scene.machines;
+    const [listener, heard] = [scene.client(), [] as unknown[]];
+    const id = await listener.call(node.address, ['CLIENT', 'ID'], 1000);
+    await listener.call(node.address, ['SUBSCRIBE', '__redis__:invalidate'], 1000);
+    listener.onMessage = (message) => void heard.push((message as unknown[])[2]);
+    const send = await scene.connect(node);
+    await send(['CLIENT', 'TRACKING', 'ON', 'NOLOOP', 'REDIRECT', String(id.kind === 'ok' && id.reply)], ['GET', 'k']);
+    const script = "redis.call('SET', 'k', 1) redis.call('DSET', 'x', 1, 'CONTEXT', 'bad')";
+    assert.match(String(await send(['EVAL', script, '0'])), /^-BADCONTEXT /);
+    await scene.call(node, 'SET', 'k', 2);
+    await scene.time.sleep(100);
+    assert.deepEqual(heard, [['k']]);
+  });
+});
