@@ -34,7 +34,13 @@ export const DIFFERENCES: Topics = {
     '`used_memory` includes deleted values until the garbage collector has run.',
   ],
   Scripts: [
-    '`SCRIPT KILL` ends a script that has written nothing and is not inside `pcall`. Any other script is ended automatically five seconds after `busy-reply-threshold`, and its writes are rolled back.',
+    '`SCRIPT KILL` ends a script that has written and published nothing, and is not inside `pcall`. Any other script is ended automatically five seconds after `busy-reply-threshold`, and its writes are rolled back.',
+    '`SCRIPT KILL` and `FUNCTION KILL` end the script that keeps their own node busy. If there is none, they end those of all other nodes of the site, because a script runs where its keys are.',
+    '`TIME` gives the time of the node that runs the script, [with one exception](CLUSTER-CORNERS.md#the-time-in-a-script).',
+    '`math.randomseed` and the settings of `cjson` affect only the script that calls them.',
+    "A library's local variables are only a cache. Each node has its own, and loads the library anew after a run that is undone, and after a script that has used much memory. Keep counters and other state in keys.",
+    "A transaction's messages are delivered when it has ended, so its own client misses them if it has unsubscribed by then.",
+    '`WATCH` may count a key as unchanged if it is missing or expired both at `WATCH` and at `EXEC`, although it has existed in between.',
     '`os.clock` measures elapsed time, and not processor time.',
   ],
   'Connections and statistics': [
@@ -84,7 +90,7 @@ export const CORNERS: Topics = {
   ],
   'Transactions and scripts': [
     '`WATCH` does not notice a write on the other side of a network partition.',
-    '`EXEC` sometimes returns nil although nobody has written a watched key, because the transaction had to run again. Retry it, as you always do with `WATCH`.',
+    '`EXEC` sometimes returns nil although nobody has written a watched key, because a write was rolled back. Retry it, as you always do with `WATCH`.',
     'A script or transaction in a pipeline may have to run again after a failure. It gets `TRYAGAIN` if a later command of its connection may already have used one of its keys.',
     'A script may call `KEYS`, `SCAN`, `DBSIZE` or `RANDOMKEY` by a name that does not appear in its source. That call can miss an earlier write of the same connection while the write is being run again.',
   ],

@@ -160,10 +160,14 @@ export class LuaVM implements ScriptVM {
 
   drop(script: Script): void {
     const { place } = this;
-    const { place: generation, number } = script as CompiledScript;
-    if (place?.generation !== generation) return;
-    place.m.pushNil(place.m.L);
-    place.m.ex.lua_rawseti(place.m.L, REGISTRY, number);
+    const { library, number } = script as CompiledScript;
+    const loaded = library ?? (script as CompiledScript);
+    if (place?.generation !== loaded.place) return;
+    loaded.place = 0;
+    for (const index of library?.numbers.values() ?? [number]) {
+      place.m.pushNil(place.m.L);
+      place.m.ex.lua_rawseti(place.m.L, REGISTRY, index);
+    }
   }
 
   library(source: Uint8Array): ScriptFunction[] {

@@ -84,7 +84,7 @@ export interface ScriptVM {
   library(source: Uint8Array): ScriptFunction[];
   /** Compiles a script. Throws `ScriptError` if the source is invalid. */
   compile(source: Uint8Array): Script;
-  /** Forgets a script. */
+  /** Forgets a script. For a function it forgets the variables of its library, which the next call loads anew. */
   drop(script: Script): void;
   /** Returns the reply as RESP, including errors; null if the script was paused. One script runs at a time. */
   run(script: Script, run: ScriptRun, host: ScriptHost): ScriptBytes | null;

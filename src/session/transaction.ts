@@ -28,8 +28,10 @@ export class Transaction {
   hasFailed = false;
   /** The database of the next command to be queued. */
   db: number;
-  /** True if a queued command concerns the connection itself, so that `EXEC` must run on the connection's node. */
+  /** True if a queued command concerns the connection or administers its node, so that `EXEC` must run there. */
   concernsConnection = false;
+  /** True if a queued command reports on the node that runs it. */
+  asksNode = false;
   /** True if a queued command may see more than its own keys (`CommandSpec.follows`). */
   seesMore = false;
   reach: Reach = NAMED_KEYS;

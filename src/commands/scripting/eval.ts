@@ -40,6 +40,8 @@ import { isTentative, noted } from './transactions.ts';
 
 const NO_SCRIPT = new ReplyError('NOSCRIPT No matching script. Please use EVAL.');
 const NO_FUNCTION = new ReplyError('ERR Function not found');
+/** A body holds the user's rights behind the function's name, so no other text may pass for a name. */
+const FUNCTION_NAME = /^\w+$/;
 const KILLED = new ReplyError('ERR Script killed by user with SCRIPT KILL...');
 /**
  * The start of the reply for an error that a script raises without a code. Clients take the first word for the code.
@@ -68,8 +70,9 @@ function bodyOf(c: CommandContext, how: By): Argv {
   const { argv, client, server } = c;
   const given = how === 'source' ? '' : nameAt(argv, 1);
   let sha = given;
-  // An earlier command of a transaction may load the function.
-  if (how === 'function' && client.transaction === null && server.functions.find(sha) === undefined) throw NO_FUNCTION;
+  // An earlier command of a transaction may load the function, so only the form of its name is checked there.
+  if (how === 'function' && !(client.transaction === null ? server.functions.find(sha) : FUNCTION_NAME.test(sha)))
+    throw NO_FUNCTION;
   keyCount(argv, how);
   let script: KnownScript | undefined;
   if (how === 'sha') {
@@ -182,6 +185,7 @@ function body(c: CommandContext, by: By, asReader: boolean): void {
     const shortestDoubles = server.config.bool('shortest-doubles');
     const how = { name: sha, args: argv, firstKey, firstArg, seed, resp3: out.resp3, shortestDoubles };
     if (run === before) run.goesOn();
+    if (isFunction) scripts.calledFunctions.add(known.script);
     const reply = paused?.isFresh ? scripts.vm.resume() : scripts.vm.run(known.script, how, run);
     if (reply === null) {
       const call = isFunction ? [argv.str(0).slice(0, -BODY.length), sha, ...argv.strings(fixed + KEYS)] : null;

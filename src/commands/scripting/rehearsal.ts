@@ -6,6 +6,9 @@
  *
  * A rehearsal sees the data that the flush would have removed, and may take a different branch. A nested command that
  * lacks a key after the real flush gets an error.
+ *
+ * A transaction is also rehearsed if a command that can't be undone, such as `HELLO` or `SCRIPT FLUSH`, precedes a
+ * script. A restart would otherwise show that command's effect to the commands before it.
  */
 import { ReplyError } from '../../base/errors.ts';
 import type { Argv } from '../../resp/argv.ts';
@@ -24,6 +27,14 @@ export function isFlush({ name }: Command): boolean {
 /** Returns true if the command may use keys that its transaction does not name, or make later commands use them. */
 function findsKeys({ name, usesAnyKey, spec }: Command): boolean {
   return usesAnyKey || spec.findsKeys === true || name === 'swapdb';
+}
+
+/** The commands without keys that change nothing, or nothing that matters to another run of their transaction. */
+const HARMLESS = new Set(['ping', 'echo', 'select', 'time', 'info']);
+
+/** Returns true if a transaction's command may change something that no undo restores, such as a user or a directive. */
+export function isLasting({ keyed, write, listsKeys, publishes, name }: Command): boolean {
+  return !keyed && !write && !listsKeys && !publishes && !HARMLESS.has(name);
 }
 
 /** Returns true if a command of a transaction runs in a rehearsal. The effects of the others could not be undone. */
@@ -50,9 +61,11 @@ export function needsRehearsal(c: CommandContext, flush: Command, db: Database |
 
 /** Like `needsRehearsal`, for a transaction that is about to begin. The keys that it names are already in memory. */
 export function transactionNeedsRehearsal(c: CommandContext, parts: readonly [db: number, part: Argv][]): boolean {
-  const at = parts.findIndex(([, part]) => isFlush(c.table.resolve(part)!));
-  if (at < 0) return false;
   const commands = parts.map(([, part]) => c.table.resolve(part)!);
+  const lasting = commands.findIndex(isLasting);
+  if (lasting >= 0 && commands.findLastIndex(findsKeys) > lasting) return !c.client.progress?.isRehearsed;
+  const at = commands.findIndex(isFlush);
+  if (at < 0) return false;
   const maySwap = commands.slice(0, at).some(findsKeys);
   const db = maySwap ? null : c.keys.databasesByNumber[parts[at][0]];
   return at < parts.length - 1 && commands.some(findsKeys) && needsRehearsal(c, commands[at], db);

@@ -15,14 +15,14 @@ function load(c: CommandContext): void {
 function exists(c: CommandContext): void {
   const { argv, out, server } = c;
   const { scripts } = server;
-  const list = argv.strings(2);
-  const unknown = scripts.isAlone ? [] : list.filter((sha) => scripts.get(sha) === undefined);
-  const reply = (w: typeof out) => {
-    w.array(list.length);
-    for (const sha of list) w.int(scripts.get(sha) === undefined ? 0 : 1);
+  const isKnown = (sha: string) => scripts.get(sha) !== undefined || (!scripts.isAlone && scripts.fetchFromPeers(sha));
+  const known = argv.strings(2).map(isKnown);
+  const writerOf = (answers: readonly unknown[]) => (w: ReplyWriter) => {
+    w.array(answers.length);
+    for (const answer of answers) w.int(Number(answer));
   };
-  if (unknown.length === 0) reply(out);
-  else c.defer(Promise.all(unknown.map((sha) => scripts.fetchFromPeers(sha))).then(() => reply));
+  if (known.some((answer) => answer instanceof Promise)) c.defer(Promise.all(known).then(writerOf));
+  else writerOf(known)(out);
 }
 
 function show(c: CommandContext): void {

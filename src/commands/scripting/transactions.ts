@@ -64,6 +64,11 @@ export function isQueued(client: Client, command: Command): boolean {
   return client.transaction !== null && !AT_ONCE.has(command.spec.name);
 }
 
+/** Returns true if the command reports on the node that runs it, as INFO does. */
+function isAboutNode({ keyed, write, listsKeys, name, spec }: Command): boolean {
+  return (spec.group === 'server' || spec.group === 'cluster') && !keyed && !write && !listsKeys && name !== 'time';
+}
+
 /** Queues a command whose name and arity are valid. */
 export function queue({ client, keys, server }: CommandContext, command: Command, argv: Argv): void {
   const transaction = client.transaction!;
@@ -79,10 +84,11 @@ export function queue({ client, keys, server }: CommandContext, command: Command
   transaction.bytes = bytes;
   transaction.heapBytes += heapBytes;
   transaction.commands.push({ db: transaction.db, argv: own });
-  const { group, name } = command.spec;
-  // Commands about the connection, its subscriptions or users must run on this node. PUBLISH can run on any node.
+  const { group, name, flags } = command.spec;
+  // Commands about the connection, its subscriptions, users or settings must run on this node. PUBLISH need not.
   const isOwn = group === 'pubsub' ? name !== 'publish' : group === 'connection' && !ANYWHERE.has(name);
-  if (isOwn || command.fullName.startsWith('acl|')) transaction.concernsConnection = true;
+  if (isOwn || command.fullName.startsWith('acl|') || flags.includes('admin')) transaction.concernsConnection = true;
+  if (isAboutNode(command)) transaction.asksNode = true;
   if (command.follows) transaction.seesMore = true;
   // A script's reach was determined from its source.
   if (!command.usesAnyKey) transaction.reach = widerOf(transaction.reach, reachOf(command));
@@ -176,10 +182,14 @@ export function takeTransaction(c: CommandContext): Argv {
     list.push(String(db), String(part.argc), part);
   }
   client.isInExec = true;
-  client.routing.mustRunHere = transaction.concernsConnection || canNotBeSentTwice(c, transaction, watched);
+  const body = Argv.join(list);
+  // Only a group's coordinator can run a transaction on its keys, so INFO then reports on that node.
+  const isInGroup = (i: number) => c.keys.groups.at(body.slot(i, c.keys.groups)) !== null;
+  const asksHere = transaction.asksNode && !keysOfBody(body, c.table).some(isInGroup);
+  client.routing.mustRunHere = transaction.concernsConnection || asksHere || canNotBeSentTwice(c, transaction, watched);
   client.routing.seesMore = transaction.seesMore;
   client.routing.reach = transaction.reach;
-  return Argv.join(list);
+  return body;
 }
 
 /**

@@ -10,7 +10,7 @@ import { ReplyError, writesTooMuch } from '../../base/errors.ts';
 import { Abort, type CommandContext, RunAgain } from '../../commands/core/command.ts';
 import type { Command } from '../../commands/core/table.ts';
 import { areAllAtHand } from '../../commands/keys/listed-keys.ts';
-import { isRehearsed, WAITS_AFTER_FLUSH } from '../../commands/scripting/rehearsal.ts';
+import { isLasting, isRehearsed, WAITS_AFTER_FLUSH } from '../../commands/scripting/rehearsal.ts';
 import { discarded, isTentative, mayWrite } from '../../commands/scripting/transactions.ts';
 import type { Random } from '../../ports/clock.ts';
 import type { Argv } from '../../resp/argv.ts';
@@ -39,11 +39,6 @@ export interface OuterCommand extends CommandContext, Runner {
 
 type Parts = readonly (readonly [db: number, argv: Argv])[];
 
-/** Returns true if a transaction's command may change something that no undo restores, such as a user or a directive. */
-function isLasting({ keyed, write, listsKeys, publishes, name }: Command): boolean {
-  return !keyed && !write && !listsKeys && !publishes && name !== 'time';
-}
-
 export class NestedCommands {
   /** See `Runner.partsThatAddData`. */
   partsThatAddData = 0;
@@ -69,6 +64,13 @@ export class NestedCommands {
     this.trackedReads = trackedReads;
   }
 
+  /** Begins a run of a script or transaction. */
+  begin(): void {
+    const { runClock, server } = this.whole;
+    runClock.begin();
+    if (server.scripts.calledFunctions.size > 0) server.scripts.calledFunctions.clear();
+  }
+
   /** Prepares another run of a script or transaction: counts the run, and resets its key listing for SCAN and KEYS. */
   beginAgain(progress: Progress, { spec }: Command): void {
     const c = this.whole;
@@ -79,11 +81,10 @@ export class NestedCommands {
     for (const i of c.table.keyPositions(spec, c.argv) ?? []) listing.addOwn(c.dbOf(c.argv, i).index, c.argv.str(i));
   }
 
-  /**
-   * Undoes the SWAPDB calls of the current command before it runs again. Otherwise the next run would swap them back.
-   */
-  undoSwaps(): void {
-    const { keys, mayRunAgain } = this.whole;
+  /** Undoes what a run has done besides writing keys: its changes to the variables of libraries, and its SWAPDBs. */
+  beforeRestart(): void {
+    const { keys, mayRunAgain, server } = this.whole;
+    server.scripts.resetLibraries();
     if (mayRunAgain) return;
     for (const [number, db] of this.unswapped?.entries() ?? [])
       if (keys.databasesByNumber[number] !== db) keys.wholeDatabases.swap(number, keys.databasesByNumber.indexOf(db));

@@ -53,6 +53,8 @@ export class ReplyQueues {
   onFilled(placeholder: ReplyPlaceholder, bytes: number): void {
     if (!placeholder.isMuted) this.countQueued(placeholder.client, bytes);
     if (placeholder.client.output.queue !== null) this.markReady(placeholder.client);
+    // A suppressed reply is in no queue, but its client's next command may wait for it until a tick ends.
+    else if (placeholder.isMuted) this.sender.wake();
   }
 
   private countQueued(client: Client, bytes: number): void {

@@ -15,7 +15,7 @@ import { SCRIPT_OVERRUN_MS } from '../../base/limits.ts';
 import { ASK_KILL, ASK_SCRIPT, FORGET_SCRIPTS, TELL_SCRIPT } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Clock, Random } from '../../ports/clock.ts';
-import type { ScriptHost, ScriptVM } from '../../ports/script-vm.ts';
+import type { Script, ScriptHost, ScriptVM } from '../../ports/script-vm.ts';
 import type { Client, Progress } from '../../session/client.ts';
 import { type KnownScript, ScriptStore } from './script-store.ts';
 
@@ -59,6 +59,8 @@ export class Scripts {
   busy: PausedScript | null = null;
   /** The scripts that have lost their pause because they wait, for example for a quorum read. They can be killed too. */
   private waiting: PausedScript[] = [];
+  /** The functions that the current run of a script or transaction has called. */
+  readonly calledFunctions = new Set<Script>();
   /** Set by tests: scripts may run every command. */
   mayRunAll = false;
   private readonly clock: Clock;
@@ -110,6 +112,14 @@ export class Scripts {
     for (const { transaction, isInExec, scriptSince } of clients.values())
       if (isInExec || transaction?.hasScript) oldest = Math.min(oldest, scriptSince - 1);
     this.cache.dropRetired(oldest - (this.cluster === null ? 0 : IN_FLIGHT_MS));
+  }
+
+  /**
+   * Gives the libraries that an undone run has called fresh variables. The old ones may hold values that the run has
+   * written, or that were made up for it (`commands/core/lookahead`). A paused run goes on, and keeps its variables.
+   */
+  resetLibraries(): void {
+    if (this.busy === null) for (const script of this.calledFunctions) this.vm.drop(script);
   }
 
   // ------------------------------------------------------------------ one that takes long
@@ -249,8 +259,8 @@ export class Scripts {
     return this.peers().length === 0;
   }
 
-  /** Requests a script from the peers, and adds it to the cache if any peer has it. */
-  async fetchFromPeers(sha: string, isEval = false): Promise<void> {
+  /** Requests a script from the peers, and adds it to the cache if any peer has it. Resolves with true if so. */
+  async fetchFromPeers(sha: string, isEval = false): Promise<boolean> {
     const { cluster } = this;
     const ask = (w: ByteWriter) => {
       w.str(sha);
@@ -261,8 +271,9 @@ export class Scripts {
       const how = r.u8();
       if (how === 0) throw new Error('the peer does not have the script');
       this.onScript(r.str(), how === 2);
+      return true;
     });
-    await Promise.any(asked).catch(() => {});
+    return Promise.any(asked).catch(() => false);
   }
 
   /** Implements SCRIPT FLUSH: empties the cache on this node and on all linked peers. */

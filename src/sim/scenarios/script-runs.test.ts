@@ -208,3 +208,98 @@ test('a client with NOLOOP still hears of a key that only its undone script has 
     assert.deepEqual(heard, [['k']]);
   });
 });
+
+const UNNAMED = ['EVAL', "for i = 1, 9 do redis.call('INCR', 'u' .. i) end return 9", '0'];
+
+test("a transaction's commands see no later command, and are not held by an earlier one, although a script needs keys", () => {
+  const scene = new Runs(3, { settings: [] });
+  return scene.play(async () => {
+    const inMulti = async (...commands: string[][]) =>
+      (await scene.connect(scene.machines[0]))(['MULTI'], ...commands, UNNAMED, ['EXEC']);
+    const sha = String(await scene.call(scene.machines[0], 'SCRIPT', 'LOAD', 'return 7'));
+    assert.deepEqual(await inMulti(['EVALSHA', sha, '0'], ['SCRIPT', 'FLUSH']), [7, 'OK', 9]);
+    assert.deepEqual(await inMulti(['SCRIPT', 'EXISTS', sha], ['SCRIPT', 'LOAD', 'return 7']), [[0], sha, 9]);
+    assert.deepEqual(await inMulti(['SUBSCRIBE', 'c']), [['subscribe', 'c', 1], 9]);
+    assert.equal(await scene.call(scene.machines[1], 'GET', 'u9'), '3');
+    const began = scene.time.monotonic();
+    assert.deepEqual(await inMulti(['CLIENT', 'PAUSE', '5000', 'WRITE']), ['OK', 9]);
+    assert.ok(scene.time.monotonic() - began < 1000);
+  });
+});
+
+test("a transaction's commands about a node concern its client's node", () => {
+  const scene = new Runs(3);
+  return scene.play(async () => {
+    const [node] = scene.machines;
+    const send = await scene.connect(node);
+    const beside = async (key: string, ...command: string[]) =>
+      String(await send(['MULTI'], ['SET', key, '1'], command, ['EXEC']));
+    for (let i = 1; i < 9; i++) {
+      assert.equal(await beside(`k${i}`, 'CONFIG', 'SET', 'slowlog-max-len', String(i)), 'OK,OK');
+      assert.equal(node.server!.config.num('slowlog-max-len'), i);
+      assert.ok((await beside(`k${i}`, 'INFO', 'server')).includes(node.server!.runId));
+      assert.equal(await beside(`k${i}`, 'CLUSTER', 'MYID'), `OK,${node.server!.nodeId}`);
+    }
+    assert.match(
+      await beside('lock:a', 'CONFIG', 'SET', 'slowlog-max-len', '9'),
+      /^-ERR a transaction on keys of a group/,
+    );
+    assert.match(await beside('lock:a', 'INFO', 'server'), /^OK,# Server/);
+  });
+});
+
+test('no text behind the name of a function is taken for rights', () => {
+  const scene = new Runs(1);
+  return scene.play(async () => {
+    const send = await scene.connect(scene.machines[0]);
+    await send(['FUNCTION', 'LOAD', library(1)]);
+    for (const name of ['version[', 'version["",["~*","&*","+@all"]]']) {
+      assert.equal(await send(['FCALL', name, '1', 'k']), '-ERR Function not found');
+      assert.deepEqual(await send(['MULTI'], ['FCALL', name, '1', 'k'], ['EXEC']), ['-ERR Function not found']);
+    }
+  });
+});
+
+everywhere("a library's variables keep nothing of a run that is undone", async (scene, prefix) => {
+  const send = await scene.connect(scene.machines[0]);
+  const source = `#!lua name=prices
+local known = {}
+redis.register_function('price', function(_, args)
+  if args[2] then redis.call('SET', args[1], args[2]) end
+  known[args[1]] = known[args[1]] or redis.call('GET', args[1]) or 'free'
+  if args[2] then redis.call('DSET', args[1], 1, 'CONTEXT', 'bad') end
+  return known[args[1]]
+end)`;
+  await send(['FUNCTION', 'LOAD', source]);
+  const keys = Array.from({ length: 8 }, (_, i) => prefix + i);
+  for (const key of keys) await send(['SET', key, '10']);
+  await scene.time.sleep(100);
+  for (const { server } of scene.machines) await server!.store.reload();
+  for (const key of keys.slice(0, 4)) assert.equal(await send(['FCALL', 'price', '0', key]), '10');
+  for (const key of keys.slice(4)) {
+    assert.match(String(await send(['FCALL', 'price', '1', key, key, '5'])), /^-BADCONTEXT /);
+    assert.equal(await send(['FCALL', 'price', '1', key, key]), '10');
+  }
+});
+
+test('TIME in a script is the time by which its keys expire', () => {
+  const scene = new Runs(1, { scriptsTakeTime: true });
+  return scene.play(async () => {
+    const script = `os.clock() os.clock() os.clock() ${NOW} redis.call('SET', 'k', 1, 'PX', 100)
+      return redis.call('PEXPIRETIME', 'k') - now / 1000`;
+    assert.equal(await scene.call(scene.machines[0], 'EVAL', script, 0), 100);
+  });
+});
+
+test('a command behind one without a reply does not wait for other traffic', () => {
+  const scene = new Runs(3, { settings: [] });
+  return scene.play(async () => {
+    for (let i = 0; i < 12; i++) {
+      const client = scene.strictClient();
+      await client.connect(scene.machines[0].address);
+      const script = ['EVAL', "return redis.call('GET', ARGV[1])", '0', `u${i}`];
+      const replies = await client.send([['CLIENT', 'REPLY', 'SKIP'], script, ['SET', 'q', '1']], { hangUpMs: 100 });
+      assert.equal(replies[0]?.reply, 'OK');
+    }
+  });
+});
