@@ -34,7 +34,7 @@ export const DIFFERENCES: Topics = {
     '`used_memory` includes deleted values until the garbage collector has run.',
   ],
   Scripts: [
-    '`SCRIPT KILL` ends a script that has written and published nothing, and is not inside `pcall`. Any other script is ended automatically five seconds after `busy-reply-threshold`, and its writes are rolled back.',
+    '`SCRIPT KILL` ends a script that has written and published nothing, and is not inside `pcall` or a transaction. Any other script is ended automatically five seconds after `busy-reply-threshold`, and its writes are rolled back.',
     '`SCRIPT KILL` and `FUNCTION KILL` end the script that keeps their own node busy. If there is none, they end those of all other nodes of the site, because a script runs where its keys are.',
     '`TIME` gives the time of the node that runs the script, [with one exception](CLUSTER-CORNERS.md#the-time-in-a-script).',
     '`math.randomseed` and the settings of `cjson` affect only the script that calls them.',

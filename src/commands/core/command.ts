@@ -291,8 +291,8 @@ export interface CommandContext {
   /** The client's database. */
   db: Database;
   readonly keys: WritableKeyspace;
-  /** The wall-clock time in ms. The value does not change while the command runs. */
-  readonly now: number;
+  /** The wall-clock time in ms. The value does not change while the command runs, even if a script is paused. */
+  now: number;
   /** Returns the slot of the key in argument i. */
   slot(i: number): number;
   /**

@@ -25,7 +25,7 @@ const IDLE_CALLS = 1000;
 const IDLE_MS = 50;
 
 /** The writes whose replies scripts often use to build key names. This file calls such a write a step. */
-const COUNTS = new Set(['incr', 'incrby', 'decr', 'decrby', 'hincrby']);
+const COUNTS = new Set(['incr', 'incrby', 'decr', 'decrby', 'hincrby', 'xadd']);
 const POPS = new Set(['lpop', 'rpop', 'lmove', 'rpoplpush', 'spop', 'zpopmin', 'zpopmax']);
 
 const ONE = Buffer.from(':1\r\n', 'latin1');

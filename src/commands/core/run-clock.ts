@@ -1,7 +1,7 @@
 /**
- * Gives `TIME` its value within a script or transaction. As in Redis, the time stands still during one run, and is the
- * time by which its keys expire. Each run reads this node's clock anew, so a script never sees an earlier time than a
- * script that has run here before it.
+ * Gives `TIME` and `XADD *` their time within a script or transaction. As in Redis, the time stands still during one
+ * run, and is the time by which its keys expire. Each run reads this node's clock anew, so a script never sees an
+ * earlier time than a script that has run here before it.
  *
  * A script that makes key names from the time would then need other keys in each run, and would never end. So a script
  * keeps its time once it has read the time and asked for more data in `MAX_TIMED_REQUESTS` runs.

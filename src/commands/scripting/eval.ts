@@ -180,6 +180,7 @@ function body(c: CommandContext, by: By, asReader: boolean): void {
     paused?.isFresh && before !== undefined
       ? before
       : new Run(c, argv.int(fixed + DB), seed, asReader || flags.noWrites, called);
+  const { now } = c;
   try {
     const firstArg = firstKey + argv.int(fixed + KEYS);
     const shortestDoubles = server.config.bool('shortest-doubles');
@@ -203,6 +204,8 @@ function body(c: CommandContext, by: By, asReader: boolean): void {
     if (error === MISS) run.unnamedKeys.onMiss(keys.scope.missing!);
     c.abortOn(error);
     throw error;
+  } finally {
+    c.now = keys.scope.now = now;
   }
 }
 

@@ -7,10 +7,11 @@
  */
 
 import { besideWrites, isRepeated } from '../../base/error-codes.ts';
-import { errorBytes, OwnError, READ_ONLY_DISK, ReplyError, WAITS_TOO_OFTEN, writesTooMuch } from '../../base/errors.ts';
+import { errorBytes, OwnError, READ_ONLY_DISK, ReplyError, WAITS_TOO_OFTEN } from '../../base/errors.ts';
 import { parseInt64 } from '../../base/integer.ts';
 import { MAX_SCRIPT_WAITS, SCRIPT_OVERRUN_MS } from '../../base/limits.ts';
 import { SeededNumbers } from '../../base/seeded-numbers.ts';
+import { isAbsent } from '../../config/absent-commands.ts';
 import type { ScriptArguments, ScriptBytes, ScriptHost } from '../../ports/script-vm.ts';
 import { Argv } from '../../resp/argv.ts';
 import { ReplyWriter } from '../../resp/reply.ts';
@@ -37,9 +38,9 @@ const MAX_LOST_PAUSES = 3;
 const COMMANDS_STREAM = 1;
 
 const refused = (message: string) => Buffer.from(`-ERR ${message}\r\n`, 'latin1');
-const UNKNOWN = refused('Unknown Redis command called from script');
+const UNKNOWN = 'ERR Unknown Redis command called from script';
 const WRONG_NUMBER = refused('Wrong number of args calling Redis command from script');
-const NOT_ALLOWED = refused('This Redis command is not allowed from script');
+const NOT_ALLOWED = 'ERR This Redis command is not allowed from script';
 const READ_ONLY = refused('Write commands are not allowed from read-only scripts.');
 const CAN_NOT_WAIT = errorBytes(WAITS_AFTER_FLUSH);
 const NO_FLUSH = new OwnError('ERR A script can not flush a cluster: send FLUSHDB or FLUSHALL as a command of its own');
@@ -53,6 +54,8 @@ const hasArity = ({ arity }: Command, { argc }: Argv) => (arity > 0 ? argc === a
 export class Run implements ScriptHost {
   private readonly c: CommandContext;
   private readonly readOnly: boolean;
+  /** The time by which keys expire during this run, in ms since 1970. */
+  private readonly now: number;
   /** The time that the script has read, in ms since 1970, or null. */
   private timeMs: number | null = null;
   private readonly random: SeededNumbers;
@@ -70,8 +73,6 @@ export class Run implements ScriptHost {
   private hasChanged = false;
   /** The errors of the script's calls to which a client would react by sending the script again. */
   private refusals: Set<string> | null = null;
-  /** The number of bytes that the script has put into the journal or has published. */
-  private written = 0;
   /** The number of calls so far. */
   private calls = 0;
   private readonly seed: number;
@@ -85,6 +86,7 @@ export class Run implements ScriptHost {
 
   constructor(c: CommandContext, db: number, seed: number, readOnly: boolean, { rights, names }: Called) {
     this.c = c;
+    this.now = c.now;
     this.isPart = c.whole !== c.argv;
     this.unnamedKeys = new UnnamedKeys(c);
     this.wentOn = c.server.clock.monotonic();
@@ -158,10 +160,13 @@ export class Run implements ScriptHost {
 
   private replyTo(command: Command | null, resp3: boolean): ScriptBytes {
     const { c, part, reply } = this;
-    if (command === null || command.internal) return this.reject(null, UNKNOWN);
+    if (command === null && isAbsent(part.lower(0))) return this.refuse(null, new OwnError(UNKNOWN));
+    if (command === null || command.internal) return this.refuse(null, new ReplyError(UNKNOWN));
     const { name } = command;
     if (!hasArity(command, part)) return this.reject(command, WRONG_NUMBER);
-    if (command.noScript && !c.server.scripts.mayRunAll) return this.reject(command, NOT_ALLOWED);
+    // Redis lets scripts call the search commands.
+    if (command.noScript && !c.server.scripts.mayRunAll)
+      return this.refuse(command, new (command.spec.group === 'search' ? OwnError : ReplyError)(NOT_ALLOWED));
     const forbidden = this.forbids(command) ?? c.table.siteOwners?.refusalOf(command, part, c.table) ?? null;
     if (forbidden !== null) return this.refuse(command, new ReplyError(forbidden));
     const option = this.rights && optionDenied(this.rights, command, part);
@@ -185,16 +190,12 @@ export class Run implements ScriptHost {
     if (known !== undefined) return known instanceof ReplyError ? this.fail(known) : this.answer(known);
     // Only a run's changes to keys and its pub/sub messages can be undone, so any other command ends the lookahead.
     if (c.lookahead !== null && !command.keyed && !command.publishes && !command.listsKeys) throw new RunAgain();
-    if (command.mayReplicate) this.countWrite(command);
     if (command.write) this.hasWritten = true;
     const { out } = c;
     const was = out.resp3;
     const before = out.pos;
     out.resp3 = resp3;
-    const { journal } = c.keys;
-    const journaled = journal.w.pos;
     const later = c.partOf(this.db, command, part, this.random);
-    if (command.write) this.written += journal.w.pos - journaled;
     reply.buf = out.buf;
     reply.start = before;
     reply.end = out.pos;
@@ -219,7 +220,7 @@ export class Run implements ScriptHost {
   }
 
   /** Like `reject`, for an error that may be Gramme's own and may then undo the script. */
-  private refuse(command: Command, error: ReplyError): ScriptBytes {
+  private refuse(command: Command | null, error: ReplyError): ScriptBytes {
     this.c.abortOn(error);
     return this.reject(command, errorBytes(error));
   }
@@ -253,19 +254,6 @@ export class Run implements ScriptHost {
   private countError(command: Command | null, error: Buffer): void {
     this.counted = error.latin1Slice(0, error.length - 2);
     this.c.server.stats.countErrorReply(this.counted, command?.write ?? false);
-  }
-
-  /**
-   * Counts the arguments of a call that writes or publishes, and throws if they exceed the memory limit of a command.
-   * Everything that a script writes or publishes stays in memory until the script ends.
-   */
-  private countWrite(command: Command): void {
-    const { part } = this;
-    const most = this.c.server.memory.command;
-    let bytes = 0;
-    for (let i = 1; i < part.argc; i++) bytes += part.len(i);
-    if (this.written + bytes > most && this.c.mayRunAgain) throw writesTooMuch(most);
-    if (!command.write) this.written += bytes;
   }
 
   /** Returns a name for the current call, which is the same in every run of the script. */
@@ -355,8 +343,9 @@ export class Run implements ScriptHost {
     return this.calls > 0;
   }
 
-  /** Starts a new time slice after a pause. */
+  /** Starts a new time slice after a pause. The script's time has stood still, so that no key expires in its middle. */
   goesOn(): void {
+    this.c.now = this.c.keys.scope.now = this.now;
     this.c.runClock.begin(this.timeMs);
     this.wentOn = this.c.server.clock.monotonic();
   }

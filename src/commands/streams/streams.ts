@@ -237,7 +237,7 @@ function xadd(c: CommandContext): void {
   }
   const last = lastIdOf(stream.items);
   if (last === LAST_ID) throw EXHAUSTED;
-  const ms = given?.[0] ?? c.now;
+  const ms = given?.[0] ?? (c.whole === c.argv ? c.now : c.runClock.read(c.client));
   const seq = given?.[1] ?? null;
   const own = seq === null;
   const id = own ? generateId(last, ms, given !== null, keys.isSoleMember ? 0 : keys.actor) : makeId(ms, seq);

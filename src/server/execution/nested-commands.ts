@@ -21,6 +21,7 @@ import { MISS } from '../../store/keyspace/command-scope.ts';
 import type { Database } from '../../store/keyspace/database.ts';
 import { type CommandStats, countCall } from './command-stats.ts';
 import type { ErrorReplies } from './error-replies.ts';
+import { RunMemory } from './run-memory.ts';
 import type { Runner } from './runner.ts';
 import type { Reply } from './suspension.ts';
 import type { TrackedReads } from './tracked-reads.ts';
@@ -46,6 +47,7 @@ export class NestedCommands {
   private readonly errors: ErrorReplies;
   private readonly commandStats: CommandStats;
   private readonly trackedReads: TrackedReads;
+  private readonly memory: RunMemory;
   /**
    * The databases by number, as they were before the first FLUSHDB, FLUSHALL or SWAPDB in the most recent script or
    * transaction that contained such a command.
@@ -59,6 +61,7 @@ export class NestedCommands {
 
   constructor(whole: OuterCommand, errors: ErrorReplies, commandStats: CommandStats, trackedReads: TrackedReads) {
     this.whole = whole;
+    this.memory = new RunMemory(whole);
     this.errors = errors;
     this.commandStats = commandStats;
     this.trackedReads = trackedReads;
@@ -68,6 +71,7 @@ export class NestedCommands {
   begin(): void {
     const { runClock, server } = this.whole;
     runClock.begin();
+    this.memory.begin();
     if (server.scripts.calledFunctions.size > 0) server.scripts.calledFunctions.clear();
   }
 
@@ -119,6 +123,7 @@ export class NestedCommands {
     const c = this.whole;
     const { argv, db: ownDb, parent, server } = c;
     const usual = server.random;
+    if (command.mayReplicate) this.memory.admit(command, part);
     if (c.client.tracking !== null) this.trackedReads.trackNested(c.client, part, c.whole);
     c.parent = c.whole;
     server.random = random;
@@ -220,13 +225,14 @@ export class NestedCommands {
     const c = this.whole;
     const { argv, client, db, out, replyStart } = c;
     const { journal } = c.keys;
-    const began = journal.w.pos;
     c.parent = argv;
     this.transaction = parts;
     journal.isInTransaction = true;
     // If some replies are deferred, `pieces` holds the finished output between them, and all are joined at the end.
     const pieces: Buffer[] = [];
     const late: Promise<Reply>[] = [];
+    const selected = client.db;
+    let isFinal = false;
     try {
       for (const [number, part] of parts) this.listAhead(number, part);
       for (let position = 0; position < parts.length; position++) {
@@ -238,7 +244,7 @@ export class NestedCommands {
         this.queued = part;
         if (isLasting(command)) this.runOnce(position, command, parts);
         else this.run(number, command, part, parts);
-        if (journal.w.pos - began > maxBytes && c.mayRunAgain) throw new Abort(writesTooMuch(maxBytes));
+        if (this.memory.dataBytes > maxBytes && c.mayRunAgain) throw new Abort(writesTooMuch(maxBytes));
         if (c.deferred === null) continue;
         pieces.push(Buffer.from(out.buf.subarray(replyStart, out.pos)));
         const started = c.clock.monotonic();
@@ -252,11 +258,10 @@ export class NestedCommands {
         c.deferred = null;
         out.pos = replyStart;
       }
-    } catch (error) {
-      // A client whose transaction is discarded does not expect that a `SELECT` in it has run.
-      if (error instanceof Abort) client.db = parts[0][0];
-      throw error;
+      isFinal = !isTentative(c);
     } finally {
+      // A `SELECT` is undone with its run, since the transaction may be discarded or refused before the next one.
+      if (!isFinal) client.db = selected;
       c.argv = argv;
       c.db = db;
       c.parent = this.transaction = this.queued = null;

@@ -128,6 +128,18 @@ const CASES: Case[] = [
     fails: { lua: "for i = 1, 20 do redis.pcall('SET', 'k:x', string.rep('x', 10000)) end" },
     arrange: lowered({ command: 100 * KB }),
   },
+  ...["'SET', 'k:x', 1", "'PUBLISH', 'c', ''"].map((call) => ({
+    entry: 'A script or transaction does too much',
+    error: /the script or transaction writes more/,
+    fails: { lua: `for i = 1, 500 do redis.pcall(${call}) end` },
+    arrange: lowered({ objects: 100 * KB }),
+  })),
+  {
+    entry: 'A cluster cannot run the command',
+    error: /not allowed/,
+    fails: { lua: "redis.pcall('FT.SEARCH', 'i', '*')" },
+  },
+  { entry: 'A cluster cannot run the command', error: /Unknown Redis/, fails: { lua: "redis.pcall('TS.GET', 'k:x')" } },
   {
     entry: 'A script or transaction does too much',
     error: /took too long/,

@@ -303,3 +303,40 @@ test('a command behind one without a reply does not wait for other traffic', () 
     }
   });
 });
+
+everywhere('a script that makes names from the ids of XADD ends, and writes once', async (scene, prefix) => {
+  const send = await scene.connect(scene.machines[0]);
+  const script =
+    "for i = 1, 20 do redis.call('INCR', KEYS[1] .. redis.call('XADD', KEYS[1], '*', 'n', i)) end return 1";
+  assert.equal(await send(['EVAL', script, '1', `${prefix}events`]), 1);
+  const entries = (await send(['XRANGE', `${prefix}events`, '-', '+'])) as string[][];
+  assert.equal(await send(['EXISTS', ...entries.map(([id]) => `${prefix}events${id}`)]), 20);
+  assert.equal(await send(['DBSIZE']), 21);
+});
+
+test('no key expires during a script that is paused', () => {
+  const scene = new Runs(1, LONG_SCRIPTS);
+  return scene.play(async () => {
+    const send = await scene.connect(scene.machines[0]);
+    const script = `local t = os.clock() while os.clock() < t + 2 do
+      if not redis.call('GET', 'k') then return 0 end for i = 1, 1e5 do end end return 1`;
+    await send(['DEBUG', 'SET-ACTIVE-EXPIRE', '0'], ['SET', 'k', '1', 'PX', '1000']);
+    assert.equal(await send(['EVAL', script, '0']), 1);
+    assert.equal(await send(['GET', 'k']), null);
+  });
+});
+
+test("a refused transaction leaves no SELECT, and its scripts' messages count together", () => {
+  const scene = new Runs(1, { settings: [...GROUPS, ['databases', '2']] });
+  return scene.play(async () => {
+    const send = await scene.connect(scene.machines[0]);
+    const crossing = ['EVAL', "return redis.call('GET', 'lock:a')", '1', 'a'];
+    assert.match(String(await send(['MULTI'], ['SELECT', '1'], crossing, ['EXEC'])), /CROSSSLOT/);
+    assert.match(String(await send(['CLIENT', 'INFO'])), / db=0 /);
+    const { server } = scene.machines[0];
+    server!.memory = { ...server!.memory, command: 10_000 };
+    const publish = ['EVAL', "return redis.call('PUBLISH', 'c', string.rep('x', 6000))", '0'];
+    assert.deepEqual(await send(['MULTI'], publish, ['EXEC']), [0]);
+    assert.match(String(await send(['MULTI'], publish, publish, ['EXEC'])), /^-EXECABORT .* writes more/);
+  });
+});

@@ -1,0 +1,50 @@
+/**
+ * Limits what one run of a script or transaction writes and publishes, because all of that stays in memory until the
+ * run ends. The data counts against the command limit. Each write and message also takes objects on the heap, which
+ * outweigh the data of small ones, and count against the memory for such objects.
+ */
+import { writesTooMuch } from '../../base/errors.ts';
+import type { CommandContext } from '../../commands/core/command.ts';
+import type { Command } from '../../commands/core/table.ts';
+import type { Argv } from '../../resp/argv.ts';
+import type { Runner } from './runner.ts';
+
+/** The heap memory of a write's undo record, with what the undo itself needs, in bytes. */
+const WRITE_BYTES = 600;
+/** The heap memory of a message or keyspace event that waits for the end of the run, beside its text, in bytes. */
+const EFFECT_BYTES = 400;
+
+export class RunMemory {
+  /** The length of the journal's open batch when the run began, in bytes. */
+  private journalStart = 0;
+  private publishedBytes = 0;
+  private writes = 0;
+  private readonly run: CommandContext & Runner;
+
+  constructor(run: CommandContext & Runner) {
+    this.run = run;
+  }
+
+  begin(): void {
+    this.journalStart = this.run.keys.journal.w.pos;
+    this.publishedBytes = this.writes = 0;
+  }
+
+  /** The number of bytes that the run has put into the journal or has published from scripts. */
+  get dataBytes(): number {
+    return this.run.keys.journal.w.pos - this.journalStart + this.publishedBytes;
+  }
+
+  /** Counts a script's call that writes or publishes. Throws if the call does not fit, and the run can be undone. */
+  admit(command: Command, call: Argv): void {
+    const { effects, mayRunAgain, server } = this.run;
+    const { command: maxData, objects: maxHeap } = server.memory;
+    let bytes = 0;
+    for (let i = 1; i < call.argc; i++) bytes += call.len(i);
+    if (mayRunAgain && this.dataBytes + bytes > maxData) throw writesTooMuch(maxData);
+    const heapBytes = this.writes * WRITE_BYTES + (effects?.length ?? 0) * EFFECT_BYTES;
+    if (mayRunAgain && heapBytes > maxHeap) throw writesTooMuch(maxHeap);
+    if (command.write) this.writes++;
+    else this.publishedBytes += bytes;
+  }
+}
