@@ -94,6 +94,8 @@ export const KEPT_EFFECTS: readonly KeptDifference[] = [
     onlyIn: /(event expired|invalidates) d;/g,
     reason: EARLY_EXPIRY,
   },
+  // A command on several keys that fails is undone, and so is its removal of an expired key.
+  { family: RARE, step: /^RENAME(NX)? k .* k expired/, onlyIn: /event expired k;/g, reason: EARLY_EXPIRY },
   { family: RARE, step: /(STORE|BITOP).* d expired$/, onlyIn: /event (del|expired) d;/g, reason: EARLY_EXPIRY },
   {
     family: RARE,
