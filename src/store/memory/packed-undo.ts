@@ -79,14 +79,6 @@ export class PackedUndo {
     return this.packed.flags(address) & HAS_UNDO_RECORDS ? this.find(address) : null;
   }
 
-  /** Discards a packed key's undo records, after a write that cannot be undone has replaced the whole key. */
-  forgetOverwritten(address: RecordAddress): void {
-    const o = this.proxyOf(address);
-    if (o === null) return;
-    this.undoLog.forgetOverwritten(o);
-    this.proxies.remove(o);
-  }
-
   /** Moves the undo records of a key that is being unpacked from its proxy to its new object `into`. */
   unpack(address: RecordAddress, into: StoredKey): void {
     const o = this.proxyOf(address);

@@ -77,8 +77,7 @@ export class SharedStrings {
     finishRecord(w, at);
     const written = this.store(db, address, keys.actor, to, deadline, buf, start, end);
     keys.scope.lastRecord = written;
-    if (displaced === null) keys.packedUndo.forgetOverwritten(written);
-    else {
+    if (displaced !== null) {
       const change = keys.packedUndo.noteEvent(written, from, to);
       change.replacedAll = true;
       change.fields = REGISTER_ONLY;

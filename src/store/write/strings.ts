@@ -85,6 +85,8 @@ export class StringWriter {
       const flags = packed.flags(address);
       // Only the general path reports the expiry of the key that a write replaces.
       if (!keys.isLiveRecord(address)) return false;
+      // Only the general path tells the undo records of earlier writes about a write that has none.
+      if (!undoLog.isRecording && keys.packedUndo.proxyOf(address) !== null) return false;
       if (flags & HAS_CONTEXT) return this.setShared(db, address, deadline, buf, valueStart, valueEnd);
       if (flags & COLLECTION || !keys.canFollow(packed.actor(address), from)) return false;
       // In a cluster, overwriting a counter must record which increments it has seen, and a compact record can't.
@@ -126,7 +128,7 @@ export class StringWriter {
       change.replacedAll = true;
       change.fields = REGISTER_ONLY;
       change.displaced = displaced;
-    } else keys.packedUndo.forgetOverwritten(address);
+    }
     return true;
   }
 
