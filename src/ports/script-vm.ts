@@ -35,8 +35,8 @@ export interface ScriptHost {
    */
   interrupt(mayPause: boolean): boolean;
   /**
-   * Called at the end of a script that has met a limit of the VM, such as its memory, even if the script has caught that
-   * error. An exception propagates out of `ScriptVM.run`.
+   * Called at the end of a script that has met a limit of the VM, such as its memory, even if the script has caught
+   * that error. An exception propagates out of `ScriptVM.run`.
    */
   onLimit?(error: string): void;
 }

@@ -1,5 +1,5 @@
-// The side effects of the commands that the reference lacks: those of Redis's modules, of Valkey, and Gramme's own. Each
-// trial therefore states its effects, in the notation of `observe.ts`.
+// The side effects of the commands that the reference lacks: those of Redis's modules, of Valkey, and Gramme's own.
+// Each trial therefore states its effects, in the notation of `observe.ts`.
 //
 // In Redis, a JSON command publishes one event with its own name, a Bloom filter publishes none, and either creates its
 // key with `new`. Searches read no key on behalf of their client, so nothing is tracked for them.

@@ -132,7 +132,8 @@ export function getRedirect({ client, out }: CommandContext): void {
   out.int(client.tracking?.redirect ?? -1);
 }
 
-export function caching({ argv, client, out }: CommandContext): void {
+export function caching(c: CommandContext): void {
+  const { argv, client, out } = c;
   const { tracking } = client;
   if (tracking === null) throw NOT_CACHING;
   if (argv.is(2, 'YES')) {
@@ -140,6 +141,7 @@ export function caching({ argv, client, out }: CommandContext): void {
   } else if (argv.is(2, 'NO')) {
     if (!tracking.optOut) throw onlyIn('NO', 'OPTOUT');
   } else throw SYNTAX_ERROR;
-  tracking.cachingOf = client.commands + 1;
+  // Within a transaction the choice holds for the rest of that transaction.
+  tracking.cachingOf = c.whole === c.argv ? client.commands + 1 : client.commands;
   out.ok();
 }

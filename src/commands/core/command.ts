@@ -325,8 +325,8 @@ export interface CommandContext {
   /** Sends a long reply that is already encoded. The buffer is not copied, so the caller must not change it later. */
   give(reply: Buffer): void;
   /**
-   * Throws `Abort` if this is one of Gramme's own errors, and would leave the enclosing script or transaction half done.
-   * Otherwise the error is an ordinary reply.
+   * Throws `Abort` if this is one of Gramme's own errors, and would leave the enclosing script or transaction half
+   * done. Otherwise the error is an ordinary reply.
    */
   abortOn(error: unknown): void;
   /** The time within a script or transaction. */

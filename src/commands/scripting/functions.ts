@@ -47,8 +47,8 @@ function change(c: CommandContext, decide: () => Plan): void {
 }
 
 /**
- * Shows a change to the later commands of its transaction at once, and makes it when the transaction's writes are final.
- * Until then the transaction may be undone or run again, also at another node.
+ * Shows a change to the later commands of its transaction at once, and makes it when the transaction's writes are
+ * final. Until then the transaction may be undone or run again, also at another node.
  */
 function changeInTransaction(c: CommandContext, { kept = [], gone = [], reply }: Plan, by: string): void {
   const { functions } = c.server;

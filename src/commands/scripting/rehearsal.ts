@@ -32,7 +32,9 @@ function findsKeys({ name, usesAnyKey, spec }: Command): boolean {
 /** The commands without keys that change nothing, or nothing that matters to another run of their transaction. */
 const HARMLESS = new Set(['ping', 'echo', 'select', 'time', 'info']);
 
-/** Returns true if a transaction's command may change something that no undo restores, such as a user or a directive. */
+/**
+ * Returns true if a transaction's command may change something that no undo restores, such as a user or a directive.
+ */
 export function isLasting({ keyed, write, listsKeys, publishes, name }: Command): boolean {
   return !keyed && !write && !listsKeys && !publishes && !HARMLESS.has(name);
 }

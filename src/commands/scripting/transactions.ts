@@ -19,7 +19,7 @@ import { ANY_KEY, Transaction, type Watched, widerOf } from '../../session/trans
 import { MISS } from '../../store/keyspace/command-scope.ts';
 import { type Database, NO_LEAVES } from '../../store/keyspace/database.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
-import { deadlineOf } from '../../store/write/collections.ts';
+import { countExpiredFields, deadlineOf } from '../../store/write/collections.ts';
 import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
 import { usesLeaves } from '../collections/by-leaves.ts';
 import { denialOf, deniedSince, optionDenied, remember, withRights } from '../core/acl-check.ts';
@@ -130,9 +130,9 @@ function refusedPart(why: string): Argv {
  * A refusal is counted as in Redis. A forbidden command counts for nothing, but as the last one it makes EXEC count as
  * failed. A command with a forbidden option counts as a call that has failed.
  */
-function asAllowed(c: CommandContext, part: Argv, isLast: boolean): Argv {
+export function asAllowed(c: CommandContext, part: Argv, isLast: boolean): Argv {
   const { client, table } = c;
-  if (client.hasAllRights) return part;
+  if (client.hasAllRights || part.equals(0, REFUSED)) return part;
   const user = client.user!;
   const command = table.resolve(part)!;
   const denial = denialOf(user, command, part, table);
@@ -368,6 +368,9 @@ function markOf(keys: WritableKeyspace, db: Database, key: string, slot: number)
   if (o === null || o.type === NONE) return `-${o?.contextHash() ?? 0}`;
   // The token of an expired key has no hash, because the key's later removal must not count as a change.
   if (!keys.isLive(o)) return '-';
+  // A field that has expired is a change even before its removal.
+  const expiredFields = countExpiredFields(o, keys.scope.now);
+  if (expiredFields > 0) return `${o.contextHash()}/${expiredFields}`;
   return `${o.contextHash()}${o.type === SET || o.type === ZSET ? membersMark(o) : ''}`;
 }
 

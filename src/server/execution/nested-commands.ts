@@ -11,7 +11,7 @@ import { Abort, type CommandContext, RunAgain } from '../../commands/core/comman
 import type { Command } from '../../commands/core/table.ts';
 import { areAllAtHand } from '../../commands/keys/listed-keys.ts';
 import { isLasting, isRehearsed, WAITS_AFTER_FLUSH } from '../../commands/scripting/rehearsal.ts';
-import { discarded, isTentative, mayWrite } from '../../commands/scripting/transactions.ts';
+import { asAllowed, discarded, isTentative, mayWrite } from '../../commands/scripting/transactions.ts';
 import type { Random } from '../../ports/clock.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
@@ -206,7 +206,7 @@ export class NestedCommands {
   }
 
   /** Runs a queued command that can't be undone. If the transaction runs again, the command only repeats its reply. */
-  private runOnce(position: number, command: Command, parts: Parts): void {
+  private runOnce(position: number, command: Command, part: Argv, parts: Parts): void {
     const c = this.whole;
     const { lastingReplies } = c.client.keepProgress();
     const before = c.out.pos;
@@ -214,8 +214,7 @@ export class NestedCommands {
     if (known instanceof Promise) c.deferred = known;
     else if (known !== undefined) c.out.rawBytes(known);
     else {
-      const [db, part] = parts[position];
-      this.run(db, command, part, parts);
+      this.run(parts[position][0], command, part, parts);
       lastingReplies.set(position, c.deferred ?? Buffer.from(c.out.buf.subarray(before, c.out.pos)));
     }
   }
@@ -233,17 +232,21 @@ export class NestedCommands {
     const late: Promise<Reply>[] = [];
     const selected = client.db;
     let isFinal = false;
+    // All rights were checked at EXEC, but the transaction itself may log in or change its user.
+    let mayHaveOtherRights = false;
     try {
       for (const [number, part] of parts) this.listAhead(number, part);
       for (let position = 0; position < parts.length; position++) {
-        const [number, part] = parts[position];
+        const [number, queued] = parts[position];
+        const part: Argv = mayHaveOtherRights ? asAllowed(c, queued, position === parts.length - 1) : queued;
         const command = c.table.resolve(part)!;
         if (c.lookahead !== null && !command.usesAnyKey) continue;
         if (c.isRehearsal && !isRehearsed(command)) continue;
         if (client.tracking !== null) this.trackedReads.trackNested(client, part, argv);
-        this.queued = part;
-        if (isLasting(command)) this.runOnce(position, command, parts);
+        this.queued = queued;
+        if (isLasting(command)) this.runOnce(position, command, part, parts);
         else this.run(number, command, part, parts);
+        mayHaveOtherRights ||= command.noAuth || command.fullName.startsWith('acl|');
         if (this.memory.dataBytes > maxBytes && c.mayRunAgain) throw new Abort(writesTooMuch(maxBytes));
         if (c.deferred === null) continue;
         pieces.push(Buffer.from(out.buf.subarray(replyStart, out.pos)));

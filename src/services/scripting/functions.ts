@@ -171,8 +171,8 @@ export class Functions {
   }
 
   /**
-   * Returns the names of the libraries that a change deletes or replaces. Throws if a function's name belongs to another
-   * library, or if the libraries do not fit.
+   * Returns the names of the libraries that a change deletes or replaces. Throws if a function's name belongs to
+   * another library, or if the libraries do not fit.
    */
   private check(list: readonly Library[], gone: readonly string[]): Set<string> {
     const leaves = new Set([...gone, ...list.map((l) => l.name)]);

@@ -34,6 +34,12 @@ const ANSWER_MS = 1000;
 /** A command that is forwarded, or that runs again after a rollback, has begun within this many ms. */
 const IN_FLIGHT_MS = 20_000;
 
+/**
+ * A node that a script has stalled reads from other replicas before each slice, until it has caught up. So the pauses
+ * that a script loses by waiting count only once in this many ms, and the script can still be killed meanwhile.
+ */
+const CATCH_UP_MS = 2000;
+
 /** A script that takes long and has written nothing. */
 interface PausedScript {
   readonly client: Client;
@@ -57,7 +63,9 @@ export class Scripts {
   readonly vm: ScriptVM;
   /** The paused script; other clients are refused meanwhile. */
   busy: PausedScript | null = null;
-  /** The scripts that have lost their pause because they wait, for example for a quorum read. They can be killed too. */
+  /**
+   * The scripts that have lost their pause because they wait, for example for a quorum read. They can be killed too.
+   */
   private waiting: PausedScript[] = [];
   /** The functions that the current run of a script or transaction has called. */
   readonly calledFunctions = new Set<Script>();
@@ -104,7 +112,9 @@ export class Scripts {
     return known;
   }
 
-  /** Forgets the scripts that have ended, and the retired ones that no command or transaction of these clients needs. */
+  /**
+   * Forgets the scripts that have ended, and the retired ones that no command or transaction of these clients needs.
+   */
   cron(clients: ReadonlyMap<number, Client>): void {
     if (this.waiting.length > 0) this.waiting = this.waiting.filter(isUnfinished);
     if (!this.cache.hasRetired) return;
@@ -198,7 +208,11 @@ export class Scripts {
     const { busy } = this;
     if (busy?.client !== client) return;
     this.busy = null;
-    busy.progress.lostPauses++;
+    const now = this.clock.monotonic();
+    if (now - busy.progress.waitedAt >= CATCH_UP_MS) {
+      busy.progress.waitedAt = now;
+      busy.progress.lostPauses++;
+    }
     this.waiting.push(busy);
     this.vm.abandon();
   }

@@ -1,6 +1,7 @@
 // @isolation simulated
 /**
- * Whatever operators do in whatever order (`sim/faults/operators`), no acknowledged write is lost while a copy of it exists.
+ * Whatever operators do in whatever order (`sim/faults/operators`), no acknowledged write is lost while a copy of it
+ * exists.
  */
 import assert from 'node:assert/strict';
 import { scaledTest, seeds } from '../effort.ts';

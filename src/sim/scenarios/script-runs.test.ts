@@ -141,10 +141,11 @@ everywhere(
       ]) {
         const admin = await scene.connect(machine);
         assert.match(String(await admin([kind, 'KILL'])), /^-NOTBUSY /);
-        const ended = user([...call, '1', `${prefix}${i}`]);
+        const ended = user([...call, String(1 + 2 * i), ...Array.from({ length: 1 + 2 * i }, (_, n) => prefix + n)]);
         // The first attempt comes before the threshold, and waits for it as in Redis.
         await scene.time.sleep(100);
         assert.match(String(await admin([other, 'KILL'])), new RegExp(`^-BUSY .* ${kind} KILL`));
+        await scene.time.sleep(i * 300);
         assert.equal(await admin([kind, 'KILL']), 'OK');
         assert.match(String(await ended), /^-ERR Script killed/);
         await scene.time.sleep(2000);
@@ -338,5 +339,49 @@ test("a refused transaction leaves no SELECT, and its scripts' messages count to
     const publish = ['EVAL', "return redis.call('PUBLISH', 'c', string.rep('x', 6000))", '0'];
     assert.deepEqual(await send(['MULTI'], publish, ['EXEC']), [0]);
     assert.match(String(await send(['MULTI'], publish, publish, ['EXEC'])), /^-EXECABORT .* writes more/);
+  });
+});
+
+everywhere('the expiry of a hash field breaks WATCH, also before the field is removed', async (scene, prefix) => {
+  for (const machine of scene.machines) await scene.call(machine, 'DEBUG', 'SET-ACTIVE-EXPIRE', 0);
+  const send = await scene.connect(scene.machines[0]);
+  const key = `${prefix}h`;
+  await send(['HSET', key, 'a', '1', 'b', '1'], ['HPEXPIRE', key, '500', 'FIELDS', '1', 'a']);
+  const afterWatching = async (ms: number) => {
+    await send(['WATCH', key]);
+    await scene.time.sleep(ms);
+    return send(['MULTI'], ['HLEN', key], ['EXEC']);
+  };
+  assert.deepEqual(await afterWatching(0), [2]);
+  assert.equal(await afterWatching(1000), null);
+  assert.deepEqual(await afterWatching(0), [1]);
+});
+
+test("a transaction's AUTH, ACL SETUSER and CLIENT CACHING apply to its later commands", () => {
+  const scene = new Runs(3, { settings: [] });
+  return scene.play(async () => {
+    const [node] = scene.machines;
+    const send = await scene.connect(node);
+    const inMulti = async (...commands: string[][]) => (await send(['MULTI'], ...commands, ['EXEC'])) as unknown[];
+    const set = (key: string) => ['SET', key, '1'];
+    const script = ['EVAL', "return redis.call('SET', 'c', 1)", '0'];
+    await send(['ACL', 'SETUSER', 'reader', 'on', 'nopass', '~*', '+@all', '-set']);
+    const afterAuth = await inMulti(set('a'), ['AUTH', 'reader', 'x'], set('b'), script);
+    assert.match(afterAuth.join('|'), /^OK\|OK\|-NOPERM [^|]*\|-ERR ACL failure/);
+    await send(['ACL', 'SETUSER', 'reader', '+set']);
+    const afterChange = await inMulti(set('d'), ['ACL', 'SETUSER', 'reader', '-set'], set('e'));
+    assert.match(afterChange.join('|'), /^OK\|OK\|-NOPERM /);
+    assert.deepEqual(await send(['MGET', 'a', 'b', 'c', 'd', 'e']), ['1', null, null, '1', null]);
+
+    const [listener, heard] = [scene.client(), [] as unknown[]];
+    const id = await listener.call(node.address, ['CLIENT', 'ID'], 1000);
+    await listener.call(node.address, ['SUBSCRIBE', '__redis__:invalidate'], 1000);
+    listener.onMessage = (message) => void heard.push((message as unknown[])[2]);
+    await send(['CLIENT', 'TRACKING', 'ON', 'OPTIN', 'REDIRECT', String(id.kind === 'ok' && id.reply)]);
+    await inMulti(['GET', 'a'], ['CLIENT', 'CACHING', 'YES'], ['GET', 'b']);
+    await send(['GET', 'd']);
+    await scene.call(node, 'MSET', 'a', 2, 'b', 2, 'd', 2);
+    await scene.time.sleep(100);
+    assert.deepEqual(heard, [['b']]);
   });
 });
