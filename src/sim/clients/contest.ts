@@ -194,6 +194,7 @@ export class Contest {
     this.isTracked = true;
     // Another site may remove an ordinary key that has lapsed. No order is promised between its writes and ours.
     const isRemovedHere = this.placement === 'group' || this.ground.sites.length === 1;
+    this.scope.avoidsPast = !isRemovedHere;
     this.hasLapses = isRemovedHere && this.random.next() < LAPSE_SHARE;
     if (machine !== null) this.listener = { who: `listener@${machine.name}`, inbox: client.inbox };
   }

@@ -19,6 +19,8 @@ export interface Scope {
   ttlMs(): number;
   /** The time from which absolute expiry times count, in ms since 1970. */
   readonly nowMs: number;
+  /** True if no write may give a key an expiry time in the past. */
+  avoidsPast?: boolean;
   /** Replies of `DUMP` and `FUNCTION DUMP`, for the commands that restore them. */
   readonly dumps: readonly string[];
 }
@@ -46,8 +48,8 @@ function text({ random }: Scope): string {
 
 /** Returns values of an expiry time in this unit. Some of them have passed. */
 function expiry(unitMs: number, isAbsolute: boolean): Values {
-  return ({ random, ttlMs, nowMs }) => {
-    if (random.next() < 0.07) return isAbsolute ? '1' : '-1';
+  return ({ random, ttlMs, nowMs, avoidsPast }) => {
+    if (random.next() < 0.07 && !(isAbsolute && avoidsPast)) return isAbsolute ? '1' : '-1';
     return String(Math.ceil(((isAbsolute ? nowMs : 0) + ttlMs()) / unitMs));
   };
 }

@@ -89,6 +89,9 @@ export function drawPlan(seed: number, wishes: Wishes = {}): RunOptions & { feat
     const names = has(feature) ? random.subset(Object.keys(choices), share) : [];
     return names.map((name) => [name, String(random.pick(choices[name]))]);
   };
+  // A long script makes each turn of the event loop last 60 ms. Short turns would then slow a healthy link to 11 KB/s.
+  const fits = ([name]: [string, number]) => name !== 'link-turn-bytes' || !has('scripts');
+  const limits = Object.fromEntries(Object.entries(drawLimits(forLimits)).filter(fits));
   const nodes = wishes.nodes ?? forShape.pick(SHAPES);
   const placements: Placement[] = [];
   if (has('contests')) placements.push('tagged', 'spread', 'spread');
@@ -107,7 +110,7 @@ export function drawPlan(seed: number, wishes: Wishes = {}): RunOptions & { feat
     nodes,
     seconds: SECONDS,
     faults: forFaults.subset(NAMED_FAULTS, forFaults.pick(FAULT_SHARES)),
-    limits: drawLimits(forLimits),
+    limits,
     mixed: has('mixed'),
     linearizable: typeof nodes === 'number' && forShape.next() < 0.1 && !regroup,
     ...wishes,
