@@ -144,8 +144,9 @@ export interface CommandSpec {
   /** Set for a blocking command. Describes how the command waits for data. */
   blocks?: Blocks;
   /**
-   * Rewrites the request into an internal command that runs in its place. The new arguments contain everything that
-   * could differ between two runs. Returns null if the arguments are invalid; the handler then reports the error.
+   * Rewrites the request into an internal command that runs in its place. The new arguments contain what all
+   * runs must share, such as a script's random seed. Returns null if the arguments are invalid; the handler then
+   * reports the error.
    */
   becomes?: (c: CommandContext) => Argv | null;
   /** Returns the request that the client sent, for MONITOR. Set only for internal commands. */

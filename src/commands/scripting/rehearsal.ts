@@ -1,8 +1,10 @@
 /**
- * Decides when a script or transaction that flushes needs a dry run, called a *rehearsal*. A flush cannot be undone, so
- * the command can never restart after it. Every key that the command needs after the flush, from disk or from other
- * nodes, must therefore be fetched beforehand. A rehearsal finds these keys: it skips flushes, waits for keys like any
- * other run, and is undone. Once a rehearsal reaches the end, the next run is the real one.
+ * Decides when a script or transaction needs a dry run, called a *rehearsal*, because part of it can't be undone.
+ *
+ * The main case is a flush, after which the command can never restart. Every key that the command needs after the
+ * flush, from disk or from other nodes, must therefore be fetched beforehand. A rehearsal finds these keys: it skips
+ * flushes, waits for keys like any other run, and is undone. Once a rehearsal reaches the end, the next run is the real
+ * one.
  *
  * A rehearsal sees the data that the flush would have removed, and may take a different branch. A nested command that
  * lacks a key after the real flush gets an error.

@@ -19,7 +19,7 @@ export const BODY = '|body';
 export const DB = 0;
 const SHA = 1;
 export const SEED = 2;
-/** The argument between these two is the time at which the script arrived. Only nodes before 0.8.0 read it. */
+// Argument 3 is the time at which the script arrived. Only nodes before 0.8.0 read it.
 export const KEYS = 4;
 export const FIRST_KEY = 5;
 

@@ -4,9 +4,10 @@
  * The node that loads a script sends it to all members, and a node that lacks a script requests it from them. So a
  * script is available everywhere, even on a node that was down, and is lost only if all nodes lose it.
  *
- * A script that runs for longer than `busy-reply-threshold` is paused periodically, as long as it has not written.
- * During a pause other clients get `-BUSY`, and may kill the script. A script that has read something restarts from
- * its beginning if any write happens during a pause. After `MAX_LOST_PAUSES` such restarts it is no longer paused.
+ * A script that runs for longer than `busy-reply-threshold` is paused periodically, as long as it has neither written
+ * nor published. During a pause other clients get `-BUSY`, and may kill the script. A script that has read something
+ * restarts from its beginning if any write happens during a pause. After `MAX_LOST_PAUSES` such restarts it is no
+ * longer paused.
  */
 import { hash } from 'node:crypto';
 import type { ByteWriter } from '../../base/bytes.ts';
