@@ -89,10 +89,12 @@ export function drawPlan(seed: number, wishes: Wishes = {}): RunOptions & { feat
     const names = has(feature) ? random.subset(Object.keys(choices), share) : [];
     return names.map((name) => [name, String(random.pick(choices[name]))]);
   };
-  // A long script makes each turn of the event loop last 60 ms. Short turns would then slow a healthy link to 11 KB/s.
-  const fits = ([name]: [string, number]) => name !== 'link-turn-bytes' || !has('scripts');
-  const limits = Object.fromEntries(Object.entries(drawLimits(forLimits)).filter(fits));
   const nodes = wishes.nodes ?? forShape.pick(SHAPES);
+  const limits = { ...drawLimits(forLimits) };
+  // A long script makes each turn of the event loop last 60 ms. Short turns would then slow a healthy link to 11 KB/s.
+  if (has('scripts')) delete limits['link-turn-bytes'];
+  // A link between sites would carry one small fragment in each round trip, which is less than the clients write.
+  if (has('parts') && typeof nodes !== 'number') delete limits['link-hold-bytes'];
   const placements: Placement[] = [];
   if (has('contests')) placements.push('tagged', 'spread', 'spread');
   if (has('group')) placements.push('group', 'group');
