@@ -41,6 +41,10 @@ export class Transaction {
   heapBytes = 0;
   /** True if an `EVAL` is queued. */
   hasScript = false;
+  /** The SHA1s of the scripts that this node has cached only because a queued `EVAL` has brought them. */
+  readonly newScripts = new Set<string>();
+  /** True if a `SCRIPT` command is queued. */
+  hasScriptCommand = false;
 
   constructor(db: number) {
     this.db = db;

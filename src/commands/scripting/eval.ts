@@ -34,11 +34,10 @@ import {
   withRights,
   writeBody,
 } from './script-body.ts';
-import { COMMON, SHA1, scriptCommand } from './script-cache.ts';
+import { COMMON, NO_SCRIPT, SHA1, scriptCommand } from './script-cache.ts';
 import { ERROR, Run } from './script-run.ts';
 import { isTentative, noted } from './transactions.ts';
 
-const NO_SCRIPT = new ReplyError('NOSCRIPT No matching script. Please use EVAL.');
 const NO_FUNCTION = new ReplyError('ERR Function not found');
 /** A body holds the user's rights behind the function's name, so no other text may pass for a name. */
 const FUNCTION_NAME = /^\w+$/;
@@ -82,8 +81,10 @@ function bodyOf(c: CommandContext, how: By): Argv {
     const { buf, offsets } = argv;
     if (!client.transaction?.hasScript) client.scriptSince = server.clock.monotonic();
     if (client.transaction !== null) client.transaction.hasScript = true;
+    const added = server.scripts.addedCount;
     script = server.scripts.add(buf.subarray(offsets[2], offsets[3]), false);
     sha = script.sha;
+    if (server.scripts.addedCount > added) client.transaction?.newScripts.add(sha);
   }
   const known = how === 'function' ? server.functions.libraryOf(sha) : script;
   if (known?.seesAllKeys !== false) (client.transaction ?? client.routing).seesMore = true;

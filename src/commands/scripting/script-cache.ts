@@ -5,6 +5,7 @@ import type { CommandContext } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
 
 export const SHA1 = /^[0-9a-f]{40}$/;
+export const NO_SCRIPT = new ReplyError('NOSCRIPT No matching script. Please use EVAL.');
 export const COMMON = { categories: ['scripting'], group: 'scripting' } as const;
 
 function load(c: CommandContext): void {

@@ -25,8 +25,10 @@ import { usesLeaves } from '../collections/by-leaves.ts';
 import { denialOf, deniedSince, optionDenied, remember, withRights } from '../core/acl-check.ts';
 import { Abort, type CommandContext, family, type NeededKey, RunAgain } from '../core/command.ts';
 import type { Command, CommandTable } from '../core/table.ts';
+import { callsBeforeTheirScript } from './later-scripts.ts';
 import { reachOf } from './reach.ts';
 import { isFlush, transactionNeedsRehearsal, WAITS_AFTER_FLUSH } from './rehearsal.ts';
+import { NO_SCRIPT } from './script-cache.ts';
 
 const NESTED = new ReplyError('ERR MULTI calls can not be nested');
 const WATCH_INSIDE = new ReplyError('ERR WATCH inside MULTI is not allowed');
@@ -89,6 +91,7 @@ export function queue({ client, keys, server }: CommandContext, command: Command
   const isOwn = group === 'pubsub' ? name !== 'publish' : group === 'connection' && !ANYWHERE.has(name);
   if (isOwn || command.fullName.startsWith('acl|') || flags.includes('admin')) transaction.concernsConnection = true;
   if (isAboutNode(command)) transaction.asksNode = true;
+  if (command.fullName.startsWith('script|')) transaction.hasScriptCommand = true;
   if (command.follows) transaction.seesMore = true;
   // A script's reach was determined from its source.
   if (!command.usesAnyKey) transaction.reach = widerOf(transaction.reach, reachOf(command));
@@ -124,6 +127,13 @@ function refusedPart(why: string): Argv {
   return Argv.from([REFUSED, why]);
 }
 
+/** Like `refusedPart`, for a command that counts as a call that has failed. */
+function failedPart({ stat }: Command, why: string): Argv {
+  stat.calls++;
+  stat.failed++;
+  return refusedPart(why);
+}
+
 /**
  * Returns the form in which EXEC runs a queued command. The client's rights may have changed since.
  *
@@ -143,9 +153,7 @@ export function asAllowed(c: CommandContext, part: Argv, isLast: boolean): Argv 
   }
   const option = optionDenied(user, command, part);
   if (option === null) return withRights(client, command, part);
-  command.stat.calls++;
-  command.stat.failed++;
-  return refusedPart(option);
+  return failedPart(command, option);
 }
 
 /**
@@ -177,8 +185,11 @@ export function takeTransaction(c: CommandContext): Argv {
   if (transaction.hasFailed) throw ABORTED;
   const list: (string | Argv)[] = [c.argv.str(0) + BODY_MARK, String(watched?.length ?? 0)];
   for (const { db, key, mark } of watched ?? []) list.push(String(db), key, mark);
+  const changesScripts = transaction.hasScriptCommand || transaction.newScripts.size > 0;
+  const early = changesScripts ? callsBeforeTheirScript(c, transaction) : null;
   for (const { db, argv } of transaction.commands) {
-    const part = asAllowed(c, argv, argv === transaction.commands.at(-1)!.argv);
+    let part = asAllowed(c, argv, argv === transaction.commands.at(-1)!.argv);
+    if (early?.has(argv) && !part.equals(0, REFUSED)) part = failedPart(c.table.resolve(argv)!, NO_SCRIPT.message);
     list.push(String(db), String(part.argc), part);
   }
   client.isInExec = true;

@@ -40,6 +40,8 @@ export interface OuterCommand extends CommandContext, Runner {
 
 type Parts = readonly (readonly [db: number, argv: Argv])[];
 
+const changesSubscriptions = ({ name }: Command) => name.endsWith('subscribe');
+
 export class NestedCommands {
   /** See `Runner.partsThatAddData`. */
   partsThatAddData = 0;
@@ -234,6 +236,9 @@ export class NestedCommands {
     let isFinal = false;
     // All rights were checked at EXEC, but the transaction itself may log in or change its user.
     let mayHaveOtherRights = false;
+    const maySubscribe = client.routing.mustRunHere && client.origin === 'connection' && !client.isMuted;
+    if (maySubscribe && parts.some(([, part]) => changesSubscriptions(c.table.resolve(part)!)))
+      c.publisher.ownMessages = [];
     try {
       for (const [number, part] of parts) this.listAhead(number, part);
       for (let position = 0; position < parts.length; position++) {
@@ -261,6 +266,7 @@ export class NestedCommands {
         c.deferred = null;
         out.pos = replyStart;
       }
+      for (const message of c.publisher.ownMessages ?? []) out.rawBytes(message);
       isFinal = !isTentative(c);
     } finally {
       // A `SELECT` is undone with its run, since the transaction may be discarded or refused before the next one.
@@ -268,6 +274,7 @@ export class NestedCommands {
       c.argv = argv;
       c.db = db;
       c.parent = this.transaction = this.queued = null;
+      c.publisher.ownMessages = null;
       journal.isInTransaction = false;
       c.server.functions.endTrial();
     }

@@ -31,6 +31,11 @@ export class Publisher {
    * They are stored with its reply in the group's log, so that a repeat can publish them.
    */
   published: Published[] = [];
+  /**
+   * The messages that a transaction has published to its own connection, or null unless the running transaction changes
+   * its subscriptions. These messages follow the subscriptions at the time of each `PUBLISH`, and the reply of `EXEC`.
+   */
+  ownMessages: Buffer[] | null = null;
   /** The IDs of this cluster's nodes that have subscribers for the current command's messages. */
   private readonly listeners = new Set<string>();
   private readonly command: PublishingCommand;
@@ -50,6 +55,10 @@ export class Publisher {
     this.hasPublished = true;
     if (isInternal(command.client) && command.client.request !== null) this.published.push({ kind, channel, message });
     if (isPart) command.server.channels.addListeners(kind, channel, listeners);
+    const { ownMessages } = this;
+    if (ownMessages !== null)
+      for (const copy of command.server.channels.copiesFor(command.client, kind, channel, message))
+        ownMessages.push(copy);
     command.effect(this.sending(kind, channel, message));
   }
 
@@ -78,7 +87,8 @@ export class Publisher {
     const { client, routing, server } = this.command;
     if (!isInternal(client) || client.originPeer === null || breaks.publishesWhereRun) {
       const connection = connectionOf(client);
-      return () => server.channels.publish(kind, channel, message, connection);
+      const skipsOwn = this.ownMessages !== null;
+      return () => server.channels.publish(kind, channel, message, connection, skipsOwn);
     }
     const { originPeer, number } = client;
     // The reply must reach the forwarding node after the message, so it can't be piggybacked on the replicated write.

@@ -59,6 +59,8 @@ type Subscribers = Client | Set<Client>;
 const countOf = (all?: Subscribers) => (all instanceof Set ? all.size : Number(all !== undefined));
 const eachOf = (all?: Subscribers): Iterable<Client> => (all instanceof Set ? all : all === undefined ? [] : [all]);
 
+const wordFor = (kind: Kind) => (kind === SHARD ? 'smessage' : 'message');
+
 /** A message in the form of each protocol, made once for all subscribers. */
 class Message {
   private readonly words: readonly string[];
@@ -194,9 +196,11 @@ export class Channels {
       if (peer.link !== null && !this.sitePeers.has(peer) && heardBy(counts, kind, channel) > 0) ids.add(peer.id);
   }
 
-  publish(kind: Kind | Mark, channel: string, message: string, connection = NO_CONNECTION): void {
+  /** @param skipsOwn true if the publishing connection has got its copies already (`copiesFor`) */
+  publish(kind: Kind | Mark, channel: string, message: string, connection = NO_CONNECTION, skipsOwn = false): void {
     const isMarker = kind === BEGIN || kind === END;
-    if (!isMarker || message.includes(this.cluster!.self)) this.receive('', connection, kind, channel, message);
+    if (!isMarker || message.includes(this.cluster!.self))
+      this.receive('', connection, kind, channel, message, skipsOwn);
     let w: ByteWriter | null = null;
     for (const [peer, counts] of this.remote.byPeer) {
       // An unresponsive peer that still has a link is sent the message too, and receives it when it resumes.
@@ -216,14 +220,22 @@ export class Channels {
    * Delivers a message or marker to this node's subscribers, in order.
    * @param node the id of the node that the publisher is connected to; empty for this node
    */
-  private receive(node: string, connection: number, kind: Kind | Mark, channel: string, message: string): void {
+  private receive(
+    node: string,
+    connection: number,
+    kind: Kind | Mark,
+    channel: string,
+    message: string,
+    skipsOwn = false,
+  ): void {
     const { order } = this;
+    const except = skipsOwn ? connection : NO_CONNECTION;
     if (kind === BEGIN) order.begin(`${node}/${connection}`, channel, this.commandTime);
     else if (kind === END) order.inTurn(`${node}/${connection}`, 0, () => order.end(channel));
-    else if (!order.isHolding) this.deliver(kind, channel, message);
+    else if (!order.isHolding) this.deliver(kind, channel, message, except);
     else
       order.inTurn(`${node}/${connection}`, channel.length + message.length, () =>
-        this.deliver(kind, channel, message),
+        this.deliver(kind, channel, message, except),
       );
   }
 
@@ -236,12 +248,24 @@ export class Channels {
     this.order.sweep(this.commandTime);
   }
 
-  private deliver(kind: Kind, channel: string, message: string): void {
+  /** Returns the messages that a client's present subscriptions give it for one `PUBLISH`. */
+  copiesFor(client: Client, kind: Kind, channel: string, message: string): Buffer[] {
+    const names = client.subscriptions?.names;
+    if (names === undefined) return [];
+    const copies = names[kind].has(channel) ? [new Message(wordFor(kind), channel, message)] : [];
+    if (kind === CHANNEL)
+      for (const pattern of names[PATTERN])
+        if (globMatch(pattern, channel)) copies.push(new Message('pmessage', pattern, channel, message));
+    return copies.map((copy) => copy.for(client));
+  }
+
+  /** @param except the id of a connection that does not get the message */
+  private deliver(kind: Kind, channel: string, message: string, except: number): void {
     const clients = this.localSubscribers[kind].get(channel);
-    if (clients !== undefined) this.give(clients, kind, kind === SHARD ? 'smessage' : 'message', channel, message);
+    if (clients !== undefined) this.give(clients, kind, [wordFor(kind), channel, message], except);
     if (kind === SHARD) return;
     for (const [pattern, clients] of this.localSubscribers[PATTERN]) {
-      if (globMatch(pattern, channel)) this.give(clients, PATTERN, 'pmessage', pattern, channel, message);
+      if (globMatch(pattern, channel)) this.give(clients, PATTERN, ['pmessage', pattern, channel, message], except);
     }
   }
 
@@ -257,16 +281,17 @@ export class Channels {
     for (const client of this.localAudience(channel)) {
       const { names } = client.subscriptions!;
       const text = textFor(client);
-      if (names[CHANNEL].has(channel)) this.give(client, CHANNEL, 'message', channel, text);
+      if (names[CHANNEL].has(channel)) this.give(client, CHANNEL, ['message', channel, text]);
       for (const pattern of names[PATTERN])
-        if (globMatch(pattern, channel)) this.give(client, PATTERN, 'pmessage', pattern, channel, text);
+        if (globMatch(pattern, channel)) this.give(client, PATTERN, ['pmessage', pattern, channel, text]);
     }
   }
 
-  private give(clients: Subscribers, kind: Kind, ...words: string[]): void {
+  private give(clients: Subscribers, kind: Kind, words: string[], except = NO_CONNECTION): void {
     const message = new Message(...words);
     const { close, config, give, log, now } = this.deps;
     for (const client of eachOf(clients)) {
+      if (client.id === except) continue;
       const { unanswered } = client.subscriptions!;
       if (unanswered.size > 0 && unanswered.has(`${kind}${words[1]}`)) continue;
       if (isTooSlow(client, config, now())) {

@@ -70,6 +70,8 @@ export class Scripts {
   private waiting: PausedScript[] = [];
   /** The functions that the current run of a script or transaction has called. */
   readonly calledFunctions = new Set<Script>();
+  /** The number of times that `add` has got a script that was new. */
+  addedCount = 0;
   /** Set by tests: scripts may run every command. */
   mayRunAll = false;
   private readonly clock: Clock;
@@ -109,7 +111,9 @@ export class Scripts {
     const isNew = isLoaded ? !cache.isLoaded(sha) : cache.get(sha) === undefined;
     if (isNew && isLoaded) cache.mustFit(source);
     const known = cache.put(source, isLoaded, sha);
-    if (isNew) this.broadcastScript(source, isLoaded);
+    if (!isNew) return known;
+    this.addedCount++;
+    this.broadcastScript(source, isLoaded);
     return known;
   }
 

@@ -1,6 +1,7 @@
 // @isolation simulated
 /** What a script or transaction sees and does is the same as on one Redis, wherever and however often it runs. */
 import assert from 'node:assert/strict';
+import { hash } from 'node:crypto';
 import { SeededNumbers } from '../../base/seeded-numbers.ts';
 import type { ClusterOptions, Machine } from '../cluster.ts';
 import { longTest, test } from '../effort.ts';
@@ -384,4 +385,59 @@ test("a transaction's AUTH, ACL SETUSER and CLIENT CACHING apply to its later co
     await scene.time.sleep(100);
     assert.deepEqual(heard, [['b']]);
   });
+});
+
+everywhere('an EVALSHA does not run a script that a later command of its transaction brings', async (scene, prefix) => {
+  const send = await scene.connect(scene.machines[0]);
+  const NO = '-NOSCRIPT No matching script. Please use EVAL.';
+  const orders: [commands: string, replies: unknown[]][] = [
+    ['sha eval sha', [NO, 1, 2]],
+    ['sha load sha', [NO, 'sha', 1]],
+    ['load sha eval', ['sha', 1, 2]],
+    ['eval flush sha eval', [1, 'OK', NO, 2]],
+    ['load flush sha load sha', ['sha', 'OK', NO, 'sha', 1]],
+  ];
+  for (const [i, [order, replies]] of orders.entries()) {
+    // The unnamed keys make the transaction run again in a cluster.
+    const source = `for i = 1, 6 do redis.call('GET', '${prefix}' .. i) end return redis.call('INCR', KEYS[1]) -- ${i}`;
+    const sha = hash('sha1', source);
+    const commands: Record<string, string[]> = {
+      sha: ['EVALSHA', sha, '1', `${prefix}n${i}`],
+      eval: ['EVAL', source, '1', `${prefix}n${i}`],
+      load: ['SCRIPT', 'LOAD', source],
+      flush: ['SCRIPT', 'FLUSH'],
+    };
+    const got = await send(['MULTI'], ...order.split(' ').map((name) => commands[name]), ['EXEC']);
+    const expected = replies.map((reply) => (reply === 'sha' ? sha : reply));
+    assert.deepEqual(got, expected, order);
+  }
+});
+
+test("a transaction's own messages follow its subscriptions at each PUBLISH", async () => {
+  for (const nodes of [1, 3]) {
+    const scene = new Runs(nodes, { settings: [] });
+    await scene.play(async () => {
+      const [early, late] = ['early', 'late'].map((text) => ['PUBLISH', 'ch', text]);
+      const script = [
+        'EVAL',
+        "for i = 1, 6 do redis.call('INCR', 'k' .. i) end redis.call('PUBLISH', 'ch', 'late')",
+        '0',
+      ];
+      const cases: [commands: string[][], heard: string[]][] = [
+        [[early, ['SUBSCRIBE', 'ch'], late], ['late']],
+        [[early, ['PSUBSCRIBE', 'c*'], script], ['late']],
+        [[['SUBSCRIBE', 'ch'], early, ['UNSUBSCRIBE', 'ch'], late], ['early']],
+        [[['SSUBSCRIBE', 'ch'], early, ['SPUBLISH', 'ch', 'late']], ['late']],
+      ];
+      for (const [commands, expected] of cases) {
+        const client = scene.strictClient();
+        await client.connect(scene.machines[0].address);
+        await client.send([['HELLO', '3']]);
+        await client.send([['MULTI'], ...commands, ['EXEC']]);
+        await scene.time.sleep(100);
+        const heard = client.inbox.pushes.map(({ items }) => items.at(-1));
+        assert.deepEqual(heard, expected, commands.join(' | '));
+      }
+    });
+  }
 });
