@@ -55,6 +55,6 @@ export class Transaction {
 export interface Watched {
   readonly db: number;
   readonly key: string;
-  /** The key's version token, which `EXEC` compares with the current one (`commands/scripting/transactions`). */
+  /** The key's version token, which `EXEC` compares with the current one (`commands/scripting/watch`). */
   readonly mark: string;
 }
