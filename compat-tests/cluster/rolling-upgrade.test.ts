@@ -67,6 +67,13 @@ test('nodes are upgraded one by one', { skip }, async (t) => {
   };
 
   await upgrade(cluster.node(0));
+  // `CLIENT GETNAME` makes a transaction run on its client's node, whichever node has made the key's version token.
+  for (const node of cluster.nodes)
+    for (const key of KEYS.slice(0, 10)) {
+      for (const line of [`SET ${key} 1`, `DEL ${key}`, `WATCH ${key}`, 'MULTI', 'CLIENT GETNAME'])
+        await node.call(...(line.split(' ') as [string]));
+      assert.deepEqual(await node.call('EXEC'), [null]);
+    }
   for (const [i, key] of KEYS.entries()) assert.equal(await cluster.node(i % 3).call('HSET', key, 'f', String(i)), 1);
   await cluster.node(0).call('FT.CREATE', 'i', 'FILTER', '@f>=10', 'SCHEMA', 'f', 'NUMERIC');
   await allAggregate('LOAD * FILTER @f<50 SORTBY 2 @f DESC LIMIT 1 2', ['f', '48'], ['f', '47']);

@@ -82,13 +82,6 @@ export const KEPT_EFFECTS: readonly KeptDifference[] = [
       'A `BITFIELD` that creates a key although it overflows, and a `PFDEBUG` that converts a key, count as writes for events, caches and `WATCH`. Redis changes the key unnoticed.',
   },
   {
-    family: EFFECTS,
-    step: /^SWAPDB 0 1$/,
-    onlyIn: /breaks WATCH;/g,
-    reason:
-      '`WATCH` may count a missing key as changed when `SWAPDB` puts an expired or just deleted key in its place.',
-  },
-  {
     family: RARE,
     step: /^(RENAME|COPY|MSET[NE]X|SMOVE).* d expired$/,
     onlyIn: /(event expired|invalidates) d;/g,
@@ -273,10 +266,6 @@ export const KEPT_TESTS: readonly KeptTests[] = [
     reason: 'it turns the append-only file off and on again, and the journal is always on',
   },
   {
-    tests: ['SWAPDB does not touch non-existing key replaced with stale key'],
-    reason: 'a watched key that was not there, and by SWAPDB is an expired one, has changed',
-  },
-  {
     tests: ['query buffer resized correctly', 'query buffer resized correctly when not idle'],
     reason: 'connections share one buffer for what they read, so CLIENT LIST shows none of their own',
   },
@@ -304,6 +293,7 @@ export const KEPT_TESTS: readonly KeptTests[] = [
       'SWAPDB is able to touch the watched keys that exist',
       'SWAPDB is able to touch the watched keys that do not exist',
       'SWAPDB does not touch watched stale keys',
+      'SWAPDB does not touch non-existing key replaced with stale key',
       'SWAPDB does not touch stale key replaced with another stale key',
       'SWAPDB awakes blocked client',
     ],

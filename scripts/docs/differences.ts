@@ -41,7 +41,7 @@ export const DIFFERENCES: Topics = {
     "A library's local variables are only a cache. Each node has its own, and loads the library anew after a run that is undone, and after a script that has used much memory. Keep counters and other state in keys.",
     "A transaction's keyspace events go to those who are subscribed when it has ended. In a cluster its own `SUBSCRIBE` counts for them only from the reply.",
     'The script of an `EVAL` is cached when the command is queued, so `SCRIPT EXISTS` finds it before `EXEC`, and after `DISCARD`.',
-    '`WATCH` may count a key as unchanged if it is missing or expired both at `WATCH` and at `EXEC`, although it has existed in between.',
+    'If a watched key is missing and parts of the data are only on disk, a flush or `SWAPDB` may make `EXEC` return nil although the key has never existed. So may a flood of other `WATCH` commands while `EXEC` waits for the disk.',
     '`os.clock` measures elapsed time, and not processor time.',
   ],
   'Connections and statistics': [
@@ -92,6 +92,8 @@ export const CORNERS: Topics = {
   'Transactions and scripts': [
     '`WATCH` does not notice a write on the other side of a network partition.',
     '`EXEC` sometimes returns nil although nobody has written a watched key, because a write was rolled back. Retry it, as you always do with `WATCH`.',
+    "`EXEC` returns nil if a watched key is missing and the node cannot tell whether the key has existed since `WATCH`. The key's coordinator remembers that for five minutes, [within a limit](LIMITS.md#memory-that-cant-move-to-disk). Its record is of no use if `EXEC` runs on another node, as it may with keys of several coordinators, or if the routes have changed, as after a failure or a flush with key groups.",
+    "Without that record, a missing key counts as changed if the `WATCH` is more than 15 s old, if the database has been flushed since, or if the key had expired before `WATCH` and has been removed since. This rule relies on the nodes' clocks being within 5 s of each other.",
     'A script or transaction in a pipeline may have to run again after a failure. It gets `TRYAGAIN` if a later command of its connection may already have used one of its keys.',
     'A script may call `KEYS`, `SCAN`, `DBSIZE` or `RANDOMKEY` by a name that does not appear in its source. That call can miss an earlier write of the same connection while the write is being run again.',
   ],

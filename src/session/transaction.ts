@@ -1,5 +1,6 @@
 /** The state of a connection's transaction: the commands queued since `MULTI`, and the keys under `WATCH`. */
 import type { Argv } from '../resp/argv.ts';
+import type { Absence } from '../store/keyspace/absences.ts';
 
 /**
  * The *reach* of a script or transaction, which determines what it must wait for. With `NAMED_KEYS` it uses only the
@@ -57,4 +58,6 @@ export interface Watched {
   readonly key: string;
   /** The key's version token, which `EXEC` compares with the current one (`commands/scripting/watch`). */
   readonly mark: string;
+  /** The record that the connection holds if the key was missing and this node is alone, and otherwise null. */
+  readonly absence: Absence | null;
 }

@@ -3,11 +3,12 @@
  * token, so a client that repeats `WATCH` without `EXEC` does not grow.
  */
 import { NameTally } from '../base/name-tally.ts';
+import { ABSENCE_BYTES, type Absence, type Absences } from '../store/keyspace/absences.ts';
 import type { Client } from './client.ts';
 import type { ConnectionMemory } from './connection-memory.ts';
 
-/** The memory that a watched key takes beside two copies of its name, in bytes. */
-const KEY_BYTES = 240;
+/** The memory that a watched key takes beside two copies of its name, in bytes. A missing key takes the most. */
+const KEY_BYTES = 300 + ABSENCE_BYTES;
 
 const nameOf = (db: number, key: string) => `${db}:${key}`;
 const bytesOf = (key: string) => KEY_BYTES + 2 * key.length;
@@ -17,8 +18,10 @@ export class WatchedKeys {
   clientCount = 0;
   private readonly tally = new NameTally();
   private readonly memory: ConnectionMemory;
+  private readonly absences: () => Absences;
 
-  constructor(memory: ConnectionMemory) {
+  constructor(memory: ConnectionMemory, absences: () => Absences) {
+    this.absences = absences;
     this.memory = memory;
   }
 
@@ -36,12 +39,16 @@ export class WatchedKeys {
     );
   }
 
-  /** @param mark the key's version token */
-  add(client: Client, db: number, key: string, mark: string): void {
+  /**
+   * @param mark the key's version token
+   * @param absence the record of a missing key, which is then kept for as long as the client watches the key
+   */
+  add(client: Client, db: number, key: string, mark: string, absence: Absence | null): void {
     const name = nameOf(db, key);
     if (client.isClosed || client.watched?.has(name)) return;
     if (client.watched === null) this.clientCount++;
-    (client.watched ??= new Map()).set(name, { db, key, mark });
+    (client.watched ??= new Map()).set(name, { db, key, mark, absence });
+    if (absence !== null) this.absences().hold(absence);
     this.tally.add(name, 1);
     this.memory.add(client, bytesOf(key));
   }
@@ -49,7 +56,8 @@ export class WatchedKeys {
   /** Forgets all keys that the client watches. */
   clear(client: Client): void {
     if (client.watched === null) return;
-    for (const [name, { key }] of client.watched) {
+    for (const [name, { key, absence }] of client.watched) {
+      if (absence !== null) this.absences().release(absence);
       this.tally.add(name, -1);
       this.memory.add(client, -bytesOf(key));
     }

@@ -345,6 +345,7 @@ export class Store {
         this.keyCache.pack();
         this.checkpointer.startIfDue();
         this.regrouper.upkeep();
+        this.keys.absences.sweep();
       }),
     );
     const evictionLoader = new EvictionLoader(this.keys, this.keyCache, this.options.log);

@@ -4,13 +4,22 @@
  * WATCH records a *version token* (`mark` in the code) for each key: whether the key exists, and the hash of its causal
  * context, which every write changes. EXEC compares the tokens once it has exclusive use of all its keys. If replicas
  * refuse the transaction's own writes, the token has changed too. The client then sees a conflict and retries.
+ *
+ * A key that is missing at both times may have existed in between, and its tombstone may be gone. Such a key counts as
+ * unchanged only if there is proof that it has not been written:
+ * - The node that made the token keeps an *absence* for the key (`store/keyspace/absences.ts`), which gives the exact
+ *   answer.
+ * - Without the absence, a node of a cluster relies on tombstones. The key must have the same context as at WATCH, or
+ *   have none although neither tombstone collection nor a flush can have removed a later write.
  */
 import { ReplyError } from '../../base/errors.ts';
 import { addHash, hash52 } from '../../base/hash.ts';
+import { ABSENCE_VERSION } from '../../cluster/bus/handshake.ts';
+import { REAP_AGE_MS } from '../../cluster/repair/tombstone-gc.ts';
 import { NONE, SET, ZSET } from '../../crdt/core/kinds.ts';
 import { Argv } from '../../resp/argv.ts';
 import { bulksOf } from '../../resp/reply.ts';
-import type { Database } from '../../store/keyspace/database.ts';
+import type { Absence } from '../../store/keyspace/absences.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import { countExpiredFields, deadlineOf } from '../../store/write/collections.ts';
 import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
@@ -23,10 +32,20 @@ const MAX_MARKED = 512;
 export const ANY_MARK = '*';
 /** The internal command that returns the version tokens of keys. */
 export const MARKS = 'watch|marks';
+/**
+ * For this many ms after WATCH, a cluster still has the tombstone of every key that has been deleted since. The margin
+ * allows for differences between the nodes' clocks.
+ */
+const TOMBSTONES_STAY_MS = REAP_AGE_MS - 5000;
 
-function markOf(keys: WritableKeyspace, db: Database, key: string, slot: number): string {
+/** Returns the object of a watched key, which may be a tombstone or have expired. Throws MISS if it is on disk. */
+function lookUp({ argv, keys }: CommandContext, db: number, i: number): StoredKey | null {
   keys.watchedAt = keys.scope.seconds;
-  const o = keys.objectOf(db, key, slot);
+  return keys.objectOf(keys.databasesByNumber[db], argv.str(i), argv.slot(i, keys.groups));
+}
+
+/** Returns the version token of a key. For a missing key this is the short form, which nodes before 0.8.0 use. */
+function markOf(keys: WritableKeyspace, o: StoredKey | null): string {
   if (o === null || o.type === NONE) return `-${o?.contextHash() ?? 0}`;
   // The token of an expired key has no hash, because the key's later removal must not count as a change.
   if (!keys.isLive(o)) return '-';
@@ -64,36 +83,78 @@ function isSame(before: string, now: string): boolean {
   );
 }
 
+/**
+ * Returns a name for an absence that is valid only in this process, and only until the routes change. After such a
+ * change, another coordinator may have taken writes that this node has not seen.
+ */
+function nameOf({ server }: CommandContext, { serial }: Absence): string {
+  const cluster = server.routing?.cluster;
+  const epoch = cluster === undefined || cluster.status.isAlone ? -1 : cluster.peers.epoch;
+  return `${server.runId.slice(0, 10)}.${epoch}.${serial}`;
+}
+
+/**
+ * Returns the version tokens of the command's keys. The long form for a missing key consists of the context's hash, the
+ * name of the absence, the time, and the database's flush floor.
+ */
+function takeMarks(c: CommandContext): { mark: string; absence: Absence | null }[] {
+  const { argv, keys, db, server } = c;
+  const number = keys.databasesByNumber.indexOf(db);
+  const cluster = server.routing?.cluster;
+  // An older node would find that the long form never matches, so that its client would retry for ever.
+  const hasOldPeer = cluster?.ring.members.some(
+    (id) => id !== cluster.self && (cluster.peers.get(id).link?.version ?? ABSENCE_VERSION) < ABSENCE_VERSION,
+  );
+  // The only member keeps no tombstones, so the time must not vouch for its keys after another node has joined.
+  const time = keys.isSoleMember ? 0 : keys.scope.now;
+  keys.absences.makeRoom();
+  return Array.from({ length: argv.argc - 1 }, (_, i) => {
+    const o = lookUp(c, number, i + 1);
+    if (hasOldPeer || (o !== null && keys.isLive(o))) return { mark: markOf(keys, o), absence: null };
+    const hash = o?.contextHash() ?? 0;
+    const absence = keys.absences.begin(number, argv.str(i + 1), hash);
+    return { mark: [`-${hash}`, nameOf(c, absence), time, db.floor].join('@'), absence };
+  });
+}
+
 /** Returns true if the watched key at position `i` of a transaction's body still matches the token that follows it. */
-export function isUnchanged({ argv, keys }: CommandContext, db: number, i: number): boolean {
-  return isSame(argv.str(i + 1), markOf(keys, keys.databasesByNumber[db], argv.str(i), argv.slot(i, keys.groups)));
+export function isUnchanged(c: CommandContext, db: number, i: number): boolean {
+  const { argv, keys } = c;
+  const mark = argv.str(i + 1);
+  const o = lookUp(c, db, i);
+  if (!mark.includes('@')) return isSame(mark, markOf(keys, o));
+  if (o !== null && keys.isLive(o)) return false;
+  const [hashBefore, name, time, floor] = mark.slice(1).split('@');
+  const hash = o?.contextHash() ?? 0;
+  const absence = keys.absences.find(db, argv.str(i));
+  if (absence !== undefined && nameOf(c, absence) === name) return absence.lasts(hash);
+  if (keys.isSoleMember) return false;
+  if (hash !== 0) return hash === Number(hashBefore);
+  return keys.scope.now - Number(time) <= TOMBSTONES_STAY_MS && keys.databasesByNumber[db].floor === Number(floor);
 }
 
 export function marks(c: CommandContext): void {
-  const { argv, out, keys, db } = c;
-  const list = Array.from({ length: argv.argc - 1 }, (_, i) =>
-    markOf(keys, db, argv.str(i + 1), argv.slot(i + 1, keys.groups)),
-  );
-  out.array(list.length);
-  for (const mark of list) out.bulk(mark);
+  const list = takeMarks(c);
+  c.out.array(list.length);
+  for (const { mark } of list) c.out.bulk(mark);
 }
 
 export function watch(c: CommandContext): void {
-  const { argv, client, keys, db, server } = c;
+  const { argv, client, server } = c;
   if (client.transaction !== null) throw WATCH_INSIDE;
   const names = argv.strings(1);
   const number = client.db;
   server.watchedKeys.mustFit(client, number, names);
-  const add = (mark: string, i: number) => server.watchedKeys.add(client, number, names[i], mark);
   if (server.routing === null || server.routing.cluster.status.isAlone) {
-    names.map((key, i) => markOf(keys, db, key, argv.slot(i + 1, keys.groups))).forEach(add);
+    for (const [i, { mark, absence }] of takeMarks(c).entries())
+      server.watchedKeys.add(client, number, names[i], mark, absence);
     c.out.ok();
     return;
   }
   c.defer(
     server.ask(Argv.from([MARKS, ...names]), number, 2).then((reply) => {
       if (reply.latin1Slice(0, 1) === '-') throw new ReplyError(reply.latin1Slice(1, reply.length - 2));
-      bulksOf(reply).forEach(add);
+      for (const [i, mark] of bulksOf(reply).entries()) server.watchedKeys.add(client, number, names[i], mark, null);
       return (out) => out.ok();
     }),
   );

@@ -36,6 +36,7 @@ import { NEEDS_OBJECT, NOT_PACKED, type RecordAddress } from '../memory/slab.ts'
 import { CHECKPOINTING, COUNTED_EXPIRES, RAW, StoredKey, TEXT, USES } from '../memory/stored-key.ts';
 import { TimingWheel } from '../memory/timing-wheel.ts';
 import { UndoLog } from '../memory/undo-log.ts';
+import { Absences } from './absences.ts';
 import { CommandScope, LEAVES_ON_DEMAND } from './command-scope.ts';
 import { Database, type KeyPlace, NO_LEAVES } from './database.ts';
 import { KeyAccounts } from './key-accounts.ts';
@@ -83,6 +84,8 @@ export class Keyspace {
   readonly packedUndo: PackedUndo;
   /** The databases, indexed by the numbers that clients use. `SWAPDB` reorders this array but not `databases`. */
   databasesByNumber: Database[] = [];
+  /** The records of the watched keys that are missing or expired. */
+  readonly absences: Absences = new Absences(this);
   /** The time at which a client last ran `WATCH`, in the seconds of `CommandScope.seconds`. */
   watchedAt = Number.NEGATIVE_INFINITY;
   /**

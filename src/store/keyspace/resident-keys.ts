@@ -24,6 +24,7 @@ import {
   type StoredKey,
 } from '../memory/stored-key.ts';
 import type { TimingWheel } from '../memory/timing-wheel.ts';
+import type { Absences } from './absences.ts';
 import type { Database } from './database.ts';
 import type { KeyAccounts } from './key-accounts.ts';
 import type { KeyspaceListener } from './keyspace-listener.ts';
@@ -35,6 +36,7 @@ interface Deps {
   readonly timingWheel: TimingWheel;
   readonly accounts: KeyAccounts;
   readonly listener: KeyspaceListener;
+  readonly absences: Absences;
   readonly lock: MoveLock;
   readonly databases: readonly Database[];
 }
@@ -48,6 +50,7 @@ export class ResidentKeys {
   private readonly timingWheel: TimingWheel;
   private readonly accounts: KeyAccounts;
   private readonly listener: KeyspaceListener;
+  private readonly absences: Absences;
   private readonly lock: MoveLock;
   private readonly databases: readonly Database[];
   /** The number of bits by which a slot is shifted right to get its partition. */
@@ -60,6 +63,7 @@ export class ResidentKeys {
     this.timingWheel = deps.timingWheel;
     this.accounts = deps.accounts;
     this.listener = deps.listener;
+    this.absences = deps.absences;
     this.lock = deps.lock;
     this.databases = deps.databases;
     this.shift = shift;
@@ -179,6 +183,7 @@ export class ResidentKeys {
     shard.drop(o);
     // Only a key with a row goes into the Bloom filter of keys on disk. A key without a row no longer exists.
     if (o.flags & ROW_EXISTS) shard.filter?.add(o.key);
+    else if (!this.absences.isEmpty) this.absences.onHashChanged(db, o.key, o.contextHash(), 0);
     this.accounts.releaseBytes(o);
     o.cost = 0;
   }
@@ -192,6 +197,8 @@ export class ResidentKeys {
 
   /** Removes a packed key from memory and from its database's key counts, without leaving a tombstone. */
   forgetRecord(db: Database, address: RecordAddress): void {
+    if (!this.absences.isEmpty)
+      this.absences.onHashChanged(db, this.packed.key(address), this.packed.contextHash(address), 0);
     db.countKeys(this.packed.slot(address), -1);
     if (this.packed.flags(address) & COUNTED_EXPIRES) db.expires--;
     this.dropRecord(address);

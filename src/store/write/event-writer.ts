@@ -300,6 +300,7 @@ export class EventWriter {
    */
   expire(db: Database, o: StoredKey, leaves: Addition[] | null = null): void {
     const { keys } = this;
+    const before = keys.absences.isEmpty ? null : o.contextHash();
     keys.scope.isExpiring = true;
     if (leaves === null) this.remove(db, o);
     else {
@@ -307,6 +308,7 @@ export class EventWriter {
       this.overwrite(db, o, leaves);
     }
     keys.scope.isExpiring = false;
+    if (before !== null) keys.absences.onHashChanged(db, o.key, before, o.contextHash());
     keys.expiredToCheckpoint.push(o);
   }
 
@@ -341,9 +343,11 @@ export class EventWriter {
     const deadline = deadlineOf(o);
     if (deadline === 0 || deadline > keys.expiredUpTo(o.slot) || keys.isLive(o) || this.isAnnounced(o)) return false;
     const removes = o.state?.siblings(ANNOUNCED).map(refOf) ?? [];
+    const before = o.contextHash();
     keys.scope.isExpiring = true;
     this.commit(db, o, { removes, adds: [{ field: ANNOUNCED, data: '', num: deadline, aux: '' }] });
     keys.scope.isExpiring = false;
+    keys.absences.onHashChanged(db, o.key, before, o.contextHash());
     keys.listener.notify?.(db, 'expired', o.key, 'x');
     return true;
   }

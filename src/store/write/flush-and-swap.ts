@@ -94,6 +94,7 @@ export class WholeDatabases {
    */
   applyFlush(db: Database, floor: number, look?: (o: StoredKey) => unknown): StoredKey[] {
     const { keys } = this;
+    keys.absences.beforeFlush(db);
     db.floor = floor;
     keys.clock.pass(floor);
     const kept: StoredKey[] = [];
@@ -151,6 +152,8 @@ export class WholeDatabases {
   applySwap(a: number, b: number): void {
     const { keys } = this;
     const t = keys.databasesByNumber[a];
+    keys.absences.beforeSwap(t, keys.databasesByNumber[b]);
+    keys.absences.beforeSwap(keys.databasesByNumber[b], t);
     keys.databasesByNumber[a] = keys.databasesByNumber[b];
     keys.databasesByNumber[b] = t;
     this.onSwap();

@@ -94,7 +94,10 @@ export class RemoteEvents {
     valueEnd: number,
   ): boolean {
     const { keys } = this;
-    if (to <= db.floor) return true;
+    if (to <= db.floor) {
+      keys.absences.onFlushedWrite(db, buf.latin1Slice(keyStart, keyEnd));
+      return true;
+    }
     if (start < db.floor) start = db.floor;
     if (isPackable(keyEnd - keyStart, valueEnd - valueStart)) {
       const { packed } = keys;
@@ -145,7 +148,10 @@ export class RemoteEvents {
   replayStep(db: Database, step: CompactRecord, buf: Buffer, slot: number, before: number | null): boolean {
     const { keys } = this;
     const { keyStart, keyEnd, actor, to, from, start: runStart, sum } = step;
-    if (to <= db.floor) return true;
+    if (to <= db.floor) {
+      keys.absences.onFlushedWrite(db, buf.latin1Slice(keyStart, keyEnd));
+      return true;
+    }
     if (runStart <= db.floor) return false;
     const { packed } = keys;
     const address = keys.packedForm(db, buf, keyStart, keyEnd, slot);
@@ -171,7 +177,10 @@ export class RemoteEvents {
    */
   replay(db: Database, key: string, whole: KeyEvent, again = false): void {
     const { keys } = this;
-    if (whole.to <= db.floor) return;
+    if (whole.to <= db.floor) {
+      keys.absences.onFlushedWrite(db, key);
+      return;
+    }
     const event = eventAboveFloor(whole, db.floor);
     keys.clock.observe(event.to);
     const slot = this.keys.groups.slotOf(key);
@@ -214,6 +223,7 @@ export class RemoteEvents {
       if (event === null) return false;
       const o = keys.objectOf(db, key, slot);
       const seen = o?.state?.context ?? o?.context();
+      if (event.to <= db.floor) keys.absences.onFlushedWrite(db, key);
       if (event.to <= db.floor || seen?.has(event.actor, event.to)) continue;
       missed.hasNewerState = true;
       this.replay(db, key, event);
@@ -230,6 +240,8 @@ export class RemoteEvents {
    */
   joinState(db: Database, key: string, slot: number, state: KeyState, record: boolean | Buffer): boolean {
     const { keys } = this;
+    const highest = state.context.highest();
+    if (highest > 0 && highest <= db.floor) keys.absences.onFlushedWrite(db, key);
     dropBelowFloor(state, db.floor);
     if (state.context.highest() <= db.floor) return false;
     const o = keys.ensureObject(db, key, slot);
@@ -286,7 +298,10 @@ export class RemoteEvents {
    */
   joinSimple(db: Database, fresh: StoredKey, buf: Uint8Array, start: number, end: number): boolean | null {
     const { keys } = this;
-    if (fresh.to <= db.floor) return false;
+    if (fresh.to <= db.floor) {
+      keys.absences.onFlushedWrite(db, fresh.key);
+      return false;
+    }
     if (keys.currentSlot(fresh.key, fresh.slot) !== fresh.slot) return null;
     if (fresh.from < db.floor) fresh.from = db.floor;
     const known = keys.objectOf(db, fresh.key, fresh.slot);
@@ -341,6 +356,7 @@ export class RemoteEvents {
    */
   forgetKey(db: Database, o: StoredKey, isJournaled = false): void {
     const { keys } = this;
+    if (!keys.absences.isEmpty) keys.absences.onHashChanged(db, o.key, o.contextHash(), 0);
     setUnknown(o);
     o.type = NONE;
     o.value = null;
