@@ -672,7 +672,7 @@ export class CollectionChange implements KeyPlace {
     if (this.isPacked || this.type !== HASH || !keys.writesChanges) return false;
     const o = this.o ?? keys.objectOf(this.db, this.key, this.slot);
     if (!o?.state || (this.state === null && o.type !== NONE)) return false;
-    return o.state.siblings(deadlineField(field)).some((e) => isEarlyFieldDeadline(keys, o.state!, e));
+    return o.state.siblings(deadlineField(field)).some((e) => isEarlyFieldDeadline(keys, o.state!, e, this.db.floor));
   }
 
   /**

@@ -1,7 +1,10 @@
 // @isolation simulated
 /** Checks that a TTL which overtakes its key's creation is kept, and that a new key gets no TTL of a deleted one. */
 import assert from 'node:assert/strict';
+import { HORIZON_MS } from '../../base/limits.ts';
+import { isItem } from '../../crdt/core/kinds.ts';
 import { fingerprint } from '../../crdt/state/encoding.ts';
+import { slotOf } from '../../ring/slots.ts';
 import { cases, longTest, scaledTest, test } from '../../sim/effort.ts';
 import { race, Side } from '../../sim/sides.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
@@ -171,4 +174,141 @@ test('a new hash field does not get a TTL that has survived the deletion of the 
       other: [deletion],
       after: { 'HINCRBY k f 1': 1, 'HTTL k FIELDS 1 f': [-1] },
     });
+});
+
+/**
+ * Plays a history, and returns both sides. A step is one of these:
+ *
+ * - `a LINE` or `b LINE` runs a command at that side, and the other side gets it at once.
+ * - `a? LINE` or `b? LINE` runs a command that the other side gets only with the next `exchange`.
+ * - `wait MS` lets time pass. `restart` makes side a begin new chains, and `flush` flushes at side b.
+ *
+ * Each step takes 1 ms. A command that ends with `+` gets the second timestamp of its millisecond, as on a busy node.
+ */
+async function play(history: string): Promise<[Side, Side]> {
+  const [a, b] = await twoSides();
+  for (const { store } of [a, b])
+    store.keys.removalRules = { ...store.keys.removalRules, horizon: () => a.time.now() - HORIZON_MS };
+  for (const step of history.split('; ')) {
+    const [who, ...words] = step.split(' ');
+    await a.time.advance(who === 'wait' ? Number(words[0]) : 1);
+    if (who === 'restart') a.store.keys.chainStart = a.store.keys.clock.next();
+    else if (who === 'flush') b.store.keys.wholeDatabases.flush(b.store.keys.databases[0]);
+    else if (who !== 'wait') {
+      const [side, other] = who[0] === 'a' ? [a, b] : [b, a];
+      const count = side.made.length;
+      if (words.at(-1) === '+') side.store.keys.clock.next();
+      side.run(words.filter((word) => word !== '+').join(' '));
+      assert.ok(side.made.length > count, `${step} writes`);
+      if (!who.endsWith('?')) for (const event of side.made.splice(count)) other.receive(event);
+    }
+  }
+  return [a, b];
+}
+
+/** Plays a history, lets side b run `write`, and checks the reply to `read` both at once and after the merge. */
+async function expectAfter(history: string, write: string, read: string, reply: unknown): Promise<void> {
+  const [a, b] = await play(history);
+  await a.time.advance(1);
+  b.run(write);
+  assert.deepEqual(b.run(read), reply, history);
+  exchange(a, b);
+  for (const side of [a, b]) assert.deepEqual(side.run(read), reply, history);
+}
+
+/** For some types, commands that add a first item, add a second one, and remove the first one. */
+const TURNOVERS = [
+  ['RPUSH k x', 'RPUSH k y', 'LPOP k'],
+  ['SADD k x', 'SADD k y', 'SREM k x'],
+  ['ZADD k 1 x', 'ZADD k 2 y', 'ZPOPMIN k'],
+  ['HSET k x 1', 'HSET k y 1', 'HDEL k x'],
+];
+
+test('a collection that only looks empty keeps its TTL', async () => {
+  for (const [first, second, removal] of TURNOVERS)
+    for (const history of [
+      `a ${first}; a? ${second}; a ${removal}; a EXPIRE k 100`,
+      `a ${first}; a? ${second}; a EXPIRE k 100; a ${removal}`,
+      `a ${first}; a EXPIRE k 200; wait 100000; a? ${second}; a ${removal}`,
+      `b ${first}; a? ${second}; a ${removal}; a EXPIRE k 100`,
+      `b ${first}; b EXPIRE k 500; wait 61000; a? ${second}; a ${removal}; a EXPIRE k 100`,
+    ])
+      await expectAfter(history, first, 'TTL k', 100);
+});
+
+test('a collection that was emptied or deleted passes on no TTL, though a write is missing', async () => {
+  for (const [first, second, removal] of TURNOVERS)
+    for (const history of [
+      `a ${first}; a? ${first}; a EXPIRE k 100; a DEL k`,
+      `a ${first}; a EXPIRE k 100; a? EXPIRE k 200; a ${removal}`,
+      `a ${first}; restart; a EXPIRE k 100; a ${removal}`,
+      `a ${first}; b? ${removal}; restart; a EXPIRE k 100`,
+      `b ${first}; b? ${removal}; a EXPIRE k 100`,
+      `a ${first}; a ${second}; b? DEL k; a? ${removal}; a EXPIRE k 100`,
+      `a ${first}; b? DEL k; wait 2000; a EXPIRE k 100; wait 59000`,
+    ])
+      await expectAfter(history, first, 'TTL k', -1);
+});
+
+test('a TTL that has survived a flush does not pass to a new collection', async () => {
+  const [, b] = await play('a SADD k x; flush; a EXPIRE k 100; b? SADD k y');
+  assert.equal(b.run('TTL k'), -1);
+});
+
+test('a collection that release 0.7.0 has emptied passes on no TTL', async () => {
+  for (const history of ['a SADD k x; a EXPIRE k 100', 'a SADD k w; restart; a SADD k x; wait 61000; a EXPIRE k 100']) {
+    const [a, b] = await play(history);
+    const { keys } = a.store;
+    const [db] = keys.databases;
+    // That release removes the last items and leaves the head.
+    const removes = [...a.state('k').entries()].filter(({ field }) => isItem(field));
+    keys.writer.commit(db, keys.objectOf(db, 'k', slotOf('k'))!, { removes });
+    a.collect();
+    exchange(a, b);
+    b.run('SADD k y');
+    assert.equal(b.run('TTL k'), -1, history);
+  }
+});
+
+const FIELD_TTL = 'HEXPIRE k 100 FIELDS 1 f';
+
+test("a field keeps a TTL that overtakes its node's first write, if nobody can have deleted the field", async () => {
+  for (const before of ['b HSET k g 1', 'b HSET k g 1 f 1; b HDEL k f; wait 61000'])
+    await expectAfter(`${before}; a? HSET k f 1; a ${FIELD_TTL}`, 'HINCRBY k f 1', 'HTTL k FIELDS 1 f', [100]);
+});
+
+test('a new field gets no TTL of a field that may have been deleted', async () => {
+  for (const history of [
+    `b HSET k g 1 f 1; b? HDEL k f; a ${FIELD_TTL}`,
+    `a HSET k g 1 f 1; b? HDEL k f; a ${FIELD_TTL}`,
+    `b HSET k g 1 f 1; b? HDEL k f; wait 2000; a ${FIELD_TTL}; wait 59000`,
+    `a HSET k g 1 f 1; a ${FIELD_TTL}; a? HEXPIRE k 200 FIELDS 1 f; a HDEL k f`,
+  ])
+    await expectAfter(history, 'HINCRBY k f 1', 'HTTL k FIELDS 1 f', [-1]);
+});
+
+test('a TTL that has overtaken a write can leave the same state as one that has survived a deletion', async () => {
+  const [ttl, fieldTtl] = ['a PEXPIREAT k 4000000000000', 'a HPEXPIREAT k 4000000000000 FIELDS 1 f'];
+  for (const [overtaken, survived] of [
+    [`a SADD k x y; a? SADD k z; b? DEL k; ${ttl}`, `a SADD k x y; a? SREM k y; b? DEL k; ${ttl}`],
+    [
+      `b HSET k g 1 f 1; b HDEL k f; a? HSET k f 1; ${fieldTtl}`,
+      `b HSET k g 1 f 1; b? HDEL k f; a HEXPIRE k 50 FIELDS 1 f +; ${fieldTtl}`,
+    ],
+    [`b SADD k x; b DEL k; a? SADD k x; ${ttl}`, `b SADD k x; b? DEL k; a? EXPIRE k 50; ${ttl}`],
+    [
+      `a HSET k g 1 f 1; b HDEL k f; a? HSETEX k EX 50 FIELDS 1 f 1; ${fieldTtl}`,
+      `a HSET k g 1 f 1; b? HDEL k f; a? HEXPIRE k 50 FIELDS 1 f; ${fieldTtl}`,
+    ],
+    [
+      `a HSET k g 1 f 1; b HDEL k f; a? HSET k f 1; ${fieldTtl}`,
+      `a HSET k g 1 f 1; b? HDEL k f; a? HSET k h 1; ${fieldTtl}`,
+    ],
+  ]) {
+    const [one, other] = [await play(overtaken), await play(survived)];
+    assert.equal(fingerprint(one[1].state('k')), fingerprint(other[1].state('k')), overtaken);
+    const exists = overtaken.includes('HSET') ? 'HEXISTS k f' : 'EXISTS k';
+    for (const [a, b] of [one, other]) exchange(a, b);
+    assert.deepEqual([one[1].run(exists), other[1].run(exists)], [1, 0], overtaken);
+  }
 });
