@@ -10,7 +10,9 @@
 
 import { assert } from '../../base/assert.ts';
 import { pushAll } from '../../base/lists.ts';
+import { type HybridClock, msOfHlc } from '../../causality/clock.ts';
 import { deadlineField } from '../../crdt/collections/field-expiry.ts';
+import { headDeadline } from '../../crdt/collections/head.ts';
 import { subtractDecimals } from '../../crdt/core/decimals.ts';
 import { compareWrites, Entry } from '../../crdt/core/entry.ts';
 import type { Addition, EntryRef } from '../../crdt/core/event.ts';
@@ -18,23 +20,26 @@ import {
   DEADLINE,
   FOUND,
   HASH,
+  HEAD,
   INCREMENT,
   isItem,
   NONE,
   RECORD,
   REGISTER,
+  STRING,
   typeOfField,
 } from '../../crdt/core/kinds.ts';
 import { isInJoinable, PREFIX_BYTES, ROOT } from '../../crdt/documents/layout.ts';
 import { isVoid } from '../../crdt/flush-floor.ts';
 import { runField, sumPayload, sumText } from '../../crdt/state/counter.ts';
-import { registerName } from '../../crdt/state/key-deadline.ts';
-import { copyEntry } from '../../crdt/state/state.ts';
+import { registerName, stringDeadline } from '../../crdt/state/key-deadline.ts';
+import { copyEntry, KeyState } from '../../crdt/state/state.ts';
+import { shownSibling } from '../../crdt/strings/register.ts';
 import { viewOf } from '../../crdt/view.ts';
 import { dropWrites } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import type { StoredKey } from '../memory/stored-key.ts';
-import { makerLookupOf, type Savepoint, type UndoRecord } from '../memory/undo-log.ts';
+import { type MakerOf, makerLookupOf, type Savepoint, type UndoRecord } from '../memory/undo-log.ts';
 import { refOf, undoItemIncrement } from './collections.ts';
 import { changesByKey, rewind } from './erase.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
@@ -81,6 +86,51 @@ function withoutHiddenTypes(o: StoredKey, removes: readonly EntryRef[], entries:
   for (const e of entries) if (before.find(e.field, e.actor, e.hlc) === null) before.insert(copyEntry(e));
   const { type } = viewOf(before, now, null);
   return entries.filter(({ field }) => typeOfField(field) === type || typeOfField(field) === NONE);
+}
+
+/** Returns true for the found "never" that a key's creation writes (`crdt/state/key-deadline`). */
+function isFoundNever({ field, data, num }: Entry): boolean {
+  return num === 0 && (field === DEADLINE ? data === FOUND : field.charAt(0) === HEAD);
+}
+
+function asFound({ actor, hlc, aux }: Entry, deadline: number): Entry {
+  return new Entry(DEADLINE, actor, hlc, FOUND, deadline, aux);
+}
+
+/**
+ * Returns the entries to restore, in a form in which their new timestamps do not change whether the key has expired.
+ * Timestamps decide that, because an expiry time does not apply to a key that was created after that time.
+ * @param makerOf Finds the earlier writes that may still be undone.
+ */
+function withSameExpiry(
+  o: StoredKey,
+  removes: readonly EntryRef[],
+  entries: Entry[],
+  clock: HybridClock,
+  makerOf: MakerOf,
+): Entry[] {
+  if (!entries.some((e) => e.field === DEADLINE || isFoundNever(e))) return entries;
+  const type = entries.map(({ field }) => typeOfField(field)).find((found) => found !== NONE) ?? o.type;
+  if (type === NONE) return entries;
+  // Items have no part in the key's expiry time, and may be on disk.
+  const before = new KeyState();
+  for (const e of [...o.toState().nonItemEntries(), ...entries])
+    if (!isItem(e.field) && before.find(e.field, e.actor, e.hlc) === null) before.insert(copyEntry(e));
+  for (const { field, actor, hlc } of removes) if (!isItem(field)) before.removeOne(field, actor, hlc);
+  const now = msOfHlc(clock.next());
+  const hasPassed = (time: number) => time !== 0 && time <= now;
+  const register = shownSibling(before, now);
+  const deadline = type === STRING ? stringDeadline(before, register) : headDeadline(before, type);
+  // A found "never" would count as a creation after the expiry. A head is left out, since another head has the time.
+  if (hasPassed(deadline)) {
+    // A copy of the expiry time would stay if the write that has set that time were undone next.
+    const holders = [...before.siblings(REGISTER), ...before.siblings(DEADLINE)].filter(({ num }) => num === deadline);
+    if (type === STRING && holders.every((e) => makerOf(e) !== null)) return entries;
+    return entries.flatMap((e) => (!isFoundNever(e) ? [e] : e.field === DEADLINE ? [asFound(e, deadline)] : []));
+  }
+  // A counter keeps the time of its creation, so the expiry time of an older key would count as asked after that.
+  if (type !== STRING || register !== null) return entries;
+  return entries.map((e) => (e.field === DEADLINE && hasPassed(e.num) ? asFound(e, e.num) : e));
 }
 
 export class Undo {
@@ -135,7 +185,8 @@ export class Undo {
     const wasTombstone = isTombstone(released);
     const isStale = (e: Entry) => isVoid(e, e.hlc, db.floor) || (wasTombstone && e.field === DEADLINE);
     const missing = released.filter((e) => !isCovered(e) && !isStale(e) && !subtracted.has(e.field));
-    const back = withoutHiddenTypes(o, removes, missing, keys.scope.now);
+    const shown = withoutHiddenTypes(o, removes, missing, keys.scope.now);
+    const back = withSameExpiry(o, removes, shown, keys.clock, earlierMakerOf);
     const isAdded = removes.length > 0 || subtracted.size > 0;
     // If the old key's expiry time is restored, remove the "no expiry time" entry that marked the key as new.
     if (back.some((e) => e.field === DEADLINE && !isLeftByRemoval(e)))

@@ -366,6 +366,71 @@ for (const [name, steps] of Object.entries(REGRESSIONS))
     await play(3, steps, true);
   });
 
+test('a key that has expired by the TTL of a concurrent write stays expired when a write is undone', async () => {
+  for (const [first, second] of [
+    ['SET k 1 PX 900', 'SETNX k 2'],
+    ['INCR k; PEXPIRE k 900', 'INCR k'],
+    ['APPEND k a; PEXPIRE k 900', 'APPEND k b'],
+    ['SADD k a; PEXPIRE k 900', 'SADD k b'],
+    ['XADD k 1-1 f v; PEXPIRE k 900', 'XADD k 2-1 f v'],
+  ])
+    for (const undone of ['DEL k', 'SET k 3', second]) {
+      const concurrent = [...first.split('; ').map((line) => by(1, line, [], 'none')), by(0, second)];
+      await play(3, [...concurrent, by(0, 'wait'), by(0, 'EXISTS k', [undone]), by(1, second)], true);
+    }
+});
+
+test('a counter that is newer than a TTL that has passed does not expire when a write is undone', async () => {
+  const expired = [by(1, 'INCR k', [], 'none'), by(1, 'PEXPIRE k 900', [], 'none'), by(1, 'wait', [], 'none')];
+  await play(3, [...expired, by(0, 'INCR k'), by(0, 'GET k', ['DEL k'])], true);
+});
+
+test('two writes that are undone one by one leave a concurrent write with its own TTL', async () => {
+  for (const [theirs, wait, ours, ttl] of [
+    [['SETNX k 1'], 0, 'SET k 2 PX 900', -1],
+    [['SADD k a'], 0, 'SADD k b; PEXPIRE k 900', -1],
+    [['INCR k', 'PEXPIRE k 900'], 1000, 'INCR k', -2],
+  ] as const) {
+    const time = new VirtualTime();
+    const world = await World.open(3, time);
+    const [node] = world.nodes;
+    const { undo, undoLog } = node.keys;
+    const recorded = (lines: string) => {
+      undoLog.begin();
+      for (const line of lines.split('; ')) node.reply(line);
+      return undoLog.endCommand();
+    };
+    const first = wait === 0 ? recorded(ours) : null;
+    await time.advance(2);
+    for (const line of theirs) await world.take(by(1, line, [], 'none'));
+    await time.advance(wait);
+    const earlier = first ?? recorded(ours);
+    await world.deliver();
+    const later = recorded('DEL k');
+    await time.advance(1000);
+    for (const changes of [later, earlier]) for (let c = changes; c !== null; c = c.next) undo.undoChange(c);
+    assert.equal(node.reply('TTL k'), ttl, ours);
+  }
+});
+
+test('a key whose expiry an undo has kept comes back with a longer TTL that arrives later', async () => {
+  for (const creation of ['SETNX k 1', 'APPEND k a', 'SADD k a']) {
+    const time = new VirtualTime();
+    const world = await World.open(3, time);
+    for (const step of [by(1, creation, [], 'none'), by(1, 'PEXPIRE k 900', [], 'none'), by(0, creation)]) {
+      await world.take(step);
+      await time.advance(2);
+    }
+    await world.take(by(1, 'EXPIRE k 101', [], 'none'));
+    await time.advance(1000);
+    await world.nodes[0].runCompensated(['DEL k']);
+    world.send(world.nodes[0]);
+    await world.deliver();
+    const ttls = world.nodes.map((node) => node.reply('TTL k'));
+    assert.deepEqual(ttls, [100, 100, 100], creation);
+  }
+});
+
 test('a command whose writes a nested BGSAVE has sealed is undone on disk too', async () => {
   const [node] = (await World.open(1, new VirtualTime())).nodes;
   const { journal, undo, undoLog } = node.keys;
