@@ -1,0 +1,4 @@
+/** The rows about what nodes send each other, and the feed between sites. */
+import type { Row } from './box.ts';
+
+export const REPLICATION: Row[] = [];
