@@ -327,7 +327,7 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
     },
     {
       title: 'Connections or tables take too much',
-      quotes: [errors.outOfMemory('<what>', SOME_BYTES, '<advice>')],
+      quotes: [errors.outOfMemory('<what>', '<advice>')(SOME_BYTES)],
       advice: `Subscriptions, watched keys, scripts, libraries and users
         [can't move to disk](LIMITS.md#memory-that-cant-move-to-disk). Remove some, or give the server more memory.`,
     },

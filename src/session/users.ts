@@ -6,6 +6,7 @@
  * and again for all clients whenever a user changes.
  */
 import { createHash, timingSafeEqual } from 'node:crypto';
+import { Budget } from '../base/budget.ts';
 import { GrammeError, outOfMemory } from '../base/errors.ts';
 import type { Config } from '../config/config.ts';
 import { trimBlanks } from '../config/file-text.ts';
@@ -181,10 +182,8 @@ export class Users {
   readonly default: User;
   /** The lines of `aclfile` as it was last read or written, each as a user's name followed by its rules. */
   inFile: string[][] = [];
-  /** The most memory that `ACL SETUSER` may let all users take, in bytes. */
-  maxBytes = Number.POSITIVE_INFINITY;
-  /** The memory that all users except the default user take, in bytes. */
-  private bytes = 0;
+  /** The memory of all users except the default user. Only `ACL SETUSER` is refused. */
+  readonly budget = new Budget(outOfMemory('the users', 'use ACL DELUSER'));
   private byName = new Map<string, User>();
   private readonly config: Config;
   private readonly catalogue: Catalogue;
@@ -301,16 +300,14 @@ export class Users {
         throw new BadRule(`Error in ACL SETUSER modifier '${rule}': ${error.message}`);
       }
     }
-    const growth = draft.bytes - (user?.bytes ?? 0);
-    if (growth > 0 && this.bytes + growth > this.maxBytes && (user === undefined || draft.bytes > FREE_BYTES))
-      throw outOfMemory('the users', this.maxBytes, 'use ACL DELUSER');
+    if (user === undefined || draft.bytes > FREE_BYTES) this.budget.mustFit(draft.bytes - (user?.bytes ?? 0));
     if (user === undefined) this.add(draft);
     else this.replace(user, draft);
   }
 
   private add(user: User): void {
     this.byName.set(user.name, user);
-    this.bytes += user.bytes;
+    this.budget.add(user.bytes);
   }
 
   /**
@@ -338,7 +335,7 @@ export class Users {
 
   /** Replaces a user's rules. Clients that are logged in as the user get the new permissions at once. */
   private replace(user: User, draft: User): void {
-    if (user !== this.default) this.bytes += draft.bytes - user.bytes;
+    if (user !== this.default) this.budget.add(draft.bytes - user.bytes);
     user.copyFrom(draft);
     this.closeListeners(user);
     this.updateAllRights();
@@ -349,7 +346,7 @@ export class Users {
     const user = this.byName.get(name);
     if (user === undefined) return false;
     this.byName.delete(name);
-    this.bytes -= user.bytes;
+    this.budget.add(-user.bytes);
     this.closeClientsOf(user.name);
     return true;
   }
@@ -414,7 +411,10 @@ export class Users {
     const former = this.byName;
     const draft = users.get(DEFAULT) ?? this.usualDefault();
     this.byName = users.set(DEFAULT, this.default);
-    this.bytes = [...users.values()].reduce((sum, user) => sum + (user === this.default ? 0 : user.bytes), 0);
+    this.budget.usedBytes = [...users.values()].reduce(
+      (sum, user) => sum + (user === this.default ? 0 : user.bytes),
+      0,
+    );
     this.replace(this.default, draft);
     for (const user of former.values()) if (user !== this.default) this.closeClientsOf(user.name);
     return null;

@@ -2,11 +2,12 @@
  * Assigns the properties of an aggregation to the positions (*slots*) of its rows, and says how the first row of a
  * document is loaded. As in Redis, a field of the schema is loaded as soon as a step names it.
  */
-import { ReplyError } from '../../base/errors.ts';
+
+import type { Allowance } from '../../base/budget.ts';
+import { NO_ROOM_FOR_ROWS, ReplyError } from '../../base/errors.ts';
 import type { Items } from '../../crdt/core/items.ts';
 import { HASH } from '../../crdt/core/kinds.ts';
 import { isArray } from '../../json/text.ts';
-import { type Allowance, NO_ROOM_FOR_ROWS } from '../core/allowance.ts';
 import { shown } from '../core/arguments.ts';
 import type { Meter } from '../core/meter.ts';
 import { bytesOf, operandOf, type Row, type Value } from '../core/values.ts';

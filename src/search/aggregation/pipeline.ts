@@ -2,8 +2,9 @@
  * Runs the plan of an aggregation. Every node runs the first stage on its share of the keys (`collectShare`). The
  * client's node then merges what they have collected, and runs the other stages (`finishRows`).
  */
+
+import { Allowance, type Budget } from '../../base/budget.ts';
 import type { Work } from '../../base/time-slices.ts';
-import { Allowance, type Budget } from '../core/allowance.ts';
 import { Meter } from '../core/meter.ts';
 import { bytesOf, type Row, STEP_BYTES, type Value } from '../core/values.ts';
 import { nearestFirst } from '../query/hits.ts';

@@ -5,8 +5,9 @@
  * Each node parses the arguments for itself, and the rows of the first stage travel without their names. So while a
  * node runs 0.6.0, all nodes make a *legacy* plan, whose first stage and slots are those of that release.
  */
+
+import type { Allowance } from '../../base/budget.ts';
 import { ReplyError } from '../../base/errors.ts';
-import type { Allowance } from '../core/allowance.ts';
 import { Arguments, notBuilt, shown, unknownArgument } from '../core/arguments.ts';
 import type { Meter } from '../core/meter.ts';
 import { isTrue, NIL, type Row } from '../core/values.ts';

@@ -2,9 +2,10 @@
  * The reducers of `GROUPBY`. Each node reduces its own rows, and the client's node merges their states. A reducer's
  * result therefore must not depend on the order in which it gets rows or states.
  */
+
+import type { Allowance } from '../../base/budget.ts';
 import { ReplyError } from '../../base/errors.ts';
 import type { Work } from '../../base/time-slices.ts';
-import type { Allowance } from '../core/allowance.ts';
 import { Arguments, badValue, notBuilt, shown, unknownArgument } from '../core/arguments.ts';
 import { Top } from '../core/top.ts';
 import {

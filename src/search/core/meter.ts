@@ -1,6 +1,7 @@
 /** Counts the work of a query in steps, so that the query can yield in time and no single document blocks the node. */
+
+import type { Allowance } from '../../base/budget.ts';
 import { ReplyError } from '../../base/errors.ts';
-import type { Allowance } from './allowance.ts';
 
 /** The most steps for one document or row, whose work can't be interrupted. A step is about one comparison. */
 const MAX_STEPS_AT_ONCE = 10_000_000;

@@ -6,13 +6,14 @@
 import assert from 'node:assert/strict';
 import type { TestContext } from 'node:test';
 import { setImmediate, setTimeout } from 'node:timers/promises';
+import { Allowance, Budget } from '../../base/budget.ts';
 import { formatDouble } from '../../base/double.ts';
+import { NO_ROOM_FOR_QUERIES } from '../../base/errors.ts';
 import { vectorLibraryLoader } from '../../platform/vectors/library.ts';
 import type { Log } from '../../ports/log.ts';
 import type { VectorGraph, VectorLibrary } from '../../ports/vectors.ts';
 import { cases, longTest, SEED, scaled, scaledTest, test } from '../../sim/effort.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
-import { Allowance, Budget, NO_ROOM_FOR_QUERIES } from '../core/allowance.ts';
 import { METRICS, VECTOR_TYPES, vectorDistance } from '../core/distances.ts';
 import { selectionOf } from '../query/hits.ts';
 import { LocalSearch } from '../query/local-search.ts';
@@ -81,7 +82,7 @@ class Scene {
     const { index, schema } = this;
     const bytes = Buffer.from(new VECTOR_TYPES[this.space.type](numbers).buffer).latin1Slice();
     const options = 'SORTBY d LIMIT 0 99999 DIALECT 2 TIMEOUT 0 PARAMS 2 v'.split(' ');
-    const allowance = new Allowance(new Budget(() => Infinity, NO_ROOM_FOR_QUERIES));
+    const allowance = new Allowance(new Budget(() => NO_ROOM_FOR_QUERIES));
     const request = parseRequest([text, ...options, bytes], schema, allowance);
     let now = 0;
     const endOfTick = (resume: () => void) => {

@@ -1,10 +1,10 @@
 // @isolation simulated
 /** The steps of a search that can't be interrupted take time in proportion to their input, and queries take turns. */
 import assert from 'node:assert/strict';
-import { ReplyError } from '../../base/errors.ts';
+import { Allowance, Budget } from '../../base/budget.ts';
+import { NO_ROOM_FOR_QUERIES, ReplyError } from '../../base/errors.ts';
 import { longTest, test } from '../../sim/effort.ts';
 import { parsePlan } from '../aggregation/plan.ts';
-import { Allowance, Budget, NO_ROOM_FOR_QUERIES } from '../core/allowance.ts';
 import { Meter } from '../core/meter.ts';
 import { wordsOf } from '../core/words.ts';
 import { parseExpression } from '../expressions/expression.ts';
@@ -16,7 +16,7 @@ import { parseRequest } from './request.ts';
 import { similarTo } from './text-conditions.ts';
 
 const schema = parseSchema('SCHEMA w TEXT g TAG n NUMERIC'.split(' '));
-const allowance = new Allowance(new Budget(() => Infinity, NO_ROOM_FOR_QUERIES));
+const allowance = new Allowance(new Budget(() => NO_ROOM_FOR_QUERIES));
 const a = (n: number) => 'a'.repeat(n);
 const repeated = (words: string, n: number) => new Array(Math.ceil(n)).fill(words).join(' ').split(' ');
 const query = (text: string, ...more: string[]) => parseRequest([text, 'DIALECT', '2', ...more], schema, allowance);

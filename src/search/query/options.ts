@@ -1,5 +1,5 @@
 /** Reads the options that `FT.SEARCH` and `FT.AGGREGATE` have in common, and parses a query with them. */
-import type { Allowance } from '../core/allowance.ts';
+import type { Allowance } from '../../base/budget.ts';
 import { Arguments } from '../core/arguments.ts';
 import { stemmerOf } from '../core/stemmers.ts';
 import { checkLanguage, type Schema } from '../index/schema.ts';

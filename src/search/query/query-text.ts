@@ -1,8 +1,9 @@
 /** A cursor over the text of a search query. It substitutes parameters and enforces the limits on a query's size. */
+
+import type { Allowance } from '../../base/budget.ts';
 import { parseDouble } from '../../base/double.ts';
 import { ReplyError } from '../../base/errors.ts';
 import type { Vector } from '../../ports/vectors.ts';
-import type { Allowance } from '../core/allowance.ts';
 import { shown } from '../core/arguments.ts';
 import { type VectorSpace, vectorOfBytes } from '../core/distances.ts';
 import { withoutEscapes } from '../core/words.ts';

@@ -2,10 +2,10 @@
 /** Queries beside a plain filter over all documents; the work that they take; and texts that are no queries. */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
-import { ReplyError } from '../../base/errors.ts';
+import { Allowance, Budget } from '../../base/budget.ts';
+import { NO_ROOM_FOR_QUERIES, ReplyError } from '../../base/errors.ts';
 import { cases, runs, scaled, scaledTest, test } from '../../sim/effort.ts';
 import { type Line, playSearch } from '../../sim/scenarios/search-client.ts';
-import { Allowance, Budget, NO_ROOM_FOR_QUERIES } from '../core/allowance.ts';
 import { Meter } from '../core/meter.ts';
 import { Doc } from '../index/doc.ts';
 import { InvertedIndex, isIn } from '../index/inverted-index.ts';
@@ -98,7 +98,7 @@ for (const nodes of cases([1], [5]))
 
 const schema = parseSchema(`SCHEMA ${FIELDS.join(' ')}`.split(' '));
 const deps = { vectors: () => null, log: console };
-const allowance = new Allowance(new Budget(() => Infinity, NO_ROOM_FOR_QUERIES));
+const allowance = new Allowance(new Budget(() => NO_ROOM_FOR_QUERIES));
 const candidatesOf = (index: InvertedIndex, query: string) =>
   parseRequest([query], schema, allowance).condition.candidates(index, new Meter());
 

@@ -6,8 +6,8 @@
  * in dialect 1, so a query whose meaning depends on that is refused.
  */
 
+import type { Allowance } from '../../base/budget.ts';
 import { ReplyError } from '../../base/errors.ts';
-import type { Allowance } from '../core/allowance.ts';
 import { notBuilt, shown } from '../core/arguments.ts';
 import { isPlace, metersOf } from '../core/distances.ts';
 import type { Stemmer } from '../core/stemmers.ts';

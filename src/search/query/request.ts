@@ -1,7 +1,8 @@
 /** Parses the arguments of `FT.SEARCH`: the query, and which hits and fields the reply is to contain. */
+
+import type { Allowance } from '../../base/budget.ts';
 import { parseDouble } from '../../base/double.ts';
 import { ReplyError } from '../../base/errors.ts';
-import type { Allowance } from '../core/allowance.ts';
 import { Arguments, badValue, notBuilt, shown, unknownArgument } from '../core/arguments.ts';
 import { isPlace, metersOf } from '../core/distances.ts';
 import {

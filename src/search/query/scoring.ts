@@ -2,8 +2,9 @@
  * The scoring functions that rank the hits of a text query, with the formulas of Redis's manual. A score depends on
  * statistics of the whole index. A node that holds only some of the keys is given those statistics with the query.
  */
+
+import type { Allowance } from '../../base/budget.ts';
 import { ReplyError } from '../../base/errors.ts';
-import type { Allowance } from '../core/allowance.ts';
 import { notBuilt, shown } from '../core/arguments.ts';
 import type { Meter } from '../core/meter.ts';
 import { type Doc, GAP } from '../index/doc.ts';

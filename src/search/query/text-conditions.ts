@@ -5,7 +5,7 @@
  * A condition matches *terms*, each of which has statistics of its own. A term is a word, or a stem that stands for the
  * other forms of a word. As in Redis, a doc with the very word of the query scores for both the word and its stem.
  */
-import type { Allowance } from '../core/allowance.ts';
+import type { Allowance } from '../../base/budget.ts';
 import type { Meter } from '../core/meter.ts';
 import type { Stemmer } from '../core/stemmers.ts';
 import { decoded, isWithinEdits } from '../core/words.ts';

@@ -34,7 +34,7 @@ export class RemoteSubscribers {
     const before = counts.get(name) ?? 0;
     if (subscribers > 0) counts.set(name, subscribers);
     else counts.delete(name);
-    this.memory.bytes += (Math.sign(subscribers) - Math.sign(before)) * (NAME_BYTES + name.length);
+    this.memory.budget.add((Math.sign(subscribers) - Math.sign(before)) * (NAME_BYTES + name.length));
     const sums = this.sums[kind];
     const { size } = sums;
     sums.add(name, subscribers - before);

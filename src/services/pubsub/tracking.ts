@@ -11,6 +11,8 @@
  * on other nodes.
  */
 
+import { Budget } from '../../base/budget.ts';
+import { outOfMemory } from '../../base/errors.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Config } from '../../config/config.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
@@ -49,8 +51,8 @@ export interface TrackingDeps extends Omit<InvalidationDeps, 'onRemoteChange' | 
 }
 
 export class Tracking {
-  /** The most memory that the tracked keys may take, in bytes. */
-  maxBytes = Number.POSITIVE_INFINITY;
+  /** The memory of the tracked keys. The table makes room by itself, so no command gets this error. */
+  readonly budget = new Budget(outOfMemory('the tracked keys', 'use CLIENT TRACKING OFF'));
   private readonly prefixes = new Prefixes();
   /** The clients that have read a key: a client's number, or several. */
   private readonly readers = new Map<string, number | Set<number>>();
@@ -58,8 +60,6 @@ export class Tracking {
   readonly trackingClients = new Set<Client>();
   /** The number of (key, reader) pairs in `readers`. */
   items = 0;
-  /** The total length of the keys in `readers`. */
-  private nameBytes = 0;
   /** The number of pairs that have been added to `readers` since it last shrank to its limit. */
   private added = 0;
   /** The changed keys, each with the client, if any, that needs no invalidation for it. */
@@ -135,7 +135,7 @@ export class Tracking {
 
   private forgetReaders(): void {
     this.readers.clear();
-    this.items = this.nameBytes = 0;
+    this.items = this.budget.usedBytes = 0;
   }
 
   // ------------------------------------------------------------------ what they read
@@ -148,7 +148,7 @@ export class Tracking {
       if (known === undefined) this.readers.set(key, client.id);
       else if (known instanceof Set) known.add(client.id);
       else this.readers.set(key, new Set([known, client.id]));
-      if (known === undefined) this.nameBytes += key.length;
+      this.budget.add(known === undefined ? KEY_BYTES + key.length : FURTHER_READER_BYTES);
       this.items++;
       this.added++;
     }
@@ -170,14 +170,16 @@ export class Tracking {
   private release(client: Client, key: string): void {
     if (!this.hasRead(client, key)) return;
     const readers = this.readers.get(key);
-    if (readers instanceof Set && readers.size > 1) readers.delete(client.id);
-    else this.forgetKey(key);
+    if (readers instanceof Set && readers.size > 1) {
+      readers.delete(client.id);
+      this.budget.add(-FURTHER_READER_BYTES);
+    } else this.forgetKey(key, 1);
     this.items--;
   }
 
-  private forgetKey(key: string): void {
+  private forgetKey(key: string, readerCount: number): void {
     this.readers.delete(key);
-    this.nameBytes -= key.length;
+    this.budget.add(-KEY_BYTES - key.length - (readerCount - 1) * FURTHER_READER_BYTES);
   }
 
   private hasRead(client: Client, key: string): boolean {
@@ -189,8 +191,7 @@ export class Tracking {
   private isAbove(share: number): boolean {
     const { size } = this.readers;
     const most = this.deps.config.num('tracking-table-max-keys');
-    const bytes = size * KEY_BYTES + this.nameBytes + (this.items - size) * FURTHER_READER_BYTES;
-    return (most > 0 && size > Math.ceil(most * share)) || bytes > this.maxBytes * share;
+    return (most > 0 && size > Math.ceil(most * share)) || this.budget.usedBytes > this.budget.limitBytes() * share;
   }
 
   /** Invalidates the oldest keys of a full table, at least as many as have been added. */
@@ -317,7 +318,7 @@ export class Tracking {
   private invalidate(key: string, spared: Client | null): void {
     const readers = this.readers.get(key);
     if (readers === undefined) return;
-    this.forgetKey(key);
+    this.forgetKey(key, readers instanceof Set ? readers.size : 1);
     const ids = readers instanceof Set ? readers : [readers];
     for (const id of ids) {
       this.items--;

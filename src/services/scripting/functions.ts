@@ -5,6 +5,7 @@
  * function by its name.
  */
 
+import { Budget } from '../../base/budget.ts';
 import { ByteReader, type ByteWriter } from '../../base/bytes.ts';
 import { outOfMemory, ReplyError } from '../../base/errors.ts';
 import { hash52 } from '../../base/hash.ts';
@@ -94,9 +95,7 @@ export function readHeader(source: Buffer): { name: string; code: Buffer } {
 
 export class Functions {
   readonly libraries = new Map<string, Library>();
-  /** The memory that the libraries take, and the most that a command may let them take, in bytes. */
-  bytes = 0;
-  maxBytes = Number.POSITIVE_INFINITY;
+  readonly budget = new Budget(outOfMemory('the libraries of functions', 'use FUNCTION DELETE'));
   /** The source of each library, by its name. */
   readonly map: ReplicatedMap<SettingEntry>;
   /** The functions by their names in lower case, because FCALL ignores case. See `registrationOf` for duplicates. */
@@ -186,8 +185,7 @@ export class Functions {
       }
     let growth = list.reduce((sum, library) => sum + bytesOf(library), 0);
     for (const name of leaves) growth -= bytesOf(this.libraries.get(name));
-    if (growth > 0 && this.bytes + growth > this.maxBytes)
-      throw outOfMemory('the libraries of functions', this.maxBytes, 'use FUNCTION DELETE');
+    this.budget.mustFit(growth);
     return leaves;
   }
 
@@ -251,7 +249,7 @@ export class Functions {
   private register(name: string, library: Library | null): void {
     const before = this.libraries.get(name);
     this.libraries.delete(name);
-    this.bytes += bytesOf(library) - bytesOf(before);
+    this.budget.add(bytesOf(library) - bytesOf(before));
     for (const f of before?.functions ?? []) {
       const key = f.name.toLowerCase();
       const others = this.byName.get(key)?.filter((one) => one.library !== before) ?? [];

@@ -8,6 +8,7 @@
  * therefore *retired* first: only `EVAL` still finds it, until no command from before its eviction can be waiting.
  */
 import { hash } from 'node:crypto';
+import { Budget } from '../../base/budget.ts';
 import { outOfMemory, ReplyError } from '../../base/errors.ts';
 import { MAX_EVAL_SCRIPTS } from '../../base/limits.ts';
 import type { Clock } from '../../ports/clock.ts';
@@ -66,30 +67,34 @@ export function seesAllKeys(source: Buffer): boolean {
 /** Scripts by their SHA1, oldest first, with their total memory. */
 class ScriptList<T extends { readonly source: Buffer }> {
   readonly bySha = new Map<string, T>();
-  bytes = 0;
+  readonly budget = new Budget(outOfMemory('the loaded scripts', 'use SCRIPT FLUSH'));
+
+  get bytes(): number {
+    return this.budget.usedBytes;
+  }
 
   /** Adds a script, or moves it to the end. */
   put(sha: string, entry: T): void {
     this.remove(sha);
     this.bySha.set(sha, entry);
-    this.bytes += bytesOf(entry.source);
+    this.budget.add(bytesOf(entry.source));
   }
 
   remove(sha: string): void {
     const entry = this.bySha.get(sha);
     if (entry === undefined) return;
     this.bySha.delete(sha);
-    this.bytes -= bytesOf(entry.source);
+    this.budget.add(-bytesOf(entry.source));
   }
 }
 
 export class ScriptStore {
-  /** The most memory for the loaded scripts, in bytes. The evaluated scripts may take half as much. */
-  maxBytes = Number.POSITIVE_INFINITY;
   /** The number of scripts that were evicted to make room for others. */
   evicted = 0;
-  private loaded = new ScriptList<KnownScript>();
-  private evaluated = new ScriptList<KnownScript>();
+  private readonly loaded = new ScriptList<KnownScript>();
+  /** The memory of the loaded scripts. The retired scripts may take as much, and the evaluated ones half as much. */
+  readonly budget = this.loaded.budget;
+  private readonly evaluated = new ScriptList<KnownScript>();
   /** The retired scripts, each with the time of its eviction in monotonic ms. */
   private readonly retired = new ScriptList<{ source: Buffer; at: number }>();
   private readonly vm: Pick<ScriptVM, 'compile' | 'drop'>;
@@ -135,8 +140,7 @@ export class ScriptStore {
 
   /** Throws `-OOM` if one more script of `SCRIPT LOAD` does not fit. */
   mustFit(source: Buffer): void {
-    if (this.loaded.bytes + bytesOf(source) > this.maxBytes)
-      throw outOfMemory('the loaded scripts', this.maxBytes, 'use SCRIPT FLUSH');
+    this.budget.mustFit(bytesOf(source));
   }
 
   /** Caches a script, and compiles it if it is new. Throws an error reply if it is invalid. */
@@ -167,16 +171,17 @@ export class ScriptStore {
   private makeRoom(): void {
     const { evaluated } = this;
     const { bySha } = evaluated;
-    while (bySha.size > MAX_EVAL_SCRIPTS || (bySha.size > 1 && evaluated.bytes > this.maxBytes / 2)) {
+    while (bySha.size > MAX_EVAL_SCRIPTS || (bySha.size > 1 && evaluated.bytes > this.budget.limitBytes() / 2)) {
       const [known] = bySha.values();
-      evaluated.remove(known.sha);
-      this.retire(known);
+      this.retire(evaluated, known);
       this.evicted++;
     }
   }
 
-  private retire({ sha, source, script }: KnownScript): void {
-    const { retired, maxBytes } = this;
+  private retire(from: ScriptList<KnownScript>, { sha, source, script }: KnownScript): void {
+    const { retired } = this;
+    const maxBytes = this.budget.limitBytes();
+    from.remove(sha);
     this.vm.drop(script);
     retired.put(sha, { source, at: this.clock.monotonic() });
     if (retired.bytes > maxBytes) this.dropRetiredWhile(() => retired.bytes > maxBytes * (7 / 8));
@@ -195,8 +200,6 @@ export class ScriptStore {
   }
 
   clear(): void {
-    for (const { bySha } of [this.loaded, this.evaluated]) for (const known of bySha.values()) this.retire(known);
-    this.loaded = new ScriptList();
-    this.evaluated = new ScriptList();
+    for (const list of [this.loaded, this.evaluated]) for (const known of list.bySha.values()) this.retire(list, known);
   }
 }

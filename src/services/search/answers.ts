@@ -1,9 +1,10 @@
 /** Answers a question about an index from this node's own keys, for the client's node or for a peer. */
-import { longReply, ReplyError } from '../../base/errors.ts';
+
+import { type Allowance, Budget } from '../../base/budget.ts';
+import { longReply, NO_ROOM_FOR_QUERIES, NO_ROOM_FOR_ROWS, ReplyError } from '../../base/errors.ts';
 import type { Random } from '../../ports/clock.ts';
 import { collectShare, type PipelineDeps } from '../../search/aggregation/pipeline.ts';
 import { type Plan, parsePlan } from '../../search/aggregation/plan.ts';
-import { type Allowance, Budget, NO_ROOM_FOR_QUERIES, NO_ROOM_FOR_ROWS } from '../../search/core/allowance.ts';
 import { shown } from '../../search/core/arguments.ts';
 import { bytesOf, type Value } from '../../search/core/values.ts';
 import { type Doc, MAX_INDEXED_BYTES } from '../../search/index/doc.ts';
@@ -65,10 +66,13 @@ export class Answers implements PipelineDeps {
     this.indexes = indexes;
     this.random = () => deps.random.next();
     const shareOfHeap = (share: number) => deps.host.heapLimitBytes() * share;
-    this.rowMemory = new Budget(() => shareOfHeap(ROWS_HEAP_SHARE), NO_ROOM_FOR_ROWS);
+    this.rowMemory = new Budget(
+      () => NO_ROOM_FOR_ROWS,
+      () => shareOfHeap(ROWS_HEAP_SHARE),
+    );
     this.queryMemory = new Budget(
+      () => NO_ROOM_FOR_QUERIES,
       () => shareOfHeap(QUERIES_HEAP_SHARE) - this.rowMemory.usedBytes,
-      NO_ROOM_FOR_QUERIES,
     );
   }
 

@@ -3,13 +3,14 @@
  * share of the keys (`shares.ts`), and collects the answers. The result is complete or an error, never partial: while a
  * node builds its index or catches up, the query waits and retries.
  */
+
+import { withAllowance } from '../../base/budget.ts';
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { EXPELLED, longReply, ReplyError } from '../../base/errors.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import { ASK_SEARCH } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Config } from '../../config/config.ts';
-import { withAllowance } from '../../search/core/allowance.ts';
 import { bytesOf } from '../../search/core/values.ts';
 import { BUILDING, type Indexer } from '../../search/index/indexer.ts';
 import type { Definitions } from '../metadata/index-definitions.ts';

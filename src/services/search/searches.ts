@@ -2,6 +2,8 @@
  * The entry to search for the command handlers. This class asks all nodes for their part of a result (`scatter.ts`),
  * and merges the parts.
  */
+
+import { Allowance, withAllowance } from '../../base/budget.ts';
 import { ReplyError } from '../../base/errors.ts';
 import type { Work } from '../../base/time-slices.ts';
 import { tunable } from '../../base/tunable.ts';
@@ -10,7 +12,6 @@ import type { Cluster } from '../../cluster/cluster.ts';
 import type { Config } from '../../config/config.ts';
 import { finishRows } from '../../search/aggregation/pipeline.ts';
 import type { Plan } from '../../search/aggregation/plan.ts';
-import { Allowance, withAllowance } from '../../search/core/allowance.ts';
 import { shown } from '../../search/core/arguments.ts';
 import { Top } from '../../search/core/top.ts';
 import { bytesOf, compareValues } from '../../search/core/values.ts';

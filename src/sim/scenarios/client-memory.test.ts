@@ -97,7 +97,7 @@ test('the counts of INFO follow clients that come and go, and their memory is gi
     assert.deepEqual(await ask(words('PUBSUB NUMSUB a b d')), [['a', 1, 'b', 2, 'd', 0]]);
     await time.sleep(2000);
     for (const name of Object.keys(expected)) assert.equal(await field(ask, name), 0, name);
-    for (const { server } of machines) assert.equal(server!.connectionMemory.bytes, 0);
+    for (const { server } of machines) assert.equal(server!.connectionMemory.budget.usedBytes, 0);
   }));
 
 test('a full table of tracked keys drops its oldest, by number and by memory', () =>

@@ -203,7 +203,7 @@ const CASES: Case[] = [
     error: /OOM the libraries/,
     fails: "FUNCTION LOAD #!lua\tname=l\nredis.register_function('f',function()end)",
     arrange: ({ functions }) => {
-      functions.maxBytes = 1;
+      functions.budget.limitBytes = () => 1;
     },
     isNoScript: true,
   },
@@ -212,7 +212,7 @@ const CASES: Case[] = [
     error: /OOM the loaded scripts/,
     fails: 'SCRIPT LOAD return(1)',
     arrange: ({ scripts }) => {
-      scripts.cache.maxBytes = 1;
+      scripts.cache.budget.limitBytes = () => 1;
     },
     isNoScript: true,
   },

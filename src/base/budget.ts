@@ -1,27 +1,33 @@
 /**
- * Limits the memory that all queries of a node take together. Whatever a query keeps while it yields to other clients
- * is counted here, because any number of queries may run at once.
+ * Counts and limits memory that clients can make grow and that can't move to disk, such as subscriptions, scripts,
+ * users or the rows of a search. Each such kind of memory has one `Budget`.
+ *
+ * A command calls `mustFit` before it changes anything, and the structure that grows or shrinks calls `add`. What other
+ * nodes send is only added, because all nodes must hold the same. Work that learns its size only as it goes uses an
+ * `Allowance`.
  */
-import { ReplyError } from '../../base/errors.ts';
+import type { ReplyError } from './errors.ts';
 
-export const NO_ROOM_FOR_ROWS = new ReplyError(
-  'OOM the rows of aggregations and cursors exceed their memory: narrow the query, or use LIMIT or GROUPBY',
-);
-export const NO_ROOM_FOR_QUERIES = new ReplyError(
-  'OOM the running searches exceed their memory: use fewer terms or a lower LIMIT, or run fewer searches at once',
-);
-
-/** Memory that several owners share. */
 export class Budget {
-  /** An estimate of what all owners take on the heap, in bytes. */
+  /** An estimate of the memory that is in use, in bytes. */
   usedBytes = 0;
   limitBytes: () => number;
-  /** The error for an owner that asks for more than is left. */
-  readonly refusal: ReplyError;
+  /** Returns the error for a command that needs more than is left. */
+  readonly refusal: (limitBytes: number) => ReplyError;
 
-  constructor(limitBytes: () => number, refusal: ReplyError) {
-    this.limitBytes = limitBytes;
+  constructor(refusal: Budget['refusal'], limitBytes = () => Number.POSITIVE_INFINITY) {
     this.refusal = refusal;
+    this.limitBytes = limitBytes;
+  }
+
+  /** Throws if the memory may not grow by `bytes`. It may always shrink. */
+  mustFit(bytes: number): void {
+    if (bytes > 0 && this.usedBytes + bytes > this.limitBytes()) throw this.refusal(this.limitBytes());
+  }
+
+  /** Counts more bytes, or fewer if `bytes` is negative. */
+  add(bytes: number): void {
+    this.usedBytes += bytes;
   }
 }
 
@@ -44,8 +50,8 @@ export class Allowance {
   /** Counts more bytes, or fewer if `bytes` is negative. Throws if the budget is exceeded. */
   take(bytes: number): void {
     this.bytes += bytes;
-    this.budget.usedBytes += bytes;
-    if (bytes > 0 && this.budget.usedBytes > this.limitBytes) throw this.budget.refusal;
+    this.budget.add(bytes);
+    if (bytes > 0 && this.budget.usedBytes > this.limitBytes) throw this.budget.refusal(this.limitBytes);
   }
 
   /** Counts fewer bytes, but never fewer than none. */
