@@ -92,10 +92,9 @@ export function withRights({ hasAllRights, user }: Client, command: Command, arg
 /** Adds an entry to `ACL LOG`. */
 export function remember(
   c: CommandContext,
-  { reason, command, argv, at }: Denial,
+  { user, reason, command, argv, at }: Denial,
   context: Context,
-  user: string,
-  client = c.client,
+  client: Client,
 ): void {
   const object = reason === 'command' ? command.fullName : argv.str(at);
   c.server.aclLog.add({ reason, context, object, user, client: describeClient(c, client) }, c.now);
@@ -140,7 +139,7 @@ export function deniedSince({ reason }: Denial): string {
 }
 
 export function deniedInScript(denial: Denial): string {
-  return `ACL failure in script: ${inBrief(denial)}`;
+  return `ERR ACL failure in script: ${inBrief(denial)}`;
 }
 
 /** Returns true if the client is connected through the loopback interface or a Unix socket. */

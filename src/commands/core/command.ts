@@ -145,8 +145,8 @@ export interface CommandSpec {
   blocks?: Blocks;
   /**
    * Rewrites the request into an internal command that runs in its place. The new arguments contain what all
-   * runs must share, such as a script's random seed. Returns null if the arguments are invalid; the handler then
-   * reports the error.
+   * runs must share, such as a script's random seed. It throws if the arguments are invalid. For a command that
+   * is being queued it returns null instead, and the handler reports the error at EXEC.
    */
   becomes?: (c: CommandContext) => Argv | null;
   /** Returns the request that the client sent, for MONITOR. Set only for internal commands. */

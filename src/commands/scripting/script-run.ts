@@ -16,8 +16,9 @@ import type { ScriptArguments, ScriptBytes, ScriptHost } from '../../ports/scrip
 import { Argv } from '../../resp/argv.ts';
 import { ReplyWriter } from '../../resp/reply.ts';
 import type { Rights } from '../../session/users.ts';
-import { denialOf, deniedInScript, optionDenied, remember } from '../core/acl-check.ts';
+import { denialOf } from '../core/acl-check.ts';
 import { type CommandContext, RunAgain } from '../core/command.ts';
+import { refusalOf } from '../core/permission.ts';
 import { CommandNames } from '../core/renamed-commands.ts';
 import type { Command } from '../core/table.ts';
 import { isFlush, needsRehearsal, WAITS_AFTER_FLUSH } from './rehearsal.ts';
@@ -126,18 +127,6 @@ export class Run implements ScriptHost {
     return this.rights === null || denialOf(this.rights, command, this.part, this.c.table) === null;
   }
 
-  /**
-   * Returns an error if the script's user may not run the current call, and records it in `ACL LOG`. Otherwise null.
-   */
-  private forbids(command: Command): string | null {
-    const { c, part, rights } = this;
-    if (rights === null) return null;
-    const denial = denialOf(rights, command, part, c.table);
-    if (denial === null) return null;
-    remember(c, denial, 'lua', rights.name);
-    return `ERR ${deniedInScript(denial)}`;
-  }
-
   call(args: ScriptArguments, resp3: boolean): ScriptBytes {
     const command = this.commandOf(args);
     const reply = this.replyTo(command, resp3);
@@ -167,10 +156,9 @@ export class Run implements ScriptHost {
     // Redis lets scripts call the search commands.
     if (command.noScript && !c.server.scripts.mayRunAll)
       return this.refuse(command, new (command.spec.group === 'search' ? OwnError : ReplyError)(NOT_ALLOWED));
-    const forbidden = this.forbids(command) ?? c.table.siteOwners?.refusalOf(command, part, c.table) ?? null;
-    if (forbidden !== null) return this.refuse(command, new ReplyError(forbidden));
-    const option = this.rights && optionDenied(this.rights, command, part);
-    if (option !== null) return this.answerItself(command, Buffer.from(`-${option}\r\n`, 'latin1'));
+    const refusal = refusalOf(c, this.rights, command, part, 'script');
+    if (refusal?.isFailure) return this.answerItself(command, Buffer.from(`-${refusal.message}\r\n`, 'latin1'));
+    if (refusal !== null) return this.refuse(command, new ReplyError(refusal.message));
     if (this.readOnly && command.mayReplicate) return this.reject(command, READ_ONLY);
     // A script that has written may continue, as in Redis when memory is full. Otherwise a job that the script moves
     // from one key to another could be lost.

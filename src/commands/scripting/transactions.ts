@@ -14,8 +14,9 @@ import { ANY_KEY, Transaction, type Watched, widerOf } from '../../session/trans
 import { MISS } from '../../store/keyspace/command-scope.ts';
 import { NO_LEAVES } from '../../store/keyspace/database.ts';
 import { usesLeaves } from '../collections/by-leaves.ts';
-import { denialOf, deniedSince, optionDenied, remember, withRights } from '../core/acl-check.ts';
+import { withRights } from '../core/acl-check.ts';
 import { Abort, type CommandContext, family, type NeededKey, RunAgain } from '../core/command.ts';
+import { refusalOf, rightsOf } from '../core/permission.ts';
 import type { Command, CommandTable } from '../core/table.ts';
 import { callsBeforeTheirScript } from './later-scripts.ts';
 import { reachOf } from './reach.ts';
@@ -129,18 +130,13 @@ function failedPart({ stat }: Command, why: string): Argv {
  */
 export function asAllowed(c: CommandContext, part: Argv, isLast: boolean): Argv {
   const { client, table } = c;
-  if (client.hasAllRights || part.equals(0, REFUSED)) return part;
-  const user = client.user!;
+  if ((client.hasAllRights && table.siteOwners?.isOpen !== false) || part.equals(0, REFUSED)) return part;
   const command = table.resolve(part)!;
-  const denial = denialOf(user, command, part, table);
-  if (denial !== null) {
-    remember(c, denial, 'multi', user.name);
-    if (isLast) table.command('exec')!.stat.failed++;
-    return refusedPart(deniedSince(denial));
-  }
-  const option = optionDenied(user, command, part);
-  if (option === null) return withRights(client, command, part);
-  return failedPart(command, option);
+  const refusal = refusalOf(c, rightsOf(client), command, part, 'exec');
+  if (refusal === null) return withRights(client, command, part);
+  if (refusal.isFailure) return failedPart(command, refusal.message);
+  if (isLast) table.command('exec')!.stat.failed++;
+  return refusedPart(refusal.message);
 }
 
 /**
@@ -163,7 +159,7 @@ function canNotBeSentTwice(
 }
 
 /** Combines the queued commands into the arguments of one command. Throws if it may not run. */
-export function takeTransaction(c: CommandContext): Argv {
+function takeTransaction(c: CommandContext): Argv {
   const { client } = c;
   const { transaction } = client;
   if (transaction === null) throw NO_MULTI('EXEC');
@@ -179,7 +175,6 @@ export function takeTransaction(c: CommandContext): Argv {
     if (early?.has(argv) && !part.equals(0, REFUSED)) part = failedPart(c.table.resolve(argv)!, NO_SCRIPT.message);
     list.push(String(db), String(part.argc), part);
   }
-  client.isInExec = true;
   const body = Argv.join(list);
   // Only a group's coordinator can run a transaction on its keys, so INFO then reports on that node.
   const isInGroup = (i: number) => c.keys.groups.at(body.slot(i, c.keys.groups)) !== null;
@@ -382,6 +377,7 @@ export const transactionCommands = family({ group: 'transactions', categories: [
     since: '1.2.0',
     complexity: 'Depends on the commands',
     syntax: '',
+    becomes: takeTransaction,
     handler: () => {
       throw NO_MULTI('EXEC');
     },

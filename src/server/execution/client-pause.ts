@@ -14,12 +14,13 @@ function passes({ fullName }: Command): boolean {
   return fullName === 'client' || (fullName.startsWith('client|') && fullName !== 'client|pause');
 }
 
-/** Returns true if an EXEC, or a command such as EVAL that has not been rewritten yet, may write. */
-function mayWriteAsSent(c: CommandContext, { spec }: Command): boolean {
-  const writes = (argv: Argv) => mayWrite(c, c.table.resolve(argv)!, argv);
-  if (spec.becomes === undefined) return c.client.transaction!.commands.some(({ argv }) => writes(argv));
+/** Returns true if a command may write. EXEC and commands such as EVAL have not been rewritten yet. */
+function mayWriteAsSent(c: CommandContext, command: Command, argv: Argv): boolean {
+  const writes = (other: Argv) => mayWrite(c, c.table.resolve(other)!, other);
+  if (command.name === 'exec') return c.client.transaction?.commands.some((part) => writes(part.argv)) ?? false;
+  if (!command.becomes) return mayWrite(c, command, argv);
   try {
-    const rewritten = spec.becomes(c);
+    const rewritten = command.spec.becomes!(c);
     return rewritten !== null && writes(rewritten);
   } catch {
     // The command gets this error when it runs.
@@ -60,20 +61,9 @@ export class ClientPause {
    * Suspends the current command and returns true if the pause applies to it. The command is retried after the pause.
    */
   holdsCommand(c: CommandContext, command: Command, argv: Argv): boolean {
-    return !passes(command) && this.holds(c, command, argv, mayWrite);
-  }
-
-  /**
-   * Does the same for EXEC or a script before it is rewritten into its internal form. That form holds the user's
-   * permissions, which may change during the pause.
-   */
-  holdsAsSent(c: CommandContext, command: Command, argv: Argv): boolean {
-    return this.holds(c, command, argv, mayWriteAsSent);
-  }
-
-  private holds(c: CommandContext, command: Command, argv: Argv, writes: typeof mayWrite): boolean {
+    if (passes(command)) return false;
     this.endIfOver(c.now);
-    if (this.untilMs === 0 || (this.writesOnly && !writes(c, command, argv))) return false;
+    if (this.untilMs === 0 || (this.writesOnly && !mayWriteAsSent(c, command, argv))) return false;
     c.client.lastCommand = command.fullName;
     this.runner.suspend(c.client, argv);
     this.waiting.add(c.client);
