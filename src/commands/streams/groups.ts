@@ -190,6 +190,7 @@ function xreadgroup(c: CommandContext): void {
     const from = groupIn(items, group)!;
     const found = id !== null || claim === null ? [] : findIdle(items, from, now - claim, count);
     const hasNew = id === null && hasUndelivered(items, from);
+    if (hasNew && !noack) from.beforeDelivery();
     if (id !== null || found.length > 0 || hasNew) served.add(first + i);
     if ((hasNew && !noack) || from.consumer(consumer) === null) {
       const stream = c.change(first + i, STREAM);

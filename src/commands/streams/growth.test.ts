@@ -72,6 +72,19 @@ test('the work of a command does not grow with the entries, groups, consumers an
     assert.ok(works[1][i] < 1.5 * works[0][i] + 20, `${line} takes ${works[0][i]} steps, and then ${works[1][i]}`);
 });
 
+test('the first CLAIM or deletion of a stream does not visit all of its pending entries', async () => {
+  const side = await Side.open(1, new VirtualTime());
+  side.run('XGROUP CREATE k g 0 MKSTREAM');
+  for (let i = 1; i <= 2000; i++) {
+    side.run(`XADD k ${i}-1 f v`);
+    if (i % 100 === 0) side.run('XREADGROUP GROUP g dead STREAMS k >');
+  }
+  for (const line of ['XREADGROUP GROUP g me COUNT 1 CLAIM 0 STREAMS k >', 'XDELEX k DELREF IDS 1 7-1']) {
+    const work = workOf(() => side.run(line));
+    assert.ok(work < 200, `${line} takes ${work} steps`);
+  }
+});
+
 test('an index that has followed writes and merges gives the replies of a new one', async () => {
   const random = new SeededRandom(1);
   const pick = <T>(...all: T[]) => all[Math.floor(random.next() * all.length)];

@@ -56,6 +56,10 @@ const GROUP_BYTES = 300;
 const GROUP_ITEM_BYTES = 150;
 /** Up to this many entries are searched for late ones without asking first whether there can be any. */
 const FEW_ENTRIES = 16;
+/** Beyond this many pending entries a stream keeps them ordered by time, so that no `CLAIM` has to visit them all. */
+const FEW_PENDING = 256;
+/** Up to this many groups are asked one by one whether they hold an entry pending. */
+const FEW_GROUPS = 16;
 /** The sum in `StreamIndex.progress` is taken modulo this number, so that it stays exact. */
 const PROGRESS_MODULUS = 2 ** 48;
 const TIME_BYTES = 8;
@@ -207,9 +211,14 @@ export class Group {
   /** Visits the items of all pending entries in the order of their delivery times, until `visit` returns false. */
   eachPendingByTime(visit: (item: Item) => unknown): void {
     const { index, name } = this;
-    index.byTime.eachWith(prefixOf(name), '', (rest) =>
-      visit(index.items.get(pendingField(name, rest.slice(TIME_BYTES)))!),
-    );
+    index
+      .orderByTime()
+      .eachWith(prefixOf(name), '', (rest) => visit(index.items.get(pendingField(name, rest.slice(TIME_BYTES)))!));
+  }
+
+  /** Builds the order by time while that is still quick, if the pending entries are about to become many. */
+  beforeDelivery(): void {
+    if (this.index.byConsumer.size > FEW_PENDING) this.index.orderByTime();
   }
 
   // ---------------------------------------------------------------- late entries
@@ -375,14 +384,16 @@ export class StreamIndex implements Index {
 
   /** Returns the fields of the items with which existing groups hold the entry `id` pending. */
   pendingFieldsOf(id: StreamId): string[] {
+    if (this.byName.size <= FEW_GROUPS)
+      return this.all().flatMap(({ name }) => this.items.get(pendingField(name, id))?.field ?? []);
     this.pendingById ??= this.orderOfPending((group, pending) => pending + group);
     const fields: string[] = [];
     this.pendingById.eachWith(id, '', (group) => this.get(group) === null || fields.push(pendingField(group, id)));
     return fields;
   }
 
-  /** Holds group, delivery time and id of each pending entry. */
-  get byTime(): FieldSet {
+  /** Returns the set of group, delivery time and id of each pending entry. */
+  orderByTime(): FieldSet {
     return (this.pendingByTime ??= this.orderOfPending(timeKey));
   }
 
