@@ -5,6 +5,7 @@
  *
  * If clients have listened to side effects, that order must also explain what they have heard (`effects`).
  */
+import { noteProgress } from '../world/progress.ts';
 import type { Resp } from '../world/resp-reader.ts';
 import { shown, type Words } from '../world/strict-client.ts';
 import { explain, type Heard, NOTHING_HEARD, type SideEffects, showEvents } from './effects.ts';
@@ -127,6 +128,7 @@ class Search {
    */
   private async place(order: readonly Step[], step: Step, heard: Heard): Promise<Heard | null> {
     this.tries++;
+    noteProgress();
     const writes = order.filter((x) => x.mayWrite);
     const { applied } = this;
     const isThere = applied?.length === writes.length && applied.every((x, i) => x === writes[i]);

@@ -3,10 +3,9 @@
  * blocks the only thread of the simulation, so a second thread has to notice it.
  */
 import { Worker } from 'node:worker_threads';
+import { noteProgress, progress } from '../world/progress.ts';
 
-/**
- * The main thread counts as stuck when it has used this much processor time without a turn of its event loop, in µs.
- */
+/** The main thread counts as stuck when it has used this much processor time without progress, in µs. */
 const STUCK_USEC = 10_000_000;
 const CHECK_MS = 500;
 
@@ -31,11 +30,10 @@ const timer = setInterval(() => {
 
 /** Starts the watchdog, and returns the function that tells it which seed is running. */
 export function startWatchdog(): (seed: number) => void {
-  const turns = new Int32Array(new SharedArrayBuffer(8));
-  setInterval(() => turns[0]++, CHECK_MS).unref();
-  new Worker(WATCHER, { eval: true, workerData: turns, execArgv: [] }).unref();
+  setInterval(noteProgress, CHECK_MS).unref();
+  new Worker(WATCHER, { eval: true, workerData: progress, execArgv: [] }).unref();
   return (seed) => {
-    turns[0]++;
-    turns[1] = seed;
+    noteProgress();
+    progress[1] = seed;
   };
 }
