@@ -4,14 +4,20 @@
  * client gets an error, and a fifth of the memory stays free.
  */
 import { longTest } from '../../src/sim/effort.ts';
+import { needs } from '../harness/programs.ts';
 import { Box } from './large-values/box.ts';
 import { REPLICATION } from './large-values/replication.ts';
 import { REPLIES } from './large-values/replies.ts';
 import { STORAGE } from './large-values/storage.ts';
+import { TOOL } from './large-values/tool.ts';
 
-for (const row of [...REPLIES, ...REPLICATION, ...STORAGE])
-  longTest(`large values: ${row.name}`, { skip: process.platform !== 'linux' && 'needs Linux' }, async (t) => {
-    const box = new Box(t);
-    await row.run(box);
-    t.diagnostic(box.assertRoomLeft());
-  });
+for (const row of [...REPLIES, ...REPLICATION, ...STORAGE, ...TOOL])
+  longTest(
+    `large values: ${row.name}`,
+    { skip: needs('Linux', process.platform === 'linux') || (row.program !== undefined && needs(row.program)) },
+    async (t) => {
+      const box = new Box(t);
+      await row.run(box);
+      t.diagnostic(box.assertRoomLeft());
+    },
+  );

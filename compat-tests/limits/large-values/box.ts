@@ -26,11 +26,16 @@ export const VALUE = Buffer.alloc(3 * MB, 'x');
 export const COUNT = 180;
 
 const PRETEND = `import os from 'node:os'; os.totalmem = () => ${MEMORY_BYTES};`;
-const env = { ...process.env, NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(PRETEND)}` };
+/** In such a container Node.js gives V8 an old generation of this many MB. */
+const HEAP_MB = 256;
+const NODE_OPTIONS = `--max-old-space-size=${HEAP_MB} --import=data:text/javascript,${encodeURIComponent(PRETEND)}`;
+const env = { ...process.env, NODE_OPTIONS };
 
 /** One way in which large values pass through the server or the tool. `run` asserts that the work completes. */
 export interface Row {
   readonly name: string;
+  /** A program that the row needs. */
+  readonly program?: string;
   run(box: Box): Promise<void>;
 }
 

@@ -1,4 +1,5 @@
 /** Reads the keys of a running server with ordinary commands, so any server that speaks Redis's protocol will do. */
+import { maxOf } from '../../base/lists.ts';
 import { BLOOM, TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import { RDB_VERSION } from '../../rdb/encoding.ts';
 import { type Reply, ToolConnection } from '../client/connection.ts';
@@ -20,6 +21,8 @@ const VALUES = 100;
  */
 const VALUES_BYTES = 8 * 1024 * 1024;
 const PAGED_BYTES = 32 * 1024 * 1024;
+/** If the server does not report sizes, a value counts with this many bytes, or as the largest of the last batch. */
+const UNKNOWN_BYTES = 512 * 1024;
 
 /** Opens a binary connection, and logs in if the address has a password. */
 export async function login(address: Address): Promise<ToolConnection> {
@@ -48,6 +51,7 @@ export class KeyReader {
   private readonly pagedBytes: number;
   private tellsDeadlines = true;
   private tellsSizes = true;
+  private assumedBytes = UNKNOWN_BYTES;
   private isOurs: boolean | null = null;
 
   /** @param server a connection on which no other code sends SELECT */
@@ -131,8 +135,10 @@ export class KeyReader {
           continue;
         }
         const room = Math.min(VALUES_BYTES, this.pagedBytes);
-        for (let bytes = sizes[from]; to < keys.length && bytes + sizes[to] <= room; ) bytes += sizes[to++];
+        const bytesOf = (k: number) => (this.tellsSizes ? sizes[k] : this.assumedBytes);
+        for (let bytes = bytesOf(from); to < keys.length && bytes + bytesOf(to) <= room; ) bytes += bytesOf(to++);
         const found = await Promise.all(keys.slice(from, to).map((key) => this.value(db, key)));
+        this.assumedBytes = Math.max(UNKNOWN_BYTES, maxOf(found.map(({ value }) => value?.length ?? 0)));
         // Reading in pages ends with a transaction, so it must have the connection to itself.
         for (const [k, one] of found.entries())
           yield one.why === undefined ? one : ((await this.inPages(db, one.key, sizes[from + k])) ?? one);

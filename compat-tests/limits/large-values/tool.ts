@@ -1,0 +1,65 @@
+/** The rows about the tool: backup and restore, import and export. */
+import assert from 'node:assert/strict';
+import { join } from 'node:path';
+import { temporaryDirectory } from '../../harness/directories.ts';
+import type { ProcessNode } from '../../harness/node.ts';
+import { startRedis } from '../../harness/start.ts';
+import { eventually } from '../../harness/waiting.ts';
+import { type Box, COUNT, expectValues, fill, keysOf, type Row } from './box.ts';
+
+const KEYS = keysOf('k');
+const LONG_MS = 300_000;
+
+async function succeed(box: Box, ...args: string[]): Promise<void> {
+  const { code, output } = await box.tool(...args).exited(LONG_MS);
+  assert.equal(code, 0, output);
+}
+
+/** Asserts that the node has all keys, and then deletes them. */
+async function takeKeys(node: ProcessNode): Promise<void> {
+  const redis = await node.connect();
+  assert.equal(await redis.dbsize(), COUNT);
+  await expectValues(
+    redis,
+    [0, COUNT / 2, COUNT - 1].map((i) => ['GET', KEYS[i]]),
+  );
+  await redis.flushall();
+}
+
+export const TOOL: Row[] = [
+  {
+    name: 'backup, restore, export and the import of a file',
+    async run(box) {
+      const node = await box.node();
+      const [backup, file] = ['backup', 'dump.rdb'].map((name) => join(temporaryDirectory(box.scope), name));
+      await fill(await node.connect(), KEYS);
+      await succeed(box, 'backup', '--cluster', backup, ...node.at);
+      await succeed(box, 'export', file, ...node.at);
+      await takeKeys(node);
+      await succeed(box, 'restore', backup, ...node.at);
+      await takeKeys(node);
+      await succeed(box, 'import', file, ...node.at);
+      await takeKeys(node);
+    },
+  },
+  {
+    name: 'the import from a Redis, also one that does not tell sizes',
+    program: 'redis-server',
+    async run(box) {
+      const [node, source] = await Promise.all([box.node(), startRedis(box.scope)]);
+      const redis = await source.connect();
+      await fill(redis, KEYS.slice(0, 1));
+      const follower = box.tool('import', '--follow', source.url, ...node.at);
+      await follower.printed('up to date');
+      await fill(redis, KEYS);
+      await eventually(async () => assert.equal(await node.call('DBSIZE'), COUNT), LONG_MS);
+      follower.signal('SIGINT');
+      assert.equal((await follower.exited()).code, 0, follower.log);
+      await takeKeys(node);
+      await redis.call('CONFIG', 'SET', 'rdbcompression', 'no');
+      await redis.call('ACL', 'SETUSER', 'default', '-memory');
+      await succeed(box, 'import', '--scan', source.url, ...node.at);
+      await takeKeys(node);
+    },
+  },
+];
