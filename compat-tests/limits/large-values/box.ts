@@ -25,7 +25,11 @@ export const VALUE = Buffer.alloc(3 * MB, 'x');
 /** This many values do not fit into the memory, so a queue or batch that holds them all fails its row. */
 export const COUNT = 180;
 
-const PRETEND = `import os from 'node:os'; os.totalmem = () => ${MEMORY_BYTES};`;
+const PRETEND = `
+  import { syncBuiltinESMExports } from 'node:module';
+  import os from 'node:os';
+  os.totalmem = () => ${MEMORY_BYTES};
+  syncBuiltinESMExports();`;
 /** In such a container Node.js gives V8 an old generation of this many MB. */
 const HEAP_MB = 256;
 const NODE_OPTIONS = `--max-old-space-size=${HEAP_MB} --import=data:text/javascript,${encodeURIComponent(PRETEND)}`;
@@ -54,6 +58,7 @@ export class Box {
   async node(directives: Directives = {}): Promise<ProcessNode> {
     const node = await startNode(this.scope, { mode: 'process', command: [SERVER], env, directives });
     this.processes.push(() => [node.child]);
+    assert.equal((await node.info('memory')).get('total_system_memory'), String(MEMORY_BYTES));
     return node;
   }
 
