@@ -22,7 +22,7 @@
  * which the member was added.
  */
 import { createHash } from 'node:crypto';
-import { atOnce, type Work } from '../../base/time-slices.ts';
+import type { Work } from '../../base/time-slices.ts';
 import { ACTOR_BYTES, actorName } from '../../causality/actors.ts';
 import { SLICE_BYTES } from '../../json/scanner.ts';
 import { endOf, endOfString, isContainer } from '../../json/text.ts';
@@ -183,9 +183,4 @@ export function itemsOf({ text, parts }: CutText, id: string, field: string, num
   const items = [{ field, data: isContainer(text) ? plainData(id, text) : text, num }];
   for (const part of parts) items.push({ field: ROOT + id + part.field, data: part.data, num: 0 });
   return items;
-}
-
-/** Returns the items of a new document, sorted by field. @param text the document as canonical JSON */
-export function documentItems(text: string, actor: number, timestamp: number): Item[] {
-  return itemsOf(atOnce(cut(text)), uniqueId(actor, timestamp), ROOT, 0);
 }

@@ -1,7 +1,5 @@
 /** Serializes a JSON document to text, for callers that do not need to know how documents are stored. */
 import type { Work } from '../../base/time-slices.ts';
-import type { Path } from '../../json/path.ts';
-import { Selection } from '../../json/select.ts';
 import type { Items } from '../core/items.ts';
 import { Document } from './document.ts';
 
@@ -16,10 +14,4 @@ export function* printDocument(items: Items): Work<string[]> {
   const pieces: string[] = [];
   yield* document.printTo({ write: (piece) => pieces.push(piece), cost: 0 }, document.root);
   return pieces;
-}
-
-/** Returns the JSON text of each value that a path matches. Throws a `ReplyError` if the path needs too much work. */
-export function textsAt(items: Items, { steps }: Path): string[] {
-  const document = new Document(items);
-  return new Selection(document).all(steps).map((value) => document.print(value));
 }
