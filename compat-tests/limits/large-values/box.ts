@@ -106,3 +106,7 @@ export async function expectValues(redis: Redis, commands: readonly (readonly st
   };
   await Promise.all(commands.map(check));
 }
+
+// The server imports `node:os` as a namespace, which shows the pretended function only after this call.
+const SHOW = "import { syncBuiltinESMExports } from 'node:module'; syncBuiltinESMExports();";
+env.NODE_OPTIONS += ` --import=data:text/javascript,${encodeURIComponent(SHOW)}`;
