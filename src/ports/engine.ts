@@ -45,6 +45,17 @@ export interface EntryRow {
   payload: Buffer;
 }
 
+/** The error of a read whose rows have more than its `maxBytes`. An engine whose rows are in memory never throws it. */
+export class TooManyBytes extends Error {
+  /** The number of rows of the average size that would have fitted. */
+  readonly fittingRows: number;
+
+  constructor(fittingRows: number) {
+    super('the rows are too large for one read');
+    this.fittingRows = fittingRows;
+  }
+}
+
 /** Changes of rows that are written in one call. Offsets point into `bytes`, so that no buffer is needed per row. */
 export interface RowBatch {
   bytes: Buffer;
@@ -178,19 +189,27 @@ export interface Engine {
   /**
    * Reads the key rows at the given ring positions, which are a flat list of pairs (db, pos). Several keys can share a
    * position, so the caller must select the keys that it wants.
+   * @param maxBytes makes this method, like `range` and `entries`, reject with `TooManyBytes` (`store/disk/pages`)
    */
-  load(places: number[]): Promise<KeyRow[]>;
+  load(places: number[], maxBytes?: number): Promise<KeyRow[]>;
   /**
    * Reads about `limit` rows of one database with from <= pos < to, in order. Keys that share a position are never
    * split between two calls.
    */
-  range(db: number, from: number, to: number, limit: number): Promise<KeyRow[]>;
+  range(db: number, from: number, to: number, limit: number, maxBytes?: number): Promise<KeyRow[]>;
   /** Reads only the names of the keys with from <= pos < to. */
   keyNames(db: number, from: number, to: number): Promise<string[]>;
   /** Reads the names and positions of the rows that `range` would read. */
   rowNames(db: number, from: number, to: number, limit: number): Promise<RowName[]>;
   /** Reads up to `limit` entry rows of a key, in order of field, actor and hlc, beginning behind `after`. */
-  entries(db: number, pos: number, key: string, after?: EntryRow | null, limit?: number): Promise<EntryRow[]>;
+  entries(
+    db: number,
+    pos: number,
+    key: string,
+    after?: EntryRow | null,
+    limit?: number,
+    maxBytes?: number,
+  ): Promise<EntryRow[]>;
   /** Returns the total size of a key's entry payloads without reading them. Absent in an engine without files. */
   entryBytes?(db: number, pos: number, key: string): Promise<number>;
   /** Reads up to `limit` rows whose expiry time is at most `until`, earliest first, beginning behind `after`. */

@@ -7,6 +7,7 @@
  */
 
 import { createHash } from 'node:crypto';
+import { keyTooLarge } from '../base/errors.ts';
 import { RANGE_PAGE_ROWS } from '../base/limits.ts';
 import { tunable } from '../base/tunable.ts';
 import { itemsShown, orNone } from '../crdt/collections/field-expiry.ts';
@@ -15,7 +16,8 @@ import { liveSiblings } from '../crdt/strings/register.ts';
 import { partitionRange } from '../merkle/tree.ts';
 import type { Timers } from '../ports/clock.ts';
 import { slotOfPosition } from '../ring/position.ts';
-import { decodeObject, readEntries } from './disk/rows.ts';
+import { readRange } from './disk/pages.ts';
+import { decodeObject, leafSummaryOfRow, readEntries } from './disk/rows.ts';
 import type { Database, KeyPlace } from './keyspace/database.ts';
 import { StoredKey } from './memory/stored-key.ts';
 import type { Store } from './store.ts';
@@ -86,7 +88,7 @@ export async function digestOf(store: Store, timers: Timers, partitions: readonl
 }
 
 async function addPartition(store: Store, digest: Digest, name: number, db: Database, p: number): Promise<void> {
-  const { keys, engine } = store;
+  const { keys, engine, keyCache } = store;
   if (db.shards[p].pendingReplay !== null) await keys.catchUp(db, p);
   const shard = db.shards[p];
   const seen = new Set<string>();
@@ -94,19 +96,20 @@ async function addPartition(store: Store, digest: Digest, name: number, db: Data
     const { first, span } = partitionRange(p, keys.partitions);
     const end = first + span;
     for (let from = first; from < end; ) {
-      const rows = await engine.range(db.index, from, end, RANGE_PAGE_ROWS.value);
+      const { rows, next } = await readRange(engine, db.index, from, end, RANGE_PAGE_ROWS.value);
       for (const row of store.damage.withoutDeletedRows(rows)) {
         if (seen.has(row.key)) continue;
         let o = shard.peek(row.key);
         if (o?.state?.absent) continue;
         if (o === undefined) {
+          if ((leafSummaryOfRow(row)?.bytes ?? 0) > keyCache.loadLimit) throw keyTooLarge(keyCache.loadLimit);
           o = new StoredKey(row.key, slotOfPosition(row.pos), row.db);
           decodeObject(keys, o, row.state, await readEntries(engine, row));
         }
         seen.add(row.key);
         digest.add(name, o);
       }
-      from = RANGE_PAGE_ROWS.isReachedBy(rows.length) ? rows[rows.length - 1].pos + 1 : end;
+      from = next;
     }
   }
   const partial: KeyPlace[] = [];
@@ -116,7 +119,10 @@ async function addPartition(store: Store, digest: Digest, name: number, db: Data
     else digest.add(name, o);
   }
   for (const place of partial) {
-    while (!keys.isResident(db, place.key, place.slot)) await store.keyCache.load([place]);
+    while (!keys.isResident(db, place.key, place.slot)) {
+      if (keyCache.bytesOf([place]) > keyCache.loadLimit) throw keyTooLarge(keyCache.loadLimit);
+      await keyCache.load([place], keyCache.loadLimit);
+    }
     const o = keys.shard(db, place.slot).peek(place.key);
     if (o !== undefined) digest.add(name, o);
   }

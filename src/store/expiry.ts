@@ -227,7 +227,10 @@ export class Expiry {
     return at;
   }
 
-  /** Loads the rest of a partly loaded collection, and checks it afterwards. Returns 0, as nothing is removed yet. */
+  /**
+   * Loads the rest of a partly loaded collection, and checks it afterwards. Returns 0, as nothing is removed yet. A
+   * collection that does not fit into memory stays hidden.
+   */
   private checkWhenWhole(o: StoredKey): 0 {
     const { keys } = this;
     const check = (isWhole: boolean) => {
@@ -237,9 +240,9 @@ export class Expiry {
       else keys.residents.scheduleExpiryCheck(o, keys.scope.now + AGAIN_MS);
     };
     this.keyCache
-      .loadForUse([keys.partialKeys.placeOf(o)], true)
+      .loadForUse([keys.partialKeys.placeOf(o)], true, this.keyCache.loadLimit)
       .then(
-        () => check(true),
+        () => check(!o.state?.absent),
         () => check(false),
       )
       .catch((error) => this.log.warn({ error: String(error) }, 'an expired key could not be removed'));
@@ -322,12 +325,11 @@ export class Expiry {
           if (shard.pendingReplay === null && !shard.has(key) && keys.mayRemove(slot))
             places.push({ db, key, slot, leaves: keys.isSoleMember ? NO_LEAVES : undefined });
         }
-        if (places.length > 0) await this.keyCache.loadForUse(places, true);
-        keys.scope.now = this.clock.now();
-        for (const { db, key, slot } of places) {
+        await this.keyCache.loadEach(places, true, ({ db, key, slot }) => {
+          keys.scope.now = this.clock.now();
           const o = keys.shard(db, slot).get(key);
           if (o !== undefined && this.mayGoOn) this.unreplicatedRemovals += this.checkKey(o);
-        }
+        });
         if (!EXPIRE_STEP_KEYS.isReachedBy(rows.length)) break;
         after = rows[rows.length - 1];
         await this.nextSliceWait();

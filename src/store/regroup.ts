@@ -11,25 +11,27 @@
  * The journal names keys and not slots, so it is valid under any list. `data.db` holds both lists during a move, and a
  * start finishes an interrupted move before it reads the journal.
  */
+
 import { assert } from '../base/assert.ts';
 import { tunable } from '../base/tunable.ts';
 import { NONE } from '../crdt/core/kinds.ts';
 import type { Timers } from '../ports/clock.ts';
-import type { Engine, KeyRow, RowName } from '../ports/engine.ts';
+import type { Engine, RowName } from '../ports/engine.ts';
 import { KeyGroups } from '../ring/key-groups.ts';
 import { KeyMove } from '../ring/key-move.ts';
 import { firstPositionOfSlot, POSITIONS, positionOf, slotOfPosition } from '../ring/position.ts';
+import { readPage } from './disk/pages.ts';
 import type { RowsMeta } from './disk/rows.ts';
-import { decodeObject, readEntries, readWithoutLeaves } from './disk/rows.ts';
+import { decodeRow, readOutline } from './disk/rows.ts';
 import type { Database, KeyPlace } from './keyspace/database.ts';
-import { CHECKPOINTING, DIRTY, StoredKey } from './memory/stored-key.ts';
+import { CHECKPOINTING, DIRTY, type StoredKey } from './memory/stored-key.ts';
 import type { Store } from './store.ts';
 
 /** The name of the stored value with the list by which the rows are placed, or during a move a JSON array of both. */
 const META = 'rows.groups';
 /** The number of key names that are examined in one step, and of rows that move in one transaction. */
 const PAGE_NAMES = tunable('regroup-page-names', 4096, 2);
-/** The number of rows that are read at once to find out which of them hold live keys. */
+/** The most rows that are read at once to find out which of them hold live keys. */
 const READ_ROWS = tunable('regroup-read-rows', 256, 1);
 /** The pause before a condition that the move waits for is checked again, in ms. */
 const POLL_MS = 10;
@@ -217,28 +219,21 @@ export class Regrouper {
   }
 
   /** Returns the names of those rows that count as keys, which tombstones do not. */
-  private async liveKeysOf(db: Database, rows: readonly RowName[]): Promise<Set<string>> {
+  private async liveKeysOf(db: Database, moving: readonly RowName[]): Promise<Set<string>> {
+    const { engine, keys } = this.store;
+    const names = new Set(moving.map(({ key }) => key));
+    const places = moving.flatMap(({ pos }) => [db.index, pos]);
     const live = new Set<string>();
-    for (let at = 0; at < rows.length; at += READ_ROWS.value) {
-      const some = rows.slice(at, at + READ_ROWS.cap(rows.length - at));
-      const names = new Set(some.map(({ key }) => key));
-      for (const row of await this.store.engine.load(some.flatMap(({ pos }) => [db.index, pos])))
-        if (names.has(row.key) && (await this.isLive(row))) live.add(row.key);
+    while (places.length > 0) {
+      const read = (count: number, maxBytes?: number) => engine.load(places.slice(0, 2 * count), maxBytes);
+      const { rows, count } = await readPage(READ_ROWS.cap(places.length / 2), read);
+      places.splice(0, 2 * count);
+      // A damaged row counts as a live key, because `Damage.replace` assumes so.
+      for (const row of rows)
+        if (names.has(row.key) && decodeRow(keys, row, await readOutline(engine, row))?.type !== NONE)
+          live.add(row.key);
     }
     return live;
-  }
-
-  private async isLive(row: KeyRow): Promise<boolean> {
-    const { engine, keys } = this.store;
-    const entries = row.spread ? ((await readWithoutLeaves(engine, row)) ?? (await readEntries(engine, row))) : null;
-    const o = new StoredKey(row.key, 0, row.db);
-    try {
-      decodeObject(keys, o, row.state, entries);
-    } catch {
-      // A damaged row counts as a live key, because `Damage.replace` assumes so.
-      return true;
-    }
-    return o.type !== NONE;
   }
 
   /**

@@ -7,6 +7,7 @@
  * A partition that is completely in memory is scanned there. Any other partition is loaded first if memory has room.
  * Otherwise its rows are read and merged with the keys in memory, which may be newer.
  */
+
 import { SCAN_DISK_ROWS, SCAN_MAX_PARTITIONS } from '../base/limits.ts';
 import { tunable } from '../base/tunable.ts';
 import { REGISTER, STRING } from '../crdt/core/kinds.ts';
@@ -17,12 +18,13 @@ import { firstPositionOfSlot, POSITIONS, slotOfPosition } from '../ring/position
 import { SLOTS } from '../ring/slots.ts';
 import type { Damage } from './disk/damage.ts';
 import type { KeyCache } from './disk/key-cache.ts';
-import { decodeObject, readEntries } from './disk/rows.ts';
+import { readRange } from './disk/pages.ts';
+import { decodeRow, readEntries, readOutline } from './disk/rows.ts';
 import type { Database } from './keyspace/database.ts';
 import type { Keyspace } from './keyspace/keyspace.ts';
 import type { Shard } from './memory/shard.ts';
 import { NOT_PACKED } from './memory/slab.ts';
-import { StoredKey } from './memory/stored-key.ts';
+import type { StoredKey } from './memory/stored-key.ts';
 
 /** A partition's sorted list of names is discarded after a scan if it is longer than this, to save memory. */
 const MAX_KEPT_NAMES = tunable('scan-kept-names', 2000, 1);
@@ -151,10 +153,10 @@ export class Scanner {
     const sorted = shard.inOrder();
     // A disk read costs more than a few extra keys, so a small `count` is raised.
     const most = Math.max(count, SCAN_DISK_ROWS.value);
-    const rows = await this.engine.range(db.index, at, end, most);
+    const { rows, next: upTo } = await readRange(this.engine, db.index, at, end, most);
     if (db.shards[partition] !== shard || this.damage.fileDamage !== null)
       return this.step(db, at, count, wanted, sought);
-    const upTo = SCAN_DISK_ROWS.countIf(rows.length >= most) ? rows[rows.length - 1].pos + 1 : end;
+    SCAN_DISK_ROWS.countIf(upTo < end);
     const found = new Set<string>();
     const inMemory = (name: string) => keys.isLiveIn(shard, name) && this.isSought(shard, name, sought);
     const onDisk = (row: KeyRow) => (sought === 'live' ? this.rowLives(row) : this.rowHasSiblings(row));
@@ -179,12 +181,12 @@ export class Scanner {
     const isDue = row.deadline !== 0 && row.deadline <= this.keys.scope.now;
     if (!isDue && (this.keys.isSoleMember || row.spread)) return true;
     if (!row.spread) return this.holdsLive(row, null);
-    return readEntries(this.engine, row).then((entries) => this.holdsLive(row, entries));
+    return readOutline(this.engine, row).then((entries) => this.holdsLive(row, entries));
   }
 
   /** Decodes a row, and returns true if the key is live. A damaged key counts as live. */
   private holdsLive(row: KeyRow, entries: SpreadState | null): boolean {
-    const o = this.decoded(row, entries);
+    const o = decodeRow(this.keys, row, entries);
     return o === null || this.keys.isLive(o);
   }
 
@@ -198,29 +200,20 @@ export class Scanner {
 
   /** Returns true if a row has siblings. The key is not loaded, so that the scan pushes no other key out of memory. */
   private rowHasSiblings(row: KeyRow): boolean | Promise<boolean> {
-    return row.spread ? this.spreadHasSiblings(row) : this.hasSiblings(this.decoded(row, null));
+    return row.spread ? this.spreadHasSiblings(row) : this.hasSiblings(decodeRow(this.keys, row, null));
   }
 
   /** Checks a large key for siblings. All its entries are read only if the first two are versions of a string. */
   private async spreadHasSiblings(row: KeyRow): Promise<boolean> {
     const [, second] = await this.engine.entries(row.db, row.pos, row.key, BEFORE_VERSIONS, 2);
-    return second?.field === REGISTER && this.hasSiblings(this.decoded(row, await readEntries(this.engine, row)));
+    return (
+      second?.field === REGISTER && this.hasSiblings(decodeRow(this.keys, row, await readEntries(this.engine, row)))
+    );
   }
 
   private hasSiblings(o: StoredKey | null): boolean {
     if (o === null || o.state === null || !this.keys.isLive(o) || o.type !== STRING) return false;
     return liveSiblings(o.state, this.keys.scope.now).length > 1;
-  }
-
-  /** Decodes a row into a temporary object. Returns null if the row is damaged. */
-  private decoded(row: KeyRow, entries: SpreadState | null): StoredKey | null {
-    const o = new StoredKey(row.key, 0, row.db);
-    try {
-      decodeObject(this.keys, o, row.state, entries);
-    } catch {
-      return null;
-    }
-    return o;
   }
 }
 

@@ -7,14 +7,16 @@
  */
 import { BYTE_DATABASES, SCRUB_MS, SCRUB_PAGE_ROWS } from '../base/limits.ts';
 import { tunable } from '../base/tunable.ts';
+import type { LeafRows } from '../crdt/state/encoding.ts';
 import type { Clock, Timer, Timers } from '../ports/clock.ts';
 import type { KeyRow } from '../ports/engine.ts';
 import type { Log } from '../ports/log.ts';
 import { POSITIONS } from '../ring/position.ts';
 import { isMisplaced } from './disk/damage.ts';
-import { decodeObject, readEntries } from './disk/rows.ts';
+import { decodeLeaf, isLeafRow } from './disk/leaf-rows.ts';
+import { entryPages, readRange } from './disk/pages.ts';
+import { decodeRow, readEntries, readWithoutLeaves } from './disk/rows.ts';
 import type { Database } from './keyspace/database.ts';
-import { StoredKey } from './memory/stored-key.ts';
 import type { Store } from './store.ts';
 
 /** The interval in ms at which damaged keys are requested from other replicas, and the most keys in each round. */
@@ -105,25 +107,35 @@ export class Scrub {
     const task = this.store.scheduler.tasks.scrub;
     for (let at = 0; at < POSITIONS && !this.stopped && damage.fileDamage === null; ) {
       const most = task.pieceOf(SCRUB_PAGE_ROWS.value);
-      const rows = await task.runPiece(() => engine.range(db.index, at, POSITIONS, most));
+      const { rows, next } = await task.runPiece(() => readRange(engine, db.index, at, POSITIONS, most));
       for (const row of rows) {
         if (this.timer !== null && task.mustYield()) await task.turn();
         if (row.pos < at) damage.fileIsDamaged('its rows are out of order');
         at = row.pos;
         if (!(await this.isSound(row))) await this.confirmDamage(db, row.pos);
       }
-      at = SCRUB_PAGE_ROWS.countIf(rows.length >= most) ? at + 1 : POSITIONS;
+      at = SCRUB_PAGE_ROWS.countIf(next < POSITIONS) ? next : POSITIONS;
     }
   }
 
   private async isSound(row: KeyRow): Promise<boolean> {
-    const entries = await readEntries(this.store.engine, row);
-    try {
-      decodeObject(this.store.keys, new StoredKey(row.key, 0, row.db), row.state, entries);
-      return !isMisplaced(row, this.store.keys.groups);
-    } catch {
-      return false;
-    }
+    const { engine, keys } = this.store;
+    const outline = await readWithoutLeaves(engine, row);
+    const entries = outline ? { ...outline, leaves: await this.soundLeavesOf(row) } : await readEntries(engine, row);
+    return decodeRow(keys, row, entries) !== null && !isMisplaced(row, keys.groups);
+  }
+
+  /** Sums up a collection's leaves until the first damaged one. It keeps none, because they may not fit into memory. */
+  private async soundLeavesOf(row: KeyRow): Promise<LeafRows> {
+    const leaves = { count: 0, sum: 0 };
+    for await (const page of entryPages(this.store.engine, row))
+      for (const entry of page) {
+        const leaf = isLeafRow(entry) ? decodeLeaf(entry) : null;
+        if (leaf === null) return leaves;
+        leaves.count++;
+        leaves.sum += leaf.version;
+      }
+    return leaves;
   }
 
   /**

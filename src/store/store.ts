@@ -78,6 +78,13 @@ export interface StoreOptions {
   isSalvage?: boolean;
 }
 
+/**
+ * The shares of the default memory for keys that the journal may take with its unwritten batches, and with its backlog.
+ * A start holds the whole backlog in memory, beside the keys that it makes.
+ */
+const UNWRITTEN_SHARE = 1 / 8;
+const BACKLOG_SHARE = 1 / 2;
+
 const UPKEEP_MS = 20;
 /** The interval in ms between the steps of `EvictionLoader`. */
 const LOAD_FOR_EVICTION_MS = 100;
@@ -174,7 +181,7 @@ export class Store {
     this.checkpointer = new Checkpointer({ engine, keys, journal, damage, clock, scheduler, log, meta, isMemoryShort });
     this.slicer = new Slicer(journal, timers);
     this.keyCache = new KeyCache(engine, keys, damage, this.slicer, timers, log);
-    this.replay = new Replay({ keys, keyCache: this.keyCache, damage, hlc, clock, timers, log });
+    this.replay = new Replay({ engine, keys, keyCache: this.keyCache, damage, hlc, clock, timers, log });
     this.scrub = new Scrub(this, options);
     this.expiry = new Expiry({
       keys: this.keys,
@@ -516,21 +523,23 @@ export class Store {
    * Returns true if writes arrive faster than the journal or the checkpoints absorb them. Clients' input then waits.
    */
   isOverloaded(): boolean {
+    const { limit, objectLimit } = this.keyCache;
+    const mostUnwritten = Math.min(JOURNAL_UNWRITTEN_BYTES.value, objectLimit * UNWRITTEN_SHARE);
+    if (JOURNAL_UNWRITTEN_BYTES.countIf(this.journal.unwrittenBytes > mostUnwritten)) return true;
     // Clients don't wait for a checkpoint that keeps failing, since their writes are refused instead.
-    if (this.journal.checkpointFailure !== null)
-      return JOURNAL_UNWRITTEN_BYTES.isExceededBy(this.journal.unwrittenBytes);
+    if (this.journal.checkpointFailure !== null) return false;
     // The limit stays above `startBytes` even with little memory, or clients would wait for a checkpoint that is not
     // due.
-    const most = Math.max(2 * this.checkpointer.startBytes, Math.min(JOURNAL_LIMIT_BYTES.value, this.keyCache.limit));
+    const fitting = Math.min(JOURNAL_LIMIT_BYTES.value, limit, objectLimit * BACKLOG_SHARE);
+    const most = Math.max(2 * this.checkpointer.startBytes, fitting);
     return (
-      JOURNAL_UNWRITTEN_BYTES.isExceededBy(this.journal.unwrittenBytes) ||
       JOURNAL_LIMIT_BYTES.countIf(this.journal.backlogBytes > most) ||
       // When the disk is filling up, clients wait for a checkpoint to make room, unless checkpoints fail too.
       (this.journal.failure === null &&
         this.checkpointer.failure === null &&
         this.journal.backlogBytes > this.journal.room.free) ||
-      this.keys.accounts.bytes > this.keyCache.limit * 1.5 + 16 * 1024 * 1024 ||
-      this.keys.accounts.objectBytes > this.keyCache.objectLimit * 1.25
+      this.keys.accounts.bytes > limit * 1.5 + 16 * 1024 * 1024 ||
+      this.keys.accounts.objectBytes > objectLimit * 1.25
     );
   }
 

@@ -10,10 +10,10 @@ import { tunable } from '../base/tunable.ts';
 import { isTombstone } from '../crdt/collections/head.ts';
 import { NONE } from '../crdt/core/kinds.ts';
 import { partitionRange } from '../merkle/tree.ts';
-import type { KeyRow } from '../ports/engine.ts';
-import { decodeObject } from './disk/rows.ts';
+import { readRange } from './disk/pages.ts';
+import { decodeRow } from './disk/rows.ts';
 import type { Database, KeyPlace } from './keyspace/database.ts';
-import { StoredKey } from './memory/stored-key.ts';
+import type { StoredKey } from './memory/stored-key.ts';
 import type { Store } from './store.ts';
 
 /** The sizes of the first and of the largest page of rows that one call reads. */
@@ -60,28 +60,23 @@ export class Tombstones {
     const { first, span } = partitionRange(p, keys.partitions);
     const hand = `${db.index}:${p}`;
     for (let most = Math.min(FEW_ROWS.value, MAX_ROWS.value); !MAX_ROWS.isExceededBy(most); most *= 2) {
-      const rows = await engine.range(db.index, this.scanPositions.get(hand) ?? first, first + span, most);
-      const isLast = !FEW_ROWS.countIf(rows.length >= most);
-      this.scanPositions.set(hand, isLast ? first : rows[most - 1].pos + 1);
+      const { rows, next } = await readRange(
+        engine,
+        db.index,
+        this.scanPositions.get(hand) ?? first,
+        first + span,
+        most,
+      );
+      const isLast = !FEW_ROWS.countIf(next < first + span);
+      this.scanPositions.set(hand, isLast ? first : next);
       const before = found.length;
       for (const row of rows) {
-        const o = db.shards[p].has(row.key) ? null : this.objectOf(row);
+        // A damaged row is left to other readers to report.
+        const o = row.spread || db.shards[p].has(row.key) ? null : decodeRow(keys, row, null);
         if (o !== null && isOld(o, horizon)) found.push({ ...this.store.placeOf(db, o.key), hash: o.contextHash() });
       }
       if (isLast || found.length === before) return;
     }
-  }
-
-  /** Decodes a row. Returns null for a large key, and for a damaged row, which is left to other readers to report. */
-  private objectOf(row: KeyRow): StoredKey | null {
-    if (row.spread) return null;
-    const o = new StoredKey(row.key, 0, row.db);
-    try {
-      decodeObject(this.store.keys, o, row.state, null);
-    } catch {
-      return null;
-    }
-    return o;
   }
 
   /** Returns the hash of a key's context, 0 if this node knows nothing of the key, or -1 if it may be on disk only. */

@@ -1,4 +1,120 @@
 /** The rows about the disk, restarts, indexes and the tool. */
-import type { Row } from './box.ts';
+import assert from 'node:assert/strict';
+import type { Redis } from 'ioredis';
+import type { ProcessNode } from '../../harness/node.ts';
+import { eventually } from '../../harness/waiting.ts';
+import { type Box, COUNT, expectValues, fill, keysOf, type Row, VALUE } from './box.ts';
 
-export const STORAGE: Row[] = [];
+/** These keys share a slot, so a walk finds them all in one partition. */
+const KEYS = keysOf('{tag}');
+const NO_MEMORY = /that there is memory for/;
+/** The longest wait for one step, which may move all values on a busy machine. */
+const STEP_MS = 300_000;
+
+const connect = (node: ProcessNode) => node.connect({ protocol: 2, commandTimeout: STEP_MS });
+
+async function fillHashes(redis: Redis, fields: readonly (readonly [key: string, field: string])[]): Promise<void> {
+  for (const [key, field] of fields) await redis.hset(key, field, VALUE, 'name', key);
+}
+
+/** Kills the node once its writes are in the journal, starts it again, and returns a new connection. */
+async function crash(node: ProcessNode, redis: Redis): Promise<Redis> {
+  await redis.call('WAITAOF', 1, 0, 0);
+  await node.kill();
+  await node.restart();
+  return connect(node);
+}
+
+const scrubbed = (node: ProcessNode) =>
+  eventually(async () => assert.equal((await node.info('everything')).get('integrity_check'), 'ok'), STEP_MS);
+
+async function search(node: ProcessNode): Promise<number> {
+  const redis = await connect(node);
+  const [count] = (await redis.call('FT.SEARCH', 'names', '*', 'NOCONTENT', 'TIMEOUT', 60_000)) as [number];
+  return count;
+}
+
+async function readStrings(node: ProcessNode, redis: Redis): Promise<void> {
+  const reads = KEYS.map((key) => ['GET', key]);
+  await expectValues(redis, reads);
+  const clients = await Promise.all(KEYS.map(() => connect(node)));
+  const lengths = await Promise.all(clients.map((client, i) => client.strlen(KEYS[i])));
+  assert.deepEqual(new Set(lengths), new Set([VALUE.length]));
+  await redis.rpush('ids', ...KEYS.keys());
+  for (const command of [['MGET', ...KEYS], ['DEL', ...KEYS], 'SORT ids BY {tag}* ALPHA'.split(' ')])
+    await assert.rejects(redis.call(command[0], command.slice(1)), NO_MEMORY);
+  assert.equal(await redis.del('ids'), 1);
+}
+
+async function useStrings(box: Box): Promise<void> {
+  const node = await box.node();
+  const first = await connect(node);
+  await Promise.all(KEYS.map((key) => first.set(key, VALUE)));
+  const redis = await crash(node, first);
+  await readStrings(node, redis);
+  await scrubbed(node);
+  assert.equal((await redis.keys('*')).length, COUNT);
+  assert.equal((await redis.scan(0, 'COUNT', 1000, 'TYPE', 'hash'))[1].length, 0);
+  await redis.call('DYNAMO', 'TOP', 'SIZES', 60_000, 10, ':', 1);
+  await redis.call('DYNAMO', 'GROUPS', 'ADD', 'moved', '{tag}');
+  await eventually(async () => {
+    const change = (await redis.call('DYNAMO', 'GROUPS', 'CHANGE')) as unknown[];
+    assert.equal(change[change.indexOf('under-way') + 1], 0);
+  }, STEP_MS);
+  assert.equal(await redis.dbsize(), COUNT);
+  assert.equal(await redis.del(KEYS.slice(0, 40)), 40);
+}
+
+async function useHugeHash(box: Box): Promise<void> {
+  const node = await box.node();
+  let redis = await connect(node);
+  await redis.call('FT.CREATE', 'names', 'SCHEMA', 'name', 'TAG');
+  await fillHashes(
+    redis,
+    KEYS.map((field) => ['hash', field]),
+  );
+  for (const command of ['HEXPIRE hash 9 FIELDS 1 name', 'HGETALL hash', 'DUMP hash', 'RENAME hash other']) {
+    const [name, ...args] = command.split(' ');
+    await assert.rejects(redis.call(name, args), NO_MEMORY);
+  }
+  await redis.hset('hash', 'last', 1);
+  redis = await crash(node, redis);
+  assert.equal(await redis.hget('hash', 'last'), '1');
+  await scrubbed(node);
+  assert.equal(await search(node), 1);
+  assert.equal(await redis.del('hash'), 1);
+  redis = await crash(node, redis);
+  assert.equal(await redis.dbsize(), 0);
+}
+
+async function indexAndExpireHashes(box: Box): Promise<void> {
+  const node = await box.node();
+  const redis = await connect(node);
+  await fillHashes(
+    redis,
+    KEYS.map((key) => [key, 'value']),
+  );
+  await redis.call('FT.CREATE', 'names', 'SCHEMA', 'name', 'TAG');
+  assert.equal(await search(node), COUNT);
+  await redis.call('DEBUG', 'SET-ACTIVE-EXPIRE', 0);
+  for (const key of KEYS) await redis.pexpire(key, 1);
+  await redis.call('DEBUG', 'SET-ACTIVE-EXPIRE', 1);
+  await eventually(async () => assert.equal((await node.info('stats')).get('expired_keys'), String(COUNT)), STEP_MS);
+}
+
+async function flushMember(box: Box): Promise<void> {
+  const [node] = (await box.cluster(1)).nodes;
+  const first = await connect(node);
+  await fill(first, KEYS);
+  await first.flushall();
+  await first.set('later', 1);
+  const redis = await crash(node, first);
+  assert.deepEqual(await redis.keys('*'), ['later']);
+}
+
+export const STORAGE: Row[] = [
+  { name: 'disk: the start, pipelines, many clients, many keys, walks, and the move into a group', run: useStrings },
+  { name: 'disk: commands, the replay and an index on a hash that is larger than the memory', run: useHugeHash },
+  { name: 'disk: the building of an index, and expiry', run: indexAndExpireHashes },
+  { name: 'disk: the replay of a flush on a member of a cluster', run: flushMember },
+];

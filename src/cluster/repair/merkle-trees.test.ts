@@ -40,8 +40,8 @@ class Node {
       keys: store.keys,
       engine: {
         keyNames: (...args) => engine.keyNames(...args),
-        range: async (...args) => {
-          const rows = await engine.range(...args);
+        range: async (db, from, to, limit) => {
+          const rows = await engine.range(db, from, to, limit);
           if (this.readMs > 0) await time.sleep(this.readMs);
           return rows;
         },

@@ -25,6 +25,7 @@ import type { Log } from '../../ports/log.ts';
 import type { KeyMove } from '../../ring/key-move.ts';
 import { positionOf } from '../../ring/position.ts';
 import { isMisplaced } from '../../store/disk/damage.ts';
+import { readRange } from '../../store/disk/pages.ts';
 import { decodeObject } from '../../store/disk/rows.ts';
 import type { Database } from '../../store/keyspace/database.ts';
 import { DEAD, LISTED_STALE } from '../../store/memory/packed-records.ts';
@@ -379,9 +380,9 @@ export class MerkleTrees {
     for (;;) {
       const most = this.task.pieceOf(RANGE_PAGE_ROWS.value);
       this.unloadedDuringRead.clear();
-      const rows = await this.engine.range(db.index, from, end, most);
+      const { rows, next } = await readRange(this.engine, db.index, from, end, most);
       if (this.isStopped || run !== this.builds) return;
-      const next = RANGE_PAGE_ROWS.countIf(rows.length >= most) ? rows[rows.length - 1].pos + 1 : end;
+      RANGE_PAGE_ROWS.countIf(next < end);
       for (const [key, { pos, term }] of this.unloadedDuringRead)
         if (pos < next && term !== 0 && !shard.has(key)) this.trees[p].add(pos, term);
       for (const row of rows) {
@@ -431,20 +432,20 @@ export class MerkleTrees {
     const rows: TreeRow[] = [];
     for (const db of this.keys.databases) {
       const shard = db.shards[p];
-      const seen = new Set<string>();
-      if (!shard.complete) {
-        for (const row of await this.engine.range(db.index, first, end, Number.MAX_SAFE_INTEGER)) {
-          if (shard.has(row.key)) continue;
+      const stored: TreeRow[] = [];
+      for (let from = shard.complete ? end : first; from < end; ) {
+        const page = await readRange(this.engine, db.index, from, end, RANGE_PAGE_ROWS.value);
+        from = page.next;
+        for (const row of page.rows) {
           const { contextHash, checksum } = this.summaryOf(row);
-          if (contextHash === 0) continue;
-          seen.add(row.key);
-          rows.push({ db: db.index, pos: row.pos, key: row.key, contextHash, checksum });
+          if (contextHash !== 0) stored.push({ db: db.index, pos: row.pos, key: row.key, contextHash, checksum });
         }
       }
+      for (const row of stored) if (!shard.has(row.key)) rows.push(row);
       if (shard.size === 0) continue;
       for (const name of shard.inPlaces(first, end)) {
         const row = this.rowOf(db, shard, name);
-        if (row.contextHash !== 0 && !seen.has(name)) rows.push(row);
+        if (row.contextHash !== 0) rows.push(row);
       }
     }
     const hidden = this.hiddenMove();

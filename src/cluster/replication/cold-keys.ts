@@ -42,14 +42,14 @@ export class ColdKeys {
   }
 
   /** Loads the keys on this node. If that is slow, also loads them on the replicas that the write or read will use. */
-  async load(places: KeyPlace[], writes: boolean): Promise<void> {
+  async load(places: KeyPlace[], writes: boolean, maxBytes?: number): Promise<void> {
     const { store, clock, timers } = this.deps;
     const began = clock.monotonic();
     let asked: Map<Peer, Promise<unknown>> | undefined;
     const slow = timers.after(SLOW_MS, () => {
       asked = this.askReplicas(places, writes);
     });
-    await store.keyCache.load(places).finally(() => slow.cancel());
+    await store.keyCache.load(places, maxBytes).finally(() => slow.cancel());
     if (asked === undefined || asked.size === 0) return;
     const answers = [...asked.values()];
     const roundTripMs = maxOf([...asked.keys()].map((peer) => this.deps.timeoutMs(peer)));
@@ -103,7 +103,7 @@ export class ColdKeys {
       if (r.u8() === 0) place.leaves = NO_LEAVES;
       if (!store.keys.isAtHand(place)) cold.push(place);
     }
-    if (cold.length > 0) await store.keyCache.load(cold);
+    if (cold.length > 0) await store.keyCache.load(cold, store.keyCache.objectLimit);
   }
 }
 

@@ -143,7 +143,7 @@ function readerInCluster(
   else progress.keepsKeys = client.routing.mustRunHere = true;
   const waits: Promise<void>[] = [];
   const cold = placesOnDisk(c, added);
-  if (cold.length > 0) waits.push(server.store.keyCache.loadForUse(cold, false));
+  if (cold.length > 0) waits.push(server.store.keyCache.loadForUse(cold, false, server.store.keyCache.limit));
   if (missing.length > 0) {
     const values = (progress.fetched ??= new FetchedValues());
     values.isTooWide ||= fetchesAll;

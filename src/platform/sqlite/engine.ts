@@ -358,12 +358,12 @@ export class SqliteEngine implements Engine {
     this.listener?.onDamage((error as Error).message);
   }
 
-  load(places: number[]): Promise<KeyRow[]> {
-    return this.reader.load(places);
+  load(places: number[], maxBytes?: number): Promise<KeyRow[]> {
+    return this.reader.load(places, maxBytes);
   }
 
-  range(db: number, from: number, to: number, limit: number): Promise<KeyRow[]> {
-    return this.reader.range(db, from, to, limit);
+  range(db: number, from: number, to: number, limit: number, maxBytes?: number): Promise<KeyRow[]> {
+    return this.reader.range(db, from, to, limit, maxBytes);
   }
 
   pageEnd(db: number, from: number, rows: number, bytes: number): Promise<number | null> {
@@ -382,8 +382,8 @@ export class SqliteEngine implements Engine {
     return this.reader.entryBytes(db, pos, key);
   }
 
-  entries(db: number, pos: number, key: string, after?: EntryRow | null, limit?: number): Promise<EntryRow[]> {
-    return this.reader.entries(db, pos, key, after, limit);
+  entries(...args: Parameters<Engine['entries']>): Promise<EntryRow[]> {
+    return this.reader.entries(...args);
   }
 
   due(until: number, limit: number, after?: DueRow | null): Promise<DueRow[]> {

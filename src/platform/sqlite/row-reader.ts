@@ -1,18 +1,17 @@
 /**
  * Reads the rows of `data.db` on a connection of its own, so that reads need not wait for a checkpoint's transaction
- * and see only committed rows. A query returns many rows as one blob (`rows`). If the result is too large for a blob,
- * the query is split in halves.
+ * and see only committed rows. A query returns many rows as one blob (`rows`).
  */
 
-import { ENTRY_PAGE_ROWS } from '../../base/limits.ts';
 import { pushAll } from '../../base/lists.ts';
-import type { DueRow, EntryRow, KeyRow, RowName } from '../../ports/engine.ts';
+import { type DueRow, type EntryRow, type KeyRow, type RowName, TooManyBytes } from '../../ports/engine.ts';
 import { confirmed, type Handle, isCorrupt } from './files.ts';
 import {
   entriesIn,
   FIND_PAGE_END,
   keysIn,
   namesIn,
+  type Query,
   READ_ENTRIES,
   READ_FIRST,
   READ_LAST,
@@ -45,50 +44,37 @@ export class RowReader {
     return this.handle.close();
   }
 
-  /** Passes an error to `onError`, and returns the error. */
-  private reported(error: unknown): unknown {
-    this.onError(error);
-    return error;
-  }
-
   /** Reads the first and the last row of the table, and rejects if either shows that the file is damaged. */
   async readFirstAndLast(): Promise<void> {
-    for (const sql of [READ_FIRST, READ_LAST]) await this.readKeys(sql);
+    for (const sql of [READ_FIRST, READ_LAST]) await this.read(keysIn, sql, []);
   }
 
-  /** Runs one of the `READ_` queries for keys. Callers halve their request when the result is too large for a blob. */
-  private async readKeys(sql: string, ...params: unknown[]): Promise<KeyRow[]> {
+  /** Runs one of the `READ_` queries, and parses its blob. */
+  private async read<T>(parse: (bytes: Buffer) => T[], sql: string, params: unknown[]): Promise<T[]> {
     try {
-      const [{ bytes }] = await confirmed(() => this.handle.all<{ bytes: Buffer | null }>(sql, ...params));
-      return bytes === null ? [] : keysIn(bytes);
+      const [{ bytes }] = await confirmed(() => this.handle.all<{ bytes: Buffer | number | null }>(sql, ...params));
+      if (typeof bytes === 'number') throw new TooManyBytes(Math.floor(bytes));
+      return bytes === null ? [] : parse(bytes);
     } catch (error) {
-      throw this.reported(error);
+      if (!(error instanceof TooManyBytes)) this.onError(error);
+      throw error;
     }
   }
 
-  async load(places: number[]): Promise<KeyRow[]> {
-    if (places.length === 2) return this.readKeys(READ_PLACE, places[0], places[1]);
+  private readUpTo<T>(parse: (bytes: Buffer) => T[], query: Query, params: unknown[], maxBytes?: number): Promise<T[]> {
+    if (maxBytes === undefined) return this.read(parse, query.plain, params);
+    return this.read(parse, query.limited, [...params, maxBytes]);
+  }
+
+  load(places: number[], maxBytes?: number): Promise<KeyRow[]> {
+    if (places.length === 2) return this.read(keysIn, READ_PLACE, places);
     const pairs: number[][] = [];
     for (let i = 0; i < places.length; i += 2) pairs.push([places[i], places[i + 1]]);
-    try {
-      return await this.readKeys(READ_PLACES, JSON.stringify(pairs));
-    } catch (error) {
-      if (!isTooBig(error)) throw error;
-      const half = 2 * (pairs.length >> 1);
-      return [...(await this.load(places.slice(0, half))), ...(await this.load(places.slice(half)))];
-    }
+    return this.readUpTo(keysIn, READ_PLACES, [JSON.stringify(pairs)], maxBytes);
   }
 
-  async range(db: number, from: number, to: number, limit: number): Promise<KeyRow[]> {
-    let rows: KeyRow[];
-    try {
-      rows = await this.readKeys(READ_RANGE, db, from, to, limit);
-    } catch (error) {
-      if (!isTooBig(error) || limit < 2) throw error;
-      const first = await this.range(db, from, to, limit >> 1);
-      if (first.length < limit >> 1) return first;
-      return [...first, ...(await this.range(db, first[first.length - 1].pos + 1, to, limit - first.length))];
-    }
+  async range(db: number, from: number, to: number, limit: number, maxBytes?: number): Promise<KeyRow[]> {
+    const rows = await this.readUpTo(keysIn, READ_RANGE, [db, from, to, limit], maxBytes);
     if (rows.length === limit) {
       // The limit may have split the keys that share the last ring position, so all of those keys are read again.
       const last = rows[rows.length - 1].pos;
@@ -128,35 +114,16 @@ export class RowReader {
     return bytes;
   }
 
-  async entries(
+  entries(
     db: number,
     pos: number,
     key: string,
     after: EntryRow | null = null,
     limit = Number.MAX_SAFE_INTEGER,
+    maxBytes?: number,
   ): Promise<EntryRow[]> {
-    const read = () =>
-      this.handle.all<{ bytes: Buffer | null }>(
-        READ_ENTRIES,
-        db,
-        pos,
-        Buffer.from(key, 'latin1'),
-        Buffer.from(after?.field ?? '', 'latin1'),
-        Buffer.from(after?.actor ?? '', 'latin1'),
-        after?.hlc ?? -1,
-        limit,
-      );
-    try {
-      const [{ bytes }] = await confirmed(read);
-      return bytes === null ? [] : entriesIn(bytes);
-    } catch (error) {
-      if (!isTooBig(error) || limit < 2) throw this.reported(error);
-      // The result is too large for a blob, so it is read in two parts.
-      const most = ENTRY_PAGE_ROWS.cap(limit);
-      const first = await this.entries(db, pos, key, after, most >> 1);
-      if (first.length < most >> 1) return first;
-      return [...first, ...(await this.entries(db, pos, key, first[first.length - 1], limit - first.length))];
-    }
+    const names = [key, after?.field ?? '', after?.actor ?? ''].map((name) => Buffer.from(name, 'latin1'));
+    return this.readUpTo(entriesIn, READ_ENTRIES, [db, pos, ...names, after?.hlc ?? -1, limit], maxBytes);
   }
 
   async due(until: number, limit: number, after: DueRow | null = null): Promise<DueRow[]> {
@@ -180,9 +147,4 @@ export class RowReader {
     });
     return rows?.length === 0;
   }
-}
-
-/** Returns true if SQLite has refused a result as too large for a blob. */
-function isTooBig(error: unknown): boolean {
-  return (error as { code?: string }).code === 'SQLITE_TOOBIG';
 }

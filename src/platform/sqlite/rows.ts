@@ -218,13 +218,38 @@ export async function clearDatabase(file: Handle, db: number): Promise<void> {
 // ---------------------------------------------------------------------- reading
 
 /**
- * Reads entry rows as one blob. Each row is: its numbers in hexadecimal digits (length of the field, hlc, length of the
- * payload), actor, field, payload.
+ * Two forms of a query. `limited` has a further parameter: the most bytes that the rows may have. If they have more, it
+ * reads no value, and returns the number of rows that would fit in place of the blob.
  */
-export const READ_ENTRIES = `SELECT CAST(group_concat(
+export interface Query {
+  plain: string;
+  limited: string;
+}
+
+/**
+ * @param rows the SQL after FROM, for rows `r`
+ * @param column the column with the rows' values
+ * @param most the parameter for the limit, which follows the numbered parameters of `rows`
+ */
+function query(read: (rows: string) => string, rows: string, column: string, most: string): Query {
+  const sizes = `SELECT length(r.key) + ${lengthOf('r', column)} AS size FROM ${rows}`;
+  return {
+    plain: read(rows),
+    limited: `SELECT iif(total(size) > ${most}, ${most} / avg(size), (${read(rows)})) AS bytes FROM (${sizes})`,
+  };
+}
+
+/**
+ * Builds a query that returns entry rows as one blob. Each row is: its numbers in hexadecimal digits (length of the
+ * field, hlc, length of the payload), actor, field, payload.
+ */
+const readEntries = (rows: string) => `SELECT CAST(group_concat(
     printf('%08x%014x%08x', length(field), hlc, length(payload)) || actor || field || payload, '') AS BLOB) AS bytes
-  FROM (SELECT field, actor, hlc, ${contentOf('r', 'payload')} AS payload FROM entries r WHERE db = ? AND pos = ? AND key = ?
-    AND (field, actor, hlc) > (?, ?, ?) ORDER BY field, actor, hlc LIMIT ?)`;
+  FROM (SELECT field, actor, hlc, ${contentOf('r', 'payload')} AS payload FROM ${rows})`;
+
+const ENTRIES_AFTER = `entries r WHERE db = ?1 AND pos = ?2 AND key = ?3 AND (field, actor, hlc) > (?4, ?5, ?6)
+  ORDER BY field, actor, hlc LIMIT ?7`;
+export const READ_ENTRIES = query(readEntries, ENTRIES_AFTER, 'payload', '?8');
 
 export const SUM_ENTRIES = `SELECT total(${lengthOf('r', 'payload')}) AS bytes FROM entries r WHERE db = ? AND pos = ? AND key = ?`;
 
@@ -255,7 +280,7 @@ const LARGEST = Number.MAX_SAFE_INTEGER;
 const LIKELY_DATABASES = 256;
 
 /**
- * Builds a query that returns key rows as one blob, like `READ_ENTRIES` but with decimal digits. Numbers are masked, so
+ * Builds a query that returns key rows as one blob, like `readEntries` but with decimal digits. Numbers are masked, so
  * that a damaged one can't exceed its width.
  * @param rows the SQL after FROM, for rows `r`. It needs a LIMIT, or SQLite fetches the pieces for each use of `state`
  */
@@ -271,10 +296,10 @@ const readKeys = (rows: string) => `SELECT CAST(group_concat(iif(
 export const READ_FIRST = readKeys('keys r ORDER BY db, pos LIMIT 1');
 export const READ_LAST = readKeys('keys r ORDER BY db DESC, pos DESC LIMIT 1');
 export const READ_PLACE = readKeys('keys r WHERE db = ? AND pos = ? LIMIT -1');
-export const READ_PLACES = readKeys(
-  'json_each(?) j CROSS JOIN keys r ON r.db = j.value->>0 AND r.pos = j.value->>1 LIMIT -1',
-);
-export const READ_RANGE = readKeys('keys r WHERE db = ? AND pos >= ? AND pos < ? ORDER BY pos LIMIT ?');
+const AT_PLACES = 'json_each(?1) j CROSS JOIN keys r ON r.db = j.value->>0 AND r.pos = j.value->>1 LIMIT -1';
+export const READ_PLACES = query(readKeys, AT_PLACES, 'state', '?2');
+const IN_RANGE = 'keys r WHERE db = ?1 AND pos >= ?2 AND pos < ?3 ORDER BY pos LIMIT ?4';
+export const READ_RANGE = query(readKeys, IN_RANGE, 'state', '?5');
 
 /**
  * Reads positions and key names as one blob. The parameters are db, the first and the end position, and the number of

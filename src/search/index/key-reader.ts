@@ -2,14 +2,19 @@
  * Reads keys for indexing and for the replies of searches. It loads keys from disk if necessary, and never shows a
  * write that may still be rolled back. Such a read does not count as an access for LRU or LFU.
  */
+
 import { PIECE_KEYS, type Task } from '../../background/task.ts';
-import { ReplyError } from '../../base/errors.ts';
+import { keyTooLarge, ReplyError } from '../../base/errors.ts';
 import type { UncommittedWrites } from '../../cluster/replication/uncommitted.ts';
 import { itemsShown } from '../../crdt/collections/field-expiry.ts';
+import { DOCUMENT } from '../../crdt/core/kinds.ts';
+import { PAGE_BYTES } from '../../store/disk/pages.ts';
+import { LEAVES_ON_DEMAND, MISS, WHOLE_KEYS } from '../../store/keyspace/command-scope.ts';
 import { type Database, type KeyPlace, NO_LEAVES } from '../../store/keyspace/database.ts';
 import { NOT_PACKED } from '../../store/memory/slab.ts';
 import { COUNTED_EXPIRES } from '../../store/memory/stored-key.ts';
 import type { Store } from '../../store/store.ts';
+import { exceedsShare, GROWING_SHARE } from '../../store/write/key-size-limit.ts';
 import type { LiveKey } from './doc.ts';
 
 /** Most consecutive rounds in which none of the keys can be read. */
@@ -39,32 +44,40 @@ export class KeyReader {
   }
 
   async read<T>(names: readonly string[], reading: Reading<T>): Promise<void> {
-    let places = names.map((key) => this.store.placeOf(reading.db, key));
+    const { keys, keyCache } = this.store;
+    const placeOf = (key: string): KeyPlace => ({ ...this.store.placeOf(reading.db, key), leaves: NO_LEAVES });
+    let places = names.map(placeOf);
+    const leavesOfFirst = () => places[0]?.leaves?.length ?? 0;
     for (let vain = 0; places.length > 0; ) {
-      const left = await this.readOnce(places, reading);
-      vain = left.length < places.length ? 0 : vain + 1;
+      const [count, leaves] = [places.length, leavesOfFirst()];
+      places = await this.readOnce(places, reading);
+      vain = places.length < count || leavesOfFirst() > leaves ? 0 : vain + 1;
       if (vain > MAX_VAIN_ROUNDS) throw RESTLESS;
-      places = left;
-      const cold = places.slice(0, PIECE_KEYS).flatMap((place) => this.lacking(place, reading.keyType) ?? []);
-      const { groups } = this.store.keys;
-      if (cold.length > 0) await this.store.keyCache.load(cold);
-      if (this.store.keys.groups !== groups) places = left.map(({ db, key }) => this.store.placeOf(db, key));
+      const cold = places.slice(0, PIECE_KEYS).filter((place) => !keys.isAtHand(place));
+      const firstBytes = keyCache.bytesOf(cold.slice(0, 1));
+      if (firstBytes > keyCache.loadLimit) throw keyTooLarge(keyCache.loadLimit);
+      const { groups } = keys;
+      if (cold.length > 0) await keyCache.load(cold, firstBytes + PAGE_BYTES.value);
+      if (keys.groups !== groups) places = places.map(({ key }) => placeOf(key));
     }
   }
 
-  /** Reads the keys once. Returns the keys to retry: those that are on disk, or whose writes were rolled back. */
-  private async readOnce<T>(places: KeyPlace[], { keyType, pace, look, use }: Reading<T>): Promise<KeyPlace[]> {
+  /**
+   * Reads the keys once. Returns the keys to retry: those whose writes were rolled back, and those that are on disk,
+   * with the leaves that they need.
+   */
+  private async readOnce<T>(places: KeyPlace[], reading: Reading<T>): Promise<KeyPlace[]> {
+    const { pace, use } = reading;
     const { undoCounts } = this.store.keys;
     const left: KeyPlace[] = [];
     const open: { place: KeyPlace; found: T | null; undone: number; decided: Promise<void> }[] = [];
     for (const place of places) {
-      if (this.lacking(place, keyType) !== null) {
+      const found = this.lookAt(place, reading);
+      if (found === undefined) {
         left.push(place);
         continue;
       }
       const { slot } = place;
-      const live = this.liveKey(place, keyType);
-      const found = live && look(live);
       if (!this.uncommitted?.isOpen(slot)) use(place, found);
       else open.push({ place, found, undone: undoCounts[slot], decided: this.uncommitted.whenDecided(slot) });
       // Yielding earlier would be unsafe, because a key that was just loaded may leave memory meanwhile.
@@ -79,11 +92,28 @@ export class KeyReader {
     return left;
   }
 
-  /** What must be loaded first. A large key of another type stays on disk. */
-  private lacking(place: KeyPlace, keyType: number): KeyPlace | null {
+  /**
+   * Takes what is needed of a key. Returns undefined if something must be loaded first, and notes that in `place`. A
+   * large key of another type stays on disk, and a collection that is too large for memory is read by leaves.
+   */
+  private lookAt<T>(place: KeyPlace, { keyType, look }: Reading<T>): T | null | undefined {
     const { keys } = this.store;
-    if (!keys.isKnown(place.db, place.key, place.slot)) return { ...place, leaves: NO_LEAVES };
-    return keys.partialKeys.at(place)?.type === keyType ? place : null;
+    if (!keys.isKnown(place.db, place.key, place.slot)) return undefined;
+    const partial = keys.partialKeys.at(place);
+    if (partial?.type === keyType && (keyType === DOCUMENT || !exceedsShare(keys, partial, GROWING_SHARE)))
+      return (place.leaves = undefined);
+    keys.scope.leafUse = LEAVES_ON_DEMAND;
+    try {
+      const live = this.liveKey(place, keyType);
+      return live && look(live);
+    } catch (error) {
+      if (error !== MISS) throw error;
+      const { leaves } = keys.scope.missing!;
+      place.leaves = leaves && [...new Set([...(place.leaves ?? []), ...leaves])];
+      return undefined;
+    } finally {
+      keys.scope.leafUse = WHOLE_KEYS;
+    }
   }
 
   private liveKey({ db, key, slot }: KeyPlace, keyType: number): LiveKey | null {

@@ -22,7 +22,7 @@ import type { Config } from '../../config/config.ts';
 import { STRING } from '../../crdt/core/kinds.ts';
 import type { Clock } from '../../ports/clock.ts';
 import { POSITIONS, positionOf, slotOfPosition } from '../../ring/position.ts';
-import { type Database, NO_LEAVES } from '../../store/keyspace/database.ts';
+import { type Database, type KeyPlace, NO_LEAVES } from '../../store/keyspace/database.ts';
 import { randomKey, type ScanStep, type Sought } from '../../store/scan.ts';
 import type { Store } from '../../store/store.ts';
 import { hostAndPort } from './endpoints.ts';
@@ -335,14 +335,11 @@ export class AllKeys {
     if (this.cluster !== null) await this.hearWriters(this.cluster, (p) => p >= first && (wanted?.(p) ?? true));
     const step = await scanner.step(db, cursor, count, wanted, sought);
     const places = step.keys.map((key) => ({ db, key, slot: this.store.keys.groups.slotOf(key), leaves: NO_LEAVES }));
-    // only strings have siblings; the types of other keys are looked up
-    const cold = sought === 'siblings' ? [] : places.filter((p) => !keys.isAtHand(p));
-    if (cold.length > 0) await keyCache.load(cold);
-    const found = places.map(({ key, slot }) => ({
-      key,
-      type: sought === 'siblings' ? STRING : (keys.shard(db, slot).peek(key)?.type ?? 0),
-      pos: positionOf(slot, key),
-    }));
+    const found: Part['found'] = [];
+    const add = ({ key, slot }: KeyPlace, type: number) => found.push({ key, type, pos: positionOf(slot, key) });
+    // Only strings have siblings. The types of other keys are looked up.
+    if (sought === 'siblings') for (const place of places) add(place, STRING);
+    else await keyCache.loadEach(places, false, (p) => add(p, keys.shard(db, p.slot).peek(p.key)?.type ?? 0));
     return { found, upTo: step.cursor === 0 ? POSITIONS : step.cursor };
   }
 

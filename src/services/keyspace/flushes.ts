@@ -12,7 +12,6 @@
 
 import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { FLUSH_UNCONFIRMED } from '../../base/errors.ts';
-import { tunable } from '../../base/tunable.ts';
 import { COUNTS_PER_MS } from '../../causality/clock.ts';
 import { FLOORS } from '../../cluster/bus/messages.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
@@ -26,8 +25,6 @@ import type { History } from '../stats/history.ts';
 type ClusterView = Pick<Cluster, 'messages' | 'status' | 'peers' | 'rpc' | 'membership' | 'ring' | 'startupGate'>;
 
 const FLUSH_MS = 2000;
-/** A database with fewer keys than this is loaded from disk in one step. */
-const FEW_KEYS = tunable('flush-load-keys', 10_000, 1);
 
 export class Flushes {
   private readonly store: Store;
@@ -176,12 +173,7 @@ export class Flushes {
     for (const db of keys.databases) {
       const floor = floors[db.index] ?? 0;
       if (db.floor >= floor) continue;
-      // A flush deletes all rows on disk, so the keys that are newer than the floor must be in memory first.
-      if (!FEW_KEYS.isReachedBy(db.keys)) await keyCache.partitions.loadPartitions(db, 0, db.shards.length);
-      for (let p = 0; p < db.shards.length; p++)
-        if (!db.shards[p].complete) await keyCache.partitions.loadPartition(db, p);
-      const partial = () => keys.wholeDatabases.partialAbove(db, floor).map((o) => keys.partialKeys.placeOf(o));
-      while (partial().length > 0) await keyCache.load(partial());
+      await keyCache.partitions.loadAbove(db, floor);
       if (db.floor >= floor) continue;
       removed += db.keys;
       keys.wholeDatabases.flushBelow(db, floor, margin === 0 ? 0 : floor + margin);

@@ -4,7 +4,7 @@
  */
 import { STRING, TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import type { KeyRow } from '../../ports/engine.ts';
-import { readEntries, readWithoutLeaves } from '../../store/disk/rows.ts';
+import { readOutline } from '../../store/disk/rows.ts';
 import type { Database } from '../../store/keyspace/database.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import { KeyWalk, mayHaveKeys } from './key-walk.ts';
@@ -31,7 +31,7 @@ export class LengthWalk extends KeyWalk {
 
   protected async addSpread(row: KeyRow): Promise<void> {
     const { engine } = this.deps.store;
-    this.addRow(row, (await readWithoutLeaves(engine, row)) ?? (await readEntries(engine, row)));
+    this.addRow(row, await readOutline(engine, row));
   }
 
   private add(type: number, length: number): void {

@@ -12,17 +12,18 @@ import type { Clock, Random, Timers } from '../../ports/clock.ts';
 import type { KeyRow } from '../../ports/engine.ts';
 import { firstPositionOfSlot } from '../../ring/position.ts';
 import { SLOTS } from '../../ring/slots.ts';
-import { decodeObject } from '../../store/disk/rows.ts';
+import { readRange } from '../../store/disk/pages.ts';
+import { decodeRow } from '../../store/disk/rows.ts';
 import type { Database } from '../../store/keyspace/database.ts';
 import type { Shard } from '../../store/memory/shard.ts';
-import { StoredKey } from '../../store/memory/stored-key.ts';
+import type { StoredKey } from '../../store/memory/stored-key.ts';
 import type { Store } from '../../store/store.ts';
 
 /** The length of a slice of work, and of the pause after it, in ms. */
 const SLICE_MS = 1;
 /** While keys in memory are scanned, the clock is checked once for this many keys. */
 const SLICE_KEYS = tunable('key-walk-slice-keys', 128, 1);
-/** Rows that are read at once; each has at most 8 KiB. */
+/** The most rows that are read at once. */
 const PAGE_ROWS = tunable('key-walk-page-rows', 128, 1);
 
 export interface WalkDeps {
@@ -75,7 +76,7 @@ export abstract class KeyWalk {
     const [first, end] = [p, p + 1].map((x) => firstPositionOfSlot((x * SLOTS) / keys.partitions));
     for (let at = first; ; ) {
       if (damage.fileError !== null) throw damage.fileError;
-      const rows = await engine.range(db.index, at, end, PAGE_ROWS.value);
+      const { rows, next } = await readRange(engine, db.index, at, end, PAGE_ROWS.value);
       for (const row of damage.withoutDeletedRows(rows)) {
         if (db.shards[p] !== shard) return false;
         if (shard.has(row.key)) continue;
@@ -83,9 +84,9 @@ export abstract class KeyWalk {
         else this.addRow(row);
         if (this.deps.clock.monotonic() >= this.restAt && !(await this.rest())) return false;
       }
-      if (!PAGE_ROWS.isReachedBy(rows.length)) return true;
+      if (!PAGE_ROWS.countIf(next < end)) return true;
       if (!(await this.rest())) return false;
-      at = rows[rows.length - 1].pos + 1;
+      at = next;
     }
   }
 
@@ -101,14 +102,9 @@ export abstract class KeyWalk {
 
   protected addRow(row: KeyRow, entries: SpreadState | null = null): void {
     const { keys } = this.deps.store;
-    const o = new StoredKey(row.key, 0, row.db);
-    try {
-      decodeObject(keys, o, row.state, entries);
-    } catch {
-      // A damaged row is skipped here. The background scrub reports it.
-      return;
-    }
-    if (keys.isLive(o)) this.addObject(o, row);
+    // A damaged row is skipped here. The background scrub reports it.
+    const o = decodeRow(keys, row, entries);
+    if (o !== null && keys.isLive(o)) this.addObject(o, row);
   }
 }
 

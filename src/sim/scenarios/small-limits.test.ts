@@ -39,7 +39,7 @@ test('a packed sorted set is read at once, even if it has more members than one 
   }));
 
 test('a command with few keys is not refused for their size, even if it loads them in several steps', () =>
-  withLimits({ 'load-first-keys': 1 }, async () => {
+  withLimits({ 'load-keys': 1 }, async () => {
     const cluster = new SimCluster({ seed: 1, nodes: 1, settings: [['maxmemory', '1']] });
     await cluster.play(async () => {
       const [node] = cluster.machines;

@@ -26,6 +26,7 @@ import type {
   RowName,
   SyncPolicy,
 } from '../../ports/engine.ts';
+import { TooManyBytes } from '../../ports/engine.ts';
 import type { PausableTime } from '../../ports/pausable-time.ts';
 import { withLogStep } from '../../store/engine/memory-engine.ts';
 import { Rows, type RowsChange } from '../../store/engine/memory-rows.ts';
@@ -379,17 +380,19 @@ export class SimEngine implements Engine {
     });
   }
 
-  load(places: number[]): Promise<KeyRow[]> {
+  load(places: number[], maxBytes?: number): Promise<KeyRow[]> {
     return this.read(() => {
       const rows: KeyRow[] = [];
       for (let i = 0; i < places.length; i += 2)
         rows.push(...this.disk.data.cached.range(places[i], places[i + 1], places[i + 1] + 1, 1));
       return [...new Set(rows)].map(freshRow);
-    });
+    }).then((rows) => within(maxBytes, rows));
   }
 
-  range(db: number, from: number, to: number, limit: number): Promise<KeyRow[]> {
-    return this.read(() => this.disk.data.cached.range(db, from, to, limit).map(freshRow));
+  range(db: number, from: number, to: number, limit: number, maxBytes?: number): Promise<KeyRow[]> {
+    return this.read(() => this.disk.data.cached.range(db, from, to, limit).map(freshRow)).then((rows) =>
+      within(maxBytes, rows),
+    );
   }
 
   rowNames(db: number, from: number, to: number, limit: number): Promise<RowName[]> {
@@ -400,12 +403,19 @@ export class SimEngine implements Engine {
     return (await this.range(db, from, to, Number.MAX_SAFE_INTEGER)).map((row) => row.key);
   }
 
-  entries(db: number, _pos: number, key: string, after?: EntryRow | null, limit?: number): Promise<EntryRow[]> {
+  entries(
+    db: number,
+    _pos: number,
+    key: string,
+    after?: EntryRow | null,
+    limit?: number,
+    maxBytes?: number,
+  ): Promise<EntryRow[]> {
     return this.read(() =>
       this.disk.data.cached
         .entries(db, key, after, limit)
         .map((row) => ({ ...row, payload: Buffer.from(row.payload) })),
-    );
+    ).then((rows) => within(maxBytes, rows));
   }
 
   due(until: number, limit: number, after?: DueRow | null): Promise<DueRow[]> {
@@ -480,4 +490,11 @@ function copyOf(value: Buffer | undefined): Buffer | null {
 /** As if read from a file: nobody shares its bytes. */
 function freshRow(row: KeyRow): KeyRow {
   return { ...row, state: Buffer.from(row.state) };
+}
+
+/** Returns the rows, or throws as a real engine does if they have more than `maxBytes`. */
+function within<T extends KeyRow | EntryRow>(maxBytes: number | undefined, rows: T[]): T[] {
+  const bytes = rows.reduce((sum, row) => sum + ('state' in row ? row.state : row.payload).length, 0);
+  if (maxBytes !== undefined && bytes > maxBytes) throw new TooManyBytes(Math.floor((rows.length * maxBytes) / bytes));
+  return rows;
 }

@@ -5,31 +5,37 @@
  * memory is a *partial key*.
  *
  * A key with changes that are not checkpointed never leaves memory, so a key that is not in memory has a current row.
+ *
+ * The loads of one tick share their reads, page by page. A load that needs more than that *takes its turn*: such loads
+ * run one at a time, and pin their keys. So each of them ends, and only one at a time holds much memory.
  */
 
 import { EVICT_OVERSHOOT } from '../../base/limits.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Timers } from '../../ports/clock.ts';
-import type { Engine, JournalPosition } from '../../ports/engine.ts';
+import type { Engine, KeyRow } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
-import { positionOf, slotOfPosition } from '../../ring/position.ts';
+import { positionOf } from '../../ring/position.ts';
 import type { Database, KeyPlace } from '../keyspace/database.ts';
 import type { Shard } from '../memory/shard.ts';
-import type { RecordAddress } from '../memory/slab.ts';
-import { CHECKPOINTING, DIRTY, ROW_EXISTS, type StoredKey } from '../memory/stored-key.ts';
+import { NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
+import { CHECKPOINTING, DIRTY, type StoredKey } from '../memory/stored-key.ts';
 import type { WritableKeyspace } from '../write/writable-keyspace.ts';
 import { type Damage, DamagedKeyError, isMisplaced } from './damage.ts';
 import { Eviction } from './eviction.ts';
 import { LeafCache } from './leaf-cache.ts';
 import { PACK_IDLE_SECONDS, Packer } from './packer.ts';
+import { PAGE_BYTES } from './pages.ts';
 import { PartitionLoader } from './partition-loader.ts';
 import { RowReads } from './row-reads.ts';
-import { readEntries, rowDeadline } from './rows.ts';
+import { leafSummaryOfRow, rowDeadline } from './rows.ts';
 import type { Slicer } from './slicer.ts';
 import { Unloader } from './unloader.ts';
 
-/** The number of keys that one query reads for the replay of a partition. */
-const FETCH_KEYS = tunable('replay-fetch-keys', 4096, 1);
+/** The most keys that one query reads. */
+const FETCH_KEYS = tunable('load-keys', 4096, 1);
+/** What one command needs at once may exceed the limit for keys on the heap by this factor. */
+const LOAD_FACTOR = 2;
 
 /** A partial key with a damaged leaf waits for its checkpoint at most this many times, for this many ms each. */
 const CHECKPOINT_WAITS = 250;
@@ -37,9 +43,12 @@ const CHECKPOINT_WAIT_MS = 20;
 
 interface LoadRequest {
   places: KeyPlace[];
+  maxBytes: number;
   resolve: () => void;
   reject: (error: unknown) => void;
 }
+
+const nameOf = (db: number, key: string) => `${db}:${key}`;
 
 export class KeyCache {
   /** The limits in bytes for all keys in memory, and for the keys that are objects on the JavaScript heap. */
@@ -49,14 +58,15 @@ export class KeyCache {
   isStopped = false;
 
   private queue: LoadRequest[] = [];
-  private scheduled = false;
+  /** Settles when the last load that has asked for a turn has ended. */
+  private lastTurn: Promise<unknown> = Promise.resolve();
   /** An object is packed after it has been unused for this many seconds. */
   packIdleSeconds = PACK_IDLE_SECONDS;
   /**
-   * The keys that must stay in memory because a waiting command has prepared work on them, each with the number of such
-   * commands.
+   * The keys that waiting commands need, each with the number of such commands. A name keeps its key in memory, and an
+   * object also keeps all of its leaves.
    */
-  private readonly pinnedKeys = new Map<StoredKey, number>();
+  private readonly pinnedKeys = new Map<StoredKey | string, number>();
   private wasAllResident = false;
   private evictionsWhenWhole = 0;
   private wholeChecked = -1;
@@ -65,17 +75,15 @@ export class KeyCache {
   readonly leafCache: LeafCache;
   readonly unloader: Unloader;
   readonly partitions: PartitionLoader;
-  private readonly rows: RowReads;
+  readonly rows: RowReads;
   private readonly slicer: Slicer;
   private readonly packer: Packer;
   private readonly damage: Damage;
-  private readonly engine: Engine;
   private readonly keys: WritableKeyspace;
   private readonly timers: Timers;
 
   constructor(engine: Engine, keys: WritableKeyspace, damage: Damage, slicer: Slicer, timers: Timers, log: Log) {
     this.damage = damage;
-    this.engine = engine;
     this.keys = keys;
     this.timers = timers;
     this.slicer = slicer;
@@ -99,6 +107,17 @@ export class KeyCache {
 
   isPinned(o: StoredKey): boolean {
     return this.pinnedKeys.has(o);
+  }
+
+  /** Returns true if a waiting command needs the key of this object or packed record. */
+  isNeeded(db: Database, x: StoredKey | RecordAddress): boolean {
+    const { pinnedKeys, keys } = this;
+    return pinnedKeys.size > 0 && pinnedKeys.has(nameOf(db.index, typeof x === 'number' ? keys.packed.key(x) : x.key));
+  }
+
+  /** The most bytes of keys that one command may need in memory at once. */
+  get loadLimit(): number {
+    return Math.max(this.limit, LOAD_FACTOR * this.objectLimit);
   }
 
   onUnloadRecord(db: Database, address: RecordAddress): void {
@@ -128,58 +147,72 @@ export class KeyCache {
 
   /**
    * Resolves when each of these keys is in memory or known not to exist. For a place that lists `leaves`, only those
-   * leaves are certain to be loaded. The reads of one tick are combined into one query.
+   * leaves are certain to be loaded.
+   * @param maxBytes ends the load early, at the first place with which `bytesOf` exceeds it. The size of a large
+   *   collection is checked before its leaves are read, and any other key's size after its page has been read
    */
-  load(places: KeyPlace[]): Promise<void> {
+  load(places: KeyPlace[], maxBytes = Number.POSITIVE_INFINITY): Promise<void> {
     if (this.keys.partitionsToReplay > 0) {
       const behind = this.whenReplayed(places);
-      if (behind !== null) return behind.then(() => this.load(places));
+      if (behind !== null) return behind.then(() => this.load(places, maxBytes));
     }
     const { keys } = this;
     if (keys.lock.move !== null && places.some((p) => keys.lock.has(p.key) && !keys.isAtHand(p)))
-      return keys.lock.whenReleased().then(() => this.load(places));
+      return keys.lock.whenReleased().then(() => this.load(places, maxBytes));
     if (keys.lock.recent !== null) places = places.map((p) => ({ ...p, slot: keys.groups.slotOf(p.key) }));
     const ahead = places.flatMap((p) => p.preparation ?? []);
+    const plain = places.filter((p) => p.preparation === undefined && !p.needsAllKeys);
     if (ahead.length > 0)
       return this.withPinned(places, async () => {
         await this.slicer.runPreparations(ahead);
-        await this.load(places.filter((p) => p.preparation === undefined));
+        await this.load(plain, maxBytes);
       });
-    if (places.some((p) => p.leaves?.length)) return this.leafCache.withHeld(places, () => this.enqueue(places));
-    return this.enqueue(places);
-  }
-
-  private enqueue(places: KeyPlace[]): Promise<void> {
-    return new Promise((resolve, reject) => {
-      this.queue.push({ places, resolve, reject });
-      if (this.scheduled) return;
-      this.scheduled = true;
-      this.timers.endOfTick(() => {
-        this.scheduled = false;
-        void this.loadQueued();
+    const enqueue = () =>
+      new Promise<void>((resolve, reject) => {
+        if (this.queue.push({ places: plain, maxBytes, resolve, reject }) === 1)
+          this.timers.endOfTick(() => void this.loadQueued());
       });
-    });
+    return places.some((p) => p.leaves?.length) ? this.leafCache.withHeld(places, enqueue) : enqueue();
   }
 
   /**
    * Loads keys that this node is about to read or write. A cluster replaces this hook, since replicas need them too.
    */
-  loadForUse: (places: KeyPlace[], writes: boolean) => Promise<void> = (places) => this.load(places);
+  loadForUse = (places: KeyPlace[], _writes: boolean, maxBytes?: number): Promise<void> => this.load(places, maxBytes);
 
-  /** Reads the leaves that these places need and that their partial keys lack. */
-  private loadLeaves(places: KeyPlace[]): Promise<void> {
-    const { partialKeys } = this.keys;
-    const whole = places.filter((p) => p.leaves === undefined);
-    const read = async (place: KeyPlace) => {
-      const o = partialKeys.at(place)!;
-      await this.leafCache.read(o, place.leaves);
-      if (!o.state?.absent?.isDamaged) return;
-      await this.giveUp(place, o);
-      await this.load([{ ...place, leaves: undefined }]);
-    };
-    return this.withPinned(whole, async () => {
-      await Promise.all(places.filter((p) => partialKeys.lacks(p)).map(read));
-    });
+  /** Loads keys a page at a time, and calls `use` for each. A collection that is larger than a page stays partial. */
+  async loadEach(places: KeyPlace[], writes: boolean, use: (place: KeyPlace) => void): Promise<void> {
+    const { keys } = this;
+    for (let at = 0; at < places.length; ) {
+      const some = places.slice(at, at + FETCH_KEYS.value).filter((p) => !keys.isAtHand(p));
+      if (some.length > 0)
+        await (writes ? this.loadForUse(some, true, PAGE_BYTES.value) : this.load(some, PAGE_BYTES.value));
+      do use(places[at++]);
+      while (at < places.length && keys.isAtHand(places[at]));
+    }
+  }
+
+  /**
+   * Returns the memory that these places take once they are loaded. A key that is on disk only counts as empty.
+   * @param counted the keys and leaves that are left out, because they have been counted before
+   */
+  bytesOf(places: readonly KeyPlace[], counted = new Set<unknown>()): number {
+    const { keys } = this;
+    const isNew = (x: unknown) => !counted.has(x) && counted.add(x).has(x);
+    let bytes = 0;
+    for (const { db, key, slot, leaves } of places) {
+      const shard = keys.shard(db, slot);
+      const address = shard.recordOf(key);
+      const o = shard.objects.get(key);
+      const absent = o?.state?.absent;
+      if (absent && leaves !== undefined)
+        for (const leaf of leaves.filter(isNew))
+          bytes += leaf.absentFrom === null ? leaf.buffer.length : absent.savedBytes / Math.max(1, absent.count);
+      else if (!isNew(o ?? address)) continue;
+      else if (address !== NOT_PACKED) bytes += keys.packed.valueBytes(address);
+      else bytes += absent ? o.cost + absent.savedBytes : (o?.state?.bytes ?? o?.size() ?? 0);
+    }
+    return bytes;
   }
 
   /**
@@ -199,10 +232,14 @@ export class KeyCache {
     }
   }
 
-  /** Keeps those of the keys that are in memory from being unloaded. Call the result once to end that. */
-  pin(places: readonly KeyPlace[]): () => void {
+  /**
+   * Keeps the keys from being unloaded. Call the result once to end that.
+   * @param whole those of the places that also keep all the leaves that they have in memory
+   */
+  pin(places: readonly KeyPlace[], whole = places): () => void {
     const { pinnedKeys } = this;
-    const all = places.flatMap(({ db, key, slot }) => this.keys.shard(db, slot).objects.get(key) ?? []);
+    const objects = whole.flatMap(({ db, key, slot }) => this.keys.shard(db, slot).objects.get(key) ?? []);
+    const all = [...objects, ...places.map(({ db, key }) => nameOf(db.index, key))];
     for (const o of all) pinnedKeys.set(o, (pinnedKeys.get(o) ?? 0) + 1);
     return () => {
       for (const o of all) {
@@ -214,8 +251,8 @@ export class KeyCache {
   }
 
   /** Keeps these keys in memory until `work` is done and the waiting client has run, at the end of that tick. */
-  async withPinned(places: readonly KeyPlace[], work: () => Promise<void>): Promise<void> {
-    const unpin = this.pin(places);
+  async withPinned(places: readonly KeyPlace[], work: () => Promise<void>, whole = places): Promise<void> {
+    const unpin = this.pin(places, whole);
     try {
       await work();
     } finally {
@@ -232,78 +269,93 @@ export class KeyCache {
     return Promise.all(behind.map((p) => keys.catchUp(p.db, keys.partitionOf(p.slot))));
   }
 
+  /** Reads the rows of the tick's requests. Each request is passed on as soon as a page has reached its keys. */
   private async loadQueued(): Promise<void> {
-    const queue = this.queue;
+    const queue = this.queue.reverse();
     this.queue = [];
-    const wanted = new Map<string, KeyPlace>();
-    const flat: number[] = [];
-    for (const w of queue) {
-      for (const p of w.places) {
-        const name = `${p.db.index}:${p.key}`;
-        if (p.needsAllKeys || this.keys.isKnown(p.db, p.key, p.slot)) continue;
-        if (!wanted.has(name)) flat.push(p.db.index, positionOf(p.slot, p.key));
-        if (!wanted.has(name) || p.leaves === undefined) wanted.set(name, p);
-      }
-    }
+    const places = queue.toReversed().flatMap((request) => request.places);
     try {
-      if (wanted.size > 0) {
-        this.loads += wanted.size;
-        await this.rows.trackRead(async (read) => {
-          for (const row of await this.rows.rowsAt(flat)) {
-            const name = `${row.db}:${row.key}`;
-            const isWhole = wanted.get(name)?.leaves === undefined;
-            if (
-              (wanted.has(name) || isMisplaced(row, this.keys.groups)) &&
-              (await this.rows.install(row, read, isWhole))
-            )
-              wanted.delete(name);
-          }
-          for (const p of wanted.values()) if (!this.damage.mayHideKey(p)) this.rows.installAbsent(p, read);
-        });
-      }
-      for (const w of queue) {
-        const isDamaged = (p: KeyPlace) => wanted.has(`${p.db.index}:${p.key}`) && this.damage.mayHideKey(p);
-        if (this.damage.isEmpty) this.finish(w);
-        else
-          Promise.all(w.places.filter(isDamaged).map((p) => this.damage.heal(p))).then(() => this.finish(w), w.reject);
+      for (let at = 0; queue.length > 0; ) {
+        const end = await this.loadPage(places, at);
+        do {
+          const request = queue.pop()!;
+          at += request.places.length;
+          if (request.places.every((p) => this.keys.isAtHand(p))) request.resolve();
+          else this.finish(request).then(request.resolve, (error) => request.reject(this.damage.fileError ?? error));
+        } while (queue.length > 0 && at < end);
       }
     } catch (error) {
-      for (const w of queue) w.reject(this.damage.fileError ?? error);
+      for (const { reject } of queue) reject(this.damage.fileError ?? error);
     }
   }
 
-  /** Completes a request whose rows have been read, after loading any leaves that its partial keys still lack. */
-  private finish({ places, resolve, reject }: LoadRequest): void {
-    const { partialKeys } = this.keys;
-    if (partialKeys.isEmpty || !places.some((p) => partialKeys.lacks(p))) resolve();
-    else this.loadLeaves(places).then(resolve, (error) => reject(this.damage.fileError ?? error));
-  }
-
-  /**
-   * Reads the rows at these ring positions for the replay, and returns them as objects that belong to no shard yet. The
-   * partition must still await its replay, so that nothing else loads these keys. Damaged rows are left out.
-   * @param journalPositions receives the journal position of each row, by key
-   */
-  async fetch(
-    db: Database,
-    places: Float64Array,
-    journalPositions: Map<string, JournalPosition>,
-  ): Promise<StoredKey[]> {
-    const found: StoredKey[] = [];
-    for (let at = 0; at < places.length; at += FETCH_KEYS.value) {
-      const flat: number[] = [];
-      for (const pos of places.subarray(at, at + FETCH_KEYS.cap(places.length - at))) flat.push(db.index, pos);
-      for (const row of await this.rows.rowsAt(flat)) {
-        const o = this.rows.objectOf(row, slotOfPosition(row.pos), await readEntries(this.engine, row));
-        if (o === null || isMisplaced(row, this.keys.groups)) this.damage.noteDamagedRow(row);
-        else if (o.flags & ROW_EXISTS) {
-          found.push(o);
-          if (row.mark !== undefined) journalPositions.set(row.key, row.mark);
-        }
+  /** Loads about a page of the keys from `places[from]` on. Returns the index of the first place that is left. */
+  private async loadPage(places: readonly KeyPlace[], from: number): Promise<number> {
+    const { keys, damage } = this;
+    const wanted = new Map<string, number>();
+    let end = from;
+    for (; end < places.length && !FETCH_KEYS.isReachedBy(wanted.size); end++) {
+      const { db, key, slot } = places[end];
+      if (!keys.isKnown(db, key, slot) && !wanted.has(nameOf(db.index, key))) wanted.set(nameOf(db.index, key), end);
+    }
+    if (wanted.size === 0) return end;
+    const flat = [...wanted.values()].flatMap((i) => [places[i].db.index, positionOf(places[i].slot, places[i].key)]);
+    return this.rows.trackRead(async (read) => {
+      let { rows, count } = await this.rows.pageAt(flat);
+      const found = new Map<string, KeyRow>();
+      for (const row of rows)
+        if (isMisplaced(row, keys.groups)) await this.rows.install(row, read, false);
+        else found.set(nameOf(row.db, row.key), row);
+      let spreadBytes = 0;
+      for (const [name, i] of wanted) {
+        if (count-- === 0 || PAGE_BYTES.isExceededBy(spreadBytes)) return i;
+        this.loads++;
+        const [place, row] = [places[i], found.get(name)];
+        // A large collection first comes without its leaves, so that its size is known before they are read.
+        const isWhole = row && !place.leaves && !PAGE_BYTES.isExceededBy(leafSummaryOfRow(row)?.bytes ?? 0);
+        const isSound = row !== undefined && (await this.rows.install(row, read, isWhole === true));
+        if (!isSound && !damage.mayHideKey(place)) this.rows.installAbsent(place, read);
+        if (row?.spread) spreadBytes += this.bytesOf([place]);
       }
-      this.loads += flat.length >> 1;
-    }
-    return found;
+      return end;
+    });
+  }
+
+  /** Loads the rows and leaves that a request still lacks after the shared reads, and has damaged keys healed. */
+  private async finish({ places, maxBytes }: LoadRequest): Promise<void> {
+    const { keys, damage } = this;
+    const isKnown = ({ db, key, slot }: KeyPlace) => keys.isKnown(db, key, slot);
+    let loaded = places;
+    const loadRest = async () => {
+      loaded = await this.loadRows(places, maxBytes);
+      const lacking = loaded.filter((p) => keys.partialKeys.lacks(p));
+      const read = (p: KeyPlace) => this.leafCache.read(keys.partialKeys.at(p)!, p.leaves);
+      await this.withPinned(
+        loaded.filter((p) => p.leaves === undefined),
+        async () => void (await Promise.all(lacking.map(read))),
+      );
+    };
+    const work = () => this.withPinned(places, loadRest, []);
+    if (places.every(isKnown) && !PAGE_BYTES.isExceededBy(this.bytesOf(places))) await work();
+    else await (this.lastTurn = this.lastTurn.then(work, work));
+    // Healing loads keys itself, so it must not be part of the turn.
+    const heal = async (place: KeyPlace) => {
+      const o = keys.partialKeys.at(place);
+      if (o?.state?.absent?.isDamaged) {
+        await this.giveUp(place, o);
+        await this.load([{ ...place, leaves: undefined }]);
+      } else if (!isKnown(place) && damage.mayHideKey(place)) await damage.heal(place);
+    };
+    if (!damage.isEmpty || !keys.partialKeys.isEmpty) await Promise.all(loaded.map(heal));
+  }
+
+  /** Loads the rows of these places until they exceed `maxBytes`. Returns the places that fit. */
+  private async loadRows(places: KeyPlace[], maxBytes: number): Promise<KeyPlace[]> {
+    const counted = new Set<unknown>();
+    for (let at = 0, bytes = 0; at < places.length; )
+      for (const end = await this.loadPage(places, at); at < end; at++)
+        if ((bytes += this.bytesOf([places[at]], counted)) > maxBytes) return places.slice(0, at);
+    return places;
   }
 
   stop(): void {

@@ -3,6 +3,7 @@
  * Large collections of which only some leaves are in memory: what a command reads from disk, that clients see the same
  * as from a server that has everything, and damage.
  */
+
 import assert from 'node:assert/strict';
 import { addHash } from '../../base/hash.ts';
 import { hashEntry } from '../../crdt/core/entry.ts';
@@ -12,8 +13,10 @@ import { slotOf } from '../../ring/slots.ts';
 import { checkConvergence } from '../../sim/checkers/convergence.ts';
 import { type Machine, SimCluster } from '../../sim/cluster.ts';
 import { cases, effort, longTest, scaledTest, seeds, test } from '../../sim/effort.ts';
+import { withLimits } from '../../sim/faults/limits.ts';
 import type { Reply } from '../../sim/world/client.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
+import { LARGE_KEY_BYTES } from '../keyspace/key-accounts.ts';
 import { DIRECTORY, ITEMS, isLeafRow } from './leaf-rows.ts';
 
 const COUNT = 400;
@@ -291,6 +294,49 @@ test('a collection that is larger than memory is written and read within the lim
     assert.equal(keys.isKnown(keys.databases[0], 'h', slotOf('h')), true);
   });
 });
+
+test('a command that needs more than the load limit is refused before any leaf is read', async () => {
+  const scene = new Scene(1, 1);
+  await scene.play(async () => {
+    await scene.start();
+    scene.stores[0].setMemoryLimit(20_000);
+    await scene.reload();
+    for (const line of ['HGETALL h', 'HEXPIRE h 9 FIELDS 1 f1', 'LRANGE l 0 -1'])
+      assert.match(String(await scene.ask(line)), /OOM the command needs more of a key/, line);
+    assert.ok(scene.leavesRead[0] <= 2, `${scene.leavesRead[0]} leaves`);
+    assert.deepEqual(await scene.askAll(['HDEL h f1', 'DEL l']), [1, 1]);
+  });
+});
+
+for (const nodes of cases([1], [3]))
+  for (const seed of seeds(1, 3, 12))
+    scaledTest(`a replay that reads only some leaves restores every write (${nodes} nodes, seed ${seed})`, () =>
+      withLimits({ [LARGE_KEY_BYTES.name]: 1024 }, async () => {
+        const scene = new Scene(seed, nodes);
+        const { cluster } = scene;
+        const next = commands(new SeededRandom(seed));
+        const crash = async () => {
+          const [machine] = cluster.machines;
+          await machine.server!.store.journal.flush();
+          cluster.kill(machine);
+          if (nodes > 1) await cluster.time.sleep(1000);
+          await cluster.start(machine);
+          await machine.server!.store.keys.catchUpAll();
+          assert.ok(await cluster.ready(60_000));
+        };
+        await scene.play(async () => {
+          await scene.start();
+          for (let round = 0; round < effort(3, 20); round++) {
+            await scene.reload();
+            for (let i = 0; i < 12; i++) await scene.askAll(next());
+            const before = comparable(WHOLE, await scene.askAll(WHOLE));
+            await crash();
+            assert.deepEqual(comparable(WHOLE, await scene.askAll(WHOLE)), before);
+          }
+        });
+        assert.deepEqual(cluster.problems, []);
+      }),
+    );
 
 const flipped = ({ payload }: EntryRow) => Buffer.from(payload.map((byte, i) => (i === 20 ? byte ^ 1 : byte)));
 

@@ -6,7 +6,6 @@
  * of an absent leaf, and a row whose version differs from the leaf's is damaged.
  */
 import { ByteWriter } from '../../base/bytes.ts';
-import { ENTRY_PAGE_ROWS } from '../../base/limits.ts';
 import { tunable } from '../../base/tunable.ts';
 import { AbsentLeaves } from '../../crdt/btree/absent-leaves.ts';
 import type { Leaf } from '../../crdt/btree/leaf.ts';
@@ -21,6 +20,7 @@ import type { Keyspace } from '../keyspace/keyspace.ts';
 import { CHECKPOINTING, indexedBytes, type StoredKey } from '../memory/stored-key.ts';
 import { LEAST_LISTED_LEAVES } from './directory.ts';
 import { decodeLeaf, ITEMS, isLeafRow, numberOfRow, ORDER, rowBefore } from './leaf-rows.ts';
+import { entryPages } from './pages.ts';
 
 /** The estimated memory in bytes that a leaf takes apart from its items: its object, its node and its first field. */
 const LEAF_OBJECT_BYTES = 320;
@@ -111,13 +111,18 @@ export class LeafCache {
       o.state!.setAbsent(null);
       this.keys.partialKeys.delete(o);
     }
-    this.keys.accounts.updateBytes(o);
+    if (!this.awaitsReplay(o)) this.keys.accounts.updateBytes(o);
+  }
+
+  /** Returns true for a key that the replay is reading, and that is in no shard yet (`replay-rows`). */
+  private awaitsReplay({ db, slot }: StoredKey): boolean {
+    return this.keys.shard(this.keys.databases[db], slot).pendingReplay !== null;
   }
 
   /** Returns false if the key has been deleted, flushed, unloaded or completely loaded since the read began. */
   private isCurrent(o: StoredKey, absent: AbsentLeaves): boolean {
     const { partialKeys } = this.keys;
-    return o.state?.absent === absent && partialKeys.at(partialKeys.placeOf(o)) === o;
+    return o.state?.absent === absent && (partialKeys.at(partialKeys.placeOf(o)) === o || this.awaitsReplay(o));
   }
 
   private share(x: Leaf | AbsentLeaves, begin: () => Promise<void>): Promise<void> {
@@ -130,17 +135,14 @@ export class LeafCache {
     const leaves = leavesOf(o);
     if (absent.count * FEW_ABSENT > leaves.length) {
       const byRow = new Map(leaves.map((leaf) => [leaf.row, leaf]));
-      const pos = positionOf(o.slot, o.key);
-      for (let last: EntryRow | null = null; this.isCurrent(o, absent); ) {
-        const page: EntryRow[] = await this.engine.entries(o.db, pos, o.key, last, ENTRY_PAGE_ROWS.value);
+      for await (const page of entryPages(this.engine, { db: o.db, pos: positionOf(o.slot, o.key), key: o.key })) {
         if (!this.isCurrent(o, absent)) return;
         for (const row of page) {
           const leaf = isLeafRow(row) ? byRow.get(numberOfRow(row)) : undefined;
           if (leaf?.absentFrom === absent) this.restore(leaf, row);
         }
         this.afterRead(o, absent);
-        last = page[page.length - 1];
-        if (!ENTRY_PAGE_ROWS.isReachedBy(page.length) || !isLeafRow(last)) break;
+        if (!page.every(isLeafRow)) break;
       }
     }
     await this.readEach(o, absent, leaves);

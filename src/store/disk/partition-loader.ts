@@ -15,10 +15,11 @@ import type { Database, KeyPlace } from '../keyspace/database.ts';
 import { BloomFilter } from '../memory/bloom-filter.ts';
 import { ITEM_BYTES } from '../memory/stored-key.ts';
 import type { WritableKeyspace } from '../write/writable-keyspace.ts';
-import { type Damage, isMisplaced } from './damage.ts';
+import { type Damage, DamagedKeyError, isMisplaced } from './damage.ts';
 import type { Eviction } from './eviction.ts';
+import { readRange } from './pages.ts';
 import type { RowReads } from './row-reads.ts';
-import { leafSummaryOfRow } from './rows.ts';
+import { highestTimestampOfRow, leafSummaryOfRow } from './rows.ts';
 
 /** Keys that no command has requested are loaded only until memory reaches this share of the limit. */
 const WARM_SHARE = 0.7;
@@ -66,39 +67,54 @@ export class PartitionLoader {
   }
 
   /** Loads a whole partition. Resolves to false if it is still incomplete, because of unloading or damage. */
-  loadPartition(db: Database, partition: number): Promise<boolean> {
-    return this.loadPartitions(db, partition, partition + 1);
+  async loadPartition(db: Database, p: number, task?: Task): Promise<boolean> {
+    if (db.shards[p].pendingReplay !== null) await this.keys.catchUp(db, p);
+    const shard = db.shards[p];
+    if (shard.complete) return true;
+    const slots = SLOTS / this.keys.partitions;
+    const evictions = this.cache.evictions;
+    await this.loadSlots(db, p * slots, (p + 1) * slots, task);
+    const isSteady = evictions === this.cache.evictions && this.keys.lock.move === null && db.shards[p] === shard;
+    // A partition with damaged keys is never marked complete, or those keys would look missing.
+    if (isSteady && !this.damage.mayHideKeysOf(db, p)) {
+      shard.complete = true;
+      shard.filter = null;
+    }
+    return db.shards[p].complete;
   }
 
   /**
-   * Loads the partitions [first, last) page by page, so that one query can cover many small partitions. Resolves to
-   * true if all of them are then completely in memory.
+   * Loads the keys that survive a flush from another node, because they have writes above its floor. They must be
+   * wholly in memory at the flush, since the next checkpoint deletes all rows of the database.
    */
-  async loadPartitions(db: Database, first: number, last: number, task?: Task): Promise<boolean> {
-    for (let p = first; p < last; p++) if (db.shards[p].pendingReplay !== null) await this.keys.catchUp(db, p);
-    const shards = db.shards.slice(first, last);
-    if (shards.every((shard) => shard.complete)) return true;
-    const slots = SLOTS / this.keys.partitions;
-    const evictions = this.cache.evictions;
-    await this.loadSlots(db, first * slots, last * slots, task);
-    // A partition with damaged keys is never marked complete, or those keys would look missing.
-    if (evictions === this.cache.evictions && this.keys.lock.move === null)
-      for (const [i, shard] of shards.entries()) {
-        if (db.shards[first + i] !== shard || this.damage.mayHideKeysOf(db, first + i)) continue;
-        shard.complete = true;
-        shard.filter = null;
-      }
-    return db.shards.slice(first, last).every((shard) => shard.complete);
+  async loadAbove(db: Database, floor: number): Promise<void> {
+    const { keys } = this;
+    await keys.catchUpAll();
+    const above: KeyPlace[] = [];
+    for (let from = db.shards.every((shard) => shard.complete) ? POSITIONS : 0; from < POSITIONS; ) {
+      const { rows, next } = await readRange(this.engine, db.index, from, POSITIONS, RANGE_PAGE_ROWS.value);
+      for (const row of rows)
+        if (highestTimestampOfRow(row) > floor) above.push({ db, key: row.key, slot: keys.groups.slotOf(row.key) });
+      from = next;
+    }
+    // A key whose row is damaged can't survive here, and must not hold up the flush.
+    const all = () => [
+      ...above.filter((place) => !this.damage.mayHideKey(place)),
+      ...keys.wholeDatabases.partialAbove(db, floor).map((o) => keys.partialKeys.placeOf(o)),
+    ];
+    while (!all().every((place) => keys.isAtHand(place)))
+      await this.cache.load(all()).catch((error) => {
+        if (!(error instanceof DamagedKeyError)) throw error;
+      });
   }
 
   /** Loads the keys of the slots [first, last), page by page. Their partitions must have been replayed. */
   loadSlots(db: Database, first: number, last: number, task?: Task): Promise<void> {
     const end = firstPositionOfSlot(last);
-    let from = firstPositionOfSlot(first);
     return this.rows.trackRead(async (read) => {
-      for (;;) {
+      for (let from = firstPositionOfSlot(first); from < end; ) {
         const most = task?.pieceOf(RANGE_PAGE_ROWS.value) ?? RANGE_PAGE_ROWS.value;
-        const rows = await this.engine.range(db.index, from, end, most);
+        const { rows, next } = await readRange(this.engine, db.index, from, end, most);
         for (const row of rows) {
           if (task?.mustYield()) await task.turn();
           const shard = db.shards[this.keys.partitionOf(slotOfPosition(row.pos))];
@@ -107,8 +123,8 @@ export class PartitionLoader {
           else if (!shard.complete)
             await this.rows.install(row, read, this.hasRoomFor(row), this.cache.eviction.appliesToAllKeys);
         }
-        if (!RANGE_PAGE_ROWS.countIf(rows.length >= most)) break;
-        from = rows[rows.length - 1].pos + 1;
+        RANGE_PAGE_ROWS.countIf(next < end);
+        from = next;
       }
     });
   }
@@ -174,7 +190,7 @@ export class PartitionLoader {
             partly = true;
             continue;
           }
-          await this.loadPartitions(db, p, p + 1, task);
+          await this.loadPartition(db, p, task);
           loaded++;
         }
       }

@@ -21,17 +21,19 @@ import type { HybridClock } from '../../causality/clock.ts';
 import type { KeyEvent } from '../../crdt/core/event.ts';
 import { NONE } from '../../crdt/core/kinds.ts';
 import type { Clock, Timers } from '../../ports/clock.ts';
-import type { JournalPosition } from '../../ports/engine.ts';
+import type { Engine, JournalPosition, KeyRow } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
 import { positionOf } from '../../ring/position.ts';
 import { CompactRecord, type JournalRecord, OVERWRITE, readRecord } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import type { PendingReplay, Shard } from '../memory/shard.ts';
+import { ROW_EXISTS, type StoredKey } from '../memory/stored-key.ts';
 import { replayErasure } from '../write/erase.ts';
 import { replayCompact } from '../write/replica-check.ts';
 import type { WritableKeyspace } from '../write/writable-keyspace.ts';
-import type { Damage } from './damage.ts';
+import { type Damage, isMisplaced } from './damage.ts';
 import type { KeyCache } from './key-cache.ts';
+import { readForReplay } from './replay-rows.ts';
 import { isInPackedRow, replayOntoUnmarked } from './unmarked-rows.ts';
 
 /** Small batches are copied into shared blocks of this many bytes, so that there are fewer buffers. */
@@ -94,6 +96,7 @@ export class Replay {
   private running = false;
   private stopped = false;
   private readonly record = new CompactRecord();
+  private readonly engine: Engine;
   private readonly keys: WritableKeyspace;
   private readonly keyCache: KeyCache;
   private readonly damage: Damage;
@@ -103,6 +106,7 @@ export class Replay {
   private readonly log: Log;
 
   constructor(deps: {
+    engine: Engine;
     keys: WritableKeyspace;
     keyCache: KeyCache;
     damage: Damage;
@@ -111,6 +115,7 @@ export class Replay {
     timers: Timers;
     log: Log;
   }) {
+    this.engine = deps.engine;
     this.keys = deps.keys;
     this.keyCache = deps.keyCache;
     this.damage = deps.damage;
@@ -172,10 +177,7 @@ export class Replay {
       if (db.floor < record.floor) {
         this.assignToPartitions();
         await this.catchUpAll();
-        // Keys that are newer than another node's flush survive it. They must be loaded, because the next checkpoint
-        // deletes all of the database's rows.
-        if (!this.keys.isSoleMember)
-          for (let p = 0; p < db.shards.length; p++) await this.keyCache.partitions.loadPartition(db, p);
+        if (!this.keys.isSoleMember) await this.keyCache.partitions.loadAbove(db, record.floor);
         this.keys.wholeDatabases.applyFlush(db, record.floor);
       }
     } else if (record.kind === 'swap') {
@@ -386,8 +388,8 @@ export class Replay {
   private async apply({ db, partition }: PendingPartition, behind: PendingReplay): Promise<void> {
     // Each partition is checked separately, because an interrupted checkpoint may have written only some of them.
     const hasNoRows = behind.complete || (await this.keyCache.partitions.hasNoRows(db, partition));
-    const journalPositions = new Map<string, JournalPosition>();
-    const found = hasNoRows ? [] : await this.keyCache.fetch(db, this.placesOf(behind), journalPositions);
+    const rows = new Map<string, number>();
+    const found = hasNoRows ? [] : await this.readRows(db, behind, rows);
     const isDamaged = this.damage.mayHideKeysOf(db, partition);
     const complete = hasNoRows && !isDamaged;
     const shard = behind.keysBeforeFlush ?? db.shards[partition];
@@ -398,15 +400,13 @@ export class Replay {
     // in memory counts as missing.
     shard.complete = true;
     try {
-      const rows = new Map<string, number>();
       for (const o of found) {
-        const position = journalPositions.get(o.key);
-        rows.set(o.key, position === undefined ? NO_POSITION : this.placeOf(position));
         if (shard.has(o.key)) continue;
+        if (o.state?.absent) this.keyCache.leafCache.adopt(o);
         this.keys.listener.onLoaded?.(o);
         this.keys.residents.addPackedIfPossible(shard, o);
       }
-      this.applyAll(db, behind.places, rows, isDamaged);
+      this.keys.scope.withLeavesAtHand(() => this.applyAll(db, behind.places, rows, isDamaged));
       shard.complete = complete;
       this.keys.partitionsToReplay--;
     } catch (error) {
@@ -416,18 +416,42 @@ export class Replay {
     }
   }
 
-  /** Returns the sorted, distinct ring positions of the keys in a partition's records, for reading their rows. */
-  private placesOf(behind: PendingReplay): Float64Array {
-    const { record } = this;
+  /**
+   * Returns the keys that have a row and records in this partition. Damaged rows are left out.
+   * @param rows receives the place from which each key's records apply
+   */
+  private async readRows(db: Database, { places }: PendingReplay, rows: Map<string, number>): Promise<StoredKey[]> {
+    const { groups } = this.keys;
     const block = new BlockCursor(this.blocks, this.starts);
-    const all = behind.places.map((place) => {
+    const all = places.map((place) => {
       const at = block.seek(place);
-      const { buf } = block;
-      record.skim(buf, at, buf.length);
-      const { keyStart, keyEnd } = record;
-      return positionOf(this.keys.groups.slotOfBytes(buf, keyStart, keyEnd), buf.latin1Slice(keyStart, keyEnd));
+      const key = this.keyAt(block.buf, at);
+      return positionOf(groups.slotOf(key), key);
     });
-    return all.sort().filter((pos, i) => i === 0 || pos !== all[i - 1]);
+    const positions = all.toSorted().filter((pos, i, sorted) => i === 0 || pos !== sorted[i - 1]);
+    const recordsOf = (row: KeyRow) =>
+      this.recordsOf(
+        row,
+        places.filter((_, i) => all[i] === row.pos),
+      );
+    const found: StoredKey[] = [];
+    for await (const [row, o] of readForReplay(this.engine, this.keyCache, db, positions, recordsOf))
+      if (o === null || isMisplaced(row, groups)) this.damage.noteDamagedRow(row);
+      else if (o.flags & ROW_EXISTS) {
+        found.push(o);
+        rows.set(row.key, row.mark === undefined ? NO_POSITION : this.placeOf(row.mark));
+      }
+    return found;
+  }
+
+  /** Yields those of the records at these places that belong to the row's key, and that the row does not include. */
+  private *recordsOf({ key, mark }: KeyRow, places: Float64Array): Iterable<JournalRecord | null> {
+    const block = new BlockCursor(this.blocks, this.starts);
+    const first = this.placeOf(mark!);
+    for (const place of places) {
+      const at = block.seek(place);
+      if (place >= first && this.keyAt(block.buf, at) === key) yield readRecord(new ByteReader(block.buf, at));
+    }
   }
 
   /**

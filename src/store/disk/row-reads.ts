@@ -11,7 +11,7 @@ import { tunable } from '../../base/tunable.ts';
 import { msOfHlc } from '../../causality/clock.ts';
 import { NONE } from '../../crdt/core/kinds.ts';
 import type { SpreadState } from '../../crdt/state/encoding.ts';
-import type { Engine, KeyRow } from '../../ports/engine.ts';
+import { type Engine, type KeyRow, TooManyBytes } from '../../ports/engine.ts';
 import { slotOfPosition } from '../../ring/position.ts';
 import type { Database, KeyPlace } from '../keyspace/database.ts';
 import type { RecordAddress } from '../memory/slab.ts';
@@ -20,7 +20,8 @@ import type { WritableKeyspace } from '../write/writable-keyspace.ts';
 import { type Damage, isMisplaced } from './damage.ts';
 import type { Eviction } from './eviction.ts';
 import type { LeafCache } from './leaf-cache.ts';
-import { decodeObject, readEntries, readWithoutLeaves } from './rows.ts';
+import { readPage } from './pages.ts';
+import { decodeRow, readEntries, readWithoutLeaves } from './rows.ts';
 
 /** When `unloadedDuringReads` has more entries than this, the entries that no running read needs are removed. */
 const MAX_DROPPED = tunable('unloaded-during-reads', 100_000, 1);
@@ -65,14 +66,19 @@ export class RowReads {
   }
 
   /**
-   * Reads the rows at these positions. If the file is damaged, it returns the rows that are still readable.
+   * Reads the rows at the first `count` of these positions: at as many as fit into a page. If the file is damaged, it
+   * returns the rows that are still readable.
    * @param places a flat list of pairs: database, ring position
    */
-  async rowsAt(places: number[]): Promise<KeyRow[]> {
+  pageAt(places: number[]): Promise<{ rows: KeyRow[]; count: number }> {
+    return readPage(places.length / 2, (count, maxBytes) => this.rowsAt(places.slice(0, 2 * count), maxBytes));
+  }
+
+  private async rowsAt(places: number[], maxBytes?: number): Promise<KeyRow[]> {
     try {
-      return await this.engine.load(places);
+      return await this.engine.load(places, maxBytes);
     } catch (error) {
-      if (this.damage.fileDamage === null) throw error;
+      if (this.damage.fileDamage === null || error instanceof TooManyBytes) throw error;
       if (places.length === 2) return [];
       const half = 2 * (places.length >> 2);
       return [...(await this.rowsAt(places.slice(0, half))), ...(await this.rowsAt(places.slice(half)))];
@@ -128,7 +134,7 @@ export class RowReads {
       return false;
     }
     if (shard.has(row.key) || this.isStale(`${row.db}:${row.key}`, read)) return true;
-    const o = this.objectOf(row, slot, entries);
+    const o = this.objectOf(row, entries);
     if (o === null) {
       // This need not be damage: a checkpoint or a flush may have changed the rows between two reads. So the row is
       // read again.
@@ -150,16 +156,12 @@ export class RowReads {
   }
 
   /** Decodes a row into an object. Returns an empty object if a flush has deleted the key, and null for damage. */
-  objectOf(row: KeyRow, slot: number, entries: SpreadState | null): StoredKey | null {
-    const o = new StoredKey(row.key, slot, row.db);
-    try {
-      decodeObject(this.keys, o, row.state, entries);
-    } catch {
-      return null;
-    }
+  objectOf(row: KeyRow, entries: SpreadState | null): StoredKey | null {
+    const o = decodeRow(this.keys, row, entries);
+    if (o === null) return null;
     if (o.highestTimestamp() <= this.keys.databases[row.db].floor) {
       // The key is not newer than the flush floor, and the next checkpoint will delete its row.
-      return this.absent(row.key, slot, row.db);
+      return this.absent(row.key, o.slot, row.db);
     }
     o.used = this.keys.scope.seconds;
     o.flags |= ROW_EXISTS;

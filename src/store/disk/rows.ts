@@ -7,8 +7,8 @@
  */
 
 import { ByteReader, type ByteWriter } from '../../base/bytes.ts';
-import { ENTRY_PAGE_ROWS } from '../../base/limits.ts';
 import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
+import { Context } from '../../causality/context.ts';
 import type { Leaf } from '../../crdt/btree/leaf.ts';
 import { decodePayload, ENTRY_CODEC, Entry, encodePayload, hashEncoded } from '../../crdt/core/entry.ts';
 import { isOnlyRecords } from '../../crdt/core/item-counter.ts';
@@ -25,10 +25,12 @@ import {
 import { KeyState } from '../../crdt/state/state.ts';
 import { earliestDeadline } from '../../crdt/view.ts';
 import type { Engine, EntryRow, KeyRow } from '../../ports/engine.ts';
+import { slotOfPosition } from '../../ring/position.ts';
 import { refreshView } from '../memory/simple-forms.ts';
-import { COUNTER, type StoredKey } from '../memory/stored-key.ts';
+import { COUNTER, StoredKey } from '../memory/stored-key.ts';
 import { checksumOfPage, DirectoryReader, LEAST_LISTED_LEAVES } from './directory.ts';
 import { DIRECTORY, decodeLeaf, isLeafRow, numberOfRow, rowBefore } from './leaf-rows.ts';
+import { entryPages } from './pages.ts';
 
 /** The key counts, flush floors and database numbering as of the last committed transaction. Stored as `rows.meta`. */
 export interface RowsMeta {
@@ -99,6 +101,21 @@ export function decodeObject(
   refreshView(o, keys.scope.now);
 }
 
+/** Decodes a row into a new object that belongs to no shard. Returns null if the row is damaged. */
+export function decodeRow(
+  keys: { scope: { now: number } },
+  row: KeyRow,
+  entries: SpreadState | null,
+): StoredKey | null {
+  const o = new StoredKey(row.key, slotOfPosition(row.pos), row.db);
+  try {
+    decodeObject(keys, o, row.state, entries);
+    return o;
+  } catch {
+    return null;
+  }
+}
+
 /**
  * Reads the entry rows of a large key, one page at a time so that clients can run in between. Returns null if the key's
  * entries are inside its own row.
@@ -109,9 +126,7 @@ export async function readEntries(engine: Engine, row: KeyRow): Promise<SpreadSt
   const leaves: Leaf[] = [];
   const orders: Leaf[] = [];
   const read = { state, leaves: { count: 0, sum: 0 } };
-  let last: EntryRow | null = null;
-  for (;;) {
-    const page: EntryRow[] = await engine.entries(row.db, row.pos, row.key, last, ENTRY_PAGE_ROWS.value);
+  for await (const page of entryPages(engine, row))
     for (const e of page) {
       if (isLeafRow(e)) {
         const leaf = decodeLeaf(e);
@@ -129,9 +144,6 @@ export async function readEntries(engine: Engine, row: KeyRow): Promise<SpreadSt
       // The read stops at a damaged entry. The state's checksum then reveals that entries are missing.
       else if (!insertEntry(state, e)) return read;
     }
-    if (!ENTRY_PAGE_ROWS.isReachedBy(page.length)) break;
-    last = page[page.length - 1];
-  }
   // In a leaf of the order by score, each record starts with its item's field, whose first byte gives the kind.
   for (const [kind, some] of byKind(kindOfLeaf, leaves))
     state.adoptLeaves(kind, some, byKind(firstOfRest, orders).get(kind) ?? []);
@@ -147,15 +159,16 @@ export async function readWithoutLeaves(engine: Engine, row: KeyRow): Promise<Sp
   if (summary === null || !LEAST_LISTED_LEAVES.isReachedBy(summary.count)) return null;
   const state = new KeyState();
   const directory = new DirectoryReader(state);
-  for (let last = rowBefore(DIRECTORY); ; ) {
-    const page = await engine.entries(row.db, row.pos, row.key, last, ENTRY_PAGE_ROWS.value);
+  for await (const page of entryPages(engine, row, rowBefore(DIRECTORY)))
     for (const e of page)
       if (!(e.field.charAt(0) === DIRECTORY ? directory.add(e) : insertEntry(state, e))) return null;
-    if (!ENTRY_PAGE_ROWS.isReachedBy(page.length)) break;
-    last = page[page.length - 1];
-  }
   const leaves = directory.finish();
   return leaves?.count === summary.count && leaves.sum === summary.sum ? { state, leaves } : null;
+}
+
+/** Reads as few entry rows as show a key's type and expiry time. */
+export async function readOutline(engine: Engine, row: KeyRow): Promise<SpreadState | null> {
+  return (await readWithoutLeaves(engine, row)) ?? readEntries(engine, row);
 }
 
 /** Returns the summary of the leaves in a key's row. Returns null if the key has no leaves or the row is damaged. */
@@ -164,6 +177,15 @@ export function leafSummaryOfRow(row: KeyRow): ReturnType<typeof leafSummaryOf> 
     return row.spread ? leafSummaryOf(new ByteReader(row.state)) : null;
   } catch {
     return null;
+  }
+}
+
+/** Returns the timestamp of the latest write that a key's row includes, or 0 if the row is damaged. */
+export function highestTimestampOfRow({ state }: KeyRow): number {
+  try {
+    return Context.decode(new ByteReader(state, 2)).highest();
+  } catch {
+    return 0;
   }
 }
 

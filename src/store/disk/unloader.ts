@@ -32,6 +32,7 @@ interface Cache {
   readonly eviction: Eviction;
   readonly leafCache: LeafCache;
   isPinned(o: StoredKey): boolean;
+  isNeeded(db: Database, x: StoredKey | RecordAddress): boolean;
   /** Called just before a packed key leaves memory. */
   onUnloadRecord(db: Database, address: RecordAddress): void;
 }
@@ -201,7 +202,7 @@ export class Unloader {
   }
 
   private unloadKey(db: Database, shard: Shard, x: StoredKey | number): void {
-    if (typeof x === 'number' || !(this.cache.isPinned(x) || this.leafCache.isHeld(x))) this.dropKey(db, shard, x);
+    if (!this.cache.isNeeded(db, x) && (typeof x === 'number' || !this.leafCache.isHeld(x))) this.dropKey(db, shard, x);
   }
 
   /** Records that the shard is about to have keys that are on disk only. */

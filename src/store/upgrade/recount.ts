@@ -9,12 +9,12 @@
 import { NONE } from '../../crdt/core/kinds.ts';
 import type { Engine } from '../../ports/engine.ts';
 import { POSITIONS, slotOfPosition } from '../../ring/position.ts';
+import { readRange } from '../disk/pages.ts';
 import type { RowsMeta } from '../disk/rows.ts';
-import { decodeObject, readEntries } from '../disk/rows.ts';
+import { decodeRow, readOutline } from '../disk/rows.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
-import { StoredKey } from '../memory/stored-key.ts';
 
-/** The number of rows that one query reads. Clients run between the queries. */
+/** The most rows that one query reads. Clients run between the queries. */
 const PAGE_ROWS = 500;
 
 /** The version of the set of types that the counts include. A release that adds a type must raise it. */
@@ -35,23 +35,15 @@ export async function recount(engine: Engine, keys: Keyspace, meta: RowsMeta, ma
     let expires = 0;
     for (let at = 0; at < POSITIONS; ) {
       if (!mayGoOn()) return;
-      const rows = await engine.range(db.index, at, POSITIONS, PAGE_ROWS);
+      const { rows, next } = await readRange(engine, db.index, at, POSITIONS, PAGE_ROWS);
       for (const row of rows) {
-        const o = new StoredKey(row.key, 0, row.db);
-        const partition = keys.partitionOf(slotOfPosition(row.pos));
-        try {
-          decodeObject(keys, o, row.state, await readEntries(engine, row));
-        } catch {
-          // A damaged row counts as a live key, because `Damage.replace` assumes so.
-          byPartition[partition]++;
-          if (row.deadline !== 0) expires++;
-          continue;
-        }
-        if (o.type === NONE || o.highestTimestamp() <= floor) continue;
-        byPartition[partition]++;
-        if (o.deadline !== 0) expires++;
+        const o = decodeRow(keys, row, await readOutline(engine, row));
+        // A damaged row counts as a live key, because `Damage.replace` assumes so.
+        if (o !== null && (o.type === NONE || o.highestTimestamp() <= floor)) continue;
+        byPartition[keys.partitionOf(slotOfPosition(row.pos))]++;
+        if ((o ?? row).deadline !== 0) expires++;
       }
-      at = rows.length < PAGE_ROWS ? POSITIONS : rows[rows.length - 1].pos + 1;
+      at = next;
     }
     // The database was flushed during the count, so all its rows will be deleted.
     if (db.floor !== floor) continue;

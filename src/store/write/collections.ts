@@ -3,7 +3,7 @@
  * its expiry time, which the code calls its *deadline*. Changes to single items go through `collection-change.ts`.
  */
 
-import { WRONG_TYPE } from '../../base/errors.ts';
+import { keyTooLarge, WRONG_TYPE } from '../../base/errors.ts';
 import { COPY_AT_ONCE, COPY_PASSES, EXPIRE_ROUND_FIELDS } from '../../base/limits.ts';
 import { Context } from '../../causality/context.ts';
 import { SlicedCopy } from '../../crdt/batch/copy.ts';
@@ -33,6 +33,7 @@ import { writerOf } from '../keyspace/item-records.ts';
 import { NOT_PACKED } from '../memory/slab.ts';
 import { RAW, type StoredKey } from '../memory/stored-key.ts';
 import { type ItemIncrement, makerLookupOf, type UndoRecord } from '../memory/undo-log.ts';
+import { COPYING_SHARE, exceedsShare } from './key-size-limit.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
 /**
@@ -310,6 +311,8 @@ export function copyCollection(
   target: StoredKey,
   mayWait: boolean,
 ): void {
+  // The source, the copy and its journal record are in memory together.
+  if (exceedsShare(keys, source, COPYING_SHARE)) throw keyTooLarge(keys.wholeKeyBytes * COPYING_SHARE);
   const { type, key, slot } = source;
   const deadline = deadlineOf(source);
   const state = source.state!;

@@ -19,6 +19,8 @@ export const GROWING_SHARE = 1 / 2;
  * full stream before those entries can be removed.
  */
 export const DELIVERING_SHARE = 3 / 4;
+/** The share above which a collection of any kind is not copied, renamed or moved. */
+export const COPYING_SHARE = 1;
 /** The share for a command that removes something, and is therefore never refused, even if it adds a note of that. */
 export const UNLIMITED = Number.POSITIVE_INFINITY;
 

@@ -191,7 +191,9 @@ export class RemoteEvents {
       refreshView(o, keys.scope.now);
       return;
     }
-    if (s.absent !== null) keys.partialKeys.requireLeaves(o, event);
+    // An event that replaces the whole key needs no leaves, unless an earlier write may still be undone.
+    if (s.absent !== null && (o.changes !== null || !event.covers?.covers(s.context)))
+      keys.partialKeys.requireLeaves(o, event);
     this.noteRemoteChange(slot);
     if (o.changes !== null) {
       const takes = removalTestOf(event);
