@@ -88,7 +88,7 @@ async function useHugeHash(box: Box): Promise<void> {
 }
 
 async function indexAndExpireHashes(box: Box): Promise<void> {
-  const node = await box.node();
+  const node = await box.node({ 'enable-debug-command': true });
   const redis = await connect(node);
   await fillHashes(
     redis,

@@ -4,7 +4,7 @@
  *
  * Some commands discover what they need while they run: the pattern keys of `SORT`, or a few leaves (B-tree pages) of a
  * large collection (`commands/collections/by-leaves`). Each load requests all that the command has named or missed so
- * far. So every run gets further than the one before, until the command finishes or is refused for the size of its keys.
+ * far. So every run gets further than the one before, until the command finishes or its keys are too large.
  */
 
 import { keysTooLarge, keyTooLarge } from '../../base/errors.ts';
@@ -18,12 +18,13 @@ import { RequestParser } from '../../resp/parser.ts';
 import type { Client } from '../../session/client.ts';
 import { DamagedKeyError } from '../../store/disk/damage.ts';
 import type { KeyCache } from '../../store/disk/key-cache.ts';
-import { PAGE_BYTES } from '../../store/disk/pages.ts';
 import { type KeyPlace, NO_LEAVES } from '../../store/keyspace/database.ts';
 import type { Runner } from './runner.ts';
 
 /** A command with at most this many keys on disk has only the limit `KeyCache.loadLimit`. */
 const FEW_KEYS = 64;
+/** Prefetching for a pipeline ends at this many bytes, because large values would leave memory before their use. */
+const PREFETCH_BYTES = tunable('disk-prefetch-bytes', 1024 * 1024, 1);
 /** How long a load of many keys keeps a script's other keys from being evicted, in ms. */
 const KEEP_MS = 2000;
 /**
@@ -140,7 +141,7 @@ export class KeyLoader {
   /**
    * Starts loading the keys of the pipelined commands in buf[start, end), while the command before them waits for the
    * disk. Otherwise each of these commands would wait for a read of its own. No command runs here, so a wrong guess
-   * only wastes a read. The load ends after about a page, so that large values do not push each other out of memory.
+   * only wastes a read.
    */
   prefetchPipeline(buf: Buffer, start: number, end: number): void {
     if (!this.hasMissed) return;
@@ -163,6 +164,6 @@ export class KeyLoader {
     }
     const cold = places.filter((place) => !runner.keys.isAtHand(place));
     // A read error is ignored here. The command that needs the key will report it.
-    if (cold.length > 0) runner.store.keyCache.loadForUse(cold, writes, PAGE_BYTES.value).catch(() => {});
+    if (cold.length > 0) runner.store.keyCache.loadForUse(cold, writes, PREFETCH_BYTES.value).catch(() => {});
   }
 }

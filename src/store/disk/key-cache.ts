@@ -12,6 +12,7 @@
 
 import { EVICT_OVERSHOOT } from '../../base/limits.ts';
 import { tunable } from '../../base/tunable.ts';
+import type { Leaf } from '../../crdt/btree/leaf.ts';
 import type { Timers } from '../../ports/clock.ts';
 import type { Engine, KeyRow } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
@@ -63,10 +64,10 @@ export class KeyCache {
   /** An object is packed after it has been unused for this many seconds. */
   packIdleSeconds = PACK_IDLE_SECONDS;
   /**
-   * The keys that waiting commands need, each with the number of such commands. A name keeps its key in memory, and an
-   * object also keeps all of its leaves.
+   * What waiting commands need, each with the number of such commands. A name keeps its key in memory, a leaf keeps
+   * itself, and an object keeps all of its leaves.
    */
-  private readonly pinnedKeys = new Map<StoredKey | string, number>();
+  private readonly pinned = new Map<string | Leaf | StoredKey, number>();
   private wasAllResident = false;
   private evictionsWhenWhole = 0;
   private wholeChecked = -1;
@@ -88,7 +89,7 @@ export class KeyCache {
     this.timers = timers;
     this.slicer = slicer;
     this.eviction = new Eviction(keys);
-    this.leafCache = new LeafCache(engine, keys, timers);
+    this.leafCache = new LeafCache(engine, keys, this.pinned);
     this.rows = new RowReads(engine, keys, damage, this.eviction, this.leafCache);
     this.partitions = new PartitionLoader(this, this.rows, engine, keys, damage, log);
     this.unloader = new Unloader(this, keys, damage, timers);
@@ -106,13 +107,13 @@ export class KeyCache {
   }
 
   isPinned(o: StoredKey): boolean {
-    return this.pinnedKeys.has(o);
+    return this.pinned.has(o);
   }
 
   /** Returns true if a waiting command needs the key of this object or packed record. */
   isNeeded(db: Database, x: StoredKey | RecordAddress): boolean {
-    const { pinnedKeys, keys } = this;
-    return pinnedKeys.size > 0 && pinnedKeys.has(nameOf(db.index, typeof x === 'number' ? keys.packed.key(x) : x.key));
+    const { pinned, keys } = this;
+    return pinned.size > 0 && pinned.has(nameOf(db.index, typeof x === 'number' ? keys.packed.key(x) : x.key));
   }
 
   /** The most bytes of keys that one command may need in memory at once. */
@@ -172,7 +173,7 @@ export class KeyCache {
         if (this.queue.push({ places: plain, maxBytes, resolve, reject }) === 1)
           this.timers.endOfTick(() => void this.loadQueued());
       });
-    return places.some((p) => p.leaves?.length) ? this.leafCache.withHeld(places, enqueue) : enqueue();
+    return places.some((p) => p.leaves?.length) ? this.withPinned(places, enqueue, []) : enqueue();
   }
 
   /**
@@ -233,19 +234,19 @@ export class KeyCache {
   }
 
   /**
-   * Keeps the keys from being unloaded. Call the result once to end that.
+   * Keeps the keys, and the leaves that the places list, in memory. Call the result once to end that.
    * @param whole those of the places that also keep all the leaves that they have in memory
    */
   pin(places: readonly KeyPlace[], whole = places): () => void {
-    const { pinnedKeys } = this;
+    const { pinned } = this;
     const objects = whole.flatMap(({ db, key, slot }) => this.keys.shard(db, slot).objects.get(key) ?? []);
-    const all = [...objects, ...places.map(({ db, key }) => nameOf(db.index, key))];
-    for (const o of all) pinnedKeys.set(o, (pinnedKeys.get(o) ?? 0) + 1);
+    const all = [...objects, ...places.flatMap(({ db, key, leaves = [] }) => [nameOf(db.index, key), ...leaves])];
+    for (const o of all) pinned.set(o, (pinned.get(o) ?? 0) + 1);
     return () => {
       for (const o of all) {
-        const others = pinnedKeys.get(o)! - 1;
-        if (others > 0) pinnedKeys.set(o, others);
-        else pinnedKeys.delete(o);
+        const others = pinned.get(o)! - 1;
+        if (others > 0) pinned.set(o, others);
+        else pinned.delete(o);
       }
     };
   }
@@ -352,9 +353,12 @@ export class KeyCache {
   /** Loads the rows of these places until they exceed `maxBytes`. Returns the places that fit. */
   private async loadRows(places: KeyPlace[], maxBytes: number): Promise<KeyPlace[]> {
     const counted = new Set<unknown>();
-    for (let at = 0, bytes = 0; at < places.length; )
-      for (const end = await this.loadPage(places, at); at < end; at++)
-        if ((bytes += this.bytesOf([places[at]], counted)) > maxBytes) return places.slice(0, at);
+    for (let at = 0, end = 0, bytes = 0; at < places.length; at++) {
+      const { db, key, slot } = places[at];
+      if (at >= end && !this.keys.isKnown(db, key, slot)) end = await this.loadPage(places, at);
+      bytes += this.bytesOf([places[at]], counted);
+      if (bytes > maxBytes) return places.slice(0, at);
+    }
     return places;
   }
 

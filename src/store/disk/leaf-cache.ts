@@ -12,10 +12,8 @@ import type { Leaf } from '../../crdt/btree/leaf.ts';
 import { LEAF_BYTES } from '../../crdt/btree/leaf-buffers.ts';
 import { mayBePartial } from '../../crdt/state/needed-leaves.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
-import type { Timers } from '../../ports/clock.ts';
 import type { Engine, EntryRow } from '../../ports/engine.ts';
 import { positionOf } from '../../ring/position.ts';
-import type { KeyPlace } from '../keyspace/database.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { CHECKPOINTING, indexedBytes, type StoredKey } from '../memory/stored-key.ts';
 import { LEAST_LISTED_LEAVES } from './directory.ts';
@@ -43,20 +41,19 @@ export class LeafCache {
   /** The numbers of leaves that have been loaded and unloaded. */
   loads = 0;
   evictions = 0;
-  /** The leaves and keys that waiting commands need, each with the number of such commands. They stay in memory. */
-  private readonly held = new Map<Leaf | StoredKey, number>();
+  /** The leaves that waiting commands need (`KeyCache.pin`). They stay in memory. */
+  private readonly pinned: Pick<Set<Leaf>, 'has'>;
   /** The reads in flight, each for one leaf or for all absent leaves of a key. Concurrent requests share them. */
   private readonly reads = new Map<Leaf | AbsentLeaves, Promise<void>>();
   /** For each key, the index of the leaf at which the search for unused leaves continues (a CLOCK hand). */
   private readonly hands = new WeakMap<StoredKey, number>();
   private readonly engine: Engine;
   private readonly keys: Keyspace;
-  private readonly timers: Timers;
 
-  constructor(engine: Engine, keys: Keyspace, timers: Timers) {
+  constructor(engine: Engine, keys: Keyspace, pinned: Pick<Set<Leaf>, 'has'>) {
     this.engine = engine;
     this.keys = keys;
-    this.timers = timers;
+    this.pinned = pinned;
   }
 
   /** Registers a key that was read without its leaves as partial. Call it before the key is put into memory. */
@@ -68,28 +65,6 @@ export class LeafCache {
   private measure({ state }: StoredKey, leaves: readonly Leaf[]): void {
     const bytes = leaves.reduce((sum, leaf) => sum + LEAF_OBJECT_BYTES + leaf.buffer.length, 0);
     state!.absent!.savedBytes = indexedBytes(state!) - bytes;
-  }
-
-  /** Keeps the leaves of these places in memory until `work` is done and the waiting command has run. */
-  async withHeld(places: readonly KeyPlace[], work: () => Promise<void>): Promise<void> {
-    const { held } = this;
-    const all = places.flatMap((p) => [p.leaves ?? [], this.keys.partialKeys.at(p) ?? []].flat());
-    for (const x of all) held.set(x, (held.get(x) ?? 0) + 1);
-    try {
-      await work();
-    } finally {
-      this.timers.endOfTick(() => {
-        for (const x of all) {
-          const others = held.get(x)! - 1;
-          if (others > 0) held.set(x, others);
-          else held.delete(x);
-        }
-      });
-    }
-  }
-
-  isHeld(o: StoredKey): boolean {
-    return this.held.has(o);
   }
 
   // ------------------------------------------------------------------ reading
@@ -209,7 +184,7 @@ export class LeafCache {
     let hand = this.hands.get(o) ?? 0;
     for (let left = bytes, steps = 2 * leaves.length; left > 0 && steps > 0; steps--) {
       const leaf = leaves[(hand = (hand + 1) % leaves.length)];
-      if (leaf.absentFrom !== null || leaf.isDirty || leaf.row === 0 || this.held.has(leaf)) continue;
+      if (leaf.absentFrom !== null || leaf.isDirty || leaf.row === 0 || this.pinned.has(leaf)) continue;
       if (leaf.isUsed) leaf.isUsed = false;
       else {
         left -= leaf.buffer.length;

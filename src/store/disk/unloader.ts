@@ -202,7 +202,7 @@ export class Unloader {
   }
 
   private unloadKey(db: Database, shard: Shard, x: StoredKey | number): void {
-    if (!this.cache.isNeeded(db, x) && (typeof x === 'number' || !this.leafCache.isHeld(x))) this.dropKey(db, shard, x);
+    if (!this.cache.isNeeded(db, x)) this.dropKey(db, shard, x);
   }
 
   /** Records that the shard is about to have keys that are on disk only. */
