@@ -3,7 +3,6 @@
  * and see only committed rows. A query returns many rows as one blob (`rows`).
  */
 
-import { pushAll } from '../../base/lists.ts';
 import { type DueRow, type EntryRow, type KeyRow, type RowName, TooManyBytes } from '../../ports/engine.ts';
 import { confirmed, type Handle, isCorrupt } from './files.ts';
 import {
@@ -75,14 +74,11 @@ export class RowReader {
 
   async range(db: number, from: number, to: number, limit: number, maxBytes?: number): Promise<KeyRow[]> {
     const rows = await this.readUpTo(keysIn, READ_RANGE, [db, from, to, limit], maxBytes);
-    if (rows.length === limit) {
-      // The limit may have split the keys that share the last ring position, so all of those keys are read again.
-      const last = rows[rows.length - 1].pos;
-      const whole = await this.load([db, last]);
-      while (rows.length > 0 && rows[rows.length - 1].pos === last) rows.pop();
-      pushAll(rows, whole);
-    }
-    return rows;
+    if (rows.length < limit) return rows;
+    // The limit may have split the keys that share the last ring position, so all of those keys are read again.
+    const last = rows[rows.length - 1].pos;
+    if ((await this.rowNames(db, last, last + 1, 1)).length < 2) return rows;
+    return [...rows.filter(({ pos }) => pos !== last), ...(await this.load([db, last]))];
   }
 
   /**
@@ -104,9 +100,8 @@ export class RowReader {
     return rows.map((r) => r.key.latin1Slice());
   }
 
-  async rowNames(db: number, from: number, to: number, limit: number): Promise<RowName[]> {
-    const [{ bytes }] = await this.handle.all<{ bytes: Buffer | null }>(READ_NAMES, db, from, to, limit);
-    return bytes === null ? [] : namesIn(bytes);
+  rowNames(db: number, from: number, to: number, limit: number): Promise<RowName[]> {
+    return this.read(namesIn, READ_NAMES, [db, from, to, limit]);
   }
 
   async entryBytes(db: number, pos: number, key: string): Promise<number> {
