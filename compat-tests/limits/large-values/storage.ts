@@ -21,7 +21,8 @@ async function fillHashes(redis: Redis, fields: readonly (readonly [key: string,
 async function crash(node: ProcessNode, redis: Redis): Promise<Redis> {
   await redis.call('WAITAOF', 1, 0, 0);
   await node.kill();
-  await node.restart();
+  await node.relaunch();
+  await node.ready(STEP_MS);
   return connect(node);
 }
 
