@@ -281,6 +281,12 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
         and removals still work. \`XGROUP DELCONSUMER\` removes a consumer that is no longer used.`,
     },
     {
+      title: 'The command needs too much of a key',
+      quotes: [errors.keyTooLarge(SOME_BYTES)],
+      advice: `The collection is larger than the [load limit](LIMITS.md#limits-that-depend-on-memory), and the command
+        needs all or too much of it at once. Commands such as \`HSCAN\`, \`HDEL\` and \`LTRIM\` work on a part at a time.`,
+    },
+    {
       title: 'The quorum is larger than the cluster',
       quotes: ['NOREPLICAS <option> <n> asks for more replicas than the <number that there are>'],
       advice: 'An option of `DGET`, `DSET` or `DDEL` asks for more replicas than a key has. Use a smaller number.',
@@ -295,7 +301,7 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
         errors.sortsTooMuch(SOME_BYTES),
         errors.TOO_LONG_TO_FORWARD,
         errors.REPEATED_KEYS,
-        'ERR the keys of this command hold more than the <n> MB that there is memory for; name fewer at a time',
+        errors.keysTooLarge(SOME_BYTES),
         'ERR the transaction is larger than client-query-buffer-limit; split it, or raise that limit',
       ],
       advice:

@@ -97,6 +97,7 @@ async function indexAndExpireHashes(box: Box): Promise<void> {
   );
   await redis.call('FT.CREATE', 'names', 'SCHEMA', 'name', 'TAG');
   assert.equal(await search(node), COUNT);
+  await redis.call('FT.DROPINDEX', 'names');
   await redis.call('DEBUG', 'SET-ACTIVE-EXPIRE', 0);
   for (const key of KEYS) await redis.pexpire(key, 1);
   await redis.call('DEBUG', 'SET-ACTIVE-EXPIRE', 1);
