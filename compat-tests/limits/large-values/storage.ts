@@ -99,7 +99,7 @@ async function indexAndExpireHashes(box: Box): Promise<void> {
   assert.equal(await search(node), COUNT);
   await redis.call('FT.DROPINDEX', 'names');
   await redis.call('DEBUG', 'SET-ACTIVE-EXPIRE', 0);
-  for (const key of KEYS) await redis.pexpire(key, 1);
+  for (const key of KEYS) await redis.pexpire(key, 2000);
   await redis.call('DEBUG', 'SET-ACTIVE-EXPIRE', 1);
   await eventually(async () => assert.equal((await node.info('stats')).get('expired_keys'), String(COUNT)), STEP_MS);
 }

@@ -102,12 +102,14 @@ export class KeyLoader {
         if (this.missed.get(client) === missed) this.missed.delete(client);
       });
     }
-    if ((!hasMany && places.every((place) => keys.isAtHand(place))) || keyCache.bytesOf(places) <= most) return;
+    // A few keys that have come in one piece are in memory anyway, so the command may use them whatever their size.
+    const isReady = !hasMany && missed.times === 1 && places.every((place) => keys.isAtHand(place));
+    if (isReady || keyCache.bytesOf(places) <= most) return;
     throw places.every(({ key }) => key === places[0].key) ? keyTooLarge(most) : keysTooLarge(most);
   }
 
   /** Adds what the current command has just missed to what it has missed in its earlier runs. */
-  private addMiss(command: Command): { places: KeyPlace[] } {
+  private addMiss(command: Command): { times: number; places: KeyPlace[] } {
     const { client, keys, store } = this.runner;
     const known = this.missed.get(client);
     const { times, places } = known?.command === client.commands ? known : { times: 0, places: [] };

@@ -295,18 +295,20 @@ test('a collection that is larger than memory is written and read within the lim
   });
 });
 
-test('a command that needs more than the load limit is refused before any leaf is read', async () => {
-  const scene = new Scene(1, 1);
-  await scene.play(async () => {
-    await scene.start();
-    scene.stores[0].setMemoryLimit(20_000);
-    await scene.reload();
-    for (const line of ['HGETALL h', 'HEXPIRE h 9 FIELDS 1 f1', 'LRANGE l 0 -1'])
-      assert.match(String(await scene.ask(line)), /OOM the command needs more of a key/, line);
-    assert.ok(scene.leavesRead[0] <= 2, `${scene.leavesRead[0]} leaves`);
-    assert.deepEqual(await scene.askAll(['HDEL h f1', 'DEL l']), [1, 1]);
-  });
-});
+test('a command that needs more than the load limit is refused before it has read that much', () =>
+  withLimits({ 'disk-page-bytes': 8192 }, async () => {
+    const scene = new Scene(1, 1);
+    await scene.play(async () => {
+      await scene.start();
+      scene.stores[0].setMemoryLimit(20_000);
+      await scene.reload();
+      for (const line of ['HGETALL h', 'HEXPIRE h 9 FIELDS 1 f1'])
+        assert.match(String(await scene.ask(line)), /OOM the command needs more of a key/, line);
+      assert.ok(scene.leavesRead[0] === 0, `${scene.leavesRead[0]} leaves`);
+      assert.match(String(await scene.ask('LRANGE l 0 -1')), /OOM the command needs more of a key/);
+      assert.deepEqual(await scene.askAll(['HDEL h f1', 'DEL l']), [1, 1]);
+    });
+  }));
 
 for (const nodes of cases([1], [3]))
   for (const seed of seeds(1, 3, 12))
