@@ -13,7 +13,9 @@ export class ReplyWriter {
   buf: Buffer;
   pos = 0;
   resp3 = false;
-  /** Called before there are more bytes than this: it throws if the reply may be refused. */
+  /** The position at which the latest reply begins. The bytes before it belong to other replies. */
+  start = 0;
+  /** The size limit of one reply, in bytes. Beyond it `onLong` is called, and throws if the reply may be refused. */
   limit = Number.POSITIVE_INFINITY;
   onLong: () => void = () => {};
 
@@ -25,9 +27,14 @@ export class ReplyWriter {
     if (this.pos + n > this.buf.length) this.grow(n);
   }
 
+  /** The bytes of the latest reply so far. */
+  get replyBytes(): number {
+    return this.pos - this.start;
+  }
+
   private grow(n: number): void {
-    // a single value is always given, however long it is
-    if (this.pos + n > this.limit && this.pos >= n) this.onLong();
+    // A single value is always given, however long it is.
+    if (this.replyBytes + n > this.limit && this.replyBytes >= n) this.onLong();
     let size = this.buf.length * 2;
     while (size < this.pos + n) size *= 2;
     const next = workBuffer(size);

@@ -29,7 +29,7 @@ export function checkRoom({ server: { memory } }: CommandContext, bytes: number)
  * because it cannot be refused afterwards.
  */
 export function checkReply({ out }: CommandContext, bytes: number): void {
-  if (bytes > 0 && out.pos + bytes > out.limit) throw longReply(out.limit);
+  if (bytes > 0 && out.replyBytes + bytes > out.limit) throw longReply(out.limit);
 }
 
 /**
@@ -37,7 +37,7 @@ export function checkReply({ out }: CommandContext, bytes: number): void {
  * in a transaction.
  */
 export function checkValueReply(c: CommandContext, o: StoredKey): void {
-  if (c.out.pos >= o.size()) checkReply(c, o.size());
+  if (c.out.replyBytes >= o.size()) checkReply(c, o.size());
 }
 
 /**

@@ -224,7 +224,8 @@ export class NestedCommands {
   /** Runs the queued commands of a transaction, and writes their replies in order. */
   runTransaction(parts: Parts, maxBytes: number): void {
     const c = this.whole;
-    const { argv, client, db, out, replyStart } = c;
+    const { argv, client, db, out } = c;
+    const replyStart = out.start;
     const { journal } = c.keys;
     c.parent = argv;
     this.transaction = parts;
