@@ -49,6 +49,8 @@ const REPLY_SHARE = 1 / 8;
  */
 const MAX_REPLY_BYTES = 256 * MB;
 const MIN_REPLY_BYTES = 32 * MB;
+/** The share of the total memory for each queue of data for one peer. A write waits in two queues for each replica. */
+const QUEUE_SHARE = 1 / 32;
 
 export interface MemoryPlan {
   /** The budget for keys, in bytes. `objects` is the budget for keys that are stored as objects on the heap. */
@@ -68,6 +70,8 @@ export interface MemoryPlan {
   connections: number;
   /** The limit for each of these, in bytes: cached scripts, libraries of functions, users, and tracked keys. */
   table: number;
+  /** The limit for each of these, in bytes: a link's queue, a replica's unacknowledged writes, and cached replies. */
+  queue: number;
   isTight: boolean;
 }
 
@@ -106,6 +110,7 @@ export function planMemory(config: Config, host: Sizes): MemoryPlan {
     clients: clientBytes(config, keys) || Math.max(MIN_CLIENTS_BYTES, total * CLIENTS_SHARE),
     connections: 2 * table,
     table,
+    queue: total * QUEUE_SHARE,
     isTight: Math.min(keys, room) < TIGHT_BELOW_BYTES,
   };
 }

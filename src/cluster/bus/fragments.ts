@@ -47,8 +47,8 @@ interface Frames {
 export class Fragmenter {
   /** The total size of the queued messages. A large message counts in full until its last part is written. */
   bytes = 0;
-  /** The part of `bytes` that belongs to small messages. */
-  smallBytes = 0;
+  /** The size of the largest message in parts that has been queued, in bytes. */
+  largestBytes = 0;
   /** The queued frames by lane. Lanes are served round-robin, and the first lane in the map is next. */
   private readonly lanes = new Map<number, Frames[]>();
   private readonly partBytes: number;
@@ -67,6 +67,11 @@ export class Fragmenter {
     return this.lanes.has(laneOf(kind));
   }
 
+  /** Returns the bytes that wait in the lane of this kind. */
+  bytesInLane(kind: number): number {
+    return this.lanes.get(laneOf(kind))?.reduce((sum, { at, end }) => sum + end - at, 0) ?? 0;
+  }
+
   /** Queues a copy of a message, split into parts if it is large. Throws `RangeError` if there is no memory for it. */
   add(kind: number, payload: Buffer, start: number, end: number): void {
     const lane = laneOf(kind);
@@ -74,6 +79,7 @@ export class Fragmenter {
     if (end - start > this.partBytes) {
       const frames = this.splitIntoFrames(kind, payload, start, end);
       this.bytes += frames.end;
+      this.largestBytes = Math.max(this.largestBytes, frames.end);
       list.push(frames);
     } else {
       const n = FRAME_HEADER_BYTES + end - start;
@@ -89,7 +95,6 @@ export class Fragmenter {
       }
       frames.end = writeFrame(frames.buf, frames.end, kind, payload, start, end);
       this.bytes += n;
-      this.smallBytes += n;
     }
     this.lanes.set(lane, list);
   }
@@ -125,7 +130,6 @@ export class Fragmenter {
       if (frames.at === frames.end) {
         list.shift();
         this.bytes -= frames.end;
-        if (frames.stride === ALL) this.smallBytes -= frames.end;
       }
       if (list.length > 0) this.lanes.set(lane, list);
       write(frames.buf, start, frames.at);

@@ -30,7 +30,9 @@ export interface Link {
   hasCarriedWork: boolean;
   /** True if the link gets no heartbeats at the moment (`watch-list`), so its silence does not indicate a failure. */
   isResting: boolean;
-  /** True while more than `MAX_LINK_QUEUE_BYTES` of small messages wait, so that the node should begin no new work. */
+  /** The memory that this node has for each queue of data for the peer, in bytes (`BusOptions.queueBytes`). */
+  readonly queueBytes: number;
+  /** True while the link's queue is full, so that the node should begin no new work. One large message is exempt. */
   readonly isCongested: boolean;
   /**
    * Queues one message, which is copied before this method returns and is sent at the end of the tick. A large message
@@ -51,6 +53,8 @@ export interface Link {
   hurry(): void;
   /** Returns the number of bytes that are queued on the link or that the operating system has not accepted yet. */
   pending(): number;
+  /** Returns the number of bytes that wait in the lane of this kind, behind a large message or for a congested link. */
+  bytesInLane(kind: number): number;
   /** Returns true if some, but not all, parts of a large message of this kind have arrived from the peer. */
   isReceiving(kind: number): boolean;
   /** Closes the link at once. The listener's `onDown` is called before this method returns. */

@@ -23,6 +23,8 @@ export interface BusOptions extends Secrets {
   connectTimeoutMs?: number;
   /** Messages longer than this many bytes are sent in parts of this size. The default is `PART_BYTES`. */
   partBytes?: number;
+  /** The memory for each queue of data for one peer, in bytes. If absent, only the queues' fixed limits apply. */
+  queueBytes?: number;
   /** Limits how long one link may handle input in one turn of the event loop. If absent, there is no limit. */
   turns?: Turns;
   /** While `willFlush` is true, the owner is going to call `Bus.flush` in this tick, so the bus schedules no flush. */

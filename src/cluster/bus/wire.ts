@@ -44,7 +44,10 @@ import { isWork, wakes } from './messages.ts';
 import type { BusOptions, BusStats } from './options.ts';
 import type { Successor } from './successor.ts';
 
-/** Beyond this many queued bytes a link is congested. Further messages wait in their lanes, which take turns. */
+/**
+ * Beyond this many queued bytes a link is congested, or beyond `BusOptions.queueBytes` if that is less. Further messages
+ * wait in their lanes, which take turns.
+ */
 export const MAX_LINK_QUEUE_BYTES = tunable('link-queue-bytes', 64 * 1024 * 1024, 2048);
 /** The size of a send buffer, in bytes. A full buffer is written without waiting for the end of the tick. */
 export const LINK_BUFFER_BYTES = tunable('link-buffer-bytes', 64 * 1024, 128);
@@ -218,8 +221,17 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
     return this.want?.address ?? (this.handshake.peer?.bus || this.connection.remote);
   }
 
+  get queueBytes(): number {
+    return this.bus.options.queueBytes ?? Number.POSITIVE_INFINITY;
+  }
+
+  private get maxQueuedBytes(): number {
+    return Math.min(MAX_LINK_QUEUE_BYTES.value, this.queueBytes);
+  }
+
   get isCongested(): boolean {
-    return this.outgoing !== null && this.outgoing.smallBytes + this.unsentBytes > MAX_LINK_QUEUE_BYTES.value;
+    const { outgoing } = this;
+    return outgoing !== null && outgoing.bytes - outgoing.largestBytes + this.unsentBytes > this.maxQueuedBytes;
   }
 
   get version(): number {
@@ -359,6 +371,10 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
     return this.used + (this.outgoing?.bytes ?? 0) + this.connection.pending();
   }
 
+  bytesInLane(kind: number): number {
+    return this.outgoing?.bytesInLane(kind) ?? 0;
+  }
+
   destroy(): void {
     this.bus.end(this);
   }
@@ -435,10 +451,10 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
 
   /** Returns true if `n` more bytes fit into the send queue. An empty queue accepts a frame of any size. */
   private hasRoom(n: number): boolean {
-    if (this.unsentBytes + this.used + n <= MAX_LINK_QUEUE_BYTES.value) return true;
+    if (this.unsentBytes + this.used + n <= this.maxQueuedBytes) return true;
     this.updateUnsent();
     const queued = this.unsentBytes + this.used;
-    if (queued === 0 || !MAX_LINK_QUEUE_BYTES.isExceededBy(queued + n)) return true;
+    if (queued === 0 || !MAX_LINK_QUEUE_BYTES.countIf(queued + n > this.maxQueuedBytes)) return true;
     this.bus.stats.full++;
     return false;
   }

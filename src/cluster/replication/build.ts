@@ -37,7 +37,7 @@ interface Deps {
   clock: Clock;
   timers: Timers;
   log: Log;
-  options: RouteOptions & { coordinators: () => Coordinators };
+  options: RouteOptions & { coordinators: () => Coordinators; queueBytes: number };
   readiness: Readiness;
   undecidedWritesOf: UndecidedWritesOf;
   /** Returns the other sites, which are opened after the cluster. */
@@ -56,7 +56,7 @@ export function buildReplication(deps: Deps) {
   const { self } = peers;
   const placeOf = (db: number, key: string) => store.placeOf(keys.databases[db], key);
   const uncommitted = new UncommittedWrites((slot) => (keys.groups.isEmpty ? undefined : deps.undecidedWritesOf(slot)));
-  const replyCache = new ReplyCache();
+  const replyCache = new ReplyCache(options.queueBytes);
 
   const onNewerState = ({ slot }: KeyPlace) => void deps.otherSites().onLateWrite(keys.partitionOf(slot));
   const stateTransfer = new StateTransfer({ store, clock, log, uncommitted, onNewerState });

@@ -17,7 +17,7 @@ import { assert } from '../../base/assert.ts';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { Pool, spoilBytes } from '../../base/pool.ts';
-import { tunable } from '../../base/tunable.ts';
+import { type Tunable, tunable } from '../../base/tunable.ts';
 import type { Clock } from '../../ports/clock.ts';
 import { SILENT_MS } from '../bus/failure-detector.ts';
 import { transferMs } from '../bus/fragments.ts';
@@ -27,7 +27,10 @@ import type { QuorumBatch } from '../quorum/quorum-batch.ts';
 import { dependsOnDisk } from '../quorum/write-quorum.ts';
 import { namesKey, readBasis, skipOperation, skipRecord, skipRequest } from './replicate-frame.ts';
 
-/** The limit on unacknowledged bytes for a peer that is not healthy. Further writes for the peer become hints. */
+/**
+ * The limit on unacknowledged bytes for a peer that is not healthy. Further writes for the peer become hints. With little
+ * memory, `Link.queueBytes` lowers this limit and the next.
+ */
 const MAX_UNACKED_BYTES = tunable('unacked-bytes', 32 * 1024 * 1024, 64);
 /**
  * The limit on unacknowledged bytes for a healthy peer. It is higher than `MAX_UNACKED_BYTES` because the peer is
@@ -63,12 +66,16 @@ export interface UnackedFrameEvents {
 /** Returns true if the peer is healthy, or has a link and a backlog of unacknowledged frames with room for more. */
 export function canSend(peer: Peer): boolean {
   if (peer.isHealthy) return true;
-  return peer.link !== null && !peer.link.isCongested && !MAX_UNACKED_BYTES.isReachedBy(peer.unackedBytes);
+  return peer.link !== null && !peer.link.isCongested && !isAtLimit(peer, MAX_UNACKED_BYTES);
+}
+
+function isAtLimit({ link, unackedBytes }: Peer, limit: Tunable): boolean {
+  return limit.isReachedBy(unackedBytes) || unackedBytes >= link!.queueBytes;
 }
 
 /** Returns true if the peer is healthy, and has so many unacknowledged bytes that no new write may begin. */
 export function isBacklogged(peer: Peer): boolean {
-  return peer.isHealthy && MAX_UNACKED_HEALTHY_BYTES.isReachedBy(peer.unackedBytes);
+  return peer.isHealthy && isAtLimit(peer, MAX_UNACKED_HEALTHY_BYTES);
 }
 
 export class UnackedFrames {
