@@ -70,6 +70,7 @@ export class TickEnd implements OutputListener {
   }
 
   onTickOver(beganAt: number): void {
+    this.dispatch.outputWaits.resume();
     if (this.routing !== null) {
       this.routing.order.resumeWaiting();
       this.routing.cluster.bus.flush();

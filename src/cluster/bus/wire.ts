@@ -45,8 +45,8 @@ import type { BusOptions, BusStats } from './options.ts';
 import type { Successor } from './successor.ts';
 
 /**
- * Beyond this many queued bytes a link is congested, or beyond `BusOptions.queueBytes` if that is less. Further messages
- * wait in their lanes, which take turns.
+ * Beyond this many queued bytes a link is congested, or beyond `BusOptions.queueBytes` if that is less. Further
+ * messages wait in their lanes, which take turns.
  */
 export const MAX_LINK_QUEUE_BYTES = tunable('link-queue-bytes', 64 * 1024 * 1024, 2048);
 /** The size of a send buffer, in bytes. A full buffer is written without waiting for the end of the tick. */

@@ -28,8 +28,8 @@ import { dependsOnDisk } from '../quorum/write-quorum.ts';
 import { namesKey, readBasis, skipOperation, skipRecord, skipRequest } from './replicate-frame.ts';
 
 /**
- * The limit on unacknowledged bytes for a peer that is not healthy. Further writes for the peer become hints. With little
- * memory, `Link.queueBytes` lowers this limit and the next.
+ * The limit on unacknowledged bytes for a peer that is not healthy. Further writes for the peer become hints. With
+ * little memory, `Link.queueBytes` lowers this limit and the next.
  */
 const MAX_UNACKED_BYTES = tunable('unacked-bytes', 32 * 1024 * 1024, 64);
 /**

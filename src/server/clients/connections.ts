@@ -29,6 +29,7 @@ import type { Output } from '../execution/output.ts';
 import type { ClusterRouting } from '../routing/cluster-routing.ts';
 import { ClientLimits } from './client-limits.ts';
 import { InputBuffers } from './input-buffers.ts';
+import { LargeCommands } from './large-commands.ts';
 import { Prefetch } from './prefetch.ts';
 
 const DENIED =
@@ -68,6 +69,7 @@ export class Connections {
   private readonly warnedAt = new Map<string, number>();
   private readonly parsed = new Argv(1024);
   private readonly inputs = new InputBuffers();
+  private readonly largeCommands = new LargeCommands();
   private readonly prefetch: Prefetch;
   private readonly server: Server;
   private readonly output: Output;
@@ -250,8 +252,24 @@ export class Connections {
     const clients = [...this.heldClients];
     for (const client of clients) {
       if (this.routing?.backpressure.isFull) return;
-      if (!this.output.holdsTooMuchFor(client) && this.heldClients.delete(client)) this.releaseInput(client);
+      if (this.output.holdsTooMuchFor(client) || (this.largeCommands.isNew(client) && !this.admitLarge(client)))
+        continue;
+      if (this.heldClients.delete(client)) this.releaseInput(client);
     }
+  }
+
+  private admitLarge(client: Client): boolean {
+    // A few large writes can overload the disk long before the next periodic check.
+    if (this.server.store.isOverloaded()) this.throttle(true, false);
+    return !this.isThrottled && this.largeCommands.admit(client, this.server.clock.monotonic(), this.limits.maxBytes);
+  }
+
+  /** Holds the input of a client that has begun a large command, if that must wait for room or for earlier clients. */
+  private holdIfLarge(client: Client): void {
+    if (client.input.isHeld || !this.largeCommands.isNew(client)) return;
+    if (this.heldClients.size === 0 && !this.routing?.backpressure.isFull && this.admitLarge(client)) return;
+    this.holdInput(client);
+    this.output.wake();
   }
 
   /**
@@ -317,6 +335,7 @@ export class Connections {
       if (isThrottled) client.connection.pause();
       else this.resumeReading(client);
     }
+    if (this.heldClients.size > 0) this.output.wake();
     const { log, store } = this.server;
     log.debug(
       { backlog: store.journal.backlogBytes },
@@ -330,6 +349,8 @@ export class Connections {
    */
   cron(now: number): void {
     this.inputs.trim();
+    this.largeCommands.countBytes(this.server.clock.monotonic());
+    this.releaseHeldInput();
     this.limits.enforce(now);
     const timeoutMs = this.server.config.num('timeout') * 1000 || Number.POSITIVE_INFINITY;
     for (const client of this.clients.values()) {
@@ -381,8 +402,9 @@ export class Connections {
     if (client.isClosed || client.isClosing) return;
     const n = end - start;
     let used = client.input.end - client.input.start;
+    this.holdIfLarge(client);
     if (client.input.buffer === null) {
-      client.input.buffer = this.inputs.acquire(n, client.input.parser.bytesWanted());
+      client.input.buffer = this.inputs.acquire(n, client.input.isHeld ? 0 : client.input.parser.bytesWanted());
       client.input.start = client.input.end = used = 0;
     }
     const own = Math.min(this.server.config.num('client-query-buffer-limit'), MAX_COMMAND_BYTES);
@@ -474,9 +496,8 @@ export class Connections {
           break;
         }
       }
-      if (this.output.w.pos > 65536) {
-        if (this.pausesForOutput(client)) break;
-      }
+      // A reply that comes later has no bytes in the tick's output.
+      if ((this.output.w.pos > 65536 || client.output.placeholders > 0) && this.pausesForOutput(client)) break;
       if (at < end && this.yieldsTurn(client)) break;
       if (at >= warm && at < end) warm = this.prefetch.scanAhead(buf, at, end);
     }
@@ -489,7 +510,7 @@ export class Connections {
   private pausesForOutput(client: Client): boolean {
     this.output.flushIfLarge();
     if (this.output.holdsTooMuchFor(client)) this.holdInput(client);
-    else if (OUTPUT_PAUSE_BYTES.isExceededBy(client.connection.pending()) && !this.disconnectedClients.has(client)) {
+    else if (client.isSlowReader && !this.disconnectedClients.has(client)) {
       client.input.awaitsOutput = true;
       this.pauseReading(client);
     } else return false;

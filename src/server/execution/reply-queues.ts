@@ -57,7 +57,8 @@ export class ReplyQueues {
     else if (placeholder.isMuted) this.sender.wake();
   }
 
-  private countQueued(client: Client, bytes: number): void {
+  /** Counts bytes of replies that wait for the client's earlier replies, or for other parts of their own reply. */
+  countQueued(client: Client, bytes: number): void {
     if (client.isClosed || isInternal(client)) return;
     client.output.queuedBytes += bytes;
     this.queuedBytes += bytes;

@@ -7,22 +7,55 @@
  *
  * Each command carries its connection's *turn*, a retry epoch. A refusal applies to the rest of that turn. The sender
  * increments the turn and sends all refused commands again in order.
+ *
+ * Refusals also provide flow control. The sender can't know how large the replies to a pipeline will be, so a
+ * connection's commands are refused once they have produced too many bytes that the sender had not seen when it sent
+ * them. The sender retries them when its client has read those replies (`retry-queue.ts`).
  */
+import { OUTPUT_PAUSE_BYTES } from '../../base/limits.ts';
 import { tunable } from '../../base/tunable.ts';
 
 /** How long a refused turn is remembered at least, in ms. After this time none of its commands can be in flight. */
 const REFUSED_MS = 15_000;
-/** Expired entries are removed from `refusedTurns` once it has this many entries. */
+/** Old entries are removed from `refusedTurns` and from `bursts` once they have this many entries. */
 const MANY_REFUSED = tunable('refused-turns', 1024, 1);
 
 /** Returns a cluster-wide name for a connection, from the forwarding process's tag and the connection's id there. */
 const nameOf = (tag: number, connection: number) => `${tag}:${connection}`;
+/** Returns a number in place of that name, without allocating. Connections that share one share their flow control. */
+const numberOf = (tag: number, connection: number) => (tag ^ connection) & 0x3fff_ffff;
 
 export class ReceiverOrder {
   /** For each connection with a waiting command, the callbacks that run the commands queued behind it. */
   private readonly queues = new Map<string, (() => void)[]>();
   /** For each connection, the latest turn in which a command was refused, and the time of the refusal. */
   private readonly refusedTurns = new Map<string, { turn: number; at: number }>();
+  /**
+   * For each connection, the bytes of its recent large replies. A command with a later deadline than `deadline` was
+   * sent after the first of these replies.
+   */
+  private readonly bursts = new Map<number, { bytes: number; deadline: number }>();
+
+  /** @param deadline The deadline that a command has if it is sent now. */
+  noteReply(tag: number, connection: number, bytes: number, deadline: number): void {
+    const { bursts } = this;
+    const burst = bursts.get(numberOf(tag, connection));
+    if (burst !== undefined) burst.bytes += bytes;
+    else {
+      if (MANY_REFUSED.isReachedBy(bursts.size)) bursts.delete(bursts.keys().next().value!);
+      bursts.set(numberOf(tag, connection), { bytes, deadline });
+    }
+  }
+
+  /** Returns true if a command with this deadline must be refused, because its connection has too many replies. */
+  endsBurst(tag: number, connection: number, deadline: number): boolean {
+    const burst = this.bursts.size === 0 ? undefined : this.bursts.get(numberOf(tag, connection));
+    if (burst === undefined) return false;
+    const isOver = deadline > burst.deadline;
+    if (!isOver && !OUTPUT_PAUSE_BYTES.isExceededBy(burst.bytes)) return false;
+    this.bursts.delete(numberOf(tag, connection));
+    return !isOver;
+  }
 
   /** Returns the queue behind the connection's waiting command, or null if no command of the connection waits. */
   queueOf(tag: number, connection: number): (() => void)[] | null {

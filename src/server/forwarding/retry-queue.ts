@@ -4,7 +4,12 @@
  * The queue keeps each connection's command order. Its commands wait until the connection has no other command in
  * flight, and are then resent in their original order. A command whose keys now have several coordinators is sent
  * alone, because no single receiver could order it against the others.
+ *
+ * Commands also stay here while their client has too many unread replies. They are then *parked*: they do not time out,
+ * and do not count as work in flight, so that a slow reader holds up no other client.
  */
+import { OUTPUT_PAUSE_BYTES } from '../../base/limits.ts';
+import { tunable } from '../../base/tunable.ts';
 import type { Readiness } from '../../cluster/readiness/readiness.ts';
 import type { Client } from '../../session/client.ts';
 
@@ -13,6 +18,9 @@ interface Command {
   readonly order: number;
   readonly connection: Client | null;
 }
+
+/** The most commands that are resent at a time while too many replies of later commands wait for theirs. */
+const FEW_COMMANDS = tunable('resent-commands', 8, 1);
 
 export class RetryQueue<C extends Command> {
   private readonly readiness: Readiness;
@@ -34,6 +42,11 @@ export class RetryQueue<C extends Command> {
     let n = 0;
     if (this.byConnection.size > 0) for (const list of this.byConnection.values()) n += list.length;
     return n;
+  }
+
+  /** Returns the parked commands. */
+  parked(): C[] {
+    return [...this.byConnection].flatMap(([connection, commands]) => (connection.isSlowReader ? commands : []));
   }
 
   /** Returns true if the queue holds an earlier command of the same connection. */
@@ -69,12 +82,16 @@ export class RetryQueue<C extends Command> {
     // A node that is not serving yet does not know the coordinators, so it can't resend either.
     if (connection.underWay.forwardedCount > 0 || this.resending.has(connection) || this.readiness.node() !== 'serving')
       return;
+    if (connection.isSlowReader) return;
     const all = this.byConnection.get(connection)?.sort((a, b) => a.order - b.order);
     if (all === undefined) return;
     this.byConnection.delete(connection);
     connection.underWay.turn++;
-    const spread = all.findIndex(this.isSpread);
-    const now = spread < 0 ? all.length : Math.max(1, spread);
+    const most = OUTPUT_PAUSE_BYTES.isExceededBy(connection.output.queuedBytes)
+      ? FEW_COMMANDS.cap(all.length)
+      : all.length;
+    const spread = all.slice(0, most).findIndex(this.isSpread);
+    const now = spread < 0 ? most : Math.max(1, spread);
     if (now < all.length) this.byConnection.set(connection, all.slice(now));
     this.resending.add(connection);
     for (const command of all.slice(0, now)) this.release(command);

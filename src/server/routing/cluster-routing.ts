@@ -7,7 +7,7 @@ import { FORWARD_TO_GROUP } from '../../cluster/bus/messages.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Routing } from '../../services/context.ts';
 import type { Client } from '../../session/client.ts';
-import { Backpressure, weightOf } from '../execution/backpressure.ts';
+import { Backpressure } from '../execution/backpressure.ts';
 import type { CommandRouting, Runner } from '../execution/runner.ts';
 import { Fencing } from '../forwarding/fencing.ts';
 import { ForwardReceiver } from '../forwarding/receiver.ts';
@@ -60,7 +60,7 @@ export class ClusterRouting implements Routing, CommandRouting {
     this.forwardSender = new ForwardSender(runner, cluster, receiverOrder, new Fencing(runner, cluster));
     this.forwardReceiver = new ForwardReceiver(runner, cluster, receiverOrder);
     const { pending } = this.forwardSender;
-    this.backpressure = new Backpressure(() => pending.count + weightOf(pending.bytes) + cluster.groups.undecidedCount);
+    this.backpressure = new Backpressure(() => this.forwardSender.weight + cluster.groups.undecidedCount);
     cluster.listPeers.watchForwarded = () => {
       const ids = pending.atPeers.values().map(({ id }) => id);
       return () => !ids.some((id) => pending.find(id) !== undefined);

@@ -201,7 +201,10 @@ export class GroupCommands {
     const placeholder = output.addPlaceholder(client);
     // The command's Pub/Sub messages are sent only when the connection's earlier replies are final.
     const turn = !runner.publisher.hasPublished ? null : isInternal(client) ? client.replyPlaceholder : placeholder;
+    output.heldBytes += reply.length;
     const onOutcome = (isCommitted: boolean) => {
+      output.heldBytes -= reply.length;
+      output.wake();
       if (changes === null && receipt !== null) group.requests.onConfirmed(receipt);
       if (!isCommitted) retract?.();
       else if (effects !== null) {

@@ -60,8 +60,10 @@ export function scatter(
   let error: Buffer | null = null;
   let refusals = 0;
   let sum = 0;
+  let listBytes = 0;
   const finish = () => {
     if (--open > 0) return;
+    output.queues.countQueued(client, -listBytes);
     if (command.write && refusals > 0 && refusals < byNode.size) output.fill(placeholder, errorBytes(PARTLY_RUN));
     else if (error !== null) output.fill(placeholder, error);
     else if (how === 'ok') output.fill(placeholder, Buffer.from('+OK\r\n'));
@@ -83,7 +85,11 @@ export function scatter(
           error ??= Buffer.from(buf.subarray(start, end));
           if (isRepeated(buf.latin1Slice(start, end))) refusals++;
         } else if (how === 'sum') sum += Number(buf.latin1Slice(start + 1, end - 2));
-        else if (how === 'list') splitList(buf, start, list, answers);
+        else if (how === 'list') {
+          splitList(buf, start, list, answers);
+          listBytes += end - start;
+          output.queues.countQueued(client, end - start);
+        }
         finish();
       },
       routes[list[0]],

@@ -1,0 +1,40 @@
+/**
+ * Limits the large commands that a node receives at one time. A node reads all sockets in turns, so many clients that
+ * each send one large command would fill its memory before any command is complete. The excess stays in the sockets.
+ */
+import type { Client } from '../../session/client.ts';
+
+/** A command is large if it has more than this many bytes. */
+const LARGE_BYTES = 256 * 1024;
+/** The share of `maxmemory-clients` for large commands that are arriving, or that wait to run. */
+const LARGE_SHARE = 1 / 4;
+/** A command stops counting after this many ms, so that slow senders can't keep the others out. */
+const COUNTED_MS = 1000;
+
+export class LargeCommands {
+  /** For each client with an admitted command: its count of commands before that one, and the time in monotonic ms. */
+  private readonly admitted = new Map<Client, { commands: number; at: number }>();
+
+  /** Returns true if a large command of the client has begun to arrive, and has not been admitted yet. */
+  isNew(client: Client): boolean {
+    return client.input.parser.bytesWanted() > LARGE_BYTES && this.admitted.get(client)?.commands !== client.commands;
+  }
+
+  /** Admits the client's large command and returns true, if there is room for it. */
+  admit(client: Client, now: number, maxClientBytes: number): boolean {
+    if (this.countBytes(now) > maxClientBytes * LARGE_SHARE) return false;
+    this.admitted.set(client, { commands: client.commands, at: now });
+    return true;
+  }
+
+  /** Forgets the commands that have run, and returns the bytes of those that count. */
+  countBytes(now: number): number {
+    let bytes = 0;
+    for (const [client, { commands, at }] of this.admitted) {
+      const { isClosed, input, suspension } = client;
+      if (isClosed || (client.commands !== commands && !suspension.isWaiting)) this.admitted.delete(client);
+      else if (now - at < COUNTED_MS) bytes += input.parser.bytesWanted() + (suspension.argv?.buf.length ?? 0);
+    }
+    return bytes;
+  }
+}

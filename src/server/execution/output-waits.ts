@@ -1,0 +1,38 @@
+/**
+ * Makes commands wait while the node's output is full (`Output.isFull`). A connection stops by itself when too many of
+ * its replies are unsent. But many commands can also continue at one moment without any input: blocked commands that
+ * one write wakes, commands that have waited for the same key, and commands that other nodes have forwarded.
+ */
+import type { Argv } from '../../resp/argv.ts';
+import type { Client } from '../../session/client.ts';
+import { isRerun } from './internal-client.ts';
+import type { Runner } from './runner.ts';
+
+export class OutputWaits {
+  private readonly clients = new Set<Client>();
+  private readonly runner: Runner;
+
+  constructor(runner: Runner) {
+    this.runner = runner;
+  }
+
+  /** Suspends the command and returns true, unless other commands may wait for it because it has already run once. */
+  holdsCommand(client: Client, argv: Argv): boolean {
+    if (isRerun(client) || client.progress !== null) return false;
+    // A quorum read that was made for this command may be stale by the time the command is retried.
+    client.routing.hasQuorumRead = false;
+    this.runner.suspend(client, argv);
+    this.clients.add(client);
+    return true;
+  }
+
+  /** Retries the waiting commands in order, until the output is full again. It is called at the end of each tick. */
+  resume(): void {
+    if (this.clients.size === 0) return;
+    for (const client of this.clients) {
+      if (this.runner.output.isFull) return;
+      this.clients.delete(client);
+      this.runner.retry(client);
+    }
+  }
+}
