@@ -113,3 +113,16 @@ test('a reply of many megabytes', () => {
   w.int(1);
   assert.equal(w.buf.latin1Slice(0, w.pos), `$5000000\r\n${text}\r\n:1\r\n`);
 });
+
+test('the limit measures the latest reply, and not the replies before it', () => {
+  const w = new ReplyWriter(16);
+  w.limit = 100;
+  w.onLong = () => assert.fail('too long');
+  for (let i = 0; i < 100; i++) {
+    w.start = w.pos;
+    w.bulk('x'.repeat(50));
+  }
+  assert.throws(() => {
+    for (let i = 0; i < 1000; i++) w.bulk('x');
+  }, /too long/);
+});

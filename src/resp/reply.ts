@@ -117,13 +117,7 @@ export class ReplyWriter {
   }
 
   bulkBytes(bytes: Uint8Array): void {
-    const n = bytes.length;
-    this.header(36, n);
-    this.ensure(n + 2);
-    this.buf.set(bytes, this.pos);
-    this.pos += n;
-    this.buf[this.pos++] = CR;
-    this.buf[this.pos++] = LF;
+    this.bulkFrom(bytes, 0, bytes.length);
   }
 
   /** Writes src[start, end) as a bulk string. */

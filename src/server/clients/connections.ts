@@ -444,11 +444,7 @@ export class Connections {
       client.input.isStopped
     )
       return;
-    const {
-      input: { buffer: pending },
-      input: { start: pendingStart },
-      input: { end: pendingEnd },
-    } = client;
+    const { buffer: pending, start: pendingStart, end: pendingEnd } = client.input;
     if (pendingEnd - pendingStart < client.input.parser.bytesWanted()) return;
     if (this.pausesForOutput(client)) return;
     const at = this.executeInput(client, pending, pendingStart, pendingEnd);

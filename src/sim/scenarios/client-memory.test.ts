@@ -142,3 +142,19 @@ test('replies that wait for the disk stop further commands, and close nobody', (
       assert.deepEqual(await replies, ['OK', ...range(100).map(() => page)]);
     }),
   ));
+
+test('forwarded commands wait for a client that reads nothing beyond their timeout, and hold up nobody else', () =>
+  withLimits({ 'output-pause-bytes': 20_000, 'socket-buffer-bytes': 4096, 'intake-commands': 64 }, () =>
+    play({ nodes: 2 }, async (connect, { time, machines: [{ server }] }) => {
+      const [send, ask] = [await connect(), await connect()];
+      const page = 'x'.repeat(10_000);
+      let key = 0;
+      while (server!.routing!.stats.forwarded === 0) await send([['SET', `k${++key}`, page]]);
+      const reads = range(200).map(() => ['GETEX', `k${key}`]);
+      const replies = send(reads, { stallMs: 35_000 });
+      await time.sleep(1000);
+      assert.deepEqual(await ask(words('PING', 'PING')), ['PONG', 'PONG']);
+      assert.ok(server!.stats.netOut < 100_000, `${server!.stats.netOut} bytes of replies`);
+      assert.deepEqual(await replies, Array(200).fill(page));
+    }),
+  ));
