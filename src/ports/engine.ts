@@ -212,6 +212,11 @@ export interface Engine {
   ): Promise<EntryRow[]>;
   /** Returns the total size of a key's entry payloads without reading them. Absent in an engine without files. */
   entryBytes?(db: number, pos: number, key: string): Promise<number>;
+  /**
+   * Returns how many of these ring positions, from the first, have rows of at most `bytes` in all, without reading the
+   * rows. Absent in an engine without files.
+   */
+  countFitting?(places: [db: number, pos: number][], bytes: number): Promise<number>;
   /** Reads up to `limit` rows whose expiry time is at most `until`, earliest first, beginning behind `after`. */
   due(until: number, limit: number, after?: DueRow | null): Promise<DueRow[]>;
   isEmpty(): Promise<boolean>;

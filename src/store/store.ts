@@ -519,6 +519,12 @@ export class Store {
     this.checkpointer.politeBytes = Math.max(1.75 * later, Math.min(CHECKPOINT_POLITE_BYTES.value, bytes / 4));
   }
 
+  /** Resolves when the store is not overloaded, or after `ms`. Work that adds keys in bulk waits for this. */
+  async whenNotOverloaded(ms: number): Promise<void> {
+    for (let waited = 0; waited < ms && this.isOverloaded(); waited += UPKEEP_MS)
+      await new Promise<void>((resolve) => this.options.timers.after(UPKEEP_MS, resolve));
+  }
+
   /**
    * Returns true if writes arrive faster than the journal or the checkpoints absorb them. Clients' input then waits.
    */

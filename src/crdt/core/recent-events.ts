@@ -181,6 +181,12 @@ export class MissedEvents {
     return this.events.end - this.events.pos;
   }
 
+  /** Returns the event that `next` will return. */
+  peek(): KeyEvent | null {
+    const { buf, pos, end, done } = this.events;
+    return done ? null : decodeEvent(new ByteReader(buf, pos, end));
+  }
+
   /** Decodes and returns the next event, or returns null if none is left. */
   next(): KeyEvent | null {
     return this.events.done ? null : decodeEvent(this.events);

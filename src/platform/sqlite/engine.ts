@@ -378,6 +378,10 @@ export class SqliteEngine implements Engine {
     return this.reader.rowNames(db, from, to, limit);
   }
 
+  countFitting(places: [db: number, pos: number][], bytes: number): Promise<number> {
+    return this.reader.countFitting(places, bytes);
+  }
+
   entryBytes(db: number, pos: number, key: string): Promise<number> {
     return this.reader.entryBytes(db, pos, key);
   }

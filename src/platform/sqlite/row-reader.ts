@@ -8,6 +8,7 @@ import { type DueRow, type EntryRow, type KeyRow, type RowName, TooManyBytes } f
 import { confirmed, type Handle, isCorrupt } from './files.ts';
 import {
   entriesIn,
+  FIND_EXCESS,
   FIND_PAGE_END,
   keysIn,
   namesIn,
@@ -92,6 +93,11 @@ export class RowReader {
   async pageEnd(db: number, from: number, rows: number, bytes: number): Promise<number | null> {
     const [{ last }] = await this.handle.all<{ last: number | null }>(FIND_PAGE_END, db, from, rows, bytes);
     return last === null ? null : last + 1;
+  }
+
+  async countFitting(places: [db: number, pos: number][], bytes: number): Promise<number> {
+    const [excess] = await this.handle.all<{ i: number }>(FIND_EXCESS, JSON.stringify(places), bytes);
+    return excess?.i ?? places.length;
   }
 
   async keyNames(db: number, from: number, to: number): Promise<string[]> {

@@ -253,6 +253,16 @@ export const READ_ENTRIES = query(readEntries, ENTRIES_AFTER, 'payload', '?8');
 
 export const SUM_ENTRIES = `SELECT total(${lengthOf('r', 'payload')}) AS bytes FROM entries r WHERE db = ? AND pos = ? AND key = ?`;
 
+/**
+ * Finds the first of some places at which their rows add up to more than a number of bytes. The parameters are a JSON
+ * list of pairs (db, pos), and that number. SQLite does not look at the places behind the one that it finds.
+ */
+export const FIND_EXCESS = `SELECT i FROM (SELECT j.key AS i, sum((
+    SELECT total(${lengthOf('r', 'state')} + iif(r.spread, (
+      SELECT total(${lengthOf('e', 'payload')}) FROM entries e WHERE e.db = r.db AND e.pos = r.pos), 0))
+    FROM keys r WHERE r.db = j.value->>0 AND r.pos = j.value->>1)) OVER (ROWS UNBOUNDED PRECEDING) AS bytes
+  FROM json_each(?) j) WHERE bytes > ? LIMIT 1`;
+
 export function entriesIn(bytes: Buffer): EntryRow[] {
   const rows: EntryRow[] = [];
   let at = 0;

@@ -1,0 +1,77 @@
+/**
+ * Loads keys for work that walks over many of them, such as repair. The work knows only the keys' names, and a few
+ * hundred large values would not fit into memory together. So it proceeds in batches that are limited in bytes.
+ *
+ * Such work mostly needs only a key's *head*: its type, expiry time, causal context and checksum. The head of a large
+ * collection is loaded without the leaves (`keyspace/partial-keys`), so the collection may be larger than memory.
+ */
+import { tunable } from '../../base/tunable.ts';
+import { positionOf } from '../../ring/position.ts';
+import { type KeyPlace, NO_LEAVES } from '../keyspace/database.ts';
+import type { Keyspace } from '../keyspace/keyspace.ts';
+import type { StoredKey } from '../memory/stored-key.ts';
+import type { Store } from '../store.ts';
+import { exceedsShare } from '../write/key-size-limit.ts';
+
+/** The most bytes of keys in memory, and the most of keys on disk, in one batch. A single key may exceed that. */
+export const BATCH_BYTES = tunable('load-batch-bytes', 4 * 1024 * 1024, 64);
+/**
+ * A collection above this share of `Keyspace.wholeKeyBytes` is *oversized*. Sending or merging a whole state takes
+ * three copies of it, which would exhaust the memory, and would do so again after every restart.
+ */
+const OVERSIZED_SHARE = 3 / 2;
+
+export function withoutLeaves({ db, key, slot }: KeyPlace): KeyPlace {
+  return { db, key, slot, leaves: NO_LEAVES };
+}
+
+/** Returns the object of a key whose head is in memory, like `Keyspace.objectOf`. Its leaves may be on disk. */
+export function headOf(keys: Keyspace, { db, key, slot }: KeyPlace): StoredKey | null {
+  return keys.scope.withLeavesAtHand(() => keys.objectOf(db, key, slot));
+}
+
+/** Returns true if the key's head is in memory, and its other leaves must not be loaded because it is oversized. */
+export function isOversized(keys: Keyspace, place: KeyPlace): boolean {
+  const o = keys.partialKeys.at(place);
+  return o !== null && exceedsShare(keys, o, OVERSIZED_SHARE);
+}
+
+/** Loads a key, or the leaves that `place` lists. They stay in memory until the caller waits for anything else. */
+export async function loadKey({ keys, keyCache }: Store, place: KeyPlace): Promise<void> {
+  while (!keys.isAtHand(place)) await keyCache.load([place]);
+}
+
+/** Returns the first of the places, and as many of the following ones as fit into a batch with it. */
+export async function firstBatch({ keys, engine }: Store, places: readonly KeyPlace[]): Promise<KeyPlace[]> {
+  const cold: number[] = [];
+  let [count, bytes] = [0, 0];
+  for (; count < places.length; count++) {
+    const { db, key, slot } = places[count];
+    const o = keys.shard(db, slot).objects.get(key);
+    if (o !== undefined) bytes += o.cost + (o.state?.absent?.savedBytes ?? 0);
+    else if (!keys.isKnown(db, key, slot)) cold.push(count);
+    if (count > 0 && BATCH_BYTES.isExceededBy(bytes)) break;
+  }
+  if (count > 1 && cold.length > 0 && engine.countFitting !== undefined) {
+    const pairs = cold.map((i): [number, number] => [places[i].db.index, positionOf(places[i].slot, places[i].key)]);
+    // If the file is damaged, the load of the single key reports that.
+    const fitting = await engine.countFitting(pairs, BATCH_BYTES.value).catch(() => 0);
+    count = Math.max(1, cold[fitting] ?? count);
+  }
+  return places.slice(0, count);
+}
+
+/**
+ * Loads the heads of the keys, one batch after the other, and yields the keys of each batch. A key that is unloaded
+ * while the rest of its batch is read may be missing again.
+ */
+export async function* withHeads<T extends KeyPlace>(store: Store, places: readonly T[]): AsyncGenerator<T[]> {
+  const isCold = ({ db, key, slot }: KeyPlace) => !store.keys.isKnown(db, key, slot);
+  for (let rest = places; rest.length > 0; ) {
+    const count = rest.some(isCold) ? (await firstBatch(store, rest)).length : rest.length;
+    const batch = rest.slice(0, count);
+    rest = rest.slice(count);
+    if (batch.some(isCold)) await store.keyCache.load(batch.filter(isCold).map(withoutLeaves));
+    yield batch;
+  }
+}
