@@ -7,7 +7,6 @@
  * here: a remote node counts as healthy until its link closes.
  */
 import { createHash } from 'node:crypto';
-import { tunable } from '../base/tunable.ts';
 import { Bus } from '../cluster/bus/bus.ts';
 import type { Secrets } from '../cluster/bus/credentials.ts';
 import { SITE_BUS } from '../cluster/bus/handshake.ts';
@@ -28,8 +27,6 @@ import type { SiteDeps } from './deps.ts';
 import { ASK_ADMISSION, ASK_SITE_FACTS, HEARTBEAT, SITE_TIMEOUT_MS } from './messages.ts';
 import { RemoteNode } from './remote-site.ts';
 
-/** The most keys that are fetched from other sites at a time. The responses queue on a link that may be slow. */
-const MAX_FETCHES = tunable('site-fetches', 2048, 1);
 /** The offset of the byte in a `CALL` message that names the RPC. It follows the number of the call. */
 const RPC_KIND_OFFSET = 7;
 
@@ -91,7 +88,7 @@ export class SiteBus {
       stateTransfer,
       uncommitted,
     }));
-    const limits = { callMs: SITE_TIMEOUT_MS, sessionMs: SITE_TIMEOUT_MS, fetches: MAX_FETCHES };
+    const limits = { callMs: SITE_TIMEOUT_MS, sessionMs: SITE_TIMEOUT_MS };
     this.exchange = new MerkleExchange(
       { store, trees, clock, rpc, stateTransfer, fetcher, passOn },
       this.stats,

@@ -7,11 +7,12 @@ import { type ByteReader, ByteWriter, TruncatedError } from '../../base/bytes.ts
 import { tunable } from '../../base/tunable.ts';
 import { Context } from '../../causality/context.ts';
 import { MissedEvents } from '../../crdt/core/recent-events.ts';
+import { headOf, isOversized, withoutLeaves } from '../../store/disk/batch-loads.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import { LEASE_GRANTED, PINNED, RECALL } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
-import { type Delta, deltaSince, isLong, wholeDelta } from '../replication/delta.ts';
+import { type Delta, deltaSince, isLong, OVERSIZED, wholeDelta } from '../replication/delta.ts';
 import { Claim } from './lock-table.ts';
 import {
   allowForManyKeys,
@@ -163,17 +164,17 @@ export class LeaseGrantor {
       if (unsure.length > 0) await Promise.all(unsure.map(read));
       if (claim.isOver) return;
     }
-    const isOnDisk = ({ db, key, slot }: KeyPlace) => !keys.isResident(db, key, slot);
-    if (claim.places.some(isOnDisk)) await store.keyCache.load([...claim.places]);
+    const toLoad = () => claim.places.flatMap((place, i) => this.lackingFor(place, grant.holderContexts[i]));
+    const cold = claim.places.filter(({ db, key, slot }) => !keys.isKnown(db, key, slot));
+    if (cold.length > 0) await store.keyCache.load(cold.map(withoutLeaves));
     await this.sendLargeKeys(grant);
-    while (claim.places.some(isOnDisk)) await store.keyCache.load([...claim.places]);
+    for (let places = toLoad(); places.length > 0 && !claim.isOver; places = toLoad())
+      await store.keyCache.load(places);
     if (claim.isOver) return;
     // Send this tick's writes first. The holder must not see a write in the grant before the write itself arrives.
     flush();
     const encodings = claim.places.map((place) => keys.encodingFlags(place));
-    const lacking = claim.places.map(({ db, key, slot }, i) =>
-      missingStateOf(keys.objectOf(db, key, slot), grant.holderContexts[i]),
-    );
+    const lacking = claim.places.map((place, i) => missingStateOf(headOf(keys, place), grant.holderContexts[i]));
     const w = new ByteWriter(1024);
     w.u53(grant.number);
     w.u8(GRANTED);
@@ -198,6 +199,17 @@ export class LeaseGrantor {
     sendTo(this.deps, peer, LEASE_GRANTED, w);
   }
 
+  /** Returns what must be loaded of a key, if anything, to tell a holder with the context `seen` what it lacks. */
+  private lackingFor({ db, key, slot }: KeyPlace, seen: Context): KeyPlace[] {
+    const { keys } = this.deps.store;
+    const place = { db, key, slot };
+    if (!keys.isKnown(db, key, slot)) return [withoutLeaves(place)];
+    const partial = keys.partialKeys.at(place);
+    if (partial === null || deltaSince(partial, seen) !== null) return [];
+    if (isOversized(keys, place)) throw new Error(OVERSIZED);
+    return [place];
+  }
+
   /**
    * Sends large keys ahead of the grant, if the key's recent events do not cover what the holder lacks. The holder may
    * time out meanwhile, but it already has the key when it tries again.
@@ -206,10 +218,9 @@ export class LeaseGrantor {
     const { store, sendAll } = this.deps;
     const { keys } = store;
     for (const [i, place] of claim.places.entries()) {
-      const { db, key, slot } = place;
       const seen = holderContexts[i];
-      while (!keys.isResident(db, key, slot)) await store.keyCache.load([place]);
-      const stored = keys.objectOf(db, key, slot);
+      while (!keys.isKnown(place.db, place.key, place.slot)) await store.keyCache.load([withoutLeaves(place)]);
+      const stored = headOf(keys, place);
       if (!isLong(stored) || deltaSince(stored, seen) !== null) continue;
       const sentContext = stored!.context();
       if (claim.isOver) return;

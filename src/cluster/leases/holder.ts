@@ -9,11 +9,12 @@ import { hlcOfMs } from '../../causality/clock.ts';
 import { Context } from '../../causality/context.ts';
 import { MissedEvents } from '../../crdt/core/recent-events.ts';
 import { decodeState } from '../../crdt/state/encoding.ts';
+import { headOf, isOversized, withoutLeaves } from '../../store/disk/batch-loads.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { PART_BYTES } from '../bus/fragments.ts';
 import { ASK_LEASE, PIN, RETURN } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
-import { applyAhead, type Delta } from '../replication/delta.ts';
+import { applyAhead, type Delta, loadForMerge } from '../replication/delta.ts';
 import { type AcquireCallbacks, type LeasePlan, LeaseRequest } from './lease-request.ts';
 import { Claim } from './lock-table.ts';
 import {
@@ -77,9 +78,17 @@ export class LeaseHolder {
       this.askGrantors(request);
     };
     // Load keys from disk first. The request needs their contexts, and a later load would keep the other keys locked.
-    const missing = all.filter((place) => !keys.isResident(place.db, place.key, place.slot));
-    if (missing.length === 0) queueMicrotask(begin);
-    else keyCache.loadForUse(missing, true).then(begin, (error) => this.fail(request, error));
+    if (all.every(({ db, key, slot }) => keys.isResident(db, key, slot))) queueMicrotask(begin);
+    else this.load(all).then(begin, (error) => this.fail(request, error));
+  }
+
+  /** Loads keys whole, except for oversized collections. The command itself loads the leaves that it needs of those. */
+  private async load(places: readonly KeyPlace[]): Promise<void> {
+    const { keys, keyCache } = this.deps.store;
+    const cold = places.filter(({ db, key, slot }) => !keys.isKnown(db, key, slot));
+    if (cold.length > 0) await keyCache.loadForUse(cold.map(withoutLeaves), true);
+    const partial = places.filter((place) => keys.partialKeys.at(place) !== null && !isOversized(keys, place));
+    if (partial.length > 0) await keyCache.loadForUse(partial, true);
   }
 
   /** Returns true if a transaction at this node holds or has requested a lease on the key. */
@@ -125,7 +134,7 @@ export class LeaseHolder {
     for (const { db, key, slot } of places) {
       w.u8(db.index);
       w.str(key);
-      const stored = keys.isResident(db, key, slot) ? keys.objectOf(db, key, slot) : null;
+      const stored = keys.isKnown(db, key, slot) ? headOf(keys, { db, key, slot }) : null;
       const context = stored?.context() ?? new Context();
       context.encode(w);
     }
@@ -223,11 +232,10 @@ export class LeaseHolder {
     const { store, merge } = this.deps;
     for (const { places, deltas, encodings } of request.grantors.values()) {
       for (let i = 0; i < places.length; i++) {
-        const { db, key, slot } = places[i];
         const theirs = deltas![i];
         if (theirs === null) continue;
         if (theirs instanceof MissedEvents) await applyAhead(store, places[i], theirs);
-        while (!store.keys.isResident(db, key, slot)) await store.keyCache.load([places[i]]);
+        else await loadForMerge(store, places[i], theirs.context);
         merge(places[i], theirs);
       }
       setEncodings(this.deps.store, places, encodings);

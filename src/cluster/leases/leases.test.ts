@@ -8,6 +8,7 @@ import { ByteReader, type ByteWriter } from '../../base/bytes.ts';
 import { encodeState } from '../../crdt/state/encoding.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import { slotOf } from '../../ring/slots.ts';
+import { CommandScope } from '../../store/keyspace/command-scope.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
 import type { Link } from '../bus/link.ts';
@@ -77,6 +78,9 @@ class Node {
       databases: [DB],
       partitionOf: (slot: number) => slot,
       isResident: () => true,
+      isKnown: () => true,
+      partialKeys: { at: () => null },
+      scope: new CommandScope(),
       objectOf: (_: unknown, key: string) =>
         this.newerState.has(key)
           ? { contextHash: () => 7, state: { bytes: 0, eventsMissedBy: () => null }, copyState: () => new KeyState() }

@@ -237,9 +237,13 @@ export class SyncState {
         if (!differing.has(partition) || this.isInSync(partition) || epoch < this.lostAt[partition]) continue;
         // After a failed repair this node may still lack keys. With a full disk it can't fetch them, and it coordinates
         // only if all disks are full. It must then be able to remove expired keys, and replicas still check its writes.
-        const isRepaired = await this.exchanges.exchange(peer, partition);
-        if (!isRepaired && this.deps.store.journal.failure === null) await fetch(peer, partition);
-        this.recordComparison(partition, peer.id, epoch);
+        const repair = async () => {
+          const isRepaired = await this.exchanges.exchange(peer, partition);
+          if (!isRepaired && this.deps.store.journal.failure === null) await fetch(peer, partition);
+          this.recordComparison(partition, peer.id, epoch);
+        };
+        // A partition that can't be repaired must not keep the others out of sync.
+        if (peer.isHealthy) await repair().catch(() => {});
       }
     } catch {
       // The next call of `gain` tries again.

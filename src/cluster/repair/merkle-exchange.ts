@@ -10,7 +10,7 @@
 import { assert } from '../../base/assert.ts';
 import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { breaks } from '../../base/planted-bugs.ts';
-import type { Tunable } from '../../base/tunable.ts';
+import { tunable } from '../../base/tunable.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import { Exchange, type ExchangeEffect } from '../../merkle/diff.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
@@ -18,6 +18,7 @@ import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
 import { EXCHANGE } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
 import { ASK_ROOTS } from '../bus/rpc.ts';
+import { bytesOf, type Delta } from '../replication/delta.ts';
 import { CALL_MS, type RepairDeps, type RepairStats } from './deps.ts';
 import type { MerkleTrees } from './merkle-trees.ts';
 
@@ -36,11 +37,16 @@ interface Limits {
   callMs: number;
   /** An exchange is aborted after this many ms without progress. */
   sessionMs: number;
-  /** The maximum number of keys that are fetched concurrently, or null if there is no limit. */
-  fetches: Tunable | null;
 }
 
-const WITHIN_A_CLUSTER: Limits = { callMs: CALL_MS, sessionMs: 8_000, fetches: null };
+const WITHIN_A_CLUSTER: Limits = { callMs: CALL_MS, sessionMs: 8_000 };
+/** The most keys that are fetched concurrently, and the most bytes, judging by the keys that were fetched last. */
+const MAX_FETCHES = tunable('repair-fetches', 2048, 1);
+const FETCH_BYTES = tunable('repair-fetch-bytes', 16 * 1024 * 1024, 64);
+/** The window of concurrent fetches starts at this size, because the sizes of the keys are not known yet. */
+const FIRST_FETCHES = 4;
+/** The timeout of a partition's exchanges grows at most this many times. */
+const MAX_TIMEOUTS = 15;
 
 /**
  * The first byte of an EXCHANGE frame identifies the initiator of the exchange: YOURS is the frame's receiver, and MINE
@@ -70,8 +76,14 @@ interface Session {
 
 export class MerkleExchange {
   private readonly sessions = new Map<string, Session>();
+  /**
+   * How often each partition's exchanges have timed out since the last one that finished. Each time lengthens the
+   * timeout, because a scan of large values may take long, and a retry would only begin it again.
+   */
+  private readonly timeouts = new Map<number, number>();
   private lastSession = 0;
   private fetches = 0;
+  private fetchWindow = FIRST_FETCHES;
   private readonly waitingFetches: (() => void)[] = [];
   private readonly limits: Limits;
   private readonly deps: ExchangeDeps;
@@ -227,6 +239,7 @@ export class MerkleExchange {
       else if (e.kind === 'difference') this.repairKey(s, e.what, e.db, e.key);
       else if (e.kind === 'scan') {
         const rows = await this.trees.scan(s.p, e.first, e.end);
+        if (!this.sessions.has(`${s.isMine ? 'm' : 't'}:${s.peer.id}:${s.id}`)) return;
         s.at = this.deps.clock.monotonic();
         await this.process(s, s.exchange.onRowsScanned(rows, true));
       } else {
@@ -268,14 +281,16 @@ export class MerkleExchange {
   /** Fetches and merges the peer's state of a key, and sends back what the peer lacks. Returns false on failure. */
   private async pull(peer: Peer, place: KeyPlace, damaged: boolean): Promise<boolean> {
     const { fetcher, stateTransfer, passOn } = this.deps;
-    this.fetches++;
-    if (this.limits.fetches?.isExceededBy(this.fetches))
+    if (this.fetches >= MAX_FETCHES.cap(this.fetchWindow))
       await new Promise<void>((turn) => this.waitingFetches.push(turn));
-    const theirs = await fetcher.fetchDelta(peer, place, { isWhole: damaged }).finally(() => {
-      assert(this.fetches > this.waitingFetches.length, 'a fetch that ends was not waiting for its turn');
-      this.fetches--;
-      this.waitingFetches.pop()?.();
-    });
+    else this.fetches++;
+    let theirs: Delta | null = null;
+    try {
+      theirs = await fetcher.fetchDelta(peer, place, { isWhole: damaged });
+    } finally {
+      const own = this.keys.shard(place.db, place.slot).objects.get(place.key) ?? null;
+      this.endFetch(Math.max(bytesOf(own), theirs instanceof KeyState ? theirs.bytes : 0));
+    }
     if (theirs === null) return true;
     if (theirs instanceof KeyState && damaged && !breaks.joinsLosses) {
       // The copies have seen the same writes but differ, so one is corrupt. The copy with more entries replaces the
@@ -294,8 +309,19 @@ export class MerkleExchange {
     return ok;
   }
 
+  /** Widens the window by one as TCP's slow start does, as far as keys of this size fit, and starts waiting fetches. */
+  private endFetch(bytes: number): void {
+    const wider = this.fetchWindow + 1;
+    this.fetchWindow = FETCH_BYTES.isExceededBy(wider * bytes) ? Math.ceil(FETCH_BYTES.value / bytes) : wider;
+    this.fetches--;
+    for (; this.waitingFetches.length > 0 && this.fetches < MAX_FETCHES.cap(this.fetchWindow); this.fetches++)
+      this.waitingFetches.pop()!();
+    if (this.fetches === 0) this.fetchWindow = FIRST_FETCHES;
+  }
+
   private finishIfOver(s: Session): void {
     if (!s.isOver || s.openRepairs > 0) return;
+    this.timeouts.delete(s.p);
     if (!s.isMine) {
       // Report completion, because the initiator waits until this node's repairs are done too.
       this.sendMessage(s.peer, s.hasFailed ? YOURS_FAILED : YOURS, s.id, s.p, Buffer.alloc(0));
@@ -314,8 +340,14 @@ export class MerkleExchange {
 
   /** Aborts exchanges that have stopped making progress, so that their callers do not wait forever. */
   sweep(now: number): void {
-    for (const s of [...this.sessions.values()])
-      if (now - s.at > this.limits.sessionMs) this.end(s, 'the Merkle exchange timed out');
+    for (const s of [...this.sessions.values()]) {
+      // A repair has its own timeout. The peer's repairs go on for as long as it fetches large keys from this node.
+      if (s.openRepairs > 0 || (s.isOver && this.deps.stateTransfer.isSendingTo(s.peer))) s.at = now;
+      const timeouts = this.timeouts.get(s.p) ?? 0;
+      if (now - s.at <= this.limits.sessionMs * (1 + timeouts)) continue;
+      this.timeouts.set(s.p, Math.min(timeouts + 1, MAX_TIMEOUTS));
+      this.end(s, 'the Merkle exchange timed out');
+    }
   }
 
   onLinkDown(peer: Peer): void {

@@ -46,6 +46,8 @@ const LOOK_MS = 50;
 const LAZY_OBJECTS = tunable('merkle-deferred-keys', 1_000_000, 2);
 /** Up to this many changed keys are rehashed at once, because deferring so little work or slicing it gains nothing. */
 const FEW_OBJECTS = tunable('merkle-few-keys', 128, 1);
+/** The hashes of a longer row are taken from its header, because decoding and hashing the value would take long. */
+const LONG_ROW_BYTES = 64 * 1024;
 
 /** Returns the checksum of a key's live entries, which equals `KeyState.checksum` of the same key. */
 export function checksumOf(o: StoredKey): number {
@@ -86,6 +88,8 @@ export class MerkleTrees {
   private readonly unloadedDuringRead = new Map<string, { pos: number; term: number }>();
   /** True if all trees are scheduled to be cleared and rebuilt at the end of this turn of the event loop. */
   private startsAnew = false;
+  /** Resolves when the last read of a scan that has asked for its turn has ended. */
+  private lastRead = Promise.resolve();
 
   constructor(deps: { keys: WritableKeyspace; engine: RowReader; scheduler: Scheduler; timers: Timers; log: Log }) {
     this.keys = deps.keys;
@@ -403,7 +407,7 @@ export class MerkleTrees {
   private summaryOf(row: KeyRow): Summary {
     try {
       if (isMisplaced(row, this.keys.groups)) return NOTHING;
-      if (row.spread) return summaryOf(new ByteReader(row.state));
+      if (row.spread || row.state.length > LONG_ROW_BYTES) return summaryOf(new ByteReader(row.state));
       const o = new StoredKey(row.key, 0, row.db);
       decodeObject(this.keys, o, row.state, null);
       return { contextHash: o.contextHash(), checksum: checksumOf(o) };
@@ -432,24 +436,30 @@ export class MerkleTrees {
     const rows: TreeRow[] = [];
     for (const db of this.keys.databases) {
       const shard = db.shards[p];
-      const stored: TreeRow[] = [];
-      for (let from = shard.complete ? end : first; from < end; ) {
-        const page = await readRange(this.engine, db.index, from, end, RANGE_PAGE_ROWS.value);
-        from = page.next;
-        for (const row of page.rows) {
-          const { contextHash, checksum } = this.summaryOf(row);
-          if (contextHash !== 0) stored.push({ db: db.index, pos: row.pos, key: row.key, contextHash, checksum });
-        }
-      }
-      for (const row of stored) if (!shard.has(row.key)) rows.push(row);
-      if (shard.size === 0) continue;
-      for (const name of shard.inPlaces(first, end)) {
-        const row = this.rowOf(db, shard, name);
-        if (row.contextHash !== 0) rows.push(row);
+      for (let from = first; from < end; ) {
+        const { rows: page, next } = shard.complete ? { rows: [], next: end } : await this.readInTurn(db, from, end);
+        for (const row of page)
+          if (!shard.has(row.key)) rows.push({ db: db.index, pos: row.pos, key: row.key, ...this.summaryOf(row) });
+        // The keys in memory are listed with their page, because they may be unloaded before the next page is read.
+        if (shard.size > 0) for (const name of shard.inPlaces(from, next)) rows.push(this.rowOf(db, shard, name));
+        from = next;
       }
     }
     const hidden = this.hiddenMove();
-    return (hidden === null ? rows : rows.filter(({ key }) => !hidden.moves(key))).sort((a, b) => a.pos - b.pos);
+    return rows
+      .filter(({ key, contextHash }) => contextHash !== 0 && !hidden?.moves(key))
+      .sort((a, b) => a.pos - b.pos);
+  }
+
+  /** Reads a page of rows. Hundreds of scans may run concurrently, and only one of them holds a page at a time. */
+  private readInTurn(db: Database, from: number, end: number): ReturnType<typeof readRange> {
+    const read = () => readRange(this.engine, db.index, from, end, RANGE_PAGE_ROWS.value);
+    const page = this.lastRead.then(read);
+    this.lastRead = page.then(
+      () => {},
+      () => {},
+    );
+    return page;
   }
 
   /** Returns the position and hashes of a key in memory. A packed collection stores its checksum, and stays packed. */

@@ -18,6 +18,7 @@ import { tunable } from '../../base/tunable.ts';
 import { leafTerm, TREE_BUCKETS } from '../../merkle/tree.ts';
 import type { KeyGroups } from '../../ring/key-groups.ts';
 import { positionOf } from '../../ring/position.ts';
+import { withHeads } from '../../store/disk/batch-loads.ts';
 import type { Database, KeyPlace } from '../../store/keyspace/database.ts';
 import { IN_TREE, STALE, type StoredKey } from '../../store/memory/stored-key.ts';
 import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
@@ -203,8 +204,10 @@ export class StrayHandoff {
   private async handKeysOver(s: Stray, db: Database, keys: readonly string[]): Promise<void> {
     if (!this.isCurrent(s)) return;
     const places = keys.map((key) => this.deps.store.placeOf(db, key));
-    const cold = places.filter((x) => !this.keys.isResident(db, x.key, x.slot));
-    if (cold.length > 0) await this.deps.store.keyCache.load(cold);
+    for await (const batch of withHeads(this.deps.store, places)) await this.handBatchOver(s, batch);
+  }
+
+  private async handBatchOver(s: Stray, places: readonly KeyPlace[]): Promise<void> {
     const rest = this.dropHeld(s, places);
     if (rest.length === 0) return;
     await Promise.all(s.owners.map((peer) => this.askKeys(peer, rest)));
@@ -328,19 +331,16 @@ export class StrayHandoff {
   }
 
   private async onAskKeys(r: ByteReader, w: ByteWriter): Promise<void> {
-    const asked: { place: KeyPlace; term: number }[] = [];
-    for (let n = r.varint(); n > 0; n--) {
-      const db = this.keys.databases[r.u8()];
-      const key = r.str();
-      asked.push({ place: this.deps.store.placeOf(db, key), term: r.u53() });
-    }
-    const cold = asked.map((x) => x.place).filter((x) => !this.keys.isResident(x.db, x.key, x.slot));
-    if (cold.length > 0) await this.deps.store.keyCache.load(cold);
+    const asked: (KeyPlace & { term: number })[] = [];
+    for (let n = r.varint(); n > 0; n--)
+      asked.push({ ...this.deps.store.placeOf(this.keys.databases[r.u8()], r.str()), term: r.u53() });
     const lacks = new Uint8Array(asked.length);
-    asked.forEach(({ place, term }, i) => {
-      const o = this.keys.shard(place.db, place.slot).get(place.key);
-      lacks[i] = o === undefined || this.termOf(o) !== term ? 1 : 0;
-    });
+    let i = 0;
+    for await (const batch of withHeads(this.deps.store, asked))
+      for (const { db, key, slot, term } of batch) {
+        const o = this.keys.shard(db, slot).get(key);
+        lacks[i++] = o === undefined || this.termOf(o) !== term ? 1 : 0;
+      }
     await this.syncToDisk();
     writeBits(w, lacks);
     this.stats.bytes += w.pos;

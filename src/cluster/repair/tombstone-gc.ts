@@ -19,6 +19,7 @@ import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { tunable } from '../../base/tunable.ts';
 import { hlcOfMs } from '../../causality/clock.ts';
+import { withHeads } from '../../store/disk/batch-loads.ts';
 import type { Keyspace } from '../../store/keyspace/keyspace.ts';
 import type { Store } from '../../store/store.ts';
 import { type Tombstone, Tombstones } from '../../store/tombstones.ts';
@@ -215,12 +216,15 @@ export class TombstoneGc {
 
   /** Returns, for each tombstone, true if nothing on this node could resurrect its key, even after a crash. */
   private async vouchFor(p: number, list: readonly Tombstone[]): Promise<boolean[]> {
-    const { journal, keyCache } = this.deps.store;
+    const { journal } = this.deps.store;
     const isInLog = await this.deps.groups().mayBringBack(list);
-    await keyCache.load([...list]);
-    if (this.deps.hasWork(p)) return list.map(() => false);
-    const isHome = this.ring.homes(p).includes(this.peers.self);
-    const free = list.map((x) => breaks.reapsDespiteCopies || this.tombstones.hashOf(x) === (isHome ? x.hash : 0));
+    const free: boolean[] = [];
+    for await (const batch of withHeads(this.deps.store, list)) {
+      if (this.deps.hasWork(p)) return list.map(() => false);
+      const isHome = this.ring.homes(p).includes(this.peers.self);
+      for (const x of batch)
+        free.push(breaks.reapsDespiteCopies || this.tombstones.hashOf(x) === (isHome ? x.hash : 0));
+    }
     await journal.flush();
     await journal.sync(true);
     return free.map((isFree, i) => isFree && !isInLog[i]);

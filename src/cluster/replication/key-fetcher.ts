@@ -7,9 +7,10 @@ import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { NO_HOMES_TO_READ } from '../../base/errors.ts';
 import { tunable } from '../../base/tunable.ts';
 import { Context } from '../../causality/context.ts';
-import { MissedEvents } from '../../crdt/core/recent-events.ts';
+import { LARGE_BYTES, MissedEvents } from '../../crdt/core/recent-events.ts';
 import { decodeState } from '../../crdt/state/encoding.ts';
 import type { Clock } from '../../ports/clock.ts';
+import { headOf, loadKey, withoutLeaves } from '../../store/disk/batch-loads.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
 import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
@@ -18,7 +19,7 @@ import { FETCH, FETCHED } from '../bus/messages.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
 import type { Difference } from '../quorum/read-quorum.ts';
 import { whenDecided } from './committed-state.ts';
-import { applyAhead, type Delta, deltaSince, emptyDelta, isLong, wholeDelta } from './delta.ts';
+import { applyAhead, bytesOf, type Delta, deltaSince, emptyDelta, isLong, loadForMerge } from './delta.ts';
 import type { StateTransfer } from './state-transfer.ts';
 import type { UncommittedWrites } from './uncommitted.ts';
 
@@ -44,6 +45,8 @@ const SUSPECT_MS = 40;
 const COMING_MS = 15_000;
 /** The maximum number of timed-out requests that are remembered, so that late responses can still be merged. */
 const MAX_LATE = tunable('late-fetches', 1024, 1);
+/** Beyond this many bytes in responses that are being made, as on a congested link, all but small keys are COMING. */
+const ANSWER_BYTES = tunable('fetch-answer-bytes', 4 * 1024 * 1024, 64);
 const NOTHING_SEEN = new Context();
 
 interface PendingFetch {
@@ -81,6 +84,8 @@ export class KeyFetcher {
   /** The requests that have timed out, by id. Their responses may still arrive. */
   private readonly abandonedFetches = new Map<number, PendingFetch>();
   private lastId = 0;
+  /** The size of the states that have been copied for responses, and are not sent yet. */
+  private answerBytes = 0;
   private readonly w = new ByteWriter(4096);
   private readonly store: Store;
   private readonly keys: WritableKeyspace;
@@ -144,7 +149,7 @@ export class KeyFetcher {
     place: KeyPlace,
     how: { settling?: boolean; isWhole?: boolean } = {},
   ): Promise<Delta | null> {
-    if (!how.isWhole) await this.load(place);
+    if (!how.isWhole) await loadKey(this.store, how.settling ? place : withoutLeaves(place));
     return new Promise((resolve, reject) => {
       this.fetch(peer, place, {
         ...how,
@@ -156,10 +161,6 @@ export class KeyFetcher {
         onHedge: () => {},
       });
     });
-  }
-
-  private async load(place: KeyPlace): Promise<void> {
-    while (!this.keys.isResident(place.db, place.key, place.slot)) await this.store.keyCache.load([place]);
   }
 
   /** Sends a FETCH request. The callbacks are always called asynchronously, never within this call. */
@@ -179,8 +180,8 @@ export class KeyFetcher {
     const { w, keys } = this;
     const { db, key, slot } = place;
     // Send the local context only if the key is in memory. Missed events can only be applied on top of that state.
-    const isHere = !on.isWhole && keys.isResident(db, key, slot);
-    const o = isHere ? keys.objectOf(db, key, slot) : null;
+    const isHere = !on.isWhole && keys.isKnown(db, key, slot);
+    const o = isHere ? headOf(keys, place) : null;
     w.reset();
     w.u53(id);
     w.u8(db.index);
@@ -217,15 +218,22 @@ export class KeyFetcher {
     const place = this.store.placeOf(db, key);
     let theirs: Delta | null | typeof COMING = null;
     let failed = false;
+    let bytes = 0;
     try {
       if (this.store.loss.refusal !== null)
         throw new Error('this node may have lost data, so its copy cannot be trusted');
       if (this.keys.lock.has(key)) throw new Error('the key is moving to another slot');
       if (requestFlags & SETTLING && this.uncommitted.isSettling(place.slot))
         throw new Error('this node is also undoing a write in the same slot');
-      theirs = await whenDecided(this.store, this.uncommitted, place, (o) => {
+      theirs = await whenDecided<Delta | null | typeof COMING>(this.store, this.uncommitted, place, (o) => {
         if ((o?.contextHash() ?? 0) === hash) return null;
-        return deltaSince(o, seen) ?? (seen !== null && isLong(o) ? COMING : wholeDelta(o));
+        const missed = deltaSince(o, seen);
+        if (missed !== null) return missed;
+        const isCrowded = peer.link?.isCongested || ANSWER_BYTES.isExceededBy(this.answerBytes);
+        if (seen !== null && (isLong(o) || (isCrowded && bytesOf(o) >= LARGE_BYTES))) return COMING;
+        this.answerBytes += bytesOf(o) - bytes;
+        bytes = bytesOf(o);
+        return undefined;
       });
     } catch {
       failed = true;
@@ -238,7 +246,7 @@ export class KeyFetcher {
       w.u8(COMING);
       peer.link?.send(FETCHED, w.buf, 0, w.pos);
       failed = !(await this.stateTransfer.sendToAll([peer], place, false));
-      theirs = this.keys.isResident(db, key, place.slot) ? emptyDelta(this.keys.objectOf(db, key, place.slot)) : null;
+      theirs = this.keys.isKnown(db, key, place.slot) ? emptyDelta(headOf(this.keys, place)) : null;
       w.reset();
       w.u53(id);
       w.u8(flags);
@@ -246,6 +254,7 @@ export class KeyFetcher {
     w.u8(failed ? FAILED : theirs === null ? EQUAL : theirs instanceof MissedEvents ? MISSED : DIFFERS);
     if (theirs instanceof MissedEvents) theirs.encode(w);
     else if (theirs !== null) await this.store.slicer.encode(w, theirs);
+    this.answerBytes -= bytes;
     if (theirs !== null) peer.noteKey(place.slot);
     peer.link?.send(FETCHED, w.buf, 0, w.pos);
   }
@@ -293,8 +302,9 @@ export class KeyFetcher {
       return missed;
     }
     await slicer.readAhead(r.buf, r.pos);
-    if (!isWhole) await this.load(place);
-    return decodeState(r);
+    const state = decodeState(r);
+    if (!isWhole) await loadForMerge(this.store, place, state.context);
+    return state;
   }
 
   /** Fails all pending requests to a peer whose link has closed. */

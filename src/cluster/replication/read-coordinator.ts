@@ -8,6 +8,7 @@
 import { NO_HOMES_TO_READ } from '../../base/errors.ts';
 import { MissedEvents } from '../../crdt/core/recent-events.ts';
 import { KeyState } from '../../crdt/state/state.ts';
+import { headOf, withoutLeaves } from '../../store/disk/batch-loads.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Keyspace } from '../../store/keyspace/keyspace.ts';
 import type { Store } from '../../store/store.ts';
@@ -64,11 +65,11 @@ export class ReadCoordinator {
     return this.startOrShare(name, () => this.start(place, options));
   }
 
-  /** Merges what a peer has of a key and this node lacks. Rejects with NOREPLICAS. */
+  /** Merges what a peer has of a key and this node lacks, and sends back what the peer lacks. Rejects with NOREPLICAS. */
   catchUp(peer: Peer, place: KeyPlace): Promise<void> {
     return this.startOrShare(`${peer.id}:${place.db.index}:${place.key}`, async () => {
       const theirs = await this.fetcher.fetchDelta(peer, place);
-      if (theirs !== null) this.fetcher.merge(place, theirs);
+      if (theirs !== null && this.fetcher.merge(place, theirs).isBehind) this.stateTransfer.send(peer, place);
     });
   }
 
@@ -93,11 +94,11 @@ export class ReadCoordinator {
   private async start(place: KeyPlace, options: ReadOptions): Promise<void> {
     const { keys, ring, peers } = this;
     this.stats.reads++;
-    if (!keys.isResident(place.db, place.key, place.slot)) await this.store.keyCache.load([place]);
+    while (!keys.isKnown(place.db, place.key, place.slot)) await this.store.keyCache.load([withoutLeaves(place)]);
     const partition = keys.partitionOf(place.slot);
     const list = ring.preferenceList(partition);
     const homes = ring.homes(partition).length;
-    const own = keys.objectOf(place.db, place.key, place.slot);
+    const own = headOf(keys, place);
     const quorum = new ReadQuorum({
       replicas: { list, homes },
       r: options.r,

@@ -7,7 +7,7 @@
  * after such a durable acknowledgement. A window limits the frames and bytes in flight to each peer.
  *
  * A large key is first *offered*: only the hash of its causal context is sent. A peer that differs responds with its
- * context, and then receives just what it lacks.
+ * context, and then receives just what it lacks. A collection's leaves are loaded only if it must be sent whole.
  *
  * Invariant: a key is in flight to a peer at most once. Further requests for the key are combined and wait for the
  * acknowledgement or a timeout, so a slow peer does not get more work by being slow.
@@ -22,6 +22,7 @@ import { decodeState, encodeState } from '../../crdt/state/encoding.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import type { Clock } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
+import { firstBatch, headOf, withoutLeaves } from '../../store/disk/batch-loads.ts';
 import { decodeSimple, encodeObject } from '../../store/disk/rows.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { StoredKey } from '../../store/memory/stored-key.ts';
@@ -31,7 +32,7 @@ import { PART_BYTES, transferMs } from '../bus/fragments.ts';
 import { STATES, STATES_TAKEN } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
 import { whenDecided } from './committed-state.ts';
-import { applyAhead, type Delta, deltaSince, isLarge, wholeDelta } from './delta.ts';
+import { applyAhead, bytesOf, type Delta, deltaSince, isLarge, loadForMerge, wholeDelta } from './delta.ts';
 import type { UncommittedWrites } from './uncommitted.ts';
 
 /**
@@ -42,8 +43,14 @@ const WINDOW_FRAMES = tunable('state-window-frames', 4, 1);
 const WINDOW_BYTES = tunable('state-window-bytes', 1024 * 1024, 64);
 /** The maximum number of keys in one frame. */
 const FRAME_KEYS = tunable('state-frame-keys', 512, 1);
+/** No further keys are taken for a peer while keys of this many bytes wait for their leaves or for a decision. */
+const DECIDING_BYTES = tunable('state-deciding-bytes', 16 * 1024 * 1024, 64);
 /** The time after which an unacknowledged frame is given up and its keys fail, in ms. Large frames get more time. */
 const RETRY_MS = 5000;
+/** The shortest interval between two equal warnings, in ms. A transfer that fails is retried much sooner. */
+const QUIET_MS = 60_000;
+/** A received frame that no client waits for, or a large one, waits at most this many ms for an overloaded store. */
+const OVERLOAD_MS = 2000;
 
 /** The flags of a frame. DURABLE requests an fsync before the response. IN_BACKGROUND means that no client waits. */
 const DURABLE = 1;
@@ -93,18 +100,22 @@ interface Frame {
   sentAt: number;
 }
 
-interface Queue {
+/** The keys that are to be sent to one peer. */
+class Queue {
   /** The keys that wait for their turn, by database and key name. */
-  waitingKeys: Map<string, KeyToSend>;
+  readonly waitingKeys = new Map<string, KeyToSend>();
   /** The keys that are being prepared or are in flight. A key is not sent again while it is in this map. */
-  inFlight: Map<string, KeyToSend>;
+  readonly inFlight = new Map<string, KeyToSend>();
   /** The keys of `inFlight` that can go into the next frame. */
-  ready: KeyToSend[];
-  frames: Map<number, Frame>;
-  isBusy: boolean;
+  ready: KeyToSend[] = [];
+  readonly frames = new Map<number, Frame>();
+  /** The size of the keys for which `sendWhenDecided` is waiting. */
+  decidingBytes = 0;
+  isBusy = false;
 }
 
 function hasRoom(queue: Queue): boolean {
+  if (DECIDING_BYTES.isReachedBy(queue.decidingBytes)) return false;
   let bytes = 0;
   for (const f of queue.frames.values()) bytes += f.bytes;
   return !WINDOW_FRAMES.isReachedBy(queue.frames.size) && !WINDOW_BYTES.isReachedBy(bytes);
@@ -153,6 +164,8 @@ export class StateTransfer {
   private readonly keys: WritableKeyspace;
   private readonly clock: Clock;
   private stalledUntil = 0;
+  /** For each warning, the earliest time at which it is logged again. */
+  private readonly quietUntil = new Map<string, number>();
   private readonly log: Log;
   private readonly uncommitted: UncommittedWrites;
   private readonly onNewerState: StateTransferDeps['onNewerState'];
@@ -178,6 +191,10 @@ export class StateTransfer {
     return n;
   }
 
+  isSendingTo(peer: Peer): boolean {
+    return (this.queues.get(peer)?.inFlight.size ?? 0) > 0;
+  }
+
   /**
    * Queues a key, to send the peer what it lacks of the key. Writes that may still be undone are never sent.
    * @param options.durable If true, `done` is called only once the peer has the key on disk.
@@ -191,7 +208,7 @@ export class StateTransfer {
   ): void {
     let queue = this.queues.get(peer);
     if (queue === undefined) {
-      queue = { waitingKeys: new Map(), inFlight: new Map(), ready: [], frames: new Map(), isBusy: false };
+      queue = new Queue();
       this.queues.set(peer, queue);
     }
     const { durable = false, replace = false, task = null, done = null } = options;
@@ -199,7 +216,7 @@ export class StateTransfer {
     const known = queue.waitingKeys.get(name);
     if (known === undefined) {
       // A hint may be older than a change of the key groups, and so hold a slot that the key no longer has.
-      place = { ...place, slot: this.keys.groups.slotOf(place.key) };
+      place = withoutLeaves({ ...place, slot: this.keys.groups.slotOf(place.key) });
       queue.waitingKeys.set(name, { name, place, durable, replace, task, done, seen: null, lacking: null });
       void this.pump(peer, queue);
       return;
@@ -224,6 +241,13 @@ export class StateTransfer {
     return oks.every((ok) => ok);
   }
 
+  private warn(error: unknown, what: string): void {
+    const now = this.clock.monotonic();
+    if (now < (this.quietUntil.get(what) ?? 0)) return;
+    this.quietUntil.set(what, now + QUIET_MS);
+    this.log.warn({ error: String(error) }, `${what}. If this repeats, check the disk and the memory of this node`);
+  }
+
   private async pump(peer: Peer, queue: Queue): Promise<void> {
     if (queue.isBusy) return;
     queue.isBusy = true;
@@ -235,18 +259,19 @@ export class StateTransfer {
           this.onLinkDown(peer);
           break;
         }
-        const batch = nextOf(queue);
-        if (batch.length === 0) break;
-        await this.load(queue, batch);
-        const task = batch.every((want) => want.task !== null) ? batch[0].task : null;
+        const next = nextOf(queue);
+        if (next.length === 0) break;
+        const task = next.every((want) => want.task !== null) ? next[0].task : null;
         if (task?.mustYield()) await task.turn();
+        const places = next.map((want) => want.place);
+        const { length } = await firstBatch(this.store, places);
+        queue.ready = queue.ready.concat(next.slice(length));
+        const batch = next.slice(0, length);
+        await this.load(queue, batch);
         await this.sendBatch(peer, queue, batch, task === null ? 0 : IN_BACKGROUND);
       }
     } catch (error) {
-      this.log.warn(
-        { error: String(error) },
-        'keys could not be sent to another replica. If this repeats, check the error and the memory of this node',
-      );
+      this.warn(error, 'keys could not be sent to another replica');
     } finally {
       queue.isBusy = false;
     }
@@ -259,14 +284,11 @@ export class StateTransfer {
       try {
         await this.store.keyCache.load([want.place]);
       } catch (error) {
-        this.log.warn(
-          { error: String(error) },
-          'a key could not be read from disk, and is not sent to another replica. Check the disk of this node',
-        );
+        this.warn(error, 'a key could not be read from disk, and is not sent to another replica');
         finish(queue, want, false);
       }
     };
-    const cold = batch.filter(({ place }) => !this.keys.isResident(place.db, place.key, place.slot));
+    const cold = batch.filter(({ place, lacking }) => lacking === null && !this.keys.isAtHand(place));
     if (cold.length > 0) await Promise.all(cold.map(load));
   }
 
@@ -285,24 +307,25 @@ export class StateTransfer {
     let flags = pace;
     const wants: KeyToSend[] = [];
     const long: KeyToSend[] = [];
+    const later: KeyToSend[] = [];
     for (const want of batch) {
       // The link may have closed since the key was taken from the queue.
       if (!isInFlight(queue, want)) continue;
       const { db, key } = want.place;
       const slot = this.keys.currentSlot(key, want.place.slot);
-      if (FRAME_BYTES.isExceededBy(w.pos) || !this.keys.isResident(db, key, slot)) {
-        queue.ready.push(want);
+      if (FRAME_BYTES.isExceededBy(w.pos) || (want.lacking === null && !this.keys.isKnown(db, key, slot))) {
+        later.push(want);
         continue;
       }
       // `peek` leaves a packed key in its compact form.
       const o = this.keys.shard(db, slot).peek(key) ?? null;
-      const isOffered = want.seen === null && !want.replace && isLarge(o);
+      const isOffered = want.lacking === null && want.seen === null && !want.replace && isLarge(o);
       if (!isOffered && want.lacking === null) {
-        if (this.uncommitted.isOpen(slot)) {
-          void this.sendWhenDecided(peer, queue, want);
+        if (this.uncommitted.isOpen(slot) || o?.state?.absent) {
+          void this.sendWhenDecided(peer, queue, want, bytesOf(o));
           continue;
         }
-        if (isLarge(o)) want.lacking = this.deltaFor(o, want);
+        if (isLarge(o)) want.lacking = deltaSince(o, want.seen) ?? wholeDelta(o);
       }
       if (want.lacking instanceof KeyState && isLong(want.lacking)) {
         long.push(want);
@@ -324,8 +347,9 @@ export class StateTransfer {
     if (wants.length > 0) this.sendFrame(peer, queue, id, wants, w);
     for (const want of long) {
       if (hasRoom(queue)) await this.sendLong(peer, queue, want);
-      else queue.ready.push(want);
+      else later.push(want);
     }
+    queue.ready = later.concat(queue.ready);
   }
 
   private async sendLong(peer: Peer, queue: Queue, want: KeyToSend): Promise<void> {
@@ -339,35 +363,29 @@ export class StateTransfer {
       await this.store.slicer.encode(w, state);
     } catch (error) {
       // Encoding can fail if there is no memory for the buffer.
-      this.log.warn(
-        { error: String(error) },
-        'a large key could not be encoded, and is not sent to another replica. Check that this node has enough memory',
-      );
+      this.warn(error, 'a large key could not be encoded, and is not sent to another replica');
       finish(queue, want, false);
     }
     // The key is no longer in flight if encoding failed or the link has closed in the meantime.
     if (isInFlight(queue, want)) this.sendFrame(peer, queue, id, [want], w);
   }
 
-  /** Waits until this node's writes to the key are decided, and then queues the key for the next frame. */
-  private async sendWhenDecided(peer: Peer, queue: Queue, want: KeyToSend): Promise<void> {
+  /**
+   * Waits until this node's writes to the key are decided, and until the leaves that the peer needs are loaded. It then
+   * queues the key for the next frame.
+   */
+  private async sendWhenDecided(peer: Peer, queue: Queue, want: KeyToSend, bytes: number): Promise<void> {
+    queue.decidingBytes += bytes;
     try {
-      want.lacking = await whenDecided(this.store, this.uncommitted, want.place, (o) => this.deltaFor(o, want));
+      const missed = (o: StoredKey | null) => deltaSince(o, want.seen) ?? undefined;
+      want.lacking = await whenDecided(this.store, this.uncommitted, want.place, missed);
+      if (isInFlight(queue, want)) queue.ready.unshift(want);
     } catch (error) {
-      this.log.warn(
-        { error: String(error) },
-        'the committed state of a key could not be read, and is not sent to another replica. No action is needed unless this repeats',
-      );
+      this.warn(error, 'a key could not be read, and is not sent to another replica');
       finish(queue, want, false);
-      return;
     }
-    if (!isInFlight(queue, want)) return;
-    queue.ready.push(want);
-    void this.pump(peer, queue);
-  }
-
-  private deltaFor(o: StoredKey | null, { seen }: KeyToSend): Delta {
-    return deltaSince(o, seen) ?? wholeDelta(o);
+    queue.decidingBytes -= bytes;
+    if (this.queues.get(peer) === queue) void this.pump(peer, queue);
   }
 
   private sendFrame(peer: Peer, queue: Queue, id: number, wants: KeyToSend[], w: ByteWriter): void {
@@ -416,7 +434,9 @@ export class StateTransfer {
     const before = this.reading.get(peer);
     const isSliced = end - start > PART_BYTES || (buf[start + ID_BYTES] & IN_BACKGROUND) !== 0;
     if (before === undefined && !isSliced) return this.applyFrame(peer, buf, start, end);
-    const all = (before ?? Promise.resolve()).catch(() => {}).then(() => this.applyFrame(peer, buf, start, end));
+    const turn = before?.catch(() => {}) ?? Promise.resolve();
+    const room = isSliced ? turn.then(() => this.store.whenNotOverloaded(OVERLOAD_MS)) : turn;
+    const all = room.then(() => this.applyFrame(peer, buf, start, end));
     this.reading.set(peer, all);
     try {
       await all;
@@ -440,28 +460,36 @@ export class StateTransfer {
       }
       items.push(this.read(r));
     }
-    const places = items.flatMap((x) => x?.place ?? []);
-    const cold = places.filter((p) => !this.keys.isResident(p.db, p.key, p.slot));
+    const cold = items.flatMap((x) => (x === null || this.keys.isAtHand(x.place) ? [] : x.place));
     let ok = this.store.journal.failure === null && !cold.some(({ key }) => this.keys.lock.has(key));
     const w = new ByteWriter(64);
     w.u53(id);
     w.u8(TAKEN);
     const passedOn: Promise<unknown>[] = [];
     try {
-      if (ok && cold.length > 0) await this.store.keyCache.load(cold);
       for (const [i, item] of items.entries()) {
         if (!ok) break;
         if (item === null) continue;
         if (task?.mustYield()) await task.turn();
         const { place, what } = item;
+        while (!this.keys.isAtHand(place)) {
+          const rest = cold.slice(cold.indexOf(place) + 1).filter((x) => !this.keys.isAtHand(x));
+          await this.store.keyCache.load(await firstBatch(this.store, [place, ...rest]));
+        }
         if (what instanceof MissedEvents) await applyAhead(this.store, place, what);
-        while (!this.keys.isResident(place.db, place.key, place.slot)) await this.store.keyCache.load([place]);
         if (typeof what === 'number') {
-          const o = this.keys.objectOf(place.db, place.key, place.slot);
+          const o = headOf(this.keys, place);
           if ((o?.contextHash() ?? 0) === what) continue;
           w.varint(i);
           (o?.context() ?? new Context()).encode(w);
           continue;
+        }
+        const partial = what instanceof MissedEvents ? null : this.keys.partialKeys.at(place);
+        if (partial !== null) {
+          const theirs = what instanceof KeyState ? what.context : (what as StoredKey).context();
+          // A fallback node sends the few writes that it has taken, which have usually arrived by another way.
+          if (!item.replace && partial.changes === null && partial.context().covers(theirs)) continue;
+          await loadForMerge(this.store, place, theirs);
         }
         this.stats.received++;
         peer.noteKey(place.slot);
@@ -475,10 +503,7 @@ export class StateTransfer {
       }
     } catch (error) {
       ok = false;
-      this.log.warn(
-        { error: String(error) },
-        'keys from another replica could not be merged or stored, and are not acknowledged. Check the disk of this node',
-      );
+      this.warn(error, 'keys from another replica could not be merged or stored, and are not acknowledged');
     }
     if (!ok) {
       w.reset();
@@ -496,7 +521,7 @@ export class StateTransfer {
     const start = r.pos;
     const replace = form === REPLACE;
     const item = (what: Item['what']): Item | null =>
-      db === undefined ? null : { place: this.store.placeOf(db, key), replace, start, end: r.pos, what };
+      db === undefined ? null : { place: withoutLeaves(this.store.placeOf(db, key)), replace, start, end: r.pos, what };
     if (form === OFFER) return item(r.u53());
     if (form === EVENTS) return item(MissedEvents.decode(r));
     if (db === undefined) return item(decodeState(r));
@@ -541,7 +566,7 @@ export class StateTransfer {
     for (const [i, want] of frame.wants.entries()) {
       want.seen = seen.get(i) ?? null;
       if (want.seen === null) finish(queue, want, ok);
-      else queue.ready.push(want);
+      else queue.ready.unshift(want);
     }
     void this.pump(peer, queue);
   }

@@ -29,6 +29,7 @@ import type { Cluster } from '../../cluster/cluster.ts';
 import type { QuorumBatch, Refusal, ReplicaSet } from '../../cluster/quorum/quorum-batch.ts';
 import { isTaken, quorumVerdict } from '../../cluster/quorum/write-quorum.ts';
 import type { QuorumBatchOwner } from '../../cluster/replication/replicator.ts';
+import { headOf } from '../../store/disk/batch-loads.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
 import type { ReplicaDifference } from '../../store/write/replica-check.ts';
@@ -159,8 +160,10 @@ export class ReplicaAcks implements QuorumBatchOwner {
     const place = this.store.placeOf(db, key);
     const op = quorumBatch === null ? undefined : operationsOf(quorumBatch)[opNumber];
     const isRead = op !== undefined && !isWrite(op);
-    const isResident = this.store.keys.isResident(db, key, place.slot);
-    if (!isResident || (theirs instanceof Context && !this.covers(place, theirs))) {
+    // A state can't be merged into a partial key, but its context shows whether the replica is only behind.
+    if (!(theirs instanceof Context) && this.store.keys.partialKeys.at(place) !== null) theirs = theirs.context;
+    const isKnown = this.store.keys.isKnown(db, key, place.slot);
+    if (!isKnown || (theirs instanceof Context && !this.covers(place, theirs))) {
       // The replica may have newer state that can't be merged now: it sent only a context, or the key is not in memory
       // here. Fetch the state in the background. A write stays committed, and a read is checked again.
       cluster.reads.catchUp(peer, place).catch(() => {});
@@ -190,9 +193,9 @@ export class ReplicaAcks implements QuorumBatchOwner {
   }
 
   /** Returns true if this node's context for the key includes every write that the replica has seen. */
-  private covers({ db, key, slot }: KeyPlace, theirs: ReplicaDifference): boolean {
+  private covers(place: KeyPlace, theirs: ReplicaDifference): boolean {
     const seen = theirs instanceof Context ? theirs : theirs.context;
-    return this.store.keys.objectOf(db, key, slot)?.context().covers(seen) ?? seen.size === 0;
+    return headOf(this.store.keys, place)?.context().covers(seen) ?? seen.size === 0;
   }
 
   /**
