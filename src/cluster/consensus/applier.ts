@@ -3,6 +3,7 @@
  * periodically and reports that to the log, because an entry may leave the log only once stores have it on disk.
  */
 import { tunable } from '../../base/tunable.ts';
+import { firstBatch } from '../../store/disk/batch-loads.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
 import { applyRecord, keyOfRecord } from '../../store/write/replica-check.ts';
@@ -13,7 +14,7 @@ import type { Entry } from './protocol.ts';
 
 /** How often the store's journal is fsynced while entries are being applied, in ms. This keeps the log short. */
 const STORE_MS = 200;
-/** When an entry needs a key from disk, the keys of up to this many following entries are loaded with it. */
+/** When an entry needs a key from disk, one batch of the keys of this many following entries is loaded with it. */
 const READ_AHEAD = tunable('group-read-ahead-entries', 256, 1);
 
 /** Calls `visit` with the start and end offsets of each journal record in an entry's bytes. */
@@ -44,7 +45,11 @@ export function applyEntry(
   if (entry.kind !== 'records') return null;
   const isCold = ({ db, key, slot }: KeyPlace) => !keys.isResident(db, key, slot);
   const places = keysOf(store, entry);
-  if (places.some(isCold)) return keyCache.load([...places, ...next().flatMap((x) => keysOf(store, x).filter(isCold))]);
+  const cold = places.filter(isCold);
+  if (cold.length > 0)
+    return firstBatch(store, [...cold, ...next().flatMap((x) => keysOf(store, x).filter(isCold))]).then((batch) =>
+      keyCache.load([...places, ...batch]),
+    );
   let i = 0;
   eachRecord(entry.bytes, (start, end) => {
     const { db, key, slot } = places[i++];

@@ -212,7 +212,7 @@ export class Group implements Surroundings {
 
   /** True if the log has reached its size limit, so that commands must wait until entries are settled. */
   get isFull(): boolean {
-    return this.voterDisks.isLogFull(this.log.bytes);
+    return this.voterDisks.isLogFull(this.log.bytes, this.deps.store.keys.wholeKeyBytes);
   }
 
   /**

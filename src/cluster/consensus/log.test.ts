@@ -274,6 +274,19 @@ test('a voter whose disk is far behind is sent no more entries until it has caug
   expectRest(world);
 });
 
+test('a voter whose store is far behind drops the settled entries, and catches up by anti-entropy', () => {
+  const world = group(3);
+  const third = world.nodes[2];
+  third.isApplying = false;
+  for (let i = 0; i < 20; i++) {
+    write(world, 10, LARGE_BYTES);
+    world.pass(HEARTBEAT_MS);
+    assert.ok(third.log.bytes <= 5 * LARGE_BYTES);
+  }
+  third.isApplying = true;
+  expectRest(world);
+});
+
 test('a voter that was far behind is sent entries again, also if its last acknowledgement was lost', () => {
   const world = group(2);
   world.isLost = ({ body }) => body.kind === 'appended';

@@ -31,6 +31,7 @@
 import { assert } from '../../base/assert.ts';
 import { pushAll } from '../../base/lists.ts';
 import { breaks } from '../../base/planted-bugs.ts';
+import { tunable } from '../../base/tunable.ts';
 import { Progress, WHOLE_LOG } from './progress.ts';
 import {
   type Append,
@@ -66,6 +67,8 @@ const STAGGER_MS = 100;
 export const ELECTION_TIMEOUT_MS = 1000;
 /** A leader counts a voter as responding if the voter has been silent for less than this, in ms. */
 const RESPONSIVE_MS = 3 * HEARTBEAT_MS;
+/** A follower keeps at most this many bytes of settled entries that its store has not applied yet. */
+const MAX_BACKLOG_BYTES = tunable('group-backlog-bytes', 32 * 1024 * 1024, 256);
 
 export type Role = 'following' | 'asking' | 'standing' | 'leading';
 
@@ -623,11 +626,28 @@ export class GroupLog {
     }
     this.round = Math.max(this.round, append.round);
     this.trim(append.first);
+    this.skipBacklog(append.first);
     // New entries are acknowledged once they are on disk. Respond now if there are none, or if a response is overdue,
     // so that the leader does not mistake a slow disk for a dead node.
     const hasNothingToSave = isOfBallot && this.last === last;
     if (hasNothingToSave || this.now - this.sentAt >= HEARTBEAT_MS) this.acknowledge();
     this.decide(Math.min(append.decided, this.last));
+  }
+
+  /**
+   * Drops the settled entries if the store is far behind them. The leader does not wait for a slow store, so the log
+   * would grow without limit. The store then catches up by anti-entropy, as if this voter had missed the entries.
+   * @param first the index of the first entry that is not settled
+   */
+  private skipBacklog(first: number): void {
+    if (first - 1 <= this.applied || !MAX_BACKLOG_BYTES.isExceededBy(this.bytes)) return;
+    const backlog = this.entries.slice(this.applied + 1 - this.head.first, first - this.head.first);
+    if (!MAX_BACKLOG_BYTES.isExceededBy(bytesOf(backlog))) return;
+    this.doubt();
+    this.decided = Math.max(this.decided, first - 1);
+    this.applied = first - 1;
+    this.stored = first - 1;
+    this.trim(first);
   }
 
   private add(entry: Entry): void {

@@ -44,6 +44,11 @@ const LOG_SHARE = 1 / 16;
 const SMALL_ENTRY_BYTES = 64 * 1024;
 /** The size of the log above which commands wait for entries to leave it, however much disk space is free. */
 const MAX_LOG_BYTES = tunable('group-log-bytes', 64 * 1024 * 1024, 4096);
+/**
+ * The largest share of the default memory for keys that the log may have. An election or a gap sends the whole log in
+ * one message, which takes several copies.
+ */
+const LOG_MEMORY_SHARE = 1 / 8;
 
 /**
  * Returns the state of this node's disk.
@@ -120,8 +125,12 @@ export class VoterDisks {
     return this.hasMajority && this.majority.takes === TAKES_ALL && this.of(peerId).takes !== TAKES_ALL;
   }
 
-  /** Returns true if a log of this size is so large that commands must wait until entries have left it. */
-  isLogFull(bytes: number): boolean {
+  /**
+   * Returns true if a log of this size is so large that commands must wait until entries have left it.
+   * @param memory the default memory for keys, in bytes
+   */
+  isLogFull(bytes: number, memory: number): boolean {
+    if (bytes > memory * LOG_MEMORY_SHARE) return true;
     return (
       MAX_LOG_BYTES.isExceededBy(bytes) || bytes > Math.max(SMALL_ENTRY_BYTES, this.majority.freeBytes * LOG_SHARE)
     );

@@ -36,6 +36,8 @@ export class ModelVoter {
   store = 0n;
   lead: Lead | null = null;
   isUp = true;
+  /** False while the store waits for keys from its disk. */
+  isApplying = true;
   /** How long a save of the log takes, and an fsync of the store, in ms. */
   saveMs = () => 2;
   syncMs = () => 20;
@@ -120,7 +122,7 @@ export class ModelVoter {
     for (const { to, message } of log.takeSendings()) world.send(this, world.node(to), message);
     const save = log.takeSave();
     if (save !== null) this.later(this.saveMs(), () => this.onSaved(save));
-    while (log.applied < log.decided) {
+    while (this.isApplying && log.applied < log.decided) {
       this.store |= world.checker.onApply(configuration, log.applied + 1, log.entryAt(log.applied + 1));
       log.onApplied(log.applied + 1);
     }
