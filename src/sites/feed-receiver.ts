@@ -10,9 +10,10 @@ import { breaks } from '../base/planted-bugs.ts';
 import { tunable } from '../base/tunable.ts';
 import type { QuorumBatch } from '../cluster/quorum/quorum-batch.ts';
 import type { Timer } from '../ports/clock.ts';
+import { firstBatch } from '../store/disk/batch-loads.ts';
 import { CompactRecord } from '../store/journal/records.ts';
-import type { KeyPlace } from '../store/keyspace/database.ts';
-import { applyRecord, keyOfRecord } from '../store/write/replica-check.ts';
+import { type KeyPlace, NO_LEAVES } from '../store/keyspace/database.ts';
+import { applyRecord, keyOfRecord, leavesOfRecord } from '../store/write/replica-check.ts';
 import { messageOf, type SiteDeps } from './deps.ts';
 import { GATHER_MS } from './feed-sender.ts';
 import { FEED_TAKEN } from './messages.ts';
@@ -22,6 +23,8 @@ import type { RemoteNode } from './remote-site.ts';
 const RETRY_MS = 50;
 /** This many bytes of a frame are applied before the receiver checks whether it must yield to other work. */
 const STEP_BYTES = tunable('site-feed-step-bytes', 4096, 16);
+/** When a record needs its key from disk, the keys of this many records are considered for the same read. */
+const READ_AHEAD = tunable('site-feed-read-ahead-records', 512, 1);
 
 export class FeedReceiver {
   readonly stats = { taken: 0 };
@@ -77,15 +80,14 @@ export class FeedReceiver {
       timers.after(RETRY_MS, again);
       return false;
     }
-    const cold = keyCache.isAllResident ? [] : this.coldKeys(buf, at);
-    if (cold.length > 0) {
-      keyCache.loadForUse(cold, true).then(again, (error) => this.fail(node, error));
-      return false;
-    }
     const task = store.scheduler.tasks.feed;
     for (; at < buf.length; at = record.end) {
       if (STEP_BYTES.isExceededBy(at - from) && task.mustYield()) {
         void task.turn().then(again);
+        return false;
+      }
+      if (!keyCache.isAllResident && !keys.isAtHand(this.needsOf(buf, at))) {
+        this.loadFrom(buf, at).then(again, (error) => this.fail(node, error));
         return false;
       }
       record.skim(buf, at, buf.length);
@@ -99,7 +101,8 @@ export class FeedReceiver {
         return false;
       }
       const before = keys.contextHashOf(db, buf, keyStart, keyEnd, slot, false);
-      applyRecord(keys, buf, at, end, before, false);
+      if (keys.partialKeys.isEmpty) applyRecord(keys, buf, at, end, before, false);
+      else this.applyByLeaves(buf, at, end, before);
       this.stats.taken++;
       if (cluster.status.isAlone || breaks.keepsFeedToItself) continue;
       const { write } = cluster.routes.of(keys.partitionOf(slot));
@@ -108,14 +111,27 @@ export class FeedReceiver {
     return true;
   }
 
-  private coldKeys(buf: Buffer, from: number): KeyPlace[] {
+  private applyByLeaves(buf: Buffer, at: number, end: number, before: number): void {
     const { keys } = this.deps.store;
+    keys.scope.withLeavesAtHand(() => applyRecord(keys, buf, at, end, before, false));
+  }
+
+  /** Returns the key of the record at `at`, with the leaves that the record needs as far as they are known. */
+  private needsOf(buf: Buffer, at: number): KeyPlace {
+    const { keys } = this.deps.store;
+    const place = keyOfRecord(keys, buf, at);
+    const partial = keys.partialKeys.at(place);
+    return { ...place, leaves: partial === null ? NO_LEAVES : leavesOfRecord(partial, buf, at) };
+  }
+
+  /** Loads what the record at `from` needs, and what the following records need as far as it fits into a batch. */
+  private async loadFrom(buf: Buffer, from: number): Promise<void> {
+    const { store } = this.deps;
     const places: KeyPlace[] = [];
-    for (let at = from; at < buf.length; at += 4 + buf.readUInt32LE(at)) {
-      const place = keyOfRecord(keys, buf, at);
-      if (!keys.isResident(place.db, place.key, place.slot)) places.push(place);
-    }
-    return places;
+    for (let at = from; at < buf.length && !READ_AHEAD.isReachedBy(places.length); at += 4 + buf.readUInt32LE(at))
+      places.push(this.needsOf(buf, at));
+    const cold = places.filter((place) => !store.keys.isAtHand(place));
+    await store.keyCache.loadForUse(await firstBatch(store, cold), true);
   }
 
   /** Logs the error and closes the link. The other site then resyncs, which recovers the unacknowledged writes. */

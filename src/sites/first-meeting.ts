@@ -13,8 +13,10 @@ import { maxOf } from '../base/lists.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import { tunable } from '../base/tunable.ts';
 import { CallError } from '../cluster/bus/rpc.ts';
+import { ENTRY_CODEC, type Entry } from '../crdt/core/entry.ts';
 import { isVoid } from '../crdt/flush-floor.ts';
-import type { Database } from '../store/keyspace/database.ts';
+import { BATCH_BYTES, loadKey, withHeads, withoutLeaves } from '../store/disk/batch-loads.ts';
+import type { Database, KeyPlace } from '../store/keyspace/database.ts';
 import type { SiteDeps } from './deps.ts';
 import { ASK_CONSENT, ASK_VOIDED, MEMBER_MS, SITE_TIMEOUT_MS } from './messages.ts';
 import { readFloors, type SiteList, writeFloors } from './site-list.ts';
@@ -112,20 +114,47 @@ export class FirstMeeting {
 
   private async hasVoid(db: Database, floor: number): Promise<boolean> {
     const { store, cluster, timers } = this.deps;
-    const { keys, keyCache } = store;
-    for (let p = 0; p < keys.partitions; p++) {
+    for (let p = 0; p < store.keys.partitions; p++) {
       const names = await cluster.trees.keysOf(db, p);
       for (let at = 0; at < names.length; at += SLICE_KEYS.value) {
         const places = names.slice(at, at + SLICE_KEYS.cap(names.length - at)).map((key) => store.placeOf(db, key));
         await new Promise<void>((resolve) => timers.endOfTick(resolve));
-        while (places.some(({ key, slot }) => !keys.isResident(db, key, slot))) await keyCache.load(places);
-        for (const { key, slot } of places) {
-          const o = keys.shard(db, slot).peek(key);
-          if (o === undefined || !keys.isLive(o)) continue;
-          for (const e of o.toState().entries()) if (isVoid(e, e.hlc, floor)) return true;
-        }
+        for await (const batch of withHeads(store, places))
+          for (const place of batch) if (await this.hasVoidEntry(place, floor)) return true;
       }
     }
     return false;
+  }
+
+  /** Searches one key. The leaves of a partial collection are loaded and searched one batch after the other. */
+  private async hasVoidEntry(place: KeyPlace, floor: number): Promise<boolean> {
+    const { store } = this.deps;
+    const { keys } = store;
+    const isEndangered = (e: Entry) => isVoid(e, e.hlc, floor);
+    for (let from = '', needed = withoutLeaves(place); ; ) {
+      await loadKey(store, needed);
+      const o = keys.shard(place.db, place.slot).peek(place.key);
+      if (o === undefined || !keys.isLive(o)) return false;
+      const state = o.toState();
+      if (state.absent === null) {
+        for (const e of state.entries()) if (isEndangered(e)) return true;
+        return false;
+      }
+      const tree = state.collections()[0].leaves;
+      const all = [...tree.leaves()];
+      const first = all.indexOf(tree.leafFor(from));
+      const end = first + Math.ceil((all.length * BATCH_BYTES.value) / state.bytes);
+      needed = { ...place, leaves: all.slice(first, end) };
+      if (!keys.isAtHand(needed)) continue;
+      for (const leaf of needed.leaves!)
+        for (let i = 0; i < leaf.count; i++) {
+          leaf.readRecord(i);
+          for (let e: Entry | null = ENTRY_CODEC.read(leaf, null); e !== null; e = e.next)
+            if (isEndangered(e)) return true;
+        }
+      const next = all.slice(end).find((leaf) => leaf.count > 0);
+      if (next === undefined) return [...state.nonItemEntries()].some(isEndangered);
+      from = next.firstField();
+    }
   }
 }
