@@ -65,7 +65,7 @@ export class ReadCoordinator {
     return this.startOrShare(name, () => this.start(place, options));
   }
 
-  /** Merges what a peer has of a key and this node lacks, and sends back what the peer lacks. Rejects with NOREPLICAS. */
+  /** Merges what this node lacks of a peer's key, and sends back what the peer lacks. Rejects with NOREPLICAS. */
   catchUp(peer: Peer, place: KeyPlace): Promise<void> {
     return this.startOrShare(`${peer.id}:${place.db.index}:${place.key}`, async () => {
       const theirs = await this.fetcher.fetchDelta(peer, place);
