@@ -6,12 +6,20 @@
  * collection is loaded without the leaves (`keyspace/partial-keys`), so the collection may be larger than memory.
  */
 import { tunable } from '../../base/tunable.ts';
+import type { Engine } from '../../ports/engine.ts';
 import { positionOf } from '../../ring/position.ts';
 import { type KeyPlace, NO_LEAVES } from '../keyspace/database.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import type { StoredKey } from '../memory/stored-key.ts';
-import type { Store } from '../store.ts';
 import { exceedsShare } from '../write/key-size-limit.ts';
+import type { KeyCache } from './key-cache.ts';
+
+/** The parts of the store that this file uses. */
+interface Store {
+  readonly keys: Keyspace;
+  readonly keyCache: KeyCache;
+  readonly engine: Engine;
+}
 
 /** The most bytes of keys in memory, and the most of keys on disk, in one batch. A single key may exceed that. */
 export const BATCH_BYTES = tunable('load-batch-bytes', 4 * 1024 * 1024, 64);
