@@ -57,7 +57,8 @@ export const REPLICATION: Row[] = [
       await b.terminate();
       await rm(join(b.directory, 'hints.db'));
       await Promise.all([a.restart(), b.restart()]);
-      await repaired(cluster);
+      // DYNAMO REPAIR would find no difference while the Merkle trees are being built.
+      await cluster.converged(STEP_MS);
       await b.kill();
       await cluster.settled();
       for (const key of keys) assert.ok(Number(await a.call('TTL', key)) > 0, `${key} has not been repaired`);
