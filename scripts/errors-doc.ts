@@ -344,9 +344,10 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
         memory.`,
     },
     {
-      title: 'Aggregations or cursors take too much',
+      title: 'Searches, aggregations or cursors take too much',
       quotes: [
-        'OOM the rows of aggregations and cursors exceed their memory: narrow the query, or use LIMIT or GROUPBY',
+        errors.NO_ROOM_FOR_ROWS,
+        errors.NO_ROOM_FOR_QUERIES,
         'ERR too many cursors: an index has at most <n> on each node',
       ],
       advice: `A [cursor](../SEARCH.md#cursors) keeps its rows in memory. Read each cursor to its end, or delete it with

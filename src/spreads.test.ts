@@ -31,7 +31,11 @@ const BOUNDED: Record<string, string[]> = {
   ],
   'at most SHORT_TEXT_BYTES codes': ['base/bytes.ts codes'],
   "the fixed fields of a message's kind": ['cluster/consensus/encoding.ts numbersOf('],
-  'the few parameters of a fixed statement': ['platform/sqlite/digits.ts params', 'platform/sqlite/thread.ts values'],
+  'the few parameters of a fixed statement': [
+    'platform/sqlite/digits.ts params',
+    'platform/sqlite/row-reader.ts params',
+    'platform/sqlite/thread.ts values',
+  ],
   'at most three arguments, which the parser has counted': ['search/expressions/functions.ts texts'],
 };
 

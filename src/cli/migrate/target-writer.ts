@@ -311,9 +311,8 @@ export class TargetWriter {
   async remove(db: number, keys: readonly string[]): Promise<void> {
     if (keys.length === 0) return;
     await this.pipeline.select(db);
-    await this.pipeline.send(['UNLINK', ...keys], (why) =>
-      this.reportFailure(`${keys.length} keys to be removed`, why),
-    );
+    // One command for all keys would need them in the target's memory together.
+    for (const key of keys) await this.pipeline.send(['UNLINK', key], this.failureReporter(['UNLINK', key]));
   }
 
   /** Replays a flush of one master of a Redis Cluster. Removes only that master's keys, and the copied indexes. */

@@ -5,6 +5,7 @@ import { CommandTable } from '../../commands/core/table.ts';
 import { COMMANDS } from '../../commands/index.ts';
 import { Argv } from '../../resp/argv.ts';
 import { NO_GROUPS } from '../../ring/key-groups.ts';
+import { GroupScene } from '../../sim/scenarios/group-scene.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { KeyLoader, type LoadingRunner } from './key-loader.ts';
 
@@ -21,13 +22,16 @@ function readFor(...behind: string[]): string[] {
   };
   const runner = {
     table,
+    client: { commands: 1 },
+    timers: { endOfTick() {} },
     keys: {
       scope: { missing: { db: null, key: 'k', slot: 0 }, alsoMissing: [] },
       partialKeys: NO_PARTIAL_KEYS,
       groups: NO_GROUPS,
+      isKnown: () => false,
       isAtHand: ({ key }: { key: string }) => key === 'here',
     },
-    store: { keyCache: { load, loadForUse: load } },
+    store: { keyCache: { loadForUse: load, bytesOf: () => 0, loadLimit: 1 } },
     dbOf: () => null,
   };
   const keyLoader = new KeyLoader(runner as unknown as LoadingRunner);
@@ -55,36 +59,22 @@ test('whatever is sent behind it, nothing comes of it but reading', () => {
   for (const { name } of COMMANDS) for (const more of words) assert.ok(readFor(name + more).length < 10, name + more);
 });
 
-test('an MGET of more than fits is refused when that is known, and not when all of it is in memory', async () => {
-  const MB = 2 ** 20;
-  let loaded = 0;
-  const runner = {
-    table,
-    keys: {
-      scope: { missing: { db: null, key: 'k0', slot: 0 }, alsoMissing: [] },
-      partialKeys: NO_PARTIAL_KEYS,
-      groups: NO_GROUPS,
-      isAtHand: () => false,
-      shard: () => ({ recordOf: () => 1 }),
-      packed: { valueBytes: () => MB },
-    },
-    store: {
-      keyCache: {
-        limit: 1000 * MB,
-        load: async () => {},
-        loadForUse: async (places: KeyPlace[]) => {
-          loaded += places.length;
-        },
-      },
-    },
-    output: { w: { limit: 256 * MB } },
-    dbOf: () => null,
-  };
-  const names = Array.from({ length: 5000 }, (_, i) => `k${i}`);
-  const fetch = (name: string) =>
-    new KeyLoader(runner as unknown as LoadingRunner).fetch(table.command(name)!, Argv.from([name, ...names]));
-  await assert.rejects(fetch('mget'), { message: /^ERR the keys of this command hold more than the 256 MB/ });
-  assert.ok(loaded < 400, `${loaded} were read`);
-  await fetch('del');
-  assert.ok(loaded > 5000);
+test('an MGET of more than fits is refused when that is known, and not when all of it is in memory', () => {
+  const scene = new GroupScene(1, { settings: [] });
+  return scene.play(async () => {
+    const [node] = scene.machines;
+    const { store, dispatch } = node.server!;
+    const names = Array.from({ length: 200 }, (_, i) => `k${i}`);
+    for (const name of names) await scene.call(node, 'SET', name, 'x'.repeat(100_000));
+    await store.checkpointer.drain();
+    store.keyCache.clear();
+    dispatch.output.w.limit = 2 ** 20;
+    const { loads } = store.keyCache;
+    const client = scene.strictClient();
+    await client.connect(node.address);
+    const [{ reply }] = await client.send([['MGET', ...names]]);
+    assert.match((reply as Error).message, /^ERR the keys of this command hold more than the 1 MB/);
+    assert.ok(store.keyCache.loads - loads < 50, `${store.keyCache.loads - loads} were read`);
+    assert.equal(await scene.call(node, 'DEL', ...names), names.length);
+  });
 });

@@ -66,7 +66,7 @@ class Message {
   private readonly words: readonly string[];
   private readonly bytes: [Buffer | null, Buffer | null] = [null, null];
 
-  constructor(...words: string[]) {
+  constructor(words: readonly string[]) {
     this.words = words;
   }
 
@@ -252,10 +252,10 @@ export class Channels {
   copiesFor(client: Client, kind: Kind, channel: string, message: string): Buffer[] {
     const names = client.subscriptions?.names;
     if (names === undefined) return [];
-    const copies = names[kind].has(channel) ? [new Message(wordFor(kind), channel, message)] : [];
+    const copies = names[kind].has(channel) ? [new Message([wordFor(kind), channel, message])] : [];
     if (kind === CHANNEL)
       for (const pattern of names[PATTERN])
-        if (globMatch(pattern, channel)) copies.push(new Message('pmessage', pattern, channel, message));
+        if (globMatch(pattern, channel)) copies.push(new Message(['pmessage', pattern, channel, message]));
     return copies.map((copy) => copy.for(client));
   }
 
@@ -288,7 +288,7 @@ export class Channels {
   }
 
   private give(clients: Subscribers, kind: Kind, words: string[], except = NO_CONNECTION): void {
-    const message = new Message(...words);
+    const message = new Message(words);
     const { close, config, give, log, now } = this.deps;
     for (const client of eachOf(clients)) {
       if (client.id === except) continue;

@@ -68,6 +68,13 @@ const CASES: Case[] = [
     arrange: noRoom,
   })),
   {
+    entry: 'The command needs too much of a key',
+    error: /OOM the command needs/,
+    before: [`RPUSH k:x ${LONG} ${LONG}`],
+    fails: 'COPY k:x k:y',
+    arrange: noRoom,
+  },
+  {
     entry: 'The command is too large',
     error: /the value would be larger/,
     fails: 'SETRANGE k:x 200000 v',
@@ -244,7 +251,7 @@ const OTHER_ENTRIES: Record<string, string> = {
   'No site owns the key group': BEFOREHAND,
   'A search cannot be complete': NOT_NESTED,
   'A search index is too large': NOT_NESTED,
-  'Aggregations or cursors take too much': NOT_NESTED,
+  'Searches, aggregations or cursors take too much': NOT_NESTED,
   'The disk refuses writes': 'A script that has written may finish, and a transaction is refused beforehand.',
   'A string has too many pending edits': 'That takes millions of edits, so only its code is tested.',
   'Too few replicas answer': 'repeated-errors.test.ts has it.',
