@@ -1,8 +1,8 @@
 // @isolation simulated @quick
-/** Tests that `replyBytes` returns the bytes that it was given, whether it copies them or shares a buffer. */
+/** Tests that the cache keeps the bytes of replies, whether it copies them or shares a buffer, within its memory. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { replyBytes } from './reply-cache.ts';
+import { ReplyCache, replyBytes, UNSURE } from './reply-cache.ts';
 
 const bytesOf = (reply: string) => replyBytes(Buffer.from(`:7${reply}\r\n`, 'latin1'), 2, 2 + reply.length);
 
@@ -14,4 +14,15 @@ test('a kept reply has the bytes of the original', () => {
 
 test('small integer replies share one buffer', () => {
   assert.equal(bytesOf(':1\r\n'), bytesOf(':1\r\n'));
+});
+
+test('many replies of moderate size stay within the memory of the cache', () => {
+  const [maxBytes, reply] = [2 ** 20, Buffer.alloc(1000)];
+  const cache = new ReplyCache(maxBytes);
+  const ids = Array.from({ length: 5000 }, (_, i) => i + 1);
+  for (const id of ids) cache.record(7, id, reply);
+  const kept = ids.filter((id) => cache.get(7, id) === reply);
+  assert.ok(kept.length * reply.length <= maxBytes, `${kept.length} replies are kept`);
+  assert.deepEqual(kept.slice(-900), ids.slice(-900));
+  assert.equal(cache.get(7, 1), UNSURE);
 });
