@@ -3,6 +3,7 @@
  * Every queue, batch, window and walk works with values of 3 MB in 512 MB of memory. In each row the work completes, no
  * client gets an error, and a fifth of the memory stays free.
  */
+import { describe } from 'node:test';
 import { longTest } from '../../src/sim/effort.ts';
 import { needs } from '../harness/programs.ts';
 import { Box } from './large-values/box.ts';
@@ -11,13 +12,13 @@ import { REPLIES } from './large-values/replies.ts';
 import { STORAGE } from './large-values/storage.ts';
 import { TOOL } from './large-values/tool.ts';
 
-for (const row of [...REPLIES, ...REPLICATION, ...STORAGE, ...TOOL])
-  longTest(
-    `large values: ${row.name}`,
-    { skip: needs('Linux', process.platform === 'linux') || (row.program !== undefined && needs(row.program)) },
-    async (t) => {
+describe('large values', { concurrency: 2 }, () => {
+  for (const { name, program, run } of [...REPLICATION, ...TOOL, ...STORAGE, ...REPLIES]) {
+    const skip = needs('Linux', process.platform === 'linux') || (program !== undefined && needs(program));
+    longTest(name, { skip }, async (t) => {
       const box = new Box(t);
-      await row.run(box);
+      await run(box);
       t.diagnostic(box.assertRoomLeft());
-    },
-  );
+    });
+  }
+});

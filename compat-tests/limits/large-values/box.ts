@@ -8,6 +8,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import type { Redis } from 'ioredis';
 import type { Directives } from '../../../src/index.ts';
+import { effort } from '../../../src/sim/effort.ts';
 import { Child } from '../../harness/child.ts';
 import type { ProcessCluster } from '../../harness/cluster.ts';
 import type { ProcessNode } from '../../harness/node.ts';
@@ -22,8 +23,11 @@ const MOST_BYTES = 0.8 * MEMORY_BYTES;
 const SAMPLE_MS = 20;
 
 export const VALUE = Buffer.alloc(3 * MB, 'x');
-/** This many values do not fit into the memory, so a queue or batch that holds them all fails its row. */
-export const COUNT = 180;
+/**
+ * A row fails if a queue or batch holds this many values beside a full memory for keys, or holds them twice. The larger
+ * number does not fit into the memory at all.
+ */
+export const COUNT = effort(80, 180);
 
 const PRETEND = `
   import { syncBuiltinESMExports } from 'node:module';

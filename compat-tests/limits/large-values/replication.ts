@@ -57,8 +57,11 @@ export const REPLICATION: Row[] = [
       await b.terminate();
       await rm(join(b.directory, 'hints.db'));
       await Promise.all([a.restart(), b.restart()]);
-      // DYNAMO REPAIR would find no difference while the Merkle trees are being built.
-      await cluster.converged(STEP_MS);
+      await eventually(
+        async () => assert.match((await a.info('keyspace')).get('db0')!, RegExp(`expires=${COUNT},`)),
+        STEP_MS,
+      );
+      await cluster.settled(STEP_MS);
       await b.kill();
       await cluster.settled();
       for (const key of keys) assert.ok(Number(await a.call('TTL', key)) > 0, `${key} has not been repaired`);
@@ -98,7 +101,11 @@ export const REPLICATION: Row[] = [
       // The two voters restart with a long log, and the third has missed it all.
       await Promise.all([leader.kill(), other.kill()]);
       await Promise.all(cluster.nodes.map((node) => node.restart()));
-      await repaired(cluster);
+      await cluster.settled(STEP_MS);
+      await eventually(
+        async () => assert.match((await away.info('keyspace')).get('db0')!, RegExp(`^keys=${COUNT},`)),
+        STEP_MS,
+      );
       await expectKeys(away, keys);
     },
   },

@@ -1,4 +1,4 @@
-/** The rows about the disk, restarts, indexes and the tool. */
+/** The rows about the disk, restarts and indexes. */
 import assert from 'node:assert/strict';
 import type { Redis } from 'ioredis';
 import type { ProcessNode } from '../../harness/node.ts';
