@@ -177,8 +177,8 @@ export class Store {
     });
     if (!options.isSalvage) keys.remoteEvents.twins.markFiles = () => this.raiseSchema();
     const scheduler = (this.scheduler = new Scheduler(clock, timers));
-    const isMemoryShort = () => this.keyCache.isShort;
-    this.checkpointer = new Checkpointer({ engine, keys, journal, damage, clock, scheduler, log, meta, isMemoryShort });
+    const memory = () => this.keyCache;
+    this.checkpointer = new Checkpointer({ engine, keys, journal, damage, clock, scheduler, log, meta, memory });
     this.slicer = new Slicer(journal, timers);
     this.keyCache = new KeyCache(engine, keys, damage, this.slicer, timers, log);
     this.replay = new Replay({ engine, keys, keyCache: this.keyCache, damage, hlc, clock, timers, log });
@@ -529,7 +529,7 @@ export class Store {
    * Returns true if writes arrive faster than the journal or the checkpoints absorb them. Clients' input then waits.
    */
   isOverloaded(): boolean {
-    const { limit, objectLimit } = this.keyCache;
+    const { limit, objectLimit, isOverfull } = this.keyCache;
     const mostUnwritten = Math.min(JOURNAL_UNWRITTEN_BYTES.value, objectLimit * UNWRITTEN_SHARE);
     if (JOURNAL_UNWRITTEN_BYTES.countIf(this.journal.unwrittenBytes > mostUnwritten)) return true;
     // Clients don't wait for a checkpoint that keeps failing, since their writes are refused instead.
@@ -544,8 +544,7 @@ export class Store {
       (this.journal.failure === null &&
         this.checkpointer.failure === null &&
         this.journal.backlogBytes > this.journal.room.free) ||
-      this.keys.accounts.bytes > limit * 1.5 + 16 * 1024 * 1024 ||
-      this.keys.accounts.objectBytes > objectLimit * 1.25
+      isOverfull
     );
   }
 

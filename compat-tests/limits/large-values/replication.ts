@@ -112,13 +112,16 @@ export const REPLICATION: Row[] = [
   {
     name: 'the feed and the resync between sites',
     async run(box) {
-      const cluster = await box.cluster(1, FEW, ['east', 'west']);
+      const cluster = await box.cluster(1, { 'cluster-partitions': 256 }, ['east', 'west']);
       const [east, west] = cluster.nodes;
       const delivered = () =>
         eventually(async () => assert.equal(await east.call('DYNAMO', 'SITES', 'WAIT', 1, 5000), 1), STEP_MS);
       const keys = keysOf('k');
       await cluster.settled();
+      // The site that returns compares many partitions at once.
+      await west.terminate();
       await fill(await east.connect(), keys);
+      await west.restart();
       await delivered();
       assert.equal(await west.call('DBSIZE'), COUNT);
       // One short frame of the feed now names all these keys, most of which are on disk.

@@ -81,6 +81,8 @@ async function useHugeHash(box: Box): Promise<void> {
   await redis.hset('hash', 'last', 1);
   redis = await crash(node, redis);
   assert.equal(await redis.hget('hash', 'last'), '1');
+  const [cursor, page] = await redis.hscanBuffer('hash', 0, 'COUNT', 1000);
+  assert.ok(String(cursor) !== '0' && page.some((value) => value.equals(VALUE)));
   await scrubbed(node);
   assert.equal(await search(node), 1);
   assert.equal(await redis.del('hash'), 1);
@@ -104,6 +106,24 @@ async function indexAndExpireHashes(box: Box): Promise<void> {
   await eventually(async () => assert.equal((await node.info('stats')).get('expired_keys'), String(COUNT)), STEP_MS);
 }
 
+async function enlargeByShortCommands(box: Box): Promise<void> {
+  const node = await box.node();
+  let redis = await connect(node);
+  const keys = keysOf('k', 2 * COUNT);
+  await Promise.all(keys.map((key) => redis.setrange(key, VALUE.length - 1, 'x')));
+  await Promise.all(keys.map((key) => redis.append(key, 'y')));
+  redis = await crash(node, redis);
+  assert.equal(await redis.strlen(keys.at(-1)!), VALUE.length + 1);
+}
+
+async function storeAtOnce(box: Box): Promise<void> {
+  const node = await box.node();
+  const clients = await Promise.all(keysOf('', 50).map(() => connect(node)));
+  const size = await clients[0].sadd('set', keysOf('', 100_000));
+  const sizes = await Promise.all(clients.map((redis) => redis.zunionstore('result', 2, 'set', 'other')));
+  assert.deepEqual(new Set(sizes), new Set([size]));
+}
+
 async function flushMember(box: Box): Promise<void> {
   const [node] = (await box.cluster(1)).nodes;
   const first = await connect(node);
@@ -119,4 +139,6 @@ export const STORAGE: Row[] = [
   { name: 'disk: commands, the replay and an index on a hash that is larger than the memory', run: useHugeHash },
   { name: 'disk: the building of an index, and expiry', run: indexAndExpireHashes },
   { name: 'disk: the replay of a flush on a member of a cluster', run: flushMember },
+  { name: 'disk: pipelines of short commands that make or change large values', run: enlargeByShortCommands },
+  { name: 'many clients that each store a large result', run: storeAtOnce },
 ];

@@ -438,8 +438,7 @@ export class MerkleTrees {
       const shard = db.shards[p];
       for (let from = first; from < end; ) {
         const { rows: page, next } = shard.complete ? { rows: [], next: end } : await this.readInTurn(db, from, end);
-        for (const row of page)
-          if (!shard.has(row.key)) rows.push({ db: db.index, pos: row.pos, key: row.key, ...this.summaryOf(row) });
+        for (const row of page) if (!shard.has(row.key)) rows.push(row);
         // The keys in memory are listed with their page, because they may be unloaded before the next page is read.
         if (shard.size > 0) for (const name of shard.inPlaces(from, next)) rows.push(this.rowOf(db, shard, name));
         from = next;
@@ -451,9 +450,15 @@ export class MerkleTrees {
       .sort((a, b) => a.pos - b.pos);
   }
 
-  /** Reads a page of rows. Hundreds of scans may run concurrently, and only one of them holds a page at a time. */
-  private readInTurn(db: Database, from: number, end: number): ReturnType<typeof readRange> {
-    const read = () => readRange(this.engine, db.index, from, end, RANGE_PAGE_ROWS.value);
+  /**
+   * Reads a page of rows, and returns their hashes. Hundreds of scans may run concurrently, so only one of them reads at
+   * a time, and none gets to see a value: a waiting function would keep its last one alive.
+   */
+  private readInTurn(db: Database, from: number, end: number): Promise<{ rows: TreeRow[]; next: number }> {
+    const read = async () => {
+      const { rows, next } = await readRange(this.engine, db.index, from, end, RANGE_PAGE_ROWS.value);
+      return { rows: rows.map((row) => ({ db: db.index, pos: row.pos, key: row.key, ...this.summaryOf(row) })), next };
+    };
     const page = this.lastRead.then(read);
     this.lastRead = page.then(
       () => {},

@@ -245,7 +245,7 @@ export class StateTransfer {
     const now = this.clock.monotonic();
     if (now < (this.quietUntil.get(what) ?? 0)) return;
     this.quietUntil.set(what, now + QUIET_MS);
-    this.log.warn({ error: String(error) }, `${what}. If this repeats, check the disk and the memory of this node`);
+    this.log.warn({ error: String(error) }, `${what}. If this repeats, see the error for the cause`);
   }
 
   private async pump(peer: Peer, queue: Queue): Promise<void> {

@@ -11,6 +11,9 @@ import { hasOutgrown } from '../../store/write/collections.ts';
 import { integer } from '../core/args.ts';
 import type { CommandContext } from '../core/command.ts';
 
+/** One step ends after items of this many bytes, whatever `COUNT` asks for. */
+const STEP_BYTES = 8 * 1024 * 1024;
+
 /** Matches what C's `strtoul` accepts, except for leading blanks. */
 const CURSOR = /^[+-]?\d*$/;
 
@@ -100,14 +103,16 @@ export function scanItems(
     else {
       if (cursor >= 2 ** 32) cursor = 0;
       let seen = 0;
+      let bytes = 0;
       let last = -1;
       items.walk(items.rank(firstFieldOfHash(ITEM_KINDS[type], cursor)), 1, (item) => {
         const place = hashIn(item.field);
         // Items with the same hash are returned in the same step, because a cursor cannot point between them.
-        if (seen >= count && place !== last) next = place;
+        if ((seen >= count || bytes >= STEP_BYTES) && place !== last) next = place;
         if (next !== 0) return false;
         last = place;
         seen++;
+        bytes += item.field.length + item.data.length;
         take(item);
         return true;
       });

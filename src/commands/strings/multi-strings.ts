@@ -1,5 +1,5 @@
 /** Implements the commands on several strings: MGET, MSET and their variants. */
-import { ReplyError, wrongArity } from '../../base/errors.ts';
+import { keysTooLarge, ReplyError, wrongArity } from '../../base/errors.ts';
 import { parseInt64 } from '../../base/integer.ts';
 import { deadlineArgument } from '../core/args.ts';
 import { type CommandContext, family } from '../core/command.ts';
@@ -8,6 +8,14 @@ import { KEEP, NX, options, readOptions, replaceWithString, replyRecord, replyVa
 const BAD_COUNT = new ReplyError('ERR invalid numkeys value');
 const TOO_FEW = new ReplyError('ERR wrong number of key-value pairs');
 const MAX_KEYS = 2147483647n;
+
+/** The heap memory that each key of an MSET takes until it is packed, in bytes. */
+const KEY_BYTES = 300;
+
+/** Throws if the command writes so many keys that they would not fit into memory, however short they are. */
+function checkCount({ argv, server: { memory } }: CommandContext): void {
+  if ((argv.argc >> 1) * KEY_BYTES > memory.objects) throw keysTooLarge(memory.objects);
+}
 
 function mget(c: CommandContext): void {
   const { argv, keys, db, out } = c;
@@ -28,6 +36,7 @@ function mget(c: CommandContext): void {
 function mset(c: CommandContext): void {
   const { argv, keys, db } = c;
   if (argv.argc % 2 === 0) throw wrongArity('mset');
+  checkCount(c);
   for (let i = 1; i < argv.argc; i += 2) keys.objectOf(db, argv.str(i), c.slot(i));
   setPairs(c, false);
   c.out.ok();
@@ -36,6 +45,7 @@ function mset(c: CommandContext): void {
 function msetnx(c: CommandContext): void {
   const { argv, keys, db } = c;
   if (argv.argc % 2 === 0) throw wrongArity('msetnx');
+  checkCount(c);
   let exists = false;
   for (let i = 1; i < argv.argc; i += 2) if (keys.peek(db, argv.str(i), c.slot(i)) !== null) exists = true;
   if (!exists) setPairs(c, true);
@@ -59,6 +69,7 @@ function msetex(c: CommandContext): void {
   if (count === null || count < 1n || count > MAX_KEYS) throw BAD_COUNT;
   const end = 2 + 2 * Number(count);
   if (end > argv.argc) throw TOO_FEW;
+  checkCount(c);
   readOptions(argv, end, false, true);
   const { flags, deadlineAt, seconds, relative } = options;
   const given = deadlineAt > 0 ? deadlineArgument(c, deadlineAt, seconds, relative, 'msetex') : 0;

@@ -32,6 +32,9 @@ import { InputBuffers } from './input-buffers.ts';
 import { LargeCommands } from './large-commands.ts';
 import { Prefetch } from './prefetch.ts';
 
+/** Beyond this many bytes in the journal's open batch, each command first checks whether the store is overloaded. */
+const LONG_BATCH_BYTES = 1024 * 1024;
+
 const DENIED =
   '-DENIED Gramme is running in protected mode because protected mode is enabled and no password is set for the default user. ' +
   'In this mode connections are only accepted from the loopback interface. To connect from other computers, either set a password ' +
@@ -251,7 +254,7 @@ export class Connections {
     if (this.heldClients.size === 0 || this.routing?.backpressure.hasRoom === false) return;
     const clients = [...this.heldClients];
     for (const client of clients) {
-      if (this.routing?.backpressure.isFull) return;
+      if (this.routing?.backpressure.isFull || this.waitsForDisk) return;
       if (this.output.holdsTooMuchFor(client) || (this.largeCommands.isNew(client) && !this.admitLarge(client)))
         continue;
       if (this.heldClients.delete(client)) this.releaseInput(client);
@@ -259,9 +262,14 @@ export class Connections {
   }
 
   private admitLarge(client: Client): boolean {
-    // A few large writes can overload the disk long before the next periodic check.
+    if (this.throttleIfOverloaded() || this.isThrottled) return false;
+    return this.largeCommands.admit(client, this.server.clock.monotonic(), this.limits.maxBytes);
+  }
+
+  /** Returns true if the store is overloaded. A few large values can cause that long before the next periodic check. */
+  private throttleIfOverloaded(): boolean {
     if (this.server.store.isOverloaded()) this.throttle(true, false);
-    return !this.isThrottled && this.largeCommands.admit(client, this.server.clock.monotonic(), this.limits.maxBytes);
+    return this.waitsForDisk;
   }
 
   /** Holds the input of a client that has begun a large command, if that must wait for room or for earlier clients. */
@@ -461,7 +469,10 @@ export class Connections {
     const argv = this.parsed;
     let at = start;
     let warm = start;
+    const { journal, keyCache } = this.server.store;
     while (at < end) {
+      // A short command can make a large value, so input that has already been read must wait too.
+      if ((keyCache.isOverfull || journal.w.pos > LONG_BATCH_BYTES) && this.holdsForDisk(client)) break;
       const next = parser.next(argv, buf, at, end);
       if (next === INCOMPLETE) {
         if (parser.hasDropped || parser.bytesWanted() > this.server.memory.command) at += parser.drop(end - at);
@@ -498,6 +509,13 @@ export class Connections {
       if (at >= warm && at < end) warm = this.prefetch.scanAhead(buf, at, end);
     }
     return at;
+  }
+
+  /** Stops a client's input and returns true if the store is overloaded. A client that has left can't wait. */
+  private holdsForDisk(client: Client): boolean {
+    if (this.disconnectedClients.has(client) || !this.throttleIfOverloaded()) return false;
+    this.holdInput(client);
+    return true;
   }
 
   /**

@@ -93,6 +93,12 @@ const CASES: Case[] = [
     before: [`SET k:x ${LONG.repeat(50)}`],
     fails: `BITOP OR k:y${' k:x'.repeat(40)}`,
   },
+  ...['MSET', 'MSETNX', 'MSETEX 50'].map((name) => ({
+    entry: 'The command is too large',
+    error: /the keys of this command hold more/,
+    fails: name + ' k:x v'.repeat(50),
+    arrange: lowered({ objects: 10 * KB }),
+  })),
   // These limits concern the arguments of one command, and have no entry of their own.
   {
     entry: 'The command is too large',

@@ -73,6 +73,12 @@ export interface CheckpointListener {
   onProgress(): void;
 }
 
+/** How short the memory for keys is (`KeyCache`). */
+interface MemoryState {
+  readonly isShort: boolean;
+  readonly isOverfull: boolean;
+}
+
 export class Checkpointer {
   /** The number of rows written or deleted since the start, and the duration of the last checkpoint in ms. */
   rows = 0;
@@ -117,6 +123,7 @@ export class Checkpointer {
   private readonly scheduler: Scheduler;
   private readonly task: Task;
   private readonly log: Log;
+  private readonly memory: () => MemoryState;
 
   constructor(deps: {
     engine: Engine;
@@ -127,7 +134,7 @@ export class Checkpointer {
     scheduler: Scheduler;
     log: Log;
     meta: RowsMeta;
-    isMemoryShort: () => boolean;
+    memory: () => MemoryState;
   }) {
     this.engine = deps.engine;
     this.keys = deps.keys;
@@ -141,7 +148,8 @@ export class Checkpointer {
     this.meta = deps.meta;
     this.encoder = new RowEncoder(deps.keys, deps.journal, deps.damage);
     this.listedKeys = new ListedKeys(deps.keys, this.encoder, this.task, this.flushedDatabases);
-    this.large = new LargeCheckpoints(deps.keys, deps.journal, deps.isMemoryShort);
+    this.large = new LargeCheckpoints(deps.keys, deps.journal, () => deps.memory().isShort);
+    this.memory = deps.memory;
     this.keys.wholeDatabases.onFlush = (db) => {
       this.flushedDatabases.add(db);
     };
@@ -177,8 +185,10 @@ export class Checkpointer {
     return dirty.length + dirtyRecords.length > 0 || this.flushedDatabases.size > 0 || this.journal.backlogBytes !== 0;
   }
 
-  /** Returns true if the journal has grown large enough, or if the oldest change has waited long enough. */
+  /** Returns true if the journal or the changed keys have grown too large, or if a change has waited long enough. */
   private isFullCheckpointDue(now: number): boolean {
+    // A short record can change a large key, which then can't leave memory.
+    if (this.memory().isOverfull) return true;
     const isQuiet = !this.scheduler.isAsked && now - this.lastBatchMs >= QUIET_MS;
     const maxWaitMs = this.scheduler.isBusy && !isQuiet ? CHECKPOINT_START_BUSY_MS : CHECKPOINT_START_MS;
     // On a small disk the journal must leave room for the rows.

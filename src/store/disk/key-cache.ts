@@ -116,6 +116,12 @@ export class KeyCache {
     return pinned.size > 0 && pinned.has(nameOf(db.index, typeof x === 'number' ? keys.packed.key(x) : x.key));
   }
 
+  /** True if the keys exceed their limits so far that no new command may begin until some of them have been unloaded. */
+  get isOverfull(): boolean {
+    const { bytes, objectBytes } = this.keys.accounts;
+    return bytes > this.limit * 1.5 + 16 * 1024 * 1024 || objectBytes > this.objectLimit * 1.25;
+  }
+
   /** The most bytes of keys that one command may need in memory at once. */
   get loadLimit(): number {
     return Math.max(this.limit, LOAD_FACTOR * this.objectLimit);

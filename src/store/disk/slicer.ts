@@ -5,15 +5,22 @@
 
 import { ByteReader, type ByteWriter } from '../../base/bytes.ts';
 import { AHEAD_BYTES, AHEAD_ITEMS, AHEAD_KEPT_MS } from '../../base/limits.ts';
+import { tunable } from '../../base/tunable.ts';
 import { encodeState, itemsOfState, StateEncoder } from '../../crdt/state/encoding.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import type { Timers } from '../../ports/clock.ts';
 import type { Journal } from '../journal/journal.ts';
 import type { Preparation } from '../keyspace/database.ts';
 
+/** The most preparations that run side by side. Each holds its whole result, and more would not finish sooner. */
+const AT_ONCE = tunable('concurrent-preparations', 2, 1);
+
 export class Slicer {
   /** The tail of the queue of preparations that may wait (`Preparation.mayWait`). They run one after another. */
   private deferredWork: Promise<void> = Promise.resolve();
+  /** The number of other preparations that are running, and the callbacks that start those which wait for them. */
+  private running = 0;
+  private readonly waiting: (() => void)[] = [];
   private readonly journal: Journal;
   private readonly timers: Timers;
 
@@ -26,9 +33,21 @@ export class Slicer {
   async runPreparations(all: readonly Preparation[]): Promise<void> {
     for (const ahead of all) {
       if (ahead.mayWait) await (this.deferredWork = this.deferredWork.then(() => this.inSlices(ahead)));
-      else await this.inSlices(ahead);
+      else await this.inTurn(ahead);
       if (ahead.eventBytes > 0) await this.makeRoom(ahead.eventBytes);
       this.timers.after(AHEAD_KEPT_MS, () => ahead.drop());
+    }
+  }
+
+  private async inTurn(ahead: Preparation): Promise<void> {
+    if (AT_ONCE.isReachedBy(this.running)) await new Promise<void>((start) => this.waiting.push(start));
+    else this.running++;
+    try {
+      await this.inSlices(ahead);
+    } finally {
+      const next = this.waiting.shift();
+      if (next === undefined) this.running--;
+      else next();
     }
   }
 
