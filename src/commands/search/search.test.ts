@@ -287,7 +287,7 @@ longTest('keys on disk are found, and evicted ones are not', () =>
     await c.run(...many(300, (i) => `HSET d${i} n ${i} pad ${'x'.repeat(1000)}`));
     await c.run(`HSET d7 ${many(2000, (i) => `f${i} v`).join(' ')}`);
     await store.checkpointer.drain();
-    store.setMemoryLimit(30_000);
+    store.setMemoryLimit(30_000, store.keyCache.objectLimit);
     store.keyCache.clear();
     await c.finds('@n:[7 8]', 'd7 d8', CREATE);
     store.keyCache.clear();
