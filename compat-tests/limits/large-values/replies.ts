@@ -118,7 +118,7 @@ export const REPLIES: Row[] = [
     },
   },
   {
-    name: 'a pipeline of writes while a replica is paused',
+    name: 'pipelines of writes while a replica is paused, and of forwarded copies',
     async run(box) {
       const cluster = await box.cluster(3);
       const [own, second] = await keyForEach(cluster);
@@ -126,6 +126,8 @@ export const REPLIES: Row[] = [
       cluster.node(2).pause();
       const writes = keysOf('').map((_, i) => redis.set(i % 2 === 0 ? own : second, VALUE));
       await Promise.all([...writes, sleep(SLOW_MS).then(() => cluster.node(2).resume())]);
+      const copies = await Promise.all(keysOf(`{${second}}`).map((key) => redis.copy(second, key)));
+      assert.deepEqual(new Set(copies), new Set([1]));
     },
   },
   {

@@ -23,6 +23,7 @@
 import { assert } from '../../base/assert.ts';
 import { NO_HOMES_TO_READ, NO_HOMES_TO_WRITE, REPLY_OVERTAKEN, wrongArity } from '../../base/errors.ts';
 import { breaks } from '../../base/planted-bugs.ts';
+import { tunable } from '../../base/tunable.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Group } from '../../cluster/consensus/group.ts';
 import { lacksHomes, type Route } from '../../cluster/replication/routes.ts';
@@ -50,6 +51,12 @@ import type { WaitForReplicas } from './wait-for-replicas.ts';
 
 /** The value of `CurrentCommand.partition` for a command that uses more than one key. */
 const SEVERAL_PARTITIONS = -1;
+
+/**
+ * The most bytes that the writes of one tick add to a frame. Commands that have waited continue together, and short
+ * ones such as COPY can write much.
+ */
+const TICK_BYTES = tunable('tick-written-bytes', 4 * 1024 * 1024, 256);
 
 interface Deps {
   current: CurrentCommand;
@@ -361,16 +368,21 @@ export class Router {
   }
 
   /**
-   * Suspends a write and returns true if a healthy replica has too many unacknowledged writes. A rerun does not wait,
-   * because other commands wait for it. Neither does a command with leases (`multi-key-leases`).
+   * Suspends a write and returns true if a healthy replica has too many unacknowledged writes, or if this tick has
+   * written too much. A rerun does not wait, because other commands wait for it. Neither does a command with leases
+   * (`multi-key-leases`).
    */
   private waitForBacklog(client: Client, argv: Argv): boolean {
     const { replicator } = this.cluster;
-    if (!replicator.isBacklogged || isRerun(client) || this.multiKeyLeases.hasKeys(client)) return false;
-    const acknowledged = replicator.whenAcknowledged();
-    if (acknowledged === null) return false;
+    const isTickFull = TICK_BYTES.isExceededBy(replicator.frameBytes);
+    if (!(isTickFull || replicator.isBacklogged) || isRerun(client) || this.multiKeyLeases.hasKeys(client))
+      return false;
+    const room = isTickFull
+      ? new Promise<void>((done) => this.runner.timers.endOfTick(done))
+      : replicator.whenAcknowledged();
+    if (room === null) return false;
     this.runner.suspend(client, argv);
-    acknowledged.then(() => this.runner.retry(client));
+    room.then(() => this.runner.retry(client));
     return true;
   }
 
