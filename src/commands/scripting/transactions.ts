@@ -180,6 +180,7 @@ function takeTransaction(c: CommandContext): Argv {
   const isInGroup = (i: number) => c.keys.groups.at(body.slot(i, c.keys.groups)) !== null;
   const asksHere = transaction.asksNode && !keysOfBody(body, c.table).some(isInGroup);
   client.routing.mustRunHere = transaction.concernsConnection || asksHere || canNotBeSentTwice(c, transaction, watched);
+  client.routing.concernsConnection = transaction.concernsConnection;
   client.routing.seesMore = transaction.seesMore;
   client.routing.reach = transaction.reach;
   return body;

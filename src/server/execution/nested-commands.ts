@@ -237,7 +237,7 @@ export class NestedCommands {
     let isFinal = false;
     // All rights were checked at EXEC, but the transaction itself may log in or change its user.
     let mayHaveOtherRights = false;
-    const maySubscribe = client.routing.mustRunHere && client.origin === 'connection' && !client.isMuted;
+    const maySubscribe = client.routing.concernsConnection && !client.isMuted;
     if (maySubscribe && parts.some(([, part]) => changesSubscriptions(c.table.resolve(part)!)))
       c.publisher.ownMessages = [];
     try {

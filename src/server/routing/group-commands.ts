@@ -63,6 +63,8 @@ export class GroupCommands {
   enter(client: Client, command: Command, argv: Argv, group: Group): boolean {
     const { runner } = this;
     const { store, keys, table } = runner;
+    // A command may have had other reasons to stay on this node, before its keys moved into the group.
+    client.routing.mustRunHere = client.routing.concernsConnection;
     if (client.routing.mustRunHere) runner.refuseNow(client, CONNECTION_IN_GROUP);
     else if (group.isServing) {
       if (isInternal(client) && client.request !== null && !this.admitRequest(client, group)) return false;

@@ -255,3 +255,19 @@ test('a change is refused while a member runs a release that does not know such 
     assert.match(String(reply), /^-ERR .*runs an older release/);
   });
 });
+
+test('a transaction that had to stay on its node follows its keys into a group', () => {
+  const s = new ListChangeScene(3);
+  return s.play(async () => {
+    const [node] = s.machines;
+    const client = s.strictClient();
+    await client.connect(node.address);
+    // A transaction that reports on its node is not forwarded while its keys are ordinary ones.
+    await client.send([['MULTI'], ['INCR', 'bull:n'], ['LASTSAVE']]);
+    const change = s.change('ADD', 'jobs', 'bull:');
+    await s.time.waitFor('the move', () => s.changesAt(node).move?.moves('bull:n') === true, 5000, 1);
+    const [{ reply }] = await client.send([['EXEC']]);
+    assert.equal((reply as unknown[])[0], 1, JSON.stringify(reply));
+    await change;
+  });
+});
