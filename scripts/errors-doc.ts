@@ -104,7 +104,7 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
       quotes: [errors.NODE_OVERLOADED],
       advice: `Send the command again after a short pause. The command has keys of several coordinators, and has tried
         for about 5 s to run. In that time a coordinator had granted or queued 4,096
-        [leases](../OVERVIEW.md#coordinators), or the command's node had 512 MB of writes that a replica had not
+        [leases](../OVERVIEW.md#coordinators), or the command's node had too many writes that a replica had not
         acknowledged. Keys with one \`{hash tag}\` need no leases.`,
     },
     {
