@@ -3,11 +3,14 @@ import assert from 'node:assert/strict';
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Redis } from 'ioredis';
+import { effort } from '../../../src/sim/effort.ts';
 import type { ProcessCluster } from '../../harness/cluster.ts';
 import type { ProcessNode } from '../../harness/node.ts';
 import { eventually } from '../../harness/waiting.ts';
-import { COUNT, expectValues, fill, keysOf, MB, type Row, VALUE } from './box.ts';
+import { expectValues, fill, keysOf, MB, type Row, VALUE } from './box.ts';
 
+/** A value that travels between nodes exists in several copies, so fewer values than in other rows fill the memory. */
+const COUNT = effort(40, 180);
 /** The time for a step that moves more data than fits into memory, on a slow machine. */
 const STEP_MS = 180_000;
 /** With few partitions, one partition alone takes a good part of the memory. */
@@ -42,7 +45,7 @@ export const REPLICATION: Row[] = [
     async run(box) {
       const cluster = await box.cluster(2, TWO_COPIES);
       const [a, b] = cluster.nodes;
-      const keys = keysOf('k');
+      const keys = keysOf('k', COUNT);
       await cluster.settled();
       await b.kill();
       await cluster.settled();
@@ -72,7 +75,7 @@ export const REPLICATION: Row[] = [
     async run(box) {
       const cluster = await box.cluster(1, { ...TWO_COPIES, 'cluster-n': 1 });
       const [first] = cluster.nodes;
-      const keys = keysOf('{k}');
+      const keys = keysOf('{k}', COUNT);
       await cluster.settled();
       await fill(await first.connect(), keys);
       const second = await cluster.add();
@@ -91,7 +94,7 @@ export const REPLICATION: Row[] = [
     name: "a group's log, a voter that returns, and an election",
     async run(box) {
       const cluster = await box.cluster(3, { ...FEW, 'linearizable-keys': 'jobs job:' });
-      const keys = keysOf('job:');
+      const keys = keysOf('job:', COUNT);
       await cluster.settled();
       const leader = await cluster.coordinatorOf(keys[0]);
       const [away, other] = cluster.nodes.filter((node) => node !== leader);
@@ -116,7 +119,7 @@ export const REPLICATION: Row[] = [
       const [east, west] = cluster.nodes;
       const delivered = () =>
         eventually(async () => assert.equal(await east.call('DYNAMO', 'SITES', 'WAIT', 1, 5000), 1), STEP_MS);
-      const keys = keysOf('k');
+      const keys = keysOf('k', COUNT);
       await cluster.settled();
       // The site that returns compares many partitions at once.
       await west.terminate();
