@@ -441,3 +441,18 @@ test("a transaction's own messages follow its subscriptions at each PUBLISH", as
     });
   }
 });
+
+test('CLIENT PAUSE WRITE holds the queueing of a write, and the transaction then runs', () => {
+  const scene = new Runs(1, { settings: [] });
+  return scene.play(async () => {
+    const [node] = scene.machines;
+    const send = await scene.connect(node);
+    await scene.call(node, 'CLIENT', 'PAUSE', 500, 'WRITE');
+    const began = scene.time.monotonic();
+    assert.equal(await send(['MULTI'], ['GET', 'k']), 'QUEUED');
+    assert.ok(scene.time.monotonic() - began < 100);
+    assert.equal(await send(['SET', 'k', '1']), 'QUEUED');
+    assert.ok(scene.time.monotonic() - began > 400);
+    assert.deepEqual(await send(['EXEC']), [null, 'OK']);
+  });
+});
