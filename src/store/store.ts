@@ -310,6 +310,7 @@ export class Store {
     this.replay.endReading();
     this.replay.ms = this.options.clock.monotonic() - started;
     this.journal.start(end);
+    await this.journal.attachments.open();
     if (this.options.sole === false) await this.replay.catchUpAll();
     if (this.keys.partitionsToReplay === 0) this.logReplayed();
     else

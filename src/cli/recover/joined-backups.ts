@@ -51,7 +51,13 @@ interface CheckpointedBackup {
   databases: { floor: number; keys: number; number: number }[];
 }
 
-async function checkpointBackup(backup: string, work: string | undefined, log: Log): Promise<CheckpointedBackup> {
+/** @param functions gets the backup's libraries */
+async function checkpointBackup(
+  backup: string,
+  work: string | undefined,
+  log: Log,
+  functions: Functions,
+): Promise<CheckpointedBackup> {
   const { store, directory, damage, remove } = await openCopy(backup, work);
   store.setMemoryLimit(KEYS_BYTES);
   try {
@@ -61,6 +67,7 @@ async function checkpointBackup(backup: string, work: string | undefined, log: L
       });
       // This check precedes the close, which interrupts the store's background reads and logs that like damage.
       if (damage.length > 0) throw new Error(`${backup} is damaged ('gramme recover' reads the rest): ${damage[0]}`);
+      await functions.open(store);
     } finally {
       await store.close();
     }
@@ -105,12 +112,11 @@ export class JoinedBackups {
     const functions = new Functions(new LuaVM(systemClock), log, () => 0, null, null);
     try {
       for (const backup of backups) {
-        const node = await checkpointBackup(backup, work, log);
+        const node = await checkpointBackup(backup, work, log, functions);
         all.nodes.push(node);
         // Backups of different clusters cannot be merged, because a flush in one would delete the keys of the other.
         if (node.clusterId !== all.nodes[0].clusterId)
           throw new Error(`${backups[0]} and ${backup} are of different clusters: restore one after the other`);
-        await functions.open(node.engine);
       }
     } catch (error) {
       await all.close();

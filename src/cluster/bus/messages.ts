@@ -56,6 +56,8 @@ export const OP_SYNC = 5;
  * checks that context as it checks the previous context of a written key.
  */
 export const OP_BASE = 6;
+/** A change to libraries, which the replica applies if it has accepted the command's writes. */
+export const OP_ATTACHMENT = 7;
 /** Flags a conditional write, whose reply depends on the old value. A replica that has newer state refuses it. */
 export const OP_CONDITIONAL = 0x20;
 /** Flags a comparison that only inspects the key, and must not count as an access to the key. */

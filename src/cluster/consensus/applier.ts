@@ -56,6 +56,7 @@ export function applyEntry(
     const name = Buffer.from(key, 'latin1');
     applyRecord(keys, entry.bytes, start, end, keys.contextHashOf(db, name, 0, name.length, slot, false), false);
   });
+  if (entry.attachment !== undefined) keys.journal.attachments.add(entry.attachment);
   return null;
 }
 

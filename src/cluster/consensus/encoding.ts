@@ -118,8 +118,29 @@ export function writeMessage(w: ByteWriter, { configuration, disk, body }: Messa
   w.u8(decided === undefined ? BODY_KINDS.indexOf(body.kind) : ANNOUNCEMENT_WITH_DECIDED);
   writeNumbers(w, ...numbersOf(body));
   if (decided !== undefined) w.u53(decided);
-  const entries = body.kind === 'promise' ? body.tail.entries : body.kind === 'append' ? body.entries : null;
+  const entries = entriesOf(body);
   if (entries !== null) writeList(w, entries, (_, entry) => writeEntry(w, entry, true));
+}
+
+export function entriesOf(body: Body): readonly Entry[] | null {
+  return body.kind === 'promise' ? body.tail.entries : body.kind === 'append' ? body.entries : null;
+}
+
+/** Writes the attachments of entries. They end a message or a save, where a node of 0.7.0 ignores them. */
+export function writeAttachments(w: ByteWriter, entries: readonly Entry[] | null): void {
+  entries?.forEach((entry, i) => {
+    if (entry.kind !== 'records' || entry.attachment === undefined) return;
+    w.varint(i);
+    w.str(entry.attachment.latin1Slice());
+  });
+}
+
+export function readAttachments(r: ByteReader, entries: readonly Entry[] | null): void {
+  while (!r.done) {
+    const entry = entries?.[r.varint()];
+    if (entry?.kind !== 'records') throw new TruncatedError();
+    entry.attachment = Buffer.from(r.str(), 'latin1');
+  }
 }
 
 function numbersOf(body: Body): number[] {

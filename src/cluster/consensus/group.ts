@@ -23,7 +23,7 @@ import { Coordinator, type Surroundings } from './coordinator.ts';
 import { Copies, reportOf } from './copies.ts';
 import { ANSWER_MS, type GroupDeps, STALLED_MS } from './deps.ts';
 import { type DiskWatch, type Hang, NO_HANG } from './disk-watch.ts';
-import { type DiskReport, writeDiskReport, writeHang, writeMessage } from './encoding.ts';
+import { type DiskReport, entriesOf, writeAttachments, writeDiskReport, writeHang, writeMessage } from './encoding.ts';
 import { found, mustFound } from './founding.ts';
 import type { GroupLog } from './log.ts';
 import type { LogFile } from './log-file.ts';
@@ -246,8 +246,10 @@ export class Group implements Surroundings {
     outbox.clear();
     if (changes !== null) {
       const receipts = receipt === null ? NO_RECEIPTS : requests.receiptsFor(receipt);
-      log.propose({ kind: 'records', bytes: Buffer.concat(records), receipts });
+      const attachment = journal.attachments.take(changes) ?? undefined;
+      log.propose({ kind: 'records', bytes: Buffer.concat(records), receipts, attachment });
     } else if (receipt !== null) requests.addRider(receipt);
+    journal.attachments.current = null;
     this.undecided.add({
       index: log.last,
       round: changes === null ? log.confirm() : 0,
@@ -430,6 +432,7 @@ export class Group implements Surroundings {
       writeMessage(w, message);
       writeDiskReport(w, { ...this.saveCounts.report, state: this.diskState });
       writeHang(w, this.diskWatch.hang);
+      writeAttachments(w, entriesOf(message.body));
       peer.link.send(GROUP, w.buf, 0, w.pos);
     }
     const save = log.takeSave();

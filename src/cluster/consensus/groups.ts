@@ -19,7 +19,15 @@ import { applyEntry, keysOf, syncStore } from './applier.ts';
 import { Copies, reportOf } from './copies.ts';
 import { ANSWER_MS, type GroupDeps, servesList } from './deps.ts';
 import { DiskWatch } from './disk-watch.ts';
-import { readDiskReport, readFloors, readHang, readMessage, writeFloors } from './encoding.ts';
+import {
+  entriesOf,
+  readAttachments,
+  readDiskReport,
+  readFloors,
+  readHang,
+  readMessage,
+  writeFloors,
+} from './encoding.ts';
 import { Group } from './group.ts';
 import { GroupLog } from './log.ts';
 import { LogFile } from './log-file.ts';
@@ -318,8 +326,10 @@ export class Groups {
     if (group === undefined) return;
     const message = readMessage(r);
     const report = readDiskReport(r);
+    const hang = readHang(r);
+    readAttachments(r, entriesOf(message.body));
     if (!breaks.votesAfterRollback) this.checkForRollback(peer, group, report);
-    if (this.clusterId !== null) group.onMessage(peer, message, report, readHang(r));
+    if (this.clusterId !== null) group.onMessage(peer, message, report, hang);
   }
 
   /** Checks a peer's save counts for proof that this node's disk was rolled back. */

@@ -7,7 +7,7 @@ import { assert } from '../../base/assert.ts';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import type { Engine, LogStep } from '../../ports/engine.ts';
 import type { Store } from '../../store/store.ts';
-import { readSave, readSaveCounts, writeSave, writeSaveCounts } from './encoding.ts';
+import { readAttachments, readSave, readSaveCounts, writeAttachments, writeSave, writeSaveCounts } from './encoding.ts';
 import { bytesOf, type Entry, type Head, type Save } from './protocol.ts';
 import type { SaveCount } from './save-counts.ts';
 
@@ -39,6 +39,7 @@ export class LogFile {
       const r = new ByteReader(bytes);
       latest = { clusterId: r.str(), save: readSave(r) };
       this.foundCounts = r.done ? [] : readSaveCounts(r);
+      readAttachments(r, latest.save.entries);
       for (const [i, entry] of latest.save.entries.entries()) byNumber.set(latest.save.start + i, entry);
       this.note(seq, latest.save);
     }
@@ -63,6 +64,7 @@ export class LogFile {
     w.str(clusterId);
     writeSave(w, save);
     writeSaveCounts(w, counts);
+    writeAttachments(w, save.entries);
     const seq = this.lastSeq + 1;
     const keepFrom = this.neededBeside(save)[0]?.seq ?? seq;
     await this.engine.appendLog({ group: this.group, seq, bytes: w.buf.subarray(0, w.pos) }, keepFrom);

@@ -84,8 +84,9 @@ export type Entry =
   /**
    * The journal records of one command. `receipts` is empty if the command had no id. The field is missing if the
    * receipts are unknown, because the entry was read from disk or came through a node of 0.5.0.
+   * `attachment` is the command's change to libraries, if any (`store/journal/attachments`).
    */
-  | { readonly kind: 'records'; readonly bytes: Buffer; readonly receipts?: readonly Receipt[] }
+  | { readonly kind: 'records'; readonly bytes: Buffer; readonly receipts?: readonly Receipt[]; attachment?: Buffer }
   /** A FLUSHDB or FLUSHALL. It holds each database's flush floor: the timestamp up to which writes are deleted. */
   | { readonly kind: 'floors'; readonly floors: readonly number[] }
   | { readonly kind: 'configuration'; readonly configuration: Configuration };
@@ -100,7 +101,7 @@ export function bytesOf(entries: readonly Entry[]): number {
   let bytes = 0;
   for (const entry of entries) {
     if (entry.kind !== 'records') continue;
-    bytes += entry.bytes.length;
+    bytes += entry.bytes.length + (entry.attachment?.length ?? 0);
     if (entry.receipts !== undefined) bytes += bytesOfReceipts(entry.receipts);
   }
   return bytes;

@@ -42,6 +42,8 @@ export interface WriteOptions {
   readonly routes: Routes;
   /** True if a replica with newer state must refuse the records. */
   readonly conditional: boolean;
+  /** What every node that accepts the records must apply too (`store/journal/attachments`). */
+  readonly attachment?: Buffer | null;
 }
 
 export class FanOut {
@@ -65,7 +67,7 @@ export class FanOut {
    * @returns The operation's number in its quorum batch, or NOTHING_SENT.
    */
   replicate(
-    { replicaSet, routes, conditional }: WriteOptions,
+    { replicaSet, routes, conditional, attachment }: WriteOptions,
     request: RequestName | null = null,
     read: readonly KeyPlace[] = NOTHING,
   ): number {
@@ -121,6 +123,7 @@ export class FanOut {
       const context = keys.shard(db, slot).peek(key)?.context() ?? new Context();
       replicator.sendBase(replicas, op, db.index, key, context, uncommitted.isOpen(slot));
     }
+    if (attachment) replicator.sendAttachment([first, ...(more ?? [])], op, attachment);
     for (let i = 0; i < count && conditional; i++) uncommitted.noteWrite(outbox.slots[i], replicator.quorumBatch().n);
     // No later write may build on a conditional write that spans replica sets. If the spanning write were dropped, the
     // later write would have to be dropped too.

@@ -6,6 +6,7 @@ import type { ByteReader } from '../../base/bytes.ts';
 import { Context } from '../../causality/context.ts';
 import { type Basis, SAID_BY_RECORD } from '../../store/write/replica-check.ts';
 import {
+  OP_ATTACHMENT,
   OP_BASE,
   OP_COMPARE,
   OP_HINT,
@@ -22,6 +23,10 @@ export function skipRequest(r: ByteReader): void {
   r.pos += 11;
   const n = r.varint();
   r.pos += n;
+}
+
+export function hasKey(kind: number): boolean {
+  return kind !== OP_SYNC && kind !== OP_ATTACHMENT;
 }
 
 /** Returns true if this kind of operation consists of a database, a key and a context or hash, with no record. */
@@ -52,7 +57,8 @@ export function skipRecord(r: ByteReader): void {
 
 /** Skips an operation whose kind and number were already read. For a write, stops at its record and returns true. */
 export function skipToRecord(kind: number, r: ByteReader): boolean {
-  if (kind === OP_SYNC) return false;
+  if (kind === OP_ATTACHMENT) r.skip(r.varint());
+  if (!hasKey(kind)) return false;
   if (namesKey(kind)) {
     r.u8();
     r.str();

@@ -21,11 +21,11 @@ import { type Tunable, tunable } from '../../base/tunable.ts';
 import type { Clock } from '../../ports/clock.ts';
 import { SILENT_MS } from '../bus/failure-detector.ts';
 import { transferMs } from '../bus/fragments.ts';
-import { OP_COMPARE, OP_HINT, OP_KIND, OP_REQUEST, OP_SYNC, REPLICATE } from '../bus/messages.ts';
+import { OP_COMPARE, OP_HINT, OP_KIND, OP_REQUEST, REPLICATE } from '../bus/messages.ts';
 import type { Peer, Peers, UnackedFrame } from '../bus/peers.ts';
 import type { QuorumBatch } from '../quorum/quorum-batch.ts';
 import { dependsOnDisk } from '../quorum/write-quorum.ts';
-import { namesKey, readBasis, skipOperation, skipRecord, skipRequest } from './replicate-frame.ts';
+import { hasKey, namesKey, readBasis, skipOperation, skipRecord, skipRequest } from './replicate-frame.ts';
 
 /**
  * The limit on unacknowledged bytes for a peer that is not healthy. Further writes for the peer become hints. With
@@ -259,7 +259,7 @@ export class UnackedFrames {
     while (!r.done) {
       const kind = r.u8();
       r.varint();
-      if (kind === OP_SYNC || namesKey(kind)) {
+      if (!hasKey(kind) || namesKey(kind)) {
         skipOperation(kind, r);
         continue;
       }

@@ -51,10 +51,9 @@ function change(c: CommandContext, decide: () => Plan): void {
  * final. Until then the transaction may be undone or run again, also at another node.
  */
 function changeInTransaction(c: CommandContext, { kept = [], gone = [], reply }: Plan, by: string): void {
-  const { functions } = c.server;
-  functions.tryOut(kept, gone);
+  const trial = c.server.functions.tryOut(kept, gone, by);
   const make = async () => {
-    await functions.keep(kept, gone, by);
+    await trial.keep!();
     return (out: ReplyWriter) => (reply === undefined ? out.ok() : out.bulk(reply));
   };
   c.defer(new Promise((resolve) => c.effect(() => resolve(make()))));

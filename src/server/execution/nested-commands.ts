@@ -277,7 +277,7 @@ export class NestedCommands {
       c.parent = this.transaction = this.queued = null;
       c.publisher.ownMessages = null;
       journal.isInTransaction = false;
-      c.server.functions.endTrial();
+      journal.attachments.current = c.server.functions.endTrial(isFinal);
     }
     if (late.length === 0 || isTentative(c)) return;
     pieces.push(Buffer.from(out.buf.subarray(replyStart, out.pos)));

@@ -115,5 +115,6 @@ function factsOf({ quorumBatch, op }: Retracted): DoubtfulWrite {
     isSpread: op.replicaSets !== null,
     isForwarded: op.tag !== 0,
     isTaken: isTaken(quorumBatch, op.n, replicaSetsOf(op)),
+    hasAttachment: op.hasAttachment,
   };
 }

@@ -95,7 +95,14 @@ export class Commit {
     }
     this.hasUsedStore ||= command.keyed || command.write;
     const changes = runner.keys.undoLog.endCommand();
-    if (cluster.status.isAlone || cluster.ring.layout === null) {
+    const isAlone = cluster.status.isAlone || cluster.ring.layout === null;
+    if (command.usesAnyKey) {
+      const { attachments } = runner.keys.journal;
+      // A command without writes may run again, and nothing would then mark its attachment as undone.
+      if (!isAlone && runner.keys.outbox!.count === 0) attachments.current = null;
+      this.current.attachment = attachments.take(changes);
+    }
+    if (isAlone) {
       cluster.fanOut.flush();
       return;
     }

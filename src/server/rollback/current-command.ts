@@ -42,6 +42,8 @@ export class CurrentCommand {
   replicaSet: ReplicaSet | null = null;
   /** The command's own `TIMEOUT` in ms, after which it stops waiting for more copies. 0 means no such limit. */
   timeoutMs = 0;
+  /** The change to libraries that travels with the writes (`store/journal/attachments`), or null. */
+  attachment: Buffer | null = null;
   /** The messages and notifications to send on commit. Null if there are none, or once an `Operation` holds them. */
   effects: Effects | null = null;
 
@@ -60,5 +62,6 @@ export class CurrentCommand {
     this.conditional = false;
     this.replicaSet = null;
     this.timeoutMs = 0;
+    this.attachment = null;
   }
 }

@@ -98,6 +98,8 @@ export interface Operation {
   resp: 2 | 3;
   /** The undo records of the command's changes, the latest first. Null for an unconditional write in its first run. */
   changes: UndoRecord | null;
+  /** True if the write has an attachment (`store/journal/attachments`). */
+  hasAttachment: boolean;
   /** The pub/sub messages and notifications to send just before the reply. */
   effects: Effects | null;
   /** The partition of the command's only key. Negative if the command has several keys. */
@@ -124,6 +126,11 @@ export function isWrite({ kind }: Operation): boolean {
 /** Returns true if the operation's reply can still be cancelled, so that its command can be undone and run again. */
 export function isRetractable(op: Operation | undefined): op is Operation {
   return op !== undefined && op.state === WAITING && op.kind !== PLAIN_WRITE;
+}
+
+/** Returns true if the journal must not store the operation's write until it is accepted or rolled back. */
+export function holdsJournal(op: Operation): boolean {
+  return op.kind === COPIED_WRITE || op.hasAttachment;
 }
 
 function kindOf(
@@ -221,6 +228,7 @@ export class Operations {
     op.db = client.db;
     op.resp = client.resp;
     op.changes = changes;
+    op.hasAttachment = current.attachment !== null;
     op.effects = current.effects;
     if (op.effects !== null) {
       quorumBatch.hasEffects = true;
@@ -228,7 +236,7 @@ export class Operations {
     }
     op.partition = current.partition;
     op.remoteChangesSeen = store.keys.remoteEvents.remoteChangeCount;
-    if (op.kind === COPIED_WRITE) quorumBatch.mayDrop = true;
+    if (holdsJournal(op)) quorumBatch.mayDrop = true;
     op.reruns = internal ? client.reruns : 0;
     table.ops[opNumber] = op;
     return op;
@@ -283,6 +291,7 @@ function blankOperation(): Operation {
     db: 0,
     resp: 2,
     changes: null,
+    hasAttachment: false,
     effects: null,
     partition: NO_PARTITION,
     remoteChangesSeen: 0,

@@ -33,8 +33,8 @@ import { Dependents } from './dependents.ts';
 import { LaterCommands } from './later-commands.ts';
 import {
   argumentsOf,
-  COPIED_WRITE,
   FAILED,
+  holdsJournal,
   IN_DOUBT,
   isRetractable,
   isWrite,
@@ -171,7 +171,7 @@ export class Rollbacks {
   /** Returns the rollbacks in progress that include a write which is dropped unless another node has accepted it. */
   private undoBatchesThatMayDrop(): UndoBatch[] {
     const undoBatches = new Set(this.undoBatches.values());
-    return [...undoBatches].filter(({ runs }) => runs.some(({ op }) => op.kind === COPIED_WRITE));
+    return [...undoBatches].filter(({ runs }) => runs.some(({ op }) => holdsJournal(op)));
   }
 
   /** Returns the keys that an operation names in its arguments or has written, without duplicates. */

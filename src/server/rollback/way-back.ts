@@ -27,10 +27,12 @@ export interface DoubtfulWrite {
    * write on the other nodes.
    */
   readonly isTaken: boolean;
+  /** True if the command has changed a library too. A replica that has the write keeps that change. */
+  readonly hasAttachment: boolean;
 }
 
-export function mustBeDropped({ isSpread, isForwarded, isTaken }: DoubtfulWrite): boolean {
-  return isSpread || isForwarded || !isTaken;
+export function mustBeDropped({ isSpread, isForwarded, isTaken, hasAttachment }: DoubtfulWrite): boolean {
+  return isSpread || isForwarded || !isTaken || hasAttachment;
 }
 
 /**

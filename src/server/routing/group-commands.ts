@@ -263,7 +263,7 @@ export class GroupCommands {
     const { runner } = this;
     runner.keys.undo.undoFailedCommand();
     runner.deferred?.catch(() => {});
-    runner.effects = runner.deferred = null;
+    runner.effects = runner.deferred = runner.keys.journal.attachments.current = null;
     runner.output.w.pos = start;
     runner.output.w.error(message);
     if (!isInternal(client)) runner.server.stats.countErrorReply(message, true);

@@ -6,18 +6,26 @@
  */
 
 import { Budget } from '../../base/budget.ts';
-import { ByteReader, type ByteWriter } from '../../base/bytes.ts';
+import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { outOfMemory, ReplyError } from '../../base/errors.ts';
 import { hash52 } from '../../base/hash.ts';
 import { TELL_FUNCTIONS } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
-import type { Engine } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
 import { ScriptError, type ScriptFunction, type ScriptVM } from '../../ports/script-vm.ts';
 import type { LibraryVersion } from '../../sites/deps.ts';
 import type { SiteLinks } from '../../sites/site-links.ts';
+import type { Store } from '../../store/store.ts';
 import { type MapSpec, ReplicatedMap } from '../metadata/replicated-map.ts';
-import { changeOf, lastWriterWins, type SettingEntries, type SettingEntry } from '../metadata/setting-entries.ts';
+import {
+  changeOf,
+  lastWriterWins,
+  readEntries,
+  replaces,
+  type SettingEntries,
+  type SettingEntry,
+  writeEntries,
+} from '../metadata/setting-entries.ts';
 import { seesAllKeys } from './script-store.ts';
 
 type ClusterView = Pick<Cluster, 'self' | 'peers' | 'rpc' | 'events'>;
@@ -42,6 +50,16 @@ export interface Library {
 interface Registration {
   readonly library: Library;
   readonly f: ScriptFunction;
+}
+
+/** The changes that one run of a transaction makes to the libraries. */
+export interface Trial {
+  /** The client that asks. */
+  readonly by: string;
+  /** The libraries that the run has replaced, by name. Null stands for none. */
+  readonly before: Map<string, Library | null>;
+  /** Makes the changes for good. It is set when a run ends that is not undone, and may be called more than once. */
+  keep?: () => Promise<unknown>;
 }
 
 const bytesOf = (library?: Library | null) =>
@@ -106,8 +124,8 @@ export class Functions {
   private readonly cluster: ClusterView | null;
   /** The client that requested the latest change. */
   private askedBy = '';
-  /** The libraries that the running transaction has replaced on trial, by name. Null stands for none. */
-  private readonly beforeTrial = new Map<string, Library | null>();
+  /** The changes of the running transaction, or null if it has made none. */
+  private trial: Trial | null = null;
 
   constructor(
     vm: Pick<ScriptVM, 'library'>,
@@ -139,9 +157,18 @@ export class Functions {
   }
 
   /** Loads the libraries that the node has stored. */
-  async open(engine: Pick<Engine, 'getMeta' | 'setMeta'>): Promise<void> {
-    const bytes = await this.map.open(engine);
+  async open({ engine, journal: { attachments } }: Pick<Store, 'engine' | 'journal'>): Promise<void> {
+    const bytes = await this.map.open({
+      getMeta: (name) => engine.getMeta(name),
+      setMeta: (name, value) => attachments.whenSynced.then(() => engine.setMeta(name, value)),
+    });
     if (bytes !== null) this.map.merge(readLibraries(new ByteReader(bytes), ''));
+    await attachments.listen(async (attached) => {
+      const changes = readEntries(new ByteReader(attached));
+      // Changes that were merged before may not be saved yet.
+      const isNew = [...changes].some(([name, entry]) => replaces(entry, this.map.entries.get(name)));
+      await (isNew ? this.map.take(changes) : this.map.save());
+    });
   }
 
   find(name: string): ScriptFunction | undefined {
@@ -190,18 +217,34 @@ export class Functions {
   }
 
   /** Like `keep`, but the change is only in this node's memory, and only until `endTrial`. */
-  tryOut(list: readonly Library[], gone: readonly string[]): void {
-    for (const name of this.check(list, gone)) {
-      if (!this.beforeTrial.has(name)) this.beforeTrial.set(name, this.libraries.get(name) ?? null);
+  tryOut(list: readonly Library[], gone: readonly string[], by: string): Trial {
+    const leaves = this.check(list, gone);
+    const trial = (this.trial ??= { by, before: new Map() });
+    for (const name of leaves) {
+      if (!trial.before.has(name)) trial.before.set(name, this.libraries.get(name) ?? null);
       this.register(name, null);
     }
     for (const library of list) this.register(library.name, library);
+    return trial;
   }
 
-  endTrial(): void {
-    if (this.beforeTrial.size === 0) return;
-    for (const [name, library] of this.beforeTrial) this.register(name, library);
-    this.beforeTrial.clear();
+  /**
+   * Takes back the changes of the running transaction. If the run is final, returns them as an attachment for its writes
+   * (`store/journal/attachments`), so that no failure leaves the writes without them.
+   */
+  endTrial(isFinal: boolean): Buffer | null {
+    const { trial } = this;
+    if (trial === null) return null;
+    this.trial = null;
+    const after = new Map([...trial.before.keys()].map((name) => [name, this.libraries.get(name) ?? null]));
+    for (const [name, library] of trial.before) this.register(name, library);
+    if (!isFinal) return null;
+    const changes = this.entriesOf(after, trial.by);
+    let kept: Promise<unknown> | undefined;
+    trial.keep = () => (kept ??= this.make(changes, after));
+    const w = new ByteWriter();
+    writeEntries(w, changes);
+    return w.toBuffer();
   }
 
   /**
@@ -210,18 +253,25 @@ export class Functions {
    * @param by the client that asks
    */
   keep(list: readonly Library[], gone: readonly string[] = [], by = ''): Promise<unknown> {
-    const leaves = this.check(list, gone);
+    const after = new Map<string, Library | null>([...this.check(list, gone)].map((name) => [name, null]));
+    for (const library of list) after.set(library.name, library);
+    return this.make(this.entriesOf(after, by), after);
+  }
+
+  /** Returns the map's entries for changed libraries. Null stands for a deleted library. */
+  private entriesOf(after: ReadonlyMap<string, Library | null>, by: string): SettingEntries {
     const author = this.cluster === null ? by : `${by}, at node ${this.cluster.self.slice(0, 8)}`;
-    const changes: SettingEntries = new Map();
-    const change = (name: string, library: Library | null) => {
-      const source = library?.source.latin1Slice() ?? null;
-      const entry = changeOf(this.map.entries.get(name), source, author, this.nextTimestamp());
-      changes.set(name, entry);
+    const entryOf = (name: string, library: Library | null) =>
+      changeOf(this.map.entries.get(name), library?.source.latin1Slice() ?? null, author, this.nextTimestamp());
+    return new Map([...after].map(([name, library]) => [name, entryOf(name, library)]));
+  }
+
+  private make(changes: SettingEntries, after: ReadonlyMap<string, Library | null>): Promise<unknown> {
+    for (const [name, entry] of changes) {
+      if (!replaces(entry, this.map.entries.get(name))) continue;
       this.map.put(name, entry);
-      this.install(name, entry, library);
-    };
-    for (const name of leaves) change(name, null);
-    for (const library of list) change(library.name, library);
+      this.install(name, entry, after.get(name)!);
+    }
     return this.map.publish(changes);
   }
 

@@ -18,6 +18,7 @@ import { tunable } from '../../base/tunable.ts';
 import type { Clock, Timer, Timers } from '../../ports/clock.ts';
 import type { Engine, JournalPosition, Room, SyncPolicy } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
+import { Attachments } from './attachments.ts';
 
 const RETRY_MS = 500;
 /** The disk counts as slow when storing a batch takes longer than `SLOW_MS`, and for `SLOW_FOR_MS` afterwards. */
@@ -68,6 +69,7 @@ export class Journal {
   /** The buffer of the open batch, to which commands append their records. */
   w = new ByteWriter(FIRST_BYTES.value);
   policy: SyncPolicy;
+  readonly attachments: Attachments;
   /** True while a transaction runs. Its commands may ask for a flush, which must not split its records. */
   isInTransaction = false;
   /** The bytes of all sealed batches that no checkpoint has deleted yet. */
@@ -125,6 +127,7 @@ export class Journal {
     this.schedule = timers;
     this.log = log;
     this.policy = policy;
+    this.attachments = new Attachments(engine, this);
   }
 
   listen(listener: JournalListener): void {
@@ -331,11 +334,13 @@ export class Journal {
       // The records of a rollback must be stored together with the writes that they undo. So the newer records are
       // copied into this batch, and are stored a second time with the next batch.
       batch.w.copy(this.w.buf, 0, this.w.pos);
+      this.attachments.onCopiedInto(batch.seq);
       decided = this.gate?.whenDecided() ?? null;
     }
     this.appendingSince = this.clock.monotonic();
     for (let isAppended = false; ; ) {
       try {
+        if (!isAppended && this.attachments.hasAnyIn(batch.seq)) await this.attachments.save();
         if (!isAppended) await this.engine.append(batch.seq, batch.w.buf, batch.w.pos);
         isAppended = this.unsynced = true;
         if (batch.needsSync) await this.sync(true);
