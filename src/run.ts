@@ -171,15 +171,18 @@ async function untilStopped(config: Config, log: OpenLog, signals: Signals): Pro
       scripts: new LuaVM(systemClock),
       vectors: vectorLibraryLoader(log),
     };
+    const keyBytes = () => {
+      const keys = server?.store.keys;
+      return keys === undefined ? 0 : keys.accounts.objectBytes + keys.packed.slab.chunkBytes;
+    };
+    // The replay of a long journal makes much garbage, so the reclaimer starts before the data is opened.
+    new Reclaimer({ ...ports, heap: systemHeap, keyBytes }).start();
     listening = serve(
       ports,
       config,
       () => stopped(0),
       (opened) => {
         server = opened;
-        const { accounts, packed } = opened.store.keys;
-        const keyBytes = () => accounts.objectBytes + packed.slab.chunkBytes;
-        new Reclaimer({ ...ports, heap: systemHeap, keyBytes }).start();
       },
     );
     const serving = await listening;

@@ -22,6 +22,7 @@ import {
   SCRUB_FIRST_BYTES,
 } from '../base/limits.ts';
 import { breaks } from '../base/planted-bugs.ts';
+import { tunable } from '../base/tunable.ts';
 import { ACTOR_BYTES, actorHex, actorNumber } from '../causality/actors.ts';
 import { COUNTS_PER_MS, HybridClock, hlcOfMs } from '../causality/clock.ts';
 import { NodeTime } from '../causality/node-time.ts';
@@ -63,6 +64,8 @@ export interface StoreOptions {
   /** The list that `linearizable-keys` gives (`group-list`). Without it, the rows keep the list that they have. */
   groups?: KeyGroups;
   maxSiblings: number;
+  /** The first arguments of `setMemoryLimit`, which also limit the memory of the start. */
+  memory?: { keys: number; objects: number };
   sync: SyncPolicy;
   /**
    * False if the node has peers, or will have. The journal is then replayed by the rules of a cluster, which keep the
@@ -80,10 +83,13 @@ export interface StoreOptions {
 
 /**
  * The shares of the default memory for keys that the journal may take with its unwritten batches, and with its backlog.
- * A start holds the whole backlog in memory, beside the keys that it makes.
+ * A start holds the backlog in memory, beside the keys that it makes. A backup lets the journal grow beyond that share,
+ * so a start replays a journal in rounds if it exceeds `REPLAY_SHARE`.
  */
 const UNWRITTEN_SHARE = 1 / 8;
 const BACKLOG_SHARE = 1 / 2;
+const REPLAY_SHARE = 2 / 3;
+const REPLAY_ROUND_BYTES = tunable('replay-round-bytes', 2048 * 1024 * 1024, 256);
 
 const UPKEEP_MS = 20;
 /** The interval in ms between the steps of `EvictionLoader`. */
@@ -247,6 +253,7 @@ export class Store {
     store.replay.lastActor = actorOf(lastActor);
     if (!options.isSalvage && !SCRUB_FIRST_BYTES.isExceededBy((await engine.size()).data)) await store.scrub.runPass();
     await store.loss.open();
+    if (options.memory !== undefined) store.setMemoryLimit(options.memory.keys, options.memory.objects);
     await store.readJournal(meta);
     if (options.sole !== false) store.loss.tell();
     // No client may see a write to a key group that a power cut could still undo.
@@ -301,6 +308,14 @@ export class Store {
       lastSeq = seq;
       this.journal.addToBacklog(seq, bytes.length);
       await this.replay.addBatch(seq, bytes, seq > meta.swapsUpTo);
+      const { heldBytes } = this.replay;
+      if (!REPLAY_ROUND_BYTES.isExceededBy(heldBytes) && heldBytes <= this.keyCache.objectLimit * REPLAY_SHARE) return;
+      await this.replay.applySoFar();
+      this.journal.sealed = this.journal.committed = seq;
+      await this.checkpointer.checkpointAtStart();
+      this.keyCache.clear();
+      // The packer's list of new objects would keep the unloaded keys alive.
+      this.keyCache.pack();
     });
     const end = Math.max(lastSeq, meta.swapsUpTo);
     const reached = this.engine.losses?.journalReached ?? 0;

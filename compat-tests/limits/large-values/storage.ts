@@ -63,6 +63,7 @@ async function useStrings(box: Box): Promise<void> {
     assert.equal(change[change.indexOf('under-way') + 1], 0);
   }, STEP_MS);
   assert.equal(await redis.dbsize(), COUNT);
+  await assert.rejects(redis.del(KEYS), NO_MEMORY);
   assert.equal(await redis.del(KEYS.slice(0, 40)), 40);
 }
 
@@ -134,9 +135,20 @@ async function flushMember(box: Box): Promise<void> {
   assert.deepEqual(await redis.keys('*'), ['later']);
 }
 
+async function crashDuringBackup(box: Box): Promise<void> {
+  const node = await box.node();
+  const [first, downloading] = [await connect(node), await connect(node)];
+  await downloading.call('DYNAMO', 'DOWNLOAD', 'BEGIN');
+  for (let round = 0; round < 2; round++) await fill(first, KEYS);
+  await first.set(KEYS[0], 'last');
+  const redis = await crash(node, first);
+  assert.deepEqual([await redis.get(KEYS[0]), await redis.dbsize()], ['last', COUNT]);
+}
+
 export const STORAGE: Row[] = [
   { name: 'disk: the start, pipelines, many clients, many keys, walks, and the move into a group', run: useStrings },
   { name: 'disk: commands, the replay and an index on a hash that is larger than the memory', run: useHugeHash },
+  { name: 'disk: the replay of a journal that a backup has kept', run: crashDuringBackup },
   { name: 'disk: the building of an index, and expiry', run: indexAndExpireHashes },
   { name: 'disk: the replay of a flush on a member of a cluster', run: flushMember },
   { name: 'disk: pipelines of short commands that make or change large values', run: enlargeByShortCommands },

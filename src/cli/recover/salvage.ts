@@ -186,13 +186,13 @@ async function openStore(directory: string, log: Log): Promise<Store> {
       databases,
       partitions: fewerPartitions(databases, PARTITIONS, MAX_SHARDS),
       maxSiblings: Number.MAX_SAFE_INTEGER,
+      memory: { keys: MEMORY_BYTES, objects: MEMORY_BYTES },
       sync: 'no',
       sole: false,
       isSalvage: true,
     });
     // Active expiry is turned off, because expired keys are reported too.
     store.expiry.active = false;
-    store.setMemoryLimit(MEMORY_BYTES);
     store.start(REMOVES_NOTHING);
     return store;
   } catch (error) {

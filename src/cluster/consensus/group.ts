@@ -219,9 +219,11 @@ export class Group implements Surroundings {
    * Loads the keys of a command. Resolves early if this node stops serving, so that the command can go to the next
    * coordinator while this node's disk hangs.
    */
-  load(places: KeyPlace[]): Promise<void> {
+  load(places: KeyPlace[], maxBytes: number): Promise<void> {
     let isOver = false;
-    const loaded = this.diskWatch.timeLoad(this.deps.store.keyCache.load(places)).finally(() => (isOver = true));
+    const loaded = this.diskWatch
+      .timeLoad(this.deps.store.keyCache.load(places, maxBytes))
+      .finally(() => (isOver = true));
     return Promise.race([loaded, this.until(() => isOver || !this.isServing)]);
   }
 

@@ -163,7 +163,7 @@ export class SqliteBackup implements Backup {
     const [{ last }] = await journal.all<{ last: number }>('SELECT coalesce(max(seq), 0) AS last FROM batches');
     const [{ sql }] = await journal.all<{ sql: string }>("SELECT sql FROM sqlite_master WHERE name = 'batches'");
     const [{ user_version: version }] = await journal.all<{ user_version: number }>('PRAGMA user_version');
-    const longFiles = new Map<number, number>();
+    const longFiles = new Set<number>();
     const copy = new Handle(await this.make(JOURNAL));
     await copy.open('copier');
     try {
@@ -179,7 +179,7 @@ export class SqliteBackup implements Backup {
           PAGE_BATCHES,
         );
         for (const { seq, crc, bytes } of rows) {
-          if (typeof bytes === 'string') BatchLocation.parse(bytes).note(seq, longFiles);
+          if (typeof bytes === 'string') longFiles.add(BatchLocation.parse(bytes).file);
           await copy.run('INSERT INTO batches (seq, crc, bytes) VALUES (?, ?, ?)', seq, crc, bytes);
         }
         after = rows.at(-1)?.seq ?? last;
@@ -188,7 +188,7 @@ export class SqliteBackup implements Backup {
     } finally {
       await copy.close();
     }
-    for (const first of longFiles.keys()) {
+    for (const first of longFiles) {
       // `copyFile` would give the copy the mode of the original.
       const file = await this.make(`${JOURNAL}-${first}`);
       await pipeline(

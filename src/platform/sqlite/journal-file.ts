@@ -128,18 +128,10 @@ export class JournalFile {
   async read(each: (row: JournalRow) => Promise<void>): Promise<void> {
     const sql = 'SELECT seq, crc, bytes FROM batches WHERE seq > ? ORDER BY seq LIMIT ?';
     const file = this.handle.file;
-    const page = async (after: number) => {
-      const rows = await confirmed(() =>
+    const page = (after: number) =>
+      confirmed(() =>
         this.handle.all<{ seq: number; crc: number; bytes: Buffer | string }>(sql, after, JOURNAL_PAGE_BATCHES),
       );
-      const batches: { seq: number; crc: number; bytes: Buffer; location: BatchLocation | null }[] = [];
-      for (const { seq, crc, bytes } of rows) {
-        const location = typeof bytes === 'string' ? BatchLocation.parse(bytes) : null;
-        batches.push({ seq, crc, bytes: location === null ? (bytes as Buffer) : await location.read(file), location });
-      }
-      return batches;
-    };
-    const files = new Map<number, number>();
     // The next page is read while the caller processes the current page.
     let next = page(-1);
     for (;;) {
@@ -155,12 +147,15 @@ export class JournalFile {
       next = page(batches[batches.length - 1].seq);
       // This prevents an unhandled rejection if `each` throws before the next page is awaited.
       next.catch(() => {});
-      for (const { seq, crc, bytes, location } of batches) {
+      for (const { seq, crc, bytes: cell } of batches) {
+        const location = typeof cell === 'string' ? BatchLocation.parse(cell) : null;
+        // Long batches are read one at a time, because a page of them may not fit into memory.
+        const bytes = (await location?.read(file).catch((error) => Promise.reject(unreadable(file, error)))) ?? cell;
         if (!Buffer.isBuffer(bytes) || !isSoundBatch(seq, crc, bytes)) {
           await next.catch(() => {});
           if (location !== null && !(await this.wasSynced(seq))) {
             await this.endBefore(seq);
-            this.long.onJournalRead(files);
+            this.long.onJournalRead();
             return;
           }
           await this.handle.close();
@@ -169,12 +164,12 @@ export class JournalFile {
             await this.files.setAsideDamaged(JOURNAL, `batch ${seq} fails its checksum`),
           );
         }
-        location?.note(seq, files);
+        if (location !== null) this.long.onBatchRead(seq, location);
         if (location !== null) this.unsynced = location.synced < seq ? { seq, location } : null;
         await each({ seq, bytes });
       }
     }
-    this.long.onJournalRead(files);
+    this.long.onJournalRead();
   }
 
   /** Returns true if a long batch was fsynced according to its own row or a later one, or if such a row is damaged. */

@@ -30,7 +30,7 @@ interface LongFile {
 
 /** The content of a long batch's row: where the batch is. */
 export class BatchLocation {
-  private readonly file: number;
+  readonly file: number;
   private readonly at: number;
   private readonly length: number;
   /** The last long batch that was fsynced when the row was written. */
@@ -71,11 +71,6 @@ export class BatchLocation {
       await handle.close();
     }
   }
-
-  /** Records in `files` that this location's file is needed until the batch `seq` is deleted. */
-  note(seq: number, files: Map<number, number>): void {
-    files.set(this.file, seq);
-  }
 }
 
 /** The suffixes of a journal's files of long batches: what follows the journal's name. */
@@ -115,20 +110,21 @@ export class LongBatches {
     this.journal = journal;
   }
 
-  /**
-   * Adopts the files that the journal's rows refer to, and removes the others. Call it after the journal has been read.
-   * @param needed maps the number of each file that a row names to the file's last batch
-   */
-  onJournalRead(needed: ReadonlyMap<number, number>): void {
-    for (const suffix of longSuffixes(this.journal)) {
-      const first = Number(suffix.slice(1));
-      if (this.files.some((file) => file.first === first)) continue;
-      const last = needed.get(first);
-      if (last === undefined) fs.rmSync(this.journal + suffix, { force: true });
-      else this.files.push({ first, last, bytes: 0, unsynced: true, doubted: false, handle: null });
+  /** Adopts the file of a batch that the start has read. */
+  onBatchRead(seq: number, { file: first }: BatchLocation): void {
+    let file = this.files.find((known) => known.first === first);
+    if (file === undefined) {
+      file = { first, last: seq, bytes: 0, unsynced: true, doubted: false, handle: null };
+      this.files.push(file);
     }
-    this.files.sort((a, b) => a.first - b.first);
-    this.written = this.files.at(-1)?.last ?? 0;
+    file.last = Math.max(file.last, seq);
+    this.written = Math.max(this.written, seq);
+  }
+
+  /** Removes the files that no row of the journal refers to. Call it after the journal has been read. */
+  onJournalRead(): void {
+    for (const suffix of longSuffixes(this.journal))
+      if (!this.files.some(({ first }) => `-${first}` === suffix)) fs.rmSync(this.journal + suffix, { force: true });
   }
 
   /** Appends a batch. Calls must not overlap; a failed one may be repeated. */

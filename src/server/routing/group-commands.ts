@@ -12,6 +12,7 @@
 import {
   CONNECTION_IN_GROUP,
   errorBytes,
+  keysTooLarge,
   MAY_HAVE_RUN,
   NO_GROUP_COORDINATOR,
   READ_ONLY_DISK,
@@ -82,7 +83,7 @@ export class GroupCommands {
         this.retryAfter(
           client,
           argv,
-          isCold ? group.load(places) : group.until(() => !group.isFull || !group.isServing),
+          isCold ? this.load(group, places) : group.until(() => !group.isFull || !group.isServing),
         );
         return false;
       }
@@ -122,6 +123,14 @@ export class GroupCommands {
     for (const { kind, channel, message } of published) publisher.publish(kind as Kind, channel, message, false);
     output.select(client);
     this.replyWhenDecided(client, group, null, Buffer.from(reply, 'latin1'), null);
+  }
+
+  /** Loads a command's keys. Rejects if several keys together exceed the load limit. */
+  private async load(group: Group, places: KeyPlace[]): Promise<void> {
+    const { keyCache } = this.runner.store;
+    const most = places.every(({ key }) => key === places[0].key) ? Infinity : keyCache.loadLimit;
+    await group.load(places, most);
+    if (keyCache.bytesOf(places) > most) throw keysTooLarge(most);
   }
 
   private retryAfter(client: Client, argv: Argv, work: Promise<unknown>): void {

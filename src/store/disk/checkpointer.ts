@@ -215,6 +215,11 @@ export class Checkpointer {
     if (this.failure !== null) throw new Error(this.failure);
   }
 
+  /** Checkpoints all changes while the start is still reading the journal, so no batch is deleted. Does not reject. */
+  checkpointAtStart(): Promise<void> {
+    return this.run(() => this.checkpointAll());
+  }
+
   /** Checkpoints those of the keys that have changed. Rejects if the checkpoint fails. */
   async checkpointKeys(list: readonly StoredKey[]): Promise<void> {
     await this.afterCheckpoint(async () => {
@@ -455,7 +460,7 @@ export class Checkpointer {
       assert(this.journal.committed >= lastEncodedBatch, 'the journal holds every write that the rows show');
       assert(!this.encoder.hasPendingEntries, 'a key and its entries are committed together');
       meta.names = this.keys.databasesByNumber.map((db) => db.index);
-      meta.swapsUpTo = this.journal.committed;
+      meta.swapsUpTo = Math.max(meta.swapsUpTo, this.journal.committed);
       for (let i = start; i < end; i++) this.listedKeys.updateRowCounts(meta, list[i], rowFlags[i - start]);
       await this.engine.commitRows({ 'rows.meta': Buffer.from(JSON.stringify(meta)) });
     } catch (error) {

@@ -340,6 +340,32 @@ for (const nodes of cases([1], [3]))
       }),
     );
 
+// The replay applies all records before a flush first, so it meets the key twice.
+for (const later of ['HSET h f300 b', 'HEXPIRE h 9999 FIELDS 1 f300'])
+  test(`a replay finds the leaves for ${later.split(' ')[0]} behind the flush of another database`, () =>
+    withLimits({ [LARGE_KEY_BYTES.name]: 1024 }, async () => {
+      const scene = new Scene(1, 1);
+      const { cluster } = scene;
+      const [machine] = cluster.machines;
+      machine.directives = [['databases', '2']];
+      await scene.play(async () => {
+        await scene.start();
+        await scene.reload();
+        const { store } = machine.server!;
+        void store.checkpointer.pauseDuring(() => new Promise(() => {}));
+        const client = cluster.strictClient();
+        await client.connect(machine.address);
+        await client.send(['HSET h f1 a', 'SELECT 1', 'SET k v', 'FLUSHDB', 'SELECT 0', later].map(wordsOf));
+        const before = await scene.ask('HMGET h f1 f300');
+        assert.equal((before as string[])[0], 'a');
+        await store.journal.flush();
+        cluster.kill(machine);
+        await cluster.start(machine);
+        assert.deepEqual(await scene.ask('HMGET h f1 f300'), before);
+      });
+      assert.deepEqual(cluster.problems, []);
+    }));
+
 const flipped = ({ payload }: EntryRow) => Buffer.from(payload.map((byte, i) => (i === 20 ? byte ^ 1 : byte)));
 
 for (const nodes of cases([1], [3]))

@@ -12,6 +12,7 @@ import type { Engine, KeyRow } from '../../ports/engine.ts';
 import type { JournalRecord } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import { LARGE_KEY_BYTES } from '../keyspace/key-accounts.ts';
+import type { Shard } from '../memory/shard.ts';
 import type { StoredKey } from '../memory/stored-key.ts';
 import type { KeyCache } from './key-cache.ts';
 import { leafSummaryOfRow, readEntries, readWithoutLeaves } from './rows.ts';
@@ -22,6 +23,7 @@ const FETCH_KEYS = tunable('replay-fetch-keys', 4096, 1);
 /**
  * Yields the rows at these ring positions, each with an object that belongs to no shard yet, or with null if the row is
  * damaged. The partition must still await its replay, so that nothing else loads these keys.
+ * @param inMemory the keys that an earlier part of the journal has changed. They are newer than their rows
  * @param recordsOf returns the records that will be applied to a row which has a journal position
  */
 export async function* readForReplay(
@@ -29,27 +31,38 @@ export async function* readForReplay(
   cache: KeyCache,
   db: Database,
   positions: Float64Array,
+  inMemory: Shard['objects'] | undefined,
   recordsOf: (row: KeyRow) => Iterable<JournalRecord | null>,
 ): AsyncGenerator<[KeyRow, StoredKey | null]> {
+  /** Reads the leaves that the records need. Returns false if they need the whole key, or if a leaf is damaged. */
+  const readLeaves = async (row: KeyRow, o: StoredKey): Promise<boolean> => {
+    // An item's own leaf shows which leaf of the order by score is needed too, so this may take two rounds.
+    while (o.state?.absent) {
+      const leaves = absentLeavesOf(o.state, recordsOf(row), db.floor);
+      if (leaves === null || o.state.absent.isDamaged) return false;
+      if (leaves.length === 0) break;
+      await cache.leafCache.read(o, leaves);
+    }
+    return true;
+  };
+  const complete = async (row: KeyRow, o: StoredKey): Promise<StoredKey> => {
+    if (!(await readLeaves(row, o))) await cache.leafCache.read(o);
+    return o;
+  };
   const readInPart = async (row: KeyRow): Promise<StoredKey | null> => {
     if (row.mark === undefined || !LARGE_KEY_BYTES.isReachedBy(leafSummaryOfRow(row)?.bytes ?? 0)) return null;
     const outline = await readWithoutLeaves(engine, row);
     const o = outline && cache.rows.objectOf(row, outline);
-    if (o?.type === DOCUMENT) return null;
-    // An item's own leaf shows which leaf of the order by score is needed too, so this may take two rounds.
-    while (o?.state?.absent) {
-      const leaves = absentLeavesOf(o.state, recordsOf(row), db.floor);
-      if (leaves === null || o.state.absent.isDamaged) return null;
-      if (leaves.length === 0) break;
-      await cache.leafCache.read(o, leaves);
-    }
-    return o;
+    return o !== null && o.type !== DOCUMENT && (await readLeaves(row, o)) ? o : null;
   };
   for (let at = 0; at < positions.length; ) {
     const some = positions.subarray(at, at + FETCH_KEYS.cap(positions.length - at));
     const { rows, count } = await cache.rows.pageAt([...some].flatMap((pos) => [db.index, pos]));
-    for (const row of rows)
-      yield [row, (await readInPart(row)) ?? cache.rows.objectOf(row, await readEntries(engine, row))];
+    for (const row of rows) {
+      const known = inMemory?.get(row.key);
+      const o = await (known?.state?.absent ? complete(row, known) : readInPart(row));
+      yield [row, o ?? cache.rows.objectOf(row, await readEntries(engine, row))];
+    }
     at += count;
     cache.loads += count;
   }

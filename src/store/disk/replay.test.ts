@@ -14,6 +14,7 @@ import type { Engine } from '../../ports/engine.ts';
 import { Argv } from '../../resp/argv.ts';
 import { slotOf } from '../../ring/slots.ts';
 import { runs, scaled, scaledTest, test } from '../../sim/effort.ts';
+import { withLimits } from '../../sim/faults/limits.ts';
 import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
@@ -125,7 +126,8 @@ scaledTest(
         ops,
         fc.boolean(),
         fc.boolean(),
-        async (checkpointed, unwritten, during, flushed, swapped) => {
+        fc.boolean(),
+        async (checkpointed, unwritten, during, flushed, swapped, inRounds) => {
           const time = new VirtualTime();
           const engine = new MemoryEngine();
           const model = new Map<number, string>();
@@ -139,11 +141,14 @@ scaledTest(
           }
           if (swapped) first.keys.wholeDatabases.swap(0, 1);
           if (swapped) first.keys.wholeDatabases.swap(1, 0);
-          for (const o of unwritten) await command(first, time, () => apply(first, model, o));
+          for (const [i, o] of unwritten.entries()) {
+            await command(first, time, () => apply(first, model, o));
+            if (i % 10 === 0) await first.journal.flush();
+          }
           await time.advance(30);
 
           const disk = left(engine);
-          const second = await open(disk, time);
+          const second = await withLimits(inRounds ? { 'replay-round-bytes': 256 } : {}, () => open(disk, time));
           everBehind = Math.max(everBehind, second.keys.partitionsToReplay);
           for (const o of during) {
             const now = await command(second, time, () => shown(second, o.key));
@@ -162,7 +167,7 @@ scaledTest(
           assert.equal((await disk.size()).journal, 0, 'it is folded in the end');
         },
       ),
-      { numRuns: runs(50), examples: [[[], everyKey, everyKey.slice(0, 9), false, false]] },
+      { numRuns: runs(50), examples: [[[], everyKey, everyKey.slice(0, 9), false, false, false]] },
     );
     assert.ok(everBehind > 8, 'partitions were behind while commands ran');
   },

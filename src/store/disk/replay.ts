@@ -275,6 +275,18 @@ export class Replay {
     this.notedCount = 0;
   }
 
+  /** The bytes of the journal that are in memory. */
+  get heldBytes(): number {
+    return this.spans.at(-1)?.end ?? 0;
+  }
+
+  /** Applies the batches so far and frees their memory, in the middle of the pass over the journal. */
+  async applySoFar(): Promise<void> {
+    this.assignToPartitions();
+    await this.catchUpAll();
+    this.forgetBatches();
+  }
+
   /** Ends the pass over the journal. Call it after the last `addBatch`. */
   endReading(): void {
     this.reading = false;
@@ -285,7 +297,11 @@ export class Replay {
   }
 
   private release(): void {
-    if (this.reading || this.keys.partitionsToReplay > 0) return;
+    if (!this.reading && this.keys.partitionsToReplay === 0) this.forgetBatches();
+  }
+
+  private forgetBatches(): void {
+    this.size = 0;
     this.blocks = [];
     this.starts = [];
     this.spans = [];
@@ -386,6 +402,7 @@ export class Replay {
   }
 
   private async apply({ db, partition }: PendingPartition, behind: PendingReplay): Promise<void> {
+    if (behind.failure !== undefined) throw behind.failure;
     // Each partition is checked separately, because an interrupted checkpoint may have written only some of them.
     const hasNoRows = behind.complete || (await this.keyCache.partitions.hasNoRows(db, partition));
     const rows = new Map<string, number>();
@@ -411,7 +428,13 @@ export class Replay {
       this.keys.partitionsToReplay--;
     } catch (error) {
       // A partly replayed partition must not be visible, so it is emptied and awaits its replay again.
-      this.keys.residents.clearShard(db, partition, false).pendingReplay = { ...behind, keysBeforeFlush: null };
+      // That loses the effect of earlier records, which only the next start can apply again.
+      const failure = behind.keysBeforeFlush === null ? undefined : error;
+      this.keys.residents.clearShard(db, partition, false).pendingReplay = {
+        ...behind,
+        keysBeforeFlush: null,
+        failure,
+      };
       throw error;
     }
   }
@@ -420,7 +443,8 @@ export class Replay {
    * Returns the keys that have a row and records in this partition. Damaged rows are left out.
    * @param rows receives the place from which each key's records apply
    */
-  private async readRows(db: Database, { places }: PendingReplay, rows: Map<string, number>): Promise<StoredKey[]> {
+  private async readRows(db: Database, behind: PendingReplay, rows: Map<string, number>): Promise<StoredKey[]> {
+    const { places, keysBeforeFlush } = behind;
     const { groups } = this.keys;
     const block = new BlockCursor(this.blocks, this.starts);
     const all = places.map((place) => {
@@ -435,7 +459,14 @@ export class Replay {
         places.filter((_, i) => all[i] === row.pos),
       );
     const found: StoredKey[] = [];
-    for await (const [row, o] of readForReplay(this.engine, this.keyCache, db, positions, recordsOf))
+    for await (const [row, o] of readForReplay(
+      this.engine,
+      this.keyCache,
+      db,
+      positions,
+      keysBeforeFlush?.objects,
+      recordsOf,
+    ))
       if (o === null || isMisplaced(row, groups)) this.damage.noteDamagedRow(row);
       else if (o.flags & ROW_EXISTS) {
         found.push(o);

@@ -18,6 +18,8 @@ import type { StoredKey } from './stored-key.ts';
 
 /** The journal records of one partition that still have to be replayed after a start (`store/disk/replay`). */
 export interface PendingReplay {
+  /** An error of the replay that no retry can overcome. */
+  failure?: unknown;
   /** The locations of the partition's records in the journal, in journal order. */
   places: Float64Array;
   /** True if the partition has no rows on disk, so that all its keys are in memory once the records are replayed. */
