@@ -137,6 +137,20 @@ export const REPLICATION: Row[] = [
     },
   },
   {
+    name: 'a join with a hash that is larger than memory',
+    async run(box) {
+      const cluster = await box.cluster(1, FEW);
+      const [first] = cluster.nodes;
+      const fields = keysOf('f', effort(55, 180));
+      for (const field of fields) await first.call('HSET', 'hash', field, VALUE);
+      const second = await cluster.add();
+      await repaired(cluster);
+      await first.kill();
+      assert.equal(await second.call('HLEN', 'hash'), fields.length);
+      await expectValues(await second.connect(), [['HGET', 'hash', 'f7']]);
+    },
+  },
+  {
     name: 'the repair of a hash that is larger than memory',
     async run(box) {
       const cluster = await box.cluster(2, { ...FEW, 'cluster-n': 2 });
@@ -155,11 +169,14 @@ export const REPLICATION: Row[] = [
       await a.terminate();
       await cluster.settled();
       assert.equal(await b.call('HGET', 'pages', 'new19'), 'new19');
-      // The restart loses the events that `a` lacks, so only the whole hash could repair it.
+      // The restart loses the events that `a` lacks, so the hash is compared and repaired in parts.
       await b.call('HSET', 'pages', 'last', 1);
+      await b.call('HDEL', 'pages', 'new7');
       await b.terminate();
       await Promise.all([a.restart(), b.restart()]);
-      await eventually(() => assert.match(b.log, /too large for the memory of this node/));
+      await repaired(cluster);
+      await b.terminate();
+      assert.deepEqual(await a.call('HMGET', 'pages', 'last', 'new7'), ['1', null]);
     },
   },
 ];

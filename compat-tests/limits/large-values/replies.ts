@@ -2,8 +2,11 @@
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Redis } from 'ioredis';
+import { Certificates } from '../../harness/certificates.ts';
 import type { ProcessCluster } from '../../harness/cluster.ts';
+import { temporaryDirectory } from '../../harness/directories.ts';
 import type { ProcessNode } from '../../harness/node.ts';
+import { freePort } from '../../harness/ports.ts';
 import { COUNT, expectValues, fill, keysOf, type Row, VALUE } from './box.ts';
 
 /** The time for which a slow client reads nothing, or a slow replica is paused, in ms. */
@@ -67,6 +70,22 @@ export const REPLIES: Row[] = [
       while ((await node.info('clients')).get('blocked_clients') !== String(COUNT)) await sleep(20);
       await node.call('XADD', 's', '*', 'page', VALUE);
       await Promise.all(woken);
+    },
+  },
+  {
+    name: 'a pool of clients with TLS',
+    program: 'openssl',
+    async run(box) {
+      const certificates = new Certificates(temporaryDirectory(box.scope));
+      certificates.make('node', 'localhost');
+      const [cert, key, ca] = ['node.crt', 'node.key', 'ca.crt'].map((name) => certificates.file(name));
+      const port = await freePort();
+      const files = { 'tls-cert-file': cert, 'tls-key-file': key, 'tls-ca-cert-file': ca };
+      const node = await box.node({ ...files, 'tls-port': port, 'tls-auth-clients': 'no' });
+      await fill(await connect(node), ['k']);
+      const options = { port, tls: { rejectUnauthorized: false }, commandTimeout: PIPELINE_MS };
+      for (let i = 0; i < 2 * COUNT; i++) await expectValues(await node.connect(options), gets('k', 1));
+      await expectValuesSlowly(await node.connect(options), gets('k'));
     },
   },
   {

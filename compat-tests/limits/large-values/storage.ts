@@ -113,8 +113,9 @@ async function enlargeByShortCommands(box: Box): Promise<void> {
   const keys = keysOf('k', 2 * COUNT);
   await Promise.all(keys.map((key) => redis.setrange(key, VALUE.length - 1, 'x')));
   await Promise.all(keys.map((key) => redis.append(key, 'y')));
+  await Promise.all(keys.map(async (key) => (await connect(node)).append(key, 'z')));
   redis = await crash(node, redis);
-  assert.equal(await redis.strlen(keys.at(-1)!), VALUE.length + 1);
+  assert.equal(await redis.strlen(keys.at(-1)!), VALUE.length + 2);
 }
 
 async function storeAtOnce(box: Box): Promise<void> {
@@ -145,6 +146,19 @@ async function crashDuringBackup(box: Box): Promise<void> {
   assert.deepEqual([await redis.get(KEYS[0]), await redis.dbsize()], ['last', COUNT]);
 }
 
+async function growByLongMembers(box: Box): Promise<void> {
+  const node = await box.node();
+  let redis = await connect(node);
+  for (const [name, ...score] of [['SADD'], ['ZADD', '1']]) {
+    const fillUp = async () => {
+      for (const member of KEYS) await redis.call(name, 'key', ...score, Buffer.concat([Buffer.from(member), VALUE]));
+    };
+    await assert.rejects(fillUp, /^ReplyError: OOM/);
+    redis = await crash(node, redis);
+    assert.equal(await redis.del('key'), 1);
+  }
+}
+
 export const STORAGE: Row[] = [
   { name: 'disk: the start, pipelines, many clients, many keys, walks, and the move into a group', run: useStrings },
   { name: 'disk: commands, the replay and an index on a hash that is larger than the memory', run: useHugeHash },
@@ -152,5 +166,6 @@ export const STORAGE: Row[] = [
   { name: 'disk: the building of an index, and expiry', run: indexAndExpireHashes },
   { name: 'disk: the replay of a flush on a member of a cluster', run: flushMember },
   { name: 'disk: pipelines of short commands that make or change large values', run: enlargeByShortCommands },
+  { name: 'disk: collections whose members are large', run: growByLongMembers },
   { name: 'many clients that each store a large result', run: storeAtOnce },
 ];

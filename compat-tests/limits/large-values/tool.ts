@@ -5,7 +5,7 @@ import { temporaryDirectory } from '../../harness/directories.ts';
 import type { ProcessNode } from '../../harness/node.ts';
 import { startRedis } from '../../harness/start.ts';
 import { eventually } from '../../harness/waiting.ts';
-import { type Box, COUNT, expectValues, fill, keysOf, type Row } from './box.ts';
+import { type Box, COUNT, expectValues, fill, keysOf, type Row, VALUE } from './box.ts';
 
 const KEYS = keysOf('k');
 const LONG_MS = 300_000;
@@ -40,6 +40,21 @@ export const TOOL: Row[] = [
       await takeKeys(node);
       await succeed(box, 'import', file, ...node.at);
       await takeKeys(node);
+    },
+  },
+  {
+    name: 'the export of a list with short and long elements',
+    async run(box) {
+      const node = await box.node();
+      const file = join(temporaryDirectory(box.scope), 'dump.rdb');
+      const redis = await node.connect();
+      await redis.rpush('jobs', ...keysOf('job', 20_000));
+      for (let i = 0; i < 25; i++) await redis.rpush('jobs', VALUE);
+      await succeed(box, 'export', file, ...node.at);
+      await redis.flushall();
+      await succeed(box, 'import', file, ...node.at);
+      assert.deepEqual([await redis.llen('jobs'), await redis.lindex('jobs', 19_999)], [20_025, 'job19999']);
+      await expectValues(redis, [['LINDEX', 'jobs', '20000']]);
     },
   },
   {

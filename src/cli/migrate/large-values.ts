@@ -30,9 +30,9 @@ import { RDB } from '../../rdb/values.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { listOf, pairs } from '../client/node-options.ts';
 import { writeElement } from './key-parts.ts';
+import { PageSize } from './page-size.ts';
 
-/** The approximate size of a page in bytes, and the most elements in one. */
-const PAGE_BYTES = 1024 * 1024;
+/** The most pending entries in one page. */
 const PAGE_ELEMENTS = 2000;
 /** A key that changes while it is read is tried this many times. */
 const TRIES = 2;
@@ -69,8 +69,7 @@ export async function readLargeValue(call: Call, key: string, bytes: number): Pr
         if (LENGTHS[type] === undefined) return null;
         const length = Number(await call(LENGTHS[type], key));
         if (length === 0 && type !== 'stream') return null;
-        const count = Math.max(1, Math.min(PAGE_ELEMENTS, Math.floor((PAGE_BYTES * length) / bytes)));
-        const pages = new Pages(call, key, length, count);
+        const pages = new Pages(call, key, length, new PageSize(bytes / Math.max(1, length)));
         found = await (type === 'stream' ? pages.stream() : pages.collection(type));
       }
       await call('MULTI');
@@ -168,13 +167,13 @@ class Pages {
   private readonly call: Call;
   private readonly key: string;
   private readonly length: number;
-  private readonly count: number;
+  private readonly size: PageSize;
 
-  constructor(call: Call, key: string, length: number, count: number) {
+  constructor(call: Call, key: string, length: number, size: PageSize) {
     this.call = call;
     this.key = key;
     this.length = length;
-    this.count = count;
+    this.size = size;
   }
 
   /** Reads a list, set, sorted set or hash. Returns null if the pages do not add up to the collection's length. */
@@ -190,16 +189,19 @@ class Pages {
   }
 
   private async *elements(type: string): AsyncGenerator<Element[]> {
-    const { call, key, count } = this;
+    const { call, key, size } = this;
     if (type === 'list') {
-      for (let at = 0; at < this.length; at += count)
-        yield elementsIn(type, (await call('LRANGE', key, String(at), String(at + count - 1))) as string[]);
+      for (let at = 0; at < this.length; ) {
+        const [words, count] = await size.read<string[]>((n) => call('LRANGE', key, String(at), String(at + n - 1)));
+        at += count;
+        yield elementsIn(type, words);
+      }
       return;
     }
     const scan = `${type[0].toUpperCase()}SCAN`;
     let cursor = '0';
     do {
-      const [next, words] = (await call(scan, key, cursor, 'COUNT', String(count))) as [string, string[]];
+      const [[next, words]] = await size.read<[string, string[]]>((n) => call(scan, key, cursor, 'COUNT', String(n)));
       cursor = next;
       yield elementsIn(type, words);
     } while (cursor !== '0');
@@ -220,7 +222,9 @@ class Pages {
     const nodes: Buffer[] = [];
     let length = 0;
     for (let from = '-'; length < this.length; ) {
-      const page = (await call('XRANGE', key, from, '+', 'COUNT', String(this.count))) as [string, string[]][];
+      const [page] = await this.size.read<[string, string[]][]>((n) =>
+        call('XRANGE', key, from, '+', 'COUNT', String(n)),
+      );
       if (page.length === 0) return null;
       const entries = page.map(([id, parts]) => ({ field: entryField(idOf(id)), data: encodeParts(parts), num: 0 }));
       for (const node of nodesOf((add) => entries.forEach(add))) nodes.push(bytesOf((w) => writeNode(w, node)));

@@ -7,12 +7,12 @@ import { type ByteReader, ByteWriter, TruncatedError } from '../../base/bytes.ts
 import { tunable } from '../../base/tunable.ts';
 import { Context } from '../../causality/context.ts';
 import { MissedEvents } from '../../crdt/core/recent-events.ts';
-import { headOf, isOversized, withoutLeaves } from '../../store/disk/batch-loads.ts';
+import { headOf, isOversized, OVERSIZED, withoutLeaves } from '../../store/disk/batch-loads.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import { LEASE_GRANTED, PINNED, RECALL } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
-import { type Delta, deltaSince, isLong, OVERSIZED, wholeDelta } from '../replication/delta.ts';
+import { type Delta, deltaSince, isLong, wholeDelta } from '../replication/delta.ts';
 import { Claim } from './lock-table.ts';
 import {
   allowForManyKeys,

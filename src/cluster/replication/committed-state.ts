@@ -3,11 +3,11 @@
  * still undo: a node that built on such a write could give a client a value that never existed.
  */
 import type { KeyState } from '../../crdt/state/state.ts';
-import { headOf, isOversized, withoutLeaves } from '../../store/disk/batch-loads.ts';
+import { headOf, isOversized, OVERSIZED, withoutLeaves } from '../../store/disk/batch-loads.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import type { Store } from '../../store/store.ts';
-import { OVERSIZED, wholeDelta } from './delta.ts';
+import { wholeDelta } from './delta.ts';
 import type { UncommittedWrites } from './uncommitted.ts';
 
 /** The maximum number of retries when writes to the key's slot are undone during the wait. */

@@ -6,7 +6,7 @@ import { Context } from '../../causality/context.ts';
 import { LARGE_BYTES, MissedEvents } from '../../crdt/core/recent-events.ts';
 import { leavesNeededBy } from '../../crdt/state/needed-leaves.ts';
 import { KeyState } from '../../crdt/state/state.ts';
-import { isOversized, withoutLeaves } from '../../store/disk/batch-loads.ts';
+import { isOversized, OVERSIZED, withoutLeaves } from '../../store/disk/batch-loads.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import type { Store } from '../../store/store.ts';
@@ -14,7 +14,6 @@ import { PART_BYTES } from '../bus/fragments.ts';
 
 export type Delta = KeyState | MissedEvents;
 
-export const OVERSIZED = 'the repair of a collection needs all of it, and it is too large for the memory of this node';
 const NOTHING_SEEN = new Context();
 
 /** Returns the approximate size of a key in bytes. */

@@ -7,7 +7,8 @@
  * after such a durable acknowledgement. A window limits the frames and bytes in flight to each peer.
  *
  * A large key is first *offered*: only the hash of its causal context is sent. A peer that differs responds with its
- * context, and then receives just what it lacks. A collection's leaves are loaded only if it must be sent whole.
+ * context, and then receives just what it lacks. A collection that would not fit into one message is
+ * sent in parts (`collection-parts`), one in each frame.
  *
  * Invariant: a key is in flight to a peer at most once. Further requests for the key are combined and wait for the
  * acknowledgement or a timeout, so a slow peer does not get more work by being slow.
@@ -22,15 +23,26 @@ import { decodeState, encodeState } from '../../crdt/state/encoding.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import type { Clock } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
-import { firstBatch, headOf, withoutLeaves } from '../../store/disk/batch-loads.ts';
+import { firstBatch, headOf, isOversized, withoutLeaves } from '../../store/disk/batch-loads.ts';
 import { decodeSimple, encodeObject } from '../../store/disk/rows.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { StoredKey } from '../../store/memory/stored-key.ts';
 import type { Store } from '../../store/store.ts';
 import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
 import { PART_BYTES, transferMs } from '../bus/fragments.ts';
+import { KEY_PARTS_VERSION } from '../bus/handshake.ts';
 import { STATES, STATES_TAKEN } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
+import {
+  applyPart,
+  decodePart,
+  encodePart,
+  type Outline,
+  outlineOf,
+  type Part,
+  partsFor,
+  partsOfState,
+} from './collection-parts.ts';
 import { whenDecided } from './committed-state.ts';
 import { applyAhead, bytesOf, type Delta, deltaSince, isLarge, loadForMerge, wholeDelta } from './delta.ts';
 import type { UncommittedWrites } from './uncommitted.ts';
@@ -59,12 +71,13 @@ const IN_BACKGROUND = 2;
 const ID_BYTES = 7;
 /**
  * The forms in which a key is sent: a state to merge (JOINED), a state that replaces a damaged copy (REPLACE), only the
- * hash of its context (OFFER), or the events that the receiver has missed (EVENTS).
+ * hash of its context (OFFER), the events that the receiver has missed (EVENTS), or one part of a collection (PART).
  */
 const JOINED = 0;
 const REPLACE = 2;
 const OFFER = 4;
 const EVENTS = 8;
+const PART = 12;
 
 /** The status in a response that means that the frame was applied. */
 const TAKEN = 1;
@@ -79,7 +92,11 @@ interface KeyToSend {
   /** The peer's causal context of the key, from its response to an offer. Null until then. */
   seen: Context | null;
   /** The delta to send, if it was computed in advance because the key is large or had undecided writes. */
-  lacking: Delta | null;
+  lacking: Delta | Part | null;
+  /** The key's outline when it was offered, if it is large enough to be sent in parts. */
+  outline: Outline | null;
+  /** The parts that are left. Null until the first is made. */
+  parts: AsyncGenerator<Part> | null;
 }
 
 /** One key of a received frame. */
@@ -90,7 +107,7 @@ interface Item {
   start: number;
   end: number;
   /** The decoded state, missed events or context hash. A simple register, the usual case, is decoded as a StoredKey. */
-  what: StoredKey | KeyState | MissedEvents | number;
+  what: StoredKey | KeyState | MissedEvents | Part | number;
 }
 
 interface Frame {
@@ -217,7 +234,18 @@ export class StateTransfer {
     if (known === undefined) {
       // A hint may be older than a change of the key groups, and so hold a slot that the key no longer has.
       place = withoutLeaves({ ...place, slot: this.keys.groups.slotOf(place.key) });
-      queue.waitingKeys.set(name, { name, place, durable, replace, task, done, seen: null, lacking: null });
+      queue.waitingKeys.set(name, {
+        name,
+        place,
+        durable,
+        replace,
+        task,
+        done,
+        seen: null,
+        lacking: null,
+        outline: null,
+        parts: null,
+      });
       void this.pump(peer, queue);
       return;
     }
@@ -320,7 +348,13 @@ export class StateTransfer {
       // `peek` leaves a packed key in its compact form.
       const o = this.keys.shard(db, slot).peek(key) ?? null;
       const isOffered = want.lacking === null && want.seen === null && !want.replace && isLarge(o);
+      if (isOffered && (peer.link?.version ?? 0) >= KEY_PARTS_VERSION) want.outline = outlineOf(this.store, o!);
       if (!isOffered && want.lacking === null) {
+        if (want.outline !== null && deltaSince(o, want.seen) === null) {
+          want.parts = partsFor(this.store, this.uncommitted, want.place, want.outline, want.seen!);
+          void this.sendNextPart(peer, queue, want);
+          continue;
+        }
         if (this.uncommitted.isOpen(slot) || o?.state?.absent) {
           void this.sendWhenDecided(peer, queue, want, bytesOf(o));
           continue;
@@ -331,7 +365,7 @@ export class StateTransfer {
         long.push(want);
         continue;
       }
-      if (want.durable) flags |= DURABLE;
+      if (want.durable && !isInner(want.lacking)) flags |= DURABLE;
       wants.push(want);
       if (isOffered) {
         writeName(w, want, OFFER);
@@ -385,6 +419,19 @@ export class StateTransfer {
       finish(queue, want, false);
     }
     queue.decidingBytes -= bytes;
+    if (this.queues.get(peer) === queue) void this.pump(peer, queue);
+  }
+
+  /** Queues a key's next part for the next frame, or finishes the key if no part is left. */
+  private async sendNextPart(peer: Peer, queue: Queue, want: KeyToSend): Promise<void> {
+    try {
+      const next = await want.parts!.next();
+      if (next.done) finish(queue, want, true);
+      else if (isInFlight(queue, want)) queue.ready.unshift(Object.assign(want, { lacking: next.value }));
+    } catch (error) {
+      this.warn(error, 'the transfer of a large collection to another replica was interrupted');
+      finish(queue, want, false);
+    }
     if (this.queues.get(peer) === queue) void this.pump(peer, queue);
   }
 
@@ -484,16 +531,21 @@ export class StateTransfer {
           (o?.context() ?? new Context()).encode(w);
           continue;
         }
-        const partial = what instanceof MissedEvents ? null : this.keys.partialKeys.at(place);
+        let parts = 'unseen' in what ? [what] : null;
+        const partial = what instanceof MissedEvents || parts !== null ? null : this.keys.partialKeys.at(place);
         if (partial !== null) {
           const theirs = what instanceof KeyState ? what.context : (what as StoredKey).context();
           // A fallback node sends the few writes that it has taken, which have usually arrived by another way.
           if (!item.replace && partial.changes === null && partial.context().covers(theirs)) continue;
-          await loadForMerge(this.store, place, theirs);
+          if (!item.replace && isOversized(this.keys, place) && !theirs.covers(partial.context()))
+            parts = partsOfState(what instanceof StoredKey ? what.toState() : (what as KeyState), partial.context());
+          else await loadForMerge(this.store, place, theirs);
         }
+        for (const part of parts ?? []) await applyPart(this.store, place, part);
         this.stats.received++;
         peer.noteKey(place.slot);
-        const passed = this.apply(item, buf) ? this.onNewerState?.(place) : undefined;
+        const hasChanged = parts === null ? this.apply(item, buf) : !isInner(parts.at(-1)!);
+        const passed = hasChanged ? this.onNewerState?.(place) : undefined;
         if (passed !== undefined) passedOn.push(passed);
       }
       if (passedOn.length > 0) await Promise.all(passedOn);
@@ -524,6 +576,7 @@ export class StateTransfer {
       db === undefined ? null : { place: withoutLeaves(this.store.placeOf(db, key)), replace, start, end: r.pos, what };
     if (form === OFFER) return item(r.u53());
     if (form === EVENTS) return item(MissedEvents.decode(r));
+    if (form === PART) return item(decodePart(r));
     if (db === undefined) return item(decodeState(r));
     const simple = new StoredKey(key, this.store.keys.groups.slotOf(key), db.index);
     if (!replace && decodeSimple(simple, r)) return item(simple);
@@ -565,7 +618,8 @@ export class StateTransfer {
     while (!r.done) seen.set(r.varint(), Context.decode(r));
     for (const [i, want] of frame.wants.entries()) {
       want.seen = seen.get(i) ?? null;
-      if (want.seen === null) finish(queue, want, ok);
+      if (ok && want.parts !== null) void this.sendNextPart(peer, queue, want);
+      else if (want.seen === null) finish(queue, want, ok);
       else queue.ready.unshift(want);
     }
     void this.pump(peer, queue);
@@ -576,14 +630,22 @@ function isLong(state: KeyState): boolean {
   return AHEAD_ITEMS.isExceededBy(state.count) || state.bytes > PART_BYTES;
 }
 
+/** Returns true for a part that others follow. */
+function isInner(lacking: Delta | Part | null): boolean {
+  return lacking !== null && 'unseen' in lacking && !('upTo' in lacking && lacking.upTo >= lacking.unseen.highest());
+}
+
 function writeName(w: ByteWriter, { place }: KeyToSend, form: number): void {
   w.u8(form);
   w.u8(place.db.index);
   w.str(place.key);
 }
 
-function writeLacking(w: ByteWriter, want: KeyToSend, lacking: Delta): void {
-  if (lacking instanceof MissedEvents) {
+function writeLacking(w: ByteWriter, want: KeyToSend, lacking: Delta | Part): void {
+  if ('unseen' in lacking) {
+    writeName(w, want, PART);
+    encodePart(w, lacking);
+  } else if (lacking instanceof MissedEvents) {
     writeName(w, want, EVENTS);
     lacking.encode(w);
   } else {

@@ -1,6 +1,6 @@
 /** Implements DUMP and RESTORE, with Redis's own payload format. */
 
-import { OwnError, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { keyTooLarge, OwnError, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { COPY_AT_ONCE } from '../../base/limits.ts';
 import { atOnce, type Work } from '../../base/time-slices.ts';
 import { loadLeaves } from '../../crdt/batch/build.ts';
@@ -13,6 +13,7 @@ import type { Argv } from '../../resp/argv.ts';
 import { withUses } from '../../store/disk/eviction.ts';
 import { runSliced } from '../../store/keyspace/sliced-work.ts';
 import { type CollectionValue, replaceCollection } from '../../store/write/collections.ts';
+import { GROWING_SHARE } from '../../store/write/key-size-limit.ts';
 import { ranksOf } from '../collections/zsets.ts';
 import { clampDeadline, integer, integer64, waiterOf } from '../core/args.ts';
 import { type CommandContext, type CommandSpec, RO_ACCESS } from '../core/command.ts';
@@ -21,7 +22,7 @@ import { isLong, replyParts } from '../core/long-replies.ts';
 /** The usual minimum size of an item in a payload, in bytes. */
 const ITEM_BYTES = 16;
 
-/** A Bloom filter of up to this size is always dumped. The tools rely on that, and read only larger keys in pages. */
+/** A collection or Bloom filter of up to this size is always dumped. The tools rely on that, and read only larger keys in pages. */
 const SURELY_DUMPED_BYTES = 32 * 1024 * 1024;
 const LONG_FILTER = new OwnError('ERR there is no memory for a dump of this Bloom filter: use BF.SCANDUMP');
 
@@ -37,6 +38,8 @@ function dump(c: CommandContext): void {
   // A Bloom filter's empty pages are not stored, but they take space in its dump.
   const bytes = o.type === BLOOM ? bytesOf(layersOf(items!)) : (o.state?.bytes ?? 0);
   if (o.type === BLOOM && bytes > Math.max(c.server.memory.command, SURELY_DUMPED_BYTES)) throw LONG_FILTER;
+  const most = Math.max(c.keys.wholeKeyBytes * GROWING_SHARE, SURELY_DUMPED_BYTES);
+  if (items !== null && bytes > most) throw keyTooLarge(most);
   const work = isModuleType(o.type) ? bytes / ITEM_BYTES : (items?.size ?? 0);
   if (items === null || !isLong(c, work) || o.fieldDeadlines !== null) {
     c.out.bulkBytes(Buffer.concat(atOnce(write())));

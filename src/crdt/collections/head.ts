@@ -106,7 +106,7 @@ function rootedItems(state: KeyState, type: number): Items | null {
 }
 
 function hasOwnContent(items: Items | null, type: number): boolean {
-  return items !== null && (COLLECTIONS[type].hasVisibleItems?.(items) ?? true);
+  return items !== null && (items.isPartial || (COLLECTIONS[type].hasVisibleItems?.(items) ?? true));
 }
 
 function hasVisibleItems(state: KeyState, type: number): boolean {

@@ -11,12 +11,12 @@ import { HEAD } from '../core/kinds.ts';
 import type { KeyState } from './state.ts';
 
 /**
- * Returns true if the state may leave some of its leaves on disk. That requires exactly one collection and its metadata
- * entry (`HEAD`), because reading any other state needs all of its items.
+ * Returns true if the state may leave some of its leaves on disk. That requires exactly one collection and at most its
+ * metadata entry (`HEAD`), because reading any other state needs all of its items.
  */
 export function mayBePartial(state: KeyState): boolean {
   const all = state.collections();
-  return all.length === 1 && state.fields.size === 1 && state.fields.has(HEAD + all[0].kind);
+  return all.length === 1 && state.fields.size === Number(state.fields.has(HEAD + all[0].kind));
 }
 
 /**
@@ -26,8 +26,13 @@ export function mayBePartial(state: KeyState): boolean {
  * An item's position in the secondary order (such as by score) is known only once the item's own leaf is loaded. A
  * second call after loading may therefore return more leaves.
  */
-export function leavesNeededBy(state: KeyState, { covers, bulk, removes, removals, adds }: KeyEvent): Leaf[] | null {
-  if (covers !== null || bulk !== undefined || adds.some(isOnlyRecords)) return null;
+export function leavesNeededBy(
+  state: KeyState,
+  { covers, bulk, removes, removals, adds: single }: KeyEvent,
+): Leaf[] | null {
+  if (covers !== null) return null;
+  const adds = bulk === undefined ? single : [...single, ...bulk.additions()];
+  if (adds.some(isOnlyRecords)) return null;
   const [items] = state.collections();
   const { kind, order } = items;
   const fields = [...removes, ...adds].map(({ field }) => field);

@@ -76,6 +76,7 @@ function findStreamWrap(): StreamWrap | null {
 }
 
 const streamWrap = findStreamWrap();
+const TLS_PIECE_BYTES = 64 * 1024;
 
 class SocketConnection implements Connection {
   handler: ConnectionHandler = NOBODY;
@@ -88,7 +89,9 @@ class SocketConnection implements Connection {
   /** Writes go here; null when they go to the socket's stream. */
   private handle: Handle | null = null;
   private request: WriteRequest | null = null;
-  /** Bytes written to the handle that the system has not taken yet. */
+  /** The output that waits until a TLS socket has written what it holds. */
+  private readonly pieces: Buffer[] = [];
+  /** The bytes of `pieces`, or those written to the handle that the system has not taken yet. */
   private queued = 0;
   /** True if output has been pending since the handler was last told of a drain. */
   private owesDrain = false;
@@ -149,8 +152,8 @@ class SocketConnection implements Connection {
     const { socket, handle } = this;
     if (socket.destroyed) return true;
     if (handle === null) {
-      socket.write(bytes, this.onWritten);
-      if (socket.writableLength === 0) return true;
+      this.toStream(bytes);
+      if (socket.writableLength === 0 && this.pieces.length === 0) return true;
     } else {
       const { WriteWrap, streamBaseState, kLastWriteWasAsync } = streamWrap!;
       this.request ??= new WriteWrap();
@@ -166,6 +169,27 @@ class SocketConnection implements Connection {
     return false;
   }
 
+  /** Writes to the socket's stream. A TLS socket keeps a buffer as large as its largest write, so it gets pieces. */
+  private toStream(bytes: Buffer): void {
+    const { pieces, socket } = this;
+    if (!this.isTls || (pieces.length === 0 && socket.writableLength + bytes.length <= TLS_PIECE_BYTES)) {
+      socket.write(bytes, this.onWritten);
+      return;
+    }
+    for (let at = 0; at < bytes.length; at += TLS_PIECE_BYTES) pieces.push(bytes.subarray(at, at + TLS_PIECE_BYTES));
+    this.queued += bytes.length;
+    this.writePieces(TLS_PIECE_BYTES);
+  }
+
+  /** Passes waiting pieces to the socket until it holds this many bytes. */
+  private writePieces(most: number): void {
+    const { pieces, socket } = this;
+    while (pieces.length > 0 && socket.writableLength < most && !socket.destroyed) {
+      this.queued -= pieces[0].length;
+      socket.write(pieces.shift()!, this.onWritten);
+    }
+  }
+
   /** The system has not taken all bytes; the handle writes the rest when there is room. */
   private await(request: WriteRequest, bytes: Buffer): void {
     request.buffer = bytes;
@@ -179,6 +203,7 @@ class SocketConnection implements Connection {
 
   /** Continues with the backlog when the system has taken all earlier writes, and then reports the drain. */
   private readonly onWritten = (): void => {
+    this.writePieces(TLS_PIECE_BYTES);
     if (!this.owesDrain || this.pending() > this.backlog.bytes) return;
     this.backlog.flush();
     if (this.pending() > 0 || this.socket.destroyed) return;
@@ -200,11 +225,13 @@ class SocketConnection implements Connection {
 
   end(): void {
     this.backlog.flush();
+    this.writePieces(Infinity);
     if (!this.socket.destroyed) this.socket.end(() => this.socket.destroy());
   }
 
   halfClose(): void {
     this.backlog.flush();
+    this.writePieces(Infinity);
     if (!this.socket.destroyed) this.socket.end();
   }
 

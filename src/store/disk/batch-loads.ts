@@ -27,7 +27,9 @@ export const BATCH_BYTES = tunable('load-batch-bytes', 4 * 1024 * 1024, 64);
  * A collection above this share of `Keyspace.wholeKeyBytes` is *oversized*. Sending or merging a whole state takes
  * three copies of it, which would exhaust the memory, and would do so again after every restart.
  */
-const OVERSIZED_SHARE = 3 / 2;
+const OVERSIZED_SHARE = 3 / 4;
+
+export const OVERSIZED = 'the repair of a collection needs all of it, and it is too large for the memory of this node';
 
 export function withoutLeaves({ db, key, slot }: KeyPlace): KeyPlace {
   return { db, key, slot, leaves: NO_LEAVES };

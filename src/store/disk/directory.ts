@@ -53,25 +53,26 @@ export function updateDirectory(state: KeyState, trees: readonly Leaf[][]): { ch
   const changed: Page[] = [];
   const count = trees.reduce((n, leaves) => n + leaves.length, 0);
   let room = count * MAX_FIELD_BYTES;
-  if (state.isOneCollection && LEAST_LISTED_LEAVES.isReachedBy(count)) {
+  if ((state.isOneCollection || mayBePartial(state)) && LEAST_LISTED_LEAVES.isReachedBy(count)) {
     const { kind } = state.collections().find((items) => items.size > 0)!;
     for (const leaves of trees)
       for (let from = 0, to = 1; from < leaves.length && room >= 0; from = to++) {
         while (to < leaves.length && leaves[to].row % PAGE_LEAVES !== 0) to++;
         const { row } = leaves[from];
-        const crc = encodePage(kind, leaves.slice(from, to));
+        const crc = encodePage(kind, leaves.slice(from, to), room);
         room -= scratch.pos;
         now.set(row, crc);
         if (before?.get(row) !== crc) changed.push({ row, bytes: Buffer.from(scratch.buf.subarray(0, scratch.pos)) });
       }
   }
+  state.hasLongFields = room < 0;
   state.directory = room < 0 || now.size === 0 ? null : now;
   const obsolete = [...(before?.keys() ?? [])].filter((row) => !state.directory?.has(row));
   return { changed: state.directory === null ? [] : changed, obsolete };
 }
 
-/** Writes a page into `scratch`, and returns its checksum. */
-function encodePage(kind: string, leaves: readonly Leaf[]): number {
+/** Writes a page into `scratch`, and returns its checksum. The page is cut short once it exceeds `room` bytes. */
+function encodePage(kind: string, leaves: readonly Leaf[], room: number): number {
   const w = scratch;
   w.reset();
   w.u32(0);
@@ -79,6 +80,7 @@ function encodePage(kind: string, leaves: readonly Leaf[]): number {
   w.u8(leaves[0].isOfOrder ? 1 : 0);
   let previous = '';
   for (const leaf of leaves) {
+    if (w.pos > room) break;
     const first = leaf.firstField();
     let shared = 0;
     while (shared < previous.length && previous.charCodeAt(shared) === first.charCodeAt(shared)) shared++;

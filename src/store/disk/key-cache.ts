@@ -283,6 +283,7 @@ export class KeyCache {
     const places = queue.toReversed().flatMap((request) => request.places);
     try {
       for (let at = 0; queue.length > 0; ) {
+        if (at > 0 && this.isOverfull) await this.whenNotOverfull();
         const end = await this.loadPage(places, at);
         do {
           const request = queue.pop()!;
@@ -294,6 +295,16 @@ export class KeyCache {
     } catch (error) {
       for (const { reject } of queue) reject(this.damage.fileError ?? error);
     }
+  }
+
+  /**
+   * Lets the commands that have waited for a load go on only while there is room, as new commands do. Those that write
+   * keep their keys in memory until a checkpoint. The wait is limited, because the waiting commands may hold the memory.
+   */
+  private async whenNotOverfull(): Promise<void> {
+    const mustWait = () => this.isOverfull && !this.isStopped && this.keys.journal.failure === null;
+    for (let waits = 0; waits < CHECKPOINT_WAITS && mustWait(); waits++)
+      await new Promise<void>((resolve) => this.timers.after(CHECKPOINT_WAIT_MS, resolve));
   }
 
   /** Loads about a page of the keys from `places[from]` on. Returns the index of the first place that is left. */

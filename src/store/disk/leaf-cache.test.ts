@@ -6,6 +6,7 @@
 
 import assert from 'node:assert/strict';
 import { addHash } from '../../base/hash.ts';
+import { TUNABLES } from '../../base/tunable.ts';
 import { hashEntry } from '../../crdt/core/entry.ts';
 import type { EntryRow } from '../../ports/engine.ts';
 import { positionOf } from '../../ring/position.ts';
@@ -339,6 +340,62 @@ for (const nodes of cases([1], [3]))
         assert.deepEqual(cluster.problems, []);
       }),
     );
+
+const IN_PARTS = {
+  'state-whole-bytes': 1024,
+  'key-part-bytes': 8192,
+  'key-part-additions': 16,
+  'key-part-plan-bytes': 16_384,
+};
+
+for (const seed of seeds(1, 4, 40))
+  scaledTest(`replicas that are repaired in parts come to the same state (seed ${seed})`, () =>
+    withLimits(IN_PARTS, async () => {
+      const scene = new Scene(seed, 3);
+      const { cluster } = scene;
+      const random = new SeededRandom(seed);
+      const next = commands(random);
+      const write = async (at: Machine, count: number) => {
+        for (let i = 0; i < count; i++) await scene.askAll(next(), at);
+      };
+      const restart = async (machine: Machine) => {
+        await machine.server?.store.journal.flush();
+        if (machine.state === 'up') cluster.kill(machine);
+        await cluster.start(machine);
+      };
+      const parts = TUNABLES.get('key-part-additions')!;
+      const before = parts.timesReached;
+      await scene.play(async () => {
+        await scene.start();
+        for (let round = 0; round < 3; round++) {
+          const [a, b, c] = [0, 1, 2].map((i) => cluster.machines[(round + seed + i) % 3]);
+          const isCut = (round + seed) % 2 === 0;
+          if (isCut) cluster.network.partition([a.host, b.host], [c.host]);
+          else cluster.kill(c);
+          await cluster.time.sleep(3000);
+          await write(a, 60);
+          if (isCut) await write(c, 30);
+          const expected = isCut ? null : comparable(WHOLE, await scene.askAll(WHOLE, a));
+          // A restart loses the recent events, and leaves the leaves on disk.
+          for (const machine of [a, b]) await restart(machine);
+          cluster.network.healAll();
+          await restart(c);
+          await cluster.time.sleep(random.int(300));
+          await restart([a, c][random.int(2)]);
+          assert.ok(await cluster.ready(60_000));
+          if (expected !== null) assert.deepEqual(comparable(WHOLE, await scene.askAll(WHOLE, c)), expected);
+          await write(b, 10);
+          if (round === 2) await cluster.join();
+          await cluster.time.sleep(20_000);
+          assert.deepEqual(checkConvergence(await cluster.copies(KEYS)).problems, []);
+          const damaged = cluster.members.map(({ server }) => server!.routing!.cluster.repair.stats.damaged);
+          assert.deepEqual(new Set(damaged), new Set([0]));
+        }
+      });
+      assert.ok(parts.timesReached > before);
+      assert.deepEqual(cluster.problems, []);
+    }),
+  );
 
 // The replay applies all records before a flush first, so it meets the key twice.
 for (const later of ['HSET h f300 b', 'HEXPIRE h 9999 FIELDS 1 f300'])

@@ -36,7 +36,7 @@ export function exceedsShare(keys: Keyspace, { cost, state }: StoredKey, share: 
  * faded records of removed items, do not count, because refusing those writes would keep them there. May throw MISS.
  */
 export function isUsedWhole(keys: Keyspace, { type, slot, state, fieldDeadlines }: StoredKey): boolean {
-  if (type === DOCUMENT || fieldDeadlines !== null || keys.isLogged(slot)) return true;
+  if (type === DOCUMENT || fieldDeadlines !== null || keys.isLogged(slot) || state!.hasLongFields) return true;
   if (state!.removedItems !== null) return fadedRecords(keys, state!, keys.clock.next()).length === 0;
   return type === STREAM && hasGroupItems(state!.itemsOf(STREAM)!);
 }

@@ -174,8 +174,9 @@ export class RemoteEvents {
   /**
    * Applies an event from another node or from the journal. Applying an event twice has no further effect.
    * @param again If true, the event's removals are applied even if the key has already seen the event.
+   * @param isOriginal False if the event lacks the removals of the write that it stands for, and so must not be passed on.
    */
-  replay(db: Database, key: string, whole: KeyEvent, again = false): void {
+  replay(db: Database, key: string, whole: KeyEvent, again = false, isOriginal = true): void {
     const { keys } = this;
     if (whole.to <= db.floor) {
       keys.absences.onFlushedWrite(db, key);
@@ -207,7 +208,7 @@ export class RemoteEvents {
       keys.undoLog.dropDisplaced(o, keys.actor, removalTestOf(event));
     const isShown = showInPlace(o, s, event);
     const hasSameBytes = keepsBytes(o, s, event);
-    const isWhole = s.apply(event, keys.outbox !== null);
+    const isWhole = s.apply(event, isOriginal && keys.outbox !== null);
     this.twins.afterEvent(s, event);
     if (event.covers !== null) keys.writer.compactSoleContext(o, isWhole && event.actor === keys.actor);
     if (!isShown) refreshView(o, keys.scope.now, hasSameBytes);
