@@ -7,17 +7,7 @@
  *
  * This file also tells Gramme's own errors from those that Redis has too.
  */
-import {
-  errorBytes,
-  FLUSH_IN_DOUBT,
-  FLUSH_UNCONFIRMED,
-  IN_DOUBT,
-  MAY_HAVE_RUN,
-  OwnError,
-  PARTLY_RUN,
-  ReplyError,
-  TOO_FEW_COPIES,
-} from './errors.ts';
+import { IN_DOUBT, OwnError, ReplyError } from './errors.ts';
 
 /** Matches the start of an error that clients repeat, with or without the `-` of RESP. */
 const REPEATED = /^(-?)(?:NOREPLICAS|TRYAGAIN|CLUSTERDOWN|LOADING|READONLY|MASTERDOWN|MOVED) /;
@@ -60,20 +50,4 @@ export function afterSomeSteps(error: string): string {
 /** Returns the code under which `INFO errorstats` counts an error code. */
 export function countedCode(code: string): string {
   return code === IN_DOUBT ? 'NOREPLICAS' : code;
-}
-
-/** The errors that 0.6.0 gives with the code `NOREPLICAS` although the write may have run, by that release's reply. */
-const RENAMED = new Map(
-  [MAY_HAVE_RUN, PARTLY_RUN, TOO_FEW_COPIES, FLUSH_UNCONFIRMED, FLUSH_IN_DOUBT].map((error) => [
-    `-${error.message.replace(IN_DOUBT, 'NOREPLICAS')}\r\n`,
-    errorBytes(error),
-  ]),
-);
-
-/**
- * Returns the reply that a client gets in place of an error reply from a node of 0.6.0. Such a node also passes on the
- * code of a script's failed call, whether or not the script has written.
- */
-export function fromOlderRelease(reply: string): Buffer {
-  return RENAMED.get(reply) ?? Buffer.from(reply.includes(' script: ') ? besideWrites(reply) : reply, 'latin1');
 }

@@ -88,8 +88,6 @@ export const breaks = {
   repeatsDespiteGap: false,
   /** A command that has written nothing runs again after a later write of its connection. */
   repeatsOvertaken: false,
-  /** A command whose outcome is unknown is retried although a voter of its key group is too old to keep receipts. */
-  repeatsBesideOldVoter: false,
   /** A delayed request runs although its command has been retried since. */
   runsStaleRequests: false,
   /** A node goes on serving the keys that a change of the list of groups moves. */

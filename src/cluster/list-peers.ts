@@ -7,7 +7,6 @@ import type { KeyGroups } from '../ring/key-groups.ts';
 import type { KeyMove } from '../ring/key-move.ts';
 import { SLOTS } from '../ring/slots.ts';
 import type { Store } from '../store/store.ts';
-import { LIST_CHANGES_VERSION } from './bus/handshake.ts';
 import { GROUP_LIST } from './bus/messages.ts';
 import type { Peer } from './bus/peers.ts';
 import type { Cluster, ClusterDeps } from './cluster.ts';
@@ -64,12 +63,10 @@ export class ListPeers implements Members {
 
   obstacle(): string | null {
     const { cluster } = this;
-    const { ring, peers, membership, groups } = cluster;
+    const { ring, membership, groups } = cluster;
     if (!membership.isMember || membership.clusterMerge.isChanging) return 'a node is joining or leaving the cluster';
     const absence = this.absence();
     if (absence !== null) return absence;
-    const old = this.ids().find((id) => id !== this.self && peers.get(id).link!.version < LIST_CHANGES_VERSION);
-    if (old !== undefined) return `the member ${old.slice(0, 8)} runs an older release: upgrade it first`;
     if (ring.movingPartitions().length > 0) return 'partitions are moving between nodes';
     if (groups.isListChanging) return 'not all members have started with the same linearizable-keys';
     const unsettled = groupStatuses(cluster, this.store.keys.groups).find(({ votersAreHomes }) => !votersAreHomes);
@@ -80,8 +77,7 @@ export class ListPeers implements Members {
     if (this.cluster.listChanges.stage === 1) return;
     const w = new ByteWriter(512);
     w.str(Buffer.from(JSON.stringify(report)).latin1Slice());
-    for (const { link } of peers)
-      if (link && link.version >= LIST_CHANGES_VERSION) link.send(GROUP_LIST, w.buf, 0, w.pos);
+    for (const { link } of peers) link?.send(GROUP_LIST, w.buf, 0, w.pos);
     this.deps.tick.wake();
   }
 

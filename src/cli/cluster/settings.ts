@@ -70,7 +70,7 @@ function replicaCountFinding(members: readonly MemberInfo[], n: number): Problem
   return [
     {
       what: `cluster-n is ${requested}, but the cluster still has N = ${n}`,
-      advice: 'the change begins by itself when all members are up with that value, and no node runs an older release',
+      advice: 'the change begins by itself when all members are up with that value',
     },
   ];
 }

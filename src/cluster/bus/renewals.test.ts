@@ -12,7 +12,6 @@ import { CALM, type LinkFaults, SimNetwork } from '../../sim/world/network.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import { SimTransport } from '../../sim/world/transport.ts';
-import { RENEWAL_VERSION } from './handshake.ts';
 
 const PORT = 1000;
 const BOTH = { secret: 'old', newSecret: 'new' };
@@ -125,21 +124,6 @@ test('removing a secret closes the links that use it, and they carry nothing mor
     assert.match(forgotten.refusals.at(-1)!, /cluster-secret differs/);
     assert.match(JSON.stringify(warnings(a)[0]), /closed the link with host3:1000, which used a secret that has been/);
   }));
-
-test('a node of 0.6.0 keeps its link and gets a new one, with the old secret', async () => {
-  for (const oldDials of [true, false])
-    await new Scene().run(async (scene) => {
-      const [old, now] = [await scene.node(1, { versions: [6, RENEWAL_VERSION - 1] }), await scene.node(2)];
-      await (oldDials ? scene.link(old, now) : scene.link(now, old));
-      const { bytesOut } = now.bus.stats;
-      now.bus.setSecrets(BOTH);
-      await scene.time.sleep(1000);
-      assert.deepEqual([now.events, now.bus.stats.bytesOut], [['up 1'], bytesOut]);
-      now.bus.link(old.id)!.destroy();
-      await scene.soon('a new link', () => now.events.length === 3);
-      assert.deepEqual([onOldSecret(now), now.refusals], [[old.address], []]);
-    });
-});
 
 test('a link that can not be renewed stays up, is reported, and is renewed later', () =>
   new Scene().run(async (scene) => {

@@ -10,7 +10,7 @@ import type { Timer } from '../../ports/clock.ts';
 import type { Complaints } from './complaints.ts';
 import type { Credentials } from './credentials.ts';
 import { type Dialer, type DialerOwner, whyNotConnected } from './dialer.ts';
-import { KIND_RENEW, RENEWAL_VERSION } from './handshake.ts';
+import { KIND_RENEW } from './handshake.ts';
 import type { BusOptions } from './options.ts';
 import { Successor } from './successor.ts';
 import { type DialTarget, UP, type Wire, type WireOwner } from './wire.ts';
@@ -77,7 +77,7 @@ export class Renewals {
     const { credentials } = this.bus;
     const isPreferred = credentials.prefersKey(link.proof.key) && credentials.prefersConnection(link.source);
     const isSettled = link.successor === null && !this.byLink.has(link);
-    if (link.version < RENEWAL_VERSION || (isPreferred && isSettled && !hasNewCertificates)) return;
+    if (isPreferred && isSettled && !hasNewCertificates) return;
     if (link.want !== null) this.renew(link);
     else {
       link.queueControlFrame(KIND_RENEW);
@@ -96,7 +96,7 @@ export class Renewals {
 
   /** Decides what remains to do for a link that has just come up, or has just moved to another connection. */
   onSettled(link: Wire): void {
-    if (link.want === null || link.version < RENEWAL_VERSION) return;
+    if (link.want === null) return;
     const renewal = this.byLink.get(link);
     if (renewal?.isOwed) this.attempt(renewal, true);
     else if (this.bus.credentials.prefersConnection(link.source)) this.forget(link);

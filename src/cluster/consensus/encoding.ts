@@ -3,7 +3,7 @@
  * (docs/internals/STORAGE.md). The readers throw `TruncatedError` for any malformed input.
  */
 import { type ByteReader, type ByteWriter, TruncatedError } from '../../base/bytes.ts';
-import { type Hang, HUNG_PARTS, NO_HANG } from './disk-watch.ts';
+import { type Hang, HUNG_PARTS } from './disk-watch.ts';
 import type { Body, Configuration, Entry, Message, Receipt, Save } from './protocol.ts';
 import type { CountReport, SaveCount } from './save-counts.ts';
 import { type DiskState, TAKES_ALL } from './voter-disks.ts';
@@ -234,9 +234,7 @@ export function writeHang(w: ByteWriter, { part, isRecent }: Hang): void {
   w.u8(Number(isRecent));
 }
 
-/** Reads what follows a disk report. A node of 0.6.0 sends nothing there, and ignores what it gets. */
 export function readHang(r: ByteReader): Hang {
-  if (r.done) return NO_HANG;
   const part = HUNG_PARTS[r.u8()];
   if (part === undefined) throw new TruncatedError();
   return { part, isRecent: r.u8() === 1 };

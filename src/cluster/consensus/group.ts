@@ -51,10 +51,7 @@ interface Holder {
   readonly id: string;
   /** The latest ballot of the present configuration under which a node has served. */
   readonly ballot: number;
-  /**
-   * The index of the coordinator's last decided entry. A coordinator of 0.6.0 leaves it out while it knows of a voter
-   * of 0.5.0, which keeps no receipts.
-   */
+  /** The index of the coordinator's last decided entry. It is undefined while no node serves. */
   readonly decided?: number;
 }
 
@@ -168,10 +165,7 @@ export class Group implements Surroundings {
     return this.holder.id;
   }
 
-  /**
-   * The configuration, ballot and log index to put on a command that is forwarded now. It is null if no node serves, or
-   * if some voter keeps no receipts, so that commands cannot safely be sent again.
-   */
+  /** The configuration, ballot and log index to put on a command that is forwarded now, or null if no node serves. */
   get position(): Position | null {
     const { ballot, decided } = this.holder;
     if (decided === undefined) return null;
@@ -510,16 +504,15 @@ export class Group implements Surroundings {
   }
 
   /**
-   * Records which node serves. It replaces the route if the node or the ballot has changed, or if receipts have been
-   * switched on or off. A new route makes each connection wait for its earlier commands, so that all commands that a
-   * connection has in flight are addressed in the same way.
+   * Records which node serves. It replaces the route if the node or the ballot has changed. A new route makes each
+   * connection wait for its earlier commands, so that all commands that a connection has in flight are addressed in the
+   * same way.
    */
   private setHolder(id: string, ballot = this.holder.ballot, decided?: number): void {
     const { peers, onRouteChange } = this.deps;
     const before = this.holder;
     this.holder = { id, ballot, decided };
-    const isSame = id === before.id && ballot === before.ballot;
-    if (isSame && (decided === undefined) === (before.decided === undefined)) return;
+    if (id === before.id && ballot === before.ballot) return;
     this.route =
       id === '' ? loggedRoute(null, this.commandTime) : loggedRoute(id === peers.self ? null : peers.get(id), null);
     onRouteChange();

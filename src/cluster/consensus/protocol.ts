@@ -83,7 +83,7 @@ export function bytesOfReceipts(receipts: readonly Receipt[]): number {
 export type Entry =
   /**
    * The journal records of one command. `receipts` is empty if the command had no id. The field is missing if the
-   * receipts are unknown, because the entry was read from disk or came through a node of 0.5.0.
+   * receipts are unknown, because the entry was read from disk.
    * `attachment` is the command's change to libraries, if any (`store/journal/attachments`).
    */
   | { readonly kind: 'records'; readonly bytes: Buffer; readonly receipts?: readonly Receipt[]; attachment?: Buffer }
@@ -148,8 +148,8 @@ export interface Tail {
 export type Body =
   /**
    * Tells any node the sender's configuration and whether the sender coordinates the group. `serves` is the ballot
-   * under which the sender runs commands, or 0 if it runs none. A coordinator adds `decided`, the index of its last
-   * decided entry, if all voters keep receipts. Forwarded commands may be sent again only in that case.
+   * under which the sender runs commands, or 0 if it runs none. A serving node adds `decided`, the index of its last
+   * decided entry.
    */
   | { readonly kind: 'announcement'; readonly serves: number; readonly decided?: number }
   /**

@@ -7,7 +7,7 @@
  */
 import { claiming } from '../../ring/claim.ts';
 import type { Peer } from '../bus/peers.ts';
-import { ASK_REPLICA_COUNT, CallError } from '../bus/rpc.ts';
+import { ASK_REPLICA_COUNT } from '../bus/rpc.ts';
 import type { Membership, MembershipDeps } from './membership.ts';
 
 /** The timeout of a request to a peer, in ms. */
@@ -71,27 +71,23 @@ export class ReplicaCount {
    */
   private async mayPublish(n: number): Promise<boolean> {
     const { ring, self } = this.membership;
-    const { peers } = this.deps;
-    // A node of an older release would pass the layout on without its N, even if that node is not a member.
-    const outsiders = [...peers.byId.values()].filter((peer) => peer.link !== null && !ring.isMember(peer.id));
-    for (const peer of [...ring.members.filter((id) => id !== self).map((id) => peers.get(id)), ...outsiders]) {
-      const theirs = await this.ask(peer);
-      const node = `node ${peer.id.slice(0, 8)}`;
-      if (typeof theirs === 'string') return this.logWait(n, `${node} ${theirs}`);
-      if (!ring.isMember(peer.id)) continue;
+    for (const id of ring.members.filter((member) => member !== self)) {
+      const theirs = await this.ask(this.deps.peers.get(id));
+      const node = `node ${id.slice(0, 8)}`;
+      if (theirs === null) return this.logWait(n, `${node} does not answer`);
       if (theirs.requested !== n) return this.logWait(n, `${node} has cluster-n ${theirs.requested}`);
-      if (peer.id < self && theirs.used !== n) return false;
+      if (id < self && theirs.used !== n) return false;
     }
     return true;
   }
 
-  /** Returns a peer's `cluster-n` and the N that it uses, or the reason why the peer does not tell them. */
-  private async ask(peer: Peer): Promise<{ requested: number; used: number } | string> {
+  /** Returns a peer's `cluster-n` and the N that it uses, or null if the peer does not answer. */
+  private async ask(peer: Peer): Promise<{ requested: number; used: number } | null> {
     try {
       const r = await this.deps.rpc.call(peer, ASK_REPLICA_COUNT, () => {}, ASK_MS);
       return { requested: r.varint(), used: r.varint() };
-    } catch (error) {
-      return error instanceof CallError && error.isUnknown ? 'runs an older release' : 'does not answer';
+    } catch {
+      return null;
     }
   }
 

@@ -33,7 +33,7 @@ export function fewestWithAll(homes: number, w: number): number {
 export interface RingState {
   readonly layout: Layout;
   readonly serving: readonly (readonly string[] | null)[];
-  /** The number of replicas per key under this layout. A node of 0.6.0 neither sends nor saves it. */
+  /** The number of replicas per key under this layout. The files of 0.6.0 and older lack it. */
   readonly n?: number;
 }
 

@@ -13,7 +13,6 @@
  */
 
 import { tunable } from '../../base/tunable.ts';
-import { UNAWAITED_VERSION } from '../bus/handshake.ts';
 import { LINGER_MS } from '../bus/link.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
 import type { Quota, ReplicaSet } from './quorum-batch.ts';
@@ -44,10 +43,8 @@ export function chooseLingering(
 export function chooseAwaited(receivers: readonly Peer[], replicaSets: readonly ReplicaSet[], now: number): void {
   let carriesReply = false;
   for (const peer of receivers) carriesReply ||= peer.frameAnswers;
-  for (const peer of receivers) {
-    const isOld = (peer.link?.version ?? 0) < UNAWAITED_VERSION;
-    peer.frameIsAwaited = !carriesReply || peer.frameAnswers || isOld || FULL_FRAME_BYTES.isReachedBy(peer.frame!.pos);
-  }
+  for (const peer of receivers)
+    peer.frameIsAwaited = !carriesReply || peer.frameAnswers || FULL_FRAME_BYTES.isReachedBy(peer.frame!.pos);
   if (!carriesReply) return;
   for (const { quotas } of replicaSets)
     for (const quota of quotas)

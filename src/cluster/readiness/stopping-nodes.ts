@@ -53,7 +53,7 @@ export class StoppingNodes {
     this.cluster.readiness.invalidateRoutes();
   }
 
-  /** A peer that misses the announcement, or that runs 0.6.0, takes the stop for a failure. */
+  /** A peer that misses the announcement takes the stop for a failure. */
   private tell(peer: Peer): Promise<unknown> {
     return this.cluster.rpc.call(peer, TELL_STOPPING, () => {}, ANNOUNCE_TIMEOUT_MS).catch(() => {});
   }

@@ -4,10 +4,8 @@
  * Redis's rules.
  */
 import assert from 'node:assert/strict';
-import { AGGREGATION_RULES_VERSION, MIN_BUS_VERSION } from '../../cluster/bus/handshake.ts';
-import type { ClusterOptions } from '../../sim/cluster.ts';
-import { cases, effort, longTest, scaledTest } from '../../sim/effort.ts';
-import { playSearch, SearchClient } from '../../sim/scenarios/search-client.ts';
+import { cases, effort, scaledTest } from '../../sim/effort.ts';
+import { playSearch, type SearchClient } from '../../sim/scenarios/search-client.ts';
 import type { Reply } from '../../sim/world/client.ts';
 
 const DOCUMENTS = [
@@ -144,22 +142,3 @@ for (const nodes of cases([1], [4]))
       for (let length = 1; length <= effort(3, 4); length++) await checkSequences(c, length);
     }),
   );
-
-longTest('beside a node of 0.6.0, all nodes plan and load as that release does', () => {
-  const tamper: ClusterOptions['tamper'] = (ports, { index }) => {
-    if (index === 2) ports.busVersions = [MIN_BUS_VERSION, AGGREGATION_RULES_VERSION - 1];
-  };
-  return playSearch({ nodes: 3, tamper }, async (c, cluster) => {
-    await c.run(...SETUP);
-    const examples = {
-      'SORTBY 1 @n MAX 3 LIMIT 2 2': '5: n 3',
-      'LOAD 6 n AS x m AS x LIMIT 0 1': '5: x 2',
-      'LOAD * FILTER @n>4 SORTBY 1 @n': '1: n 5 m 2 w Elm',
-      'APPLY NULL AS x SORTBY 2 @x @n MAX 1': '5: x nil n 1',
-      'APPLY split("a,b") AS l GROUPBY 0 REDUCE COUNT_DISTINCT 1 @l AS l': '1: l 2',
-    };
-    for (const machine of cluster.machines)
-      for (const [steps, result] of Object.entries(examples))
-        assert.equal(await resultOf(new SearchClient(cluster, machine), steps), result, steps);
-  });
-});

@@ -10,7 +10,7 @@ import { Argv } from '../../resp/argv.ts';
 import { docOf } from '../../search/index/doc.ts';
 import { parseSchema, type Schema } from '../../search/index/schema.ts';
 import type { Server } from '../../services/context.ts';
-import type { Access, Question } from '../../services/search/messages.ts';
+import type { Access, Asked } from '../../services/search/messages.ts';
 import type { Database } from '../../store/keyspace/database.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import type { CommandContext } from '../core/command.ts';
@@ -58,7 +58,7 @@ export async function deleteDocuments(server: Server, db: Database, id: string, 
     mayHaveDeleted ||= !isRepeated(reply);
     return reply;
   };
-  const question: Question = { ...all, args: ['*', 'NOCONTENT', 'LIMIT', '0', String(FOUND_KEYS)] };
+  const question: Asked = { ...all, args: ['*', 'NOCONTENT', 'LIMIT', '0', String(FOUND_KEYS)] };
   try {
     for (let after: string | undefined; ; ) {
       const { hits } = await searches.search(after === undefined ? question : { ...question, after });

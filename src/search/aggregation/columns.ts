@@ -113,13 +113,10 @@ export class DocumentColumns extends Columns {
   private readonly computed = new Map<string, Loader>();
   /** The properties that have the text of a `SORTABLE` field in lower case, until a `LOAD` replaces that. */
   private readonly normalized = new Map<Column, Field>();
-  private readonly isLegacy: boolean;
   private readsKeys = false;
 
-  /** @param isLegacy true to give the rows the slots and values that 0.6.0 gives them */
-  constructor(schema: Schema, dialect: number, maxBytes: number, allowance: Allowance, isLegacy: boolean) {
+  constructor(schema: Schema, dialect: number, maxBytes: number, allowance: Allowance) {
     super();
-    this.isLegacy = isLegacy;
     this.allowance = allowance;
     this.schema = schema;
     this.dialect = dialect;
@@ -142,7 +139,7 @@ export class DocumentColumns extends Columns {
   /** Adds a property for `LOAD`. As in Redis, a property that has been loaded or computed keeps its value. */
   load(given: string, name = withoutAt(given)): void {
     const old = this.shown.get(name);
-    if (old !== undefined && !this.normalized.has(old) && !this.isLegacy) return;
+    if (old !== undefined && !this.normalized.has(old)) return;
     const identifier = withoutAt(given);
     const computed = this.computed.get(identifier);
     const loader = computed ?? this.loaderOf(sourceOf(this.schema, identifier), true);
@@ -156,7 +153,6 @@ export class DocumentColumns extends Columns {
     this.loaders.set(this.wholeKeySlot, (_, { items }) =>
       [...wholeKey(items, schema.keyType, dialect, maxBytes)].flat(),
     );
-    if (this.isLegacy) return;
     for (const [column, { name, identifier }] of this.normalized)
       if (name === identifier && this.shown.get(name) === column) this.load(name);
   }
@@ -185,9 +181,7 @@ export class DocumentColumns extends Columns {
     const source = sourceOf(this.schema, name);
     const isInWholeKey = this.wholeKeySlot !== null && this.schema.keyType === HASH;
     if (!isField(source) && name !== KEY_PROPERTY && !isInWholeKey) return null;
-    // 0.6.0 shows such a field only as a part of the whole key, and gives it another slot for each use.
-    const isHidden = this.isLegacy && isInWholeKey && name !== KEY_PROPERTY && source.identifier === name;
-    const slot = isHidden ? this.addSlot() : this.define(name, true);
+    const slot = this.define(name, true);
     this.loaders.set(slot, this.loaderOf(source, false));
     if (!isInWholeKey && this.schema.keyType === HASH && isField(source) && isNormalized(source))
       this.normalized.set(this.shown.get(name)!, source);
@@ -202,8 +196,6 @@ export class DocumentColumns extends Columns {
     if (source.identifier === KEY_PROPERTY) return ({ key }) => key;
     if (isField(source) && this.isInDoc(source, isAsStored)) return ({ doc }) => doc.sortKey(source);
     this.readsKeys = true;
-    if (source.path !== null && this.isLegacy)
-      return (_, { values }) => (dialect >= 3 ? values.text(source, dialect, maxBytes) : indexedValue(values, source));
     if (source.path !== null && isField(source) && source.flags.has('SORTABLE') && (!isNamedByLoad || dialect >= 3))
       return (_, { values }) => sortableValue(values, source, dialect, maxBytes);
     return (_, { values }) => values.value(source, dialect, maxBytes);
@@ -214,6 +206,6 @@ export class DocumentColumns extends Columns {
     if (field.type === 'GEO' || field.type === 'VECTOR') return false;
     if (this.schema.keyType === HASH) return !isAsStored || !isNormalized(field);
     // Of a JSON array the index has only the first element at hand, where `LOAD` and dialect 3 show the whole array.
-    return !isAsStored && !isNormalized(field) && (this.dialect < 3 || this.isLegacy);
+    return !isAsStored && !isNormalized(field) && this.dialect < 3;
   }
 }

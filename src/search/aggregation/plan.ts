@@ -2,15 +2,15 @@
  * Parses the arguments of `FT.AGGREGATE` into a plan. A plan is a list of *stages*. Each stage changes or drops rows
  * one at a time (`APPLY`, `FILTER`), and ends in a step that collects them (`collectors.ts`).
  *
- * Each node parses the arguments for itself, and the rows of the first stage travel without their names. So while a
- * node runs 0.6.0, all nodes make a *legacy* plan, whose first stage and slots are those of that release.
+ * Each node parses the arguments for itself, and the rows of the first stage travel without their names. So all nodes
+ * must make the same plan, and a change to the first stage or its slots needs new `rules` (`services/search/messages`).
  */
 
 import type { Allowance } from '../../base/budget.ts';
 import { ReplyError } from '../../base/errors.ts';
 import { Arguments, notBuilt, shown, unknownArgument } from '../core/arguments.ts';
 import type { Meter } from '../core/meter.ts';
-import { isTrue, NIL, type Row } from '../core/values.ts';
+import { isTrue, type Row } from '../core/values.ts';
 import type { Expression } from '../expressions/evaluation.ts';
 import { parseExpression } from '../expressions/expression.ts';
 import { MAX_FIELDS, type Schema } from '../index/schema.ts';
@@ -73,15 +73,8 @@ class Planner {
   private readonly documents: DocumentColumns;
   private readonly parameters: ReadonlyMap<string, string>;
   private readonly allowance: Allowance;
-  private readonly isLegacy: boolean;
 
-  constructor(
-    documents: DocumentColumns,
-    parameters: ReadonlyMap<string, string>,
-    allowance: Allowance,
-    isLegacy: boolean,
-  ) {
-    this.isLegacy = isLegacy;
+  constructor(documents: DocumentColumns, parameters: ReadonlyMap<string, string>, allowance: Allowance) {
     this.allowance = allowance;
     this.columns = this.documents = documents;
     this.parameters = parameters;
@@ -113,10 +106,8 @@ class Planner {
   apply(text: string, name: string): void {
     const expression = this.expression(text);
     const slot = this.columns.define(name, false);
-    const nil = this.isLegacy ? null : NIL;
     this.stage.steps.push((row, meter) => {
-      const value = expression(row, meter);
-      row[slot] = value === NIL ? nil : value;
+      row[slot] = expression(row, meter);
       return true;
     });
   }
@@ -129,7 +120,7 @@ class Planner {
 
   group(properties: readonly string[], reductions: readonly Reduction[]): void {
     const keys = properties.map((property) => this.columns.use(property));
-    const reducers = reductions.map(({ name, args }) => parseReducer(name, args, this.columns, this.isLegacy));
+    const reducers = reductions.map(({ name, args }) => parseReducer(name, args, this.columns));
     const output = new Columns();
     for (const { name, isLoaded } of keys) output.define(name, isLoaded, true);
     for (const { alias } of reductions) {
@@ -144,9 +135,9 @@ class Planner {
   page(pages: Page[]): void {
     const first = pages.shift()!;
     // A bare `SORTBY 0` does nothing, so it does not decide where the page runs.
-    if (first.keys?.length === 0 && first.count === undefined && !this.isLegacy) return;
+    if (first.keys?.length === 0 && first.count === undefined) return;
     const exists = (property: string) => this.columns.has(property);
-    const { keys, offset, count = Infinity } = this.isLegacy ? first : joinPages(first, pages, exists);
+    const { keys, offset, count = Infinity } = joinPages(first, pages, exists);
     if (keys !== undefined) this.sort(keys, offset === undefined ? count : Infinity);
     if (offset !== undefined) this.limit(offset, count);
   }
@@ -242,15 +233,8 @@ export function readCursorOptions(args: Arguments, options: CursorOptions): Curs
 /**
  * Parses the arguments that follow the index's name.
  * @param maxBytes the size limit of a reply, beyond which a value need not be loaded
- * @param isLegacy true if a node of 0.6.0 may take part
  */
-export function parsePlan(
-  list: readonly string[],
-  schema: Schema,
-  maxBytes: number,
-  allowance: Allowance,
-  isLegacy = false,
-): Plan {
+export function parsePlan(list: readonly string[], schema: Schema, maxBytes: number, allowance: Allowance): Plan {
   const args = new Arguments(list);
   const text = args.next('the query');
   const options = new QueryOptions();
@@ -271,8 +255,8 @@ export function parsePlan(
 
   const { dialect, timeoutMs, parameters } = options;
   const query = options.parse(text, schema, allowance);
-  const documents = new DocumentColumns(schema, dialect, maxBytes, allowance, isLegacy);
-  const planner = new Planner(documents, parameters, allowance, isLegacy);
+  const documents = new DocumentColumns(schema, dialect, maxBytes, allowance);
+  const planner = new Planner(documents, parameters, allowance);
   if (addsScores) documents.compute(SCORE_PROPERTY, ({ score }) => score);
   for (const distance of query.distances) {
     const slot = documents.compute(distance.name!, ({ doc }, meter) => distance.distanceOf(doc, meter));

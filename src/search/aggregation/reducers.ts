@@ -162,7 +162,7 @@ function deviation(take: Take): Start {
   );
 }
 
-/** Builds `MIN` or `MAX`. Only numbers count, also among the states that a node of 0.6.0 sends. */
+/** Builds `MIN` or `MAX`. Only numbers count. */
 function extreme(slot: number, better: (a: number, b: number) => number, ofNone: number): Start {
   return () => {
     let best = ofNone;
@@ -261,12 +261,9 @@ function sample(slot: number, size: number): Start {
   };
 }
 
-/** @param isLegacy true to treat a list as 0.6.0 does, whose nodes add their states to the result */
-type Build = (property: () => number, args: Arguments, isLegacy: boolean) => Start;
+type Build = (property: () => number, args: Arguments) => Start;
 
-const countDistinct: Build = (property, _, isLegacy) =>
-  distinct((isLegacy ? elementsAt : wholeAt)(property()), ({ size }) => inOneStep(size));
-const numbersAt = (slot: number, isLegacy: boolean) => (isLegacy ? wholeAt : elementsAt)(slot);
+const countDistinct: Build = (property) => distinct(wholeAt(property()), ({ size }) => inOneStep(size));
 
 /** The other reducers that Redis has. */
 const NOT_BUILT = ['COLLECT', 'HLL', 'HLL_SUM'];
@@ -281,15 +278,15 @@ export const REDUCERS: Record<string, Build> = {
   TOLIST: (property) => distinct(elementsAt(property()), inOrderOfSighting),
   SUM: (property) => summing(property(), (sum) => sum),
   AVG: (property) => summing(property(), (sum, count) => sum / count),
-  STDDEV: (property, _, isLegacy) => deviation(numbersAt(property(), isLegacy)),
+  STDDEV: (property) => deviation(elementsAt(property())),
   MIN: (property) => extreme(property(), Math.min, Infinity),
   MAX: (property) => extreme(property(), Math.max, -Infinity),
-  QUANTILE(property, args, isLegacy) {
+  QUANTILE(property, args) {
     const [slot, fraction] = [property(), args.number('QUANTILE', 0)];
     if (fraction > 1) throw badValue('QUANTILE', String(fraction));
     // Redis takes the resolution of its estimate as a third argument. The result here is exact.
     if (!args.isDone) args.number('QUANTILE');
-    return quantile(numbersAt(slot, isLegacy), fraction);
+    return quantile(elementsAt(slot), fraction);
   },
   FIRST_VALUE(property, args) {
     const slot = property();
@@ -308,10 +305,10 @@ export function reducerNamed(given: string): string {
 }
 
 /** Builds a reducer. `columns` has the properties of the rows that it gets. */
-export function parseReducer(name: string, list: readonly string[], columns: Columns, isLegacy: boolean): Reducer {
+export function parseReducer(name: string, list: readonly string[], columns: Columns): Reducer {
   const args = new Arguments(list);
   const slots: number[] = [];
-  const start = REDUCERS[name](() => slots[slots.push(columns.use(args.next(name)).slot) - 1], args, isLegacy);
+  const start = REDUCERS[name](() => slots[slots.push(columns.use(args.next(name)).slot) - 1], args);
   if (!args.isDone) throw unknownArgument(args.next(name));
   return { slots, start };
 }

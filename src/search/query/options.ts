@@ -65,15 +65,9 @@ export class QueryOptions {
     return true;
   }
 
-  /** @param isPlain true to read the query as 0.5.0 does, which does not stem */
-  parse(text: string, schema: Schema, allowance: Allowance, isPlain = false): Query {
+  parse(text: string, schema: Schema, allowance: Allowance): Query {
     const ofLanguage = this.language === null ? schema.stemmer : stemmerOf(this.language);
-    const stemmer = this.isVerbatim || isPlain ? null : ofLanguage;
-    return parseQuery(
-      new QueryText(text, this.dialect, this.parameters, isPlain, allowance),
-      schema,
-      stemmer,
-      this.proximity,
-    );
+    const stemmer = this.isVerbatim ? null : ofLanguage;
+    return parseQuery(new QueryText(text, this.dialect, this.parameters, allowance), schema, stemmer, this.proximity);
   }
 }

@@ -23,7 +23,6 @@ export class QueryText {
   lexicon: Lexicon;
   private readonly text: string;
   private readonly parameters: ReadonlyMap<string, string>;
-  private readonly isPlain: boolean;
   /** The vectors that have been read, by their type, dimensions and parameter. */
   private readonly vectors = new Map<string, Vector | null>();
   private at = 0;
@@ -32,16 +31,8 @@ export class QueryText {
   private bytes = 0;
   private conditions = 0;
 
-  /** @param isPlain true to read parameters as 0.5.0 does, so that all nodes find the same during an upgrade */
-  constructor(
-    text: string,
-    dialect: number,
-    parameters: ReadonlyMap<string, string>,
-    isPlain: boolean,
-    allowance: Allowance,
-  ) {
+  constructor(text: string, dialect: number, parameters: ReadonlyMap<string, string>, allowance: Allowance) {
     this.allowance = allowance;
-    this.isPlain = isPlain;
     this.text = text;
     this.dialect = dialect;
     this.lexicon = lexiconOf(dialect);
@@ -129,9 +120,7 @@ export class QueryText {
 
   /** Returns what a token stands for: its own text or that of the parameter that it names, without escapes. */
   valueOf({ kind, text }: Pick<Token, 'kind' | 'text'>): string {
-    if (kind !== 'parameter') return withoutEscapes(text);
-    const value = this.countBytes(this.parameter(text));
-    return this.isPlain ? value : withoutEscapes(value);
+    return withoutEscapes(kind === 'parameter' ? this.countBytes(this.parameter(text)) : text);
   }
 
   /** Returns what a text stands for that may be the name of a parameter. */

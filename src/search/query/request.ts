@@ -102,11 +102,8 @@ function conditionOf({ option, name, type, conditionOn }: Filter, { byName }: Sc
   throw new ReplyError(`ERR ${option} needs an indexed ${type} field, and '${shown(name)}' is none`);
 }
 
-/**
- * Parses the arguments that follow the index's name.
- * @param isPlain true to neither stem nor rank, as a node of 0.5.0 does
- */
-export function parseRequest(list: readonly string[], schema: Schema, allowance: Allowance, isPlain = false): Request {
+/** Parses the arguments that follow the index's name. */
+export function parseRequest(list: readonly string[], schema: Schema, allowance: Allowance): Request {
   const args = new Arguments(list);
   const text = args.next('the query');
   const common = new QueryOptions();
@@ -141,9 +138,9 @@ export function parseRequest(list: readonly string[], schema: Schema, allowance:
     else if (!common.read(option, args)) throw unknownArgument(args.last);
   }
   if (options.returned?.length === 0) options.hasContent = false;
-  const query = common.parse(text, schema, allowance, isPlain);
+  const query = common.parse(text, schema, allowance);
   const sortBy = sortName === null ? null : sortSource(sortName, schema, query);
-  const isRanked = sortBy === null && query.knn === null && !query.words.isEmpty && !isPlain;
+  const isRanked = sortBy === null && query.knn === null && !query.words.isEmpty;
   const scorer = options.count > 0 && (isRanked || options.hasScores) ? common.scorer : null;
   const more = filters.map((filter) => conditionOf(filter, schema, common.dialect));
   // The filters change neither a score, nor how close together the query's words stand.

@@ -6,9 +6,7 @@
  * A command is *in doubt* if an attempt has ended without a reply and may have run. A read is in doubt only if its
  * connection has sent a write after it, because a second run could see that write.
  */
-import { breaks } from '../../base/planted-bugs.ts';
 import { transferMs } from '../../cluster/bus/fragments.ts';
-import { ATOMIC_SORT_VERSION } from '../../cluster/bus/handshake.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import { ANSWER_MS, STALLED_MS } from '../../cluster/consensus/deps.ts';
 import { ANNOUNCEMENT_MS, type Group } from '../../cluster/consensus/group.ts';
@@ -32,7 +30,7 @@ export class GroupRequests {
 
   /**
    * Prepares the next attempt to send a command to its key group. Sets the command's `request`, which lets the
-   * coordinator detect a repeat. The request is null unless the coordinator and the voters are known to keep receipts.
+   * coordinator detect a repeat. The request is null unless the command is on a group that a node serves.
    * @param number The number of this attempt, or 0 if this node is the coordinator.
    */
   address(command: PendingCommand, route: Route, number: number): void {
@@ -42,8 +40,6 @@ export class GroupRequests {
     if (command.group !== null && command.isWrite && connection !== null) {
       const { underWay } = connection;
       underWay.lastGroupWrite = Math.max(underWay.lastGroupWrite, order);
-      const isOld = (route.coordinator?.link?.version ?? ATOMIC_SORT_VERSION) < ATOMIC_SORT_VERSION;
-      if (command.writesIndirectly && isOld) underWay.lastIndirectWrite = Math.max(underWay.lastIndirectWrite, order);
     }
     if (position === null) {
       command.request = null;
@@ -77,15 +73,9 @@ export class GroupRequests {
    * Returns true if a command in doubt may be repeated on this route. Also returns true while the group has no
    * coordinator, because the check is made again before the command is sent.
    */
-  mayRepeat({ request, group, connection, order }: PendingCommand, route: Route): boolean {
+  mayRepeat({ request, group }: PendingCommand, route: Route): boolean {
     if (request === null || group?.route !== route) return false;
-    // An indirect write (`SORT` with `STORE` at a node of 0.6.0) leaves no receipt, so the coordinator can't check a
-    // repeat of that write or of the connection's earlier commands.
-    if ((connection?.underWay.lastIndirectWrite ?? 0) >= order) return false;
-    if (route.isUnreachable) return true;
-    return group.position === null
-      ? breaks.repeatsBesideOldVoter
-      : group.position.configuration === request.configuration;
+    return route.isUnreachable || group.position?.configuration === request.configuration;
   }
 
   /** Records that a peer has made progress: it sent a real reply, not a status code, to a command on a key group. */

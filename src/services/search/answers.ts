@@ -76,14 +76,14 @@ export class Answers implements PipelineDeps {
     );
   }
 
-  parse({ task, args, rules }: Question, schema: Schema, allowance: Allowance): Job {
+  parse({ task, args }: Question, schema: Schema, allowance: Allowance): Job {
     if (task === 'tags') return { task, field: tagField(schema, args[0]), timeoutMs: DEFAULT_TIMEOUT_MS, allowance };
     if (task === 'aggregate') {
-      const plan = parsePlan(args, schema, this.deps.memory.reply, allowance, rules === undefined);
+      const plan = parsePlan(args, schema, this.deps.memory.reply, allowance);
       return { task, search: plan, timeoutMs: plan.timeoutMs, allowance };
     }
-    const request = parseRequest(args, schema, allowance, task === undefined);
-    return { task: 'search', search: request, timeoutMs: request.timeoutMs, allowance };
+    const request = parseRequest(args, schema, allowance);
+    return { task, search: request, timeoutMs: request.timeoutMs, allowance };
   }
 
   /**

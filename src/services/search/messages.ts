@@ -18,12 +18,8 @@ export interface Access {
 
 export interface Question {
   readonly id: string;
-  /**
-   * The command: `FT.SEARCH`, `FT.AGGREGATE` or `FT.TAGVALS`. A question without a task is a search in the manner of
-   * 0.5.0, which neither stems nor ranks, and whose answer has no scores and no parts. Only a node of 0.6.0 sends
-   * one, while it has a link to a node of 0.5.0.
-   */
-  readonly task?: 'search' | 'aggregate' | 'tags';
+  /** The command: `FT.SEARCH`, `FT.AGGREGATE` or `FT.TAGVALS`. */
+  readonly task: 'search' | 'aggregate' | 'tags';
   /** The arguments of the command after the index's name. */
   readonly args: readonly string[];
   /** Restricts the search to the keys that a user may use; null for no restriction. */
@@ -38,9 +34,15 @@ export interface Question {
   readonly countsTerms?: boolean;
   /** The sum of those statistics, for the scores. Without it, each node uses its own. */
   readonly counts?: Counts;
-  /** The bus version whose rules an aggregation follows. Without it, all nodes make their parts as 0.6.0 does. */
+  /** The rules by which an aggregation is planned. A node answers only if they are its `AGGREGATION_RULES`. */
   readonly rules?: number;
 }
+
+/** A question as a command asks it. */
+export type Asked = Omit<Question, 'task' | 'rules'>;
+
+/** The bus version that has last changed how an aggregation is planned. */
+export const AGGREGATION_RULES = 9;
 
 export interface Answer extends Found {
   failures: number;
@@ -56,7 +58,7 @@ const ARGUMENT_BYTES = 128;
 export const lengthOf = (args: readonly string[]) => args.reduce((sum, arg) => sum + arg.length, 0);
 
 /** Estimates what a question takes on the heap, in bytes. The parsers count queries, expressions and paths. */
-export const bytesOfQuestion = ({ id, args, access }: Question) =>
+export const bytesOfQuestion = ({ id, args, access }: Asked) =>
   id.length + (access?.user.length ?? 0) + args.length * ARGUMENT_BYTES + lengthOf(args);
 
 /** Estimates what the hits of another node take on the heap, in bytes. */
@@ -117,30 +119,30 @@ export function writeQuestion(w: ByteWriter, { args, ...rest }: Question): void 
 
 export const readQuestion = (r: ByteReader): Question => ({ ...JSON.parse(r.str()), args: readTexts(r) });
 
-export function writeOutcome(w: ByteWriter, { task }: Question, outcome: Outcome): void {
+export function writeOutcome(w: ByteWriter, outcome: Outcome): void {
   w.u8(outcome instanceof ReplyError ? FAILED : ANSWERED);
   if (outcome instanceof ReplyError) w.str(outcome.message);
   else {
     w.varint(outcome.total);
     w.varint(outcome.failures);
-    if (task !== undefined) writeValue(w, outcome.parts);
+    writeValue(w, outcome.parts);
     for (const { key, distance, score, sortKey, content } of outcome.hits) {
       w.str(key);
       w.f64(distance);
-      if (task !== undefined) w.f64(score);
+      w.f64(score);
       writeValue(w, sortKey);
       writeTexts(w, content as string[]);
     }
   }
 }
 
-export function readOutcome(r: ByteReader, { task }: Question): Outcome {
+export function readOutcome(r: ByteReader): Outcome {
   if (r.u8() === FAILED) return new ReplyError(r.str());
   const [total, failures] = [r.varint(), r.varint()];
-  const parts = task === undefined ? [] : (readValue(r) as Value[]);
+  const parts = readValue(r) as Value[];
   const hits: Hit[] = [];
   while (!r.done) {
-    const [key, distance, score] = [r.str(), r.f64(), task === undefined ? 0 : r.f64()];
+    const [key, distance, score] = [r.str(), r.f64(), r.f64()];
     hits.push({ key, distance, score, sortKey: readValue(r) as Hit['sortKey'], content: readTexts(r) });
   }
   return { total, failures, hits, parts };

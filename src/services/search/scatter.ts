@@ -18,6 +18,7 @@ import { readEntries, writeEntries } from '../metadata/setting-entries.ts';
 import type { Answers, AnswersDeps, Job } from './answers.ts';
 import type { Indexes } from './indexes.ts';
 import {
+  AGGREGATION_RULES,
   type Answer,
   bytesOfHits,
   bytesOfQuestion,
@@ -49,7 +50,6 @@ const INCOMPLETE = new ReplyError(
 
 /** Compares errors by their messages, because an error from another node is a different object. */
 const is = (error: unknown, known: ReplyError) => error instanceof ReplyError && error.message === known.message;
-const speaks = ({ link }: Peer, version: number) => link === null || link.version >= version;
 
 interface Deps extends AnswersDeps {
   readonly config: Config;
@@ -76,7 +76,7 @@ export class Scatter {
 
   /** Returns true if no link to a peer has a lower bus version. */
   allSpeak(version: number): boolean {
-    return [...(this.cluster?.peers.byId.values() ?? [])].every((peer) => speaks(peer, version));
+    return [...(this.cluster?.peers.byId.values() ?? [])].every(({ link }) => link === null || link.version >= version);
   }
 
   /** True if this node answers for all keys by itself. */
@@ -132,8 +132,6 @@ export class Scatter {
   }
 
   private async ask(peer: Peer, question: Question, { timeoutMs, allowance }: Job, share: Buffer): Promise<Answer> {
-    // The peer may have connected since the rules were chosen.
-    if (!speaks(peer, question.rules ?? 0)) throw INCOMPLETE;
     const fill = (w: ByteWriter) => {
       w.str(share.latin1Slice());
       writeEntries(w, new Map([[question.id, this.definitions.map.entries.get(question.id)!]]));
@@ -142,7 +140,7 @@ export class Scatter {
     const call = this.cluster!.rpc.call(peer, ASK_SEARCH, fill, timeoutMs + ANSWER_MS).catch(() => {
       throw INCOMPLETE;
     });
-    const outcome = readOutcome(await this.unless(call, REST_MS, () => (peer.isHealthy ? null : INCOMPLETE)), question);
+    const outcome = readOutcome(await this.unless(call, REST_MS, () => (peer.isHealthy ? null : INCOMPLETE)));
     if (outcome instanceof ReplyError) throw outcome;
     // The parts of an aggregation are rows, which have a budget of their own.
     const hasRows = question.task === 'aggregate' && !question.countsTerms;
@@ -155,6 +153,8 @@ export class Scatter {
     const [share, theirs, question] = [Buffer.from(r.str(), 'latin1'), readEntries(r), readQuestion(r)];
     const start = w.pos;
     try {
+      // A node of 0.7.0 names no rules while it has a link to a node of 0.6.0, and would misread this node's rows.
+      if (question.task === 'aggregate' && question.rules !== AGGREGATION_RULES) throw INCOMPLETE;
       if (this.cluster!.rpc.isMember(peer.id)) await definitions.map.take(theirs);
       const indexer = this.indexes.get(question.id);
       if (indexer === undefined || definitions.map.entries.get(question.id)?.value !== theirs.get(question.id)?.value) {
@@ -167,11 +167,11 @@ export class Scatter {
         return this.answer(indexer, question, this.answers.parse(question, indexer.schema, allowance), share);
       });
       if (!this.shares!.mayAnswer(share)) throw INCOMPLETE;
-      writeOutcome(w, question, answer);
+      writeOutcome(w, answer);
       if (w.pos > this.deps.memory.reply) throw longReply(this.deps.memory.reply);
     } catch (error) {
       w.pos = start;
-      writeOutcome(w, question, error instanceof ReplyError ? error : new ReplyError(`ERR ${error}`));
+      writeOutcome(w, error instanceof ReplyError ? error : new ReplyError(`ERR ${error}`));
     }
   }
 

@@ -7,7 +7,6 @@ import { Allowance, withAllowance } from '../../base/budget.ts';
 import { ReplyError } from '../../base/errors.ts';
 import type { Work } from '../../base/time-slices.ts';
 import { tunable } from '../../base/tunable.ts';
-import { AGGREGATION_RULES_VERSION } from '../../cluster/bus/handshake.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Config } from '../../config/config.ts';
 import { finishRows } from '../../search/aggregation/pipeline.ts';
@@ -25,7 +24,7 @@ import { Definitions, nameOfId } from '../metadata/index-definitions.ts';
 import { Answers, type AnswersDeps, type Job } from './answers.ts';
 import { Cursors, type Table } from './cursors.ts';
 import { Indexes } from './indexes.ts';
-import { type Answer, bytesOfQuestion, lengthOf, type Question } from './messages.ts';
+import { AGGREGATION_RULES, type Answer, type Asked, bytesOfQuestion, lengthOf, type Question } from './messages.ts';
 import { Scatter } from './scatter.ts';
 
 /** From this offset on, the keys of a page are found first, so that the hits before the page are not read. */
@@ -94,7 +93,7 @@ export class Searches {
     return this.scatter.allSpeak(version);
   }
 
-  search(asked: Question): Promise<Result> {
+  search(asked: Asked): Promise<Result> {
     return this.withIndexer(asked, async (indexer, allowance) => {
       const task = 'search';
       const first = this.answers.parse({ ...asked, task }, indexer.schema, allowance) as Job & { task: 'search' };
@@ -113,10 +112,9 @@ export class Searches {
   }
 
   /** Runs an aggregation. The caller must release the memory of the table. */
-  aggregate(asked: Question): Promise<{ plan: Plan; table: Table }> {
+  aggregate(asked: Asked): Promise<{ plan: Plan; table: Table }> {
     return this.withIndexer(asked, async (indexer, allowance) => {
-      const rules = this.scatter.allSpeak(AGGREGATION_RULES_VERSION) ? AGGREGATION_RULES_VERSION : undefined;
-      const question: Question = { ...asked, task: 'aggregate', rules };
+      const question: Question = { ...asked, task: 'aggregate', rules: AGGREGATION_RULES };
       const job = this.answers.parse(question, indexer.schema, allowance) as Job & { task: 'aggregate' };
       const plan = job.search;
       const arrived = new Allowance(this.answers.rowMemory);
@@ -138,7 +136,7 @@ export class Searches {
   }
 
   /** Resolves with the distinct tags of the field that `asked.args` names. */
-  tags(asked: Question): Promise<string[]> {
+  tags(asked: Asked): Promise<string[]> {
     return this.withIndexer(asked, async (indexer, allowance) => {
       const question: Question = { ...asked, task: 'tags' };
       const job = this.answers.parse(question, indexer.schema, allowance);
@@ -151,7 +149,7 @@ export class Searches {
    * Runs `work`, and runs it again with the index of that time while nodes are not ready to answer. The question's
    * memory is counted throughout, and each attempt has an allowance of its own.
    */
-  private withIndexer<T>(asked: Question, work: (indexer: Indexer, allowance: Allowance) => Promise<T>): Promise<T> {
+  private withIndexer<T>(asked: Asked, work: (indexer: Indexer, allowance: Allowance) => Promise<T>): Promise<T> {
     const { queryMemory } = this.answers;
     return withAllowance(queryMemory, (throughout) => {
       throughout.take(bytesOfQuestion(asked));

@@ -8,7 +8,6 @@
 import assert from 'node:assert/strict';
 import type { Break } from '../../base/planted-bugs.ts';
 import { ANSWER_MS, STALLED_MS } from '../../cluster/consensus/deps.ts';
-import { ANNOUNCEMENT_MS } from '../../cluster/consensus/group.ts';
 import { MAX_RECEIPT_BYTES } from '../../cluster/consensus/requests.ts';
 import type { Machine } from '../cluster.ts';
 import { cases, longTest, scaledTest, seeds } from '../effort.ts';
@@ -74,11 +73,6 @@ class Failover extends GroupScene {
 
   slowFsyncs(ms: number): void {
     for (const { disk } of this.machines) disk.times = { ...FAST_DISK, sync: { min: ms, mean: ms } };
-  }
-
-  /** From now on the node announces itself as a coordinator of 0.6.0 does that knows of a voter without receipts. */
-  announceWithoutReceipts(machine: Machine): void {
-    Object.defineProperty(this.groupAt(machine), 'decidedToAnnounce', { value: undefined });
   }
 
   /** Keeps the coordinator from stepping aside when one of its links breaks. */
@@ -319,29 +313,6 @@ longTest('a write that changed nothing does not run again behind a later write o
     assert.deepEqual(await deleted, [1]);
     assert.equal(await s.counter(), null);
     assert.match(String(await refused), /^-TRYAGAIN its reply was lost/);
-  }),
-);
-
-longTest('nothing is repeated while a voter keeps no receipts', () =>
-  assertNeeds('repeatsBesideOldVoter', /'2' !== '1'/, async (s) => {
-    // Only the next coordinator tells of such a voter, so the first sending has a request.
-    for (const machine of [s.sender, s.third]) s.announceWithoutReceipts(machine);
-    assert.notEqual(s.groupAt(s.sender).position, null);
-    s.loseReplies();
-    const replies = s.send(INCREMENT);
-    await s.failOver();
-    const [reply] = await replies;
-    assert.equal(await s.counter(), '1');
-    assert.match(String(reply), MAY_HAVE_RUN);
-  }),
-);
-
-longTest('commands get no request while the coordinator knows of a voter that keeps no receipts', () =>
-  Failover.run(async (s) => {
-    s.announceWithoutReceipts(s.coordinator);
-    await s.time.sleep(2 * ANNOUNCEMENT_MS);
-    assert.equal(s.groupAt(s.sender).position, null);
-    for (const [i, at] of s.machines.entries()) assert.equal(await s.call(at, 'INCR', 'balance:n'), i + 1);
   }),
 );
 

@@ -1,7 +1,6 @@
 // @isolation simulated
 /** The replica that no reply waits for exchanges fewer and fuller socket writes (`cluster/quorum/lingering`). */
 import assert from 'node:assert/strict';
-import { BUS_VERSION, MIN_BUS_VERSION, UNAWAITED_VERSION } from '../../cluster/bus/handshake.ts';
 import { LINGER_MS } from '../../cluster/bus/link.ts';
 import { SWEEP_MS } from '../../cluster/bus/waiting-clocks.ts';
 import { type Machine, SimCluster } from '../cluster.ts';
@@ -58,18 +57,16 @@ for (const { w, most } of [
     });
   });
 
-for (const { w, version, acks } of [
-  { w: 2, version: BUS_VERSION, acks: 1 },
-  { w: 3, version: BUS_VERSION, acks: 2 },
-  { w: 2, version: UNAWAITED_VERSION - 1, acks: 2 },
+for (const { w, acks } of [
+  { w: 2, acks: 1 },
+  { w: 3, acks: 2 },
 ])
-  test(`with W = ${w} and bus version ${version}, ${acks} of 2 replicas acknowledge a forwarded write at once`, () => {
+  test(`with W = ${w}, ${acks} of 2 replicas acknowledge a forwarded write at once`, () => {
     const cluster = new SimCluster({
       seed: 1,
       nodes: 3,
       partitions: 32,
       settings: [['cluster-w', String(w)]],
-      tamper: (ports) => Object.assign(ports, { busVersions: [MIN_BUS_VERSION, version] }),
     });
     const { time, network, machines } = cluster;
     return cluster.play(async () => {

@@ -2,7 +2,6 @@
 /** The list of groups changes while the cluster serves: the keys follow, and all other keys are served throughout. */
 
 import assert from 'node:assert/strict';
-import { LIST_CHANGES_VERSION, MIN_BUS_VERSION } from '../../cluster/bus/handshake.ts';
 import { hasReached, STEPS } from '../../cluster/consensus/list-members.ts';
 import { cases, longTest, scaledTest, test } from '../effort.ts';
 import { SiteScene } from '../site-scene.ts';
@@ -242,17 +241,6 @@ longTest('two sites change their lists one after the other, serve meanwhile, and
     await s.expectEverywhere('3', 'GET', 'bull:n');
     await s.expectEverywhere(2, 'SCARD', 'plain');
     assert.match(String(await s.call(b, 'INCR', 'bull:n')), /^-READONLY/);
-  });
-});
-
-test('a change is refused while a member runs a release that does not know such changes', () => {
-  const tamper = (ports: { busVersions?: unknown }, { index }: { index: number }) => {
-    if (index === 1) ports.busVersions = [MIN_BUS_VERSION, LIST_CHANGES_VERSION - 1];
-  };
-  const s = new ListChangeScene(3, { tamper });
-  return s.play(async () => {
-    const reply = await s.call(s.machines[0], 'DYNAMO', 'GROUPS', 'ADD', 'jobs', 'bull:');
-    assert.match(String(reply), /^-ERR .*runs an older release/);
   });
 });
 

@@ -4,8 +4,6 @@
  */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { IN_DOUBT_VERSION, MIN_BUS_VERSION } from '../../cluster/bus/handshake.ts';
-import type { Machine } from '../cluster.ts';
 import { ErrorReply } from '../world/resp-reader.ts';
 import { GroupScene } from './group-scene.ts';
 
@@ -86,30 +84,6 @@ test('FT.DROPINDEX DD is in doubt only once it has deleted a key', () => {
     const drop = async () => String(await scene.call(node, 'FT.DROPINDEX', 'ix', 'DD'));
     assert.match(await drop(), /^-NOREPLICAS_INDOUBT [^;]*; the index stays, and some of its keys may be deleted$/);
     assert.match(await drop(), /^-NOREPLICAS .*nothing was changed$/);
-  });
-});
-
-test('the errors of a coordinator that runs 0.6.0 get the new codes', () => {
-  const tamper = (ports: { busVersions?: unknown }, { index }: Machine) => {
-    if (index === 1) ports.busVersions = [MIN_BUS_VERSION, IN_DOUBT_VERSION - 1];
-  };
-  const scene = new GroupScene(2, { settings: [], tamper });
-  return scene.play(async () => {
-    const [node, old] = scene.machines;
-    const key = KEYS.find((k) => scene.homes(k)[0] === old)!;
-    const passOn = async (error: string) =>
-      String(
-        await scene.call(node, 'EVAL', "redis.call('incr', KEYS[1]) return redis.error_reply(ARGV[1])", 1, key, error),
-      );
-    for (const text of [
-      'the nodes that were asked to run the command have not answered; it may have run',
-      'not enough replicas acknowledged the write in time; it may still show up',
-      'some of the keys could not be reached and are unchanged; for the others it may have run',
-    ])
-      assert.equal(await passOn(`NOREPLICAS ${text}`), `-NOREPLICAS_INDOUBT ${text}`);
-    const refusal = 'NOREPLICAS not enough replicas of the key can be reached to read it; start or reconnect them';
-    assert.equal(await passOn(refusal), `-${refusal}`);
-    assert.match(await passOn('TRYAGAIN some nodes did not answer script: 12ab, on @user_script:1.'), BESIDE_WRITES);
   });
 });
 

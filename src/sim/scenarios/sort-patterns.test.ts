@@ -6,7 +6,6 @@
  */
 
 import assert from 'node:assert/strict';
-import { ATOMIC_SORT_VERSION, MIN_BUS_VERSION } from '../../cluster/bus/handshake.ts';
 import { HANDOVER_MS } from '../../cluster/readiness/handover.ts';
 import { MAX_LEASED_KEYS } from '../../commands/keys/sort-patterns.ts';
 import { Argv } from '../../resp/argv.ts';
@@ -270,22 +269,20 @@ longTest('a forwarded SORT that needs many leases runs at the node of its client
   }),
 );
 
-for (const isOld of [false, true])
-  longTest(`after a failover, a SORT in a group ${isOld ? 'at an old node is in doubt' : 'gets its reply'}`, () => {
-    const versions: [number, number] = [MIN_BUS_VERSION, ATOMIC_SORT_VERSION - 1];
-    const s = new Sorting(3, { tamper: (ports) => Object.assign(ports, isOld ? { busVersions: versions } : {}) });
-    return s.play(async () => {
-      const [coordinator, sender] = s.roles();
-      await s.send(sender, 'RPUSH ledger:ids 1', 'MSET ledger:1 2 ledger:2 3');
-      s.network.cut(coordinator.host, sender.host);
-      const reply = s.call(sender, 'SORT', 'ledger:ids', 'GET', 'ledger:*', 'STORE', 'ledger:ids');
-      await s.time.sleep(30);
-      s.kill(coordinator);
-      assert.match(String(await reply), isOld ? /it may have run$/ : /^1$/);
-      await s.msUntilWritable(sender);
-      assert.deepEqual(await s.send(sender, 'LRANGE ledger:ids 0 -1'), ['2']);
-    });
+longTest('after a failover, a SORT in a group gets its reply', () => {
+  const s = new Sorting(3);
+  return s.play(async () => {
+    const [coordinator, sender] = s.roles();
+    await s.send(sender, 'RPUSH ledger:ids 1', 'MSET ledger:1 2 ledger:2 3');
+    s.network.cut(coordinator.host, sender.host);
+    const reply = s.call(sender, 'SORT', 'ledger:ids', 'GET', 'ledger:*', 'STORE', 'ledger:ids');
+    await s.time.sleep(30);
+    s.kill(coordinator);
+    assert.match(String(await reply), /^1$/);
+    await s.msUntilWritable(sender);
+    assert.deepEqual(await s.send(sender, 'LRANGE ledger:ids 0 -1'), ['2']);
   });
+});
 
 for (const [nodes, weights] of [
   [3, 'w:'],
