@@ -21,6 +21,7 @@ import type { KeyGroups } from '../../ring/key-groups.ts';
 import { slotOfPosition } from '../../ring/position.ts';
 import { Functions } from '../../services/scripting/functions.ts';
 import { isMisplaced } from '../../store/disk/damage.ts';
+import { readRange } from '../../store/disk/pages.ts';
 import { decodeObject, readEntries } from '../../store/disk/rows.ts';
 import { refreshView } from '../../store/memory/simple-forms.ts';
 import { StoredKey } from '../../store/memory/stored-key.ts';
@@ -29,16 +30,16 @@ import type { SearchIndex } from '../redis-files/search-indexes.ts';
 import { indexesOf } from './restored-indexes.ts';
 import { openCopy } from './salvage.ts';
 
-/** The size of a page of one backup's rows. Larger collections have rows of their own, and are read one at a time. */
+/** The most rows in a page of one backup. Larger collections have rows of their own, and are read one at a time. */
 const PAGE_ROWS = 1000;
-const PAGE_BYTES = 4 * 1024 * 1024;
+/** A position behind all rows, including one whose position is damaged. */
+const END = Number.MAX_SAFE_INTEGER;
 const CACHE_BYTES = 8 * 1024 * 1024;
 /** The memory for keys, in bytes. The store only writes a checkpoint, so it need not keep keys in memory. */
 const KEYS_BYTES = 16 * 1024 * 1024;
 
 /** One node's backup, whose journal has been checkpointed into its rows. */
 interface CheckpointedBackup {
-  backup: string;
   engine: SqliteEngine;
   remove(): void;
   nodeId: string;
@@ -83,7 +84,7 @@ async function checkpointBackup(
     const ring = await engine.getMeta('ring');
     const layout = ring === null || ring.length === 0 ? undefined : Ring.decode(new ByteReader(ring))?.layout;
     const members = layout?.members.map(({ id }) => id) ?? [nodeId];
-    return { backup, engine, remove, nodeId, clusterId, members, databases };
+    return { engine, remove, nodeId, clusterId, members, databases };
   } catch (error) {
     remove();
     throw error;
@@ -171,17 +172,17 @@ export class JoinedBackups {
   }
 
   private async *pages(db: number): AsyncGenerator<Iterable<Copies>> {
-    const engines = this.nodes.map((node) => node.engine);
-    for (let from = 0; ; ) {
-      const ends = await Promise.all(engines.map((engine) => engine.pageEnd(db, from, PAGE_ROWS, PAGE_BYTES)));
-      if (ends.every((end) => end === null)) return;
-      const to = minOf(ends.filter((end) => end !== null));
+    // Each backup has a page of rows that wait to be yielded, and the position at which its next page begins.
+    const walks = this.nodes.map(({ engine }) => ({ engine, rows: [] as KeyRow[], next: 0 }));
+    for (let to = 0; to < END; ) {
+      for (const walk of walks)
+        if (walk.next === to) Object.assign(walk, await readRange(walk.engine, db, to, END, PAGE_ROWS));
+      to = minOf(walks.map(({ next }) => next));
       const page = new Map<string, Copies>();
-      for (const engine of engines)
-        for (const row of await engine.range(db, from, to, PAGE_ROWS))
+      for (const { engine, rows } of walks)
+        for (const row of rows.splice(0, rows.findLastIndex(({ pos }) => pos < to) + 1))
           page.set(row.key, [...(page.get(row.key) ?? []), { engine, row }]);
       yield page.values();
-      from = to;
     }
   }
 

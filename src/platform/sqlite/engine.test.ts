@@ -12,8 +12,10 @@ import { after, mock } from 'node:test';
 import { eventually } from '../../../compat-tests/harness/waiting.ts';
 import { GrammeError, type OperatorCode } from '../../base/errors.ts';
 import type { KeyRow, RowBatch } from '../../ports/engine.ts';
+import { TooManyBytes } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
 import { longTest, test } from '../../sim/effort.ts';
+import { readRange } from '../../store/disk/pages.ts';
 import { sqliteDriver } from './connection.ts';
 import { SqliteEngine } from './engine.ts';
 import { valuesFor } from './thread.ts';
@@ -555,14 +557,14 @@ test('a backup that was not finished is not opened, and one that a crash has lef
   await assert.rejects(open(directory), isCode('DATA_DIR', /not finished/));
 });
 
-test('a page of rows ends at a number of rows or of bytes, and has at least one', async () => {
+test('a page of rows ends at a number of rows, and is refused beyond a number of bytes', async () => {
   const engine = await open(freshDirectory());
   const puts = [10, 20, 30, 40].map((pos) => ({ pos, key: 'k', state: 's'.repeat(99) }));
   await transaction(engine, batch({ puts }));
-  assert.equal(await engine.pageEnd(0, 0, 3, MB), 31);
-  assert.equal(await engine.pageEnd(0, 11, 100, 200), 31);
-  assert.equal(await engine.pageEnd(0, 0, 100, 1), 11);
-  assert.equal(await engine.pageEnd(0, 41, 100, MB), null);
+  assert.equal((await readRange(engine, 0, 0, 100, 3)).next, 31);
+  assert.equal((await readRange(engine, 0, 41, 100, 3)).next, 100);
+  await assert.rejects(engine.range(0, 11, 100, 100, 200), TooManyBytes);
+  assert.equal((await engine.range(0, 11, 100, 100, 1000)).length, 3);
   await engine.close();
 });
 

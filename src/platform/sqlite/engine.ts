@@ -366,10 +366,6 @@ export class SqliteEngine implements Engine {
     return this.reader.range(db, from, to, limit, maxBytes);
   }
 
-  pageEnd(db: number, from: number, rows: number, bytes: number): Promise<number | null> {
-    return this.reader.pageEnd(db, from, rows, bytes);
-  }
-
   keyNames(db: number, from: number, to: number): Promise<string[]> {
     return this.reader.keyNames(db, from, to);
   }

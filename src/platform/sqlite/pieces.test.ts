@@ -11,6 +11,7 @@ import { after } from 'node:test';
 import { crc32 } from 'node:zlib';
 import { eventually } from '../../../compat-tests/harness/waiting.ts';
 import type { Engine, RowBatch } from '../../ports/engine.ts';
+import { TooManyBytes } from '../../ports/engine.ts';
 import { POSITIONS } from '../../ring/position.ts';
 import { cases, longTest, scaled, scaledTest, test } from '../../sim/effort.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
@@ -149,10 +150,10 @@ scaledTest(
   },
 );
 
-test('a page of rows ends by the bytes of their pieces too', async () => {
+test('the size of a page of rows includes their pieces', async () => {
   const engine = await open(freshDirectory());
   await write(engine, batchOf([10, 20, 30].map((pos) => ({ db: 0, pos, key: 'k', value: Buffer.alloc(2000) }))));
-  assert.equal(await engine.pageEnd(0, 0, 100, 3000), 21);
+  await assert.rejects(engine.range(0, 0, 100, 100, 3000), TooManyBytes);
   await engine.close();
 });
 

@@ -8,7 +8,6 @@ import { confirmed, type Handle, isCorrupt } from './files.ts';
 import {
   entriesIn,
   FIND_EXCESS,
-  FIND_PAGE_END,
   keysIn,
   namesIn,
   type Query,
@@ -80,15 +79,6 @@ export class RowReader {
     const last = rows[rows.length - 1].pos;
     if ((await this.rowNames(db, last, last + 1, 1)).length < 2) return rows;
     return [...rows.filter(({ pos }) => pos !== last), ...(await this.load([db, last]))];
-  }
-
-  /**
-   * Returns the ring position that ends a page of about `rows` rows or `bytes` bytes, whichever is less, starting at
-   * `from`. Returns null if no row is left. It serves callers of `range` that don't know how large the values are.
-   */
-  async pageEnd(db: number, from: number, rows: number, bytes: number): Promise<number | null> {
-    const [{ last }] = await this.handle.all<{ last: number | null }>(FIND_PAGE_END, db, from, rows, bytes);
-    return last === null ? null : last + 1;
   }
 
   async countFitting(places: [db: number, pos: number][], bytes: number): Promise<number> {

@@ -328,12 +328,6 @@ export function namesIn(bytes: Buffer): RowName[] {
   return rows;
 }
 
-/** Finds the ring position of a page's last row. The parameters are db, first position, most rows and most bytes. */
-export const FIND_PAGE_END = `SELECT max(pos) AS last FROM (
-  SELECT pos, sum(size) OVER (ORDER BY pos ROWS UNBOUNDED PRECEDING) - size AS earlier FROM (
-    SELECT pos, length(key) + ${lengthOf('r', 'state')} AS size FROM keys r WHERE db = ? AND pos >= ? ORDER BY pos LIMIT ?))
-  WHERE earlier < ?`;
-
 /** Parses a blob of key rows and verifies their checksums. The returned rows share the blob's memory. */
 export function keysIn(bytes: Buffer): KeyRow[] {
   const rows: KeyRow[] = [];
