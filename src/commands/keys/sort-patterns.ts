@@ -15,7 +15,8 @@
  */
 
 import RedisParser from 'redis-parser';
-import { ReplyError, sortsTooMuch } from '../../base/errors.ts';
+import type { Allowance } from '../../base/budget.ts';
+import { ReplyError } from '../../base/errors.ts';
 import { tunable } from '../../base/tunable.ts';
 import { itemsShown } from '../../crdt/collections/field-expiry.ts';
 import { hashField } from '../../crdt/collections/hash.ts';
@@ -55,35 +56,20 @@ export function valueRefOf(pattern: string, element: string): ValueRef | null {
   };
 }
 
-/** Counts the memory that BY and GET take, which grows with elements times patterns, however little is stored. */
-export class MemoryBudget {
-  private readonly most: number;
-  private used = 0;
-
-  constructor({ memory }: Server) {
-    this.most = memory.objects;
-  }
-
-  charge(bytes: number): void {
-    this.used += bytes;
-    if (this.used > this.most) throw sortsTooMuch(this.most);
-  }
-
-  /** Counts a value that was looked up, and returns it. */
-  chargeValue(value: string | null): string | null {
-    this.charge(value?.length ?? 0);
-    return value;
-  }
+/** Counts the memory of a value that was looked up, and returns the value. */
+function counted(allowance: Allowance, value: string | null): string | null {
+  allowance.take(value?.length ?? 0);
+  return value;
 }
 
 /** Returns the wanted values. Throws `MISS` or `RunAgain` if some of them are not at hand. */
-export function lookUpValues(c: CommandContext, wanted: readonly (ValueRef | null)[], budget: MemoryBudget): Values {
+export function lookUpValues(c: CommandContext, wanted: readonly (ValueRef | null)[], allowance: Allowance): Values {
   const refs = wanted.filter((ref) => ref !== null);
   const isNested = c.whole !== c.argv;
   const { isAlone } = c.server.allKeys;
   if (!isAlone && !isNested) {
-    const read = readerInCluster(c, refs, budget);
-    return wanted.map((ref) => ref && budget.chargeValue(read(ref)));
+    const read = readerInCluster(c, refs, allowance);
+    return wanted.map((ref) => ref && counted(allowance, read(ref)));
   }
   const names = refs.map(({ key }) => key);
   if (!isAlone) needKeys(c, names);
@@ -92,7 +78,7 @@ export function lookUpValues(c: CommandContext, wanted: readonly (ValueRef | nul
     if (!isNested) c.holdWrites(SOURCE);
     c.keys.scope.miss(cold[0], cold);
   }
-  return wanted.map((ref) => ref && budget.chargeValue(readHere(c, ref)));
+  return wanted.map((ref) => ref && counted(allowance, readHere(c, ref)));
 }
 
 function placesOnDisk({ keys, db }: CommandContext, names: Iterable<string>): KeyPlace[] {
@@ -115,7 +101,7 @@ function readHere({ keys, db, now }: CommandContext, { key, field }: ValueRef): 
 function readerInCluster(
   c: CommandContext,
   refs: readonly ValueRef[],
-  budget: MemoryBudget,
+  allowance: Allowance,
 ): (ref: ValueRef) => string | null {
   const { argv, client, db, keys, server, table } = c;
   const { groups } = keys;
@@ -150,7 +136,7 @@ function readerInCluster(
     const noteError = (error: unknown) => {
       values.error = error;
     };
-    waits.push(fetchValues(server, client.db, missing, values, budget).catch(noteError));
+    waits.push(fetchValues(server, client.db, missing, values, allowance).catch(noteError));
   }
   // A failed disk read is ignored here. The next run names the key, and so reports the failure.
   const after = waits.length === 0 ? null : Promise.allSettled(waits);
@@ -163,10 +149,10 @@ async function fetchValues(
   db: number,
   refs: readonly ValueRef[],
   values: FetchedValues,
-  budget: MemoryBudget,
+  allowance: Allowance,
 ): Promise<void> {
   const keep = ({ key, field }: ValueRef, reply: unknown) =>
-    values.set(key, field, budget.chargeValue(reply instanceof Buffer ? reply.latin1Slice() : null));
+    values.set(key, field, counted(allowance, reply instanceof Buffer ? reply.latin1Slice() : null));
   const fetchStrings = async (strings: readonly ValueRef[]) => {
     if (strings.length === 0) return;
     const replies = await ask(server, db, ['MGET', ...strings.map(({ key }) => key)]);

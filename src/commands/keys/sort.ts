@@ -5,8 +5,9 @@
  * two batches: first the keys of BY, then the keys of GET (`sort-patterns`).
  */
 
+import { Allowance, Budget } from '../../base/budget.ts';
 import { INFINITY } from '../../base/double.ts';
-import { ReplyError, SYNTAX_ERROR, WRONG_TYPE } from '../../base/errors.ts';
+import { ReplyError, SYNTAX_ERROR, sortsTooMuch, WRONG_TYPE } from '../../base/errors.ts';
 import { COPY_AT_ONCE, SORT_VALUE_BYTES } from '../../base/limits.ts';
 import { Texts, textsOf } from '../../base/sorting.ts';
 import { atOnce, inSlices, type Work } from '../../base/time-slices.ts';
@@ -27,7 +28,7 @@ import { ranksOf } from '../collections/zsets.ts';
 import { integer, workOutOf } from '../core/args.ts';
 import type { CommandContext, CommandSpec, Handler, KeySpec } from '../core/command.ts';
 import { isLong, replyLong } from '../core/long-replies.ts';
-import { lookUpValues, MemoryBudget, type ValueRef, type Values, valueRefOf } from './sort-patterns.ts';
+import { lookUpValues, type ValueRef, type Values, valueRefOf } from './sort-patterns.ts';
 
 const NOT_NUMBERS = new ReplyError("ERR One or more scores can't be converted into double");
 
@@ -93,13 +94,13 @@ interface SortResult {
 function* sortElements(
   elements: Texts,
   options: Options,
-  budget: MemoryBudget,
+  allowance: Allowance,
 ): Generator<(ValueRef | null)[] | undefined, SortResult, Values> {
   const { by, gets, unsorted, descending } = options;
   const { count } = elements;
   let order: Uint32Array | null = null;
   if (!unsorted) {
-    if (by !== null) budget.charge(count * (SORT_VALUE_BYTES + by.length));
+    if (by !== null) allowance.take(count * (SORT_VALUE_BYTES + by.length));
     const weights = by === null ? null : yield Array.from({ length: count }, (_, i) => valueRefOf(by, elements.at(i)));
     order = yield* orderByWeights(elements, weights, options);
     if (descending) order.reverse();
@@ -109,12 +110,12 @@ function* sortElements(
   const shown = (i: number) => elements.at(order === null ? start + i : order[start + i]);
   if (gets.length === 0) return { count: end - start, at: shown };
   const values = (end - start) * gets.length;
-  // A lone `GET #` is not charged, because it only returns the elements, which are in memory anyway.
+  // A lone `GET #` is not counted, because it only returns the elements, which are in memory anyway.
   for (const get of gets)
-    if (get !== '#' || gets.length > 1) budget.charge((end - start) * (SORT_VALUE_BYTES + get.length));
+    if (get !== '#' || gets.length > 1) allowance.take((end - start) * (SORT_VALUE_BYTES + get.length));
   if (gets.length > 1)
     yield* inSlices(end - start, (from, to) => {
-      for (let i = from; i < to; i++) budget.charge(shown(i).length * (gets.length - 1));
+      for (let i = from; i < to; i++) allowance.take(shown(i).length * (gets.length - 1));
     });
   const elementOf = (i: number) => shown(Math.floor(i / gets.length));
   const found = gets.every((get) => get === '#')
@@ -189,12 +190,13 @@ function* elementsOf(items: Items, type: number, options: Options, isScripted: b
 
 /** Sorts the elements, and looks up the values that their patterns refer to. */
 function* resultOf(c: CommandContext, elements: Texts, options: Options): Work<SortResult> {
-  const budget = new MemoryBudget(c.server);
-  const steps = sortElements(elements, options, budget);
+  // The memory of BY and GET grows with elements times patterns, however little is stored. Each run has its own budget.
+  const allowance = new Allowance(new Budget(sortsTooMuch, () => c.server.memory.objects));
+  const steps = sortElements(elements, options, allowance);
   let step = steps.next([]);
   while (!step.done) {
     if (step.value === undefined) yield;
-    step = steps.next(step.value === undefined ? [] : lookUpValues(c, step.value, budget));
+    step = steps.next(step.value === undefined ? [] : lookUpValues(c, step.value, allowance));
   }
   return step.value;
 }

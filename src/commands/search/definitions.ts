@@ -18,8 +18,6 @@ const MAX_INDEXES = 200_000;
 const MAX_ALIASES = 200_000;
 /** The limit for the arguments of one command, and for the fields that `FT.ALTER` adds to an index in all. */
 const MAX_DEFINITION_BYTES = 64 * 1024;
-/** The definitions, with their indexes but without the docs in them, may fill this share of the heap. */
-const DEFINITIONS_HEAP_SHARE = 1 / 8;
 
 // Libraries compare these texts. Redis has the capital letter only in the error of FT.DROPINDEX.
 const EXISTS = new ReplyError('Index already exists');
@@ -28,20 +26,13 @@ const ALIAS_EXISTS = new ReplyError('Alias already exists');
 const NO_SUCH_ALIAS = new ReplyError('Alias does not exist');
 const NO_TARGET = new ReplyError('Unknown index name (or name is an alias itself)');
 const NAME_OF_INDEX = new ReplyError('Alias conflicts with an existing index name');
-const NO_ROOM = new ReplyError('OOM the definitions of indexes and aliases exceed their memory: drop some of them');
 
 /** Throws if the definitions would grow beyond their memory. Those that other nodes send are never refused. */
-function mustHaveRoom(
-  { searches: { definitions, indexes }, host }: Server,
-  id: string,
-  value: Definition | string,
-): void {
+function mustHaveRoom({ searches: { definitions, indexes } }: Server, id: string, value: Definition | string): void {
   const bytesOf = (one: Definition | string | null) =>
     bytesOfEntry(id, JSON.stringify(one)) + (Array.isArray(one) ? bytesOfSchema(parseSchema(one)) : 0);
   const old = indexes.resolve(id) === null ? null : definitions.map.entries.get(id)!.value!;
-  const growth = bytesOf(value) - (old === null ? 0 : bytesOf(JSON.parse(old)));
-  const bytes = definitions.bytes + indexes.schemaBytes + growth;
-  if (growth > 0 && bytes > host.heapLimitBytes() * DEFINITIONS_HEAP_SHARE) throw NO_ROOM;
+  indexes.definitionMemory.mustFit(bytesOf(value) - (old === null ? 0 : bytesOf(JSON.parse(old))));
 }
 
 /** Defines or drops indexes and aliases on this node, and begins to save that. */

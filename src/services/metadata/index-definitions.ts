@@ -5,6 +5,7 @@
  * A definition belongs to a database and has a timestamp like a write, so a flush of the database deletes it, as in
  * Redis.
  */
+import type { Budget } from '../../base/budget.ts';
 import { hlcOfMs } from '../../causality/clock.ts';
 import { TELL_INDEXES } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
@@ -41,13 +42,15 @@ interface Deps {
   readonly store: Store;
   readonly config: Config;
   readonly log: Log;
+  /** The budget in which the entries are counted. */
+  readonly definitionMemory: Budget;
 }
 
 export class Definitions {
   /** The indexes and aliases by their ids. A value is JSON: a `Definition`, or for an alias the name of its index. */
   readonly map: ReplicatedMap<SettingEntry>;
   /** An estimate of what all entries take, in bytes. */
-  bytes = 0;
+  private bytes = 0;
   /** The number of entries that are no tombstones. */
   private live = 0;
   private readonly records: DefinitionRecords;
@@ -120,13 +123,16 @@ export class Definitions {
   }
 
   private count(id: string, { value }: SettingEntry, sign: 1 | -1): void {
-    this.bytes += sign * bytesOfEntry(id, value);
+    const bytes = sign * bytesOfEntry(id, value);
+    this.bytes += bytes;
+    this.deps.definitionMemory.add(bytes);
     if (value !== null) this.live += sign;
   }
 
   /** Forgets old tombstones, counts the remaining entries, and returns them as they are stored. */
   private encodeAll(): Buffer {
     this.map.forgetOldTombstones();
+    this.deps.definitionMemory.add(-this.bytes);
     this.bytes = this.live = 0;
     for (const [id, entry] of this.map.entries) this.count(id, entry, 1);
     return this.map.encode();

@@ -3,6 +3,7 @@
  * the indexes within their memory budget. There may be very many indexes, so routine work never goes through all.
  */
 import { CATCHING_UP } from '../../background/task.ts';
+import { Budget } from '../../base/budget.ts';
 import { ReplyError } from '../../base/errors.ts';
 import type { UncommittedWrites } from '../../cluster/replication/uncommitted.ts';
 import type { Timers } from '../../ports/clock.ts';
@@ -23,6 +24,8 @@ import { databaseOfId, nameOfId, siblingId } from '../metadata/index-definitions
 /** Indexes may fill this share of the heap, and with their vectors this share of the machine's memory. */
 const HEAP_SHARE = 1 / 4;
 const MEMORY_SHARE = 1 / 4;
+/** The definitions, with their indexes but without the docs in them, may fill this share of the heap. */
+const DEFINITIONS_HEAP_SHARE = 1 / 8;
 /** The names of the keys that wait to be indexed may fill this share of the heap. */
 const BACKLOG_HEAP_SHARE = 1 / 16;
 /** The limits are checked whenever all indexes together have grown by this many bytes. */
@@ -32,6 +35,9 @@ const REBUILD_MS = 60_000;
 /** With this many keys waiting to be indexed, the indexing task reports a full backlog to the scheduler. */
 const FULL_BACKLOG_KEYS = 100_000;
 const NO_ROOM = new ReplyError('OOM the index does not fit into the memory of a node: index fewer keys or fields');
+const NO_ROOM_FOR_DEFINITIONS = new ReplyError(
+  'OOM the definitions of indexes and aliases exceed their memory: drop some of them',
+);
 
 const bytesOf = ({ index }: Indexer) => index.heapBytes + index.vectorBytes;
 const backlogOf = ({ backlogBytes }: Indexer) => backlogBytes;
@@ -55,8 +61,11 @@ export class Indexes implements IndexerDeps, KeyWatcher {
   /** The id of each alias's index, by the id of the alias. The index may have been dropped concurrently. */
   readonly aliases = new Map<string, string>();
   readonly pausedQueries: (() => void)[] = [];
-  /** An estimate of what the indexes take without their docs, in bytes. */
-  schemaBytes = 0;
+  /** The memory of the definitions, and of their indexes without the docs in them. */
+  readonly definitionMemory = new Budget(
+    () => NO_ROOM_FOR_DEFINITIONS,
+    () => this.deps.host.heapLimitBytes() * DEFINITIONS_HEAP_SHARE,
+  );
   private readonly deps: IndexesDeps;
   private readonly byId = new Map<string, Indexer>();
   private readonly ids = new Map<Indexer, string>();
@@ -229,7 +238,7 @@ export class Indexes implements IndexerDeps, KeyWatcher {
   private add(id: string, indexer: Indexer): void {
     this.byId.set(id, indexer);
     this.ids.set(indexer, id);
-    this.schemaBytes += bytesOfSchema(indexer.schema);
+    this.definitionMemory.add(bytesOfSchema(indexer.schema));
     for (const prefix of indexer.schema.prefixes) this.byPrefix[indexer.db.index].add(prefix, indexer);
     if (this.isStopped) indexer.stop(BUILDING);
   }
@@ -237,7 +246,7 @@ export class Indexes implements IndexerDeps, KeyWatcher {
   private remove(indexer: Indexer): void {
     indexer.stop(BUILDING);
     this.ids.delete(indexer);
-    this.schemaBytes -= bytesOfSchema(indexer.schema);
+    this.definitionMemory.add(-bytesOfSchema(indexer.schema));
     for (const prefix of indexer.schema.prefixes) this.byPrefix[indexer.db.index].delete(prefix, indexer);
   }
 

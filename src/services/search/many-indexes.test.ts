@@ -42,7 +42,7 @@ test('a write reaches only the indexes of its prefixes, and a start reads the ke
 
     await again.run('HSET t3:b name y', 'FLUSHALL');
     assert.deepEqual(searches.indexes.totals, new IndexTotals());
-    assert.equal(searches.indexes.schemaBytes + searches.definitions.bytes, 0);
+    assert.equal(searches.indexes.definitionMemory.usedBytes, 0);
   }));
 
 longTest('thousands of definitions survive a crash, and reach a node that was down', () =>

@@ -60,7 +60,9 @@ export class Searches {
     this.cluster = cluster;
     this.indexes = new Indexes(deps, cluster?.uncommitted ?? null);
     this.cursors = new Cursors(deps.timers, deps.random);
-    this.definitions = new Definitions(deps, cluster, sites, (id, value) => {
+    const { store, config, log } = deps;
+    const { definitionMemory } = this.indexes;
+    this.definitions = new Definitions({ store, config, log, definitionMemory }, cluster, sites, (id, value) => {
       this.indexes.define(id, value);
       if (value === null) for (const cursor of this.cursors.of(id)) this.cursors.close(cursor);
     });
