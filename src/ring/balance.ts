@@ -90,7 +90,6 @@ export function fairShares(members: readonly Member[], partitions: number, n: nu
 export interface Share {
   readonly tokens: number;
   readonly replicas: number;
-  readonly fair: number;
   /** The relative deviation from the fair share: 0.1 means 10 % too many replicas, and -0.1 means 10 % too few. */
   readonly off: number;
 }
@@ -110,7 +109,6 @@ export function balance(layout: Layout, n: number): Balance {
   const shares = layout.members.map((_, i) => ({
     tokens: tokens[i],
     replicas: replicas[i],
-    fair: fair[i],
     off: fair[i] > 0 ? (replicas[i] - fair[i]) / fair[i] : replicas[i] > 0 ? 1 : 0,
   }));
   return { shares, imbalance: shares.reduce((m, s) => Math.max(m, Math.abs(s.off)), 0) };

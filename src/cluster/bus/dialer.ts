@@ -155,7 +155,7 @@ export class Dialer {
   /** Opens a connection to the target, with TLS if this node speaks it and the target is not to skip it. */
   connect({ host, port, skipsTls }: DialTarget): Promise<Connection> {
     const { credentials } = this.bus;
-    const timeoutMs = this.options.connectTimeoutMs ?? CONNECT_TIMEOUT_MS;
+    const timeoutMs = CONNECT_TIMEOUT_MS;
     const tls = skipsTls && credentials.isTlsOptional ? undefined : (credentials.tls ?? undefined);
     return this.options.transport.connect({ host, port, timeoutMs, tls, keepAliveSeconds: KEEPALIVE_SECONDS });
   }

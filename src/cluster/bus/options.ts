@@ -20,7 +20,6 @@ export interface BusOptions extends Secrets {
   hello: (local: string, reason: Reason) => Omit<Hello, 'run'>;
   tls: TlsOptions | null;
   versions?: Versions;
-  connectTimeoutMs?: number;
   /** Messages longer than this many bytes are sent in parts of this size. The default is `PART_BYTES`. */
   partBytes?: number;
   /** The memory for each queue of data for one peer, in bytes. If absent, only the queues' fixed limits apply. */

@@ -14,14 +14,7 @@ export class PrometheusMetrics implements Metrics {
   }
 
   gauge(name: string, help: string, read: () => number): void {
-    new Gauge({
-      name,
-      help,
-      registers: [this.registry],
-      collect() {
-        this.set(read());
-      },
-    });
+    this.gauges(name, help, [], () => [{ labels: {}, value: read() }]);
   }
 
   gauges(name: string, help: string, labelNames: readonly string[], read: () => readonly Sample[]): void {
@@ -38,15 +31,7 @@ export class PrometheusMetrics implements Metrics {
   }
 
   counter(name: string, help: string, read: () => number): void {
-    new Counter({
-      name,
-      help,
-      registers: [this.registry],
-      collect() {
-        this.reset();
-        this.inc(read());
-      },
-    });
+    this.counters(name, help, [], () => [{ labels: {}, value: read() }]);
   }
 
   counters(name: string, help: string, labelNames: readonly string[], read: () => readonly Sample[]): void {

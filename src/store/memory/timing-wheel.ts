@@ -36,8 +36,6 @@ export class TimingWheel {
   /** The entries of the bucket that is being emptied. Its first `left` numbers are still unprocessed. */
   private taken: Int32Array = NOTHING;
   private left = 0;
-  /** The total number of entries that have been scheduled. */
-  puts = 0;
   /** The key hash, database, slot and mark of the entry that `next` found last. */
   hash = 0;
   db = 0;
@@ -78,7 +76,6 @@ export class TimingWheel {
     bucket[n] = hash;
     bucket[n + 1] = (db << SLOT_BITS) | slot;
     this.sizes[b] = n + 2;
-    this.puts++;
     return b + 1;
   }
 
