@@ -1,4 +1,6 @@
-/** Chooses how many elements of a collection to read at once, so that a page is small even if the elements are uneven. */
+/**
+ * Chooses how many elements of a collection to read at once, so that a page is small even if the elements are uneven.
+ */
 import type { Reply } from '../client/connection.ts';
 
 /** The approximate size of a page in bytes, and the most elements in one. */

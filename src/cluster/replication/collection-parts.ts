@@ -1,15 +1,17 @@
 /**
- * Brings a replica of a large collection up to date in *parts*, so that neither node holds the whole collection in memory.
- * The result is that of a join with the sender's state at the context `all`. It takes two steps:
+ * Brings a replica of a large collection up to date in *parts*, so that neither node holds the whole collection in
+ * memory. The result is that of a join with the sender's state at the context `all`. It takes two steps:
  *
- * 1. *Lists* name the sender's entries, range by range. The receiver removes those of its own entries that `all` includes
- *    and the list lacks. It does so by a write of its own, since the events that had removed them are not known.
- * 2. *Additions* carry the entries that the receiver has not seen, the oldest first. The receiver applies each as an event
- *    without removals.
+ * 1. *Lists* name the sender's entries, range by range. The receiver removes those of its own entries that `all`
+ *    includes and the list lacks. It does so by a write of its own, since the events that had removed them are not
+ *    known.
+ * 2. *Additions* carry the entries that the receiver has not seen, the oldest first. The receiver applies each as an
+ *    event without removals.
  *
  * Invariant: the receiver sees an event only when it no longer has, and can no longer get, an entry that the event has
  * removed. So its state is valid after every part, and an interrupted transfer continues from there. That is why the
- * removals come first, and why the receiver refuses a part if another node has meanwhile sent it some of the same events.
+ * removals come first, and why the receiver refuses a part if another node has meanwhile sent it some of the same
+ * events.
  */
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { tunable } from '../../base/tunable.ts';
@@ -20,9 +22,9 @@ import { isItem } from '../../crdt/core/kinds.ts';
 import { mayBePartial } from '../../crdt/state/needed-leaves.ts';
 import { type KeyState, refKey } from '../../crdt/state/state.ts';
 import { headOf } from '../../store/disk/batch-loads.ts';
-import { pagesOf, withLeaves } from '../../store/disk/leaf-walks.ts';
 import { recordEvent } from '../../store/journal/records.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
+import { pagesOf, withLeaves } from '../../store/leaf-walks.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import type { Store } from '../../store/store.ts';
 import type { UncommittedWrites } from './uncommitted.ts';
@@ -166,7 +168,9 @@ function endOfPart(planned: readonly Planned[], from: number): number {
   return to;
 }
 
-/** Finds the oldest entries of unseen events. They are all those with timestamps up to `upTo`, in the order of those. */
+/**
+ * Finds the oldest entries of unseen events. They are all those with timestamps up to `upTo`, in the order of those.
+ */
 async function planAdditions(store: Store, place: KeyPlace, unseen: Context, check: (state: KeyState) => void) {
   let [planned, upTo, bytes] = [[] as Planned[], unseen.highest(), 0];
   for await (const { entries } of pagesOf(store, place, '', '', check)) {

@@ -22,7 +22,10 @@ import { isLong, replyParts } from '../core/long-replies.ts';
 /** The usual minimum size of an item in a payload, in bytes. */
 const ITEM_BYTES = 16;
 
-/** A collection or Bloom filter of up to this size is always dumped. The tools rely on that, and read only larger keys in pages. */
+/**
+ * A collection or Bloom filter of up to this size is always dumped. The tools rely on that, and read only larger keys
+ * in pages.
+ */
 const SURELY_DUMPED_BYTES = 32 * 1024 * 1024;
 const LONG_FILTER = new OwnError('ERR there is no memory for a dump of this Bloom filter: use BF.SCANDUMP');
 

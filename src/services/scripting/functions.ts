@@ -229,8 +229,8 @@ export class Functions {
   }
 
   /**
-   * Takes back the changes of the running transaction. If the run is final, returns them as an attachment for its writes
-   * (`store/journal/attachments`), so that no failure leaves the writes without them.
+   * Takes back the changes of the running transaction. If the run is final, returns them as an attachment for its
+   * writes (`store/journal/attachments`), so that no failure leaves the writes without them.
    */
   endTrial(isFinal: boolean): Buffer | null {
     const { trial } = this;

@@ -116,7 +116,9 @@ export class KeyCache {
     return pinned.size > 0 && pinned.has(nameOf(db.index, typeof x === 'number' ? keys.packed.key(x) : x.key));
   }
 
-  /** True if the keys exceed their limits so far that no new command may begin until some of them have been unloaded. */
+  /**
+   * True if the keys exceed their limits so far that no new command may begin until some of them have been unloaded.
+   */
   get isOverfull(): boolean {
     const { bytes, objectBytes } = this.keys.accounts;
     return bytes > this.limit * 1.5 + 16 * 1024 * 1024 || objectBytes > this.objectLimit * 1.25;
@@ -299,7 +301,8 @@ export class KeyCache {
 
   /**
    * Lets the commands that have waited for a load go on only while there is room, as new commands do. Those that write
-   * keep their keys in memory until a checkpoint. The wait is limited, because the waiting commands may hold the memory.
+   * keep their keys in memory until a checkpoint. The wait is limited, because the waiting commands may hold the
+   * memory.
    */
   private async whenNotOverfull(): Promise<void> {
     const mustWait = () => this.isOverfull && !this.isStopped && this.keys.journal.failure === null;

@@ -4,8 +4,8 @@
  * replicas and into a group's log. This file gives an attachment the same fate as its writes on this node's disk.
  *
  * The technique is a write-ahead intent. Just before the journal stores a batch, the batch's attachments are saved with
- * its number. When the batch is fsynced, their owner applies and saves them. A start applies the saved attachments whose
- * batches it finds, and discards the others.
+ * its number. When the batch is fsynced, their owner applies and saves them. A start applies the saved attachments
+ * whose batches it finds, and discards the others.
  */
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import type { Engine } from '../../ports/engine.ts';

@@ -174,7 +174,8 @@ export class RemoteEvents {
   /**
    * Applies an event from another node or from the journal. Applying an event twice has no further effect.
    * @param again If true, the event's removals are applied even if the key has already seen the event.
-   * @param isOriginal False if the event lacks the removals of the write that it stands for, and so must not be passed on.
+   * @param isOriginal False if the event lacks the removals of the write that it stands for, and so must not be passed
+   *   on.
    */
   replay(db: Database, key: string, whole: KeyEvent, again = false, isOriginal = true): void {
     const { keys } = this;

@@ -1,18 +1,20 @@
-/** Lets background work read a collection that may be larger than memory, by loading only the leaves that it reaches. */
-import type { Entry } from '../../crdt/core/entry.ts';
-import { KeyState } from '../../crdt/state/state.ts';
-import { LEAVES_ON_DEMAND, MISS } from '../keyspace/command-scope.ts';
-import type { KeyPlace } from '../keyspace/database.ts';
-import type { Store } from '../store.ts';
-import { headOf, isOversized, OVERSIZED, withoutLeaves } from './batch-loads.ts';
+/**
+ * Lets background work read a collection that may be larger than memory, by loading only the leaves that it reaches.
+ */
+import type { Entry } from '../crdt/core/entry.ts';
+import { KeyState } from '../crdt/state/state.ts';
+import { headOf, isOversized, OVERSIZED, withoutLeaves } from './disk/batch-loads.ts';
+import { LEAVES_ON_DEMAND, MISS } from './keyspace/command-scope.ts';
+import type { KeyPlace } from './keyspace/database.ts';
+import type { Store } from './store.ts';
 
 /** A page ends at this many entries, or at this many bytes. */
 const PAGE_ENTRIES = 512;
 const PAGE_BYTES = 256 * 1024;
 
 /**
- * Calls `use` with a key's state. If `use` reaches a leaf that is on disk, the leaf is loaded and `use` runs again, so it
- * must change nothing before it has all its leaves.
+ * Calls `use` with a key's state. If `use` reaches a leaf that is on disk, the leaf is loaded and `use` runs again, so
+ * it must change nothing before it has all its leaves.
  */
 export async function withLeaves<T>(
   { keys, keyCache }: Store,
@@ -66,8 +68,8 @@ function pageOf(state: KeyState, from: string, to: string): Page {
 }
 
 /**
- * Yields the items with fields from `from` on, and before `to` unless that is empty. If `from` is empty, the first page has
- * the key's other entries too. Every entry that exists throughout is yielded once.
+ * Yields the items with fields from `from` on, and before `to` unless that is empty. If `from` is empty, the first page
+ * has the key's other entries too. Every entry that exists throughout is yielded once.
  * @param check is called with the state before each page is read
  */
 export async function* pagesOf(
