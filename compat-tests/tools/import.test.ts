@@ -217,7 +217,7 @@ longTest('a Sentinel is refused as the source, also with --replace', { skip }, a
 longTest('after a broken link the import continues where it was, or starts again', { skip }, async (t) => {
   const { redis, gramme, theirs, ours } = await startBoth(t);
   await fill(theirs);
-  const tool = follow(t, redis, gramme);
+  const tool = follow(t, redis, gramme, '--replace');
   await tool.printed('up to date');
   const marks = async (value: string) => {
     await theirs.set('mark', value);
@@ -287,7 +287,14 @@ test('all masters of a Redis Cluster are imported at once', { skip }, async (t) 
   await tool.printed(`127.0.0.1:${masters[1].port} is gone`);
   await masters[0].call('SET', 'b', 'later');
   await arrives(ours, 'b', 'later');
-  await interrupt(tool);
+  // The second ^C gives up the wait for that master.
+  await eventually(() => {
+    tool.signal('SIGINT');
+    assert.match(tool.log, /stopped before the last changes/);
+  });
+  const { code, output } = await tool.exited();
+  assert.equal(code, 1);
+  assert.match(output, new RegExp(`incomplete: what has changed at 127.0.0.1:${masters[1].port} since`));
 });
 
 longTest('a Redis is kept as a copy of Gramme', { skip }, async (t) => {

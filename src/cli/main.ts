@@ -7,13 +7,14 @@ import { Command, CommanderError, InvalidArgumentError } from 'commander';
 import { VERSION } from '../base/version.ts';
 import { MAX_DEPTH, MAX_HOT_MS, MAX_ROWS, MAX_SIZES_MS } from '../services/stats/top-limits.ts';
 import { type BenchOptions, bench } from './bench.ts';
-import { accessOptions, nodeCommand, type Target, URL_FORM } from './client/node-options.ts';
+import { accessOptions, nodeCommand, type Target, tlsOptions, URL_FORM } from './client/node-options.ts';
 import { explain } from './cluster/explain.ts';
 import { addGroupCommands } from './cluster/group-change.ts';
 import { type MayStopOptions, mayStop } from './cluster/may-stop.ts';
 import { type PingOptions, ping } from './cluster/ping.ts';
 import { commit, leave, plan, repair, type WaitOptions } from './cluster/plan.ts';
 import { type StatusOptions, status } from './cluster/status.ts';
+import { type CompareOptions, compare } from './compare/compare.ts';
 import { type ConsoleOptions, openConsole } from './console/command.ts';
 import { type LocalOptions, local } from './local.ts';
 import { type ExportOptions, exportTo } from './migrate/export.ts';
@@ -31,6 +32,15 @@ const numberFrom =
       `It must be a whole number from ${least} ${most === Number.POSITIVE_INFINITY ? 'on' : `to ${most}`}.`,
     );
   };
+
+/** Adds the options for a source whose TLS differs from the target's. */
+const sourceOptions = (command: Command) =>
+  command
+    .option('--source-cacert <file>', "--cacert for the source, if it differs; '' for the system's authorities")
+    .option('--source-cert <file>', '--cert for the source, if it differs')
+    .option('--source-key <file>', 'the private key of --source-cert')
+    .option('--source-sni <name>', '--sni for the source, if it differs')
+    .option('--source-insecure', 'accept any certificate of the source');
 
 export async function main(argv: string[]): Promise<number> {
   let code = 0;
@@ -109,18 +119,25 @@ export async function main(argv: string[]): Promise<number> {
     .action((_, options: BenchOptions) => bench(options));
   addGroupCommands(program, numberFrom(0));
   addBackupCommands(program);
-  onNode('import', 'take over what is in a Redis or Valkey server, which may go on serving meanwhile')
-    .argument('<source>', `${URL_FORM}; or a file: dump.rdb, appendonly.aof, or the folder appendonlydir`)
-    .option('--follow', 'go on with what changes there until ^C, so that programs can be moved without downtime')
-    .option('--replace', 'replace keys, search indexes and aliases that are there already')
-    .option('--scan', 'read the keys one by one: for servers that take no replicas')
-    .option('--source-cacert <file>', "--cacert for the source, if it differs; '' for the system's authorities")
-    .option('--source-cert <file>', '--cert for the source, if it differs')
-    .option('--source-key <file>', 'the private key of --source-cert')
-    .option('--source-sni <name>', '--sni for the source, if it differs')
-    .option('--source-insecure', 'accept any certificate of the source')
-    .action(async (from: string, options: ImportOptions) => {
-      code = await importFrom(from, options);
+  sourceOptions(
+    onNode('import', 'take over what is in a Redis or Valkey server, which may go on serving meanwhile')
+      .argument('<source>', `${URL_FORM}; or a file: dump.rdb, appendonly.aof, or the folder appendonlydir`)
+      .option('--follow', 'go on with what changes there until ^C, so that programs can be moved without downtime')
+      .option('--replace', 'replace keys, search indexes and aliases that are there already')
+      .option('--recopy', 'with --follow: copy everything again whenever changes were missed, whatever that destroys')
+      .option('--scan', 'read the keys one by one: for servers that take no replicas'),
+  ).action(async (from: string, options: ImportOptions) => {
+    code = await importFrom(from, options);
+  });
+  sourceOptions(tlsOptions(program.command('compare')))
+    .description('read two servers, each Redis, Valkey or Gramme, and name what differs; exit with 1 if anything does')
+    .argument('<source>', URL_FORM)
+    .argument('<target>', 'the same for the other server')
+    .option('--match <pattern>', 'compare only the keys that match, and no libraries or search indexes')
+    .option('--json', 'print JSON for scripts')
+    .helpOption('--help', 'show this help')
+    .action(async (source: string, target: string, options: CompareOptions) => {
+      code = await compare(source, target, options);
     });
   onNode('export', 'write all that is there into a snapshot, which Redis or Valkey reads when it starts')
     .argument('<file>', 'dump.rdb')

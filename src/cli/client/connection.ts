@@ -20,6 +20,17 @@ export function latin1(reply: Reply | Buffer): Reply {
 }
 
 export class ToolConnection {
+  /**
+   * When any connection has last received a part of a reply, as a time of `performance.now`. Replies to `ask` do not
+   * count, because they only show that a server is alive.
+   */
+  static workedAt = 0;
+  /** The connections that are waiting for replies. */
+  private static readonly busy = new Set<ToolConnection>();
+  /** Since when this connection has been waiting without receiving anything. */
+  private silentSince = 0;
+  /** The number of waiting commands that `ask` has sent. */
+  private probes = 0;
   private readonly socket: net.Socket;
   private readonly waiting: { resolve: (reply: Reply) => void; reject: (error: Error) => void }[] = [];
 
@@ -39,9 +50,15 @@ export class ToolConnection {
       returnError: (error: Error) => this.waiting.shift()?.reject(error),
       returnFatalError: (error: Error) => this.socket.destroy(error),
     });
-    socket.on('data', (data) => parser.execute(data));
+    socket.on('data', (data) => {
+      this.silentSince = performance.now();
+      if (this.waiting.length > this.probes) ToolConnection.workedAt = this.silentSince;
+      parser.execute(data);
+      if (this.waiting.length === 0) ToolConnection.busy.delete(this);
+    });
     const lose = (error: Error) => {
       this.failure ??= error;
+      ToolConnection.busy.delete(this);
       for (const w of this.waiting.splice(0)) w.reject(this.failure);
     };
     socket.on('error', (error) => lose(new Error(inWords(error))));
@@ -94,7 +111,10 @@ export class ToolConnection {
   call(...args: Words[]): Promise<Reply> {
     if (this.failure !== null) return Promise.reject(this.failure);
     return new Promise((resolve, reject) => {
-      this.waiting.push({ resolve, reject });
+      if (this.waiting.push({ resolve, reject }) === 1) {
+        this.silentSince = performance.now();
+        ToolConnection.busy.add(this);
+      }
       const encoding = this.bytes ? 'latin1' : 'utf8';
       const parts = args.flat().map((a) => `$${Buffer.byteLength(a, encoding)}\r\n${a}\r\n`);
       // All commands of one tick are sent in one write.
@@ -109,11 +129,23 @@ export class ToolConnection {
   /** Works like `call`, but rejects and closes the connection if no reply arrives in time. */
   async ask(timeoutMs: number, ...args: Words[]): Promise<Reply> {
     const timer = setTimeout(() => this.socket.destroy(new Error('no answer in time')), timeoutMs);
+    this.probes++;
     try {
       return await this.call(...args);
     } finally {
+      this.probes--;
       clearTimeout(timer);
     }
+  }
+
+  /** Closes the connection if it has been waiting for `ms` without receiving anything. */
+  dropIfSilent(ms: number): void {
+    if (this.waiting.length > 0 && performance.now() - this.silentSince > ms)
+      this.socket.destroy(new Error('no answer in time'));
+  }
+
+  static dropSilent(ms: number): void {
+    for (const connection of ToolConnection.busy) connection.dropIfSilent(ms);
   }
 
   /** Closes the connection without waiting for the server, which may be stalled. */
@@ -123,5 +155,7 @@ export class ToolConnection {
 
   close(): void {
     this.socket.end();
+    // A stalled server never closes its side, which must not keep the process from ending.
+    if (this.waiting.length === 0) this.socket.unref();
   }
 }

@@ -12,6 +12,9 @@ import { connectToAny, handshakeOf, type OneAddress } from '../../platform/net/a
 import { authorities, cipherList } from '../../platform/net/tls.ts';
 import { addressOf } from '../../services/keyspace/endpoints.ts';
 
+/** After this many ms without traffic, the system begins to check whether the server's machine is still there. */
+const KEEP_ALIVE_MS = 10_000;
+
 /** The options of `redis-cli` for TLS. */
 export interface TlsChoices {
   cacert?: string;
@@ -90,6 +93,7 @@ export async function dial(
   const timer = timeoutMs > 0 ? setTimeout(() => late.abort(new Error('no answer in time')), timeoutMs) : undefined;
   try {
     const socket = await connectToAny(host, open, late.signal);
+    socket.setKeepAlive(true, KEEP_ALIVE_MS);
     if (isSecure) await handshakeOf(socket, late.signal);
     return socket;
   } catch (error) {

@@ -47,7 +47,7 @@ export function addressIn(text: string): Address | null {
 }
 
 /** Returns the error for a malformed URL. The message leaves out the password, since it may end up in a log. */
-function noAddress(text: string): Error {
+export function noAddress(text: string): Error {
   return new Error(`${text.replace(/^(\w+:\/\/)?.*@/, '$1')} is no address: ${URL_FORM}`);
 }
 
@@ -71,6 +71,10 @@ export function accessOptions(command: Command): Command {
     .option('--user <name>', 'user to log in as; the default user unless set')
     .option('-a, --password <password>', "the user's password (or GRAMME_PASSWORD)")
     .option('--tls', 'speak TLS');
+  return tlsOptions(command);
+}
+
+export function tlsOptions(command: Command): Command {
   for (const [flags, text, variable] of TLS_OPTIONS) {
     const option = new Option(flags, text);
     command.addOption(variable === undefined ? option : option.env(variable));
@@ -136,6 +140,11 @@ export function placeOf(target: Target, address?: string): DialTarget {
   return { host, port: Number(port), isSecure: target.tls === true, tls: target, named: target.host };
 }
 
+/** Returns the target's address together with its login. */
+export function addressOfTarget(target: Target): Address {
+  return { ...placeOf(target), user: target.user ?? '', password: loginOf(target)?.at(-1) ?? '' };
+}
+
 /**
  * Connects to the target, or in the same way to another node of its cluster.
  * @param address the other node's `host:port`, as `DYNAMO RING` reports it
@@ -194,7 +203,7 @@ export function sayJson(value: unknown): void {
 }
 
 /** Prints one name and value per line, or a JSON object. */
-export function print(target: Target, fields: Record<string, unknown>): void {
+export function print(target: Pick<Target, 'json'>, fields: Record<string, unknown>): void {
   if (target.json) {
     sayJson(fields);
     return;

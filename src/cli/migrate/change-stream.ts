@@ -4,39 +4,85 @@
  */
 import RedisParser from 'redis-parser';
 import type { ToolConnection } from '../client/connection.ts';
+import { printProgress } from '../client/node-options.ts';
+import type { SnapshotKey } from '../redis-files/rdb-reader.ts';
+import { EarlyExpiries } from './early-expiries.ts';
+import type { Followers } from './followers.ts';
+import { login } from './key-reader.ts';
 import type { RedisReplica } from './redis-replica.ts';
-import { SourceLag } from './source-lag.ts';
-import { type Followers, isOf, type Source } from './sources.ts';
+import { NOT_TOLD, SourceLag } from './source-lag.ts';
+import { isOf, type Source } from './sources.ts';
 import type { TargetWriter } from './target-writer.ts';
+import { UnreplicatedGroups } from './unreplicated-groups.ts';
 
 /** The commands that only maintain the replication link, and are not replayed. */
 const THEIRS = new Set(['ping', 'replconf']);
+
+/** Returns the length of a command in the replication stream. */
+function lengthOf(args: readonly string[]): number {
+  const header = (count: number) => String(count).length + 3;
+  return args.reduce((sum, { length }) => sum + header(length) + length + 2, header(args.length));
+}
 
 export class ChangeStream {
   private readonly targetWriter: TargetWriter;
   readonly followers: Followers;
   private readonly source: Source;
-  /** Opens another connection to the target server. */
-  private readonly open: () => Promise<ToolConnection>;
+  /** Another connection to the target server. */
+  private readonly target: ToolConnection;
+  /** A connection for reading keys of the source. It is opened when it is needed. */
+  private reader: ToolConnection | null = null;
+  private readonly expiries: EarlyExpiries;
+  private readonly groups = new UnreplicatedGroups();
   /** Resolves when all keys have their real deadlines (`ttl-shift`). */
   private current = Promise.resolve();
   private hasRealDeadlines = false;
+  /** True once the target has had any real deadline. */
+  private mayExpire = false;
   /** The commands since a MULTI, which wait for their EXEC. */
   private transaction: string[][] | null = null;
   private commands: string[][] = [];
   private parser!: RedisParser;
+  /** The replication offset behind the last whole command, and the database of the next one. */
+  private offset = 0;
+  private db = 0;
 
-  constructor(targetWriter: TargetWriter, followers: Followers, source: Source, open: () => Promise<ToolConnection>) {
-    this.open = open;
+  private constructor(
+    targetWriter: TargetWriter,
+    followers: Followers,
+    source: Source,
+    target: ToolConnection,
+    expiries: EarlyExpiries,
+  ) {
     this.targetWriter = targetWriter;
     this.followers = followers;
     this.source = source;
+    this.target = target;
+    this.expiries = expiries;
+  }
+
+  static async create(writer: TargetWriter, followers: Followers, source: Source, target: ToolConnection) {
+    // The commands are imported only here, so that the tool's other work starts faster.
+    const [{ COMMANDS }, { CommandTable }] = await Promise.all([
+      import('../../commands/index.ts'),
+      import('../../commands/core/table.ts'),
+    ]);
+    return new ChangeStream(writer, followers, source, target, new EarlyExpiries(writer, new CommandTable(COMMANDS)));
+  }
+
+  /** Records a key of a snapshot. */
+  noteKey(key: SnapshotKey): void {
+    this.expiries.noteKey(key);
+    this.groups.noteKey(key);
   }
 
   /** Resets the parser after a snapshot. The changes then start with a whole command, in database 0. */
-  async begin(): Promise<void> {
+  async begin(replica: RedisReplica): Promise<void> {
     this.transaction = null;
     this.commands = [];
+    this.offset = replica.position.offset;
+    this.db = 0;
+    this.expiries.forgetRepairs();
     this.parser = new RedisParser({
       returnBuffers: true,
       returnReply: (args: Buffer[]) => this.commands.push(args.map((a) => a.latin1Slice())),
@@ -45,35 +91,77 @@ export class ChangeStream {
     await this.targetWriter.change(['SELECT', '0']);
   }
 
-  /** Replays the changes, and resolves when the source has closed the connection. */
+  /** Replays the changes until the source is confirmed for the time of ^C. Rejects if the link breaks before. */
   async readFrom(replica: RedisReplica): Promise<void> {
-    const { targetWriter, source, followers } = this;
-    const sourceLag = new SourceLag(source.address, replica, targetWriter, (askedAt) => {
-      if (this.hasRealDeadlines) followers.onCaughtUp(source, askedAt);
+    const { targetWriter, source, followers, expiries } = this;
+    let isComplete = false;
+    const sourceLag = new SourceLag(source, replica, targetWriter, followers, (askedAt) => {
+      if (followers.isFinal(askedAt)) {
+        isComplete = true;
+        replica.close();
+      } else if (this.hasRealDeadlines && expiries.isSettledSince(askedAt)) followers.onCaughtUp(source, askedAt);
     });
     try {
       await this.repeat(replica);
     } finally {
       sourceLag.stop();
     }
+    if (!isComplete) throw new Error('it closed the connection');
+    await this.copyTheRest();
   }
 
   private async repeat(replica: RedisReplica): Promise<void> {
-    const { targetWriter } = this;
+    const { targetWriter, expiries } = this;
     let timesEmpty = 0;
     for await (const bytes of replica.changes()) {
+      this.followers.signal.throwIfAborted();
       this.parser.execute(bytes);
-      for (const args of this.commands.splice(0)) await this.command(args);
-      if (!targetWriter.ttlShift.isOn || !replica.isDrained || this.transaction !== null) continue;
+      for (const args of this.commands.splice(0)) {
+        this.note(args);
+        await this.command(args);
+        if (expiries.isRepairDueAt(this.offset) && this.transaction === null) await expiries.repairAt(this.offset);
+      }
+      if (this.transaction !== null) continue;
+      await expiries.readAgain(() => this.connect());
+      await expiries.repairAt(this.offset);
+      if (!targetWriter.ttlShift.isOn || !replica.isDrained) continue;
       await targetWriter.pipeline.idle();
       // When the stream is drained for the first time, a large backlog may only just have begun to arrive.
       if (++timesEmpty === 1 && !replica.isDrained) continue;
       targetWriter.ttlShift.end();
+      this.mayExpire = true;
       // Changes are replayed while the deadlines are moved back, or the replay would fall behind again.
       this.current = this.moveBack().then(() => {
         this.hasRealDeadlines = true;
       });
     }
+  }
+
+  private note(args: string[]): void {
+    this.offset += lengthOf(args);
+    if (/^select$/i.test(args[0])) this.db = Number(args[1]);
+    this.expiries.noteCommand(this.db, args, this.mayExpire);
+    this.groups.noteCommand(args);
+  }
+
+  private async connect(): Promise<ToolConnection> {
+    if (this.reader === null || this.reader.failure !== null) this.reader = await login(this.source.address);
+    return this.reader;
+  }
+
+  /** Copies what the stream has not brought, after its last command. */
+  private async copyTheRest(): Promise<void> {
+    const { targetWriter, expiries, groups } = this;
+    await expiries.readAgain(() => this.connect());
+    await expiries.finish();
+    await this.current;
+    await targetWriter.pipeline.idle();
+    if (groups.isEmpty) return;
+    await groups.copy(await this.connect(), this.target, targetWriter).catch((error: Error) => {
+      if (NOT_TOLD.test(error.message))
+        printProgress(`counts of deliveries in streams may be too low: ${error.message}`);
+      else targetWriter.reportFailure('the groups of streams', error.message);
+    });
   }
 
   private async command(args: string[]): Promise<void> {
@@ -105,18 +193,18 @@ export class ChangeStream {
 
   /** Gives the keys their real deadlines after the last change has been replayed. */
   async end(): Promise<void> {
+    this.reader?.drop();
     await this.current;
-    if (!this.targetWriter.ttlShift.isOn || this.targetWriter.pipeline.isGone) return;
+    if (!this.targetWriter.ttlShift.isOn) return;
     this.targetWriter.ttlShift.end();
-    await this.targetWriter.pipeline.idle();
+    await this.targetWriter.pipeline.answered;
     await this.moveBack();
   }
 
   private async moveBack(): Promise<void> {
     const { targetWriter, source } = this;
     try {
-      const server = await this.open();
-      await targetWriter.ttlShift.moveBack(server, (key) => isOf(source, key)).finally(() => server.close());
+      await targetWriter.ttlShift.moveBack(this.target, (key) => isOf(source, key));
     } catch (error) {
       targetWriter.reportFailure('some TTLs are too long; import again with --replace', (error as Error).message);
     }

@@ -5,7 +5,7 @@
 import { RDB_VERSION } from '../../rdb/encoding.ts';
 import { OF_MODULE } from '../../rdb/modules.ts';
 import { hasFieldDeadlines, kindOf } from '../../rdb/values.ts';
-import { connectTo, infoFields, print, printProgress, type Target } from '../client/node-options.ts';
+import { addressOfTarget, connectTo, infoFields, print, printProgress, type Target } from '../client/node-options.ts';
 import { keyName, Omissions } from '../redis-files/omissions.ts';
 import {
   fitToFormat,
@@ -16,6 +16,7 @@ import {
   withoutProducers,
 } from '../redis-files/rdb-formats.ts';
 import { SnapshotFile } from '../redis-files/rdb-writer.ts';
+import { whyPartial } from './gramme-nodes.ts';
 import { indexTitle } from './index-writer.ts';
 import { askForAllKeys, KeyReader } from './key-reader.ts';
 
@@ -37,6 +38,7 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
   let failed = 0;
   const omissions = new Omissions(printProgress);
   let isPart = false;
+  let whyUnsure: string | null = null;
   try {
     const { cluster_enabled } = infoFields(String(await node.call('INFO', 'cluster')));
     if (cluster_enabled === '1' && !(await askForAllKeys(node))) isPart = true;
@@ -77,6 +79,7 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
         await file.key(fits);
         keys++;
       }
+      whyUnsure = await whyPartial(node, addressOfTarget(options));
       await file.finish();
     } catch (error) {
       await file.drop();
@@ -113,5 +116,6 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
     throw new Error(
       'this node of a cluster lists only its part of the keys, and refuses DYNAMO ALLKEYS: the others are left out',
     );
+  if (whyUnsure !== null) throw new Error(`the file is written, but may lack writes: ${whyUnsure}`);
   if (failed > 0) throw new Error(`${failed} keys are left out`);
 }

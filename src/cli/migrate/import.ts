@@ -16,38 +16,35 @@ import {
   infoFields,
   print,
   printProgress,
-  sleep,
   type Target,
 } from '../client/node-options.ts';
-import { UnknownFormatError, USE_SCAN } from '../redis-files/later-formats.ts';
+import { showProgress } from '../client/progress.ts';
 import { filesIn } from '../redis-files/manifest.ts';
 import { formatOf } from '../redis-files/rdb-formats.ts';
-import { readSnapshot, type SnapshotPart } from '../redis-files/rdb-reader.ts';
 import { importFiles } from './aof-reader.ts';
 import { ChangeStream } from './change-stream.ts';
-import { readIndexes } from './index-reader.ts';
+import { Followers } from './followers.ts';
+import { GrammeNodes, whyPartial } from './gramme-nodes.ts';
 import { askForAllKeys, KeyReader, login } from './key-reader.ts';
-import { NoDatabaseError } from './pipeline.ts';
-import { type Position, RedisReplica, SourceRefusalError } from './redis-replica.ts';
-import { Followers, isGramme, isOf, nameOf, type Source, sourcesAt } from './sources.ts';
+import { RecopyRule } from './recopy.ts';
+import { beReplica } from './replica-import.ts';
+import { areSame, isGramme, isOf, nameOf, type Source, sourcesAt } from './sources.ts';
 import { limitsOf, watchEvictions } from './target-limits.ts';
 import { TargetWriter } from './target-writer.ts';
 import { TrackingMirror } from './tracking-mirror.ts';
-
-/** How often progress is shown on a terminal and in a log, in ms. */
-const SHOW_MS = 1000;
-const LOG_MS = 10_000;
-/** The pause before reconnecting to an unreachable server, in ms. */
-const AGAIN_MS = 1000;
 
 /** What an operator must provide at the target before programs move there. */
 const LEFT_BEHIND =
   'ACL users and cached scripts stay behind: create the users here, and load the scripts that programs run only by EVALSHA';
 
-export interface ImportOptions extends Target {
+export interface ImportOptions extends Target, SourceTlsOptions {
   follow?: boolean;
   replace?: boolean;
+  recopy?: boolean;
   scan?: boolean;
+}
+
+export interface SourceTlsOptions extends TlsChoices {
   sourceCacert?: string;
   sourceCert?: string;
   sourceKey?: string;
@@ -56,7 +53,7 @@ export interface ImportOptions extends Target {
 }
 
 /** Returns the TLS options for the source. They are those for the target, unless a `--source-*` option is given. */
-function sourceTls(options: ImportOptions): TlsChoices {
+export function sourceTls(options: SourceTlsOptions): TlsChoices {
   const { sourceCacert, sourceCert, sourceKey, sourceSni, sourceInsecure } = options;
   return {
     ...options,
@@ -71,6 +68,7 @@ export async function importFrom(from: string, options: ImportOptions): Promise<
   const address = addressIn(from);
   if (address === null) expectFile(from);
   if (options.follow && address === null) throw new Error("a file can't be followed: give the address of the server");
+  if (options.recopy && !options.follow) throw new Error('--recopy needs --follow');
   const began = performance.now();
   const takers =
     address === null
@@ -80,6 +78,12 @@ export async function importFrom(from: string, options: ImportOptions): Promise<
   for (const targetWriter of takers)
     for (const [what, n] of Object.entries(targetWriter.summary())) told[what] = (told[what] ?? 0) + n;
   print(options, { ...told, seconds: ((performance.now() - began) / 1000).toFixed(1) });
+  if (options.follow)
+    printProgress(
+      told['failed'] === 0
+        ? 'complete: all that the source had when you pressed ^C has been copied'
+        : `incomplete: ${told['failed']} keys or changes have failed`,
+    );
   return told['failed'] === 0 ? 0 : 1;
 }
 
@@ -106,7 +110,7 @@ async function withTargetWriter(
     const targetWriter = new TargetWriter(node, options.replace === true, format);
     targetWriter.pipeline.limits = await limitsOf(node);
     const evictions = await watchEvictions(node, options);
-    const end = showProgress(targetWriter);
+    const end = showProgress(() => progressOf(targetWriter));
     await give(targetWriter).finally(end);
     await targetWriter.pipeline.idle();
     const evicted = await evictions();
@@ -117,24 +121,8 @@ async function withTargetWriter(
   }
 }
 
-/** Shows progress until the returned function is called. */
-function showProgress(targetWriter: TargetWriter): () => void {
-  const { isTTY } = process.stderr;
-  let told = -1;
-  const show = () => {
-    const done = targetWriter.keys + targetWriter.changes;
-    if (done === told) return;
-    told = done;
-    const text = `${targetWriter.keys} keys${targetWriter.changes > 0 ? `, ${targetWriter.changes} changes` : ''} so far`;
-    if (isTTY) process.stderr.write(`\r${text}\x1b[K`);
-    else printProgress(text);
-  };
-  const timer = setInterval(show, isTTY ? SHOW_MS : LOG_MS);
-  return () => {
-    clearInterval(timer);
-    if (isTTY && told >= 0) process.stderr.write('\r\x1b[K');
-  };
-}
+const progressOf = ({ keys, changes }: TargetWriter) =>
+  `${keys} keys${changes > 0 ? `, ${changes} changes` : ''} so far`;
 
 function importFromFile(from: string, options: ImportOptions): Promise<TargetWriter> {
   const files = filesIn(from);
@@ -147,160 +135,63 @@ async function importFromServers(address: Address, options: ImportOptions): Prom
   const sources = await sourcesAt(address);
   if (sources.length > 1) printProgress(`a cluster: ${sources.map(nameOf).join(', ')}`);
   if (options.follow) printProgress(LEFT_BEHIND);
-  const followers = new Followers(sources);
+  const followers = options.follow ? new Followers(sources) : null;
   const take = (source: Source) =>
     withTargetWriter(options, async (targetWriter) => {
-      followers.writers.push(targetWriter);
       if (source !== sources[0]) targetWriter.indexes = null;
-      const changes = options.follow ? new ChangeStream(targetWriter, followers, source, () => open(options)) : null;
-      if (!options.scan && (await beReplica(source, targetWriter, changes).finally(() => changes?.end()))) return;
-      if (options.follow) await mirror(source, targetWriter, followers, options);
-      else await copyKeys(source, targetWriter);
+      if (followers !== null) await follow(source, targetWriter, followers, options);
+      else if (options.scan || !(await beReplica(source, targetWriter, null))) await copyKeys(source, targetWriter);
     });
-  try {
-    return await Promise.all(sources.map(take));
-  } catch (error) {
-    followers.stop();
-    throw error;
-  }
+  const writers = await (followers?.run(take) ?? Promise.all(sources.map(take)));
+  if (sources[0].slots !== null && !areSame(sources, await sourcesAt(address)))
+    writers[0].reportFailure('the source', 'its slots have moved or failed over meanwhile, so keys may be missing');
+  return writers;
 }
 
-async function copyKeys({ address }: Source, targetWriter: TargetWriter): Promise<void> {
+async function copyKeys(source: Source, targetWriter: TargetWriter): Promise<void> {
+  const fit = (await isGramme(source)) ? await new GrammeNodes(source.address).choose().catch(() => null) : null;
+  const address = fit?.address ?? source.address;
   const server = await login(address);
   try {
     await targetWriter.writeAll(new KeyReader(server).readAll());
+    const why = await whyPartial(server, address);
+    if (why !== null) targetWriter.reportFailure('the source', `${why}, so writes may be missing`);
   } finally {
     server.close();
   }
 }
 
-async function mirror(
+/** Resolves when the target has all that the source had at ^C, and rejects if the import ends in any other way. */
+async function follow(
   source: Source,
   targetWriter: TargetWriter,
   followers: Followers,
   options: ImportOptions,
 ): Promise<void> {
+  followers.writers.push(targetWriter);
   const copy = await open(options);
   try {
-    if (!options.replace && (await hasOthers(source, new KeyReader(copy))))
+    const reader = new KeyReader(copy);
+    const hadKeys = !options.replace && (await hasKeysOf(source, reader).catch(() => true));
+    const recopies = new RecopyRule(options, followers, hadKeys);
+    if (!options.scan) {
+      const changes = await ChangeStream.create(targetWriter, followers, source, copy);
+      if (await beReplica(source, targetWriter, { changes, recopies }).finally(() => changes.end())) return;
+    }
+    if (hadKeys)
       throw new Error(
         'the other server takes no replicas, so this one would become its copy and lose the keys that it has: pass --replace if they may go',
       );
     targetWriter.replaces = targetWriter.isMirror = true;
-    await new TrackingMirror(source, targetWriter, copy, followers).run();
+    await new TrackingMirror(source, targetWriter, reader, followers, recopies).run();
   } finally {
     copy.close();
   }
 }
 
 /** Returns true if the target has keys in the slots of this source. */
-async function hasOthers(source: Source, copy: KeyReader): Promise<boolean> {
+async function hasKeysOf(source: Source, copy: KeyReader): Promise<boolean> {
   for (const db of await copy.databases())
     for await (const names of copy.names(db)) if (names.some((name) => isOf(source, name))) return true;
   return false;
-}
-
-/**
- * Yields the snapshot that a replica receives. The snapshot has the search indexes in a private format, so they are
- * read over another connection. They are read after the snapshot has begun, so that no change of them is missed.
- */
-async function* snapshotOf({ address }: Source, replica: RedisReplica): AsyncGenerator<SnapshotPart> {
-  const listed = await login(address).then(
-    (server) => readIndexes(server).finally(() => server.close()),
-    (error: Error) => ({ whyUnlisted: error.message }),
-  );
-  if ('indexes' in listed) yield listed;
-  for await (const part of readSnapshot(replica.input))
-    if (!('whyUnlisted' in part)) yield part;
-    // A user who may only replicate cannot list indexes. That matters only if the snapshot has some.
-    else if ('whyUnlisted' in listed) yield listed;
-    else if (listed.indexes.length + listed.unread.length === 0) yield part;
-}
-
-/**
- * Copies a server by acting as its replica. Returns false if the server must be read key by key instead.
- * @param changes null if changes are not followed
- */
-async function beReplica(source: Source, targetWriter: TargetWriter, changes: ChangeStream | null): Promise<boolean> {
-  let replica: RedisReplica;
-  try {
-    replica = await RedisReplica.open(source.address);
-  } catch (error) {
-    if (!(error instanceof SourceRefusalError)) throw error;
-    // Gramme never takes replicas, so its error reply would only alarm the operator.
-    const why = (await isGramme(source)) ? 'is a Gramme node' : `takes no replicas (${error.message})`;
-    printProgress(`${nameOf(source)} ${why}; its keys are read one by one`);
-    return false;
-  }
-  await changes?.fallBehind();
-  try {
-    await targetWriter.writeAll(snapshotOf(source, replica));
-  } catch (error) {
-    replica.close();
-    if (!(error instanceof UnknownFormatError)) throw error;
-    printProgress(`${nameOf(source)}: ${error.message}; its keys are read one by one`);
-    return false;
-  }
-  if (changes === null) {
-    replica.close();
-    return true;
-  }
-  await targetWriter.pipeline.idle();
-  printProgress(
-    `the snapshot of ${nameOf(source)} is copied (${targetWriter.keys} keys), and later changes follow: don't move programs yet`,
-  );
-  const { followers } = changes;
-  followers.add(() => replica.close());
-  await changes.begin();
-  for (;;) {
-    const why = await changes.readFrom(replica).then(
-      () => new Error('it closed the connection'),
-      (error: Error) => error,
-    );
-    replica.close();
-    if (why instanceof NoDatabaseError) throw why;
-    if (followers.isStopped) return true;
-    if (targetWriter.pipeline.isGone) throw new Error(`the server that imports is gone: ${why.message}`);
-    followers.onSourceLost(source);
-    printProgress(`${nameOf(source)} is gone (${why.message}): trying again until it answers`);
-    const next = await reconnect(source, replica.position, followers);
-    if (next === null) return true;
-    replica = next;
-    await changes.fallBehind();
-    if (!replica.goesOn) {
-      printProgress(`${nameOf(source)} can't continue from where the link broke: everything is compared`);
-      await resyncFully(replica, targetWriter, source).catch((error: Error) => {
-        replica.close();
-        throw error instanceof UnknownFormatError ? new Error(`${error.message}. ${USE_SCAN} --replace`) : error;
-      });
-      await changes.begin();
-    }
-    printProgress(`${nameOf(source)} is followed again, and the changes that were missed are being copied`);
-  }
-}
-
-/** Reconnects to continue at the given position. Retries until that works, and returns null if following is stopped. */
-async function reconnect(source: Source, from: Position, followers: Followers): Promise<RedisReplica | null> {
-  while (!followers.isStopped) {
-    await sleep(AGAIN_MS);
-    const replica = await RedisReplica.open(source.address, from).catch(() => null);
-    if (replica !== null) return replica;
-  }
-  return null;
-}
-
-/**
- * Copies a new snapshot. Its keys replace those of the target, and the source's keys that it lacks are removed there.
- */
-async function resyncFully(replica: RedisReplica, targetWriter: TargetWriter, source: Source): Promise<void> {
-  const there = new Set<string>();
-  targetWriter.replaces = targetWriter.isMirror = true;
-  async function* noted() {
-    for await (const part of snapshotOf(source, replica)) {
-      if ('key' in part) there.add(`${part.db} ${part.key}`);
-      yield part;
-    }
-  }
-  await targetWriter.writeAll(noted());
-  await targetWriter.keepOnly((db, key) => there.has(`${db} ${key}`) || !isOf(source, key));
 }

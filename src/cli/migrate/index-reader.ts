@@ -2,6 +2,7 @@
 import type { ToolConnection } from '../client/connection.ts';
 import { infoFields } from '../client/node-options.ts';
 import type { SourceIndexes, UnlistedIndexes } from '../redis-files/search-indexes.ts';
+import { countDatabases, maySelect } from './databases.ts';
 import { definitionIn } from './index-info.ts';
 
 type Server = Pick<ToolConnection, 'call'>;
@@ -13,15 +14,8 @@ async function* selectDatabases(server: Server): AsyncGenerator<number> {
   const info = infoFields(String(await server.call('INFO', 'server').catch(() => '')));
   // Redis has indexes only in database 0, but lists them in every database.
   const hasMore = info['gramme_version'] !== undefined || info['valkey_version'] !== undefined;
-  for (let db = 0; db === 0 || hasMore; db++) {
-    try {
-      await server.call('SELECT', String(db));
-    } catch (error) {
-      if (!/out of range|not allowed in cluster mode/.test((error as Error).message)) throw error;
-      return;
-    }
-    yield db;
-  }
+  const count = hasMore ? await countDatabases(server) : 1;
+  for (let db = 0; db < count && (await maySelect(server, db)); db++) yield db;
 }
 
 /**

@@ -6,7 +6,6 @@
 import { ByteReader, ByteWriter, TruncatedError } from '../../base/bytes.ts';
 import { formatDouble } from '../../base/double.ts';
 import { decodeParts, FIRST_ID, idIn, idText, type StreamId } from '../../crdt/collections/stream.ts';
-import { shownCount, UNKNOWN_READ_COUNT } from '../../crdt/collections/stream-groups.ts';
 import { HASH, LIST, SET, ZSET } from '../../crdt/core/kinds.ts';
 import { type Element, type Elements, readElements } from '../../rdb/elements.ts';
 import { readLength, readString, skipString, writeLength, writeString } from '../../rdb/encoding.ts';
@@ -15,6 +14,7 @@ import { streamEntries } from '../../rdb/stream-nodes.ts';
 import { EMPTY_STREAM, readStreamEnd, withReleased, writeStreamEnd } from '../../rdb/streams.ts';
 import { kindOf, RDB, STREAMS } from '../../rdb/values.ts';
 import { partsOfModuleValue } from './module-parts.ts';
+import { groupChanges, setPosition } from './stream-groups.ts';
 
 /** The most elements in one command, and the bytes that each word takes in addition to its content. */
 const MAX_ELEMENTS = 2000;
@@ -168,29 +168,15 @@ function partsOfStream(value: Buffer, edition: number, { key, hasLatestStreams }
     }
     if (count !== length) throw new TruncatedError();
     yield* standInsUpTo(null);
-    for (const facts of groups) {
-      const { name: group, last, consumers, released } = facts;
-      yield ['XGROUP', 'CREATE', key, group, idText(last)];
-      for (const { name, pending } of hasLatestStreams ? consumers : withReleased(facts)) {
-        yield ['XGROUP', 'CREATECONSUMER', key, group, name];
-        for (const { id, at, count } of pending) {
-          const how = ['TIME', String(at), 'RETRYCOUNT', String(shownCount(count)), 'FORCE', 'JUSTID'];
-          yield ['XCLAIM', key, group, name, '0', idText(id), ...how];
-        }
-      }
-      if (hasLatestStreams)
-        for (const { id, count } of released)
-          yield ['XNACK', key, group, 'FAIL', 'IDS', '1', idText(id), 'RETRYCOUNT', String(shownCount(count)), 'FORCE'];
-    }
+    const uncounted = groups.map((group) => ({ ...group, read: null }));
+    yield* groupChanges(key, [], uncounted, hasLatestStreams);
     // Unlike `XDEL`, trimming does not change the stream's highest deleted id.
     if (standIns.length > 0) yield ['XTRIM', key, ...(first === null ? ['MAXLEN', '0'] : ['MINID', idText(first)])];
     for (const id of standIns) if (first !== null && id > first) yield ['XDEL', key, idText(id)];
     const highest = deleted === FIRST_ID ? [] : ['MAXDELETEDID', idText(deleted)];
     yield ['XSETID', key, idText(last), 'ENTRIESADDED', String(added), ...highest];
     // Consumer groups get their progress only now, because a group cannot have read more entries than were added.
-    for (const { name, last, read } of groups)
-      if (read !== null && read !== UNKNOWN_READ_COUNT)
-        yield ['XGROUP', 'SETID', key, name, idText(last), 'ENTRIESREAD', String(read)];
+    for (const group of groups) yield setPosition(key, group);
   }
   const kept = hasLatestStreams ? producers : null;
   const seed = seedOf(kept === null ? RDB.stream2 : RDB.stream5, (w) => {

@@ -2,17 +2,17 @@
 import { maxOf } from '../../base/lists.ts';
 import { BLOOM, TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import { RDB_VERSION } from '../../rdb/encoding.ts';
-import { type Reply, ToolConnection } from '../client/connection.ts';
-import { type Address, CONNECT_MS, infoFields, printProgress } from '../client/node-options.ts';
+import { ToolConnection } from '../client/connection.ts';
+import { type Address, CONNECT_MS, infoFields } from '../client/node-options.ts';
 import { valueIn } from '../redis-files/later-formats.ts';
 import type { SnapshotKey, SnapshotPart } from '../redis-files/rdb-reader.ts';
+import { countDatabases } from './databases.ts';
 import { readIndexes } from './index-reader.ts';
 import { readLargeValue } from './large-values.ts';
+import { readLibraries } from './libraries.ts';
 import { readWithoutDump } from './plain-reads.ts';
 
 const SCAN_KEYS = 500;
-/** The sizes of this many databases are requested at once. */
-const DATABASES = 16;
 /** At most this many values are requested at once. */
 const VALUES = 100;
 /**
@@ -49,7 +49,8 @@ export const isMissing = ({ value, why }: SnapshotKey): boolean => value === nul
 export class KeyReader {
   private readonly server: Pick<ToolConnection, 'call'>;
   private readonly pagedBytes: number;
-  private tellsDeadlines = true;
+  /** False once the server has turned out to lack `PEXPIRETIME`, so that deadlines are not exact. */
+  tellsDeadlines = true;
   private tellsSizes = true;
   private assumedBytes = UNKNOWN_BYTES;
   private isOurs: boolean | null = null;
@@ -75,25 +76,11 @@ export class KeyReader {
    * Finds the databases of Gramme by `DBSIZE`, which counts the whole cluster's keys, whereas `INFO` counts one node's.
    */
   private async databasesOfAll(): Promise<number[]> {
-    const found: number[] = [];
-    for (let first = 0; ; first += DATABASES) {
-      const sizes = await Promise.all(
-        Array.from({ length: DATABASES }, async (_, i) => {
-          const [there, size] = await Promise.allSettled([
-            this.server.call('SELECT', String(first + i)),
-            this.server.call('DBSIZE'),
-          ]);
-          if (there.status === 'rejected') {
-            if (/out of range/.test(there.reason.message)) return null;
-            throw there.reason;
-          }
-          if (size.status === 'rejected') throw size.reason;
-          return Number(size.value);
-        }),
-      );
-      for (const [i, size] of sizes.entries()) if (size) found.push(first + i);
-      if (sizes.includes(null)) return found;
-    }
+    const sizeOf = async (db: number) =>
+      (await Promise.all([this.server.call('SELECT', String(db)), this.server.call('DBSIZE')]))[1];
+    const all = Array.from({ length: await countDatabases(this.server) }, (_, db) => db);
+    const sizes = await Promise.all(all.map(sizeOf));
+    return all.filter((db) => sizes[db] !== 0);
   }
 
   /**
@@ -101,23 +88,25 @@ export class KeyReader {
    * its new state.
    */
   async *readAll(): AsyncGenerator<SnapshotPart> {
-    const libraries = await this.server.call('FUNCTION', 'LIST', 'WITHCODE').catch((error: Error) => {
-      // Servers before Redis 7.0 lack `FUNCTION`, which needs no warning.
-      if (!/unknown command/i.test(error.message)) printProgress(`functions are left out: ${error.message}`);
-      return [];
-    });
-    for (const library of libraries as Reply[][]) yield { code: String(library[library.indexOf('library_code') + 1]) };
+    for (const code of (await readLibraries(this.server))?.values() ?? []) yield { code };
     yield await readIndexes(this.server);
-    for (const db of await this.databases())
-      for await (const names of this.names(db))
-        for await (const key of this.values(db, names)) if (!isMissing(key)) yield key;
+    for (const db of await this.databases()) yield* this.keysOf(db);
   }
 
-  /** Yields the names of a database's keys, in batches. */
-  async *names(db: number): AsyncGenerator<string[]> {
+  async *keysOf(db: number): AsyncGenerator<SnapshotKey> {
+    for await (const names of this.names(db))
+      for await (const key of this.values(db, names)) if (!isMissing(key)) yield key;
+  }
+
+  /** Yields the names of a database's keys, in batches. `match` is a pattern for them. */
+  async *names(db: number, match?: string): AsyncGenerator<string[]> {
+    const only = match === undefined ? [] : ['MATCH', match];
     for (let cursor = '0', isFirst = true; isFirst || cursor !== '0'; isFirst = false) {
       await this.server.call('SELECT', String(db));
-      const [next, names] = (await this.server.call('SCAN', cursor, 'COUNT', String(SCAN_KEYS))) as [string, string[]];
+      const [next, names] = (await this.server.call('SCAN', cursor, 'COUNT', String(SCAN_KEYS), only)) as [
+        string,
+        string[],
+      ];
       cursor = next;
       yield names;
     }
@@ -147,7 +136,7 @@ export class KeyReader {
   }
 
   /** Returns the approximate size of a key, or 0 if the server does not report it. */
-  private async sizeOf(key: string): Promise<number> {
+  async sizeOf(key: string): Promise<number> {
     const [usage, type] = await Promise.all([
       this.usageOf(key),
       this.isOurs && this.server.call('TYPE', key).catch(() => null),
@@ -190,7 +179,7 @@ export class KeyReader {
   }
 
   /** Returns a key's deadline, which is 0 if the key does not expire. Returns null if the key does not exist. */
-  private async deadline(key: string): Promise<number | null> {
+  async deadline(key: string): Promise<number | null> {
     if (this.tellsDeadlines) {
       try {
         const at = Number(await this.server.call('PEXPIRETIME', key));

@@ -10,30 +10,20 @@ import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { parseDouble } from '../../base/double.ts';
 import { atOnce } from '../../base/time-slices.ts';
 import { bytesOf as bytesOfLayers } from '../../crdt/collections/bloom.ts';
-import { encodeParts, entryField, makeId, type StreamId } from '../../crdt/collections/stream.ts';
-import { storedCount, UNKNOWN_READ_COUNT } from '../../crdt/collections/stream-groups.ts';
+import { encodeParts, entryField } from '../../crdt/collections/stream.ts';
 import { BLOOM, TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import type { Element } from '../../rdb/elements.ts';
 import { PRODUCERS_RDB_VERSION, RDB_VERSION, TIMED_RDB_VERSION, writeLength } from '../../rdb/encoding.ts';
 import { readHeader, writeLayers } from '../../rdb/filters.ts';
 import { nodesOf, writeNode } from '../../rdb/stream-nodes.ts';
-import {
-  type ConsumerFacts,
-  type GroupFacts,
-  type PendingFacts,
-  type ProducerFacts,
-  unlessUnused,
-  writeStreamEnd,
-  writeTime,
-} from '../../rdb/streams.ts';
+import { type ProducerFacts, unlessUnused, writeStreamEnd, writeTime } from '../../rdb/streams.ts';
 import { RDB } from '../../rdb/values.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
-import { listOf, pairs } from '../client/node-options.ts';
+import { pairs } from '../client/node-options.ts';
 import { writeElement } from './key-parts.ts';
 import { PageSize } from './page-size.ts';
+import { idOf, readGroups } from './stream-groups.ts';
 
-/** The most pending entries in one page. */
-const PAGE_ELEMENTS = 2000;
 /** A key that changes while it is read is tried this many times. */
 const TRIES = 2;
 
@@ -106,11 +96,6 @@ function producersIn(info: Record<string, Reply>): ProducerFacts | null {
     counts: { added: Number(info['iids-added']), duplicates: Number(info['iids-duplicates']) },
     messages: [],
   });
-}
-
-function idOf(text: Reply): StreamId {
-  const [ms, seq] = String(text).split('-');
-  return makeId(BigInt(ms), BigInt(seq));
 }
 
 export function bytesOf(write: (w: ByteWriter) => void): Buffer {
@@ -232,12 +217,7 @@ class Pages {
       from = `(${page.at(-1)![0]}`;
     }
     const info = pairs(await call('XINFO', 'STREAM', key));
-    const groups: GroupFacts[] = [];
-    for (const group of listOf(await call('XINFO', 'GROUPS', key))) {
-      const name = String(group['name']);
-      const read = Number(group['entries-read'] ?? UNKNOWN_READ_COUNT);
-      groups.push({ name, last: idOf(group['last-delivered-id']), read, ...(await this.consumersOf(name)) });
-    }
+    const groups = await readGroups(call, key);
     const end = {
       length,
       last: idOf(info['last-generated-id']),
@@ -256,27 +236,5 @@ class Pages {
       version: end.producers === null ? RDB_VERSION : PRODUCERS_RDB_VERSION,
       ...(Number(info['iids-tracked']) > 0 && { whyNoProducers: 'it is read in pages, which lack their messages' }),
     };
-  }
-
-  private async consumersOf(group: string): Promise<Pick<GroupFacts, 'consumers' | 'released'>> {
-    const released: PendingFacts[] = [];
-    const { call, key } = this;
-    const all = new Map<string, ConsumerFacts>();
-    const named = (name: string, idle: number) => {
-      if (!all.has(name)) all.set(name, { name, seen: Date.now() - idle, active: Date.now() - idle, pending: [] });
-      return all.get(name)!;
-    };
-    for (const { name, idle } of listOf(await call('XINFO', 'CONSUMERS', key, group)))
-      named(String(name), Number(idle));
-    for (let from = '-'; ; ) {
-      const page = (await call('XPENDING', key, group, from, '+', String(PAGE_ELEMENTS))) as Reply[][];
-      for (const [id, name, idle, given] of page) {
-        const count = storedCount(BigInt(Number(given)));
-        if (Number(idle) < 0) released.push({ id: idOf(id), at: 0, count });
-        else named(String(name), 0).pending.push({ id: idOf(id), at: Date.now() - Number(idle), count });
-      }
-      if (page.length < PAGE_ELEMENTS) return { consumers: [...all.values()], released };
-      from = `(${page.at(-1)![0]}`;
-    }
   }
 }

@@ -2,6 +2,7 @@
  * Connects to a running Redis server as a replica: it gets a snapshot, and then every command that changes something.
  */
 import type * as net from 'node:net';
+import { ToolConnection } from '../client/connection.ts';
 import { dial } from '../client/dial.ts';
 import { type Address, CONNECT_MS } from '../client/node-options.ts';
 import { ByteStream } from '../redis-files/byte-stream.ts';
@@ -35,8 +36,11 @@ export class RedisReplica {
   private readonly spool = new Spool();
   private readonly socket: net.Socket;
   private hasMark = false;
+  private hasSnapshot = false;
   /** The replication offset up to which the stream has been consumed. */
   private offset = 0;
+  /** When the last bytes have arrived, as a time of `performance.now`. */
+  heardAt = 0;
   private isAccepted = false;
   private silentAcks = 0;
   private readonly timer = setInterval(() => this.onHeartbeat(), ACK_MS);
@@ -46,6 +50,8 @@ export class RedisReplica {
     this.input = new ByteStream(this.spool.chunks());
     socket.on('data', (bytes) => {
       this.silentAcks = 0;
+      this.heardAt = performance.now();
+      if (!this.hasSnapshot) ToolConnection.workedAt = this.heardAt;
       this.spool.append(bytes);
     });
     socket.on('error', (error) => this.spool.end(error));
@@ -55,11 +61,16 @@ export class RedisReplica {
   /**
    * Connects to a server, and asks it for its replication stream.
    * @param from where an earlier replica stopped; the server continues there if it still can
+   * @param signal closes the connection when it is aborted
    * @throws SourceRefusalError if the server does not accept this replica
    */
-  static async open(address: Address, from: Position | null = null): Promise<RedisReplica> {
+  static async open(address: Address, from: Position | null, signal?: AbortSignal): Promise<RedisReplica> {
     const replica = new RedisReplica(await dial(address, CONNECT_MS));
+    const close = () => replica.close();
+    signal?.addEventListener('abort', close);
+    replica.socket.on('close', () => signal?.removeEventListener('abort', close));
     try {
+      signal?.throwIfAborted();
       await replica.begin(address, from);
     } catch (error) {
       replica.close();
@@ -142,6 +153,7 @@ export class RedisReplica {
   /** Yields the bytes that follow the snapshot, until the server closes the connection or `close` is called. */
   async *changes(): AsyncGenerator<Buffer> {
     if (this.hasMark) await this.input.parse((r) => r.skip(MARK_BYTES));
+    this.hasSnapshot = true;
     this.acknowledge();
     for await (const bytes of this.input.rest()) {
       yield bytes;

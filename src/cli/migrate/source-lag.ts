@@ -4,10 +4,12 @@
  * source from an unreachable one.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { ToolConnection } from '../client/connection.ts';
-import { type Address, infoFields } from '../client/node-options.ts';
+import { ToolConnection } from '../client/connection.ts';
+import { infoFields } from '../client/node-options.ts';
+import type { Followers } from './followers.ts';
 import { login } from './key-reader.ts';
 import type { RedisReplica } from './redis-replica.ts';
+import { nameOf, type Source } from './sources.ts';
 import type { TargetWriter } from './target-writer.ts';
 
 /**
@@ -17,12 +19,16 @@ import type { TargetWriter } from './target-writer.ts';
 const ASK_MS = 250;
 const LOOK_MS = 10;
 const ANSWER_MS = 5000;
+/** The usual interval of a source's pings to its replicas, in ms. */
+const PING_MS = 10_000;
 /**
  * Matches the errors that a user gets who may only replicate. Such an error still shows that the server is reachable.
  */
-const NOT_TOLD = /^(NOPERM|ERR unknown command)/;
+export const NOT_TOLD = /^(NOPERM|ERR unknown command)/;
 
 export class SourceLag {
+  private readonly source: Source;
+  private readonly followers: Followers;
   private readonly replica: RedisReplica;
   private readonly targetWriter: TargetWriter;
   private readonly heard: (askedAt: number) => void;
@@ -32,11 +38,19 @@ export class SourceLag {
   /**
    * @param heard called when everything that the source had at the time `askedAt` (`performance.now`) has been copied
    */
-  constructor(address: Address, replica: RedisReplica, targetWriter: TargetWriter, heard: (askedAt: number) => void) {
+  constructor(
+    source: Source,
+    replica: RedisReplica,
+    targetWriter: TargetWriter,
+    followers: Followers,
+    heard: (askedAt: number) => void,
+  ) {
+    this.source = source;
+    this.followers = followers;
     this.replica = replica;
     this.targetWriter = targetWriter;
     this.heard = heard;
-    void this.run(address);
+    void this.run();
   }
 
   stop(): void {
@@ -48,10 +62,10 @@ export class SourceLag {
     return !this.isStopped && this.replica.isOpen;
   }
 
-  private async run(address: Address): Promise<void> {
+  private async run(): Promise<void> {
     for (; this.isOn; await sleep(ASK_MS, null, { ref: false })) {
       try {
-        this.server ??= await login(address);
+        this.server ??= await login(this.source.address);
         if (this.isOn) await this.beat(this.server);
       } catch {
         // `Followers` notices and reports a source that does not answer.
@@ -63,18 +77,31 @@ export class SourceLag {
   }
 
   private async beat(server: ToolConnection): Promise<void> {
-    const { replica } = this;
+    const { replica, followers, source } = this;
     const askedAt = performance.now();
     const text = await server.ask(ANSWER_MS, 'INFO', 'replication').catch((error: Error) => {
       if (!NOT_TOLD.test(error.message)) throw error;
       return '';
     });
-    const { master_replid: id, master_repl_offset: offset } = infoFields(String(text));
+    const { master_replid: id, master_repl_offset: offset, master_link_status: link } = infoFields(String(text));
     // A different replication id means that another server now has the source's address.
     if (id !== undefined && id !== replica.position.id) return;
-    const isHere = () => (offset === undefined ? replica.isDrained : replica.position.offset >= Number(offset));
-    while (this.isOn && !isHere()) await sleep(LOOK_MS);
+    if (link === 'down')
+      return followers.onTrouble(source, `${nameOf(source)} is a replica that does not reach its primary`);
+    if (offset === undefined) await this.whenQuiet(askedAt);
+    else while (this.isOn && replica.position.offset < Number(offset)) await sleep(LOOK_MS);
     await this.targetWriter.pipeline.answered;
-    if (this.isOn) this.heard(askedAt);
+    if (this.isOn && !this.targetWriter.pipeline.isGone) this.heard(askedAt);
+  }
+
+  /**
+   * Waits until all that has arrived is copied, for a user who may not see the offset. Only new bytes prove that the
+   * link still works. So after ^C this also waits for the next ping, which the source sends every ten seconds.
+   */
+  private async whenQuiet(askedAt: number): Promise<void> {
+    const { replica } = this;
+    for (; this.isOn && this.followers.isFinal(askedAt) && replica.heardAt < askedAt; await sleep(LOOK_MS))
+      if (performance.now() - askedAt < PING_MS) ToolConnection.workedAt = performance.now();
+    for (let quiet = 0; this.isOn && quiet < 2; await sleep(LOOK_MS)) quiet = replica.isDrained ? quiet + 1 : 0;
   }
 }

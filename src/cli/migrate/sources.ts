@@ -1,11 +1,7 @@
-/**
- * Finds the servers that `gramme import` copies together (a single server, or all masters of a Redis Cluster), and
- * tracks whether the copy is up to date with them.
- */
-import { maxOf } from '../../base/lists.ts';
+/** Finds the servers that hold a source's keys: a single server, or all masters of a Redis Cluster. */
 import { SLOTS, slotOf } from '../../ring/slots.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
-import { type Address, infoFields, printProgress } from '../client/node-options.ts';
+import { type Address, infoFields } from '../client/node-options.ts';
 import { askForAllKeys, login } from './key-reader.ts';
 
 export interface Source {
@@ -58,75 +54,14 @@ export async function isGramme({ address }: Source): Promise<boolean> {
   return askForAllKeys(server).finally(() => server.close());
 }
 
-/** The copy becomes up to date only by a confirmation that is at most this many ms old. */
-const FRESH_MS = 2000;
-/** The copy no longer counts as up to date when a source was last confirmed this many ms ago. */
-const STALE_MS = 5000;
-const LOOK_MS = 500;
+/** Returns the id of the server's process, or null if the user may not see it. */
+export async function runIdOf(server: ToolConnection): Promise<string | null> {
+  const info = await server.call('INFO', 'server').catch((error) => (server.failure ? Promise.reject(error) : ''));
+  return infoFields(String(info))['run_id'] ?? null;
+}
 
-/** Knows how far the sources have been copied, reports when all are up to date, and stops them together. */
-export class Followers {
-  isStopped = false;
-  /** The writers that copy the sources. Their failures are counted in the message that the copy is up to date. */
-  readonly writers: { readonly failed: number }[] = [];
-  private isUpToDate = false;
-  private readonly sources: readonly Source[];
-  /**
-   * The time since which each responding source has been caught up, and the time up to which all its changes have been
-   * copied. Both are times of `performance.now`.
-   */
-  private readonly copied = new Map<Source, { since: number; upTo: number }>();
-  private readonly stopListeners: (() => void)[] = [];
-
-  constructor(sources: readonly Source[]) {
-    this.sources = sources;
-  }
-
-  /**
-   * Registers a source that has been copied, and whose changes are followed from now on.
-   * @param end called to stop following
-   */
-  add(end: () => void): void {
-    if (this.stopListeners.length === 0) {
-      process.once('SIGINT', () => this.stop());
-      setInterval(() => this.dropStaleSources(), LOOK_MS).unref();
-    }
-    this.stopListeners.push(end);
-    if (this.isStopped) end();
-  }
-
-  /** Records that everything which the source had at the time `askedAt` has been copied. */
-  onCaughtUp(source: Source, askedAt: number): void {
-    const { copied } = this;
-    if (!this.isUpToDate && performance.now() - askedAt > FRESH_MS) return;
-    copied.set(source, { since: copied.get(source)?.since ?? askedAt, upTo: askedAt });
-    if (this.isUpToDate || this.isStopped || copied.size < this.sources.length) return;
-    // The other sources may have fallen silent while this one caught up, so all must be confirmed for a common time.
-    const last = maxOf([...copied.values()].map(({ since }) => since));
-    if ([...copied.values()].some(({ upTo }) => upTo < last)) return;
-    this.isUpToDate = true;
-    const failed = this.writers.reduce((sum, writer) => sum + writer.failed, 0);
-    printProgress(
-      failed === 0
-        ? 'up to date: programs may be moved now, and changes are copied until you press ^C'
-        : `up to date, but ${failed} keys or changes have failed: move no program that needs them. Changes are copied until you press ^C`,
-    );
-  }
-
-  /** Records that a source can't be followed at the moment. */
-  onSourceLost(source: Source): void {
-    this.copied.delete(source);
-    if (this.isUpToDate && !this.isStopped)
-      printProgress(`behind ${nameOf(source)}, which is silent or too fast: don't move programs now`);
-    this.isUpToDate = false;
-  }
-
-  private dropStaleSources(): void {
-    for (const [source, { upTo }] of this.copied) if (performance.now() - upTo > STALE_MS) this.onSourceLost(source);
-  }
-
-  stop(): void {
-    this.isStopped = true;
-    for (const end of this.stopListeners) end();
-  }
+/** Returns true if the slots belong to the same servers in both lists. */
+export function areSame(a: readonly Source[], b: readonly Source[]): boolean {
+  const isSame = (x: Source, y: Source) => nameOf(x) === nameOf(y) && String(x.slots) === String(y.slots);
+  return a.length === b.length && a.every((x) => b.some((y) => isSame(x, y)));
 }

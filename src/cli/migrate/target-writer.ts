@@ -10,17 +10,19 @@ import { FULL } from '../../commands/bloom/filter.ts';
 import { DOCUMENT } from '../../crdt/core/kinds.ts';
 import { FRAME_BYTES, framePayload, RDB_VERSION } from '../../rdb/encoding.ts';
 import { moduleTypeOf } from '../../rdb/modules.ts';
+import type { GroupFacts } from '../../rdb/streams.ts';
 import { RDB } from '../../rdb/values.ts';
-import { printProgress } from '../client/node-options.ts';
+import { listOf, printProgress } from '../client/node-options.ts';
 import { forClients, isOfSearch, makesValkeyFilter, messageIn } from '../redis-files/command-rewrites.ts';
 import { keyName, Omissions } from '../redis-files/omissions.ts';
 import { type Format, fitToFormat, NO_PRODUCERS, takesProducers, whyUnfit } from '../redis-files/rdb-formats.ts';
 import type { SnapshotKey, SnapshotPart } from '../redis-files/rdb-reader.ts';
 import { IndexWriter } from './index-writer.ts';
 import { type KeyParts, type PartRules, partsOfValue } from './key-parts.ts';
-import { KeyReader } from './key-reader.ts';
+import { isMissing, KeyReader } from './key-reader.ts';
 import { errorIn, PartsWriter, RenameLimitError, stagingKeyOf, UNFINISHED_MS } from './parts-writer.ts';
 import { type CommandSink, Pipeline } from './pipeline.ts';
+import { groupChanges, idOf, isAboutMissingGroup } from './stream-groups.ts';
 import { bytesOfCommand, exceeds } from './target-limits.ts';
 import { TtlShift } from './ttl-shift.ts';
 
@@ -119,6 +121,10 @@ export class TargetWriter {
       },
       replaces,
     );
+  }
+
+  get isGramme(): boolean {
+    return this.format === null;
   }
 
   reportFailure(what: string, why: string): void {
@@ -307,6 +313,41 @@ export class TargetWriter {
     return length >= (Number(mb) + 1) * 2 ** 20 ? new Error(refusal) : null;
   }
 
+  /** Replaces or removes one key between two replayed commands, which stay in their database. */
+  async overwrite(read: SnapshotKey): Promise<void> {
+    const { replaces, isMirror, pipeline } = this;
+    const { db } = pipeline;
+    this.replaces = this.isMirror = true;
+    await (isMissing(read) ? this.remove(read.db, [read.key]) : this.key(read));
+    [this.replaces, this.isMirror] = [replaces, isMirror];
+    await pipeline.select(db);
+  }
+
+  /** Changes a stream's groups as they have changed at the source. Its entries stay as they are. */
+  async changeGroups(
+    db: number,
+    key: string,
+    before: readonly GroupFacts[],
+    after: readonly GroupFacts[],
+  ): Promise<void> {
+    for (const args of groupChanges(key, before, after, takesProducers(this.format))) {
+      await this.pipeline.select(db);
+      const report = this.failureReporter(args);
+      // A moved program may have removed the stream or the group, or have created the group itself.
+      const failed = (why: string) => isAboutMissingGroup(why) || report(why);
+      if (args[1] !== 'SETID' || !(await this.hasPassed(key, before, args))) await this.sendChange([args, failed]);
+    }
+  }
+
+  /** Returns true if `XGROUP SETID` would move a group forward at the source, but back at the target. */
+  private async hasPassed(key: string, before: readonly GroupFacts[], [, , , group, id]: string[]): Promise<boolean> {
+    const old = before.find(({ name }) => name === group);
+    if (old !== undefined && idOf(id) < old.last) return false;
+    const groups = await this.pipeline.ask('XINFO', 'GROUPS', key);
+    const own = Array.isArray(groups) ? listOf(groups).find(({ name }) => name === group) : undefined;
+    return own !== undefined && idOf(own['last-delivered-id']) > idOf(id);
+  }
+
   /** Removes keys that the source does not have any more. */
   async remove(db: number, keys: readonly string[]): Promise<void> {
     if (keys.length === 0) return;
@@ -369,6 +410,12 @@ export class TargetWriter {
     if (commands.length > 0 && isSelect(commands[0])) {
       await this.change(commands[0]);
       return this.transaction(commands.slice(1));
+    }
+    // Redis wraps the removal of several expired keys, together with the command that has found them. Such keys may
+    // belong to different key groups, which one transaction must not mix.
+    if (isAboutExpiry(commands)) {
+      for (const args of commands) await this.change(args);
+      return;
     }
     const { db } = this.pipeline;
     for (const args of commands)
@@ -472,6 +519,12 @@ export class TargetWriter {
   async writeAll(parts: AsyncIterable<SnapshotPart>): Promise<void> {
     for await (const part of parts) await this.writeItem(part);
   }
+}
+
+/** Returns true if a transaction only removes keys or fields, except for a final `MSET`, which may span key groups. */
+function isAboutExpiry(commands: readonly string[][]): boolean {
+  const removals = commands.length > 1 && /^mset$/i.test(commands.at(-1)![0]) ? commands.slice(0, -1) : commands;
+  return removals.every(([name]) => /^(del|unlink|hdel|select)$/i.test(name));
 }
 
 const isSelect = (args: readonly string[]) => args[0].toLowerCase() === 'select';

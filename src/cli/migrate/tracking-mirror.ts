@@ -2,131 +2,268 @@
  * Mirrors a source server that accepts no replicas.
  *
  * The source reports the names of changed keys (`CLIENT TRACKING ... BCAST`, since Redis 6), and each such key is read
- * in its current state. After a flush or a broken connection all keys are compared, so a copy that has fallen behind
- * repairs itself. The source reports no changes of search indexes, so those are polled.
+ * in its current state. The source does not report the following changes, so they are polled:
+ *
+ * - Search indexes and libraries of functions.
+ * - The consumer groups of streams, unless the source is Gramme.
+ * - `XSETID`, `XCFGSET` and `SWAPDB`, which only show in `INFO commandstats`.
+ *
+ * After a flush, a swap or a broken connection, any key may have changed. `recopy` decides what happens then.
  */
+import { setTimeout as sleep } from 'node:timers/promises';
 import type { ToolConnection } from '../client/connection.ts';
-import { printProgress, sleep } from '../client/node-options.ts';
+import { type Address, infoFields } from '../client/node-options.ts';
+import type { Followers } from './followers.ts';
+import { GrammeNodes } from './gramme-nodes.ts';
 import { readIndexes } from './index-reader.ts';
-import { isMissing, KeyReader, login } from './key-reader.ts';
+import { KeyReader, login } from './key-reader.ts';
+import { copyLibraries, type Libraries, readLibraries } from './libraries.ts';
+import { MirroredKeys } from './mirrored-keys.ts';
 import { NoDatabaseError } from './pipeline.ts';
-import { type Followers, isOf, type Source } from './sources.ts';
+import { RecopyRefusal, type RecopyRule } from './recopy.ts';
+import { isGramme, isOf, nameOf, runIdOf, type Source } from './sources.ts';
 import type { TargetWriter } from './target-writer.ts';
 
-/** The pause between two rounds of reading changed keys, in ms. */
+/** The pause between two rounds of reading changed keys, and the pause before reconnecting, in ms. */
 const ROUND_MS = 100;
-/** A source that sends nothing for ANSWER_MS counts as unreachable. AGAIN_MS is the pause before reconnecting. */
-const ANSWER_MS = 10_000;
 const AGAIN_MS = 1000;
+/** The shortest pause between two polls, in ms. The pause is at least `POLL_REST` times as long as the last poll. */
+const POLL_MS = 500;
+const POLL_REST = 4;
 /** The pause between two readings of the search indexes, in ms. It is long because `FT.INFO` may count documents. */
 const INDEXES_MS = 10_000;
+/** A node of a Gramme cluster that sends nothing for this many ms is given up for another node. */
+const SILENT_MS = 10_000;
+/** A key of at least `LARGE_BYTES` rests after each copy, for a time in proportion to its size, up to `MAX_REST_MS`. */
+const LARGE_BYTES = 64 * 1024;
+const REST_BYTES_PER_MS = 256;
+const MAX_REST_MS = 10_000;
+/** Matches the errors of a source that is busy for a while, and still reports all changes. */
+const FOR_NOW = /^(BUSY|LOADING|MASTERDOWN|TRYAGAIN|CLUSTERDOWN|NOREPLICAS)/;
+
+/** The connections to the source. `listener` receives the names of changed keys. */
+interface Link {
+  address: Address;
+  server: ToolConnection;
+  listener: ToolConnection;
+  reader: KeyReader;
+}
 
 export class TrackingMirror {
   private readonly source: Source;
   private readonly targetWriter: TargetWriter;
   /** The reader of the target's keys. */
   private readonly copy: KeyReader;
+  private readonly followers: Followers;
+  private readonly recopies: RecopyRule;
+  /** Null unless the source is Gramme. */
+  private nodes: GrammeNodes | null = null;
+  private runId: string | null = null;
+  /** What has been copied. It is null until the first copy begins. */
+  private keys: MirroredKeys | null = null;
   /** The keys that have changed since they were read. */
   private readonly changed = new Set<string>();
-  /** True if any key may have changed, so that all keys must be compared. */
-  private isUnsure = true;
-  private isAdded = false;
+  /** For large keys, the time until which they are not copied again. */
+  private readonly resting = new Map<string, number>();
+  /** Why any key may have changed, or null. */
+  private gap: string | null = null;
+  private isSameSource = true;
   /** The databases in which the source has had keys. */
   private readonly databases = new Set<number>();
-  private readonly followers: Followers;
+  /** The libraries that were last copied, or null if the source does not list them. */
+  private libraries: Libraries | null = new Map();
+  /** The source's `INFO commandstats` at the last poll. */
+  private calls: Record<string, string> = {};
+  private pollAt = 0;
+  private indexesAt = 0;
+  /** Why the source can't be confirmed although it is followed, or null. */
+  private doubt: string | null = null;
 
   /** @param targetWriter must replace existing keys */
-  constructor(source: Source, targetWriter: TargetWriter, copy: ToolConnection, followers: Followers) {
+  constructor(source: Source, targetWriter: TargetWriter, copy: KeyReader, followers: Followers, recopies: RecopyRule) {
     this.source = source;
-    this.followers = followers;
     this.targetWriter = targetWriter;
-    this.copy = new KeyReader(copy);
+    this.copy = copy;
+    this.followers = followers;
+    this.recopies = recopies;
   }
 
-  /** Runs until ^C. Fails if the source cannot be followed at all, or if the connection to the target is lost. */
+  /** Resolves when the target has all that the source had at ^C, and rejects if the import ends in any other way. */
   async run(): Promise<void> {
-    const { address } = this.source;
-    for (let wasThere = false; !this.followers.isStopped; ) {
-      try {
-        const [source, listener] = [await login(address), await login(address)];
-        try {
-          await this.listen(source, listener);
-          wasThere = true;
-          await this.follow(source, listener);
-        } finally {
-          source.close();
-          listener.close();
-        }
-      } catch (error) {
-        if (!wasThere || this.targetWriter.pipeline.isGone || error instanceof NoDatabaseError) throw error;
-        this.followers.onSourceLost(this.source);
-        if (!this.isUnsure) printProgress(`${(error as Error).message}: trying again until it answers`);
-        this.isUnsure = true;
-        await sleep(AGAIN_MS);
-      }
+    const { source, followers } = this;
+    if (await isGramme(source)) this.nodes = new GrammeNodes(source.address);
+    for (;;) {
+      const failure = await this.connectAndFollow();
+      if (failure === null) return;
+      followers.signal.throwIfAborted();
+      if (this.keys === null || this.targetWriter.pipeline.isGone || failure instanceof NoDatabaseError) throw failure;
+      this.gap ??= `the connection to ${nameOf(source)} was interrupted`;
+      followers.onTrouble(source, `${nameOf(source)} is gone (${failure.message})`);
+      await sleep(AGAIN_MS);
     }
   }
 
-  private async listen(source: ToolConnection, listener: ToolConnection): Promise<void> {
+  /** Resolves with null when the source is complete, and with the error if the source fails. */
+  private async connectAndFollow(): Promise<Error | null> {
+    const { nodes } = this;
+    const open: ToolConnection[] = [];
+    const watch = setInterval(() => {
+      if (nodes?.isCluster) for (const connection of open) connection.dropIfSilent(SILENT_MS);
+    }, AGAIN_MS);
+    try {
+      const { address, isSameCluster } = (await nodes?.choose()) ?? { address: this.source.address };
+      for (let i = 0; i < 2; i++) open.push(await login(address));
+      const [server, listener] = open;
+      const runId = await runIdOf(server);
+      this.isSameSource &&= isSameCluster ?? (this.keys === null || (runId !== null && runId === this.runId));
+      this.runId = runId;
+      const link = { address, server, listener, reader: new KeyReader(server) };
+      await this.listen(link);
+      this.followers.onReached(this.source);
+      while (!(await this.roundUnlessBusy(link))) await sleep(ROUND_MS, null, { signal: this.followers.signal });
+      return null;
+    } catch (error) {
+      if (error instanceof RecopyRefusal) throw error;
+      return error as Error;
+    } finally {
+      clearInterval(watch);
+      for (const connection of open) connection.drop();
+    }
+  }
+
+  private async listen({ server, listener }: Link): Promise<void> {
+    const why = this.nodes === null ? 'has been flushed' : 'has been flushed, or may not have reported some changes';
     listener.onMessage = ([, , names]) => {
-      if (names === null) this.isUnsure = true;
+      if (names === null) this.gap ??= `${nameOf(this.source)} ${why}`;
       else for (const name of names as string[]) this.changed.add(name);
     };
     const id = await listener.call('CLIENT', 'ID');
     await listener.call('SUBSCRIBE', '__redis__:invalidate');
-    await source.call('CLIENT', 'TRACKING', 'ON', 'REDIRECT', String(id), 'BCAST');
+    await server.call('CLIENT', 'TRACKING', 'ON', 'REDIRECT', String(id), 'BCAST');
   }
 
-  private async follow(source: ToolConnection, listener: ToolConnection): Promise<void> {
-    const { targetWriter, changed, followers } = this;
-    const there = new KeyReader(source);
-    let indexesReadAt = performance.now();
-    for (; !followers.isStopped; await sleep(ROUND_MS)) {
-      const askedAt = performance.now();
-      // The source reports all earlier changes on the listener's connection before it answers the `PING` there.
-      await Promise.all([source.ask(ANSWER_MS, 'PING'), listener.ask(ANSWER_MS, 'PING')]);
-      if (this.isUnsure) {
-        await this.compare(there);
-        continue;
-      }
-      if (changed.size > 0) await this.copyChangedKeys(there);
-      if (askedAt - indexesReadAt > INDEXES_MS) {
-        await targetWriter.writeItem(await readIndexes(source));
-        indexesReadAt = performance.now();
-      }
-      await targetWriter.pipeline.idle();
-      if (!this.isAdded) followers.add(() => {});
-      this.isAdded = true;
-      if (!this.isUnsure) followers.onCaughtUp(this.source, askedAt);
+  private roundUnlessBusy(link: Link): Promise<boolean> {
+    return this.round(link).catch((error: Error) => {
+      if (!FOR_NOW.test(error.message)) throw error;
+      this.pollAt = 0;
+      this.followers.onTrouble(this.source, `${nameOf(this.source)} is busy (${error.message})`);
+      return false;
+    });
+  }
+
+  /** Copies what has changed so far. Resolves with true if the source is complete. */
+  private async round(link: Link): Promise<boolean> {
+    const { followers, source } = this;
+    const askedAt = performance.now();
+    const isFinal = followers.isFinal(askedAt);
+    const isPolled = isFinal || askedAt >= this.pollAt;
+    if (isPolled) this.doubt = (await this.nodes?.check(link.server, link.address, isFinal)) ?? null;
+    const haveGroupsChanged = isPolled && (await this.pollCalls(link, isFinal));
+    // The source reports all earlier changes on the listener's connection before it answers the `PING` there.
+    await link.server.call('PING');
+    await link.listener.call('PING');
+    if (this.keys === null || this.gap !== null) {
+      await this.copyAll(link);
+      return false;
     }
-    await this.copyChangedKeys(there);
-    await targetWriter.writeItem(await readIndexes(source));
+    await this.copyChangedKeys(link, isFinal);
+    if (!isPolled) return false;
+    const polledAt = performance.now();
+    if (haveGroupsChanged) await this.keys.copyAllGroups(link.server);
+    await this.copyDefinitions(link, isFinal || askedAt >= this.indexesAt);
+    await this.targetWriter.pipeline.idle();
+    this.pollAt = performance.now() + Math.max(POLL_MS, POLL_REST * (performance.now() - polledAt));
+    if (this.gap !== null) return false;
+    if (this.doubt !== null) followers.onTrouble(source, this.doubt);
+    else followers.onCaughtUp(source, askedAt);
+    return isFinal && this.doubt === null;
+  }
+
+  /** Finds the commands that the source has run without reporting them. Returns true if groups may have changed. */
+  private async pollCalls({ server }: Link, isFinal: boolean): Promise<boolean> {
+    const before = this.calls;
+    const calls = (this.calls = infoFields(String(await server.call('INFO', 'commandstats'))));
+    const hasRun = (names: RegExp) =>
+      Object.keys(calls).some((name) => names.test(name) && calls[name] !== before[name]);
+    if (this.keys !== null && hasRun(/_swapdb$/)) this.gap ??= `${nameOf(this.source)} has swapped two databases`;
+    if (this.nodes !== null) return false;
+    // The counts may be missing, or may have been reset. So the last poll relies on them only for what is rare.
+    if (hasRun(/_(xsetid|xcfgset)$/)) for (const name of this.keys?.streamNames ?? []) this.changed.add(name);
+    return isFinal || calls['cmdstat_info'] === undefined || hasRun(/_x(readgroup|ack|nack|claim|autoclaim|group)/);
+  }
+
+  private async copyDefinitions({ server }: Link, withIndexes: boolean): Promise<void> {
+    const { targetWriter, libraries } = this;
+    if (libraries !== null) {
+      const read = await readLibraries(server);
+      if (read !== null) await copyLibraries(targetWriter, libraries, read);
+      this.libraries = read;
+    }
+    if (!withIndexes) return;
+    const indexes = await readIndexes(server);
+    if (server.failure !== null) throw server.failure;
+    await targetWriter.writeItem(indexes);
+    this.indexesAt = performance.now() + INDEXES_MS;
   }
 
   /** Copies all keys, and removes those that the source does not have. */
-  private async compare(there: KeyReader): Promise<void> {
-    const { targetWriter, copy, source } = this;
-    this.isUnsure = false;
-    await targetWriter.writeAll(there.readAll());
-    for (const db of await copy.databases())
-      for await (const names of copy.names(db)) {
-        const own = names.filter((name) => isOf(source, name));
-        await targetWriter.remove(db, await there.findMissing(db, own));
+  private async copyAll(link: Link): Promise<void> {
+    const { targetWriter, copy, source, followers, isSameSource } = this;
+    const { reader } = link;
+    const isWayBack = this.nodes !== null && !targetWriter.isGramme;
+    if (this.keys !== null) {
+      followers.fallBehind(source);
+      this.recopies.begin({ why: this.gap!, isSameSource, isWayBack });
+    }
+    const keys = (this.keys = new MirroredKeys(targetWriter));
+    [this.gap, this.isSameSource, this.pollAt] = [null, true, 0];
+    this.changed.clear();
+    try {
+      await this.copyDefinitions(link, true);
+      for (const db of await reader.databases()) {
+        this.databases.add(db);
+        for await (const key of reader.keysOf(db)) {
+          followers.signal.throwIfAborted();
+          await keys.copy(key);
+        }
       }
+      // A node that has been cut off meanwhile must not make the target lose keys.
+      await this.nodes?.check(link.server, link.address, false);
+      for (const db of await copy.databases())
+        for await (const names of copy.names(db)) {
+          followers.signal.throwIfAborted();
+          const own = names.filter((name) => isOf(source, name));
+          for (const key of await reader.findMissing(db, own)) await keys.remove(db, key);
+        }
+    } catch (error) {
+      this.gap ??= `the copy of ${nameOf(source)} was interrupted`;
+      throw error;
+    }
+    followers.onCopied(source);
   }
 
-  private async copyChangedKeys(there: KeyReader): Promise<void> {
+  private async copyChangedKeys({ reader }: Link, isFinal: boolean): Promise<void> {
+    const { changed, resting } = this;
+    const now = performance.now();
+    for (const [name, until] of resting) if (isFinal || until <= now) resting.delete(name);
+    const due = [...changed].filter((name) => !resting.has(name));
+    if (due.length === 0) return;
+    for (const name of due) changed.delete(name);
     // A master of a Redis Cluster may also report keys that belong to other masters.
-    const names = [...this.changed].filter((name) => isOf(this.source, name));
-    this.changed.clear();
-    for (const db of await there.databases()) this.databases.add(db);
-    // The source does not say in which database a key has changed, so the key is read in all of them.
-    for (const db of this.databases) {
-      const gone: string[] = [];
-      for await (const key of there.values(db, names))
-        if (isMissing(key)) gone.push(key.key);
-        else await this.targetWriter.key(key);
-      await this.targetWriter.remove(db, gone);
+    const names = due.filter((name) => isOf(this.source, name));
+    try {
+      for (const db of await reader.databases()) this.databases.add(db);
+      // The source does not say in which database a key has changed, so the key is read in all of them.
+      for (const db of this.databases)
+        for await (const read of reader.values(db, names)) {
+          this.followers.signal.throwIfAborted();
+          await this.keys!.copy(read);
+          const bytes = read.value?.length ?? 0;
+          if (bytes >= LARGE_BYTES) resting.set(read.key, now + Math.min(MAX_REST_MS, bytes / REST_BYTES_PER_MS));
+        }
+    } catch (error) {
+      for (const name of names) changed.add(name);
+      throw error;
     }
   }
 }

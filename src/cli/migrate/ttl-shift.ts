@@ -47,7 +47,7 @@ for i = 6, #ARGV do
 end`;
 
 /** Returns the position of the deadline in a replicated command, or 0 if the command has none. */
-function deadlineIn(name: string, args: readonly string[]): number {
+export function deadlineIn(name: string, args: readonly string[]): number {
   const behind = (word: RegExp, from: number) => args.findIndex((arg, i) => i >= from && word.test(arg)) + 1;
   switch (name) {
     case 'pexpireat':

@@ -186,7 +186,7 @@ async function explained(server: Server, cluster: Cluster | null, place: KeyPlac
 // ---------------------------------------------------------------------- RING, HINTS, REPAIR, ALLKEYS
 
 function allKeys(c: CommandContext): void {
-  c.server.allKeys.askOnlyHere.add(c.client);
+  c.client.isTool = true;
   c.out.ok();
 }
 

@@ -68,6 +68,6 @@ export class Failover {
    */
   private belongsHere(client: Client): boolean {
     const isListener = client.subscriptions?.names[CHANNEL].has(SWITCH_MASTER) ?? false;
-    return isListener || client.isMonitor || this.server.allKeys.askOnlyHere.has(client);
+    return isListener || client.isMonitor || client.isTool;
   }
 }

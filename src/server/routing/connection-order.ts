@@ -171,8 +171,10 @@ export class ConnectionOrder {
       }
       const { waitsForLane, hasBarrier, lane } = client.underWay;
       const { singleCoordinator } = this.cluster;
-      if (waitsForLane) singleCoordinator.noteWait(this.runner.clock.monotonic() - client.suspension.since);
-      if (waitsForLane || (hasBarrier && lane === SEVERAL)) singleCoordinator.notePause(client);
+      if (!client.isTool) {
+        if (waitsForLane) singleCoordinator.noteWait(this.runner.clock.monotonic() - client.suspension.since);
+        if (waitsForLane || (hasBarrier && lane === SEVERAL)) singleCoordinator.notePause(client);
+      }
       this.runner.retry(client);
     }
   }

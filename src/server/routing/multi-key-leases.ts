@@ -173,7 +173,7 @@ export class MultiKeyLeases {
   /** Runs a command that has acquired its leases. If the command can't run now, the leases are released. */
   private run(client: Client, attempt: Attempt, request: LeaseRequest): void {
     const { leases, singleCoordinator, replicator } = this.cluster;
-    singleCoordinator.noteWait(this.now - attempt.began);
+    if (!client.isTool) singleCoordinator.noteWait(this.now - attempt.began);
     if (!leases.holder.mayRun(request)) {
       // This node has stalled, so the leases may have expired.
       leases.holder.giveBack(request);

@@ -94,6 +94,6 @@ export class Redirects {
    */
   private canFollow(client: Client): boolean {
     if (client.db !== 0 || client.isMuted || client.watched !== null) return false;
-    return (client.transaction?.commands.length ?? 0) === 0 && !this.server.allKeys.askOnlyHere.has(client);
+    return (client.transaction?.commands.length ?? 0) === 0 && !client.isTool;
   }
 }

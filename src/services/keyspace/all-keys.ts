@@ -49,8 +49,9 @@ export interface TypedStep extends ScanStep {
   types: number[];
 }
 
-/** The part of a client that this file needs: its identity as an object, and its remote address. */
+/** The part of a client that this file needs: its identity as an object, and these fields. */
 interface Client {
+  readonly isTool: boolean;
   readonly connection: { readonly remote: string };
 }
 
@@ -132,8 +133,6 @@ export class AllKeys {
   private readonly cluster: Cluster | null;
   /** Assigns the portions for Redis Cluster clients; null unless `cluster-enabled` is set in a cluster. */
   readonly scanOwners: ScanOwners | null;
-  /** Clients that get all keys from this node, even with `cluster-enabled`. */
-  readonly askOnlyHere = new WeakSet<Client>();
   readonly openCursors = new OpenCursors();
   /** The cursor and portion of each client's latest SCAN. */
   private readonly scans = new WeakMap<Client, { cursor: number; portion: Portion }>();
@@ -181,7 +180,7 @@ export class AllKeys {
 
   /** Returns true if the client is expected to query every node and combine the replies, as in Redis Cluster. */
   addsUp(client: Client): boolean {
-    return this.scanOwners !== null && !this.isAlone && !this.askOnlyHere.has(client);
+    return this.scanOwners !== null && !this.isAlone && !client.isTool;
   }
 
   private get coordinated(): Portion {

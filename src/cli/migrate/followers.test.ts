@@ -1,7 +1,8 @@
 // @isolation shared @quick
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Followers, type Source } from './sources.ts';
+import { Followers } from './followers.ts';
+import type { Source } from './sources.ts';
 
 test('all sources must have been heard since the last one caught up', (t) => {
   const write = t.mock.method(process.stderr, 'write', () => true);
@@ -14,7 +15,7 @@ test('all sources must have been heard since the last one caught up', (t) => {
   assert.equal(said(), '');
   followers.onCaughtUp(a, now);
   assert.equal(said(), 'up to date');
-  followers.onSourceLost(a);
+  followers.fallBehind(a);
   followers.onCaughtUp(b, now);
   // This confirmation is old, because the changes before it have only now been copied.
   followers.onCaughtUp(a, now - 60_000);

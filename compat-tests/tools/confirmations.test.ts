@@ -1,0 +1,181 @@
+// @isolation shared
+/** `gramme import --follow` reports only a success that it knows of, and destroys nothing on a guess. */
+import assert from 'node:assert/strict';
+import { describe } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { longTest, test } from '../../src/sim/effort.ts';
+import type { Child } from '../harness/child.ts';
+import type { TestNode } from '../harness/node.ts';
+import { noRedis } from '../harness/releases.ts';
+import type { Scope } from '../harness/scope.ts';
+import { startNode, startNodes, startRedis } from '../harness/start.ts';
+import { launchTool } from '../harness/tool.ts';
+import { eventually } from '../harness/waiting.ts';
+import { linesOf } from './random-writes.ts';
+import { follow, interrupt, PROMPT } from './support.ts';
+
+const WAYS = [[], ['--scan']];
+
+async function say(node: TestNode, lines: string): Promise<void> {
+  for (const line of linesOf(lines)) await node.call(...(line.split(' ') as [string]));
+}
+
+const arrives = (node: TestNode, key: string, value: string | null) =>
+  eventually(async () => assert.equal(await node.call('GET', key), value));
+
+async function startFollowing(scope: Scope, options: string[], lines = 'SET k 1', directives = {}) {
+  const [redis, gramme] = await Promise.all([
+    startRedis(scope, { directives: PROMPT }),
+    startNode(scope, { mode: 'process', directives }),
+  ]);
+  await say(redis, lines);
+  const tool = follow(scope, redis, gramme, ...options);
+  await tool.printed('up to date');
+  return { redis, gramme, tool };
+}
+
+async function expectFailure(tool: Child, why: RegExp): Promise<void> {
+  const { code, output } = await tool.exited();
+  assert.match(output, why);
+  assert.match(output, /^incomplete: what has changed at \S+ since \S+ may be missing/m);
+  assert.equal(code, 1);
+}
+
+/** Breaks the tool's connections so that it can't learn what has changed meanwhile. */
+async function loseTrack(source: TestNode, tool: Child): Promise<void> {
+  tool.signal('SIGSTOP');
+  await say(source, 'CONFIG SET repl-backlog-size 16kb; CLIENT KILL TYPE replica; CLIENT KILL TYPE pubsub');
+  await say(source, `SET large ${'x'.repeat(1_000_000)}; DEL large; SET k 2`);
+  tool.signal('SIGCONT');
+}
+
+// Most of these tests only wait.
+describe('an import that follows', { concurrency: 4, skip: noRedis }, () => {
+  for (const way of WAYS) {
+    const name = way.length > 0 ? 'key by key' : 'as a replica';
+
+    for (const silent of ['redis', 'gramme'] as const)
+      longTest(`${name}: ^C gives up when ${silent} has not responded for 10 s`, async (t) => {
+        const servers = await startFollowing(t, way);
+        servers.gramme.pause();
+        await say(servers.redis, 'SET k 2');
+        if (silent === 'redis') {
+          servers.redis.pause();
+          servers.gramme.resume();
+        }
+        servers.tool.signal('SIGINT');
+        await expectFailure(servers.tool, /has not responded for 10 s|is gone/);
+      });
+
+    test(`${name}: a source that restarts without its data does not empty the target`, async (t) => {
+      const { redis, gramme, tool } = await startFollowing(t, [...way, '--replace']);
+      await redis.kill();
+      await redis.restart();
+      await expectFailure(tool, /the source may have restarted without its data/);
+      assert.equal(await gramme.call('GET', 'k'), '1');
+    });
+
+    longTest(`${name}: --recopy copies a restarted source all the same`, async (t) => {
+      const { redis, gramme, tool } = await startFollowing(t, [...way, '--recopy']);
+      await redis.kill();
+      await redis.restart();
+      await arrives(gramme, 'k', null);
+      await interrupt(tool);
+    });
+
+    longTest(
+      `${name}: without --replace, missed changes stop the tool, and moved programs keep their writes`,
+      async (t) => {
+        const { redis, gramme, tool } = await startFollowing(t, way);
+        await say(gramme, 'SET k moved; SET own 1');
+        await loseTrack(redis, tool);
+        await expectFailure(tool, /that would destroy what moved programs have written/);
+        assert.deepEqual(await gramme.call('MGET', 'k', 'own'), ['moved', '1']);
+      },
+    );
+
+    longTest(`${name}: the last reading copies the state of groups, and overwrites nothing`, async (t) => {
+      const jobs = 'XADD s 1-1 f v; XADD s 2-1 f v; XADD s 3-1 f v; XGROUP CREATE s g 0; SET k 1';
+      const { redis, gramme, tool } = await startFollowing(t, way, jobs);
+      await say(gramme, 'XADD s 4-1 moved v; XGROUP CREATE s own 0; SET k moved');
+      await say(redis, 'XREADGROUP GROUP g a COUNT 2 STREAMS s >; XACK s g 1-1; XREADGROUP GROUP g a STREAMS s 0');
+      await say(redis, 'XGROUP CREATECONSUMER s g b; SELECT 1; SET k other');
+      await interrupt(tool);
+      const pending = (await gramme.call('XPENDING', 's', 'g', '-', '+', 9)) as unknown[][];
+      assert.deepEqual(
+        pending.map(([id, consumer, , deliveries]) => [id, consumer, deliveries]),
+        [['2-1', 'a', 2]],
+      );
+      assert.deepEqual([await gramme.call('XLEN', 's'), await gramme.call('GET', 'k')], [4, 'moved']);
+      assert.equal(((await gramme.call('XINFO', 'GROUPS', 's')) as unknown[]).length, 2);
+    });
+  }
+
+  longTest('a key whose TTL is extended does not expire at a target that lags', async (t) => {
+    const { redis, gramme, tool } = await startFollowing(t, []);
+    await say(redis, 'RPUSH list a b; PEXPIRE list 3000; SET mark 1');
+    await arrives(gramme, 'mark', '1');
+    tool.signal('SIGSTOP');
+    await say(redis, 'PERSIST list; RPUSH list c');
+    await eventually(async () => assert.equal(await gramme.call('EXISTS', 'list'), 0));
+    tool.signal('SIGCONT');
+    await say(redis, 'RPUSH list d');
+    await interrupt(tool);
+    assert.deepEqual(await gramme.call('LRANGE', 'list', 0, -1), ['a', 'b', 'c', 'd']);
+  });
+
+  test('the expiry of several keys is no transaction across groups', async (t) => {
+    const { redis, tool } = await startFollowing(t, [], 'PING', { 'linearizable-keys': 'locks lock:' });
+    await say(redis, 'CONFIG SET hz 1; SET lock:a 1 PX 20; SET cache:a 1 PX 20');
+    await sleep(30);
+    await say(redis, 'MGET lock:a cache:a');
+    await interrupt(tool);
+  });
+
+  longTest('the way back goes on at another node when its own is cut off', async (t) => {
+    const [cluster, redis] = await Promise.all([startNodes(t, { mode: 'process', count: 3 }), startRedis(t)]);
+    const [named, other] = cluster.nodes;
+    const tool = follow(t, named, redis);
+    await tool.printed('up to date');
+    await cluster.cut([named]);
+    await say(other, 'SET k 1');
+    await arrives(redis, 'k', '1');
+    await cluster.recover();
+    await interrupt(tool);
+  });
+
+  longTest('the way back causes no errors, and copies a large key only now and then', async (t) => {
+    const [gramme, redis] = await Promise.all([startNode(t, { mode: 'process' }), startRedis(t)]);
+    const members = Array.from({ length: 100_000 }, (_, i) => [i, `member:${i}`]).flat();
+    await (await gramme.connect()).call('ZADD', ['z', ...members]);
+    const tool = follow(t, gramme, redis);
+    await tool.printed('up to date');
+    const received = async () => Number((await redis.info('stats')).get('total_net_input_bytes'));
+    const oneCopy = await received();
+    for (let i = 0; i < 10; i++) await Promise.all([gramme.call('ZINCRBY', 'z', 1, 'top'), sleep(200)]);
+    await interrupt(tool);
+    assert.equal(await redis.call('ZSCORE', 'z', 'top'), '10');
+    assert.ok((await received()) < 4.5 * oneCopy, `${await received()} bytes, and ${oneCopy} for one copy`);
+    assert.deepEqual([...(await gramme.info('errorstats'))], []);
+  });
+
+  longTest('an import alone does not switch a cluster to one coordinator', async (t) => {
+    const [cluster, redis] = await Promise.all([
+      startNodes(t, { mode: 'process', count: 3 }),
+      startRedis(t, { directives: PROMPT }),
+    ]);
+    const tool = launchTool(t, ['import', redis.url, '--follow', ...cluster.nodes[0].at]);
+    await tool.printed('up to date');
+    const client = await redis.connect();
+    const change = (i: number) =>
+      client
+        .multi()
+        .rpush(`a${i % 50}`, i)
+        .incr(`b${i % 47}`)
+        .exec();
+    for (let round = 0; round < 30; round++)
+      await Promise.all([sleep(100), ...Array.from({ length: 200 }, (_, i) => change(i))]);
+    await interrupt(tool);
+    for (const node of cluster.nodes) assert.equal((await node.info('dynamo')).get('single_coordinator'), '0');
+  });
+});

@@ -1,0 +1,215 @@
+/**
+ * Repairs the keys that expire at the target while a command that uses them is still on its way.
+ *
+ * A replica never expires a key by itself, but the target is an ordinary server. It may drop a key whose TTL the source
+ * has just extended, and a late write may then create the key anew. So the tool remembers each key's deadline. If the
+ * target runs a command after the deadline of one of its keys, the command's keys are read from the source again.
+ *
+ * That reading is ahead of the replication stream. It includes the source's replication offset, and is written to the
+ * target when the stream has reached exactly that offset, so that no command is applied twice.
+ */
+import { ByteReader } from '../../base/bytes.ts';
+import type { CommandTable } from '../../commands/core/table.ts';
+import { readElements } from '../../rdb/elements.ts';
+import { RDB_VERSION } from '../../rdb/encoding.ts';
+import { hasFieldDeadlines, kindOf } from '../../rdb/values.ts';
+import { Argv } from '../../resp/argv.ts';
+import type { Reply, ToolConnection } from '../client/connection.ts';
+import { infoFields } from '../client/node-options.ts';
+import { valueIn } from '../redis-files/later-formats.ts';
+import { keyName } from '../redis-files/omissions.ts';
+import type { SnapshotKey } from '../redis-files/rdb-reader.ts';
+import { KeyNumbers } from './key-numbers.ts';
+import type { TargetWriter } from './target-writer.ts';
+import { deadlineIn } from './ttl-shift.ts';
+
+/** A key is a suspect if its deadline is this near when a command is sent, in ms. The target may be slow. */
+const NEAR_MS = 60_000;
+/** The target's clock may be ahead of the tool's by this many ms. */
+const SKEW_MS = 50;
+/** This many keys are read at once. */
+const KEYS_AT_ONCE = 16;
+
+interface Place {
+  db: number;
+  key: string;
+}
+
+const idOf = ({ db, key }: Place) => `${db} ${key}`;
+const nameOfField = (key: string, field: string) => `${key.length} ${key}${field}`;
+
+/** Returns the fields of a hash that a replicated command names. */
+function fieldsIn(name: string, args: readonly string[]): string[] {
+  const isListed = /^h(pexpireat|persist|setex)$/.test(name);
+  const first = isListed ? args.findIndex((word, i) => i > 1 && /^fields$/i.test(word)) + 2 : 2;
+  const step = /^h(m?set|setex|setnx|incrby)/.test(name) ? 2 : 1;
+  const end = isListed ? first + step * Number(args[first - 1]) : args.length;
+  return args.slice(first, end).filter((_, i) => i % step === 0);
+}
+
+export class EarlyExpiries {
+  private readonly targetWriter: TargetWriter;
+  private readonly table: CommandTable;
+  private readonly deadlines = new KeyNumbers();
+  private readonly fieldDeadlines = new KeyNumbers();
+  /** The numbers under which the deadlines of swapped databases are kept. */
+  private readonly swapped = new Map<number, number>();
+  /** The keys of the commands since the last `readAgain`, each with the earliest deadline among that command's keys. */
+  private suspects: (Place & { deadline: number })[] = [];
+  /** True if the source has not answered when the suspects were to be read. */
+  private hasUnread = false;
+  /** The latest reading of each key that is waiting for its repair, by the key's id. */
+  private readonly wrong = new Map<string, SnapshotKey>();
+  /** The readings that wait for the stream, in the order of their offsets. */
+  private readonly readings: { offset: number; at: number; read: SnapshotKey }[] = [];
+
+  constructor(targetWriter: TargetWriter, table: CommandTable) {
+    this.targetWriter = targetWriter;
+    this.table = table;
+  }
+
+  /** Returns true if no key has been waiting for its repair since before this time of `performance.now`. */
+  isSettledSince(time: number): boolean {
+    return !this.hasUnread && (this.readings[0]?.at ?? time) >= time;
+  }
+
+  isRepairDueAt(offset: number): boolean {
+    return this.readings.length > 0 && this.readings[0].offset <= offset;
+  }
+
+  /** Drops the pending repairs, because a new snapshot has replaced all keys. */
+  forgetRepairs(): void {
+    this.suspects = [];
+    this.hasUnread = false;
+    this.readings.length = 0;
+    this.wrong.clear();
+  }
+
+  private shelf(db: number): number {
+    return this.swapped.get(db) ?? db;
+  }
+
+  /** Records the deadlines of a key that is written whole. */
+  noteKey({ db, key, deadline, value, version }: SnapshotKey): void {
+    this.deadlines.set(this.shelf(db), key, deadline);
+    if (value === null || !hasFieldDeadlines(kindOf(value[0], version))) return;
+    for (const field of readElements(new ByteReader(value, 1), kindOf(value[0], version)).all)
+      this.fieldDeadlines.set(this.shelf(db), nameOfField(key, field.name), field.deadline ?? 0);
+  }
+
+  /**
+   * Records a command that is about to be replayed.
+   * @param mayHaveExpired false while the target has only shifted deadlines (`ttl-shift`)
+   */
+  noteCommand(db: number, args: string[], mayHaveExpired: boolean): void {
+    const name = args[0].toLowerCase();
+    const [a, b] = [Number(args[1]), Number(args[2])];
+    if (name === 'swapdb')
+      for (const [one, shelf] of [
+        [a, this.shelf(b)],
+        [b, this.shelf(a)],
+      ])
+        this.swapped.set(one, shelf);
+    const places = this.placesOf(db, name, args);
+    const given = Number(args[deadlineIn(name, args)]) || 0;
+    const before = places.map((place) => this.deadlines.get(this.shelf(place.db), place.key));
+    const fields = name[0] === 'h' && places.length > 0 ? this.noteFields(places[0], name, args, given) : Infinity;
+    let deadline = before.reduce((least, one) => (one > 0 && one < least ? one : least), fields);
+    if (this.wrong.size > 0 && places.length > 1 && places.some((place) => this.wrong.has(idOf(place)))) deadline = 0;
+    if (mayHaveExpired && deadline < Date.now() + NEAR_MS && !/^(del|unlink)$/.test(name))
+      for (const place of places) this.suspects.push({ ...place, deadline });
+    const set = (place: Place, at: number) => this.deadlines.set(this.shelf(place.db), place.key, at);
+    if (/^(rename|renamenx|copy|move)$/.test(name) && places.length === 2) set(places[1], before[0]);
+    else if (/^(del|unlink|persist|pexpireat|restore|m?set|msetex|getset)$/.test(name))
+      if (!/^keepttl$/i.test(args[3] ?? '') && !/^keepttl$/i.test(args.at(-1)!))
+        for (const one of places) set(one, given);
+  }
+
+  private placesOf(db: number, name: string, args: string[]): Place[] {
+    const only = this.table.command(name)?.onlyKey ?? 0;
+    if (name === 'move') return [db, Number(args[2])].map((one) => ({ db: one, key: args[1] }));
+    if (only > 0) return [{ db, key: args[only] }];
+    const argv = Argv.from(args);
+    const command = this.table.resolve(argv);
+    const positions = (command && this.table.keyPositions(command.spec, argv)) ?? [];
+    const other = name === 'copy' ? args.findIndex((word, i) => i > 2 && /^db$/i.test(word)) : -1;
+    return positions.map((i) => ({ db: i === 2 && other > 0 ? Number(args[other + 1]) : db, key: args[i] }));
+  }
+
+  /**
+   * Records the new deadlines of a command's fields. Returns the earliest of the former ones that the command needs.
+   */
+  private noteFields({ db, key }: Place, name: string, args: string[], given: number): number {
+    let earliest = Number.POSITIVE_INFINITY;
+    const keepsTtl = name.startsWith('hincrby') || (name === 'hsetex' && args.some((word) => /^keepttl$/i.test(word)));
+    for (const field of fieldsIn(name, args)) {
+      earliest = Math.min(earliest, this.fieldDeadlines.get(this.shelf(db), nameOfField(key, field)) || earliest);
+      if (!keepsTtl) this.fieldDeadlines.set(this.shelf(db), nameOfField(key, field), given);
+    }
+    return /^h(del|m?set)$/.test(name) ? Number.POSITIVE_INFINITY : earliest;
+  }
+
+  /**
+   * Waits until the target has run the commands so far, and reads the keys that may have expired before. If the source
+   * does not answer, the keys stay suspects.
+   */
+  async readAgain(connect: () => Promise<ToolConnection>): Promise<void> {
+    if (this.suspects.length === 0) return;
+    await this.targetWriter.pipeline.idle();
+    const passed = this.suspects.filter(({ deadline }) => deadline <= Date.now() + SKEW_MS);
+    this.suspects = [...new Map(passed.map((place) => [idOf(place), place])).values()];
+    try {
+      while (this.suspects.length > 0) {
+        const server = await connect();
+        await Promise.all(this.suspects.slice(-KEYS_AT_ONCE).map((place) => this.read(server, place)));
+        this.suspects.length = Math.max(0, this.suspects.length - KEYS_AT_ONCE);
+      }
+    } catch {
+      // `SourceLag` notices a source that does not answer.
+    }
+    this.hasUnread = this.suspects.length > 0;
+  }
+
+  private async read(server: ToolConnection, { db, key }: Place): Promise<void> {
+    const commands = [
+      ['DUMP', key],
+      ['PEXPIRETIME', key],
+      ['INFO', 'replication'],
+    ];
+    const sent = [['SELECT', String(db)], ['MULTI'], ...commands, ['EXEC']].map((args) => server.call(args));
+    const replies = await Promise.allSettled(sent);
+    const refusal = replies.find((reply) => reply.status === 'rejected')?.reason as Error | undefined;
+    if (refusal !== undefined && !/^(NOPERM|ERR unknown)/.test(refusal.message)) throw refusal;
+    const [dump, deadline, info] = refusal ? [] : ((await sent.at(-1)) as Reply[]);
+    const found = dump === null ? { value: null, version: RDB_VERSION } : valueIn(Buffer.from(String(dump), 'latin1'));
+    if (refusal !== undefined || found === null)
+      return this.reportUnread(key, refusal?.message ?? 'its DUMP has an unknown form');
+    const offset = Number(infoFields(String(info))['master_repl_offset']);
+    const read = { db, key, deadline: Math.max(0, Number(deadline)), ...found };
+    this.readings.push({ offset, at: performance.now(), read });
+    this.wrong.set(idOf(read), read);
+  }
+
+  /** Writes the readings that were made at this offset of the stream. Call it between two commands or transactions. */
+  async repairAt(offset: number): Promise<void> {
+    while (this.isRepairDueAt(offset)) {
+      const { read } = this.readings[0];
+      this.noteKey(read);
+      await this.targetWriter.overwrite(read);
+      this.readings.shift();
+      if (this.wrong.get(idOf(read)) === read) this.wrong.delete(idOf(read));
+    }
+  }
+
+  /**
+   * Writes all readings, because no further command will be replayed. Keys that could not be read count as failures.
+   */
+  async finish(): Promise<void> {
+    await this.repairAt(Number.POSITIVE_INFINITY);
+    for (const { key } of this.suspects) this.reportUnread(key, 'the source does not answer');
+  }
+
+  private reportUnread(key: string, why: string): void {
+    this.targetWriter.reportFailure(keyName(key), `it may have expired too early, and can't be read again: ${why}`);
+  }
+}

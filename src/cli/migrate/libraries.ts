@@ -1,0 +1,34 @@
+/** Reads a server's libraries of functions, and copies their changes. */
+import type { Reply, ToolConnection } from '../client/connection.ts';
+import { pairs, printProgress } from '../client/node-options.ts';
+import type { TargetWriter } from './target-writer.ts';
+
+/** The code of each library, by its name. */
+export type Libraries = Map<string, string>;
+
+/** Returns null if the server lacks functions, or does not let this user list them. */
+export async function readLibraries(server: Pick<ToolConnection, 'call'>): Promise<Libraries | null> {
+  const listed = await server.call('FUNCTION', 'LIST', 'WITHCODE').catch((error: Error) => {
+    // Servers before Redis 7.0 lack `FUNCTION`, which needs no warning.
+    if (/^NOPERM/.test(error.message)) printProgress(`functions are left out: ${error.message}`);
+    else if (!/unknown command/i.test(error.message)) throw error;
+    return null;
+  });
+  const entryOf = (library: Reply) => [String(pairs(library)['library_name']), String(pairs(library)['library_code'])];
+  return listed === null ? null : new Map((listed as Reply[]).map(entryOf) as [string, string][]);
+}
+
+/** Changes at the target what differs between two readings of the source's libraries. */
+export async function copyLibraries(targetWriter: TargetWriter, before: Libraries, after: Libraries): Promise<void> {
+  const { pipeline } = targetWriter;
+  for (const name of before.keys()) {
+    const reply = after.has(name) ? null : await pipeline.ask('FUNCTION', 'DELETE', name);
+    if (reply instanceof Error && !/not found/i.test(reply.message))
+      targetWriter.reportFailure(`FUNCTION DELETE ${name}`, reply.message);
+  }
+  const changed = [...after].filter(([name, code]) => code !== before.get(name)).map(([, code]) => code);
+  // A function that has moved to another library blocks that library until its former one is replaced.
+  if (before.size > 0 && changed.length > 1)
+    for (const code of changed) await pipeline.ask('FUNCTION', 'LOAD', 'REPLACE', code);
+  for (const code of changed) await targetWriter.library(code);
+}

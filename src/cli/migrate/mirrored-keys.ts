@@ -1,0 +1,96 @@
+/**
+ * Writes the keys that `tracking-mirror` has read, and remembers what it has last copied of each.
+ *
+ * Invariant: only what has changed at the source since then is written, so that the writes of moved programs stay. The
+ * source reports a change by the key's name alone, which may stand for a key of another database, or for a change of
+ * only a stream's consumer groups.
+ */
+import { createHash } from 'node:crypto';
+import { ByteReader } from '../../base/bytes.ts';
+import { streamEntries } from '../../rdb/stream-nodes.ts';
+import { type GroupFacts, readStreamEnd } from '../../rdb/streams.ts';
+import { kindOf, STREAMS } from '../../rdb/values.ts';
+import type { ToolConnection } from '../client/connection.ts';
+import type { SnapshotKey } from '../redis-files/rdb-reader.ts';
+import { KeyNumbers } from './key-numbers.ts';
+import { isMissing } from './key-reader.ts';
+import { isAboutMissingGroup, readGroups } from './stream-groups.ts';
+import type { TargetWriter } from './target-writer.ts';
+
+/** The groups of this many streams are read at once. */
+const STREAMS_AT_ONCE = 100;
+
+/** Returns a number that changes with the key's value and TTL. The groups of a stream are returned apart from it. */
+function digestOf({ value, version, deadline }: SnapshotKey): { digest: number; groups: GroupFacts[] | null } {
+  const hash = createHash('sha1').update(`${deadline} `);
+  const edition = value === null ? -1 : STREAMS.indexOf(kindOf(value[0], version));
+  let groups: GroupFacts[] | null = null;
+  if (edition < 0) hash.update(value ?? '');
+  else {
+    const r = new ByteReader(value!, 1);
+    for (const { field, data } of streamEntries(r)) hash.update(`${field}${data.length} ${data}`, 'latin1');
+    const { last, deleted, added, producers, ...end } = readStreamEnd(r, edition);
+    hash.update(JSON.stringify([last, deleted, String(added), producers?.limits]));
+    groups = end.groups;
+  }
+  return { digest: 1 + hash.digest().readUIntLE(0, 6), groups };
+}
+
+export class MirroredKeys {
+  private readonly targetWriter: TargetWriter;
+  private readonly digests = new KeyNumbers();
+  /** The groups of each stream as they were last copied, by database and key. */
+  private readonly streams = new Map<number, Map<string, GroupFacts[]>>();
+
+  constructor(targetWriter: TargetWriter) {
+    this.targetWriter = targetWriter;
+  }
+
+  get streamNames(): string[] {
+    return [...this.streams.values()].flatMap((streams) => [...streams.keys()]);
+  }
+
+  /** Writes or removes a key, as far as it has changed. */
+  async copy(read: SnapshotKey): Promise<void> {
+    const { db, key } = read;
+    const { digest, groups } = isMissing(read) ? { digest: 0, groups: null } : digestOf(read);
+    if (digest === this.digests.get(db, key)) return groups === null ? undefined : this.copyGroups(db, key, groups);
+    if (digest === 0) return this.remove(db, key);
+    this.digests.set(db, key, digest);
+    if (groups === null) this.streams.get(db)?.delete(key);
+    else this.streams.set(db, (this.streams.get(db) ?? new Map()).set(key, groups));
+    await this.targetWriter.key(read);
+  }
+
+  /** Removes a key that the source does not have, whether or not it was copied. */
+  async remove(db: number, key: string): Promise<void> {
+    this.digests.set(db, key, 0);
+    this.streams.get(db)?.delete(key);
+    await this.targetWriter.remove(db, [key]);
+  }
+
+  /** Reads the groups of all streams, and copies their changes. */
+  async copyAllGroups(source: ToolConnection): Promise<void> {
+    const read = (key: string): Promise<GroupFacts[] | null> =>
+      readGroups((...args) => source.call(...args), key).catch((error: Error) => {
+        // The source reports a key that is gone. If a group has gone meanwhile, the stream is read again.
+        if (!isAboutMissingGroup(error.message)) throw error;
+        return error.message.startsWith('NOGROUP') ? read(key) : null;
+      });
+    for (const [db, streams] of this.streams) {
+      await source.call('SELECT', String(db));
+      const names = [...streams.keys()];
+      for (let at = 0; at < names.length; at += STREAMS_AT_ONCE) {
+        const some = names.slice(at, at + STREAMS_AT_ONCE);
+        for (const [i, groups] of (await Promise.all(some.map(read))).entries())
+          if (groups !== null) await this.copyGroups(db, some[i], groups);
+      }
+    }
+  }
+
+  private async copyGroups(db: number, key: string, groups: GroupFacts[]): Promise<void> {
+    const streams = this.streams.get(db)!;
+    await this.targetWriter.changeGroups(db, key, streams.get(key)!, groups);
+    streams.set(key, groups);
+  }
+}
