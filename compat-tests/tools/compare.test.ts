@@ -65,7 +65,10 @@ test('each kind of difference is named, by a user who may not write', async (t) 
   assert.equal(code, 1);
   const { differences, list } = JSON.parse(out);
   const expected = [...DIFFERENCES.map(([, , how], i) => `0 k${i} ${how}`), `3 elsewhere ${VALUE}`];
-  assert.deepEqual(list.map(({ db, name, how }: Record<string, string>) => `${db} ${name} ${how}`).sort(), expected.sort());
+  assert.deepEqual(
+    list.map(({ db, name, how }: Record<string, string>) => `${db} ${name} ${how}`).sort(),
+    expected.sort(),
+  );
   assert.equal(differences, expected.length);
   await succeeds('compare', source.url, target.url, '--match', 'other*');
 });

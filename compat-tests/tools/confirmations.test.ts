@@ -42,10 +42,11 @@ async function expectFailure(tool: Child, why: RegExp): Promise<void> {
 }
 
 /** Breaks the tool's connections so that it can't learn what has changed meanwhile. */
-async function loseTrack(source: TestNode, tool: Child): Promise<void> {
+async function loseTrack(source: TestNode, tool: Child, meanwhile?: () => Promise<unknown>): Promise<void> {
   tool.signal('SIGSTOP');
   await say(source, 'CONFIG SET repl-backlog-size 16kb; CLIENT KILL TYPE replica; CLIENT KILL TYPE pubsub');
   await say(source, `SET large ${'x'.repeat(1_000_000)}; DEL large; SET k 2`);
+  await meanwhile?.();
   tool.signal('SIGCONT');
 }
 
@@ -110,6 +111,24 @@ describe('an import that follows', { concurrency: 4, skip: noRedis }, () => {
       assert.equal(((await gramme.call('XINFO', 'GROUPS', 's')) as unknown[]).length, 2);
     });
   }
+
+  for (const way of WAYS)
+    longTest(`libraries that exchange their functions are copied ${way}`, async (t) => {
+      const { redis, gramme, tool } = await startFollowing(t, [...way, '--replace']);
+      const load = (name: string, f: string) =>
+        redis.call(
+          'FUNCTION',
+          'LOAD',
+          `#!lua name=${name}\nredis.register_function('${f}', function() return '${name}' end)`,
+        );
+      await Promise.all([load('a', 'f'), load('b', 'g')]);
+      await eventually(async () => assert.equal(await gramme.call('FCALL', 'g', 0), 'b'));
+      await loseTrack(redis, tool, () =>
+        Promise.all([redis.call('FUNCTION', 'FLUSH'), load('a', 'g'), load('b', 'f')]),
+      );
+      await interrupt(tool);
+      assert.deepEqual([await gramme.call('FCALL', 'f', 0), await gramme.call('FCALL', 'g', 0)], ['b', 'a']);
+    });
 
   longTest('a key whose TTL is extended does not expire at a target that lags', async (t) => {
     const { redis, gramme, tool } = await startFollowing(t, []);

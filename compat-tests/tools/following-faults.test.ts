@@ -29,6 +29,9 @@ const MODULES = linesOf(`
   JSON.SET j# $ {"a":[#,#.5],"n":#}; JSON.ARRAPPEND j# $.a #; JSON.NUMINCRBY j# $.n #; JSON.DEL j# $.a[0]
   BF.ADD f# ##; BF.MADD f# ## ##; FT.CREATE i# PREFIX 1 h SCHEMA f# TAG; FT.DROPINDEX i#; FT.ALIASUPDATE a# i#`);
 
+/** A fault, and the exit code that the tool must have after it. */
+type Fault = [cause: () => Promise<unknown>, code: number];
+
 interface Scene {
   source: ProcessNode;
   target: ProcessNode;
@@ -36,7 +39,7 @@ interface Scene {
   steady?: ProcessNode;
   options: string[];
   lines: string[];
-  faults: (() => Promise<unknown>)[];
+  faults: Fault[];
 }
 
 const cutClients = (node: ProcessNode) => async () => {
@@ -48,13 +51,9 @@ const restart = (node: ProcessNode) => async () => {
   await node.restart();
 };
 
-/** The tool's exit codes. The first round has no fault, so it must succeed. */
-async function play(
-  scope: Scope,
-  { source, target, steady = source, options, lines, faults }: Scene,
-): Promise<number[]> {
+/** The first round has no fault. */
+async function play(scope: Scope, { source, target, steady = source, options, lines, faults }: Scene): Promise<void> {
   const random = new Prng(effort(1, SEED));
-  const codes: number[] = [];
   const run = async (count: number, more = lines) => {
     const redis = await steady.connect({ protocol: 2 });
     await write(redis, random, count, more);
@@ -67,21 +66,20 @@ async function play(
     const tool = follow(scope, source, target, '--replace', ...options);
     await Promise.all([tool.printed('up to date'), run(150)]);
     await run(150);
-    if (round > 0) {
-      await Promise.all([faults[(round - 1) % faults.length](), run(100).catch(() => {})]);
+    const [cause, expected] = round === 0 ? [null, 0] : faults[(round - 1) % faults.length];
+    if (cause !== null) {
+      await Promise.all([cause(), run(100).catch(() => {})]);
       await run(100, [...lines, ...WHOLE_DATABASES]);
       await sleep(random.int(1500));
       await run(50);
     }
     tool.signal('SIGINT');
     const { code, output } = await tool.exited();
-    codes.push(code!);
-    assert.ok(code === 0 || (round > 0 && /^incomplete: /m.test(output)), output);
+    assert.equal(code, expected, `in round ${round}:\n${output}`);
     if (code !== 0) continue;
     const compared = await runHere('compare', steady.url, target.url);
     assert.equal(compared.code, 0, `in round ${round}:\n${compared.said}\n${output}`);
   }
-  return codes;
 }
 
 const gramme = (scope: Scope) => startNode(scope, { mode: 'process' });
@@ -93,9 +91,13 @@ for (const { name, program, version, skip } of effort(0, 1) ? ALL_RELEASES : [AL
   for (const options of [[], ['--scan']])
     longTest(`from ${name} ${options.length > 0 ? 'key by key' : 'as its replica'}`, { skip }, async (t) => {
       const [source, target] = await Promise.all([redis(t), gramme(t)]);
-      const faults = [cutClients(source), restart(source), cutClients(source), restart(target)];
-      const codes = await play(t, { source, target, options, lines: RARER, faults });
-      assert.deepEqual(codes.slice(0, 3), [0, 0, 1]);
+      const faults: Fault[] = [
+        [cutClients(source), 0],
+        [restart(source), 1],
+        [cutClients(source), 0],
+        [restart(target), 1],
+      ];
+      await play(t, { source, target, options, lines: RARER, faults });
     });
 
   longTest(`from a cluster back to ${name}`, { skip }, async (t) => {
@@ -103,15 +105,13 @@ for (const { name, program, version, skip } of effort(0, 1) ? ALL_RELEASES : [AL
     const [source, steady, third] = cluster.nodes;
     // Redis 7.0 has no TTLs of fields.
     if (version < 7.4) await steady.call('ACL', 'SETUSER', 'default', '-hexpire', '-hpexpire', '-hsetex', '-hgetex');
-    const faults = [restart(source), cutClients(source), restart(third)];
-    const codes = await play(t, { source, target, steady, options: [], lines: RARER, faults });
-    assert.deepEqual(codes.slice(0, 3), [0, 0, 0]);
+    const faults = [restart(source), cutClients(source), restart(third)].map((cause): Fault => [cause, 0]);
+    await play(t, { source, target, steady, options: [], lines: RARER, faults });
   });
 }
 
 longTest('from one Gramme to another, with documents, filters and indexes', async (t) => {
   const [source, target] = await Promise.all([gramme(t), gramme(t)]);
-  const faults = [cutClients(source), restart(source)];
-  const codes = await play(t, { source, target, options: [], lines: [...RARER, ...MODULES], faults });
-  assert.deepEqual(codes.slice(0, 2), [0, 0]);
+  const faults = [cutClients(source), restart(source)].map((cause): Fault => [cause, 0]);
+  await play(t, { source, target, options: [], lines: [...RARER, ...MODULES], faults });
 });

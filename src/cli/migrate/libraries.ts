@@ -21,14 +21,17 @@ export async function readLibraries(server: Pick<ToolConnection, 'call'>): Promi
 /** Changes at the target what differs between two readings of the source's libraries. */
 export async function copyLibraries(targetWriter: TargetWriter, before: Libraries, after: Libraries): Promise<void> {
   const { pipeline } = targetWriter;
-  for (const name of before.keys()) {
-    const reply = after.has(name) ? null : await pipeline.ask('FUNCTION', 'DELETE', name);
+  const remove = async (name: string) => {
+    const reply = await pipeline.ask('FUNCTION', 'DELETE', name);
     if (reply instanceof Error && !/not found/i.test(reply.message))
       targetWriter.reportFailure(`FUNCTION DELETE ${name}`, reply.message);
+  };
+  for (const name of before.keys()) if (!after.has(name)) await remove(name);
+  const changed = [...after].filter(([name, code]) => code !== before.get(name));
+  // A function that has moved to another library blocks that library until the former one is replaced or removed.
+  for (const [name, code] of changed) {
+    const reply = before.has(name) ? await pipeline.ask('FUNCTION', 'LOAD', 'REPLACE', code) : null;
+    if (reply instanceof Error && /Function .* already exists/.test(reply.message)) await remove(name);
   }
-  const changed = [...after].filter(([name, code]) => code !== before.get(name)).map(([, code]) => code);
-  // A function that has moved to another library blocks that library until its former one is replaced.
-  if (before.size > 0 && changed.length > 1)
-    for (const code of changed) await pipeline.ask('FUNCTION', 'LOAD', 'REPLACE', code);
-  for (const code of changed) await targetWriter.library(code);
+  for (const [, code] of changed) await targetWriter.library(code);
 }

@@ -163,10 +163,11 @@ async function copyAgain(
   for await (const part of snapshot) {
     if ('key' in part) there.set(part.db, part.key, 1);
     if ('code' in part) codes.add(part.code);
-    await targetWriter.writeItem(part);
+    else await targetWriter.writeItem(part);
   }
   await targetWriter.keepOnly((db, key) => there.get(db, key) === 1 || !isOf(source, key));
   const libraries = [...((await readLibraries(targetWriter.pipeline.node)) ?? [])];
   const gone = libraries.filter(([name, code]) => !codes.has(code) && !ownLibraries.has(name));
   await copyLibraries(targetWriter, new Map(gone), new Map());
+  for (const code of codes) await targetWriter.library(code);
 }
