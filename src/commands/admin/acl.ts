@@ -1,14 +1,15 @@
 /** Implements `ACL`, which manages users and their permissions, and lists recent denials. */
+
 import { formatDouble } from '../../base/double.ts';
 import { ReplyError, wrongArity } from '../../base/errors.ts';
 import { Argv } from '../../resp/argv.ts';
-import type { ReplyWriter } from '../../resp/reply.ts';
 import { settingOfUser } from '../../services/metadata/setting-entries.ts';
 import { BadRule, CATEGORIES, hasBlanks, type Selector } from '../../session/acl-rules.ts';
 import { denialOf, explained } from '../core/acl-check.ts';
 import { integer, wrongArguments } from '../core/args.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
+import { replyValue, setOf } from '../core/reply-values.ts';
 import { replyShared } from '../core/shared-settings.ts';
 import { specs } from './admin.ts';
 
@@ -24,11 +25,6 @@ const NOT_SAVED = new ReplyError(
   'ERR There was an error trying to save the ACLs. Please check the server logs for more information',
 );
 
-function bulks(out: ReplyWriter, list: readonly string[]): void {
-  out.array(list.length);
-  for (const text of list) out.bulk(text);
-}
-
 // ------------------------------------------------------------------ users
 
 function whoami(c: CommandContext): void {
@@ -36,14 +32,14 @@ function whoami(c: CommandContext): void {
 }
 
 function users(c: CommandContext): void {
-  bulks(
+  replyValue(
     c.out,
     c.server.users.all().map((user) => user.name),
   );
 }
 
 function list(c: CommandContext): void {
-  bulks(c.out, c.server.users.lines());
+  replyValue(c.out, c.server.users.lines());
 }
 
 function setuser(c: CommandContext): void {
@@ -67,15 +63,12 @@ function deluser(c: CommandContext): void {
   replyShared(c, names.map(settingOfUser), true, (out) => out.int(removed));
 }
 
-function replySelector(out: ReplyWriter, selector: Selector): void {
-  for (const [name, rules] of [
-    ['commands', selector.commandRules()],
-    ['keys', selector.keyRules()],
-    ['channels', selector.channelRules()],
-  ] as const) {
-    out.bulk(name);
-    out.bulk(rules.join(' '));
-  }
+function rulesOf(selector: Selector) {
+  return {
+    commands: selector.commandRules().join(' '),
+    keys: selector.keyRules().join(' '),
+    channels: selector.channelRules().join(' '),
+  };
 }
 
 function getuser(c: CommandContext): void {
@@ -86,19 +79,12 @@ function getuser(c: CommandContext): void {
     return;
   }
   const { flags, passwords, selectors } = user;
-  out.map(6);
-  out.bulk('flags');
-  out.set(flags.length);
-  for (const flag of flags) out.bulk(flag);
-  out.bulk('passwords');
-  bulks(out, passwords);
-  replySelector(out, selectors[0]);
-  out.bulk('selectors');
-  out.array(selectors.length - 1);
-  for (const selector of selectors.slice(1)) {
-    out.map(3);
-    replySelector(out, selector);
-  }
+  replyValue(out, {
+    flags: setOf(flags),
+    passwords,
+    ...rulesOf(selectors[0]),
+    selectors: selectors.slice(1).map(rulesOf),
+  });
 }
 
 function dryrun(c: CommandContext): void {
@@ -153,12 +139,12 @@ function cat(c: CommandContext): void {
   const { argv, out, table } = c;
   if (argv.argc > 3) throw wrongArguments(c);
   if (argv.argc === 2) {
-    bulks(out, CATEGORIES);
+    replyValue(out, CATEGORIES);
     return;
   }
   const commands = table.byCategory.get(argv.lower(2));
   if (commands === undefined) throw new ReplyError(`ERR Unknown category '${argv.str(2).slice(0, 128)}'`);
-  bulks(
+  replyValue(
     out,
     commands.map((command) => command.fullName),
   );
@@ -195,30 +181,19 @@ function log(c: CommandContext): void {
   const count = argv.argc === 3 ? Math.max(0, integer(argv, 2)) : SHOWN_ENTRIES;
   const entries = aclLog.entries.slice(0, count);
   out.array(entries.length);
-  for (const entry of entries) {
-    out.map(10);
-    out.bulk('count');
-    out.int(entry.count);
-    for (const [name, text] of [
-      ['reason', entry.reason],
-      ['context', entry.context],
-      ['object', entry.object],
-      ['username', entry.user],
-    ]) {
-      out.bulk(name);
-      out.bulk(text);
-    }
-    out.bulk('age-seconds');
-    out.double(formatDouble((c.now - entry.at) / 1000));
-    out.bulk('client-info');
-    out.bulk(entry.client);
-    out.bulk('entry-id');
-    out.int(entry.id);
-    out.bulk('timestamp-created');
-    out.int(entry.firstAt);
-    out.bulk('timestamp-last-updated');
-    out.int(entry.at);
-  }
+  for (const entry of entries)
+    replyValue(out, {
+      count: entry.count,
+      reason: entry.reason,
+      context: entry.context,
+      object: entry.object,
+      username: entry.user,
+      'age-seconds': () => out.double(formatDouble((c.now - entry.at) / 1000)),
+      'client-info': entry.client,
+      'entry-id': entry.id,
+      'timestamp-created': entry.firstAt,
+      'timestamp-last-updated': entry.at,
+    });
 }
 
 // ------------------------------------------------------------------ the table's part

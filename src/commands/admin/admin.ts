@@ -12,6 +12,7 @@ import { integer } from '../core/args.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
 import { replyModules } from '../core/modules.ts';
+import { replyValue } from '../core/reply-values.ts';
 import { lastSave } from './info.ts';
 
 const NO_SHUTDOWN = new ReplyError('ERR No shutdown in progress.');
@@ -110,11 +111,7 @@ function bgrewriteaof(c: CommandContext): void {
 // ------------------------------------------------------------------ replication
 
 function role(c: CommandContext): void {
-  const { out } = c;
-  out.array(3);
-  out.bulk('master');
-  out.int(0);
-  out.array(0);
+  replyValue(c.out, ['master', 0, []]);
 }
 
 function replicaof(c: CommandContext): void {
@@ -164,11 +161,8 @@ function waitaof(c: CommandContext): void {
   if (timeout < 0) throw TIMEOUT_NEGATIVE;
   const inMemory = server.config.get('engine') === 'memory';
   if (local === 1 && inMemory) throw NO_JOURNAL;
-  const reply = (isOnDisk: boolean, others: number) => (out: ReplyWriter) => {
-    out.array(2);
-    out.int(isOnDisk ? 1 : 0);
-    out.int(others);
-  };
+  const reply = (isOnDisk: boolean, others: number) => (out: ReplyWriter) =>
+    replyValue(out, [isOnDisk ? 1 : 0, others]);
   const { journal } = server.store;
   const isSynced = () => !inMemory && journal.isSynced;
   const counted = copies(c, wanted, timeout, true);

@@ -6,11 +6,11 @@ import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { globMatch } from '../../base/glob.ts';
 import { pushAll } from '../../base/lists.ts';
 import { Argv } from '../../resp/argv.ts';
-import type { ReplyWriter } from '../../resp/reply.ts';
 import { CATEGORIES } from '../../session/acl-rules.ts';
 import type { CommandContext, CommandSpec, KeySpec } from '../core/command.ts';
 import { helpCommand } from '../core/help.ts';
 import { MODULES } from '../core/modules.ts';
+import { pairs, type Reply, replyValue, setOf, wordSet } from '../core/reply-values.ts';
 import { type Argument, parseSyntax } from '../core/syntax.ts';
 
 const INVALID_COMMAND = new ReplyError('ERR Invalid command specified');
@@ -40,97 +40,49 @@ export function allCommands(c: CommandContext): CommandSpec[] {
 
 // ------------------------------------------------------------------ COMMAND INFO
 
-function words(out: ReplyWriter, list: readonly string[]): void {
-  out.set(list.length);
-  for (const word of list) out.simple(word);
+function beginSearchOf({ begin }: KeySpec): Reply {
+  if (begin === null) return { type: 'unknown', spec: {} };
+  if (typeof begin === 'number') return { type: 'index', spec: { index: begin } };
+  return { type: 'keyword', spec: { keyword: begin.keyword, startfrom: begin.from } };
 }
 
-function replyKeySpec(out: ReplyWriter, k: KeySpec): void {
-  out.map(k.notes === undefined ? 3 : 4);
-  if (k.notes !== undefined) {
-    out.bulk('notes');
-    out.bulk(k.notes);
-  }
-  out.bulk('flags');
-  words(out, k.flags);
-  out.bulk('begin_search');
-  out.map(2);
-  out.bulk('type');
-  if (typeof k.begin === 'number') {
-    out.bulk('index');
-    out.bulk('spec');
-    out.map(1);
-    out.bulk('index');
-    out.int(k.begin);
-  } else if (k.begin === null) {
-    out.bulk('unknown');
-    out.bulk('spec');
-    out.map(0);
-  } else {
-    out.bulk('keyword');
-    out.bulk('spec');
-    out.map(2);
-    out.bulk('keyword');
-    out.bulk(k.begin.keyword);
-    out.bulk('startfrom');
-    out.int(k.begin.from);
-  }
-  out.bulk('find_keys');
-  out.map(2);
-  out.bulk('type');
-  const numbers: [string, number][] =
-    k.range !== undefined
-      ? [
-          ['lastkey', k.range.last],
-          ['keystep', k.range.step],
-          ['limit', k.range.limit ?? 0],
-        ]
-      : k.keynum !== undefined
-        ? [
-            ['keynumidx', k.keynum.at],
-            ['firstkey', k.keynum.first],
-            ['keystep', k.keynum.step],
-          ]
-        : [];
-  out.bulk(k.range !== undefined ? 'range' : k.keynum !== undefined ? 'keynum' : 'unknown');
-  out.bulk('spec');
-  out.map(numbers.length);
-  for (const [name, n] of numbers) {
-    out.bulk(name);
-    out.int(n);
-  }
+function findKeysOf({ range, keynum }: KeySpec): Reply {
+  if (range !== undefined)
+    return { type: 'range', spec: { lastkey: range.last, keystep: range.step, limit: range.limit ?? 0 } };
+  if (keynum === undefined) return { type: 'unknown', spec: {} };
+  return { type: 'keynum', spec: { keynumidx: keynum.at, firstkey: keynum.first, keystep: keynum.step } };
 }
 
-function replyInfo(c: CommandContext, spec: CommandSpec): void {
-  const { out } = c;
+function describeKeySpec(k: KeySpec): Reply {
+  return {
+    ...(k.notes !== undefined && { notes: k.notes }),
+    flags: wordSet(k.flags),
+    begin_search: beginSearchOf(k),
+    find_keys: findKeysOf(k),
+  };
+}
+
+function infoOf(c: CommandContext, spec: CommandSpec): Reply {
   const { table } = c;
   const categories = table.categoriesOf(spec);
-  out.array(10);
-  out.bulk(table.fullName(spec));
-  out.int(spec.arity);
-  words(out, table.flagsOf(spec));
-  for (const n of table.legacyKeys(spec)) out.int(n);
-  words(
-    out,
-    CATEGORIES.filter((name) => categories.includes(name)).map((name) => `@${name}`),
-  );
-  const tips = spec.tips ?? [];
-  out.set(tips.length);
-  for (const tip of tips) out.bulk(tip);
-  const keys = spec.keys ?? [];
-  out.set(keys.length);
-  for (const k of keys) replyKeySpec(out, k);
   const subcommands = spec.subcommands ?? [];
-  // Redis replies with a set if there are no subcommands, and otherwise with an array.
-  if (subcommands.length === 0) out.set(0);
-  else out.array(subcommands.length);
-  for (const each of subcommands) replyInfo(c, each);
+  return [
+    table.fullName(spec),
+    spec.arity,
+    wordSet(table.flagsOf(spec)),
+    ...table.legacyKeys(spec),
+    wordSet(CATEGORIES.filter((name) => categories.includes(name)).map((name) => `@${name}`)),
+    setOf(spec.tips ?? []),
+    setOf((spec.keys ?? []).map(describeKeySpec)),
+    // Redis replies with a set if there are no subcommands, and otherwise with an array.
+    subcommands.length === 0 ? setOf([]) : subcommands.map((each) => infoOf(c, each)),
+  ];
 }
 
 function command(c: CommandContext): void {
   const commands = c.table.offered;
   c.out.array(commands.length);
-  for (const spec of commands) replyInfo(c, spec);
+  for (const spec of commands) replyValue(c.out, infoOf(c, spec));
 }
 
 function info(c: CommandContext): void {
@@ -142,8 +94,7 @@ function info(c: CommandContext): void {
   out.array(argv.argc - 2);
   for (let i = 2; i < argv.argc; i++) {
     const spec = find(c, argv.str(i));
-    if (spec === undefined) out.nil();
-    else replyInfo(c, spec);
+    replyValue(out, spec === undefined ? null : infoOf(c, spec));
   }
 }
 
@@ -161,42 +112,23 @@ function argumentsOf(spec: CommandSpec): Argument[] {
   return list;
 }
 
-function replyArgument(out: ReplyWriter, a: Argument): void {
+function describeArgument(a: Argument): Reply {
   const flags: string[] = [];
   if (a.optional) flags.push('optional');
   if (a.multiple) flags.push('multiple');
   if (a.multipleToken) flags.push('multiple_token');
-  const more = [a.keySpec !== undefined, a.token !== undefined, flags.length > 0];
-  out.map(3 + more.filter(Boolean).length);
-  out.bulk('name');
-  out.bulk(a.name);
-  out.bulk('type');
-  out.bulk(a.type);
-  if (a.arguments === undefined) {
-    out.bulk('display_text');
-    out.bulk(a.name);
-  }
-  if (a.keySpec !== undefined) {
-    out.bulk('key_spec_index');
-    out.int(a.keySpec);
-  }
-  if (a.token !== undefined) {
-    out.bulk('token');
-    out.bulk(a.token);
-  }
-  if (flags.length > 0) {
-    out.bulk('flags');
-    words(out, flags);
-  }
-  if (a.arguments !== undefined) {
-    out.bulk('arguments');
-    out.array(a.arguments.length);
-    for (const each of a.arguments) replyArgument(out, each);
-  }
+  return {
+    name: a.name,
+    type: a.type,
+    ...(a.arguments === undefined && { display_text: a.name }),
+    ...(a.keySpec !== undefined && { key_spec_index: a.keySpec }),
+    ...(a.token !== undefined && { token: a.token }),
+    ...(flags.length > 0 && { flags: wordSet(flags) }),
+    ...(a.arguments !== undefined && { arguments: a.arguments.map(describeArgument) }),
+  };
 }
 
-function replyDocs(c: CommandContext, spec: CommandSpec): void {
-  const { out } = c;
+function docsOf(c: CommandContext, spec: CommandSpec): Reply {
   const args = argumentsOf(spec);
   const flags = [
     ...(spec.deprecated !== undefined ? ['deprecated'] : []),
@@ -204,55 +136,22 @@ function replyDocs(c: CommandContext, spec: CommandSpec): void {
   ];
   const history = spec.history ?? [];
   const subcommands = spec.subcommands ?? [];
-  let size = 4;
-  if (flags.length > 0) size++;
-  if (spec.deprecated !== undefined) size += 2;
-  if (history.length > 0) size++;
-  if (args.length > 0) size++;
-  if (subcommands.length > 0) size++;
-  out.map(size);
-  const facts: [string, string][] = [
-    ['summary', spec.summary],
-    ['since', spec.since],
-    ['group', spec.group],
-    ['complexity', spec.complexity],
-  ];
-  for (const [name, value] of facts) {
-    out.bulk(name);
-    out.bulk(value);
-  }
-  if (flags.length > 0) {
-    out.bulk('doc_flags');
-    words(out, flags);
-  }
-  if (spec.deprecated !== undefined) {
-    out.bulk('deprecated_since');
-    out.bulk(spec.deprecated.since);
-    out.bulk('replaced_by');
-    out.bulk(spec.deprecated.replacedBy);
-  }
-  if (history.length > 0) {
-    out.bulk('history');
-    out.set(history.length);
-    for (const [version, change] of history) {
-      out.array(2);
-      out.bulk(version);
-      out.bulk(change);
-    }
-  }
-  if (args.length > 0) {
-    out.bulk('arguments');
-    out.array(args.length);
-    for (const a of args) replyArgument(out, a);
-  }
-  if (subcommands.length > 0) {
-    out.bulk('subcommands');
-    out.map(subcommands.length);
-    for (const each of subcommands) {
-      out.bulk(c.table.fullName(each));
-      replyDocs(c, each);
-    }
-  }
+  const { summary, since, group, complexity, deprecated } = spec;
+  return {
+    summary,
+    since,
+    group,
+    complexity,
+    ...(flags.length > 0 && { doc_flags: wordSet(flags) }),
+    ...(deprecated !== undefined && { deprecated_since: deprecated.since, replaced_by: deprecated.replacedBy }),
+    ...(history.length > 0 && { history: setOf(history) }),
+    ...(args.length > 0 && { arguments: args.map(describeArgument) }),
+    ...(subcommands.length > 0 && { subcommands: docsByName(c, subcommands) }),
+  };
+}
+
+function docsByName(c: CommandContext, specs: readonly CommandSpec[]): Reply {
+  return pairs(specs.flatMap((spec): Reply[] => [c.table.fullName(spec), (out) => replyValue(out, docsOf(c, spec))]));
 }
 
 function docs(c: CommandContext): void {
@@ -264,11 +163,7 @@ function docs(c: CommandContext): void {
     const spec = find(c, argv.str(i));
     if (spec !== undefined) specs.push(spec);
   }
-  out.map(specs.length);
-  for (const spec of specs) {
-    out.bulk(table.fullName(spec));
-    replyDocs(c, spec);
-  }
+  replyValue(out, docsByName(c, specs));
 }
 
 // ------------------------------------------------------------------ COMMAND LIST and GETKEYS
@@ -317,11 +212,7 @@ function getkeysandflags(c: CommandContext): void {
   const { spec, request, positions } = inner(c);
   const flags = c.table.keyFlags(spec, request);
   out.array(positions.length);
-  for (const i of positions) {
-    out.array(2);
-    out.bulk(request.str(i));
-    words(out, flags?.get(i) ?? []);
-  }
+  for (const i of positions) replyValue(out, [request.str(i), wordSet(flags?.get(i) ?? [])]);
 }
 
 // ------------------------------------------------------------------ the table's part

@@ -2,14 +2,15 @@
  * Implements `HOTKEYS` as in Redis 8.6. It finds the keys that cause the most CPU time and network traffic at this node
  * (docs/reference/OPERATING-CORNERS.md).
  */
+
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { SLOTS } from '../../ring/slots.ts';
 import { BYTES, type HotKeysSession, MICROSECONDS } from '../../services/stats/hot-keys.ts';
-import { replyValue } from '../cluster/ring.ts';
 import { integerWithin } from '../core/args.ts';
 import { type CommandContext, type CommandSpec, family } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
+import { replyValue } from '../core/reply-values.ts';
 
 /** The upper limits of the options, which are the same as in Redis. */
 const MAX_SHOWN = 64;

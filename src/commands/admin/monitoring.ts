@@ -7,6 +7,7 @@ import { byLeaves } from '../collections/by-leaves.ts';
 import { integer } from '../core/args.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
+import { pairs, replyValue } from '../core/reply-values.ts';
 import { humanBytes, memoryUse } from './info.ts';
 
 // ------------------------------------------------------------------ SLOWLOG
@@ -29,14 +30,7 @@ function slowlogGet(c: CommandContext): void {
   out.array(shown);
   for (let i = 0; i < shown; i++) {
     const e = slowlog[slowlog.length - 1 - i];
-    out.array(6);
-    out.int(e.id);
-    out.int(e.time);
-    out.int(e.usec);
-    out.array(e.args.length);
-    for (const arg of e.args) out.bulk(arg);
-    out.bulk(e.peer);
-    out.bulk(e.name);
+    replyValue(out, [e.id, e.time, e.usec, e.args, e.peer, e.name]);
   }
 }
 
@@ -57,11 +51,7 @@ function latencyLatest(c: CommandContext): void {
   out.array(events.size);
   for (const e of events.values()) {
     const last = e.samples[e.samples.length - 1];
-    out.array(4);
-    out.bulk(e.name);
-    out.int(last.time);
-    out.int(last.ms);
-    out.int(e.max);
+    replyValue(out, [e.name, last.time, last.ms, e.max]);
   }
 }
 
@@ -69,11 +59,7 @@ function latencyHistory(c: CommandContext): void {
   const { out } = c;
   const samples = c.server.stats.events.get(c.argv.str(2))?.samples ?? [];
   out.array(samples.length);
-  for (const { time, ms } of samples) {
-    out.array(2);
-    out.int(time);
-    out.int(ms);
-  }
+  for (const { time, ms } of samples) replyValue(out, [time, ms]);
 }
 
 function latencyReset(c: CommandContext): void {
@@ -162,17 +148,8 @@ function latencyHistogram(c: CommandContext): void {
   const stats = chosen.map((each) => each.stat).filter((stat) => stat.histogram !== null);
   out.map(stats.length);
   for (const stat of stats) {
-    const pairs = stat.cumulative();
     out.bulk(stat.name);
-    out.map(2);
-    out.bulk('calls');
-    out.int(stat.calls);
-    out.bulk('histogram_usec');
-    out.map(pairs.length);
-    for (const [usec, calls] of pairs) {
-      out.int(usec);
-      out.int(calls);
-    }
+    replyValue(out, { calls: stat.calls, histogram_usec: pairs(stat.cumulative().flat()) });
   }
 }
 

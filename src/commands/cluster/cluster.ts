@@ -7,6 +7,7 @@
  *
  * Redis's commands that assign slots or promote replicas are refused, with an error that names Gramme's equivalent.
  */
+
 import { ReplyError, wrongArity } from '../../base/errors.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Connection } from '../../ports/transport.ts';
@@ -17,6 +18,7 @@ import { hostAndPort, preferredHost } from '../../services/keyspace/endpoints.ts
 import { masterRanges, rangesBeyondCut, type SlotRange, slotRanges } from '../../services/keyspace/slot-map.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
+import { type Reply, replyValue } from '../core/reply-values.ts';
 import { countKeysInSlot, getKeysInSlot, slotStats } from './slot-keys.ts';
 
 const DISABLED = new ReplyError('ERR This instance has cluster support disabled');
@@ -104,15 +106,6 @@ function givingMap(reply: (out: ReplyWriter, view: View) => void): (c: CommandCo
   };
 }
 
-function replyFields(out: ReplyWriter, fields: readonly (readonly [string, string | number])[]): void {
-  out.map(fields.length);
-  for (const [name, value] of fields) {
-    out.bulk(name);
-    if (typeof value === 'number') out.int(value);
-    else out.bulk(value);
-  }
-}
-
 function slots(out: ReplyWriter, { server, cluster, asker, ranges }: View): void {
   const type = server.config.get('cluster-preferred-endpoint-type');
   const places = new Map(knownNodes(cluster).map((id) => [id, server.endpoints.of(id, asker)]));
@@ -123,16 +116,11 @@ function slots(out: ReplyWriter, { server, cluster, asker, ranges }: View): void
     out.int(end);
     for (const id of nodes) {
       const place = places.get(id) ?? server.endpoints.of(id, asker);
-      const host = preferredHost(type, place);
-      out.array(4);
-      if (host === null) out.nil();
-      else out.bulk(host);
-      out.int(place.port);
-      out.bulk(id);
-      const more: [string, string][] = [];
-      if (type !== 'ip') more.push(['ip', place.ip]);
-      if (type !== 'hostname' && place.hostname !== '') more.push(['hostname', place.hostname]);
-      replyFields(out, more);
+      const more = {
+        ...(type !== 'ip' && { ip: place.ip }),
+        ...(type !== 'hostname' && place.hostname !== '' && { hostname: place.hostname }),
+      };
+      replyValue(out, [preferredHost(type, place), place.port, id, more]);
     }
   }
 }
@@ -152,26 +140,22 @@ function shards(out: ReplyWriter, { server, cluster, asker, ranges }: View): voi
   const list = [...byNodes.values()];
   const masters = new Set(list.map((s) => s.nodes[0]));
   for (const id of knownNodes(cluster)) if (!masters.has(id)) list.push({ nodes: [id], pairs: [] });
+  const describe = (id: string, i: number): Reply => {
+    const place = server.endpoints.of(id, asker);
+    return {
+      id,
+      ...(place.plainPort > 0 && { port: place.plainPort }),
+      ...(place.tlsPort > 0 && { 'tls-port': place.tlsPort }),
+      ip: place.ip,
+      endpoint: preferredHost(type, place) ?? '',
+      ...(place.hostname !== '' && { hostname: place.hostname }),
+      role: i === 0 ? 'master' : 'replica',
+      'replication-offset': 0,
+      health: cluster.peers.isHealthy(id) ? 'online' : 'fail',
+    };
+  };
   out.array(list.length);
-  for (const { nodes, pairs } of list) {
-    out.map(2);
-    out.bulk('slots');
-    out.array(pairs.length);
-    for (const slot of pairs) out.int(slot);
-    out.bulk('nodes');
-    out.array(nodes.length);
-    nodes.forEach((id, i) => {
-      const place = server.endpoints.of(id, asker);
-      const fields: [string, string | number][] = [['id', id]];
-      if (place.plainPort > 0) fields.push(['port', place.plainPort]);
-      if (place.tlsPort > 0) fields.push(['tls-port', place.tlsPort]);
-      fields.push(['ip', place.ip], ['endpoint', preferredHost(type, place) ?? '']);
-      if (place.hostname !== '') fields.push(['hostname', place.hostname]);
-      fields.push(['role', i === 0 ? 'master' : 'replica'], ['replication-offset', 0]);
-      fields.push(['health', cluster.peers.isHealthy(id) ? 'online' : 'fail']);
-      replyFields(out, fields);
-    });
-  }
+  for (const { nodes, pairs } of list) replyValue(out, { slots: pairs, nodes: nodes.map(describe) });
 }
 
 /**
@@ -270,22 +254,15 @@ function links(c: CommandContext): void {
   const { out } = c;
   const list = [...cluster.bus.links()];
   out.array(list.length);
-  for (const link of list) {
-    out.map(6);
-    out.bulk('direction');
-    // One link serves both directions, so every link is reported as `to`, whichever node has opened it.
-    out.bulk('to');
-    out.bulk('node');
-    out.bulk(link.nodeId);
-    out.bulk('create-time');
-    out.int(0);
-    out.bulk('events');
-    out.bulk(link.pending() > 0 ? 'rw' : 'r');
-    out.bulk('send-buffer-allocated');
-    out.int(link.pending());
-    out.bulk('send-buffer-used');
-    out.int(link.pending());
-  }
+  for (const link of list)
+    replyValue(out, {
+      direction: 'to',
+      node: link.nodeId,
+      'create-time': 0,
+      events: link.pending() > 0 ? 'rw' : 'r',
+      'send-buffer-allocated': link.pending(),
+      'send-buffer-used': link.pending(),
+    });
 }
 
 function myid(c: CommandContext): void {

@@ -2,12 +2,14 @@
  * Implements the forms of `DYNAMO GROUPS` that change the list of key groups while the server runs (docs/GROUPS.md):
  * `ADD` and `REMOVE` begin a change, `PLAN` counts the keys that it would move, and `CHANGE` reports its progress.
  */
+
 import { GrammeError, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { bytesOf, textOf } from '../../config/file-text.ts';
 import type { KeyGroups } from '../../ring/key-groups.ts';
 import { whoIs } from '../core/client-line.ts';
 import type { CommandContext } from '../core/command.ts';
-import { mayCommit, replyValue } from './ring.ts';
+import { replyValue } from '../core/reply-values.ts';
+import { mayCommit } from './ring.ts';
 
 const MAY_NOT_CHANGE = new ReplyError("NOPERM only a user who may run 'dynamo|commit' can change the list of groups");
 const NOT_IN_TRANSACTION = new ReplyError('ERR the list of groups can not be changed in a transaction');

@@ -3,13 +3,15 @@
  * scripts often lease from other nodes, and can force a new configuration on a group that has lost its majority.
  * `group-changes.ts` has the forms that change the list.
  */
+
 import { ReplyError } from '../../base/errors.ts';
 import { type GroupStatus, groupStatuses } from '../../cluster/group-status.ts';
 import type { Server } from '../../services/context.ts';
 import { whoIs } from '../core/client-line.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { replyValue } from '../core/reply-values.ts';
 import { beginChange, planChange, showChange } from './group-changes.ts';
-import { mayCommit, replyValue } from './ring.ts';
+import { mayCommit } from './ring.ts';
 
 const MAY_NOT_FORCE = new ReplyError("NOPERM only a user who may run 'dynamo|commit' can force a group");
 const NO_SUCH_GROUP = new ReplyError('ERR no group has that name: DYNAMO GROUPS lists them');

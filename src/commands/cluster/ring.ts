@@ -23,6 +23,7 @@ import { denialOf, isAllowed } from '../core/acl-check.ts';
 import { partitionArgument } from '../core/args.ts';
 import { whoIs } from '../core/client-line.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { pairs, type Reply, replyValue } from '../core/reply-values.ts';
 import { areEqual, doVotersAgree } from './agreement.ts';
 import { clusterOf, ringFacts, stateOf } from './ring-facts.ts';
 
@@ -37,28 +38,6 @@ const NOTHING_PLANNED = new ReplyError('ERR nothing is planned: DYNAMO PLAN show
 const EXPLAINED_NODES = 16;
 /** EXPLAIN gives the voters of a group up to this many heartbeats to apply the writes that are in flight. */
 const CATCH_UP_HEARTBEATS = 5;
-
-export type Value = string | number | null | readonly Value[] | { readonly [name: string]: Value };
-
-/** Writes a value to a reply. Whole numbers become integers, and objects become maps in the order of their fields. */
-export function replyValue(out: ReplyWriter, v: Value): void {
-  if (v === null) out.nil();
-  else if (typeof v === 'string') out.bulk(v);
-  else if (typeof v === 'number') {
-    if (Number.isSafeInteger(v)) out.int(v);
-    else out.bulk(String(v));
-  } else if (Array.isArray(v)) {
-    out.array(v.length);
-    for (const x of v) replyValue(out, x);
-  } else {
-    const fields = Object.entries(v);
-    out.map(fields.length);
-    for (const [name, value] of fields) {
-      out.bulk(name);
-      replyValue(out, value);
-    }
-  }
-}
 
 /**
  * Returns true if the user may run `DYNAMO COMMIT`, and so change the members. The dangerous forms of some otherwise
@@ -99,11 +78,7 @@ function explain(c: CommandContext): void {
   const key = c.argv.str(2);
   const place: KeyPlace = { db, key, slot: c.slot(2) };
   const cluster = clusterOf(server);
-  c.defer(
-    explained(server, cluster, place).then((value) => (out: ReplyWriter) => {
-      replyValue(out, value);
-    }),
-  );
+  c.defer(explained(server, cluster, place).then((value) => (out) => replyValue(out, value)));
 }
 
 async function holders(
@@ -125,7 +100,7 @@ async function holders(
   );
 }
 
-async function explained(server: Server, cluster: Cluster | null, place: KeyPlace): Promise<Value> {
+async function explained(server: Server, cluster: Cluster | null, place: KeyPlace): Promise<Reply> {
   const partition = server.keys.partitionOf(place.slot);
   const group = server.keys.groups.at(place.slot);
   const homes = cluster?.ring.homes(partition) ?? [server.nodeId];
@@ -209,11 +184,7 @@ function ring(c: CommandContext): void {
 function hints(c: CommandContext): void {
   const { out, server } = c;
   const byOwner = server.routing?.cluster.hints.byOwner() ?? new Map<string, number>();
-  out.map(byOwner.size);
-  for (const [owner, n] of byOwner) {
-    out.bulk(owner);
-    out.int(n);
-  }
+  replyValue(out, pairs([...byOwner].flat()));
 }
 
 function repair(c: CommandContext): void {

@@ -2,12 +2,13 @@
  * Implements `DYNAMO SETTINGS`, which lists the cluster-wide settings and who set them. Also provides the `INFO` fields
  * by which the settings of nodes are compared.
  */
+
 import { createHmac } from 'node:crypto';
 import { ALIKE_DIRECTIVES, CLUSTER_DIRECTIVES } from '../../config/cluster-directives.ts';
 import { DIRECTIVES } from '../../config/directives.ts';
 import type { Server } from '../../services/context.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
-import { replyValue } from './ring.ts';
+import { replyValue } from '../core/reply-values.ts';
 
 const DIGEST_DIGITS = 8;
 const DEFAULTS = new Map(DIRECTIVES.map(({ name, initial }) => [name, initial]));

@@ -1,52 +1,34 @@
 /** Implements `DYNAMO SITES`, which lists the other sites, forgets a site, or waits for the sites (docs/SITES.md). */
+
 import { ReplyError, SYNTAX_ERROR, TIMEOUT_NEGATIVE, TIMEOUT_NOT_INTEGER } from '../../base/errors.ts';
-import type { ReplyWriter } from '../../resp/reply.ts';
 import type { Delivery, WaitLimit } from '../../sites/delivery.ts';
 import { integer } from '../core/args.ts';
 import { whoIs } from '../core/client-line.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { replyValue } from '../core/reply-values.ts';
 import { mayCommit } from './ring.ts';
 
 const NO_SITES = new ReplyError('ERR this node is linked with no other site');
 const MAY_NOT_FORGET = new ReplyError("NOPERM only a user who may run 'dynamo|commit' can forget a site");
 
-type Row = readonly (readonly [field: string, value: string | number])[];
-
-function writeRows(out: ReplyWriter, rows: readonly Row[]): void {
-  out.array(rows.length);
-  for (const row of rows) {
-    out.map(row.length);
-    for (const [field, value] of row) {
-      out.bulk(field);
-      if (typeof value === 'number') out.int(value);
-      else out.bulk(value);
-    }
-  }
-}
-
 function list({ out, server: { sites } }: CommandContext): void {
-  const known = (sites?.status() ?? []).map(
-    (site): Row => [
-      ['name', site.name],
-      ['id', site.id],
-      ['state', site.state],
-      ['nodes', site.nodes],
-      ['linked_nodes', site.linkedNodes],
-      ['lag_ms', site.lagMs],
-    ],
-  );
-  const refused = (sites?.links?.refusals() ?? []).map(
-    ({ address, why }): Row => [
-      ['address', address],
-      ['state', 'refused'],
-      ['why', why],
-    ],
-  );
-  writeRows(out, [...known, ...refused]);
+  const known = (sites?.status() ?? []).map((site) => ({
+    name: site.name,
+    id: site.id,
+    state: site.state,
+    nodes: site.nodes,
+    linked_nodes: site.linkedNodes,
+    lag_ms: site.lagMs,
+  }));
+  const refused = (sites?.links?.refusals() ?? []).map(({ address, why }) => ({ address, state: 'refused', why }));
+  replyValue(out, [...known, ...refused]);
 }
 
 function unreached({ out, server: { sites } }: CommandContext): void {
-  writeRows(out, (sites?.links?.unreached() ?? []).map(Object.entries));
+  replyValue(
+    out,
+    (sites?.links?.unreached() ?? []).map((row) => ({ ...row })),
+  );
 }
 
 function forget(c: CommandContext): void {

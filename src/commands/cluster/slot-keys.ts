@@ -13,6 +13,7 @@ import type { SlotRange } from '../../services/keyspace/slot-map.ts';
 import type { Database } from '../../store/keyspace/database.ts';
 import { integer, integerWithin } from '../core/args.ts';
 import type { CommandContext } from '../core/command.ts';
+import { pairs, replyValue } from '../core/reply-values.ts';
 import { measure } from './measurements.ts';
 
 /** The number of keys that one step of a scan examines. */
@@ -45,12 +46,7 @@ export function getKeysInSlot(c: CommandContext): void {
   const count = integer(c.argv, 3);
   if (slot < 0 || slot >= SLOTS || count < 0) throw new ReplyError('ERR Invalid slot or number of keys');
   const found = count === 0 ? Promise.resolve([]) : keysInSlot(c.server, c.db, slot, count);
-  c.defer(
-    found.then((list) => (out: ReplyWriter) => {
-      out.array(list.length);
-      for (const key of list) out.bulk(key);
-    }),
-  );
+  c.defer(found.then((list) => (out) => replyValue(out, list)));
 }
 
 // ---------------------------------------------------------------------- SLOT-STATS
@@ -134,13 +130,6 @@ export function slotStats(c: CommandContext, map: readonly SlotRange[]): void {
 
 function replySlots(out: ReplyWriter, slots: readonly number[], metrics: Metrics): void {
   out.array(slots.length);
-  for (const slot of slots) {
-    out.array(2);
-    out.int(slot);
-    out.map(metrics.size);
-    for (const [name, values] of metrics) {
-      out.bulk(name);
-      out.int(Math.round(values[slot]));
-    }
-  }
+  for (const slot of slots)
+    replyValue(out, [slot, pairs([...metrics].flatMap(([name, values]) => [name, Math.round(values[slot])]))]);
 }

@@ -2,6 +2,7 @@
  * Implements `DYNAMO TOP`, which measures one node's keys for `gramme top` (docs/MONITORING.md). The command keeps no
  * state after it has replied.
  */
+
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { NONE, TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import type { Server } from '../../services/context.ts';
@@ -9,15 +10,15 @@ import { SizeWalk } from '../../services/stats/key-sizes.ts';
 import { MAX_DEPTH, MAX_HOT_MS, MAX_ROWS, MAX_SIZES_MS } from '../../services/stats/top-limits.ts';
 import { integerWithin } from '../core/args.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { type Reply, replyValue } from '../core/reply-values.ts';
 import { measure } from './measurements.ts';
-import { replyValue, type Value } from './ring.ts';
 
 const NOT_IN_TRANSACTION = new ReplyError('ERR DYNAMO TOP is not allowed in a transaction');
 
 const within = ({ argv }: CommandContext, i: number, what: string, least: number, most: number) =>
   integerWithin(argv, i, least, most, `ERR ${what} must be between ${least} and ${most}`);
 
-function hot(c: CommandContext): Promise<Value> {
+function hot(c: CommandContext): Promise<Reply> {
   const { hotKeys, timers } = c.server;
   const [ms, rows] = [within(c, 3, 'milliseconds', 0, MAX_HOT_MS), within(c, 4, 'count', 1, MAX_ROWS)];
   const count = hotKeys.start({ durationMs: 0, sample: 1, slots: null, byDatabase: true });
@@ -46,7 +47,7 @@ function shareOf({ routing, keys, nodeId }: Server, ids: readonly string[]): num
   });
 }
 
-function sizes(c: CommandContext): Promise<Value> {
+function sizes(c: CommandContext): Promise<Reply> {
   const { argv, client, server } = c;
   const [timeMs, count] = [within(c, 3, 'milliseconds', 1, MAX_SIZES_MS), within(c, 4, 'count', 1, MAX_ROWS)];
   const [separator, depth] = [argv.str(5), within(c, 6, 'depth', 1, MAX_DEPTH)];

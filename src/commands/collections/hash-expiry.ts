@@ -2,6 +2,7 @@
  * Implements the expiry of hash fields (since Redis 7.4), and the commands that read, write or delete fields together
  * with their expiry times (since 8.0). `crdt/collections/field-expiry` describes how expiry times are stored.
  */
+
 import { NOT_AN_INTEGER, ReplyError, SYNTAX_ERROR, WRONG_TYPE, wrongArity } from '../../base/errors.ts';
 import { parseInt64 } from '../../base/integer.ts';
 import { MAX_TIMED_MS } from '../../base/limits.ts';
@@ -19,6 +20,7 @@ import {
   RW_ACCESS_DELETE,
   RW_UPDATE,
 } from '../core/command.ts';
+import { replyValue } from '../core/reply-values.ts';
 import { checkReply } from '../core/size-limits.ts';
 import { putField } from './hashes.ts';
 
@@ -131,8 +133,7 @@ function expireHandler(name: string, seconds: boolean, relative: boolean): Handl
       }
     }
     hash.done(deadline <= c.now ? 'hdel' : 'hexpire');
-    out.array(replies.length);
-    for (const reply of replies) out.int(reply);
+    replyValue(out, replies);
   };
 }
 
@@ -175,8 +176,7 @@ function hpersist(c: CommandContext): void {
     }
   }
   hash.done('hpersist');
-  out.array(replies.length);
-  for (const reply of replies) out.int(reply);
+  replyValue(out, replies);
 }
 
 // ---------------------------------------------------------------------- HGETEX, HSETEX, HGETDEL
@@ -266,15 +266,7 @@ function hgetex(c: CommandContext): void {
     hash.noteField(i);
   }
   if (event !== '') hash.done(event);
-  replyValues(c, values);
-}
-
-function replyValues({ out }: CommandContext, values: readonly (string | null)[]): void {
-  out.array(values.length);
-  for (const value of values) {
-    if (value === null) out.nil();
-    else out.bulk(value);
-  }
+  replyValue(c.out, values);
 }
 
 function hsetex(c: CommandContext): void {
@@ -314,7 +306,7 @@ function hgetdel(c: CommandContext): void {
     hash.remove(field);
   }
   hash.done('hdel');
-  replyValues(c, values);
+  replyValue(c.out, values);
 }
 
 // ---------------------------------------------------------------------- the table's part

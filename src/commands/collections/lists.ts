@@ -23,6 +23,7 @@ import {
   RW_UPDATE,
 } from '../core/command.ts';
 import { isLong, replyLong } from '../core/long-replies.ts';
+import { replyValue } from '../core/reply-values.ts';
 import { byLeaves } from './by-leaves.ts';
 
 const FROM_TO: KeySpec[] = [
@@ -242,11 +243,7 @@ function lpos(c: CommandContext): void {
       return found.length < wanted && ++seen !== most;
     });
   }
-  if (count >= 0) {
-    out.array(found.length);
-    for (const at of found) out.int(at);
-  } else if (found.length === 0) out.nil();
-  else out.int(found[0]);
+  replyValue(out, count >= 0 ? found : (found[0] ?? null));
 }
 
 // ---------------------------------------------------------------------- writing in the middle

@@ -10,6 +10,7 @@ import { login } from '../core/acl-check.ts';
 import { integer32 } from '../core/args.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { replyModules } from '../core/modules.ts';
+import { replyValue } from '../core/reply-values.ts';
 import { endTransaction } from '../scripting/transactions.ts';
 
 const NO_PASSWORD_SET = new ReplyError(
@@ -66,21 +67,15 @@ function hello(c: CommandContext): void {
   if (!client.isAuthenticated) throw HELLO_NO_AUTH;
   if (name !== null) client.name = server.connectionMemory.rename(client, client.name, name);
   setProtocol(c, version === 3 ? 3 : 2);
-  out.map(7);
-  out.bulk('server');
-  out.bulk('redis');
-  out.bulk('version');
-  out.bulk(REDIS_VERSION);
-  out.bulk('proto');
-  out.int(client.resp);
-  out.bulk('id');
-  out.int(client.id);
-  out.bulk('mode');
-  out.bulk(clusterEnabled(server) ? 'cluster' : 'standalone');
-  out.bulk('role');
-  out.bulk('master');
-  out.bulk('modules');
-  replyModules(out);
+  replyValue(out, {
+    server: 'redis',
+    version: REDIS_VERSION,
+    proto: client.resp,
+    id: client.id,
+    mode: clusterEnabled(server) ? 'cluster' : 'standalone',
+    role: 'master',
+    modules: replyModules,
+  });
 }
 
 /** Switches the client's protocol. The reply to the current command already uses the new protocol. */

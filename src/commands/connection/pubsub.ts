@@ -1,9 +1,11 @@
 /** Implements the pub/sub commands (https://redis.io/docs/latest/develop/interact/pubsub/). */
+
 import { globMatch } from '../../base/glob.ts';
 import { CHANNEL, type Kind, PATTERN, SHARD } from '../../session/subscriptions.ts';
 import { replyInformed } from '../core/barrier-replies.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
+import { replyValue } from '../core/reply-values.ts';
 
 /** Confirms a subscription or its end. The confirmation is sent even if the client has turned replies off. */
 function tell(c: CommandContext, word: string, name: string | null, count: number): void {
@@ -58,8 +60,7 @@ const listChannels = (kind: Kind) => (c: CommandContext) => {
   const pattern = c.argv.argc > 2 ? c.argv.str(2) : null;
   replyInformed(c, (out) => {
     const names = channels.names(kind).filter((name) => pattern === null || globMatch(pattern, name));
-    out.array(names.length);
-    for (const name of names) out.bulk(name);
+    replyValue(out, names);
   });
 };
 

@@ -1,7 +1,9 @@
 /** Implements client-side caching: CLIENT TRACKING and its related commands. */
+
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { integer } from '../core/args.ts';
 import type { CommandContext } from '../core/command.ts';
+import { replyValue, setOf } from '../core/reply-values.ts';
 
 const NO_SUCH_REDIRECT = new ReplyError('ERR The client ID you want redirect to does not exist');
 const ONE_REDIRECT = new ReplyError('ERR A client can only redirect to a single other client');
@@ -116,16 +118,8 @@ export function trackingInfo({ client, out }: CommandContext): void {
     if (tracking.noLoop) flags.push('noloop');
     if (tracking.isBroken) flags.push('broken_redirect');
   }
-  out.map(3);
-  out.bulk('flags');
-  out.set(flags.length);
-  for (const flag of flags) out.bulk(flag);
-  out.bulk('redirect');
-  out.int(tracking?.redirect ?? -1);
-  out.bulk('prefixes');
   const prefixes = [...(tracking?.prefixes ?? [])].sort();
-  out.array(prefixes.length);
-  for (const prefix of prefixes) out.bulk(prefix);
+  replyValue(out, { flags: setOf(flags), redirect: tracking?.redirect ?? -1, prefixes });
 }
 
 export function getRedirect({ client, out }: CommandContext): void {

@@ -2,7 +2,9 @@
  * Reports Gramme's built-in JSON, Bloom filter and search commands as Redis modules. Client libraries look for the
  * modules' names before they use these commands.
  */
+
 import type { ReplyWriter } from '../../resp/reply.ts';
+import { replyValue } from './reply-values.ts';
 
 /** Maps each module's name to the `group` of its commands in the command table. */
 export const MODULES = new Map([
@@ -16,11 +18,5 @@ export const MODULE_VERSION = 80800;
 
 export function replyModules(out: ReplyWriter): void {
   out.array(MODULES.size);
-  for (const name of MODULES.keys()) {
-    out.map(4);
-    for (const word of ['name', name, 'ver']) out.bulk(word);
-    out.int(MODULE_VERSION);
-    for (const word of ['path', '', 'args']) out.bulk(word);
-    out.array(0);
-  }
+  for (const name of MODULES.keys()) replyValue(out, { name, ver: MODULE_VERSION, path: '', args: [] });
 }

@@ -13,6 +13,7 @@ import { isMasterOf } from '../../services/keyspace/slot-map.ts';
 import type { ScanStep } from '../../store/scan.ts';
 import { readCursor, readScanOptions } from '../collections/scan-items.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { replyValue } from '../core/reply-values.ts';
 import { isListed, LUA_ROUNDING, listAll, listRandom, listStep } from './listed-keys.ts';
 
 /**
@@ -54,8 +55,7 @@ export function replyStep<Step extends ScanStep>(
     out.array(2);
     out.bulk(String(made.cursor));
     c.server.allKeys.openCursors.noteGiven(made.cursor);
-    out.array(list.length);
-    for (const key of list) out.bulk(key);
+    replyValue(out, list);
   };
   if (step instanceof Promise) c.defer(step.then((made) => (out) => reply(out, made)));
   else reply(c.out, step);
@@ -98,8 +98,7 @@ function keysCommand(c: CommandContext): void {
   const { db } = c;
   if (isListed(c)) {
     const list = listAll(c, { db, pattern, type: null }, portionFor(c, pattern));
-    c.out.array(list.length);
-    for (const key of list) c.out.bulk(key);
+    replyValue(c.out, list);
     return;
   }
   const portion = portionFor(c, pattern)();
@@ -108,10 +107,7 @@ function keysCommand(c: CommandContext): void {
     // Without a portion nothing is awaited first, so the walk begins before the next command of a transaction runs.
     for await (const page of allKeys.all(db, portion === null ? null : await portion))
       for (const key of page) if (pattern === '*' || globMatch(pattern, key)) found.push(key);
-    return (out: ReplyWriter) => {
-      out.array(found.length);
-      for (const key of found) out.bulk(key);
-    };
+    return (out: ReplyWriter) => replyValue(out, found);
   };
   c.defer(collect());
 }

@@ -13,6 +13,7 @@ import { whoIs } from '../core/client-line.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { deferChange } from '../core/definition-changes.ts';
 import { container, helpCommand } from '../core/help.ts';
+import { replyValue, wordSet } from '../core/reply-values.ts';
 import { evaluating } from './eval.ts';
 import { kill } from './script-cache.ts';
 
@@ -113,57 +114,29 @@ function list(c: CommandContext): void {
 
 function writeLibraries(out: ReplyWriter, shown: readonly Library[], withCode: boolean): void {
   out.array(shown.length);
-  for (const { name, functions, source } of shown) {
-    out.map(withCode ? 4 : 3);
-    out.bulk('library_name');
-    out.bulk(name);
-    out.bulk('engine');
-    out.bulk(ENGINE);
-    out.bulk('functions');
-    out.array(functions.length);
-    for (const f of functions) {
-      out.map(3);
-      out.bulk('name');
-      out.bulk(f.name);
-      out.bulk('description');
-      if (f.description === null) out.nil();
-      else out.bulk(f.description);
-      out.bulk('flags');
-      out.set(f.flags.length);
-      for (const flag of f.flags) out.simple(flag);
-    }
-    if (!withCode) continue;
-    out.bulk('library_code');
-    out.bulkBytes(source);
-  }
+  for (const { name, functions, source } of shown)
+    replyValue(out, {
+      library_name: name,
+      engine: ENGINE,
+      functions: functions.map((f) => ({ name: f.name, description: f.description, flags: wordSet(f.flags) })),
+      ...(withCode && { library_code: () => out.bulkBytes(source) }),
+    });
 }
 
 function stats(c: CommandContext): void {
   const { out, server } = c;
   const { busy } = server.scripts;
   if (busy !== null && busy.call === null) throw server.scripts.busyFor(c.client)!;
-  out.map(2);
-  out.bulk('running_script');
-  if (busy === null) out.nil();
-  else {
-    const call = busy.call!;
-    out.map(3);
-    out.bulk('name');
-    out.bulk(call[1]);
-    out.bulk('command');
-    out.array(call.length);
-    for (const word of call) out.bulk(word);
-    out.bulk('duration_ms');
-    out.int(Math.floor(server.clock.monotonic() - busy.beganAt));
-  }
-  out.bulk('engines');
-  out.map(1);
-  out.bulk(ENGINE);
-  out.map(2);
-  out.bulk('libraries_count');
-  out.int(server.functions.libraries.size);
-  out.bulk('functions_count');
-  out.int(server.functions.count);
+  replyValue(out, {
+    running_script: busy && {
+      name: busy.call![1],
+      command: busy.call,
+      duration_ms: Math.floor(server.clock.monotonic() - busy.beganAt),
+    },
+    engines: {
+      [ENGINE]: { libraries_count: server.functions.libraries.size, functions_count: server.functions.count },
+    },
+  });
 }
 
 function dump(c: CommandContext): void {

@@ -2,13 +2,14 @@
  * Gives the search commands what they all need from their context: their arguments, the user's rights, and the index
  * that they name.
  */
+
 import { ReplyError } from '../../base/errors.ts';
 import type { Indexer } from '../../search/index/indexer.ts';
 import { indexId } from '../../services/metadata/index-definitions.ts';
 import type { Access } from '../../services/search/messages.ts';
 import { informed } from '../core/barrier-replies.ts';
 import type { CommandContext } from '../core/command.ts';
-import { type Reply, write } from './replies.ts';
+import { type Reply, replyValue } from '../core/reply-values.ts';
 
 /** Client libraries compare this exact text. */
 export const UNKNOWN_INDEX = new ReplyError('Unknown index name');
@@ -30,7 +31,7 @@ export function accessOf({ client, table, argv }: CommandContext, needs: number)
 
 /** Sends the reply of `work` when it is ready. */
 export function deferReply(c: CommandContext, work: Promise<Reply>): void {
-  c.defer(work.then((reply) => (out) => write(out, reply)));
+  c.defer(work.then((reply) => (out) => replyValue(out, reply)));
 }
 
 /**

@@ -1,4 +1,5 @@
 /** Implements the commands that create, change and drop search indexes and their aliases. */
+
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { Arguments, notBuilt } from '../../search/core/arguments.ts';
 import { bytesOfSchema, checkLanguage, type Definition, parseSchema } from '../../search/index/schema.ts';
@@ -10,9 +11,9 @@ import { informed, replyInformed } from '../core/barrier-replies.ts';
 import { whoIs } from '../core/client-line.ts';
 import type { CommandContext } from '../core/command.ts';
 import { type BegunChange, deferChange } from '../core/definition-changes.ts';
+import { setOf } from '../core/reply-values.ts';
 import { accessOf, argumentsOf, UNKNOWN_INDEX, withIndex } from './context.ts';
 import { deleteDocuments } from './documents.ts';
-import { setOf } from './replies.ts';
 
 const MAX_INDEXES = 200_000;
 const MAX_ALIASES = 200_000;

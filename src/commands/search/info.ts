@@ -2,6 +2,7 @@
  * Builds the reply of `FT.INFO`. Libraries rebuild a schema from the reply and compare that with their own at each
  * start, so the reply shows an option only if `FT.CREATE` has named it, or if Redis always shows it.
  */
+
 import { pushAll } from '../../base/lists.ts';
 import { HASH } from '../../crdt/core/kinds.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
@@ -14,7 +15,8 @@ import { DEFAULT_SCORER } from '../../search/query/scoring.ts';
 import { nameOfId } from '../../services/metadata/index-definitions.ts';
 import { type Cursors, MAX_CURSORS } from '../../services/search/cursors.ts';
 import type { Result } from '../../services/search/searches.ts';
-import { double, pairs, type Reply, write } from './replies.ts';
+import { pairs, type Reply, replyValue } from '../core/reply-values.ts';
+import { double } from './replies.ts';
 
 const MB = 1024 * 1024;
 const FLAG_ORDER = 'CASESENSITIVE SORTABLE UNF NOSTEM NOINDEX WITHSUFFIXTRIE INDEXEMPTY INDEXMISSING'.split(' ');
@@ -54,7 +56,7 @@ function vectorSearchOf({ schema, index }: Indexer): string {
 export function replyInfo(out: ReplyWriter, id: string, indexer: Indexer, counted: Result, cursors: Cursors): void {
   const { schema, index } = indexer;
   const language = schema.language ?? DEFAULT_LANGUAGE;
-  write(out, {
+  replyValue(out, {
     index_name: nameOfId(id),
     index_options: schema.options,
     index_definition: {

@@ -1,4 +1,5 @@
 /** Implements the commands that read a search index. */
+
 import { longReply, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { readCursorOptions } from '../../search/aggregation/plan.ts';
 import { Arguments, shown } from '../../search/core/arguments.ts';
@@ -9,10 +10,11 @@ import type { Cursor } from '../../services/search/cursors.ts';
 import { noSuchIndex } from '../../services/search/searches.ts';
 import { READ } from '../../session/acl-rules.ts';
 import type { CommandContext } from '../core/command.ts';
+import { type Reply, setOf } from '../core/reply-values.ts';
 import { accessOf, argumentsOf, UNKNOWN_INDEX, withIndex } from './context.ts';
 import { COUNT_ALL } from './documents.ts';
 import { replyInfo } from './info.ts';
-import { type Reply, replyHits, rowsReply, setOf } from './replies.ts';
+import { replyHits, rowsReply } from './replies.ts';
 
 /** The limit for all arguments of one command. */
 const MAX_REQUEST_BYTES = 1024 * 1024;

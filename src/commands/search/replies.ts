@@ -1,51 +1,14 @@
 /** Builds the replies of `FT.SEARCH`, `FT.AGGREGATE` and `FT.CURSOR`, in RESP2 and RESP3. */
+
 import { formatDouble } from '../../base/double.ts';
 import { longReply } from '../../base/errors.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import { bytesOf, formatComputed, isList, Matches, NIL, type Row, type Value } from '../../search/core/values.ts';
 import type { Table } from '../../services/search/cursors.ts';
 import type { Result } from '../../services/search/searches.ts';
-
-/** A reply as a tree of values. A number is written as an integer, and an object as a map. */
-export type Reply =
-  | null
-  | string
-  | number
-  | ((out: ReplyWriter) => void)
-  | readonly Reply[]
-  | { readonly [name: string]: Reply };
-
-export function write(out: ReplyWriter, reply: Reply): void {
-  if (reply === null) out.nil();
-  else if (typeof reply === 'string') out.bulk(reply);
-  else if (typeof reply === 'number') out.int(reply);
-  else if (typeof reply === 'function') reply(out);
-  else if (Array.isArray(reply)) {
-    out.array(reply.length);
-    for (const element of reply) write(out, element);
-  } else pairs(Object.entries(reply).flat())(out);
-}
+import { arrayOf, pairs, type Reply, replyValue } from '../core/reply-values.ts';
 
 export const double = (n: number) => (out: ReplyWriter) => out.double(formatDouble(n));
-
-/** Returns a map of names and values, which follow one another in `list`. */
-export const pairs = (list: readonly Reply[]) => (out: ReplyWriter) => {
-  out.map(list.length / 2);
-  for (const reply of list) write(out, reply);
-};
-
-export const setOf = (names: readonly string[]) => (out: ReplyWriter) => {
-  out.set(names.length);
-  for (const name of names) out.bulk(name);
-};
-
-/** Returns an array whose elements are made only while they are written, so that they do not all exist at once. */
-const arrayOf =
-  <T>(items: readonly T[], replyOf: (item: T) => Reply) =>
-  (out: ReplyWriter) => {
-    out.array(items.length);
-    for (const item of items) write(out, replyOf(item));
-  };
 
 const resp3Results = (total: number, results: Reply): Reply => ({
   attributes: [],
@@ -63,15 +26,15 @@ export function replyHits(out: ReplyWriter, { total, hits, request: { hasContent
       ...(hasContent && { extra_attributes: pairs(content as string[]) }),
       values: [],
     }));
-    write(out, resp3Results(total, results));
+    replyValue(out, resp3Results(total, results));
     return;
   }
   out.array(1 + hits.length * (1 + Number(hasScores) + Number(hasContent)));
   out.int(total);
   for (const { key, score, content } of hits) {
     out.bulk(key);
-    if (hasScores) write(out, double(score));
-    if (hasContent) write(out, content as string[]);
+    if (hasScores) replyValue(out, double(score));
+    if (hasContent) replyValue(out, content as string[]);
   }
 }
 
@@ -98,11 +61,11 @@ export function rowsReply({ total, columns }: Table, rows: readonly Row[], maxBy
   return (out) => {
     if (out.resp3) {
       const results = arrayOf(rows, (row) => ({ extra_attributes: pairs(propertiesOf(row, columns)), values: [] }));
-      write(out, resp3Results(total, results));
+      replyValue(out, resp3Results(total, results));
       return;
     }
     out.array(1 + rows.length);
     out.int(total);
-    for (const row of rows) write(out, propertiesOf(row, columns));
+    for (const row of rows) replyValue(out, propertiesOf(row, columns));
   };
 }

@@ -2,6 +2,7 @@
  * Implements XDELEX and XACKDEL (since Redis 8.2). They remove entries, and control what happens to entries that
  * consumer groups have pending.
  */
+
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { parseInt64 } from '../../base/integer.ts';
 import type { StreamId } from '../../crdt/collections/stream.ts';
@@ -12,6 +13,7 @@ import { STREAM } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { UNLIMITED } from '../../store/write/key-size-limit.ts';
 import { type CommandContext, type CommandSpec, RW_DELETE } from '../core/command.ts';
+import { replyValue } from '../core/reply-values.ts';
 import { PENDING_POLICIES, readId, streamCommand } from './args.ts';
 import { entriesAt, isAwaited, removeEntries } from './streams.ts';
 
@@ -65,8 +67,7 @@ function deleteEntries(c: CommandContext, from: number, group: string | null): v
   removeEntries(stream, [...gone.values()].flat());
   if (gone.size > 0) stream.done('xdel');
   else stream.done();
-  out.array(replies.length);
-  for (const reply of replies) out.int(reply);
+  replyValue(out, replies);
 }
 
 const IDS = '[condition:<KEEPREF | DELREF | ACKED>] IDS numids id [id ...]';

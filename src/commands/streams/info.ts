@@ -30,10 +30,12 @@ import {
 import { type Group, groupIn, indexOfStream } from '../../crdt/collections/stream-index.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { STREAM } from '../../crdt/core/kinds.ts';
+import type { ReplyWriter } from '../../resp/reply.ts';
 import { byLeaves } from '../collections/by-leaves.ts';
 import { integer, wrongArguments } from '../core/args.ts';
 import { type CommandContext, type CommandSpec, RO_ACCESS } from '../core/command.ts';
 import { containerAlone } from '../core/help.ts';
+import { arrayOf, type Reply, replyValue } from '../core/reply-values.ts';
 import { helpHandler } from '../keys/keys.ts';
 import {
   HELP,
@@ -97,23 +99,13 @@ function xpending(c: CommandContext): void {
 
 function replySummary({ out }: CommandContext, items: Items, group: Group): void {
   const [from, end] = pendingRanks(items, group.name);
-  out.array(4);
-  out.int(end - from);
   if (end === from) {
-    out.nil();
-    out.nil();
-    out.nilArray();
+    replyValue(out, [0, null, null, () => out.nilArray()]);
     return;
   }
-  out.bulk(idText(pendingId(items.at(from)!.field)));
-  out.bulk(idText(pendingId(items.at(end - 1)!.field)));
+  const idAt = (rank: number) => idText(pendingId(items.at(rank)!.field));
   const busy = [...group.pendingCounts()].sort(([a], [b]) => (a < b ? -1 : 1));
-  out.array(busy.length);
-  for (const [name, count] of busy) {
-    out.array(2);
-    out.bulk(name);
-    out.bulk(String(count));
-  }
+  replyValue(out, [end - from, idAt(from), idAt(end - 1), arrayOf(busy, ([name, count]) => [name, String(count)])]);
 }
 
 // ---------------------------------------------------------------------- XINFO
@@ -124,27 +116,14 @@ function readStream(c: CommandContext): Items {
   return items;
 }
 
-/** Replies with a number, or with nil if the number is unknown. */
-function countOrNil({ out }: CommandContext, n: number | null): void {
-  if (n === null) out.nil();
-  else out.int(n);
-}
-
 function infoConsumers(c: CommandContext): void {
   const { argv, out, now } = c;
   const group = groupIn(readStream(c), argv.str(3));
   if (group === null) throw noSuchGroup(c);
   out.array(group.consumerCount);
   for (const { name, seen, active, pending } of group.consumers()) {
-    out.map(4);
-    out.bulk('name');
-    out.bulk(name);
-    out.bulk('pending');
-    out.int(pending);
-    out.bulk('idle');
-    out.int(Math.max(0, now - seen));
-    out.bulk('inactive');
-    out.int(active === NEVER_ACTIVE ? NEVER_ACTIVE : Math.max(0, now - active));
+    const inactive = active === NEVER_ACTIVE ? NEVER_ACTIVE : Math.max(0, now - active);
+    replyValue(out, { name, pending, idle: Math.max(0, now - seen), inactive });
   }
 }
 
@@ -156,25 +135,21 @@ function infoGroups(c: CommandContext): void {
   out.array(groups.length);
   for (const group of groups) {
     const [from, end] = pendingRanks(items, group.name);
-    out.map(6);
-    out.bulk('name');
-    out.bulk(group.name);
-    out.bulk('consumers');
-    out.int(group.consumerCount);
-    out.bulk('pending');
-    out.int(end - from);
-    replyProgress(c, counts, group);
+    replyValue(out, {
+      name: group.name,
+      consumers: group.consumerCount,
+      pending: end - from,
+      ...progressOf(counts, group),
+    });
   }
 }
 
-function replyProgress(c: CommandContext, counts: EntryCounts, group: Group): void {
-  const { out } = c;
-  out.bulk('last-delivered-id');
-  out.bulk(idText(group.last));
-  out.bulk('entries-read');
-  countOrNil(c, group.entriesRead === UNKNOWN_READ_COUNT ? null : group.entriesRead);
-  out.bulk('lag');
-  countOrNil(c, counts.lag(group));
+function progressOf(counts: EntryCounts, group: Group) {
+  return {
+    'last-delivered-id': idText(group.last),
+    'entries-read': group.entriesRead === UNKNOWN_READ_COUNT ? null : group.entriesRead,
+    lag: counts.lag(group),
+  };
 }
 
 function infoStream(c: CommandContext): void {
@@ -193,94 +168,67 @@ function infoStream(c: CommandContext): void {
   const length = lengthOf(items);
   const removed = removedCountOf(items);
   const pieces = nodeCountOf(c, items);
-  const producers = producerFacts(c, items);
-  out.map(producers.length + (full ? 9 : 10));
-  out.bulk('length');
-  out.int(length);
-  out.bulk('radix-tree-keys');
-  out.int(pieces);
-  out.bulk('radix-tree-nodes');
-  out.int(Math.max(1, 2 * pieces));
-  out.bulk('last-generated-id');
-  out.bulk(idText(lastIdOf(items)));
-  out.bulk('max-deleted-entry-id');
-  out.bulk(idText(maxDeletedOf(items)));
-  out.bulk('entries-added');
-  out.int(length + removed);
-  out.bulk('recorded-first-entry-id');
-  out.bulk(idText(bottomId(items) ?? FIRST_ID));
-  for (const [name, n] of producers) {
-    out.bulk(name);
-    out.int(n);
-  }
-  if (full) {
-    replyFull(c, items, count || Infinity);
-    return;
-  }
-  out.bulk('groups');
-  out.int(indexOfStream(items).groupCount);
-  for (const [name, rank] of [
-    ['first-entry', firstRank(items)],
-    ['last-entry', items.size - 1],
-  ] as const) {
-    out.bulk(name);
-    if (length === 0) out.nil();
-    else replyEntry(out, items.at(rank)!);
-  }
+  replyValue(out, {
+    length,
+    'radix-tree-keys': pieces,
+    'radix-tree-nodes': Math.max(1, 2 * pieces),
+    'last-generated-id': idText(lastIdOf(items)),
+    'max-deleted-entry-id': idText(maxDeletedOf(items)),
+    'entries-added': length + removed,
+    'recorded-first-entry-id': idText(bottomId(items) ?? FIRST_ID),
+    ...producerFacts(c, items),
+    ...(full ? fullFacts(c, items, count || Infinity) : briefFacts(items)),
+  });
 }
 
-function replyFull(c: CommandContext, items: Items, count: number): void {
-  const { out } = c;
-  out.bulk('entries');
-  replyEntries(out, items, firstRank(items), items.size, count);
-  out.bulk('groups');
-  const groups = indexOfStream(items).all();
+function briefFacts(items: Items) {
+  const entry = (rank: number): Reply => (lengthOf(items) === 0 ? null : (out) => replyEntry(out, items.at(rank)!));
+  return {
+    groups: indexOfStream(items).groupCount,
+    'first-entry': entry(firstRank(items)),
+    'last-entry': entry(items.size - 1),
+  };
+}
+
+function fullFacts(c: CommandContext, items: Items, count: number) {
   const counts = new EntryCounts(extentOf(items));
-  out.array(groups.length);
-  for (const group of groups) {
-    const [from, end] = pendingRanks(items, group.name);
-    const consumers = group.consumers();
-    out.map(8);
-    out.bulk('name');
-    out.bulk(group.name);
-    replyProgress(c, counts, group);
-    out.bulk('pel-count');
-    out.int(end - from);
-    out.bulk('nacked-count');
-    out.int(consumers.reduce((left, { pending }) => left - pending, end - from));
-    out.bulk('pending');
-    let left = Math.min(end - from, count);
+  return {
+    entries: () => replyEntries(c.out, items, firstRank(items), items.size, count),
+    groups: arrayOf(indexOfStream(items).all(), (group) => {
+      const [from, end] = pendingRanks(items, group.name);
+      const consumers = group.consumers();
+      return {
+        name: group.name,
+        ...progressOf(counts, group),
+        'pel-count': end - from,
+        'nacked-count': consumers.reduce((left, { pending }) => left - pending, end - from),
+        pending: pendingList(Math.min(end - from, count), true, (visit) => items.walk(from, 1, visit)),
+        consumers: arrayOf(consumers, ({ name, seen, active, pending }) => ({
+          name,
+          'seen-time': seen,
+          'active-time': active,
+          'pel-count': pending,
+          pending: pendingList(Math.min(pending, count), false, (visit) => group.eachPending(name, FIRST_ID, visit)),
+        })),
+      };
+    }),
+  };
+}
+
+/** Returns the first `count` pending entries that `walk` visits, with their consumers if `named` is true. */
+function pendingList(count: number, named: boolean, walk: (visit: (item: Item) => boolean) => void): Reply {
+  return (out) => {
+    let left = count;
     out.array(left);
     if (left > 0)
-      items.walk(from, 1, (item) => {
-        replyPending(c, item, true);
+      walk((item) => {
+        replyPending(out, item, named);
         return --left > 0;
       });
-    out.bulk('consumers');
-    out.array(consumers.length);
-    for (const { name, seen, active, pending } of consumers) {
-      out.map(5);
-      out.bulk('name');
-      out.bulk(name);
-      out.bulk('seen-time');
-      out.int(seen);
-      out.bulk('active-time');
-      out.int(active);
-      out.bulk('pel-count');
-      out.int(pending);
-      out.bulk('pending');
-      let some = Math.min(pending, count);
-      out.array(some);
-      if (some > 0)
-        group.eachPending(name, FIRST_ID, (item) => {
-          replyPending(c, item, false);
-          return --some > 0;
-        });
-    }
-  }
+  };
 }
 
-function replyPending({ out }: CommandContext, { field, data, num }: Item, named: boolean): void {
+function replyPending(out: ReplyWriter, { field, data, num }: Item, named: boolean): void {
   const { consumer, count } = decodeDelivery(data);
   out.array(named ? 4 : 3);
   out.bulk(idText(pendingId(field)));

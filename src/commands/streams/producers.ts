@@ -126,19 +126,19 @@ function sweep(stream: CollectionChange, items: Items, oldest: StreamId): void {
 }
 
 /** Returns the fields of XINFO STREAM about producers. */
-export function producerFacts(c: CommandContext, items: Items): [name: string, value: number][] {
+export function producerFacts(c: CommandContext, items: Items): Record<string, number> {
   const [from, to] = messageRanks(items);
   const live = from === to ? null : indexOfStream(items).messagesSince(oldestKept(c, items));
   const { seconds, most } = limitsFor(c, items);
   const { added, duplicates } = countsOf(items);
-  return [
-    ['idmp-duration', seconds],
-    ['idmp-maxsize', most],
-    ['pids-tracked', live?.producerCount ?? 0],
-    ['iids-tracked', live?.messageCount ?? 0],
-    ['iids-added', added],
-    ['iids-duplicates', duplicates],
-  ];
+  return {
+    'idmp-duration': seconds,
+    'idmp-maxsize': most,
+    'pids-tracked': live?.producerCount ?? 0,
+    'iids-tracked': live?.messageCount ?? 0,
+    'iids-added': added,
+    'iids-duplicates': duplicates,
+  };
 }
 
 const LIMIT_OPTIONS = [

@@ -1,8 +1,10 @@
 /** Implements LCS, which finds the longest common subsequence of two strings by dynamic programming. */
+
 import { OwnError, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { STRING } from '../../crdt/core/kinds.ts';
 import { integer } from '../core/args.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { arrayOf, replyValue } from '../core/reply-values.ts';
 
 const NOT_STRINGS = new ReplyError('ERR The specified keys must contain string values');
 const LENGTH_AND_INDEXES = new ReplyError('ERR If you want both the length and indexes, please just use IDX.');
@@ -96,20 +98,8 @@ function lcs(c: CommandContext): void {
     return;
   }
   const shown = matches.filter((m) => m.a[1] - m.a[0] + 1 >= minimum);
-  out.map(2);
-  out.bulk('matches');
-  out.array(shown.length);
-  for (const m of shown) {
-    out.array(withLength ? 3 : 2);
-    for (const [from, to] of [m.a, m.b]) {
-      out.array(2);
-      out.int(from);
-      out.int(to);
-    }
-    if (withLength) out.int(m.a[1] - m.a[0] + 1);
-  }
-  out.bulk('len');
-  out.int(total);
+  const describe = (m: Match) => (withLength ? [m.a, m.b, m.a[1] - m.a[0] + 1] : [m.a, m.b]);
+  replyValue(out, { matches: arrayOf(shown, describe), len: total });
 }
 
 export const lcsCommands: CommandSpec[] = [
