@@ -7,7 +7,7 @@ import { globMatch } from '../../base/glob.ts';
 import { pushAll } from '../../base/lists.ts';
 import { Argv } from '../../resp/argv.ts';
 import { CATEGORIES } from '../../session/acl-rules.ts';
-import type { CommandContext, CommandSpec, KeySpec } from '../core/command.ts';
+import { type CommandContext, type CommandSpec, type KeySpec, withDefaults } from '../core/command.ts';
 import { helpCommand } from '../core/help.ts';
 import { MODULES } from '../core/modules.ts';
 import { pairs, type Reply, replyValue, setOf, wordSet } from '../core/reply-values.ts';
@@ -222,12 +222,7 @@ const ANY_ORDER = ['nondeterministic_output_order'];
 const PER_COMMAND = 'O(N) where N is the number of commands to look up';
 const PER_ARGUMENT = 'O(N) where N is the number of arguments to the command';
 
-/** A subcommand's table entry, in which omitted fields get their defaults. */
-type Entry = Omit<CommandSpec, 'group' | 'categories' | 'complexity' | 'syntax' | 'flags'> & Partial<CommandSpec>;
-
-function sub(entry: Entry): CommandSpec {
-  return { flags: FLAGS, categories: ['connection'], group: 'server', complexity: 'O(1)', syntax: '', ...entry };
-}
+const sub = withDefaults({ group: 'server', categories: ['connection'], flags: FLAGS });
 
 export const introspectionCommands: CommandSpec[] = [
   {

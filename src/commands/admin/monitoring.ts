@@ -5,9 +5,10 @@ import { maxOf, minOf } from '../../base/lists.ts';
 import type { LatencyEvent } from '../../services/stats/stats.ts';
 import { byLeaves } from '../collections/by-leaves.ts';
 import { integer } from '../core/args.ts';
-import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { type CommandContext, type CommandSpec, keyAt } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
 import { pairs, replyValue } from '../core/reply-values.ts';
+import { specs } from './admin.ts';
 import { humanBytes, memoryUse } from './info.ts';
 
 // ------------------------------------------------------------------ SLOWLOG
@@ -273,13 +274,6 @@ function monitor(c: CommandContext): void {
 
 // ------------------------------------------------------------------ the table's part
 
-/** A subcommand's table entry, in which omitted fields get their defaults. */
-type Entry = Omit<CommandSpec, 'group' | 'categories' | 'complexity' | 'syntax'> & Partial<CommandSpec>;
-
-function subcommands(list: Entry[]): CommandSpec[] {
-  return list.map((entry) => ({ group: 'server', categories: [], complexity: 'O(1)', syntax: '', ...entry }));
-}
-
 const LOG_FLAGS = ['admin', 'loading', 'stale'] as const;
 const LATENCY_FLAGS = ['admin', 'noscript', 'loading', 'stale'] as const;
 const EVERY_NODE = { tips: ['nondeterministic_output', 'request_policy:all_nodes', 'response_policy:special'] };
@@ -289,7 +283,7 @@ const ALLOCATED = 'Depends on how much memory is allocated, could be slow';
 
 export const monitoringCommands: CommandSpec[] = [
   container('slowlog', 'server', '2.2.12', 'The log of slow commands.', [
-    ...subcommands([
+    ...specs([
       {
         name: 'get',
         arity: -2,
@@ -325,7 +319,7 @@ export const monitoringCommands: CommandSpec[] = [
     helpCommand('server', '6.2.0'),
   ]),
   container('latency', 'server', '2.8.13', 'The latency monitor and the latency histograms.', [
-    ...subcommands([
+    ...specs([
       {
         name: 'doctor',
         arity: 2,
@@ -389,7 +383,7 @@ export const monitoringCommands: CommandSpec[] = [
     helpCommand('server', '2.8.13'),
   ]),
   container('memory', 'server', '4.0.0', 'What memory is used for.', [
-    ...subcommands([
+    ...specs([
       {
         name: 'doctor',
         arity: 2,
@@ -437,7 +431,7 @@ export const monitoringCommands: CommandSpec[] = [
         syntax: 'key [SAMPLES count]',
         summary: 'Estimates the memory that a key takes.',
         handler: byLeaves(memoryUsage),
-        keys: [{ flags: ['RO'], begin: 2, range: { last: 0, step: 1 } }],
+        keys: [keyAt(2, 'RO')],
       },
     ]),
     helpCommand('server', '4.0.0'),

@@ -16,7 +16,7 @@ import { SLOTS } from '../../ring/slots.ts';
 import type { Server } from '../../services/context.ts';
 import { hostAndPort, preferredHost } from '../../services/keyspace/endpoints.ts';
 import { masterRanges, rangesBeyondCut, type SlotRange, slotRanges } from '../../services/keyspace/slot-map.ts';
-import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { type CommandContext, type CommandSpec, withDefaults } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
 import { type Reply, replyValue } from '../core/reply-values.ts';
 import { countKeysInSlot, getKeysInSlot, slotStats } from './slot-keys.ts';
@@ -385,11 +385,7 @@ function refuse(name: string, why: string): (c: CommandContext) => void {
 
 // ---------------------------------------------------------------------- the table's part
 
-type Entry = Omit<CommandSpec, 'group' | 'categories' | 'flags' | 'complexity' | 'syntax'> & Partial<CommandSpec>;
-
-function sub(entry: Entry): CommandSpec {
-  return { group: 'cluster', categories: [], flags: ['stale'], complexity: 'O(1)', syntax: '', ...entry };
-}
+const sub = withDefaults({ group: 'cluster', flags: ['stale'] });
 
 const CHANGES = ['admin', 'stale', 'no_async_loading'] as const;
 const RESETS = ['admin', 'noscript', 'stale'] as const;

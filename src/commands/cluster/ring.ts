@@ -22,7 +22,7 @@ import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { denialOf, isAllowed } from '../core/acl-check.ts';
 import { partitionArgument } from '../core/args.ts';
 import { whoIs } from '../core/client-line.ts';
-import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { type CommandContext, type CommandSpec, keyAt, withDefaults } from '../core/command.ts';
 import { pairs, type Reply, replyValue } from '../core/reply-values.ts';
 import { areEqual, doVotersAgree } from './agreement.ts';
 import { clusterOf, ringFacts, stateOf } from './ring-facts.ts';
@@ -306,11 +306,7 @@ function leave(c: CommandContext): void {
 
 // ---------------------------------------------------------------------- the table's part
 
-type Entry = Omit<CommandSpec, 'group' | 'categories' | 'since' | 'complexity' | 'syntax'> & Partial<CommandSpec>;
-
-function sub(entry: Entry): CommandSpec {
-  return { group: 'dynamo', categories: [], since: '0.1.0', complexity: 'O(1)', syntax: '', ...entry };
-}
+const sub = withDefaults({ group: 'dynamo', since: '0.1.0' });
 
 const CHANGES = ['admin', 'noscript'] as const;
 const PER_NODE = 'O(N) where N is the number of nodes.';
@@ -337,7 +333,7 @@ export const ringSubcommands: CommandSpec[] = [
     arity: 3,
     flags: ['readonly'],
     categories: ['keyspace'],
-    keys: [{ flags: ['RO', 'access'], begin: 2, range: { last: 0, step: 1 } }],
+    keys: [keyAt(2, 'RO', 'access')],
     complexity: PER_NODE,
     syntax: 'key',
     summary: 'Tells where a key lives, who coordinates it, and which node holds what of it.',

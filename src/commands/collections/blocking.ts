@@ -10,7 +10,7 @@ import { parseLongDouble } from '../../base/longdouble.ts';
 import { nameIn } from '../../crdt/core/hashed-fields.ts';
 import { LIST, ZSET } from '../../crdt/core/kinds.ts';
 import { Argv } from '../../resp/argv.ts';
-import type { Blocks, CommandContext, CommandSpec } from '../core/command.ts';
+import { type Blocks, type CommandContext, type CommandSpec, FROM_TO } from '../core/command.ts';
 import { byLeaves } from './by-leaves.ts';
 import { lmove, lmpop, popFrom, rpoplpush } from './lists.ts';
 import { scoreText } from './score-text.ts';
@@ -92,10 +92,6 @@ const commonSpec = {
   follows: true,
 } as const;
 const ALL_BUT_LAST = [{ flags: ['RW', 'access', 'delete'], begin: 1, range: { last: -2, step: 1 } }] as const;
-const FROM_TO = [
-  { flags: ['RW', 'access', 'delete'], begin: 1, range: { last: 0, step: 1 } },
-  { flags: ['RW', 'insert'], begin: 2, range: { last: 0, step: 1 } },
-] as const;
 
 export const blockingCommands: CommandSpec[] = [
   {

@@ -13,7 +13,15 @@ import type { Item, Items } from '../../crdt/core/items.ts';
 import { ZSET } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { double, integer, waiterOf } from '../core/args.ts';
-import { type CommandContext, family, type Handler, type KeySpec, RO_ACCESS, RW_UPDATE } from '../core/command.ts';
+import {
+  type CommandContext,
+  family,
+  type Handler,
+  type KeySpec,
+  keyAt,
+  RO_ACCESS,
+  RW_UPDATE,
+} from '../core/command.ts';
 import {
   type Area,
   distanceWithin,
@@ -527,10 +535,7 @@ export const geoCommands = family({ group: 'geo', categories: ['geo'] }, [
     name: 'geosearchstore',
     arity: -8,
     flags: ['write', 'denyoom'],
-    keys: [
-      { flags: ['OW', 'update'], begin: 1, range: { last: 0, step: 1 } },
-      { flags: ['RO', 'access'], begin: 2, range: { last: 0, step: 1 } },
-    ],
+    keys: [keyAt(1, 'OW', 'update'), keyAt(2, 'RO', 'access')],
     summary: 'Stores the members in a circle or in a box.',
     since: '6.2.0',
     complexity: IN_BOX,

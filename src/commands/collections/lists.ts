@@ -12,9 +12,9 @@ import type { CollectionChange } from '../../store/write/collection-change.ts';
 import { integer, integer64, integerFrom, readPops, waiterOf } from '../core/args.ts';
 import {
   type CommandContext,
+  FROM_TO,
   family,
   type Handler,
-  type KeySpec,
   RO,
   RO_ACCESS,
   RW_ACCESS_DELETE,
@@ -25,11 +25,6 @@ import {
 import { isLong, replyLong } from '../core/long-replies.ts';
 import { replyValue } from '../core/reply-values.ts';
 import { byLeaves } from './by-leaves.ts';
-
-const FROM_TO: KeySpec[] = [
-  { flags: ['RW', 'access', 'delete'], begin: 1, range: { last: 0, step: 1 } },
-  { flags: ['RW', 'insert'], begin: 2, range: { last: 0, step: 1 } },
-];
 
 const OUT_OF_RANGE = new ReplyError('ERR index out of range');
 const NO_OPPOSITE = new ReplyError(`ERR value is out of range, value must between ${-INT64_MAX} and ${INT64_MAX}`);

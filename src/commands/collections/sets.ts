@@ -21,9 +21,11 @@ import { itemsInPlace } from '../../store/write/collections.ts';
 import { integerFrom, waiterOf } from '../core/args.ts';
 import {
   type CommandContext,
+  FROM_TO,
   family,
   type Handler,
   type KeySpec,
+  keyAt,
   RO,
   RO_ACCESS,
   RW_ACCESS_DELETE,
@@ -291,7 +293,7 @@ function sintercard(c: CommandContext): void {
 // ---------------------------------------------------------------------- the table's part
 
 const STORE: KeySpec[] = [
-  { flags: ['OW', 'update'], begin: 1, range: { last: 0, step: 1 } },
+  keyAt(1, 'OW', 'update'),
   { flags: ['RO', 'access'], begin: 2, range: { last: -1, step: 1 } },
 ];
 const INTERSECTING = 'O(N*M) worst case where N is the cardinality of the smallest set and M is the number of sets.';
@@ -418,10 +420,7 @@ export const setCommands = family({ group: 'set', categories: ['set'] }, [
     name: 'smove',
     arity: 4,
     flags: ['write', 'fast'],
-    keys: [
-      { flags: ['RW', 'access', 'delete'], begin: 1, range: { last: 0, step: 1 } },
-      { flags: ['RW', 'insert'], begin: 2, range: { last: 0, step: 1 } },
-    ],
+    keys: FROM_TO,
     summary: 'Takes a member from one set and puts it in another.',
     since: '1.0.0',
     complexity: 'O(1)',

@@ -15,7 +15,7 @@ import { ZSET } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
 import { integer, waiterOf } from '../core/args.ts';
-import { type CommandContext, family, type Handler, RO_ACCESS, RW_DELETE } from '../core/command.ts';
+import { type CommandContext, family, type Handler, keyAt, RO_ACCESS, RW_DELETE } from '../core/command.ts';
 import { isLong, replyLong } from '../core/long-replies.ts';
 import { byLeaves } from './by-leaves.ts';
 import { scoreText } from './score-text.ts';
@@ -299,10 +299,7 @@ export const zsetRangeCommands = family({ group: 'sorted-set', categories: ['sor
     name: 'zrangestore',
     arity: -5,
     flags: ['write', 'denyoom'],
-    keys: [
-      { flags: ['OW', 'update'], begin: 1, range: { last: 0, step: 1 } },
-      { flags: ['RO', 'access'], begin: 2, range: { last: 0, step: 1 } },
-    ],
+    keys: [keyAt(1, 'OW', 'update'), keyAt(2, 'RO', 'access')],
     summary: 'Stores a range of members in another key.',
     since: '6.2.0',
     complexity:

@@ -15,7 +15,7 @@ import type { Item, Items } from '../../crdt/core/items.ts';
 import { SET, ZSET } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { double, integer, integerFrom, waiterOf } from '../core/args.ts';
-import { type CommandContext, family, type Handler, type KeySpec } from '../core/command.ts';
+import { type CommandContext, family, type Handler, type KeySpec, keyAt } from '../core/command.ts';
 import { checkRepeats } from '../core/size-limits.ts';
 import { storeCollected } from './zset-ranges.ts';
 import { replyMembers } from './zsets.ts';
@@ -156,7 +156,7 @@ function byScoreAndName(a: Item, b: Item): number {
 
 const SOURCES: KeySpec[] = [{ flags: ['RO', 'access'], begin: 1, keynum: { at: 0, first: 1, step: 1 } }];
 const TARGET_AND_SOURCES: KeySpec[] = [
-  { flags: ['OW', 'update'], begin: 1, range: { last: 0, step: 1 } },
+  keyAt(1, 'OW', 'update'),
   { flags: ['RO', 'access'], begin: 2, keynum: { at: 0, first: 1, step: 1 } },
 ];
 const WEIGHED =

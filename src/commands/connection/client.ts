@@ -3,7 +3,7 @@ import { ReplyError, SYNTAX_ERROR, TIMEOUT_NEGATIVE, TIMEOUT_NOT_INTEGER } from 
 import { type Client, REPLY_OFF, REPLY_ON, REPLY_SKIP_NEXT } from '../../session/client.ts';
 import { integer, wrongArguments } from '../core/args.ts';
 import { describeClient } from '../core/client-line.ts';
-import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { type CommandContext, type CommandSpec, withDefaults } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
 import { filterClients } from './client-filters.ts';
 import { BAD_CLIENT_NAME, isClientName } from './connection.ts';
@@ -163,12 +163,7 @@ function unblock(c: CommandContext): void {
 const OWN = ['noscript', 'loading', 'stale'] as const;
 const ADMIN = ['admin', 'noscript', 'loading', 'stale'] as const;
 
-/** A subcommand's table entry, in which omitted fields get their defaults. */
-type Entry = Omit<CommandSpec, 'group' | 'categories' | 'complexity' | 'syntax'> & Partial<CommandSpec>;
-
-function sub(entry: Entry): CommandSpec {
-  return { categories: ['connection'], group: 'connection', complexity: 'O(1)', syntax: '', ...entry };
-}
+const sub = withDefaults({ group: 'connection', categories: ['connection'] });
 
 const PER_CLIENT = { complexity: 'O(N) where N is the number of client connections' };
 

@@ -8,7 +8,7 @@ import { REPLY_ON } from '../../session/client.ts';
 import { clusterEnabled } from '../cluster/cluster.ts';
 import { login } from '../core/acl-check.ts';
 import { integer32 } from '../core/args.ts';
-import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { type CommandContext, family } from '../core/command.ts';
 import { replyModules } from '../core/modules.ts';
 import { replyValue } from '../core/reply-values.ts';
 import { endTransaction } from '../scripting/transactions.ts';
@@ -137,17 +137,14 @@ function reset(c: CommandContext): void {
 }
 
 const ALWAYS = ['noscript', 'loading', 'stale', 'fast', 'no_auth', 'allow_busy'] as const;
-const CONNECTION = ['connection'];
 
-export const connectionCommands: CommandSpec[] = [
+export const connectionCommands = family({ group: 'connection', categories: ['connection'] }, [
   {
     name: 'ping',
     arity: -1,
     flags: ['fast'],
-    categories: CONNECTION,
     summary: 'Answers PONG, or the message, to show that the connection works.',
     since: '1.0.0',
-    group: 'connection',
     complexity: 'O(1)',
     syntax: '[message]',
     tips: ['request_policy:all_shards', 'response_policy:all_succeeded'],
@@ -157,10 +154,8 @@ export const connectionCommands: CommandSpec[] = [
     name: 'echo',
     arity: 2,
     flags: ['loading', 'stale', 'fast'],
-    categories: CONNECTION,
     summary: 'Answers the message.',
     since: '1.0.0',
-    group: 'connection',
     complexity: 'O(1)',
     syntax: 'message',
     handler: echo,
@@ -169,10 +164,8 @@ export const connectionCommands: CommandSpec[] = [
     name: 'hello',
     arity: -1,
     flags: ALWAYS,
-    categories: CONNECTION,
     summary: 'Chooses the protocol version, optionally logging in and naming the connection; tells about the server.',
     since: '6.0.0',
-    group: 'connection',
     complexity: 'O(1)',
     syntax: '[protover [AUTH username password] [SETNAME clientname]]',
     history: [['6.2.0', 'The protocol version may be left out.']],
@@ -183,10 +176,8 @@ export const connectionCommands: CommandSpec[] = [
     name: 'auth',
     arity: -2,
     flags: ALWAYS,
-    categories: CONNECTION,
     summary: 'Logs the connection in.',
     since: '1.0.0',
-    group: 'connection',
     complexity: 'O(N) where N is the number of passwords of the user',
     syntax: '[username] password',
     history: [['6.0.0', 'Takes a username.']],
@@ -197,10 +188,8 @@ export const connectionCommands: CommandSpec[] = [
     name: 'select',
     arity: 2,
     flags: ['loading', 'stale', 'fast'],
-    categories: CONNECTION,
     summary: 'Chooses the database that the connection works on.',
     since: '1.0.0',
-    group: 'connection',
     complexity: 'O(1)',
     syntax: 'index',
     handler: select,
@@ -209,10 +198,8 @@ export const connectionCommands: CommandSpec[] = [
     name: 'quit',
     arity: -1,
     flags: ALWAYS,
-    categories: CONNECTION,
     summary: 'Closes the connection.',
     since: '1.0.0',
-    group: 'connection',
     complexity: 'O(1)',
     syntax: '',
     handler: quit,
@@ -221,12 +208,10 @@ export const connectionCommands: CommandSpec[] = [
     name: 'reset',
     arity: 1,
     flags: ALWAYS,
-    categories: CONNECTION,
     summary: 'Puts the connection back into the state of a new one.',
     since: '6.2.0',
-    group: 'connection',
     complexity: 'O(1)',
     syntax: '',
     handler: reset,
   },
-];
+]);

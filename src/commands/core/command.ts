@@ -76,7 +76,10 @@ export interface KeySpec {
   notes?: string;
 }
 
-const firstArgument = (...flags: KeyFlag[]): readonly KeySpec[] => [{ flags, begin: 1, range: { last: 0, step: 1 } }];
+/** Returns the spec of the one key that argument `begin` names. */
+export const keyAt = (begin: number, ...flags: KeyFlag[]): KeySpec => ({ flags, begin, range: { last: 0, step: 1 } });
+
+const firstArgument = (...flags: KeyFlag[]): readonly KeySpec[] => [keyAt(1, ...flags)];
 /** Key specifications for commands whose only key is the first argument. Each is named after its flags. */
 export const RO = firstArgument('RO');
 export const RO_ACCESS = firstArgument('RO', 'access');
@@ -85,6 +88,9 @@ export const RW_ACCESS_UPDATE = firstArgument('RW', 'access', 'update');
 export const RW_DELETE = firstArgument('RW', 'delete');
 export const RW_INSERT = firstArgument('RW', 'insert');
 export const RW_UPDATE = firstArgument('RW', 'update');
+
+/** The keys of a command that moves an item from its first key to its second. */
+export const FROM_TO = [keyAt(1, 'RW', 'access', 'delete'), keyAt(2, 'RW', 'insert')];
 
 export interface CommandSpec {
   /**
@@ -214,6 +220,12 @@ type Shared = Pick<CommandSpec, 'group' | 'categories'>;
 /** Builds the entries of a family of commands. Each entry gets the `shared` fields unless it sets them itself. */
 export function family(shared: Shared, entries: (Omit<CommandSpec, keyof Shared> & Partial<Shared>)[]): CommandSpec[] {
   return entries.map((entry) => ({ ...shared, ...entry }));
+}
+
+/** Returns a function that completes a table entry. Unless it says otherwise, an entry is O(1) and has no arguments. */
+export function withDefaults<D extends Partial<CommandSpec>>(defaults: D) {
+  return (entry: Omit<CommandSpec, keyof D | 'categories' | 'complexity' | 'syntax'> & Partial<CommandSpec>) =>
+    ({ categories: [], complexity: 'O(1)', syntax: '', ...defaults, ...entry }) as CommandSpec;
 }
 
 /**

@@ -1,5 +1,5 @@
 /** The table entries of the JSON commands. `since` refers to versions of the RedisJSON module. */
-import { family, RO_ACCESS, RW_ACCESS_DELETE, RW_ACCESS_UPDATE, RW_DELETE, RW_UPDATE } from '../core/command.ts';
+import { family, keyAt, RO_ACCESS, RW_ACCESS_DELETE, RW_ACCESS_UPDATE, RW_DELETE, RW_UPDATE } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
 import { jsonArrAppend, jsonArrInsert, jsonArrPop, jsonArrTrim } from './arrays.ts';
 import { jsonGet, jsonMget } from './get.ts';
@@ -249,7 +249,7 @@ export const jsonCommands = family({ group: 'json', categories: ['json'] }, [
       arity: -3,
       ...READS,
       categories: ['json'],
-      keys: [{ flags: ['RO'], begin: 2, range: { last: 0, step: 1 } }],
+      keys: [keyAt(2, 'RO')],
       summary: 'Gives the bytes that a document takes, or the values at a path.',
       complexity: BY_SIZE,
       syntax: 'key [path]',

@@ -16,7 +16,7 @@ import { type CollectionValue, replaceCollection } from '../../store/write/colle
 import { GROWING_SHARE } from '../../store/write/key-size-limit.ts';
 import { ranksOf } from '../collections/zsets.ts';
 import { clampDeadline, integer, integer64, waiterOf } from '../core/args.ts';
-import { type CommandContext, type CommandSpec, RO_ACCESS } from '../core/command.ts';
+import { type CommandContext, type CommandSpec, keyAt, RO_ACCESS } from '../core/command.ts';
 import { isLong, replyParts } from '../core/long-replies.ts';
 
 /** The usual minimum size of an item in a payload, in bytes. */
@@ -143,7 +143,7 @@ const restoreCommand: CommandSpec = {
   arity: -4,
   flags: ['write', 'denyoom'],
   categories: ['keyspace', 'dangerous'],
-  keys: [{ flags: ['OW', 'update'], begin: 1, range: { last: 0, step: 1 } }],
+  keys: [keyAt(1, 'OW', 'update')],
   blind: true,
   summary: 'Makes a key from what DUMP gave.',
   since: '2.6.0',

@@ -15,7 +15,7 @@ import { byLeaves } from '../collections/by-leaves.ts';
 import { encodingOf } from '../collections/encodings.ts';
 import { integer32 } from '../core/args.ts';
 import { whoIs } from '../core/client-line.ts';
-import { type CommandContext, family, type KeySpec, RO, RW_ACCESS_UPDATE } from '../core/command.ts';
+import { type CommandContext, family, type KeySpec, keyAt, RO, RW_ACCESS_UPDATE } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
 import type { CommandTable } from '../core/table.ts';
 import { needKeys } from '../scripting/transactions.ts';
@@ -23,7 +23,7 @@ import { isListed, listSize } from './listed-keys.ts';
 
 const KEYS_RO: KeySpec[] = [{ flags: ['RO'], begin: 1, range: { last: -1, step: 1 } }];
 const SUM_TIPS = ['request_policy:multi_shard', 'response_policy:agg_sum'];
-const OBJECT_KEY: KeySpec[] = [{ flags: ['RO'], begin: 2, range: { last: 0, step: 1 } }];
+const OBJECT_KEY: KeySpec[] = [keyAt(2, 'RO')];
 const DB_RANGE = new ReplyError('ERR DB index is out of range');
 
 /** Redis's UNLINK frees keys with more entries than this in the background, and counts them in INFO. */
@@ -375,10 +375,7 @@ export const keyCommands = family({ group: 'generic', categories: ['keyspace'] }
     name: 'copy',
     arity: -3,
     flags: ['write', 'denyoom'],
-    keys: [
-      { flags: ['RO', 'access'], begin: 1, range: { last: 0, step: 1 } },
-      { flags: ['OW', 'update'], begin: 2, range: { last: 0, step: 1 } },
-    ],
+    keys: [keyAt(1, 'RO', 'access'), keyAt(2, 'OW', 'update')],
     getKeys: keysOfCopy,
     summary: 'Copies a key, with its siblings and its TTL.',
     since: '6.2.0',
@@ -487,10 +484,7 @@ export const keyCommands = family({ group: 'generic', categories: ['keyspace'] }
     name: 'rename',
     arity: 3,
     flags: ['write'],
-    keys: [
-      { flags: ['RW', 'access', 'delete'], begin: 1, range: { last: 0, step: 1 } },
-      { flags: ['OW', 'update'], begin: 2, range: { last: 0, step: 1 } },
-    ],
+    keys: [keyAt(1, 'RW', 'access', 'delete'), keyAt(2, 'OW', 'update')],
     summary: 'Renames a key, overwriting the one that had the name.',
     since: '1.0.0',
     complexity: 'O(1)',
@@ -502,10 +496,7 @@ export const keyCommands = family({ group: 'generic', categories: ['keyspace'] }
     name: 'renamenx',
     arity: 3,
     flags: ['write', 'fast'],
-    keys: [
-      { flags: ['RW', 'access', 'delete'], begin: 1, range: { last: 0, step: 1 } },
-      { flags: ['OW', 'insert'], begin: 2, range: { last: 0, step: 1 } },
-    ],
+    keys: [keyAt(1, 'RW', 'access', 'delete'), keyAt(2, 'OW', 'insert')],
     summary: 'Renames a key, if no key has the new name.',
     since: '1.0.0',
     complexity: 'O(1)',

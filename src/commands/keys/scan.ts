@@ -12,7 +12,7 @@ import type { Portion } from '../../services/keyspace/all-keys.ts';
 import { isMasterOf } from '../../services/keyspace/slot-map.ts';
 import type { ScanStep } from '../../store/scan.ts';
 import { readCursor, readScanOptions } from '../collections/scan-items.ts';
-import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { type CommandContext, family } from '../core/command.ts';
 import { replyValue } from '../core/reply-values.ts';
 import { isListed, LUA_ROUNDING, listAll, listRandom, listStep } from './listed-keys.ts';
 
@@ -120,7 +120,7 @@ function randomkey(c: CommandContext): void {
   else c.defer(server.allKeys.random(db, server.random.next(), client).then(reply));
 }
 
-export const scanCommands: CommandSpec[] = [
+export const scanCommands = family({ group: 'generic', categories: ['keyspace'] }, [
   {
     name: 'keys',
     arity: 2,
@@ -131,7 +131,6 @@ export const scanCommands: CommandSpec[] = [
     tips: ['request_policy:all_shards', 'nondeterministic_output_order'],
     summary: 'Gives all keys that match a pattern.',
     since: '1.0.0',
-    group: 'generic',
     complexity: 'O(N) with N being the number of keys in the database.',
     syntax: 'pattern',
     handler: keysCommand,
@@ -142,11 +141,9 @@ export const scanCommands: CommandSpec[] = [
     flags: ['readonly'],
     follows: true,
     listsKeys: true,
-    categories: ['keyspace'],
     tips: ['request_policy:all_shards', 'response_policy:special', 'nondeterministic_output'],
     summary: 'Gives the name of some key.',
     since: '1.0.0',
-    group: 'generic',
     complexity: 'O(1)',
     syntax: '',
     handler: randomkey,
@@ -157,14 +154,12 @@ export const scanCommands: CommandSpec[] = [
     flags: ['readonly'],
     follows: true,
     listsKeys: true,
-    categories: ['keyspace'],
     tips: ['nondeterministic_output', 'request_policy:special', 'response_policy:special'],
     summary: 'Walks over the keys of the database.',
     since: '2.8.0',
-    group: 'generic',
     complexity: 'O(1) for every call. O(N) for a complete walk, where N is the number of keys.',
     syntax: 'cursor [MATCH pattern] [COUNT count] [TYPE type]',
     history: [['6.0.0', 'Added the `TYPE` subcommand.']],
     handler: scan,
   },
-];
+]);

@@ -26,7 +26,7 @@ import { RAW } from '../../store/memory/stored-key.ts';
 import { replaceCollection } from '../../store/write/collections.ts';
 import { ranksOf } from '../collections/zsets.ts';
 import { integer, workOutOf } from '../core/args.ts';
-import type { CommandContext, CommandSpec, Handler, KeySpec } from '../core/command.ts';
+import { type CommandContext, family, type Handler, type KeySpec, keyAt } from '../core/command.ts';
 import { isLong, replyLong } from '../core/long-replies.ts';
 import { lookUpValues, type ValueRef, type Values, valueRefOf } from './sort-patterns.ts';
 
@@ -295,7 +295,7 @@ function sort(reads: boolean): Handler {
 
 // ---------------------------------------------------------------------- the table's part
 
-const SOURCE: KeySpec = { flags: ['RO', 'access'], begin: 1, range: { last: 0, step: 1 } };
+const SOURCE: KeySpec = keyAt(1, 'RO', 'access');
 const PATTERNS: KeySpec = {
   flags: ['RO', 'access'],
   begin: null,
@@ -337,20 +337,18 @@ function patternOption(argv: Argv): string | null {
   return null;
 }
 
-export const sortCommands: CommandSpec[] = [
+export const sortCommands = family({ group: 'generic', categories: ['set', 'sortedset', 'list', 'dangerous'] }, [
   {
     name: 'sort',
     arity: -2,
     flags: ['write', 'denyoom'],
     follows: true,
     findsKeys: true,
-    categories: ['set', 'sortedset', 'list', 'dangerous'],
     keys: [SOURCE, PATTERNS, TARGET],
     getKeys: keysOfSort,
     readsByPattern: patternOption,
     summary: 'Sorts a list, a set or a sorted set, by its elements or by what other keys say of them.',
     since: '1.0.0',
-    group: 'generic',
     complexity: COMPLEXITY,
     syntax: `${SYNTAX} [STORE destination]`,
     handler: sort(false),
@@ -362,15 +360,13 @@ export const sortCommands: CommandSpec[] = [
     follows: true,
     coordinated: true,
     findsKeys: true,
-    categories: ['set', 'sortedset', 'list', 'dangerous'],
     keys: [SOURCE, PATTERNS],
     getKeys: (argv) => [1, ...argv.extraPositions()],
     readsByPattern: patternOption,
     summary: 'Sorts as SORT does, and never writes.',
     since: '7.0.0',
-    group: 'generic',
     complexity: COMPLEXITY,
     syntax: SYNTAX,
     handler: sort(true),
   },
-];
+]);

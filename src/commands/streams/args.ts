@@ -23,7 +23,14 @@ import { STREAM } from '../../crdt/core/kinds.ts';
 import { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import { integer, integerFrom } from '../core/args.ts';
-import type { Blocks, CommandContext, CommandSpec, Handler, KeySpec } from '../core/command.ts';
+import {
+  type Blocks,
+  type CommandContext,
+  type CommandSpec,
+  type Handler,
+  type KeySpec,
+  keyAt,
+} from '../core/command.ts';
 
 /**
  * The policies for removing an entry that a consumer group still has pending. KEEPREF leaves the entry pending, DELREF
@@ -282,10 +289,10 @@ export function noSuchGroup({ argv }: CommandContext): ReplyError {
 
 /** The key specifications of subcommands, whose key is argument 2. */
 export const SUBCOMMAND_KEYS: Record<'insert' | 'update' | 'delete' | 'access', KeySpec[]> = {
-  insert: [{ flags: ['RW', 'insert'], begin: 2, range: { last: 0, step: 1 } }],
-  update: [{ flags: ['RW', 'update'], begin: 2, range: { last: 0, step: 1 } }],
-  delete: [{ flags: ['RW', 'delete'], begin: 2, range: { last: 0, step: 1 } }],
-  access: [{ flags: ['RO', 'access'], begin: 2, range: { last: 0, step: 1 } }],
+  insert: [keyAt(2, 'RW', 'insert')],
+  update: [keyAt(2, 'RW', 'update')],
+  delete: [keyAt(2, 'RW', 'delete')],
+  access: [keyAt(2, 'RO', 'access')],
 };
 
 /** Returns a table entry with the defaults that the stream commands share. */

@@ -12,7 +12,7 @@ import type { Item } from '../../crdt/core/items.ts';
 import { STREAM } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { UNLIMITED } from '../../store/write/key-size-limit.ts';
-import { type CommandContext, type CommandSpec, RW_DELETE } from '../core/command.ts';
+import { type CommandContext, type CommandSpec, keyAt, RW_DELETE } from '../core/command.ts';
 import { replyValue } from '../core/reply-values.ts';
 import { PENDING_POLICIES, readId, streamCommand } from './args.ts';
 import { entriesAt, isAwaited, removeEntries } from './streams.ts';
@@ -77,7 +77,7 @@ export const streamDeletionCommands: CommandSpec[] = [
     name: 'xackdel',
     arity: -6,
     flags: ['write', 'fast'],
-    keys: [{ flags: ['RW', 'update', 'delete'], begin: 1, range: { last: 0, step: 1 } }],
+    keys: [keyAt(1, 'RW', 'update', 'delete')],
     since: '8.2.0',
     summary: 'Acknowledges entries and takes them out of their stream.',
     complexity: 'O(1) for each message ID processed.',

@@ -23,7 +23,7 @@ import type { Argv } from '../../resp/argv.ts';
 import { NEEDS_OBJECT, NOT_PACKED, type RecordAddress } from '../../store/memory/slab.ts';
 import { RAW, type StoredKey } from '../../store/memory/stored-key.ts';
 import { integer } from '../core/args.ts';
-import type { CommandContext, CommandSpec, KeySpec } from '../core/command.ts';
+import { type CommandContext, family, keyAt, RO_ACCESS } from '../core/command.ts';
 import { checkLength, checkRepeats, checkRoom } from '../core/size-limits.ts';
 import { replaceWithString } from './strings.ts';
 
@@ -422,20 +422,14 @@ function bitfieldRo(c: CommandContext): void {
 
 // ------------------------------------------------------------------ the table's part
 
-const ONE = { last: 0, step: 1 };
-const RO_KEY: KeySpec[] = [{ flags: ['RO', 'access'], begin: 1, range: ONE }];
-const BITMAP = ['bitmap'];
-
-export const bitCommands: CommandSpec[] = [
+export const bitCommands = family({ group: 'bitmap', categories: ['bitmap'] }, [
   {
     name: 'setbit',
     arity: 4,
     flags: ['write', 'denyoom'],
-    categories: BITMAP,
-    keys: [{ flags: ['RW', 'access', 'update'], begin: 1, range: ONE }],
+    keys: [keyAt(1, 'RW', 'access', 'update')],
     summary: 'Sets or clears one bit of a string.',
     since: '2.2.0',
-    group: 'bitmap',
     complexity: 'O(1)',
     syntax: 'key offset value:integer',
     handler: setbit,
@@ -444,11 +438,9 @@ export const bitCommands: CommandSpec[] = [
     name: 'getbit',
     arity: 3,
     flags: ['readonly', 'fast'],
-    categories: BITMAP,
-    keys: RO_KEY,
+    keys: RO_ACCESS,
     summary: 'Gives one bit of a string.',
     since: '2.2.0',
-    group: 'bitmap',
     complexity: 'O(1)',
     syntax: 'key offset',
     handler: getbit,
@@ -457,11 +449,9 @@ export const bitCommands: CommandSpec[] = [
     name: 'bitcount',
     arity: -2,
     flags: ['readonly'],
-    categories: BITMAP,
-    keys: RO_KEY,
+    keys: RO_ACCESS,
     summary: 'Counts the ones in a string, or in a part of it.',
     since: '2.6.0',
-    group: 'bitmap',
     complexity: 'O(N)',
     syntax: 'key [start end [BYTE | BIT]]',
     history: [['7.0.0', 'The range may be counted in bits.']],
@@ -471,11 +461,9 @@ export const bitCommands: CommandSpec[] = [
     name: 'bitpos',
     arity: -3,
     flags: ['readonly'],
-    categories: BITMAP,
-    keys: RO_KEY,
+    keys: RO_ACCESS,
     summary: 'Finds the first one or zero in a string.',
     since: '2.8.7',
-    group: 'bitmap',
     complexity: 'O(N)',
     syntax: 'key bit [start [end [BYTE | BIT]]]',
     history: [['7.0.0', 'The range may be counted in bits.']],
@@ -485,14 +473,9 @@ export const bitCommands: CommandSpec[] = [
     name: 'bitop',
     arity: -4,
     flags: ['write', 'denyoom'],
-    categories: BITMAP,
-    keys: [
-      { flags: ['OW', 'update'], begin: 2, range: ONE },
-      { flags: ['RO', 'access'], begin: 3, range: { last: -1, step: 1 } },
-    ],
+    keys: [keyAt(2, 'OW', 'update'), { flags: ['RO', 'access'], begin: 3, range: { last: -1, step: 1 } }],
     summary: 'Combines strings bit by bit into another: AND, OR, XOR, NOT, DIFF, DIFF1, ANDOR or ONE.',
     since: '2.6.0',
-    group: 'bitmap',
     complexity: 'O(N)',
     syntax: 'operation:<AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE> destkey key [key ...]',
     handler: bitop,
@@ -501,18 +484,16 @@ export const bitCommands: CommandSpec[] = [
     name: 'bitfield',
     arity: -2,
     flags: ['write', 'denyoom'],
-    categories: BITMAP,
     keys: [
       {
         flags: ['RW', 'access', 'update', 'variable_flags'],
         begin: 1,
-        range: ONE,
+        range: { last: 0, step: 1 },
         notes: 'This command allows both access and modification of the key',
       },
     ],
     summary: 'Reads, writes and counts up integers of any width inside a string.',
     since: '3.2.0',
-    group: 'bitmap',
     complexity: 'O(1) for each subcommand specified',
     syntax:
       'key [GET encoding offset | [OVERFLOW <WRAP | SAT | FAIL>] <SET encoding offset value:integer | INCRBY encoding offset increment> ...]',
@@ -522,13 +503,11 @@ export const bitCommands: CommandSpec[] = [
     name: 'bitfield_ro',
     arity: -2,
     flags: ['readonly', 'fast'],
-    categories: BITMAP,
-    keys: RO_KEY,
+    keys: RO_ACCESS,
     summary: 'Reads integers of any width inside a string.',
     since: '6.0.0',
-    group: 'bitmap',
     complexity: 'O(1) for each subcommand specified',
     syntax: 'key [GET encoding offset [GET encoding offset ...]]',
     handler: bitfieldRo,
   },
-];
+]);

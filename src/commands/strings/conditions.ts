@@ -7,7 +7,7 @@ import { xxh3 } from '../../base/xxh3.ts';
 import { STRING } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
-import { type CommandContext, type CommandSpec, RO_ACCESS } from '../core/command.ts';
+import { type CommandContext, family, keyAt, RO_ACCESS } from '../core/command.ts';
 import { CONDITION_WORDS } from '../core/table.ts';
 
 const DIGEST_LENGTH = 16;
@@ -76,16 +76,14 @@ function digest(c: CommandContext): void {
   else c.out.bulk(digestOf(o));
 }
 
-export const conditionCommands: CommandSpec[] = [
+export const conditionCommands = family({ group: 'string', categories: ['string'] }, [
   {
     name: 'delex',
     arity: -2,
     flags: ['write', 'fast'],
-    categories: ['string'],
-    keys: [{ flags: ['RW', 'delete', 'variable_flags'], begin: 1, range: { last: 0, step: 1 } }],
+    keys: [keyAt(1, 'RW', 'delete', 'variable_flags')],
     summary: 'Deletes a key; a string only where it holds, or does not hold, a value, or one with a digest.',
     since: '8.4.0',
-    group: 'string',
     complexity: 'O(1) for IFEQ/IFNE, O(N) for IFDEQ/IFDNE where N is the length of the string value.',
     syntax: 'key [IFEQ value | IFNE value | IFDEQ digest:integer | IFDNE digest:integer]',
     handler: delex,
@@ -94,11 +92,9 @@ export const conditionCommands: CommandSpec[] = [
     name: 'delifeq',
     arity: 3,
     flags: ['write'],
-    categories: ['string'],
-    keys: [{ flags: ['RM', 'access', 'delete'], begin: 1, range: { last: 0, step: 1 } }],
+    keys: [keyAt(1, 'RM', 'access', 'delete')],
     summary: "Deletes a string that holds this value. It is Valkey's; Redis has DELEX.",
     since: '9.0.0',
-    group: 'string',
     complexity: 'O(1)',
     syntax: 'key value',
     handler: delifeq,
@@ -107,13 +103,11 @@ export const conditionCommands: CommandSpec[] = [
     name: 'digest',
     arity: 2,
     flags: ['readonly', 'fast'],
-    categories: ['string'],
     keys: RO_ACCESS,
     summary: 'Gives the digest of a string: XXH3, 16 hexadecimal digits.',
     since: '8.4.0',
-    group: 'string',
     complexity: 'O(N) where N is the length of the string value.',
     syntax: 'key',
     handler: digest,
   },
-];
+]);

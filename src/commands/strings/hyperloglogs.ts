@@ -19,7 +19,7 @@ import {
 } from '../../crdt/strings/hyperloglog.ts';
 import { NEEDS_OBJECT, type RecordAddress } from '../../store/memory/slab.ts';
 import { RAW, type StoredKey } from '../../store/memory/stored-key.ts';
-import { type CommandContext, family, type Handler, RW_INSERT } from '../core/command.ts';
+import { type CommandContext, family, type Handler, keyAt, RW_INSERT } from '../core/command.ts';
 import { checkRepeats } from '../core/size-limits.ts';
 
 const NOT_ONE = new ReplyError('WRONGTYPE Key is not a valid HyperLogLog string value.');
@@ -281,7 +281,7 @@ export const hyperLogLogCommands = family({ group: 'hyperloglog', categories: ['
     name: 'pfdebug',
     arity: 3,
     flags: ['write', 'denyoom', 'admin'],
-    keys: [{ flags: ['RW', 'access'], begin: 2, range: { last: 0, step: 1 } }],
+    keys: [keyAt(2, 'RW', 'access')],
     summary: 'Shows how a HyperLogLog is kept.',
     since: '2.8.9',
     complexity: 'N/A',
@@ -292,10 +292,7 @@ export const hyperLogLogCommands = family({ group: 'hyperloglog', categories: ['
     name: 'pfmerge',
     arity: -2,
     flags: ['write', 'denyoom'],
-    keys: [
-      { flags: ['RW', 'access', 'insert'], begin: 1, range: { last: 0, step: 1 } },
-      { flags: ['RO', 'access'], begin: 2, range: { last: -1, step: 1 } },
-    ],
+    keys: [keyAt(1, 'RW', 'access', 'insert'), { flags: ['RO', 'access'], begin: 2, range: { last: -1, step: 1 } }],
     summary: 'Puts the union of HyperLogLogs into one.',
     since: '2.8.9',
     complexity: 'O(N) to merge N HyperLogLogs, but with high constant times.',

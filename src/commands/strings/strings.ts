@@ -16,6 +16,7 @@ import {
   type CommandContext,
   family,
   type KeySpec,
+  keyAt,
   RO,
   RO_ACCESS,
   RW_ACCESS_DELETE,
@@ -26,7 +27,7 @@ import {
 import { checkLength, checkValueReply } from '../core/size-limits.ts';
 import { conditionAt, isMet } from './conditions.ts';
 
-const OW_UPDATE: KeySpec[] = [{ flags: ['OW', 'update'], begin: 1, range: { last: 0, step: 1 } }];
+const OW_UPDATE: KeySpec[] = [keyAt(1, 'OW', 'update')];
 
 // ---------------------------------------------------------------------- replies
 
@@ -422,7 +423,7 @@ export const stringCommands = family({ group: 'string', categories: ['string'] }
     name: 'setnx',
     arity: 3,
     flags: ['write', 'denyoom', 'fast'],
-    keys: [{ flags: ['OW', 'insert'], begin: 1, range: { last: 0, step: 1 } }],
+    keys: [keyAt(1, 'OW', 'insert')],
     summary: 'Sets a key that does not exist.',
     since: '1.0.0',
     complexity: 'O(1)',
