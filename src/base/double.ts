@@ -3,7 +3,6 @@ import { parseLongDouble } from './longdouble.ts';
 
 const DECIMAL = /^[+-]?(\d+(\.\d*)?|\.\d+)(e[+-]?\d+)?$/i;
 const HEXADECIMAL = /^[+-]?0x/i;
-const INFINITE = /^[+-]?inf(inity)?$/i;
 const MINUS = 45;
 const POINT = 46;
 const ZERO = 48;
@@ -16,7 +15,7 @@ const MAX_PRINTED_WHOLE = 2 ** 62;
 /** NaN if it is not a number. Too large numbers become infinite, too small ones 0. */
 export function parseDouble(text: string): number {
   if (DECIMAL.test(text)) return Number(text);
-  if (INFINITE.test(text)) return text.startsWith('-') ? Number.NEGATIVE_INFINITY : Number.POSITIVE_INFINITY;
+  if (INFINITY.test(text)) return text.startsWith('-') ? Number.NEGATIVE_INFINITY : Number.POSITIVE_INFINITY;
   const hex = HEXADECIMAL.test(text) ? parseLongDouble(text) : null;
   return hex === null ? Number.NaN : Number(hex.mantissa) * 2 ** hex.exponent;
 }

@@ -3,17 +3,24 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
-import { TruncatedError } from '../base/bytes.ts';
+import { ByteReader, TruncatedError } from '../base/bytes.ts';
 import {
   compareLayouts,
+  decodeLayout,
   type Layout,
   LayoutError,
   layoutBytes,
-  layoutFromBytes,
   layoutHash,
   layoutName,
   type Member,
 } from './layout.ts';
+
+function layoutFromBytes(bytes: Buffer): Layout {
+  const r = new ByteReader(bytes);
+  const layout = decodeLayout(r);
+  if (!r.done) throw new TruncatedError();
+  return layout;
+}
 
 const id = fc.uint8Array({ minLength: 20, maxLength: 20 }).map((b) => Buffer.from(b).toString('hex'));
 const word = fc.uint8Array({ maxLength: 12 }).map((b) => Buffer.from(b).latin1Slice());

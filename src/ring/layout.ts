@@ -6,7 +6,7 @@
  * compute the same preference lists without communicating. A layout does not record which nodes are up, because each
  * node's failure detector decides that locally (paper 4.8.3).
  */
-import { ByteReader, ByteWriter, TruncatedError } from '../base/bytes.ts';
+import { type ByteReader, ByteWriter, TruncatedError } from '../base/bytes.ts';
 import { hash52 } from '../base/hash.ts';
 import { SLOTS } from './slots.ts';
 
@@ -161,13 +161,6 @@ export function layoutBytes(layout: Layout): Buffer {
   const w = new ByteWriter(4096);
   encodeLayout(w, layout);
   return w.toBuffer();
-}
-
-export function layoutFromBytes(bytes: Buffer): Layout {
-  const r = new ByteReader(bytes);
-  const layout = decodeLayout(r);
-  if (!r.done) throw new TruncatedError();
-  return layout;
 }
 
 /** Returns a 52-bit hash of the canonical encoding. Together with the version, it identifies the layout. */

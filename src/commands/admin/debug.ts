@@ -137,8 +137,7 @@ function debugProtocol(c: CommandContext, type: string): void {
       out.bool(false);
       break;
     case 'bignum':
-      if (out.resp3) out.raw('(1234567999999999999999999999999999999\r\n');
-      else out.bulk('1234567999999999999999999999999999999');
+      out.bigNumber('1234567999999999999999999999999999999');
       break;
     default:
       throw new ReplyError(

@@ -37,10 +37,6 @@ export function memoryUse(server: Server): { used: number; rss: number; peak: nu
   return { used, rss: server.host.residentBytes(), peak: stats.peakMemory, keys: keys.accounts.bytes };
 }
 
-function listenPort(server: Server): number {
-  return server.config.num('port');
-}
-
 /** Returns a field for each listener. As in Redis, each kind of listener has a fixed number. */
 function listeners({ config }: Server): Fields {
   const binds = config.list('bind').map((address) => `bind=${address}`);
@@ -74,7 +70,7 @@ function serverSection({ server, now }: CommandContext): Fields {
     ['process_supervised', config.get('supervised')],
     ['run_id', server.runId],
     ['node_id', server.nodeId],
-    ['tcp_port', listenPort(server)],
+    ['tcp_port', config.num('port')],
     ['server_time_usec', Math.floor(now * 1000)],
     ['uptime_in_seconds', uptime],
     ['uptime_in_days', Math.floor(uptime / 86400)],
@@ -460,15 +456,10 @@ const SECTIONS: Record<string, Section> = {
 
 /** Returns the texts of the named sections, or of the default sections if there are no names. */
 function sectionTexts(c: CommandContext, names: readonly string[]): string[] {
-  const wanted = new Set<string>();
-  for (const name of names.length === 0 ? ['default'] : names) {
-    const everything = name === 'all' || name === 'everything';
-    for (const [id, section] of Object.entries(SECTIONS)) {
-      if ((everything && !section.onlyByName) || id === name || (name === 'default' && section.usual)) wanted.add(id);
-    }
-  }
+  const wantsAll = names.includes('all') || names.includes('everything');
+  const wantsUsual = names.length === 0 || names.includes('default');
   return Object.entries(SECTIONS)
-    .filter(([id]) => wanted.has(id))
+    .filter(([id, { usual, onlyByName }]) => names.includes(id) || (wantsAll && !onlyByName) || (wantsUsual && usual))
     .map(([, { title, fields }]) => sectionText(title, fields(c)));
 }
 

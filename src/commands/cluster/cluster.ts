@@ -8,7 +8,9 @@
  * Redis's commands that assign slots or promote replicas are refused, with an error that names Gramme's equivalent.
  */
 
+import { formatAddress } from '../../base/address.ts';
 import { ReplyError, wrongArity } from '../../base/errors.ts';
+import { HIGHEST_PORT } from '../../base/limits.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Connection } from '../../ports/transport.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
@@ -23,7 +25,7 @@ import { countKeysInSlot, getKeysInSlot, slotStats } from './slot-keys.ts';
 
 const DISABLED = new ReplyError('ERR This instance has cluster support disabled');
 const BUS_PORT_OFFSET = 10_000;
-const MAX_PORT = 65_535;
+
 /** How long a request for the slot map waits for a starting node, and how often it checks, in ms. */
 const START_MS = 2000;
 const LOOK_MS = 20;
@@ -296,9 +298,9 @@ function meet(c: CommandContext): void {
   const port = portOf(c, 3, 'base');
   const bus = argv.argc === 5 ? portOf(c, 4, 'bus') : port + BUS_PORT_OFFSET;
   const isAddress = /^(\d{1,3}\.){3}\d{1,3}$/.test(host) || /^[\da-fA-F:.]*:[\da-fA-F:.]*$/.test(host);
-  if (!isAddress || port <= 0 || port > MAX_PORT || bus <= 0 || bus > MAX_PORT)
+  if (!isAddress || port <= 0 || port > HIGHEST_PORT || bus <= 0 || bus > HIGHEST_PORT)
     throw new ReplyError(`ERR Invalid node address specified: ${host}:${argv.str(3)}`);
-  cluster.membership.meet(host.includes(':') ? `[${host}]:${bus}` : `${host}:${bus}`);
+  cluster.membership.meet(formatAddress(host, bus));
   c.out.ok();
 }
 

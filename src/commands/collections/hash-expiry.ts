@@ -3,7 +3,7 @@
  * with their expiry times (since 8.0). `crdt/collections/field-expiry` describes how expiry times are stored.
  */
 
-import { NOT_AN_INTEGER, ReplyError, SYNTAX_ERROR, WRONG_TYPE, wrongArity } from '../../base/errors.ts';
+import { ReplyError, SYNTAX_ERROR, WRONG_TYPE, wrongArity } from '../../base/errors.ts';
 import { parseInt64 } from '../../base/integer.ts';
 import { MAX_TIMED_MS } from '../../base/limits.ts';
 import { fieldNamedBy } from '../../crdt/collections/argv-fields.ts';
@@ -11,7 +11,7 @@ import { deadlineOfField, itemsShown } from '../../crdt/collections/field-expiry
 import { HASH } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
-import { integerWithin, invalidExpire } from '../core/args.ts';
+import { integer64, integerWithin, invalidExpire } from '../core/args.ts';
 import {
   type CommandContext,
   type CommandSpec,
@@ -61,8 +61,7 @@ function endOfFields(argv: Argv, i: number, per: number, badCount: string): numb
 
 /** Parses argument i as an expiry time, and returns it in ms since 1970. 0 is allowed, as a time in the past. */
 function readDeadline(c: CommandContext, i: number, seconds: boolean, relative: boolean, name: string): number {
-  const n = parseInt64(c.argv.str(i));
-  if (n === null) throw NOT_AN_INTEGER;
+  const n = integer64(c.argv, i);
   if (n < 0n) throw NEGATIVE;
   const ms = (seconds ? n * 1000n : n) + (relative ? BigInt(c.now) : 0n);
   if (ms > BigInt(MAX_TIMED_MS)) throw invalidExpire(name);

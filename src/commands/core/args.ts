@@ -14,10 +14,7 @@ import type { CommandContext } from './command.ts';
  */
 export function integer(argv: Argv, i: number): number {
   const n = argv.int(i);
-  if (!Number.isNaN(n)) return n;
-  const big = parseInt64(argv.str(i));
-  if (big === null) throw NOT_AN_INTEGER;
-  return Number(big);
+  return Number.isNaN(n) ? Number(integer64(argv, i)) : n;
 }
 
 /** Parses argument i as an integer of at least `least`, or throws an error with `message`. */

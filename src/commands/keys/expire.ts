@@ -1,13 +1,13 @@
 /** Implements the commands on the expiry times (deadlines) of keys: the EXPIRE family, TTL and PERSIST. */
 
-import { NOT_AN_INTEGER, ReplyError } from '../../base/errors.ts';
-import { INT64_MAX, INT64_MIN, parseInt64 } from '../../base/integer.ts';
+import { ReplyError } from '../../base/errors.ts';
+import { INT64_MAX, INT64_MIN } from '../../base/integer.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { NOT_PACKED, type RecordAddress } from '../../store/memory/slab.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import { deadlineOf } from '../../store/write/collections.ts';
 import { byLeaves } from '../collections/by-leaves.ts';
-import { clampDeadline, invalidExpire } from '../core/args.ts';
+import { clampDeadline, integer64, invalidExpire } from '../core/args.ts';
 import { type CommandContext, family, type Handler, RO_ACCESS, RW_UPDATE } from '../core/command.ts';
 import { setDeadline } from '../core/deadlines.ts';
 
@@ -41,8 +41,7 @@ function readConditions(argv: Argv): number {
 function deadlineIn(c: CommandContext, name: string, seconds: boolean, relative: boolean): number {
   const ms = c.argv.int(2) * (seconds ? 1000 : 1) + (relative ? c.now : 0);
   if (ms > 0 && ms < MAX_EXACT) return ms;
-  let when = parseInt64(c.argv.str(2));
-  if (when === null) throw NOT_AN_INTEGER;
+  let when = integer64(c.argv, 2);
   if (seconds) {
     if (when > INT64_MAX / 1000n || when < INT64_MIN / 1000n) throw invalidExpire(name);
     when *= 1000n;

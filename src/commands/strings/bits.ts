@@ -6,7 +6,7 @@
  */
 
 import { copyBytes } from '../../base/bytes.ts';
-import { NOT_AN_INTEGER, ReplyError, STRING_TOO_LONG, SYNTAX_ERROR } from '../../base/errors.ts';
+import { ReplyError, STRING_TOO_LONG, SYNTAX_ERROR } from '../../base/errors.ts';
 import { parseInt64 } from '../../base/integer.ts';
 import { CHUNK_BYTES, MAX_STRING_BYTES } from '../../base/limits.ts';
 import { maxOf, minOf } from '../../base/lists.ts';
@@ -22,7 +22,7 @@ import type { Edit } from '../../crdt/strings/edits.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { NEEDS_OBJECT, NOT_PACKED, type RecordAddress } from '../../store/memory/slab.ts';
 import { RAW, type StoredKey } from '../../store/memory/stored-key.ts';
-import { integer } from '../core/args.ts';
+import { integer, integer64 } from '../core/args.ts';
 import { type CommandContext, family, keyAt, RO_ACCESS } from '../core/command.ts';
 import { checkLength, checkRepeats, checkRoom } from '../core/size-limits.ts';
 import { replaceWithString } from './strings.ts';
@@ -342,12 +342,7 @@ function readOperations(c: CommandContext, readonly: boolean): FieldOperation[] 
     else throw SYNTAX_ERROR;
     const { signed, width } = fieldType(argv.str(i + 1));
     const offset = bitOffset(c, i + 2, width);
-    let operand = 0n;
-    if (kind !== 'get') {
-      const n = parseInt64(argv.str(i + 3));
-      if (n === null) throw NOT_AN_INTEGER;
-      operand = n;
-    }
+    const operand = kind === 'get' ? 0n : integer64(argv, i + 3);
     list.push({ kind, signed, width, offset, operand, overflow });
     i += kind === 'get' ? 2 : 3;
   }
@@ -367,7 +362,7 @@ function windowOf(o: StoredKey | null, start: number, end: number): ByteWindow {
 /** If a command's fields span more bytes than this, they are processed one by one. */
 const WINDOW_BYTES = 64 * 1024;
 
-function bitfieldOf(c: CommandContext, readonly: boolean): void {
+function bitfield(c: CommandContext, readonly: boolean): void {
   const { argv, keys, db, out } = c;
   const operations = readOperations(c, readonly);
   const key = argv.str(1);
@@ -410,14 +405,6 @@ function bitfieldOf(c: CommandContext, readonly: boolean): void {
     if (reply === null) out.nil();
     else out.bigint(reply);
   }
-}
-
-function bitfield(c: CommandContext): void {
-  bitfieldOf(c, false);
-}
-
-function bitfieldRo(c: CommandContext): void {
-  bitfieldOf(c, true);
 }
 
 // ------------------------------------------------------------------ the table's part
@@ -497,7 +484,7 @@ export const bitCommands = family({ group: 'bitmap', categories: ['bitmap'] }, [
     complexity: 'O(1) for each subcommand specified',
     syntax:
       'key [GET encoding offset | [OVERFLOW <WRAP | SAT | FAIL>] <SET encoding offset value:integer | INCRBY encoding offset increment> ...]',
-    handler: bitfield,
+    handler: (c) => bitfield(c, false),
   },
   {
     name: 'bitfield_ro',
@@ -508,6 +495,6 @@ export const bitCommands = family({ group: 'bitmap', categories: ['bitmap'] }, [
     since: '6.0.0',
     complexity: 'O(1) for each subcommand specified',
     syntax: 'key [GET encoding offset [GET encoding offset ...]]',
-    handler: bitfieldRo,
+    handler: (c) => bitfield(c, true),
   },
 ]);

@@ -118,10 +118,6 @@ export function pendingField(group: string, id: StreamId): string {
   return fieldOf(PENDING, group, id);
 }
 
-export function isGroup(field: string): boolean {
-  return field.startsWith(STREAM_ITEMS) && field.charCodeAt(1) === GROUP;
-}
-
 export interface Delivery {
   consumer: string;
   /** How many times the entry has been delivered. */

@@ -62,12 +62,12 @@ export function idOfMessage(items: Items | null, producer: string, name: string)
 }
 
 /**
- * Returns the rank range [from, to) of one producer's messages with entry ids from `since` on, oldest first. Without
- * `producer`, returns the range of all messages of all producers.
+ * Returns the rank range [from, to) of one producer's messages, oldest first. Without `producer`, returns the range
+ * of all messages of all producers.
  */
-export function messageRanks(items: Items, producer?: string, since: StreamId = ''): [from: number, to: number] {
+export function messageRanks(items: Items, producer?: string): [from: number, to: number] {
   if (producer === undefined) return [items.rank(BY_ID), items.rank(END)];
-  return [items.rank(fieldOf(BY_ID, producer, since)), items.rank(fieldOf(BY_ID, producer, '\xff'))];
+  return [items.rank(fieldOf(BY_ID, producer, '')), items.rank(fieldOf(BY_ID, producer, '\xff'))];
 }
 
 /** Returns true for the field of the item that lists a message by its entry's id. */

@@ -1,16 +1,22 @@
 // @isolation simulated @quick
 /** Tests that overwriting one execution of a duplicated write also removes the others, in any order of delivery. */
+
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
+import type { Dot } from '../../causality/dot.ts';
 import { runs, scaledTest } from '../../sim/effort.ts';
-import type { KeyEvent } from '../core/event.ts';
-import { REGISTER } from '../core/kinds.ts';
-import { twinEntry } from './duplicate-writes.ts';
+import type { Addition, KeyEvent } from '../core/event.ts';
+import { REGISTER, TWIN } from '../core/kinds.ts';
 import { fingerprint } from './encoding.ts';
 import { joinInto } from './join.ts';
+import { registerName } from './key-deadline.ts';
 import { KeyState } from './state.ts';
+
+function twinEntry(undone: Dot, counts: Dot): Addition {
+  return { field: TWIN + registerName(undone), data: '', num: 0, aux: registerName(counts) };
+}
 
 const [a, b, c, d] = ['aaaaaaaa', 'bbbbbbbb', 'cccccccc', 'dddddddd'].map(actorNumber);
 

@@ -9,14 +9,8 @@
  * The server itself creates no `TWIN` entries. It applies this rule to any that it finds in stored or received data.
  */
 import { ACTOR_BYTES, actorNumber } from '../../causality/actors.ts';
-import type { Dot } from '../../causality/dot.ts';
-import type { Addition, EntryRef } from '../core/event.ts';
+import type { EntryRef } from '../core/event.ts';
 import { REGISTER, TWIN } from '../core/kinds.ts';
-import { registerName } from './key-deadline.ts';
-
-export function twinEntry(undone: Dot, counts: Dot): Addition {
-  return { field: TWIN + registerName(undone), data: '', num: 0, aux: registerName(counts) };
-}
 
 /**
  * The entry that the undo of a duplicated write leaves. `field` names the undone version, and `aux` the kept version.
