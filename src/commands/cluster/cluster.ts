@@ -258,6 +258,7 @@ function links(c: CommandContext): void {
   out.array(list.length);
   for (const link of list)
     replyValue(out, {
+      // One link serves both directions, so every link is reported as `to`, whichever node has opened it.
       direction: 'to',
       node: link.nodeId,
       'create-time': 0,
