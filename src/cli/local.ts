@@ -137,18 +137,10 @@ export function directivesOf(i: number, directives: readonly string[]): string[]
 
 /** Sends one command to a node. Resolves with null if the node does not answer, or replies with an error. */
 async function ask(port: number, password: string | undefined, ...command: string[]): Promise<Reply> {
+  const login = password === undefined ? undefined : [password];
   try {
-    const node = await ToolConnection.open(
-      '127.0.0.1',
-      port,
-      password === undefined ? undefined : [password],
-      CONNECT_MS,
-    );
-    try {
-      return await node.ask(CONNECT_MS, ...command);
-    } finally {
-      node.close();
-    }
+    const node = await ToolConnection.open('127.0.0.1', port, login, CONNECT_MS);
+    return await node.ask(CONNECT_MS, ...command).finally(() => node.close());
   } catch {
     return null;
   }

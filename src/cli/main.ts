@@ -102,10 +102,10 @@ export async function main(argv: string[]): Promise<number> {
     .option('--remove <id...>', 'leave out these nodes, which are lost for good')
     .action((_, target: Target & { remove?: string[] }) => plan(target));
   waiting(onServer('commit', "apply the plan that 'gramme plan' has made on this node")).action(
-    (_, target: Target & WaitOptions) => commit(target),
+    (_, target: WaitOptions) => commit(target),
   );
   waiting(onServer('leave', 'have this node hand over what it holds, and leave the cluster')).action(
-    (_, target: Target & WaitOptions) => leave(target),
+    (_, target: WaitOptions) => leave(target),
   );
   onNode('repair', 'compare with the other replicas now, and repair what differs')
     .argument('[partition]')

@@ -2,7 +2,7 @@
  * Implements `gramme ping`, for health checks. A node is alive if it answers at all, and ready if it serves its keys.
  */
 import { ToolConnection } from '../client/connection.ts';
-import { CONNECT_MS, connectTo, infoFields, placeOf, print, type Target } from '../client/node-options.ts';
+import { CONNECT_MS, infoFields, placeOf, print, type Target, withNode } from '../client/node-options.ts';
 
 export interface PingOptions extends Target {
   ready?: boolean;
@@ -30,13 +30,9 @@ export function whyNotReady(info: Record<string, string>): string | null {
 }
 
 async function checkReady(target: Target): Promise<void> {
-  const node = await connectTo(target);
-  try {
-    const why = whyNotReady(infoFields(String(await node.ask(CONNECT_MS, 'INFO', 'persistence'))));
-    if (why !== null) throw new Error(`not ready: ${why}`);
-  } finally {
-    node.close();
-  }
+  const info = await withNode(target, (node) => node.ask(CONNECT_MS, 'INFO', 'persistence'));
+  const why = whyNotReady(infoFields(String(info)));
+  if (why !== null) throw new Error(`not ready: ${why}`);
 }
 
 /** Rejects with the reason if the node is not alive, or with `--ready` not ready. */

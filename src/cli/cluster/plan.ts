@@ -2,7 +2,6 @@
 import { SingleBar } from 'cli-progress';
 import type { ToolConnection } from '../client/connection.ts';
 import {
-  type Fields,
   infoFields,
   listOf,
   pairs,
@@ -17,29 +16,23 @@ import {
 /** How often the progress of a transfer is read, in ms. */
 const POLL_MS = 250;
 
-/** Converts a plan for `--json`. The result has the nodes as objects, and lacks the descriptive text. */
-function planObject(p: Fields): Record<string, unknown> {
-  const { text, nodes, ...rest } = p;
-  void text;
-  return { ...rest, nodes: listOf(nodes) };
+function sayUnchanged(target: Target): void {
+  if (target.json) sayJson({ change: false });
+  else printLine('nothing to change: every known node has its share');
 }
 
 export async function plan(target: Target & { remove?: string[] }): Promise<void> {
   await withNode(target, async (node) => {
     const remove = target.remove ?? [];
     const reply = await node.call('DYNAMO', 'PLAN', remove.length > 0 ? ['REMOVE', ...remove] : []);
-    if (reply === null) {
-      if (target.json) sayJson({ change: false });
-      else printLine('nothing to change: every known node has its share');
-      return;
-    }
-    const p = pairs(reply);
-    if (target.json) sayJson({ change: true, ...planObject(p) });
-    else printLine(`${p['text']}\n\nrun 'gramme commit' on this node to apply it`);
+    if (reply === null) return sayUnchanged(target);
+    const { text, nodes, ...rest } = pairs(reply);
+    if (target.json) sayJson({ change: true, ...rest, nodes: listOf(nodes) });
+    else printLine(`${text}\n\nrun 'gramme commit' on this node to apply it`);
   });
 }
 
-export interface WaitOptions {
+export interface WaitOptions extends Target {
   wait?: boolean;
   timeout?: string;
 }
@@ -48,11 +41,7 @@ export interface WaitOptions {
  * Waits until no partition is being transferred and the voters of all key groups match the new layout. If the node is
  * not a member, also waits until it has handed over all its stray keys and is no longer a voter.
  */
-async function awaitTransfers(
-  node: ToolConnection,
-  target: Target,
-  options: WaitOptions,
-): Promise<Record<string, unknown>> {
+async function awaitTransfers(node: ToolConnection, options: WaitOptions): Promise<Record<string, unknown>> {
   const started = Date.now();
   const limit = Number(options.timeout ?? 0) * 1000;
   let bar: SingleBar | null = null;
@@ -68,7 +57,7 @@ async function awaitTransfers(
     const seconds = (Date.now() - started) / 1000;
     if (open > most) {
       most = open;
-      if (bar === null && process.stdout.isTTY && !target.json) {
+      if (bar === null && process.stdout.isTTY && !options.json) {
         bar = new SingleBar({
           format: '{bar} {value} of {total} partitions in place, {seconds} s',
           hideCursor: true,
@@ -102,27 +91,23 @@ async function commitOn(node: ToolConnection, target: Target): Promise<number | 
   return Number(await node.call('DYNAMO', 'COMMIT'));
 }
 
-export async function commit(target: Target & WaitOptions): Promise<void> {
+export async function commit(target: WaitOptions): Promise<void> {
   await withNode(target, async (node) => {
     const version = await commitOn(node, target);
-    if (version === null) {
-      if (target.json) sayJson({ change: false });
-      else printLine('nothing to change: every known node has its share');
-      return;
-    }
+    if (version === null) return sayUnchanged(target);
     if (!target.json) printLine(`layout ${version} is committed`);
-    const end = await awaitTransfers(node, target, target);
+    const end = await awaitTransfers(node, target);
     if (target.json) sayJson({ change: true, ...end });
     else if (target.wait !== false) printLine('every partition is in its place');
   });
 }
 
-export async function leave(target: Target & WaitOptions): Promise<void> {
+export async function leave(target: WaitOptions): Promise<void> {
   await withNode(target, async (node) => {
     await node.call('DYNAMO', 'LEAVE');
     const reply = await node.call('DYNAMO', 'PLAN');
     if (reply !== null) await node.call('DYNAMO', 'COMMIT');
-    const end = await awaitTransfers(node, target, target);
+    const end = await awaitTransfers(node, target);
     if (target.json) sayJson({ left: true, ...end });
     else if (target.wait === false)
       printLine('the node is leaving; stop it when `gramme status` shows nothing in transfer');

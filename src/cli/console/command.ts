@@ -1,6 +1,6 @@
 /** Implements `gramme console`, which serves a web console for as long as the command runs. */
 import { spawn } from 'node:child_process';
-import { type Address, placeOf, printLine, printProgress, type Target } from '../client/node-options.ts';
+import { addressOfTarget, printLine, printProgress, type Target } from '../client/node-options.ts';
 
 /** How long connections have to close, in ms. */
 const END_MS = 300;
@@ -23,11 +23,6 @@ function openBrowser(url: string): void {
   browser.unref();
 }
 
-function addressOf(target: Target): Address {
-  const password = target.password ?? process.env['GRAMME_PASSWORD'] ?? '';
-  return { ...placeOf(target), user: target.user ?? '', password };
-}
-
 /** Serves the console, and resolves when the process receives SIGINT or SIGTERM. */
 export async function openConsole(options: ConsoleOptions): Promise<void> {
   const port = options.listen === undefined ? null : Number(options.listen);
@@ -35,7 +30,7 @@ export async function openConsole(options: ConsoleOptions): Promise<void> {
     throw new Error(`--listen takes a port from 0 to 65535, not ${options.listen}`);
   // The console is imported only here, so that the tool's other commands start faster.
   const { startConsole } = await import('./console.ts');
-  const page = await startConsole(addressOf(options), port);
+  const page = await startConsole(addressOfTarget(options), port);
   printLine(page.url);
   if (options.open) openBrowser(page.ticket());
   else if (process.stdout.isTTY) printProgress('open it in a browser on this machine; ^C ends it');

@@ -75,14 +75,10 @@ export class MembershipSteps {
   }
 
   private async previewOn(node: ToolConnection, step: Step): Promise<ShownPlan | null> {
-    const plan = await this.plan(node, step);
+    const plan = await ask(node, 'DYNAMO', 'PLAN', ...(step.kind === 'join' ? [] : ['REMOVE', step.id]));
     // Planning again discards the preview's plan, which would expel a running node if somebody committed it.
     if (step.kind === 'leave') await ask(node, 'DYNAMO', 'PLAN');
     return this.shown(plan);
-  }
-
-  private plan(node: ToolConnection, step: Step): Promise<Reply> {
-    return ask(node, 'DYNAMO', 'PLAN', ...(step.kind === 'join' ? [] : ['REMOVE', step.id]));
   }
 
   private addressOf(id: string): string {

@@ -4,6 +4,7 @@
  */
 
 import type { Socket } from 'node:net';
+import { bytesOf } from '../../config/file-text.ts';
 import { addressOf } from '../../services/keyspace/endpoints.ts';
 import { type Reply, ToolConnection, type Words } from '../client/connection.ts';
 import { dial } from '../client/dial.ts';
@@ -39,12 +40,7 @@ async function opened<T extends Asked>(address: Address, over: (socket: Socket) 
   const node = over(await dial(address, CONNECT_MS));
   try {
     // A user without a password must log in too, or the connection would have the rights of the default user.
-    if (login.join('') !== '')
-      await ask(
-        node,
-        'AUTH',
-        login.map((word) => Buffer.from(word).latin1Slice()),
-      );
+    if (login.join('') !== '') await ask(node, 'AUTH', login.map(bytesOf));
     // Some users may not set a name, and the console works without one.
     await ask(node, 'CLIENT', 'SETNAME', CLIENT_NAME).catch(() => null);
     await askForAllKeys({ call: (...args) => ask(node, ...args) });

@@ -81,12 +81,6 @@ export class Versions {
     return this.read(db, key);
   }
 
-  /** Deletes the siblings that the context covers. */
-  async remove(db: number, key: string, context: string): Promise<ShownKey> {
-    await ask(await this.nodes.database(db), 'DDEL', key, 'CONTEXT', context);
-    return this.read(db, key);
-  }
-
   /** Returns the nodes that hold a key, as `gramme explain` reports them. */
   async where(db: number, key: string): Promise<Where> {
     const { context, hinted, ...rest } = pairs(await ask(await this.nodes.database(db), 'DYNAMO', 'EXPLAIN', key));

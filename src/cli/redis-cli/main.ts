@@ -2,12 +2,14 @@
  * The `redis-cli` replacement in the container image. Health checks and scripts rely on its output and exit code, so
  * both match the real `redis-cli`. An error reply goes to standard output, and counts as a failure only with `-e`.
  */
+
 import { readFileSync } from 'node:fs';
 import { createInterface } from 'node:readline';
 import type { Readable, Writable } from 'node:stream';
 import { buffer } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { REDIS_VERSION, VERSION } from '../../base/version.ts';
+import { bytesOf } from '../../config/file-text.ts';
 import { splitInline } from '../../resp/parser.ts';
 import type { Value } from '../client/bounded-connection.ts';
 import { REPORTS, replyText } from '../console/reply-text.ts';
@@ -28,8 +30,6 @@ const PASSWORD_WARNING =
 const LISTENS = /^(monitor|[ps]?subscribe)( |$)/;
 const MOVED = /^MOVED \d+ (.*):(\d+)$/;
 const MAX_REDIRECTS = 16;
-
-const bytesOf = (text: string) => Buffer.from(text).latin1Slice();
 
 function rawText(value: Value, between: string): string {
   if (value.kind === 'nil') return '';

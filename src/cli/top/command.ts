@@ -2,7 +2,9 @@
  * Implements `gramme top`, which connects to all members and prints what `gather` finds. Key names are escaped, so that
  * they cannot inject terminal control sequences.
  */
+
 import { isUtf8 } from 'node:buffer';
+import { bytesOf } from '../../config/file-text.ts';
 import { quote } from '../../session/monitor.ts';
 import { ToolConnection } from '../client/connection.ts';
 import {
@@ -29,8 +31,6 @@ export interface TopCommandOptions extends Target {
   separator: string;
   depth: number;
 }
-
-const bytesOf = (text: string) => Buffer.from(text).latin1Slice();
 
 /** Formats a name as `redis-cli` shows and reads it, but without quotes where none are needed. */
 function shown(name: string): string {
