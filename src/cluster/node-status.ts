@@ -112,17 +112,4 @@ export class NodeStatus {
       this.isAlone || (this.cluster.routes.coordinates(partition) && this.cluster.readiness.isFullyInSync(partition))
     );
   }
-
-  /** Returns true if this node has no hints, transfers, writes or leases outstanding. Tests and tools use this. */
-  isQuiet(): boolean {
-    return (
-      this.cluster.hints.count === 0 &&
-      this.cluster.stateTransfer.outstanding === 0 &&
-      this.cluster.fetcher.outstanding === 0 &&
-      this.cluster.replicator.waitingQuorumBatches === 0 &&
-      this.cluster.leases.outstanding === 0 &&
-      this.cluster.repair.strayPartitions === 0 &&
-      this.cluster.ring.movingPartitions().length === 0
-    );
-  }
 }

@@ -84,6 +84,20 @@ export class Pods {
     return pod.server!.routing!.cluster;
   }
 
+  /** Returns true if the pod has no hints, transfers, writes or leases outstanding. */
+  isQuiet(pod: Machine): boolean {
+    const { hints, stateTransfer, fetcher, replicator, leases, repair, ring } = this.parts(pod);
+    return (
+      hints.count === 0 &&
+      stateTransfer.outstanding === 0 &&
+      fetcher.outstanding === 0 &&
+      replicator.waitingQuorumBatches === 0 &&
+      leases.outstanding === 0 &&
+      repair.strayPartitions === 0 &&
+      ring.movingPartitions().length === 0
+    );
+  }
+
   sleep(ms: number): Promise<void> {
     return this.cluster.time.sleep(ms);
   }
@@ -109,7 +123,7 @@ export class Pods {
       if (why !== null) return `${pod.name}: ${why}`;
       if (membership.clusterId !== first.membership.clusterId) return `${pod.name} belongs to another cluster`;
       if (ring.members.length !== pods.length) return `${pod.name} knows ${ring.members.length} members`;
-      if (ring.digest() !== first.ring.digest() || !this.parts(pod).status.isQuiet()) return `${pod.name} is busy`;
+      if (ring.digest() !== first.ring.digest() || !this.isQuiet(pod)) return `${pod.name} is busy`;
       if (pod.server!.listChanges.isUnderWay)
         return `${pod.name} is changing the list of groups: ${JSON.stringify(pod.server!.listChanges.status)}`;
       if (pod.server!.keys.groups.stored !== pods[0].server!.keys.groups.stored)

@@ -92,7 +92,6 @@ test('any history of answers: the wait is bounded and the hedge is not after it'
         else d.onAnswer(P, 10 * i, ms);
         const wait = d.timeoutMs(P);
         assert.ok(wait >= MIN_TIMEOUT_MS && wait <= MAX_TIMEOUT_MS && d.hedgeMs(P) <= wait);
-        assert.equal(d.isHealthy(P), d.state(P) === 'alive');
       });
     }),
   );

@@ -258,10 +258,6 @@ export class FailureDetector {
     return this.peers.get(id)?.state ?? 'down';
   }
 
-  isHealthy(id: string): boolean {
-    return this.state(id) === 'alive';
-  }
-
   /** Returns the current timeout for a request to the peer, in ms. */
   timeoutMs(id: string): number {
     const p = this.peers.get(id);

@@ -177,14 +177,6 @@ export class Group implements Surroundings {
     return this.announcementTimes.get(id) ?? 0;
   }
 
-  /** True if the group has a serving coordinator, and its voters are exactly the home replicas of its partition. */
-  get isSettled(): boolean {
-    const { voters } = this.log.head.configuration;
-    const homes = this.deps.ring.homes(this.partition);
-    const votes = (id: string) => this.log.hasVote(id, this.diskOf(id));
-    return this.holder.id !== '' && voters.length === homes.length && homes.every(votes);
-  }
-
   /** True if this node must keep the group's keys even if it is not one of their home replicas. */
   get keepsKeys(): boolean {
     return this.log.isVoter || this.log.head.keeps;

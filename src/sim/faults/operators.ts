@@ -199,7 +199,7 @@ class Operator {
     const pod = pods.pop()!;
     for (const words of [['LEAVE'], ['PLAN'], ['COMMIT']]) await world.ask(pod, 'DYNAMO', ...words);
     await world.whole(pods);
-    await world.until('it has handed all over', () => world.parts(pod).status.isQuiet());
+    await world.until('it has handed all over', () => world.isQuiet(pod));
     await this.stop(pod);
   }
 
