@@ -99,7 +99,7 @@ export class AbsenceWatch {
       self,
       members,
       awayMs: (id) => expulsion.awayMs(id),
-      graceMs: this.options.grace(),
+      graceMs: this.options.tombstoneGrace(),
       n: ring.n,
       w: this.options.w,
       partitions: ring.partitions,

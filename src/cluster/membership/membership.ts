@@ -53,7 +53,7 @@ export interface MembershipOptions {
   /** The write quorum W: the number of nodes that must have a write before it is acknowledged. */
   w: number;
   /** Returns how long a member may be unreachable before it is expelled, in ms. 0 disables expulsion. */
-  grace: () => number;
+  tombstoneGrace: () => number;
 }
 
 export interface MembershipListener {
