@@ -15,6 +15,7 @@ import { hashField } from '../crdt/collections/hash.ts';
 import { HASH, REGISTER } from '../crdt/core/kinds.ts';
 import { decodeState, encodeState, fingerprint } from '../crdt/state/encoding.ts';
 import { KeyState } from '../crdt/state/state.ts';
+import type { RowBatch } from '../ports/engine.ts';
 import { Argv } from '../resp/argv.ts';
 import { slotOfPosition } from '../ring/position.ts';
 import { slotOf } from '../ring/slots.ts';
@@ -451,9 +452,24 @@ test('keys past their deadlines are hidden at once and removed soon', async () =
   assert.equal(db.expires, 0);
 });
 
+class FailingEngine extends MemoryEngine {
+  /** If set, writes of the journal and of the rows fail with this message. */
+  failing: string | null = null;
+
+  override async append(seq: number, bytes: Buffer, length: number): Promise<void> {
+    if (this.failing !== null) throw new Error(this.failing);
+    return super.append(seq, bytes, length);
+  }
+
+  override async writeRows(batch: RowBatch): Promise<void> {
+    if (this.failing !== null) throw new Error(this.failing);
+    return super.writeRows(batch);
+  }
+}
+
 test('a disk that refuses: writes are kept and go out when it takes them again', async () => {
   const time = new VirtualTime();
-  const engine = new MemoryEngine();
+  const engine = new FailingEngine();
   const store = await open(engine, time);
   const db = store.keys.databasesByNumber[0];
   engine.failing = 'SQLITE_FULL: database or disk is full';
@@ -471,7 +487,7 @@ test('a disk that refuses: writes are kept and go out when it takes them again',
 
 test('on a full disk the reply to a removal waits for the journal; behind a refused batch no reply waits', async () => {
   const time = new VirtualTime();
-  const engine = Object.assign(new MemoryEngine(), { keepRoom: async () => ({ reserved: 1e6, free: 0 }) });
+  const engine = Object.assign(new FailingEngine(), { keepRoom: async () => ({ reserved: 1e6, free: 0 }) });
   const { journal, keys } = await open(engine, time);
   assert.match(journal.failure ?? '', /the disk is full/, 'known before the first command');
   await journal.setPolicy('always');

@@ -24,10 +24,6 @@ export class MemoryEngine implements Engine {
   private hints = new Map<string, HintRow>();
   private logs: LogStep[] = [];
   private staged: RowsChange[] = [];
-  /**
-   * If set, writes of the journal, the rows and the group logs fail with this message. Tests simulate a full disk so.
-   */
-  failing: string | null = null;
 
   async open(): Promise<void> {
     // A transaction that the previous store left unfinished is discarded.
@@ -55,7 +51,6 @@ export class MemoryEngine implements Engine {
   }
 
   async append(seq: number, bytes: Buffer, length: number): Promise<void> {
-    if (this.failing !== null) throw new Error(this.failing);
     this.journal.push({ seq, bytes: Buffer.from(bytes.subarray(0, length)) });
   }
 
@@ -71,7 +66,6 @@ export class MemoryEngine implements Engine {
   }
 
   async appendLog(step: LogStep, keepFrom: number): Promise<void> {
-    if (this.failing !== null) throw new Error(this.failing);
     this.logs = withLogStep(this.logs, step, keepFrom);
   }
 
@@ -100,7 +94,6 @@ export class MemoryEngine implements Engine {
   }
 
   async writeRows(batch: RowBatch): Promise<void> {
-    if (this.failing !== null) throw new Error(this.failing);
     this.staged.push(Rows.change(batch));
   }
 
