@@ -94,10 +94,7 @@ export class LocalCluster implements RunningCluster {
       await cluster.settled();
       return cluster;
     } catch (error) {
-      for (const node of nodes) node.kill();
-      cluster.heldPorts.release();
-      await cluster.network?.close();
-      cluster.log.close();
+      await cluster.stop();
       throw error;
     }
   }

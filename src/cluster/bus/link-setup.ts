@@ -100,10 +100,8 @@ export class LinkSetup {
     }
     if (this.unproven.size >= MAX_UNPROVEN_CONNECTIONS) {
       // A real peer finishes its handshake in a few round trips, so it is unlikely to be the oldest connection.
-      for (const oldest of this.unproven) {
-        this.bus.end(oldest);
-        break;
-      }
+      const [oldest] = this.unproven;
+      this.bus.end(oldest);
     }
     this.unproven.add(this.beginHandshake('accept', connection, null));
   }

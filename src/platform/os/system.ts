@@ -173,12 +173,8 @@ const LIMITS = '/proc/self/limits';
  * allowed.
  */
 export function openFilesLimit(): number {
-  try {
-    const limit = Number(/^Max open files +(\d+)/m.exec(fs.readFileSync(LIMITS, 'latin1'))?.[1]);
-    return limit > 0 ? limit : Number.POSITIVE_INFINITY;
-  } catch {
-    return Number.POSITIVE_INFINITY;
-  }
+  const limit = Number(/^Max open files +(\d+)/m.exec(textOf(LIMITS))?.[1]);
+  return limit > 0 ? limit : Number.POSITIVE_INFINITY;
 }
 
 const idleCpu = new IdleCpu();
