@@ -5,6 +5,7 @@
 import type { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { actorHex } from '../causality/actors.ts';
 import { liveSiblings } from '../crdt/strings/register.ts';
+import { loadKey, withoutLeaves } from '../store/disk/batch-loads.ts';
 import type { KeyPlace } from '../store/keyspace/database.ts';
 import { NOT_PACKED } from '../store/memory/slab.ts';
 import type { Store } from '../store/store.ts';
@@ -93,13 +94,13 @@ export class AdminRpc {
 }
 
 /**
- * Summarises the store's copy of the key, and loads the key from disk if necessary.
+ * Summarises the store's copy of the key, and loads the key's head from disk if necessary.
  * @param hintedFor the ids of the replicas for which this node holds a hint of the key
  */
 export async function holdingOf(store: Store, place: KeyPlace, hintedFor: string[]): Promise<Holding> {
   const { keys } = store;
   const { db, key, slot } = place;
-  while (!keys.isResident(db, key, slot)) await store.keyCache.load([place]);
+  await loadKey(store, withoutLeaves(place));
   const o = keys.shard(db, slot).peek(key) ?? null;
   if (o === null)
     return {

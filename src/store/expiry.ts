@@ -22,13 +22,16 @@ import { assert } from '../base/assert.ts';
 import { EXPIRE_LOOK_MS, EXPIRE_STEP_KEYS } from '../base/limits.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import { tunable } from '../base/tunable.ts';
-import { NONE } from '../crdt/core/kinds.ts';
+import { isItem, NONE } from '../crdt/core/kinds.ts';
+import type { KeyState } from '../crdt/state/state.ts';
 import type { Clock, Timer, Timers } from '../ports/clock.ts';
 import type { DueRow, Engine } from '../ports/engine.ts';
 import type { Log } from '../ports/log.ts';
 import { slotOfPosition } from '../ring/position.ts';
+import { isOversized } from './disk/batch-loads.ts';
 import type { KeyCache } from './disk/key-cache.ts';
 import { type Database, type KeyPlace, NO_LEAVES } from './keyspace/database.ts';
+import { pageOf, withLeaves } from './leaf-walks.ts';
 import { NOT_PACKED } from './memory/slab.ts';
 import type { StoredKey } from './memory/stored-key.ts';
 import { expireFields } from './write/collections.ts';
@@ -67,6 +70,8 @@ export class Expiry {
   private announcedUpTo = 0;
   /** A hash that had more expired fields than one step removes. The next step continues with it. */
   private unfinishedHash: StoredKey | null = null;
+  /** The expired collections that `shrink` is working on. */
+  private readonly shrinking = new Set<StoredKey>();
   private readonly keys: WritableKeyspace;
   private readonly engine: Engine;
   private readonly keyCache: KeyCache;
@@ -198,7 +203,11 @@ export class Expiry {
         const isRemovable = due <= until || breaks.dropsByOwnClock;
         if (isRemovable || keys.listener.notify !== null) {
           if (isPacked && isRemovable && keys.writer.expireRecord(db, x)) return 1;
-          if (!isPacked && x.state?.absent && !keys.partialKeys.mayExpireUnread(x)) return this.checkWhenWhole(x);
+          if (!isPacked && x.state?.absent && !keys.partialKeys.mayExpireUnread(x)) {
+            if (!this.mustShrink(x)) return this.checkWhenWhole(x);
+            void this.shrink(x);
+            return 0;
+          }
           const o = isPacked ? keys.shard(db, slot).get(packed.key(x))! : x;
           if (isRemovable) return this.remove(db, o, until);
           if (isPacked) return this.checkKey(o);
@@ -228,8 +237,7 @@ export class Expiry {
   }
 
   /**
-   * Loads the rest of a partly loaded collection, and checks it afterwards. Returns 0, as nothing is removed yet. A
-   * collection that does not fit into memory stays hidden.
+   * Loads the rest of a partly loaded collection, and checks it afterwards. Returns 0, as nothing is removed yet.
    */
   private checkWhenWhole(o: StoredKey): 0 {
     const { keys } = this;
@@ -247,6 +255,40 @@ export class Expiry {
       )
       .catch((error) => this.log.warn({ error: String(error) }, 'an expired key could not be removed'));
     return 0;
+  }
+
+  /** Returns true for a collection that has expired for good, and that no replica should have to load whole. */
+  private mustShrink(o: StoredKey): boolean {
+    const { keys } = this;
+    const isFinal = o.deadline !== 0 && o.deadline <= keys.removableUpTo(o.slot) && keys.mayRemove(o.slot);
+    return isFinal && !keys.frozen?.moves(o.key) && isOversized(keys, keys.partialKeys.placeOf(o));
+  }
+
+  /** Removes the items of such a collection page by page, until the rest can be removed at once. */
+  private async shrink(o: StoredKey): Promise<void> {
+    const { keys, keyCache, shrinking } = this;
+    if (shrinking.has(o)) return;
+    shrinking.add(o);
+    const place = keys.partialKeys.placeOf(o);
+    const removePage = (state: KeyState) => {
+      keys.scope.now = this.clock.now();
+      if (!this.isHere(o) || !this.mayGoOn || !this.mustShrink(o)) return false;
+      const items = pageOf(state, '', '').entries.filter(({ field }) => isItem(field));
+      if (items.length === 0) return false;
+      keys.writer.expireEntries(place.db, o, items);
+      keys.listener.onBackgroundWrite?.();
+      return true;
+    };
+    try {
+      while (await withLeaves({ keys, keyCache }, place, removePage)) {
+        await keys.removalRules.whenReplicated();
+        if (this.task.mustYield()) await this.task.turn();
+      }
+    } catch (error) {
+      this.log.warn({ error: String(error) }, 'an expired key could not be removed');
+    }
+    shrinking.delete(o);
+    if (this.isHere(o)) keys.residents.scheduleExpiryCheck(o, this.clock.now() + AGAIN_MS);
   }
 
   /** Returns true if the key is in memory, and the key or one of its fields or siblings has expired. */

@@ -17,7 +17,7 @@ const PAGE_BYTES = 256 * 1024;
  * it must change nothing before it has all its leaves.
  */
 export async function withLeaves<T>(
-  { keys, keyCache }: Store,
+  { keys, keyCache }: Pick<Store, 'keys' | 'keyCache'>,
   place: KeyPlace,
   use: (state: KeyState) => T,
 ): Promise<T> {
@@ -46,7 +46,7 @@ interface Page {
   next: string;
 }
 
-function pageOf(state: KeyState, from: string, to: string): Page {
+export function pageOf(state: KeyState, from: string, to: string): Page {
   const page: Page = { entries: from === '' ? [...state.nonItemEntries()] : [], next: '' };
   let [bytes, isFull] = [0, false];
   const visit = (head: Entry) => {

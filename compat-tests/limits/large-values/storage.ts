@@ -1,5 +1,6 @@
 /** The rows about the disk, restarts and indexes. */
 import assert from 'node:assert/strict';
+import { setTimeout as sleep } from 'node:timers/promises';
 import type { Redis } from 'ioredis';
 import type { ProcessNode } from '../../harness/node.ts';
 import { eventually } from '../../harness/waiting.ts';
@@ -159,6 +160,37 @@ async function growByLongMembers(box: Box): Promise<void> {
   }
 }
 
+async function takeMany(box: Box): Promise<void> {
+  const redis = await connect(await box.node());
+  const fields = keysOf('f', 23);
+  const refuse = (name: string, ...args: (string | number)[]) =>
+    assert.rejects(redis.call(name, ...args), /the reply is longer/);
+  for (const _ of fields) await redis.rpush('k', VALUE);
+  await refuse('LPOP', 'k', fields.length);
+  await refuse('BLMPOP', 1, 1, 'k', 'RIGHT', 'COUNT', fields.length);
+  assert.deepEqual([await redis.llen('k'), await redis.del('k')], [fields.length, 1]);
+  for (const field of fields) await redis.hset('k', field, VALUE);
+  await refuse('HGETDEL', 'k', 'FIELDS', fields.length, ...fields);
+  assert.equal(await redis.hlen('k'), fields.length);
+}
+
+async function expireHugeHash(box: Box): Promise<void> {
+  const cluster = await box.cluster(2, { 'cluster-partitions': 4, 'expire-settle': 1 });
+  const [node, other] = cluster.nodes;
+  for (const field of KEYS) await node.call('HSET', 'hash', field, VALUE);
+  await node.call('DYNAMO', 'EXPLAIN', 'hash');
+  await node.call('PEXPIRE', 'hash', 1);
+  await sleep(10);
+  assert.deepEqual([await node.call('HGETALL', 'hash'), await other.call('MGET', 'hash', 'k')], [[], [null, null]]);
+  let reply: unknown;
+  await eventually(async () =>
+    assert.doesNotMatch(String((reply = await other.call('HSET', 'hash', 'new', 1).catch(String))), /OOM/),
+  );
+  assert.equal(reply, 1);
+  await cluster.converged();
+  assert.deepEqual(await node.call('HKEYS', 'hash'), ['new']);
+}
+
 export const STORAGE: Row[] = [
   { name: 'disk: the start, pipelines, many clients, many keys, walks, and the move into a group', run: useStrings },
   { name: 'disk: commands, the replay and an index on a hash that is larger than the memory', run: useHugeHash },
@@ -167,5 +199,7 @@ export const STORAGE: Row[] = [
   { name: 'disk: the replay of a flush on a member of a cluster', run: flushMember },
   { name: 'disk: pipelines of short commands that make or change large values', run: enlargeByShortCommands },
   { name: 'disk: collections whose members are large', run: growByLongMembers },
+  { name: 'disk: the expiry of a hash that is larger than the memory, in a cluster', run: expireHugeHash },
+  { name: 'writes whose reply would be too long', run: takeMany },
   { name: 'many clients that each store a large result', run: storeAtOnce },
 ];

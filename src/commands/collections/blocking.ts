@@ -40,7 +40,7 @@ const pop = (left: boolean) => (c: CommandContext) => {
   for (let i = 1; i < argv.argc - 1; i++) {
     const list = c.change(i, LIST);
     if (list.size === 0) continue;
-    const [value] = popFrom(list, left, 1);
+    const [value] = popFrom(c, list, left, 1);
     list.done(left ? 'lpop' : 'rpop');
     out.array(2);
     out.bulk(argv.str(i));
@@ -68,7 +68,7 @@ const popScore = (max: boolean) => (c: CommandContext) => {
   for (let i = 1; i < argv.argc - 1; i++) {
     const set = c.change(i, ZSET);
     if (set.size === 0) continue;
-    const [member] = popScored(set, max, 1);
+    const [member] = popScored(c, set, max, 1);
     out.array(3);
     out.bulk(argv.str(i));
     out.bulk(nameIn(member.field));

@@ -22,6 +22,7 @@ import {
   RO_ACCESS,
   RW_UPDATE,
 } from '../core/command.ts';
+import { replyChecker } from '../core/size-limits.ts';
 import {
   type Area,
   distanceWithin,
@@ -332,6 +333,7 @@ function replyMatches(c: CommandContext, found: readonly GeoMatch[], search: Sea
   const { out } = c;
   const { withDistance, withHash, withPosition } = search;
   const details = Number(withDistance) + Number(withHash) + Number(withPosition);
+  found.map(({ item }) => item).forEach(replyChecker(c));
   out.array(found.length);
   for (const { item, position, distance } of found) {
     if (details > 0) out.array(details + 1);

@@ -21,7 +21,7 @@ import {
   RW_UPDATE,
 } from '../core/command.ts';
 import { replyValue } from '../core/reply-values.ts';
-import { checkReply } from '../core/size-limits.ts';
+import { checkReply, replyChecker } from '../core/size-limits.ts';
 import { putField } from './hashes.ts';
 
 const NEGATIVE = new ReplyError('ERR invalid expire time, must be >= 0');
@@ -297,11 +297,14 @@ function hgetdel(c: CommandContext): void {
   const hash = c.change(1, HASH);
   const first = readFieldsClause(argv, 2);
   const values: (string | null)[] = [];
+  const check = replyChecker(c);
   for (let i = first; i < argv.argc; i++) {
     const field = fieldNamedBy(HASH, argv, i);
     const item = hash.get(field);
     values.push(item?.data ?? null);
-    if (item !== null) hash.noteField(i);
+    if (item === null) continue;
+    check(item);
+    hash.noteField(i);
     hash.remove(field);
   }
   hash.done('hdel');

@@ -22,8 +22,9 @@ import {
   RW_INSERT,
   RW_UPDATE,
 } from '../core/command.ts';
-import { isLong, replyLong } from '../core/long-replies.ts';
+import { isLong, isLongRange, replyLong } from '../core/long-replies.ts';
 import { replyValue } from '../core/reply-values.ts';
+import { replyChecker } from '../core/size-limits.ts';
 import { byLeaves } from './by-leaves.ts';
 
 const OUT_OF_RANGE = new ReplyError('ERR index out of range');
@@ -50,12 +51,14 @@ function pushTo(c: CommandContext, list: CollectionChange, left: boolean, values
 }
 
 /** Removes and returns up to `count` elements at one end, the outermost first. `list` must have no changes yet. */
-export function popFrom(list: CollectionChange, left: boolean, count: number): string[] {
+export function popFrom(c: CommandContext, list: CollectionChange, left: boolean, count: number): string[] {
   if (count === 1 && list.size > 0) return [list.pop(left)];
   const taken: Item[] = [];
   const { items } = list;
+  const check = replyChecker(c);
   if (count > 0)
     items?.walk(left ? 0 : items.size - 1, left ? 1 : -1, (item) => {
+      check(item);
       taken.push(item);
       return taken.length < count;
     });
@@ -84,7 +87,7 @@ function popHandler(left: boolean): Handler {
     const count = many ? integerFrom(argv, 2, 0, 'value is out of range, must be positive') : 1;
     const list = c.change(1, LIST);
     const exists = list.size > 0;
-    const values = popFrom(list, left, count);
+    const values = popFrom(c, list, left, count);
     list.done(name);
     if (!exists) {
       if (many) out.nilArray();
@@ -118,7 +121,7 @@ function moveElement(c: CommandContext, fromLeft: boolean, toLeft: boolean): voi
   }
   const same = argv.str(1) === argv.str(2);
   const to = same ? from : c.change(2, LIST);
-  const values = popFrom(from, fromLeft, 1);
+  const values = popFrom(c, from, fromLeft, 1);
   pushTo(c, to, toLeft, values);
   if (same) from.done(pushed, popped);
   else {
@@ -151,7 +154,7 @@ export function lmpop(c: CommandContext, at = 1, checkLast?: (argv: Argv) => unk
   for (let i = at + 1; i < where; i++) {
     const list = c.change(i, LIST);
     if (list.size === 0) continue;
-    const values = popFrom(list, left, count);
+    const values = popFrom(c, list, left, count);
     list.done(left ? 'lpop' : 'rpop');
     out.array(2);
     out.bulk(argv.str(i));
@@ -192,7 +195,7 @@ function lrange(c: CommandContext): void {
   const end = integer(argv, 3);
   const items = c.read(1, LIST);
   const [from, to] = items === null ? [0, 0] : rangeOf(items, start, end);
-  if (isLong(c, to - from)) {
+  if (isLongRange(c, 1, to - from)) {
     items!.requireAllLeaves();
     replyLong(c, 1, items!, (w) => {
       w.array(to - from);

@@ -33,7 +33,7 @@ import {
   RW_INSERT,
 } from '../core/command.ts';
 import { isLong, replyLong } from '../core/long-replies.ts';
-import { checkRepeats } from '../core/size-limits.ts';
+import { checkRepeats, replyChecker } from '../core/size-limits.ts';
 import { ALL_NAMES, byLeaves } from './by-leaves.ts';
 import { isListpackSet } from './encodings.ts';
 import { pickCount, pickRanks } from './random-picks.ts';
@@ -149,6 +149,7 @@ function spop(c: CommandContext): void {
   const set = c.change(1, SET);
   const { items } = set;
   const found = pickMembers(c, items, count);
+  if (many) found.forEach(replyChecker(c));
   set.removeAll(found);
   set.done('spop');
   if (many) replyMembers(c, found);

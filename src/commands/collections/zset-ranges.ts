@@ -16,7 +16,7 @@ import type { Argv } from '../../resp/argv.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
 import { integer, waiterOf } from '../core/args.ts';
 import { type CommandContext, family, type Handler, keyAt, RO_ACCESS, RW_DELETE } from '../core/command.ts';
-import { isLong, replyLong } from '../core/long-replies.ts';
+import { isLong, isLongRange, replyLong } from '../core/long-replies.ts';
 import { byLeaves } from './by-leaves.ts';
 import { scoreText } from './score-text.ts';
 import { memberWriter, ranksOf, readOrder } from './zsets.ts';
@@ -157,7 +157,7 @@ function zrange(form: RangeForm): Handler {
     const items = form.store ? c.read(source, ZSET) : c.look(source, ZSET);
     const order = items === null ? null : ranksOf(c, source, items);
     const [from, to] = order === null ? [0, 0] : selectRanks(order, range, query);
-    const isSliced = items instanceof Items && isLong(c, to - from);
+    const isSliced = items instanceof Items && isLongRange(c, source, to - from);
     if (isSliced) items.requireAllLeaves();
     if (!form.store && isSliced)
       replyLong(c, source, items, (out) =>

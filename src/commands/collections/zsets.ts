@@ -29,6 +29,7 @@ import {
   RW_DELETE,
   RW_UPDATE,
 } from '../core/command.ts';
+import { replyChecker } from '../core/size-limits.ts';
 import { ALL_NAMES, byLeaves, ONE_NAME, SECOND_OF_PAIRS } from './by-leaves.ts';
 import { pickCount, pickRanks } from './random-picks.ts';
 import { isOutgrown, scanItems } from './scan-items.ts';
@@ -164,11 +165,12 @@ function zrem(c: CommandContext): void {
 }
 
 /** Removes and returns up to `count` members at one end, the outermost first. It also completes the change `set`. */
-export function popScored(set: CollectionChange, max: boolean, count: number): Item[] {
+export function popScored(c: CommandContext, set: CollectionChange, max: boolean, count: number): Item[] {
   if (set.items === null) return [];
   const order = scoreOrderOf(set.items);
   const most = Math.min(count, order.size);
   const taken = max ? order.slice(order.size - most, order.size, true) : order.slice(0, most);
+  if (most > 1) taken.forEach(replyChecker(c));
   set.removeAll(taken);
   set.done(max ? 'zpopmax' : 'zpopmin');
   return taken;
@@ -180,7 +182,7 @@ function zpop(max: boolean): Handler {
     if (argv.argc > 3) throw SYNTAX_ERROR;
     const many = argv.argc === 3;
     const count = many ? integerFrom(argv, 2, 0, 'value is out of range, must be positive') : 1;
-    replyMembers(c, popScored(c.change(1, ZSET), max, count), true, many && c.out.resp3);
+    replyMembers(c, popScored(c, c.change(1, ZSET), max, count), true, many && c.out.resp3);
   };
 }
 
@@ -202,7 +204,7 @@ export function zmpop(c: CommandContext, at = 1, checkLast?: (argv: Argv) => unk
   for (let i = at + 1; i < where; i++) {
     const set = c.change(i, ZSET);
     if (set.size === 0) continue;
-    const taken = popScored(set, max, count);
+    const taken = popScored(c, set, max, count);
     out.array(2);
     out.bulk(argv.str(i));
     replyMembers(c, taken, true, true);

@@ -7,6 +7,7 @@ import { COPY_AT_ONCE } from '../../base/limits.ts';
 import { concatInSlices, type Work, writeInParts } from '../../base/time-slices.ts';
 import type { Items } from '../../crdt/core/items.ts';
 import { ReplyWriter } from '../../resp/reply.ts';
+import { isOversized } from '../../store/disk/batch-loads.ts';
 import { SlicedWork } from '../../store/keyspace/sliced-work.ts';
 import { workOutOf } from './args.ts';
 import type { CommandContext } from './command.ts';
@@ -17,6 +18,11 @@ const SLICE_BYTES = 65_536;
 /** Returns true if a reply with `count` items should be built in slices. Always false for a nested command. */
 export function isLong(c: CommandContext, count: number): boolean {
   return COPY_AT_ONCE.isExceededBy(count) && c.whole === c.argv;
+}
+
+/** Like `isLong`, for a range of the collection in argument i. Slices need all of it in memory, so it must fit. */
+export function isLongRange(c: CommandContext, i: number, count: number): boolean {
+  return isLong(c, count) && !isOversized(c.keys, { db: c.db, key: c.argv.str(i), slot: c.slot(i) });
 }
 
 /**

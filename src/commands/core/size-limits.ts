@@ -5,6 +5,7 @@
  */
 import { longReply, REPEATED_KEYS, STRING_TOO_LONG, valueTooLarge } from '../../base/errors.ts';
 import { DEFAULT_MAX_BULK_BYTES, FREE_REPEATS, MAX_REPEATED_BYTES } from '../../base/limits.ts';
+import type { Item } from '../../crdt/core/items.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import type { CommandContext } from './command.ts';
 
@@ -28,8 +29,19 @@ export function checkRoom({ server: { memory } }: CommandContext, bytes: number)
  * Throws if `bytes` more bytes would make the reply exceed its limit. A write command calls this before it writes,
  * because it cannot be refused afterwards.
  */
-export function checkReply({ out }: CommandContext, bytes: number): void {
+export function checkReply({ out }: Pick<CommandContext, 'out'>, bytes: number): void {
   if (bytes > 0 && out.replyBytes + bytes > out.limit) throw longReply(out.limit);
+}
+
+/** Returns a function that a command calls for each item that it will return, before it writes. */
+export function replyChecker(c: CommandContext): (item: Item) => void {
+  let bytes = 0;
+  return ({ field, data }) => {
+    // A single value is always returned, however long it is.
+    const before = bytes;
+    bytes += field.length + data.length;
+    if (before > 0) checkReply(c, bytes);
+  };
 }
 
 /**

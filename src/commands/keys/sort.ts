@@ -28,6 +28,7 @@ import { ranksOf } from '../collections/zsets.ts';
 import { integer, workOutOf } from '../core/args.ts';
 import { type CommandContext, family, type Handler, type KeySpec, keyAt } from '../core/command.ts';
 import { isLong, replyLong } from '../core/long-replies.ts';
+import { checkReply } from '../core/size-limits.ts';
 import { lookUpValues, type ValueRef, type Values, valueRefOf } from './sort-patterns.ts';
 
 const NOT_NUMBERS = new ReplyError("ERR One or more scores can't be converted into double");
@@ -245,6 +246,7 @@ function* writeValues(out: ReplyWriter, { count, at }: SortResult): Work<void> {
   yield* inSlices(count, (from, to) => {
     for (let i = from; i < to; i++) {
       const value = at(i);
+      if (i > 0) checkReply({ out }, value?.length ?? 0);
       if (value === null) out.nil();
       else out.bulk(value);
     }

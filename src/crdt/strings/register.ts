@@ -52,3 +52,16 @@ export function liveSiblings(state: KeyState, now: number): Entry[] {
   for (let e = state.get(REGISTER); e !== null; e = e.next) if (isSiblingLive(state, e, now)) list.push(e);
   return list.sort((a, b) => (laterDot(a.actor, a.hlc, b.actor, b.hlc) ? -1 : 1));
 }
+
+/**
+ * Returns the time at which each of these siblings, the latest first, ends for clients. It may be before the sibling's
+ * own expiry time, because the TTL of the whole key ends the sibling that is shown and all older ones.
+ */
+export function endsOf(state: KeyState, siblings: readonly Entry[]): number[] {
+  let keyEnd = 0;
+  return siblings.map((e) => {
+    const [own, shown] = [siblingDeadline(state, e), stringDeadline(state, e)];
+    if (isNamed(state, e) && shown !== own) keyEnd ||= shown;
+    return keyEnd !== 0 && (own === 0 || keyEnd < own) ? keyEnd : own;
+  });
+}

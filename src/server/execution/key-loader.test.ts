@@ -9,7 +9,7 @@ import { GroupScene } from '../../sim/scenarios/group-scene.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { KeyLoader, type LoadingRunner } from './key-loader.ts';
 
-const NO_PARTIAL_KEYS = { isEmpty: true, at: () => null };
+const NO_PARTIAL_KEYS = { isEmpty: true, at: () => null, isHiddenFromReads: () => false };
 
 const table = new CommandTable(COMMANDS);
 

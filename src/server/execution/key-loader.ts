@@ -18,6 +18,7 @@ import { RequestParser } from '../../resp/parser.ts';
 import type { Client } from '../../session/client.ts';
 import { DamagedKeyError } from '../../store/disk/damage.ts';
 import type { KeyCache } from '../../store/disk/key-cache.ts';
+import { withLeavesAhead } from '../../store/disk/read-ahead.ts';
 import { type KeyPlace, NO_LEAVES } from '../../store/keyspace/database.ts';
 import type { Runner } from './runner.ts';
 
@@ -33,6 +34,9 @@ const KEEP_MS = 2000;
  */
 const MAX_MISSES = tunable('leaf-misses', 128, 1);
 const MAX_MISSES_OF_NESTED = tunable('nested-leaf-misses', 32, 1);
+
+/** A command's misses are checked for a walk over a collection at every so many of them. */
+const WALK_MISSES = tunable('walk-misses', 4, 1);
 
 /** A `Runner` that also exposes the client of the current command. */
 export type LoadingRunner = Runner & { readonly client: Client };
@@ -88,9 +92,10 @@ export class KeyLoader {
     this.hasMissed = true;
     const missed = this.addMiss(command);
     // A preparation is slow work that is done in slices before the command runs again. It is requested only once.
-    const places = [...missed.places];
-    missed.places = places.filter((place) => place.preparation === undefined);
-    this.collectKeys(command, argv, places);
+    const named = [...missed.places];
+    missed.places = named.filter((place) => place.preparation === undefined);
+    this.collectKeys(command, argv, named);
+    const places = named.filter((place) => command.write || !keys.partialKeys.isHiddenFromReads(place));
     const cold = places.filter(({ db, key, slot }) => !keys.isKnown(db, key, slot));
     const hasMany = cold.length > FEW_KEYS && new Set(cold.map(({ key }) => key)).size > FEW_KEYS;
     const most = hasMany ? maxBytes(command, output.w.limit, keyCache) : keyCache.loadLimit;
@@ -104,7 +109,8 @@ export class KeyLoader {
     }
     // A few keys that have come in one piece are in memory anyway, so the command may use them whatever their size.
     const isReady = !hasMany && missed.times === 1 && places.every((place) => keys.isAtHand(place));
-    if (isReady || keyCache.bytesOf(places) <= most) return;
+    const needed = command.write ? places : places.filter((place) => !keys.partialKeys.isHiddenFromReads(place));
+    if (isReady || keyCache.bytesOf(needed) <= most) return;
     throw places.every(({ key }) => key === places[0].key) ? keyTooLarge(most) : keysTooLarge(most);
   }
 
@@ -114,7 +120,11 @@ export class KeyLoader {
     const known = this.missed.get(client);
     const { times, places } = known?.command === client.commands ? known : { times: 0, places: [] };
     let place = keys.scope.missing!;
-    if ((hasParts(command) ? MAX_MISSES_OF_NESTED : MAX_MISSES).isReachedBy(times) && keys.partialKeys.at(place)) {
+    const [o, previous = NO_LEAVES] = [keys.partialKeys.at(place), places[0]?.leaves];
+    const mayWalk = previous.length > 1 || (previous.length === 1 && times % WALK_MISSES.value === 0);
+    if (o !== null && place.leaves?.length === 1 && WALK_MISSES.countIf(mayWalk))
+      place = { ...place, leaves: withLeavesAhead(o.state!, place.leaves[0], previous) };
+    if ((hasParts(command) ? MAX_MISSES_OF_NESTED : MAX_MISSES).isReachedBy(times) && o !== null) {
       const whole = { ...place, leaves: undefined };
       if (store.keyCache.bytesOf([whole]) <= store.keyCache.objectLimit) place = whole;
     }

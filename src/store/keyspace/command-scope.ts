@@ -37,6 +37,8 @@ export class CommandScope {
    * context before each write is then kept, so that replicas can check it against their own.
    */
   isConditional = false;
+  /** True if the current command never writes. */
+  isReadOnly = false;
   /** True if the current change is caused by an expiry rather than by a command. */
   isExpiring = false;
   /** The key that the latest MISS needs loaded. `alsoMissing` lists further keys to load with it. */

@@ -378,7 +378,7 @@ export class Keyspace {
    * MISS if the key must be loaded from disk.
    */
   find(db: Database, key: string, slot: number): StoredKey | null {
-    const o = this.objectOf(db, key, slot);
+    const o = this.objectToRead(db, key, slot);
     if (o !== null && o.type !== NONE && (o.deadline === 0 || o.deadline > this.scope.now || this.hasLiveSibling(o))) {
       this.stats.hits++;
       return o;
@@ -386,6 +386,13 @@ export class Keyspace {
     if (o !== null && o.type !== NONE) this.removeOnSight(db, o);
     this.stats.misses++;
     return null;
+  }
+
+  /** Like `objectOf`, but a command that only reads does not load the leaves of a collection that has expired. */
+  private objectToRead(db: Database, key: string, slot: number): StoredKey | null {
+    const { partialKeys, scope } = this;
+    const isHidden = !partialKeys.isEmpty && scope.isReadOnly && partialKeys.isHiddenFromReads({ db, key, slot });
+    return isHidden ? scope.withLeavesAtHand(() => this.objectOf(db, key, slot)) : this.objectOf(db, key, slot);
   }
 
   /**
@@ -600,7 +607,7 @@ export class Keyspace {
 
   /** Looks up a live key like `find`, but does not count a keyspace hit or miss. */
   peek(db: Database, key: string, slot = this.groups.slotOf(key)): StoredKey | null {
-    const o = this.objectOf(db, key, slot);
+    const o = this.objectToRead(db, key, slot);
     if (o === null || o.type === NONE) return null;
     if (this.isLive(o)) return o;
     this.removeOnSight(db, o);

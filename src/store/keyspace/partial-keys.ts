@@ -85,6 +85,12 @@ export class PartialKeys {
     if (leafUse === WHOLE_KEYS || o.state!.absent!.isDamaged || (isDue && !this.mayExpireUnread(o))) this.miss(o, null);
   }
 
+  /** Returns true for an expired partial key that a read can take as missing, because only a write would remove it. */
+  isHiddenFromReads(place: KeyPlace): boolean {
+    const o = this.keys.isSoleMember || this.keys.isLogged(place.slot) ? null : this.at(place);
+    return o !== null && o.deadline !== 0 && o.deadline <= this.keys.scope.now && !o.state!.mayHaveFieldDeadlines;
+  }
+
   /**
    * Returns true if an expired partial key can be removed without loading its remaining leaves. The removed items must
    * be known if the node has peers, if the removal or an earlier write may be undone, or if a keyspace notification

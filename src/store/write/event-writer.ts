@@ -24,7 +24,7 @@ import { recordsForOverwrite, runStart } from '../../crdt/state/counter.ts';
 import { DisplacedEntries } from '../../crdt/state/displaced.ts';
 import { askedDeadline, foundDeadline, valueName } from '../../crdt/state/key-deadline.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
-import { isSiblingLive, liveSiblings, shownSibling, siblingDeadline } from '../../crdt/strings/register.ts';
+import { endsOf, isSiblingLive, liveSiblings, shownSibling } from '../../crdt/strings/register.ts';
 import { recordEvent, recordStep } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import { recordsOfAllItems } from '../keyspace/item-records.ts';
@@ -293,6 +293,11 @@ export class EventWriter {
     if (removes.length > 0) this.commit(db, o, { removes });
   }
 
+  /** Removes some entries of an expired collection that is too large to be removed at once. */
+  expireEntries(db: Database, o: StoredKey, entries: readonly Entry[]): void {
+    this.commit(db, o, { removes: entries.map(refOf) });
+  }
+
   /**
    * Removes an expired key. If a command has found the key and is undone, the removal is undone with it, because the
    * command's keyspace notifications are never sent. The key then expires again.
@@ -552,7 +557,9 @@ export class EventWriter {
       copied.flags |= source.flags & RAW;
       return;
     }
-    const list = siblings.map((e) => ({ data: e.data, num: siblingDeadline(source.state!, e) })).reverse();
+    const list = endsOf(source.state!, siblings)
+      .map((num, i) => ({ data: siblings[i].data, num }))
+      .reverse();
     const o = keys.strings.set(targetDb, old, key, slot, list[0].data, list[0].num);
     for (const { data, num } of list.slice(1))
       this.commit(targetDb, o, { adds: [{ field: REGISTER, data, num, aux: '' }] });
