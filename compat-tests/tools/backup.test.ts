@@ -6,16 +6,18 @@ import * as fs from 'node:fs';
 import * as path from 'node:path';
 import type { Redis } from 'ioredis';
 import { restoreLive } from '../../src/cli/recover/live-restore.ts';
-import { longTest, scaled, scaledTest, test } from '../../src/sim/effort.ts';
+import { effort, longTest, SEED, scaled, scaledTest, test } from '../../src/sim/effort.ts';
 import { contents } from '../harness/contents.ts';
 import { freshDirectory } from '../harness/directories.ts';
 import type { TestNode } from '../harness/node.ts';
+import { Prng } from '../harness/prng.ts';
 import { ROOT } from '../harness/project.ts';
 import { type Scope, shared } from '../harness/scope.ts';
 import { startNode, startNodes } from '../harness/start.ts';
 import { launchTool } from '../harness/tool.ts';
 import { fails, runHere, succeeds } from '../harness/tool-here.ts';
 import { eventually } from '../harness/waiting.ts';
+import { linesOf, write } from './random-writes.ts';
 import { onDisk } from './support.ts';
 
 /** In the long run there are more than the tool reads and writes at once. */
@@ -32,6 +34,14 @@ async function fill(redis: Redis): Promise<void> {
     ...many.slice(0, 100).map((name) => ['SET', name, name]),
     ['SET', Buffer.from([0, 255, 13, 10]), Buffer.from([200, 0])],
     ['SET', 'timed', 'v', 'PXAT', FAR],
+    ['SET', 'timed later', 'v'],
+    ['PEXPIREAT', 'timed later', FAR],
+    ['SET', 'extended', 'v', 'PXAT', FAR],
+    ['PEXPIREAT', 'extended', FAR + 9000],
+    ['SET', 'shortened', 'v', 'PXAT', FAR + 9000],
+    ['PEXPIREAT', 'shortened', FAR],
+    ['SET', 'persisted', 'v', 'PXAT', FAR],
+    ['PERSIST', 'persisted'],
     ['SET', 'long', 'x'.repeat(scaled(15_000, 1_500_000))],
     ['SET', 'deleted', 'x'],
     ['DEL', 'deleted'],
@@ -130,6 +140,30 @@ longTest('keys and libraries of the target are refused, kept or replaced, as the
   assert.equal(told['failed'], 0);
   assert.equal(await target.getdel('own'), 'mine');
   await expectAll(target, expected);
+});
+
+longTest("a cluster's backup equals the cluster after random commands at all of its nodes", async (t) => {
+  const [cluster, node] = [await startNodes(t, { count: 3, mode: 'process' }), await startNode(t)];
+  const [backup, random] = [newPath('random'), new Prng(effort(1, SEED))];
+  const lines = linesOf(`EXPIRE t# #000; EXPIRE t# #000 GT; PERSIST t#; APPEND t# #; INCR t#; SETBIT b# ## 1
+    EXPIRE b# #000; EXPIRE p# #000; EXPIRE h# #000; PERSIST h#; EXPIRE s# #000; SET t# # KEEPTTL; RENAME t# t#`);
+  for (let i = 0; i < 9; i++) await write(await cluster.node(i % 3).connect({ protocol: 2 }), random, 150, lines);
+  await succeeds('backup', backup, '--cluster', ...cluster.node(0).at);
+  await succeeds('restore', backup, ...node.at);
+  await succeeds('compare', cluster.node(0).url, node.url);
+});
+
+longTest('the TTL of a key with siblings survives a copy and a restore', async (t) => {
+  const [{ node }, target, backup] = [await startTarget(t), await startNode(t), newPath('siblings')];
+  for (const value of ['older', 'newer']) await node.call('DSET', 'cart', value);
+  await node.call('PEXPIREAT', 'cart', FAR);
+  await node.call('COPY', 'cart', 'copy');
+  assert.equal(await node.call('PEXPIRETIME', 'copy'), FAR);
+  await succeeds('backup', backup, '--cluster', ...node.at);
+  await succeeds('restore', backup, ...target.at);
+  // A later sibling's TTL is sent as a duration.
+  const lateMs = Number(await target.call('PEXPIRETIME', 'cart')) - FAR;
+  assert.ok(lateMs >= 0 && lateMs < 10_000, `${lateMs} ms`);
 });
 
 longTest('a backup comes back after a FLUSHALL in its own cluster', async () => {

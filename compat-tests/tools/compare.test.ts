@@ -71,6 +71,9 @@ test('each kind of difference is named, by a user who may not write', async (t) 
   );
   assert.equal(differences, expected.length);
   await succeeds('compare', source.url, target.url, '--match', 'other*');
+  await say(source, 'ACL SETUSER default +@write; FLUSHALL; ACL SETUSER default -function');
+  await say(target, 'ACL SETUSER default +@write; FLUSHALL');
+  await fails(/the libraries can't be compared/, 'compare', source.url, target.url);
 });
 
 longTest('libraries, indexes, aliases and the later pages of a value are compared', async (t) => {

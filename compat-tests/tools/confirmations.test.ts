@@ -6,6 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { longTest, test } from '../../src/sim/effort.ts';
 import type { Child } from '../harness/child.ts';
 import type { TestNode } from '../harness/node.ts';
+import { freePort } from '../harness/ports.ts';
 import { noRedis } from '../harness/releases.ts';
 import type { Scope } from '../harness/scope.ts';
 import { startNode, startNodes, startRedis } from '../harness/start.ts';
@@ -142,6 +143,28 @@ describe('an import that follows', { concurrency: 4, skip: noRedis }, () => {
     await interrupt(tool);
     assert.deepEqual(await gramme.call('LRANGE', 'list', 0, -1), ['a', 'b', 'c', 'd']);
   });
+
+  longTest(
+    "far TTLs and the pending entries of trimmed messages arrive, in spite of the target's timeout",
+    async (t) => {
+      const lines = `SET far 1 PXAT ${Date.UTC(3000)}; SET near 1 EX 600; XADD s 1-1 f v; XADD s 2-1 f v; XGROUP CREATE s g 0`;
+      const { redis, gramme, tool } = await startFollowing(t, [], lines, { timeout: 1 });
+      await sleep(2500);
+      await say(redis, 'XREADGROUP GROUP g a STREAMS s >; XREADGROUP GROUP g a STREAMS s 0; XTRIM s MAXLEN 1');
+      await interrupt(tool);
+      const { code, output } = await launchTool(t, ['compare', redis.url, gramme.url]).exited();
+      assert.equal(code, 0, output);
+    },
+  );
+
+  for (const way of WAYS)
+    longTest(`a replica that has lost its primary is never up to date ${way}`, async (t) => {
+      const { redis, tool } = await startFollowing(t, [...way, '--replace']);
+      await say(redis, `REPLICAOF 127.0.0.1 ${await freePort()}`);
+      await tool.printed("don't move programs now");
+      await sleep(1500);
+      assert.equal(tool.log.match(/up to date/g)!.length, 1);
+    });
 
   test('the expiry of several keys is no transaction across groups', async (t) => {
     const { redis, tool } = await startFollowing(t, [], 'PING', { 'linearizable-keys': 'locks lock:' });

@@ -19,6 +19,9 @@ export function latin1(reply: Reply | Buffer): Reply {
   return Array.isArray(reply) ? reply.map(latin1) : reply;
 }
 
+/** The interval of the pings on an idle connection, in ms. A server's `timeout` is at least 1 s. */
+const KEEP_ALIVE_MS = 400;
+
 export class ToolConnection {
   /**
    * When any connection has last received a part of a reply, as a time of `performance.now`. Replies to `ask` do not
@@ -29,7 +32,7 @@ export class ToolConnection {
   private static readonly busy = new Set<ToolConnection>();
   /** Since when this connection has been waiting without receiving anything. */
   private silentSince = 0;
-  /** The number of waiting commands that `ask` has sent. */
+  /** The number of waiting commands that `ask` and `keepAlive` have sent. */
   private probes = 0;
   private readonly socket: net.Socket;
   private readonly waiting: { resolve: (reply: Reply) => void; reject: (error: Error) => void }[] = [];
@@ -138,6 +141,19 @@ export class ToolConnection {
     }
   }
 
+  /** Pings the server whenever the connection is idle, so that the server's `timeout` does not close it. */
+  keepAlive(): void {
+    const ping = () => {
+      const isIdle = this.waiting.length === 0 && performance.now() - this.silentSince >= KEEP_ALIVE_MS;
+      if (!isIdle || this.socket.writableEnded) return;
+      this.probes++;
+      const done = () => this.probes--;
+      this.call('PING').then(done, done);
+    };
+    const timer = setInterval(ping, KEEP_ALIVE_MS).unref();
+    this.socket.on('close', () => clearInterval(timer));
+  }
+
   /** Closes the connection if it has been waiting for `ms` without receiving anything. */
   dropIfSilent(ms: number): void {
     if (this.waiting.length > 0 && performance.now() - this.silentSince > ms)
@@ -156,6 +172,6 @@ export class ToolConnection {
   close(): void {
     this.socket.end();
     // A stalled server never closes its side, which must not keep the process from ending.
-    if (this.waiting.length === 0) this.socket.unref();
+    if (this.waiting.length <= this.probes) this.socket.unref();
   }
 }

@@ -57,8 +57,11 @@ function* unequal<T>([a, b]: Map<string, T>[], how: (a: T, b: T) => string | nul
 
 export async function compareDefinitions(sides: readonly Side[]): Promise<Difference[]> {
   const found: Difference[] = [];
+  const refuse = (why: string) => {
+    throw new Error(`the libraries can't be compared: ${why}. With --match only keys are compared`);
+  };
   const libraries = await Promise.all(
-    sides.map(async (side) => (await readLibraries(side.masters[0].server)) ?? new Map()),
+    sides.map(async (side) => (await readLibraries(side.masters[0].server, refuse)) ?? new Map()),
   );
   for (const [name, , how] of unequal(libraries, (a, b) => (a === b ? null : 'differs in its code')))
     found.push({ kind: 'library', name, how, title: `the library ${keyName(name)}` });

@@ -14,7 +14,7 @@ import type { Reply } from '../client/connection.ts';
 import { listOf, pairs } from '../client/node-options.ts';
 import { type Call, deadlinesOf, elementsIn } from '../migrate/large-values.ts';
 import { PageSize } from '../migrate/page-size.ts';
-import { pendingPages } from '../migrate/stream-groups.ts';
+import { hasMessage, pendingPages } from '../migrate/stream-groups.ts';
 
 /** The size of a page of a string, in bytes. A smaller collection is read in pages of the most elements. */
 const PAGE_BYTES = 1024 * 1024;
@@ -147,7 +147,11 @@ export class ValueReader {
     for (const { name, 'last-delivered-id': position } of listOf(await call('XINFO', 'GROUPS', key))) {
       const pending = createHash('sha1');
       for await (const page of pendingPages(call, key, String(name)))
-        for (const [id, consumer, , deliveries] of page) add(pending, id, consumer, deliveries);
+        for (const [id, consumer, , deliveries] of page) {
+          // An import can't correct the count of an entry whose message is gone.
+          const counts = deliveries === 1 || (await hasMessage(call, key, String(id)));
+          add(pending, id, consumer, counts ? deliveries : 1);
+        }
       groups.add(String(name), `${position} ${pending.digest('base64')}`);
     }
     return { 'its last id': String(last), 'its consumer groups': String(groups) };

@@ -13,6 +13,7 @@ import { repeatedIn } from '../redis-files/duplicate-keys.ts';
 import { UnknownFormatError, USE_SCAN } from '../redis-files/later-formats.ts';
 import type { RedisFile } from '../redis-files/manifest.ts';
 import { HEAD_BYTES, readSnapshot, type SnapshotPart, versionIn } from '../redis-files/rdb-reader.ts';
+import type { OwnKeys } from './own-keys.ts';
 import type { TargetWriter } from './target-writer.ts';
 
 const READ_BYTES = 1024 * 1024;
@@ -27,9 +28,11 @@ export interface AofOptions {
   mayBeCut: boolean;
   /** Returns the original name of a command that the server has renamed with `rename-command`. */
   usualName(name: string): string;
+  /** Lists the keys of the target, if the commands in the files must not change them. */
+  readOwnKeys?(): Promise<OwnKeys | null>;
 }
 
-const AS_USUAL: AofOptions = { mayBeCut: true, usualName: (name) => name };
+export const AS_USUAL: AofOptions = { mayBeCut: true, usualName: (name) => name };
 
 /** The end of a file that is not a whole command or transaction, because the server died while writing it. */
 interface TruncatedTail {
@@ -46,8 +49,9 @@ export async function importFiles(
   targetWriter: TargetWriter,
   how = AS_USUAL,
 ): Promise<void> {
+  const own = files.every(({ isSnapshot }) => isSnapshot) ? null : await how.readOwnKeys?.();
   for (const one of files)
-    await check(one, how, one === files.at(-1)).catch((error: Error) => {
+    await check(one, how, one === files.at(-1), own ?? null).catch((error: Error) => {
       const advice = error instanceof UnknownFormatError ? `. ${USE_SCAN}` : '';
       throw new Error(`${one.file}: ${error.message}. Nothing has been imported${advice}`);
     });
@@ -67,9 +71,14 @@ export async function importFiles(
   }
 }
 
-async function check(one: RedisFile, how: AofOptions, isLast: boolean): Promise<void> {
+async function check(one: RedisFile, how: AofOptions, isLast: boolean, own: OwnKeys | null): Promise<void> {
   const twice = await repeatedIn(async function* () {
+    let db = 0;
     for await (const part of partsOf(one, how)) {
+      for (const args of 'command' in part ? [part.command] : 'transaction' in part ? part.transaction : []) {
+        if (/^select$/i.test(args[0])) db = Number(args[1]);
+        own?.expectUnusedBy(db, args);
+      }
       if ('key' in part) yield `${JSON.stringify(part.key)} of database ${part.db}`;
       if (!('cutAt' in part) || (isLast && how.mayBeCut)) continue;
       const why = isLast ? 'aof-load-truncated is no' : 'other files follow';

@@ -3,12 +3,14 @@
  * in the middle of a command.
  */
 import RedisParser from 'redis-parser';
+import type { CommandTable } from '../../commands/core/table.ts';
 import type { ToolConnection } from '../client/connection.ts';
 import { printProgress } from '../client/node-options.ts';
 import type { SnapshotKey } from '../redis-files/rdb-reader.ts';
 import { EarlyExpiries } from './early-expiries.ts';
 import type { Followers } from './followers.ts';
 import { login } from './key-reader.ts';
+import type { OwnKeys } from './own-keys.ts';
 import type { RedisReplica } from './redis-replica.ts';
 import { NOT_TOLD, SourceLag } from './source-lag.ts';
 import { isOf, type Source } from './sources.ts';
@@ -32,6 +34,8 @@ export class ChangeStream {
   private readonly target: ToolConnection;
   /** A connection for reading keys of the source. It is opened when it is needed. */
   private reader: ToolConnection | null = null;
+  /** The keys that no command may change, or null if there are none. */
+  ownKeys: OwnKeys | null = null;
   private readonly expiries: EarlyExpiries;
   private readonly groups = new UnreplicatedGroups();
   /** Resolves when all keys have their real deadlines (`ttl-shift`). */
@@ -47,27 +51,18 @@ export class ChangeStream {
   private offset = 0;
   private db = 0;
 
-  private constructor(
+  constructor(
     targetWriter: TargetWriter,
     followers: Followers,
     source: Source,
     target: ToolConnection,
-    expiries: EarlyExpiries,
+    table: CommandTable,
   ) {
     this.targetWriter = targetWriter;
     this.followers = followers;
     this.source = source;
     this.target = target;
-    this.expiries = expiries;
-  }
-
-  static async create(writer: TargetWriter, followers: Followers, source: Source, target: ToolConnection) {
-    // The commands are imported only here, so that the tool's other work starts faster.
-    const [{ COMMANDS }, { CommandTable }] = await Promise.all([
-      import('../../commands/index.ts'),
-      import('../../commands/core/table.ts'),
-    ]);
-    return new ChangeStream(writer, followers, source, target, new EarlyExpiries(writer, new CommandTable(COMMANDS)));
+    this.expiries = new EarlyExpiries(targetWriter, table);
   }
 
   /** Records a key of a snapshot. */
@@ -140,6 +135,7 @@ export class ChangeStream {
   private note(args: string[]): void {
     this.offset += lengthOf(args);
     if (/^select$/i.test(args[0])) this.db = Number(args[1]);
+    if (!this.targetWriter.replaces) this.ownKeys?.expectUnusedBy(this.db, args);
     this.expiries.noteCommand(this.db, args, this.mayExpire);
     this.groups.noteCommand(args);
   }

@@ -13,12 +13,12 @@ import type { CommandTable } from '../../commands/core/table.ts';
 import { readElements } from '../../rdb/elements.ts';
 import { RDB_VERSION } from '../../rdb/encoding.ts';
 import { hasFieldDeadlines, kindOf } from '../../rdb/values.ts';
-import { Argv } from '../../resp/argv.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { infoFields } from '../client/node-options.ts';
 import { valueIn } from '../redis-files/later-formats.ts';
 import { keyName } from '../redis-files/omissions.ts';
 import type { SnapshotKey } from '../redis-files/rdb-reader.ts';
+import { type Place, placesOf } from './command-keys.ts';
 import { KeyNumbers } from './key-numbers.ts';
 import type { TargetWriter } from './target-writer.ts';
 import { deadlineIn } from './ttl-shift.ts';
@@ -29,11 +29,6 @@ const NEAR_MS = 60_000;
 const SKEW_MS = 50;
 /** This many keys are read at once. */
 const KEYS_AT_ONCE = 16;
-
-interface Place {
-  db: number;
-  key: string;
-}
 
 const idOf = ({ db, key }: Place) => `${db} ${key}`;
 const nameOfField = (key: string, field: string) => `${key.length} ${key}${field}`;
@@ -110,7 +105,7 @@ export class EarlyExpiries {
         [b, this.shelf(a)],
       ])
         this.swapped.set(one, shelf);
-    const places = this.placesOf(db, name, args);
+    const places = placesOf(this.table, db, args);
     const given = Number(args[deadlineIn(name, args)]) || 0;
     const before = places.map((place) => this.deadlines.get(this.shelf(place.db), place.key));
     const fields = name[0] === 'h' && places.length > 0 ? this.noteFields(places[0], name, args, given) : Infinity;
@@ -123,17 +118,6 @@ export class EarlyExpiries {
     else if (/^(del|unlink|persist|pexpireat|restore|m?set|msetex|getset)$/.test(name))
       if (!/^keepttl$/i.test(args[3] ?? '') && !/^keepttl$/i.test(args.at(-1)!))
         for (const one of places) set(one, given);
-  }
-
-  private placesOf(db: number, name: string, args: string[]): Place[] {
-    const only = this.table.command(name)?.onlyKey ?? 0;
-    if (name === 'move') return [db, Number(args[2])].map((one) => ({ db: one, key: args[1] }));
-    if (only > 0) return [{ db, key: args[only] }];
-    const argv = Argv.from(args);
-    const command = this.table.resolve(argv);
-    const positions = (command && this.table.keyPositions(command.spec, argv)) ?? [];
-    const other = name === 'copy' ? args.findIndex((word, i) => i > 2 && /^db$/i.test(word)) : -1;
-    return positions.map((i) => ({ db: i === 2 && other > 0 ? Number(args[other + 1]) : db, key: args[i] }));
   }
 
   /**

@@ -21,14 +21,16 @@ import {
 import { showProgress } from '../client/progress.ts';
 import { filesIn } from '../redis-files/manifest.ts';
 import { formatOf } from '../redis-files/rdb-formats.ts';
-import { importFiles } from './aof-reader.ts';
+import { AS_USUAL, importFiles } from './aof-reader.ts';
 import { ChangeStream } from './change-stream.ts';
+import { loadCommands } from './command-keys.ts';
 import { Followers } from './followers.ts';
 import { GrammeNodes, whyPartial } from './gramme-nodes.ts';
 import { askForAllKeys, KeyReader, login } from './key-reader.ts';
+import { OwnKeys } from './own-keys.ts';
 import { RecopyRule } from './recopy.ts';
 import { beReplica } from './replica-import.ts';
-import { areSame, isGramme, isOf, nameOf, type Source, sourcesAt } from './sources.ts';
+import { areSame, identitiesOf, isGramme, isOf, nameOf, type Source, sourcesAt } from './sources.ts';
 import { limitsOf, watchEvictions } from './target-limits.ts';
 import { TargetWriter } from './target-writer.ts';
 import { TrackingMirror } from './tracking-mirror.ts';
@@ -95,6 +97,7 @@ function expectFile(from: string): void {
 
 async function open(options: Target) {
   const node = await connectTo(options, undefined, true);
+  node.keepAlive();
   await askForAllKeys(node);
   return node;
 }
@@ -126,13 +129,20 @@ const progressOf = ({ keys, changes }: TargetWriter) =>
 
 function importFromFile(from: string, options: ImportOptions): Promise<TargetWriter> {
   const files = filesIn(from);
-  return withTargetWriter(options, (targetWriter) => importFiles(files, targetWriter));
+  const readOwnKeys = async () => {
+    const target = await open(options);
+    return OwnKeys.read(new KeyReader(target)).finally(() => target.close());
+  };
+  return withTargetWriter(options, (targetWriter) =>
+    importFiles(files, targetWriter, options.replace ? AS_USUAL : { ...AS_USUAL, readOwnKeys }),
+  );
 }
 
 // ---------------------------------------------------------------------- running servers
 
 async function importFromServers(address: Address, options: ImportOptions): Promise<TargetWriter[]> {
   const sources = await sourcesAt(address);
+  await refuseSameServer(sources, options);
   if (sources.length > 1) printProgress(`a cluster: ${sources.map(nameOf).join(', ')}`);
   if (options.follow) printProgress(LEFT_BEHIND);
   const followers = options.follow ? new Followers(sources) : null;
@@ -146,6 +156,14 @@ async function importFromServers(address: Address, options: ImportOptions): Prom
   if (sources[0].slots !== null && !areSame(sources, await sourcesAt(address)))
     writers[0].reportFailure('the source', 'its slots have moved or failed over meanwhile, so keys may be missing');
   return writers;
+}
+
+/** Throws if the target is the source, or shares its data. Each copied change would come back, and be copied again. */
+async function refuseSameServer(sources: readonly Source[], options: Target): Promise<void> {
+  const own = await identitiesOf(await open(options));
+  for (const source of sources)
+    if ((await identitiesOf(await login(source.address))).some((id) => own.includes(id)))
+      throw new Error(`the target is ${nameOf(source)} itself, or shares its data: name the target with --port or -u`);
 }
 
 async function copyKeys(source: Source, targetWriter: TargetWriter): Promise<void> {
@@ -172,10 +190,13 @@ async function follow(
   const copy = await open(options);
   try {
     const reader = new KeyReader(copy);
-    const hadKeys = !options.replace && (await hasKeysOf(source, reader).catch(() => true));
+    // A user who may not list the target's keys can't tell whether it has any.
+    const own = options.replace ? null : await OwnKeys.read(reader, (key) => isOf(source, key)).catch(() => undefined);
+    const hadKeys = own !== null;
     const recopies = new RecopyRule(options, followers, hadKeys);
     if (!options.scan) {
-      const changes = await ChangeStream.create(targetWriter, followers, source, copy);
+      const changes = new ChangeStream(targetWriter, followers, source, copy, await loadCommands());
+      changes.ownKeys = own ?? null;
       if (await beReplica(source, targetWriter, { changes, recopies }).finally(() => changes.end())) return;
     }
     if (hadKeys)
@@ -187,11 +208,4 @@ async function follow(
   } finally {
     copy.close();
   }
-}
-
-/** Returns true if the target has keys in the slots of this source. */
-async function hasKeysOf(source: Source, copy: KeyReader): Promise<boolean> {
-  for (const db of await copy.databases())
-    for await (const names of copy.names(db)) if (names.some((name) => isOf(source, name))) return true;
-  return false;
 }

@@ -1,3 +1,4 @@
+// @isolation simulated
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SeededRandom } from '../../sim/world/random.ts';

@@ -1,4 +1,5 @@
 /** Reads the keys of a running server with ordinary commands, so any server that speaks Redis's protocol will do. */
+import { crc32 } from 'node:zlib';
 import { maxOf } from '../../base/lists.ts';
 import { BLOOM, TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import { RDB_VERSION } from '../../rdb/encoding.ts';
@@ -8,6 +9,7 @@ import { valueIn } from '../redis-files/later-formats.ts';
 import type { SnapshotKey, SnapshotPart } from '../redis-files/rdb-reader.ts';
 import { countDatabases } from './databases.ts';
 import { readIndexes } from './index-reader.ts';
+import { KeyNumbers } from './key-numbers.ts';
 import { readLargeValue } from './large-values.ts';
 import { readLibraries } from './libraries.ts';
 import { readWithoutDump } from './plain-reads.ts';
@@ -28,7 +30,9 @@ const UNKNOWN_BYTES = 512 * 1024;
 export async function login(address: Address): Promise<ToolConnection> {
   const { user, password } = address;
   const words = password === '' ? undefined : [...(user === '' ? [] : [user]), password];
-  return ToolConnection.to(address, words, CONNECT_MS, true);
+  const server = await ToolConnection.to(address, words, CONNECT_MS, true);
+  server.keepAlive();
+  return server;
 }
 
 /**
@@ -90,7 +94,14 @@ export class KeyReader {
   async *readAll(): AsyncGenerator<SnapshotPart> {
     for (const code of (await readLibraries(this.server))?.values() ?? []) yield { code };
     yield await readIndexes(this.server);
-    for (const db of await this.databases()) yield* this.keysOf(db);
+    // `SCAN` may list a key twice. The table knows a key by one hash, so a second hash must agree too.
+    const seen = new KeyNumbers();
+    for (const db of await this.databases())
+      for await (const read of this.keysOf(db)) {
+        const mark = 1 + crc32(read.key);
+        if (seen.get(db, read.key) !== mark) yield read;
+        seen.set(db, read.key, mark);
+      }
   }
 
   async *keysOf(db: number): AsyncGenerator<SnapshotKey> {

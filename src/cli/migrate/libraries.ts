@@ -6,11 +6,17 @@ import type { TargetWriter } from './target-writer.ts';
 /** The code of each library, by its name. */
 export type Libraries = Map<string, string>;
 
-/** Returns null if the server lacks functions, or does not let this user list them. */
-export async function readLibraries(server: Pick<ToolConnection, 'call'>): Promise<Libraries | null> {
+/**
+ * Returns null if the server lacks functions, or does not let this user list them.
+ * @param onRefusal is called with the error in the latter case
+ */
+export async function readLibraries(
+  server: Pick<ToolConnection, 'call'>,
+  onRefusal = (why: string) => printProgress(`functions are left out: ${why}`),
+): Promise<Libraries | null> {
   const listed = await server.call('FUNCTION', 'LIST', 'WITHCODE').catch((error: Error) => {
     // Servers before Redis 7.0 lack `FUNCTION`, which needs no warning.
-    if (/^NOPERM/.test(error.message)) printProgress(`functions are left out: ${error.message}`);
+    if (/^NOPERM/.test(error.message)) onRefusal(error.message);
     else if (!/unknown command/i.test(error.message)) throw error;
     return null;
   });

@@ -8,6 +8,7 @@ import { readIndexes } from './index-reader.ts';
 import { KeyNumbers } from './key-numbers.ts';
 import { login } from './key-reader.ts';
 import { copyLibraries, readLibraries } from './libraries.ts';
+import { OwnKeyError } from './own-keys.ts';
 import { NoDatabaseError } from './pipeline.ts';
 import { RecopyRefusal, type RecopyRule } from './recopy.ts';
 import { type Position, RedisReplica, SourceRefusalError } from './redis-replica.ts';
@@ -103,6 +104,8 @@ async function follow(
 ): Promise<void> {
   const { followers } = changes;
   await targetWriter.pipeline.idle();
+  if (targetWriter.there > 0)
+    throw new OwnKeyError(`the target had ${targetWriter.there} of the source's keys before, and they may be outdated`);
   printProgress(
     `the snapshot of ${nameOf(source)} is copied (${targetWriter.keys} keys), and later changes follow: don't move programs yet`,
   );
@@ -139,7 +142,7 @@ async function follow(
       followers.signal.throwIfAborted();
       const { message } = error as Error;
       if (error instanceof UnknownFormatError) throw new Error(`${message}. ${USE_SCAN} --replace`);
-      if (error instanceof NoDatabaseError || error instanceof RecopyRefusal) throw error;
+      if ([NoDatabaseError, RecopyRefusal, OwnKeyError].some((kind) => error instanceof kind)) throw error;
       if (targetWriter.pipeline.isGone) throw new Error(`the server that imports is gone: ${message}`);
       followers.onTrouble(source, `${nameOf(source)} is gone (${message})`);
     } finally {

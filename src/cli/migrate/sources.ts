@@ -1,7 +1,7 @@
 /** Finds the servers that hold a source's keys: a single server, or all masters of a Redis Cluster. */
 import { SLOTS, slotOf } from '../../ring/slots.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
-import { type Address, infoFields } from '../client/node-options.ts';
+import { type Address, CONNECT_MS, infoFields, listOf, pairs } from '../client/node-options.ts';
 import { askForAllKeys, login } from './key-reader.ts';
 
 export interface Source {
@@ -58,6 +58,16 @@ export async function isGramme({ address }: Source): Promise<boolean> {
 export async function runIdOf(server: ToolConnection): Promise<string | null> {
   const info = await server.call('INFO', 'server').catch((error) => (server.failure ? Promise.reject(error) : ''));
   return infoFields(String(info))['run_id'] ?? null;
+}
+
+/** Returns ids that a server shares with its primary, its replicas or its Gramme cluster, and closes the connection. */
+export async function identitiesOf(server: ToolConnection): Promise<string[]> {
+  const ask = (...args: string[]) => server.ask(CONNECT_MS, args).catch(() => null);
+  const { run_id, master_replid, gramme_version } = infoFields(String(await ask('INFO')));
+  const ring = gramme_version === undefined ? null : await ask('DYNAMO', 'RING');
+  server.close();
+  const members = ring === null ? [] : listOf(pairs(ring)['nodes']).map(({ id, address }) => `${id} ${address}`);
+  return [run_id, master_replid, ...members].filter((id) => id !== undefined);
 }
 
 /** Returns true if the slots belong to the same servers in both lists. */

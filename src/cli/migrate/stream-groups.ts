@@ -31,6 +31,11 @@ export async function* pendingPages(call: Call, key: string, group: string): Asy
   }
 }
 
+/** Returns false if a pending entry's message has been deleted or trimmed. `XCLAIM` would remove such an entry. */
+export async function hasMessage(call: Call, key: string, id: string): Promise<boolean> {
+  return ((await call('XRANGE', key, id, id)) as Reply[]).length > 0;
+}
+
 /** Reads the groups with several commands, so the result may mix two moments. Rejects if the key is no stream. */
 export async function readGroups(call: Call, key: string): Promise<GroupFacts[]> {
   const groups: GroupFacts[] = [];

@@ -20,6 +20,7 @@ import type { SnapshotKey, SnapshotPart } from '../redis-files/rdb-reader.ts';
 import { IndexWriter } from './index-writer.ts';
 import { type KeyParts, type PartRules, partsOfValue } from './key-parts.ts';
 import { isMissing, KeyReader } from './key-reader.ts';
+import { readLibraries } from './libraries.ts';
 import { errorIn, PartsWriter, RenameLimitError, stagingKeyOf, UNFINISHED_MS } from './parts-writer.ts';
 import { type CommandSink, Pipeline } from './pipeline.ts';
 import { groupChanges, idOf, isAboutMissingGroup } from './stream-groups.ts';
@@ -380,9 +381,12 @@ export class TargetWriter {
       }
   }
 
+  /** Loads a library. Unless `replaces` is set, it is a failure if the target has another library of that name. */
   async library(code: string): Promise<void> {
-    const failed = (why: string) => this.reportFailure('a library of functions', why);
-    await this.pipeline.send(['FUNCTION', 'LOAD', 'REPLACE', code], failed, () => this.libraries++);
+    const reply = await this.pipeline.ask('FUNCTION', 'LOAD', this.replaces ? ['REPLACE'] : [], code);
+    const own = reply instanceof Error ? await readLibraries(this.pipeline.node, () => {}) : null;
+    if (!(reply instanceof Error) || [...(own?.values() ?? [])].includes(code)) this.libraries++;
+    else this.reportFailure('a library of functions', reply.message);
   }
 
   /** Replays a command of the source. */

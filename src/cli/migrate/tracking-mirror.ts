@@ -157,7 +157,7 @@ export class TrackingMirror {
     const askedAt = performance.now();
     const isFinal = followers.isFinal(askedAt);
     const isPolled = isFinal || askedAt >= this.pollAt;
-    if (isPolled) this.doubt = (await this.nodes?.check(link.server, link.address, isFinal)) ?? null;
+    if (isPolled) this.doubt = await this.whyUnsure(link, isFinal);
     const haveGroupsChanged = isPolled && (await this.pollCalls(link, isFinal));
     // The source reports all earlier changes on the listener's connection before it answers the `PING` there.
     await link.server.call('PING');
@@ -177,6 +177,13 @@ export class TrackingMirror {
     if (this.doubt !== null) followers.onTrouble(source, this.doubt);
     else followers.onCaughtUp(source, askedAt);
     return isFinal && this.doubt === null;
+  }
+
+  /** Returns why the source may lack acknowledged writes, or null. */
+  private async whyUnsure({ server, address }: Link, isFinal: boolean): Promise<string | null> {
+    if (this.nodes !== null) return this.nodes.check(server, address, isFinal);
+    const { master_link_status: link } = infoFields(String(await server.call('INFO', 'replication')));
+    return link === 'down' ? `${nameOf(this.source)} is a replica that does not reach its primary` : null;
   }
 
   /** Finds the commands that the source has run without reporting them. Returns true if groups may have changed. */

@@ -2,14 +2,15 @@
  * Prevents keys from expiring too early while an import replays old commands.
  *
  * An expiry time (deadline) in a snapshot or command may have passed, although a later command extends or removes it.
- * The target would then drop the key too early. Expiry times that are near or past are therefore shifted by a thousand
+ * The target would then drop the key too early. Expiry times that are near or past are therefore shifted by 2,100
  * years, and shifted back when the import has caught up. Keys that really expired in between are deleted by the
  * replayed commands.
  */
 import type { ToolConnection } from '../client/connection.ts';
 import { KeyReader } from './key-reader.ts';
 
-const SHIFT_MS = 1000 * 365 * 86_400_000;
+/** The shift leads to years that nobody chooses for a TTL, and in which a hash field's TTL may still end. */
+const SHIFT_MS = 2100 * 365 * 86_400_000;
 /** Only deadlines within this many ms are shifted, because no import is expected to take longer. */
 const NEAR_MS = 6 * 3_600_000;
 
@@ -95,6 +96,8 @@ export class TtlShift {
 
   /** Returns the deadline to write in place of this one. A deadline of 0 means none, and stays 0. */
   of(deadline: number, isField = false): number {
+    // A real deadline among the shifted ones would be moved into the past, so it ends just before them.
+    if (deadline > SHIFT_MS && deadline <= Math.max(this.highest, SHIFT_MS + this.until)) return SHIFT_MS;
     if (!(deadline > 0 && deadline <= this.until)) return deadline;
     this.hasFields ||= isField;
     this.highest = Math.max(this.highest, deadline + SHIFT_MS);
@@ -108,7 +111,7 @@ export class TtlShift {
     const at = deadlineIn(name, given);
     if (at === 0) return given;
     const moved = this.of(Number(given[at]), name.startsWith('h'));
-    const args = moved > Number(given[at]) ? given.with(at, String(moved)) : given;
+    const args = moved >= SHIFT_MS && moved !== Number(given[at]) ? given.with(at, String(moved)) : given;
     if (this.highest === 0) return args;
     // The condition is dropped, because it was met at the source, and would compare shifted deadlines here.
     if (name === 'pexpireat') return args.slice(0, 3);

@@ -8,27 +8,33 @@
  * This happens once, after the last replicated change. It only adds to the target's groups, and only where they agree
  * with the source's otherwise, so it undoes nothing that a moved program has done.
  */
+import { idText, type StreamId } from '../../crdt/collections/stream.ts';
 import type { GroupFacts } from '../../rdb/streams.ts';
 import { kindOf, STREAMS } from '../../rdb/values.ts';
 import type { ToolConnection } from '../client/connection.ts';
 import type { SnapshotKey } from '../redis-files/rdb-reader.ts';
 import { KeyReader } from './key-reader.ts';
-import { deliveriesOf, isAboutMissingGroup, readGroups } from './stream-groups.ts';
+import { deliveriesOf, hasMessage, isAboutMissingGroup, readGroups } from './stream-groups.ts';
 import type { TargetWriter } from './target-writer.ts';
 
 /** The groups of this many streams are read at once. */
 const STREAMS_AT_ONCE = 100;
 
 /** Returns the target's group with what only the source knows. */
-function completed(own: GroupFacts, source: GroupFacts | undefined): GroupFacts {
+async function completed(
+  own: GroupFacts,
+  source: GroupFacts | undefined,
+  isThere: (id: StreamId) => Promise<boolean>,
+): Promise<GroupFacts> {
   if (source === undefined) return own;
   const deliveries = deliveriesOf(source);
+  for (const { id, consumer, count } of deliveriesOf(own).values()) {
+    const theirs = deliveries.get(id);
+    if (theirs?.consumer !== consumer || theirs.count <= count || !(await isThere(id))) deliveries.delete(id);
+  }
   const consumers = own.consumers.map((consumer) => ({
     ...consumer,
-    pending: consumer.pending.map((one) => {
-      const theirs = deliveries.get(one.id);
-      return theirs?.consumer === consumer.name && theirs.count > one.count ? theirs : one;
-    }),
+    pending: consumer.pending.map((one) => deliveries.get(one.id) ?? one),
   }));
   const known = new Set(consumers.map(({ name }) => name));
   const idle = source.consumers.filter(({ name, pending }) => !known.has(name) && pending.length === 0);
@@ -64,12 +70,10 @@ export class UnreplicatedGroups {
       await Promise.all([source, target].map((server) => server.call('SELECT', String(db))));
       for (let at = 0; at < names.length; at += STREAMS_AT_ONCE)
         for (const { key, theirs, own } of await Promise.all(names.slice(at, at + STREAMS_AT_ONCE).map(readBoth))) {
-          const after = own.map((group) =>
-            completed(
-              group,
-              theirs.find(({ name }) => name === group.name),
-            ),
-          );
+          const after: GroupFacts[] = [];
+          const isThere = (id: StreamId) => hasMessage((...args) => target.call(...args), key, idText(id));
+          const sources = new Map(theirs.map((group) => [group.name, group]));
+          for (const group of own) after.push(await completed(group, sources.get(group.name), isThere));
           await targetWriter.changeGroups(db, key, own, after);
         }
     }

@@ -25,7 +25,7 @@ import { listOf, shownOf } from '../../crdt/core/item-counter.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { BLOOM, BLOOM_ITEMS, INCREMENT, isModuleType, NONE, RAISED, STREAM, STRING } from '../../crdt/core/kinds.ts';
 import { documentText } from '../../crdt/documents/print.ts';
-import { liveSiblings } from '../../crdt/strings/register.ts';
+import { endsOf, liveSiblings } from '../../crdt/strings/register.ts';
 import { HIGH_WATER_SUFFIX } from '../../platform/os/high-water.ts';
 import { readLosses } from '../../platform/os/loss-file.ts';
 import { systemClock, systemRandom, systemTimers } from '../../platform/os/system.ts';
@@ -400,7 +400,8 @@ function siblingsOf(o: StoredKey): { counter: boolean; siblings: Sibling[] } {
   const all = [...state.entries()];
   const counter = o.state === null ? (o.flags & COUNTER) !== 0 : all.some((e) => e.field.charAt(0) === INCREMENT);
   // At time 0 no sibling has expired, which leaves the decision about deadlines to the caller.
-  const siblings = liveSiblings(state, 0).map((e) => ({ value: e.data, ...writeInfoOf([e], e.num) }));
+  const live = liveSiblings(state, 0);
+  const siblings = endsOf(state, live).map((end, i) => ({ value: live[i].data, ...writeInfoOf([live[i]], end) }));
   // A value that several writes have made, such as a counter, takes the place of the latest sibling.
   if (counter || o.bytes !== null || all.some((e) => e.field.charAt(0) === RAISED))
     siblings.splice(0, 1, { value: o.text(), ...writeInfoOf(all, o.deadline) });

@@ -1,0 +1,85 @@
+// @isolation shared
+/** Without `--replace`, an import changes nothing that the target had before. It never writes to its own source. */
+import assert from 'node:assert/strict';
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { withNode } from '../../src/cli/client/node-options.ts';
+import { KeyReader } from '../../src/cli/migrate/key-reader.ts';
+import { longTest, test } from '../../src/sim/effort.ts';
+import { freshDirectory } from '../harness/directories.ts';
+import { noRedis as skip } from '../harness/releases.ts';
+import { startNode, startNodes, startRedis } from '../harness/start.ts';
+import { fails, succeeds } from '../harness/tool-here.ts';
+import { linesOf } from './random-writes.ts';
+import { follow, PROMPT } from './support.ts';
+
+const library = (result: number) => `#!lua name=app\nredis.register_function('f', function() return ${result} end)`;
+
+function fileOf(lines: string): string {
+  const file = join(freshDirectory(), 'appendonly.aof');
+  const encode = (words: string[]) => `*${words.length}\r\n${words.map((w) => `$${w.length}\r\n${w}\r\n`).join('')}`;
+  writeFileSync(
+    file,
+    linesOf(lines)
+      .map((line) => encode(line.split(' ')))
+      .join(''),
+  );
+  return file;
+}
+
+test("an append-only file is refused if one of its commands uses the target's keys", async (t) => {
+  const node = await startNode(t);
+  await node.call('SET', 'own', 'mine');
+  const refused = ['SET own 1', 'RENAME new own', 'MULTI; DEL x own; EXEC', 'SELECT 1; SET own 1; MOVE own 0'];
+  for (const lines of [...refused, 'FLUSHALL', 'FLUSHDB', 'SWAPDB 1 0'])
+    await fails(/had before.*Nothing has been imported/, 'import', fileOf(`SET new 1; ${lines}`), ...node.at);
+  assert.deepEqual(await node.call('MGET', 'own', 'new'), ['mine', null]);
+  await succeeds('import', fileOf('SET new own; SELECT 1; SET own 1; FLUSHDB'), ...node.at);
+  assert.deepEqual(await node.call('MGET', 'own', 'new'), ['mine', 'own']);
+  await succeeds('import', fileOf('SET own theirs'), '--replace', ...node.at);
+  assert.equal(await node.call('GET', 'own'), 'theirs');
+});
+
+longTest("a following import stops if the source has or changes the target's keys", { skip }, async (t) => {
+  const [redis, node] = [await startRedis(t, { directives: PROMPT }), await startNode(t)];
+  await node.call('SET', 'own', 'mine');
+  const first = follow(t, redis, node);
+  await first.printed('up to date');
+  await redis.call('SET', 'own', 'theirs');
+  for (const run of [async () => first, async () => follow(t, redis, node)]) {
+    const { code, output } = await (await run()).exited();
+    assert.match(output, /before.*: empty the target, or pass --replace\nincomplete/);
+    assert.deepEqual([code, await node.call('GET', 'own')], [1, 'mine']);
+  }
+});
+
+test("the target's library is kept, and that is a failure unless it is the same", async (t) => {
+  const [source, node] = [await startNode(t), await startNode(t)];
+  for (const server of [source, node]) await server.call('FUNCTION', 'LOAD', library(1));
+  await succeeds('import', source.url, ...node.at);
+  await source.call('FUNCTION', 'LOAD', 'REPLACE', library(2));
+  await fails(/already exists/, 'import', source.url, ...node.at);
+  assert.equal(await node.call('FCALL', 'f', 0), 1);
+});
+
+longTest('the source, its primary and another node of its cluster are refused as the target', { skip }, async (t) => {
+  const primary = await startRedis(t, { directives: PROMPT });
+  const replica = await startRedis(t, { directives: { replicaof: [primary.host, String(primary.port)] } });
+  await replica.child.printed('Finished with success');
+  const { nodes } = await startNodes(t, { count: 2 });
+  for (const [source, target] of [[primary, primary], [replica, primary], nodes])
+    await fails(/itself, or shares its data/, 'import', source.url, '--follow', '--replace', ...target.at);
+});
+
+test('a key that SCAN lists twice is read once', async (t) => {
+  const node = await startNode(t);
+  await node.call('SET', 'k', 1);
+  await withNode({ host: node.host, port: String(node.port) }, async (server) => {
+    const reader = new KeyReader({
+      call: (...args) => (args[0] === 'SCAN' ? Promise.resolve(['0', ['k', 'k']]) : server.call(...args)),
+    });
+    const keys: string[] = [];
+    for await (const part of reader.readAll()) if ('key' in part) keys.push(part.key);
+    assert.deepEqual(keys, ['k']);
+  });
+});
