@@ -208,6 +208,7 @@ async function laterRelease(scope: Scope, server: TestNode): Promise<{ url: stri
       const [name, ...args] = words.map((word) => word.latin1Slice());
       if (name === 'REPLCONF') client.write('+OK\r\n');
       else if (name === 'PSYNC') client.write(`+FULLRESYNC id 0\r\n$99\r\n${snapshot('REDIS0016', PLAIN)}`, 'latin1');
+      else if (name === 'DYNAMO') upstream.write(resp('UNKNOWN'));
       else if (name === 'DUMP') upstream.write(resp('EVAL', LATER_DUMP, '1', ...args), 'latin1');
       else if (name === 'TYPE' && args[0] === 'novelty') upstream.write(resp('ECHO', 'bitmap'));
       else upstream.write(resp(name, ...args), 'latin1');
