@@ -7,11 +7,10 @@ import { settingOfUser } from '../../services/metadata/setting-entries.ts';
 import { BadRule, CATEGORIES, hasBlanks, type Selector } from '../../session/acl-rules.ts';
 import { denialOf, explained } from '../core/acl-check.ts';
 import { integer, wrongArguments } from '../core/args.ts';
-import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { type CommandContext, type CommandSpec, family } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
 import { replyValue, setOf } from '../core/reply-values.ts';
 import { replyShared } from '../core/shared-settings.ts';
-import { specs } from './admin.ts';
 
 const GENPASS_BITS = new ReplyError(
   'ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to 4096',
@@ -204,12 +203,11 @@ const PER_USER = 'O(N). Where N is the number of configured users.';
 
 export const aclCommands: CommandSpec[] = [
   container('acl', 'server', '6.0.0', 'Users and what they may do.', [
-    ...specs([
+    ...family({ group: 'server', since: '6.0.0', flags: ADMIN }, [
       {
         name: 'cat',
         arity: -2,
         flags: OWN,
-        since: '6.0.0',
         complexity: 'O(1) since the categories and commands are a fixed set.',
         syntax: '[categoryname]',
         summary: 'Lists the categories of commands, or the commands of one.',
@@ -218,8 +216,6 @@ export const aclCommands: CommandSpec[] = [
       {
         name: 'deluser',
         arity: -3,
-        flags: ADMIN,
-        since: '6.0.0',
         complexity: 'O(1) amortized time considering the typical user.',
         syntax: 'username [username ...]',
         summary: 'Removes users, and ends their connections.',
@@ -228,7 +224,6 @@ export const aclCommands: CommandSpec[] = [
       {
         name: 'dryrun',
         arity: -4,
-        flags: ADMIN,
         since: '7.0.0',
         complexity: 'O(1).',
         syntax: 'username command [arg [arg ...]]',
@@ -239,7 +234,6 @@ export const aclCommands: CommandSpec[] = [
         name: 'genpass',
         arity: -2,
         flags: OWN,
-        since: '6.0.0',
         syntax: '[bits]',
         summary: 'Makes up a password.',
         handler: genpass,
@@ -247,8 +241,6 @@ export const aclCommands: CommandSpec[] = [
       {
         name: 'getuser',
         arity: 3,
-        flags: ADMIN,
-        since: '6.0.0',
         complexity: 'O(N). Where N is the number of password, command and pattern rules that the user has.',
         syntax: 'username',
         summary: 'Gives the rules of a user.',
@@ -261,8 +253,6 @@ export const aclCommands: CommandSpec[] = [
       {
         name: 'list',
         arity: 2,
-        flags: ADMIN,
-        since: '6.0.0',
         complexity: PER_USER,
         summary: 'Gives all users with their rules.',
         handler: list,
@@ -270,8 +260,6 @@ export const aclCommands: CommandSpec[] = [
       {
         name: 'load',
         arity: 2,
-        flags: ADMIN,
-        since: '6.0.0',
         complexity: PER_USER,
         summary: 'Reads all users from aclfile anew, and ends the connections of all but the default one.',
         handler: load,
@@ -279,8 +267,6 @@ export const aclCommands: CommandSpec[] = [
       {
         name: 'log',
         arity: -2,
-        flags: ADMIN,
-        since: '6.0.0',
         complexity: 'O(N) with N being the number of entries shown.',
         syntax: '[count | RESET]',
         summary: 'Lists what was forbidden lately, and logins that failed.',
@@ -289,8 +275,6 @@ export const aclCommands: CommandSpec[] = [
       {
         name: 'save',
         arity: 2,
-        flags: ADMIN,
-        since: '6.0.0',
         complexity: PER_USER,
         summary: 'Writes all users to aclfile.',
         handler: save,
@@ -298,8 +282,6 @@ export const aclCommands: CommandSpec[] = [
       {
         name: 'setuser',
         arity: -3,
-        flags: ADMIN,
-        since: '6.0.0',
         complexity: 'O(N). Where N is the number of rules provided.',
         syntax: 'username [rule [rule ...]]',
         summary: 'Makes a user, or changes what one may do, by rules.',
@@ -313,8 +295,6 @@ export const aclCommands: CommandSpec[] = [
       {
         name: 'users',
         arity: 2,
-        flags: ADMIN,
-        since: '6.0.0',
         complexity: PER_USER,
         summary: 'Names all users.',
         handler: users,
@@ -323,7 +303,6 @@ export const aclCommands: CommandSpec[] = [
         name: 'whoami',
         arity: 2,
         flags: OWN,
-        since: '6.0.0',
         summary: 'Names the user of this connection.',
         handler: whoami,
       },

@@ -9,7 +9,7 @@ import { REDIS_VERSION, VERSION } from '../../base/version.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import { notAllowed } from '../core/acl-check.ts';
 import { integer } from '../core/args.ts';
-import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { type CommandContext, type CommandSpec, family } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
 import { replyModules } from '../core/modules.ts';
 import { replyValue } from '../core/reply-values.ts';
@@ -189,20 +189,13 @@ function moduleRefused(): void {
 
 // ------------------------------------------------------------------ the table's part
 
-/** A command's table entry, in which omitted fields get their defaults. */
-type Entry = Omit<CommandSpec, 'group' | 'categories' | 'complexity' | 'syntax'> & Partial<CommandSpec>;
-
-export function specs(list: Entry[], group: CommandSpec['group'] = 'server'): CommandSpec[] {
-  return list.map((entry) => ({ categories: [], complexity: 'O(1)', syntax: '', group, ...entry }));
-}
-
 const SAVING = ['admin', 'noscript', 'no_async_loading'] as const;
 const REPLICATION = ['admin', 'noscript', 'stale', 'no_async_loading'] as const;
 const POWERS = ['admin', 'dangerous'];
 const UNTOLD = { tips: ['nondeterministic_output'] };
 
 export const adminCommands: CommandSpec[] = [
-  ...specs([
+  ...family({ group: 'server' }, [
     {
       name: 'time',
       arity: 1,
@@ -300,43 +293,37 @@ export const adminCommands: CommandSpec[] = [
       deprecated: { since: '5.0.0', replacedBy: '`REPLICAOF`' },
     },
   ]),
-  ...specs(
-    [
-      {
-        name: 'wait',
-        arity: 3,
-        flags: [],
-        categories: ['connection'],
-        since: '3.0.0',
-        syntax: 'numreplicas timeout',
-        follows: true,
-        summary: 'Waits until other nodes hold the writes of this connection, and tells how many do.',
-        handler: wait,
-        tips: ['request_policy:all_shards', 'response_policy:agg_min'],
-      },
-      {
-        name: 'waitaof',
-        arity: 4,
-        flags: ['blocking'],
-        categories: ['connection'],
-        since: '7.2.0',
-        syntax: 'numlocal numreplicas timeout',
-        follows: true,
-        summary: 'Waits until this node and others have on disk what the connection has written.',
-        handler: waitaof,
-        tips: ['request_policy:all_shards', 'response_policy:agg_min'],
-      },
-    ],
-    'generic',
-  ),
+  ...family({ group: 'generic', categories: ['connection'] }, [
+    {
+      name: 'wait',
+      arity: 3,
+      flags: [],
+      since: '3.0.0',
+      syntax: 'numreplicas timeout',
+      follows: true,
+      summary: 'Waits until other nodes hold the writes of this connection, and tells how many do.',
+      handler: wait,
+      tips: ['request_policy:all_shards', 'response_policy:agg_min'],
+    },
+    {
+      name: 'waitaof',
+      arity: 4,
+      flags: ['blocking'],
+      since: '7.2.0',
+      syntax: 'numlocal numreplicas timeout',
+      follows: true,
+      summary: 'Waits until this node and others have on disk what the connection has written.',
+      handler: waitaof,
+      tips: ['request_policy:all_shards', 'response_policy:agg_min'],
+    },
+  ]),
   container('module', 'server', '4.0.0', 'Modules. Three are built in, and no other can be loaded.', [
     helpCommand('server', '5.0.0'),
-    ...specs([
+    ...family({ group: 'server', since: '4.0.0', flags: SAVING }, [
       {
         name: 'list',
         arity: 2,
         flags: ['admin', 'noscript'],
-        since: '4.0.0',
         complexity: 'O(N) where N is the number of loaded modules.',
         summary: 'Lists the modules that are built in.',
         handler: moduleList,
@@ -345,8 +332,6 @@ export const adminCommands: CommandSpec[] = [
       {
         name: 'load',
         arity: -3,
-        flags: SAVING,
-        since: '4.0.0',
         syntax: 'path [arg [arg ...]]',
         summary: 'Is refused: modules can not be loaded.',
         handler: moduleRefused,
@@ -354,7 +339,6 @@ export const adminCommands: CommandSpec[] = [
       {
         name: 'loadex',
         arity: -3,
-        flags: SAVING,
         since: '7.0.0',
         syntax: 'path [CONFIG name value [CONFIG name value ...]] [ARGS arg [arg ...]]',
         summary: 'Is refused: modules can not be loaded.',
@@ -363,8 +347,6 @@ export const adminCommands: CommandSpec[] = [
       {
         name: 'unload',
         arity: 3,
-        flags: SAVING,
-        since: '4.0.0',
         syntax: 'name',
         summary: 'Is refused: the modules are built in.',
         handler: moduleRefused,

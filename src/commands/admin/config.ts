@@ -4,7 +4,7 @@ import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { CLUSTER_DIRECTIVES, GUARD_DIRECTIVES } from '../../config/cluster-directives.ts';
 import { DEFAULT_USER_SETTING } from '../../services/metadata/setting-entries.ts';
 import { isLocal } from '../core/acl-check.ts';
-import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { type CommandContext, type CommandSpec, family } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
 import { replyShared } from '../core/shared-settings.ts';
 
@@ -79,62 +79,45 @@ const SECRET = new Set([
 const ADMIN = ['admin', 'noscript', 'loading', 'stale'] as const;
 const PER_PARAMETER = 'O(N) when N is the number of configuration parameters provided';
 
+const subcommands = family({ group: 'server', flags: ADMIN, since: '2.0.0' }, [
+  {
+    name: 'get',
+    arity: -3,
+    summary: 'Gives the values of directives, by glob-like patterns.',
+    complexity: PER_PARAMETER,
+    syntax: 'parameter [parameter ...]',
+    history: [['7.0.0', 'Takes several patterns.']],
+    handler: get,
+  },
+  helpCommand('server', '5.0.0'),
+  {
+    name: 'resetstat',
+    arity: 2,
+    summary: 'Puts the counters of INFO back to zero.',
+    handler: resetstat,
+    tips: ['request_policy:all_nodes', 'response_policy:all_succeeded'],
+  },
+  {
+    name: 'rewrite',
+    arity: 2,
+    summary: 'Writes the values of now into the configuration file.',
+    since: '2.8.0',
+    handler: rewrite,
+    tips: ['request_policy:all_nodes', 'response_policy:all_succeeded'],
+  },
+  {
+    name: 'set',
+    arity: -4,
+    summary: 'Changes directives, all that are given or none.',
+    complexity: PER_PARAMETER,
+    syntax: 'parameter value [parameter value ...]',
+    tips: ['request_policy:all_nodes', 'response_policy:all_succeeded'],
+    history: [['7.0.0', 'Takes several pairs.']],
+    secret: (argv, i) => i % 2 === 1 && SECRET.has(argv.lower(i - 1)),
+    handler: set,
+  },
+]);
+
 export const configCommands: CommandSpec[] = [
-  container('config', 'server', '2.0.0', 'Reads and changes the configuration.', [
-    {
-      name: 'get',
-      arity: -3,
-      flags: ADMIN,
-      categories: [],
-      summary: 'Gives the values of directives, by glob-like patterns.',
-      since: '2.0.0',
-      group: 'server',
-      complexity: PER_PARAMETER,
-      syntax: 'parameter [parameter ...]',
-      history: [['7.0.0', 'Takes several patterns.']],
-      handler: get,
-    },
-    helpCommand('server', '5.0.0'),
-    {
-      name: 'resetstat',
-      arity: 2,
-      flags: ADMIN,
-      categories: [],
-      summary: 'Puts the counters of INFO back to zero.',
-      since: '2.0.0',
-      group: 'server',
-      complexity: 'O(1)',
-      syntax: '',
-      handler: resetstat,
-      tips: ['request_policy:all_nodes', 'response_policy:all_succeeded'],
-    },
-    {
-      name: 'rewrite',
-      arity: 2,
-      flags: ADMIN,
-      categories: [],
-      summary: 'Writes the values of now into the configuration file.',
-      since: '2.8.0',
-      group: 'server',
-      complexity: 'O(1)',
-      syntax: '',
-      handler: rewrite,
-      tips: ['request_policy:all_nodes', 'response_policy:all_succeeded'],
-    },
-    {
-      name: 'set',
-      arity: -4,
-      flags: ADMIN,
-      categories: [],
-      summary: 'Changes directives, all that are given or none.',
-      since: '2.0.0',
-      group: 'server',
-      complexity: PER_PARAMETER,
-      syntax: 'parameter value [parameter value ...]',
-      tips: ['request_policy:all_nodes', 'response_policy:all_succeeded'],
-      history: [['7.0.0', 'Takes several pairs.']],
-      secret: (argv, i) => i % 2 === 1 && SECRET.has(argv.lower(i - 1)),
-      handler: set,
-    },
-  ]),
+  container('config', 'server', '2.0.0', 'Reads and changes the configuration.', subcommands),
 ];

@@ -133,15 +133,13 @@ const COMMON = {
   follows: true,
   tips: ['request_policy:special'],
   since: '8.6.0',
-  complexity: 'O(1)',
-  syntax: '',
+  group: 'server',
 } as const;
 
 export const hotkeysCommands: CommandSpec[] = [
   container('hotkeys', 'server', '8.6.0', 'Finds the keys that take most processor time and traffic at this node.', [
-    ...family({ group: 'server', categories: [] }, [
+    ...family(COMMON, [
       {
-        ...COMMON,
         name: 'start',
         arity: -2,
         summary: 'Begins to count, and forgets the last result.',
@@ -149,16 +147,15 @@ export const hotkeysCommands: CommandSpec[] = [
           'METRICS count [CPU] [NET] [COUNT k:integer] [DURATION seconds] [SAMPLE ratio:integer] [SLOTS count slot [slot ...]]',
         handler: start,
       },
-      { ...COMMON, name: 'stop', summary: 'Ends the counting, and keeps its result.', handler: stop },
+      { name: 'stop', summary: 'Ends the counting, and keeps its result.', handler: stop },
       {
-        ...COMMON,
         name: 'get',
         tips: ['nondeterministic_output', 'request_policy:special', 'response_policy:special'],
         summary: 'Gives the result so far.',
         complexity: 'O(K) where K is the number of keys that it gives.',
         handler: get,
       },
-      { ...COMMON, name: 'reset', summary: 'Forgets the result of a counting that has ended.', handler: reset },
+      { name: 'reset', summary: 'Forgets the result of a counting that has ended.', handler: reset },
     ]),
     helpCommand('server', '8.6.1'),
   ]),

@@ -5,10 +5,9 @@ import { maxOf, minOf } from '../../base/lists.ts';
 import type { LatencyEvent } from '../../services/stats/stats.ts';
 import { byLeaves } from '../collections/by-leaves.ts';
 import { integer } from '../core/args.ts';
-import { type CommandContext, type CommandSpec, keyAt } from '../core/command.ts';
+import { type CommandContext, type CommandSpec, family, keyAt } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
 import { pairs, replyValue } from '../core/reply-values.ts';
-import { specs } from './admin.ts';
 import { humanBytes, memoryUse } from './info.ts';
 
 // ------------------------------------------------------------------ SLOWLOG
@@ -283,12 +282,10 @@ const ALLOCATED = 'Depends on how much memory is allocated, could be slow';
 
 export const monitoringCommands: CommandSpec[] = [
   container('slowlog', 'server', '2.2.12', 'The log of slow commands.', [
-    ...specs([
+    ...family({ group: 'server', since: '2.2.12', flags: LOG_FLAGS }, [
       {
         name: 'get',
         arity: -2,
-        flags: LOG_FLAGS,
-        since: '2.2.12',
         complexity: 'O(N) where N is the number of entries returned',
         syntax: '[count]',
         summary: 'Gives the latest slow commands.',
@@ -299,8 +296,6 @@ export const monitoringCommands: CommandSpec[] = [
       {
         name: 'len',
         arity: 2,
-        flags: LOG_FLAGS,
-        since: '2.2.12',
         summary: 'Gives the number of entries in the slow log.',
         handler: slowlogLen,
         tips: ['request_policy:all_nodes', 'response_policy:agg_sum', 'nondeterministic_output'],
@@ -308,8 +303,6 @@ export const monitoringCommands: CommandSpec[] = [
       {
         name: 'reset',
         arity: 2,
-        flags: LOG_FLAGS,
-        since: '2.2.12',
         complexity: 'O(N) where N is the number of entries in the slowlog',
         summary: 'Empties the slow log.',
         handler: slowlogReset,
@@ -319,61 +312,45 @@ export const monitoringCommands: CommandSpec[] = [
     helpCommand('server', '6.2.0'),
   ]),
   container('latency', 'server', '2.8.13', 'The latency monitor and the latency histograms.', [
-    ...specs([
+    ...family({ group: 'server', since: '2.8.13', flags: LATENCY_FLAGS, ...EVERY_NODE }, [
       {
         name: 'doctor',
         arity: 2,
-        flags: LATENCY_FLAGS,
-        since: '2.8.13',
         summary: 'Says in words what took long, and what may help.',
         handler: latencyDoctor,
-        ...EVERY_NODE,
       },
       {
         name: 'graph',
         arity: 3,
-        flags: LATENCY_FLAGS,
-        since: '2.8.13',
         syntax: 'event',
         summary: 'Draws the samples of an event.',
         handler: latencyGraph,
-        ...EVERY_NODE,
       },
       {
         name: 'histogram',
         arity: -2,
-        flags: LATENCY_FLAGS,
         since: '7.0.0',
         complexity: 'O(N) where N is the number of commands with latency information being retrieved.',
         syntax: '[command [command ...]]',
         summary: "Gives commands' latency distributions.",
         handler: latencyHistogram,
-        ...EVERY_NODE,
       },
       {
         name: 'history',
         arity: 3,
-        flags: LATENCY_FLAGS,
-        since: '2.8.13',
         syntax: 'event',
         summary: 'Gives the samples of an event.',
         handler: latencyHistory,
-        ...EVERY_NODE,
       },
       {
         name: 'latest',
         arity: 2,
-        flags: LATENCY_FLAGS,
-        since: '2.8.13',
         summary: 'Gives the last sample of each event.',
         handler: latencyLatest,
-        ...EVERY_NODE,
       },
       {
         name: 'reset',
         arity: -2,
-        flags: LATENCY_FLAGS,
-        since: '2.8.13',
         syntax: '[event [event ...]]',
         summary: 'Forgets the samples of events, all or some.',
         handler: latencyReset,
@@ -383,12 +360,10 @@ export const monitoringCommands: CommandSpec[] = [
     helpCommand('server', '2.8.13'),
   ]),
   container('memory', 'server', '4.0.0', 'What memory is used for.', [
-    ...specs([
+    ...family({ group: 'server', since: '4.0.0', flags: [] }, [
       {
         name: 'doctor',
         arity: 2,
-        flags: [],
-        since: '4.0.0',
         summary: 'Says in words whether memory is a problem.',
         handler: memoryDoctor,
         ...EVERY_SHARD,
@@ -396,8 +371,6 @@ export const monitoringCommands: CommandSpec[] = [
       {
         name: 'malloc-stats',
         arity: 2,
-        flags: [],
-        since: '4.0.0',
         complexity: ALLOCATED,
         summary: "Gives the runtime's figures of its heap.",
         handler: memoryMallocStats,
@@ -406,8 +379,6 @@ export const monitoringCommands: CommandSpec[] = [
       {
         name: 'purge',
         arity: 2,
-        flags: [],
-        since: '4.0.0',
         complexity: ALLOCATED,
         summary: 'Does nothing: the garbage collector gives memory back by itself.',
         handler: memoryPurge,
@@ -416,8 +387,6 @@ export const monitoringCommands: CommandSpec[] = [
       {
         name: 'stats',
         arity: 2,
-        flags: [],
-        since: '4.0.0',
         summary: 'Gives figures of memory use.',
         handler: memoryStats,
         ...EVERY_SHARD,
@@ -426,7 +395,6 @@ export const monitoringCommands: CommandSpec[] = [
         name: 'usage',
         arity: -3,
         flags: ['readonly'],
-        since: '4.0.0',
         complexity: 'O(N) where N is the number of samples.',
         syntax: 'key [SAMPLES count]',
         summary: 'Estimates the memory that a key takes.',

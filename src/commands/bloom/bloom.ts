@@ -120,7 +120,6 @@ export const bloomCommands = family({ group: 'bf', categories: ['bloom'] }, [
     name: 'bf.reserve',
     arity: -4,
     summary: 'Makes an empty Bloom filter.',
-    complexity: 'O(1)',
     syntax: 'key error_rate:double capacity:integer [EXPANSION expansion:integer] [NONSCALING]',
     handler: byLeaves(reserve),
   },

@@ -14,7 +14,7 @@ import type { ReplyWriter } from '../../resp/reply.ts';
 import type { Server } from '../../services/context.ts';
 import type { Client } from '../../session/client.ts';
 import { integer } from '../core/args.ts';
-import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { type CommandContext, family } from '../core/command.ts';
 
 /** The most bytes of a file that one reply carries. */
 const PIECE_BYTES = 1024 * 1024;
@@ -185,16 +185,8 @@ function read(c: CommandContext, backup: Backup): void {
   );
 }
 
-const COMMON = {
-  flags: ['admin', 'noscript'],
-  categories: [],
-  group: 'dynamo',
-  complexity: 'O(N)',
-} as const;
-
-export const backupSubcommands: CommandSpec[] = [
+export const backupSubcommands = family({ group: 'dynamo', flags: ['admin', 'noscript'], complexity: 'O(N)' }, [
   {
-    ...COMMON,
     name: 'backup',
     since: '0.1.0',
     arity: 3,
@@ -203,7 +195,6 @@ export const backupSubcommands: CommandSpec[] = [
     handler: backup,
   },
   {
-    ...COMMON,
     name: 'download',
     since: '0.4.0',
     arity: -3,
@@ -211,4 +202,4 @@ export const backupSubcommands: CommandSpec[] = [
     syntax: '<BEGIN | STATUS | SEAL | READ file offset | END>',
     handler: download,
   },
-];
+]);

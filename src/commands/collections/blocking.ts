@@ -10,7 +10,7 @@ import { parseLongDouble } from '../../base/longdouble.ts';
 import { nameIn } from '../../crdt/core/hashed-fields.ts';
 import { LIST, ZSET } from '../../crdt/core/kinds.ts';
 import { Argv } from '../../resp/argv.ts';
-import { type Blocks, type CommandContext, type CommandSpec, FROM_TO } from '../core/command.ts';
+import { type Blocks, type CommandContext, type CommandSpec, FROM_TO, family } from '../core/command.ts';
 import { byLeaves } from './by-leaves.ts';
 import { lmove, lmpop, popFrom, rpoplpush } from './lists.ts';
 import { scoreText } from './score-text.ts';
@@ -93,9 +93,8 @@ const commonSpec = {
 } as const;
 const ALL_BUT_LAST = [{ flags: ['RW', 'access', 'delete'], begin: 1, range: { last: -2, step: 1 } }] as const;
 
-export const blockingCommands: CommandSpec[] = [
+export const blockingCommands = family(commonSpec, [
   {
-    ...commonSpec,
     name: 'blpop',
     arity: -3,
     keys: ALL_BUT_LAST,
@@ -108,7 +107,6 @@ export const blockingCommands: CommandSpec[] = [
     handler: byLeaves(pop(true)),
   },
   {
-    ...commonSpec,
     name: 'brpop',
     arity: -3,
     keys: ALL_BUT_LAST,
@@ -121,7 +119,6 @@ export const blockingCommands: CommandSpec[] = [
     handler: byLeaves(pop(false)),
   },
   {
-    ...commonSpec,
     name: 'blmove',
     arity: 6,
     flags: ['write', 'denyoom', 'blocking'],
@@ -129,12 +126,10 @@ export const blockingCommands: CommandSpec[] = [
     blocks: { ...listBlocking(timeoutInLastArgument), moves: true },
     summary: 'Moves an element from one list to another; waits for one where there is none.',
     since: '6.2.0',
-    complexity: 'O(1)',
     syntax: 'source destination <LEFT | RIGHT> <LEFT | RIGHT> timeout',
     handler: byLeaves((c) => lmove(c, timeoutInLastArgument)),
   },
   {
-    ...commonSpec,
     name: 'brpoplpush',
     arity: 4,
     flags: ['write', 'denyoom', 'blocking'],
@@ -142,7 +137,6 @@ export const blockingCommands: CommandSpec[] = [
     blocks: { ...listBlocking(timeoutInLastArgument), moves: true },
     summary: 'Moves the last element of a list to the front of another; waits for one where there is none.',
     since: '2.2.0',
-    complexity: 'O(1)',
     syntax: 'source destination timeout',
     history: [['6.0.0', '`timeout` is interpreted as a double instead of an integer.']],
     deprecated: { since: '6.2.0', replacedBy: '`BLMOVE` with the `RIGHT` and `LEFT` arguments' },
@@ -152,7 +146,6 @@ export const blockingCommands: CommandSpec[] = [
     }),
   },
   {
-    ...commonSpec,
     name: 'blmpop',
     arity: -5,
     flags: ['write', 'blocking'],
@@ -166,7 +159,6 @@ export const blockingCommands: CommandSpec[] = [
   },
   ...(['min', 'max'] as const).map(
     (end): CommandSpec => ({
-      ...commonSpec,
       name: `bzpop${end}`,
       arity: -3,
       flags: ['write', 'blocking', 'fast'],
@@ -183,7 +175,6 @@ export const blockingCommands: CommandSpec[] = [
     }),
   ),
   {
-    ...commonSpec,
     name: 'bzmpop',
     arity: -5,
     flags: ['write', 'blocking'],
@@ -198,4 +189,4 @@ export const blockingCommands: CommandSpec[] = [
     syntax: 'timeout numkeys key [key ...] <MIN | MAX> [COUNT count]',
     handler: byLeaves((c) => zmpop(c, 2, timeoutInFirstArgument)),
   },
-];
+]);

@@ -19,6 +19,7 @@ import {
   RO_ACCESS,
   RW_ACCESS_DELETE,
   RW_UPDATE,
+  withDefaults,
 } from '../core/command.ts';
 import { replyValue } from '../core/reply-values.ts';
 import { checkReply, replyChecker } from '../core/size-limits.ts';
@@ -318,19 +319,16 @@ const FIELDS = 'FIELDS numfields field [field ...]';
 const EXPIRATION = 'EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds';
 
 /** Returns a table entry with the defaults that the commands of this file share. */
-function fieldCommand(spec: Partial<CommandSpec> & Pick<CommandSpec, 'name' | 'summary' | 'handler'>): CommandSpec {
-  return {
-    arity: -5,
-    flags: ['readonly', 'fast'],
-    categories: ['hash'],
-    keys: RO_ACCESS,
-    since: '7.4.0',
-    group: 'hash',
-    complexity: 'O(N) where N is the number of specified fields',
-    syntax: `key ${FIELDS}`,
-    ...spec,
-  };
-}
+const fieldCommand = withDefaults({
+  arity: -5,
+  flags: ['readonly', 'fast'],
+  categories: ['hash'],
+  keys: RO_ACCESS,
+  since: '7.4.0',
+  group: 'hash',
+  complexity: 'O(N) where N is the number of specified fields',
+  syntax: `key ${FIELDS}`,
+});
 
 function expireCommand(name: string, time: string, summary: string, seconds: boolean, relative: boolean): CommandSpec {
   return fieldCommand({

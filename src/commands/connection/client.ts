@@ -163,7 +163,7 @@ function unblock(c: CommandContext): void {
 const OWN = ['noscript', 'loading', 'stale'] as const;
 const ADMIN = ['admin', 'noscript', 'loading', 'stale'] as const;
 
-const sub = withDefaults({ group: 'connection', categories: ['connection'] });
+const sub = withDefaults({ group: 'connection', categories: ['connection'], flags: OWN });
 
 const PER_CLIENT = { complexity: 'O(N) where N is the number of client connections' };
 
@@ -172,7 +172,6 @@ export const clientCommands: CommandSpec[] = [
     sub({
       name: 'caching',
       arity: 3,
-      flags: OWN,
       since: '6.0.0',
       syntax: '<YES | NO>',
       summary: 'Says whether the keys of the next command are to be tracked.',
@@ -181,7 +180,6 @@ export const clientCommands: CommandSpec[] = [
     sub({
       name: 'capa',
       arity: -3,
-      flags: OWN,
       since: '8.0.0',
       syntax: 'capability [capability ...]',
       summary: "Takes note of what the client can do. It is Valkey's; nothing rests on it here.",
@@ -190,7 +188,6 @@ export const clientCommands: CommandSpec[] = [
     sub({
       name: 'getname',
       arity: 2,
-      flags: OWN,
       since: '2.6.9',
       summary: "Gives the connection's name.",
       handler: getname,
@@ -198,17 +195,15 @@ export const clientCommands: CommandSpec[] = [
     sub({
       name: 'getredir',
       arity: 2,
-      flags: OWN,
       since: '6.0.0',
       summary: 'Gives the connection that invalidation messages go to.',
       handler: getRedirect,
     }),
     helpCommand('connection', '5.0.0', ['connection']),
-    sub({ name: 'id', arity: 2, flags: OWN, since: '5.0.0', summary: "Gives the connection's number.", handler: id }),
+    sub({ name: 'id', arity: 2, since: '5.0.0', summary: "Gives the connection's number.", handler: id }),
     sub({
       name: 'info',
       arity: 2,
-      flags: OWN,
       since: '6.2.0',
       summary: 'Describes this connection.',
       handler: info,
@@ -248,7 +243,6 @@ export const clientCommands: CommandSpec[] = [
     sub({
       name: 'no-touch',
       arity: 3,
-      flags: OWN,
       since: '7.2.0',
       syntax: '<ON | OFF>',
       summary: 'Lets this connection read keys without making them look used.',
@@ -267,7 +261,6 @@ export const clientCommands: CommandSpec[] = [
     sub({
       name: 'reply',
       arity: 3,
-      flags: OWN,
       since: '3.2.0',
       syntax: '<ON | OFF | SKIP>',
       summary: 'Chooses whether this connection gets replies.',
@@ -276,7 +269,6 @@ export const clientCommands: CommandSpec[] = [
     sub({
       name: 'setinfo',
       arity: 4,
-      flags: OWN,
       since: '7.2.0',
       syntax: '<LIB-NAME libname | LIB-VER libver>',
       summary: "Notes the client library's name or version.",
@@ -286,7 +278,6 @@ export const clientCommands: CommandSpec[] = [
     sub({
       name: 'setname',
       arity: 3,
-      flags: OWN,
       since: '2.6.9',
       syntax: 'connection-name',
       summary: 'Names this connection.',
@@ -296,7 +287,6 @@ export const clientCommands: CommandSpec[] = [
     sub({
       name: 'tracking',
       arity: -3,
-      flags: OWN,
       since: '6.0.0',
       syntax: '<ON | OFF> [REDIRECT client-id] [PREFIX prefix [PREFIX prefix ...]] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]',
       summary: 'Has this connection, or another one, told of changes to keys that it has read.',
@@ -306,7 +296,6 @@ export const clientCommands: CommandSpec[] = [
     sub({
       name: 'trackinginfo',
       arity: 2,
-      flags: OWN,
       since: '6.2.0',
       summary: 'Tells how client-side caching is set for this connection.',
       handler: trackingInfo,

@@ -3,7 +3,7 @@
 import { globMatch } from '../../base/glob.ts';
 import { CHANNEL, type Kind, PATTERN, SHARD } from '../../session/subscriptions.ts';
 import { replyInformed } from '../core/barrier-replies.ts';
-import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { type CommandContext, family } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
 import { replyValue } from '../core/reply-values.ts';
 
@@ -82,7 +82,6 @@ function countPatterns(c: CommandContext): void {
   replyInformed(c, (out) => out.int(channels.nameCount(PATTERN)));
 }
 
-const common = { since: '2.0.0', group: 'pubsub', categories: [] } as const;
 const LISTENING = ['pubsub', 'noscript', 'loading', 'stale'] as const;
 const TELLING = ['pubsub', 'loading', 'stale', 'fast', 'may_replicate'] as const;
 const ASKING = ['pubsub', 'loading', 'stale'] as const;
@@ -92,12 +91,56 @@ const ASKING = ['pubsub', 'loading', 'stale'] as const;
  */
 const SHARDS = (last: number) => [{ flags: ['not_key'], begin: 1, range: { last, step: 1 } }] as const;
 
-export const pubsubCommands: CommandSpec[] = [
+const subcommands = family({ group: 'pubsub', since: '2.8.0', flags: ASKING }, [
+  helpCommand('pubsub', '6.2.0'),
   {
-    ...common,
+    name: 'channels',
+    arity: -2,
+    summary: 'Lists channels with subscribers.',
+    complexity:
+      'O(N) where N is the number of active channels, and assuming constant time pattern matching (relatively short channels and patterns)',
+    syntax: '[pattern]',
+    handler: listChannels(CHANNEL),
+  },
+  {
+    name: 'numsub',
+    arity: -2,
+    summary: 'Counts the subscribers of channels.',
+    complexity: 'O(N) for the NUMSUB subcommand, where N is the number of requested channels',
+    syntax: '[channel [channel ...]]',
+    handler: countSubscribers(CHANNEL),
+  },
+  {
+    name: 'numpat',
+    arity: 2,
+    summary: 'Counts the patterns that somebody listens to.',
+    handler: countPatterns,
+  },
+  {
+    name: 'shardchannels',
+    arity: -2,
+    since: '7.0.0',
+    summary: 'Lists sharded channels with subscribers.',
+    complexity:
+      'O(N) where N is the number of active shard channels, and assuming constant time pattern matching (relatively short shard channels).',
+    syntax: '[pattern]',
+    handler: listChannels(SHARD),
+  },
+  {
+    name: 'shardnumsub',
+    arity: -2,
+    since: '7.0.0',
+    summary: 'Counts the subscribers of sharded channels.',
+    complexity: 'O(N) for the SHARDNUMSUB subcommand, where N is the number of requested shard channels',
+    syntax: '[shardchannel [shardchannel ...]]',
+    handler: countSubscribers(SHARD),
+  },
+]);
+
+export const pubsubCommands = family({ group: 'pubsub', since: '2.0.0', flags: LISTENING }, [
+  {
     name: 'subscribe',
     arity: -2,
-    flags: LISTENING,
     summary: 'Listens for messages on channels.',
     complexity: 'O(N) where N is the number of channels to subscribe to.',
     syntax: 'channel [channel ...]',
@@ -105,20 +148,16 @@ export const pubsubCommands: CommandSpec[] = [
     handler: subscribe(CHANNEL),
   },
   {
-    ...common,
     name: 'unsubscribe',
     arity: -1,
-    flags: LISTENING,
     summary: 'Listens to channels no longer; to none, where none is named.',
     complexity: 'O(N) where N is the number of clients already subscribed to a channel.',
     syntax: '[channel [channel ...]]',
     handler: unsubscribe(CHANNEL),
   },
   {
-    ...common,
     name: 'psubscribe',
     arity: -2,
-    flags: LISTENING,
     summary: 'Listens for messages on all channels whose names match patterns.',
     complexity: 'O(N) where N is the number of patterns the client is already subscribed to.',
     syntax: 'pattern [pattern ...]',
@@ -126,10 +165,8 @@ export const pubsubCommands: CommandSpec[] = [
     handler: subscribe(PATTERN),
   },
   {
-    ...common,
     name: 'punsubscribe',
     arity: -1,
-    flags: LISTENING,
     summary: 'Listens to patterns no longer; to none, where none is named.',
     complexity:
       'O(N+M) where N is the number of patterns the client is already subscribed and M is the number of total patterns subscribed in the system (by any client).',
@@ -137,10 +174,8 @@ export const pubsubCommands: CommandSpec[] = [
     handler: unsubscribe(PATTERN),
   },
   {
-    ...common,
     name: 'ssubscribe',
     arity: -2,
-    flags: LISTENING,
     keys: SHARDS(-1),
     own: true,
     since: '7.0.0',
@@ -151,10 +186,8 @@ export const pubsubCommands: CommandSpec[] = [
     handler: subscribe(SHARD),
   },
   {
-    ...common,
     name: 'sunsubscribe',
     arity: -1,
-    flags: LISTENING,
     keys: SHARDS(-1),
     own: true,
     since: '7.0.0',
@@ -164,7 +197,6 @@ export const pubsubCommands: CommandSpec[] = [
     handler: unsubscribe(SHARD),
   },
   {
-    ...common,
     name: 'publish',
     arity: 3,
     flags: TELLING,
@@ -176,7 +208,6 @@ export const pubsubCommands: CommandSpec[] = [
     handler: publish(CHANNEL),
   },
   {
-    ...common,
     name: 'spublish',
     arity: 3,
     flags: TELLING,
@@ -189,64 +220,5 @@ export const pubsubCommands: CommandSpec[] = [
     channels: 'one',
     handler: publish(SHARD),
   },
-  container('pubsub', 'pubsub', '2.8.0', 'Tells who listens to what, on all nodes.', [
-    helpCommand('pubsub', '6.2.0'),
-    {
-      ...common,
-      name: 'channels',
-      arity: -2,
-      flags: ASKING,
-      since: '2.8.0',
-      summary: 'Lists channels with subscribers.',
-      complexity:
-        'O(N) where N is the number of active channels, and assuming constant time pattern matching (relatively short channels and patterns)',
-      syntax: '[pattern]',
-      handler: listChannels(CHANNEL),
-    },
-    {
-      ...common,
-      name: 'numsub',
-      arity: -2,
-      flags: ASKING,
-      since: '2.8.0',
-      summary: 'Counts the subscribers of channels.',
-      complexity: 'O(N) for the NUMSUB subcommand, where N is the number of requested channels',
-      syntax: '[channel [channel ...]]',
-      handler: countSubscribers(CHANNEL),
-    },
-    {
-      ...common,
-      name: 'numpat',
-      arity: 2,
-      flags: ASKING,
-      since: '2.8.0',
-      summary: 'Counts the patterns that somebody listens to.',
-      complexity: 'O(1)',
-      syntax: '',
-      handler: countPatterns,
-    },
-    {
-      ...common,
-      name: 'shardchannels',
-      arity: -2,
-      flags: ASKING,
-      since: '7.0.0',
-      summary: 'Lists sharded channels with subscribers.',
-      complexity:
-        'O(N) where N is the number of active shard channels, and assuming constant time pattern matching (relatively short shard channels).',
-      syntax: '[pattern]',
-      handler: listChannels(SHARD),
-    },
-    {
-      ...common,
-      name: 'shardnumsub',
-      arity: -2,
-      flags: ASKING,
-      since: '7.0.0',
-      summary: 'Counts the subscribers of sharded channels.',
-      complexity: 'O(N) for the SHARDNUMSUB subcommand, where N is the number of requested shard channels',
-      syntax: '[shardchannel [shardchannel ...]]',
-      handler: countSubscribers(SHARD),
-    },
-  ]),
-];
+  container('pubsub', 'pubsub', '2.8.0', 'Tells who listens to what, on all nodes.', subcommands),
+]);

@@ -215,17 +215,18 @@ export interface CommandSpec {
   subcommands?: readonly CommandSpec[];
 }
 
-type Shared = Pick<CommandSpec, 'group' | 'categories'>;
-
-/** Builds the entries of a family of commands. Each entry gets the `shared` fields unless it sets them itself. */
-export function family(shared: Shared, entries: (Omit<CommandSpec, keyof Shared> & Partial<Shared>)[]): CommandSpec[] {
-  return entries.map((entry) => ({ ...shared, ...entry }));
-}
+/** A table entry that may leave out the fields of the defaults `D`, and those that `withDefaults` fills in. */
+type Entry<D> = Omit<CommandSpec, keyof D | 'categories' | 'complexity' | 'syntax'> & Partial<CommandSpec>;
 
 /** Returns a function that completes a table entry. Unless it says otherwise, an entry is O(1) and has no arguments. */
 export function withDefaults<D extends Partial<CommandSpec>>(defaults: D) {
-  return (entry: Omit<CommandSpec, keyof D | 'categories' | 'complexity' | 'syntax'> & Partial<CommandSpec>) =>
+  return (entry: Entry<D>) =>
     ({ categories: [], complexity: 'O(1)', syntax: '', ...defaults, ...entry }) as CommandSpec;
+}
+
+/** Builds the entries of a family of commands. Each entry gets the `shared` fields unless it sets them itself. */
+export function family<D extends Partial<CommandSpec>>(shared: D, entries: Entry<NoInfer<D>>[]): CommandSpec[] {
+  return entries.map(withDefaults(shared));
 }
 
 /**

@@ -144,8 +144,6 @@ export const scanCommands = family({ group: 'generic', categories: ['keyspace'] 
     tips: ['request_policy:all_shards', 'response_policy:special', 'nondeterministic_output'],
     summary: 'Gives the name of some key.',
     since: '1.0.0',
-    complexity: 'O(1)',
-    syntax: '',
     handler: randomkey,
   },
   {

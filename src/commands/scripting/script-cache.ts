@@ -1,7 +1,7 @@
 /** Implements `SCRIPT`, which manages the server's script cache (`services/scripting/scripts`). */
 import { ReplyError } from '../../base/errors.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
-import type { CommandContext } from '../core/command.ts';
+import { type CommandContext, family } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
 
 export const SHA1 = /^[0-9a-f]{40}$/;
@@ -63,49 +63,38 @@ export function kill(c: CommandContext, isFunction: boolean): void {
   c.out.ok();
 }
 
-export const scriptCommand = container('script', 'scripting', '2.6.0', 'Scripts that the server knows.', [
+const subcommands = family({ ...COMMON, flags: ['noscript'], since: '2.6.0' }, [
   {
-    ...COMMON,
     name: 'load',
     arity: 3,
     flags: ['noscript', 'stale'],
     summary: 'Keeps a script, and gives its SHA1.',
-    since: '2.6.0',
     complexity: 'O(N) with N being the length in bytes of the script body.',
     syntax: 'script',
     tips: ['request_policy:all_nodes', 'response_policy:all_succeeded'],
     handler: load,
   },
   {
-    ...COMMON,
     name: 'exists',
     arity: -3,
-    flags: ['noscript'],
     summary: 'Tells which scripts are known.',
-    since: '2.6.0',
     complexity: 'O(N) with N being the number of scripts to check (so checking a single script is an O(1) operation).',
     syntax: 'sha1 [sha1 ...]',
     tips: ['request_policy:all_shards', 'response_policy:agg_logical_and'],
     handler: exists,
   },
   {
-    ...COMMON,
     name: 'show',
     arity: 3,
-    flags: ['noscript'],
     summary: 'Gives the source of a known script.',
     since: '8.0.0',
-    complexity: 'O(1)',
     syntax: 'sha1',
     handler: show,
   },
   {
-    ...COMMON,
     name: 'flush',
     arity: -2,
-    flags: ['noscript'],
     summary: 'Forgets all scripts.',
-    since: '2.6.0',
     complexity: 'O(N) with N being the number of scripts in cache',
     syntax: '[ASYNC | SYNC]',
     tips: ['request_policy:all_nodes', 'response_policy:all_succeeded'],
@@ -113,27 +102,22 @@ export const scriptCommand = container('script', 'scripting', '2.6.0', 'Scripts 
     handler: flush,
   },
   {
-    ...COMMON,
     name: 'kill',
     arity: 2,
     flags: ['noscript', 'allow_busy'],
     summary: 'Ends the script that runs.',
-    since: '2.6.0',
-    complexity: 'O(1)',
-    syntax: '',
     tips: ['request_policy:all_shards', 'response_policy:one_succeeded'],
     handler: (c) => kill(c, false),
   },
   {
-    ...COMMON,
     name: 'debug',
     arity: 3,
-    flags: ['noscript'],
     summary: 'There is no debugger: NO is all that it takes.',
     since: '3.2.0',
-    complexity: 'O(1)',
     syntax: '<YES | SYNC | NO>',
     handler: debug,
   },
   helpCommand('scripting', '5.0.0', ['scripting']),
 ]);
+
+export const scriptCommand = container('script', 'scripting', '2.6.0', 'Scripts that the server knows.', subcommands);

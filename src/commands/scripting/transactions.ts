@@ -362,8 +362,6 @@ export const transactionCommands = family({ group: 'transactions', categories: [
     flags: ['noscript', 'loading', 'stale', 'fast', 'allow_busy'],
     summary: 'Begins a transaction: commands are queued until EXEC.',
     since: '1.2.0',
-    complexity: 'O(1)',
-    syntax: '',
     handler: (c) => {
       if (c.client.transaction !== null) throw NESTED;
       c.client.transaction = new Transaction(c.client.db);
@@ -377,7 +375,6 @@ export const transactionCommands = family({ group: 'transactions', categories: [
     summary: 'Runs all queued commands as one.',
     since: '1.2.0',
     complexity: 'Depends on the commands',
-    syntax: '',
     becomes: takeTransaction,
     handler: () => {
       throw NO_MULTI('EXEC');
@@ -390,7 +387,6 @@ export const transactionCommands = family({ group: 'transactions', categories: [
     summary: 'Forgets what has been queued, and what is watched.',
     since: '2.0.0',
     complexity: 'O(N), where N is the number of queued commands',
-    syntax: '',
     handler: (c) => {
       if (c.client.transaction === null) throw NO_MULTI('DISCARD');
       endTransaction(c);
@@ -416,8 +412,6 @@ export const transactionCommands = family({ group: 'transactions', categories: [
     flags: ['noscript', 'loading', 'stale', 'fast', 'allow_busy'],
     summary: 'Forgets what is watched.',
     since: '2.2.0',
-    complexity: 'O(1)',
-    syntax: '',
     handler: (c) => {
       c.server.watchedKeys.clear(c.client);
       c.out.ok();
@@ -435,7 +429,6 @@ export const transactionCommands = family({ group: 'transactions', categories: [
     summary: 'What EXEC becomes.',
     since: '1.2.0',
     complexity: 'Depends on the commands',
-    syntax: '',
     handler: body,
   },
   {
@@ -447,7 +440,6 @@ export const transactionCommands = family({ group: 'transactions', categories: [
     categories: [],
     summary: 'What EXEC says in place of a command that has been forbidden since it was queued.',
     since: '6.0.0',
-    complexity: 'O(1)',
     syntax: 'error',
     handler: (c) => {
       throw new ReplyError(c.argv.str(1));

@@ -60,7 +60,6 @@ export const searchCommands = family({ group: 'search', categories: ['search'] }
     arity: -2,
     summary: 'Reads and deletes the cursors of aggregations.',
     complexity: 'Depends on subcommand.',
-    syntax: '',
     handler: containerAlone,
     subcommands: [
       {
@@ -101,7 +100,6 @@ export const searchCommands = family({ group: 'search', categories: ['search'] }
     summary: 'Gives the names of the indexes of the database.',
     since: '8.0.0',
     complexity: 'O(N), where N is the number of indexes.',
-    syntax: '',
     handler: list,
   },
   {
@@ -132,7 +130,6 @@ export const searchCommands = family({ group: 'search', categories: ['search'] }
     name: 'ft.aliasadd',
     arity: 3,
     summary: 'Gives an index another name.',
-    complexity: 'O(1)',
     syntax: 'alias index',
     handler: aliasadd,
   },
@@ -141,7 +138,6 @@ export const searchCommands = family({ group: 'search', categories: ['search'] }
     name: 'ft.aliasupdate',
     arity: 3,
     summary: 'Points an alias at an index, even if it has named another one.',
-    complexity: 'O(1)',
     syntax: 'alias index',
     handler: aliasupdate,
   },
@@ -150,7 +146,6 @@ export const searchCommands = family({ group: 'search', categories: ['search'] }
     name: 'ft.aliasdel',
     arity: 2,
     summary: 'Deletes an alias.',
-    complexity: 'O(1)',
     syntax: 'alias',
     handler: aliasdel,
   },

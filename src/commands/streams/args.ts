@@ -23,14 +23,7 @@ import { STREAM } from '../../crdt/core/kinds.ts';
 import { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import { integer, integerFrom } from '../core/args.ts';
-import {
-  type Blocks,
-  type CommandContext,
-  type CommandSpec,
-  type Handler,
-  type KeySpec,
-  keyAt,
-} from '../core/command.ts';
+import { type Blocks, type CommandContext, type KeySpec, keyAt, withDefaults } from '../core/command.ts';
 
 /**
  * The policies for removing an entry that a consumer group still has pending. KEEPREF leaves the entry pending, DELREF
@@ -296,19 +289,7 @@ export const SUBCOMMAND_KEYS: Record<'insert' | 'update' | 'delete' | 'access', 
 };
 
 /** Returns a table entry with the defaults that the stream commands share. */
-export function streamCommand(
-  spec: Partial<CommandSpec> & { name: string; arity: number; summary: string; handler: Handler },
-): CommandSpec {
-  return {
-    flags: [],
-    categories: ['stream'],
-    since: '5.0.0',
-    group: 'stream',
-    complexity: 'O(1)',
-    syntax: '',
-    ...spec,
-  };
-}
+export const streamCommand = withDefaults({ group: 'stream', categories: ['stream'], flags: [], since: '5.0.0' });
 
 /** The fields that the HELP entries of XGROUP and XINFO share. */
 export const HELP = { name: 'help', arity: 2, flags: ['loading', 'stale'] as const, summary: 'Lists the subcommands.' };

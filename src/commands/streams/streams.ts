@@ -390,7 +390,7 @@ const WAY = '[condition:<KEEPREF | DELREF | ACKED>]';
 const RANGE_COMPLEXITY = (returned: string) =>
   `O(N) with N being the number of elements ${returned}. If N is constant (e.g. always asking for the first 10 elements with COUNT), you can consider it O(1).`;
 
-export const streamCommands = family({ group: 'stream', categories: ['stream'] }, [
+export const streamCommands = family({ group: 'stream', categories: ['stream'], since: '5.0.0' }, [
   {
     name: 'xadd',
     arity: -5,
@@ -399,7 +399,6 @@ export const streamCommands = family({ group: 'stream', categories: ['stream'] }
     signal: true,
     tips: ['nondeterministic_output'],
     summary: 'Adds an entry at the end of a stream.',
-    since: '5.0.0',
     complexity: 'O(1) when adding a new entry, O(N) when trimming where N being the number of entries evicted.',
     syntax: `key [NOMKSTREAM] ${WAY} [idmp:<IDMPAUTO pid | IDMP pid iid>] [${TRIM}] <* | id> field value [field value ...]`,
     history: [
@@ -415,7 +414,6 @@ export const streamCommands = family({ group: 'stream', categories: ['stream'] }
     flags: ['write', 'fast'],
     keys: RW_DELETE,
     summary: 'Takes entries out of a stream.',
-    since: '5.0.0',
     complexity: 'O(1) for each single item to delete in the stream, regardless of the stream size.',
     syntax: 'key id [id ...]',
     handler: byLeaves(xdel),
@@ -426,8 +424,6 @@ export const streamCommands = family({ group: 'stream', categories: ['stream'] }
     flags: ['readonly', 'fast'],
     keys: RO,
     summary: 'Gives the number of entries in a stream.',
-    since: '5.0.0',
-    complexity: 'O(1)',
     syntax: 'key',
     handler: byLeaves(xlen),
   },
@@ -437,7 +433,6 @@ export const streamCommands = family({ group: 'stream', categories: ['stream'] }
     flags: ['readonly'],
     keys: RO_ACCESS,
     summary: 'Gives the entries of a range of ids.',
-    since: '5.0.0',
     complexity: RANGE_COMPLEXITY('being returned'),
     syntax: 'key start:string end:string [COUNT count]',
     history: [['6.2.0', 'Added exclusive ranges.']],
@@ -449,7 +444,6 @@ export const streamCommands = family({ group: 'stream', categories: ['stream'] }
     flags: ['blocking', 'readonly'],
     keys: [{ flags: ['RO', 'access'], begin: { keyword: 'STREAMS', from: 1 }, range: { last: -1, step: 1, limit: 2 } }],
     summary: 'Gives the entries behind an id, of several streams.',
-    since: '5.0.0',
     complexity:
       'For each stream mentioned: O(N) with N being the number of elements being returned, it means that XREAD-ing with a fixed COUNT is O(1). Note that when the BLOCK option is used, XADD will pay O(M) time in order to serve the M clients blocked on the stream getting new data.',
     syntax: '[COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]',
@@ -463,7 +457,6 @@ export const streamCommands = family({ group: 'stream', categories: ['stream'] }
     flags: ['readonly'],
     keys: RO_ACCESS,
     summary: 'Gives the entries of a range of ids, the last first.',
-    since: '5.0.0',
     complexity: RANGE_COMPLEXITY('returned'),
     syntax: 'key end:string start:string [COUNT count]',
     history: [['6.2.0', 'Added exclusive ranges.']],
@@ -475,8 +468,6 @@ export const streamCommands = family({ group: 'stream', categories: ['stream'] }
     flags: ['write', 'denyoom', 'fast'],
     keys: RW_UPDATE,
     summary: 'Sets the last id that a stream has given.',
-    since: '5.0.0',
-    complexity: 'O(1)',
     syntax: 'key last-id [ENTRIESADDED entries_added:integer] [MAXDELETEDID max_deleted_entry_id]',
     history: [['7.0.0', 'Added the `entries_added` and `max_deleted_entry_id` arguments.']],
     handler: xsetid,
@@ -488,7 +479,6 @@ export const streamCommands = family({ group: 'stream', categories: ['stream'] }
     keys: RW_DELETE,
     tips: ['nondeterministic_output'],
     summary: 'Takes the oldest entries out of a stream.',
-    since: '5.0.0',
     complexity:
       'O(N), with N being the number of evicted entries. Constant times are very small however, since entries are organized in macro nodes containing multiple entries that can be released with a single deallocation.',
     syntax: `key <${TRIM}> ${WAY}`,

@@ -95,7 +95,6 @@ export const conditionCommands = family({ group: 'string', categories: ['string'
     keys: [keyAt(1, 'RM', 'access', 'delete')],
     summary: "Deletes a string that holds this value. It is Valkey's; Redis has DELEX.",
     since: '9.0.0',
-    complexity: 'O(1)',
     syntax: 'key value',
     handler: delifeq,
   },

@@ -98,59 +98,42 @@ function incrbyfloat(c: CommandContext): void {
 
 // ---------------------------------------------------------------------- the table's part
 
-export const counterCommands = family({ group: 'string', categories: ['string'] }, [
+const COUNTS = { flags: ['write', 'denyoom', 'fast'], keys: RW_ACCESS_UPDATE, since: '1.0.0' } as const;
+
+export const counterCommands = family({ group: 'string', categories: ['string'], ...COUNTS }, [
   {
     name: 'incr',
     arity: 2,
-    flags: ['write', 'denyoom', 'fast'],
-    keys: RW_ACCESS_UPDATE,
     summary: 'Adds one to a counter.',
-    since: '1.0.0',
-    complexity: 'O(1)',
     syntax: 'key',
     handler: (c) => incrementInteger(c, 1),
   },
   {
     name: 'decr',
     arity: 2,
-    flags: ['write', 'denyoom', 'fast'],
-    keys: RW_ACCESS_UPDATE,
     summary: 'Takes one from a counter.',
-    since: '1.0.0',
-    complexity: 'O(1)',
     syntax: 'key',
     handler: (c) => incrementInteger(c, -1),
   },
   {
     name: 'incrby',
     arity: 3,
-    flags: ['write', 'denyoom', 'fast'],
-    keys: RW_ACCESS_UPDATE,
     summary: 'Adds an integer to a counter.',
-    since: '1.0.0',
-    complexity: 'O(1)',
     syntax: 'key increment',
     handler: incrby,
   },
   {
     name: 'decrby',
     arity: 3,
-    flags: ['write', 'denyoom', 'fast'],
-    keys: RW_ACCESS_UPDATE,
     summary: 'Takes an integer from a counter.',
-    since: '1.0.0',
-    complexity: 'O(1)',
     syntax: 'key decrement',
     handler: decrby,
   },
   {
     name: 'incrbyfloat',
     arity: 3,
-    flags: ['write', 'denyoom', 'fast'],
-    keys: RW_ACCESS_UPDATE,
     summary: 'Adds a floating point number to a counter.',
     since: '2.6.0',
-    complexity: 'O(1)',
     syntax: 'key increment:double',
     handler: incrbyfloat,
   },

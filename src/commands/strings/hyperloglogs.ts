@@ -245,14 +245,13 @@ function pfselftest(c: CommandContext): void {
 
 // ---------------------------------------------------------------------- the table's part
 
-export const hyperLogLogCommands = family({ group: 'hyperloglog', categories: ['hyperloglog'] }, [
+export const hyperLogLogCommands = family({ group: 'hyperloglog', categories: ['hyperloglog'], since: '2.8.9' }, [
   {
     name: 'pfadd',
     arity: -2,
     flags: ['write', 'denyoom', 'fast'],
     keys: RW_INSERT,
     summary: 'Adds elements to a HyperLogLog.',
-    since: '2.8.9',
     complexity: 'O(1) to add every element.',
     syntax: 'key [element [element ...]]',
     handler: reportingDamage(pfadd),
@@ -271,7 +270,6 @@ export const hyperLogLogCommands = family({ group: 'hyperloglog', categories: ['
       },
     ],
     summary: 'Tells about how many different elements there have been, in all of several HyperLogLogs.',
-    since: '2.8.9',
     complexity:
       'O(1) with a very small average constant time when called with a single key. O(N) with N being the number of keys, and much bigger constant times, when called with multiple keys.',
     syntax: 'key [key ...]',
@@ -283,7 +281,6 @@ export const hyperLogLogCommands = family({ group: 'hyperloglog', categories: ['
     flags: ['write', 'denyoom', 'admin'],
     keys: [keyAt(2, 'RW', 'access')],
     summary: 'Shows how a HyperLogLog is kept.',
-    since: '2.8.9',
     complexity: 'N/A',
     syntax: 'subcommand key',
     handler: reportingDamage(pfdebug),
@@ -294,7 +291,6 @@ export const hyperLogLogCommands = family({ group: 'hyperloglog', categories: ['
     flags: ['write', 'denyoom'],
     keys: [keyAt(1, 'RW', 'access', 'insert'), { flags: ['RO', 'access'], begin: 2, range: { last: -1, step: 1 } }],
     summary: 'Puts the union of HyperLogLogs into one.',
-    since: '2.8.9',
     complexity: 'O(N) to merge N HyperLogLogs, but with high constant times.',
     syntax: 'destkey [sourcekey [sourcekey ...]]',
     handler: reportingDamage(pfmerge),
@@ -304,9 +300,7 @@ export const hyperLogLogCommands = family({ group: 'hyperloglog', categories: ['
     arity: 1,
     flags: ['admin'],
     summary: 'Tests whether counting counts.',
-    since: '2.8.9',
     complexity: 'N/A',
-    syntax: '',
     handler: pfselftest,
   },
 ]);
