@@ -217,29 +217,24 @@ function getkeysandflags(c: CommandContext): void {
 
 // ------------------------------------------------------------------ the table's part
 
-const FLAGS = ['loading', 'stale'] as const;
 const ANY_ORDER = ['nondeterministic_output_order'];
 const PER_COMMAND = 'O(N) where N is the number of commands to look up';
 const PER_ARGUMENT = 'O(N) where N is the number of arguments to the command';
 
-const sub = withDefaults({ group: 'server', categories: ['connection'], flags: FLAGS });
+const entry = withDefaults({ group: 'server', categories: ['connection'], flags: ['loading', 'stale'] });
 
 export const introspectionCommands: CommandSpec[] = [
-  {
+  entry({
     name: 'command',
     arity: -1,
-    flags: FLAGS,
-    categories: ['connection'],
     summary: 'Describes all commands.',
     since: '2.8.13',
-    group: 'server',
     complexity: 'O(N) where N is the total number of Redis commands',
-    syntax: '',
     tips: ANY_ORDER,
     handler: command,
     subcommands: [
-      sub({ name: 'count', arity: 2, since: '2.8.13', summary: 'Gives the number of commands.', handler: count }),
-      sub({
+      entry({ name: 'count', arity: 2, since: '2.8.13', summary: 'Gives the number of commands.', handler: count }),
+      entry({
         name: 'docs',
         arity: -2,
         since: '7.0.0',
@@ -249,7 +244,7 @@ export const introspectionCommands: CommandSpec[] = [
         handler: docs,
         tips: ANY_ORDER,
       }),
-      sub({
+      entry({
         name: 'getkeys',
         arity: -3,
         since: '2.8.13',
@@ -258,7 +253,7 @@ export const introspectionCommands: CommandSpec[] = [
         summary: 'Finds the keys in a request.',
         handler: getkeys,
       }),
-      sub({
+      entry({
         name: 'getkeysandflags',
         arity: -3,
         since: '7.0.0',
@@ -268,7 +263,7 @@ export const introspectionCommands: CommandSpec[] = [
         handler: getkeysandflags,
       }),
       helpCommand('server', '5.0.0', ['connection']),
-      sub({
+      entry({
         name: 'info',
         arity: -2,
         since: '2.8.13',
@@ -279,7 +274,7 @@ export const introspectionCommands: CommandSpec[] = [
         tips: ANY_ORDER,
         history: [['7.0.0', 'Without names it describes all commands.']],
       }),
-      sub({
+      entry({
         name: 'list',
         arity: -2,
         since: '7.0.0',
@@ -290,5 +285,5 @@ export const introspectionCommands: CommandSpec[] = [
         tips: ANY_ORDER,
       }),
     ],
-  },
+  }),
 ];

@@ -388,7 +388,7 @@ function refuse(name: string, why: string): (c: CommandContext) => void {
 
 // ---------------------------------------------------------------------- the table's part
 
-const sub = withDefaults({ group: 'cluster', flags: ['stale'] });
+const sub = withDefaults({ group: 'cluster', flags: ['stale'], since: '3.0.0' });
 
 const CHANGES = ['admin', 'stale', 'no_async_loading'] as const;
 const RESETS = ['admin', 'noscript', 'stale'] as const;
@@ -400,7 +400,6 @@ const subcommands: CommandSpec[] = [
     name: 'count-failure-reports',
     arity: 3,
     flags: ['admin', 'stale'],
-    since: '3.0.0',
     complexity: 'O(N) where N is the number of failure reports',
     syntax: 'node-id',
     summary: 'Tells whether this node takes another one for failed: 1 or 0.',
@@ -410,7 +409,6 @@ const subcommands: CommandSpec[] = [
   sub({
     name: 'countkeysinslot',
     arity: 3,
-    since: '3.0.0',
     complexity: 'O(N) where N is the number of keys in the slot',
     syntax: 'slot:integer',
     summary: "Counts this node's keys of a slot.",
@@ -420,7 +418,6 @@ const subcommands: CommandSpec[] = [
     name: 'forget',
     arity: 3,
     flags: CHANGES,
-    since: '3.0.0',
     syntax: 'node-id',
     summary: 'Makes all nodes stop looking for a node that is not a member.',
     handler: forget,
@@ -428,7 +425,6 @@ const subcommands: CommandSpec[] = [
   sub({
     name: 'getkeysinslot',
     arity: 4,
-    since: '3.0.0',
     complexity: 'O(N) where N is the number of requested keys',
     syntax: 'slot:integer count:integer',
     summary: "Names this node's keys of a slot.",
@@ -436,11 +432,10 @@ const subcommands: CommandSpec[] = [
     ...UNTOLD,
   }),
   helpCommand('cluster', '5.0.0'),
-  sub({ name: 'info', arity: 2, since: '3.0.0', summary: 'Tells how the cluster is.', handler: info, ...UNTOLD }),
+  sub({ name: 'info', arity: 2, summary: 'Tells how the cluster is.', handler: info, ...UNTOLD }),
   sub({
     name: 'keyslot',
     arity: 3,
-    since: '3.0.0',
     complexity: 'O(N) where N is the number of bytes in the key',
     syntax: 'key:string',
     summary: 'Gives the slot of a key.',
@@ -459,13 +454,12 @@ const subcommands: CommandSpec[] = [
     name: 'meet',
     arity: -4,
     flags: CHANGES,
-    since: '3.0.0',
     syntax: 'ip port [cluster-bus-port]',
     summary: 'Gets in touch with another node, and remembers its address as that of a seed.',
     history: [['4.0.0', 'Takes the bus port.']],
     handler: meet,
   }),
-  sub({ name: 'myid', arity: 2, since: '3.0.0', summary: "Gives this node's id.", handler: myid }),
+  sub({ name: 'myid', arity: 2, summary: "Gives this node's id.", handler: myid }),
   sub({
     name: 'myshardid',
     arity: 2,
@@ -477,7 +471,6 @@ const subcommands: CommandSpec[] = [
   sub({
     name: 'nodes',
     arity: 2,
-    since: '3.0.0',
     complexity: PER_NODE,
     summary: 'Lists the nodes, each with the slots that it coordinates now.',
     handler: givingMap(nodes),
@@ -497,7 +490,6 @@ const subcommands: CommandSpec[] = [
     name: 'saveconfig',
     arity: 2,
     flags: CHANGES,
-    since: '3.0.0',
     summary: 'Waits until the layout and the membership are on disk; they are saved at each change.',
     handler: saveconfig,
   }),
@@ -514,7 +506,6 @@ const subcommands: CommandSpec[] = [
     name: 'slaves',
     arity: 3,
     flags: ['admin', 'stale'],
-    since: '3.0.0',
     syntax: 'node-id',
     summary: 'As CLUSTER REPLICAS.',
     deprecated: { since: '5.0.0', replacedBy: '`CLUSTER REPLICAS`' },
@@ -535,7 +526,6 @@ const subcommands: CommandSpec[] = [
   sub({
     name: 'slots',
     arity: 2,
-    since: '3.0.0',
     complexity: PER_NODE,
     summary: 'Lists who serves which slots now, by ranges of slots.',
     deprecated: { since: '7.0.0', replacedBy: '`CLUSTER SHARDS`' },
@@ -551,7 +541,6 @@ const subcommands: CommandSpec[] = [
       name,
       arity,
       flags: name === 'reset' ? RESETS : CHANGES,
-      since: '3.0.0',
       syntax,
       summary,
       handler: refuse(name, why),
@@ -569,6 +558,6 @@ export const clusterCommands: CommandSpec[] = [
     ] as const
   ).map(
     ([name, flags, summary, handler]): CommandSpec =>
-      unlessTurnedOff(sub({ name, arity: 1, flags, categories: ['connection'], since: '3.0.0', summary, handler })),
+      unlessTurnedOff(sub({ name, arity: 1, flags, categories: ['connection'], summary, handler })),
   ),
 ];

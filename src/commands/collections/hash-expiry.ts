@@ -18,6 +18,7 @@ import {
   type Handler,
   RO_ACCESS,
   RW_ACCESS_DELETE,
+  RW_ACCESS_UPDATE,
   RW_UPDATE,
   withDefaults,
 } from '../core/command.ts';
@@ -387,14 +388,7 @@ export const hashDeadlineCommands: CommandSpec[] = [
   fieldCommand({
     name: 'hgetex',
     flags: ['write', 'fast'],
-    keys: [
-      {
-        flags: ['RW', 'access', 'update'],
-        begin: 1,
-        range: { last: 0, step: 1 },
-        notes: 'RW and UPDATE because it changes the TTL',
-      },
-    ],
+    keys: [{ ...RW_ACCESS_UPDATE[0], notes: 'RW and UPDATE because it changes the TTL' }],
     since: '8.0.0',
     syntax: `key [expiration:<${EXPIRATION} | PERSIST>] ${FIELDS}`,
     summary: 'Gives the values of fields, and gives them a TTL or takes it away.',

@@ -359,10 +359,19 @@ function ltrim(c: CommandContext): void {
 
 // ---------------------------------------------------------------------- the table's part
 
-const N_FOR_EACH =
-  'O(1) for each element added, so O(N) to add N elements when the command is called with multiple arguments.';
 const SEVERAL_ELEMENTS = (since: string) => [[since, 'Accepts multiple `element` arguments.']] as const;
 const COUNT_ADDED = [['6.2.0', 'Added the `count` argument.']] as const;
+
+/** The fields that LPUSH and its variants share. */
+const PUSHES = {
+  arity: -3,
+  signal: true,
+  flags: ['write', 'denyoom', 'fast'],
+  keys: RW_INSERT,
+  complexity:
+    'O(1) for each element added, so O(N) to add N elements when the command is called with multiple arguments.',
+  syntax: 'key element [element ...]',
+} as const;
 
 export const listCommands = family({ group: 'list', categories: ['list'] }, [
   {
@@ -445,28 +454,18 @@ export const listCommands = family({ group: 'list', categories: ['list'] }, [
     handler: lpos,
   },
   {
+    ...PUSHES,
     name: 'lpush',
-    arity: -3,
-    signal: true,
-    flags: ['write', 'denyoom', 'fast'],
-    keys: RW_INSERT,
     summary: 'Puts elements in at the beginning of a list.',
     since: '1.0.0',
-    complexity: N_FOR_EACH,
-    syntax: 'key element [element ...]',
     history: SEVERAL_ELEMENTS('2.4.0'),
     handler: byLeaves(pushHandler(true, false)),
   },
   {
+    ...PUSHES,
     name: 'lpushx',
-    arity: -3,
-    signal: true,
-    flags: ['write', 'denyoom', 'fast'],
-    keys: RW_INSERT,
     summary: 'Puts elements in at the beginning of a list that exists.',
     since: '2.2.0',
-    complexity: N_FOR_EACH,
-    syntax: 'key element [element ...]',
     history: SEVERAL_ELEMENTS('4.0.0'),
     handler: byLeaves(pushHandler(true, true)),
   },
@@ -540,28 +539,18 @@ export const listCommands = family({ group: 'list', categories: ['list'] }, [
     handler: byLeaves(rpoplpush),
   },
   {
+    ...PUSHES,
     name: 'rpush',
-    arity: -3,
-    signal: true,
-    flags: ['write', 'denyoom', 'fast'],
-    keys: RW_INSERT,
     summary: 'Puts elements in at the end of a list.',
     since: '1.0.0',
-    complexity: N_FOR_EACH,
-    syntax: 'key element [element ...]',
     history: SEVERAL_ELEMENTS('2.4.0'),
     handler: byLeaves(pushHandler(false, false)),
   },
   {
+    ...PUSHES,
     name: 'rpushx',
-    arity: -3,
-    signal: true,
-    flags: ['write', 'denyoom', 'fast'],
-    keys: RW_INSERT,
     summary: 'Puts elements in at the end of a list that exists.',
     since: '2.2.0',
-    complexity: N_FOR_EACH,
-    syntax: 'key element [element ...]',
     history: SEVERAL_ELEMENTS('4.0.0'),
     handler: byLeaves(pushHandler(false, true)),
   },

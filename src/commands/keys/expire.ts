@@ -134,40 +134,40 @@ function persist(c: CommandContext): void {
 }
 
 const CONDITIONS = '[NX | XX | GT | LT]';
-const CONDITIONS_HISTORY = [['7.0.0', 'Added options: `NX`, `XX`, `GT` and `LT`.']] as const;
+
+/** The fields that EXPIRE and its variants share. */
+const SETS_DEADLINE = {
+  arity: -3,
+  flags: ['write', 'fast'],
+  keys: RW_UPDATE,
+  history: [['7.0.0', 'Added options: `NX`, `XX`, `GT` and `LT`.']],
+} as const;
+
+/** The fields that TTL and its variants share. */
+const READS_DEADLINE = { arity: 2, flags: ['readonly', 'fast'], looks: true, keys: RO_ACCESS, syntax: 'key' } as const;
 
 export const expireCommands = family({ group: 'generic', categories: ['keyspace'] }, [
   {
+    ...SETS_DEADLINE,
     name: 'expire',
-    arity: -3,
-    flags: ['write', 'fast'],
-    keys: RW_UPDATE,
     summary: 'Gives a key a time to live (TTL) in seconds.',
     since: '1.0.0',
     syntax: `key seconds ${CONDITIONS}`,
-    history: CONDITIONS_HISTORY,
     handler: byLeaves(expireHandler('expire', true, true)),
   },
   {
+    ...SETS_DEADLINE,
     name: 'expireat',
-    arity: -3,
-    flags: ['write', 'fast'],
-    keys: RW_UPDATE,
     summary: 'Sets the time at which a key expires, in Unix seconds.',
     since: '1.2.0',
     syntax: `key unix-time-seconds ${CONDITIONS}`,
-    history: CONDITIONS_HISTORY,
     handler: byLeaves(expireHandler('expireat', true, false)),
   },
   {
+    ...READS_DEADLINE,
     name: 'expiretime',
-    arity: 2,
-    flags: ['readonly', 'fast'],
-    looks: true,
-    keys: RO_ACCESS,
     summary: 'Gives the time at which a key expires, in Unix seconds.',
     since: '7.0.0',
-    syntax: 'key',
     handler: byLeaves(ttlHandler(true, true)),
   },
   {
@@ -181,61 +181,43 @@ export const expireCommands = family({ group: 'generic', categories: ['keyspace'
     handler: byLeaves(persist),
   },
   {
+    ...SETS_DEADLINE,
     name: 'pexpire',
-    arity: -3,
-    flags: ['write', 'fast'],
-    keys: RW_UPDATE,
     summary: 'Gives a key a time to live (TTL) in milliseconds.',
     since: '2.6.0',
     syntax: `key milliseconds ${CONDITIONS}`,
-    history: CONDITIONS_HISTORY,
     handler: byLeaves(expireHandler('pexpire', false, true)),
   },
   {
+    ...SETS_DEADLINE,
     name: 'pexpireat',
-    arity: -3,
-    flags: ['write', 'fast'],
-    keys: RW_UPDATE,
     summary: 'Sets the time at which a key expires, in Unix milliseconds.',
     since: '2.6.0',
     syntax: `key unix-time-milliseconds ${CONDITIONS}`,
-    history: CONDITIONS_HISTORY,
     handler: byLeaves(expireHandler('pexpireat', false, false)),
   },
   {
+    ...READS_DEADLINE,
     name: 'pexpiretime',
-    arity: 2,
-    flags: ['readonly', 'fast'],
-    looks: true,
-    keys: RO_ACCESS,
     summary: 'Gives the time at which a key expires, in Unix milliseconds.',
     since: '7.0.0',
-    syntax: 'key',
     handler: byLeaves(ttlHandler(false, true)),
   },
   {
+    ...READS_DEADLINE,
     name: 'pttl',
-    arity: 2,
-    flags: ['readonly', 'fast'],
-    looks: true,
-    keys: RO_ACCESS,
     tips: ['nondeterministic_output'],
     summary: 'Gives the milliseconds that a key has left.',
     since: '2.6.0',
-    syntax: 'key',
     history: [['2.8.0', 'Added the -2 reply.']],
     handler: byLeaves(ttlHandler(false, false)),
   },
   {
+    ...READS_DEADLINE,
     name: 'ttl',
-    arity: 2,
-    flags: ['readonly', 'fast'],
-    looks: true,
-    keys: RO_ACCESS,
     tips: ['nondeterministic_output'],
     summary: 'Gives the seconds that a key has left.',
     since: '1.0.0',
-    syntax: 'key',
     history: [['2.8.0', 'Added the -2 reply.']],
     handler: byLeaves(ttlHandler(true, false)),
   },

@@ -23,7 +23,6 @@ import { isListed, listSize } from './listed-keys.ts';
 
 const KEYS_RO: KeySpec[] = [{ flags: ['RO'], begin: 1, range: { last: -1, step: 1 } }];
 const SUM_TIPS = ['request_policy:multi_shard', 'response_policy:agg_sum'];
-const OBJECT_KEY: KeySpec[] = [keyAt(2, 'RO')];
 const DB_RANGE = new ReplyError('ERR DB index is out of range');
 
 /** Redis's UNLINK frees keys with more entries than this in the background, and counts them in INFO. */
@@ -300,31 +299,31 @@ export function helpHandler(lines: readonly string[]): (c: CommandContext) => vo
 const UNTRACKED =
   'not tracked. Please note that when switching between policies at runtime LRU and LFU data will take some time to adjust.';
 
+/** The fields of the subcommands that look at a key. */
+const OF_OBJECT = {
+  arity: 3,
+  flags: ['readonly'],
+  coordinated: true,
+  keys: [keyAt(2, 'RO')],
+  tips: ['nondeterministic_output'],
+  syntax: 'key',
+} as const;
+
 const objectSubcommands = family({ group: 'generic', categories: ['keyspace'] }, [
   {
+    ...OF_OBJECT,
     name: 'encoding',
-    arity: 3,
-    flags: ['readonly'],
-    coordinated: true,
-    keys: OBJECT_KEY,
-    tips: ['nondeterministic_output'],
     summary: "Gives the encoding that Redis would keep a key's value in.",
     since: '2.2.3',
     complexity: 'O(1)',
-    syntax: 'key',
     handler: objectCommand((c, o) => c.out.bulk(encodingOf(o, c.server.config))),
   },
   {
+    ...OF_OBJECT,
     name: 'freq',
-    arity: 3,
-    flags: ['readonly'],
-    coordinated: true,
-    keys: OBJECT_KEY,
-    tips: ['nondeterministic_output'],
     summary: 'Gives how often a key is used, under an LFU policy: a number that grows as the logarithm.',
     since: '4.0.0',
     complexity: 'O(1)',
-    syntax: 'key',
     handler: objectCommand((c, o) => {
       const { eviction } = c.server.store.keyCache;
       if (!eviction.isLfu)
@@ -337,16 +336,11 @@ const objectSubcommands = family({ group: 'generic', categories: ['keyspace'] },
     handler: helpHandler(OBJECT_HELP),
   },
   {
+    ...OF_OBJECT,
     name: 'idletime',
-    arity: 3,
-    flags: ['readonly'],
-    coordinated: true,
-    keys: OBJECT_KEY,
-    tips: ['nondeterministic_output'],
     summary: 'Gives the seconds since a key was last used. In a cluster it may miss reads.',
     since: '2.2.3',
     complexity: 'O(1)',
-    syntax: 'key',
     handler: objectCommand((c, o) => {
       const { eviction } = c.server.store.keyCache;
       if (eviction.isLfu) throw new ReplyError(`ERR An LFU maxmemory policy is selected, idle time ${UNTRACKED}`);
@@ -354,21 +348,32 @@ const objectSubcommands = family({ group: 'generic', categories: ['keyspace'] },
     }),
   },
   {
+    ...OF_OBJECT,
     name: 'refcount',
-    arity: 3,
-    flags: ['readonly'],
-    coordinated: true,
-    keys: OBJECT_KEY,
-    tips: ['nondeterministic_output'],
     summary: 'Gives the number of references to a value, as Redis would count them.',
     since: '2.2.3',
     complexity: 'O(1)',
-    syntax: 'key',
     handler: objectCommand((c) => c.out.int(1)),
   },
 ]);
 
 // ---------------------------------------------------------------------- the table's part
+
+/** The fields that FLUSHALL and FLUSHDB share. */
+const FLUSHES = {
+  arity: -1,
+  flags: ['write'],
+  follows: true,
+  categories: ['keyspace', 'dangerous'],
+  tips: ['request_policy:all_shards', 'response_policy:all_succeeded'],
+  since: '1.0.0',
+  group: 'server',
+  syntax: '[ASYNC | SYNC]',
+  history: [
+    ['4.0.0', 'Added the `ASYNC` flushing mode modifier.'],
+    ['6.2.0', 'Added the `SYNC` flushing mode modifier.'],
+  ],
+} as const;
 
 export const keyCommands = family({ group: 'generic', categories: ['keyspace'] }, [
   {
@@ -423,39 +428,17 @@ export const keyCommands = family({ group: 'generic', categories: ['keyspace'] }
     handler: byLeaves(exists),
   },
   {
+    ...FLUSHES,
     name: 'flushall',
-    arity: -1,
-    flags: ['write'],
-    follows: true,
-    categories: ['keyspace', 'dangerous'],
-    tips: ['request_policy:all_shards', 'response_policy:all_succeeded'],
     summary: 'Deletes all keys of all databases.',
-    since: '1.0.0',
-    group: 'server',
     complexity: 'O(N) where N is the total number of keys in all databases',
-    syntax: '[ASYNC | SYNC]',
-    history: [
-      ['4.0.0', 'Added the `ASYNC` flushing mode modifier.'],
-      ['6.2.0', 'Added the `SYNC` flushing mode modifier.'],
-    ],
     handler: flushHandler(true),
   },
   {
+    ...FLUSHES,
     name: 'flushdb',
-    arity: -1,
-    flags: ['write'],
-    follows: true,
-    categories: ['keyspace', 'dangerous'],
-    tips: ['request_policy:all_shards', 'response_policy:all_succeeded'],
     summary: 'Deletes all keys of the current database.',
-    since: '1.0.0',
-    group: 'server',
     complexity: 'O(N) where N is the number of keys in the selected database',
-    syntax: '[ASYNC | SYNC]',
-    history: [
-      ['4.0.0', 'Added the `ASYNC` flushing mode modifier.'],
-      ['6.2.0', 'Added the `SYNC` flushing mode modifier.'],
-    ],
     handler: flushHandler(false),
   },
   {

@@ -290,6 +290,3 @@ export const SUBCOMMAND_KEYS: Record<'insert' | 'update' | 'delete' | 'access', 
 
 /** Returns a table entry with the defaults that the stream commands share. */
 export const streamCommand = withDefaults({ group: 'stream', categories: ['stream'], flags: [], since: '5.0.0' });
-
-/** The fields that the HELP entries of XGROUP and XINFO share. */
-export const HELP = { name: 'help', arity: 2, flags: ['loading', 'stale'] as const, summary: 'Lists the subcommands.' };

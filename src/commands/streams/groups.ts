@@ -45,13 +45,12 @@ import { DELIVERING_SHARE, UNLIMITED } from '../../store/write/key-size-limit.ts
 import { byLeaves } from '../collections/by-leaves.ts';
 import { integer, wrongArguments } from '../core/args.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
-import { containerAlone } from '../core/help.ts';
+import { container, helpCommand } from '../core/help.ts';
 import { checkRepeats } from '../core/size-limits.ts';
 import { helpHandler } from '../keys/keys.ts';
 import {
   blockingSpec,
   entryAt,
-  HELP,
   noGroup,
   noSuchGroup,
   parseReadRequest,
@@ -411,66 +410,58 @@ const GROUP_HELP = [
 ];
 
 export const streamGroupCommands: CommandSpec[] = [
-  streamCommand({
-    name: 'xgroup',
-    arity: -2,
-    categories: [],
-    summary: 'A container for commands that make and change groups.',
-    complexity: 'Depends on subcommand.',
-    handler: containerAlone,
-    subcommands: [
-      streamCommand({
-        name: 'create',
-        arity: -5,
-        flags: ['write', 'denyoom'],
-        keys: SUBCOMMAND_KEYS.insert,
-        summary: 'Makes a group.',
-        syntax: 'key groupname <id | $> [MKSTREAM] [ENTRIESREAD entries_read:integer]',
-        history: [['7.0.0', 'Added the `entries_read` named argument.']],
-        handler: byLeaves(groupCreate),
-      }),
-      streamCommand({
-        name: 'createconsumer',
-        arity: 5,
-        flags: ['write', 'denyoom'],
-        keys: SUBCOMMAND_KEYS.insert,
-        summary: 'Makes a consumer in a group.',
-        since: '6.2.0',
-        syntax: 'key groupname consumername',
-        handler: groupCreateConsumer,
-      }),
-      streamCommand({
-        name: 'delconsumer',
-        arity: 5,
-        flags: ['write'],
-        keys: SUBCOMMAND_KEYS.delete,
-        summary: 'Deletes a consumer, and what is pending with it.',
-        syntax: 'key groupname consumername',
-        handler: groupDeleteConsumer,
-      }),
-      streamCommand({
-        name: 'destroy',
-        arity: 4,
-        flags: ['write'],
-        keys: SUBCOMMAND_KEYS.delete,
-        summary: 'Deletes a group.',
-        complexity: "O(N) where N is the number of entries in the group's pending entries list (PEL).",
-        syntax: 'key groupname',
-        handler: groupDestroy,
-      }),
-      streamCommand({ ...HELP, handler: helpHandler(GROUP_HELP) }),
-      streamCommand({
-        name: 'setid',
-        arity: -5,
-        flags: ['write'],
-        keys: SUBCOMMAND_KEYS.update,
-        summary: 'Sets the last id that a group has been given.',
-        syntax: 'key groupname <id | $> [ENTRIESREAD entries_read:integer]',
-        history: [['7.0.0', 'Added the optional `entries_read` argument.']],
-        handler: groupSetId,
-      }),
-    ],
-  }),
+  container('xgroup', 'stream', '5.0.0', 'A container for commands that make and change groups.', [
+    streamCommand({
+      name: 'create',
+      arity: -5,
+      flags: ['write', 'denyoom'],
+      keys: SUBCOMMAND_KEYS.insert,
+      summary: 'Makes a group.',
+      syntax: 'key groupname <id | $> [MKSTREAM] [ENTRIESREAD entries_read:integer]',
+      history: [['7.0.0', 'Added the `entries_read` named argument.']],
+      handler: byLeaves(groupCreate),
+    }),
+    streamCommand({
+      name: 'createconsumer',
+      arity: 5,
+      flags: ['write', 'denyoom'],
+      keys: SUBCOMMAND_KEYS.insert,
+      summary: 'Makes a consumer in a group.',
+      since: '6.2.0',
+      syntax: 'key groupname consumername',
+      handler: groupCreateConsumer,
+    }),
+    streamCommand({
+      name: 'delconsumer',
+      arity: 5,
+      flags: ['write'],
+      keys: SUBCOMMAND_KEYS.delete,
+      summary: 'Deletes a consumer, and what is pending with it.',
+      syntax: 'key groupname consumername',
+      handler: groupDeleteConsumer,
+    }),
+    streamCommand({
+      name: 'destroy',
+      arity: 4,
+      flags: ['write'],
+      keys: SUBCOMMAND_KEYS.delete,
+      summary: 'Deletes a group.',
+      complexity: "O(N) where N is the number of entries in the group's pending entries list (PEL).",
+      syntax: 'key groupname',
+      handler: groupDestroy,
+    }),
+    { ...helpCommand('stream', '5.0.0', ['stream']), handler: helpHandler(GROUP_HELP) },
+    streamCommand({
+      name: 'setid',
+      arity: -5,
+      flags: ['write'],
+      keys: SUBCOMMAND_KEYS.update,
+      summary: 'Sets the last id that a group has been given.',
+      syntax: 'key groupname <id | $> [ENTRIESREAD entries_read:integer]',
+      history: [['7.0.0', 'Added the optional `entries_read` argument.']],
+      handler: groupSetId,
+    }),
+  ]),
   streamCommand({
     name: 'xreadgroup',
     arity: -7,

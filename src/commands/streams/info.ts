@@ -34,11 +34,10 @@ import type { ReplyWriter } from '../../resp/reply.ts';
 import { byLeaves } from '../collections/by-leaves.ts';
 import { integer, wrongArguments } from '../core/args.ts';
 import { type CommandContext, type CommandSpec, RO_ACCESS } from '../core/command.ts';
-import { containerAlone } from '../core/help.ts';
+import { container, helpCommand } from '../core/help.ts';
 import { arrayOf, type Reply, replyValue } from '../core/reply-values.ts';
 import { helpHandler } from '../keys/keys.ts';
 import {
-  HELP,
   noGroup,
   noSuchGroup,
   readEnd,
@@ -252,54 +251,46 @@ const INFO_HELP = [
 ];
 
 export const streamInfoCommands: CommandSpec[] = [
-  streamCommand({
-    name: 'xinfo',
-    arity: -2,
-    categories: [],
-    summary: 'A container for commands that tell of streams and their groups.',
-    complexity: 'Depends on subcommand.',
-    handler: containerAlone,
-    subcommands: [
-      streamCommand({
-        name: 'consumers',
-        arity: 4,
-        flags: ['readonly'],
-        keys: SUBCOMMAND_KEYS.access,
-        coordinated: true,
-        tips: ['nondeterministic_output'],
-        summary: 'Lists the consumers of a group.',
-        syntax: 'key groupname',
-        handler: infoConsumers,
-      }),
-      streamCommand({
-        name: 'groups',
-        arity: 3,
-        flags: ['readonly'],
-        keys: SUBCOMMAND_KEYS.access,
-        summary: 'Lists the groups of a stream.',
-        syntax: 'key',
-        history: [['7.0.0', 'Added the `entries-read` and `lag` fields']],
-        handler: byLeaves(infoGroups),
-      }),
-      streamCommand({ ...HELP, handler: helpHandler(INFO_HELP) }),
-      streamCommand({
-        name: 'stream',
-        arity: -3,
-        flags: ['readonly'],
-        keys: SUBCOMMAND_KEYS.access,
-        summary: 'Tells of a stream.',
-        syntax: 'key [FULL [COUNT count]]',
-        history: [
-          ['6.0.0', 'Added the `FULL` modifier.'],
-          [
-            '7.0.0',
-            'Added the `max-deleted-entry-id`, `entries-added`, `recorded-first-entry-id`, `entries-read` and `lag` fields',
-          ],
+  container('xinfo', 'stream', '5.0.0', 'A container for commands that tell of streams and their groups.', [
+    streamCommand({
+      name: 'consumers',
+      arity: 4,
+      flags: ['readonly'],
+      keys: SUBCOMMAND_KEYS.access,
+      coordinated: true,
+      tips: ['nondeterministic_output'],
+      summary: 'Lists the consumers of a group.',
+      syntax: 'key groupname',
+      handler: infoConsumers,
+    }),
+    streamCommand({
+      name: 'groups',
+      arity: 3,
+      flags: ['readonly'],
+      keys: SUBCOMMAND_KEYS.access,
+      summary: 'Lists the groups of a stream.',
+      syntax: 'key',
+      history: [['7.0.0', 'Added the `entries-read` and `lag` fields']],
+      handler: byLeaves(infoGroups),
+    }),
+    { ...helpCommand('stream', '5.0.0', ['stream']), handler: helpHandler(INFO_HELP) },
+    streamCommand({
+      name: 'stream',
+      arity: -3,
+      flags: ['readonly'],
+      keys: SUBCOMMAND_KEYS.access,
+      summary: 'Tells of a stream.',
+      syntax: 'key [FULL [COUNT count]]',
+      history: [
+        ['6.0.0', 'Added the `FULL` modifier.'],
+        [
+          '7.0.0',
+          'Added the `max-deleted-entry-id`, `entries-added`, `recorded-first-entry-id`, `entries-read` and `lag` fields',
         ],
-        handler: byLeaves(infoStream),
-      }),
-    ],
-  }),
+      ],
+      handler: byLeaves(infoStream),
+    }),
+  ]),
   streamCommand({
     name: 'xpending',
     arity: -3,

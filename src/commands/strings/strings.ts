@@ -474,14 +474,7 @@ export const stringCommands = family({ group: 'string', categories: ['string'] }
     name: 'getex',
     arity: -2,
     flags: ['write', 'fast'],
-    keys: [
-      {
-        flags: ['RW', 'access', 'update'],
-        begin: 1,
-        range: { last: 0, step: 1 },
-        notes: 'RW and UPDATE because it changes the TTL',
-      },
-    ],
+    keys: [{ ...RW_ACCESS_UPDATE[0], notes: 'RW and UPDATE because it changes the TTL' }],
     summary: 'Gives the value of a string key and sets or removes its time to live.',
     since: '6.2.0',
     syntax: 'key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST]',
