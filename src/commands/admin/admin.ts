@@ -24,11 +24,8 @@ const NO_MASTER = new ReplyError(
 // ------------------------------------------------------------------ TIME, LOLWUT, SHUTDOWN
 
 function time(c: CommandContext): void {
-  const { out } = c;
   const now = c.whole === c.argv ? c.server.clock.now() : c.runClock.read(c.client);
-  out.array(2);
-  out.bulk(String(Math.floor(now / 1000)));
-  out.bulk(String(Math.floor((now % 1000) * 1000)));
+  replyValue(c.out, [String(Math.floor(now / 1000)), String(Math.floor((now % 1000) * 1000))]);
 }
 
 /** The Gramme ring: coils wound around an iron ring, between two poles. */

@@ -4,7 +4,6 @@
 
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { globMatch } from '../../base/glob.ts';
-import { pushAll } from '../../base/lists.ts';
 import { Argv } from '../../resp/argv.ts';
 import { CATEGORIES } from '../../session/acl-rules.ts';
 import { type CommandContext, type CommandSpec, type KeySpec, withDefaults } from '../core/command.ts';
@@ -155,14 +154,8 @@ function docsByName(c: CommandContext, specs: readonly CommandSpec[]): Reply {
 }
 
 function docs(c: CommandContext): void {
-  const { argv, out } = c;
-  const { table } = c;
-  const specs: CommandSpec[] = [];
-  if (argv.argc === 2) pushAll(specs, table.offered);
-  for (let i = 2; i < argv.argc; i++) {
-    const spec = find(c, argv.str(i));
-    if (spec !== undefined) specs.push(spec);
-  }
+  const { argv, out, table } = c;
+  const specs = argv.argc === 2 ? table.offered : argv.strings(2).flatMap((name) => find(c, name) ?? []);
   replyValue(out, docsByName(c, specs));
 }
 

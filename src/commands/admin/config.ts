@@ -6,26 +6,21 @@ import { DEFAULT_USER_SETTING } from '../../services/metadata/setting-entries.ts
 import { isLocal } from '../core/acl-check.ts';
 import { type CommandContext, type CommandSpec, family } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
+import { pairs, replyValue } from '../core/reply-values.ts';
 import { replyShared } from '../core/shared-settings.ts';
 
 function get(c: CommandContext): void {
-  const { out } = c;
-  const pairs = c.server.config.match(c.argv.strings(2));
-  out.map(pairs.length);
-  for (const [name, value] of pairs) {
-    out.bulk(name);
-    out.bulk(value);
-  }
+  replyValue(c.out, pairs(c.server.config.match(c.argv.strings(2)).flat()));
 }
 
 function set(c: CommandContext): void {
   const { argv, server } = c;
   if (argv.argc % 2 === 1) throw SYNTAX_ERROR;
-  const pairs: [string, string][] = [];
-  for (let i = 2; i < argv.argc; i += 2) pairs.push([argv.str(i), argv.str(i + 1)]);
-  const refused = server.config.set(pairs, isLocal(c));
+  const changes: [string, string][] = [];
+  for (let i = 2; i < argv.argc; i += 2) changes.push([argv.str(i), argv.str(i + 1)]);
+  const refused = server.config.set(changes, isLocal(c));
   if (refused !== null) throw new ReplyError(refused);
-  const names = pairs.map(([name]) => server.config.nameOf(name)!);
+  const names = changes.map(([name]) => server.config.nameOf(name)!);
   const shared = names.filter((name) => CLUSTER_DIRECTIVES.includes(name));
   const isPassword = names.includes('requirepass');
   if (isPassword) shared.push(DEFAULT_USER_SETTING);

@@ -8,6 +8,7 @@ import { isAllowed, notAllowed } from '../core/acl-check.ts';
 import { partitionArgument, wrongArguments } from '../core/args.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { replyHelp } from '../core/help.ts';
+import { pairs, type Reply, replyValue, setOf } from '../core/reply-values.ts';
 
 const HELP: [string, string][] = [
   ['DIGEST [<partition>]', 'Hashes all live data that this node is a home replica of, or that of one partition.'],
@@ -82,68 +83,42 @@ function debugObject(c: CommandContext): void {
   );
 }
 
-/** Replies with a sample value of the given RESP type, so that authors of clients can test their parsers. */
+const bool =
+  (value: boolean): Reply =>
+  (out) =>
+    out.bool(value);
+
+/** A sample value of each RESP type, so that authors of clients can test their parsers. */
+const SAMPLES: Record<string, Reply> = {
+  string: 'Hello World',
+  integer: 12345,
+  double: (out) => out.double('3.141'),
+  bignum: (out) => out.bigNumber('1234567999999999999999999999999999999'),
+  null: null,
+  array: [0, 1, 2],
+  set: setOf([0, 1, 2]),
+  map: pairs([0, bool(false), 1, bool(true), 2, bool(false)]),
+  attrib: (out) => {
+    if (out.resp3) out.raw('|1\r\n$14\r\nkey-popularity\r\n*2\r\n$7\r\nkey:123\r\n:90\r\n');
+    out.bulk('Some real reply following the attribute');
+  },
+  push: (out) => {
+    if (!out.resp3) throw new ReplyError('ERR RESP2 is not supported by this command');
+    out.push(2);
+    out.bulk('server-cpu-usage');
+    out.int(42);
+    out.bulk('Some real reply following the push reply');
+  },
+  verbatim: (out) => out.verbatim('This is a verbatim\nstring'),
+  true: bool(true),
+  false: bool(false),
+};
+
 function debugProtocol(c: CommandContext, type: string): void {
-  const { out } = c;
-  const three = (write: (i: number) => void) => {
-    for (let i = 0; i < 3; i++) write(i);
-  };
-  switch (type) {
-    case 'string':
-      out.bulk('Hello World');
-      break;
-    case 'integer':
-      out.int(12345);
-      break;
-    case 'double':
-      out.double('3.141');
-      break;
-    case 'null':
-      out.nil();
-      break;
-    case 'array':
-      out.array(3);
-      three((i) => out.int(i));
-      break;
-    case 'set':
-      out.set(3);
-      three((i) => out.int(i));
-      break;
-    case 'map':
-      out.map(3);
-      three((i) => {
-        out.int(i);
-        out.bool(i === 1);
-      });
-      break;
-    case 'attrib':
-      if (out.resp3) out.raw('|1\r\n$14\r\nkey-popularity\r\n*2\r\n$7\r\nkey:123\r\n:90\r\n');
-      out.bulk('Some real reply following the attribute');
-      break;
-    case 'push':
-      if (!out.resp3) throw new ReplyError('ERR RESP2 is not supported by this command');
-      out.push(2);
-      out.bulk('server-cpu-usage');
-      out.int(42);
-      out.bulk('Some real reply following the push reply');
-      break;
-    case 'verbatim':
-      out.verbatim('This is a verbatim\nstring');
-      break;
-    case 'true':
-      out.bool(true);
-      break;
-    case 'false':
-      out.bool(false);
-      break;
-    case 'bignum':
-      out.bigNumber('1234567999999999999999999999999999999');
-      break;
-    default:
-      throw new ReplyError(
-        'ERR Wrong protocol type name. Please use one of the following: string|integer|double|bignum|null|array|set|map|attrib|push|verbatim|true|false',
-      );
-  }
+  const types = Object.keys(SAMPLES);
+  if (!types.includes(type))
+    throw new ReplyError(`ERR Wrong protocol type name. Please use one of the following: ${types.join('|')}`);
+  replyValue(c.out, SAMPLES[type]);
 }
 
 export const debugCommands: CommandSpec[] = [

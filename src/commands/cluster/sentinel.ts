@@ -6,10 +6,12 @@
  * The command is disabled until `sentinel-master-name` is set to the name that clients ask for. The reason is that some
  * tools treat any server that answers `SENTINEL` as a Sentinel, and expect no data there.
  */
+
 import { ReplyError } from '../../base/errors.ts';
 import type { Endpoint } from '../../services/keyspace/endpoints.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { containerAlone, helpCommand } from '../core/help.ts';
+import { pairs, replyValue } from '../core/reply-values.ts';
 
 const NO_MASTER = new ReplyError('ERR No such master with that name');
 const DOWN_AFTER_MS = 30_000;
@@ -57,11 +59,7 @@ function checkName(c: CommandContext): void {
 }
 
 function reply({ out }: CommandContext, fields: readonly (readonly [string, string | number])[]): void {
-  out.map(fields.length);
-  for (const [name, value] of fields) {
-    out.bulk(name);
-    out.bulk(String(value));
-  }
+  replyValue(out, pairs(fields.flat().map(String)));
 }
 
 function replyMaster(c: CommandContext): void {
@@ -165,9 +163,7 @@ export const sentinelCommands: CommandSpec[] = [
             return;
           }
           const { host, port } = masterPlace(c);
-          c.out.array(2);
-          c.out.bulk(host);
-          c.out.bulk(String(port));
+          replyValue(c.out, [host, String(port)]);
         },
       }),
       helpCommand('sentinel', '6.2.0'),
