@@ -117,7 +117,7 @@ scaledTest("a cluster's backup comes back on another number of nodes, and leaves
   await expectAll(await node.connect(), expected);
   for (const { directory } of cluster.nodes) await eventually(() => assert.deepEqual(stagedIn(directory), []));
   await fails(/is not empty/, 'backup', monday, '--cluster', ...cluster.node(0).at);
-  await fails(/give one of these/, 'restore', monday);
+  for (const login of [[], ['-a', 'pw']]) await fails(/give one of these/, 'restore', monday, ...login);
   await fails(new RegExp(`backup of ${NODES} nodes`), 'restore', monday, '--dir', newPath('never'));
 });
 

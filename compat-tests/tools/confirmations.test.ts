@@ -96,6 +96,21 @@ describe('an import that follows', { concurrency: 4, skip: noRedis }, () => {
       },
     );
 
+    longTest(`${name}: an expiry at the source spares what moved programs have renewed`, async (t) => {
+      const { redis, gramme, tool } = await startFollowing(t, way);
+      await say(
+        redis,
+        'SET renewed 1 PX 4000; SET written 1 PX 4000; SET goes 1 PX 4000; RPUSH list a; PEXPIRE list 4000',
+      );
+      await say(redis, 'LPOP list; RPUSH list b; SET mark 1');
+      await arrives(gramme, 'mark', '1');
+      await say(gramme, 'SET renewed 2 EX 600; SET written 2');
+      await arrives(redis, 'goes', null);
+      await say(redis, 'MGET renewed written; DEL list');
+      await interrupt(tool);
+      assert.deepEqual(((await gramme.call('KEYS', '*')) as string[]).sort(), ['k', 'mark', 'renewed', 'written']);
+    });
+
     longTest(`${name}: the last reading copies the state of groups, and overwrites nothing`, async (t) => {
       const jobs = 'XADD s 1-1 f v; XADD s 2-1 f v; XADD s 3-1 f v; XGROUP CREATE s g 0; SET k 1';
       const { redis, gramme, tool } = await startFollowing(t, way, jobs);
@@ -136,7 +151,7 @@ describe('an import that follows', { concurrency: 4, skip: noRedis }, () => {
     await say(redis, 'RPUSH list a b; PEXPIRE list 3000; SET mark 1');
     await arrives(gramme, 'mark', '1');
     tool.signal('SIGSTOP');
-    await say(redis, 'PERSIST list; RPUSH list c');
+    await say(redis, 'PERSIST list; LSET list 0 a; RPUSH list c');
     await eventually(async () => assert.equal(await gramme.call('EXISTS', 'list'), 0));
     tool.signal('SIGCONT');
     await say(redis, 'RPUSH list d');
@@ -184,6 +199,17 @@ describe('an import that follows', { concurrency: 4, skip: noRedis }, () => {
     await arrives(redis, 'k', '1');
     await cluster.recover();
     await interrupt(tool);
+  });
+
+  longTest('a user without DYNAMO notices that the node is cut off', async (t) => {
+    const [cluster, redis] = await Promise.all([startNodes(t, { mode: 'process', count: 3 }), startRedis(t)]);
+    const [named] = cluster.nodes;
+    await say(named, 'ACL SETUSER few on >pw ~* &* +@all -dynamo');
+    const tool = follow(t, { url: named.url.replace('//', '//few:pw@') }, redis, '--replace');
+    await tool.printed('up to date');
+    await cluster.cut([named]);
+    tool.signal('SIGINT');
+    await expectFailure(tool, /NOPERM/);
   });
 
   longTest('the way back causes no errors, and copies a large key only now and then', async (t) => {

@@ -11,7 +11,7 @@ import { noRedis as skip } from '../harness/releases.ts';
 import { startNode, startNodes, startRedis } from '../harness/start.ts';
 import { fails, succeeds } from '../harness/tool-here.ts';
 import { linesOf } from './random-writes.ts';
-import { follow, PROMPT } from './support.ts';
+import { follow, interrupt, PROMPT } from './support.ts';
 
 const library = (result: number) => `#!lua name=app\nredis.register_function('f', function() return ${result} end)`;
 
@@ -38,6 +38,11 @@ test("an append-only file is refused if one of its commands uses the target's ke
   assert.deepEqual(await node.call('MGET', 'own', 'new'), ['mine', 'own']);
   await succeeds('import', fileOf('SET own theirs'), '--replace', ...node.at);
   assert.equal(await node.call('GET', 'own'), 'theirs');
+  const counts = fileOf('INCRBY n 5; MULTI; SELECT 1; INCR n; SELECT 0; APPEND own x; EXEC; INCR n');
+  for (let run = 0; run < 2; run++) await succeeds('import', counts, '--replace', ...node.at);
+  assert.deepEqual(await node.call('MGET', 'n', 'own', 'new'), ['6', 'x', 'own']);
+  assert.equal(await (await node.connect({ db: 1 })).get('n'), '1');
+  await fails(/names database 3/, 'import', counts, '--replace', '-u', `${node.url}/3`);
 });
 
 longTest("a following import stops if the source has or changes the target's keys", { skip }, async (t) => {
@@ -52,6 +57,24 @@ longTest("a following import stops if the source has or changes the target's key
     assert.deepEqual([code, await node.call('GET', 'own')], [1, 'mine']);
   }
 });
+
+longTest(
+  'a following import with --replace builds on no old key, and an exact copy has no old library',
+  { skip },
+  async (t) => {
+    const [redis, node] = [await startRedis(t, { directives: PROMPT }), await startNode(t)];
+    await node.call('FUNCTION', 'LOAD', library(1));
+    for (const way of [[], ['--scan']]) {
+      await Promise.all([node.call('SET', 'n', 100), redis.call('DEL', 'n')]);
+      const tool = follow(t, redis, node, '--replace', ...way);
+      await tool.printed('up to date');
+      await redis.call('INCR', 'n');
+      await interrupt(tool);
+      assert.equal(await node.call('GET', 'n'), '1');
+    }
+    assert.deepEqual(await node.call('FUNCTION', 'LIST'), []);
+  },
+);
 
 test("the target's library is kept, and that is a failure unless it is the same", async (t) => {
   const [source, node] = [await startNode(t), await startNode(t)];

@@ -17,6 +17,7 @@ export interface Target extends TlsChoices {
   password?: string;
   tls?: boolean;
   json?: boolean;
+  url?: string;
 }
 
 /** A server's address, and the user to log in as. */
@@ -44,6 +45,12 @@ export function addressIn(text: string): Address | null {
   } catch {
     throw noAddress(text);
   }
+}
+
+/** Throws if the URL names a database other than 0, since the caller would change all databases all the same. */
+export function refuseDatabaseIn(url = ''): void {
+  const [, db] = /^rediss?:\/\/.*\/0*([1-9]\d*)\/?(\?.*)?$/.exec(url) ?? [];
+  if (db !== undefined) throw new Error(`the URL names database ${db}, but each database is copied to its own number`);
 }
 
 /** Returns the error for a malformed URL. The message leaves out the password, since it may end up in a log. */

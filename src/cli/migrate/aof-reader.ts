@@ -28,7 +28,7 @@ export interface AofOptions {
   mayBeCut: boolean;
   /** Returns the original name of a command that the server has renamed with `rename-command`. */
   usualName(name: string): string;
-  /** Lists the keys of the target, if the commands in the files must not change them. */
+  /** Lists the keys of the target, which the commands in the files must not build on. */
   readOwnKeys?(): Promise<OwnKeys | null>;
 }
 
@@ -43,15 +43,18 @@ interface TruncatedTail {
 /** One unit of an append-only file: part of a snapshot, a single command, a transaction, or a truncated end. */
 type AofItem = SnapshotPart | { command: string[] } | { transaction: string[][] } | TruncatedTail;
 
+const commandsIn = (part: AofItem) =>
+  'command' in part ? [part.command] : 'transaction' in part ? part.transaction : [];
+
 /** Sends the content of these files to a server. Throws before that if one of them is damaged. */
 export async function importFiles(
   files: readonly RedisFile[],
   targetWriter: TargetWriter,
   how = AS_USUAL,
 ): Promise<void> {
-  const own = files.every(({ isSnapshot }) => isSnapshot) ? null : await how.readOwnKeys?.();
+  const own = files.every(({ isSnapshot }) => isSnapshot) ? null : ((await how.readOwnKeys?.()) ?? null);
   for (const one of files)
-    await check(one, how, one === files.at(-1), own ?? null).catch((error: Error) => {
+    await check(one, how, one === files.at(-1), targetWriter.replaces ? null : own).catch((error: Error) => {
       const advice = error instanceof UnknownFormatError ? `. ${USE_SCAN}` : '';
       throw new Error(`${one.file}: ${error.message}. Nothing has been imported${advice}`);
     });
@@ -65,7 +68,7 @@ export async function importFiles(
   // TTLs are shifted whenever commands may follow the snapshot, which is the case unless it is a single RDB file.
   if (files.length > 1 || !files[0].isSnapshot) targetWriter.ttlShift.begin();
   try {
-    for (const one of files) await importFile(one, targetWriter, how);
+    for (const one of files) await importFile(one, targetWriter, how, own);
   } finally {
     await targetWriter.endPast();
   }
@@ -75,7 +78,7 @@ async function check(one: RedisFile, how: AofOptions, isLast: boolean, own: OwnK
   const twice = await repeatedIn(async function* () {
     let db = 0;
     for await (const part of partsOf(one, how)) {
-      for (const args of 'command' in part ? [part.command] : 'transaction' in part ? part.transaction : []) {
+      for (const args of commandsIn(part)) {
         if (/^select$/i.test(args[0])) db = Number(args[1]);
         own?.expectUnusedBy(db, args);
       }
@@ -88,9 +91,15 @@ async function check(one: RedisFile, how: AofOptions, isLast: boolean, own: OwnK
   if (twice !== null) throw new Error(`it is damaged: the key ${twice} is in it twice`);
 }
 
-async function importFile(one: RedisFile, targetWriter: TargetWriter, how: AofOptions): Promise<void> {
+async function importFile(
+  one: RedisFile,
+  targetWriter: TargetWriter,
+  how: AofOptions,
+  own: OwnKeys | null,
+): Promise<void> {
   let hasBegun = false;
   for await (const part of partsOf(one, how)) {
+    if ('key' in part) own?.noteKey(part);
     if ('key' in part || 'code' in part || 'indexes' in part || 'whyUnlisted' in part)
       await targetWriter.writeItem(part);
     else if ('cutAt' in part)
@@ -103,6 +112,11 @@ async function importFile(one: RedisFile, targetWriter: TargetWriter, how: AofOp
         await targetWriter.pipeline.idle();
         await targetWriter.change(['SELECT', '0']);
         hasBegun = true;
+      }
+      let { db } = targetWriter.pipeline;
+      for (const args of own === null ? [] : commandsIn(part)) {
+        if (/^select$/i.test(args[0])) db = Number(args[1]);
+        await own!.makeWayFor(db, args, targetWriter);
       }
       await ('command' in part ? targetWriter.change(part.command) : targetWriter.transaction(part.transaction));
     }

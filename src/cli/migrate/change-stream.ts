@@ -10,11 +10,11 @@ import type { SnapshotKey } from '../redis-files/rdb-reader.ts';
 import { EarlyExpiries } from './early-expiries.ts';
 import type { Followers } from './followers.ts';
 import { login } from './key-reader.ts';
-import type { OwnKeys } from './own-keys.ts';
+import { OwnKeyError, type OwnKeys } from './own-keys.ts';
 import type { RedisReplica } from './redis-replica.ts';
 import { NOT_TOLD, SourceLag } from './source-lag.ts';
 import { isOf, type Source } from './sources.ts';
-import type { TargetWriter } from './target-writer.ts';
+import { isFunction, type TargetWriter } from './target-writer.ts';
 import { UnreplicatedGroups } from './unreplicated-groups.ts';
 
 /** The commands that only maintain the replication link, and are not replayed. */
@@ -34,8 +34,9 @@ export class ChangeStream {
   private readonly target: ToolConnection;
   /** A connection for reading keys of the source. It is opened when it is needed. */
   private reader: ToolConnection | null = null;
-  /** The keys that no command may change, or null if there are none. */
+  /** The keys that the target had before, or null if there are none. */
   ownKeys: OwnKeys | null = null;
+  hasOwnLibraries = false;
   private readonly expiries: EarlyExpiries;
   private readonly groups = new UnreplicatedGroups();
   /** Resolves when all keys have their real deadlines (`ttl-shift`). */
@@ -69,6 +70,7 @@ export class ChangeStream {
   noteKey(key: SnapshotKey): void {
     this.expiries.noteKey(key);
     this.groups.noteKey(key);
+    this.ownKeys?.noteKey(key);
   }
 
   /** Resets the parser after a snapshot. The changes then start with a whole command, in database 0. */
@@ -112,8 +114,8 @@ export class ChangeStream {
       this.followers.signal.throwIfAborted();
       this.parser.execute(bytes);
       for (const args of this.commands.splice(0)) {
-        this.note(args);
-        await this.command(args);
+        await this.ownKeys?.makeWayFor(this.db, args, targetWriter);
+        await this.command(this.note(args));
         if (expiries.isRepairDueAt(this.offset) && this.transaction === null) await expiries.repairAt(this.offset);
       }
       if (this.transaction !== null) continue;
@@ -132,12 +134,14 @@ export class ChangeStream {
     }
   }
 
-  private note(args: string[]): void {
+  /** Records a command, and returns the one to replay in its place. */
+  private note(args: string[]): string[] {
+    if (this.hasOwnLibraries && !this.targetWriter.replaces && isFunction(args, 'FLUSH'))
+      throw new OwnKeyError('a FUNCTION FLUSH of the source would remove libraries that the target had before');
     this.offset += lengthOf(args);
     if (/^select$/i.test(args[0])) this.db = Number(args[1]);
-    if (!this.targetWriter.replaces) this.ownKeys?.expectUnusedBy(this.db, args);
-    this.expiries.noteCommand(this.db, args, this.mayExpire);
     this.groups.noteCommand(args);
+    return this.expiries.noteCommand(this.db, args, this.mayExpire);
   }
 
   private async connect(): Promise<ToolConnection> {

@@ -20,6 +20,7 @@ import { keyName } from '../redis-files/omissions.ts';
 import type { SnapshotKey } from '../redis-files/rdb-reader.ts';
 import { type Place, placesOf } from './command-keys.ts';
 import { KeyNumbers } from './key-numbers.ts';
+import { removalOfExpired } from './renewed-keys.ts';
 import type { TargetWriter } from './target-writer.ts';
 import { deadlineIn } from './ttl-shift.ts';
 
@@ -29,6 +30,9 @@ const NEAR_MS = 60_000;
 const SKEW_MS = 50;
 /** This many keys are read at once. */
 const KEYS_AT_ONCE = 16;
+
+/** Matches the commands after which a key has the deadline in the command, or none, or an unknown one. */
+const SETS_DEADLINE = /^(del|unlink|persist|p?expire(at)?|restore|m?set|[mp]?setex|getset|getex)$/;
 
 const idOf = ({ db, key }: Place) => `${db} ${key}`;
 const nameOfField = (key: string, field: string) => `${key.length} ${key}${field}`;
@@ -45,6 +49,7 @@ function fieldsIn(name: string, args: readonly string[]): string[] {
 export class EarlyExpiries {
   private readonly targetWriter: TargetWriter;
   private readonly table: CommandTable;
+  /** A key's deadline is negated once another write may have removed it, such as one that has emptied the key. */
   private readonly deadlines = new KeyNumbers();
   private readonly fieldDeadlines = new KeyNumbers();
   /** The numbers under which the deadlines of swapped databases are kept. */
@@ -93,10 +98,10 @@ export class EarlyExpiries {
   }
 
   /**
-   * Records a command that is about to be replayed.
+   * Records a command that is about to be replayed. Returns the command to send, which is another one for an expiry.
    * @param mayHaveExpired false while the target has only shifted deadlines (`ttl-shift`)
    */
-  noteCommand(db: number, args: string[], mayHaveExpired: boolean): void {
+  noteCommand(db: number, args: string[], mayHaveExpired: boolean): string[] {
     const name = args[0].toLowerCase();
     const [a, b] = [Number(args[1]), Number(args[2])];
     if (name === 'swapdb')
@@ -109,15 +114,20 @@ export class EarlyExpiries {
     const given = Number(args[deadlineIn(name, args)]) || 0;
     const before = places.map((place) => this.deadlines.get(this.shelf(place.db), place.key));
     const fields = name[0] === 'h' && places.length > 0 ? this.noteFields(places[0], name, args, given) : Infinity;
-    let deadline = before.reduce((least, one) => (one > 0 && one < least ? one : least), fields);
+    let deadline = before.reduce((least, one) => Math.min(least, Math.abs(one) || least), fields);
     if (this.wrong.size > 0 && places.length > 1 && places.some((place) => this.wrong.has(idOf(place)))) deadline = 0;
-    if (mayHaveExpired && deadline < Date.now() + NEAR_MS && !/^(del|unlink)$/.test(name))
+    const isRemoval = /^(del|unlink)$/.test(name);
+    if (mayHaveExpired && deadline < Date.now() + NEAR_MS && !isRemoval) {
       for (const place of places) this.suspects.push({ ...place, deadline });
+      this.targetWriter.repairedAfter.set(args, deadline - SKEW_MS);
+    }
     const set = (place: Place, at: number) => this.deadlines.set(this.shelf(place.db), place.key, at);
     if (/^(rename|renamenx|copy|move)$/.test(name) && places.length === 2) set(places[1], before[0]);
-    else if (/^(del|unlink|persist|pexpireat|restore|m?set|msetex|getset)$/.test(name))
-      if (!/^keepttl$/i.test(args[3] ?? '') && !/^keepttl$/i.test(args.at(-1)!))
-        for (const one of places) set(one, given);
+    else if (SETS_DEADLINE.test(name) && !/^keepttl$/i.test(args[3] ?? '') && !/^keepttl$/i.test(args.at(-1)!))
+      for (const place of places) set(place, given);
+    else for (const [i, place] of places.entries()) set(place, -Math.abs(before[i]));
+    const isExpiry = isRemoval && places.length === 1 && deadline <= Date.now();
+    return isExpiry && !this.targetWriter.ttlShift.isShifted ? removalOfExpired(args[1], before[0]) : args;
   }
 
   /**

@@ -114,8 +114,7 @@ export class GrammeNodes {
    */
   async check(server: ToolConnection, address: Address, isFinal: boolean): Promise<string | null> {
     if (isFinal && this.isCluster) await sleep(GROUP_LAG_MS);
-    // This command waits for a round trip to every peer, or until that peer counts as unreachable.
-    if (this.isCluster) await server.call('PUBSUB', 'NUMPAT').catch(() => server.call('DBSIZE'));
+    if (this.isCluster) await awaitPeers(server);
     this.members = await membersOf(server);
     this.expectFit(address);
     const absent = this.members.filter(({ isReached }) => !isReached);
@@ -151,6 +150,9 @@ export class GrammeNodes {
   }
 }
 
+/** Waits for a round trip from the node to every peer, or until that peer counts as unreachable. */
+const awaitPeers = (server: ToolConnection) => server.call('PUBSUB', 'NUMPAT').catch(() => server.call('DBSIZE'));
+
 async function membersOf(server: ToolConnection): Promise<Member[]> {
   const ring = pairs(await server.ask(ANSWER_MS, 'DYNAMO', 'RING'));
   const members = listOf(ring['nodes']).filter(({ member, leaving }) => member === 1 && leaving !== 1);
@@ -167,8 +169,11 @@ async function membersOf(server: ToolConnection): Promise<Member[]> {
  * if the server is not a member of a Gramme cluster.
  */
 export async function whyPartial(server: ToolConnection, address: Address): Promise<string | null> {
-  const info = infoFields(String(await server.call('INFO', 'dynamo').catch(() => '')));
-  if (!(Number(info['members']) > 1)) return null;
+  const status = async () => infoFields(String(await server.call('INFO', 'everything').catch(() => '')));
+  if (!(Number((await status())['members']) > 1)) return null;
+  await awaitPeers(server);
+  const { members, peers_alive, peers_suspect, peers_down } = await status();
+  if (Number(peers_alive) >= Number(members) - 1 && peers_suspect === '0' && peers_down === '0') return null;
   const nodes = new GrammeNodes(address);
   await nodes.choose().catch(() => {});
   return nodes.check(server, address, false).catch((error: Error) => error.message);

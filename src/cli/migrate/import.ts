@@ -16,6 +16,7 @@ import {
   infoFields,
   print,
   printProgress,
+  refuseDatabaseIn,
   type Target,
 } from '../client/node-options.ts';
 import { showProgress } from '../client/progress.ts';
@@ -27,6 +28,7 @@ import { loadCommands } from './command-keys.ts';
 import { Followers } from './followers.ts';
 import { GrammeNodes, whyPartial } from './gramme-nodes.ts';
 import { askForAllKeys, KeyReader, login } from './key-reader.ts';
+import { readLibraries } from './libraries.ts';
 import { OwnKeys } from './own-keys.ts';
 import { RecopyRule } from './recopy.ts';
 import { beReplica } from './replica-import.ts';
@@ -69,6 +71,7 @@ export function sourceTls(options: SourceTlsOptions): TlsChoices {
 export async function importFrom(from: string, options: ImportOptions): Promise<number> {
   const address = addressIn(from);
   if (address === null) expectFile(from);
+  for (const url of [from, options.url]) refuseDatabaseIn(url);
   if (options.follow && address === null) throw new Error("a file can't be followed: give the address of the server");
   if (options.recopy && !options.follow) throw new Error('--recopy needs --follow');
   const began = performance.now();
@@ -133,9 +136,7 @@ function importFromFile(from: string, options: ImportOptions): Promise<TargetWri
     const target = await open(options);
     return OwnKeys.read(new KeyReader(target)).finally(() => target.close());
   };
-  return withTargetWriter(options, (targetWriter) =>
-    importFiles(files, targetWriter, options.replace ? AS_USUAL : { ...AS_USUAL, readOwnKeys }),
-  );
+  return withTargetWriter(options, (targetWriter) => importFiles(files, targetWriter, { ...AS_USUAL, readOwnKeys }));
 }
 
 // ---------------------------------------------------------------------- running servers
@@ -191,8 +192,8 @@ async function follow(
   try {
     const reader = new KeyReader(copy);
     // A user who may not list the target's keys can't tell whether it has any.
-    const own = options.replace ? null : await OwnKeys.read(reader, (key) => isOf(source, key)).catch(() => undefined);
-    const hadKeys = own !== null;
+    const own = await OwnKeys.read(reader, (key) => isOf(source, key)).catch(() => undefined);
+    const hadKeys = !options.replace && own !== null;
     const recopies = new RecopyRule(options, followers, hadKeys);
     if (!options.scan) {
       const changes = new ChangeStream(targetWriter, followers, source, copy, await loadCommands());
@@ -204,7 +205,8 @@ async function follow(
         'the other server takes no replicas, so this one would become its copy and lose the keys that it has: pass --replace if they may go',
       );
     targetWriter.replaces = targetWriter.isMirror = true;
-    await new TrackingMirror(source, targetWriter, reader, followers, recopies).run();
+    const libraries = options.replace ? await readLibraries(copy) : null;
+    await new TrackingMirror(source, targetWriter, reader, followers, recopies).run(libraries ?? new Map());
   } finally {
     copy.close();
   }

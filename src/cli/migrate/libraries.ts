@@ -39,5 +39,5 @@ export async function copyLibraries(targetWriter: TargetWriter, before: Librarie
     const reply = before.has(name) ? await pipeline.ask('FUNCTION', 'LOAD', 'REPLACE', code) : null;
     if (reply instanceof Error && /Function .* already exists/.test(reply.message)) await remove(name);
   }
-  for (const [, code] of changed) await targetWriter.library(code);
+  for (const [name, code] of changed) await targetWriter.library(code, before.has(name));
 }

@@ -39,6 +39,7 @@ function digestOf({ value, version, deadline }: SnapshotKey): { digest: number; 
 export class MirroredKeys {
   private readonly targetWriter: TargetWriter;
   private readonly digests = new KeyNumbers();
+  private readonly deadlines = new KeyNumbers();
   /** The groups of each stream as they were last copied, by database and key. */
   private readonly streams = new Map<number, Map<string, GroupFacts[]>>();
 
@@ -55,7 +56,10 @@ export class MirroredKeys {
     const { db, key } = read;
     const { digest, groups } = isMissing(read) ? { digest: 0, groups: null } : digestOf(read);
     if (digest === this.digests.get(db, key)) return groups === null ? undefined : this.copyGroups(db, key, groups);
-    if (digest === 0) return this.remove(db, key);
+    const deadline = this.deadlines.get(db, key);
+    this.deadlines.set(db, key, read.deadline);
+    // The target's copy expires by itself, unless a moved program has renewed it.
+    if (digest === 0) return deadline > 0 && deadline <= Date.now() ? this.forget(db, key) : this.remove(db, key);
     this.digests.set(db, key, digest);
     if (groups === null) this.streams.get(db)?.delete(key);
     else this.streams.set(db, (this.streams.get(db) ?? new Map()).set(key, groups));
@@ -64,9 +68,13 @@ export class MirroredKeys {
 
   /** Removes a key that the source does not have, whether or not it was copied. */
   async remove(db: number, key: string): Promise<void> {
+    this.forget(db, key);
+    await this.targetWriter.remove(db, [key]);
+  }
+
+  private forget(db: number, key: string): void {
     this.digests.set(db, key, 0);
     this.streams.get(db)?.delete(key);
-    await this.targetWriter.remove(db, [key]);
   }
 
   /** Reads the groups of all streams, and copies their changes. */

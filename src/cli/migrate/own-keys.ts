@@ -1,9 +1,13 @@
-/** Remembers the keys that a target had before an import, because without `--replace` no command may change them. */
+/**
+ * Remembers the keys that a target had before an import. Without `--replace` no replayed command may change them. With
+ * it, such a key is removed before the first command that uses it, because the source did not have it at that point.
+ */
 import type { CommandTable } from '../../commands/core/table.ts';
 import { keyName } from '../redis-files/omissions.ts';
-import { loadCommands, placesOf } from './command-keys.ts';
+import { loadCommands, type Place, placesOf } from './command-keys.ts';
 import { KeyNumbers } from './key-numbers.ts';
 import type { KeyReader } from './key-reader.ts';
+import type { TargetWriter } from './target-writer.ts';
 
 /** Thrown if an import would have to change what the target had before. */
 export class OwnKeyError extends Error {
@@ -13,7 +17,7 @@ export class OwnKeyError extends Error {
 }
 
 export class OwnKeys {
-  private readonly names = new KeyNumbers();
+  private names = new KeyNumbers();
   private readonly databases = new Set<number>();
   private table!: CommandTable;
 
@@ -29,6 +33,24 @@ export class OwnKeys {
     if (own.databases.size === 0) return null;
     own.table = await loadCommands();
     return own;
+  }
+
+  /** Records that a snapshot has the key, so that the target's key is the source's from now on. */
+  noteKey({ db, key }: Place): void {
+    this.names.set(db, key, 0);
+  }
+
+  /** Prepares the target for a command of the source, which runs in database `db`. Throws if that is not allowed. */
+  async makeWayFor(db: number, args: string[], targetWriter: TargetWriter): Promise<void> {
+    if (!targetWriter.replaces) return this.expectUnusedBy(db, args);
+    // After a swap, a name may stand for a key of the source.
+    if (/^swapdb$/i.test(args[0])) this.names = new KeyNumbers();
+    for (const place of placesOf(this.table, db, args)) {
+      if (this.names.get(place.db, place.key) === 0) continue;
+      this.noteKey(place);
+      const reply = await targetWriter.pipeline.askIn(place.db, 'UNLINK', place.key);
+      if (reply instanceof Error) targetWriter.reportFailure(keyName(place.key), reply.message);
+    }
   }
 
   /** Throws if a command of the source, which runs in database `db`, uses one of the keys. */

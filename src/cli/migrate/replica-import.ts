@@ -110,6 +110,7 @@ async function follow(
     `the snapshot of ${nameOf(source)} is copied (${targetWriter.keys} keys), and later changes follow: don't move programs yet`,
   );
   followers.onCopied(source);
+  changes.hasOwnLibraries = source.slots === null && ownLibraries.size > 0;
   let [replica, runId] = [first, firstRunId];
   /** The position up to which the target has the source's data, or null while a snapshot is incomplete. */
   let position: Position | null = null;

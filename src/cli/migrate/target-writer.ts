@@ -23,6 +23,7 @@ import { isMissing, KeyReader } from './key-reader.ts';
 import { readLibraries } from './libraries.ts';
 import { errorIn, PartsWriter, RenameLimitError, stagingKeyOf, UNFINISHED_MS } from './parts-writer.ts';
 import { type CommandSink, Pipeline } from './pipeline.ts';
+import { isRemovalOfExpired } from './renewed-keys.ts';
 import { groupChanges, idOf, isAboutMissingGroup } from './stream-groups.ts';
 import { bytesOfCommand, exceeds } from './target-limits.ts';
 import { TtlShift } from './ttl-shift.ts';
@@ -43,6 +44,8 @@ const TOO_LARGE = /^ERR .* than the (\d+) MB that there is memory for/;
  * Matches the errors for a command or key that the user may not use, and for a command disabled by `rename-command`.
  */
 const NOT_AVAILABLE = /^(NOPERM|ERR unknown command)/;
+/** Matches the errors of a command whose key has expired at the target, and may have been created anew. */
+const MAY_BE_EXPIRY = /no such key|out of range|^NOGROUP|key to exist/;
 const MAY_BE_UNFINISHED = `it is there with a TTL of at most ${UNFINISHED_MS / 1000} s, as a large key is that an interrupted run has not finished: run this again when it is gone`;
 const NOT_REPLACED =
   'the target keeps its value, which an interruption would destroy. To overwrite it all the same, delete the key there and run this again';
@@ -85,6 +88,8 @@ export class TargetWriter {
    * The keys that could not be copied, as database and name. `BF.ADD` on one would create a filter that misses items.
    */
   private readonly leftOut = new Set<string>();
+  /** For a replayed command, the time after which its keys are copied again, so that its failure does not matter. */
+  readonly repairedAfter = new WeakMap<readonly string[], number>();
   readonly ttlShift = new TtlShift();
   /**
    * The writer of search indexes. It is null if another writer copies them, since all masters of a Redis Cluster share
@@ -381,9 +386,9 @@ export class TargetWriter {
       }
   }
 
-  /** Loads a library. Unless `replaces` is set, it is a failure if the target has another library of that name. */
-  async library(code: string): Promise<void> {
-    const reply = await this.pipeline.ask('FUNCTION', 'LOAD', this.replaces ? ['REPLACE'] : [], code);
+  /** Loads a library. Without `replaces`, it is a failure if the target has another library of that name. */
+  async library(code: string, replaces = this.replaces): Promise<void> {
+    const reply = await this.pipeline.ask('FUNCTION', 'LOAD', replaces ? ['REPLACE'] : [], code);
     const own = reply instanceof Error ? await readLibraries(this.pipeline.node, () => {}) : null;
     if (!(reply instanceof Error) || [...(own?.values() ?? [])].includes(code)) this.libraries++;
     else this.reportFailure('a library of functions', reply.message);
@@ -397,6 +402,8 @@ export class TargetWriter {
       return;
     }
     if (isOfSearch(args)) await this.indexes?.replay(this.pipeline.db, args);
+    // Each master of a Redis Cluster reports the same library.
+    else if (isFunction(args, 'LOAD')) await this.library(args.at(-1)!, this.replaces || args.length > 3);
     else for (const change of this.toSend(args)) await this.sendChange(change);
   }
 
@@ -482,10 +489,12 @@ export class TargetWriter {
 
   private failureReporter(args: readonly string[]): (why: string) => void {
     const { db } = this.pipeline;
-    return (why) =>
-      why === FULL.message
-        ? this.omissions.noteFullFilter(db, args[1])
-        : this.reportFailure(`${args[0]} ${args[1] ?? ''}`.trimEnd(), why);
+    return (why) => {
+      const isRepaired = MAY_BE_EXPIRY.test(why) && (this.repairedAfter.get(args) ?? Infinity) <= Date.now();
+      if (isRepaired || (isFunction(args, 'DELETE') && /not found/i.test(why))) return;
+      if (why === FULL.message) this.omissions.noteFullFilter(db, args[1]);
+      else this.reportFailure(`${args[0]} ${args[1] ?? ''}`.trimEnd(), why);
+    };
   }
 
   /**
@@ -528,8 +537,11 @@ export class TargetWriter {
 /** Returns true if a transaction only removes keys or fields, except for a final `MSET`, which may span key groups. */
 function isAboutExpiry(commands: readonly string[][]): boolean {
   const removals = commands.length > 1 && /^mset$/i.test(commands.at(-1)![0]) ? commands.slice(0, -1) : commands;
-  return removals.every(([name]) => /^(del|unlink|hdel|select)$/i.test(name));
+  return removals.every((args) => /^(del|unlink|hdel|select)$/i.test(args[0]) || isRemovalOfExpired(args));
 }
+
+export const isFunction = ([name, sub]: readonly string[], subcommand: string): boolean =>
+  /^function$/i.test(name) && sub?.toUpperCase() === subcommand;
 
 const isSelect = (args: readonly string[]) => args[0].toLowerCase() === 'select';
 

@@ -14,7 +14,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { ToolConnection } from '../client/connection.ts';
 import { type Address, infoFields } from '../client/node-options.ts';
 import type { Followers } from './followers.ts';
-import { GrammeNodes } from './gramme-nodes.ts';
+import { GrammeNodes, whyPartial } from './gramme-nodes.ts';
 import { readIndexes } from './index-reader.ts';
 import { KeyReader, login } from './key-reader.ts';
 import { copyLibraries, type Libraries, readLibraries } from './libraries.ts';
@@ -88,15 +88,20 @@ export class TrackingMirror {
     this.recopies = recopies;
   }
 
-  /** Resolves when the target has all that the source had at ^C, and rejects if the import ends in any other way. */
-  async run(): Promise<void> {
+  /**
+   * Resolves when the target has all that the source had at ^C, and rejects if the import ends in any other way.
+   * @param libraries those libraries of the target that may be replaced or removed
+   */
+  async run(libraries: Libraries): Promise<void> {
+    this.libraries = libraries;
     const { source, followers } = this;
     if (await isGramme(source)) this.nodes = new GrammeNodes(source.address);
     for (;;) {
       const failure = await this.connectAndFollow();
       if (failure === null) return;
       followers.signal.throwIfAborted();
-      if (this.keys === null || this.targetWriter.pipeline.isGone || failure instanceof NoDatabaseError) throw failure;
+      const isLasting = failure instanceof NoDatabaseError || failure.message.startsWith('NOPERM');
+      if (this.keys === null || this.targetWriter.pipeline.isGone || isLasting) throw failure;
       this.gap ??= `the connection to ${nameOf(source)} was interrupted`;
       followers.onTrouble(source, `${nameOf(source)} is gone (${failure.message})`);
       await sleep(AGAIN_MS);
@@ -182,8 +187,12 @@ export class TrackingMirror {
   /** Returns why the source may lack acknowledged writes, or null. */
   private async whyUnsure({ server, address }: Link, isFinal: boolean): Promise<string | null> {
     if (this.nodes !== null) return this.nodes.check(server, address, isFinal);
-    const { master_link_status: link } = infoFields(String(await server.call('INFO', 'replication')));
-    return link === 'down' ? `${nameOf(this.source)} is a replica that does not reach its primary` : null;
+    const info = infoFields(String(await server.call('INFO')));
+    // The user may lack the right to `DYNAMO`.
+    if (info['gramme_version'] !== undefined) return whyPartial(server, address);
+    return info['master_link_status'] === 'down'
+      ? `${nameOf(this.source)} is a replica that does not reach its primary`
+      : null;
   }
 
   /** Finds the commands that the source has run without reporting them. Returns true if groups may have changed. */

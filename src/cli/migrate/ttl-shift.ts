@@ -84,6 +84,11 @@ export class TtlShift {
     return this.until > 0;
   }
 
+  /** True if a key at the target may have a shifted deadline. */
+  get isShifted(): boolean {
+    return this.highest > 0;
+  }
+
   /** Starts shifting deadlines, because old data is about to be replayed. */
   begin(): void {
     this.until = Date.now() + NEAR_MS;

@@ -2,7 +2,7 @@
 import * as os from 'node:os';
 import * as path from 'node:path';
 import { type Command, Option } from 'commander';
-import { nodeCommand, print, type Target, withNode } from '../client/node-options.ts';
+import { nodeCommand, print, refuseDatabaseIn, type Target, withNode } from '../client/node-options.ts';
 import { backUpCluster } from './cluster-backup.ts';
 import { checkBackups, type RestoreOptions, restoreLive } from './live-restore.ts';
 import { restore } from './restore.ts';
@@ -30,6 +30,7 @@ async function restoreAny(backups: string[], options: Options): Promise<void> {
     const [restored, into] = [path.resolve(backups[0]), path.resolve(options.dir)];
     return print(options, { restored, into, seconds: (Date.now() - started) / 1000 });
   }
+  refuseDatabaseIn(options.url);
   const told = await (options.check ? checkBackups : restoreLive)(backups, options);
   print(options, { ...told, seconds: (Date.now() - started) / 1000 });
   if (told['failed'] === 0) return;
@@ -43,7 +44,7 @@ export function addBackupCommands(program: Command): void {
     .option('--cluster', "back up all nodes of its cluster, into a directory on this machine and not on the node's")
     .action(backup);
   const command = nodeCommand(program, 'restore', 'put a backup into a running cluster, or into a data directory');
-  const naming = command.options.map((option) => option.attributeName()).filter((name) => name !== 'json');
+  const naming = ['host', 'port', 'url'];
   command
     .argument('<backup...>', "a cluster's backup, or those of its nodes")
     .addOption(new Option('--keep', 'the target may have keys: add only those that it lacks').conflicts('replace'))

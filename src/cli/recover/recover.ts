@@ -375,7 +375,9 @@ class Recovery {
       const [got, known] = await Promise.all([ask('DGET', k.key).catch(nullIfWrongType), seen(k.key)]);
       // `got` is null if the key now has another type.
       const values = got === null ? null : ((got as Reply[])[1] as string[]);
-      const other = values?.length === 0 ? 'nothing' : values === null || k.counter ? 'instead' : 'beside';
+      // A number in the cluster may be a counter, whose increments would be added to the salvaged value.
+      const isLone = values === null || k.counter || (values.length === 1 && /^-?[\d.]+$/.test(values[0]));
+      const other = values?.length === 0 ? 'nothing' : isLone ? 'instead' : 'beside';
       const there = k.siblings.map((s) => (values?.includes(s.value) ? 'same' : other));
       return this.judgeAll(k, k.siblings, there, known);
     } catch (error) {
