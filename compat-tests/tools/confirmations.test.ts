@@ -151,12 +151,13 @@ describe('an import that follows', { concurrency: 4, skip: noRedis }, () => {
     await say(redis, 'RPUSH list a b; PEXPIRE list 3000; SET mark 1');
     await arrives(gramme, 'mark', '1');
     tool.signal('SIGSTOP');
-    await say(redis, 'PERSIST list; LSET list 0 a; RPUSH list c');
+    await say(redis, 'PERSIST list; LSET list 0 a; RPUSH list c; COPY list copy');
     await eventually(async () => assert.equal(await gramme.call('EXISTS', 'list'), 0));
     tool.signal('SIGCONT');
     await say(redis, 'RPUSH list d');
     await interrupt(tool);
     assert.deepEqual(await gramme.call('LRANGE', 'list', 0, -1), ['a', 'b', 'c', 'd']);
+    assert.equal(await gramme.call('LLEN', 'copy'), 3);
   });
 
   longTest(

@@ -55,7 +55,7 @@ export class EarlyExpiries {
   /** The numbers under which the deadlines of swapped databases are kept. */
   private readonly swapped = new Map<number, number>();
   /** The keys of the commands since the last `readAgain`, each with the earliest deadline among that command's keys. */
-  private suspects: (Place & { deadline: number })[] = [];
+  private readonly suspects = new Map<string, Place & { deadline: number }>();
   /** True if the source has not answered when the suspects were to be read. */
   private hasUnread = false;
   /** The latest reading of each key that is waiting for its repair, by the key's id. */
@@ -79,7 +79,7 @@ export class EarlyExpiries {
 
   /** Drops the pending repairs, because a new snapshot has replaced all keys. */
   forgetRepairs(): void {
-    this.suspects = [];
+    this.suspects.clear();
     this.hasUnread = false;
     this.readings.length = 0;
     this.wrong.clear();
@@ -114,13 +114,9 @@ export class EarlyExpiries {
     const given = Number(args[deadlineIn(name, args)]) || 0;
     const before = places.map((place) => this.deadlines.get(this.shelf(place.db), place.key));
     const fields = name[0] === 'h' && places.length > 0 ? this.noteFields(places[0], name, args, given) : Infinity;
-    let deadline = before.reduce((least, one) => Math.min(least, Math.abs(one) || least), fields);
-    if (this.wrong.size > 0 && places.length > 1 && places.some((place) => this.wrong.has(idOf(place)))) deadline = 0;
+    const deadline = before.reduce((least, one) => Math.min(least, Math.abs(one) || least), fields);
     const isRemoval = /^(del|unlink)$/.test(name);
-    if (mayHaveExpired && deadline < Date.now() + NEAR_MS && !isRemoval) {
-      for (const place of places) this.suspects.push({ ...place, deadline });
-      this.targetWriter.repairedAfter.set(args, deadline - SKEW_MS);
-    }
+    if (mayHaveExpired && !isRemoval) this.suspect(args, places, deadline);
     const set = (place: Place, at: number) => this.deadlines.set(this.shelf(place.db), place.key, at);
     if (/^(rename|renamenx|copy|move)$/.test(name) && places.length === 2) set(places[1], before[0]);
     else if (SETS_DEADLINE.test(name) && !/^keepttl$/i.test(args[3] ?? '') && !/^keepttl$/i.test(args.at(-1)!))
@@ -128,6 +124,18 @@ export class EarlyExpiries {
     else for (const [i, place] of places.entries()) set(place, -Math.abs(before[i]));
     const isExpiry = isRemoval && places.length === 1 && deadline <= Date.now();
     return isExpiry && !this.targetWriter.ttlShift.isShifted ? removalOfExpired(args[1], before[0]) : args;
+  }
+
+  /** Makes the keys of a command suspects, if one of them is a suspect, is wrong, or has a near deadline. */
+  private suspect(args: string[], places: Place[], own: number): void {
+    const { suspects, wrong } = this;
+    const ids = suspects.size + wrong.size === 0 ? [] : places.map(idOf);
+    const isWrong = ids.some((id) => wrong.has(id));
+    const deadline = isWrong ? 0 : ids.reduce((least, id) => Math.min(least, suspects.get(id)?.deadline ?? least), own);
+    if (deadline >= Date.now() + NEAR_MS) return;
+    this.targetWriter.repairedAfter.set(args, deadline - SKEW_MS);
+    // A wrong key has a reading that is ahead of this command.
+    if (!isWrong || places.length > 1) for (const place of places) suspects.set(idOf(place), { ...place, deadline });
   }
 
   /**
@@ -148,20 +156,19 @@ export class EarlyExpiries {
    * does not answer, the keys stay suspects.
    */
   async readAgain(connect: () => Promise<ToolConnection>): Promise<void> {
-    if (this.suspects.length === 0) return;
+    if (this.suspects.size === 0) return;
     await this.targetWriter.pipeline.idle();
-    const passed = this.suspects.filter(({ deadline }) => deadline <= Date.now() + SKEW_MS);
-    this.suspects = [...new Map(passed.map((place) => [idOf(place), place])).values()];
+    for (const [id, { deadline }] of this.suspects) if (deadline > Date.now() + SKEW_MS) this.suspects.delete(id);
     try {
-      while (this.suspects.length > 0) {
-        const server = await connect();
-        await Promise.all(this.suspects.slice(-KEYS_AT_ONCE).map((place) => this.read(server, place)));
-        this.suspects.length = Math.max(0, this.suspects.length - KEYS_AT_ONCE);
+      for (const rest = [...this.suspects.values()]; rest.length > 0; ) {
+        const [server, some] = [await connect(), rest.splice(-KEYS_AT_ONCE)];
+        await Promise.all(some.map((place) => this.read(server, place)));
+        for (const place of some) this.suspects.delete(idOf(place));
       }
     } catch {
       // `SourceLag` notices a source that does not answer.
     }
-    this.hasUnread = this.suspects.length > 0;
+    this.hasUnread = this.suspects.size > 0;
   }
 
   private async read(server: ToolConnection, { db, key }: Place): Promise<void> {
@@ -200,7 +207,7 @@ export class EarlyExpiries {
    */
   async finish(): Promise<void> {
     await this.repairAt(Number.POSITIVE_INFINITY);
-    for (const { key } of this.suspects) this.reportUnread(key, 'the source does not answer');
+    for (const { key } of this.suspects.values()) this.reportUnread(key, 'the source does not answer');
   }
 
   private reportUnread(key: string, why: string): void {
