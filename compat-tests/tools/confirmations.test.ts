@@ -7,7 +7,7 @@ import { longTest, test } from '../../src/sim/effort.ts';
 import type { Child } from '../harness/child.ts';
 import type { TestNode } from '../harness/node.ts';
 import { freePort } from '../harness/ports.ts';
-import { noRedis } from '../harness/releases.ts';
+import { noRedis, noReference, startReference } from '../harness/releases.ts';
 import type { Scope } from '../harness/scope.ts';
 import { startNode, startNodes, startRedis } from '../harness/start.ts';
 import { launchTool } from '../harness/tool.ts';
@@ -105,6 +105,7 @@ describe('an import that follows', { concurrency: 4, skip: noRedis }, () => {
       await say(redis, 'LPOP list; RPUSH list b; SET mark 1');
       await arrives(gramme, 'mark', '1');
       await say(gramme, 'SET renewed 2 EX 600; SET written 2');
+      if (way.length === 0) await say(redis, 'CLIENT KILL TYPE replica; SET k 1 EX 600');
       await arrives(redis, 'goes', null);
       await say(redis, 'MGET renewed written; DEL list');
       await interrupt(tool);
@@ -181,6 +182,28 @@ describe('an import that follows', { concurrency: 4, skip: noRedis }, () => {
       await sleep(1500);
       assert.equal(tool.log.match(/up to date/g)!.length, 1);
     });
+
+  longTest(
+    'fields of renamed hashes, and sorts with patterns, are right after a lag',
+    { skip: noReference },
+    async (t) => {
+      const [redis, gramme] = await Promise.all([startReference(t, { directives: PROMPT }), startNode(t)]);
+      const tool = follow(t, redis, gramme);
+      await tool.printed('up to date');
+      await say(
+        redis,
+        'HSET h a 1 b 2; HPEXPIRE h 4000 FIELDS 1 a; COPY h copy; RENAME h new; RPUSH l 1; SET w1 x PX 4000',
+      );
+      await arrives(gramme, 'w1', 'x');
+      tool.signal('SIGSTOP');
+      await say(redis, 'HPERSIST copy FIELDS 1 a; HPERSIST new FIELDS 1 a; SORT l GET w* STORE sorted');
+      await arrives(gramme, 'w1', null);
+      tool.signal('SIGCONT');
+      await interrupt(tool);
+      for (const key of ['copy', 'new']) assert.equal(await gramme.call('HGET', key, 'a'), '1');
+      assert.equal(await gramme.call('LINDEX', 'sorted', 0), 'x');
+    },
+  );
 
   test('the expiry of several keys is no transaction across groups', async (t) => {
     const { redis, tool } = await startFollowing(t, [], 'PING', { 'linearizable-keys': 'locks lock:' });

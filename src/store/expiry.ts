@@ -35,6 +35,7 @@ import { pageOf, withLeaves } from './leaf-walks.ts';
 import { NOT_PACKED } from './memory/slab.ts';
 import type { StoredKey } from './memory/stored-key.ts';
 import { expireFields } from './write/collections.ts';
+import { exceedsShare } from './write/key-size-limit.ts';
 import type { WritableKeyspace } from './write/writable-keyspace.ts';
 
 /** The shortest wait in ms before an expired key is checked again, if this node can't remove the key yet. */
@@ -51,6 +52,8 @@ const PASS_REST = 4;
 const BEHIND_MS = 1000;
 /** After this many removals, expiry waits for the replicas to acknowledge them. */
 const AHEAD_KEYS = tunable('expiry-unreplicated-keys', 512, 1);
+/** An oversized collection is shrunk to this share of `Keyspace.wholeKeyBytes`, so that its removal stalls no node. */
+const SHRUNK_SHARE = 1 / 32;
 const TTL_SAMPLES = 1000;
 /** The number of rows that one query reads when overdue keys are counted. */
 const COUNT_ROWS = tunable('expiry-count-rows', 10_000, 1);
@@ -71,7 +74,7 @@ export class Expiry {
   /** A hash that had more expired fields than one step removes. The next step continues with it. */
   private unfinishedHash: StoredKey | null = null;
   /** The expired collections that `shrink` is working on. */
-  private readonly shrinking = new Set<StoredKey>();
+  readonly shrinking = new Set<StoredKey>();
   private readonly keys: WritableKeyspace;
   private readonly engine: Engine;
   private readonly keyCache: KeyCache;
@@ -261,7 +264,10 @@ export class Expiry {
   private mustShrink(o: StoredKey): boolean {
     const { keys } = this;
     const isFinal = o.deadline !== 0 && o.deadline <= keys.removableUpTo(o.slot) && keys.mayRemove(o.slot);
-    return isFinal && !keys.frozen?.moves(o.key) && isOversized(keys, keys.partialKeys.placeOf(o));
+    const isLarge = this.shrinking.has(o)
+      ? exceedsShare(keys, o, SHRUNK_SHARE)
+      : isOversized(keys, keys.partialKeys.placeOf(o));
+    return isFinal && !keys.frozen?.moves(o.key) && isLarge;
   }
 
   /** Removes the items of such a collection page by page, until the rest can be removed at once. */

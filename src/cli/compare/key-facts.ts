@@ -21,7 +21,7 @@ const PAGE_BYTES = 1024 * 1024;
 /**
  * Matches a string or a number of a JSON text, together with the character before it if that begins an array's element.
  */
-const JSON_TOKEN = /"(?:[^"\\]|\\.)*"|([[,]?)(-?\d+(?:\.\d+)?(?:[eE][-+]?\d+)?)/g;
+const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|([[,]?)(-?\d+(?:\.\d+)?(?:[eE][-+]?\d+)?)/g;
 
 /** The differences between two servers that an import is known to make. */
 export interface Allowances {

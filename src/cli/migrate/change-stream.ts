@@ -170,7 +170,9 @@ export class ChangeStream {
     if (THEIRS.has(name)) return;
     if (name === 'multi') this.transaction = [];
     else if (transaction === null)
-      await (this.isPartialFlush(args) ? targetWriter.flush((key) => isOf(source, key)) : targetWriter.change(args));
+      await (this.isPartialFlush(args)
+        ? targetWriter.flush(name === 'flushall', (key) => isOf(source, key))
+        : targetWriter.change(args));
     else if (name !== 'exec') transaction.push(args);
     else {
       this.transaction = null;

@@ -52,6 +52,10 @@ export class EarlyExpiries {
   /** A key's deadline is negated once another write may have removed it, such as one that has emptied the key. */
   private readonly deadlines = new KeyNumbers();
   private readonly fieldDeadlines = new KeyNumbers();
+  /** For each hash, a time before which none of its fields expires. */
+  private readonly firstFieldDeadlines = new KeyNumbers();
+  /** The same for each hash that has got its fields from another key, so that `fieldDeadlines` lacks them. */
+  private readonly unknownFields = new KeyNumbers();
   /** The numbers under which the deadlines of swapped databases are kept. */
   private readonly swapped = new Map<number, number>();
   /** The keys of the commands since the last `readAgain`, each with the earliest deadline among that command's keys. */
@@ -92,9 +96,32 @@ export class EarlyExpiries {
   /** Records the deadlines of a key that is written whole. */
   noteKey({ db, key, deadline, value, version }: SnapshotKey): void {
     this.deadlines.set(this.shelf(db), key, deadline);
+    this.unknownFields.set(this.shelf(db), key, 0);
     if (value === null || !hasFieldDeadlines(kindOf(value[0], version))) return;
     for (const field of readElements(new ByteReader(value, 1), kindOf(value[0], version)).all)
-      this.fieldDeadlines.set(this.shelf(db), nameOfField(key, field.name), field.deadline ?? 0);
+      this.noteField({ db, key }, field.name, field.deadline ?? 0);
+  }
+
+  private noteField({ db, key }: Place, field: string, deadline: number): void {
+    const shelf = this.shelf(db);
+    this.fieldDeadlines.set(shelf, nameOfField(key, field), deadline);
+    if (deadline > 0)
+      this.firstFieldDeadlines.set(
+        shelf,
+        key,
+        Math.min(deadline, this.firstFieldDeadlines.get(shelf, key) || deadline),
+      );
+  }
+
+  /** Records that a key gets the fields of another key, or those of a `DUMP` payload. */
+  private noteUnknownFields({ db, key }: Place, from: Place | string): void {
+    let first = 0;
+    if (typeof from !== 'string') first = this.firstFieldDeadlines.get(this.shelf(from.db), from.key);
+    else {
+      const found = valueIn(Buffer.from(from, 'latin1'));
+      if (found !== null && hasFieldDeadlines(kindOf(found.value[0], found.version))) first = 1;
+    }
+    for (const table of [this.firstFieldDeadlines, this.unknownFields]) table.set(this.shelf(db), key, first);
   }
 
   /**
@@ -116,14 +143,18 @@ export class EarlyExpiries {
     const fields = name[0] === 'h' && places.length > 0 ? this.noteFields(places[0], name, args, given) : Infinity;
     const deadline = before.reduce((least, one) => Math.min(least, Math.abs(one) || least), fields);
     const isRemoval = /^(del|unlink)$/.test(name);
-    if (mayHaveExpired && !isRemoval) this.suspect(args, places, deadline);
+    // The result of a sort depends on keys that it does not name, and on how a server orders ties.
+    const isUnsure = name === 'sort' && args.some((word, i) => i > 1 && /^(by|get)$/i.test(word));
+    if (!isRemoval) this.suspect(args, places, isUnsure ? 0 : mayHaveExpired ? deadline : Infinity);
+    const isCopy = /^(rename|renamenx|copy|move)$/.test(name) && places.length === 2;
+    if (isCopy || name === 'restore') this.noteUnknownFields(places.at(-1)!, isCopy ? places[0] : args[3]);
     const set = (place: Place, at: number) => this.deadlines.set(this.shelf(place.db), place.key, at);
-    if (/^(rename|renamenx|copy|move)$/.test(name) && places.length === 2) set(places[1], before[0]);
+    if (isCopy) set(places[1], before[0]);
     else if (SETS_DEADLINE.test(name) && !/^keepttl$/i.test(args[3] ?? '') && !/^keepttl$/i.test(args.at(-1)!))
       for (const place of places) set(place, given);
     else for (const [i, place] of places.entries()) set(place, -Math.abs(before[i]));
     const isExpiry = isRemoval && places.length === 1 && deadline <= Date.now();
-    return isExpiry && !this.targetWriter.ttlShift.isShifted ? removalOfExpired(args[1], before[0]) : args;
+    return isExpiry ? removalOfExpired(args[1], before[0]) : args;
   }
 
   /** Makes the keys of a command suspects, if one of them is a suspect, is wrong, or has a near deadline. */
@@ -142,11 +173,11 @@ export class EarlyExpiries {
    * Records the new deadlines of a command's fields. Returns the earliest of the former ones that the command needs.
    */
   private noteFields({ db, key }: Place, name: string, args: string[], given: number): number {
-    let earliest = Number.POSITIVE_INFINITY;
+    let earliest = this.unknownFields.get(this.shelf(db), key) || Number.POSITIVE_INFINITY;
     const keepsTtl = name.startsWith('hincrby') || (name === 'hsetex' && args.some((word) => /^keepttl$/i.test(word)));
     for (const field of fieldsIn(name, args)) {
       earliest = Math.min(earliest, this.fieldDeadlines.get(this.shelf(db), nameOfField(key, field)) || earliest);
-      if (!keepsTtl) this.fieldDeadlines.set(this.shelf(db), nameOfField(key, field), given);
+      if (!keepsTtl) this.noteField({ db, key }, field, given);
     }
     return /^h(del|m?set)$/.test(name) ? Number.POSITIVE_INFINITY : earliest;
   }

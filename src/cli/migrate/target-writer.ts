@@ -363,10 +363,10 @@ export class TargetWriter {
   }
 
   /** Replays a flush of one master of a Redis Cluster. Removes only that master's keys, and the copied indexes. */
-  async flush(isTheirs: (key: string) => boolean): Promise<void> {
-    await this.pipeline.idle();
-    for await (const names of new KeyReader(this.pipeline.node).names(this.pipeline.db))
-      await this.remove(this.pipeline.db, names.filter(isTheirs));
+  async flush(isOfAllDatabases: boolean, isTheirs: (key: string) => boolean): Promise<void> {
+    const selected = this.pipeline.db;
+    await this.keepOnly((db, key) => !isTheirs(key) || (!isOfAllDatabases && db !== selected));
+    await this.pipeline.selectAgain(selected);
     await this.indexes?.copy({ indexes: [], unread: [] });
     this.changes++;
   }

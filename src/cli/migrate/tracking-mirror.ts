@@ -275,7 +275,10 @@ export class TrackingMirror {
           this.followers.signal.throwIfAborted();
           await this.keys!.copy(read);
           const bytes = read.value?.length ?? 0;
-          if (bytes >= LARGE_BYTES) resting.set(read.key, now + Math.min(MAX_REST_MS, bytes / REST_BYTES_PER_MS));
+          // The copy must not expire while the key rests.
+          const halfTtlMs = read.deadline === 0 ? Infinity : (read.deadline - Date.now()) / 2;
+          if (bytes >= LARGE_BYTES)
+            resting.set(read.key, now + Math.min(MAX_REST_MS, halfTtlMs, bytes / REST_BYTES_PER_MS));
         }
     } catch (error) {
       for (const name of names) changed.add(name);

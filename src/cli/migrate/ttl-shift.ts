@@ -10,7 +10,7 @@ import type { ToolConnection } from '../client/connection.ts';
 import { KeyReader } from './key-reader.ts';
 
 /** The shift leads to years that nobody chooses for a TTL, and in which a hash field's TTL may still end. */
-const SHIFT_MS = 2100 * 365 * 86_400_000;
+export const SHIFT_MS = 2100 * 365 * 86_400_000;
 /** Only deadlines within this many ms are shifted, because no import is expected to take longer. */
 const NEAR_MS = 6 * 3_600_000;
 
@@ -82,11 +82,6 @@ export class TtlShift {
 
   get isOn(): boolean {
     return this.until > 0;
-  }
-
-  /** True if a key at the target may have a shifted deadline. */
-  get isShifted(): boolean {
-    return this.highest > 0;
   }
 
   /** Starts shifting deadlines, because old data is about to be replayed. */

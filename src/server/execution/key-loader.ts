@@ -99,6 +99,9 @@ export class KeyLoader {
     const cold = places.filter(({ db, key, slot }) => !keys.isKnown(db, key, slot));
     const hasMany = cold.length > FEW_KEYS && new Set(cold.map(({ key }) => key)).size > FEW_KEYS;
     const most = hasMany ? maxBytes(command, output.w.limit, keyCache) : keyCache.loadLimit;
+    // A write would load all that is left of an expired collection, while that is being removed in parts.
+    if (command.write && places.some((place) => store.expiry.shrinking.has(keys.partialKeys.at(place)!)))
+      throw keyTooLarge(most);
     if (hasMany && hasParts(command)) keyCache.unloader.keepAll(KEEP_MS);
     try {
       await keyCache.loadForUse(places, command.write, most);
