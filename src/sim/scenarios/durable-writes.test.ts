@@ -130,10 +130,20 @@ longTest('a replica that stops or whose disk fails during its fsync is not waite
     await s.run(async () => {
       const [victim] = s.others;
       s.slowFsyncs([victim], 1000);
+      // An fsync takes effect at a random moment of its duration, so the fault must come right after its start.
+      const { engine } = victim.server!.store;
+      const sync = engine.syncJournal.bind(engine);
+      let hasBegun = false;
+      engine.syncJournal = () => {
+        const synced = sync();
+        if (fault === 'disk' && !hasBegun) victim.disk.failing = 'input/output error';
+        hasBegun = true;
+        return synced;
+      };
       const reply = s.send(s.coordinator, 'SET k v');
       await s.sleep(50);
+      assert.ok(hasBegun);
       if (fault === 'pause') s.cluster.pause(victim);
-      else victim.disk.failing = 'input/output error';
       const { text, ms } = await reply;
       assert.match(text, MAY_SHOW_UP);
       assert.ok(ms < 2000, `${fault}: ${ms} ms`);
