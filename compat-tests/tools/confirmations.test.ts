@@ -26,7 +26,7 @@ const arrives = (node: TestNode, key: string, value: string | null) =>
 
 async function startFollowing(scope: Scope, options: string[], lines = 'SET k 1', directives = {}) {
   const [redis, gramme] = await Promise.all([
-    startRedis(scope, { directives: PROMPT }),
+    startRedis(scope, { directives: { ...PROMPT, 'enable-debug-command': true } }),
     startNode(scope, { mode: 'process', directives }),
   ]);
   await say(redis, lines);
@@ -207,7 +207,7 @@ describe('an import that follows', { concurrency: 4, skip: noRedis }, () => {
 
   test('the expiry of several keys is no transaction across groups', async (t) => {
     const { redis, tool } = await startFollowing(t, [], 'PING', { 'linearizable-keys': 'locks lock:' });
-    await say(redis, 'CONFIG SET hz 1; SET lock:a 1 PX 20; SET cache:a 1 PX 20');
+    await say(redis, 'DEBUG SET-ACTIVE-EXPIRE 0; SET lock:a 1 PX 20; SET cache:a 1 PX 20');
     await sleep(30);
     await say(redis, 'MGET lock:a cache:a');
     await interrupt(tool);

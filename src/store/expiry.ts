@@ -10,7 +10,8 @@
  * (`removeNow`). So a later coordinator with a slower clock can't show the key again.
  *
  * A timing wheel (`store/memory/timing-wheel`) reports the keys in memory that are due. Due keys that are on disk only
- * are found by a periodic query, loaded, and removed in the same way.
+ * are found by a periodic query, loaded, and removed in the same way. In a cluster, a collection that is too large to
+ * be loaded whole first loses its items page by page (`shrink`).
  *
  * Removal runs in slices, and clients run between them. The longer keys stay overdue, the larger removal's share of the
  * time, so that it keeps up with writers. In a cluster removal also waits for the replicas, which would otherwise fall

@@ -3,7 +3,8 @@
  *
  * A replica never expires a key by itself, but the target is an ordinary server. It may drop a key whose TTL the source
  * has just extended, and a late write may then create the key anew. So the tool remembers each key's deadline. If the
- * target runs a command after the deadline of one of its keys, the command's keys are read from the source again.
+ * target runs a command after the deadline of one of its keys, the command's keys are read from the source again. So is
+ * the result of a `SORT` with patterns. The deadlines also tell an expiry from a deletion (`renewed-keys`).
  *
  * That reading is ahead of the replication stream. It includes the source's replication offset, and is written to the
  * target when the stream has reached exactly that offset, so that no command is applied twice.
