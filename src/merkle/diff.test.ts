@@ -44,7 +44,7 @@ interface Outcome {
 
 const MIRROR: Record<string, string> = { 'missing-here': 'missing-there', 'missing-there': 'missing-here' };
 
-function run(a: Side, b: Side, page = 7): Outcome {
+function run(a: Side, b: Side): Outcome {
   const exchanges = [new Exchange(a.tree), new Exchange(b.tree)];
   const outcome: Outcome = { found: [], bytes: 0, messages: 0, scannedRows: 0 };
   const done = [false, false];
@@ -61,8 +61,7 @@ function run(a: Side, b: Side, page = 7): Outcome {
     } else if (effect.kind === 'scan') {
       const rows = [a, b][side].scan(effect.first, effect.end);
       outcome.scannedRows += rows.length;
-      for (let i = 0; i <= rows.length; i += page)
-        push(side, exchanges[side].onRowsScanned(rows.slice(i, i + page), i + page > rows.length));
+      push(side, exchanges[side].onRowsScanned(rows));
     } else if (effect.kind === 'difference') {
       const what = side === 0 ? effect.what : (MIRROR[effect.what] ?? effect.what);
       outcome.found.push(`${what} ${effect.db} ${effect.key}`);
@@ -131,7 +130,7 @@ test('equal trees exchange one root', () => {
 
 test('a side that has lost everything: the other one names every key', () => {
   const rows = Array.from({ length: 20_000 }, (_, i) => row(i, i % 16, 1));
-  const outcome = run(new Side(rows, 0, 1024), new Side([], 0, 1024), 1000);
+  const outcome = run(new Side(rows, 0, 1024), new Side([], 0, 1024));
   assert.equal(outcome.found.length, 20_000);
   assert.ok(outcome.bytes < 100, `${outcome.bytes} bytes`);
 });
@@ -184,7 +183,7 @@ longTest('cost: 300 of 300,000 keys differ', (t) => {
     }
     const total = { found: 0, bytes: 0, messages: 0, longest: 0, scannedRows: 0 };
     for (const [p, rows] of here) {
-      const outcome = run(new Side(rows, p, partitions), new Side(there.get(p)!, p, partitions), 4096);
+      const outcome = run(new Side(rows, p, partitions), new Side(there.get(p)!, p, partitions));
       total.found += outcome.found.length;
       total.bytes += outcome.bytes;
       total.longest = Math.max(total.longest, outcome.messages);

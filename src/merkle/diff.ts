@@ -54,10 +54,7 @@ export type DifferenceKind =
 
 export type ExchangeEffect =
   | { kind: 'send'; bytes: Buffer }
-  /**
-   * The caller must read the rows of all databases with first <= pos < end, and pass them to `onRowsScanned`, in pages
-   * if there are many.
-   */
+  /** The caller must read the rows of all databases with first <= pos < end, and pass them to `onRowsScanned`. */
   | { kind: 'scan'; first: number; end: number }
   | { kind: 'difference'; what: DifferenceKind; db: number; key: string }
   /** The exchange is complete: neither side has anything more to send. */
@@ -74,18 +71,10 @@ type ListedKey = Omit<TreeRow, 'pos'>;
 type Item =
   | { kind: 'root'; sum: number }
   | { kind: 'sums'; range: Range; sums: number[] }
-  | { kind: 'list'; range: Range; rows: ListedKey[] };
+  | { kind: 'list'; range: Range; rows: readonly ListedKey[] };
 
-/** A scan of rows that the exchange has requested, with what the rows are needed for. */
-type Job =
-  | { kind: 'answer'; range: Range; count: number; rows: TreeRow[]; sums: number[] }
-  | {
-      kind: 'compare-sums';
-      range: Range;
-      remote: number[];
-      parts: { count: number; rows: TreeRow[]; sums: number[]; sum: number }[];
-    }
-  | { kind: 'compare-list'; range: Range; remote: Map<string, ListedKey> };
+/** The purpose of a requested scan: to compare its rows with a peer's item, or to answer for a range that differs. */
+type Job = Exclude<Item, { kind: 'root' }> | { kind: 'answer'; range: Range };
 
 const EXCHANGE_FORMAT = 1;
 /** Flags of a message. `IDLE` means that the sender has no more items queued, and `END` that it has finished. */
@@ -95,9 +84,9 @@ const ROOT = 0;
 const SUMS = 1;
 const LIST = 2;
 
-const zeros = () => new Array<number>(TREE_FANOUT).fill(0);
 const nameOf = (row: { db: number; key: string }) => `${row.db}:${row.key}`;
 const termOf = (r: TreeRow) => leafTerm(r.db, r.pos, r.contextHash, r.checksum);
+const sumOf = (rows: readonly TreeRow[]) => rows.reduce((sum, row) => addHash(sum, termOf(row)), 0);
 
 export class Exchange {
   private readonly tree: MerkleTree;
@@ -137,20 +126,18 @@ export class Exchange {
     return this.proceed();
   }
 
-  /**
-   * Handles a page of rows of the current scan.
-   * @param last false if more pages follow
-   */
-  onRowsScanned(rows: readonly TreeRow[], last: boolean): ExchangeEffect[] {
-    const job = this.jobs.at(-1);
+  /** Handles the rows of the current scan. */
+  onRowsScanned(rows: readonly TreeRow[]): ExchangeEffect[] {
+    const job = this.jobs.pop();
     if (job === undefined) return [];
     assert(this.myTurn, 'rows are scanned only while the peer waits for our message');
-    const effects: ExchangeEffect[] = [];
-    for (const row of rows) this.feedRows(job, row, effects);
-    if (!last) return effects;
-    this.jobs.pop();
-    this.finish(job, effects);
-    return [...effects, ...this.proceed()];
+    if (job.kind === 'list') return [...differencesOf(rows, job.rows), ...this.proceed()];
+    if (job.kind === 'answer') this.answerFromRows(job.range, rows);
+    else
+      this.subRangeRows(job.range, rows).forEach((part, i) => {
+        if (sumOf(part) !== job.sums[i]) this.answerFromRows(this.subRange(job.range, i), part);
+      });
+    return this.proceed();
   }
 
   // ------------------------------------------------------------------ ranges
@@ -167,10 +154,13 @@ export class Exchange {
     return { level: range.level + 1, index: range.index * TREE_FANOUT + i };
   }
 
-  /** Returns the index of the subrange that contains `pos`, or 0 if the range is too fine to have subranges. */
-  private subRangeIndexOf(range: Range, pos: number): number {
-    if (range.level >= this.maxLevel) return 0;
-    return Math.floor((pos - this.firstOf(range)) / this.spanAt(range.level + 1));
+  /** Divides the rows of a range among its subranges. */
+  private subRangeRows(range: Range, rows: readonly TreeRow[]): TreeRow[][] {
+    const first = this.firstOf(range);
+    const span = this.spanAt(range.level + 1);
+    const parts = Array.from({ length: TREE_FANOUT }, (): TreeRow[] => []);
+    for (const row of rows) parts[Math.floor((row.pos - first) / span)].push(row);
+    return parts;
   }
 
   /** Returns the sums and key counts of the subranges, or null if they are finer than the tree in memory. */
@@ -193,18 +183,12 @@ export class Exchange {
       if (sum !== item.sum) this.answer({ level: 0, index: 0 }, this.tree.count());
     } else if (item.kind === 'sums') {
       const parts = this.subRangeSums(item.range);
-      if (parts === null) {
-        const own = item.sums.map(() => ({ count: 0, rows: [], sums: zeros(), sum: 0 }));
-        this.jobs.push({ kind: 'compare-sums', range: item.range, remote: item.sums, parts: own });
-        return;
-      }
-      parts.forEach((part, i) => {
-        if (part.sum !== item.sums[i]) this.answer(this.subRange(item.range, i), part.count);
-      });
-    } else {
-      const remote = new Map(item.rows.map((row) => [nameOf(row), row]));
-      this.jobs.push({ kind: 'compare-list', range: item.range, remote });
-    }
+      if (parts === null) this.jobs.push(item);
+      else
+        parts.forEach((part, i) => {
+          if (part.sum !== item.sums[i]) this.answer(this.subRange(item.range, i), part.count);
+        });
+    } else this.jobs.push(item);
   }
 
   /** Queues the response for a range that differs: the sums of its subranges, or the list of its keys. */
@@ -213,61 +197,20 @@ export class Exchange {
       this.pendingAnswers.push({ kind: 'list', range, rows: [] });
       return;
     }
-    const parts = LIST_KEYS.isExceededBy(count) && range.level < this.maxLevel ? this.subRangeSums(range) : null;
+    const parts = this.isListed(range, count) ? null : this.subRangeSums(range);
     if (parts !== null) this.pendingAnswers.push({ kind: 'sums', range, sums: parts.map((p) => p.sum) });
-    else this.jobs.push({ kind: 'answer', range, count: 0, rows: [], sums: zeros() });
+    else this.jobs.push({ kind: 'answer', range });
   }
 
-  private feedRows(job: Job, row: TreeRow, effects: ExchangeEffect[]): void {
-    if (job.kind === 'compare-list') {
-      const other = job.remote.get(nameOf(row));
-      const what = other === undefined ? 'missing-there' : differenceOf(row, other);
-      if (what !== null) effects.push({ kind: 'difference', what, db: row.db, key: row.key });
-      job.remote.delete(nameOf(row));
-      return;
-    }
-    const i = this.subRangeIndexOf(job.range, row.pos);
-    const term = termOf(row);
-    if (job.kind === 'answer') {
-      this.addRow(job, row, i, term, job.range);
-      return;
-    }
-    const part = job.parts[i];
-    const range = this.subRange(job.range, i);
-    part.sum = addHash(part.sum, term);
-    this.addRow(part, row, this.subRangeIndexOf(range, row.pos), term, range);
+  /** Queues the response for a range that differs, like `answer`, once its rows have been scanned. */
+  private answerFromRows(range: Range, rows: readonly TreeRow[]): void {
+    if (this.isListed(range, rows.length)) this.pendingAnswers.push({ kind: 'list', range, rows });
+    else this.pendingAnswers.push({ kind: 'sums', range, sums: this.subRangeRows(range, rows).map(sumOf) });
   }
 
-  /** Adds a row to a range's sums. The row itself is kept only while the range may still be sent as a list. */
-  private addRow(
-    into: { count: number; rows: TreeRow[]; sums: number[] },
-    row: TreeRow,
-    i: number,
-    term: number,
-    range: Range,
-  ): void {
-    into.count++;
-    into.sums[i] = addHash(into.sums[i], term);
-    if (!LIST_KEYS.isExceededBy(into.count) || range.level >= this.maxLevel) into.rows.push(row);
-  }
-
-  private finish(job: Job, effects: ExchangeEffect[]): void {
-    if (job.kind === 'compare-list') {
-      for (const row of job.remote.values())
-        effects.push({ kind: 'difference', what: 'missing-here', db: row.db, key: row.key });
-    } else if (job.kind === 'answer') this.queueDescription(job.range, job);
-    else {
-      job.parts.forEach((part, i) => {
-        if (part.sum !== job.remote[i]) this.queueDescription(this.subRange(job.range, i), part);
-      });
-    }
-  }
-
-  private queueDescription(range: Range, found: { count: number; rows: TreeRow[]; sums: number[] }): void {
-    if (!LIST_KEYS.isExceededBy(found.count) || range.level >= this.maxLevel) {
-      assert(found.rows.length === found.count, 'a list names every key of its range');
-      this.pendingAnswers.push({ kind: 'list', range, rows: found.rows });
-    } else this.pendingAnswers.push({ kind: 'sums', range, sums: found.sums });
+  /** Returns true if a range with `count` keys is sent as a list, because they are few or it has no subranges. */
+  private isListed(range: Range, count: number): boolean {
+    return !LIST_KEYS.isExceededBy(count) || range.level >= this.maxLevel;
   }
 
   /** Requests the next scan. If no scan is left and it is this side's turn, sends the next message. */
@@ -320,7 +263,7 @@ export class Exchange {
     const range = { level, index };
     if (kind === SUMS) {
       const mask = r.u8() | (r.u8() << 8);
-      const sums = zeros().map((_, i) => (mask & (1 << i) ? r.u53() : 0));
+      const sums = Array.from({ length: TREE_FANOUT }, (_, i) => (mask & (1 << i) ? r.u53() : 0));
       return { kind: 'sums', range, sums };
     }
     if (kind !== LIST) throw new TruncatedError();
@@ -336,6 +279,18 @@ export class Exchange {
 function differenceOf(own: TreeRow, other: ListedKey): DifferenceKind | null {
   if (own.contextHash !== other.contextHash) return 'differs';
   return own.checksum !== other.checksum ? 'damaged' : null;
+}
+
+/** Compares this side's rows of a range with the peer's list of that range. */
+function* differencesOf(rows: readonly TreeRow[], listed: readonly ListedKey[]): Iterable<ExchangeEffect> {
+  const remote = new Map(listed.map((row) => [nameOf(row), row]));
+  for (const row of rows) {
+    const other = remote.get(nameOf(row));
+    const what = other === undefined ? 'missing-there' : differenceOf(row, other);
+    if (what !== null) yield { kind: 'difference', what, db: row.db, key: row.key };
+    remote.delete(nameOf(row));
+  }
+  for (const { db, key } of remote.values()) yield { kind: 'difference', what: 'missing-here', db, key };
 }
 
 function encodeItem(w: ByteWriter, item: Item): void {

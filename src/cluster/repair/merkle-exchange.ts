@@ -241,7 +241,7 @@ export class MerkleExchange {
         const rows = await this.trees.scan(s.p, e.first, e.end);
         if (!this.sessions.has(`${s.isMine ? 'm' : 't'}:${s.peer.id}:${s.id}`)) return;
         s.at = this.deps.clock.monotonic();
-        await this.process(s, s.exchange.onRowsScanned(rows, true));
+        await this.process(s, s.exchange.onRowsScanned(rows));
       } else {
         s.isOver = true;
         this.finishIfOver(s);
