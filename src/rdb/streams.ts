@@ -4,20 +4,15 @@ import { type ByteReader, type ByteWriter, TruncatedError } from '../base/bytes.
 import { pushAll } from '../base/lists.ts';
 import { Context } from '../causality/context.ts';
 import {
-  bottomId,
   FIRST_ID,
   firstRank,
   idIn,
   LAST_ID_FIELD,
-  lastIdOf,
-  lengthOf,
   MAX_DELETED_FIELD,
   MAX_U64,
   makeId,
-  maxDeletedOf,
   msOf,
   REMOVED_COUNT_FIELD,
-  removedCountOf,
   type StreamId,
   seqOf,
 } from '../crdt/collections/stream.ts';
@@ -28,6 +23,7 @@ import {
   encodeActivity,
   encodeDelivery,
   encodePositions,
+  extentOf,
   groupField,
   isReleased,
   pendingField,
@@ -147,12 +143,10 @@ export function writeStream(w: ByteWriter, items: Items): void {
   const nodes = nodesOf((add) => items.walk(firstRank(items), 1, add));
   writeLength(w, nodes.length);
   for (const node of nodes) writeNode(w, node);
+  const extent = extentOf(items);
   writeStreamEnd(w, {
-    length: lengthOf(items),
-    last: lastIdOf(items),
-    first: bottomId(items) ?? FIRST_ID,
-    deleted: maxDeletedOf(items),
-    added: BigInt(lengthOf(items) + removedCountOf(items)),
+    ...extent,
+    added: BigInt(extent.added),
     groups: indexOfStream(items)
       .all()
       .map((group) => factsOf(items, group)),

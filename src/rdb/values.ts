@@ -14,13 +14,12 @@ import { pushAll } from '../base/lists.ts';
 import { inSlices, type Work } from '../base/time-slices.ts';
 import { deadlineField, deadlineOfField, firstDue, itemsShown, NEVER_DUE } from '../crdt/collections/field-expiry.ts';
 import { hashField, inOrderOfArrival } from '../crdt/collections/hash.ts';
-import { COLLECTIONS } from '../crdt/collections/index.ts';
 import { ListWriter } from '../crdt/collections/list.ts';
 import { scoreOrderOf } from '../crdt/collections/zset.ts';
 import { BulkCollector } from '../crdt/core/bulk-items.ts';
 import { namedField, nameIn } from '../crdt/core/hashed-fields.ts';
 import type { Item, Items } from '../crdt/core/items.ts';
-import { BLOOM, DOCUMENT, HASH, ITEM_KINDS, LIST, SET, STREAM, STRING, ZSET } from '../crdt/core/kinds.ts';
+import { BLOOM, DOCUMENT, HASH, LIST, SET, SET_ITEMS, STREAM, STRING, ZSET, ZSET_ITEMS } from '../crdt/core/kinds.ts';
 import { cut, itemsOf, ROOT, uniqueId } from '../crdt/documents/layout.ts';
 import { printDocument } from '../crdt/documents/print.ts';
 import type { StoredKey } from '../store/memory/stored-key.ts';
@@ -130,7 +129,7 @@ export function dumpValue(o: StoredKey, maxIntegers: number, now: number): Work<
       }
       const items = o.state!.itemsOf(o.type)!;
       const large = hasOutgrown(o);
-      if (o.type === LIST) yield* writeList(w, (add) => items.each(({ data }) => add(data)));
+      if (o.type === LIST) yield* writeList(w, items);
       else if (o.type === SET) yield* writeSet(w, items, maxIntegers);
       else if (o.type === ZSET) yield* writeSortedSet(w, items, large);
       else if (o.type === HASH) yield* writeHash(w, items, large);
@@ -145,11 +144,11 @@ export function dumpValue(o: StoredKey, maxIntegers: number, now: number): Work<
   );
 }
 
-function* writeList(w: ByteWriter, each: (add: (element: string) => void) => Work<void>): Work<void> {
+function* writeList(w: ByteWriter, items: Items): Work<void> {
   const pieces: ListpackWriter[] = [];
   let count = 0;
   let isPlain = false;
-  yield* each((element) => {
+  yield* items.each(({ data: element }) => {
     count++;
     isPlain ||= hasAmbiguousLength(element);
     if (isPlain) return;
@@ -161,7 +160,7 @@ function* writeList(w: ByteWriter, each: (add: (element: string) => void) => Wor
   if (isPlain) {
     w.u8(RDB.list);
     writeLength(w, count);
-    yield* each((element) => writeString(w, element));
+    yield* items.each(({ data }) => writeString(w, data));
     return;
   }
   w.u8(RDB.quicklist2);
@@ -260,54 +259,55 @@ export function* readValue(payload: Buffer, place: RestoreTarget): Work<Restored
 }
 
 function* readTyped(r: ByteReader, kind: number, place: RestoreTarget): Work<RestoredValue> {
+  if (kind === RDB.string) return { value: readString(r) };
+  if (kind === OF_MODULE) return yield* readModuleValue(r, place);
+  if (STREAMS.includes(kind)) return collectionValue(STREAM, readStream(r, STREAMS.indexOf(kind))(place));
+  if (hasFieldDeadlines(kind)) return yield* timedHashOf(readTimedFields(r, kind));
+  if (kind === COMPACT.packed || kind === COMPACT.plain) return yield* hashOf(namesAndValues(readCompactHash(r, kind)));
+  const contents = openCollection(r, kind);
+  if (contents.type === LIST) return yield* listOf(contents, place);
+  if (contents.type === ZSET) return yield* sortedSetOf(contents);
+  return yield* contents.type === SET ? setOf(contents) : hashOf(contents);
+}
+
+/** A reader for the pieces of a list, the members of a set or sorted set, or the names and values of a hash in turn. */
+export type Contents =
+  | ({ type: typeof LIST } & Reader<string[]>)
+  | ({ type: typeof SET | typeof HASH } & Reader<string>)
+  | ({ type: typeof ZSET } & Reader<ScoredMember>);
+
+/** Begins to read a list, a set, a sorted set, or a hash that has neither a template nor expiry times. */
+export function openCollection(r: ByteReader, kind: number): Contents {
+  const string = () => readString(r);
   switch (kind) {
-    case RDB.string:
-      return { value: readString(r) };
     case RDB.list:
-      return yield* listOf(readLength(r), () => [readString(r)], place);
+      return { type: LIST, count: readLength(r), next: () => [string()] };
     case RDB.ziplist:
-      return yield* listOf(1, () => readZiplist(readString(r)), place);
+      return { type: LIST, count: 1, next: () => readZiplist(string()) };
     case RDB.quicklist:
-      return yield* listOf(readLength(r), () => readZiplist(readString(r)), place);
+      return { type: LIST, count: readLength(r), next: () => readZiplist(string()) };
     case RDB.quicklist2:
-      return yield* listOf(readLength(r), () => readListNode(r), place);
+      return { type: LIST, count: readLength(r), next: () => readListNode(r) };
     case RDB.set:
-      return yield* setOf(readLength(r), () => readString(r));
+      return { type: SET, count: readLength(r), next: string };
     case RDB.setListpack:
-      return yield* setOf(...oneByOne(readListpack(readString(r))));
+      return { type: SET, ...oneByOne(readListpack(string())) };
     case RDB.intset:
-      return yield* setOf(...oneByOne(readIntset(readString(r))));
+      return { type: SET, ...oneByOne(readIntset(string())) };
     case RDB.hash:
-      return yield* hashOf(2 * readLength(r), () => readString(r));
+      return { type: HASH, count: 2 * readLength(r), next: string };
     case RDB.hashZiplist:
-      return yield* hashOf(...oneByOne(readZiplist(readString(r))));
+      return { type: HASH, ...oneByOne(readZiplist(string())) };
     case RDB.hashListpack:
-      return yield* hashOf(...oneByOne(readListpack(readString(r))));
-    case COMPACT.packed:
-    case COMPACT.plain:
-      return yield* hashOf(...namesAndValues(readCompactHash(r, kind)));
-    case RDB.timedFieldsEarly:
-    case RDB.timedFields:
-    case RDB.timedListpackEarly:
-    case RDB.timedListpack:
-    case RDB.valkeyTimedFields:
-      return yield* timedHashOf(readTimedFields(r, kind));
+      return { type: HASH, ...oneByOne(readListpack(string())) };
     case RDB.scoresAsText:
-      return yield* sortedSetOf(readLength(r), () => [readString(r), readScoreText(r)]);
+      return { type: ZSET, count: readLength(r), next: () => [string(), readScoreText(r)] };
     case RDB.zset:
-      return yield* sortedSetOf(readLength(r), () => [readString(r), r.f64()]);
+      return { type: ZSET, count: readLength(r), next: () => [string(), r.f64()] };
     case RDB.zsetZiplist:
-      return yield* sortedSetOf(...oneByOne(scoredMembers(readZiplist(readString(r)))));
+      return { type: ZSET, ...oneByOne(scoredMembers(readZiplist(string()))) };
     case RDB.zsetListpack:
-      return yield* sortedSetOf(...oneByOne(scoredMembers(readListpack(readString(r)))));
-    case RDB.stream:
-    case RDB.stream2:
-    case RDB.stream3:
-    case RDB.stream4:
-    case RDB.stream5:
-      return collectionValue(STREAM, readStream(r, STREAMS.indexOf(kind))(place));
-    case OF_MODULE:
-      return yield* readModuleValue(r, place);
+      return { type: ZSET, ...oneByOne(scoredMembers(readListpack(string()))) };
     default:
       throw new TruncatedError();
   }
@@ -322,16 +322,16 @@ function* readModuleValue(r: ByteReader, { actor, to, maxBytes }: RestoreTarget)
 }
 
 /** The number of values, and a function that returns the next one. */
-type Reader<T> = [count: number, next: () => T];
+type Reader<T> = { count: number; next: () => T };
 
 function oneByOne<T>(all: readonly T[]): Reader<T> {
   let i = 0;
-  return [all.length, () => all[i++]];
+  return { count: all.length, next: () => all[i++] };
 }
 
 function namesAndValues({ names, nextValue }: CompactHash): Reader<string> {
   let i = 0;
-  return [2 * names.length, () => (i++ % 2 === 0 ? names[i >> 1] : nextValue())];
+  return { count: 2 * names.length, next: () => (i++ % 2 === 0 ? names[i >> 1] : nextValue()) };
 }
 
 function readTime(r: ByteReader): number {
@@ -376,7 +376,7 @@ export function* eachTimedField(r: ByteReader, kind: number): Generator<string[]
   }
 }
 
-export function readListNode(r: ByteReader): string[] {
+function readListNode(r: ByteReader): string[] {
   const how = readLength(r);
   if (how !== PLAIN && how !== PACKED) throw new TruncatedError();
   return how === PLAIN ? [readString(r)] : readListpack(readString(r));
@@ -385,7 +385,7 @@ export function readListNode(r: ByteReader): string[] {
 type ScoredMember = readonly [name: string, score: number];
 
 /** Reads a length and text. Special lengths stand for infinite numbers and NaN. */
-export function readScoreText(r: ByteReader): number {
+function readScoreText(r: ByteReader): number {
   const n = r.u8();
   if (n >= 253) return [Number.NaN, Infinity, -Infinity][n - 253];
   return numberOf(r.rawStr(n));
@@ -396,7 +396,7 @@ function numberOf(text: string): number {
   return text === '' ? Number.NaN : Number(text);
 }
 
-export function scoredMembers(parts: readonly string[]): ScoredMember[] {
+function scoredMembers(parts: readonly string[]): ScoredMember[] {
   const members: ScoredMember[] = [];
   for (let i = 0; i < parts.length; i += 2) members.push([parts[i], numberOf(parts[i + 1] ?? '')]);
   return members;
@@ -420,7 +420,7 @@ function* readNamedItems(
   isSmall: IsSmall,
   most: number,
 ): Work<CollectionValue> {
-  if (count === 0 || COLLECTIONS[type] === undefined) throw new TruncatedError();
+  if (count === 0) throw new TruncatedError();
   const all = new BulkCollector(count);
   let large = count > most;
   yield* inSlices(count, (from, to) => {
@@ -439,36 +439,31 @@ type IsSmall = (field: string, data: string) => boolean;
 
 const isShort: IsSmall = (field, data) => nameIn(field).length <= SMALL_BYTES && data.length <= SMALL_BYTES;
 
-/** @param next returns the elements of the next piece */
-function* listOf(pieces: number, next: () => string[], { actor, to: timestamp }: RestoreTarget): Work<CollectionValue> {
+function* listOf(pieces: Reader<string[]>, { actor, to: timestamp }: RestoreTarget): Work<CollectionValue> {
   const list = new ListWriter(actor, timestamp);
-  yield* inSlices(pieces, (from, to) => {
-    for (let i = from; i < to; i++) for (const element of next()) list.add(element);
+  yield* inSlices(pieces.count, (from, to) => {
+    for (let i = from; i < to; i++) for (const element of pieces.next()) list.add(element);
   });
   const items = list.toBulk();
   if (items.count === 0) throw new TruncatedError();
   return collectionValue(LIST, items);
 }
 
-function setOf(...[count, next]: Reader<string>): Work<CollectionValue> {
-  const member = () => ({ field: fieldIn(SET, next()), data: '', num: 0 });
+function setOf({ count, next }: Reader<string>): Work<CollectionValue> {
+  const member = () => ({ field: namedField(SET_ITEMS, next()), data: '', num: 0 });
   return readNamedItems(SET, count, member, (field) => parseInt64(nameIn(field)) !== null, 4 * SMALL_ITEMS);
 }
 
-function sortedSetOf(...[count, next]: Reader<ScoredMember>): Work<CollectionValue> {
+function sortedSetOf({ count, next }: Reader<ScoredMember>): Work<CollectionValue> {
   const member = () => {
     const [name, num] = next();
     if (Number.isNaN(num)) throw new TruncatedError();
-    return { field: fieldIn(ZSET, name), data: '', num };
+    return { field: namedField(ZSET_ITEMS, name), data: '', num };
   };
   return readNamedItems(ZSET, count, member, isShort, SMALL_ITEMS);
 }
 
-function fieldIn(type: number, name: string): string {
-  return namedField(ITEM_KINDS[type] ?? '', name);
-}
-
-function hashOf(...[parts, next]: Reader<string>): Work<CollectionValue> {
+function hashOf({ count: parts, next }: Reader<string>): Work<CollectionValue> {
   if (parts % 2 === 1) throw new TruncatedError();
   const count = parts / 2;
   // small ones are shown in the order of this payload
@@ -487,5 +482,5 @@ function* timedHashOf(parts: string[]): Work<CollectionValue> {
     plain.push(parts[i], parts[i + 1]);
     if (num > 0) timed.push({ field: deadlineField(hashField(parts[i])), data: '', num });
   }
-  return { ...(yield* hashOf(...oneByOne(plain))), fieldDeadlines: timed };
+  return { ...(yield* hashOf(oneByOne(plain))), fieldDeadlines: timed };
 }
