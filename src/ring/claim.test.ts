@@ -186,8 +186,8 @@ const MAX_TOKENS_LOOKED_AT = 1_000_000;
 function countedClaim(old: Layout | null, now: Member[]): [Layout, number] {
   const { fill } = RingWalk.prototype;
   let total = 0;
-  RingWalk.prototype.fill = function (owners, p, n, out, at, reach) {
-    const looked = fill.call(this, owners, p, n, out, at, reach);
+  RingWalk.prototype.fill = function (owners, p, n, out, reach) {
+    const looked = fill.call(this, owners, p, n, out, reach);
     total += looked;
     return looked;
   };

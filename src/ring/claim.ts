@@ -125,7 +125,7 @@ class DraftRing {
 
   private rewalk(p: number): void {
     const { n, homes, scratch } = this;
-    const looked = this.walk.fill(this.owners, p, n, scratch, 0, this.reach);
+    const looked = this.walk.fill(this.owners, p, n, scratch, this.reach);
     this.steps += looked + n;
     for (let k = 0; k < n; k++) {
       const was = homes[p * n + k];

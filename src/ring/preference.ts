@@ -113,11 +113,11 @@ export class RingWalk {
   }
 
   /**
-   * Writes the first `n` members of partition `p`'s preference list to `out`, beginning at index `at`.
+   * Writes the first `n` members of partition `p`'s preference list to `out`.
    * @param reach most tokens to visit; if too few members are found within them, the rest is filled with -1
    * @returns the number of tokens visited
    */
-  fill(owners: ArrayLike<number>, p: number, n: number, out: Int32Array, at: number, reach: number): number {
+  fill(owners: ArrayLike<number>, p: number, n: number, out: Int32Array, reach: number): number {
     const { shape, chosen } = this;
     const { tokenless } = shape;
     const q = owners.length;
@@ -142,18 +142,18 @@ export class RingWalk {
       }
       if (i + 1 > looked) looked = Math.min(i + 1, length);
       if (pick < 0) break;
-      out[at + found] = pick;
+      out[found] = pick;
       this.chooseMember(pick);
     }
     for (let k = 0; k < found; k++) {
-      const m = out[at + k];
+      const m = out[k];
       chosen[m] = 0;
       this.hostCount[shape.hostOf[m]] = 0;
       this.zoneCount[shape.zoneOf[m]] = 0;
       this.zoneHostsUsed[shape.zoneOf[m]] = 0;
     }
     this.hostsUsed = 0;
-    for (let k = found; k < n; k++) out[at + k] = -1;
+    for (let k = found; k < n; k++) out[k] = -1;
     return looked;
   }
 }
@@ -204,7 +204,7 @@ export class Preferences {
 
   private walkFor(partition: number, n: number): number[] {
     const out = new Int32Array(n);
-    this.walk.fill(this.layout.owners, partition, n, out, 0, Number.MAX_SAFE_INTEGER);
+    this.walk.fill(this.layout.owners, partition, n, out, Number.MAX_SAFE_INTEGER);
     assert(!out.includes(-1), 'a walk around the whole ring finds every member that has a weight');
     return Array.from(out);
   }
