@@ -168,7 +168,7 @@ export function writePlain(
 }
 
 /** Returns true if the list element's field buf[at, end) embeds the dot that is at `dotAt` in `dots`. */
-function isPlacedAt(buf: Buffer, at: number, end: number, dots: Buffer, dotAt: number): boolean {
+export function isPlacedAt(buf: Buffer, at: number, end: number, dots: Buffer, dotAt: number): boolean {
   if (end - at !== PLACE_BYTES) return false;
   for (let i = 0; i < ACTOR_BYTES; i++) if (buf[at + PLACED_ACTOR + i] !== dots[dotAt + i]) return false;
   return timestampAt(buf, at) === u53At(dots, dotAt + ACTOR_BYTES);

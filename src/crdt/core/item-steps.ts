@@ -3,23 +3,17 @@
  * Changes in the collection's B-tree leaves cannot be rolled back, so the whole event is read and checked before the
  * first change. The result is a list of *steps*, each of which removes or writes one item.
  */
-import { compareBytes, u53At } from '../../base/bytes.ts';
+import { compareBytes } from '../../base/bytes.ts';
 import { BULK_ITEMS } from '../../base/limits.ts';
-import { ACTOR_BYTES } from '../../causality/actors.ts';
-import type { ItemOffsets } from './bulk-items.ts';
+import { type ItemOffsets, isPlacedAt } from './bulk-items.ts';
 import { DOT_BYTES, PLACED, PLAIN, type RecordView } from './entry.ts';
 import type { EventCursor } from './event.ts';
 import type { Items } from './items.ts';
-import { PLACE_BYTES, PLACED_ACTOR, timestampAt } from './list-position.ts';
 
 /** Returns true if the record holds a single entry, and that entry has the dot at offset `at` in `buf`. */
-function hasDot({ buffer: b, fieldEnd, restAt }: RecordView, buf: Buffer, at: number): boolean {
+function hasDot({ buffer: b, fieldAt, fieldEnd, restAt }: RecordView, buf: Buffer, at: number): boolean {
   if (b[restAt] === PLAIN) return compareBytes(b, restAt + 1, restAt + 1 + DOT_BYTES, buf, at, at + DOT_BYTES) === 0;
-  if (b[restAt] !== PLACED) return false;
-  const place = fieldEnd - PLACE_BYTES;
-  const actor = place + PLACED_ACTOR;
-  const isSameActor = compareBytes(b, actor, actor + ACTOR_BYTES, buf, at, at + ACTOR_BYTES) === 0;
-  return isSameActor && timestampAt(b, place) === u53At(buf, at + ACTOR_BYTES);
+  return b[restAt] === PLACED && isPlacedAt(b, fieldAt, fieldEnd, buf, at);
 }
 
 /**

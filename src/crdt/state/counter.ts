@@ -57,6 +57,14 @@ export function hasSteps(state: KeyState): boolean {
   return false;
 }
 
+export function latestOfKind(state: KeyState, kind: string): Entry | null {
+  let latest: Entry | null = null;
+  for (const e of state.nonItemEntries())
+    if (e.field.charAt(0) === kind && (latest === null || laterDot(e.actor, e.hlc, latest.actor, latest.hlc)))
+      latest = e;
+  return latest;
+}
+
 /**
  * Returns a fingerprint of the entries that make up a string's value, except those of the field `own`. An increment
  * stores this *basis* with its result, and the result stays valid while the basis is unchanged.
@@ -80,11 +88,7 @@ export function basisOf(state: KeyState, own: string): string {
  * null if the base is not a number. The increments then stay in the state, but clients do not see them.
  */
 export function counterValue(state: KeyState, base: string | null): string | null {
-  let latest: Entry | null = null;
-  for (const e of state.nonItemEntries()) {
-    if (e.field.charAt(0) !== INCREMENT) continue;
-    if (latest === null || laterDot(e.actor, e.hlc, latest.actor, latest.hlc)) latest = e;
-  }
+  const latest = latestOfKind(state, INCREMENT);
   if (latest === null) return base;
   const basis = basisOf(state, latest.field);
   if (latest.aux === '') {

@@ -8,9 +8,10 @@
  *
  * The server itself creates no `TWIN` entries. It applies this rule to any that it finds in stored or received data.
  */
-import { ACTOR_BYTES, actorNumber } from '../../causality/actors.ts';
+
 import type { EntryRef } from '../core/event.ts';
 import { REGISTER, TWIN } from '../core/kinds.ts';
+import { namedDot } from './key-deadline.ts';
 
 /**
  * The entry that the undo of a duplicated write leaves. `field` names the undone version, and `aux` the kept version.
@@ -23,13 +24,7 @@ export function isTwin({ field }: { field: string }): boolean {
   return field.charAt(0) === TWIN;
 }
 
-function register(name: string): EntryRef {
-  return {
-    field: REGISTER,
-    actor: actorNumber(name.slice(0, ACTOR_BYTES)),
-    hlc: Number.parseInt(name.slice(ACTOR_BYTES), 36),
-  };
-}
+const register = (name: string): EntryRef => ({ field: REGISTER, ...namedDot(name) });
 
 /**
  * Returns the entries to remove because the undone version of a duplicated write was overwritten: the version that was

@@ -17,7 +17,7 @@ import { type Dot, laterDot } from '../../causality/dot.ts';
 import type { Entry } from '../core/entry.ts';
 import type { Addition } from '../core/event.ts';
 import { ANCHOR, DEADLINE, FOUND, INCREMENT, RECORD, REGISTER } from '../core/kinds.ts';
-import { runStart } from './counter.ts';
+import { latestOfKind, runStart } from './counter.ts';
 import type { KeyState } from './state.ts';
 
 /** Encodes the dot of a string's version as the name by which other entries refer to it. Returns '' for null. */
@@ -36,14 +36,6 @@ export function namedDot(name: string): Dot {
  */
 export function valueName(state: KeyState, register: Entry | null): string {
   return registerName(register ?? latestOfKind(state, INCREMENT) ?? latestOfKind(state, ANCHOR));
-}
-
-function latestOfKind(state: KeyState, kind: string): Entry | null {
-  let latest: Entry | null = null;
-  for (const e of state.nonItemEntries())
-    if (e.field.charAt(0) === kind && (latest === null || laterDot(e.actor, e.hlc, latest.actor, latest.hlc)))
-      latest = e;
-  return latest;
 }
 
 /** Returns the write that a string's expiry time refers to, if the state has not seen that write. Otherwise null. */

@@ -25,7 +25,7 @@ import type { BulkItems, BulkRemovals, LoadedLeaves } from '../core/bulk-items.t
 import { prepareRemoval, type Remainder } from '../core/bulk-remove.ts';
 import { Entry, hashEntry, hashInPlace, payloadBytes } from '../core/entry.ts';
 import type { Addition, EntryRef, KeyEvent } from '../core/event.ts';
-import { isOnlyRecords } from '../core/item-counter.ts';
+import { isOnlyRecords, listOf } from '../core/item-counter.ts';
 import { Items, unlink } from '../core/items.ts';
 import { FIELD_DEADLINE, ITEM_KINDS, ITEM_RECORDS, isItem, newOrderOf } from '../core/kinds.ts';
 import { LARGE_BYTES, MissedEvents, RecentEvents } from '../core/recent-events.ts';
@@ -101,7 +101,7 @@ export class KeyState {
   displaced: DisplacedEntries | null = null;
   /** The latest events of a large collection in a cluster, kept so that a lagging replica can catch up from them. */
   private recentEvents: RecentEvents | null = null;
-  /** The cached sum of the entries' hashes (see `checksum`). A negative value means that it must be recomputed. */
+  /** The sum of the entries' hashes (see `checksum`). */
   private sum = 0;
   /** True if the state may contain `TWIN` entries (`duplicate-writes`), which is rare. */
   hasTwins = false;
@@ -127,9 +127,7 @@ export class KeyState {
 
   /** Returns all entries of a field. There are several if the field was written concurrently. */
   siblings(field: string): Entry[] {
-    const list: Entry[] = [];
-    for (let e = this.get(field); e !== null; e = e.next) list.push(e);
-    return list;
+    return listOf(this.get(field));
   }
 
   find(field: string, actor: number, hlc: number): Entry | null {
@@ -143,16 +141,20 @@ export class KeyState {
     return null;
   }
 
+  /** Returns the items of a kind like `itemsOfKind`, but null if all of them have been removed. */
+  nonEmptyItems(kind: string): Items | null {
+    const items = this.itemsOfKind(kind);
+    return items === null || items.size === 0 ? null : items;
+  }
+
   /** The removed items of which only counter records remain (`ITEM_RECORDS`), or null if there are none. */
   get removedItems(): Items | null {
-    const items = this.itemsOfKind(ITEM_RECORDS);
-    return items === null || items.size === 0 ? null : items;
+    return this.nonEmptyItems(ITEM_RECORDS);
   }
 
   /** Returns the items of the given collection type, or null if there are none. */
   itemsOf(type: number): Items | null {
-    const items = this.itemsOfKind(ITEM_KINDS[type]);
-    return items === null || items.size === 0 ? null : items;
+    return this.nonEmptyItems(ITEM_KINDS[type]);
   }
 
   /** Yields the live entries that are not collection items. They are few, however many items the key has. */
@@ -171,9 +173,7 @@ export class KeyState {
 
   /** The expiry times of a hash's fields, or null if there are none. */
   get deadlines(): Items | null {
-    if (!this.mayHaveFieldDeadlines) return null;
-    const items = this.itemsOfKind(FIELD_DEADLINE);
-    return items === null || items.size === 0 ? null : items;
+    return this.mayHaveFieldDeadlines ? this.nonEmptyItems(FIELD_DEADLINE) : null;
   }
 
   /** True if the live entries are just the items of one collection and its metadata entry (`HEAD`). */
@@ -194,7 +194,7 @@ export class KeyState {
     else this.link(e);
     this.count++;
     this.bytes += e.field.length + e.data.length + e.aux.length;
-    if (this.sum >= 0) this.sum = addHash(this.sum, this.hashOf(e));
+    this.sum = addHash(this.sum, this.hashOf(e));
     if (this.rowChanges !== null && !isItem(e.field)) this.rowChanges.added.push(e);
   }
 
@@ -280,7 +280,7 @@ export class KeyState {
   }
 
   deleteEntry(e: Entry): void {
-    if (this.sum >= 0) this.sum = subtractHash(this.sum, this.hashOf(e));
+    this.sum = subtractHash(this.sum, this.hashOf(e));
     if (isItem(e.field)) this.removeItem(e);
     else {
       const rest = unlink(this.fields.get(e.field)!, e);
@@ -305,9 +305,9 @@ export class KeyState {
     const before = leaf === null ? -1 : payloadBytes(leaf, actor, hlc);
     if (before < 0) return this.replaceDecodedItem(items, { field, actor, hlc }, e);
     const old = this.displaced === null ? null : items.entry(field)!;
-    if (this.sum >= 0) this.sum = subtractHash(this.sum, hashInPlace(leaf!)!);
+    this.sum = subtractHash(this.sum, hashInPlace(leaf!)!);
     items.replace(e);
-    if (this.sum >= 0) this.sum = addHash(this.sum, this.hashOf(e));
+    this.sum = addHash(this.sum, this.hashOf(e));
     this.bytes += e.data.length + e.aux.length - before;
     if (old !== null) this.displaced!.push(old);
     return true;
@@ -316,9 +316,9 @@ export class KeyState {
   private replaceDecodedItem(items: Items, { field, actor, hlc }: EntryRef, e: Entry): boolean {
     const old = items.entry(field);
     if (old === null || old.next !== null || old.hlc !== hlc || old.actor !== actor) return false;
-    if (this.sum >= 0) this.sum = subtractHash(this.sum, this.hashOf(old));
+    this.sum = subtractHash(this.sum, this.hashOf(old));
     items.replace(e);
-    if (this.sum >= 0) this.sum = addHash(this.sum, this.hashOf(e));
+    this.sum = addHash(this.sum, this.hashOf(e));
     this.bytes += e.data.length + e.aux.length - old.data.length - old.aux.length;
     this.displaced?.push(old);
     return true;
@@ -372,7 +372,7 @@ export class KeyState {
         rest.commit(items);
         displaced?.pushRecords(items.kind, removed!);
       }
-      if (this.sum >= 0) this.sum = subtractHash(this.sum, rest.sum);
+      this.sum = subtractHash(this.sum, rest.sum);
       this.count -= rest.count;
       this.bytes -= rest.bytes;
     }
@@ -542,9 +542,8 @@ export class KeyState {
 
   /** Installs ready-made leaves as the items of a kind that the state does not have yet, and updates the totals. */
   adoptBulk(kind: string, { leaves, count, bytes, sum }: LoadedLeaves, order: Leaf[]): void {
-    const all = this.checksum();
     this.adoptLeaves(kind, leaves, order);
-    this.adoptSums(this.count + count, this.bytes + bytes, addHash(all, sum));
+    this.adoptSums(this.count + count, this.bytes + bytes, addHash(this.sum, sum));
   }
 
   clone(): KeyState {
@@ -570,11 +569,6 @@ export class KeyState {
 
   /** Returns the sum of the live entries' hashes. Equal contexts with different checksums indicate corruption. */
   checksum(): number {
-    if (this.sum < 0) {
-      let sum = 0;
-      for (const e of this.entries()) sum = addHash(sum, hashEntry(e));
-      this.sum = sum;
-    }
     return this.sum;
   }
 }

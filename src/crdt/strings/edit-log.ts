@@ -47,8 +47,7 @@ export function anchorOf(state: KeyState): string | null {
 
 /** Returns the edits that have not been folded into chunks yet, or null if there are none. */
 export function editsOf(state: KeyState): Items | null {
-  const items = state.itemsOfKind(EDITS);
-  return items === null || items.size === 0 ? null : items;
+  return state.nonEmptyItems(EDITS);
 }
 
 export function isEdited(state: KeyState | null): boolean {

@@ -250,9 +250,7 @@ export class HyperLogLog {
 
   /** Returns the estimated number of distinct elements. Uses the count cached in the header unless it is stale. */
   count(): number {
-    const { bytes } = this;
-    if (bytes[STALE_AT] & STALE) return countOf(this.registers());
-    return Number(bytes.readBigUInt64LE(COUNT));
+    return this.isStale ? countOf(this.registers()) : Number(this.bytes.readBigUInt64LE(COUNT));
   }
 
   /** True if the count that is cached in the header is stale. */
