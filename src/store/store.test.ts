@@ -4,6 +4,7 @@
  * checkpoint, eviction, deadlines, scans. What a real disk does is in `platform/sqlite/engine.test.ts` and the
  * black-box tests.
  */
+
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { ByteReader, ByteWriter } from '../base/bytes.ts';
@@ -11,6 +12,7 @@ import { CLOCK_LEASE_MS, CLOCK_SPARE_MS, MAX_CLOCK_DRIFT_MS } from '../base/limi
 import { addLongDouble, formatLongDouble, parseLongDouble } from '../base/longdouble.ts';
 import { actorNumber } from '../causality/actors.ts';
 import { hlcOfMs, msOfHlc } from '../causality/clock.ts';
+import type { TokenContents } from '../causality/token.ts';
 import { hashField } from '../crdt/collections/hash.ts';
 import { HASH, REGISTER } from '../crdt/core/kinds.ts';
 import { decodeState, encodeState, fingerprint } from '../crdt/state/encoding.ts';
@@ -32,7 +34,6 @@ import { StoredKey } from './memory/stored-key.ts';
 import type { Store } from './store.ts';
 import { CollectionChange } from './write/collection-change.ts';
 import { readItems } from './write/collections.ts';
-import type { TokenView } from './write/siblings.ts';
 
 async function open(engine: MemoryEngine, time: VirtualTime, options: { sole?: boolean } = {}): Promise<Store> {
   const opening = startStore({
@@ -119,7 +120,7 @@ function latin1(s: string): string {
   return Buffer.from(s, 'utf8').latin1Slice();
 }
 
-function seenOf(o: StoredKey | null): TokenView {
+function seenOf(o: StoredKey | null): TokenContents {
   const state = o?.toState() ?? new KeyState();
   const sums = new Map<string, { hlc: number; sum: string }>();
   for (const e of state.entries())
@@ -131,7 +132,7 @@ function seenOf(o: StoredKey | null): TokenView {
 class Driver {
   readonly store: Store;
   readonly time: VirtualTime;
-  private readonly remembered = new Map<string, TokenView>();
+  private readonly remembered = new Map<string, TokenContents>();
 
   constructor(store: Store, time: VirtualTime) {
     this.store = store;
@@ -746,7 +747,7 @@ test('reads are counted by the versions that they find', async () => {
       keys.stats.siblings.flatMap((n, i) => (n > before[i] ? [[i, n - before[i]] as [number, number]] : [])),
     );
   };
-  const put = (value: string, deadline = 0, seen: TokenView | null = null) =>
+  const put = (value: string, deadline = 0, seen: TokenContents | null = null) =>
     keys.siblings.putSibling(db, 'k', slotOf('k'), value, deadline, seen);
   assert.deepEqual(read('k'), {}, 'a key that is not there has no versions');
   keys.strings.set(db, null, 'plain', slotOf('plain'), 'v', 0);

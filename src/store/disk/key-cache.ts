@@ -94,12 +94,7 @@ export class KeyCache {
     this.partitions = new PartitionLoader(this, this.rows, engine, keys, damage, log);
     this.unloader = new Unloader(this, keys, damage, timers);
     this.packer = new Packer(keys, (db, shard, o, isIdle) => this.unloader.unloadObject(db, shard, o, isIdle));
-    const evict = keys.residents.unload.bind(keys);
-    keys.residents.unload = (db, o) => {
-      this.rows.onUnloadObject(o);
-      keys.partialKeys.delete(o);
-      evict(db, o);
-    };
+    keys.residents.beforeUnload = (o) => this.rows.onUnloadObject(o);
   }
 
   get evictions(): number {
@@ -129,10 +124,6 @@ export class KeyCache {
     return Math.max(this.limit, LOAD_FACTOR * this.objectLimit);
   }
 
-  onUnloadRecord(db: Database, address: RecordAddress): void {
-    this.rows.onUnloadRecord(db, address);
-  }
-
   /** True if memory use is well above the limit, and no `allkeys-*` policy deletes keys to reduce it. */
   get isShort(): boolean {
     const { bytes, objectBytes } = this.keys.accounts;
@@ -146,8 +137,7 @@ export class KeyCache {
     if (!this.keys.partialKeys.isEmpty || this.keys.lock.move !== null) return false;
     if (!this.damage.isEmpty) return (this.wasAllResident = false);
     if (this.wasAllResident && this.evictions === this.evictionsWhenWhole) return true;
-    if (this.wholeChecked === this.keys.scope.seconds)
-      return this.wasAllResident && this.evictions === this.evictionsWhenWhole;
+    if (this.wholeChecked === this.keys.scope.seconds) return false;
     this.wholeChecked = this.keys.scope.seconds;
     this.wasAllResident = this.keys.databases.every((db) => db.shards.every((s) => s.complete));
     this.evictionsWhenWhole = this.evictions;

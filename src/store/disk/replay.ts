@@ -26,6 +26,7 @@ import type { Log } from '../../ports/log.ts';
 import { positionOf } from '../../ring/position.ts';
 import { CompactRecord, type JournalRecord, OVERWRITE, readRecord } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
+import { firstAt } from '../memory/key-order.ts';
 import type { PendingReplay, Shard } from '../memory/shard.ts';
 import { ROW_EXISTS, type StoredKey } from '../memory/stored-key.ts';
 import { replayErasure } from '../write/erase.ts';
@@ -608,16 +609,10 @@ class BlockCursor {
   /** Sets `buf` to the block that contains the offset `place`. Returns the offset within that block. */
   seek(place: number): number {
     if (place >= this.end) {
-      let lo = 0;
-      let hi = this.starts.length;
-      while (hi - lo > 1) {
-        const mid = (lo + hi) >>> 1;
-        if (this.starts[mid] <= place) lo = mid;
-        else hi = mid;
-      }
-      this.buf = this.blocks[lo];
-      this.start = this.starts[lo];
-      this.end = this.starts[lo + 1] ?? Number.POSITIVE_INFINITY;
+      const i = firstAt(this.starts, place + 1) - 1;
+      this.buf = this.blocks[i];
+      this.start = this.starts[i];
+      this.end = this.starts[i + 1] ?? Number.POSITIVE_INFINITY;
     }
     return place - this.start;
   }

@@ -3,6 +3,7 @@
  * unloads cold keys, which stay on disk, and unloads large collections one leaf at a time (`leaf-cache`). Keys to which
  * `maxmemory-policy` applies are deleted instead (`eviction`).
  */
+
 import { EVICT_OVERSHOOT, EVICT_STEP_OBJECTS } from '../../base/limits.ts';
 import { NONE } from '../../crdt/core/kinds.ts';
 import type { Timers } from '../../ports/clock.ts';
@@ -15,6 +16,7 @@ import type { WritableKeyspace } from '../write/writable-keyspace.ts';
 import type { Damage } from './damage.ts';
 import type { Eviction } from './eviction.ts';
 import type { LeafCache } from './leaf-cache.ts';
+import type { RowReads } from './row-reads.ts';
 
 /** Leaves are unloaded until this share of the limit is free, because each attempt walks all of a key's leaves. */
 const SHED_SHARE = 1 / 16;
@@ -31,10 +33,9 @@ interface Cache {
   readonly isStopped: boolean;
   readonly eviction: Eviction;
   readonly leafCache: LeafCache;
+  readonly rows: RowReads;
   isPinned(o: StoredKey): boolean;
   isNeeded(db: Database, x: StoredKey | RecordAddress): boolean;
-  /** Called just before a packed key leaves memory. */
-  onUnloadRecord(db: Database, address: RecordAddress): void;
 }
 
 export class Unloader {
@@ -223,7 +224,7 @@ export class Unloader {
     this.evictions++;
     if (typeof x !== 'number') this.keys.residents.unload(db, x);
     else {
-      this.cache.onUnloadRecord(db, x);
+      this.cache.rows.onUnloadRecord(db, x);
       this.keys.residents.unloadRecord(shard, x);
     }
   }

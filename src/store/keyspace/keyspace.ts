@@ -168,7 +168,7 @@ export class Keyspace {
     this.groups = options.groups;
     this.shift = Math.log2(SLOTS / options.partitions);
     this.packedUndo = new PackedUndo(this.packed, this.undoLog, (o) => this.listener.onChangesFinal?.(o));
-    this.residents = new ResidentKeys(this, this.shift);
+    this.residents = new ResidentKeys(this);
     for (let i = 0; i < options.databases; i++) {
       const db = new Database(i, options.partitions);
       for (let p = 0; p < options.partitions; p++) db.shards.push(this.residents.newShard(db, p, options.complete));
@@ -378,14 +378,10 @@ export class Keyspace {
    * MISS if the key must be loaded from disk.
    */
   find(db: Database, key: string, slot: number): StoredKey | null {
-    const o = this.objectToRead(db, key, slot);
-    if (o !== null && o.type !== NONE && (o.deadline === 0 || o.deadline > this.scope.now || this.hasLiveSibling(o))) {
-      this.stats.hits++;
-      return o;
-    }
-    if (o !== null && o.type !== NONE) this.removeOnSight(db, o);
-    this.stats.misses++;
-    return null;
+    const o = this.peek(db, key, slot);
+    if (o === null) this.stats.misses++;
+    else this.stats.hits++;
+    return o;
   }
 
   /** Like `objectOf`, but a command that only reads does not load the leaves of a collection that has expired. */
@@ -621,7 +617,7 @@ export class Keyspace {
   /**
    * Recomputes the visible value of a key whose visible sibling has expired. Returns true if another sibling is live.
    */
-  private hasLiveSibling(o: StoredKey, now = this.scope.now): boolean {
+  private hasLiveSibling(o: StoredKey, now: number): boolean {
     if (o.state === null) return false;
     refreshView(o, this.scope.now);
     return o.isLive(now);

@@ -6,12 +6,8 @@
  * other.
  */
 
-import type { DirtyLists } from '../memory/dirty-lists.ts';
 import { secretHash } from '../memory/key-map.ts';
-import type { MoveLock } from '../memory/move-lock.ts';
-import type { PackedKeys } from '../memory/packed-keys.ts';
 import { canPack } from '../memory/packed-records.ts';
-import type { PackedUndo } from '../memory/packed-undo.ts';
 import { Shard } from '../memory/shard.ts';
 import { NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
 import {
@@ -23,70 +19,38 @@ import {
   STALE,
   type StoredKey,
 } from '../memory/stored-key.ts';
-import type { TimingWheel } from '../memory/timing-wheel.ts';
-import type { Absences } from './absences.ts';
 import type { Database } from './database.ts';
-import type { KeyAccounts } from './key-accounts.ts';
-import type { KeyspaceListener } from './keyspace-listener.ts';
-
-interface Deps {
-  readonly packed: PackedKeys;
-  readonly packedUndo: PackedUndo;
-  readonly dirtyLists: DirtyLists;
-  readonly timingWheel: TimingWheel;
-  readonly accounts: KeyAccounts;
-  readonly listener: KeyspaceListener;
-  readonly absences: Absences;
-  readonly lock: MoveLock;
-  readonly databases: readonly Database[];
-}
+import type { Keyspace } from './keyspace.ts';
 
 export class ResidentKeys {
   /** The objects that were created since `store/disk/key-cache` last checked for objects to pack. */
   readonly newObjects: StoredKey[] = [];
-  private readonly packed: PackedKeys;
-  private readonly packedUndo: PackedUndo;
-  private readonly dirtyLists: DirtyLists;
-  private readonly timingWheel: TimingWheel;
-  private readonly accounts: KeyAccounts;
-  private readonly listener: KeyspaceListener;
-  private readonly absences: Absences;
-  private readonly lock: MoveLock;
-  private readonly databases: readonly Database[];
-  /** The number of bits by which a slot is shifted right to get its partition. */
-  private readonly shift: number;
+  /** Called just before an object leaves memory. `store/disk/key-cache` sets it, for the reads in flight. */
+  beforeUnload: (o: StoredKey) => void = () => {};
+  private readonly keys: Keyspace;
 
-  constructor(deps: Deps, shift: number) {
-    this.packed = deps.packed;
-    this.packedUndo = deps.packedUndo;
-    this.dirtyLists = deps.dirtyLists;
-    this.timingWheel = deps.timingWheel;
-    this.accounts = deps.accounts;
-    this.listener = deps.listener;
-    this.absences = deps.absences;
-    this.lock = deps.lock;
-    this.databases = deps.databases;
-    this.shift = shift;
+  constructor(keys: Keyspace) {
+    this.keys = keys;
   }
 
   // ------------------------------------------------------------------ shards
 
   newShard(db: Database, partition: number, complete: boolean): Shard {
-    const place = { db: db.index, partition, plain: db.onlyRecords, lock: this.lock };
-    return new Shard(place, complete, this.packed, this.unpack);
+    const place = { db: db.index, partition, plain: db.onlyRecords, lock: this.keys.lock };
+    return new Shard(place, complete, this.keys.packed, this.unpack);
   }
 
   /** Drops a partition's keys from memory, as if they had never been loaded. Returns the new, empty shard. */
   clearShard(db: Database, partition: number, complete: boolean): Shard {
     const shard = db.shards[partition];
     for (const o of shard.objects.values()) {
-      this.accounts.releaseBytes(o);
-      this.accounts.revertToRow(db, o.slot, o.flags);
+      this.keys.accounts.releaseBytes(o);
+      this.keys.accounts.revertToRow(db, o.slot, o.flags);
       // The dirty lists may still hold the object, and skip it once these flags are cleared.
       o.flags &= ~(DIRTY | STALE);
     }
     for (const address of [...shard.records.values()]) {
-      this.accounts.revertToRow(db, this.packed.slot(address), this.packed.flags(address));
+      this.keys.accounts.revertToRow(db, this.keys.packed.slot(address), this.keys.packed.flags(address));
       this.dropRecord(address);
     }
     db.shards[partition] = this.newShard(db, partition, complete);
@@ -119,19 +83,20 @@ export class ResidentKeys {
   addObject(shard: Shard, o: StoredKey): void {
     shard.put(o);
     this.newObjects.push(o);
-    this.accounts.updateBytes(o);
+    this.keys.accounts.updateBytes(o);
   }
 
   /** Adds a newly built object, such as a key decoded from disk, to memory. The key is stored packed if possible. */
   addPackedIfPossible(shard: Shard, o: StoredKey): void {
     this.noteDeadline(o);
-    if (canPack(o) && o.flags & COUNTED && !this.packed.slab.isFull) {
+    if (canPack(o) && o.flags & COUNTED && !this.keys.packed.slab.isFull) {
       this.packInto(o);
     } else this.addObject(shard, o);
   }
 
   /**
-   * Creates, indexes and counts a packed record for a key that does not exist yet. The caller must set the value next.
+   * Creates, indexes and counts a packed record that holds value[start, end), for a key that does not exist yet.
+   * Creating a key does not count as a use of it.
    */
   newRecord(
     db: Database,
@@ -140,19 +105,24 @@ export class ResidentKeys {
     keyStart: number,
     keyEnd: number,
     deadline: number,
-    valueBytes: number,
+    value: Uint8Array,
+    start: number,
+    end: number,
   ): RecordAddress {
-    const address = this.packed.createRecord(db.index, slot, buf, keyStart, keyEnd, deadline, valueBytes);
-    this.packed.add(address);
-    this.listener.notify?.(db, 'new', this.packed.key(address), 'n');
+    const { packed, listener, scope } = this.keys;
+    const address = packed.createRecord(db.index, slot, buf, keyStart, keyEnd, deadline, end - start);
+    packed.add(address);
+    listener.notify?.(db, 'new', packed.key(address), 'n');
     db.countKeys(slot, 1);
     if (deadline !== 0) db.expires++;
+    packed.setValue(address, deadline, value, start, end);
+    packed.setUsed(address, scope.seconds);
     return address;
   }
 
   /**
-   * Sets a packed key's expiry time and value, and returns the address of its record. The address changes if the old
-   * record is too small or far too large.
+   * Sets a packed key's expiry time and value, counts a use of the key, and returns the address of its record. The
+   * address changes if the old record is too small or far too large.
    */
   setRecordValue(
     db: Database,
@@ -162,59 +132,63 @@ export class ResidentKeys {
     start: number,
     end: number,
   ): RecordAddress {
-    const { packed } = this;
+    const { packed } = this.keys;
     db.expires += (deadline === 0 ? 0 : 1) - (packed.flags(address) & COUNTED_EXPIRES ? 1 : 0);
     let b = address;
     if (!packed.fits(address, deadline, end - start)) {
       b = packed.copyResized(address, deadline, end - start);
       packed.replace(address, b);
-      this.dirtyLists.retireRecord(address);
+      this.keys.dirtyLists.retireRecord(address);
       // The dirty lists hold the old record, which is now DEAD, so the new record must be listed too.
-      this.dirtyLists.listRecord(b);
+      this.keys.dirtyLists.listRecord(b);
     }
     packed.setValue(b, deadline, buf, start, end);
+    this.keys.countRecordUse(b);
     return b;
   }
 
   /** Removes an object from memory. The key's row on disk, if it has one, is not affected. */
   unload(db: Database, o: StoredKey): void {
-    this.listener.onUnload?.(o);
-    const shard = db.shards[o.slot >> this.shift];
+    const { partialKeys, listener, absences, accounts } = this.keys;
+    this.beforeUnload(o);
+    partialKeys.delete(o);
+    listener.onUnload?.(o);
+    const shard = this.keys.shard(db, o.slot);
     shard.drop(o);
     // Only a key with a row goes into the Bloom filter of keys on disk. A key without a row no longer exists.
     if (o.flags & ROW_EXISTS) shard.filter?.add(o.key);
-    else if (!this.absences.isEmpty) this.absences.onHashChanged(db, o.key, o.contextHash(), 0);
-    this.accounts.releaseBytes(o);
+    else if (!absences.isEmpty) absences.onHashChanged(db, o.key, o.contextHash(), 0);
+    accounts.releaseBytes(o);
     o.cost = 0;
   }
 
   /** Removes a packed key from memory. The key's row on disk, if it has one, is not affected. */
   unloadRecord(shard: Shard, address: RecordAddress): void {
-    this.listener.onUnloadRecord?.(address);
-    if (this.packed.flags(address) & ROW_EXISTS) shard.filter?.add(this.packed.key(address));
+    this.keys.listener.onUnloadRecord?.(address);
+    if (this.keys.packed.flags(address) & ROW_EXISTS) shard.filter?.add(this.keys.packed.key(address));
     this.dropRecord(address);
   }
 
   /** Removes a packed key from memory and from its database's key counts, without leaving a tombstone. */
   forgetRecord(db: Database, address: RecordAddress): void {
-    if (!this.absences.isEmpty)
-      this.absences.onHashChanged(db, this.packed.key(address), this.packed.contextHash(address), 0);
-    db.countKeys(this.packed.slot(address), -1);
-    if (this.packed.flags(address) & COUNTED_EXPIRES) db.expires--;
+    const { packed, absences } = this.keys;
+    if (!absences.isEmpty) absences.onHashChanged(db, packed.key(address), packed.contextHash(address), 0);
+    db.countKeys(packed.slot(address), -1);
+    if (packed.flags(address) & COUNTED_EXPIRES) db.expires--;
     this.dropRecord(address);
   }
 
   private dropRecord(address: RecordAddress): void {
-    this.packed.remove(address);
-    this.dirtyLists.retireRecord(address);
+    this.keys.packed.remove(address);
+    this.keys.dirtyLists.retireRecord(address);
   }
 
   // ------------------------------------------------------------------ objects and records
 
   /** Creates and indexes a packed record for an object that is not in a shard, and returns the record's address. */
   packInto(o: StoredKey): RecordAddress {
-    const address = this.packed.pack(o);
-    this.packed.add(address);
+    const address = this.keys.packed.pack(o);
+    this.keys.packed.add(address);
     return address;
   }
 
@@ -224,7 +198,7 @@ export class ResidentKeys {
    */
   repack(shard: Shard, o: StoredKey): RecordAddress {
     if (o.flags & CHECKPOINTING || !(o.flags & COUNTED)) return NOT_PACKED;
-    if (!canPack(o) || this.packed.slab.isFull) return NOT_PACKED;
+    if (!canPack(o) || this.keys.packed.slab.isFull) return NOT_PACKED;
     const address = this.packInto(o);
     this.handOver(shard, o, address);
     return address;
@@ -235,20 +209,20 @@ export class ResidentKeys {
    * about the key's row, its Merkle hash and its undo records. No checkpoint may be writing the tombstone.
    */
   replaceTombstone(db: Database, o: StoredKey, address: RecordAddress): void {
-    const { packed } = this;
+    const { packed } = this.keys;
     packed.setFlags(address, packed.flags(address) | o.flags);
     packed.setTerm(address, o.term);
     packed.setMark(address, o.wheelMark);
-    this.handOver(db.shards[o.slot >> this.shift], o, address);
+    this.handOver(this.keys.shard(db, o.slot), o, address);
   }
 
   /** Removes an object from memory, and passes its undo records and pending work to the key's new record. */
   private handOver(shard: Shard, o: StoredKey, address: RecordAddress): void {
     shard.drop(o);
-    this.accounts.releaseBytes(o);
+    this.keys.accounts.releaseBytes(o);
     o.cost = 0;
-    this.packedUndo.pack(o, address);
-    this.dirtyLists.listRecord(address);
+    this.keys.packedUndo.pack(o, address);
+    this.keys.dirtyLists.listRecord(address);
     const isListed = (o.flags & (DIRTY | STALE)) !== 0;
     // The new record has taken over the pending work, so the dirty lists must skip the old object.
     o.flags &= ~(DIRTY | STALE);
@@ -256,21 +230,15 @@ export class ResidentKeys {
     // The dirty lists keep the old object from being garbage collected, so release its content.
     o.state = null;
     o.value = o.bytes = null;
-    this.dirtyLists.countEmptied(1);
+    this.keys.dirtyLists.countEmptied(1);
   }
 
-  /**
-   * Replaces a packed record by an object. Dirty lists that hold the record will find it DEAD, so the object is listed
-   * in its place.
-   */
+  /** Replaces a packed record by an object. */
   private readonly unpack = (shard: Shard, address: RecordAddress): StoredKey => {
-    const o = this.packed.toObject(address);
-    this.packedUndo.unpack(address, o);
-    this.dropRecord(address);
+    const { packed, lock, databases } = this.keys;
+    const o = packed.toObject(address);
     // Records are found by name alone, so after a move the caller may have come through the key's former shard.
-    this.addObject(this.lock.recent === null ? shard : this.databases[o.db].shards[o.slot >> this.shift], o);
-    this.dirtyLists.listObject(o);
-    return o;
+    return this.replaceRecord(lock.recent === null ? shard : this.keys.shard(databases[o.db], o.slot), address, o);
   };
 
   /**
@@ -278,11 +246,16 @@ export class ResidentKeys {
    * key that is about to be removed.
    */
   replaceByEmptyObject(db: Database, address: RecordAddress): StoredKey {
-    const o = this.packed.toEmptyObject(address);
-    this.packedUndo.unpack(address, o);
+    const o = this.keys.packed.toEmptyObject(address);
+    return this.replaceRecord(this.keys.shard(db, o.slot), address, o);
+  }
+
+  /** Lets `o` take the place of a record. Dirty lists that hold the record will find it DEAD, so `o` is listed too. */
+  private replaceRecord(shard: Shard, address: RecordAddress, o: StoredKey): StoredKey {
+    this.keys.packedUndo.unpack(address, o);
     this.dropRecord(address);
-    this.addObject(db.shards[o.slot >> this.shift], o);
-    this.dirtyLists.listObject(o);
+    this.addObject(shard, o);
+    this.keys.dirtyLists.listObject(o);
     return o;
   }
 
@@ -290,7 +263,7 @@ export class ResidentKeys {
 
   /** Ensures that `store/expiry` checks a key, given as an object or a record address, at time `at` or earlier. */
   scheduleExpiryCheck(x: StoredKey | number, at: number): void {
-    const { timingWheel, packed } = this;
+    const { timingWheel, packed } = this.keys;
     if (typeof x === 'number') {
       if (!timingWheel.passesMarkBy(at, packed.mark(x)))
         packed.setMark(x, timingWheel.schedule(at, packed.hash(x), packed.db(x), packed.slot(x)));
@@ -299,7 +272,7 @@ export class ResidentKeys {
   }
 
   noteDeadline(o: StoredKey): void {
-    this.accounts.updateExpiringHashes(o);
+    this.keys.accounts.updateExpiringHashes(o);
     if (o.deadline === 0 && o.state === null) return;
     const due = o.dueAfter(0);
     if (due !== 0) this.scheduleExpiryCheck(o, due);

@@ -175,11 +175,7 @@ export class PackedKeys extends PackedRecords {
 
   /** Adds a new record to the indexes. Its key must not have a record already. */
   add(address: RecordAddress): void {
-    const start = this.keyStart(address);
-    this.put(address, secretHashOfBytes(this.bytes(address), start, start + this.keyLength(address)));
-  }
-
-  private put(address: RecordAddress, h: number): void {
+    const h = secretHashOfBytes(this.bytes(address), this.keyStart(address), this.keyEnd(address));
     const t = h >>> TABLE_SHIFT;
     // Keep half of the table free, so that probe sequences stay short.
     if (2 * (this.usedPairs[t] + 1) > this.masks[t]) this.resize(t);

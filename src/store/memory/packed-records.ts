@@ -315,12 +315,15 @@ export class PackedRecords {
   }
 
   key(address: RecordAddress): string {
-    const start = this.keyStart(address);
-    return textOf(this.bytes(address), start, start + this.keyLength(address));
+    return textOf(this.bytes(address), this.keyStart(address), this.keyEnd(address));
   }
 
   keyStart(address: RecordAddress): number {
     return Slab.byte(address) + HEADER_BYTES;
+  }
+
+  keyEnd(address: RecordAddress): number {
+    return this.keyStart(address) + this.keyLength(address);
   }
 
   keyLength(address: RecordAddress): number {
@@ -333,13 +336,13 @@ export class PackedRecords {
   }
 
   valueStart(address: RecordAddress): number {
-    return Slab.byte(address) + HEADER_BYTES + this.keyLength(address) + deadlineBytes(this.flags(address));
+    return this.keyEnd(address) + deadlineBytes(this.flags(address));
   }
 
   /** Returns the key's expiry time in ms since 1970, or 0 if the key does not expire. */
   deadline(address: RecordAddress): number {
     if ((this.flags(address) & COUNTED_EXPIRES) === 0) return 0;
-    return f64At(this.bytes(address), Slab.byte(address) + HEADER_BYTES + this.keyLength(address));
+    return f64At(this.bytes(address), this.keyEnd(address));
   }
 
   valueBytes(address: RecordAddress): number {
@@ -411,8 +414,7 @@ export class PackedRecords {
   private setDeadline(address: RecordAddress, deadline: number): void {
     const flags = this.flags(address) & ~COUNTED_EXPIRES;
     this.setFlags(address, deadline === 0 ? flags : flags | COUNTED_EXPIRES);
-    if (deadline !== 0)
-      putF64(this.bytes(address), Slab.byte(address) + HEADER_BYTES + this.keyLength(address), deadline);
+    if (deadline !== 0) putF64(this.bytes(address), this.keyEnd(address), deadline);
   }
 
   /** Returns true if the record has room for this expiry time and value, without wasting much of its space. */
@@ -467,15 +469,22 @@ export class PackedRecords {
    * about to be removed.
    */
   toEmptyObject(address: RecordAddress): StoredKey {
-    const o = new StoredKey(this.key(address), this.slot(address), this.db(address));
+    const o = this.objectOfHeader(address);
     o.type = STRING;
     o.value = '';
     o.actor = this.actor(address);
     o.from = this.from(address);
     o.to = this.to(address);
+    o.flags &= ~COUNTER;
+    return o;
+  }
+
+  /** Returns a new object with the fields that every key has, whatever its type and value. */
+  private objectOfHeader(address: RecordAddress): StoredKey {
+    const o = new StoredKey(this.key(address), this.slot(address), this.db(address));
     o.deadline = this.deadline(address);
     o.term = this.term(address);
-    o.flags = this.flags(address) & ~(RECORD_FLAGS | COUNTER);
+    o.flags = this.flags(address) & ~RECORD_FLAGS;
     o.used = this.used(address);
     o.wheelMark = this.mark(address);
     return o;
@@ -483,7 +492,7 @@ export class PackedRecords {
 
   /** Decodes a record into a new object. The record is not changed, and the object is not added to any shard. */
   toObject(address: RecordAddress): StoredKey {
-    const o = new StoredKey(this.key(address), this.slot(address), this.db(address));
+    const o = this.objectOfHeader(address);
     const start = this.valueStart(address);
     const end = start + this.valueBytes(address);
     const flags = this.flags(address);
@@ -509,12 +518,7 @@ export class PackedRecords {
       o.to = this.to(address);
       if (flags & HAS_CONTEXT) o.olderContext = this.context(address).without(Context.of(o.actor, o.from, o.to));
     }
-    o.deadline = this.deadline(address);
-    o.term = this.term(address);
-    o.flags = flags & ~RECORD_FLAGS;
     if (flags & HAS_ENTRIES) simplify(o, o.state!);
-    o.used = this.used(address);
-    o.wheelMark = this.mark(address);
     return o;
   }
 
@@ -590,8 +594,7 @@ export class PackedRecords {
 
   /** Returns a copy of a packed collection's items, for reading only. */
   items(address: RecordAddress): Items {
-    const start = this.valueStart(address);
-    return packedItems(this.bytes(address), start, start + this.valueBytes(address));
+    return packedItems(this.bytes(address), this.valueStart(address), this.valueEnd(address));
   }
 
   /**
@@ -608,8 +611,7 @@ export class PackedRecords {
     const k = Slab.word(b);
     for (let n = 0; n < HEADER_BYTES / 4; n++) to[k + n] = from[i + n];
     to[k + FLAGS] &= ~LISTED;
-    const start = this.keyStart(address);
-    copyBytes(this.bytes(b), Slab.byte(b) + HEADER_BYTES, this.bytes(address), start, start + this.keyLength(address));
+    copyBytes(this.bytes(b), this.keyStart(b), this.bytes(address), this.keyStart(address), this.keyEnd(address));
     return b;
   }
 

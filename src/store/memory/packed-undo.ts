@@ -46,8 +46,7 @@ class KeyProxy implements ChangedKey {
   isOf(packed: PackedKeys, address: RecordAddress): boolean {
     if (this.hash !== packed.hash(address) || this.db !== packed.db(address)) return false;
     const at = packed.keyStart(address);
-    const end = at + packed.keyLength(address);
-    return compareBytes(this.buf, this.start, this.end, packed.bytes(address), at, end) === 0;
+    return compareBytes(this.buf, this.start, this.end, packed.bytes(address), at, packed.keyEnd(address)) === 0;
   }
 }
 

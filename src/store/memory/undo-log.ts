@@ -187,6 +187,21 @@ export class UndoRecord {
     return 'isEmpty' in this.displacedEntries ? !this.displacedEntries.isEmpty : this.displacedEntries.length > 0;
   }
 
+  /** Records that the write has replaced the key's whole content, `displaced`, by entries in `fields`. */
+  noteOverwrite(displaced: readonly Entry[] | LazyEntries, fields: readonly string[]): this {
+    this.replacedAll = true;
+    this.fields = fields;
+    this.displaced = displaced;
+    return this;
+  }
+
+  /** Records that the write is an increment of a string counter. */
+  noteIncrement(incrementBy: number | string, run: number, previousStep: Entry | number): void {
+    this.incrementBy = incrementBy;
+    this.run = run;
+    this.previousStep = previousStep;
+  }
+
   /**
    * Returns true if this write added entry `e`, or the entry of which `e` is a restored copy.
    * @param me this node's actor

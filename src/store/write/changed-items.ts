@@ -2,11 +2,14 @@
  * Buffers for the items that a command writes to or removes from a collection. They keep the items in order until
  * `collection-change.ts` turns them into one event.
  */
+
 import { compareBytes } from '../../base/bytes.ts';
 import { tunable } from '../../base/tunable.ts';
 import { type Arguments, REMOVED_ITEM } from '../../crdt/collections/argv-fields.ts';
 import type { Addition } from '../../crdt/core/event.ts';
+import type { Item, Items } from '../../crdt/core/items.ts';
 import { LIST } from '../../crdt/core/kinds.ts';
+import { ITEM_BYTES } from '../memory/stored-key.ts';
 import type { InPlaceEdits } from './in-place-edits.ts';
 
 /** `mayInclude` compares at most this many items. With more items it assumes a match. */
@@ -131,6 +134,15 @@ export class FieldItems {
     const adds: Addition[] = [];
     for (const change of this.changes) if (typeof change !== 'string') adds.push(change);
     return adds;
+  }
+
+  /** Returns by about how many bytes these changes make a collection larger, whose items are `before`. */
+  addedBytes(before: Items | null): number {
+    const bytesOf = (item: Item | null) => (item === null ? 0 : ITEM_BYTES + item.field.length + item.data.length);
+    let bytes = 0;
+    for (let i = 0; i < this.count; i++)
+      bytes += bytesOf(this.itemAt(i)) - bytesOf(before?.get(this.fieldAt(i)) ?? null);
+    return bytes;
   }
 
   writeTo(edits: InPlaceEdits): void {

@@ -31,7 +31,7 @@ import {
   REMOVED_ITEM,
 } from '../../crdt/collections/argv-fields.ts';
 import { deadlineField, eachDue, firstDue, isDue, NEVER_DUE } from '../../crdt/collections/field-expiry.ts';
-import { headDeadline, headField, isLarge, makeHead } from '../../crdt/collections/head.ts';
+import { isLarge, makeHead } from '../../crdt/collections/head.ts';
 import { numberAtEnd, placeOf } from '../../crdt/collections/list.ts';
 import { type BulkItems, BulkRemovals, dotOf } from '../../crdt/core/bulk-items.ts';
 import type { Entry } from '../../crdt/core/entry.ts';
@@ -49,17 +49,7 @@ import {
   withTextBase,
 } from '../../crdt/core/item-counter.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
-import {
-  COUNTING_TYPES,
-  DEADLINE,
-  eventClassOf,
-  HASH,
-  ITEM_KINDS,
-  isModuleType,
-  LIST,
-  NONE,
-} from '../../crdt/core/kinds.ts';
-import { foundDeadline } from '../../crdt/state/key-deadline.ts';
+import { COUNTING_TYPES, eventClassOf, HASH, ITEM_KINDS, isModuleType, LIST, NONE } from '../../crdt/core/kinds.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import { LEAVES_AT_HAND, LEAVES_ON_DEMAND } from '../keyspace/command-scope.ts';
 import type { Database, KeyPlace } from '../keyspace/database.ts';
@@ -69,7 +59,7 @@ import { NEEDS_OBJECT, NOT_PACKED, type RecordAddress } from '../memory/slab.ts'
 import { ITEM_BYTES, RAW, type StoredKey } from '../memory/stored-key.ts';
 import type { ItemIncrement } from '../memory/undo-log.ts';
 import { ArgvItems, FieldItems } from './changed-items.ts';
-import { overwriteWithItems, refOf, strangersIn } from './collections.ts';
+import { overwriteWithItems, refOf, settleHead } from './collections.ts';
 import { isEarlyFieldDeadline } from './early-deadlines.ts';
 import { FieldDeadlineChanges } from './field-deadline-changes.ts';
 import { exceedsShare, GROWING_SHARE, isUsedWhole } from './key-size-limit.ts';
@@ -692,12 +682,7 @@ export class CollectionChange implements KeyPlace {
   private addedBytes(): number {
     if (this.removals !== undefined) return 0;
     this.materializeFields();
-    const { fieldItems } = this;
-    const bytesOf = (item: Item | null) => (item === null ? 0 : ITEM_BYTES + item.field.length + item.data.length);
-    let bytes = (this.fieldDeadlines?.addedCount ?? 0) * ITEM_BYTES;
-    for (let i = 0; i < (fieldItems?.count ?? 0); i++)
-      bytes += bytesOf(fieldItems!.itemAt(i)) - bytesOf(this.oldItems?.get(fieldItems!.fieldAt(i)) ?? null);
-    return bytes;
+    return (this.fieldDeadlines?.addedCount ?? 0) * ITEM_BYTES + (this.fieldItems?.addedBytes(this.oldItems) ?? 0);
   }
 
   /** Adds the field in argument `i` to the fields that this command's keyspace notifications list. */
@@ -814,38 +799,11 @@ export class CollectionChange implements KeyPlace {
       if (deadlines.length > 0) keys.writer.commit(db, o, { adds: deadlines });
     } else if (size === 0 && keys.isSoleMember) keys.writer.overwrite(db, o, []);
     else {
-      const shows = this.settleHead(state, adds) && fieldDeadlines === null;
+      const changed = { type, size, isLarge, wasLarge: this.wasLarge };
+      const shows = settleHead(keys, state, changed, this.removes, adds) && fieldDeadlines === null;
       if (fieldDeadlines !== null) pushAll(adds, fieldDeadlines.entries(this.removes));
       keys.writer.commit(db, o, { removes: this.removes, removals: this.removals, adds, shows }, to);
     }
     return true;
-  }
-
-  /**
-   * Tidies the collection's metadata as part of the event. It removes entries left by concurrent writes of other types,
-   * and adds a head entry to `adds` if the head is missing or out of date. Returns true if the key's type and expiry
-   * time are certain to stay the same.
-   */
-  private settleHead(state: KeyState, adds: Addition[]): boolean {
-    const { keys, type, isLarge, removes } = this;
-    const head = state.get(headField(type));
-    const deadline = this.size === 0 ? headDeadline(state, type) : 0;
-    if (deadline !== 0) {
-      // Like a deletion, emptying leaves the expiry time as a found one, which a new key does not inherit.
-      pushAll(removes, [...state.siblings(headField(type)), ...strangersIn(state, type)].map(refOf));
-      adds.push(foundDeadline(deadline));
-      return false;
-    }
-    if (head !== null && state.isOneCollection && isLarge === this.wasLarge) return this.size > 0;
-    // Keep an expiry time that is stored separately from the head for as long as a concurrent one may still arrive.
-    const isOpen = (e: Entry) => e.field === DEADLINE && e.aux === headField(type) && !keys.isBehindHorizon(e.hlc);
-    const strangers = strangersIn(state, type).filter((e) => !isOpen(e));
-    for (const e of strangers) removes.push(refOf(e));
-    // If a separate expiry time is removed and there is not exactly one head, a new head must store the effective time.
-    const isDated = strangers.some((e) => e.field === DEADLINE) && head?.next !== null;
-    if (!isDated && (this.size === 0 || (head !== null && isLarge === this.wasLarge))) return false;
-    adds.push(makeHead(type, headDeadline(state, type), isLarge));
-    for (let e = head; e !== null; e = e.next) removes.push(refOf(e));
-    return false;
   }
 }

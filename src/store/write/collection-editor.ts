@@ -22,7 +22,7 @@ import type { Dot } from '../../causality/dot.ts';
 import { lengthBytes, putLength } from '../../crdt/btree/leaf.ts';
 import { LEAF_BYTES } from '../../crdt/btree/leaf-buffers.ts';
 import { headField, makeHead } from '../../crdt/collections/head.ts';
-import type { ItemOffsets } from '../../crdt/core/bulk-items.ts';
+import { type ItemOffsets, isPlacedAt } from '../../crdt/core/bulk-items.ts';
 import { EncodedItems } from '../../crdt/core/encoded-items.ts';
 import {
   contentOf,
@@ -428,10 +428,7 @@ export class CollectionEditor {
    * b[start, end), must already contain the event's dot, and its payload must consist of data only.
    */
   private isPlaced(b: Buffer, start: number, end: number): boolean {
-    const { dot, type } = this;
-    if (type !== LIST || b[end] !== 0 || end - start !== PLACE_BYTES || timestampAt(b, start) !== this.to) return false;
-    for (let i = 0; i < ACTOR_BYTES; i++) if (b[start + PLACED_ACTOR + i] !== dot[i]) return false;
-    return true;
+    return this.type === LIST && b[end] === 0 && isPlacedAt(b, start, end, this.dot, 0);
   }
 
   // ------------------------------------------------------------------ the head
@@ -514,14 +511,10 @@ export class CollectionEditor {
     const { end } = items;
     let b = address;
     if (address === NOT_PACKED) {
-      b = keys.residents.newRecord(db, this.slot, key.buf, 0, key.pos, deadline, end);
-      packed.setValue(b, deadline, newValue, 0, end);
+      b = keys.residents.newRecord(db, this.slot, key.buf, 0, key.pos, deadline, newValue, 0, end);
       if (this.tombstone !== null) keys.residents.replaceTombstone(db, this.tombstone, b);
     } else b = keys.residents.setRecordValue(db, address, deadline, newValue, 0, end);
     packed.setTimestamps(b, this.actor, start, to);
-    // Creating a key does not count as a use of it.
-    if (address === NOT_PACKED) packed.setUsed(b, keys.scope.seconds);
-    else keys.countRecordUse(b);
     keys.scope.lastRecord = b;
     keys.scope.lastFound = null;
     keys.afterRecordChange(b, (packed.flags(b) & ~(RAW | TEXT)) | COLLECTION);

@@ -5,6 +5,7 @@
 
 import { keyTooLarge, WRONG_TYPE } from '../../base/errors.ts';
 import { COPY_AT_ONCE, COPY_PASSES, EXPIRE_ROUND_FIELDS } from '../../base/limits.ts';
+import { pushAll } from '../../base/lists.ts';
 import { Context } from '../../causality/context.ts';
 import { SlicedCopy } from '../../crdt/batch/copy.ts';
 import type { Arguments } from '../../crdt/collections/argv-fields.ts';
@@ -25,8 +26,8 @@ import {
   withoutIncrement,
 } from '../../crdt/core/item-counter.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
-import { FIELD_DEADLINE, HASH, ITEM_KINDS, ITEM_RECORDS, RECORD } from '../../crdt/core/kinds.ts';
-import { askedDeadline } from '../../crdt/state/key-deadline.ts';
+import { DEADLINE, FIELD_DEADLINE, HASH, ITEM_KINDS, ITEM_RECORDS, RECORD } from '../../crdt/core/kinds.ts';
+import { askedDeadline, foundDeadline } from '../../crdt/state/key-deadline.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import type { Database } from '../keyspace/database.ts';
 import { writerOf } from '../keyspace/item-records.ts';
@@ -130,7 +131,7 @@ export function refOf(e: Entry): EntryRef {
 export function setCollectionDeadline(keys: WritableKeyspace, db: Database, o: StoredKey, deadline: number): void {
   const { type } = o;
   const state = o.state!;
-  const removes = [...state.siblings(headField(type)), ...strangersIn(state, type)].map(refOf);
+  const removes = headsAndStrangers(state, type).map(refOf);
   const adds = [makeHead(type, deadline, isLarge(state, type))];
   if (deadline === 0 && keys.writesChanges) adds.push(askedDeadline(0, headField(type)));
   keys.writer.commit(db, o, { removes, adds });
@@ -140,7 +141,7 @@ export function setCollectionDeadline(keys: WritableKeyspace, db: Database, o: S
  * Returns the entries of `state` that do not belong to its collection of the given type: separately stored expiry
  * times, and entries left by concurrent writes of other types. Records of reset counters are not included.
  */
-export function strangersIn(state: KeyState, type: number): Entry[] {
+function strangersIn(state: KeyState, type: number): Entry[] {
   const found = [...state.nonItemEntries()].filter((e) => e.field.charAt(0) !== RECORD && e.field !== headField(type));
   for (const items of state.collections()) {
     if (
@@ -152,6 +153,46 @@ export function strangersIn(state: KeyState, type: number): Entry[] {
     for (const head of items.all()) for (let e: Entry | null = head; e !== null; e = e.next) found.push(e);
   }
   return found;
+}
+
+/** Returns the entries that a new head replaces: the collection's heads, and the result of `strangersIn`. */
+export function headsAndStrangers(state: KeyState, type: number): Entry[] {
+  return [...state.siblings(headField(type)), ...strangersIn(state, type)];
+}
+
+/**
+ * Tidies a collection's metadata as part of an event. It removes entries left by concurrent writes of other types,
+ * and adds a head entry to `adds` if the head is missing or out of date. Returns true if the key's type and expiry
+ * time are certain to stay the same.
+ * @param changed The collection as it will be after the event. `wasLarge` is its encoding before the event.
+ */
+export function settleHead(
+  keys: WritableKeyspace,
+  state: KeyState,
+  changed: { type: number; size: number; isLarge: boolean; wasLarge: boolean },
+  removes: EntryRef[],
+  adds: Addition[],
+): boolean {
+  const { type, size, isLarge, wasLarge } = changed;
+  const head = state.get(headField(type));
+  const deadline = size === 0 ? headDeadline(state, type) : 0;
+  if (deadline !== 0) {
+    // Like a deletion, emptying leaves the expiry time as a found one, which a new key does not inherit.
+    pushAll(removes, headsAndStrangers(state, type).map(refOf));
+    adds.push(foundDeadline(deadline));
+    return false;
+  }
+  if (head !== null && state.isOneCollection && isLarge === wasLarge) return size > 0;
+  // Keep an expiry time that is stored separately from the head for as long as a concurrent one may still arrive.
+  const isOpen = (e: Entry) => e.field === DEADLINE && e.aux === headField(type) && !keys.isBehindHorizon(e.hlc);
+  const strangers = strangersIn(state, type).filter((e) => !isOpen(e));
+  for (const e of strangers) removes.push(refOf(e));
+  // If a separate expiry time is removed and there is not exactly one head, a new head must store the effective time.
+  const isDated = strangers.some((e) => e.field === DEADLINE) && head?.next !== null;
+  if (!isDated && (size === 0 || (head !== null && isLarge === wasLarge))) return false;
+  adds.push(makeHead(type, headDeadline(state, type), isLarge));
+  for (let e = head; e !== null; e = e.next) removes.push(refOf(e));
+  return false;
 }
 
 /** Returns the number of fields that had expired by the time `until`, if the key is a hash, and otherwise 0. */

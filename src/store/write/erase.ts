@@ -224,10 +224,6 @@ function dotsSince(changes: readonly UndoRecord[], actor: number): Context {
   return Context.of(actor, changes[changes.length - 1].from, Number.MAX_SAFE_INTEGER);
 }
 
-function earliestTimestamp(changes: readonly UndoRecord[]): number {
-  return changes[changes.length - 1].to;
-}
-
 /**
  * Returns true if the undo records list every entry that the rollback removes. Only then can the journal store the
  * rollback as a short erasure record in place of the key's whole state.
@@ -235,7 +231,7 @@ function earliestTimestamp(changes: readonly UndoRecord[]): number {
 function listsEveryRemovedEntry(keys: WritableKeyspace, changes: readonly UndoRecord[], dropsDots: boolean): boolean {
   if (changes.some((change) => change.covers !== null || isIncrement(change))) return false;
   // A later write without an undo record, such as an expiry, would lose its dot together with the dropped writes.
-  const mayDropUnrecordedWrite = dropsDots && keys.writer.lastUnrecordedTimestamp > earliestTimestamp(changes);
+  const mayDropUnrecordedWrite = dropsDots && keys.writer.lastUnrecordedTimestamp > changes.at(-1)!.to;
   return !mayDropUnrecordedWrite;
 }
 

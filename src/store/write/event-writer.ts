@@ -75,13 +75,18 @@ export class EventWriter {
   /**
    * Queues the next journal record for replication, together with its basis: the key's context before the write.
    * Replicas compare the basis with their own context. Only a conditional write needs the whole context.
-   * @param before The hash of the key's context before the write.
-   * @param seen That context, or the key that has it.
    */
-  noteBasis(slot: number, before: number, seen: Context | StoredKey): void {
-    const { keys } = this;
-    const context = keys.scope.isConditional ? (seen instanceof Context ? seen.clone() : seen.context()) : null;
-    keys.outbox!.add(slot, before, context, keys.journal);
+  noteBasis(slot: number, o: StoredKey): void {
+    const { outbox, scope, journal } = this.keys;
+    outbox?.add(slot, o.contextHash(), scope.isConditional ? o.context() : null, journal);
+  }
+
+  /** Queues the next journal record like `noteBasis`, for a packed key. */
+  noteRecordBasis(address: RecordAddress): void {
+    const { outbox, scope, journal, packed } = this.keys;
+    if (outbox === null) return;
+    const context = scope.isConditional ? packed.context(address) : null;
+    outbox.add(packed.slot(address), packed.contextHash(address), context, journal);
   }
 
   /**
@@ -128,7 +133,7 @@ export class EventWriter {
     if (s.absent !== null && (keys.undoLog.isRecording || !event.covers?.covers(s.context)))
       keys.partialKeys.requireLeaves(o, event);
     if (make.isStep) keys.outbox?.add(o.slot, -1, null, keys.journal);
-    else if (keys.outbox !== null) this.noteBasis(o.slot, s.context.hash(), s.context);
+    else this.noteBasis(o.slot, o);
     keys.scope.lastInterval.from = event.from;
     keys.scope.lastInterval.to = to;
     const hasSameBytes = keepsBytes(o, s, event);
@@ -147,7 +152,7 @@ export class EventWriter {
    * Applies an event of this node to the key's state, and creates an undo record if the undo log is recording. Returns
    * true if the event has replaced all of the key's earlier contents.
    */
-  applyOwn(o: StoredKey, s: KeyState, event: KeyEvent): boolean {
+  private applyOwn(o: StoredKey, s: KeyState, event: KeyEvent): boolean {
     const { keys } = this;
     const { covers } = event;
     if (!keys.undoLog.isRecording) {
@@ -231,14 +236,14 @@ export class EventWriter {
     }
     if (o.hasOneInterval && keys.canFollow(o.actor, o.to) && (keys.isSoleMember || (o.flags & COUNTER) === 0)) {
       const displaced = content ?? keys.strings.displacedBy(o);
-      if (keys.outbox !== null) this.noteBasis(o.slot, o.contextHash(), o);
+      this.noteBasis(o.slot, o);
       const from = o.to;
       o.to = this.recordRemoval(db, o.key, o.from, from);
       o.type = NONE;
       o.value = null;
       o.deadline = 0;
       o.flags &= ~COUNTER;
-      if (displaced !== null) keys.strings.noteOverwrite(o, from, o.to, displaced, []);
+      if (displaced !== null) keys.undoLog.noteEvent(o, from, o.to).noteOverwrite(displaced, []);
       keys.afterChange(db, o);
       return;
     }
@@ -286,11 +291,8 @@ export class EventWriter {
 
   /** Removes a string's siblings that had expired by the time `until`, while another sibling keeps the key alive. */
   dropExpiredSiblings(db: Database, o: StoredKey, until: number): void {
-    const removes: EntryRef[] = [];
-    for (let e = o.state?.get(REGISTER) ?? null; e !== null; e = e.next) {
-      if (!isSiblingLive(o.state!, e, until)) removes.push({ field: REGISTER, actor: e.actor, hlc: e.hlc });
-    }
-    if (removes.length > 0) this.commit(db, o, { removes });
+    const expired = o.state?.siblings(REGISTER).filter((e) => !isSiblingLive(o.state!, e, until)) ?? [];
+    if (expired.length > 0) this.commit(db, o, { removes: expired.map(refOf) });
   }
 
   /** Removes some entries of an expired collection that is too large to be removed at once. */
@@ -502,7 +504,7 @@ export class EventWriter {
     const { packed, edits } = keys;
     if ((packed.flags(address) & COLLECTION) === 0) return keys.strings.setRecordDeadline(db, address, deadline);
     if (!keys.isEditable(address) || (deadline === 0 && keys.writesChanges)) return false;
-    edits.setKey(packed.bytes(address), packed.keyStart(address), packed.keyStart(address) + packed.keyLength(address));
+    edits.setKey(packed.bytes(address), packed.keyStart(address), packed.keyEnd(address));
     edits.begin(
       db,
       packed.slot(address),

@@ -194,9 +194,8 @@ export class InPlaceEdits {
     const { actor, to } = editor;
     const { journal, undoLog, writer } = keys;
     const state = o.state!;
-    const { context } = state;
-    const from = writer.chainFrom(context.highestOf(actor), to);
-    if (keys.outbox !== null) writer.noteBasis(o.slot, context.hash(), context);
+    const from = writer.chainFrom(state.context.highestOf(actor), to);
+    writer.noteBasis(o.slot, o);
     const event = this.writeJournalRecord(false, from, null);
     editor.storeInObject(from);
     if (keys.outbox !== null) state.rememberEvent(journal.w.buf, event, journal.w.pos);

@@ -10,14 +10,14 @@
  */
 
 import { deadlineField } from '../../crdt/collections/field-expiry.ts';
-import { headDeadline, headField } from '../../crdt/collections/head.ts';
+import { headDeadline } from '../../crdt/collections/head.ts';
 import { COLLECTIONS } from '../../crdt/collections/index.ts';
 import type { Addition, EntryRef } from '../../crdt/core/event.ts';
 import { listOf } from '../../crdt/core/item-counter.ts';
 import { FIELD_DEADLINE, HASH, ITEM_KINDS, NONE } from '../../crdt/core/kinds.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import type { StoredKey } from '../memory/stored-key.ts';
-import { refOf, strangersIn } from './collections.ts';
+import { headsAndStrangers, refOf } from './collections.ts';
 import { earlyDeadlines, mayHaveOvertaken } from './early-deadlines.ts';
 
 /**
@@ -40,8 +40,9 @@ export function entriesBesideOrphans(
   const replaced = new Set(type === HASH ? adds.map(({ field }) => deadlineField(field)) : []);
   const isLeftover = COLLECTIONS[type].leftoversIn?.(orphans, state.context);
   const early = earlyDeadlines(keys, o);
-  const others = [...state.siblings(headField(type)), ...strangersIn(state, type)];
-  const removes = others.filter((e) => !early.includes(e)).map(refOf);
+  const removes = headsAndStrangers(state, type)
+    .filter((e) => !early.includes(e))
+    .map(refOf);
   let staysAny = false;
   for (const head of orphans.all())
     for (const e of listOf(head)) {

@@ -138,12 +138,9 @@ export class PackedCounters {
     const from = this.record(db, address, to);
     const written = this.store(db, address, packed.deadline(address), RAW | TEXT);
     keys.scope.lastRecord = written;
-    if (undoLog.isRecording) {
-      const change = keys.packedUndo.noteEvent(written, from, to);
-      change.incrementBy = delta;
-      change.run = runStartAt(added.buf, 0);
-      change.previousStep = before;
-    } else if (changes !== null) undoLog.continueRun(changes, runStartAt(added.buf, 0));
+    if (undoLog.isRecording)
+      keys.packedUndo.noteEvent(written, from, to).noteIncrement(delta, runStartAt(added.buf, 0), before);
+    else if (changes !== null) undoLog.continueRun(changes, runStartAt(added.buf, 0));
   }
 
   /**
@@ -184,24 +181,14 @@ export class PackedCounters {
   private record(db: Database, address: RecordAddress, to: number): number {
     const { keys, entries, added, isRemoved } = this;
     const { packed, journal } = keys;
-    if (keys.outbox !== null) {
-      const context = keys.scope.isConditional ? packed.context(address) : null;
-      keys.outbox.add(packed.slot(address), packed.contextHash(address), context, journal);
-    }
+    keys.writer.noteRecordBasis(address);
     const from = keys.writer.chainFrom(this.interval.to, to);
     let removes = 0;
     for (let i = 0; i < entries.count; i++) removes += isRemoved[i];
     const { w } = journal;
     const keyStart = packed.keyStart(address);
     const dot = 1 + added.buf[0];
-    const at = beginKeyRecord(
-      w,
-      KEY_EVENT,
-      db.index,
-      packed.bytes(address),
-      keyStart,
-      keyStart + packed.keyLength(address),
-    );
+    const at = beginKeyRecord(w, KEY_EVENT, db.index, packed.bytes(address), keyStart, packed.keyEnd(address));
     const event = beginEvent(w, keys.actor, to, from);
     beginRemovals(w, event, removes);
     for (let i = 0; i < entries.count; i++)
@@ -222,11 +209,9 @@ export class PackedCounters {
    * @param record The journal record in `buf`, whose header has been parsed.
    * @param before The hash of the context that the write was based on, or null to skip that check.
    */
-  apply(record: CompactRecord, buf: Buffer, before: number | null): boolean {
+  apply(db: Database, record: CompactRecord, buf: Buffer, before: number | null): boolean {
     const { keys, removalStarts } = this;
     const { keyStart, keyEnd, end } = record;
-    const db = keys.databases[record.db];
-    if (record.kind !== KEY_EVENT || db === undefined) return false;
     const event = this.event.open(buf, keyEnd, end);
     if (event.hasCovers) return false;
     const removes = event.readRemovalCount();
@@ -427,7 +412,6 @@ export class PackedCounters {
     const written = keys.residents.setRecordValue(db, address, deadline, value.buf, 0, value.pos);
     packed.splitOffContext(written, valueBytes);
     packed.setTimestamps(written, 0, 0, 0);
-    keys.countRecordUse(written);
     keys.stats.countIntervals(next.buf[ENCODING_AT]);
     keys.afterRecordChange(written, (packed.flags(written) & ~(COUNTER | cleared)) | HAS_ENTRIES);
     return written;

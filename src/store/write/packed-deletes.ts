@@ -14,7 +14,7 @@ import type { Context } from '../../causality/context.ts';
 import { plainNumber } from '../../crdt/core/entry.ts';
 import { EventCursor } from '../../crdt/core/event.ts';
 import { COUNTING_TYPES } from '../../crdt/core/kinds.ts';
-import { type CompactRecord, KEY_EVENT, recordEvent } from '../journal/records.ts';
+import { type CompactRecord, recordEvent } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import { COLLECTION, HAS_ENTRIES } from '../memory/packed-records.ts';
 import { setTombstone } from '../memory/simple-forms.ts';
@@ -39,7 +39,7 @@ export class PackedDeletes {
     if (!undoLog.isRecording && keys.packedUndo.proxyOf(address) !== null) return false;
     const displaced = undoLog.isRecording ? packed.entries(address) : null;
     const covers = packed.context(address);
-    if (keys.outbox !== null) keys.writer.noteBasis(packed.slot(address), packed.contextHash(address), covers);
+    keys.writer.noteRecordBasis(address);
     const to = keys.clock.next();
     const from = keys.writer.chainFrom(covers.highestOf(actor), to);
     const o = keys.residents.replaceByEmptyObject(db, address);
@@ -78,13 +78,12 @@ export class PackedDeletes {
    * @param record The journal record in `buf`, whose header has been parsed.
    * @param before The hash of the context that the write was based on, or null to skip that check.
    */
-  apply(record: CompactRecord, buf: Buffer, before: number | null): boolean {
+  apply(db: Database, record: CompactRecord, buf: Buffer, before: number | null): boolean {
     const { keys } = this;
     const { packed } = keys;
     const { keyStart, keyEnd, end } = record;
-    const db = keys.databases[record.db];
     // A single node shortens the context after a deletion, which only the general path does.
-    if (record.kind !== KEY_EVENT || db === undefined || keys.isSoleMember) return false;
+    if (keys.isSoleMember) return false;
     const event = this.event.open(buf, keyEnd, end);
     if (!event.hasCovers || event.hasRemovals || event.hasAdditions) return false;
     const slot = keys.groups.slotOfBytes(buf, keyStart, keyEnd);

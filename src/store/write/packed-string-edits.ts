@@ -96,10 +96,8 @@ export class PackedStringEdits {
     const from = keys.writer.chainFrom(this.interval.to, to);
     const additions = additionsOf(actor, to, data, isNew);
     this.encode(additions, actor, to);
-    if (keys.outbox !== null) {
-      const context = !keys.scope.isConditional ? null : isNew ? new Context() : packed.context(address);
-      keys.outbox.add(slot, isNew ? 0 : packed.contextHash(address), context, journal);
-    }
+    if (isNew) keys.outbox?.add(slot, 0, keys.scope.isConditional ? new Context() : null, journal);
+    else keys.writer.noteRecordBasis(address);
     const { w } = journal;
     const at = beginKeyRecord(w, KEY_EVENT, db.index, buf, keyStart, keyEnd);
     beginAdditions(w, beginEvent(w, actor, to, from), additions.length);
@@ -119,12 +117,10 @@ export class PackedStringEdits {
    * @param record The journal record in `buf`, whose header has been parsed.
    * @param before The hash of the context that the write was based on, or null to skip that check.
    */
-  apply(record: CompactRecord, buf: Buffer, before: number | null): boolean {
+  apply(db: Database, record: CompactRecord, buf: Buffer, before: number | null): boolean {
     const { keys, adds } = this;
     const { packed } = keys;
     const { keyStart, keyEnd, end } = record;
-    const db = keys.databases[record.db];
-    if (record.kind !== KEY_EVENT || db === undefined) return false;
     const event = this.event.open(buf, keyEnd, end);
     const { actor, from, to } = event;
     const count = event.hasCovers || event.hasRemovals ? 0 : event.readAdditionCount();
@@ -222,16 +218,10 @@ export class PackedStringEdits {
     entries.writeAppended(next, this.added);
     let written: RecordAddress;
     if (address === NOT_PACKED) {
-      written = keys.residents.newRecord(db, slot, buf, keyStart, keyEnd, 0, next.pos);
-      packed.setValue(written, 0, next.buf, 0, next.pos);
+      written = keys.residents.newRecord(db, slot, buf, keyStart, keyEnd, 0, next.buf, 0, next.pos);
       packed.setTimestamps(written, 0, 0, 0);
       packed.setFlags(written, packed.flags(written) | HAS_ENTRIES);
-      // Creating a key does not count as a use of it.
-      packed.setUsed(written, keys.scope.seconds);
-    } else {
-      written = keys.residents.setRecordValue(db, address, packed.deadline(address), next.buf, 0, next.pos);
-      keys.countRecordUse(written);
-    }
+    } else written = keys.residents.setRecordValue(db, address, packed.deadline(address), next.buf, 0, next.pos);
     packed.splitOffContext(written, text.length);
     keys.stats.countIntervals(next.buf[text.length + ENCODING_AT]);
     return written;

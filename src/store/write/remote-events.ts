@@ -73,32 +73,20 @@ export class RemoteEvents {
 
   /**
    * Applies a compact overwrite record (a plain SET) from the journal or from the key's coordinator. These records are
-   * the most frequent, so a packed key or a simple object is changed in place, without building an event. The key is
-   * buf[keyStart, keyEnd), and the value is buf[valueStart, valueEnd).
+   * the most frequent, so a packed key or a simple object is changed in place, without building an event.
    *
    * Returns false if the caller must use `replay`: the key has a more complex state, or the overwrite does not directly
    * follow the key's last write.
+   * @param record The parsed record, whose offsets refer to `buf`.
    */
-  replayOverwrite(
-    db: Database,
-    buf: Buffer,
-    keyStart: number,
-    keyEnd: number,
-    slot: number,
-    actor: number,
-    to: number,
-    from: number,
-    start: number,
-    deadline: number,
-    valueStart: number,
-    valueEnd: number,
-  ): boolean {
+  replayOverwrite(db: Database, record: CompactRecord, buf: Buffer, slot: number): boolean {
     const { keys } = this;
+    const { keyStart, keyEnd, actor, to, from, deadline, valueStart, end: valueEnd } = record;
     if (to <= db.floor) {
       keys.absences.onFlushedWrite(db, buf.latin1Slice(keyStart, keyEnd));
       return true;
     }
-    if (start < db.floor) start = db.floor;
+    const start = Math.max(record.start, db.floor);
     if (isPackable(keyEnd - keyStart, valueEnd - valueStart)) {
       const { packed } = keys;
       let address = packed.find(db.index, buf, keyStart, keyEnd);
@@ -108,12 +96,9 @@ export class RemoteEvents {
           return false;
         address = keys.residents.setRecordValue(db, address, deadline, buf, valueStart, valueEnd);
         packed.setTo(address, to);
-        keys.countRecordUse(address);
       } else if (!keys.packed.slab.isFull && keys.isUnknownKey(db, buf, keyStart, keyEnd, slot)) {
-        address = keys.residents.newRecord(db, slot, buf, keyStart, keyEnd, deadline, valueEnd - valueStart);
+        address = keys.residents.newRecord(db, slot, buf, keyStart, keyEnd, deadline, buf, valueStart, valueEnd);
         packed.setTimestamps(address, actor, start, to);
-        packed.setUsed(address, keys.scope.seconds);
-        packed.setValue(address, deadline, buf, valueStart, valueEnd);
       }
       if (address !== NOT_PACKED) {
         keys.clock.observe(to);
@@ -256,13 +241,10 @@ export class RemoteEvents {
     // spread the loss as a deletion.
     if (before === state.context.hash() && (state.rememberedRemovals?.size ?? 0) === 0 && !breaks.joinsLosses) {
       // In a replay, a state with the same context and another checksum is a repair that replaced a damaged copy.
-      if (!record && s.checksum() !== state.checksum()) {
-        o.state = state.clone();
-        refreshView(o, keys.scope.now);
-        keys.afterChange(db, o);
-        return false;
-      }
+      const isRepair = !record && s.checksum() !== state.checksum();
+      if (isRepair) o.state = state.clone();
       refreshView(o, keys.scope.now);
+      if (isRepair) keys.afterChange(db, o);
       return false;
     }
     keys.clock.observe(state.context.highest());

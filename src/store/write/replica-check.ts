@@ -102,12 +102,7 @@ export function applyRecord(
 /** Returns the context that a write was based on: the one that a compact record implies, or else `before`. */
 export function basisOf(buf: Buffer, start: number, before: Basis): Basis {
   if (!compactRecord.read(buf, start, start + 4 + buf.readUInt32LE(start))) return before;
-  return singleIntervalBasis(
-    true,
-    compactRecord.actor,
-    compactRecord.kind === OVERWRITE ? compactRecord.start : compactRecord.start - 1,
-    compactRecord.from,
-  );
+  return impliedBasis(compactRecord, true);
 }
 
 /**
@@ -141,13 +136,9 @@ function applyCompact(keys: WritableKeyspace, buf: Buffer, before: Basis, condit
   if (db === undefined) throw new TruncatedError();
   const left = replayCompact(keys, db, compactRecord, buf, typeof before === 'number' ? before : before.hash());
   if (left === null) return null;
-  const { actor, from, start } = compactRecord;
   // A record that was relayed from another site comes with an explicit basis, because the local coordinator's context
   // may differ from the one that the record implies.
-  const basis =
-    before === SAID_BY_RECORD
-      ? singleIntervalBasis(conditional, actor, compactRecord.kind === OVERWRITE ? start : start - 1, from)
-      : before;
+  const basis = before === SAID_BY_RECORD ? impliedBasis(compactRecord, conditional) : before;
   return replayEvent(keys, db, left.key, left.event, basis, conditional);
 }
 
@@ -167,23 +158,7 @@ export function replayCompact(
   const slot = keys.groups.slotOfBytes(buf, keyStart, keyEnd);
   if (record.kind === OVERWRITE) {
     const { deadline, valueStart, end } = record;
-    if (
-      keys.remoteEvents.replayOverwrite(
-        db,
-        buf,
-        keyStart,
-        keyEnd,
-        slot,
-        actor,
-        to,
-        from,
-        start,
-        deadline,
-        valueStart,
-        end,
-      )
-    )
-      return null;
+    if (keys.remoteEvents.replayOverwrite(db, record, buf, slot)) return null;
     const value = buf.latin1Slice(valueStart, end);
     return {
       key: buf.latin1Slice(keyStart, keyEnd),
@@ -216,7 +191,8 @@ function applyGeneral(
  * Returns the context that a compact record was based on: the actor's interval (from, to], which may be empty. Only a
  * conditional write gets a `Context`; for other writes its hash is enough.
  */
-function singleIntervalBasis(conditional: boolean, actor: number, from: number, to: number): Basis {
+function impliedBasis({ kind, actor, start, from: to }: CompactRecord, conditional: boolean): Basis {
+  const from = kind === OVERWRITE ? start : start - 1;
   if (conditional) return from < to ? Context.of(actor, from, to) : NOTHING_SEEN;
   return from < to ? intervalHash(actor, from, to) : 0;
 }

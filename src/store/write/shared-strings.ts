@@ -57,15 +57,11 @@ export class SharedStrings {
     const { keys } = this;
     const { packed, journal, undoLog } = keys;
     const displaced = undoLog.isRecording ? packed.entries(address) : null;
-    if (keys.outbox !== null) {
-      const context = keys.scope.isConditional ? packed.context(address) : null;
-      keys.outbox.add(packed.slot(address), packed.contextHash(address), context, journal);
-    }
+    keys.writer.noteRecordBasis(address);
     const { w } = journal;
     const memory = packed.bytes(address);
-    const keyStart = packed.keyStart(address);
     const contextAt = packed.valueEnd(address);
-    const at = beginKeyRecord(w, KEY_EVENT, db.index, memory, keyStart, keyStart + packed.keyLength(address));
+    const at = beginKeyRecord(w, KEY_EVENT, db.index, memory, packed.keyStart(address), packed.keyEnd(address));
     const from = this.interval.to;
     const event = beginEvent(w, keys.actor, to, from);
     putCovers(w, event, memory, contextAt + ENCODING_AT, contextAt + packedContextBytes(memory, contextAt));
@@ -77,12 +73,7 @@ export class SharedStrings {
     finishRecord(w, at);
     const written = this.store(db, address, keys.actor, to, deadline, buf, start, end);
     keys.scope.lastRecord = written;
-    if (displaced !== null) {
-      const change = keys.packedUndo.noteEvent(written, from, to);
-      change.replacedAll = true;
-      change.fields = REGISTER_ONLY;
-      change.displaced = displaced;
-    }
+    if (displaced !== null) keys.packedUndo.noteEvent(written, from, to).noteOverwrite(displaced, REGISTER_ONLY);
   }
 
   /**
@@ -91,12 +82,10 @@ export class SharedStrings {
    * @param record The journal record in `buf`, whose header has been parsed.
    * @param before The hash of the context that the write was based on, or null to skip that check.
    */
-  apply(record: CompactRecord, buf: Buffer, before: number | null): boolean {
+  apply(db: Database, record: CompactRecord, buf: Buffer, before: number | null): boolean {
     const { keys } = this;
     const { packed } = keys;
     const { keyStart, keyEnd, end } = record;
-    const db = keys.databases[record.db];
-    if (record.kind !== KEY_EVENT || db === undefined) return false;
     const event = this.event.open(buf, keyEnd, end);
     if (!event.hasCovers || event.hasRemovals || !event.hasAdditions || event.coversNothing) return false;
     const slot = this.keys.groups.slotOfBytes(buf, keyStart, keyEnd);
@@ -175,7 +164,6 @@ export class SharedStrings {
     packed.setFlags(written, packed.flags(written) & ~(HAS_CONTEXT | HAS_ENTRIES));
     if (intervals > 1) packed.splitOffContext(written, end - start);
     packed.setTimestamps(written, actor, interval.from, to);
-    keys.countRecordUse(written);
     keys.stats.countIntervals(intervals);
     keys.afterRecordChange(written, packed.flags(written) & ~(RAW | TEXT));
     return written;

@@ -5,20 +5,13 @@
 
 import { TOO_MANY_SIBLINGS, WRONG_TYPE } from '../../base/errors.ts';
 import type { Context } from '../../causality/context.ts';
+import type { TokenContents } from '../../causality/token.ts';
 import type { Addition, EntryRef } from '../../crdt/core/event.ts';
 import { DEADLINE, NONE, RECORD, REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import { liveSiblings } from '../../crdt/strings/register.ts';
 import type { Database } from '../keyspace/database.ts';
 import type { StoredKey } from '../memory/stored-key.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
-
-/** The version of a key that a client has read, decoded from the context token that DGET returned to the client. */
-export interface TokenView {
-  context: Context;
-  gone: EntryRef[];
-  /** For each run (a series of one actor's increments), the timestamp and the sum that the client has seen. */
-  sums: Map<string, { hlc: number; sum: string }>;
-}
 
 export class SiblingWriter {
   private readonly keys: WritableKeyspace;
@@ -37,7 +30,7 @@ export class SiblingWriter {
     slot: number,
     value: string,
     deadline: number,
-    seen: TokenView | null,
+    seen: TokenContents | null,
   ): StoredKey {
     const { keys } = this;
     const found = keys.objectOf(db, key, slot);
@@ -61,7 +54,7 @@ export class SiblingWriter {
   }
 
   /** Removes exactly the versions of the key that the client has seen (`seen`). Concurrent versions remain. */
-  removeSeen(db: Database, key: string, slot: number, seen: TokenView): StoredKey {
+  removeSeen(db: Database, key: string, slot: number, seen: TokenContents): StoredKey {
     const { keys } = this;
     const o = keys.objectOf(db, key, slot) ?? keys.ensureObject(db, key, slot);
     keys.writer.clearHidden(db, o);
@@ -72,7 +65,7 @@ export class SiblingWriter {
 }
 
 /** Returns the fields of an event that make it remove everything that the client's token has seen. */
-function coverage(seen: TokenView | null): { covers: Context | null; gone: EntryRef[] } {
+function coverage(seen: TokenContents | null): { covers: Context | null; gone: EntryRef[] } {
   if (seen === null || seen.context.size === 0) return { covers: null, gone: [] };
   return { covers: seen.context.clone(), gone: seen.gone };
 }
@@ -81,7 +74,7 @@ function coverage(seen: TokenView | null): { covers: Context | null; gone: Entry
  * Returns entries that record the counter sums that the client has seen. An overwrite adds them, so that it cancels
  * only those increments and later ones still count.
  */
-function seenRecords(seen: TokenView | null): Addition[] {
+function seenRecords(seen: TokenContents | null): Addition[] {
   const adds: Addition[] = [];
   if (seen !== null)
     for (const [run, { hlc, sum }] of seen.sums) adds.push({ field: RECORD + run, data: sum, num: hlc, aux: '' });

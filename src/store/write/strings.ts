@@ -16,7 +16,7 @@ import { parseInteger } from '../../base/integer.ts';
 import { CHUNK_BYTES, MAX_RAISED } from '../../base/limits.ts';
 import { addDecimals } from '../../crdt/core/decimals.ts';
 import type { Entry } from '../../crdt/core/entry.ts';
-import type { Addition, EntryRef, KeyEvent } from '../../crdt/core/event.ts';
+import type { Addition, EntryRef } from '../../crdt/core/event.ts';
 import { INCREMENT, NONE, RAISED, RECORD, REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import { basisOf, runField, runStart, sumPayload, sumText } from '../../crdt/state/counter.ts';
 import { foundDeadline, registerName } from '../../crdt/state/key-deadline.ts';
@@ -30,8 +30,8 @@ import { COLLECTION, HAS_CONTEXT, HAS_ENTRIES, isPackable } from '../memory/pack
 import { expandToState, setUnknown } from '../memory/simple-forms.ts';
 import { NEEDS_OBJECT, NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
 import { COUNTER, RAW, type StoredKey, TEXT } from '../memory/stored-key.ts';
-import { type LazyEntries, REGISTER_ONLY, type UndoRecord } from '../memory/undo-log.ts';
-import { deadlineOf } from './collections.ts';
+import { type LazyEntries, REGISTER_ONLY } from '../memory/undo-log.ts';
+import { deadlineOf, refOf } from './collections.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
 const NO_ENTRIES: Entry[] = [];
@@ -87,7 +87,12 @@ export class StringWriter {
       if (!keys.isLiveRecord(address)) return false;
       // Only the general path tells the undo records of earlier writes about a write that has none.
       if (!undoLog.isRecording && keys.packedUndo.proxyOf(address) !== null) return false;
-      if (flags & HAS_CONTEXT) return this.setShared(db, address, deadline, buf, valueStart, valueEnd);
+      if (flags & HAS_CONTEXT) {
+        if (!keys.sharedStrings.canSet(address, valueEnd - valueStart)) return false;
+        to = this.beginWrite(valueEnd - valueStart);
+        keys.sharedStrings.set(db, address, to, deadline, buf, valueStart, valueEnd);
+        return true;
+      }
       if (flags & COLLECTION || !keys.canFollow(packed.actor(address), from)) return false;
       // In a cluster, overwriting a counter must record which increments it has seen, and a compact record can't.
       if (flags & COUNTER && !keys.isSoleMember) return false;
@@ -96,15 +101,12 @@ export class StringWriter {
       to = this.beginWrite(valueEnd - valueStart);
       address = keys.residents.setRecordValue(db, address, deadline, buf, valueStart, valueEnd);
       packed.setTo(address, to);
-      keys.countRecordUse(address);
     } else {
       if (packed.slab.isFull || !keys.isUnknownKey(db, buf, keyStart, keyEnd, slot)) return false;
       to = this.beginWrite(valueEnd - valueStart);
       from = start = to - 1;
-      address = keys.residents.newRecord(db, slot, buf, keyStart, keyEnd, deadline, valueEnd - valueStart);
+      address = keys.residents.newRecord(db, slot, buf, keyStart, keyEnd, deadline, buf, valueStart, valueEnd);
       packed.setTimestamps(address, me, start, to);
-      packed.setValue(address, deadline, buf, valueStart, valueEnd);
-      packed.setUsed(address, keys.scope.seconds);
     }
     keys.outbox?.add(slot, -1, null, keys.journal);
     recordOverwriteBytes(
@@ -123,26 +125,7 @@ export class StringWriter {
     );
     keys.scope.lastRecord = address;
     keys.afterRecordChange(address, packed.flags(address) & ~(RAW | TEXT | COUNTER));
-    if (undoLog.isRecording) {
-      const change = keys.packedUndo.noteEvent(address, from, to);
-      change.replacedAll = true;
-      change.fields = REGISTER_ONLY;
-      change.displaced = displaced;
-    }
-    return true;
-  }
-
-  private setShared(
-    db: Database,
-    address: RecordAddress,
-    deadline: number,
-    buf: Buffer,
-    start: number,
-    end: number,
-  ): boolean {
-    const { sharedStrings } = this.keys;
-    if (!sharedStrings.canSet(address, end - start)) return false;
-    sharedStrings.set(db, address, this.beginWrite(end - start), deadline, buf, start, end);
+    if (undoLog.isRecording) keys.packedUndo.noteEvent(address, from, to).noteOverwrite(displaced, REGISTER_ONLY);
     return true;
   }
 
@@ -211,12 +194,9 @@ export class StringWriter {
     recordStepBytes(keys.journal.w, db.index, buf, keyStart, keyEnd, me, to, from, start, result);
     address = this.putCounter(db, address, buf, keyStart, keyEnd, slot, me, start, to, result);
     keys.scope.lastRecord = address;
-    if (keys.undoLog.isRecording) {
-      const change = keys.packedUndo.noteEvent(address, from, to);
-      change.incrementBy = delta;
-      change.run = start;
-      change.previousStep = start === to ? 0 : from;
-    } else keys.undoLog.continueRun(keys.packedUndo.proxyOf(address)?.changes ?? null, start);
+    if (keys.undoLog.isRecording)
+      keys.packedUndo.noteEvent(address, from, to).noteIncrement(delta, start, start === to ? 0 : from);
+    else keys.undoLog.continueRun(keys.packedUndo.proxyOf(address)?.changes ?? null, start);
     return result;
   }
 
@@ -241,16 +221,11 @@ export class StringWriter {
     const { packed } = keys;
     scratch.reset();
     scratch.rawStr(String(sum));
-    const end = scratch.pos;
-    let b = address;
-    if (address === NOT_PACKED) {
-      b = keys.residents.newRecord(db, slot, buf, keyStart, keyEnd, 0, end);
-      packed.setValue(b, 0, scratch.buf, 0, end);
-    } else b = keys.residents.setRecordValue(db, address, 0, scratch.buf, 0, end);
+    const b =
+      address === NOT_PACKED
+        ? keys.residents.newRecord(db, slot, buf, keyStart, keyEnd, 0, scratch.buf, 0, scratch.pos)
+        : keys.residents.setRecordValue(db, address, 0, scratch.buf, 0, scratch.pos);
     packed.setTimestamps(b, actor, start - 1, to);
-    // Creating a key does not count as a use of it.
-    if (address === NOT_PACKED) packed.setUsed(b, keys.scope.seconds);
-    else keys.countRecordUse(b);
     keys.afterRecordChange(b, (packed.flags(b) & ~(RAW | TEXT)) | COUNTER);
     return b;
   }
@@ -276,12 +251,7 @@ export class StringWriter {
     scratch.rawStr(packed.key(address));
     const keyEnd = scratch.pos;
     if (value !== null) scratch.rawStr(value);
-    else
-      scratch.copy(
-        packed.bytes(address),
-        packed.valueStart(address),
-        packed.valueStart(address) + packed.valueBytes(address),
-      );
+    else scratch.copy(packed.bytes(address), packed.valueStart(address), packed.valueEnd(address));
     return this.setBytes(db, scratch.buf, 0, keyEnd, packed.slot(address), keyEnd, scratch.pos, deadline);
   }
 
@@ -321,13 +291,11 @@ export class StringWriter {
           o.from = from;
         }
         o.flags &= ~COUNTER;
-        if (keys.outbox !== null) {
-          if (o.olderContext === null) keys.outbox.add(slot, -1, null, keys.journal);
-          else keys.writer.noteBasis(slot, o.contextHash(), o);
-        }
-        if (o.olderContext === null)
-          recordOverwrite(keys.journal.w, db.index, key, me, to, from, fresh ? from : o.from, deadline, value);
-        else {
+        if (o.olderContext === null) {
+          keys.outbox?.add(slot, -1, null, keys.journal);
+          recordOverwrite(keys.journal.w, db.index, key, me, to, from, o.from, deadline, value);
+        } else {
+          keys.writer.noteBasis(slot, o);
           const covers = o.context();
           recordEvent(keys.journal.w, db.index, key, {
             actor: me,
@@ -339,7 +307,8 @@ export class StringWriter {
             adds: [{ field: REGISTER, data: value, num: deadline, aux: '' }],
           });
         }
-        const change = displaced === null ? null : this.noteOverwrite(o, from, to, displaced, REGISTER_ONLY);
+        const change =
+          displaced === null ? null : keys.undoLog.noteEvent(o, from, to).noteOverwrite(displaced, REGISTER_ONLY);
         if (keys.isSoleMember && o.olderContext !== null) {
           if (change !== null) change.before = { context: o.context(), rememberedRemovals: null };
           o.olderContext = null;
@@ -398,20 +367,6 @@ export class StringWriter {
     return null;
   }
 
-  noteOverwrite(
-    o: StoredKey,
-    from: number,
-    to: number,
-    displaced: Entry[] | LazyEntries,
-    fields: readonly string[],
-  ): UndoRecord {
-    const change = this.keys.undoLog.noteEvent(o, from, to);
-    change.replacedAll = true;
-    change.fields = fields;
-    change.displaced = displaced;
-    return change;
-  }
-
   /**
    * Changes an integer counter from `value` to `result`. The caller has checked the key's type and the numbers.
    * @param o The result of `objectOf` for the key.
@@ -460,12 +415,9 @@ export class StringWriter {
     undoLog.isRecording = false;
     keys.writer.commit(db, o, { removes, adds: [step], isStep: isOnlyRun && step.data === '' && aux === '' }, to);
     undoLog.isRecording = isRecording;
-    if (isRecording) {
-      const change = undoLog.noteEvent(o, keys.scope.lastInterval.from, to);
-      change.incrementBy = delta;
-      change.run = runStart(field);
-      change.previousStep = run ?? 0;
-    } else undoLog.continueRun(o.changes, runStart(field));
+    if (isRecording)
+      undoLog.noteEvent(o, keys.scope.lastInterval.from, to).noteIncrement(delta, runStart(field), run ?? 0);
+    else undoLog.continueRun(o.changes, runStart(field));
   }
 
   /**
@@ -518,7 +470,7 @@ export class StringWriter {
     if ((end <= CHUNK_BYTES && o.bytes === null) || isEdited(o.state)) {
       const old = o.text();
       const head = offset <= old.length ? old.slice(0, offset) : old + '\0'.repeat(offset - old.length);
-      this.rewrite(db, o, head + patch + old.slice(offset + patch.length));
+      this.setKeepingDeadline(db, o.key, o.slot, head + patch + old.slice(offset + patch.length)).flags |= RAW;
       return;
     }
     const timestamp = this.beginWrite(end);
@@ -542,16 +494,11 @@ export class StringWriter {
     const adds: Addition[] = [];
     for (const [i, num] of raised) {
       const field = RAISED + i;
-      for (let e = s.get(field); e !== null; e = e.next) removes.push({ field, actor: e.actor, hlc: e.hlc });
+      for (let e = s.get(field); e !== null; e = e.next) removes.push(refOf(e));
       adds.push({ field, data: '', num, aux: '' });
     }
     keys.writer.commit(db, o, { removes, adds }, this.beginWrite(shown.length), shown);
     return true;
-  }
-
-  /** Replaces the whole value of the string, and keeps the key's expiry time. */
-  private rewrite(db: Database, o: StoredKey, value: string): void {
-    this.setKeepingDeadline(db, o.key, o.slot, value).flags |= RAW;
   }
 
   /** Returns a buffer of at least `end` bytes that holds the string's value, followed by zeros. */
@@ -576,33 +523,20 @@ export class StringWriter {
     length: number,
     timestamp: number,
   ): void {
-    const { keys } = this;
     const s = expandToState(o);
     const adds: Addition[] = [];
     const removes: EntryRef[] = [];
     for (let i = Math.floor(from / CHUNK_BYTES); i * CHUNK_BYTES < to; i++) {
       const field = chunkField(i);
-      for (let e = s.get(field); e !== null; e = e.next) removes.push({ field, actor: e.actor, hlc: e.hlc });
+      for (let e = s.get(field); e !== null; e = e.next) removes.push(refOf(e));
       const data = bytes.latin1Slice(i * CHUNK_BYTES, Math.min(length, (i + 1) * CHUNK_BYTES));
       adds.push({ field, data, num: 0, aux: '' });
     }
-    if (keys.outbox !== null) keys.writer.noteBasis(o.slot, s.context.hash(), s.context);
-    const event: KeyEvent = {
-      actor: keys.actor,
-      from: keys.writer.chainFrom(s.context.highestOf(keys.actor), timestamp),
-      to: timestamp,
-      covers: null,
-      coversGone: [],
-      removes,
-      adds,
-    };
-    keys.writer.applyOwn(o, s, event);
-    recordEvent(keys.journal.w, db.index, o.key, event);
     // Update the cached value directly. Rebuilding it from the chunks would copy the whole string on every write.
     o.type = STRING;
     o.bytes = bytes;
     o.length = length;
     o.value = null;
-    keys.afterChange(db, o);
+    this.keys.writer.commit(db, o, { removes, adds, shows: true }, timestamp);
   }
 }

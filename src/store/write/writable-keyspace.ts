@@ -3,7 +3,7 @@
  * evicts keys is given the plain `Keyspace` type, so that it can't write by accident.
  */
 
-import type { CompactRecord } from '../journal/records.ts';
+import { type CompactRecord, KEY_EVENT } from '../journal/records.ts';
 import { Keyspace, type KeyspaceOptions } from '../keyspace/keyspace.ts';
 import { CollectionEditor } from './collection-editor.ts';
 import { EventWriter } from './event-writer.ts';
@@ -49,12 +49,14 @@ export class WritableKeyspace extends Keyspace {
    * @param before The hash of the context that the write was based on, or null to skip that check.
    */
   applyInPlace(record: CompactRecord, buf: Buffer, start: number, before: number | null): boolean {
+    const db = this.databases[record.db];
+    if (record.kind !== KEY_EVENT || db === undefined) return false;
     return (
-      this.counters.apply(record, buf, before) ||
-      this.sharedStrings.apply(record, buf, before) ||
+      this.counters.apply(db, record, buf, before) ||
+      this.sharedStrings.apply(db, record, buf, before) ||
       this.inPlaceEvents.apply(buf, start, record.end, before) ||
-      this.packedStringEdits.apply(record, buf, before) ||
-      this.packedDeletes.apply(record, buf, before)
+      this.packedStringEdits.apply(db, record, buf, before) ||
+      this.packedDeletes.apply(db, record, buf, before)
     );
   }
 }
