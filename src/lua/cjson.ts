@@ -134,8 +134,7 @@ export class Cjson {
     const value = m.at(L, i);
     if (m.type(value) === BOOLEAN) s[name] = m.word(value);
     else if (m.type(value) !== NIL) {
-      m.ex.luaL_checklstring(L, i, 0);
-      const word = m.string(m.at(L, i));
+      const word = m.string(m.stringArgument(L, i));
       const n = words.indexOf(word);
       if (n < 0) m.failArgument(L, i, `invalid option '${word}'`);
       s[name] = n;
@@ -274,8 +273,7 @@ export class Cjson {
     const { m } = this;
     if (m.count(L) !== 1) m.failArgument(L, 1, 'expected 1 argument');
     const s = this.of(L);
-    m.ex.luaL_checklstring(L, 1, 0);
-    const text = m.at(L, 1);
+    const text = m.stringArgument(L, 1);
     const at = m.bytesAt(text);
     this.start = this.at = at;
     this.depth = 0;

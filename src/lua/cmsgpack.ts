@@ -64,7 +64,7 @@ export function cmsgpackLibrary(m: Machine, out: Output): Record<string, HostFun
     return whole && max === count ? count : -1;
   };
 
-  const write = (L: number, value: number, level: number): void => {
+  const write = (value: number, level: number): void => {
     const type = value === 0 ? 0 : m.type(value);
     if (type === STRING) {
       const n = m.length(value);
@@ -79,19 +79,14 @@ export function cmsgpackLibrary(m: Machine, out: Output): Record<string, HostFun
       const n = arrayLength(table);
       if (n >= 0) {
         head(n, 0x90, 15, [0, 0xdc, 0xdd]);
-        for (let i = 1; i <= n; i++) write(L, m.element(table, i), level + 1);
+        for (let i = 1; i <= n; i++) write(m.element(table, i), level + 1);
         return;
       }
-      let pairs = 0;
-      m.pairs(table, () => {
-        pairs++;
-        return true;
-      });
-      head(pairs, 0x80, 15, [0, 0xde, 0xdf]);
+      head(m.countPairs(table), 0x80, 15, [0, 0xde, 0xdf]);
       m.pairs(table, (index, key, at) => {
         if (key === 0) writeNumber(index);
-        else write(L, key, level + 1);
-        write(L, at, level + 1);
+        else write(key, level + 1);
+        write(at, level + 1);
         return true;
       });
     } else out.u8(0xc0);
@@ -101,7 +96,7 @@ export function cmsgpackLibrary(m: Machine, out: Output): Record<string, HostFun
     const n = m.count(L);
     if (n === 0) m.failArgument(L, 0, 'MessagePack pack needs input.');
     out.begin(L);
-    for (let i = 1; i <= n; i++) write(L, m.at(L, i), 0);
+    for (let i = 1; i <= n; i++) write(m.at(L, i), 0);
     return out.result(L);
   };
 
@@ -189,8 +184,7 @@ export function cmsgpackLibrary(m: Machine, out: Output): Record<string, HostFun
   };
 
   const unpackSome = (L: number, limit: number, offset: number): number => {
-    ex.luaL_checklstring(L, 1, 0);
-    const data = m.at(L, 1);
+    const data = m.stringArgument(L, 1);
     const start = m.bytesAt(data);
     const n = m.length(data);
     const all = limit === 0 && offset === 0;

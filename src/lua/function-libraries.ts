@@ -5,9 +5,9 @@
  * only `redis` with `register_function`. Afterwards it has all the globals of scripts.
  */
 import { ScriptError, type ScriptFunction } from '../ports/script-vm.ts';
-import { FUNCTION, GLOBALS, type HostFunction, type Machine, NIL, REGISTRY, STRING, TABLE } from './machine.ts';
+import { FUNCTION, GLOBALS, type HostFunction, type Machine, REGISTRY, STRING, TABLE } from './machine.ts';
 import { REDIS_CONSTANTS, type RedisApi, VALKEY_NAME } from './redis-api.ts';
-import { errorText, type Replies } from './replies.ts';
+import type { Replies } from './replies.ts';
 
 /** The registry index of the functions' globals. */
 const ENVIRONMENT = 10;
@@ -37,7 +37,7 @@ export class FunctionLibraries {
     this.nextNumber = nextNumber;
     const { ex, L } = m;
     const put = (table: number, name: string) => ex.lua_setfield(L, table, m.text(name));
-    const strict = () => {
+    const lock = () => {
       // Reading an unknown name raises an error, as it does for the globals of scripts.
       ex.lua_getfield(L, GLOBALS, m.text('setmetatable'));
       ex.lua_pushvalue(L, -2);
@@ -45,6 +45,7 @@ export class FunctionLibraries {
       m.pushFunction(L, unknownGlobal);
       put(-2, '__index');
       ex.lua_pcall(L, 2, 0, 0);
+      m.readOnly(m.word(m.at(L, -1)), true);
     };
     ex.lua_createtable(L, 0, 0);
     ex.lua_createtable(L, 0, 0);
@@ -58,13 +59,11 @@ export class FunctionLibraries {
       else m.pushString(L, value);
       put(-2, name);
     }
-    strict();
-    m.readOnly(m.word(m.at(L, -1)), true);
+    lock();
     ex.lua_pushvalue(L, -1);
     put(-3, VALKEY_NAME);
     put(-2, 'redis');
-    strict();
-    m.readOnly(m.word(m.at(L, -1)), true);
+    lock();
     ex.lua_rawseti(L, REGISTRY, WHILE_LOADING);
     ex.lua_createtable(L, 0, 1);
     ex.lua_rawseti(L, REGISTRY, METATABLE);
@@ -119,35 +118,29 @@ export class FunctionLibraries {
     return registered;
   }
 
-  private refuse(L: number, message: string): never {
-    this.replies.pushError(L, errorText(message));
-    return this.m.raise(L);
-  }
-
   private register(L: number): number {
-    const { m } = this;
-    if (this.registered === null) this.refuse(L, 'redis.register_function can only be called on FUNCTION LOAD command');
+    const { m, replies } = this;
+    if (this.registered === null)
+      replies.raise(L, 'redis.register_function can only be called on FUNCTION LOAD command');
     const args = m.count(L);
-    if (args < 1 || args > 2) this.refuse(L, 'wrong number of arguments to redis.register_function');
-    let name = '';
+    if (args < 1 || args > 2) replies.raise(L, 'wrong number of arguments to redis.register_function');
+    let name: string | null = null;
     let description: string | null = null;
     let flags: string[] = [];
     let callback = 0;
     if (args === 2) {
-      if (!m.isString(m.at(L, 1))) this.refuse(L, 'first argument to redis.register_function must be a string');
+      if (!m.isString(m.at(L, 1))) replies.raise(L, 'first argument to redis.register_function must be a string');
       if (m.type(m.at(L, 2)) !== FUNCTION)
-        this.refuse(L, 'second argument to redis.register_function must be a function');
-      m.ex.luaL_checklstring(L, 1, 0);
-      name = m.string(m.at(L, 1));
+        replies.raise(L, 'second argument to redis.register_function must be a function');
+      name = m.string(m.stringArgument(L, 1));
       callback = m.word(m.at(L, 2));
     } else {
       if (m.type(m.at(L, 1)) !== TABLE)
-        this.refuse(
+        replies.raise(
           L,
           'calling redis.register_function with a single argument is only applicable to Lua table (representing named arguments).',
         );
       let wrong = '';
-      let hasName = false;
       m.pairs(m.word(m.at(L, 1)), (_index, key, value) => {
         const option = key !== 0 && m.type(key) === STRING ? m.string(key).toLowerCase() : null;
         const isText = m.isString(value);
@@ -156,10 +149,7 @@ export class FunctionLibraries {
         else if (option === 'function_name' || option === 'description') {
           if (!isText) wrong = `${option} argument given to redis.register_function must be a string`;
           else if (option === 'description') description = text;
-          else {
-            name = text;
-            hasName = true;
-          }
+          else name = text;
         } else if (option === 'callback') {
           if (m.type(value) !== FUNCTION)
             wrong = 'callback argument given to redis.register_function must be a function';
@@ -175,12 +165,12 @@ export class FunctionLibraries {
         } else wrong = 'unknown argument given to redis.register_function';
         return wrong === '';
       });
-      if (wrong !== '') this.refuse(L, wrong);
-      if (!hasName) this.refuse(L, 'redis.register_function must get a function name argument');
-      if (callback === 0) this.refuse(L, 'redis.register_function must get a callback argument');
+      if (wrong !== '') replies.raise(L, wrong);
+      if (name === null) return replies.raise(L, 'redis.register_function must get a function name argument');
+      if (callback === 0) replies.raise(L, 'redis.register_function must get a callback argument');
     }
-    if (!NAME.test(name)) this.refuse(L, BAD_NAME);
-    if (this.registered!.some((f) => f.name === name)) this.refuse(L, 'Function already exists in the library');
+    if (!NAME.test(name)) replies.raise(L, BAD_NAME);
+    if (this.registered!.some((f) => f.name === name)) replies.raise(L, 'Function already exists in the library');
     const number = this.nextNumber();
     m.pushObject(L, FUNCTION, callback);
     m.ex.lua_rawseti(L, REGISTRY, number);
@@ -193,7 +183,7 @@ export class FunctionLibraries {
     const list: string[] = [];
     for (let i = 1; ; i++) {
       const value = m.element(table, i);
-      if (value === 0 || m.type(value) === NIL) break;
+      if (value === 0) break;
       const flag = m.type(value) === STRING ? m.string(value).toLowerCase() : '';
       if (!FLAGS.includes(flag)) return null;
       list.push(flag);

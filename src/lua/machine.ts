@@ -50,7 +50,6 @@ const NODE_NEXT = 28;
 const STATUS = 6;
 const TOP = 8;
 const BASE = 12;
-const GLOBAL_STATE = 16;
 const CALL_INFO = 20;
 const C_CALLS = 52;
 const BASE_C_CALLS = 54;
@@ -59,8 +58,6 @@ const HOOK_PERIOD = 60;
 const HOOK_COUNT = 64;
 const HOOK = 68;
 const ERROR_JUMP = 112;
-/** The offset in the global state of the number of allocated bytes. */
-const TOTAL_BYTES = 68;
 /** The offset in a call's record (`CallInfo`) of the end of the stack space that the call may use. */
 const CALL_TOP = 8;
 /**
@@ -212,11 +209,6 @@ export class Machine {
   /** The size of the machine's memory, in bytes. It never shrinks. */
   get size(): number {
     return this.u8.length;
-  }
-
-  /** The memory that Lua's values use, in bytes. */
-  get used(): number {
-    return this.u32[(this.u32[(this.L + GLOBAL_STATE) >> 2] + TOTAL_BYTES) >> 2];
   }
 
   // Running
@@ -409,6 +401,12 @@ export class Machine {
     return this.u8.latin1Slice(at, at + this.length(value));
   }
 
+  /** Converts argument `i` to a string in place, and returns its address. Raises an error if it can't be converted. */
+  stringArgument(L: number, i: number): number {
+    this.ex.luaL_checklstring(L, i, 0);
+    return this.at(L, i);
+  }
+
   isString(value: number): boolean {
     return this.type(value) === STRING || this.type(value) === NUMBER;
   }
@@ -501,6 +499,15 @@ export class Machine {
       if (this.type(node) !== NIL && !visit(0, node + NODE_KEY, node)) return false;
     }
     return true;
+  }
+
+  countPairs(table: number): number {
+    let n = 0;
+    this.pairs(table, () => {
+      n++;
+      return true;
+    });
+    return n;
   }
 
   /** True if all values of a table are in its array part, so that it has no named fields. */

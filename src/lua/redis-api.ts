@@ -5,9 +5,8 @@ import { REDIS_VERSION } from '../base/version.ts';
 import type { ScriptBytes, ScriptHost } from '../ports/script-vm.ts';
 import { Argv } from '../resp/argv.ts';
 import { type HostFunction, type Machine, NUMBER, STRING } from './machine.ts';
-import { errorText, type Replies } from './replies.ts';
+import { ERROR, errorText, type Replies } from './replies.ts';
 
-const ERROR = 45;
 const REPL_ALL = 3;
 const LOG_WARNING = 3;
 
@@ -41,14 +40,8 @@ export class RedisApi {
     this.replies = replies;
   }
 
-  /** Raises a Lua error whose value is the table `{ err = text }`. */
-  private raise(L: number, text: string): never {
-    this.replies.pushError(L, errorText(text));
-    return this.m.raise(L);
-  }
-
   private currentHost(L: number, name: string): ScriptHost {
-    return this.host ?? this.raise(L, `redis.${name} can only be called inside a script invocation`);
+    return this.host ?? this.replies.raise(L, `redis.${name} can only be called inside a script invocation`);
   }
 
   /**
@@ -84,7 +77,7 @@ export class RedisApi {
     const host = this.currentHost(L, 'call/pcall');
     const wrong = this.command(L);
     if (wrong !== null) {
-      if (raise) this.raise(L, wrong);
+      if (raise) replies.raise(L, wrong);
       replies.pushError(L, errorText(wrong));
       return 1;
     }
@@ -101,11 +94,10 @@ export class RedisApi {
 
     sha1hex: (L) => {
       const { m } = this;
-      if (m.count(L) !== 1) this.raise(L, 'wrong number of arguments');
+      if (m.count(L) !== 1) this.replies.raise(L, 'wrong number of arguments');
       const hash = createHash('sha1');
       if (m.isString(m.at(L, 1))) {
-        m.ex.luaL_checklstring(L, 1, 0);
-        const value = m.at(L, 1);
+        const value = m.stringArgument(L, 1);
         const at = m.bytesAt(value);
         hash.update(m.u8.subarray(at, at + m.length(value)));
         m.countCopiedBytes(m.length(value));
@@ -127,15 +119,14 @@ export class RedisApi {
     log: (L) => {
       const { m } = this;
       const argc = m.count(L);
-      if (argc < 2) this.raise(L, 'redis.log() requires two arguments or more.');
+      if (argc < 2) this.replies.raise(L, 'redis.log() requires two arguments or more.');
       const level = Math.trunc(m.toNumber(m.at(L, 1)));
-      if (Number.isNaN(level)) this.raise(L, 'First argument must be a number (log level).');
-      if (level < 0 || level > LOG_WARNING) this.raise(L, 'Invalid log level.');
+      if (Number.isNaN(level)) this.replies.raise(L, 'First argument must be a number (log level).');
+      if (level < 0 || level > LOG_WARNING) this.replies.raise(L, 'Invalid log level.');
       const words: string[] = [];
       for (let i = 2, left = LUA_LOG_BYTES; i <= argc && left > 0; i++) {
         if (!m.isString(m.at(L, i))) continue;
-        m.ex.luaL_checklstring(L, i, 0);
-        const word = m.string(m.at(L, i)).slice(0, left);
+        const word = m.string(m.stringArgument(L, i)).slice(0, left);
         words.push(word);
         left -= word.length;
       }
@@ -146,9 +137,9 @@ export class RedisApi {
     setresp: (L) => {
       const { m } = this;
       this.currentHost(L, 'setresp');
-      if (m.count(L) !== 1) this.raise(L, 'redis.setresp() requires one argument.');
+      if (m.count(L) !== 1) this.replies.raise(L, 'redis.setresp() requires one argument.');
       const version = Math.trunc(m.toNumber(m.at(L, 1)));
-      if (version !== 2 && version !== 3) this.raise(L, 'RESP version must be 2 or 3.');
+      if (version !== 2 && version !== 3) this.replies.raise(L, 'RESP version must be 2 or 3.');
       this.resp3 = version === 3;
       return 0;
     },
@@ -161,9 +152,9 @@ export class RedisApi {
     set_repl: (L) => {
       const { m } = this;
       this.currentHost(L, 'set_repl');
-      if (m.count(L) !== 1) this.raise(L, 'redis.set_repl() requires one argument.');
+      if (m.count(L) !== 1) this.replies.raise(L, 'redis.set_repl() requires one argument.');
       if ((Math.trunc(m.toNumber(m.at(L, 1))) & ~REPL_ALL) !== 0)
-        this.raise(L, 'Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.');
+        this.replies.raise(L, 'Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.');
       return 0;
     },
 
@@ -177,10 +168,10 @@ export class RedisApi {
     acl_check_cmd: (L) => {
       const host = this.currentHost(L, 'acl_check_cmd');
       const wrong = this.command(L);
-      if (wrong !== null) this.raise(L, wrong);
+      if (wrong !== null) this.replies.raise(L, wrong);
       const may = this.m.leave(() => host.mayCall(this.args));
-      if (may === 'arity') this.raise(L, 'Wrong number of args for redis.acl_check_cmd()');
-      if (may === 'unknown') this.raise(L, 'Invalid command passed to redis.acl_check_cmd()');
+      if (may === 'arity') this.replies.raise(L, 'Wrong number of args for redis.acl_check_cmd()');
+      if (may === 'unknown') this.replies.raise(L, 'Invalid command passed to redis.acl_check_cmd()');
       this.m.pushBoolean(L, may === true);
       return 1;
     },

@@ -11,7 +11,7 @@ const MAX_NESTING = 1000;
 
 // These are the first bytes of the types of RESP.
 const SIMPLE = 43;
-const ERROR = 45;
+export const ERROR = 45;
 const INTEGER = 58;
 const BULK = 36;
 const ARRAY = 42;
@@ -25,14 +25,16 @@ const SET = 126;
 const ATTRIBUTE = 124;
 const CR = 13;
 
+const trimLineBreaks = (text: string) => text.replace(/^[\r\n]+|[\r\n]+$/g, '');
+
 /**
  * Returns an error's text as scripts see it. It begins with a code, by default `ERR`, and has no line break at the end.
  */
 export function errorText(reply: string): string {
   const space = reply.indexOf(' ');
-  if (reply[0] !== '-') return `ERR ${reply.replace(/^[\r\n]+|[\r\n]+$/g, '')}`;
+  if (reply[0] !== '-') return `ERR ${trimLineBreaks(reply)}`;
   const code = space < 0 ? 'ERR' : reply.slice(1, space);
-  return `${code} ${reply.slice(space < 0 ? 1 : space + 1).replace(/^[\r\n]+|[\r\n]+$/g, '')}`;
+  return `${code} ${trimLineBreaks(reply.slice(space < 0 ? 1 : space + 1))}`;
 }
 
 export class Replies {
@@ -65,6 +67,12 @@ export class Replies {
     if (!counted) return;
     m.pushBoolean(L, true);
     m.ex.lua_setfield(L, -2, m.text('ignore_error_stats_update'));
+  }
+
+  /** Raises a Lua error whose value is the table `{ err = text }`. */
+  raise(L: number, text: string): never {
+    this.pushError(L, errorText(text));
+    return this.m.raise(L);
   }
 
   private integer(): number {
@@ -239,11 +247,8 @@ export class Replies {
     };
     const text = (value: number): string => m.string(value).split('\0', 1)[0];
     let value = field('err', STRING);
-    if (value !== 0) {
-      out.error(text(value).replace(/^[\r\n]+|[\r\n]+$/g, ''));
-      return;
-    }
-    if ((value = field('ok', STRING)) !== 0) out.simple(text(value).replace(/[\r\n]/g, ' '));
+    if (value !== 0) out.error(trimLineBreaks(text(value)));
+    else if ((value = field('ok', STRING)) !== 0) out.simple(text(value).replace(/[\r\n]/g, ' '));
     else if ((value = field('double', NUMBER)) !== 0) out.double(this.doubleText(m.number(value)));
     else if ((value = field('big_number', STRING)) !== 0) out.bigNumber(m.string(value).replace(/[\r\n]/g, ' '));
     else if ((value = field('verbatim_string', TABLE)) !== 0) {
@@ -258,11 +263,7 @@ export class Replies {
 
   private writePairs(out: ReplyWriter, table: number, isMap: boolean, resp3: boolean, depth: number): void {
     const { m } = this;
-    let n = 0;
-    m.pairs(table, () => {
-      n++;
-      return true;
-    });
+    const n = m.countPairs(table);
     if (isMap) out.map(n);
     else out.set(n);
     m.pairs(table, (index, key, value) => {

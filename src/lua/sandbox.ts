@@ -44,9 +44,9 @@ export class Sandbox {
       format: this.format(this.native('string', 'format')),
       // Lua's own `rep` is slow, because it copies byte by byte.
       rep: (state) => {
-        ex.luaL_checklstring(state, 1, 0);
+        const text = m.stringArgument(state, 1);
         const n = this.int(state, 2);
-        if (n > 0 && m.length(m.at(state, 1)) > 0) m.pushRepeated(state, m.at(state, 1), n);
+        if (n > 0 && m.length(text) > 0) m.pushRepeated(state, text, n);
         else m.pushString(state, '');
         return 1;
       },
@@ -64,7 +64,6 @@ export class Sandbox {
     ex.lua_settop(L, 0);
   }
 
-  /** Sets constants of a library. */
   constants(library: string, values: Record<string, number | string>): void {
     const { m } = this;
     m.ex.lua_getfield(m.L, GLOBALS, m.text(library));
@@ -105,11 +104,8 @@ export class Sandbox {
     const { m } = this;
     if (m.isReadOnly(table)) return;
     m.readOnly(table, true);
-    const inner = (value: number): void => {
-      if (m.type(value) === TABLE) this.protect(m.word(value));
-    };
     m.pairs(table, (_index, _key, value) => {
-      inner(value);
+      if (m.type(value) === TABLE) this.protect(m.word(value));
       return true;
     });
     const metatable = m.metatable(table);
@@ -200,23 +196,19 @@ export class Sandbox {
       tonumber: (L) => {
         const base = ex.luaL_optinteger(L, 2, 10);
         if (base === 10) return tonumber(L);
-        ex.luaL_checklstring(L, 1, 0);
+        const text = m.stringArgument(L, 1);
         if (base < 2 || base > 36) m.failArgument(L, 2, 'base out of range');
-        const x = unsignedLong(m.string(m.at(L, 1)), base);
+        const x = unsignedLong(m.string(text), base);
         if (x === null) m.pushNil(L);
         else m.pushNumber(L, Number(x));
         return 1;
       },
       // A script must not change the garbage collector's settings, because later scripts would inherit them.
       collectgarbage: (L) => {
-        if (m.count(L) > 0) {
-          ex.luaL_checklstring(L, 1, 0);
-          if (!['collect', 'count', 'step'].includes(m.string(m.at(L, 1)))) {
-            m.pushNumber(L, 0);
-            return 1;
-          }
-        }
-        return collect(L);
+        if (m.count(L) === 0 || ['collect', 'count', 'step'].includes(m.string(m.stringArgument(L, 1))))
+          return collect(L);
+        m.pushNumber(L, 0);
+        return 1;
       },
     };
   }
@@ -230,8 +222,7 @@ export class Sandbox {
   unknownGlobal(L: number): number {
     const { m } = this;
     if (!m.isString(m.at(L, 2))) m.fail(L, 'Second argument to luaProtectedTableError must be a string or number');
-    m.ex.luaL_checklstring(L, 2, 0);
-    return m.fail(L, `Script attempted to access nonexistent global variable '${m.string(m.at(L, 2))}'`);
+    return m.fail(L, `Script attempted to access nonexistent global variable '${m.string(m.stringArgument(L, 2))}'`);
   }
 
   // math.random

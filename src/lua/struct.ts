@@ -15,8 +15,8 @@ const BYTES: Record<string, number> = { b: 1, B: 1, h: 2, H: 2, l: 8, L: 8, T: 8
 class Format {
   option = '';
   size = 0;
+  isLittle = true;
   private at = 0;
-  private little = true;
   private alignment = 1;
   private readonly m: Machine;
   private readonly L: number;
@@ -25,13 +25,8 @@ class Format {
   constructor(m: Machine, L: number) {
     this.m = m;
     this.L = L;
-    m.ex.luaL_checklstring(L, 1, 0);
     // The original library reads the format as a C string, which ends at the first zero byte.
-    this.text = m.string(m.at(L, 1)).split('\0', 1)[0];
-  }
-
-  get isLittle(): boolean {
-    return this.little;
+    this.text = m.string(m.stringArgument(L, 1)).split('\0', 1)[0];
   }
 
   next(): boolean {
@@ -67,7 +62,7 @@ class Format {
   control(): void {
     const { option } = this;
     if (option === ' ') return;
-    if (option === '>' || option === '<') this.little = option === '<';
+    if (option === '>' || option === '<') this.isLittle = option === '<';
     else if (option === '!') {
       const n = this.number(MAX_ALIGNMENT);
       if (n === 0 || (n & (n - 1)) !== 0) this.m.fail(this.L, `alignment ${n} is not a power of 2`);
@@ -113,8 +108,7 @@ export function structLibrary(m: Machine, out: Output): Record<string, HostFunct
         const x = ex.luaL_checknumber(L, arg++);
         out.pos = f.isLittle ? out.buf.writeDoubleLE(x, out.pos) : out.buf.writeDoubleBE(x, out.pos);
       } else if (option === 'c' || option === 's') {
-        ex.luaL_checklstring(L, arg, 0);
-        const value = m.at(L, arg++);
+        const value = m.stringArgument(L, arg++);
         const size = f.size === 0 ? m.length(value) : f.size;
         if (m.length(value) < size) m.failArgument(L, arg, 'string too short');
         const from = m.bytesAt(value);
@@ -128,8 +122,7 @@ export function structLibrary(m: Machine, out: Output): Record<string, HostFunct
 
   const unpack: HostFunction = (L) => {
     const f = new Format(m, L);
-    ex.luaL_checklstring(L, 2, 0);
-    const data = m.at(L, 2);
+    const data = m.stringArgument(L, 2);
     const start = m.bytesAt(data);
     const length = m.length(data);
     let at = ex.luaL_optinteger(L, 3, 1) - 1;
@@ -137,7 +130,7 @@ export function structLibrary(m: Machine, out: Output): Record<string, HostFunct
     const need = (size: number): void => {
       if (at < 0 || size > length || at > length - size) m.failArgument(L, 2, 'data string too short');
     };
-    let results = 0;
+    const args = m.count(L);
     while (f.next()) {
       const { option } = f;
       let { size } = f;
@@ -146,36 +139,30 @@ export function structLibrary(m: Machine, out: Output): Record<string, HostFunct
       m.reserve(L, 2, 'too many results');
       if ('bBhHlLTiI'.includes(option)) {
         m.pushNumber(L, readInteger(start + at, size, f.isLittle, option === option.toLowerCase()));
-        results++;
       } else if (option === 'f') {
         m.pushNumber(L, f.isLittle ? m.u8.readFloatLE(start + at) : m.u8.readFloatBE(start + at));
-        results++;
       } else if (option === 'd') {
         m.pushNumber(L, f.isLittle ? m.u8.readDoubleLE(start + at) : m.u8.readDoubleBE(start + at));
-        results++;
       } else if (option === 'c') {
         if (size === 0) {
-          const previous = results === 0 ? Number.NaN : m.toNumber(m.at(L, -1));
+          const previous = m.count(L) === args ? Number.NaN : m.toNumber(m.at(L, -1));
           if (Number.isNaN(previous)) m.fail(L, "format 'c0' needs a previous size");
           size = Math.trunc(previous);
           ex.lua_settop(L, -2);
-          results--;
           if (size < 0) size = Number.POSITIVE_INFINITY;
           need(size);
         }
         ex.lua_pushlstring(L, start + at, size);
-        results++;
       } else if (option === 's') {
         const end = m.u8.indexOf(0, start + at);
         if (end < 0 || end >= start + length) m.fail(L, 'unfinished string in data');
         size = end - start - at + 1;
         ex.lua_pushlstring(L, start + at, size - 1);
-        results++;
       } else if (option !== 'x') f.control();
       at += size;
     }
     m.pushNumber(L, at + 1);
-    return results + 1;
+    return m.count(L) - args;
   };
 
   const size: HostFunction = (L) => {

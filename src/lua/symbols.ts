@@ -58,7 +58,6 @@ export const IMPORTS = {
 /** The functions that `wasm-patch.ts` exports in addition: their names, and their function indexes in the module. */
 export const ADDED_FUNCTIONS = {
   lua_rawgeti: 58,
-  lua_rawget: 119,
   lua_rawset: 199,
   lua_rawseti: 71,
   lua_pushlstring: 46,
@@ -71,7 +70,6 @@ export const ADDED_FUNCTIONS = {
   lua_error: 196,
   luaL_error: 34,
   luaL_argerror: 56,
-  luaL_checktype: 60,
   luaL_checknumber: 48,
   luaL_checkinteger: 73,
   luaL_optinteger: 83,

@@ -257,10 +257,12 @@ longTest('exceptions of the host pass through scripts ten thousand times and lea
   const { m } = (vm as unknown as { place: { m: Machine } }).place;
   for (let i = 0; i < 300; i++) once();
   m.ex.lua_gc(m.L, 2, 0);
-  const { used, size } = m;
+  // These two options of `lua_gc` give the memory of Lua's values: its kilobytes, and the remaining bytes.
+  const usedBytes = () => 1024 * m.ex.lua_gc(m.L, 3, 0) + m.ex.lua_gc(m.L, 4, 0);
+  const [used, size] = [usedBytes(), m.size];
   for (let i = 0; i < 1500; i++) once();
   m.ex.lua_gc(m.L, 2, 0);
-  assert.ok(m.used < used + 20_000, `${used} bytes have become ${m.used}`);
+  assert.ok(usedBytes() < used + 20_000, `${used} bytes have become ${usedBytes()}`);
   assert.equal(m.size, size);
   assertClean();
 });

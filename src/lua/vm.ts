@@ -189,8 +189,7 @@ export class LuaVM implements ScriptVM {
     let ended = false;
     try {
       if (sandbox.thread === 0) sandbox.thread = m.newThread(THREAD);
-      const failure = () => this.reason(m);
-      const registered = libraries.load(library.source, sandbox.thread, failure);
+      const registered = libraries.load(library.source, sandbox.thread, () => this.reason(m));
       library.place = place.generation;
       library.numbers = new Map(registered.map((f) => [f.name, f.number]));
       ended = true;

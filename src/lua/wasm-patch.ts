@@ -11,9 +11,11 @@
  * - as in Redis, bytecode is never loaded, strings are hashed by all of their bytes (the order of `pairs` depends on
  *   it), and a function's parameters get the stack space that they need (CVE-2014-5461).
  */
+
 import { createHash } from 'node:crypto';
 import * as fs from 'node:fs';
 import { createRequire } from 'node:module';
+import { ByteReader } from '../base/bytes.ts';
 import { LUA_LOOP_TURNS } from '../base/limits.ts';
 import { ADDED_FUNCTIONS, IMPORTS } from './symbols.ts';
 
@@ -142,34 +144,21 @@ const REPLACED: Record<number, [from: number[], to: number[]]> = {
   ],
 };
 
-/** Reads the encoded numbers of a module. */
-class Reader {
-  at = 0;
-  readonly bytes: Uint8Array;
-  constructor(bytes: Uint8Array) {
-    this.bytes = bytes;
-  }
-  u32(): number {
-    let n = 0;
-    for (let shift = 0; ; shift += 7) {
-      const b = this.bytes[this.at++];
-      n += (b & 127) * 2 ** shift;
-      if (b < 128) return n;
-    }
-  }
+/** Reads the encoded numbers and instructions of a module. */
+class Reader extends ByteReader {
   skipNumber(): void {
-    while (this.bytes[this.at++] > 127);
+    while (this.u8() > 127);
   }
 
   /** Skips an instruction with its operands, and returns its opcode. */
   instruction(): number {
-    const code = this.bytes[this.at++];
-    if (code === 0x0e) for (let n = this.u32(); n >= 0; n--) this.skipNumber();
+    const code = this.u8();
+    if (code === 0x0e) for (let n = this.varint(); n >= 0; n--) this.skipNumber();
     else if (code === 0x11 || (code >= 0x28 && code <= 0x3e)) {
       this.skipNumber();
       this.skipNumber();
-    } else if (code === 0x43) this.at += 4;
-    else if (code === 0x44) this.at += 8;
+    } else if (code === 0x43) this.skip(4);
+    else if (code === 0x44) this.skip(8);
     else if (
       (code >= 0x02 && code <= 0x04) ||
       code === 0x0c ||
@@ -181,37 +170,34 @@ class Reader {
       this.skipNumber();
     return code;
   }
-}
 
-function locals(body: Uint8Array): number {
-  const r = new Reader(body);
-  for (let n = r.u32(); n > 0; n--) {
-    r.skipNumber();
-    r.at++;
+  /** Skips the declarations of locals, with which a function's body begins. */
+  skipLocals(): void {
+    for (let n = this.varint(); n > 0; n--) {
+      this.skipNumber();
+      this.skip(1);
+    }
   }
-  return r.at;
 }
 
-function patchSection(number: number, original: Uint8Array): Uint8Array {
+function patchSection(number: number, original: Buffer): Uint8Array {
   if (BODIES[number] !== undefined) return Uint8Array.from(BODIES[number]);
   let body = original;
   const replace = REPLACED[number];
   if (replace !== undefined) {
     const [from, to] = replace.map((list) => Buffer.from(list));
-    const found = Buffer.from(body.buffer, body.byteOffset, body.length);
-    const at = found.indexOf(from);
-    body = Buffer.concat([found.subarray(0, at), to, found.subarray(at + from.length)]);
+    const at = body.indexOf(from);
+    body = Buffer.concat([body.subarray(0, at), to, body.subarray(at + from.length)]);
   }
-  const start = locals(body);
-  const pieces: Uint8Array[] = [body.subarray(0, start), Uint8Array.from(PROLOGUES[number] ?? [])];
   const r = new Reader(body);
-  r.at = start;
-  let from = start;
+  r.skipLocals();
+  let from = r.pos;
+  const pieces: Uint8Array[] = [body.subarray(0, from), Uint8Array.from(PROLOGUES[number] ?? [])];
   // The interpreter's loops are not counted, because Lua's hook counts the instructions that they run.
-  while (number !== EXECUTE && r.at < body.length) {
+  while (number !== EXECUTE && !r.done) {
     if (r.instruction() !== LOOP) continue;
-    pieces.push(body.subarray(from, r.at), Uint8Array.from(COUNT));
-    from = r.at;
+    pieces.push(body.subarray(from, r.pos), Uint8Array.from(COUNT));
+    from = r.pos;
   }
   return Buffer.concat([...pieces, body.subarray(from)]);
 }
@@ -222,22 +208,21 @@ function section(id: number, content: Uint8Array): Uint8Array {
 
 /** Appends entries to a list. */
 function appendEntries(r: Reader, end: number, entries: number[][]): Uint8Array {
-  const count = unsigned(r.u32() + entries.length);
-  return Buffer.concat([Uint8Array.from(count), r.bytes.subarray(r.at, end), Uint8Array.from(entries.flat())]);
+  const count = unsigned(r.varint() + entries.length);
+  return Buffer.concat([Uint8Array.from(count), r.buf.subarray(r.pos, end), Uint8Array.from(entries.flat())]);
 }
 
-function withChanges(file: Uint8Array): Uint8Array {
-  const r = new Reader(file);
+function withChanges(file: Buffer): Uint8Array {
+  const r = new Reader(file, 8);
   const out: Uint8Array[] = [file.subarray(0, 8)];
-  r.at = 8;
   let imported = 0;
-  while (r.at < file.length) {
-    const from = r.at;
-    const id = file[r.at++];
-    const size = r.u32();
-    const end = r.at + size;
+  while (!r.done) {
+    const from = r.pos;
+    const id = r.u8();
+    const size = r.varint();
+    const end = r.pos + size;
     const name = (text: string) => [text.length, ...Buffer.from(text)];
-    if (id === 2) imported = r.u32();
+    if (id === 2) imported = r.varint();
     if (id === 6) {
       const counter = [0x7f, 1, CONST, ...signed(LUA_LOOP_TURNS), END];
       out.push(section(id, appendEntries(r, end, [counter])));
@@ -245,17 +230,16 @@ function withChanges(file: Uint8Array): Uint8Array {
       const entries = Object.entries(ADDED_FUNCTIONS).map(([text, number]) => [...name(text), 0, ...unsigned(number)]);
       out.push(section(id, appendEntries(r, end, [...entries, [...name('loops'), 3, 1]])));
     } else if (id === 10) {
-      const count = r.u32();
+      const count = r.varint();
       const bodies: Uint8Array[] = [Uint8Array.from(unsigned(count))];
       for (let i = 0; i < count; i++) {
-        const length = r.u32();
-        const body = patchSection(imported + i, file.subarray(r.at, r.at + length));
+        const length = r.varint();
+        const body = patchSection(imported + i, file.subarray(r.skip(length), r.pos));
         bodies.push(Uint8Array.from(unsigned(body.length)), body);
-        r.at += length;
       }
       out.push(section(id, Buffer.concat(bodies)));
     } else out.push(file.subarray(from, end));
-    r.at = end;
+    r.pos = end;
   }
   return Buffer.concat(out);
 }
