@@ -56,7 +56,6 @@ export function clearBackups(directory: string): void {
 
 const vacuumInto = (file: string) => `VACUUM INTO '${file.replaceAll("'", "''")}'`;
 
-/** Fsyncs a file. */
 export async function syncFile(file: string): Promise<void> {
   const handle = await fs.promises.open(file, 'r+');
   await handle.sync().finally(() => handle.close());

@@ -38,32 +38,30 @@ const CHOICE = 'GRAMME_SQLITE';
 const PACKAGE = 'sqlite3';
 const BUILT_IN = 'node:sqlite';
 
+/** The functions that load each library's class of connections, with the preferred library first. */
+const LIBRARIES: Record<string, () => Promise<new () => Connection>> = {
+  [PACKAGE]: async () => (await import('./driver-sqlite3.ts')).PackageConnection,
+  [BUILT_IN]: async () => {
+    // `isBuiltin` does not load the module. Loading it would make Node.js 22 print a warning.
+    if (!isBuiltin(BUILT_IN)) throw new Error(`Node.js ${process.version} has none`);
+    return (await import('./driver-node.ts')).BuiltInConnection;
+  },
+};
+
 async function load(): Promise<Driver> {
   const choice = process.env[CHOICE];
   if (choice && choice !== PACKAGE && choice !== BUILT_IN)
     throw new GrammeError('CONFIG', `${CHOICE} is ${choice}; it can be ${PACKAGE} or ${BUILT_IN}`);
   const failures: string[] = [];
-  const attempt = async (name: string, make: () => Promise<() => Connection>): Promise<Driver | null> => {
-    if (choice && choice !== name) return null;
+  for (const [name, loadLibrary] of Object.entries(LIBRARIES)) {
+    if (choice && choice !== name) continue;
     try {
-      return { name, connection: await make() };
+      const LibraryConnection = await loadLibrary();
+      return { name, connection: () => new LibraryConnection() };
     } catch (error) {
       failures.push(`${name}: ${(error as Error).message.split('\n', 1)[0]}`);
-      return null;
     }
-  };
-  const driver =
-    (await attempt(PACKAGE, async () => {
-      const { PackageConnection } = await import('./driver-sqlite3.ts');
-      return () => new PackageConnection();
-    })) ??
-    (await attempt(BUILT_IN, async () => {
-      // `isBuiltin` does not load the module. Loading it would make Node.js 22 print a warning.
-      if (!isBuiltin(BUILT_IN)) throw new Error(`Node.js ${process.version} has none`);
-      const { BuiltInConnection } = await import('./driver-node.ts');
-      return () => new BuiltInConnection();
-    }));
-  if (driver !== null) return driver;
+  }
   throw new GrammeError(
     'CONFIG',
     `no SQLite was found: use Node.js 22.13 or newer, which has it built in, or run 'npm rebuild sqlite3' (${failures.join('; ')})`,

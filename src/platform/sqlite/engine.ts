@@ -28,7 +28,7 @@ import type {
   SyncPolicy,
 } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
-import { clearBackups, expectFinished, SqliteBackup } from './backup.ts';
+import { type BackupSource, clearBackups, expectFinished, SqliteBackup } from './backup.ts';
 import { sqliteDriver } from './connection.ts';
 import { MAKE_NUMBERS } from './digits.ts';
 import { DiskRoom } from './disk-room.ts';
@@ -288,7 +288,7 @@ export class SqliteEngine implements Engine {
   // ------------------------------------------------------------------ journal
 
   append(seq: number, bytes: Buffer, length: number): Promise<void> {
-    return this.journal.append(seq, bytes, length);
+    return this.room.withReserve(() => this.journal.append(seq, bytes, length));
   }
 
   setSync(policy: SyncPolicy): Promise<void> {
@@ -411,24 +411,21 @@ export class SqliteEngine implements Engine {
   }
 
   private newBackup(directory: string | null): Backup {
-    const { journal, node, options } = this;
-    const bytes = async () => {
-      const { pages, empty } = await this.data.pages();
-      return (pages - empty) * DATA_PAGE_BYTES + (await this.size()).journal;
-    };
-    const keepJournal = async () => {
-      // The backup opens `data.db` by its path, so that path must still lead to the open file.
-      await this.checkFiles();
-      journal.keepFor(backup);
-    };
-    const releaseJournal = () => journal.releaseFor(backup);
-    const original = {
-      directory: options.directory,
+    const { journal } = this;
+    const original: BackupSource = {
+      directory: this.options.directory,
       journal: journal.handle,
-      node,
-      bytes,
-      keepJournal,
-      releaseJournal,
+      node: this.node,
+      bytes: async () => {
+        const { pages, empty } = await this.data.pages();
+        return (pages - empty) * DATA_PAGE_BYTES + (await this.size()).journal;
+      },
+      keepJournal: async () => {
+        // The backup opens `data.db` by its path, so that path must still lead to the open file.
+        await this.checkFiles();
+        journal.keepFor(backup);
+      },
+      releaseJournal: () => journal.releaseFor(backup),
     };
     const backup: Backup = new SqliteBackup(original, directory, () => this.backups.delete(backup));
     this.backups.add(backup);

@@ -42,6 +42,8 @@ export const STORE_FILES: readonly string[] = [NODE, JOURNAL, DATA];
 const LEAST_FILE_BYTES = 512;
 /** Up to this many bytes of a file are test-read, to tell damage from an I/O error (`expectReadable`). */
 const PROBED_BYTES = 1024 * 1024 * 1024;
+const AFTER_DAMAGE =
+  'restore a backup, or start again: other replicas then heal this node, and without them it serves nothing until DYNAMO ACCEPT-LOSS';
 
 /** Returns true if a server has kept its data here. One file is enough, since the others may have been set aside. */
 export function hasStoreFiles(directory: string): boolean {
@@ -219,7 +221,7 @@ export class DataFiles implements Losses {
       if (!isCorrupt(error)) {
         throw error instanceof GrammeError ? error : new GrammeError('IO', `can't open ${handle.file}: ${message}`);
       }
-      throw new GrammeError('DATA_DAMAGED', await this.setAsideDamaged(name, message));
+      throw await this.setAsideDamaged(name, message);
     }
   }
 
@@ -239,14 +241,14 @@ export class DataFiles implements Losses {
     return version;
   }
 
-  /** Sets a damaged file aside, which must be closed. Resolves with the error text. */
-  async setAsideDamaged(name: string, why: string): Promise<string> {
+  /** Sets a damaged file aside, which must be closed. Resolves with the error to throw. */
+  async setAsideDamaged(name: string, why: string): Promise<GrammeError> {
     await this.expectReadable(name);
     const aside = asideName(name);
     const finding = `${name} is damaged (${why}) and has been set aside as ${aside}`;
     if (STORE_FILES.includes(name)) await this.note(finding);
     this.moveAside(name, aside);
-    return `${finding}; restore a backup, or start again: other replicas then heal this node, and without them it serves nothing until DYNAMO ACCEPT-LOSS`;
+    return new GrammeError('DATA_DAMAGED', `${finding}; ${AFTER_DAMAGE}`);
   }
 
   /** Throws if the file can't be read. SQLite reports an I/O error (EIO) as damage, although the file may be sound. */

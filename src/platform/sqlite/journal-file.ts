@@ -7,7 +7,6 @@
  */
 
 import { crc32 } from 'node:zlib';
-import { GrammeError } from '../../base/errors.ts';
 import { JOURNAL_FILE_BYTES, JOURNAL_LONG_BYTES } from '../../base/limits.ts';
 import type { Backup, JournalRow, SyncPolicy } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
@@ -85,11 +84,7 @@ export class JournalFile {
     await this.files.journalEnd.close();
   }
 
-  append(seq: number, bytes: Buffer, length: number): Promise<void> {
-    return this.room.withReserve(() => this.appendOnce(seq, bytes, length));
-  }
-
-  private async appendOnce(seq: number, bytes: Buffer, length: number): Promise<void> {
+  async append(seq: number, bytes: Buffer, length: number): Promise<void> {
     const blob = bytes.subarray(0, length);
     const crc = crc32(blob, seq >>> 0);
     const location = length > JOURNAL_LONG_BYTES ? await this.long.write(seq, blob, this.policy === 'always') : null;
@@ -135,14 +130,11 @@ export class JournalFile {
     // The next page is read while the caller processes the current page.
     let next = page(-1);
     for (;;) {
-      let batches: Awaited<ReturnType<typeof page>>;
-      try {
-        batches = await next;
-      } catch (error) {
+      const batches = await next.catch(async (error) => {
         await this.handle.close().catch(() => {});
         if (!isCorrupt(error)) throw unreadable(file, error);
-        throw new GrammeError('DATA_DAMAGED', await this.files.setAsideDamaged(JOURNAL, (error as Error).message));
-      }
+        throw await this.files.setAsideDamaged(JOURNAL, error.message);
+      });
       if (batches.length === 0) break;
       next = page(batches[batches.length - 1].seq);
       // This prevents an unhandled rejection if `each` throws before the next page is awaited.
@@ -159,10 +151,7 @@ export class JournalFile {
             return;
           }
           await this.handle.close();
-          throw new GrammeError(
-            'DATA_DAMAGED',
-            await this.files.setAsideDamaged(JOURNAL, `batch ${seq} fails its checksum`),
-          );
+          throw await this.files.setAsideDamaged(JOURNAL, `batch ${seq} fails its checksum`);
         }
         if (location !== null) this.long.onBatchRead(seq, location);
         if (location !== null) this.unsynced = location.synced < seq ? { seq, location } : null;

@@ -49,9 +49,9 @@ class GraphThread {
     this.worker.on('exit', () => {
       guards.delete(guard);
       if (guards.size === 0) process.off('exit', prepareAll);
+      this.fail(new Error('the thread of the graph has ended'));
     });
     this.worker.on('error', (error) => this.fail(error));
-    this.worker.on('exit', () => this.fail(new Error('the thread of the graph has ended')));
   }
 
   /** Returns the id of a new graph. */
@@ -132,38 +132,24 @@ class ThreadGraph implements VectorGraph {
   }
 }
 
-/** Gives each graph a thread of its own while there may be more threads, and then the one with the fewest graphs. */
-class GraphThreads {
-  private all: GraphThread[] = [];
-  private readonly most: number;
-
-  constructor(most: number) {
-    this.most = most;
-  }
-
-  get running(): GraphThread[] {
-    return (this.all = this.all.filter(({ failure }) => failure === null));
-  }
-
-  choose(): GraphThread {
-    const { running } = this;
-    if (running.length < this.most) running.push(new GraphThread());
-    return running.reduce((a, b) => (b.graphs < a.graphs ? b : a));
-  }
-}
-
 const usualThreads = () =>
   Math.max(1, Math.min(availableParallelism(), Math.floor(systemHost.totalMemoryBytes() / MEMORY_PER_THREAD_BYTES)));
 
 function load(log: Log, mostThreads: number): VectorLibrary | null {
   try {
     const { exactSearch } = requireUsearch();
-    const threads = new GraphThreads(mostThreads);
+    let threads: GraphThread[] = [];
+    const running = () => (threads = threads.filter(({ failure }) => failure === null));
+    // Each graph gets a thread of its own while there may be more threads, and then the one with the fewest graphs.
+    const chooseThread = () => {
+      if (running().length < mostThreads) threads.push(new GraphThread());
+      return threads.reduce((a, b) => (b.graphs < a.graphs ? b : a));
+    };
     return {
       nearest: (vectors, query, metric, count) =>
         neighboursOf(exactSearch(vectors, query, query.length, count, METRIC_NAMES[metric], ONE_THREAD)),
-      openGraph: (options) => new ThreadGraph(threads.choose(), options),
-      threadBytes: () => threads.running.length * THREAD_BYTES,
+      openGraph: (options) => new ThreadGraph(chooseThread(), options),
+      threadBytes: () => running().length * THREAD_BYTES,
     };
   } catch (error) {
     log.warn({ error: String(error).split('\n')[0] }, warningAbout(error));
