@@ -66,14 +66,11 @@ export async function activity(nodes: Nodes, observer: Observer): Promise<Activi
   const all = async <T>(command: string[], read: (reply: Reply, node: NodeStatus) => T[]): Promise<T[]> => {
     const lists = await Promise.all(
       up.map(async (node) => {
-        const { address, id } = node;
         try {
-          // The entry node is reached at the address that the user gave, which may differ from the one that it reports.
-          const at = observer.isEntry(id) ? nodes.entry : address;
-          return read(await ask(await nodes.at(at, 'activity'), command), node);
+          return read(await ask(await nodes.at(observer.addressOf(node), 'activity'), command), node);
         } catch (error) {
           const why = error instanceof Error ? error.message : String(error);
-          refused.set(why, [...(refused.get(why) ?? []), address]);
+          refused.set(why, [...(refused.get(why) ?? []), node.address]);
           return [];
         }
       }),
@@ -139,10 +136,10 @@ function errorCounts({ status, info, errorAt }: Observer): CountedError[] {
 export async function topKeys(nodes: Nodes, observer: Observer): Promise<Top> {
   const { status } = observer;
   const members = status.nodes.filter((n) => n.member);
-  const asked = members.map(async ({ id, address, up, reason }) => {
-    const at = observer.isEntry(id) ? nodes.entry : address;
-    const connection = up ? await nodes.at(at, 'top').catch((error: Error) => error) : new Error(reason);
-    return { id, address, connection };
+  const asked = members.map(async (node) => {
+    const { id, address, up, reason } = node;
+    if (!up) return { id, address, connection: new Error(reason) };
+    return { id, address, connection: await nodes.at(observer.addressOf(node), 'top').catch((error: Error) => error) };
   });
   return gatherTop(await Promise.all(asked), status.partitions, TOP);
 }

@@ -6,8 +6,8 @@ import { activity, topKeys } from './activity.ts';
 import { runLine } from './command-line.ts';
 import { readDocument, readFilter } from './documents.ts';
 import { type Answer, ConsoleServer, Refused } from './http.ts';
-import { aboutKeys, type Change, change, create, databases, pageOf } from './keys.ts';
-import { MembershipSteps, type ShownPlan, type Step } from './membership.ts';
+import { aboutKeys, bytes, CHANGE, change, create, databases, NEW_KEY, pageOf, time } from './keys.ts';
+import { MembershipSteps, type ShownPlan } from './membership.ts';
 import { Nodes } from './nodes.ts';
 import { Observer } from './observer.ts';
 import { rightsOf } from './rights.ts';
@@ -19,36 +19,9 @@ import { Versions } from './versions.ts';
 const FIRST_PORT = 8600;
 /** The page may ask about this many keys in one request. */
 const MAX_ASKED_KEYS = 200;
-/** The longest TTL of a new key, in seconds. It is a hundred years. */
-const MAX_TTL_SECONDS = 100 * 365 * 86_400;
 
-/** The schema of a binary string, which has one character per byte. */
-const bytes = z.string().regex(/^[\0-\xff]*$/);
 const db = z.number().int().min(0).max(65535);
-const time = z.number().int().min(0);
 const id = z.string().regex(/^[0-9a-f]{40}$/);
-const named = <T extends string>(what: T) => ({ do: z.literal(what), name: bytes });
-
-const CHANGE = z.discriminatedUnion('do', [
-  z.object({ do: z.literal('remove') }),
-  z.object({ do: z.literal('expire'), deadline: time }),
-  z.object({ ...named('set-field'), value: bytes, old: bytes.nullable() }),
-  z.object(named('remove-field')),
-  z.object(named('add-member')),
-  z.object(named('remove-member')),
-  z.object({ ...named('set-score'), value: bytes }),
-  z.object(named('remove-scored')),
-  z.object({ ...named('set-element'), value: bytes, old: bytes }),
-  z.object({ do: z.literal('add-element'), value: bytes }),
-  z.object(named('remove-entry')),
-  z.object({ do: z.literal('set-document'), value: bytes, old: bytes }),
-]);
-const NEW_KEY = {
-  type: z.enum(['string', 'hash', 'list', 'set', 'zset', 'stream', 'json']),
-  name: bytes,
-  value: bytes,
-  seconds: z.number().int().min(0).max(MAX_TTL_SECONDS),
-};
 const STEP = z.discriminatedUnion('kind', [
   z.object({ kind: z.literal('join') }),
   z.object({ kind: z.literal('remove'), id }),
@@ -96,7 +69,7 @@ export async function startConsole(address: Address, port: number | null = null)
     facts: question(z.object({ db, keys: z.array(bytes).max(MAX_ASKED_KEYS) }), async (q) =>
       (await aboutKeys(nodes, q.db, q.keys)).map((found) => found && { ...found, group: observer.groupOf(found.key) }),
     ),
-    create: question(z.object({ ...key, ...NEW_KEY }), async (q) => {
+    create: question(z.object({ ...key, ...NEW_KEY.shape }), async (q) => {
       await create(nodes, q.db, q.key, q);
       return {};
     }),
@@ -108,7 +81,7 @@ export async function startConsole(address: Address, port: number | null = null)
     document: question(z.object({ ...key, path: bytes }), (q) => readDocument(nodes, q.db, q.key, q.path)),
     filter: question(z.object(key), (q) => readFilter(nodes, q.db, q.key)),
     change: question(z.object({ ...key, change: CHANGE }), async (q) => {
-      await change(nodes, q.db, q.key, q.change as Change);
+      await change(nodes, q.db, q.key, q.change);
       return {};
     }),
     settle: question(z.object({ ...key, value: bytes, context: z.string(), deadline: time }), (q) =>
@@ -122,9 +95,9 @@ export async function startConsole(address: Address, port: number | null = null)
       });
       return measuring;
     }),
-    preview: question(z.object({ step: STEP }), ({ step }) => steps.preview(step as Step)),
+    preview: question(z.object({ step: STEP }), ({ step }) => steps.preview(step)),
     commit: question(z.object({ step: STEP, shown: z.unknown() }), ({ step, shown }) =>
-      steps.commit(step as Step, shown as ShownPlan),
+      steps.commit(step, shown as ShownPlan),
     ),
   };
   const server = new ConsoleServer(answers, { 'ring.css': RING_STYLE });

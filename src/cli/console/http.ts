@@ -52,7 +52,7 @@ export class ConsoleServer {
   private readonly made: Readonly<Record<string, string>>;
   private server: Server | null = null;
 
-  constructor(answers: Readonly<Record<string, Answer>>, made: Readonly<Record<string, string>> = {}) {
+  constructor(answers: Readonly<Record<string, Answer>>, made: Readonly<Record<string, string>>) {
     this.answers = answers;
     this.made = made;
   }
@@ -62,12 +62,8 @@ export class ConsoleServer {
    * @param port 0 for any port, and null for the first free one from `first` on
    */
   async listen(port: number | null, first: number): Promise<string> {
-    const ports = port === null ? Array.from({ length: PORTS }, (_, i) => first + i) : [port];
-    for (const p of ports) {
-      const bound = await this.bind(p, p === ports.at(-1));
-      if (bound !== null) return `http://${HOST}:${bound}/?key=${this.access.key}`;
-    }
-    throw new Error('no port is free for the page: name one with --listen');
+    const bound = await this.bind(port ?? first, port ?? first + PORTS - 1);
+    return `http://${HOST}:${bound}/?key=${this.access.key}`;
   }
 
   /** Returns a URL like the one from `listen`, but with a ticket that opens the page only once in place of the key. */
@@ -75,11 +71,14 @@ export class ConsoleServer {
     return `${new URL(url).origin}/?ticket=${this.access.newTicket()}`;
   }
 
-  private bind(port: number, isLast: boolean): Promise<number | null> {
-    const server = createServer((request, response) => void this.onRequest(request, response));
+  /** Listens on the first free port from `port` to `last`, and resolves with that port. */
+  private bind(port: number, last: number): Promise<number> {
+    const server = createServer((request, response) => {
+      this.respond(request, response).catch((error) => send(response, 500, 'text/plain', String(error)));
+    });
     return new Promise((resolve, reject) => {
       server.once('error', (error: NodeJS.ErrnoException) => {
-        if (error.code === 'EADDRINUSE' && !isLast) resolve(null);
+        if (error.code === 'EADDRINUSE' && port < last) resolve(this.bind(port + 1, last));
         else reject(new Error(`can't serve the page on ${HOST}:${port}: ${error.message}`));
       });
       server.listen(port, HOST, () => {
@@ -87,14 +86,6 @@ export class ConsoleServer {
         resolve((server.address() as { port: number }).port);
       });
     });
-  }
-
-  private async onRequest(request: IncomingMessage, response: ServerResponse): Promise<void> {
-    try {
-      await this.respond(request, response);
-    } catch (error) {
-      send(response, 500, 'text/plain', String(error));
-    }
   }
 
   private async respond(request: IncomingMessage, response: ServerResponse): Promise<void> {

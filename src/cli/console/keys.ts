@@ -4,6 +4,7 @@
  *
  * Keys and values are binary strings with one character per byte, both here and in the responses to the page.
  */
+import { z } from 'zod';
 import { pushAll } from '../../base/lists.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { KeyReader } from '../migrate/key-reader.ts';
@@ -17,6 +18,8 @@ const SCAN_STEP = 1000;
 const PAGE_ITEMS = 100;
 /** An item is truncated after this many bytes. */
 const ITEM_BYTES = 8192;
+/** The longest TTL of a new key, in seconds. It is a hundred years. */
+const MAX_TTL_SECONDS = 100 * 365 * 86_400;
 
 export interface FoundKey {
   key: string;
@@ -54,7 +57,7 @@ export async function aboutKeys(nodes: Nodes, db: number, keys: string[]): Promi
 }
 
 export async function aboutKey(node: ToolConnection, key: string): Promise<FoundKey> {
-  const [type, deadline, bytes] = await Promise.all([
+  const [type, deadline, usage] = await Promise.all([
     ask(node, 'TYPE', key),
     ask(node, 'PEXPIRETIME', key),
     ask(node, 'MEMORY', 'USAGE', key).catch(() => null),
@@ -63,7 +66,7 @@ export async function aboutKey(node: ToolConnection, key: string): Promise<Found
     key,
     type: String(type),
     deadline: Math.max(0, Number(deadline)),
-    bytes: bytes === null ? null : Number(bytes),
+    bytes: usage === null ? null : Number(usage),
   };
 }
 
@@ -169,21 +172,28 @@ const lines = (fields: string[]) =>
 
 // ---------------------------------------------------------------------- changes
 
-/** A change that the page can make to a key. `old` is the value that the page showed. */
-export type Change =
-  | { do: 'remove' }
-  | { do: 'expire'; deadline: number }
-  | { do: 'set-field'; name: string; value: string; old: string | null }
-  | { do: 'remove-field'; name: string }
-  | { do: 'add-member' | 'remove-member'; name: string }
-  | { do: 'set-score'; name: string; value: string }
-  | { do: 'remove-scored'; name: string }
-  | { do: 'set-element'; name: string; value: string; old: string }
-  | { do: 'add-element'; value: string }
-  | { do: 'remove-entry'; name: string }
-  | { do: 'set-document'; value: string; old: string };
+/** The schema of a binary string, which has one character per byte. */
+export const bytes = z.string().regex(/^[\0-\xff]*$/);
+export const time = z.number().int().min(0);
+const named = <T extends string>(what: T) => ({ do: z.literal(what), name: bytes });
 
-export async function change(nodes: Nodes, db: number, key: string, what: Change): Promise<void> {
+/** A change that the page can make to a key. `old` is the value that the page showed. */
+export const CHANGE = z.discriminatedUnion('do', [
+  z.object({ do: z.literal('remove') }),
+  z.object({ do: z.literal('expire'), deadline: time }),
+  z.object({ ...named('set-field'), value: bytes, old: bytes.nullable() }),
+  z.object(named('remove-field')),
+  z.object(named('add-member')),
+  z.object(named('remove-member')),
+  z.object({ ...named('set-score'), value: bytes }),
+  z.object(named('remove-scored')),
+  z.object({ ...named('set-element'), value: bytes, old: bytes }),
+  z.object({ do: z.literal('add-element'), value: bytes }),
+  z.object(named('remove-entry')),
+  z.object({ do: z.literal('set-document'), value: bytes, old: bytes }),
+]);
+
+export async function change(nodes: Nodes, db: number, key: string, what: z.infer<typeof CHANGE>): Promise<void> {
   const node = await nodes.database(db);
   // WATCH applies to a whole connection, so no other request may share the connection.
   const replace = (read: string[], old: string | null, write: string[]) =>
@@ -255,14 +265,15 @@ async function transact(node: ToolConnection, commands: string[][], conflict: st
 }
 
 /** A key that is to be created, with its value or its first item. */
-export interface NewKey {
-  type: 'string' | 'hash' | 'list' | 'set' | 'zset' | 'stream' | 'json';
+export const NEW_KEY = z.object({
+  type: z.enum(['string', 'hash', 'list', 'set', 'zset', 'stream', 'json']),
   /** The name of the first field, or the score of the first member. */
-  name: string;
-  value: string;
+  name: bytes,
+  value: bytes,
   /** The key's TTL in seconds, or 0 for none. */
-  seconds: number;
-}
+  seconds: z.number().int().min(0).max(MAX_TTL_SECONDS),
+});
+type NewKey = z.infer<typeof NEW_KEY>;
 
 const EXISTS = 'there is a key of that name already, and it is left as it is';
 

@@ -70,8 +70,13 @@ export class MembershipSteps {
     return null;
   }
 
-  private planner(step: Step): Promise<ToolConnection> {
-    return step.kind === 'join' ? this.nodes.any('plan') : this.another(step.id);
+  /** Connects to a node that can plan the step. A node can't make a plan that leaves itself out. */
+  private async planner(step: Step): Promise<ToolConnection> {
+    if (step.kind === 'join') return this.nodes.any('plan');
+    const other = this.observer.status.nodes.find((n) => n.id !== step.id && n.up && n.member);
+    if (other === undefined)
+      throw new Refused('no other member is up to take over the keys of this node: start one first');
+    return this.nodes.at(this.observer.addressOf(other), 'plan');
   }
 
   private async previewOn(node: ToolConnection, step: Step): Promise<ShownPlan | null> {
@@ -84,15 +89,7 @@ export class MembershipSteps {
   private addressOf(id: string): string {
     const node = this.observer.status.nodes.find((n) => n.id === id);
     if (node === undefined) throw new Refused('there is no such node');
-    return this.observer.isEntry(id) ? this.nodes.entry : node.address;
-  }
-
-  /** Connects to another member that is up, because a node can't make a plan that leaves itself out. */
-  private async another(id: string): Promise<ToolConnection> {
-    const other = this.observer.status.nodes.find((n) => n.id !== id && n.up && n.member);
-    if (other === undefined)
-      throw new Refused('no other member is up to take over the keys of this node: start one first');
-    return this.nodes.at(this.addressOf(other.id), 'plan');
+    return this.observer.addressOf(node);
   }
 
   private shown(reply: Reply): ShownPlan | null {

@@ -35,22 +35,6 @@ interface Asked {
   close(): void;
 }
 
-async function opened<T extends Asked>(address: Address, over: (socket: Socket) => T): Promise<T> {
-  const login = [...(address.user === '' ? [] : [address.user]), address.password];
-  const node = over(await dial(address, CONNECT_MS));
-  try {
-    // A user without a password must log in too, or the connection would have the rights of the default user.
-    if (login.join('') !== '') await ask(node, 'AUTH', login.map(bytesOf));
-    // Some users may not set a name, and the console works without one.
-    await ask(node, 'CLIENT', 'SETNAME', CLIENT_NAME).catch(() => null);
-    await askForAllKeys({ call: (...args) => ask(node, ...args) });
-    return node;
-  } catch (error) {
-    node.close();
-    throw error;
-  }
-}
-
 export const forBytes = (socket: Socket, work: OwnWork): ToolConnection => new CountingConnection(socket, work);
 
 class CountingConnection extends ToolConnection {
@@ -113,13 +97,27 @@ export class Nodes {
       if (this.open.get(name) === there) this.open.delete(name);
       return this.at(address, purpose);
     }
-    const opening = opened(
-      { ...this.address, ...splitAddress(address) },
-      (socket) => new CountingConnection(socket, this.ownWorkAt(address)),
-    );
+    const opening = this.connect(address, forBytes);
     this.open.set(name, opening);
     opening.catch(() => this.open.get(name) === opening && this.open.delete(name));
     return opening;
+  }
+
+  private async connect<C extends Asked>(address: string, over: (socket: Socket, ownWork: OwnWork) => C): Promise<C> {
+    const { user, password } = this.address;
+    const login = user === '' ? [password] : [user, password];
+    const node = over(await dial({ ...this.address, ...splitAddress(address) }, CONNECT_MS), this.ownWorkAt(address));
+    try {
+      // A user without a password must log in too, or the connection would have the rights of the default user.
+      if (login.join('') !== '') await ask(node, 'AUTH', login.map(bytesOf));
+      // Some users may not set a name, and the console works without one.
+      await ask(node, 'CLIENT', 'SETNAME', CLIENT_NAME).catch(() => null);
+      await askForAllKeys({ call: (...args) => ask(node, ...args) });
+      return node;
+    } catch (error) {
+      node.close();
+      throw error;
+    }
   }
 
   ownWorkAt(address: string): OwnWork {
@@ -136,9 +134,7 @@ export class Nodes {
   ): Promise<T> {
     if (this.isClosed) throw new Error('the console has ended');
     if (!this.known.includes(address)) throw new Error(`${address} is not a node of this cluster`);
-    const node = await opened({ ...this.address, ...splitAddress(address) }, (socket) =>
-      over(socket, this.ownWorkAt(address)),
-    );
+    const node = await this.connect(address, over);
     try {
       if (db > 0) await ask(node, 'SELECT', String(db));
       return await work(node);

@@ -127,11 +127,12 @@ export class Observer {
   }
 
   /**
-   * Returns true for the node that is queried about the whole cluster. That node is reached at the address by which it
-   * was named, regardless of the address that it reports.
+   * Returns the address at which the console reaches a node. The node that is queried about the whole cluster is
+   * reached at the address by which it was named, regardless of the address that it reports.
    */
-  isEntry(id: string): boolean {
-    return listOf(this.last?.ring['nodes'] ?? null).some((n) => n['id'] === id && n['state'] === 'self');
+  addressOf({ id, address }: NodeStatus): string {
+    const isEntry = listOf(this.last?.ring['nodes'] ?? null).some((n) => n['id'] === id && n['state'] === 'self');
+    return isEntry ? this.nodes.entry : address;
   }
 
   private async look(): Promise<void> {

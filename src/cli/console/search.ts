@@ -3,7 +3,6 @@
  * steps so that other clients are not delayed, and returns a limited number of names at a time. Names are binary
  * strings with one character per byte.
  */
-import type { ToolConnection } from '../client/connection.ts';
 import { ask, type Nodes } from './nodes.ts';
 
 /** How long one request searches for keys or items, in ms. */
@@ -46,10 +45,12 @@ export async function search(nodes: Nodes, asked: Search): Promise<Found> {
   // If the user has typed a key's full name, that key is shown at once.
   if (cursor === '0' && text !== '' && !siblings && (await ask(node, 'EXISTS', text).catch(() => 0)) === 1)
     names.add(text);
+  const command = siblings ? ['DYNAMO', 'SIBLINGS'] : ['SCAN'];
   let count = FIRST_STEP_KEYS;
   let bytes = 0;
   do {
-    const [next, found] = await step(node, siblings, [cursor, 'MATCH', patternOf(text), 'COUNT', String(count)]);
+    const reply = await ask(node, command, cursor, 'MATCH', patternOf(text), 'COUNT', String(count));
+    const [next, found] = reply as [string, string[]];
     for (const name of found) {
       names.add(name);
       bytes += name.length;
@@ -58,8 +59,4 @@ export async function search(nodes: Nodes, asked: Search): Promise<Found> {
     count = Math.min(2 * count, STEP_KEYS);
   } while (cursor !== '0' && names.size < FOUND_KEYS && bytes < FOUND_BYTES && Date.now() < until);
   return { keys: [...names], cursor };
-}
-
-async function step(node: ToolConnection, siblings: boolean, args: string[]): Promise<[string, string[]]> {
-  return (await ask(node, ...(siblings ? ['DYNAMO', 'SIBLINGS'] : ['SCAN']), args)) as [string, string[]];
 }
