@@ -38,6 +38,8 @@ interface ItemKind {
   addCommand(key: string, item: Item, deadline: number): string[];
 }
 
+const namesOf = (items: readonly Item[]) => items.map(({ field }) => nameIn(field));
+
 function compareValues(there: Reply, value: string): Comparison {
   if (there === null) return 'nothing';
   return there === value ? 'same' : 'instead';
@@ -62,11 +64,7 @@ export const KINDS: Readonly<Record<number, ItemKind>> = {
   [HASH]: {
     describe: ({ field, data }) => ({ field: nameIn(field), value: data }),
     readFromCluster: async (ask, key) => async (items) => {
-      const values = (await ask(
-        'HMGET',
-        key,
-        items.map(({ field }) => nameIn(field)),
-      )) as Reply[];
+      const values = (await ask('HMGET', key, namesOf(items))) as Reply[];
       return items.map(({ data }, i) => compareValues(values[i], data));
     },
     addCommand: (key, { field, data }, deadline) =>
@@ -78,11 +76,7 @@ export const KINDS: Readonly<Record<number, ItemKind>> = {
   [SET]: {
     describe: ({ field }) => ({ member: nameIn(field) }),
     readFromCluster: async (ask, key) => async (items) => {
-      const are = (await ask(
-        'SMISMEMBER',
-        key,
-        items.map(({ field }) => nameIn(field)),
-      )) as number[];
+      const are = (await ask('SMISMEMBER', key, namesOf(items))) as number[];
       return are.map((is) => (is === 1 ? 'same' : 'nothing'));
     },
     addCommand: (key, { field }) => ['SADD', key, nameIn(field)],
@@ -91,11 +85,7 @@ export const KINDS: Readonly<Record<number, ItemKind>> = {
   [ZSET]: {
     describe: ({ field, num }) => ({ member: nameIn(field), score: Number.isFinite(num) ? num : formatDouble(num) }),
     readFromCluster: async (ask, key) => async (items) => {
-      const scores = (await ask(
-        'ZMSCORE',
-        key,
-        items.map(({ field }) => nameIn(field)),
-      )) as Reply[];
+      const scores = (await ask('ZMSCORE', key, namesOf(items))) as Reply[];
       // The scores are formatted again, because a node of 0.4.0 prints more digits.
       const texts = scores.map((score) => (score === null ? null : formatDouble(parseDouble(String(score)))));
       return items.map(({ num }, i) => compareValues(texts[i], formatDouble(num)));

@@ -164,22 +164,18 @@ export async function restoreLive(
       );
       if (choice.isAll) await indexWriter.copy({ indexes: await backups.indexes(), unread: [] });
       for (const code of libraries) await targetWriter.library(code);
-      const writer = new KeyWriter(targetWriter);
-      const damaged = (key: string, why: string) => targetWriter.reportFailure(keyName(key), why);
+      const damaged = (key: string, why: string) => fail(keyName(key), why);
       for await (const [db, o] of backups.keys(damaged, choice.wants)) {
         choice.noteFound(o.key);
-        if (db < databases) await writer.write(db, o);
-        else targetWriter.reportFailure(keyName(o.key), `the target has no database ${db}`);
+        if (db < databases) await writeKey(targetWriter, db, o);
+        else fail(keyName(o.key), `the target has no database ${db}`);
       }
       await targetWriter.pipeline.idle();
       choice.reportUnmatched(fail);
       const evicted = await evictions();
-      if (evicted !== null) targetWriter.reportFailure('the target', evicted);
+      if (evicted !== null) fail('the target', evicted);
       if (targetWriter.there > 0 && !options.keep)
-        targetWriter.reportFailure(
-          `${targetWriter.there} keys`,
-          'somebody else has written them meanwhile, and they are left alone',
-        );
+        fail(`${targetWriter.there} keys`, 'somebody else has written them meanwhile, and they are left alone');
       const { changes: _, ...told } = targetWriter.summary();
       return told;
     } catch (error) {
@@ -253,59 +249,46 @@ async function librariesToLoad(
 
 // ---------------------------------------------------------------------- keys
 
-/** Writes keys by `RESTORE`. Other commands add what a payload can't hold, once `RESTORE` has made the key. */
-class KeyWriter {
-  private readonly targetWriter: TargetWriter;
+/** Writes a key by `RESTORE`. Other commands add what a payload can't hold, once `RESTORE` has made the key. */
+async function writeKey(targetWriter: TargetWriter, db: number, o: StoredKey): Promise<void> {
+  const k = salvageKey(o, db)!;
+  if ('siblings' in k) await writeSiblings(targetWriter, k);
+  // A large collection is split into parts directly, because building its whole payload would waste memory.
+  else if (k.type !== STREAM && !isModuleType(k.type) && o.state!.bytes > targetWriter.maxWholeBytes(k.key))
+    await targetWriter.keyInParts(k, o.state!.bytes, (rules) =>
+      partsOfElements({ type: k.type, all: elementsOf(k) }, rules),
+    );
+  else await sendPayload(targetWriter, k, Buffer.concat(atOnce(dumpValue(o, MAX_INTEGERS, Date.now()))));
+}
 
-  constructor(targetWriter: TargetWriter) {
-    this.targetWriter = targetWriter;
-  }
+function sendPayload(targetWriter: TargetWriter, { db, key, deadline }: KeyTarget, payload: Buffer): Promise<void> {
+  const value = payload.subarray(0, payload.length - FRAME_BYTES);
+  return targetWriter.key({ db, key, deadline, value, version: versionOf(payload) });
+}
 
-  async write(db: number, o: StoredKey): Promise<void> {
-    const { targetWriter } = this;
-    const k = salvageKey(o, db)!;
-    if ('siblings' in k) await this.writeString(k);
-    // A large collection is split into parts directly, because building its whole payload would waste memory.
-    else if (k.type !== STREAM && !isModuleType(k.type) && o.state!.bytes > targetWriter.maxWholeBytes(k.key))
-      await targetWriter.keyInParts(k, o.state!.bytes, (rules) =>
-        partsOfElements({ type: k.type, all: elementsOf(k) }, rules),
-      );
-    else await this.restore(k, Buffer.concat(atOnce(dumpValue(o, MAX_INTEGERS, Date.now()))));
-  }
-
-  private restore({ db, key, deadline }: KeyTarget, payload: Buffer): Promise<void> {
-    const value = payload.subarray(0, payload.length - FRAME_BYTES);
-    return this.targetWriter.key({ db, key, deadline, value, version: versionOf(payload) });
-  }
-
-  private async writeString({ db, key, siblings }: SalvagedString): Promise<void> {
-    const { targetWriter } = this;
-    const now = Date.now();
-    // The oldest sibling is written first, so that `GET` shows the latest.
-    const [first, ...later] = siblings.filter(({ deadline }) => deadline === 0 || deadline > now).reverse();
-    if (first === undefined) return;
-    const restore = () => this.restore({ db, key, deadline: first.deadline }, stringPayload(first.value));
-    if (later.length === 0) return restore();
+async function writeSiblings(targetWriter: TargetWriter, { db, key, siblings }: SalvagedString): Promise<void> {
+  const now = Date.now();
+  // The oldest sibling is written first, so that `GET` shows the latest.
+  const [first, ...later] = siblings.filter(({ deadline }) => deadline === 0 || deadline > now).reverse();
+  if (first === undefined) return;
+  const target = { db, key, deadline: first.deadline };
+  const payload = stringPayload(first.value);
+  if (later.length === 0) return sendPayload(targetWriter, target, payload);
+  await targetWriter.pipeline.idle();
+  const { keys, failed } = targetWriter;
+  const commands = later.map((sibling) => siblingCommand(key, sibling));
+  if (!(await targetWriter.keyWithCommands(target, payload.subarray(0, -FRAME_BYTES), versionOf(payload), commands))) {
+    await sendPayload(targetWriter, target, payload);
     await targetWriter.pipeline.idle();
-    const { keys, failed } = targetWriter;
-    const payload = stringPayload(first.value);
-    const target = { db, key, deadline: first.deadline };
-    const commands = later.map((sibling) => siblingCommand(key, sibling));
-    if (
-      !(await targetWriter.keyWithCommands(target, payload.subarray(0, -FRAME_BYTES), versionOf(payload), commands))
-    ) {
-      await restore();
-      await targetWriter.pipeline.idle();
-      if (targetWriter.keys > keys) for (const args of commands) await targetWriter.change(args);
-      await targetWriter.pipeline.idle();
-    }
-    if (targetWriter.keys === keys || targetWriter.failed === failed) return;
-    // A later sibling has failed. Only the latest is kept then, because `GET` must not show an older one in its place.
-    const { value, deadline } = later.at(-1)!;
-    if (!targetWriter.replaces) await targetWriter.remove(db, [key]);
-    targetWriter.keys--;
-    await this.restore({ db, key, deadline }, stringPayload(value));
+    if (targetWriter.keys > keys) for (const args of commands) await targetWriter.change(args);
+    await targetWriter.pipeline.idle();
   }
+  if (targetWriter.keys === keys || targetWriter.failed === failed) return;
+  // A later sibling has failed. Only the latest is kept then, because `GET` must not show an older one in its place.
+  const { value, deadline } = later.at(-1)!;
+  if (!targetWriter.replaces) await targetWriter.remove(db, [key]);
+  targetWriter.keys--;
+  await sendPayload(targetWriter, { db, key, deadline }, stringPayload(value));
 }
 
 function* elementsOf({ type, batches }: SalvagedCollection): Generator<Element> {

@@ -107,15 +107,6 @@ export interface SalvagedCollection extends SalvagedBase {
 
 export type SalvagedKey = SalvagedString | SalvagedCollection;
 
-export interface Salvage {
-  keys(): AsyncGenerator<SalvagedKey>;
-  /** Descriptions of what could not be read. */
-  readonly damage: string[];
-  /** How many keys the entries of the groups' logs have changed or deleted. */
-  readonly keysInDoubt: number;
-  close(): Promise<void>;
-}
-
 /** Copies a file and makes the copy writable, because the original may be read-only. */
 export function copyWritable(from: string, to: string): void {
   fs.copyFileSync(from, to, fs.constants.COPYFILE_FICLONE);
@@ -213,7 +204,7 @@ export interface StoreCopy {
 export async function openSalvage(directory: string, work?: string): Promise<Salvage> {
   const copy = await openCopy(directory, work);
   for (const finding of await readLosses(directory)) copy.damage.push(`the node had lost data: ${finding}`);
-  return new OpenSalvage(copy, await readGroupLogs(directory, copy));
+  return new Salvage(copy, await readGroupLogs(directory, copy));
 }
 
 /** Brings the entries of the groups' logs into the copy. Resolves with the names of the keys that are in doubt. */
@@ -268,7 +259,8 @@ export async function openCopy(directory: string, work: string = os.tmpdir()): P
   }
 }
 
-class OpenSalvage implements Salvage {
+export class Salvage {
+  /** Descriptions of what could not be read. */
   readonly damage: string[];
   private readonly inDoubt: ReadonlySet<string>;
   private readonly store: Store;
@@ -281,6 +273,7 @@ class OpenSalvage implements Salvage {
     this.remove = remove;
   }
 
+  /** How many keys the entries of the groups' logs have changed or deleted. */
   get keysInDoubt(): number {
     return this.inDoubt.size;
   }
