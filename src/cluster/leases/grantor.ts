@@ -105,7 +105,7 @@ export class LeaseGrantor {
     // After a refusal the command would run without the lease. RECALL makes the holder try again.
     if (MAX_GRANTS.isReachedBy(this.grants.size)) {
       this.stats.refused++;
-      this.sendRecall(peer, number, true);
+      this.send(peer, RECALL, number, OVERLOADED);
       return;
     }
     const name = { age, by: peer.id, number };
@@ -120,15 +120,7 @@ export class LeaseGrantor {
       this.recall(grant);
     };
     const claim = new Claim(name, places, granted, wounded);
-    const grant: Grant = {
-      peer,
-      number,
-      claim,
-      holderContexts,
-      pins,
-      extraMs,
-      until: Number.POSITIVE_INFINITY,
-    };
+    const grant: Grant = { peer, number, claim, holderContexts, pins, extraMs, until: Number.POSITIVE_INFINITY };
     this.grants.set(grantId(peer, number), grant);
     allowForManyKeys(this.deps.store, grant);
     this.deps.locks.acquire(claim);
@@ -136,11 +128,7 @@ export class LeaseGrantor {
 
   private refuse(peer: Peer, number: number): void {
     this.stats.refused++;
-    const { w } = this;
-    w.reset();
-    w.u53(number);
-    w.u8(REFUSED);
-    sendTo(this.deps, peer, LEASE_GRANTED, w);
+    this.send(peer, LEASE_GRANTED, number, REFUSED);
   }
 
   /**
@@ -239,11 +227,7 @@ export class LeaseGrantor {
       grant.claim.isPinned = true;
       grant.until = leaseTime(this.deps) + PINNED_MS + grant.extraMs;
     }
-    const { w } = this;
-    w.reset();
-    w.u53(number);
-    w.u8(isHeld ? GRANTED : REFUSED);
-    sendTo(this.deps, peer, PINNED, w);
+    this.send(peer, PINNED, number, isHeld ? GRANTED : REFUSED);
   }
 
   /**
@@ -271,15 +255,16 @@ export class LeaseGrantor {
   /** Ends a lease that the holder has not returned, and sends the holder RECALL. */
   private recall(grant: Grant): void {
     this.endGrant(grant);
-    this.sendRecall(grant.peer, grant.number, false);
+    this.send(grant.peer, RECALL, grant.number);
   }
 
-  private sendRecall(peer: Peer, number: number, isOverloaded: boolean): void {
+  /** Sends a message that has only the lease's number, and perhaps a status byte. */
+  private send(peer: Peer, kind: number, number: number, status?: number): void {
     const { w } = this;
     w.reset();
     w.u53(number);
-    if (isOverloaded) w.u8(OVERLOADED);
-    sendTo(this.deps, peer, RECALL, w);
+    if (status !== undefined) w.u8(status);
+    sendTo(this.deps, peer, kind, w);
   }
 
   /** Ends the leases granted to a peer whose link is lost. */

@@ -203,7 +203,7 @@ const isHeld = (node: Node, key: string) => node.locks.isHeld(place(key));
 
 function nothingLeft(): void {
   for (const n of nodes) {
-    assert.equal(n.locks.size, 0, `${n.name} holds keys`);
+    assert.equal(n.locks['locks'].size, 0, `${n.name} holds keys`);
     assert.equal(n.leases.outstanding, 0);
   }
 }

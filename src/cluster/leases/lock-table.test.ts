@@ -41,7 +41,7 @@ test('a claim has all of its keys or none; what waits has them in the order of a
   assert.deepEqual(log, ['1:ab has', '2:b has', '3:bc has']);
   locks.release(third);
   await soon();
-  assert.equal(locks.size, 0);
+  assert.equal(locks['locks'].size, 0);
   for (const key of 'abc') assert.ok(locks.isFree(slotOf(key)));
 });
 
@@ -128,7 +128,7 @@ test('nodes that lock in any order: every transaction has all its keys at last',
         for (let i = 0; i < 400 && done < list.length; i++) await soon();
         assert.equal(done, list.length);
         await soon();
-        for (const locks of nodes.values()) assert.equal(locks.size, 0);
+        for (const locks of nodes.values()) assert.equal(locks['locks'].size, 0);
       },
     ),
     { numRuns: 100 },

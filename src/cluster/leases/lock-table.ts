@@ -79,11 +79,6 @@ export class LockTable {
   private readonly freed = new Set<string>();
   private isScheduled = false;
 
-  /** The number of keys that are held or waited for. */
-  get size(): number {
-    return this.locks.size;
-  }
-
   /** Returns true if no key of the slot is held. */
   isFree(slot: number): boolean {
     return this.lockCount === 0 || this.heldBySlot[slot] === 0;

@@ -71,11 +71,8 @@ export class AbsenceWatch {
     const members = this.sightings().filter((m) => !this.membership.hasExpelled(m.id));
     const first = members.find((m) => m.isHealthy);
     if (first?.id !== this.membership.self || !seesMajority(members)) return;
-    const next = claim(
-      layout,
-      layout.members.filter((m) => !this.membership.hasExpelled(m.id)),
-      { n: this.membership.ring.n },
-    );
+    const staying = layout.members.filter((m) => !this.membership.hasExpelled(m.id));
+    const next = claim(layout, staying, { n: this.membership.ring.n });
     this.deps.log.info(
       { version: next.version },
       'the layout contains expelled nodes: publishing a new layout without them',
@@ -118,11 +115,8 @@ export class AbsenceWatch {
       );
       return;
     }
-    const next = claim(
-      layout,
-      layout.members.filter((m) => m.id !== verdict.expel),
-      { n: this.membership.ring.n },
-    );
+    const staying = layout.members.filter((m) => m.id !== verdict.expel);
+    const next = claim(layout, staying, { n: ring.n });
     deps.log.warn(
       {
         node: verdict.expel.slice(0, 8),

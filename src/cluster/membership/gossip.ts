@@ -202,7 +202,8 @@ const ENTRIES = 2;
 export class Gossip {
   readonly id: string;
   private readonly entriesById = new Map<string, Entry>();
-  private readonly seedList: string[] = [];
+  /** The addresses of all seeds that this node has ever had. A seed is never removed. */
+  readonly seeds: string[] = [];
   private isSuperseded = false;
 
   /** @param facts This node's facts for the current session. The session number must already be on disk. */
@@ -216,10 +217,6 @@ export class Gossip {
     return this.entriesById.get(this.id)!;
   }
 
-  get seeds(): readonly string[] {
-    return this.seedList;
-  }
-
   entry(id: string): Entry | null {
     return this.entriesById.get(id) ?? null;
   }
@@ -229,9 +226,8 @@ export class Gossip {
     return [...this.entriesById.values()].sort((a, b) => compareStrings(a.id, b.id));
   }
 
-  /** Adds seed addresses. A seed is never removed. */
-  addSeeds(seeds: readonly string[]): void {
-    for (const s of seeds) if (!this.seedList.includes(s)) this.seedList.push(s);
+  private addSeeds(seeds: readonly string[]): void {
+    for (const s of seeds) if (!this.seeds.includes(s)) this.seeds.push(s);
   }
 
   // ------------------------------------------------------------------ this node's own entry
@@ -294,7 +290,7 @@ export class Gossip {
     const peers = this.entries()
       .filter((e) => e.id !== this.id && effectiveMark(e) === 'none' && e.facts.bus !== '')
       .map((e) => e.facts.bus);
-    const seeds = this.seedList.filter((s) => s !== own);
+    const seeds = this.seeds.filter((s) => s !== own);
     const strangers = seeds.filter((s) => !peers.includes(s));
     const chosen = new Set<string>();
     const pick = (list: string[]) => {
@@ -436,8 +432,8 @@ export class Gossip {
   history(): Buffer {
     const w = new ByteWriter(4096);
     w.u8(HISTORY_FORMAT);
-    w.varint(this.seedList.length);
-    for (const s of this.seedList) w.str(s);
+    w.varint(this.seeds.length);
+    for (const s of this.seeds) w.str(s);
     w.varint(this.entriesById.size);
     for (const e of this.entries()) encodeEntry(w, e);
     return w.toBuffer();

@@ -53,13 +53,10 @@ export function writeRequest(
 }
 
 export function readRequest(r: ByteReader): JoinRequest {
-  const wants = r.u8() === 1;
-  const member = { id: r.str(), host: r.str(), zone: r.str(), bus: r.str(), client: r.str(), weight: r.varint() };
-  const partitions = r.varint();
   return {
-    wantsMembership: wants,
-    member,
-    partitions,
+    wantsMembership: r.u8() === 1,
+    member: { id: r.str(), host: r.str(), zone: r.str(), bus: r.str(), client: r.str(), weight: r.varint() },
+    partitions: r.varint(),
     name: r.str(),
     since: r.u53(),
     databases: readList(r, () => r.varint()),

@@ -57,7 +57,7 @@ export class LayoutPlanner {
       if (m !== null && (members.has(id) || facts.bus !== '')) members.set(id, m);
     }
     for (const e of this.membership.gossip.entries())
-      if (e.facts.leaving || effectiveMark(e) !== 'none' || without.includes(e.id)) members.delete(e.id);
+      if (e.facts.leaving || effectiveMark(e) !== 'none') members.delete(e.id);
     for (const id of without) members.delete(id);
     if (members.size === 0) return null;
     const next = yield* claiming(layout, [...members.values()], {

@@ -70,6 +70,10 @@ export interface MembershipListener {
   onGone(id: string): void;
 }
 
+function send(links: Iterable<Link>, kind: number, bytes: Buffer): void {
+  for (const link of links) link.send(kind, bytes, 0, bytes.length);
+}
+
 export class Membership {
   readonly gossip: Gossip;
   readonly ring: Ring;
@@ -100,29 +104,16 @@ export class Membership {
   /** For each link, the hash of the layout that was last received over it. */
   private readonly layoutsHeard = new WeakMap<Link, number>();
 
-  private constructor(deps: MembershipDeps, options: MembershipOptions, ring: Ring, session: number, nonce: number) {
+  private constructor(deps: MembershipDeps, options: MembershipOptions, ring: Ring) {
     this.deps = deps;
     this.options = options;
     this.ring = ring;
     this.joined = new Promise((resolve) => {
       this.resolveJoined = resolve;
     });
-    this.gossip = new Gossip(
-      deps.store.identity.nodeId,
-      {
-        session,
-        nonce,
-        incarnation: 0,
-        bus: deps.ownAddress.bus,
-        client: deps.ownAddress.client,
-        host: options.host,
-        zone: options.zone,
-        weight: options.weight,
-        layout: ring.name,
-        leaving: false,
-      },
-      deps.seeds.list,
-    );
+    const { nodeId, session } = deps.store.identity;
+    const facts = { ...this.factsOfSession(session), incarnation: 0, layout: ring.name, leaving: false };
+    this.gossip = new Gossip(nodeId, facts, deps.seeds.list);
     this.addressBook = new AddressBook(deps.bus, deps.seeds, deps.ownAddress);
     this.storage = new MembershipStorage(deps, this);
     this.ownHello = new OwnHello(deps, options, this);
@@ -137,10 +128,7 @@ export class Membership {
   }
 
   static async open(deps: MembershipDeps, options: MembershipOptions): Promise<Membership> {
-    const { store } = deps;
-    const ring = await Ring.load(store.engine, options.n());
-    const nonce = deps.random.bytes(4).readUInt32LE(0);
-    const m = new Membership(deps, options, ring, store.identity.session, nonce);
+    const m = new Membership(deps, options, await Ring.load(deps.store.engine, options.n()));
     await m.storage.load();
     m.gossip.change({ bus: deps.ownAddress.bus, client: deps.ownAddress.client });
     m.wasMember = m.isMember;
@@ -294,8 +282,7 @@ export class Membership {
     this.wasMember = this.isMember;
     this.lastHeard.noteNews();
     this.storage.save();
-    const bytes = this.ring.bytes();
-    for (const link of this.deps.bus.links()) link.send(RING, bytes, 0, bytes.length);
+    send(this.deps.bus.links(), RING, this.ring.bytes());
     this.listener?.onRing('layout');
     if (this.ring.isMember(this.self)) this.resolveJoined();
   }
@@ -357,8 +344,7 @@ export class Membership {
   }
 
   private beginGossip(link: Link): void {
-    const bytes = this.gossip.digest();
-    link.send(GOSSIP, bytes, 0, bytes.length);
+    send([link], GOSSIP, this.gossip.digest());
     if (this.ring.layout !== null) this.sendRingName(link);
   }
 
@@ -423,7 +409,7 @@ export class Membership {
       const mayMark = (id: string) =>
         isBelieved || (id !== this.self && !this.ring.isMember(id) && !this.isGone(link.nodeId));
       const { reply, changes, by } = this.gossip.receive(Buffer.from(buf.subarray(start, end)), mayMark);
-      if (reply !== null) link.send(GOSSIP, reply, 0, reply.length);
+      if (reply !== null) send([link], GOSSIP, reply);
       this.onGossipChanges(changes, by || `a member, as node ${link.nodeId.slice(0, 8)} tells`);
     } else if (kind === RING) {
       const ring = Ring.fromBytes(new ByteReader(buf, start, end));
@@ -438,9 +424,7 @@ export class Membership {
       r.u53();
       const digest = r.u53();
       if (!r.done && r.u53() !== this.gossip.hash()) this.beginGossip(link);
-      if (this.ring.layout === null || digest === this.ring.digest()) return;
-      const bytes = this.ring.bytes();
-      link.send(RING, bytes, 0, bytes.length);
+      if (this.ring.layout !== null && digest !== this.ring.digest()) send([link], RING, this.ring.bytes());
     }
   }
 
@@ -449,16 +433,13 @@ export class Membership {
    * @param by Who requested the expulsion, if one of the changes is an expulsion.
    */
   private onGossipChanges(changes: GossipChange[], by: string): void {
-    let save = false;
     for (const c of changes) {
       if (c.kind === 'node' || c.kind === 'moved' || c.kind === 'restarted') {
         this.followAddress(c.entry);
-        save = true;
       } else if (c.kind === 'marked') {
         this.followAddress(c.entry);
         if (effectiveMark(c.entry) === 'expelled') this.announceExpulsion(c.entry.id, by);
         else if (effectiveMark(c.entry) === 'left') this.listener?.onGone(c.entry.id);
-        save = true;
       } else if (c.kind === 'superseded') {
         this.lookForTwin(c.bus);
         this.duplicateNode.onSuperseded(c.session);
@@ -469,10 +450,9 @@ export class Membership {
             'To join again, move its directory aside and start it with an empty one',
         );
         this.listener?.onExpelled();
-        save = true;
       }
     }
-    if (save) this.storage.save();
+    if (changes.some(({ kind }) => kind !== 'leaving' && kind !== 'superseded')) this.storage.save();
   }
 
   // ------------------------------------------------------------------ another server with this identity
@@ -521,18 +501,22 @@ export class Membership {
     this.deps.log.warn({ node: id.slice(0, 8), by }, 'a node is expelled: the cluster no longer accepts its data');
     this.addressBook.names.delete(id);
     const bytes = this.gossip.messageAbout(id, by);
-    if (bytes !== null) for (const link of this.links()) link.send(GOSSIP, bytes, 0, bytes.length);
+    if (bytes !== null) send(this.links(), GOSSIP, bytes);
     this.listener?.onGone(id);
   }
 
   /** Begins a new session of this node, later than any that peers know. */
   beginSession(session: number): void {
-    const nonce = this.deps.random.bytes(4).readUInt32LE(0);
+    // Set all local facts again, because this node's gossip entry may have come from a duplicate server.
+    this.gossip.restart({ ...this.gossip.self.facts, ...this.factsOfSession(session) });
+    this.gossip.change({ layout: this.ring.name });
+  }
+
+  /** Returns the facts that this server itself determines, with a new nonce. */
+  private factsOfSession(session: number) {
     const { host, zone, weight } = this.options;
     const { bus, client } = this.deps.ownAddress;
-    // Set all local facts again, because this node's gossip entry may have come from a duplicate server.
-    this.gossip.restart({ ...this.gossip.self.facts, bus, client, host, zone, weight, session, nonce });
-    this.gossip.change({ layout: this.ring.name });
+    return { session, nonce: this.deps.random.bytes(4).readUInt32LE(0), bus, client, host, zone, weight };
   }
 
   /**
@@ -541,8 +525,7 @@ export class Membership {
    */
   leave(): void {
     this.gossip.change({ leaving: true });
-    const bytes = this.gossip.messageAbout(this.self)!;
-    for (const link of this.links()) link.send(GOSSIP, bytes, 0, bytes.length);
+    send(this.links(), GOSSIP, this.gossip.messageAbout(this.self)!);
   }
 
   /** Contacts the node at this bus address. */

@@ -216,7 +216,7 @@ export class Ring {
     this.targets = [];
     this.serving = serving;
     this.confirmed.clear();
-    for (let p = 0; p < serving.length; p++) this.settleIfNobodyConfirms(p);
+    for (let p = 0; p < serving.length; p++) if (this.confirmingHomes(p).length === 0) serving[p] = null;
     this.invalidate();
   }
 
@@ -229,10 +229,6 @@ export class Ring {
     this.serving = [];
     this.confirmed.clear();
     this.invalidate();
-  }
-
-  private settleIfNobodyConfirms(p: number): void {
-    if (this.serving[p] !== null && this.confirmingHomes(p).length === 0) this.serving[p] = null;
   }
 
   /** Installs the next layout. Each partition stays with its current replicas until its new replicas have confirmed. */
@@ -248,12 +244,8 @@ export class Ring {
    */
   confirm(p: number, id: string): boolean {
     if (!this.isMoving(p)) return false;
-    let set = this.confirmed.get(p);
-    if (set === undefined) {
-      set = new Set();
-      this.confirmed.set(p, set);
-    }
-    set.add(id);
+    const set = this.confirmed.get(p) ?? new Set();
+    this.confirmed.set(p, set.add(id));
     if (!this.confirmingHomes(p).every((x) => set.has(x))) return false;
     this.serving[p] = null;
     this.invalidate(p);

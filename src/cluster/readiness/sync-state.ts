@@ -65,14 +65,12 @@ export class SyncState {
   private readonly deps: Deps;
   private readonly peers: Peers;
   private readonly ring: Ring;
-  private readonly trees: Deps['trees'];
   private readonly exchanges: Exchanges;
 
   constructor(deps: Deps, exchanges: Exchanges) {
     this.deps = deps;
     this.peers = deps.peers;
     this.ring = deps.ring;
-    this.trees = deps.trees;
     this.exchanges = exchanges;
     const { partitions } = deps.store.keys;
     this.lostAt = new Float64Array(partitions);
@@ -183,7 +181,7 @@ export class SyncState {
     const byPeer = new Map<Peer, number[]>();
     for (const partition of outOfSync) {
       this.recordComparison(partition, null, epoch);
-      if (this.isInSync(partition) || !this.trees.isReady(partition)) continue;
+      if (this.isInSync(partition) || !this.deps.trees.isReady(partition)) continue;
       for (const peer of this.candidates(partition)) {
         const list = byPeer.get(peer);
         if (list === undefined) byPeer.set(peer, [partition]);
@@ -223,7 +221,7 @@ export class SyncState {
     const isBeyondReach = ({ id, isSilent, state }: Peer) => (isSilent || state === 'down') && !this.deps.hasRelay(id);
     const homes = ring.homes(partition);
     const lacking = homes.filter((id) => id !== peers.self && !comparedWith.has(id));
-    if (this.isInSync(partition) || ring.isMoving(partition) || !this.trees.isReady(partition)) return [];
+    if (this.isInSync(partition) || ring.isMoving(partition) || !this.deps.trees.isReady(partition)) return [];
     if (!lacking.every((id) => isBeyondReach(peers.get(id)))) return [];
     const others = ring.preferenceList(partition).filter((id) => !homes.includes(id) && peers.isHealthy(id));
     return others.slice(0, this.comparisonsNeeded(partition) - comparedWith.size).map((id) => peers.get(id));
