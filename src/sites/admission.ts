@@ -83,7 +83,7 @@ export class Admission {
     this.rpc.on(ASK_ADMISSION, async (peer, r) => {
       const node = nodeOf(peer);
       const [facts, floors] = [readFacts(r), r.str()];
-      const theirs = withGroups(facts, r);
+      const theirs = { ...facts, groups: r.u53() };
       const commit = await this.judge(node, theirs);
       if (this.floors().join() !== floors)
         throw new Error('a database was flushed while the sites were being linked; the link is retried');
@@ -97,7 +97,7 @@ export class Admission {
    */
   async introduce(node: RemoteNode): Promise<void> {
     const r = await this.rpc.call(node.peer, ASK_SITE_FACTS, () => {}, SITE_TIMEOUT_MS);
-    const theirs = withGroups(readFacts(r), r);
+    const theirs = { ...readFacts(r), groups: r.u53() };
     const commit = await this.judge(node, theirs);
     const own = this.ownFacts(node);
     const ask = (w: ByteWriter) => {
@@ -232,10 +232,6 @@ function writeFacts(w: ByteWriter, facts: SiteFacts): void {
     w.u53(timestamp);
     w.u53(hash);
   }
-}
-
-function withGroups(facts: Omit<SiteFacts, 'groups'>, r: ByteReader): SiteFacts {
-  return { ...facts, groups: r.u53() };
 }
 
 function readFacts(r: ByteReader): Omit<SiteFacts, 'groups'> {

@@ -167,7 +167,7 @@ export class Delivery {
     const { clock } = this.deps;
     while (isWanted() && clock.monotonic() < until) {
       if (await attempt(Math.ceil(Math.min(ATTEMPT_MS, until - clock.monotonic()))).catch(() => false)) return true;
-      await this.pause(RETRY_MS);
+      await this.deps.cluster.sleep(RETRY_MS);
     }
     return false;
   }
@@ -175,16 +175,12 @@ export class Delivery {
   private async poll({ until, isWanted }: WaitLimit, isSo: () => boolean): Promise<boolean> {
     while (!isSo()) {
       if (!isWanted() || this.deps.clock.monotonic() >= until) return false;
-      await this.pause(POLL_MS);
+      await this.deps.cluster.sleep(POLL_MS);
     }
     return true;
   }
 
   private after(ms: number): number {
     return this.deps.clock.monotonic() + Math.min(ms, ATTEMPT_MS);
-  }
-
-  private pause(ms: number): Promise<void> {
-    return new Promise((resolve) => this.deps.timers.after(ms, resolve));
   }
 }

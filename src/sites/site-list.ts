@@ -114,17 +114,12 @@ export function readEntries(r: ByteReader): SiteEntry[] {
   return readList(r, MAX_ENTRIES, () => readEntry(r));
 }
 
-export interface SiteListListener {
-  /** Called after each change of the list. */
-  onChange(): void;
-}
-
 export class SiteList {
   /** A counter that increases with each change of the list. */
   version = 0;
   /** The other sites that are not forgotten, in the order of their ids. */
   others: readonly SiteEntry[] = [];
-  private listener: SiteListListener | null = null;
+  private onChange = () => {};
   /** The id of the cluster that this list belongs to. */
   private owner: string;
   private entries = new Map<string, SiteEntry>();
@@ -147,9 +142,9 @@ export class SiteList {
     return new SiteList(engine, r.str(), readEntries(r));
   }
 
-  /** Sets the listener. Earlier changes are not reported. */
-  start(listener: SiteListListener): void {
-    this.listener = listener;
+  /** Sets the function that is called after each change of the list. Earlier changes are not reported. */
+  start(onChange: () => void): void {
+    this.onChange = onChange;
   }
 
   /** Returns the other sites that a node's stored data is linked with. It can be called before the store is opened. */
@@ -236,6 +231,6 @@ export class SiteList {
     if (bytes === this.bytes) return;
     this.bytes = bytes;
     this.version++;
-    this.listener?.onChange();
+    this.onChange();
   }
 }

@@ -76,7 +76,7 @@ export class Sites implements OtherSites {
     this.feed = links?.sender ?? null;
     this.tombstones = links && new SiteTombstones(deps, list, this.sites, links.bus.rpc);
     list.follow(store.identity);
-    list.start({ onChange: () => this.onListChange() });
+    list.start(() => this.onListChange());
     cluster.otherSites = this;
     this.onListChange();
     if (links === null && this.sites.size > 0)

@@ -1,7 +1,7 @@
 /** Decides when low disk space needs an operator's attention. `conf/prometheus-rules.yaml` uses the same thresholds. */
 import { humanBytes } from '../commands/admin/info.ts';
 import type { DiskRoom } from '../commands/admin/vitals.ts';
-import { duration } from './health.ts';
+import { duration, type Problem } from './health.ts';
 
 /** A disk causes a warning if WARN_PERCENT of it is used, or if it will be full within WARN_SECONDS. */
 const WARN_PERCENT = 80;
@@ -32,7 +32,7 @@ function levelOf({ usedPercent, freeBytes, secondsLeft }: DiskRoom): Level | nul
 }
 
 /** @param node what the sentence calls it */
-export function roomFindings(node: string, room: DiskRoom | null, level: Level): { what: string; advice: string }[] {
+export function roomFindings(node: string, room: DiskRoom | null, level: Level): Problem[] {
   if (!room || levelOf(room) !== level) return [];
   const how = level === 'problem' ? 'is about to be full' : 'is getting full';
   return [{ what: `${node} has a disk that ${how}: ${roomWords(room)}`, advice: ADVICE }];

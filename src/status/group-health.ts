@@ -2,8 +2,10 @@
  * Describes what is wrong with a key group and what an operator can do, for `gramme status`, the console and the status
  * page.
  */
+
 import type { HungPart } from '../cluster/consensus/disk-watch.ts';
 import type { GroupState, VoterState } from '../cluster/group-status.ts';
+import type { Problem } from './health.ts';
 
 export interface SeenGroup {
   readonly name: string;
@@ -21,11 +23,6 @@ export interface AroundGroups {
   readonly isListChanging: boolean;
   /** Partitions are in transfer. */
   readonly isMoving: boolean;
-}
-
-interface Problem {
-  what: string;
-  advice: string;
 }
 
 const OR_REPLACE = 'or replace a node that is lost for good: start a new one, then gramme plan --remove ID';

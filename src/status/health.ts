@@ -24,6 +24,11 @@ export interface Advice {
   readonly command: string;
 }
 
+export interface Problem {
+  readonly what: string;
+  readonly advice: string;
+}
+
 export interface Seen {
   /** False for a node that has not found its cluster yet. */
   readonly hasLayout: boolean;
@@ -37,9 +42,9 @@ export interface Seen {
   /** Keys that are kept for nodes that have missed them. */
   readonly waiting: number;
   /** What else is wrong. */
-  readonly problems: readonly { what: string; advice: string }[];
+  readonly problems: readonly Problem[];
   /** What needs a person soon. */
-  readonly warnings?: readonly { what: string; advice: string }[];
+  readonly warnings?: readonly Problem[];
   /** The groups of keys that do not serve. */
   readonly stoppedGroups?: readonly string[];
   /** What could be better, though nothing is wrong. */
@@ -66,9 +71,9 @@ export const WRITES_ADVICE = 'make room on its disk, or repair the disk; its log
 const DAY_MS = 86_400_000;
 /** Nodes that advice is given for one by one. */
 const MAX_ADVISED = 3;
-/** Digits of an id that are shown. */
-const SHORT_ID = 8;
 
+/** Returns the digits of an id that are shown. */
+export const shortId = (id: string) => id.slice(0, 8);
 export const count = (n: number) => n.toLocaleString('en');
 const plural = (n: number, one: string, many: string) => `${count(n)} ${n === 1 ? one : many}`;
 export const warningCount = (n: number) => plural(n, 'warning', 'warnings');
@@ -117,14 +122,7 @@ export function allWell(seen: Seen, now: number): AllWell {
       ...down.slice(0, MAX_ADVISED).flatMap((x) => adviceFor(x, seen.target)),
       ...(down.length > 0 ? [withoutReplacement(members.length - down.length, seen.n)] : []),
       ...[...seen.problems, ...warnings].map(asAdvice),
-      ...(outside.length > 0
-        ? [
-            {
-              what: `To see what would move if ${outside.length === 1 ? 'it became a member' : 'they became members'}`,
-              command: `gramme plan ${seen.target}`,
-            },
-          ]
-        : []),
+      ...(outside.length > 0 ? [planAdvice(outside.length, seen.target)] : []),
       ...(seen.tips ?? []),
     ],
   };
@@ -142,10 +140,7 @@ function nobody(down: readonly SeenNode[], { target }: Seen, now: number): AllWe
   };
 }
 
-const asAdvice = ({ what, advice }: { what: string; advice: string }): Advice => ({
-  what: `${what}: ${advice}`,
-  command: '',
-});
+const asAdvice = ({ what, advice }: Problem): Advice => ({ what: `${what}: ${advice}`, command: '' });
 
 function whoIsUp(members: number): string {
   if (members === 1) return 'The only node is up';
@@ -194,6 +189,11 @@ function withoutReplacement(left: number, n: number): Advice {
   return { what: `Without a new node, the same plan shrinks the cluster${cost}`, command: '' };
 }
 
+function planAdvice(waiting: number, target: string): Advice {
+  const what = `To see what would move if ${waiting === 1 ? 'it became a member' : 'they became members'}`;
+  return { what, command: `gramme plan ${target}` };
+}
+
 function adviceFor({ id, address, start }: SeenNode, target: string): Advice[] {
   const secrets = [...new Set(start.match(/(?<=\$\{)YOUR_\w+/g))];
   const first = secrets.length === 0 ? '' : `. First set ${secrets.join(' and ')} in the shell to what the node had`;
@@ -204,7 +204,7 @@ function adviceFor({ id, address, start }: SeenNode, target: string): Advice[] {
     },
     {
       what: `If ${address} is lost for good, replace it: start a new node on an empty directory, with a member's configuration and cluster-auto-join no. Then see what would move to it`,
-      command: `gramme plan --remove ${id.slice(0, SHORT_ID)} ${target}`,
+      command: `gramme plan --remove ${shortId(id)} ${target}`,
     },
   ];
 }

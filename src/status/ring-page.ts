@@ -18,13 +18,11 @@ import type { Plan } from '../ring/plan.ts';
 import type { Server } from '../services/context.ts';
 import { roomFindings } from './disk-health.ts';
 import { groupProblems } from './group-health.ts';
-import { type AllWell, allWell, DAMAGE_ADVICE, DOUBT_ADVICE, WRITES_ADVICE } from './health.ts';
+import { type AllWell, allWell, DAMAGE_ADVICE, DOUBT_ADVICE, shortId, WRITES_ADVICE } from './health.ts';
 import { escapeHtml, toHtml } from './markup.ts';
 import { RING_SCRIPT } from './ring-page-script.ts';
 import { byAddress, drawRing, RING_STYLE } from './ring-svg.ts';
 
-/** Digits of an id that are shown. */
-const SHORT_ID = 8;
 /** A suspected node is shown as down after this many seconds without a message. */
 const SILENT_SECONDS = 5;
 
@@ -70,47 +68,41 @@ export function ringPages(server: Server): Page[] {
 
 function viewOf(server: Server): RingView {
   const ring = ringFacts(server);
-  const now = server.clock.now();
   const own = {
-    ...{ doubt: server.whyIncomplete, damage: server.store.trouble, needsTls: server.config.num('port') === 0 },
-    ...{ refusal: server.store.journal.failure, room: diskRoomOf(server) },
+    ring,
+    now: server.clock.now(),
+    doubt: server.whyIncomplete,
+    damage: server.store.trouble,
+    needsTls: server.config.num('port') === 0,
+    refusal: server.store.journal.failure,
+    room: diskRoomOf(server),
   };
   const cluster = clusterOf(server);
   if (cluster === null) {
     // alone it owns them all; while it waits for its cluster, none
     const owners = ring.layout === 0 ? [] : new Array<number>(ring.partitions).fill(0);
-    return {
-      ring,
-      owners,
-      hints: new Map(),
-      plan: null,
-      now,
-      ...own,
-    };
+    return { ...own, owners, hints: new Map(), plan: null };
   }
   const { members, owners } = cluster.ring.layout!;
   const places = new Map(ring.nodes.map((x, i) => [x.id, i]));
   const indices = members.map((m) => places.get(m.id)!);
   return {
-    ring,
+    ...own,
     owners: owners.map((o) => indices[o]),
     groups: groupsOf(server),
     isListChanging: cluster.groups.isListChanging,
     hints: cluster.hints.byOwner(),
     plan: cluster.membership.planner.pendingPlan,
-    ...own,
-    now,
   };
 }
 
-const short = (id: string) => id.slice(0, SHORT_ID);
 /** In percent, with two digits behind the point. */
 const percent = (share: number) => Math.round(share * 10_000) / 100;
 
 /** The facts for programs. Shares are percentages. */
 export function ringJson({ ring, owners, hints, plan }: RingView): object {
   return {
-    node: short(ring.nodes.find((x) => x.state === 'self')?.id ?? ''),
+    node: shortId(ring.nodes.find((x) => x.state === 'self')?.id ?? ''),
     layout: ring.layout,
     partitions: ring.partitions,
     n: ring.n,
@@ -118,7 +110,7 @@ export function ringJson({ ring, owners, hints, plan }: RingView): object {
     imbalance: percent(ring.imbalance),
     members: ring.nodes.filter((x) => x.member).length,
     nodes: ring.nodes.map((x) => ({
-      id: short(x.id),
+      id: shortId(x.id),
       address: x.address,
       host: x.host,
       zone: x.zone,
@@ -134,26 +126,23 @@ export function ringJson({ ring, owners, hints, plan }: RingView): object {
       fetching: x.moving,
     })),
     owners,
-    plan:
-      plan === null
-        ? null
-        : {
-            from: plan.fromVersion,
-            to: plan.toVersion,
-            partitionsMoved: plan.moves.length,
-            tokensMoved: plan.tokensMoved,
-            replicasMoved: plan.replicasMoved,
-            imbalanceBefore: percent(plan.imbalanceBefore),
-            imbalanceAfter: percent(plan.imbalanceAfter),
-            nodes: plan.nodes.map((x) => ({
-              id: short(x.id),
-              change: x.change,
-              replicasBefore: x.replicasBefore,
-              replicasAfter: x.replicasAfter,
-              fetches: x.gains,
-              handsOff: x.loses,
-            })),
-          },
+    plan: plan && {
+      from: plan.fromVersion,
+      to: plan.toVersion,
+      partitionsMoved: plan.moves.length,
+      tokensMoved: plan.tokensMoved,
+      replicasMoved: plan.replicasMoved,
+      imbalanceBefore: percent(plan.imbalanceBefore),
+      imbalanceAfter: percent(plan.imbalanceAfter),
+      nodes: plan.nodes.map((x) => ({
+        id: shortId(x.id),
+        change: x.change,
+        replicasBefore: x.replicasBefore,
+        replicasAfter: x.replicasAfter,
+        fetches: x.gains,
+        handsOff: x.loses,
+      })),
+    },
   };
 }
 
@@ -165,7 +154,7 @@ function isUp({ state, silent }: RingNode): boolean {
 }
 
 function problemsOfGroups({ ring, groups = [], isListChanging = false }: RingView) {
-  const addressOf = (id: string) => ring.nodes.find((x) => x.id === id)?.address ?? short(id);
+  const addressOf = (id: string) => ring.nodes.find((x) => x.id === id)?.address ?? shortId(id);
   const absent = ring.nodes.filter((x) => x.member && !isUp(x)).map((x) => x.address);
   return groupProblems(
     groups.map((group) => ({
@@ -197,7 +186,7 @@ function outlook(view: RingView): AllWell {
     secondsLeft: null,
     waiting: [...hints.values()].reduce((sum, n) => sum + n, 0),
     problems: [
-      ...(doubt ? [{ what: `this node may not show all keys: ${doubt}`, advice: DOUBT_ADVICE, WRITES_ADVICE }] : []),
+      ...(doubt ? [{ what: `this node may not show all keys: ${doubt}`, advice: DOUBT_ADVICE }] : []),
       ...(damage ? [{ what: `this node has damage: ${damage}`, advice: DAMAGE_ADVICE }] : []),
       ...(view.refusal
         ? [{ what: `this node takes no writes: ${view.refusal}`, advice: WRITES_ADVICE }]
@@ -247,7 +236,7 @@ function row(x: RingNode, i: number, hints: number): string {
   const kind = isUp(x) ? 'well' : 'ill';
   return [
     `<tr class="${kind}"><td class="n">${i + 1}</td>`,
-    cell(short(x.id)),
+    cell(shortId(x.id)),
     cell(x.address),
     cell(stateWords(x)),
     cell(x.zone === '' ? '-' : x.zone),
@@ -270,7 +259,7 @@ function planned(p: Plan): string {
     .filter((x) => x.change !== 'stays' || x.gains > 0 || x.loses > 0)
     .map(
       (x) =>
-        `<tr>${cell(short(x.id))}${cell(x.change)}${number(`${x.replicasBefore} → ${x.replicasAfter}`)}${number(x.gains)}${number(x.loses)}</tr>`,
+        `<tr>${cell(shortId(x.id))}${cell(x.change)}${number(`${x.replicasBefore} → ${x.replicasAfter}`)}${number(x.gains)}${number(x.loses)}</tr>`,
     );
   return `<h2>Planned: layout ${p.fromVersion} → ${p.toVersion}</h2>
 <p>${p.moves.length} partitions change hands, ${p.replicasMoved} copies are fetched, imbalance ${percent(p.imbalanceBefore).toFixed(1)} % → ${percent(p.imbalanceAfter).toFixed(1)} %. <code>gramme commit</code> applies this plan.</p>
@@ -278,7 +267,6 @@ function planned(p: Plan): string {
 <tbody>${rows.join('\n')}</tbody></table>`;
 }
 
-/** The page. */
 export function ringHtml(view: RingView): string {
   const { ring, hints, plan } = view;
   const facts = [
