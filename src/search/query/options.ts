@@ -4,7 +4,7 @@ import { Arguments } from '../core/arguments.ts';
 import { stemmerOf } from '../core/stemmers.ts';
 import { checkLanguage, type Schema } from '../index/schema.ts';
 import { ANYWHERE, slopOf } from './proximity.ts';
-import { parseQuery, type Query } from './query.ts';
+import { type Query, QueryParser } from './query.ts';
 import { QueryText } from './query-text.ts';
 import { DEFAULT_SCORER, type ScorerName, scorerNamed } from './scoring.ts';
 
@@ -68,6 +68,7 @@ export class QueryOptions {
   parse(text: string, schema: Schema, allowance: Allowance): Query {
     const ofLanguage = this.language === null ? schema.stemmer : stemmerOf(this.language);
     const stemmer = this.isVerbatim ? null : ofLanguage;
-    return parseQuery(new QueryText(text, this.dialect, this.parameters, allowance), schema, stemmer, this.proximity);
+    const queryText = new QueryText(text, this.dialect, this.parameters, allowance);
+    return new QueryParser(queryText, schema, stemmer, this.proximity).query();
   }
 }

@@ -62,7 +62,7 @@ function joined(parts: Part[], join: (parts: Condition[]) => Condition): Part {
 
 const isPhrase = (token: Token) => token.kind === 'quoted' && !isPattern(token);
 
-class Parser {
+export class QueryParser {
   private readonly text: QueryText;
   private readonly schema: Schema;
   private readonly stemmer: Stemmer | null;
@@ -72,6 +72,10 @@ class Parser {
   private readonly textFieldsByScope = new Map<Scope, TextFields>();
   private depth = 0;
 
+  /**
+   * @param stemmer finds the other forms of the query's words; null for `VERBATIM`
+   * @param proximity applies to each sequence of words without attributes of its own
+   */
   constructor(text: QueryText, schema: Schema, stemmer: Stemmer | null, proximity: Proximity) {
     this.text = text;
     this.schema = schema;
@@ -323,13 +327,4 @@ class Parser {
     this.text.expect(/\)/y, ')');
     return this.inAny(fields, fields[0].type, is.lacks);
   }
-}
-
-/**
- * Parses a query.
- * @param stemmer finds the other forms of the query's words; null for `VERBATIM`
- * @param proximity applies to each sequence of words without attributes of its own
- */
-export function parseQuery(text: QueryText, schema: Schema, stemmer: Stemmer | null, proximity: Proximity): Query {
-  return new Parser(text, schema, stemmer, proximity).query();
 }

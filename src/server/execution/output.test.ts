@@ -130,7 +130,8 @@ test('a reply that is patched or filled later counts as late as it is, and once'
   output.fill(patch, Buffer.from('+3\r\n'));
   endTick();
   assert.equal(a.sent(), '+1\r\n+2\r\n+3\r\n');
-  assert.deepEqual([sla.requests, sla.withinLimit, sla.recent(60)], [3, 2, 3]);
+  const inHistogram = sla['addUp'](60).reduce((sum, n) => sum + n, 0);
+  assert.deepEqual([sla.requests, sla.withinLimit, inHistogram], [3, 2, 3]);
   // The three replies took 1, 100 and 400 ms. The histogram is accurate to an eighth.
   for (const [percent, ms] of [
     [33, 1],

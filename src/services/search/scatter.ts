@@ -51,12 +51,12 @@ const INCOMPLETE = new ReplyError(
 /** Compares errors by their messages, because an error from another node is a different object. */
 const is = (error: unknown, known: ReplyError) => error instanceof ReplyError && error.message === known.message;
 
-interface Deps extends AnswersDeps {
+export interface SearchesDeps extends AnswersDeps {
   readonly config: Config;
 }
 
 export class Scatter {
-  private readonly deps: Deps;
+  private readonly deps: SearchesDeps;
   private readonly cluster: Cluster | null;
   private readonly shares: Shares | null;
   private readonly definitions: Definitions;
@@ -64,7 +64,13 @@ export class Scatter {
   private readonly answers: Answers;
   private isStopped = false;
 
-  constructor(deps: Deps, cluster: Cluster | null, definitions: Definitions, indexes: Indexes, answers: Answers) {
+  constructor(
+    deps: SearchesDeps,
+    cluster: Cluster | null,
+    definitions: Definitions,
+    indexes: Indexes,
+    answers: Answers,
+  ) {
     this.deps = deps;
     this.cluster = cluster;
     this.shares = cluster && new Shares(cluster, deps.store);
@@ -72,11 +78,6 @@ export class Scatter {
     this.indexes = indexes;
     this.answers = answers;
     cluster?.rpc.on(ASK_SEARCH, (peer, r, w) => this.onQuestion(peer, r, w));
-  }
-
-  /** Returns true if no link to a peer has a lower bus version. */
-  allSpeak(version: number): boolean {
-    return [...(this.cluster?.peers.byId.values() ?? [])].every(({ link }) => link === null || link.version >= version);
   }
 
   /** True if this node answers for all keys by itself. */

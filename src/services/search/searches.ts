@@ -8,7 +8,6 @@ import { ReplyError } from '../../base/errors.ts';
 import type { Work } from '../../base/time-slices.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
-import type { Config } from '../../config/config.ts';
 import { finishRows } from '../../search/aggregation/pipeline.ts';
 import type { Plan } from '../../search/aggregation/plan.ts';
 import { shown } from '../../search/core/arguments.ts';
@@ -21,11 +20,11 @@ import { MAX_NAMED_KEYS, type Request } from '../../search/query/request.ts';
 import { addCounts, type Counts } from '../../search/query/scoring.ts';
 import type { SiteLinks } from '../../sites/site-links.ts';
 import { Definitions, nameOfId } from '../metadata/index-definitions.ts';
-import { Answers, type AnswersDeps, type Job } from './answers.ts';
+import { Answers, type Job } from './answers.ts';
 import { Cursors, type Table } from './cursors.ts';
 import { Indexes } from './indexes.ts';
 import { AGGREGATION_RULES, type Answer, type Asked, bytesOfQuestion, lengthOf, type Question } from './messages.ts';
-import { Scatter } from './scatter.ts';
+import { Scatter, type SearchesDeps } from './scatter.ts';
 
 /** From this offset on, the keys of a page are found first, so that the hits before the page are not read. */
 const FAR_OFFSET = tunable('search-far-offset', 64, 1);
@@ -33,10 +32,6 @@ const FAR_OFFSET = tunable('search-far-offset', 64, 1);
 const STEP_TAGS = tunable('search-step-tags', 256, 1);
 
 export const noSuchIndex = (name: string) => new ReplyError(`ERR ${shown(name)}: no such index`);
-
-export interface SearchesDeps extends AnswersDeps {
-  readonly config: Config;
-}
 
 export interface Result {
   readonly request: Request;
@@ -92,7 +87,7 @@ export class Searches {
 
   /** Returns true if the links to all other nodes have at least this version of the bus protocol. */
   allSpeak(version: number): boolean {
-    return this.scatter.allSpeak(version);
+    return [...(this.cluster?.peers.byId.values() ?? [])].every(({ link }) => link === null || link.version >= version);
   }
 
   search(asked: Asked): Promise<Result> {

@@ -4,6 +4,8 @@ import { test } from 'node:test';
 import fc from 'fast-check';
 import { Sla } from './sla.ts';
 
+const recentRequests = (sla: Sla, seconds: number) => sla['addUp'](seconds).reduce((sum, n) => sum + n, 0);
+
 test('the share of requests that were answered in time', () => {
   let now = 1000;
   let commands = 0;
@@ -84,7 +86,7 @@ test('percentiles are those of the requests, to the width of a bucket', () => {
   near(sla.percentile(98), 1);
   near(sla.percentile(99), 20);
   near(sla.percentile(99.9), 300);
-  assert.equal(sla.recent(60), 1000);
+  assert.equal(recentRequests(sla, 60), 1000);
 });
 
 test('percentiles of any requests, against sorting them', () => {
@@ -119,15 +121,15 @@ test('the window forgets, second by second', () => {
   at.ms += 30_000;
   tick(1, 10);
   near(sla.percentile(99), 50);
-  assert.deepEqual([sla.recent(3), sla.recent(60)], [10, 20]);
+  assert.deepEqual([recentRequests(sla, 3), recentRequests(sla, 60)], [10, 20]);
   near(sla.percentile(99, 5), 1);
   at.ms += 29_000;
-  assert.equal(sla.recent(60), 20);
+  assert.equal(recentRequests(sla, 60), 20);
   at.ms += 1000;
-  assert.equal(sla.recent(60), 10);
+  assert.equal(recentRequests(sla, 60), 10);
   near(sla.percentile(99), 1);
   at.ms += 1_000_000;
-  assert.deepEqual([sla.recent(60), sla.percentile(99)], [0, 0]);
+  assert.deepEqual([recentRequests(sla, 60), sla.percentile(99)], [0, 0]);
   assert.equal(sla.requests, 20);
 });
 
@@ -141,21 +143,21 @@ test('a reply that comes later than its tick moves one request to its own time',
   // filled before its tick is sent: it goes out with it, and is counted so
   at.ms += 400;
   sla.onLateReply(tickBeganAt);
-  assert.equal(sla.recent(60), 9);
+  assert.equal(recentRequests(sla, 60), 9);
   sla.onRepliesSent(n, tickBeganAt);
-  assert.deepEqual([sla.recent(60), sla.requests, sla.withinLimit], [10, 10, 9]);
+  assert.deepEqual([recentRequests(sla, 60), sla.requests, sla.withinLimit], [10, 10, 9]);
   near(sla.percentile(99), 400);
   // later ticks, and then the late reply
   const first = tickBeganAt - 1;
   tick(1, 5);
   sla.onLateReply(first + 0.5);
-  assert.deepEqual([sla.recent(60), sla.withinLimit], [15, 13]);
+  assert.deepEqual([recentRequests(sla, 60), sla.withinLimit], [15, 13]);
   near(sla.percentile(99), 402);
   near(sla.percentile(85), 1);
   // the tick itself was late already: it is not late twice
   at.ms += 500;
   sla.onLateReply(tickBeganAt);
-  assert.deepEqual([sla.recent(60), sla.withinLimit], [15, 13]);
+  assert.deepEqual([recentRequests(sla, 60), sla.withinLimit], [15, 13]);
   near(sla.percentile(100), 901);
 });
 
@@ -167,10 +169,10 @@ test('a command without a reply in its own tick is looked for in the next', () =
   at.ms += 1;
   // nothing was written in that tick, so its command is counted with the next one's
   tick(1, 1);
-  assert.equal(sla.recent(60), 2);
+  assert.equal(recentRequests(sla, 60), 2);
   at.ms += 100;
   sla.onLateReply(waitingAt);
-  assert.equal(sla.recent(60), 2);
+  assert.equal(recentRequests(sla, 60), 2);
   near(sla.percentile(50), 1);
   near(sla.percentile(99), 102);
 });
@@ -180,7 +182,7 @@ test('a reply that is later than all remembered ticks still counts', () => {
   const long = at.ms;
   for (let i = 0; i < 20_000; i++) tick(0.02);
   sla.onLateReply(long);
-  assert.equal(sla.recent(60), 20_000);
+  assert.equal(recentRequests(sla, 60), 20_000);
   near(sla.percentile(100), 400);
 });
 
@@ -188,10 +190,10 @@ test('RESETSTAT forgets all', () => {
   const { at, sla, tick } = make();
   tick(5, 10);
   sla.reset();
-  assert.deepEqual([sla.requests, sla.withinLimit, sla.recent(60), sla.percentile(99.9)], [0, 0, 0, 0]);
+  assert.deepEqual([sla.requests, sla.withinLimit, recentRequests(sla, 60), sla.percentile(99.9)], [0, 0, 0, 0]);
   at.ms += 400;
   sla.onLateReply(at.ms - 400);
-  assert.deepEqual([sla.withinLimit, sla.recent(60)], [0, 0]);
+  assert.deepEqual([sla.withinLimit, recentRequests(sla, 60)], [0, 0]);
   tick(1, 3);
   near(sla.percentile(99), 1);
 });

@@ -59,7 +59,6 @@ export class Sla {
     return this.monotonic();
   }
 
-  /** A tick begins. */
   beginTick(): void {
     this.begun = this.monotonic();
     const i = this.ticks++ % TICKS;
@@ -67,7 +66,6 @@ export class Sla {
     this.tickCell[i] = -1;
   }
 
-  /** When the tick began. */
   get tickBeganAt(): number {
     return this.begun;
   }
@@ -167,13 +165,6 @@ export class Sla {
   percentile(percent: number, seconds = SLA_WINDOW_SECONDS): number {
     const bucket = bucketAt(this.addUp(seconds), percent);
     return bucket < 0 ? 0 : bucketEnd(bucket, HISTOGRAM_BITS) / 1000;
-  }
-
-  /** Requests that were answered in the last seconds. */
-  recent(seconds: number): number {
-    let n = 0;
-    for (const x of this.addUp(seconds)) n += x;
-    return n;
   }
 
   /** Percent of the requests; 100 before the first. */

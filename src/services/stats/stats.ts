@@ -136,9 +136,7 @@ export class Stats {
     ];
     for (const [name, read] of settings) {
       read();
-      config.onChange(name, () => {
-        read();
-      });
+      config.onChange(name, () => void read());
     }
   }
 
@@ -252,14 +250,8 @@ export class Stats {
 
   /** LATENCY RESET: returns the number of events that were forgotten. */
   resetLatency(names: readonly string[]): number {
-    if (names.length === 0) {
-      const n = this.events.size;
-      this.events.clear();
-      return n;
-    }
-    let n = 0;
-    for (const name of names) if (this.events.delete(name)) n++;
-    return n;
+    const chosen = names.length === 0 ? [...this.events.keys()] : names;
+    return chosen.filter((name) => this.events.delete(name)).length;
   }
 
   // ------------------------------------------------------------------ CONFIG RESETSTAT
@@ -268,11 +260,7 @@ export class Stats {
     this.connectionsReceived = this.connectionsRejected = this.commands = this.netIn = this.netOut = 0;
     this.totalErrorReplies = 0;
     this.readsProcessed = this.writesProcessed = 0;
-    this.operations.restart();
-    this.input.restart();
-    this.output.restart();
-    this.tickRate.restart();
-    this.tickUsecRate.restart();
+    for (const rate of [this.operations, this.input, this.output, this.tickRate, this.tickUsecRate]) rate.restart();
     this.ticks = this.tickUsec = this.inputLimitDisconnections = this.outputLimitDisconnections = 0;
     this.errors.clear();
     this.slow = new SlowCalls();

@@ -10,7 +10,7 @@ test('among many names it stays small, and finds those that stand out in any sum
     tally.add(`noise ${i}`, 1, 1 + (i % 3), 10);
     if (i % 200 === 0) tally.add('often', 1, 1, 1);
     if (i >= 49_000 && i % 100 === 0) tally.add('late', 1, 1, 1000);
-    assert.ok(tally.size <= MAX_NAMES);
+    assert.ok(tally['entries'].size <= MAX_NAMES);
   }
   assert.deepEqual(tally.leaders(1), [
     ['often', [250, 250, 250]],

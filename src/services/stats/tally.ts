@@ -25,10 +25,6 @@ export class Tally {
   readonly totals: Sums = [0, 0, 0];
   private readonly entries = new Map<string, Entry>();
 
-  get size(): number {
-    return this.entries.size;
-  }
-
   add(name: string, a: number, b: number, c: number): void {
     let entry = this.entries.get(name);
     if (entry === undefined) {
