@@ -89,6 +89,8 @@ export interface StoreOptions {
 const UNWRITTEN_SHARE = 1 / 8;
 const BACKLOG_SHARE = 1 / 2;
 const REPLAY_SHARE = 2 / 3;
+/** Writes that wait for the disk may take a node to this multiple of its memory for keys. */
+const UNSAVED_FACTOR = 1.5;
 const REPLAY_ROUND_BYTES = tunable('replay-round-bytes', 2048 * 1024 * 1024, 256);
 
 const UPKEEP_MS = 20;
@@ -545,7 +547,23 @@ export class Store {
    * Returns true if writes arrive faster than the journal or the checkpoints absorb them. Clients' input then waits.
    */
   isOverloaded(): boolean {
-    const { limit, objectLimit, isOverfull } = this.keyCache;
+    return this.isDiskBehind() || (this.journal.checkpointFailure === null && this.keyCache.isOverfull);
+  }
+
+  /**
+   * True if the disk is so far behind that unsaved writes have filled the memory. The writes of other nodes' clients
+   * can't be slowed down as early as those of this node's, so they stop here: a replica refuses them, a coordinator
+   * lets them wait, and a group's voter applies no entries.
+   */
+  get isOutOfMemory(): boolean {
+    const { limit, objectLimit } = this.keyCache;
+    const { bytes, objectBytes } = this.keys.accounts;
+    const share = (bytes + this.journal.unwrittenBytes) / Math.max(limit, objectLimit);
+    return Math.max(share, objectBytes / objectLimit) > UNSAVED_FACTOR && this.isDiskBehind();
+  }
+
+  private isDiskBehind(): boolean {
+    const { limit, objectLimit } = this.keyCache;
     const mostUnwritten = Math.min(JOURNAL_UNWRITTEN_BYTES.value, objectLimit * UNWRITTEN_SHARE);
     if (JOURNAL_UNWRITTEN_BYTES.countIf(this.journal.unwrittenBytes > mostUnwritten)) return true;
     // Clients don't wait for a checkpoint that keeps failing, since their writes are refused instead.
@@ -559,8 +577,7 @@ export class Store {
       // When the disk is filling up, clients wait for a checkpoint to make room, unless checkpoints fail too.
       (this.journal.failure === null &&
         this.checkpointer.failure === null &&
-        this.journal.backlogBytes > this.journal.room.free) ||
-      isOverfull
+        this.journal.backlogBytes > this.journal.room.free)
     );
   }
 

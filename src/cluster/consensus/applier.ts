@@ -87,6 +87,10 @@ export class Applier {
       const index = log.applied + 1;
       const next = () =>
         Array.from({ length: READ_AHEAD.cap(log.decided - index) }, (_, i) => log.entryAt(index + 1 + i));
+      if (deps.store.isOutOfMemory) {
+        void this.waitFor(deps.store.whenNotOverloaded(STORE_MS));
+        return;
+      }
       const first = applyEntry(deps, log.entryAt(index), next);
       if (first === null) {
         log.onApplied(index);

@@ -22,7 +22,7 @@ export interface PendingAck {
   peer: Peer;
   /** The sequence number of the last frame that was processed. */
   seq: number;
-  /** True if a frame since the last ACK was not applied because the journal has failed. */
+  /** True if a frame since the last ACK was not applied because the disk has failed or is too far behind. */
   refused: boolean;
   /** The number of differences and refusals to report. `w` holds the encoded reports. */
   reportCount: number;

@@ -57,6 +57,8 @@ const SEVERAL_PARTITIONS = -1;
  * ones such as COPY can write much.
  */
 const TICK_BYTES = tunable('tick-written-bytes', 4 * 1024 * 1024, 256);
+/** A write that waits for this node's disk is routed again after this many ms. */
+const DISK_WAIT_MS = 200;
 
 interface Deps {
   current: CurrentCommand;
@@ -368,22 +370,25 @@ export class Router {
   }
 
   /**
-   * Suspends a write and returns true if a healthy replica has too many unacknowledged writes, or if this tick has
-   * written too much. A rerun does not wait, because other commands wait for it. Neither does a command with leases
-   * (`multi-key-leases`).
+   * Suspends a write and returns true if a healthy replica has too many unacknowledged writes, if this tick has written
+   * too much, or if unsaved writes have filled the memory. A rerun does not wait, because other commands wait for it.
+   * Neither does a command with leases (`multi-key-leases`).
    */
   private waitForBacklog(client: Client, argv: Argv): boolean {
-    const { replicator } = this.cluster;
-    const isTickFull = TICK_BYTES.isExceededBy(replicator.frameBytes);
-    if (!(isTickFull || replicator.isBacklogged) || isRerun(client) || this.multiKeyLeases.hasKeys(client))
-      return false;
-    const room = isTickFull
-      ? new Promise<void>((done) => this.runner.timers.endOfTick(done))
-      : replicator.whenAcknowledged();
-    if (room === null) return false;
+    const room = this.whenThereIsRoom();
+    if (room === null || isRerun(client) || this.multiKeyLeases.hasKeys(client)) return false;
     this.runner.suspend(client, argv);
     room.then(() => this.runner.retry(client));
     return true;
+  }
+
+  private whenThereIsRoom(): Promise<void> | null {
+    const { replicator } = this.cluster;
+    const { store } = this.runner;
+    if (TICK_BYTES.isExceededBy(replicator.frameBytes))
+      return new Promise((done) => this.runner.timers.endOfTick(done));
+    if (store.isOutOfMemory) return store.whenNotOverloaded(DISK_WAIT_MS);
+    return replicator.isBacklogged ? replicator.whenAcknowledged() : null;
   }
 
   /** Decides whether the write is conditional, which means that replicas may reject it. If so, starts its undo log. */

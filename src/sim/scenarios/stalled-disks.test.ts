@@ -1,0 +1,39 @@
+// @isolation simulated
+/** A node whose disk has stalled does not outgrow its memory, on whichever path the writes of other nodes reach it. */
+import assert from 'node:assert/strict';
+import { cases, scaledTest } from '../effort.ts';
+import type { DiskPart } from '../world/disk.ts';
+import { GroupScene } from './group-scene.ts';
+
+const MB = 1024 * 1024;
+const MEMORY_FOR_KEYS = 2 * MB;
+const VALUE = 'x'.repeat(64 * 1024);
+const PATHS = {
+  'replicated writes': (s: GroupScene) => ({ sick: s.homes('{k}')[2], entry: s.homes('{k}')[0], prefix: '{k}' }),
+  'forwarded writes': (s: GroupScene) => ({ sick: s.homes('{k}')[0], entry: s.homes('{k}')[2], prefix: '{k}' }),
+  "a group's entries": (s: GroupScene) => ({ sick: s.roles()[1], entry: s.roles()[0], prefix: 'balance:' }),
+};
+
+for (const part of cases<DiskPart>(['rows'], ['journal']))
+  for (const [name, choose] of Object.entries(PATHS))
+    scaledTest(`${name} do not fill a node while its disk stalls (${part})`, () => {
+      const s = new GroupScene(3);
+      return s.play(async () => {
+        await s.time.sleep(5000);
+        const { sick, entry, prefix } = choose(s);
+        const { store } = sick.server!;
+        store.setMemoryLimit(MEMORY_FOR_KEYS);
+        sick.disk.hang = { parts: [part], onlySyncs: false };
+        const stall = s.time.sleep(3000).then(() => sick.disk.endHang());
+        const keys = Array.from({ length: 120 }, (_, i) => prefix + i);
+        for (const key of keys) {
+          assert.equal(await s.call(entry, 'SET', key, VALUE), 'OK');
+          const bytes = store.keys.accounts.bytes + store.journal.unwrittenBytes;
+          assert.ok(bytes < 2 * MEMORY_FOR_KEYS, `${bytes} bytes are in memory`);
+        }
+        await stall;
+        await s.time.sleep(15_000);
+        s.kill(entry);
+        for (const key of keys) assert.ok((await s.call(sick, 'GET', key)) === VALUE, key);
+      });
+    });
