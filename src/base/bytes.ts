@@ -4,6 +4,7 @@
  * The journal, rows, context tokens and bus frames are all encoded with these. Numbers are unsigned integers up to 2^53
  * - 1. Strings are latin1, with one character for each byte, as everywhere in the server.
  */
+import { recycleBuffer, takeBuffer } from './spare-buffers.ts';
 
 const TWO_32 = 4294967296;
 /** Up to this many bytes a loop copies faster than a call, which first makes a view of the source. */
@@ -68,8 +69,21 @@ export function workBuffer(bytes: number): Buffer {
 
 /** Makes an existing buffer a work buffer. The buffer must cover its whole `ArrayBuffer`. */
 export function withWords(buf: Buffer): Buffer {
-  (buf as WorkBuffer)[WORDS] = new DataView(buf.buffer);
+  (buf as WorkBuffer)[WORDS] ??= new DataView(buf.buffer);
   return buf;
+}
+
+/** A writer's buffer comes from the pool of spare buffers once it has more than this many bytes. */
+const POOLED_BYTES = 32 * 1024;
+/** A buffer that grows for one long value gets this many bytes more, for what follows the value. */
+const SLACK_BYTES = 256;
+
+/** Returns a larger work buffer that begins with the first `used` bytes of `buf`, and has room for `more` bytes. */
+export function grown(buf: Buffer, used: number, more: number): Buffer {
+  const size = Math.max(2 * buf.length, used + more + SLACK_BYTES);
+  const next = size > POOLED_BYTES ? withWords(takeBuffer(size)) : workBuffer(size);
+  buf.copy(next, 0, 0, used);
+  return next;
 }
 
 /** Copies src[start, end) to dst at `at`; returns where it ends. There must be room, and no overlap. */
@@ -233,21 +247,19 @@ export class ByteWriter {
   }
 
   protected grow(n: number): void {
-    let size = this.buf.length * 2;
-    while (size < this.pos + n) size *= 2;
-    const next = workBuffer(size);
-    this.buf.copy(next, 0, 0, this.pos);
-    this.buf = next;
+    this.buf = grown(this.buf, this.pos, n);
   }
 
   reset(): void {
     this.pos = 0;
   }
 
-  /** Empties a long-lived writer, and releases the memory that a long value has needed. */
-  clear(): void {
-    if (this.buf.length > MAX_KEPT_BYTES) this.buf = workBuffer(FIRST_BYTES);
+  /** Empties a long-lived writer, and returns a buffer of more than `keptBytes` to the pool. */
+  clear(keptBytes = MAX_KEPT_BYTES): void {
     this.pos = 0;
+    if (this.buf.length <= keptBytes) return;
+    recycleBuffer(this.buf);
+    this.buf = workBuffer(FIRST_BYTES);
   }
 
   u8(v: number): void {

@@ -4,7 +4,7 @@
  * `resp3` is set for the client whose reply is being written. For a RESP2 client, RESP3 types fall back to what Redis
  * would send. Strings are latin1, with one character for each byte.
  */
-import { copyBytes, putText, workBuffer } from '../base/bytes.ts';
+import { copyBytes, grown, putText, workBuffer } from '../base/bytes.ts';
 
 const CR = 13;
 const LF = 10;
@@ -35,11 +35,7 @@ export class ReplyWriter {
   private grow(n: number): void {
     // A single value is always given, however long it is.
     if (this.replyBytes + n > this.limit && this.replyBytes >= n) this.onLong();
-    let size = this.buf.length * 2;
-    while (size < this.pos + n) size *= 2;
-    const next = workBuffer(size);
-    this.buf.copy(next, 0, 0, this.pos);
-    this.buf = next;
+    this.buf = grown(this.buf, this.pos, n);
   }
 
   /** A type byte, a number and CRLF. */

@@ -24,7 +24,7 @@ import { LinkSetup } from './link-setup.ts';
 import { type BusListener, IGNORE_BUS_EVENTS } from './listener.ts';
 import type { BusOptions, BusStats } from './options.ts';
 import { Renewals } from './renewals.ts';
-import { DOWN, HANDSHAKING, PROVEN, UP, type Wire, WireBuffers } from './wire.ts';
+import { DOWN, HANDSHAKING, PROVEN, UP, type Wire } from './wire.ts';
 
 /** A link on which nothing has arrived for this long is sent a PING, in ms. */
 export const LINK_PING_MS = 2000;
@@ -66,7 +66,6 @@ export class Bus {
   /** The secrets and TLS settings. Only `setSecrets` and `renewTls` change them. */
   readonly credentials: Credentials;
   /** @internal */
-  readonly buffers = new WireBuffers();
   /** @internal */
   readonly complaints: Complaints;
   private readonly failedHandshakes: FailedHandshakes;

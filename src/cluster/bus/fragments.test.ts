@@ -33,7 +33,10 @@ function carry(outgoing: Fragmenter): Sent[] {
     },
     MAX_FRAME_BYTES,
   );
-  while (!outgoing.isEmpty) outgoing.writeNext((buf, start, end) => assert.ok(reader.read(buf, start, end)));
+  while (!outgoing.isEmpty) {
+    const { buf, end } = outgoing.takeNext();
+    assert.ok(reader.read(buf, 0, end));
+  }
   assert.equal(outgoing.bytes, 0);
   return got;
 }
@@ -49,7 +52,7 @@ test('every message comes whole, and those of a lane in their order', () => {
       const sent = messages.map(({ kind, text }) => ({ kind, text: Buffer.from(text).latin1Slice() }));
       for (const { kind, text } of sent) {
         const bytes = Buffer.from(text, 'latin1');
-        outgoing.add(kind, bytes, 0, bytes.length);
+        outgoing.add(kind, bytes, 0, bytes.length, text.length % 2 === 0);
         assert.ok(outgoing.isBusy(kind));
       }
       const got = carry(outgoing);

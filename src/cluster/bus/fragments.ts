@@ -8,6 +8,7 @@
  */
 import { ByteReader, ByteWriter, copyBytes, TruncatedError } from '../../base/bytes.ts';
 import { MAX_MESSAGE_BYTES } from '../../base/limits.ts';
+import { takeBuffer } from '../../base/spare-buffers.ts';
 import { tunable } from '../../base/tunable.ts';
 import { FIRST_MESSAGE_KIND, FRAME_HEADER_BYTES, writeFrame } from './frames.ts';
 import { laneOf } from './messages.ts';
@@ -32,25 +33,31 @@ const HEAD_BYTES = 5;
 
 /** Small frames that must wait behind a large message are collected in buffers of this size. */
 const GATHER_BYTES = tunable('link-gather-bytes', 64 * 1024, 32);
-const ALL = Number.POSITIVE_INFINITY;
 
-/** A buffer whose first `end` bytes hold consecutive frames to send. The bytes before `at` are already written. */
+/** A buffer from the pool whose first `end` bytes hold consecutive frames to send. */
 interface Frames {
   readonly buf: Buffer;
   end: number;
-  /** The number of bytes to write at a time: the size of one part's frame, or `ALL` for a buffer of small frames. */
-  readonly stride: number;
-  at: number;
 }
+
+/** The rest of a large message, payload[at, end), from which parts are yet to be cut. */
+interface Uncut {
+  readonly kind: number;
+  readonly payload: Buffer;
+  at: number;
+  readonly end: number;
+}
+
+const bytesOf = (queued: Frames | Uncut) => ('buf' in queued ? queued.end : queued.end - queued.at);
 
 /** A link's queue of large outgoing messages, and of the small ones that wait behind them or for a congested link. */
 export class Fragmenter {
-  /** The total size of the queued messages. A large message counts in full until its last part is written. */
+  /** The total size of what is queued, in bytes. */
   bytes = 0;
   /** The size of the largest message in parts that has been queued, in bytes. */
   largestBytes = 0;
   /** The queued frames by lane. Lanes are served round-robin, and the first lane in the map is next. */
-  private readonly lanes = new Map<number, Frames[]>();
+  private readonly lanes = new Map<number, (Frames | Uncut)[]>();
   private readonly partBytes: number;
   private readonly head = new ByteWriter(HEAD_BYTES);
 
@@ -69,28 +76,31 @@ export class Fragmenter {
 
   /** Returns the bytes that wait in the lane of this kind. */
   bytesInLane(kind: number): number {
-    return this.lanes.get(laneOf(kind))?.reduce((sum, { at, end }) => sum + end - at, 0) ?? 0;
+    return this.lanes.get(laneOf(kind))?.reduce((sum, queued) => sum + bytesOf(queued), 0) ?? 0;
   }
 
-  /** Queues a copy of a message, split into parts if it is large. Throws `RangeError` if there is no memory for it. */
-  add(kind: number, payload: Buffer, start: number, end: number): void {
+  /**
+   * Queues a message, which is copied unless it is large and stable (`Link.send`). Throws `RangeError` if there is no
+   * memory for it.
+   */
+  add(kind: number, payload: Buffer, start: number, end: number, isStable = false): void {
     const lane = laneOf(kind);
     const list = this.lanes.get(lane) ?? [];
     if (end - start > this.partBytes) {
-      const frames = this.splitIntoFrames(kind, payload, start, end);
-      this.bytes += frames.end;
-      this.largestBytes = Math.max(this.largestBytes, frames.end);
-      list.push(frames);
+      const message = { kind, payload, at: start, end };
+      const added: (Frames | Uncut)[] = isStable ? [message] : [];
+      while (!isStable && message.at < end) added.push(this.cutPart(message));
+      const before = this.bytes;
+      for (const queued of added) {
+        list.push(queued);
+        this.bytes += bytesOf(queued);
+      }
+      this.largestBytes = Math.max(this.largestBytes, this.bytes - before);
     } else {
       const n = FRAME_HEADER_BYTES + end - start;
       let frames = list.at(-1);
-      if (frames === undefined || frames.stride !== ALL || frames.end + n > frames.buf.length) {
-        frames = {
-          buf: Buffer.allocUnsafeSlow(GATHER_BYTES.isExceededBy(n) ? n : GATHER_BYTES.value),
-          end: 0,
-          stride: ALL,
-          at: 0,
-        };
+      if (frames === undefined || !('buf' in frames) || frames.end + n > frames.buf.length) {
+        frames = { buf: takeBuffer(GATHER_BYTES.isExceededBy(n) ? n : GATHER_BYTES.value), end: 0 };
         list.push(frames);
       }
       frames.end = writeFrame(frames.buf, frames.end, kind, payload, start, end);
@@ -99,50 +109,42 @@ export class Fragmenter {
     this.lanes.set(lane, list);
   }
 
-  private splitIntoFrames(kind: number, payload: Buffer, start: number, end: number): Frames {
-    const { partBytes, head } = this;
-    const count = Math.ceil((end - start) / partBytes);
-    const buf = Buffer.allocUnsafeSlow(end - start + count * (FRAME_HEADER_BYTES + HEAD_BYTES));
-    let to = 0;
-    for (let from = start; from < end; from += partBytes) {
-      const stop = Math.min(end, from + partBytes);
-      head.reset();
-      head.u8(kind);
-      head.u32(end - stop);
-      // `writeFrame` has counted only the part's header, so the length is corrected to include the part's data.
-      writeFrame(buf, to, KIND_PART, head.buf, 0, HEAD_BYTES);
-      buf.writeUInt32LE(1 + HEAD_BYTES + stop - from, to);
-      to = copyBytes(buf, to + FRAME_HEADER_BYTES + HEAD_BYTES, payload, from, stop);
-    }
-    return { buf, end: buf.length, stride: FRAME_HEADER_BYTES + HEAD_BYTES + partBytes, at: 0 };
+  /** Returns the frame with the next part of a message, and advances the message. */
+  private cutPart(message: Uncut): Frames {
+    const { head } = this;
+    const from = message.at;
+    const stop = Math.min(message.end, from + this.partBytes);
+    const buf = takeBuffer(FRAME_HEADER_BYTES + HEAD_BYTES + stop - from);
+    message.at = stop;
+    head.reset();
+    head.u8(message.kind);
+    head.u32(message.end - stop);
+    // `writeFrame` has counted only the part's header, so the length is corrected to include the part's data.
+    const at = writeFrame(buf, 0, KIND_PART, head.buf, 0, HEAD_BYTES);
+    buf.writeUInt32LE(1 + HEAD_BYTES + stop - from, 0);
+    return { buf, end: copyBytes(buf, at, message.payload, from, stop) };
   }
 
-  /**
-   * Passes the next part, or the next batch of small frames, to `write`, serving the lanes round-robin. The bytes are
-   * never overwritten, so `write` need not copy them.
-   */
-  writeNext(write: (buf: Buffer, start: number, end: number) => void): void {
-    for (const [lane, list] of this.lanes) {
-      const frames = list[0];
-      const start = frames.at;
-      frames.at = Math.min(start + frames.stride, frames.end);
-      this.lanes.delete(lane);
-      if (frames.at === frames.end) {
-        list.shift();
-        this.bytes -= frames.end;
-      }
-      if (list.length > 0) this.lanes.set(lane, list);
-      write(frames.buf, start, frames.at);
-      return;
-    }
+  /** Removes and returns the next part or the next batch of small frames, serving the lanes round-robin. */
+  takeNext(): Frames {
+    const [[lane, list]] = this.lanes;
+    const [next] = list;
+    this.bytes -= bytesOf(next);
+    const frames = 'buf' in next ? next : this.cutPart(next);
+    if (frames === next || bytesOf(next) === 0) list.shift();
+    else this.bytes += bytesOf(next);
+    this.lanes.delete(lane);
+    if (list.length > 0) this.lanes.set(lane, list);
+    return frames;
   }
 }
 
-/** A large message that is being reassembled. The first `used` bytes of `buf` have arrived. */
+/** A large message that is being reassembled. The first `used` of its `length` bytes have arrived. */
 interface Message {
   readonly kind: number;
   readonly buf: Buffer;
   used: number;
+  readonly length: number;
 }
 
 /** Reassembles the large messages of one link from their parts. At most one message of each kind is incomplete. */
@@ -170,10 +172,10 @@ export class Reassembler {
     if (message === undefined) {
       this.bytes += n + rest;
       if (kind < FIRST_MESSAGE_KIND || this.bytes > MAX_MESSAGE_BYTES) throw new TruncatedError();
-      message = { kind, buf: Buffer.allocUnsafeSlow(n + rest), used: 0 };
+      message = { kind, buf: takeBuffer(n + rest), used: 0, length: n + rest };
       this.incomplete.set(kind, message);
     }
-    if (message.used + n + rest !== message.buf.length) throw new TruncatedError();
+    if (message.used + n + rest !== message.length) throw new TruncatedError();
     message.used = copyBytes(message.buf, message.used, buf, r.pos, end);
     if (rest > 0) return null;
     this.incomplete.delete(kind);

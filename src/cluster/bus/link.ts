@@ -42,8 +42,9 @@ export interface Link {
    * Returns false if the link is down. A link that can't queue a message at all also returns false, and then closes. A
    * caller may therefore ignore the result: both nodes learn of every lost message as the loss of their link.
    * @param haste the default is `prompt`
+   * @param isStable true if the bytes stay unchanged until the peer has them, so that a large message needs no copy
    */
-  send(kind: number, buf: Buffer, start: number, end: number, haste?: Haste): boolean;
+  send(kind: number, buf: Buffer, start: number, end: number, haste?: Haste, isStable?: boolean): boolean;
   /**
    * Writes the queued messages to the socket now, if any of them is prompt. While the peer is slow to read, the write
    * is put off until the socket has drained.

@@ -11,7 +11,7 @@ import { assert } from '../../base/assert.ts';
 import { beginsWithTls } from '../../base/bus-hello.ts';
 import { TruncatedError } from '../../base/bytes.ts';
 import { MAX_MESSAGE_BYTES } from '../../base/limits.ts';
-import { Pool, spoilBytes } from '../../base/pool.ts';
+import { recycleBuffer, takeBuffer } from '../../base/spare-buffers.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Timer } from '../../ports/clock.ts';
 import type { Connection, ConnectionHandler } from '../../ports/transport.ts';
@@ -58,6 +58,9 @@ const LINK_COPY_BYTES = tunable('link-copy-bytes', 16 * 1024, 16);
 /** The most bytes of large messages that one flush writes, even on a fast connection, so that other work can run. */
 const PARTS_TURN_BYTES = tunable('link-turn-bytes', 1024 * 1024, 256);
 
+/** A connection that never drains keeps at most this many buffers for the pool. Further ones are garbage. */
+const MAX_TRACKED_BUFFERS = 16;
+
 /** A message of at least this many bytes may be slow to handle, so the link's time budget is checked after it. */
 const LARGE_MESSAGE_BYTES = 4096;
 
@@ -90,28 +93,11 @@ export interface DialTarget {
   timer: Timer | null;
 }
 
-const MAX_SPARE_BUFFERS = tunable('link-spare-buffers', 64, 1);
-
-/** A pool of send buffers that all links share, so that sending allocates nothing. */
-export class WireBuffers {
-  private readonly pool = new Pool(MAX_SPARE_BUFFERS, spoilBytes);
-
-  acquire(n: number): Buffer {
-    if (LINK_BUFFER_BYTES.isExceededBy(n)) return Buffer.allocUnsafeSlow(n);
-    return this.pool.take() ?? Buffer.allocUnsafeSlow(LINK_BUFFER_BYTES.value);
-  }
-
-  recycle(buf: Buffer): void {
-    if (buf.length === LINK_BUFFER_BYTES.value) this.pool.recycle(buf);
-  }
-}
-
 /** The part of the `Bus` that a wire uses. */
 export interface WireOwner {
   readonly options: BusOptions;
   readonly listener: BusListener;
   readonly stats: BusStats;
-  readonly buffers: WireBuffers;
   readonly partBytes: number;
   readonly setup: {
     onHandshakeFrame(wire: Wire, kind: number, buf: Buffer, start: number, end: number): void;
@@ -309,7 +295,7 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
 
   // ---------------------------------------------------------------- sending
 
-  send(kind: number, buf: Buffer, start: number, end: number, haste: Haste = 'prompt'): boolean {
+  send(kind: number, buf: Buffer, start: number, end: number, haste: Haste = 'prompt', isStable = false): boolean {
     if (this.phase !== UP || this.hasOverflowed) return false;
     assert(kind >= FIRST_MESSAGE_KIND && kind < 256, 'a message kind is a byte that no control frame uses');
     if (wakes(kind)) this.bus.options.timers.stir?.();
@@ -326,7 +312,7 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
     const n = end - start + FRAME_HEADER_BYTES;
     if (n <= this.bus.partBytes && this.outgoing?.isBusy(kind) !== true && this.hasRoom(n))
       this.appendFrame(kind, buf, start, end);
-    else if (!this.queueInLane(kind, buf, start, end)) {
+    else if (!this.queueInLane(kind, buf, start, end, isStable)) {
       this.hasOverflowed = true;
       this.bus.onOverflow(this, kind, end - start);
       return false;
@@ -407,12 +393,12 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
    * Queues a message that is too large for one frame, that does not fit into the send queue, or that must wait behind
    * such a message. Returns false if the lanes are full too, or memory has run out.
    */
-  private queueInLane(kind: number, buf: Buffer, start: number, end: number): boolean {
+  private queueInLane(kind: number, buf: Buffer, start: number, end: number, isStable: boolean): boolean {
     const queued = this.outgoing?.bytes ?? 0;
     if (queued + end - start > MAX_MESSAGE_BYTES) return false;
     try {
       const outgoing = this.outgoing ?? new Fragmenter(this.bus.partBytes);
-      outgoing.add(kind, buf, start, end);
+      outgoing.add(kind, buf, start, end, isStable);
       this.outgoing = outgoing;
       return true;
     } catch (error) {
@@ -423,30 +409,24 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
 
   /** Writes parts of large messages until the connection is congested or `PARTS_TURN_BYTES` have been written. */
   private writeFragments(): void {
-    const { stats } = this.bus;
     let written = 0;
     while (this.outgoing !== null && !LINK_HOLD_BYTES.isReachedBy(this.unsentBytes)) {
       if (PARTS_TURN_BYTES.isReachedBy(written)) {
         if (!this.isScheduled) this.schedule();
         return;
       }
-      this.outgoing.writeNext((buf, start, end) => {
-        written += end - start;
-        stats.writes++;
-        stats.bytesOut += end - start;
-        this.connection.write(buf, start, end);
-      });
-      // The write may have closed the connection, which sets `outgoing` to null.
-      if (this.outgoing?.isEmpty) this.outgoing = null;
-      this.updateUnsent();
+      const { buf, end } = this.outgoing.takeNext();
+      if (this.outgoing.isEmpty) this.outgoing = null;
+      written += end;
+      this.writeAndRecycle(buf, end);
     }
   }
 
   private makeRoom(n: number): void {
     if (this.used > 0) this.write();
     if (this.out.length >= n) return;
-    this.bus.buffers.recycle(this.out);
-    this.out = this.bus.buffers.acquire(n);
+    recycleBuffer(this.out);
+    this.out = takeBuffer(LINK_BUFFER_BYTES.isExceededBy(n) ? n : LINK_BUFFER_BYTES.value);
   }
 
   /** Returns true if `n` more bytes fit into the send queue. An empty queue accepts a frame of any size. */
@@ -463,7 +443,7 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
   private updateUnsent(): void {
     this.unsentBytes = this.connection.pending();
     if (this.unsentBytes > 0) return;
-    for (const buf of this.buffersInUse) this.bus.buffers.recycle(buf);
+    for (const buf of this.buffersInUse) recycleBuffer(buf);
     this.buffersInUse = [];
   }
 
@@ -473,18 +453,19 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
     this.used = 0;
     this.isDue = false;
     this.endLingering();
+    const { out } = this;
+    const isCopied = this.unsentBytes > 0 && !LINK_COPY_BYTES.isReachedBy(n);
+    if (!isCopied) this.out = NO_BUFFER;
+    this.writeAndRecycle(isCopied ? Buffer.from(out.subarray(0, n)) : out, n);
+  }
+
+  private writeAndRecycle(buf: Buffer, n: number): void {
     this.bus.stats.writes++;
     this.bus.stats.bytesOut += n;
-    const buf = this.out;
-    if (this.unsentBytes > 0 && !LINK_COPY_BYTES.isReachedBy(n))
-      this.connection.write(Buffer.from(buf.subarray(0, n)), 0, n);
-    else {
-      this.out = NO_BUFFER;
-      if (this.connection.write(buf, 0, n)) {
-        this.bus.buffers.recycle(buf);
-        if (this.unsentBytes === 0) return;
-      } else if (buf.length === LINK_BUFFER_BYTES.value) this.buffersInUse.push(buf);
-    }
+    if (this.connection.write(buf, 0, n)) {
+      recycleBuffer(buf);
+      if (this.unsentBytes === 0) return;
+    } else if (this.buffersInUse.length < MAX_TRACKED_BUFFERS) this.buffersInUse.push(buf);
     this.updateUnsent();
   }
 

@@ -51,7 +51,8 @@ export class MessageHandlers {
   on(kind: number, handler: Handler): void {
     this.onInPlace(kind, (peer, buf, start, end, link) => {
       // A message at offset 0 was reassembled from fragments and already has its own buffer, so it needs no copy.
-      handler(peer, new ByteReader(start === 0 ? buf : Buffer.from(buf.subarray(start, end))), link);
+      const bytes = buf.subarray(start, end);
+      handler(peer, new ByteReader(start === 0 ? bytes : Buffer.from(bytes)), link);
     });
   }
 

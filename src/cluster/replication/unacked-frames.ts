@@ -47,8 +47,8 @@ export const FSYNC_TIMEOUT_MS = 10_000;
 const SPARE_WRITERS = tunable('replication-spare-buffers', 64, 1);
 /** The initial size of a frame buffer. */
 const WRITER_BYTES = 16 * 1024;
-/** A frame buffer that has grown beyond this size is not reused. */
-const MAX_SPARE_WRITER_BYTES = 16 * WRITER_BYTES;
+/** A frame buffer that has grown beyond this size does not stay with its writer. */
+const MAX_SPARE_WRITER_BYTES = 2 * WRITER_BYTES;
 /** The size of the sequence number that begins a frame. The quorum batch's number follows, and has the same size. */
 const SEQ_BYTES = 7;
 
@@ -121,17 +121,18 @@ export class UnackedFrames {
       const sent = unacked[count++];
       if (!sent.lingers && sent.isAwaited) latency = now - sent.at;
       if (refused) this.hintFrame(peer, sent.w);
-      this.recycle(peer, sent.w);
+      this.uncount(peer, sent.w);
+      sent.w.clear(MAX_SPARE_WRITER_BYTES);
+      this.spareWriters.recycle(sent.w);
     }
     if (count === unacked.length) unacked.length = 0;
     else if (count > 0) unacked.splice(0, count);
     return latency;
   }
 
-  private recycle(peer: Peer, w: ByteWriter): void {
+  private uncount(peer: Peer, w: ByteWriter): void {
     peer.unackedBytes -= w.pos;
     assert(peer.unackedBytes >= 0, 'a frame is acknowledged or given up only once');
-    if (w.buf.length <= MAX_SPARE_WRITER_BYTES) this.spareWriters.recycle(w);
   }
 
   /**
@@ -144,7 +145,8 @@ export class UnackedFrames {
       const sent = unacked[count++];
       this.hedge(peer, sent);
       this.hintFrame(peer, sent.w);
-      this.recycle(peer, sent.w);
+      // The link may still be sending from the frame, so its buffer is not reused.
+      this.uncount(peer, sent.w);
     }
     unacked.splice(0, count);
     if (seq > peer.failedUpTo) peer.failedUpTo = seq;

@@ -15,6 +15,8 @@
  */
 
 import { MAX_COMMAND_BYTES, MAX_STRING_BYTES, OUTPUT_PAUSE_BYTES } from '../../base/limits.ts';
+import { recycleBuffer, takeBuffer, trimSpareBuffers } from '../../base/spare-buffers.ts';
+import { tunable } from '../../base/tunable.ts';
 import { FRAME_HEADER_BYTES, writeFrame } from '../../cluster/bus/frames.ts';
 import { CLOSE_CODES, KIND_CLOSE } from '../../cluster/bus/handshake.ts';
 import { describeClient } from '../../commands/core/client-line.ts';
@@ -28,10 +30,15 @@ import type { Dispatch } from '../execution/dispatch.ts';
 import type { Output } from '../execution/output.ts';
 import type { ClusterRouting } from '../routing/cluster-routing.ts';
 import { ClientLimits } from './client-limits.ts';
-import { InputBuffers } from './input-buffers.ts';
 import { LargeCommands } from './large-commands.ts';
 import { Prefetch } from './prefetch.ts';
 
+const MIN_INPUT_BYTES = tunable('input-buffer-least-bytes', 4096, 8);
+/**
+ * The most memory that is allocated for a command on the basis of its declared length, in bytes. A longer command's
+ * buffer grows as the bytes arrive, so that a RESP header alone can't reserve much memory.
+ */
+const MAX_TRUSTED_BYTES = tunable('input-trusted-bytes', 1280 * 1024, 16);
 /** Beyond this many bytes in the journal's open batch, each command first checks whether the store is overloaded. */
 const LONG_BATCH_BYTES = 1024 * 1024;
 
@@ -71,7 +78,6 @@ export class Connections {
   /** The time at which each warning about HTTP or TLS traffic on the client port was last logged, in monotonic ms. */
   private readonly warnedAt = new Map<string, number>();
   private readonly parsed = new Argv(1024);
-  private readonly inputs = new InputBuffers();
   private readonly largeCommands = new LargeCommands();
   private readonly prefetch: Prefetch;
   private readonly server: Server;
@@ -198,6 +204,7 @@ export class Connections {
 
   private onDrain(client: Client): void {
     client.lastMs = this.server.clock.now();
+    this.output.onDrain(client);
     if (!client.input.awaitsOutput || client.connection.pending() > OUTPUT_PAUSE_BYTES.value / 2) return;
     client.input.awaitsOutput = false;
     this.dispatch.beginTick();
@@ -356,7 +363,7 @@ export class Connections {
    * seconds. Waiting clients, monitors and subscribers never count as idle. The server calls this every `CRON_MS`.
    */
   cron(now: number): void {
-    this.inputs.trim();
+    trimSpareBuffers();
     this.largeCommands.countBytes(this.server.clock.monotonic());
     this.releaseHeldInput();
     this.limits.enforce(now);
@@ -412,7 +419,8 @@ export class Connections {
     let used = client.input.end - client.input.start;
     this.holdIfLarge(client);
     if (client.input.buffer === null) {
-      client.input.buffer = this.inputs.acquire(n, client.input.isHeld ? 0 : client.input.parser.bytesWanted());
+      const declared = client.input.isHeld ? 0 : MAX_TRUSTED_BYTES.cap(client.input.parser.bytesWanted());
+      client.input.buffer = takeBuffer(Math.max(declared, MIN_INPUT_BYTES.isExceededBy(n) ? n : MIN_INPUT_BYTES.value));
       client.input.start = client.input.end = used = 0;
     }
     const own = Math.min(this.server.config.num('client-query-buffer-limit'), MAX_COMMAND_BYTES);
@@ -427,9 +435,9 @@ export class Connections {
       let target = client.input.buffer;
       // Moving the input to the front must free a good part of the buffer, or a long pipeline would be moved each time.
       if (used + n > target.length || client.input.start < target.length / 4)
-        target = this.inputs.acquire(Math.max(used + n, Math.min(target.length + 1, MAX_COMMAND_BYTES)), 0);
+        target = takeBuffer(nextInputBytes(target.length, used + n, client.input.parser.bytesWanted()));
       client.input.buffer.copy(target, 0, client.input.start, client.input.end);
-      if (target !== client.input.buffer) this.inputs.recycle(client.input.buffer);
+      if (target !== client.input.buffer) recycleBuffer(client.input.buffer);
       client.input.buffer = target;
       client.input.start = 0;
       client.input.end = used;
@@ -459,7 +467,7 @@ export class Connections {
     if (client.input.buffer === null) return;
     if (at >= client.input.end) {
       client.input.buffer = null;
-      this.inputs.recycle(pending);
+      recycleBuffer(pending);
     } else client.input.start = at;
   }
 
@@ -571,6 +579,15 @@ export class Connections {
     client.suspension.onResume = null;
     onResume?.();
   }
+}
+
+/**
+ * Returns the size of the buffer that follows a full input buffer. It is the declared length of the incomplete command,
+ * once a quarter of that has arrived. Otherwise the buffer doubles.
+ */
+function nextInputBytes(size: number, needed: number, declared: number): number {
+  if (declared >= needed && declared <= 4 * needed) return declared;
+  return Math.max(needed, Math.min(2 * size, MAX_COMMAND_BYTES));
 }
 
 function isLoopback(remote: string): boolean {

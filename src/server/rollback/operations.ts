@@ -37,7 +37,7 @@ import type { LateReply } from './late-reply.ts';
 /** The largest numbers of unused operations and tables that the pools keep. */
 const SPARE_OPERATIONS = tunable('spare-operations', 65_536, 1);
 const SPARE_TABLES = tunable('spare-operation-tables', 4096, 1);
-/** Tables whose arguments took more bytes than this are not reused. */
+/** A spare table keeps at most this many bytes for arguments. */
 const MAX_SPARE_BYTES = 32 * 1024;
 /** The value of `Operation.argsAt` if the command's arguments were not kept. */
 const NO_ARGUMENTS = -1;
@@ -258,8 +258,8 @@ export class Operations {
       this.spareOps.recycle(op);
     }
     table.ops.length = 0;
-    table.args.reset();
-    if (table.args.buf.length <= MAX_SPARE_BYTES) this.spareTables.recycle(table);
+    table.args.clear(MAX_SPARE_BYTES);
+    this.spareTables.recycle(table);
   }
 
   /** Returns the keys that a command names in its arguments, each with its database and slot. */
