@@ -31,6 +31,8 @@ export class Suspension {
   private readonly errors: ErrorReplies;
   private readonly commandStats: CommandStats;
   private readonly sla: Sla;
+  /** The arguments of the command that is being retried, which are a copy already. Otherwise null. */
+  private retried: Argv | null = null;
 
   constructor(
     executor: Executor,
@@ -51,7 +53,7 @@ export class Suspension {
     client.suspension.isWaiting = client.suspension.hasWaited = true;
     client.suspension.beginsAnew = false;
     if (client.suspension.since === 0) client.suspension.since = this.sla.now();
-    client.suspension.argv = argv.copy();
+    client.suspension.argv = argv === this.retried ? argv : argv.copy();
   }
 
   retry(client: Client): void {
@@ -66,7 +68,9 @@ export class Suspension {
     const { scripts } = executor.server;
     const paused = scripts.busy;
     const release = client.progress?.release;
+    this.retried = argv;
     executor.execute(client, argv);
+    this.retried = null;
     // The command may have been refused, forwarded or suspended before it got to its paused script.
     if (paused !== null && scripts.busy === paused) scripts.abandon(client);
     if (!client.suspension.isWaiting) this.resume(client);
