@@ -20,8 +20,6 @@ const BOUNDED: Record<string, string[]> = {
     'platform/net/tcp.ts whyNotConnected(',
     'platform/os/compiler.ts V8_WORKERS',
     'rdb/streams.ts numbersIn(',
-    'rdb/values.ts namesAndValues(',
-    'rdb/values.ts oneByOne(',
   ],
   'at most two names of keyspace events': [
     'commands/collections/hash-expiry.ts events',

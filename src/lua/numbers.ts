@@ -25,7 +25,8 @@ function exponential(x: number, fraction: number): string {
   const from = exact.indexOf('.') + 1 + fraction;
   if (exact[from] !== '5' || !/^50*e/.test(exact.slice(from))) return text;
   const last = text.charCodeAt(text.indexOf('e') - 1) - 48;
-  if (last % 2 === 0) return text;
+  // A 9 has been rounded up to 10, which is even.
+  if (last % 2 === 0 || (fraction === 0 && exact[from - 2] === '9')) return text;
   // The tie was rounded up to an odd digit. The even digit is one less, so no other digit changes.
   const e = text.indexOf('e');
   return text.slice(0, e - 1) + (last - 1) + text.slice(e);

@@ -4,6 +4,7 @@
  */
 import { assert } from '../../base/assert.ts';
 import { ByteReader } from '../../base/bytes.ts';
+import { recycleBuffer } from '../../base/spare-buffers.ts';
 import type { Log } from '../../ports/log.ts';
 import type { Link } from '../bus/link.ts';
 import { FORWARD, FORWARD_IN_ORDER, FORWARDED, FORWARDED_EARLY } from '../bus/messages.ts';
@@ -68,9 +69,11 @@ export class MessageHandlers {
   }
 
   dispatch(peer: Peer, link: Link, kind: number, buf: Buffer, start: number, end: number): void {
-    if (kind === FORWARD || kind === FORWARD_IN_ORDER)
+    if (kind === FORWARD || kind === FORWARD_IN_ORDER) {
       this.forwarding?.onForward(peer, buf, start, end, kind === FORWARD_IN_ORDER);
-    else if (kind === FORWARDED) this.forwarding?.onReply(peer, buf, start, end);
+      // A command that must wait has been copied, so the buffer in which a large one was reassembled is free.
+      if (start === 0) recycleBuffer(buf);
+    } else if (kind === FORWARDED) this.forwarding?.onReply(peer, buf, start, end);
     else if (kind === FORWARDED_EARLY) this.forwarding?.onEarlyReply(peer, buf, start, end);
     else this.byKind.get(kind)?.(peer, buf, start, end, link);
   }

@@ -101,7 +101,9 @@ const scratch = new ByteWriter(8192);
 export function hashEntry(e: Entry): number {
   scratch.reset();
   encodeEntry(scratch, e);
-  return hashEncoded(scratch.buf, 0, scratch.pos);
+  const hash = hashEncoded(scratch.buf, 0, scratch.pos);
+  scratch.clear();
+  return hash;
 }
 
 /** Returns the same hash as `hashEntry` for an entry that is already encoded in buf[start, end). */

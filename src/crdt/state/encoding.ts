@@ -213,5 +213,7 @@ export function itemsOfState(r: ByteReader): BulkReader | null {
 export function fingerprint(s: KeyState): string {
   scratch.reset();
   encodeState(scratch, s, false);
-  return scratch.latin1();
+  const encoded = scratch.latin1();
+  scratch.clear();
+  return encoded;
 }
