@@ -164,6 +164,12 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
         the same list ([CLUSTER-CORNERS.md](CLUSTER-CORNERS.md#the-list-and-the-configuration)).`,
     },
     {
+      title: 'A node is adopting the list of key groups',
+      quotes: [errors.ADOPTING_GROUPS],
+      advice: `The node is new, or has missed a change of the list. It serves as soon as it has moved its keys and reaches all
+        members. Try again, or use another node.`,
+    },
+    {
       title: 'A string has too many pending edits',
       quotes: [errors.TOO_MANY_EDITS],
       advice: `Gramme keeps the edits of a string, such as those of \`APPEND\`, until every member and site has received

@@ -104,6 +104,8 @@ export const breaks = {
   countsRivalVotes: false,
   /** A configuration file from before an online change of the list of groups counts as a request. */
   obeysOldFile: false,
+  /** A walk over the keys goes on across a change of the list of groups. */
+  walksAcrossMove: false,
   /** A node that has started or stalled coordinates all its partitions at once, without warming up. */
   takesOverAtOnce: false,
 };

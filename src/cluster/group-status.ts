@@ -96,6 +96,8 @@ export function countMoving(cluster: Cluster, declared: KeyGroups): number {
  * a group that needs unreachable nodes, because it can serve all other keys meanwhile.
  */
 export function whyGroupsNotReady(cluster: Cluster, declared: KeyGroups): string | null {
+  if (cluster.groups.isListChanging && !cluster.listChanges.isOwnRequest)
+    return "it is adopting the cluster's list of groups";
   if (cluster.groups.isListChanging)
     return 'it waits for all members to have the new linearizable-keys: restart all other members with this list, or this node with the former one';
   for (const { name, state, isMoving } of groupStatuses(cluster, declared)) {

@@ -2,19 +2,28 @@
  * Connects a change of the list of key groups (`consensus/list-changes`) to the cluster. It carries the reports, says
  * what stands in the way of a change, and tells when the work of each step is done on this node.
  */
-import { ByteWriter } from '../base/bytes.ts';
-import type { KeyGroups } from '../ring/key-groups.ts';
+import { type ByteReader, ByteWriter } from '../base/bytes.ts';
+import { GrammeError } from '../base/errors.ts';
+import { KeyGroups } from '../ring/key-groups.ts';
 import type { KeyMove } from '../ring/key-move.ts';
 import { SLOTS } from '../ring/slots.ts';
 import type { Store } from '../store/store.ts';
 import { GROUP_LIST } from './bus/messages.ts';
 import type { Peer } from './bus/peers.ts';
+import { ASK_SURVEY, type CallError } from './bus/rpc.ts';
 import type { Cluster, ClusterDeps } from './cluster.ts';
 import type { ListReport, Members } from './consensus/list-members.ts';
+import type { Survey } from './consensus/list-plan.ts';
+import { surveyRows } from './consensus/list-plan.ts';
 import { groupStatuses } from './group-status.ts';
 
 /** The longest wait for the replies to earlier commands, in ms. It only spares those commands an error. */
 const DRAIN_MS = 500;
+/** The timeout for a member to read the names of all its keys, in ms. */
+const SURVEY_MS = 600_000;
+
+const writeJson = (w: ByteWriter, value: unknown) => w.str(Buffer.from(JSON.stringify(value)).latin1Slice());
+const readJson = <T>(r: ByteReader): T => JSON.parse(Buffer.from(r.str(), 'latin1').toString());
 
 export class ListPeers implements Members {
   readonly self: string;
@@ -31,10 +40,14 @@ export class ListPeers implements Members {
     this.store = deps.store;
     this.self = cluster.self;
     messages.on(GROUP_LIST, (peer, r) => {
-      const report: ListReport = JSON.parse(Buffer.from(r.str(), 'latin1').toString());
+      const report = readJson<ListReport>(r);
       // A peer that has just adopted the list has ignored all announcements of the groups that it did not know.
       if (report.attempt === null) cluster.groups.announceTo(peer);
       listChanges.onReport(peer.id, report);
+    });
+    cluster.rpc.on(ASK_SURVEY, async (_, r, w) => {
+      const { list, surveyors } = readJson<{ list: string; surveyors: string[] }>(r);
+      writeJson(w, await this.surveyHere(new KeyGroups(list), surveyors));
     });
   }
 
@@ -76,9 +89,36 @@ export class ListPeers implements Members {
   send(report: ListReport, peers: Iterable<Peer> = this.cluster.peers.byId.values()): void {
     if (this.cluster.listChanges.stage === 1) return;
     const w = new ByteWriter(512);
-    w.str(Buffer.from(JSON.stringify(report)).latin1Slice());
+    writeJson(w, report);
     for (const { link } of peers) link?.send(GROUP_LIST, w.buf, 0, w.pos);
     this.deps.tick.wake();
+  }
+
+  private surveyHere(to: KeyGroups, surveyors: readonly string[]): Promise<Survey> {
+    const { store, cluster } = this;
+    return surveyRows(store, to, (slot) => cluster.ring.homes(store.keys.partitionOf(slot)), surveyors);
+  }
+
+  async survey(to: KeyGroups, surveyors = this.ids().filter((id) => this.isUp(id))): Promise<Survey[]> {
+    const { rpc, peers } = this.cluster;
+    const ask = (id: string) =>
+      rpc
+        .call(peers.get(id), ASK_SURVEY, (w) => writeJson(w, { list: to.text, surveyors }), SURVEY_MS)
+        .then(readJson<Survey>, (error: CallError) => {
+          if (error.isUnknown) return null;
+          throw new GrammeError('CONFIG', `the member ${id.slice(0, 8)} has not counted its keys: ${error.message}`);
+        });
+    const answers = await Promise.all(
+      surveyors.map((id) => (id === this.self ? this.surveyHere(to, surveyors) : ask(id))),
+    );
+    const surveys = answers.filter((survey) => survey !== null);
+    // A node of 0.7.0 makes no survey, so the other replicas count its keys.
+    return surveys.length === answers.length
+      ? surveys
+      : this.survey(
+          to,
+          surveys.map(({ id }) => id),
+        );
   }
 
   drain(): () => boolean {

@@ -217,6 +217,8 @@ export interface Engine {
    * rows. Absent in an engine without files.
    */
   countFitting?(places: [db: number, pos: number][], bytes: number): Promise<number>;
+  /** Returns the size of the rows at each ring position without reading them. Absent in an engine without files. */
+  bytesAt?(places: [db: number, pos: number][]): Promise<number[]>;
   /** Reads up to `limit` rows whose expiry time is at most `until`, earliest first, beginning behind `after`. */
   due(until: number, limit: number, after?: DueRow | null): Promise<DueRow[]>;
   isEmpty(): Promise<boolean>;

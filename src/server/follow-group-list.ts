@@ -5,13 +5,28 @@
 import { KeyGroups } from '../ring/key-groups.ts';
 import type { GrammeServer } from './server.ts';
 
+/** Returns the tool's commands that add or remove the prefixes which `list` has and `other` lacks. */
+function commandsFor(verb: string, list: KeyGroups, other: KeyGroups): string[] {
+  return list.list.flatMap(({ name, prefixes }) => {
+    const more = prefixes.filter((prefix) => !other.named(name)?.prefixes.includes(prefix));
+    const words = [name, ...more.map((prefix) => (prefix === '' ? '*' : prefix))].map(shellWord);
+    return more.length === 0 ? [] : `gramme group ${verb} ${words.join(' ')}`;
+  });
+}
+
+const shellWord = (word: string) => (/^[\w:./@-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
+
 export function followGroupList({ config, store, listChanges, log, history, allKeys }: GrammeServer): void {
   const { keys } = store;
-  const configured = new KeyGroups(config.get('linearizable-keys')).text;
-  if (configured !== keys.groups.text) {
+  const configured = new KeyGroups(config.get('linearizable-keys'));
+  if (configured.text !== keys.groups.text) {
+    const commands = [
+      ...commandsFor('remove', keys.groups, configured),
+      ...commandsFor('add', configured, keys.groups),
+    ];
     log.warn(
-      { configured, list: keys.groups.text },
-      "linearizable-keys differs from the cluster's list of groups, which was changed online and stays in effect. Run CONFIG REWRITE, or update the configuration",
+      { configured: configured.text, list: keys.groups.text, commands: commands.join('; ') },
+      "linearizable-keys differs from the cluster's list of groups, which was changed online and stays in effect. Run CONFIG REWRITE, or update the configuration. To get the configured list instead, run these commands",
     );
     config.reflect('linearizable-keys', keys.groups.text);
   }

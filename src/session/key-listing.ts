@@ -82,6 +82,8 @@ interface OwnView {
 }
 
 export class KeyListing {
+  /** The list of key groups under which the names were fetched. */
+  readonly groups: Keyspace['groups'];
   readonly stretches: Stretch[] = [];
   /** The number of keys, by database. */
   readonly sizes = new Map<Database, number>();
@@ -99,6 +101,7 @@ export class KeyListing {
 
   constructor(keys: Keyspace) {
     this.keys = keys;
+    this.groups = keys.groups;
     this.beginRun();
   }
 

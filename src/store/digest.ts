@@ -74,7 +74,11 @@ export function digestOfValue(store: Store, o: StoredKey | null): string {
 }
 
 /** Returns the hash of the live keys of these partitions as 40 hex digits, or zeros if there are none. */
-export async function digestOf(store: Store, timers: Timers, partitions: readonly number[]): Promise<string> {
+export function digestOf(store: Store, timers: Timers, partitions: readonly number[]): Promise<string> {
+  return store.regrouper.walk(() => sumUp(store, timers, partitions));
+}
+
+async function sumUp(store: Store, timers: Timers, partitions: readonly number[]): Promise<string> {
   const digest = new Digest(store);
   let keysAtPause = 0;
   for (const p of partitions) {

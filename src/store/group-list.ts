@@ -3,7 +3,8 @@
  * decides what the directive `linearizable-keys` means at a start.
  *
  * The directive founds the list. Later it counts as a *request* only if it differs from the directive at the previous
- * start, so a configuration file from before an online change (`cluster/consensus/list-changes`) undoes nothing.
+ * start, and from every list that an online change (`cluster/consensus/list-changes`) has replaced. So an outdated
+ * configuration file undoes nothing.
  */
 import { breaks } from '../base/planted-bugs.ts';
 import type { Engine } from '../ports/engine.ts';
@@ -11,8 +12,8 @@ import { KeyGroups } from '../ring/key-groups.ts';
 import { parseMeta } from './identity.ts';
 
 const META = 'group-list';
-/** The most former lists that are remembered between two starts. */
-export const MAX_FORMER_LISTS = 64;
+/** The most former lists that are remembered. */
+export const MAX_FORMER_LISTS = 1024;
 
 /** How the latest change of the list has ended. */
 export interface Outcome {
@@ -33,6 +34,8 @@ export interface AgreedList {
   /** The text of the list to which further moves lead, or null if none is due. */
   readonly goal: string | null;
   readonly outcome: Outcome | null;
+  /** The hashes of the lists that online changes have replaced, the latest first. A node of 0.7.0 does not report them. */
+  readonly former?: readonly number[];
 }
 
 export interface GroupList extends AgreedList {
@@ -40,10 +43,7 @@ export interface GroupList extends AgreedList {
   readonly clusterId: string;
   /** The text of the directive at the previous start, unless that was a request which has not taken effect. */
   readonly configured: string;
-  /** The hashes of the lists that online changes have replaced since `configured` was noted. */
   readonly former: readonly number[];
-  /** A configured list that is one of `former`. It takes effect only if all members have it. Otherwise null. */
-  readonly wish: string | null;
   /** The move for which this node has voted, and whose end it has not stored yet. Otherwise null. */
   readonly vote: { readonly goal: string; readonly to: string; readonly members: readonly string[] } | null;
   /** A list other than `list` by which the rows may be placed, because of a request or a missed change. */
@@ -53,7 +53,9 @@ export interface GroupList extends AgreedList {
 export function saveGroupList(engine: Engine, list: GroupList): Promise<void> {
   // The stored value is read as latin1, so other characters are escaped.
   const escaped = (c: string) => `\\u${c.charCodeAt(0).toString(16).padStart(4, '0')}`;
-  return engine.setMeta(META, Buffer.from(JSON.stringify(list).replace(/[\x80-\uffff]/g, escaped)));
+  // Release 0.7.0 needs the field `wish`.
+  const text = JSON.stringify({ ...list, wish: null });
+  return engine.setMeta(META, Buffer.from(text.replace(/[\x80-\uffff]/g, escaped)));
 }
 
 /**
@@ -74,15 +76,11 @@ export async function openGroupList(
   const before = isValid ? found : foundedWith(placed);
   if (configured === undefined || before.vote !== null) return { stored: before, wanted: placed };
   const agreed = KeyGroups.ofStored(before.list);
-  const isKnown = configured.text === before.configured || configured.text === agreed.text;
-  // The file may have been brought up to date between two online changes, or an operator may want that list back.
-  const isFormer = !isKnown && before.former.includes(configured.hash);
-  const isRequest = breaks.obeysOldFile ? configured.text !== agreed.text : !isKnown && !isFormer;
+  const isOutdated = configured.text === before.configured || before.former.includes(configured.hash);
+  const isRequest = configured.text !== agreed.text && (!isOutdated || breaks.obeysOldFile);
   const wanted = isRequest ? configured : agreed;
   const other = [wanted.stored, placed.stored].find((list) => list !== before.list) ?? null;
-  let stored = { ...before, other };
-  if (!isRequest && configured.text !== before.configured)
-    stored = { ...stored, configured: configured.text, former: [], wish: isFormer ? configured.text : null };
+  const stored = { ...before, other, configured: isRequest ? before.configured : configured.text };
   const isChanged = JSON.stringify(stored) !== JSON.stringify(isValid || found === null ? before : found);
   if (isChanged) await saveGroupList(engine, stored);
   return { stored, wanted };
@@ -90,5 +88,5 @@ export async function openGroupList(
 
 function foundedWith({ stored, text }: KeyGroups): GroupList {
   const agreed = { version: 0, list: stored, goal: null, outcome: null };
-  return { ...agreed, clusterId: '', configured: text, former: [], wish: null, vote: null, other: null };
+  return { ...agreed, clusterId: '', configured: text, former: [], vote: null, other: null };
 }

@@ -13,6 +13,7 @@
  */
 
 import { assert } from '../base/assert.ts';
+import { breaks } from '../base/planted-bugs.ts';
 import { tunable } from '../base/tunable.ts';
 import { NONE } from '../crdt/core/kinds.ts';
 import type { Timers } from '../ports/clock.ts';
@@ -43,6 +44,38 @@ export async function placementOfRows(engine: Pick<Engine, 'getMeta'>): Promise<
   const text = (await engine.getMeta(META))?.toString() ?? '';
   const [from, to = from] = (text.startsWith('[') ? (JSON.parse(text) as string[]) : [text]).map(KeyGroups.ofStored);
   return new KeyMove(from, to);
+}
+
+/** Yields the names of the rows in the slots that keys may leave. `isLast` marks the last page of a range of slots. */
+export async function* pagesOfNames({ engine, keys }: Store, move: KeyMove) {
+  const ranges = move.sourceSlots?.map((slot) => [slot, slot + 1].map(firstPositionOfSlot)) ?? [[0, POSITIONS]];
+  for (const db of (await engine.isEmpty()) ? [] : keys.databases)
+    for (const [from, end] of ranges)
+      for (let at = from; at < end; ) {
+        const page = await engine.rowNames(db.index, at, end, PAGE_NAMES.value);
+        at = PAGE_NAMES.isReachedBy(page.length) ? page[page.length - 1].pos + 1 : end;
+        yield { db, page, isLast: at >= end };
+      }
+}
+
+/** Returns the names of those rows that count as keys, which tombstones do not. */
+export async function liveKeysOf(
+  { engine, keys }: Store,
+  db: Database,
+  some: readonly RowName[],
+): Promise<Set<string>> {
+  const names = new Set(some.map(({ key }) => key));
+  const places = some.flatMap(({ pos }) => [db.index, pos]);
+  const live = new Set<string>();
+  while (places.length > 0) {
+    const read = (count: number, maxBytes?: number) => engine.load(places.slice(0, 2 * count), maxBytes);
+    const { rows, count } = await readPage(READ_ROWS.cap(places.length / 2), read);
+    places.splice(0, 2 * count);
+    // A damaged row counts as a live key, because `Damage.replace` assumes so.
+    for (const row of rows)
+      if (names.has(row.key) && decodeRow(keys, row, await readOutline(engine, row))?.type !== NONE) live.add(row.key);
+  }
+  return live;
 }
 
 export class Regrouper {
@@ -79,6 +112,20 @@ export class Regrouper {
   }
 
   /**
+   * Runs a walk over keys in the order of their positions. A move may take a key from ahead of the walk to behind it,
+   * so the walk waits for a running move, and starts over if keys have moved meanwhile.
+   */
+  async walk<T>(work: () => Promise<T>): Promise<T> {
+    const { keys } = this.store;
+    for (;;) {
+      while (keys.lock.move !== null && !breaks.walksAcrossMove) await keys.lock.whenReleased();
+      const { groups } = keys;
+      const result = await work();
+      if ((keys.lock.move === null && keys.groups === groups) || breaks.walksAcrossMove) return result;
+    }
+  }
+
+  /**
    * Moves the keys, and switches the keyspace to the list `to`. After a failure the moving keys stay locked, and the
    * caller must call again with the same list.
    */
@@ -109,9 +156,7 @@ export class Regrouper {
     if (keys.databases.some((db) => db.floor !== checkpointer.meta.floors[db.index])) await checkpointer.drain();
     const slots = move.sourceSlots;
     await this.unloadAll(move, slots && new Set(slots.map((slot) => keys.partitionOf(slot))));
-    const ranges = slots?.map((slot) => [slot, slot + 1].map(firstPositionOfSlot)) ?? [[0, POSITIONS]];
-    for (const db of (await engine.isEmpty()) ? [] : keys.databases)
-      for (const [from, end] of ranges) await this.moveRange(move, db, from, end);
+    await this.moveAllRows(move);
     await this.inTransaction(async () => ({ [META]: Buffer.from(to.stored) }));
     await engine.syncRows();
     this.switchList(move);
@@ -167,17 +212,14 @@ export class Regrouper {
     }
   }
 
-  /** Moves the rows of one database that are at the ring positions [from, end). */
-  private async moveRange(move: KeyMove, db: Database, from: number, end: number): Promise<void> {
+  private async moveAllRows(move: KeyMove): Promise<void> {
     let found: RowName[] = [];
-    for (let at = from; at < end; ) {
+    for await (const { db, page, isLast } of pagesOfNames(this.store, move)) {
       this.expectRunning();
-      const page = await this.store.engine.rowNames(db.index, at, end, PAGE_NAMES.value);
-      at = PAGE_NAMES.isReachedBy(page.length) ? page[page.length - 1].pos + 1 : end;
       // A row at another position has moved already, or is damaged. In both cases it stays where it is.
       for (const row of page)
         if (move.moves(row.key) && row.pos === positionOf(move.from.slotOf(row.key), row.key)) found.push(row);
-      if (found.length === 0 || (at < end && found.length < PAGE_NAMES.value)) continue;
+      if (found.length === 0 || (!isLast && found.length < PAGE_NAMES.value)) continue;
       await this.moveRows(move, db, found);
       found = [];
     }
@@ -188,7 +230,7 @@ export class Regrouper {
     const { engine, keys, checkpointer, keyCache } = this.store;
     const moves = rows.map(({ pos, key }) => ({ pos, key, to: positionOf(move.to.slotOf(key), key) }));
     const partitionOf = (pos: number) => keys.partitionOf(slotOfPosition(pos));
-    const live = await this.liveKeysOf(db, rows);
+    const live = await liveKeysOf(this.store, db, rows);
     const recount = (counts: number[] | Int32Array) => {
       for (const { pos, key, to } of moves) {
         if (!live.has(key)) continue;
@@ -216,24 +258,6 @@ export class Regrouper {
       keyCache.onRowAdded(db.shards[partitionOf(to)], key);
       keys.listener.watcher?.onMove(db.index, key, slotOfPosition(pos));
     }
-  }
-
-  /** Returns the names of those rows that count as keys, which tombstones do not. */
-  private async liveKeysOf(db: Database, moving: readonly RowName[]): Promise<Set<string>> {
-    const { engine, keys } = this.store;
-    const names = new Set(moving.map(({ key }) => key));
-    const places = moving.flatMap(({ pos }) => [db.index, pos]);
-    const live = new Set<string>();
-    while (places.length > 0) {
-      const read = (count: number, maxBytes?: number) => engine.load(places.slice(0, 2 * count), maxBytes);
-      const { rows, count } = await readPage(READ_ROWS.cap(places.length / 2), read);
-      places.splice(0, 2 * count);
-      // A damaged row counts as a live key, because `Damage.replace` assumes so.
-      for (const row of rows)
-        if (names.has(row.key) && decodeRow(keys, row, await readOutline(engine, row))?.type !== NONE)
-          live.add(row.key);
-    }
-    return live;
   }
 
   /**

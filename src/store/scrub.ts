@@ -78,7 +78,7 @@ export class Scrub {
   }
 
   async runPass(): Promise<void> {
-    const { engine, keys, damage } = this.store;
+    const { engine, keys, damage, regrouper } = this.store;
     this.nextPass = Number.POSITIVE_INFINITY;
     try {
       const found = await engine.verify();
@@ -88,7 +88,8 @@ export class Scrub {
       // Only a single node has databases from `BYTE_DATABASES` on. It stores no tombstones, so an empty one has no
       // rows.
       const mayHaveRows = (db: Database) => db.index < BYTE_DATABASES || db.keys > 0;
-      for (const db of (await engine.isEmpty()) ? [] : keys.databases.filter(mayHaveRows)) await this.checkRows(db);
+      for (const db of (await engine.isEmpty()) ? [] : keys.databases.filter(mayHaveRows))
+        await regrouper.walk(() => this.checkRows(db));
       this.failure = null;
     } catch (error) {
       this.failure = String(error);

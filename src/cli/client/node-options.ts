@@ -238,3 +238,8 @@ export const sleep = (ms: number) => new Promise<void>((resolve) => setTimeout(r
 export function percent(share: number): string {
   return `${(share * 100).toFixed(1)} %`;
 }
+
+export function size(bytes: number): string {
+  const power = Math.min(4, Math.floor(Math.log2(Math.max(1, bytes)) / 10));
+  return power === 0 ? `${Math.round(bytes)} B` : `${(bytes / 1024 ** power).toFixed(1)} ${'KMGT'[power - 1]}B`;
+}

@@ -4,13 +4,25 @@
  */
 import type { Command } from 'commander';
 import type { Reply, ToolConnection } from '../client/connection.ts';
-import { nodeCommand, pairs, printLine, sayJson, sleep, type Target, withNode } from '../client/node-options.ts';
+import {
+  listOf,
+  nodeCommand,
+  pairs,
+  printLine,
+  sayJson,
+  size,
+  sleep,
+  type Target,
+  withNode,
+} from '../client/node-options.ts';
 import { prefixWord } from './group-advice.ts';
 import type { GroupChange } from './status-model.ts';
 
 /** How often the progress of a change is read, and how often it is printed within one step, in ms. */
 const POLL_MS = 50;
 const PRINT_MS = 1000;
+/** Commands wait for a moving key for this many ms, and then fail. */
+const WAIT_MS = 2000;
 
 interface ChangeOptions extends Target {
   dryRun?: boolean;
@@ -26,7 +38,7 @@ export function addGroupCommands(program: Command, seconds: (text: string) => nu
   const group = program.command('group').description('change the groups of linearizable keys while the cluster serves');
   const changing = (name: string, description: string) =>
     nodeCommand(group, name, description)
-      .option('--dry-run', 'only show how many keys would move')
+      .option('--dry-run', 'only show how many keys would move, for how long, and the disk space that they need')
       .option('--no-wait', "don't wait until the keys have moved")
       .option('--timeout <seconds>', 'give up waiting after this long; the change goes on', seconds)
       .argument('<name>', 'the name of the group');
@@ -92,11 +104,29 @@ async function change(words: string[], options: ChangeOptions): Promise<void> {
     const started = Date.now();
     const plan = pairs(await node.call('DYNAMO', 'GROUPS', 'PLAN', words));
     const [from, to, keys] = [String(plan['from']), String(plan['to']), Number(plan['keys'])];
+    // A node of 0.7.0 gives neither of these.
+    const unavailableMs = Number(plan['unavailable-ms'] ?? 0);
+    const disks = listOf(plan['disks'] ?? []).map(({ id, needs, has }) => ({
+      id: String(id),
+      needs: Number(needs),
+      has: Number(has),
+    }));
     const end = (state: string, line: string) =>
-      options.json ? sayJson({ from, to, keys, state, seconds: (Date.now() - started) / 1000 }) : printLine(line);
+      options.json
+        ? sayJson({ from, to, keys, unavailableMs, disks, state, seconds: (Date.now() - started) / 1000 })
+        : printLine(line);
     if (from === to) return end('unchanged', `nothing to change: the list is ${listWords(to)} already`);
     say(`the list changes from ${listWords(from)} to ${listWords(to)}`);
     say(`${keys} ${keys === 1 ? 'key moves' : 'keys move'}; commands on them wait or get TRYAGAIN meanwhile`);
+    for (const { id, needs, has } of disks)
+      if (needs > 0) say(`node ${id.slice(0, 8)} needs ${size(needs)} of disk space, and has ${size(has)}`);
+    if (unavailableMs > 0) say(`the keys will be unavailable for about ${Math.ceil(unavailableMs / 1000)} s`);
+    if (unavailableMs > WAIT_MS)
+      say(
+        'warning: workers of a job queue on these keys may lose their locks, and then run jobs twice. Pause them first',
+      );
+    if (options.dryRun && disks.some(({ needs, has }) => needs > has))
+      throw new Error('the change would be refused, because a node has too little disk space');
     if (options.dryRun) return end('planned', 'nothing was changed, because of --dry-run');
     const { lastVersion } = await progressAt(node);
     await node.call('DYNAMO', 'GROUPS', words);

@@ -102,13 +102,16 @@ export function latestGroupChange(members: readonly MemberGroups[]): GroupChange
   return all.sort((a, b) => b.lastVersion - a.lastVersion || Number(b.isUnderWay) - Number(a.isUnderWay))[0];
 }
 
+function adviceOn({ obstacle }: GroupChange): string {
+  if (obstacle === '') return 'wait until it has ended; commands on the keys that move wait or get TRYAGAIN';
+  if (obstacle.endsWith(' is full'))
+    return 'the change goes on when that disk has room. Enlarge it, or DEL keys that do not move. As a last resort, FLUSHDB and FLUSHALL work now';
+  return 'the change goes on by itself when that is mended. Replace or remove a member that is lost for good (docs/MEMBERS.md)';
+}
+
 function changeProblemsOf({ groupChange: change }: ClusterStatus): Problem[] {
   if (change === undefined || !isChangingKeys(change)) return [];
-  const advice =
-    change.obstacle === ''
-      ? 'wait until it has ended; commands on the keys that move wait or get TRYAGAIN'
-      : 'the change goes on by itself when that is mended. Replace or remove a member that is lost for good (docs/MEMBERS.md)';
-  return [{ what: `the list of groups is ${groupChangeWords(change)}`, advice }];
+  return [{ what: `the list of groups is ${groupChangeWords(change)}`, advice: adviceOn(change) }];
 }
 
 export function groupProblemsOf(members: readonly MemberGroups[], status: ClusterStatus): Problem[] {

@@ -15,6 +15,7 @@ import {
   percent,
   printLine,
   printProgress,
+  size,
   type Target,
   table,
   withNode,
@@ -36,11 +37,6 @@ export interface TopCommandOptions extends Target {
 function shown(name: string): string {
   if (name.length > SHOWN_BYTES) return `${quote(name.slice(0, SHOWN_BYTES))}...`;
   return /^[!#-&*-[\]-~]+$/.test(name) ? name : quote(name);
-}
-
-function size(bytes: number): string {
-  const power = Math.min(4, Math.floor(Math.log2(Math.max(1, bytes)) / 10));
-  return power === 0 ? `${Math.round(bytes)} B` : `${(bytes / 1024 ** power).toFixed(1)} ${'KMGT'[power - 1]}B`;
 }
 
 const shareOf = (part: number, whole: number) => percent(whole === 0 ? 0 : part / whole).padStart(7);

@@ -18,7 +18,7 @@ export interface GroupDeps {
   peers: Peers;
   rpc: Rpc;
   repair: Pick<AntiEntropy, 'compareWith' | 'hasHandedOver'>;
-  listChanges: Pick<ListChanges, 'move' | 'version' | 'isBehind' | 'isHandingOver'>;
+  listChanges: Pick<ListChanges, 'move' | 'version' | 'isBehind' | 'isHandingOver' | 'isOwnRequest' | 'fullMember'>;
   tick: Tick;
   timers: Pick<Timers, 'isDozing' | 'stir'>;
   clock: Clock;

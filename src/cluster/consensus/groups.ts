@@ -224,10 +224,11 @@ export class Groups {
     const members = new Copies(deps, new GroupLog(deps.peers.self, newHead(0), []), '', 0);
     const hasCurrentConfigurations = () =>
       this.all.length > 0 && this.all.every(({ log }) => log.head.configuration.list === deps.store.keys.groups.hash);
-    deps.log.warn(
-      {},
-      'linearizable-keys has changed: no key is served until all members are up with the same list. Restart all other members with this list, or this node with the former one',
-    );
+    if (deps.listChanges.isOwnRequest)
+      deps.log.warn(
+        {},
+        'linearizable-keys has changed: no key is served until all members are up with the same list. Restart all other members with this list, or this node with the former one',
+      );
     while (!this.isStopped && !hasCurrentConfigurations() && (await members.survey()) === null)
       await deps.sleep(SURVEY_MS);
     try {
@@ -463,13 +464,17 @@ export class Groups {
    * @param flush sets the flush floors synchronously, and resolves when the other nodes have them
    */
   async flush(flush: () => Promise<void> | null): Promise<void> {
-    const { store } = this.deps;
+    const { store, listChanges } = this.deps;
     const list = store.keys.groups;
-    const holds = await Promise.allSettled(this.all.map((group) => this.hold(group)));
+    const makesRoom = listChanges.fullMember !== null;
+    // A group that still waits for its keys has no log to record the flush, and has had no writes.
+    const groups = this.all.filter(({ log }) => !makesRoom || log.head.configuration.n > 0);
+    const holds = await Promise.allSettled(groups.map((group) => this.hold(group)));
     const held = holds.flatMap((hold) => (hold.status === 'fulfilled' ? hold.value : []));
     // A change of the list may have begun during the wait, and no flush may run while rows move.
-    const isMoving = store.keys.frozen !== null || store.keys.lock.move !== null || store.keys.groups !== list;
-    const isHeld = !isMoving && held.length === this.all.length;
+    const isMoving =
+      (store.keys.frozen !== null && !makesRoom) || store.keys.lock.move !== null || store.keys.groups !== list;
+    const isHeld = !isMoving && held.length === groups.length;
     if (isHeld) for (const { timestamp } of held) store.keys.clock.pass(timestamp);
     const elsewhere = isHeld ? flush() : null;
     const floors = isHeld ? store.keys.databases.map((db) => db.floor) : [];

@@ -29,6 +29,7 @@ import { type AgreedList, type GroupList, MAX_FORMER_LISTS, saveGroupList } from
 import type { Store } from '../../store/store.ts';
 import { Listeners } from '../events/cluster-events.ts';
 import { hasReached, type ListReport, type Members, type Step } from './list-members.ts';
+import { type ListPlan, lackOfRoom, planOf } from './list-plan.ts';
 
 /** The interval at which the conditions of the next step are checked during a change, in ms. */
 const STEP_MS = 20;
@@ -149,6 +150,20 @@ export class ListChanges {
     return this.isFollowing;
   }
 
+  /** True if this node waits for the other members because of its own `linearizable-keys`, should it wait for them. */
+  get isOwnRequest(): boolean {
+    return this.hasOpenRequest || this.version === 0;
+  }
+
+  /**
+   * The id of a member whose full disk keeps the moved keys from arriving, or null. Flushes are then allowed, because
+   * the moved keys can't be deleted in any other way.
+   */
+  get fullMember(): string | null {
+    if (this.attempt?.step !== 'handing' && this.attempt?.step !== 'arrived') return null;
+    return this.members.ids().find((id) => this.reportOf(id)?.isFull) ?? null;
+  }
+
   /** True while the members may place keys by different lists. No node may then give up its copy of a key. */
   get isPlacementInDoubt(): boolean {
     const step = this.attempt?.step;
@@ -189,22 +204,32 @@ export class ListChanges {
       step: step ?? 'waiting',
       onlyMakesRoom: (attempt?.move ?? this.dueMove)?.onlyMakesRoom ?? false,
       waitsFor: this.isUnderWay ? members.ids().filter(isAwaited) : [],
-      obstacle: !this.isUnderWay ? null : step && hasReached(step, 'voted') ? members.absence() : this.anyObstacle,
+      obstacle: !this.isUnderWay ? null : step && hasReached(step, 'voted') ? this.lateObstacle : this.anyObstacle,
       movedCopies: attempt === null ? 0 : sum('moved'),
       strayCopies: attempt === null ? 0 : sum('strays'),
       outcome: stored.outcome,
     };
   }
 
+  async plan(goal: KeyGroups): Promise<ListPlan> {
+    return planOf(await this.members.survey(goal));
+  }
+
   /**
-   * Begins a change to the list with this text. Resolves when this node has voted for the first move, and rejects with
+   * Begins a change to this list. Resolves when this node has voted for the first move, and rejects with
    * the reason if the change is refused or abandoned before that.
    */
-  async begin(goal: string): Promise<void> {
-    const why = this.isUnderWay || this.isBusy ? RIVAL : this.obstacle;
-    if (why !== null) throw new GrammeError('CONFIG', why);
-    const move = nextMove(this.deps.store.keys.groups, goal);
+  async begin(wanted: KeyGroups): Promise<void> {
+    const { keys } = this.deps.store;
+    const [present, goal] = [keys.groups, wanted.text];
+    const expectNoObstacle = (lack: string | null) => {
+      const why = this.isUnderWay || this.isBusy || keys.groups !== present ? RIVAL : (this.obstacle ?? lack);
+      if (why !== null) throw new GrammeError('CONFIG', why);
+    };
+    expectNoObstacle(null);
+    const move = nextMove(present, goal);
     if (move === null) return;
+    expectNoObstacle(lackOfRoom(await this.plan(wanted)));
     await new Promise<void>((resolve, reject) => {
       this.asker = { goal, resolve, reject };
       this.hold({ goal, move, members: this.members.ids() }, 'holding');
@@ -222,9 +247,10 @@ export class ListChanges {
       list: stored.list,
       goal: stored.goal,
       outcome: stored.outcome,
-      wish: stored.wish,
+      former: stored.former,
       layout: members.layout(),
       obstacle: this.isUnderWay && !has('voted') ? this.obstacle : null,
+      isFull: deps.store.journal.failure !== null,
       attempt: attempt && { goal: attempt.goal, members: attempt.members, step: attempt.step },
       moved: has('moving') ? deps.store.regrouper.movedKeys : 0,
       strays: has('moved') ? members.strayKeys() : 0,
@@ -288,20 +314,19 @@ export class ListChanges {
     return this.obstacle ?? this.others.find(({ obstacle }) => obstacle !== null)?.obstacle ?? null;
   }
 
+  /** Why a move that is decided does not end, or null. */
+  private get lateObstacle(): string | null {
+    const full = this.fullMember;
+    return this.members.absence() ?? (full && `the disk of the member ${full.slice(0, 8)} is full`);
+  }
+
   private get dueMove(): KeyMove | null {
     const { goal, list } = this.stored;
     return goal === null ? null : nextMove(KeyGroups.ofStored(list), goal);
   }
 
-  private get isWishShared(): boolean {
-    const { wish } = this.stored;
-    return (
-      wish !== null && this.members.ids().every((id) => id === this.members.self || this.reports.get(id)?.wish === wish)
-    );
-  }
-
   private get isActive(): boolean {
-    return this.isUnderWay || this.hasOpenRequest || this.isWishShared;
+    return this.isUnderWay || this.hasOpenRequest;
   }
 
   /**
@@ -362,7 +387,13 @@ export class ListChanges {
 
   private acceptRequest(): Promise<void> {
     const { stored: list, text: configured } = this.deps.store.keys.groups;
-    return this.save({ list, configured, goal: null, outcome: null, former: [], wish: null, other: null });
+    // A cluster that has never changed its list online goes back and forth by restarts.
+    const former = this.version === 0 ? [] : this.formerListsWith([KeyGroups.ofStored(this.stored.list).hash]);
+    return this.save({ list, configured, goal: null, outcome: null, former, other: null });
+  }
+
+  private formerListsWith(hashes: readonly number[]): number[] {
+    return [...new Set([...hashes, ...this.stored.former])].slice(0, MAX_FORMER_LISTS);
   }
 
   /** The attempts of the other members at the next move. Those with a vote come first, and then the greater goal. */
@@ -382,7 +413,7 @@ export class ListChanges {
   private joinOrBegin(): void {
     const { stored, members, deps } = this;
     const [rival] = this.rivals;
-    const goal = rival?.goal ?? stored.goal ?? (this.isWishShared ? stored.wish : null);
+    const goal = rival?.goal ?? stored.goal;
     if (goal === null) return;
     const isFree = () => this.obstacle === null && this.allReport(({ obstacle }) => obstacle === null);
     if (rival === undefined && (deps.clock.monotonic() < this.nextBeginAt || !isFree())) return;
@@ -473,12 +504,13 @@ export class ListChanges {
   }
 
   /** Adopts a member's later list. If this node has missed the move that led to it, the node makes that move now. */
-  private async adopt({ version, list, goal, outcome }: AgreedList): Promise<void> {
+  private async adopt({ version, list, goal, outcome, former }: AgreedList): Promise<void> {
     const { store, log } = this.deps;
-    if (store.keys.groups.stored === list && !this.isFollowing) return this.conclude({ version, list, goal, outcome });
+    const agreed = { version, list, goal, outcome, former };
+    if (store.keys.groups.stored === list && !this.isFollowing) return this.conclude(agreed);
     this.isFollowing = true;
     log.warn({ list }, 'this node has missed a change of the list of groups, and serves no key until it has caught up');
-    await this.conclude({ version, list, goal, outcome }, store.keys.groups.stored);
+    await this.conclude(agreed, store.keys.groups.stored);
     await store.changeIdentity({ hasNewGroups: true });
     await this.members.moveKeys(KeyGroups.ofStored(list));
     this.members.startAnew();
@@ -490,10 +522,10 @@ export class ListChanges {
     const { store, clock } = this.deps;
     const { stored: before, move } = this;
     const [from, to] = [before.list, agreed.list].map(KeyGroups.ofStored);
-    const former = from.text === to.text ? before.former : [from.hash, ...before.former].slice(0, MAX_FORMER_LISTS);
+    const former = this.formerListsWith([...(from.text === to.text ? [] : [from.hash]), ...(agreed.former ?? [])]);
     const hasEnded = agreed.outcome?.version !== before.outcome?.version;
     this.isConcluding = true;
-    await this.save({ ...agreed, former, other, vote: null, wish: hasEnded ? null : before.wish });
+    await this.save({ ...agreed, former, other, vote: null });
     this.isConcluding = false;
     this.nextBeginAt = agreed.list === before.list ? clock.monotonic() + RETRY_MS : 0;
     this.attempt = this.move = store.keys.frozen = null;

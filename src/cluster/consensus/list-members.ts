@@ -6,6 +6,7 @@ import type { KeyGroups } from '../../ring/key-groups.ts';
 import type { KeyMove } from '../../ring/key-move.ts';
 import type { AgreedList } from '../../store/group-list.ts';
 import type { Store } from '../../store/store.ts';
+import { type Survey, surveyRows } from './list-plan.ts';
 
 /** The steps of a move, in order. The header of `list-changes.ts` explains them. */
 export const STEPS = ['holding', 'drained', 'closed', 'voted', 'moving', 'moved', 'handing', 'arrived'] as const;
@@ -17,11 +18,12 @@ export function hasReached(step: Step, wanted: Step): boolean {
 
 /** What a node tells its peers about the list. */
 export interface ListReport extends AgreedList {
-  readonly wish: string | null;
   /** The hash of the sender's layout. Reports are counted together only if they were made under the same members. */
   readonly layout: number;
   /** Why the sender can't vote now, or null. */
   readonly obstacle: string | null;
+  /** True if the sender's disk refuses writes. A node of 0.7.0 does not report that. */
+  readonly isFull?: boolean;
   readonly attempt: { readonly goal: string; readonly members: readonly string[]; readonly step: Step } | null;
   /** The keys that the sender has moved, and those that it holds without being their replica. */
   readonly moved: number;
@@ -42,6 +44,8 @@ export interface Members {
   /** Returns why no move may be decided now, or null. */
   obstacle(): string | null;
   send(report: ListReport): void;
+  /** Has the members survey their rows for a change to this list. */
+  survey(to: KeyGroups): Promise<Survey[]>;
   /** Begins to wait for the replies to the commands that this node's clients have sent so far. */
   drain(): IsDone;
   /** Begins to wait until every write of this node to a moving key is decided and has reached its replicas. */
@@ -70,6 +74,7 @@ export function withoutPeers(store: Store, obstacle: string | null): Members {
     absence: () => null,
     obstacle: () => obstacle,
     send: () => {},
+    survey: async (to) => [await surveyRows(store, to, () => [self], [self])],
     drain: done,
     settle: done,
     async moveKeys(to) {

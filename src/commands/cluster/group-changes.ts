@@ -1,10 +1,12 @@
 /**
  * Implements the forms of `DYNAMO GROUPS` that change the list of key groups while the server runs (docs/GROUPS.md):
- * `ADD` and `REMOVE` begin a change, `PLAN` counts the keys that it would move, and `CHANGE` reports its progress.
+ * `ADD` and `REMOVE` begin a change, `PLAN` says what it would cost, and `CHANGE` reports its progress.
  */
 
 import { GrammeError, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import type { ListPlan } from '../../cluster/consensus/list-plan.ts';
 import { bytesOf, textOf } from '../../config/file-text.ts';
+import type { ReplyWriter } from '../../resp/reply.ts';
 import type { KeyGroups } from '../../ring/key-groups.ts';
 import { whoIs } from '../core/client-line.ts';
 import type { CommandContext } from '../core/command.ts';
@@ -46,24 +48,22 @@ function wantedList(c: CommandContext, at: number): KeyGroups {
 export function planChange(c: CommandContext): void {
   const { keys, server } = c;
   const [present, wanted] = [keys.groups, wantedList(c, 3)];
-  const groupOf = (list: KeyGroups, key: string) => list.at(list.slotOf(key))?.name;
-  const count = async () => {
-    let moving = 0;
-    for (const db of keys.databases)
-      for await (const page of server.allKeys.all(db))
-        for (const key of page) if (groupOf(present, key) !== groupOf(wanted, key)) moving++;
-    return moving;
-  };
+  server.allKeys.mustHaveAllKeys();
   const lists = { from: bytesOf(present.text), to: bytesOf(wanted.text) };
-  c.defer(count().then((moving) => (out) => replyValue(out, { ...lists, keys: moving })));
+  const replyWith =
+    ({ keys, ms, disks }: ListPlan) =>
+    (out: ReplyWriter) =>
+      replyValue(out, { ...lists, keys, 'unavailable-ms': ms, disks: disks.map((disk) => ({ ...disk })) });
+  const plan = server.listChanges.plan(wanted).finally(() => server.allKeys.mustHaveAllKeys(present));
+  c.defer(plan.then(replyWith, (error) => Promise.reject(refusal(error))));
 }
 
 export function beginChange(c: CommandContext): void {
   const { server, client } = c;
-  const { text } = wantedList(c, 2);
-  server.log.info({ list: text, by: whoIs(client) }, 'an operator asks to change the list of groups');
+  const wanted = wantedList(c, 2);
+  server.log.info({ list: wanted.text, by: whoIs(client) }, 'an operator asks to change the list of groups');
   c.defer(
-    server.listChanges.begin(text).then(
+    server.listChanges.begin(wanted).then(
       () => (out) => out.ok(),
       (error) => Promise.reject(refusal(error)),
     ),

@@ -5,10 +5,12 @@ import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { MAX_STEP_KEYS, replyStep } from '../keys/scan.ts';
 
 function siblings(c: CommandContext): void {
-  const cursor = readCursor(c.argv, 2);
+  const { allKeys } = c.server;
+  const used = readCursor(c.argv, 2);
   const { count, pattern, type } = readScanOptions(c.argv, 3);
   if (type !== null) throw SYNTAX_ERROR;
-  replyStep(c, c.server.allKeys.withSiblings(c.db, cursor, Math.min(count, MAX_STEP_KEYS)), pattern);
+  const cursor = allKeys.openCursors.positionOf(used);
+  replyStep(c, used, allKeys.withSiblings(c.db, cursor, Math.min(count, MAX_STEP_KEYS)), pattern);
 }
 
 export const siblingsSubcommand: CommandSpec = {

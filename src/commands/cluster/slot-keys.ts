@@ -21,7 +21,11 @@ const SLOT_STEP_KEYS = 1000;
 /** The number of slots that ORDERBY returns without a LIMIT. */
 const DEFAULT_LIMIT = 16;
 
-async function keysInSlot(server: Server, db: Database, slot: number, limit: number): Promise<string[]> {
+function keysInSlot(server: Server, db: Database, slot: number, limit: number): Promise<string[]> {
+  return server.store.regrouper.walk(() => scanSlot(server, db, slot, limit));
+}
+
+async function scanSlot(server: Server, db: Database, slot: number, limit: number): Promise<string[]> {
   const { scanner } = server.store;
   const end = firstPositionOfSlot(slot + 1);
   const found: string[] = [];
@@ -102,11 +106,12 @@ function readOrder(argv: Argv, metrics: Metrics): Selection {
 
 /** Counts the keys of the selected slots into `counts`. The counts of later slots may be partial. */
 async function countKeys(
-  { server, db, client }: CommandContext,
+  { server, db, client }: Pick<CommandContext, 'server' | 'db' | 'client'>,
   { first, last }: Selection,
   counts: Float64Array,
 ): Promise<void> {
   let cursor = firstPositionOfSlot(first);
+  counts.fill(0);
   do {
     const step = await server.store.scanner.step(db, cursor, SLOT_STEP_KEYS);
     for (const key of step.keys) counts[server.keys.groups.slotOf(key)]++;
@@ -124,7 +129,9 @@ export function slotStats(c: CommandContext, map: readonly SlotRange[]): void {
   const own: number[] = [];
   for (const { start, end } of map.filter(({ nodes }) => nodes[0] === server.nodeId))
     for (let slot = Math.max(start, selection.first); slot <= Math.min(end, selection.last); slot++) own.push(slot);
-  const counted = measure(server, 'CLUSTER SLOT-STATS and the like', () => countKeys(c, selection, keyCounts));
+  const { db, client } = c;
+  const count = () => server.store.regrouper.walk(() => countKeys({ server, db, client }, selection, keyCounts));
+  const counted = measure(server, 'CLUSTER SLOT-STATS and the like', count);
   c.defer(counted.then(() => (out) => replySlots(out, selection.arrange(own), metrics)));
 }
 

@@ -39,7 +39,7 @@ export function areAllAtHand({ client, db, server }: CommandContext): boolean {
  * no names can be fetched, because those commands cannot be undone.
  */
 export function isListed(c: CommandContext): boolean {
-  c.server.allKeys.mustHaveAllKeys();
+  c.server.allKeys.mustHaveAllKeys(c.client.progress?.listing?.groups);
   return c.whole !== c.argv && (c.mayRunAgain || areAllAtHand(c));
 }
 

@@ -43,18 +43,21 @@ export const MAX_STEP_KEYS = 100_000;
 
 /**
  * Replies with a step's cursor and with the keys that `choose` selects. The reply is deferred if `step` is a promise.
+ * @param used the cursor that the client has sent
  */
 export function replyStep<Step extends ScanStep>(
   c: CommandContext,
+  used: number,
   step: Step | Promise<Step>,
   pattern: string | null,
   choose: (step: Step) => string[] = ({ keys }) => keys,
 ): void {
+  const { openCursors } = c.server.allKeys;
+  const [stride, isNested] = [c.isScripted ? LUA_ROUNDING : 1, c.whole !== c.argv];
   const reply = (out: ReplyWriter, made: Step) => {
     const list = pattern === null ? choose(made) : choose(made).filter((key) => globMatch(pattern, key));
     out.array(2);
-    out.bulk(String(made.cursor));
-    c.server.allKeys.openCursors.noteGiven(made.cursor);
+    out.bulk(String(openCursors.advance(used, made.cursor, stride, isNested)));
     replyValue(out, list);
   };
   if (step instanceof Promise) c.defer(step.then((made) => (out) => reply(out, made)));
@@ -72,22 +75,21 @@ function cursorForLua(from: number, next: number): number {
 
 function scan(c: CommandContext): void {
   const { argv, client, db } = c;
-  let cursor = readCursor(argv, 1);
+  const { allKeys } = c.server;
+  const used = readCursor(argv, 1);
+  const cursor = allKeys.openCursors.positionOf(used);
   const options = readScanOptions(argv, 2);
   const { pattern, type } = options;
   const count = Math.min(options.count, MAX_STEP_KEYS);
   if (isListed(c)) {
     const { keys, cursor: next } = listStep(c, { db, pattern, type }, cursor, count, portionFor(c, pattern));
-    replyStep(c, { keys, cursor: c.isScripted ? cursorForLua(cursor, next) : next }, null);
+    replyStep(c, used, { keys, cursor: c.isScripted ? cursorForLua(cursor, next) : next }, null);
     return;
   }
-  const { allKeys } = c.server;
-  allKeys.mustHaveAllKeys();
-  cursor = allKeys.openCursors.positionOf(cursor);
   let step: ScanStep | Promise<ScanStep>;
   if (allKeys.addsUp(client)) step = allKeys.scan(client, db, cursor, count, withTag(c, pattern));
   else step = type === null ? allKeys.step(db, cursor, count) : allKeys.typed(db, cursor, count);
-  replyStep(c, step, pattern, ({ keys, types }: ScanStep & { types?: number[] }) =>
+  replyStep(c, used, step, pattern, ({ keys, types }: ScanStep & { types?: number[] }) =>
     type === null ? keys : keys.filter((_, i) => TYPE_NAMES[types![i]] === type),
   );
 }

@@ -14,6 +14,8 @@ const LEAST_LOG_PAGES = 100;
 /** The empty pages that `data.db` keeps for reuse, and the most pages that it returns to the system each second. */
 const KEPT_EMPTY_PAGES = 2500;
 const RETURNED_PAGES = 2000;
+/** The file shrinks only at a WAL checkpoint, and a full disk takes no writes that would cause one. */
+const RETURN_PAGES = `PRAGMA incremental_vacuum(${RETURNED_PAGES}); PRAGMA wal_checkpoint(PASSIVE)`;
 /** The most pages in use for which `letShrink` rewrites a file. Rewriting this many takes some tenths of a second. */
 const REWRITTEN_PAGES = 5000;
 
@@ -70,7 +72,7 @@ export class DiskRoom {
       const { pages, empty } = await this.data.pages();
       this.countedAfterTurns = finishedTurns;
       if (empty > KEPT_EMPTY_PAGES && empty > pages / 4 && !this.data.isTaken)
-        await this.data.inTurn(() => this.data.exec(`PRAGMA incremental_vacuum(${RETURNED_PAGES})`)).catch(() => {});
+        await this.data.inTurn(() => this.data.exec(RETURN_PAGES)).catch(() => {});
     }
     return this.reserve.keep();
   }

@@ -378,6 +378,10 @@ export class SqliteEngine implements Engine {
     return this.reader.countFitting(places, bytes);
   }
 
+  bytesAt(places: [db: number, pos: number][]): Promise<number[]> {
+    return this.reader.bytesAt(places);
+  }
+
   entryBytes(db: number, pos: number, key: string): Promise<number> {
     return this.reader.entryBytes(db, pos, key);
   }

@@ -18,6 +18,7 @@ import {
   READ_PLACE,
   READ_PLACES,
   READ_RANGE,
+  READ_SIZES,
   SUM_ENTRIES,
 } from './rows.ts';
 
@@ -84,6 +85,11 @@ export class RowReader {
   async countFitting(places: [db: number, pos: number][], bytes: number): Promise<number> {
     const [excess] = await this.handle.all<{ i: number }>(FIND_EXCESS, JSON.stringify(places), bytes);
     return excess?.i ?? places.length;
+  }
+
+  async bytesAt(places: [db: number, pos: number][]): Promise<number[]> {
+    const [{ sizes }] = await this.handle.all<{ sizes: string }>(READ_SIZES, JSON.stringify(places));
+    return JSON.parse(sizes);
   }
 
   async keyNames(db: number, from: number, to: number): Promise<string[]> {

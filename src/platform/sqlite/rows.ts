@@ -253,14 +253,19 @@ export const READ_ENTRIES = query(readEntries, ENTRIES_AFTER, 'payload', '?8');
 
 export const SUM_ENTRIES = `SELECT total(${lengthOf('r', 'payload')}) AS bytes FROM entries r WHERE db = ? AND pos = ? AND key = ?`;
 
+/** SQL for the size of the rows at the place `j`, which is a JSON pair (db, pos). */
+const BYTES_AT_PLACE = `(SELECT total(${lengthOf('r', 'state')} + iif(r.spread, (
+    SELECT total(${lengthOf('e', 'payload')}) FROM entries e WHERE e.db = r.db AND e.pos = r.pos), 0))
+  FROM keys r WHERE r.db = j.value->>0 AND r.pos = j.value->>1)`;
+
+/** Reads the sizes at a JSON list of places, as a JSON list. */
+export const READ_SIZES = `SELECT json_group_array(${BYTES_AT_PLACE}) AS sizes FROM json_each(?) j`;
+
 /**
  * Finds the first of some places at which their rows add up to more than a number of bytes. The parameters are a JSON
  * list of pairs (db, pos), and that number. SQLite does not look at the places behind the one that it finds.
  */
-export const FIND_EXCESS = `SELECT i FROM (SELECT j.key AS i, sum((
-    SELECT total(${lengthOf('r', 'state')} + iif(r.spread, (
-      SELECT total(${lengthOf('e', 'payload')}) FROM entries e WHERE e.db = r.db AND e.pos = r.pos), 0))
-    FROM keys r WHERE r.db = j.value->>0 AND r.pos = j.value->>1)) OVER (ROWS UNBOUNDED PRECEDING) AS bytes
+export const FIND_EXCESS = `SELECT i FROM (SELECT j.key AS i, sum(${BYTES_AT_PLACE}) OVER (ROWS UNBOUNDED PRECEDING) AS bytes
   FROM json_each(?) j) WHERE bytes > ? LIMIT 1`;
 
 export function entriesIn(bytes: Buffer): EntryRow[] {

@@ -61,7 +61,7 @@ export class KeyWalks {
     this.isNextPlanned = false;
     this.running.add(party);
     try {
-      await this.walk(party);
+      await this.store.regrouper.walk(() => this.walk(party));
       for (const { resolve } of party.values()) resolve();
     } catch (error) {
       for (const { reject } of party.values()) reject(error);

@@ -63,7 +63,8 @@ export class MovingKeys {
   }
 
   private isAffected(move: KeyMove, command: Command, argv: Argv): boolean {
-    if (command.listsKeys || isFlush(command) || READS_INDEX.has(command.name)) return true;
+    if (isFlush(command)) return this.runner.server.listChanges.fullMember === null;
+    if (command.listsKeys || READS_INDEX.has(command.name)) return true;
     if (!command.keyed) return false;
     return this.runner.table.keyPositions(command.spec, argv)?.some((i) => move.moves(argv.str(i))) ?? false;
   }

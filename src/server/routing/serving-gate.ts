@@ -4,7 +4,14 @@
  * before it looks at a command's keys.
  */
 
-import { DUPLICATE_NODE, EXPELLED, GROUPS_CHANGING, STARVED, WAITING_TO_JOIN } from '../../base/errors.ts';
+import {
+  ADOPTING_GROUPS,
+  DUPLICATE_NODE,
+  EXPELLED,
+  GROUPS_CHANGING,
+  STARVED,
+  WAITING_TO_JOIN,
+} from '../../base/errors.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
@@ -48,7 +55,7 @@ export class ServingGate {
       return false;
     }
     if (cluster.groups.isListChanging) {
-      this.runner.refuseNow(client, GROUPS_CHANGING);
+      this.runner.refuseNow(client, cluster.listChanges.isOwnRequest ? GROUPS_CHANGING : ADOPTING_GROUPS);
       return false;
     }
     return true;

@@ -172,10 +172,13 @@ export class AllKeys {
     if (this.isWaiting) throw WAITING_TO_JOIN;
   }
 
-  /** Throws like `mustHaveJoined`, and also while some keys are between two slots. */
-  mustHaveAllKeys(): void {
+  /**
+   * Throws like `mustHaveJoined`, and also while some keys are between two slots.
+   * @param since the list of groups with which the caller has begun, and which must still be in effect
+   */
+  mustHaveAllKeys(since = this.store.keys.groups): void {
     this.mustHaveJoined();
-    if (this.store.keys.frozen !== null) throw KEYS_MOVING;
+    if (this.store.keys.frozen !== null || this.store.keys.groups !== since) throw KEYS_MOVING;
   }
 
   /** Returns true if the client is expected to query every node and combine the replies, as in Redis Cluster. */
@@ -206,8 +209,16 @@ export class AllKeys {
    * @param portion null for all partitions
    */
   step(db: Database, cursor: number, count: number, portion: Portion | null = null): ScanStep | Promise<ScanStep> {
+    if (!this.isAlone) return this.typed(db, cursor, count, portion);
+    return this.withoutMove(() => this.store.scanner.step(db, cursor, count));
+  }
+
+  /** Runs a step of a walk for a client. The step fails if keys are moving, or have moved before it has ended. */
+  private withoutMove<T>(step: () => T | Promise<T>): T | Promise<T> {
+    const { groups } = this.store.keys;
     this.mustHaveAllKeys();
-    return this.isAlone ? this.store.scanner.step(db, cursor, count) : this.typed(db, cursor, count, portion);
+    const result = step();
+    return result instanceof Promise ? result.finally(() => this.mustHaveAllKeys(groups)) : result;
   }
 
   /**
@@ -222,30 +233,33 @@ export class AllKeys {
     count: number,
     widen: (portion: Portion) => Portion,
   ): Promise<TypedStep> {
+    const { groups } = this.store.keys;
     const last = this.scans.get(client);
     const portion = cursor !== 0 && last?.cursor === cursor ? last.portion : await this.portion(client);
     if (portion.division !== null && portion.division.name !== this.scanOwners!.name && cursor !== 0)
       throw PARTS_CHANGED;
+    this.mustHaveAllKeys(groups);
     const step = await this.typed(db, cursor, count, widen(portion));
     this.scans.set(client, { cursor: step.cursor, portion });
     return step;
   }
 
   /** Works like `step`, and also returns the type of each key. */
-  typed(db: Database, cursor: number, count: number, portion: Portion | null = null): Promise<TypedStep> {
-    return this.gather({ db, cursor, count, sought: 'live' }, portion);
+  async typed(db: Database, cursor: number, count: number, portion: Portion | null = null): Promise<TypedStep> {
+    return this.withoutMove(() => this.gather({ db, cursor, count, sought: 'live' }, portion));
   }
 
   /** Returns those of the next `count` keys that have siblings. It always covers all partitions. */
   withSiblings(db: Database, cursor: number, count: number): ScanStep | Promise<ScanStep> {
-    this.mustHaveAllKeys();
-    if (this.isAlone) return this.store.scanner.step(db, cursor, count, undefined, 'siblings');
-    return this.gather({ db, cursor, count, sought: 'siblings' }, null);
+    return this.withoutMove<ScanStep>(() =>
+      this.isAlone
+        ? this.store.scanner.step(db, cursor, count, undefined, 'siblings')
+        : this.gather({ db, cursor, count, sought: 'siblings' }, null),
+    );
   }
 
   /** Runs one step on each node that is assigned partitions, and merges the results. */
   private async gather(walk: Walk, portion: Portion | null): Promise<TypedStep> {
-    this.mustHaveAllKeys();
     const { cluster } = this;
     if (this.isAlone || cluster === null) return together([await this.local(walk)]);
     if (portion?.division === null) return together([await this.local(walk, portion.has)]);

@@ -11,7 +11,7 @@ import { DATABASES } from './command-workload.ts';
 /** The database that is flushed. It follows those of the other clients. */
 export const FLUSHED_DATABASE = DATABASES;
 
-const KEYS = 12;
+export const BALLAST_KEYS = 12;
 const LARGE_FIELDS = 300;
 const ASK_MS = 8000;
 const WRITE_PAUSE_MS = 600;
@@ -52,8 +52,8 @@ export class Ballast {
       ['HSET', 'b:large', ...fields.flat()],
     ];
     expected.push([['HLEN', 'b:large'], LARGE_FIELDS], [['HGET', 'b:large', 'f7'], fields[7][1]]);
-    expected.push([['FT.SEARCH', 'ballast', 'word', 'LIMIT', '0', '0'], [KEYS]]);
-    for (let i = 0; i < KEYS; i++) {
+    expected.push([['FT.SEARCH', 'ballast', 'word', 'LIMIT', '0', '0'], [BALLAST_KEYS]]);
+    for (let i = 0; i < BALLAST_KEYS; i++) {
       const [cold, brief, doc] = [i % 4 === 0 ? `y:{two}${i}` : `b:cold${i}`, `b:brief${i}`, `b:doc${i}`];
       writes.push(['SET', cold, cold, 'EX', '1000000'], ['HSET', doc, 'text', 'word']);
       writes.push(['SET', brief, brief, 'PX', String(2500 + random.int(12_000))]);

@@ -1,12 +1,13 @@
 /**
  * The part of a random run in which the list of key groups changes (the feature `regroup`). It starts and stops the
- * operator, the ballast and the watch together, and gives their verdicts.
+ * operator, the ballast, the onlookers and the watch together, and gives their verdicts.
  */
 import { hasReached, STEPS } from '../../cluster/consensus/list-members.ts';
 import type { Window } from '../checkers/order.ts';
 import type { Verdict } from '../checkers/verdict.ts';
 import { Ballast, FLUSHED_DATABASE } from '../clients/ballast.ts';
 import { GROUP_PREFIX } from '../clients/contest.ts';
+import { Onlookers } from '../clients/onlookers.ts';
 import { type Ground, type Machine, mix } from '../cluster.ts';
 import { ListOperator, siteOwnersOfPrefixes } from '../faults/list-operator.ts';
 import { ListWatch } from '../watches/list-watch.ts';
@@ -24,6 +25,7 @@ export class ListChanging {
   private readonly random: SeededRandom;
   private readonly operator: ListOperator;
   private readonly ballast: Ballast;
+  private readonly onlookers: Onlookers;
 
   constructor(ground: Ground, seed: number, hasContestGroup: boolean) {
     this.ground = ground;
@@ -31,6 +33,7 @@ export class ListChanging {
     this.watch = new ListWatch(ground, hasContestGroup ? [`${GROUP_PREFIX}steady`] : []);
     this.operator = new ListOperator(ground, new SeededRandom(mix(seed, 12)), hasContestGroup);
     this.ballast = new Ballast(ground, new SeededRandom(mix(seed, 13)));
+    this.onlookers = new Onlookers(ground, new SeededRandom(mix(seed, 26)));
   }
 
   static directives(hasSites: boolean): string[][] {
@@ -45,6 +48,7 @@ export class ListChanging {
     this.watch.start();
     this.operator.start();
     this.ballast.startFlushing();
+    this.onlookers.start();
   }
 
   /** Resolves when some node has reached a random step of a move. Moves are short, and faults would seldom meet one. */
@@ -60,7 +64,7 @@ export class ListChanging {
 
   /** Resolves when the last change has ended in all sites, or should have. All faults must have been healed. */
   async stop(): Promise<void> {
-    await Promise.all([this.operator.stop(), this.ballast.stop()]);
+    await Promise.all([this.operator.stop(), this.ballast.stop(), this.onlookers.stop()]);
     await this.watch.awaitEnd(END_MS, () => this.operator.alignSites());
   }
 
@@ -70,6 +74,7 @@ export class ListChanging {
    */
   async verdicts(healthy: readonly Window[], clockErrorMs: number | null): Promise<Verdict[]> {
     const verdicts = [...this.watch.verdicts(healthy), await auditStores(this.ground)];
-    return clockErrorMs === null ? verdicts : [...verdicts, await this.ballast.judge(clockErrorMs)];
+    if (clockErrorMs === null) return verdicts;
+    return [...verdicts, await this.ballast.judge(clockErrorMs), await this.onlookers.judge(healthy)];
   }
 }

@@ -105,8 +105,10 @@ test('commands that need no key are served while keys move', () => {
     const [machine] = s.machines;
     await s.call(machine, 'SET', 'bull:n', 1);
     const { store } = machine.server!;
+    const begun = s.call(machine, 'DYNAMO', 'GROUPS', 'ADD', 'jobs', 'bull:');
+    await s.time.waitFor('the move', () => store.keys.frozen !== null, 1000, 0.01);
     machine.disk.hang = { parts: ['rows'], onlySyncs: false };
-    assert.equal(await s.call(machine, 'DYNAMO', 'GROUPS', 'ADD', 'jobs', 'bull:'), 'OK');
+    assert.equal(await begun, 'OK');
     assert.notEqual(store.keys.frozen, null);
     assert.equal(await s.call(machine, 'PING'), 'PONG');
     assert.equal(await s.call(machine, 'FUNCTION', 'FLUSH'), 'OK');

@@ -140,21 +140,22 @@ longTest(
   },
 );
 
-longTest('a file that was updated between two changes takes effect only when every member has it', () => {
+longTest('a file with any former list changes nothing, even at all members and at one that has joined since', () => {
   const s = new ListChangeScene(3);
   return s.play(async () => {
     await expectKeys(s, 1);
     await s.change('ADD', 'jobs', 'bull:');
     await s.change('ADD', 'locks', 'lock:');
-    for (const m of s.machines) {
-      assert.equal(s.list, 'jobs bull: ; locks lock:');
-      await s.stop(m);
-      m.directives = [['linearizable-keys', 'jobs', 'bull:']];
-      await s.heal();
-      await s.time.sleep(3000);
-    }
-    await s.ended();
-    assert.equal(s.list, 'jobs bull:');
+    await s.join();
+    await s.heal();
+    for (const list of ['jobs bull:', 'jobs bull: ; locks lock:', '', 'jobs bull:'])
+      for (const m of s.machines) {
+        await s.stop(m);
+        m.directives = list === '' ? [] : list.split(' ; ').map((group) => ['linearizable-keys', ...group.split(' ')]);
+        await s.heal();
+        await s.time.sleep(1000);
+        assert.equal(s.list, 'jobs bull: ; locks lock:');
+      }
     await expectKeys(s, 2);
   });
 });

@@ -5,6 +5,7 @@
  */
 import assert from 'node:assert/strict';
 import type { Break } from '../../base/planted-bugs.ts';
+import { KeyGroups } from '../../ring/key-groups.ts';
 import type { ClusterOptions, Machine } from '../cluster.ts';
 import { longTest, test } from '../effort.ts';
 import { planted } from '../world/planted.ts';
@@ -98,7 +99,8 @@ longTest('planted: a change ends before the keys have reached their new replicas
 longTest('planted: the votes for one change count for another', () =>
   isCaught('countsRivalVotes', /one rule for each key:/, { settings: WITH_GROUP }, async (s) => {
     // Both changes begin before either node has heard of the other.
-    const begin = (prefix: string, i: number) => s.machines[i].server!.listChanges.begin(`counters c ${prefix}`);
+    const begin = (prefix: string, i: number) =>
+      s.machines[i].server!.listChanges.begin(new KeyGroups(`counters c ${prefix}`));
     await s.sleep(500);
     const outcomes = await Promise.allSettled(['r', 'x'].map(begin));
     assert.ok(outcomes.some(({ status }) => status === 'fulfilled'));

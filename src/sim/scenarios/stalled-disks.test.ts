@@ -1,7 +1,7 @@
 // @isolation simulated
-/** A node whose disk has stalled does not outgrow its memory, on whichever path the writes of other nodes reach it. */
+/** What the writes of other nodes do to a node whose disk has stalled or is full. */
 import assert from 'node:assert/strict';
-import { cases, scaledTest } from '../effort.ts';
+import { cases, scaledTest, test } from '../effort.ts';
 import type { DiskPart } from '../world/disk.ts';
 import { GroupScene } from './group-scene.ts';
 
@@ -37,3 +37,21 @@ for (const part of cases<DiskPart>(['rows'], ['journal']))
         for (const key of keys) assert.ok((await s.call(sick, 'GET', key)) === VALUE, key);
       });
     });
+
+test('a forwarded write ends at once if the disks of its other replicas are full, or all disks are', () => {
+  const s = new GroupScene(3);
+  return s.play(async () => {
+    await s.time.sleep(5000);
+    const [first, second, entry] = s.homes('k');
+    const fill = (machine: typeof first) => machine.server!.store.journal['refuseWrites']();
+    const began = s.time.monotonic();
+    assert.equal(await s.call(entry, 'RPUSH', 'k', 'a', 'b'), 2);
+    for (const machine of [entry, second, first]) {
+      fill(machine);
+      if (machine !== entry) assert.match(String(await s.call(entry, 'RPUSH', 'k', 'c')), /^-MISCONF/);
+    }
+    assert.equal(await s.call(entry, 'LPOP', 'k'), 'a');
+    assert.deepEqual(await s.call(entry, 'LRANGE', 'k', 0, -1), ['b']);
+    assert.ok(s.time.monotonic() - began < 1000);
+  });
+});

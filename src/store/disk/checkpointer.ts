@@ -189,6 +189,8 @@ export class Checkpointer {
   private isFullCheckpointDue(now: number): boolean {
     // A short record can change a large key, which then can't leave memory.
     if (this.memory().isOverfull) return true;
+    // Only a checkpoint gives back the space of flushed keys.
+    if (this.flushedDatabases.size > 0 && this.journal.isShortOfSpace) return true;
     const isQuiet = !this.scheduler.isAsked && now - this.lastBatchMs >= QUIET_MS;
     const maxWaitMs = this.scheduler.isBusy && !isQuiet ? CHECKPOINT_START_BUSY_MS : CHECKPOINT_START_MS;
     // On a small disk the journal must leave room for the rows.
