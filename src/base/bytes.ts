@@ -78,9 +78,12 @@ const POOLED_BYTES = 32 * 1024;
 /** A buffer that grows for one long value gets this many bytes more, for what follows the value. */
 const SLACK_BYTES = 256;
 
-/** Returns a larger work buffer that begins with the first `used` bytes of `buf`, and has room for `more` bytes. */
-export function grown(buf: Buffer, used: number, more: number): Buffer {
-  const size = Math.max(2 * buf.length, used + more + SLACK_BYTES);
+/**
+ * Returns a larger work buffer that begins with the first `used` bytes of `buf`, and has room for `more` bytes.
+ * @param least the size that the buffer has in any case
+ */
+export function grown(buf: Buffer, used: number, more: number, least = 2 * buf.length): Buffer {
+  const size = Math.max(least, used + more + SLACK_BYTES);
   const next = size > POOLED_BYTES ? withWords(takeBuffer(size)) : workBuffer(size);
   buf.copy(next, 0, 0, used);
   return next;

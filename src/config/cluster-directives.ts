@@ -23,4 +23,5 @@ export const CLUSTER_DIRECTIVES: readonly string[] = [
 export const ALIKE_DIRECTIVES: readonly string[] = [
   ...['cluster-n', 'cluster-r', 'cluster-w', 'cluster-enabled', 'databases', 'appendfsync', 'engine'],
   ...['proto-max-bulk-len', 'site-name', 'sentinel-master-name', 'cluster-commands', 'cluster-redirects'],
+  'notify-keyspace-scope',
 ];

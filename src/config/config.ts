@@ -62,6 +62,11 @@ function clusterModeConflict(config: Config): string | null {
     : null;
 }
 
+function sentinelConflict(config: Config): string | null {
+  const isNameless = config.num('sentinel-port') > 0 && config.get('sentinel-master-name') === '';
+  return isNameless ? 'a Sentinel port needs sentinel-master-name' : null;
+}
+
 export class Config {
   /** Warnings for the log about settings that are accepted but not honoured. */
   readonly warnings: string[] = [];
@@ -103,6 +108,9 @@ export class Config {
     const conflict = clusterModeConflict(this);
     if (conflict !== null) throw problem('cluster-commands no', conflict);
     this.onChange('cluster-commands', clusterModeConflict);
+    const nameless = sentinelConflict(this);
+    if (nameless !== null) throw problem('sentinel-port', nameless);
+    this.onChange('sentinel-master-name', sentinelConflict);
     this.includedUsers = new Set(this.users.filter(({ depth = 0 }) => depth > 0).map(({ values }) => values[0]));
     this.users = withoutOverridden(this.users);
   }

@@ -360,5 +360,5 @@ export const TIME_SERIES_MODULE = /(^|\/)(lib)?redistimeseries\.so$/;
 /** Directives of Redis whose promise can't be kept: refused with the reason. */
 export const UNSUPPORTED: Readonly<Record<string, string>> = {
   loadmodule: 'there are no modules to load; JSON, Bloom filters and search are built in',
-  sentinel: 'this is not a Sentinel, but answers as one: see sentinel-master-name',
+  sentinel: 'this is not a Sentinel, but answers as one: see sentinel-master-name and sentinel-port',
 };

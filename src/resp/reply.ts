@@ -8,6 +8,8 @@ import { copyBytes, grown, putText, workBuffer } from '../base/bytes.ts';
 
 const CR = 13;
 const LF = 10;
+/** From this many bytes on the buffer grows in larger steps, because each step leaves a copy to the garbage collector. */
+const LARGE_BYTES = 2 * 1024 * 1024;
 
 export class ReplyWriter {
   buf: Buffer;
@@ -18,6 +20,8 @@ export class ReplyWriter {
   /** The size limit of one reply, in bytes. Beyond it `onLong` is called, and throws if the reply may be refused. */
   limit = Number.POSITIVE_INFINITY;
   onLong: () => void = () => {};
+  /** Returns the text that the client gets for an error. */
+  reword = (message: string) => message;
 
   constructor(capacity = 256 * 1024) {
     this.buf = workBuffer(capacity);
@@ -35,7 +39,11 @@ export class ReplyWriter {
   private grow(n: number): void {
     // A single value is always given, however long it is.
     if (this.replyBytes + n > this.limit && this.replyBytes >= n) this.onLong();
-    this.buf = grown(this.buf, this.pos, n);
+    const { length } = this.buf;
+    const next = length * (length < LARGE_BYTES ? 2 : 4);
+    // The limit is checked only here, so the buffer ends where the reply reaches the limit.
+    const isNearLimit = length < this.limit && 2 * next > this.limit;
+    this.buf = grown(this.buf, this.pos, n, isNearLimit ? this.limit : next);
   }
 
   /** A type byte, a number and CRLF. */
@@ -89,7 +97,7 @@ export class ReplyWriter {
 
   /** An error with its code at the beginning: `ERR ...`. It can't contain line breaks. */
   error(message: string): void {
-    this.raw(`-${message.replace(/[\r\n]/g, ' ')}\r\n`);
+    this.raw(`-${this.reword(message).replace(/[\r\n]/g, ' ')}\r\n`);
   }
 
   int(n: number): void {

@@ -24,7 +24,10 @@ export function publishKeyspaceEvents(dispatch: Dispatch, letters: string): void
     listener.notify = null;
     return;
   }
-  const publish = (channel: string, message: string) => server.channels.publish(CHANNEL, channel, message);
+  const publish = (channel: string, message: string) => {
+    if (server.config.get('notify-keyspace-scope') === 'node') server.channels.publishLocally(channel, message);
+    else server.channels.publish(CHANNEL, channel, message);
+  };
 
   function publishFields(db: number, event: string, key: string, fields: readonly string[]): void {
     const list = fields.map(withLength).join();

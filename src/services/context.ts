@@ -80,7 +80,17 @@ export interface StopOptions {
   readonly isUrgent?: boolean;
 }
 
+/** What a node knows of the master that the Sentinel ports name (`server/failover/master-election`). */
+export interface Election {
+  /** The id of the master, or null if this node names none. */
+  readonly master: string | null;
+  /** The peers that have a Sentinel port, by their ids. */
+  readonly sentinels: ReadonlyMap<string, { readonly port: number }>;
+}
+
 export interface Server {
+  /** Null on a node without peers or without `sentinel-port`. */
+  readonly election: Election | null;
   readonly config: Config;
   /** Memory budgets in bytes: `command` for one command's input or writes, and `objects` for objects on the heap. */
   readonly memory: { readonly command: number; readonly objects: number; readonly reply: number };

@@ -235,7 +235,7 @@ export class Users {
   /** Gives a client the default user, as every new connection has. */
   beginAsDefault(client: Client): void {
     client.user = this.default;
-    client.isAuthenticated = this.default.isOpen;
+    client.isAuthenticated = this.default.isOpen || (client.isSentinel && !this.config.bool('sentinel-login'));
     this.updateRights(client);
   }
 
@@ -261,7 +261,8 @@ export class Users {
   private updateRights(client: Client): void {
     const isIn = !this.mustLogIn(client);
     client.input.parser.authenticated = isIn;
-    client.hasAllRights = isIn && client.user!.hasAllRights;
+    // Every user may run the few commands of the Sentinel port.
+    client.hasAllRights = isIn && (client.user!.hasAllRights || client.isSentinel);
   }
 
   private updateAllRights(): void {

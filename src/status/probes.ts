@@ -7,23 +7,9 @@
 import { groupStatuses } from '../cluster/group-status.ts';
 import type { Page } from '../ports/pages.ts';
 import type { Server } from '../services/context.ts';
-import { lacksPeersForWrites } from '../services/failover/standing.ts';
+import { whyNotReady, whyNotWritable } from '../services/writability.ts';
 
 const TEXT = 'text/plain; charset=utf-8';
-
-function whyNotReady({ store, routing }: Server): string | null {
-  return store.loss.whyNotServing ?? routing?.cluster.status.whyNotReady() ?? null;
-}
-
-function whyNoWrites({ store, routing, keys }: Server): string | null {
-  const cluster = routing?.cluster;
-  // Other nodes coordinate the writes of a node whose disk refuses them.
-  const hasHelp = cluster?.ring.members.some((id) => id !== cluster.self && cluster.peers.isHealthy(id));
-  if (store.journal.failure !== null && !hasHelp) return 'its disk refuses writes';
-  if (cluster === undefined) return null;
-  if (cluster.readiness.node() === 'starved') return 'it stalls again and again';
-  return lacksPeersForWrites(cluster, keys.groups) ? 'it reaches too few of its peers to accept any write' : null;
-}
 
 function whyNoMajority({ routing, keys }: Server, name: string): string | null {
   if (!keys.groups.list.some((group) => group.name === name)) return `linearizable-keys has no group ${name}`;
@@ -32,9 +18,8 @@ function whyNoMajority({ routing, keys }: Server, name: string): string | null {
 }
 
 export function probePages(server: Server): Page[] {
-  const whyNotWritable = (query: URLSearchParams) =>
-    whyNotReady(server) ??
-    whyNoWrites(server) ??
+  const whyUnavailable = (query: URLSearchParams) =>
+    whyNotWritable(server) ??
     query
       .getAll('group')
       .map((name) => whyNoMajority(server, name))
@@ -43,6 +28,6 @@ export function probePages(server: Server): Page[] {
   return [
     { path: '/alive', type: TEXT, body: () => 'alive\n' },
     { path: '/ready', type: TEXT, body: () => 'ready\n', whyUnavailable: () => whyNotReady(server) },
-    { path: '/writable', type: TEXT, body: () => 'writable\n', whyUnavailable: whyNotWritable },
+    { path: '/writable', type: TEXT, body: () => 'writable\n', whyUnavailable },
   ];
 }

@@ -108,7 +108,10 @@ function bgrewriteaof(c: CommandContext): void {
 // ------------------------------------------------------------------ replication
 
 function role(c: CommandContext): void {
-  replyValue(c.out, ['master', 0, []]);
+  replyValue(
+    c.out,
+    c.client.isSentinel ? ['sentinel', [c.server.config.get('sentinel-master-name')]] : ['master', 0, []],
+  );
 }
 
 function replicaof(c: CommandContext): void {

@@ -8,6 +8,7 @@ import { REDIS_VERSION, VERSION } from '../../base/version.ts';
 import type { Server } from '../../services/context.ts';
 import { CHANNEL, PATTERN, SHARD } from '../../session/subscriptions.ts';
 import { clusterEnabled, clusterSize, knownNodes } from '../cluster/cluster.ts';
+import { sentinelInfo } from '../cluster/sentinel.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { MODULE_VERSION, MODULES } from '../core/modules.ts';
 import { dynamoSection } from './info-dynamo.ts';
@@ -48,7 +49,7 @@ function listeners({ config }: Server): Fields {
   return fields;
 }
 
-function serverSection({ server, now }: CommandContext): Fields {
+function serverSection({ server, now, client }: CommandContext): Fields {
   const { host, config } = server;
   const uptime = Math.max(0, Math.floor((now - server.startedMs) / 1000));
   const bits = host.arch.includes('64') ? 64 : 32;
@@ -57,7 +58,7 @@ function serverSection({ server, now }: CommandContext): Fields {
     ['redis_git_sha1', '00000000'],
     ['redis_git_dirty', 0],
     ['redis_build_id', '0'],
-    ['redis_mode', clusterEnabled(server) ? 'cluster' : 'standalone'],
+    ['redis_mode', client.isSentinel ? 'sentinel' : clusterEnabled(server) ? 'cluster' : 'standalone'],
     ['gramme_version', VERSION],
     ['os', host.os],
     ['arch_bits', bits],
@@ -70,7 +71,7 @@ function serverSection({ server, now }: CommandContext): Fields {
     ['process_supervised', config.get('supervised')],
     ['run_id', server.runId],
     ['node_id', server.nodeId],
-    ['tcp_port', config.num('port')],
+    ['tcp_port', config.num(client.isSentinel ? 'sentinel-port' : 'port')],
     ['server_time_usec', Math.floor(now * 1000)],
     ['uptime_in_seconds', uptime],
     ['uptime_in_days', Math.floor(uptime / 86400)],
@@ -454,11 +455,16 @@ const SECTIONS: Record<string, Section> = {
   events: { title: 'Events', usual: false, onlyByName: true, fields: ({ server }) => eventFields(server) },
 };
 
+const SENTINEL_SECTIONS: Record<string, Section> = {
+  ...Object.fromEntries(['server', 'clients', 'stats', 'cpu'].map((id) => [id, SECTIONS[id]])),
+  sentinel: { title: 'Sentinel', usual: true, fields: sentinelInfo },
+};
+
 /** Returns the texts of the named sections, or of the default sections if there are no names. */
 function sectionTexts(c: CommandContext, names: readonly string[]): string[] {
   const wantsAll = names.includes('all') || names.includes('everything');
   const wantsUsual = names.length === 0 || names.includes('default');
-  return Object.entries(SECTIONS)
+  return Object.entries(c.client.isSentinel ? SENTINEL_SECTIONS : SECTIONS)
     .filter(([id, { usual, onlyByName }]) => names.includes(id) || (wantsAll && !onlyByName) || (wantsUsual && usual))
     .map(([, { title, fields }]) => sectionText(title, fields(c)));
 }
@@ -473,7 +479,7 @@ function info(c: CommandContext): void {
   const names = c.argv.strings(1).map((name) => name.toLowerCase());
   const texts = sectionTexts(c, names);
   // `keysizes` walks all keys, so it is given only if it is named, and the reply is deferred.
-  if (names.includes('keysizes'))
+  if (names.includes('keysizes') && !c.client.isSentinel)
     c.defer(
       keysizesSection(c).then(
         (fields) => (out) => out.verbatim([...texts, sectionText('Keysizes', fields)].join('\r\n')),

@@ -1,7 +1,7 @@
 /**
- * Implements `SENTINEL`, for clients that ask Sentinels for their master. Every node answers with its own address. A
- * client that lists several nodes as Sentinels therefore uses the first node that answers, and moves to another when
- * that node is down. A node names another node only while it sends its clients away (`services/failover/referral`).
+ * Implements `SENTINEL`, for clients that ask Sentinels for their master. At `sentinel-port`, all nodes name the elected
+ * master (`server/failover/master-election`). At the port for data each node names itself, and names another node only
+ * while it sends its clients away (`services/failover/referral`).
  *
  * The command is disabled until `sentinel-master-name` is set to the name that clients ask for. The reason is that some
  * tools treat any server that answers `SENTINEL` as a Sentinel, and expect no data there.
@@ -14,10 +14,23 @@ import { containerAlone, helpCommand } from '../core/help.ts';
 import { pairs, replyValue } from '../core/reply-values.ts';
 
 const NO_MASTER = new ReplyError('ERR No such master with that name');
-const DOWN_AFTER_MS = 30_000;
+const LINK_FIELDS = [
+  ['link-pending-commands', 0],
+  ['link-refcount', 1],
+  ['last-ping-sent', 0],
+  ['last-ok-ping-reply', 0],
+  ['last-ping-reply', 0],
+  ['down-after-milliseconds', 30_000],
+] as const;
+const VOTE_FIELDS = [
+  ['last-hello-message', 0],
+  ['voted-leader', '?'],
+  ['voted-leader-epoch', 0],
+] as const;
 
-/** Returns the id of the node that the client is to use. */
-function masterId({ server }: CommandContext): string {
+/** Returns the id of the node that the client is to use, provided that `namesMaster` is true. */
+function masterId({ server, client }: CommandContext): string {
+  if (client.isSentinel) return server.election?.master ?? server.nodeId;
   return server.referral?.target ?? server.nodeId;
 }
 
@@ -31,23 +44,27 @@ function masterPlace(c: CommandContext): Endpoint {
  * Returns false if this node names no master, so that the client asks the next Sentinel. A node that has not joined its
  * cluster names none.
  *
- * go-redis and redis-py keep asking the same Sentinel for each new connection. They would return here as soon as this
+ * At the port for data, go-redis and redis-py keep asking the same Sentinel for each new connection. They would return here as soon as this
  * node names itself again, so a node that sends them away makes them change their Sentinel too. After a stop that is
  * needed only for go-redis, which drops its commands in flight whenever the answer changes.
  */
-function namesMaster({ server: { routing, referral }, client }: CommandContext): boolean {
+function namesMaster({ server: { routing, referral, election }, client }: CommandContext): boolean {
   if (routing === null) return true;
+  if (client.isSentinel) return election!.master !== null;
   if (routing.cluster.ring.layout === null) return false;
   if (referral!.target === null) return true;
   return !(referral!.reason === 'cut-off' ? /^(go-redis|redis-py)/ : /^go-redis/).test(client.libName);
 }
 
-/** Returns the ids of the other members that are healthy. */
-function others({ server }: CommandContext): string[] {
+/** Returns the ids of the other members that are healthy, and that answer as Sentinels at the client's kind of port. */
+function others({ server, client }: CommandContext): string[] {
   if (server.routing === null) return [];
   const { peers, ring } = server.routing.cluster;
-  return [...peers.byId.values()].filter((peer) => peer.isHealthy && ring.isMember(peer.id)).map((peer) => peer.id);
+  const ids = client.isSentinel ? server.election!.sentinels.keys() : peers.byId.keys();
+  return [...ids].filter((id) => peers.isHealthy(id) && ring.isMember(id));
 }
+
+const quorumOf = ({ server }: CommandContext) => ((server.routing?.cluster.ring.members.length ?? 1) >> 1) + 1;
 
 function nameOf({ server }: CommandContext): string {
   return server.config.get('sentinel-master-name');
@@ -71,19 +88,14 @@ function replyMaster(c: CommandContext): void {
     ['port', port],
     ['runid', masterId(c)],
     ['flags', 'master'],
-    ['link-pending-commands', 0],
-    ['link-refcount', 1],
-    ['last-ping-sent', 0],
-    ['last-ok-ping-reply', 0],
-    ['last-ping-reply', 0],
-    ['down-after-milliseconds', DOWN_AFTER_MS],
+    ...LINK_FIELDS,
     ['info-refresh', 0],
     ['role-reported', 'master'],
     ['role-reported-time', 0],
     ['config-epoch', 0],
     ['num-slaves', 0],
     ['num-other-sentinels', sentinels],
-    ['quorum', 1],
+    ['quorum', c.client.isSentinel ? quorumOf(c) : 1],
     ['failover-timeout', 0],
     ['parallel-syncs', 1],
   ]);
@@ -98,11 +110,31 @@ function sentinels(c: CommandContext): void {
     reply(c, [
       ['name', id],
       ['ip', host],
-      ['port', port],
+      ['port', c.client.isSentinel ? c.server.election!.sentinels.get(id)!.port : port],
       ['runid', id],
       ['flags', 'sentinel'],
+      ...(c.client.isSentinel ? [...LINK_FIELDS, ...VOTE_FIELDS] : []),
     ]);
   }
+}
+
+/** Returns the section `Sentinel` of `INFO`. */
+export function sentinelInfo(c: CommandContext): [string, string | number][] {
+  const { host, port } = masterPlace(c);
+  const place = namesMaster(c) ? `status=ok,address=${host}:${port}` : 'status=odown,address=?:0';
+  const idle = [
+    'tilt',
+    'tilt_since_seconds',
+    'total_tilt',
+    'running_scripts',
+    'scripts_queue_length',
+    'simulate_failure_flags',
+  ];
+  return [
+    ['sentinel_masters', 1],
+    ...idle.map((name): [string, number] => [`sentinel_${name}`, name === 'tilt_since_seconds' ? -1 : 0]),
+    ['master0', `name=${nameOf(c)},${place},slaves=0,sentinels=${1 + others(c).length}`],
+  ];
 }
 
 type Entry = Pick<CommandSpec, 'name' | 'arity' | 'summary' | 'handler'> & Partial<CommandSpec>;
@@ -136,7 +168,7 @@ export const sentinelCommands: CommandSpec[] = [
     arity: -2,
     flags: ['loading', 'stale'],
     categories: [],
-    summary: 'Tells programs that ask Sentinels where their master is: here.',
+    summary: 'Tells programs that ask Sentinels where their master is.',
     since: '2.8.4',
     group: 'sentinel',
     complexity: 'Depends on subcommand.',
@@ -150,13 +182,17 @@ export const sentinelCommands: CommandSpec[] = [
         handler: (c) => {
           checkName(c);
           const n = 1 + others(c).length;
+          if (c.client.isSentinel && n < quorumOf(c))
+            throw new ReplyError(
+              `NOQUORUM ${n} usable Sentinels. Not enough available Sentinels to reach the majority`,
+            );
           c.out.simple(`OK ${n} usable Sentinels. Quorum and failover authorization can be reached`);
         },
       }),
       sub({
         name: 'get-master-addr-by-name',
         arity: 3,
-        summary: 'Names this node, or its successor while it sends its clients away.',
+        summary: 'Names the node that the client is to use.',
         handler: (c) => {
           if (c.argv.str(2) !== nameOf(c) || !namesMaster(c)) {
             c.out.nilArray();
@@ -173,6 +209,7 @@ export const sentinelCommands: CommandSpec[] = [
         summary: 'Describes the node that GET-MASTER-ADDR-BY-NAME names.',
         handler: (c) => {
           checkName(c);
+          if (c.client.isSentinel && !namesMaster(c)) throw NO_MASTER;
           replyMaster(c);
         },
       }),

@@ -72,9 +72,9 @@ function hello(c: CommandContext): void {
     version: REDIS_VERSION,
     proto: client.resp,
     id: client.id,
-    mode: clusterEnabled(server) ? 'cluster' : 'standalone',
-    role: 'master',
-    modules: replyModules,
+    ...(client.isSentinel
+      ? { mode: 'sentinel', modules: [] }
+      : { mode: clusterEnabled(server) ? 'cluster' : 'standalone', role: 'master', modules: replyModules }),
   });
 }
 
@@ -90,8 +90,8 @@ function ping(c: CommandContext): void {
   const { argv, out } = c;
   if (argv.argc > 2) throw wrongArity('ping');
   // Clients use PING to test whether the node is ready, so it fails with the error that their first command would get.
-  c.server.allKeys.mustHaveJoined();
-  if (c.server.routing?.cluster.status.isRebuilding) throw REBUILDING;
+  if (!c.client.isSentinel) c.server.allKeys.mustHaveJoined();
+  if (!c.client.isSentinel && c.server.routing?.cluster.status.isRebuilding) throw REBUILDING;
   if (c.client.subscriptions !== null && c.client.resp === 2) {
     // In RESP2, a subscribed client expects every reply in the form of a pub/sub message.
     out.array(2);

@@ -103,7 +103,8 @@ export class Connections {
     return this.server.config.num('maxclients') - this.clients.size;
   }
 
-  accept(connection: Connection): void {
+  /** @param isSentinel true if the client has connected to `sentinel-port` */
+  accept(connection: Connection, isSentinel = false): void {
     this.server.stats.connectionsReceived++;
     if (this.freeClientSlots <= 0) {
       this.server.stats.connectionsRejected++;
@@ -120,6 +121,7 @@ export class Connections {
       return;
     }
     const client = new Client(this.nextClientId++, connection, this.server.clock.now());
+    client.isSentinel = isSentinel;
     this.server.users.beginAsDefault(client);
     client.input.parser.maxBulkBytes = Math.min(this.server.config.num('proto-max-bulk-len'), MAX_STRING_BYTES);
     this.clients.set(client.id, client);

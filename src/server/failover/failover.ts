@@ -1,6 +1,6 @@
 /**
  * Moves clients to another node when this node stops or is cut off, and tells them when a peer has gone. The rules are
- * in `services/failover/referral` and `switch-master`. This file carries them out in the right order.
+ * in `services/failover/referral`, `master-election` and `switch-master`. This file carries them out in the right order.
  */
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Server } from '../../services/context.ts';
@@ -9,12 +9,17 @@ import { successorOf } from '../../services/failover/standing.ts';
 import type { Client } from '../../session/client.ts';
 import { CHANNEL } from '../../session/subscriptions.ts';
 import type { Drain } from '../clients/drain.ts';
+import { MasterElection } from './master-election.ts';
+import { ShardSubscriptions } from './shard-subscriptions.ts';
 import { SWITCH_MASTER, SwitchMaster } from './switch-master.ts';
 
 /** A stopping node serves for this many ms after it has sent its clients away. */
 export const SERVE_MS = 1000;
 
 export class Failover {
+  /** Null on a node without `sentinel-port`. */
+  readonly election: MasterElection | null;
+  private readonly shardSubscriptions = new ShardSubscriptions();
   private readonly server: Server;
   private readonly cluster: Cluster;
   private readonly referral: Referral;
@@ -27,11 +32,15 @@ export class Failover {
     this.referral = referral;
     this.drain = drain;
     this.switchMaster = new SwitchMaster(server, cluster, drain);
+    const hasPort = server.config.num('sentinel-port') > 0;
+    this.election = hasPort ? new MasterElection(server, cluster, this.switchMaster) : null;
   }
 
   /** The server calls this every `CRON_MS`, with the monotonic time. */
   cron(now: number): void {
     this.switchMaster.check(now);
+    this.election?.check(now);
+    this.shardSubscriptions.check(this.server, this.cluster);
     if (this.referral.update(now)) this.onCutOff();
   }
 
@@ -47,8 +56,10 @@ export class Failover {
       await cluster.takeover.handOver();
     };
     await Promise.all([cluster.stopping.announce(), handOver()]);
-    if (!hasClients() || successorOf(cluster, cluster.self) === null) return false;
-    await this.switchMaster.publish([cluster.self], () => referral.beginStop());
+    const resigned = this.election?.resign();
+    const sendsAway = hasClients() && successorOf(cluster, cluster.self) !== null;
+    await Promise.all([resigned, sendsAway && this.switchMaster.publish([cluster.self], () => referral.beginStop())]);
+    if (!sendsAway) return false;
     await cluster.sleep(SERVE_MS);
     return true;
   }
@@ -68,6 +79,6 @@ export class Failover {
    */
   private belongsHere(client: Client): boolean {
     const isListener = client.subscriptions?.names[CHANNEL].has(SWITCH_MASTER) ?? false;
-    return isListener || client.isMonitor || client.isTool;
+    return isListener || client.isSentinel || client.isMonitor || client.isTool;
   }
 }

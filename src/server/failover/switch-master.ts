@@ -1,5 +1,7 @@
 /**
- * Publishes `+switch-master` to this node's subscribers when a node stops or dies, as a Sentinel does after a failover.
+ * Publishes `+switch-master` to this node's subscribers, as a Sentinel does after a failover. Subscribers at
+ * `sentinel-port` hear only of the elected master (`master-election.ts`). At the port for data each node names itself, so
+ * subscribers there hear of every node that stops or dies.
  *
  * Each node decides for itself, and all name the same successor (`services/failover/standing`). Only a node that
  * reaches a majority speaks of other nodes, because Jedis listens to every node and follows any message. A node that
@@ -16,19 +18,22 @@ import type { Client } from '../../session/client.ts';
 import type { Drain } from '../clients/drain.ts';
 
 export const SWITCH_MASTER = '+switch-master';
-/** A death is confirmed when the failure detector has called the node down for this many ms. */
+/**
+ * A peer is lost when it has been unhealthy for this many ms, which is after about a second of silence. A peer that
+ * refuses connections is lost after `GONE_MS`, which is enough for a probe through another node.
+ */
 export const CONFIRM_MS = 500;
+const GONE_MS = 100;
 /** Commands stay held for this many ms after the message, so that clients can close their connections. */
 const REACTION_MS = 250;
 /** Matches the library names of the clients that finish their commands in flight before they switch. */
 const SWITCHES_GENTLY = /^jedis/;
 
 export class SwitchMaster {
-  /**
-   * The peers that have been healthy members and whose departure is not published yet. The value is the monotonic time
-   * since which the peer has been down, or null.
-   */
-  private readonly watched = new Map<string, number | null>();
+  /** The peers that have been healthy members, and whose departure is not published yet. */
+  private readonly watched = new Set<string>();
+  /** The members that nobody is known to reach, each with the monotonic time since which that is so. */
+  private readonly missingSince = new Map<string, number>();
   private readonly server: Server;
   private readonly cluster: Cluster;
   private readonly drain: Drain;
@@ -38,7 +43,7 @@ export class SwitchMaster {
     this.cluster = cluster;
     this.drain = drain;
     cluster.stopping.announced.add(({ id }) => {
-      if (cluster.ring.isMember(id)) this.watched.set(id, null);
+      if (cluster.ring.isMember(id)) this.watched.add(id);
       this.check(server.clock.monotonic());
     });
   }
@@ -49,41 +54,59 @@ export class SwitchMaster {
 
   /** Publishes the stops that peers have announced, and the deaths that are confirmed. */
   check(now: number): void {
-    const { cluster, watched } = this;
+    const { cluster, watched, missingSince } = this;
     const { peers, ring, stopping, deadLinks, readiness, self } = cluster;
     if (this.masterName === '') return;
-    for (const id of ring.members) if (id !== self && peers.isHealthy(id) && !stopping.has(id)) watched.set(id, null);
     const maySpeak = reachesMajority(cluster) && !readiness.isStarting;
-    const departed: string[] = [];
-    for (const [id, downSince] of watched) {
-      // A node that other nodes still reach is not dead.
-      const isDown = maySpeak && peers.get(id).state === 'down' && deadLinks.relayTo(id) === undefined;
-      watched.set(id, isDown ? (downSince ?? now) : null);
-      if ((maySpeak && stopping.has(id)) || (isDown && now - (downSince ?? now) >= CONFIRM_MS)) departed.push(id);
+    for (const id of new Set([...ring.members, ...watched])) {
+      if (id === self) continue;
+      if (peers.isHealthy(id) && !stopping.has(id)) watched.add(id);
+      // A node that other nodes still reach is not dead. One that signals that it is busy stays healthy.
+      const isMissing = maySpeak && !peers.isHealthy(id) && deadLinks.relayTo(id) === undefined;
+      if (!isMissing) missingSince.delete(id);
+      else if (!missingSince.has(id)) missingSince.set(id, now);
     }
+    const departed = [...watched].filter((id) => (maySpeak && stopping.has(id)) || this.isLost(id, now));
     for (const id of departed) watched.delete(id);
     if (departed.length > 0) void this.publish(departed);
   }
 
+  isLost(id: string, now: number): boolean {
+    const since = this.missingSince.get(id);
+    return since !== undefined && now - since >= (this.cluster.peers.get(id).isGone ? GONE_MS : CONFIRM_MS);
+  }
+
   /**
-   * Tells the subscribers that these nodes have been succeeded, and resolves when held commands run again.
+   * Tells the subscribers at the port for data that these nodes have been succeeded, and resolves when held commands
+   * run again.
    * @param beforeMessage is called when no command is in flight that a client could abandon
    */
   async publish(departed: readonly string[], beforeMessage = () => {}): Promise<void> {
-    const { server, cluster, drain } = this;
-    const listeners = this.masterName === '' ? [] : server.channels.localAudience(SWITCH_MASTER);
-    const holds = listeners.some(({ libName }) => !SWITCHES_GENTLY.test(libName));
-    const release = holds ? await drain.hold() : null;
-    beforeMessage();
-    for (const id of this.masterName === '' ? [] : departed) {
-      const successor = successorOf(cluster, id);
-      if (successor === null) continue;
-      server.log.info({ from: id.slice(0, 8), to: successor.slice(0, 8) }, 'Sentinel clients are told to switch');
-      server.channels.tellLocally(SWITCH_MASTER, (client) => this.messageFor(client, id, successor));
-    }
-    if (release === null) return;
-    await cluster.sleep(REACTION_MS);
+    const listeners = this.masterName === '' ? [] : this.server.channels.localAudience(SWITCH_MASTER, false);
+    const tellAll = () => {
+      beforeMessage();
+      for (const id of this.masterName === '' ? [] : departed) {
+        const successor = successorOf(this.cluster, id);
+        if (successor !== null) this.tell(id, successor, false);
+      }
+    };
+    if (listeners.some(({ libName }) => !SWITCHES_GENTLY.test(libName))) await this.whileClientsRest(tellAll);
+    else tellAll();
+  }
+
+  /** Calls `change` while no command is in flight, and holds new commands back for a moment longer. */
+  async whileClientsRest(change: () => void): Promise<void> {
+    const release = await this.drain.hold();
+    change();
+    await this.cluster.sleep(REACTION_MS);
     release();
+  }
+
+  tell(from: string, to: string, atSentinelPort: boolean): void {
+    const { log, channels } = this.server;
+    const port = atSentinelPort ? 'sentinel-port' : 'port';
+    log.info({ from: from.slice(0, 8), to: to.slice(0, 8), at: port }, 'Sentinel clients are told to switch');
+    channels.tellLocally(SWITCH_MASTER, atSentinelPort, (client) => this.messageFor(client, from, to));
   }
 
   /** Returns Sentinel's message. Its addresses depend on whether the client uses TLS. */

@@ -141,7 +141,7 @@ export class Endpoints {
   ): Endpoint {
     const { tlsPort, hostname } = node;
     const ownTls = this.config.num('tls-port');
-    const speaksTls = ownTls > 0 && hostAndPort(asker?.local ?? '').port === ownTls;
+    const speaksTls = asker?.isTls || (ownTls > 0 && hostAndPort(asker?.local ?? '').port === ownTls);
     const byName = hostname !== '' && this.config.get('cluster-preferred-endpoint-type') === 'hostname';
     const port = speaksTls ? tlsPort || plainPort : plainPort || tlsPort;
     return { ip, plainPort, tlsPort, busPort, hostname, port, host: byName ? hostname : ip };

@@ -49,29 +49,48 @@ export function slotRanges(cluster: ClusterView): SlotRange[] {
   return ranges;
 }
 
+/** Returns a different slot for each member, in increasing order. It lies in a partition that the member is to lead. */
+function anchorsOf({ ring }: ClusterView): { id: string; slot: number }[] {
+  const bySlot = new Map<number, string>();
+  const partitions = Array.from({ length: ring.partitions }, (_, p) => p);
+  for (const id of ring.members) {
+    const led =
+      partitions.find((p) => ring.targetHomes(p)[0] === id) ?? partitions.find((p) => ring.homes(p)[0] === id);
+    let slot = led === undefined ? SLOTS - 1 : (led * SLOTS) / ring.partitions;
+    while (bySlot.has(slot)) slot = (slot + SLOTS - 1) % SLOTS;
+    bySlot.set(slot, id);
+  }
+  return [...bySlot].map(([slot, id]) => ({ id, slot })).sort((a, b) => a.slot - b.slot);
+}
+
 const masterViews = new WeakMap<SlotRange[], SlotRange[]>();
 
 /**
  * Returns the slot map for clients that query every master and combine the replies (`cluster-enabled`). Such a client
  * must see every healthy member as a master. It gives each node only one role, so the map lists no replicas. It also
- * ignores masters without slots, so a member that coordinates nothing gets one slot and forwards its commands.
+ * ignores masters without slots, so each member is always the master of its *anchor* slot, and forwards the commands if it
+ * does not coordinate that slot. Two maps in a row then give a master a slot in common, without which Redisson drops it.
  */
 export function masterRanges(cluster: ClusterView): SlotRange[] {
   const served = slotRanges(cluster);
   const known = masterViews.get(served);
   if (known !== undefined) return known;
+  const isServing = (id: string) => cluster.peers.isHealthy(id) && !cluster.stopping.has(id);
+  const anchors = anchorsOf(cluster).filter(({ id }) => isServing(id));
   const ranges: SlotRange[] = [];
-  for (const { start, end, nodes } of served) {
+  const add = (start: number, end: number, id: string) => {
     const last = ranges.at(-1);
-    if (last?.nodes[0] === nodes[0] && last.end === start - 1) last.end = end;
-    else ranges.push({ start, end, nodes: [nodes[0]] });
-  }
-  for (const id of cluster.ring.members) {
-    if (!cluster.peers.isHealthy(id) || cluster.stopping.has(id) || ranges.some((r) => r.nodes[0] === id)) continue;
-    const i = ranges.findIndex((r) => r.end > r.start);
-    if (i < 0) break;
-    const slot = ranges[i].end--;
-    ranges.splice(i + 1, 0, { start: slot, end: slot, nodes: [id] });
+    if (last?.nodes[0] === id && last.end === start - 1) last.end = end;
+    else if (start <= end) ranges.push({ start, end, nodes: [id] });
+  };
+  for (const { start, end, nodes } of served) {
+    let from = start;
+    for (const { slot, id } of anchors.filter(({ slot }) => start <= slot && slot <= end)) {
+      add(from, slot - 1, nodes[0]);
+      add(slot, slot, id);
+      from = slot + 1;
+    }
+    add(from, end, nodes[0]);
   }
   masterViews.set(served, ranges);
   return ranges;

@@ -64,10 +64,13 @@ const wordFor = (kind: Kind) => (kind === SHARD ? 'smessage' : 'message');
 /** A message in the form of each protocol, made once for all subscribers. */
 class Message {
   private readonly words: readonly string[];
+  /** The number that follows the words, or null. */
+  private readonly count: number | null;
   private readonly bytes: [Buffer | null, Buffer | null] = [null, null];
 
-  constructor(words: readonly string[]) {
+  constructor(words: readonly string[], count: number | null = null) {
     this.words = words;
+    this.count = count;
   }
 
   for(client: Client): Buffer {
@@ -78,8 +81,9 @@ class Message {
   private encode(resp3: boolean): Buffer {
     const out = new ReplyWriter(64 + this.words.reduce((sum, word) => sum + word.length + 16, 0));
     out.resp3 = resp3;
-    out.push(this.words.length);
+    out.push(this.words.length + Number(this.count !== null));
     for (const word of this.words) out.bulk(word);
+    if (this.count !== null) out.int(this.count);
     return out.buf.subarray(0, out.pos);
   }
 }
@@ -104,6 +108,8 @@ export class Channels {
   clientCount = 0;
   private readonly order = new MessageOrder();
   private readonly localSubscribers = KINDS.map(() => new Map<string, Subscribers>());
+  /** The subscribers at `sentinel-port`. They hear no published message, and no other node knows of them. */
+  private readonly sentinelListeners = new Set<Client>();
   private readonly remote: RemoteSubscribers;
   /** The channels and patterns whose new subscriber counts have not been sent to the other nodes yet. */
   private readonly changedNames: readonly [Set<string>, Set<string>, Set<string>] = [new Set(), new Set(), new Set()];
@@ -146,6 +152,10 @@ export class Channels {
     if (names[kind].has(name)) return null;
     names[kind].add(name);
     this.deps.memory.add(client, bytesOf(name));
+    if (client.isSentinel) {
+      this.sentinelListeners.add(client);
+      return null;
+    }
     const clients = this.localSubscribers[kind].get(name);
     if (clients === undefined) {
       this.localSubscribers[kind].set(name, client);
@@ -159,18 +169,30 @@ export class Channels {
   unsubscribe(client: Client, kind: Kind, name: string): void {
     const { subscriptions } = client;
     if (!subscriptions?.names[kind].delete(name)) return;
+    this.deps.memory.add(client, -bytesOf(name));
+    if (subscriptions.isEmpty) {
+      client.subscriptions = null;
+      this.sentinelListeners.delete(client);
+      this.clientCount--;
+    }
+    if (client.isSentinel) return;
     const clients = this.localSubscribers[kind].get(name)!;
     if (clients instanceof Set && clients.size > 1) clients.delete(client);
     else {
       this.localSubscribers[kind].delete(name);
       this.remote.onChangeHere(kind, name);
     }
-    this.deps.memory.add(client, -bytesOf(name));
-    if (subscriptions.isEmpty) {
-      client.subscriptions = null;
-      this.clientCount--;
-    }
     void this.announceCount(kind, name);
+  }
+
+  /** Ends the sharded subscriptions of the channels that pass a test, and tells their clients. */
+  endShardSubscriptions(isLost: (channel: string) => boolean): void {
+    for (const [channel, clients] of this.localSubscribers[SHARD])
+      for (const client of isLost(channel) ? [...eachOf(clients)] : []) {
+        this.unsubscribe(client, SHARD, channel);
+        const left = client.subscriptions?.names[SHARD].size ?? 0;
+        this.deps.give(client, new Message(['sunsubscribe', channel], left).for(client));
+      }
   }
 
   /** Removes all subscriptions of a client, for example when it disconnects. */
@@ -214,6 +236,11 @@ export class Channels {
       }
       peer.link.send(PUBLISHED, w.buf, 0, w.pos);
     }
+  }
+
+  /** Publishes a message to the subscribers of this node only. */
+  publishLocally(channel: string, message: string): void {
+    this.receive('', NO_CONNECTION, CHANNEL, channel, message);
   }
 
   /**
@@ -270,15 +297,17 @@ export class Channels {
   }
 
   /** Returns this node's subscribers of a channel, including those with a matching pattern. */
-  localAudience(channel: string): Client[] {
+  localAudience(channel: string, atSentinelPort: boolean): Client[] {
+    if (atSentinelPort)
+      return [...this.sentinelListeners].filter((x) => this.copiesFor(x, CHANNEL, channel, '').length > 0);
     const patterns = [...this.localSubscribers[PATTERN]].filter(([pattern]) => globMatch(pattern, channel));
     const sets = [this.localSubscribers[CHANNEL].get(channel), ...patterns.map(([, clients]) => clients)];
     return [...new Set(sets.flatMap((clients) => [...eachOf(clients)]))];
   }
 
   /** Gives a message of the server's own to the subscribers of this node only. Each may get another text. */
-  tellLocally(channel: string, textFor: (client: Client) => string): void {
-    for (const client of this.localAudience(channel)) {
+  tellLocally(channel: string, atSentinelPort: boolean, textFor: (client: Client) => string): void {
+    for (const client of this.localAudience(channel, atSentinelPort)) {
       const { names } = client.subscriptions!;
       const text = textFor(client);
       if (names[CHANNEL].has(channel)) this.give(client, CHANNEL, ['message', channel, text]);

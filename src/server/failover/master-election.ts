@@ -1,0 +1,190 @@
+/**
+ * Chooses the node that `sentinel-port` names as the master. Any node could serve the clients, but Sentinel clients take
+ * each new answer for a failover. So all nodes name the same one, for as long as it runs and can write.
+ *
+ * The choice is a register with an epoch, which the nodes with a Sentinel port exchange. The higher epoch wins, and then
+ * the lower id. It decides nothing about data, so two choices at once cost only one more switch. A choice is changed:
+ *
+ * - by the master itself, when it stops or can't write. It first holds back its clients' new commands and finishes the
+ *   others, because clients drop and repeat their commands in flight when the answer changes;
+ * - by each node that reaches a majority, when the master is lost. They all choose the same successor;
+ * - by the last living node, with an epoch that loses against the choice of any majority.
+ */
+import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import type { Peer } from '../../cluster/bus/peers.ts';
+import { type CallError, TELL_MASTER } from '../../cluster/bus/rpc.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
+import type { Election, Server } from '../../services/context.ts';
+import { reachesMajority, successorOf } from '../../services/failover/standing.ts';
+import { whyNotWritable } from '../../services/writability.ts';
+import type { SwitchMaster } from './switch-master.ts';
+
+/** A master resigns when it has been unable to write for this many ms. */
+export const UNFIT_MS = 2000;
+const TELL_MS = 500;
+/** A node that has not run `check` for this many ms has stalled, and may have missed a switch. */
+const STALLED_MS = 1000;
+const SURVIVOR_EPOCH = 1;
+
+interface Choice {
+  readonly epoch: number;
+  readonly master: string;
+}
+
+const NO_CHOICE: Choice = { epoch: 0, master: '' };
+
+export class MasterElection implements Election {
+  /** What each peer with a Sentinel port has last said of itself. */
+  readonly sentinels = new Map<string, { port: number; isFit: boolean }>();
+  private choice = NO_CHOICE;
+  /** The cluster in which `choice` was made. */
+  private clusterId = '';
+  /** The master that this node has named last, or ''. */
+  private named = '';
+  /** `current` if this node has heard all healthy peers since it last lacked a majority. */
+  private state: 'outdated' | 'asking' | 'current' = 'outdated';
+  private isLastSurvivor = false;
+  private checkedAt = 0;
+  /** Since when this node has been unable to write, in monotonic ms. Null if it can. */
+  private unfitSince: number | null = null;
+  private resigning: Promise<void> | null = null;
+  private readonly server: Server;
+  private readonly cluster: Cluster;
+  private readonly switchMaster: SwitchMaster;
+
+  constructor(server: Server, cluster: Cluster, switchMaster: SwitchMaster) {
+    this.server = server;
+    this.cluster = cluster;
+    this.switchMaster = switchMaster;
+    cluster.rpc.on(TELL_MASTER, (peer, r, w) => {
+      this.hear(peer, r);
+      this.write(w);
+    });
+    cluster.events.peerBack.add((peer) => void this.tell(peer));
+    cluster.events.reminderDue.add((peer) => void this.tell(peer));
+  }
+
+  get master(): string | null {
+    if (this.server.clock.monotonic() - this.checkedAt > STALLED_MS) return null;
+    return this.isLastSurvivor || this.state === 'current' ? this.choice.master || null : null;
+  }
+
+  /** The server calls this every `CRON_MS`, with the monotonic time. */
+  check(now: number): void {
+    const { cluster } = this;
+    const { ring, peers, readiness, self } = cluster;
+    this.checkedAt = now;
+    this.checkFitness(now);
+    const isAware = ring.layout !== null && !readiness.isStarting && !cluster.status.isExpelled;
+    const hasMajority = isAware && reachesMajority(cluster);
+    this.isLastSurvivor = isAware && !hasMajority && ring.members.every((id) => id === self || peers.get(id).isGone);
+    if (!hasMajority) this.state = 'outdated';
+    if (this.isLastSurvivor) [this.choice, this.named] = [{ epoch: SURVIVOR_EPOCH, master: self }, self];
+    else if (hasMajority && this.state === 'outdated') void this.catchUp();
+    else if (this.state === 'current') this.review(now);
+  }
+
+  private checkFitness(now: number): void {
+    const wasFit = this.unfitSince === null;
+    this.unfitSince = whyNotWritable(this.server) === null ? null : (this.unfitSince ?? now);
+    if (wasFit !== (this.unfitSince === null)) void this.tellAll();
+  }
+
+  private async catchUp(): Promise<void> {
+    this.state = 'asking';
+    const haveAnswered = await this.tellAll();
+    if (this.state !== 'asking') return;
+    this.state = haveAnswered ? 'current' : 'outdated';
+    if (haveAnswered) this.review(this.server.clock.monotonic());
+  }
+
+  private review(now: number): void {
+    const { ring, self } = this.cluster;
+    const { master } = this.choice;
+    if (master === '') this.choose(ring.members.filter((id) => this.mayLead(id)).sort()[0] ?? null);
+    else if (master === self) {
+      if (now - (this.unfitSince ?? now) >= UNFIT_MS && this.fitSuccessor !== null) void this.resign();
+    } else if (!ring.isMember(master) || this.switchMaster.isLost(master, now))
+      this.choose(this.fitSuccessor ?? successorOf(this.cluster, master, (id) => this.mayLead(id)));
+    this.announce();
+  }
+
+  private mayLead(id: string): boolean {
+    const { self, peers } = this.cluster;
+    return id === self || (this.sentinels.has(id) && peers.isHealthy(id));
+  }
+
+  private get fitSuccessor(): string | null {
+    const isFit = (id: string) => (id === this.cluster.self ? this.unfitSince === null : this.sentinels.get(id)!.isFit);
+    return successorOf(this.cluster, this.choice.master, (id) => this.mayLead(id) && isFit(id));
+  }
+
+  /** Names a successor if this node is the master. Resolves when its clients' commands run again. */
+  resign(): Promise<void> {
+    if (this.master !== this.cluster.self || this.fitSuccessor === null) return this.resigning ?? Promise.resolve();
+    const handOver = () => this.master === this.cluster.self && this.choose(this.fitSuccessor);
+    this.resigning ??= this.switchMaster.whileClientsRest(handOver).then(() => void (this.resigning = null));
+    return this.resigning;
+  }
+
+  private choose(master: string | null): void {
+    if (master === null) return;
+    this.choice = { epoch: Math.max(this.choice.epoch, SURVIVOR_EPOCH) + 1, master };
+    void this.tellAll();
+    this.announce();
+  }
+
+  /** Publishes `+switch-master` if this node names another master than before. */
+  private announce(): void {
+    const { named, master } = this;
+    if (this.state !== 'current' || master === null || master === named) return;
+    this.named = master;
+    if (named !== '') this.switchMaster.tell(named, master, true);
+  }
+
+  // ------------------------------------------------------------------ the exchange
+
+  /** Resolves with true if all healthy peers have responded. */
+  private async tellAll(): Promise<boolean> {
+    const healthy = [...this.cluster.peers.byId.values()].filter((peer) => peer.isHealthy);
+    return (await Promise.all(healthy.map((peer) => this.tell(peer)))).every(Boolean);
+  }
+
+  private async tell(peer: Peer): Promise<boolean> {
+    try {
+      this.hear(peer, await this.cluster.rpc.call(peer, TELL_MASTER, (w) => this.write(w), TELL_MS));
+      return true;
+    } catch (error) {
+      // A peer without a Sentinel port does not know the request.
+      if ((error as CallError).isUnknown) this.sentinels.delete(peer.id);
+      return (error as CallError).isRefused;
+    }
+  }
+
+  private write(w: ByteWriter): void {
+    const { config } = this.server;
+    this.forgetOtherCluster();
+    w.varint(config.num('sentinel-announce-port') || config.num('sentinel-port'));
+    w.u8(Number(this.checkedAt > 0 && this.unfitSince === null));
+    w.varint(this.choice.epoch);
+    w.str(this.choice.master);
+  }
+
+  private hear(peer: Peer, r: ByteReader): void {
+    this.sentinels.set(peer.id, { port: r.varint(), isFit: r.u8() === 1 });
+    this.forgetOtherCluster();
+    const [theirs, own] = [{ epoch: r.varint(), master: r.str() }, this.choice];
+    const wins = theirs.epoch > own.epoch || (theirs.epoch === own.epoch && theirs.master < own.master);
+    if (!wins || !this.cluster.ring.isMember(peer.id)) return;
+    this.choice = theirs;
+    // The sender may not reach all of this node's peers.
+    void this.tellAll();
+    this.announce();
+  }
+
+  private forgetOtherCluster(): void {
+    const { clusterId } = this.server.store.identity;
+    if (clusterId === this.clusterId) return;
+    [this.clusterId, this.choice, this.state] = [clusterId, NO_CHOICE, 'outdated'];
+  }
+}

@@ -1,0 +1,21 @@
+/** Says whether a node serves and accepts writes. The probes and the choice of the Sentinels' master both ask this. */
+import type { Server } from './context.ts';
+import { lacksPeersForWrites } from './failover/standing.ts';
+
+export function whyNotReady({ store, routing }: Server): string | null {
+  return store.loss.whyNotServing ?? routing?.cluster.status.whyNotReady() ?? null;
+}
+
+export function whyNotWritable(server: Server): string | null {
+  return whyNotReady(server) ?? whyNoWrites(server);
+}
+
+function whyNoWrites({ store, routing, keys }: Server): string | null {
+  const cluster = routing?.cluster;
+  // Other nodes coordinate the writes of a node whose disk refuses them.
+  const hasHelp = cluster?.ring.members.some((id) => id !== cluster.self && cluster.peers.isHealthy(id));
+  if (store.journal.failure !== null && !hasHelp) return 'its disk refuses writes';
+  if (cluster === undefined) return null;
+  if (cluster.readiness.node() === 'starved') return 'it stalls again and again';
+  return lacksPeersForWrites(cluster, keys.groups) ? 'it reaches too few of its peers to accept any write' : null;
+}
