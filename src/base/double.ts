@@ -6,7 +6,6 @@ const HEXADECIMAL = /^[+-]?0x/i;
 const MINUS = 45;
 const POINT = 46;
 const ZERO = 48;
-const DIGITS = 17;
 /** A double exactly halfway between two numbers of up to 17 digits is a multiple of this. */
 const HALFWAY_STEP = 2 ** -25;
 /** Integers up to this are printed with all their digits. */
@@ -56,14 +55,9 @@ export function formatDouble(n: number): string {
   return decimals <= 6 || Math.abs(exponent) <= 3 ? String(n) : scientific;
 }
 
-/** C's `%.17g`, as Redis printed doubles up to 7.0. */
-export function formatAllDigits(n: number): string {
-  if (Number.isSafeInteger(n)) return Object.is(n, -0) ? '-0' : String(n);
-  return formatDigits(n, DIGITS);
-}
-
-/** Formats a number other than 0 as C's `%g` does with a precision of `count`, which is from 2 to 17. */
+/** Formats a number as C's `%g` does with a precision of `count`, which is from 1 to 17. */
 export function formatDigits(n: number, count: number): string {
+  if (Number.isSafeInteger(n) && Math.abs(n) < 10 ** count) return Object.is(n, -0) ? '-0' : String(n);
   if (!Number.isFinite(n)) return n > 0 ? 'inf' : n < 0 ? '-inf' : 'nan';
   const text = Math.abs(n).toExponential(count - 1);
   const e = text.indexOf('e');
@@ -71,8 +65,9 @@ export function formatDigits(n: number, count: number): string {
   const exponent = Number(text.slice(e + 1));
   // At an exact tie JavaScript rounds up, and C rounds to the even digit.
   if (digits.charCodeAt(count - 1) % 2 === 1 && Number.isInteger(n / HALFWAY_STEP)) {
-    const exact = Math.abs(n).toExponential(2 * DIGITS);
-    if (/^50*e/.test(exact.slice(count + 1))) digits = exact[0] + exact.slice(2, count + 1);
+    const exact = Math.abs(n).toExponential(100);
+    // A single 9 has been rounded up to 10, which is even.
+    if (/^50*e/.test(exact.slice(count + 1)) && exact[0] <= text[0]) digits = exact[0] + exact.slice(2, count + 1);
   }
   digits = digits.replace(/0+$/, '');
   return (n < 0 ? '-' : '') + place(digits, exponent, count);

@@ -4,8 +4,9 @@
  * In Redis the settings of a script also apply to later scripts. Here each run starts with the defaults, so that it
  * makes no difference which node runs a script.
  */
+import { formatDigits } from '../base/double.ts';
 import { BOOLEAN, GLOBALS, type HostFunction, type Machine, NIL, NUMBER, POINTER, STRING, TABLE } from './machine.ts';
-import { formatG, parsed, parseNumber } from './numbers.ts';
+import { parsed, parseNumber } from './numbers.ts';
 import { Output } from './output.ts';
 
 const MAX_INT = 2 ** 31 - 1;
@@ -171,7 +172,7 @@ export class Cjson {
 
   private encodeNumber(L: number, s: Settings, x: number): void {
     const { out } = this;
-    if (Number.isFinite(x) || (s.encodeInvalid === 1 && !Number.isNaN(x))) out.rawStr(formatG(x, s.precision));
+    if (Number.isFinite(x) || (s.encodeInvalid === 1 && !Number.isNaN(x))) out.rawStr(formatDigits(x, s.precision));
     else if (s.encodeInvalid === 0) this.refuse(L, NUMBER, 'must not be NaN or Inf');
     else out.rawStr(s.encodeInvalid === 1 ? 'nan' : 'null');
   }

@@ -1,37 +1,5 @@
 /** Writes and reads numbers like C's printf and strtod, so that scripts and JSON have the same digits as in Redis. */
 
-/** Formats a number like `%.<digits>g` in printf. */
-export function formatG(x: number, digits: number): string {
-  if (Number.isSafeInteger(x) && (digits > 15 || Math.abs(x) < 10 ** digits))
-    return Object.is(x, -0) ? '-0' : String(x);
-  if (!Number.isFinite(x)) return Number.isNaN(x) ? 'nan' : x > 0 ? 'inf' : '-inf';
-  const text = exponential(x, digits - 1);
-  const e = text.indexOf('e');
-  const exponent = Number(text.slice(e + 1));
-  const mantissa = text.slice(0, e).replace(/\.?0+$/, '');
-  if (exponent < -4 || exponent >= digits)
-    return `${text.slice(0, e).includes('.') ? mantissa : text.slice(0, e)}e${exponent < 0 ? '-' : '+'}${String(Math.abs(exponent)).padStart(2, '0')}`;
-  const negative = x < 0 ? '-' : '';
-  const all = text.slice(0, e).replace(/[-.]/g, '');
-  const plain =
-    exponent < 0 ? `0.${'0'.repeat(-exponent - 1)}${all}` : `${all.slice(0, exponent + 1)}.${all.slice(exponent + 1)}`;
-  return negative + plain.replace(/\.?0*$/, '');
-}
-
-/** Formats a number like `toExponential`, but rounds exact ties to even, as C does. JavaScript rounds them up. */
-function exponential(x: number, fraction: number): string {
-  const text = x.toExponential(fraction);
-  const exact = x.toExponential(100);
-  const from = exact.indexOf('.') + 1 + fraction;
-  if (exact[from] !== '5' || !/^50*e/.test(exact.slice(from))) return text;
-  const last = text.charCodeAt(text.indexOf('e') - 1) - 48;
-  // A 9 has been rounded up to 10, which is even.
-  if (last % 2 === 0 || (fraction === 0 && exact[from - 2] === '9')) return text;
-  // The tie was rounded up to an odd digit. The even digit is one less, so no other digit changes.
-  const e = text.indexOf('e');
-  return text.slice(0, e - 1) + (last - 1) + text.slice(e);
-}
-
 /** Converts a double like C's cast to `long long` on x86: numbers out of range become the lowest. */
 export function toInt64(x: number): bigint {
   const whole = Math.trunc(x);

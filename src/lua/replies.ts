@@ -1,10 +1,10 @@
 /** Converts between RESP and Lua's values, in both directions, as Redis does. */
 import { textOf } from '../base/bytes.ts';
-import { formatDouble } from '../base/double.ts';
+import { formatDigits, formatDouble } from '../base/double.ts';
 import type { ScriptBytes } from '../ports/script-vm.ts';
 import type { ReplyWriter } from '../resp/reply.ts';
 import { BOOLEAN, type Machine, NUMBER, STRING, TABLE } from './machine.ts';
-import { formatG, toInt64 } from './numbers.ts';
+import { toInt64 } from './numbers.ts';
 
 /** The deepest nesting of tables in a reply. Redis stops at the end of Lua's stack. */
 const MAX_NESTING = 1000;
@@ -204,7 +204,7 @@ export class Replies {
   }
 
   doubleText(n: number): string {
-    return this.shortestDoubles ? formatDouble(n) : formatG(n, 17);
+    return this.shortestDoubles ? formatDouble(n) : formatDigits(n, 17);
   }
 
   /**
