@@ -436,3 +436,16 @@ export class ByteReader {
     return s;
   }
 }
+
+/** Writes the number of items as a varint, and then each item. */
+export function writeList<T>(w: ByteWriter, list: readonly T[], write: (item: T) => void): void {
+  w.varint(list.length);
+  for (const item of list) write(item);
+}
+
+/** Reads what `writeList` has written. */
+export function readList<T>(r: ByteReader, read: (r: ByteReader) => T): T[] {
+  const list: T[] = [];
+  for (let n = r.varint(); n > 0; n--) list.push(read(r));
+  return list;
+}

@@ -7,7 +7,7 @@
  * the other end cannot exhaust it by announcing a huge frame.
  */
 
-import { copyBytes } from '../../base/bytes.ts';
+import { copyBytes, putU32, u32At } from '../../base/bytes.ts';
 
 /** The maximum length of a frame on an established link, in bytes, including its kind byte. */
 export const MAX_FRAME_BYTES = 64 * 1024 * 1024;
@@ -38,18 +38,9 @@ export interface FrameSink {
 
 /** Writes one frame into `out` at offset `at`, and returns the offset after it. The caller must ensure that it fits. */
 export function writeFrame(out: Buffer, at: number, kind: number, buf: Buffer, start: number, end: number): number {
-  const n = end - start;
-  const length = n + 1;
-  out[at] = length;
-  out[at + 1] = length >>> 8;
-  out[at + 2] = length >>> 16;
-  out[at + 3] = length >>> 24;
-  out[at + 4] = kind;
+  putU32(out, at, 1 + end - start);
+  out[at + LENGTH_BYTES] = kind;
   return copyBytes(out, at + FRAME_HEADER_BYTES, buf, start, end);
-}
-
-function lengthAt(b: Buffer, p: number): number {
-  return (b[p] | (b[p + 1] << 8) | (b[p + 2] << 16) | (b[p + 3] << 24)) >>> 0;
 }
 
 /** Splits a stream of bytes into frames, and passes each complete frame to a sink. */
@@ -88,7 +79,7 @@ export class FrameReader {
       if (pos < 0) return false;
     }
     while (!this.isStopped && end - pos >= LENGTH_BYTES) {
-      const length = lengthAt(buf, pos);
+      const length = u32At(buf, pos);
       if (length < 1 || length > this.maxFrameBytes) return false;
       const next = pos + LENGTH_BYTES + length;
       if (next > end) break;
@@ -112,7 +103,7 @@ export class FrameReader {
       pos = stop;
       if (this.tailLength < LENGTH_BYTES) return pos;
     }
-    const length = lengthAt(this.tail, 0);
+    const length = u32At(this.tail, 0);
     if (length < 1 || length > this.maxFrameBytes) return -1;
     const total = LENGTH_BYTES + length;
     const stop = Math.min(end, pos + total - this.tailLength);

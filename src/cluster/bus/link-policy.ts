@@ -9,7 +9,7 @@
  * have been dialled as a seed or by `CLUSTER MEET`. A node that already has a cluster and dials a seed must also have
  * the same seeds as the stranger, unless it is a restored copy that returns to its original cluster.
  */
-import { type ByteReader, type ByteWriter, TruncatedError } from '../../base/bytes.ts';
+import { type ByteReader, type ByteWriter, TruncatedError, writeList } from '../../base/bytes.ts';
 import { MAX_MEMBER_FIELD_CHARS, readField } from '../../ring/layout.ts';
 import { MAX_ORIGINS } from '../../store/identity.ts';
 import type { Hello } from './handshake.ts';
@@ -57,10 +57,8 @@ export function encodeStanding(w: ByteWriter, s: Standing): void {
   w.u8((s.isMember ? 1 : 0) | (s.hasForked ? 2 : 0));
   w.u53(s.founded);
   w.varint(s.era);
-  w.varint(s.origins.length);
-  for (const id of s.origins) w.str(id);
-  w.varint(s.seeds.length);
-  for (const hash of s.seeds) w.u53(hash);
+  writeList(w, s.origins, (id) => w.str(id));
+  writeList(w, s.seeds, (hash) => w.u53(hash));
   w.str(s.name.slice(-MAX_MEMBER_FIELD_CHARS));
   w.u53(s.groups);
   if (s.listStage) w.varint(s.listStage);

@@ -2,7 +2,7 @@
  * Encodes and decodes a key group's consensus messages (docs/internals/BUS.md) and the saves of its log
  * (docs/internals/STORAGE.md). The readers throw `TruncatedError` for any malformed input.
  */
-import { type ByteReader, type ByteWriter, TruncatedError } from '../../base/bytes.ts';
+import { type ByteReader, type ByteWriter, readList, TruncatedError, writeList } from '../../base/bytes.ts';
 import { type Hang, HUNG_PARTS } from './disk-watch.ts';
 import type { Body, Configuration, Entry, Message, Receipt, Save } from './protocol.ts';
 import type { CountReport, SaveCount } from './save-counts.ts';
@@ -27,23 +27,12 @@ const RECORDS_WITH_RECEIPTS = 3;
 /** The kind of an announcement that carries `decided`. */
 const ANNOUNCEMENT_WITH_DECIDED = 10;
 
-function writeList<T>(w: ByteWriter, list: readonly T[], write: (w: ByteWriter, item: T) => void): void {
-  w.varint(list.length);
-  for (const item of list) write(w, item);
-}
-
-function readList<T>(r: ByteReader, read: (r: ByteReader) => T): T[] {
-  const list: T[] = [];
-  for (let n = r.varint(); n > 0; n--) list.push(read(r));
-  return list;
-}
-
 function writeNumbers(w: ByteWriter, ...numbers: number[]): void {
   for (const n of numbers) w.u53(n);
 }
 
 export function writeFloors(w: ByteWriter, floors: readonly number[]): void {
-  writeList(w, floors, writeNumbers);
+  writeList(w, floors, (floor) => w.u53(floor));
 }
 
 export function readFloors(r: ByteReader): number[] {
@@ -52,7 +41,7 @@ export function readFloors(r: ByteReader): number[] {
 
 function writeConfiguration(w: ByteWriter, { n, list, voters }: Configuration): void {
   writeNumbers(w, n, list);
-  writeList(w, voters, (_, { id, disk }) => {
+  writeList(w, voters, ({ id, disk }) => {
     w.str(id);
     w.u53(disk);
   });
@@ -68,7 +57,7 @@ function writeReceipt(w: ByteWriter, { tag, sequence, connection, reply, publish
   w.u32(connection);
   // No reply is empty, so the empty string can stand for a missing one.
   w.str(reply ?? '');
-  writeList(w, published, (_, { kind, channel, message }) => {
+  writeList(w, published, ({ kind, channel, message }) => {
     w.u8(kind);
     w.str(channel);
     w.str(message);
@@ -93,7 +82,7 @@ function writeEntry(w: ByteWriter, entry: Entry, withReceipts = false): void {
   else {
     w.varint(entry.bytes.length);
     w.bytes(entry.bytes);
-    if (receipts !== undefined) writeList(w, receipts, writeReceipt);
+    if (receipts !== undefined) writeList(w, receipts, (receipt) => writeReceipt(w, receipt));
   }
 }
 
@@ -119,7 +108,7 @@ export function writeMessage(w: ByteWriter, { configuration, disk, body }: Messa
   writeNumbers(w, ...numbersOf(body));
   if (decided !== undefined) w.u53(decided);
   const entries = entriesOf(body);
-  if (entries !== null) writeList(w, entries, (_, entry) => writeEntry(w, entry, true));
+  if (entries !== null) writeList(w, entries, (entry) => writeEntry(w, entry, true));
 }
 
 export function entriesOf(body: Body): readonly Entry[] | null {
@@ -202,7 +191,7 @@ function readBody(r: ByteReader): Body {
 }
 
 export function writeSaveCounts(w: ByteWriter, counts: readonly SaveCount[]): void {
-  writeList(w, counts, (_, { disk, run, saves }) => writeNumbers(w, disk, run, saves));
+  writeList(w, counts, ({ disk, run, saves }) => writeNumbers(w, disk, run, saves));
 }
 
 export function readSaveCounts(r: ByteReader): SaveCount[] {
@@ -244,7 +233,7 @@ export function writeSave(w: ByteWriter, { head, start, entries }: Save): void {
   writeConfiguration(w, head.configuration);
   writeNumbers(w, head.disk, head.promised, head.ballot, head.first, start);
   w.u8((head.isWhole ? 1 : 0) | (head.keeps ? 2 : 0));
-  writeList(w, entries, writeEntry);
+  writeList(w, entries, (entry) => writeEntry(w, entry));
 }
 
 export function readSave(r: ByteReader): Save {

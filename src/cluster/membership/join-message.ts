@@ -2,7 +2,7 @@
  * Encodes and decodes the JOIN RPC, by which a node asks to enter a cluster. docs/internals/BUS.md describes the
  * format.
  */
-import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { type ByteReader, type ByteWriter, readList, writeList } from '../../base/bytes.ts';
 import type { Member } from '../../ring/layout.ts';
 import type { Charter } from '../../store/identity.ts';
 import { readTexts, writeTexts } from '../discovery/address-book.ts';
@@ -32,12 +32,6 @@ export interface JoinAnswer {
   readonly names: ReadonlyMap<string, string>;
 }
 
-function readList<T>(r: ByteReader, read: () => T): T[] {
-  const list: T[] = [];
-  for (let n = r.varint(); n > 0; n--) list.push(read());
-  return list;
-}
-
 export function writeRequest(
   w: ByteWriter,
   { wantsMembership, member, partitions, name, databases, since }: JoinRequest,
@@ -48,8 +42,7 @@ export function writeRequest(
   w.varint(partitions);
   w.str(name);
   w.u53(since);
-  w.varint(databases.length);
-  for (const db of databases) w.varint(db);
+  writeList(w, databases, (db) => w.varint(db));
 }
 
 export function readRequest(r: ByteReader): JoinRequest {
@@ -71,10 +64,8 @@ export function writeAnswer(w: ByteWriter, ring: Ring, answer: Omit<JoinAnswer, 
   w.str(charter.tokenCluster);
   w.u53(charter.founded);
   w.varint(charter.era);
-  w.varint(charter.lifted.length);
-  for (const floor of charter.lifted) w.u53(floor);
-  w.varint(charter.origins.length);
-  for (const id of charter.origins) w.str(id);
+  writeList(w, charter.lifted, (floor) => w.u53(floor));
+  writeList(w, charter.origins, (id) => w.str(id));
   w.u8(answer.replacesMember ? 1 : 0);
   w.str(answer.whyDelayed);
   writeTexts(w, answer.names);

@@ -1,6 +1,7 @@
 /**
  * The dependencies and the statistics that anti-entropy, partition transfer, handoff and tombstone collection share.
  */
+import { type ByteReader, type ByteWriter, readList, writeList } from '../../base/bytes.ts';
 import type { Clock, Random, Timers } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
@@ -72,3 +73,11 @@ export class RepairStats {
 
 /** The timeout of a repair RPC, in ms. */
 export const CALL_MS = 5000;
+
+export function writePartitions(w: ByteWriter, partitions: readonly number[]): void {
+  writeList(w, partitions, (p) => w.varint(p));
+}
+
+export function readPartitions(r: ByteReader): number[] {
+  return readList(r, () => r.varint());
+}

@@ -19,7 +19,7 @@ import { EXCHANGE } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
 import { ASK_ROOTS } from '../bus/rpc.ts';
 import { bytesOf, type Delta } from '../replication/delta.ts';
-import { CALL_MS, type RepairDeps, type RepairStats } from './deps.ts';
+import { CALL_MS, type RepairDeps, type RepairStats, readPartitions, writePartitions } from './deps.ts';
 import type { MerkleTrees } from './merkle-trees.ts';
 
 export interface ExchangeDeps
@@ -119,9 +119,7 @@ export class MerkleExchange {
       },
       this.limits.callMs,
     );
-    const differ = new Set<number>();
-    for (let n = r.varint(); n > 0; n--) differ.add(r.varint());
-    return differ;
+    return new Set(readPartitions(r));
   }
 
   private mayShow(p: number): boolean {
@@ -136,8 +134,7 @@ export class MerkleExchange {
       const root = r.u53();
       if (!this.mayShow(p) || this.trees.tree(p).root() !== root) differ.push(p);
     }
-    w.varint(differ.length);
-    for (const p of differ) w.varint(p);
+    writePartitions(w, differ);
     this.stats.bytes += w.pos;
   }
 

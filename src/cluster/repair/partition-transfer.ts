@@ -21,9 +21,10 @@ import { CONFIRM } from '../bus/messages.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
 import { ASK_TRANSFER } from '../bus/rpc.ts';
 import { fewestWithAll, type Ring } from '../membership/ring-state.ts';
-import type { RepairDeps, RepairStats } from './deps.ts';
+import { type RepairDeps, type RepairStats, readPartitions, writePartitions } from './deps.ts';
 import type { MerkleExchange } from './merkle-exchange.ts';
 import type { MerkleTrees } from './merkle-trees.ts';
+import { writeLayoutName } from './stray-census.ts';
 
 /** The maximum number of partitions that are fetched concurrently. */
 const MAX_FETCHES = tunable('transfer-fetches', 16, 1);
@@ -265,10 +266,8 @@ export class PartitionTransfer {
 
   private confirm(list: number[]): void {
     const w = new ByteWriter(64);
-    w.varint(this.ring.name.version);
-    w.u53(this.ring.name.hash);
-    w.varint(list.length);
-    for (const p of list) w.varint(p);
+    writeLayoutName(w, this.deps);
+    writePartitions(w, list);
     for (const peer of this.peers.byId.values()) peer.link?.send(CONFIRM, w.buf, 0, w.pos);
     this.recordConfirmations(list, this.peers.self);
   }
@@ -285,9 +284,7 @@ export class PartitionTransfer {
 
   onConfirm(peer: Peer, r: ByteReader): void {
     if (!this.isLayout({ version: r.varint(), hash: r.u53() })) return;
-    const list: number[] = [];
-    for (let n = r.varint(); n > 0; n--) list.push(r.varint());
-    this.recordConfirmations(list, peer.id);
+    this.recordConfirmations(readPartitions(r), peer.id);
   }
 
   /** Sends this node's confirmations again for partitions that are still moving, in case a peer has missed them. */

@@ -11,7 +11,7 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import type { Peer } from '../bus/peers.ts';
 import { ASK_STRAYS, CallError } from '../bus/rpc.ts';
-import { CALL_MS, type RepairDeps } from './deps.ts';
+import { CALL_MS, type RepairDeps, readPartitions, writePartitions } from './deps.ts';
 import { StrayLedger } from './stray-ledger.ts';
 
 /** One node's response to a census of stray keys. */
@@ -115,15 +115,4 @@ export function writeLayoutName(w: ByteWriter, { ring }: RepairDeps): void {
 export function readLayoutName(r: ByteReader, { ring }: RepairDeps): void {
   if (r.varint() !== ring.name.version || r.u53() !== ring.name.hash)
     throw new Error('the two nodes use different layouts');
-}
-
-function writePartitions(w: ByteWriter, partitions: readonly number[]): void {
-  w.varint(partitions.length);
-  for (const p of partitions) w.varint(p);
-}
-
-function readPartitions(r: ByteReader): number[] {
-  const partitions: number[] = [];
-  for (let n = r.varint(); n > 0; n--) partitions.push(r.varint());
-  return partitions;
 }

@@ -11,7 +11,7 @@
 
 import { CATCHING_UP, type Task } from '../../background/task.ts';
 import { assert } from '../../base/assert.ts';
-import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { type ByteReader, type ByteWriter, readList } from '../../base/bytes.ts';
 import { subtractHash } from '../../base/hash.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { tunable } from '../../base/tunable.ts';
@@ -331,12 +331,11 @@ export class StrayHandoff {
   }
 
   private async onAskKeys(r: ByteReader, w: ByteWriter): Promise<void> {
-    const asked: (KeyPlace & { term: number })[] = [];
-    for (let n = r.varint(); n > 0; n--)
-      asked.push({ ...this.deps.store.placeOf(this.keys.databases[r.u8()], r.str()), term: r.u53() });
+    const { store } = this.deps;
+    const asked = readList(r, () => ({ ...store.placeOf(this.keys.databases[r.u8()], r.str()), term: r.u53() }));
     const lacks = new Uint8Array(asked.length);
     let i = 0;
-    for await (const batch of withHeads(this.deps.store, asked))
+    for await (const batch of withHeads(store, asked))
       for (const { db, key, slot, term } of batch) {
         const o = this.keys.shard(db, slot).get(key);
         lacks[i++] = o === undefined || this.termOf(o) !== term ? 1 : 0;

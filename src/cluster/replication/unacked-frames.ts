@@ -14,7 +14,7 @@
  */
 
 import { assert } from '../../base/assert.ts';
-import { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { ByteReader, ByteWriter, putU53 } from '../../base/bytes.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { Pool, spoilBytes } from '../../base/pool.ts';
 import { type Tunable, tunable } from '../../base/tunable.ts';
@@ -51,6 +51,7 @@ const WRITER_BYTES = 16 * 1024;
 const MAX_SPARE_WRITER_BYTES = 2 * WRITER_BYTES;
 /** The size of the sequence number that begins a frame. The quorum batch's number follows, and has the same size. */
 const SEQ_BYTES = 7;
+const SEQ_AT = 0;
 
 export interface UnackedFrameEvents {
   /** Requests a flush of the links, because a frame was queued outside of the usual end of a tick. */
@@ -237,8 +238,8 @@ export class UnackedFrames {
     // leaves later, so it is renumbered.
     const openFrame = peer.frame;
     const seq = peer.nextSeq++;
-    if (openFrame !== null) setSeq(openFrame, peer.nextSeq);
-    setSeq(w, seq);
+    if (openFrame !== null) putU53(openFrame.buf, SEQ_AT, peer.nextSeq);
+    putU53(w.buf, SEQ_AT, seq);
     batch.hedges ??= [];
     if (!batch.hedges.includes(peer)) batch.hedges.push(peer);
     const at = this.clock.monotonic();
@@ -277,12 +278,4 @@ export class UnackedFrames {
 /** Returns how long a frame has waited, in ms. Time in which this node was stalled or the peer was busy is left out. */
 function waitedFor(peer: Peer, sent: UnackedFrame, listened: number): number {
   return peer.waitedMs(breaks.givesUpAfterStall ? sent.at : sent.listened, listened);
-}
-
-/** Overwrites the sequence number at the beginning of a frame. */
-function setSeq(w: ByteWriter, seq: number): void {
-  const end = w.pos;
-  w.pos = 0;
-  w.u53(seq);
-  w.pos = end;
 }
