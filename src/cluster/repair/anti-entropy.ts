@@ -12,9 +12,7 @@
  * Each job gets its time from the background scheduler separately, so a throttled job delays no other. Sync checks
  * bypass the scheduler, because clients wait for them.
  */
-
 import type { Task } from '../../background/task.ts';
-import type { ByteReader } from '../../base/bytes.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Timer } from '../../ports/clock.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
@@ -67,9 +65,9 @@ export class AntiEntropy {
   private readonly trees: MerkleTrees;
   private readonly task: Task;
   readonly stats = new RepairStats();
-  private readonly exchanges: MerkleExchange;
+  readonly exchanges: MerkleExchange;
   readonly syncState: SyncState;
-  private readonly transfers: PartitionTransfer;
+  readonly transfers: PartitionTransfer;
   private readonly strays: StrayHandoff;
   readonly tombstoneGc: TombstoneGc;
 
@@ -84,10 +82,7 @@ export class AntiEntropy {
     const isWithheld = () => deps.store.loss.refusal !== null;
     this.exchanges = new MerkleExchange({ ...deps, isWithheld }, this.stats);
     this.syncState = new SyncState(deps, this.exchanges);
-    this.transfers = new PartitionTransfer(deps, this.exchanges, this.stats, {
-      onServed: (p) => this.syncState.lose(p),
-      onSettled: deps.onServingChange,
-    });
+    this.transfers = new PartitionTransfer(deps, this.exchanges, this.stats, (p) => this.syncState.lose(p));
     this.strays = new StrayHandoff(deps, this.stats);
     this.tombstoneGc = new TombstoneGc(deps, this.syncState, this.stats);
   }
@@ -139,22 +134,6 @@ export class AntiEntropy {
   async compareWith(peer: Peer, p: number): Promise<boolean> {
     if (!this.trees.isReady(p)) return false;
     return (await this.exchanges.compareRoots(peer, [p])).size === 0 || this.exchanges.exchange(peer, p);
-  }
-
-  onExchange(peer: Peer, r: ByteReader): void {
-    this.exchanges.onExchange(peer, r);
-  }
-
-  onConfirm(peer: Peer, r: ByteReader): void {
-    this.transfers.onConfirm(peer, r);
-  }
-
-  sweep(now: number): void {
-    this.exchanges.sweep(now);
-  }
-
-  onLinkDown(peer: Peer): void {
-    this.exchanges.onLinkDown(peer);
   }
 
   // ------------------------------------------------------------------ steps

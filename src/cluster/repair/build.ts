@@ -34,7 +34,7 @@ interface Deps
 }
 
 export function buildRepair(deps: Deps, { fetcher, stateTransfer, routes, receiver }: Replication) {
-  const { store, peers, rpc, clock, timers, random, log, membership, messages, options } = deps;
+  const { store, peers, clock, timers, log, membership, messages, options } = deps;
   const { ring } = membership;
   const isOwner = (id: string) => ring.layout === null || ring.isOwner(id);
   const hints = new HintedHandoff({ store, peers, stateTransfer, clock, timers, log, isOwner });
@@ -56,18 +56,11 @@ export function buildRepair(deps: Deps, { fetcher, stateTransfer, routes, receiv
   }
 
   const repair = new AntiEntropy({
-    store,
+    ...deps,
     trees,
-    peers,
     ring,
     fetcher,
-    otherSites: deps.otherSites,
     stateTransfer,
-    rpc,
-    clock,
-    timers,
-    random,
-    log,
     r: options.r,
     w: options.w,
     coordinates: (p) => routes.coordinates(p),
@@ -75,14 +68,10 @@ export function buildRepair(deps: Deps, { fetcher, stateTransfer, routes, receiv
     isGone: (id) => membership.isGone(id),
     outsiders: () => membership.lastHeard.outsiders(),
     isBusy,
-    hasRelay: deps.hasRelay,
     hasWork,
-    holdsLease: deps.holdsLease,
-    groups: deps.groups,
-    listChanges: deps.listChanges,
     onServingChange: () => membership.onServingChange(),
   });
-  messages.on(EXCHANGE, (peer, r) => repair.onExchange(peer, r));
-  messages.on(CONFIRM, (peer, r) => repair.onConfirm(peer, r));
+  messages.on(EXCHANGE, (peer, r) => repair.exchanges.onExchange(peer, r));
+  messages.on(CONFIRM, (peer, r) => repair.transfers.onConfirm(peer, r));
   return { hints, trees, repair };
 }

@@ -15,7 +15,7 @@ import { assert } from '../../base/assert.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Clock, Timer, Timers } from '../../ports/clock.ts';
-import type { Engine, HintRow } from '../../ports/engine.ts';
+import type { HintRow } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
@@ -41,6 +41,18 @@ interface Owner {
   retryAt: number;
 }
 
+interface Deps {
+  store: Store;
+  peers: Peers;
+  stateTransfer: StateTransfer;
+  clock: Clock;
+  timers: Timers;
+  log: Log;
+  isOwner: (id: string) => boolean;
+  /** The maximum number of hints for one node. The default is `MAX_HINTS`. */
+  limit?: number;
+}
+
 export class HintedHandoff {
   private readonly owners = new Map<string, Owner>();
   private toPut: HintRow[] = [];
@@ -48,49 +60,26 @@ export class HintedHandoff {
   private timer: Timer | null = null;
   private writing: Promise<void> | null = null;
   private deliveries = 0;
-  private readonly store: Store;
-  private readonly engine: Engine;
-  private readonly peers: Peers;
-  private readonly stateTransfer: StateTransfer;
+  private readonly deps: Deps;
   private readonly task: Task;
-  private readonly clock: Clock;
-  private readonly timers: Timers;
-  private readonly log: Log;
-  private readonly isOwner: (id: string) => boolean;
   private readonly limit: number;
   stats = { added: 0, delivered: 0, overflown: 0 };
 
-  constructor(deps: {
-    store: Store;
-    peers: Peers;
-    stateTransfer: StateTransfer;
-    clock: Clock;
-    timers: Timers;
-    log: Log;
-    isOwner: (id: string) => boolean;
-    /** The maximum number of hints for one node. The default is `MAX_HINTS`. */
-    limit?: number;
-  }) {
-    this.isOwner = deps.isOwner;
+  constructor(deps: Deps) {
+    this.deps = deps;
     this.limit = deps.limit ?? MAX_HINTS.value;
-    this.store = deps.store;
-    this.engine = deps.store.engine;
-    this.peers = deps.peers;
-    this.stateTransfer = deps.stateTransfer;
     this.task = deps.store.scheduler.tasks.hints;
     this.task.backlog = () => CATCHING_UP;
-    this.clock = deps.clock;
-    this.timers = deps.timers;
-    this.log = deps.log;
   }
 
   /** Loads the hints that were saved before the last restart, and starts saving new ones periodically. */
   async start(): Promise<void> {
-    for (const row of await this.engine.readHints()) {
-      const db = this.store.keys.databases[row.db];
-      if (db !== undefined) this.ownerOf(row.owner).keys.set(`${row.db}:${row.key}`, this.store.placeOf(db, row.key));
+    for (const row of await this.deps.store.engine.readHints()) {
+      const db = this.deps.store.keys.databases[row.db];
+      if (db !== undefined)
+        this.ownerOf(row.owner).keys.set(`${row.db}:${row.key}`, this.deps.store.placeOf(db, row.key));
     }
-    this.timer = this.timers.every(FLUSH_MS, () => void this.flush());
+    this.timer = this.deps.timers.every(FLUSH_MS, () => void this.flush());
   }
 
   async stop(): Promise<void> {
@@ -124,7 +113,7 @@ export class HintedHandoff {
 
   hasPartition(p: number): boolean {
     for (const o of this.owners.values())
-      for (const place of o.keys.values()) if (this.store.keys.partitionOf(place.slot) === p) return true;
+      for (const place of o.keys.values()) if (this.deps.store.keys.partitionOf(place.slot) === p) return true;
     return false;
   }
 
@@ -138,7 +127,7 @@ export class HintedHandoff {
   }
 
   add(owner: string, place: KeyPlace): void {
-    if (owner === this.peers.self) return;
+    if (owner === this.deps.peers.self) return;
     const o = this.ownerOf(owner);
     const name = `${place.db.index}:${place.key}`;
     // If the key is being delivered, that delivery lacks the new write, so the key must be sent again.
@@ -146,7 +135,7 @@ export class HintedHandoff {
     if (o.keys.has(name)) return;
     if (MAX_HINTS.countIf(o.keys.size >= this.limit)) {
       if (!o.hasOverflowed)
-        this.log.warn(
+        this.deps.log.warn(
           { owner: owner.slice(0, 8) },
           'too many hints for a node; anti-entropy will repair the other keys that it misses',
         );
@@ -186,10 +175,13 @@ export class HintedHandoff {
     this.toDrop = [];
     try {
       // Delete before inserting, so that a key that was hinted again after its delivery keeps its row.
-      if (toDrop.length > 0) await this.engine.dropHints(toDrop);
-      if (toPut.length > 0) await this.engine.putHints(toPut);
+      if (toDrop.length > 0) await this.deps.store.engine.dropHints(toDrop);
+      if (toPut.length > 0) await this.deps.store.engine.putHints(toPut);
     } catch (error) {
-      this.log.warn({ error: String(error) }, 'hints could not be saved, and are kept in memory only: check the disk');
+      this.deps.log.warn(
+        { error: String(error) },
+        'hints could not be saved, and are kept in memory only: check the disk',
+      );
     }
   }
 
@@ -197,12 +189,12 @@ export class HintedHandoff {
   deliver(now: number): void {
     for (const [id, o] of [...this.owners]) {
       if (o.keys.size === 0 || now < o.retryAt) continue;
-      if (!this.isOwner(id)) {
+      if (!this.deps.isOwner(id)) {
         // The node holds no partitions any more. Its successors get the keys by partition transfer or stray handoff.
         this.forgetOwner(id);
         continue;
       }
-      const peer = this.peers.byId.get(id);
+      const peer = this.deps.peers.byId.get(id);
       if (peer === undefined || !peer.isHealthy) continue;
       this.deliverTo(peer, o, now);
     }
@@ -215,7 +207,7 @@ export class HintedHandoff {
       if (o.underWay.has(name)) continue;
       const delivery = ++this.deliveries;
       o.underWay.set(name, delivery);
-      this.stateTransfer.send(peer, place, {
+      this.deps.stateTransfer.send(peer, place, {
         durable: !breaks.dropsUnsynced,
         task: this.task,
         done: (ok) => {
@@ -230,7 +222,7 @@ export class HintedHandoff {
           const wasHinted = o.keys.delete(name);
           assert(wasHinted, 'a hint is kept until its delivery is confirmed');
           this.toDrop.push({ owner: peer.id, db: place.db.index, key: place.key });
-          if (o.underWay.size === 0 && window < WINDOW.value) this.deliver(this.clock.monotonic());
+          if (o.underWay.size === 0 && window < WINDOW.value) this.deliver(this.deps.clock.monotonic());
         },
       });
     }

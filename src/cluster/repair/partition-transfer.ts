@@ -16,7 +16,6 @@ import { type Tunable, tunable } from '../../base/tunable.ts';
 import type { LayoutName } from '../../ring/layout.ts';
 import { positionOf } from '../../ring/position.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
-import type { Keyspace } from '../../store/keyspace/keyspace.ts';
 import { CONFIRM } from '../bus/messages.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
 import { ASK_TRANSFER } from '../bus/rpc.ts';
@@ -51,13 +50,6 @@ interface Move {
   retryAt: number;
 }
 
-export interface TransferListener {
-  /** Called when the new home replicas of a partition begin to serve it. */
-  onServed(partition: number): void;
-  /** Called once after each batch of `onServed` calls. */
-  onSettled(): void;
-}
-
 export class PartitionTransfer {
   private moves = new Map<number, Move>();
   /**
@@ -68,19 +60,18 @@ export class PartitionTransfer {
   private workers = 0;
   private confirmedAt = 0;
   private readonly deps: RepairDeps;
-  private readonly keys: Keyspace;
   private readonly peers: Peers;
   private readonly ring: Ring;
   private readonly trees: MerkleTrees;
   private readonly task: Task;
   private readonly exchanges: MerkleExchange;
   private readonly stats: RepairStats;
-  private readonly listener: TransferListener;
+  /** Is called when a partition's move has ended, so that its new replicas serve it. */
+  private readonly onServed: (partition: number) => void;
 
-  constructor(deps: RepairDeps, exchanges: MerkleExchange, stats: RepairStats, listener: TransferListener) {
-    this.listener = listener;
+  constructor(deps: RepairDeps, exchanges: MerkleExchange, stats: RepairStats, onServed: (partition: number) => void) {
+    this.onServed = onServed;
     this.deps = deps;
-    this.keys = deps.store.keys;
     this.peers = deps.peers;
     this.ring = deps.ring;
     this.trees = deps.trees;
@@ -277,9 +268,9 @@ export class PartitionTransfer {
     for (const p of list) {
       if (!this.ring.confirm(p, id)) continue;
       settled = true;
-      this.listener.onServed(p);
+      this.onServed(p);
     }
-    if (settled) this.listener.onSettled();
+    if (settled) this.deps.onServingChange();
   }
 
   onConfirm(peer: Peer, r: ByteReader): void {
@@ -310,7 +301,7 @@ export class PartitionTransfer {
       if (!oks.every((ok) => ok)) throw new Error('the transfer was interrupted');
     };
     let sent = 0;
-    for (const db of this.keys.databases) {
+    for (const db of this.deps.store.keys.databases) {
       // Send the keys bucket by bucket, so that a retry after an interruption can skip the completed buckets.
       const buckets: KeyPlace[][] = [];
       for (const key of await this.trees.keysOf(db, p)) {

@@ -23,7 +23,7 @@ import type { Database, KeyPlace } from '../../store/keyspace/database.ts';
 import { IN_TREE, STALE, type StoredKey } from '../../store/memory/stored-key.ts';
 import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
-import { ASK_KEYS_HELD, ASK_PARTS_HELD, type Rpc } from '../bus/rpc.ts';
+import { ASK_KEYS_HELD, ASK_PARTS_HELD } from '../bus/rpc.ts';
 import type { Ring } from '../membership/ring-state.ts';
 import { CALL_MS, type RepairDeps, type RepairStats } from './deps.ts';
 import { checksumOf, type MerkleTrees } from './merkle-trees.ts';
@@ -75,7 +75,6 @@ export class StrayHandoff {
   private readonly ring: Ring;
   private readonly trees: MerkleTrees;
   private readonly task: Task;
-  private readonly rpc: Rpc;
   private readonly stats: RepairStats;
 
   constructor(deps: RepairDeps, stats: RepairStats) {
@@ -89,10 +88,9 @@ export class StrayHandoff {
     // Clients wait for the keys that have moved into or out of a key group.
     this.task.backlog = () =>
       deps.listChanges.isHandingOver ? 1 : this.ring.isMember(this.peers.self) ? 0 : 2 * CATCHING_UP;
-    this.rpc = deps.rpc;
     this.stats = stats;
-    this.rpc.on(ASK_PARTS_HELD, (_, r, w) => this.onAskBuckets(r, w));
-    this.rpc.on(ASK_KEYS_HELD, (_, r, w) => this.onAskKeys(r, w));
+    deps.rpc.on(ASK_PARTS_HELD, (_, r, w) => this.onAskBuckets(r, w));
+    deps.rpc.on(ASK_KEYS_HELD, (_, r, w) => this.onAskKeys(r, w));
   }
 
   /** The number of partitions of which this node holds keys without being one of their replicas. */
@@ -281,7 +279,7 @@ export class StrayHandoff {
     };
     const ask = async (peer: Peer, strays: readonly Stray[]): Promise<void> => {
       try {
-        const r = await this.rpc.call(peer, ASK_PARTS_HELD, (w) => fill(w, strays), CALL_MS);
+        const r = await this.deps.rpc.call(peer, ASK_PARTS_HELD, (w) => fill(w, strays), CALL_MS);
         for (const s of strays) if (r.u8() === 1) s.lacks[s.owners.indexOf(peer)] = readBits(r, TREE_BUCKETS);
       } catch {
         // The replica's entry in `lacks` stays null, so the partition is skipped until a later round.
@@ -321,7 +319,7 @@ export class StrayHandoff {
       this.stats.bytes += w.pos;
     };
     try {
-      const lacks = readBits(await this.rpc.call(peer, ASK_KEYS_HELD, fill, CALL_MS), list.length);
+      const lacks = readBits(await this.deps.rpc.call(peer, ASK_KEYS_HELD, fill, CALL_MS), list.length);
       list.forEach((x, i) => {
         if (lacks[i] === 0) x.lacking = x.lacking.filter((y) => y !== peer);
       });

@@ -20,7 +20,6 @@ import { breaks } from '../../base/planted-bugs.ts';
 import { tunable } from '../../base/tunable.ts';
 import { hlcOfMs } from '../../causality/clock.ts';
 import { withHeads } from '../../store/disk/batch-loads.ts';
-import type { Keyspace } from '../../store/keyspace/keyspace.ts';
 import type { Store } from '../../store/store.ts';
 import { type Tombstone, Tombstones } from '../../store/tombstones.ts';
 import type { Peers } from '../bus/peers.ts';
@@ -70,7 +69,6 @@ export class TombstoneGc {
   readonly census: StrayCensus;
   private cursor = 0;
   private readonly deps: RepairDeps;
-  private readonly keys: Keyspace;
   private readonly peers: Peers;
   private readonly ring: Ring;
   /** The number of old tombstones in the partition that was scanned last. It sets this task's scheduling priority. */
@@ -82,11 +80,10 @@ export class TombstoneGc {
 
   constructor(deps: RepairDeps, syncState: SyncState, stats: RepairStats) {
     this.deps = deps;
-    this.keys = deps.store.keys;
     this.peers = deps.peers;
     this.ring = deps.ring;
     this.task = deps.store.scheduler.tasks.tombstones;
-    this.task.backlog = () => Math.min(1, (this.lastFound * this.keys.partitions) / URGENT_TOMBSTONES);
+    this.task.backlog = () => Math.min(1, (this.lastFound * this.deps.store.keys.partitions) / URGENT_TOMBSTONES);
     this.syncState = syncState;
     this.stats = stats;
     this.census = new StrayCensus(deps);
@@ -244,7 +241,7 @@ export class TombstoneGc {
   private readQuestion(r: ByteReader): { p: number; list: Tombstone[] } {
     const p = r.varint();
     readLayoutName(r, this.deps);
-    if (p >= this.keys.partitions) throw new Error('there is no such partition');
+    if (p >= this.deps.store.keys.partitions) throw new Error('there is no such partition');
     return { p, list: readTombstones(r, this.deps.store) };
   }
 }

@@ -63,14 +63,8 @@ export function buildReplication(deps: Deps) {
   const isCarried = (place: KeyPlace) =>
     !ring.isHomeOrGaining(keys.partitionOf(place.slot), self) && !deps.hasHint(place);
   const fetcher = new KeyFetcher({ store, peers, clock, stateTransfer, uncommitted, isCarried, onNewerState });
-  const reads = new ReadCoordinator({
-    store,
-    peers,
-    ring,
-    fetcher,
-    stateTransfer,
-    isLagging: (id) => readiness.isAvoided(id),
-  });
+  const isLagging = (id: string) => readiness.isAvoided(id);
+  const reads = new ReadCoordinator({ store, peers, ring, fetcher, stateTransfer, isLagging });
 
   const mustAgree = () => deps.otherSites().mayExist;
   const singleCoordinator = new SingleCoordinator(
@@ -80,14 +74,7 @@ export function buildReplication(deps: Deps) {
     deps.onCoordinatorsChange,
     mustAgree,
   );
-  const routeDeps = {
-    ring,
-    peers,
-    journal: store.journal,
-    self,
-    options,
-    readiness,
-  };
+  const routeDeps = { ...deps, journal: store.journal, self };
   const routes = new Routes(routeDeps);
   const majority = new MajorityKeys(routes, routeDeps);
 

@@ -49,7 +49,17 @@ const MAX_LATE = tunable('late-fetches', 1024, 1);
 const ANSWER_BYTES = tunable('fetch-answer-bytes', 4 * 1024 * 1024, 64);
 const NOTHING_SEEN = new Context();
 
-interface PendingFetch {
+interface FetchOptions {
+  settling?: boolean;
+  /** True if the whole state is requested, regardless of the local copy. */
+  isWhole?: boolean;
+  timeoutMs?: number;
+  onAnswer: (status: number, theirs: Delta | null, isCarried: boolean) => void;
+  onTimeout: () => void;
+  onHedge: () => void;
+}
+
+interface PendingFetch extends FetchOptions {
   peer: Peer;
   place: KeyPlace;
   at: number;
@@ -61,17 +71,23 @@ interface PendingFetch {
   isHedged: boolean;
   /** True if the peer has responded with COMING, and the whole key is in flight. */
   isComing: boolean;
-  /** True if the whole state was requested, regardless of the local copy. */
-  isWhole?: boolean;
-  onAnswer: (status: number, theirs: Delta | null, isCarried: boolean) => void;
-  onTimeout: () => void;
-  onHedge: () => void;
 }
 
 /** The part of `Peers` that provides timeouts and records response times. */
 export type PeerTiming = Pick<Peers, 'listeningTime' | 'timeoutMs' | 'onAnswer' | 'onTimeout'> & {
   readonly detector: Pick<Peers['detector'], 'hedgeMs'>;
 };
+
+interface Deps {
+  store: Store;
+  peers: PeerTiming;
+  clock: Clock;
+  stateTransfer: StateTransfer;
+  uncommitted: UncommittedWrites;
+  isCarried?: (place: KeyPlace) => boolean;
+  /** Called with each key that a fetched state has changed. */
+  onNewerState?: (place: KeyPlace) => void;
+}
 
 export class KeyFetcher {
   /**
@@ -87,32 +103,17 @@ export class KeyFetcher {
   /** The size of the states that have been copied for responses, and are not sent yet. */
   private answerBytes = 0;
   private readonly w = new ByteWriter(4096);
+  private readonly deps: Deps;
   private readonly store: Store;
   private readonly keys: WritableKeyspace;
   private readonly peers: PeerTiming;
-  private readonly clock: Clock;
-  private readonly stateTransfer: StateTransfer;
-  private readonly uncommitted: UncommittedWrites;
-  private readonly onNewerState: ((place: KeyPlace) => void) | undefined;
 
-  constructor(deps: {
-    store: Store;
-    peers: PeerTiming;
-    clock: Clock;
-    stateTransfer: StateTransfer;
-    uncommitted: UncommittedWrites;
-    isCarried?: (place: KeyPlace) => boolean;
-    /** Called with each key that a fetched state has changed. */
-    onNewerState?: (place: KeyPlace) => void;
-  }) {
-    this.onNewerState = deps.onNewerState;
+  constructor(deps: Deps) {
+    this.deps = deps;
     this.isCarried = deps.isCarried ?? (() => false);
     this.store = deps.store;
     this.keys = deps.store.keys;
     this.peers = deps.peers;
-    this.clock = deps.clock;
-    this.stateTransfer = deps.stateTransfer;
-    this.uncommitted = deps.uncommitted;
   }
 
   get outstanding(): number {
@@ -132,7 +133,7 @@ export class KeyFetcher {
       hasNewerState = remoteEvents.joinState(db, key, slot, theirs, true);
       hash = theirs.context.hash();
     }
-    if (hasNewerState) this.onNewerState?.(place);
+    if (hasNewerState) this.deps.onNewerState?.(place);
     const now = this.keys.shard(db, slot).get(key);
     return { hasNewerState, isBehind: (now?.contextHash() ?? 0) !== hash };
   }
@@ -164,18 +165,7 @@ export class KeyFetcher {
   }
 
   /** Sends a FETCH request. The callbacks are always called asynchronously, never within this call. */
-  fetch(
-    peer: Peer,
-    place: KeyPlace,
-    on: {
-      settling?: boolean;
-      isWhole?: boolean;
-      onAnswer: PendingFetch['onAnswer'];
-      onTimeout: () => void;
-      onHedge: () => void;
-      timeoutMs?: number;
-    },
-  ): void {
+  fetch(peer: Peer, place: KeyPlace, on: FetchOptions): void {
     const id = ++this.lastId;
     const { w, keys } = this;
     const { db, key, slot } = place;
@@ -197,7 +187,7 @@ export class KeyFetcher {
       queueMicrotask(on.onTimeout);
       return;
     }
-    const at = this.clock.monotonic();
+    const at = this.deps.clock.monotonic();
     const listened = this.peers.listeningTime(at);
     const hedgeAt = listened + this.peers.detector.hedgeMs(peer.id);
     // A suspected peer is queried because the suspicion may be wrong, but it gets only a short timeout.
@@ -223,9 +213,9 @@ export class KeyFetcher {
       if (this.store.loss.refusal !== null)
         throw new Error('this node may have lost data, so its copy cannot be trusted');
       if (this.keys.lock.has(key)) throw new Error('the key is moving to another slot');
-      if (requestFlags & SETTLING && this.uncommitted.isSettling(place.slot))
+      if (requestFlags & SETTLING && this.deps.uncommitted.isSettling(place.slot))
         throw new Error('this node is also undoing a write in the same slot');
-      theirs = await whenDecided<Delta | null | typeof COMING>(this.store, this.uncommitted, place, (o) => {
+      theirs = await whenDecided<Delta | null | typeof COMING>(this.store, this.deps.uncommitted, place, (o) => {
         if ((o?.contextHash() ?? 0) === hash) return null;
         const missed = deltaSince(o, seen);
         if (missed !== null) return missed;
@@ -245,7 +235,7 @@ export class KeyFetcher {
     if (theirs === COMING) {
       w.u8(COMING);
       peer.link?.send(FETCHED, w.buf, 0, w.pos);
-      failed = !(await this.stateTransfer.sendToAll([peer], place, false));
+      failed = !(await this.deps.stateTransfer.sendToAll([peer], place, false));
       theirs = this.keys.isKnown(db, key, place.slot) ? emptyDelta(headOf(this.keys, place)) : null;
       w.reset();
       w.u53(id);
@@ -261,7 +251,7 @@ export class KeyFetcher {
 
   onFetched(peer: Peer, r: ByteReader): void {
     const id = r.u53();
-    const now = this.clock.monotonic();
+    const now = this.deps.clock.monotonic();
     const request = this.pendingFetches.get(id) ?? this.abandonedFetches.get(id);
     const isLate = !this.pendingFetches.has(id);
     this.peers.onAnswer(peer, now, request === undefined || isLate || request.isComing ? null : now - request.at);

@@ -10,7 +10,6 @@ import { MissedEvents } from '../../crdt/core/recent-events.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import { headOf, withoutLeaves } from '../../store/disk/batch-loads.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
-import type { Keyspace } from '../../store/keyspace/keyspace.ts';
 import type { Store } from '../../store/store.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
 import type { Ring } from '../membership/ring-state.ts';
@@ -31,32 +30,22 @@ export interface ReadOptions {
   timeoutMs: number;
 }
 
+interface Deps {
+  store: Store;
+  peers: Peers;
+  ring: Ring;
+  fetcher: KeyFetcher;
+  stateTransfer: StateTransfer;
+  isLagging: (id: string) => boolean;
+}
+
 export class ReadCoordinator {
   private readonly sharedReads = new Map<string, SharedRead<unknown>>();
-  private readonly store: Store;
-  private readonly keys: Keyspace;
-  private readonly peers: Peers;
-  private readonly ring: Ring;
-  private readonly fetcher: KeyFetcher;
-  private readonly stateTransfer: StateTransfer;
-  private readonly isLagging: (id: string) => boolean;
+  private readonly deps: Deps;
   stats = { reads: 0, repairs: 0, failed: 0 };
 
-  constructor(deps: {
-    store: Store;
-    peers: Peers;
-    ring: Ring;
-    fetcher: KeyFetcher;
-    stateTransfer: StateTransfer;
-    isLagging: (id: string) => boolean;
-  }) {
-    this.store = deps.store;
-    this.keys = deps.store.keys;
-    this.peers = deps.peers;
-    this.ring = deps.ring;
-    this.fetcher = deps.fetcher;
-    this.stateTransfer = deps.stateTransfer;
-    this.isLagging = deps.isLagging;
+  constructor(deps: Deps) {
+    this.deps = deps;
   }
 
   /** Reads one key from R replicas and merges what they have. Rejects with NOREPLICAS. */
@@ -68,8 +57,8 @@ export class ReadCoordinator {
   /** Merges what this node lacks of a peer's key, and sends back what the peer lacks. Rejects with NOREPLICAS. */
   catchUp(peer: Peer, place: KeyPlace): Promise<void> {
     return this.startOrShare(`${peer.id}:${place.db.index}:${place.key}`, async () => {
-      const theirs = await this.fetcher.fetchDelta(peer, place);
-      if (theirs !== null && this.fetcher.merge(place, theirs).isBehind) this.stateTransfer.send(peer, place);
+      const theirs = await this.deps.fetcher.fetchDelta(peer, place);
+      if (theirs !== null && this.deps.fetcher.merge(place, theirs).isBehind) this.deps.stateTransfer.send(peer, place);
     });
   }
 
@@ -92,9 +81,10 @@ export class ReadCoordinator {
   }
 
   private async start(place: KeyPlace, options: ReadOptions): Promise<void> {
-    const { keys, ring, peers } = this;
+    const { store, ring, peers, fetcher, stateTransfer, isLagging } = this.deps;
+    const { keys } = store;
     this.stats.reads++;
-    while (!keys.isKnown(place.db, place.key, place.slot)) await this.store.keyCache.load([withoutLeaves(place)]);
+    while (!keys.isKnown(place.db, place.key, place.slot)) await store.keyCache.load([withoutLeaves(place)]);
     const partition = keys.partitionOf(place.slot);
     const list = ring.preferenceList(partition);
     const homes = ring.homes(partition).length;
@@ -104,9 +94,9 @@ export class ReadCoordinator {
       r: options.r,
       min: options.min,
       self: peers.self,
-      selfHolds: own !== null && own.contextHash() !== 0 && !this.fetcher.isCarried(place),
+      selfHolds: own !== null && own.contextHash() !== 0 && !fetcher.isCarried(place),
       // A lagging replica is treated as unhealthy, so it is queried only if the others are too few.
-      isHealthy: (id) => peers.isHealthy(id) && !this.isLagging(id),
+      isHealthy: (id) => peers.isHealthy(id) && !isLagging(id),
     });
     return new Promise((resolve, reject) => {
       const act = (actions: ReadAction[]): void => {
@@ -115,7 +105,7 @@ export class ReadCoordinator {
           else if (a.do === 'answer') resolve();
           else if (a.do === 'repair') {
             this.stats.repairs++;
-            this.stateTransfer.send(peers.get(a.node), place);
+            stateTransfer.send(peers.get(a.node), place);
           } else if (a.do === 'fail') {
             this.stats.failed++;
             reject(NO_HOMES_TO_READ);
@@ -133,8 +123,9 @@ export class ReadCoordinator {
     act: (actions: ReadAction[]) => void,
     options: ReadOptions,
   ): void {
-    const isHere = () => (this.keys.shard(place.db, place.slot).get(place.key)?.contextHash() ?? 0) !== 0;
-    this.fetcher.fetch(peer, place, {
+    const { store, fetcher } = this.deps;
+    const isHere = () => (store.keys.shard(place.db, place.slot).get(place.key)?.contextHash() ?? 0) !== 0;
+    fetcher.fetch(peer, place, {
       timeoutMs: options.timeoutMs,
       onAnswer: (status, theirs, isCarried) => {
         if (status === COMING) return;
@@ -142,7 +133,7 @@ export class ReadCoordinator {
         else if (theirs === null) act(quorum.onReply(peer.id, isHere() && !isCarried));
         else {
           const holds = theirs instanceof MissedEvents ? theirs.hash !== 0 : theirs.context.size > 0;
-          act(quorum.onReply(peer.id, holds && !isCarried, this.fetcher.merge(place, theirs)));
+          act(quorum.onReply(peer.id, holds && !isCarried, fetcher.merge(place, theirs)));
         }
       },
       onTimeout: () => act(quorum.onFailure(peer.id)),
@@ -155,11 +146,11 @@ export class ReadCoordinator {
    * returned a copy and at least one has failed to respond.
    */
   async copiesOf(place: KeyPlace): Promise<KeyState[]> {
-    const { peers, ring, keys } = this;
+    const { store, peers, ring, fetcher } = this.deps;
     if (ring.layout === null) throw NO_HOMES_TO_READ;
-    const others = ring.homes(keys.partitionOf(place.slot)).filter((id) => id !== peers.self);
+    const others = ring.homes(store.keys.partitionOf(place.slot)).filter((id) => id !== peers.self);
     const all = await Promise.allSettled(
-      others.map((id) => this.fetcher.fetchDelta(peers.get(id), place, { isWhole: true })),
+      others.map((id) => fetcher.fetchDelta(peers.get(id), place, { isWhole: true })),
     );
     const copies = all.flatMap((x) => (x.status === 'fulfilled' && x.value instanceof KeyState ? [x.value] : []));
     if (copies.length === 0 && all.some((x) => x.status === 'rejected')) throw NO_HOMES_TO_READ;

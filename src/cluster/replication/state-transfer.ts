@@ -177,26 +177,20 @@ export class StateTransfer {
   /** For each peer, the promise of the last received frame that is being applied in slices or is queued behind one. */
   private readonly reading = new Map<Peer, Promise<void>>();
   private lastId = 0;
+  private readonly deps: StateTransferDeps;
   private readonly store: Store;
   private readonly keys: WritableKeyspace;
-  private readonly clock: Clock;
   private stalledUntil = 0;
   /** For each warning, the earliest time at which it is logged again. */
   private readonly quietUntil = new Map<string, number>();
-  private readonly log: Log;
-  private readonly uncommitted: UncommittedWrites;
-  private readonly onNewerState: StateTransferDeps['onNewerState'];
   stats = { sent: 0, received: 0 };
   private readonly retryMs: number;
 
   constructor(deps: StateTransferDeps, retryMs = RETRY_MS) {
-    this.onNewerState = deps.onNewerState;
+    this.deps = deps;
     this.retryMs = retryMs;
     this.store = deps.store;
     this.keys = deps.store.keys;
-    this.clock = deps.clock;
-    this.log = deps.log;
-    this.uncommitted = deps.uncommitted;
   }
 
   /**
@@ -270,10 +264,10 @@ export class StateTransfer {
   }
 
   private warn(error: unknown, what: string): void {
-    const now = this.clock.monotonic();
+    const now = this.deps.clock.monotonic();
     if (now < (this.quietUntil.get(what) ?? 0)) return;
     this.quietUntil.set(what, now + QUIET_MS);
-    this.log.warn({ error: String(error) }, `${what}. If this repeats, see the error for the cause`);
+    this.deps.log.warn({ error: String(error) }, `${what}. If this repeats, see the error for the cause`);
   }
 
   private async pump(peer: Peer, queue: Queue): Promise<void> {
@@ -351,11 +345,11 @@ export class StateTransfer {
       if (isOffered && (peer.link?.version ?? 0) >= KEY_PARTS_VERSION) want.outline = outlineOf(this.store, o!);
       if (!isOffered && want.lacking === null) {
         if (want.outline !== null && deltaSince(o, want.seen) === null) {
-          want.parts = partsFor(this.store, this.uncommitted, want.place, want.outline, want.seen!);
+          want.parts = partsFor(this.store, this.deps.uncommitted, want.place, want.outline, want.seen!);
           void this.sendNextPart(peer, queue, want);
           continue;
         }
-        if (this.uncommitted.isOpen(slot) || o?.state?.absent) {
+        if (this.deps.uncommitted.isOpen(slot) || o?.state?.absent) {
           void this.sendWhenDecided(peer, queue, want, bytesOf(o));
           continue;
         }
@@ -412,7 +406,7 @@ export class StateTransfer {
     queue.decidingBytes += bytes;
     try {
       const missed = (o: StoredKey | null) => deltaSince(o, want.seen) ?? undefined;
-      want.lacking = await whenDecided(this.store, this.uncommitted, want.place, missed);
+      want.lacking = await whenDecided(this.store, this.deps.uncommitted, want.place, missed);
       if (isInFlight(queue, want)) queue.ready.unshift(want);
     } catch (error) {
       this.warn(error, 'a key could not be read, and is not sent to another replica');
@@ -437,7 +431,7 @@ export class StateTransfer {
 
   private sendFrame(peer: Peer, queue: Queue, id: number, wants: KeyToSend[], w: ByteWriter): void {
     this.stats.sent += wants.length;
-    queue.frames.set(id, { wants, bytes: w.pos, sentAt: this.clock.monotonic() });
+    queue.frames.set(id, { wants, bytes: w.pos, sentAt: this.deps.clock.monotonic() });
     for (const want of wants) want.lacking = null;
     for (const { place } of wants) peer.noteKey(place.slot);
     if (peer.link === null || !peer.link.send(STATES, w.buf, 0, w.pos)) this.onLinkDown(peer);
@@ -545,7 +539,7 @@ export class StateTransfer {
         this.stats.received++;
         peer.noteKey(place.slot);
         const hasChanged = parts === null ? this.apply(item, buf) : !isInner(parts.at(-1)!);
-        const passed = hasChanged ? this.onNewerState?.(place) : undefined;
+        const passed = hasChanged ? this.deps.onNewerState?.(place) : undefined;
         if (passed !== undefined) passedOn.push(passed);
       }
       if (passedOn.length > 0) await Promise.all(passedOn);

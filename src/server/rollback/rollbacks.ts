@@ -358,7 +358,9 @@ export class Rollbacks {
    * has already been sent, or if the operation is not retractable.
    */
   retract(quorumBatch: QuorumBatch, op: Operation): Retracted | null {
-    const placeholder = this.retractReply(quorumBatch, op);
+    if (!isRetractable(op)) return null;
+    transition(op, RETRACTED);
+    const placeholder = this.replaceReply(quorumBatch, op);
     if (placeholder === null) return null;
     const places = this.placesOf(quorumBatch, op);
     // Work on a copy, because the table's entries are pooled. The copy takes over the undo records, so that nothing
@@ -381,16 +383,6 @@ export class Rollbacks {
       op.client.hasRepliedEarly = false;
     }
     return placeholder;
-  }
-
-  /**
-   * Cancels the buffered reply of a command that is going to run again. Returns the placeholder for the reply of the
-   * rerun, or null if the original reply has already been sent or the command can't be rerun.
-   */
-  private retractReply(quorumBatch: QuorumBatch, op: Operation): ReplyPlaceholder | null {
-    if (!isRetractable(op)) return null;
-    transition(op, RETRACTED);
-    return this.replaceReply(quorumBatch, op);
   }
 
   /**
