@@ -71,21 +71,25 @@ export interface StateChange {
   readonly to: PeerState;
 }
 
-interface PeerRecord {
-  state: PeerState;
+class PeerRecord {
+  state: PeerState = 'alive';
   /** The moving average of the peer's latency, in ms. It is negative before the first sample. */
-  mean: number;
-  deviation: number;
+  mean = -1;
+  deviation = 0;
   /** The factor by which the timeout is multiplied. It grows with each timeout, and a response resets it to 1. */
-  backoff: number;
+  backoff = 1;
   lastHeard: number;
   /** When the first of the current series of consecutive failures happened. */
-  failingSince: number;
+  failingSince = 0;
   /** When the request behind the first of the consecutive failures was sent. */
-  askedAt: number;
-  failures: number;
-  retryMs: number;
+  askedAt = 0;
+  failures = 0;
+  retryMs = FIRST_RETRY_MS;
   nextProbe: number;
+
+  constructor(now: number) {
+    this.lastHeard = this.nextProbe = now;
+  }
 }
 
 export class FailureDetector {
@@ -96,19 +100,7 @@ export class FailureDetector {
 
   /** Starts tracking a peer, which counts as alive until a request fails. Does nothing if the peer is known. */
   add(id: string, now: number): void {
-    if (this.peers.has(id)) return;
-    this.peers.set(id, {
-      state: 'alive',
-      mean: -1,
-      deviation: 0,
-      backoff: 1,
-      lastHeard: now,
-      failingSince: 0,
-      askedAt: 0,
-      failures: 0,
-      retryMs: FIRST_RETRY_MS,
-      nextProbe: now,
-    });
+    if (!this.peers.has(id)) this.peers.set(id, new PeerRecord(now));
   }
 
   // ------------------------------------------------------------------ observations

@@ -28,18 +28,22 @@ interface RenewalOwner extends Pick<WireOwner, 'listener' | 'end'>, Pick<DialerO
 }
 
 /** The renewal of one link that this node has dialled. */
-interface Renewal {
+class Renewal {
   readonly link: Wire;
   /**
    * True if the credentials of either end have changed since the link's handshake. If it is false, the link has merely
    * fallen back to plain text, and only TLS is tried.
    */
-  isOwed: boolean;
-  attempt: DialTarget | null;
-  retries: number;
-  timer: Timer | null;
+  isOwed = false;
+  attempt: DialTarget | null = null;
+  retries = 0;
+  timer: Timer | null = null;
   /** Why the last attempt at an owed renewal has failed, or null. */
-  trouble: string | null;
+  trouble: string | null = null;
+
+  constructor(link: Wire) {
+    this.link = link;
+  }
 }
 
 /** The links that do not use this node's preferred credentials, each by the address of its other end. */
@@ -111,14 +115,7 @@ export class Renewals {
   }
 
   private renewalOf(link: Wire): Renewal {
-    const renewal = this.byLink.get(link) ?? {
-      link,
-      isOwed: false,
-      attempt: null,
-      retries: 0,
-      timer: null,
-      trouble: null,
-    };
+    const renewal = this.byLink.get(link) ?? new Renewal(link);
     this.byLink.set(link, renewal);
     return renewal;
   }

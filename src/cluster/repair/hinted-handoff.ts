@@ -30,15 +30,15 @@ const WINDOW = tunable('hints-in-flight', 2048, 4);
 const RETRY_MS = 500;
 
 /** The hints for one node that has missed writes, and the state of their delivery. */
-interface Owner {
-  keys: Map<string, KeyPlace>;
+class Owner {
+  keys = new Map<string, KeyPlace>();
   /**
    * The hinted keys in flight, each with the sequence number of its delivery. The number keeps the acknowledgement of
    * an earlier delivery from deleting the hint of a key that has been written again since.
    */
-  underWay: Map<string, number>;
-  hasOverflowed: boolean;
-  retryAt: number;
+  underWay = new Map<string, number>();
+  hasOverflowed = false;
+  retryAt = 0;
 }
 
 interface Deps {
@@ -120,7 +120,7 @@ export class HintedHandoff {
   private ownerOf(id: string): Owner {
     let o = this.owners.get(id);
     if (o === undefined) {
-      o = { keys: new Map(), underWay: new Map(), hasOverflowed: false, retryAt: 0 };
+      o = new Owner();
       this.owners.set(id, o);
     }
     return o;

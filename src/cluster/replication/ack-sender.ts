@@ -18,43 +18,31 @@ import type { Peer } from '../bus/peers.ts';
 const ACK_STATUS_AT = 7;
 
 /** The contents of the next ACK to one peer, and the earlier ACKs that wait for an fsync. */
-export interface PendingAck {
+export class PendingAck {
   peer: Peer;
   /** The sequence number of the last frame that was processed. */
-  seq: number;
+  seq = 0;
   /** True if a frame since the last ACK was not applied because the disk has failed or is too far behind. */
-  refused: boolean;
+  refused = false;
   /** The number of differences and refusals to report. `w` holds the encoded reports. */
-  reportCount: number;
-  w: ByteWriter;
+  reportCount = 0;
+  w = new ByteWriter(256);
   /** True if a frame covered by the next ACK has requested an fsync (`durable-writes`). */
-  needsSync: boolean;
+  needsSync = false;
   /** True if a reply may wait for the next ACK, which otherwise travels with a later message. */
-  isAwaited: boolean;
+  isAwaited = false;
   /** True while `syncThenAck` is running for this peer. */
-  isSyncing: boolean;
+  isSyncing = false;
   /** The encoded acknowledgements that wait for an fsync, oldest first. */
-  unsynced: Buffer[];
+  unsynced: Buffer[] = [];
   /** True if this entry is in `dueAcks`. */
-  isListed: boolean;
+  isListed = false;
   /** True if the link on which the frames arrived has closed. */
-  isClosed: boolean;
-}
+  isClosed = false;
 
-export function newPendingAck(peer: Peer): PendingAck {
-  return {
-    peer,
-    seq: 0,
-    refused: false,
-    reportCount: 0,
-    w: new ByteWriter(256),
-    needsSync: false,
-    isAwaited: false,
-    isSyncing: false,
-    unsynced: [],
-    isListed: false,
-    isClosed: false,
-  };
+  constructor(peer: Peer) {
+    this.peer = peer;
+  }
 }
 
 export class AckSender {
