@@ -9,7 +9,6 @@
 
 const MAX_USEC = 0x7fffffff;
 
-/** Bucket of a duration. */
 export function bucketOf(usec: number, bits: number): number {
   if (usec < 2 << bits) return usec > 0 ? usec | 0 : 0;
   const v = usec > MAX_USEC ? MAX_USEC : usec | 0;

@@ -3,7 +3,6 @@
  * the stack from about 120,000 elements on. `spreads.test.ts` checks that the server and the tool never do that.
  */
 
-/** Appends the items to the list. */
 export function pushAll<T>(list: T[], items: Iterable<T>): void {
   for (const item of items) list.push(item);
 }

@@ -135,7 +135,6 @@ export async function main(argv: string[]): Promise<number> {
     .argument('<target>', 'the same for the other server')
     .option('--match <pattern>', 'compare only the keys that match, and no libraries or search indexes')
     .option('--json', 'print JSON for scripts')
-    .helpOption('--help', 'show this help')
     .action(async (source: string, target: string, options: CompareOptions) => {
       code = await compare(source, target, options);
     });
@@ -160,7 +159,6 @@ export async function main(argv: string[]): Promise<number> {
     .option('--partitions <q>', 'partitions of the ring')
     .option('-a, --password <password>', 'password of the default user')
     .option('--json', 'tell about the nodes as JSON')
-    .helpOption('--help', 'show this help')
     .action(async (nodes: string, directives: string[], options: LocalOptions) => {
       code = await local(nodes, directives, options);
     });
@@ -176,7 +174,6 @@ export async function main(argv: string[]): Promise<number> {
       '--work <directory>',
       'where the files are copied to for reading; the directory for temporary files unless set',
     )
-    .helpOption('--help', 'show this help')
     .action(async (directory: string, options: RecoverOptions) => {
       code = await recover(directory, options);
     });

@@ -13,6 +13,8 @@ export type Words = string | readonly string[];
 
 export type Reply = string | number | null | Error | Reply[];
 
+export const isUnknownCommand = (error: unknown): boolean => /unknown command/i.test((error as Error).message);
+
 /** Converts the buffers of a reply into strings with one character per byte. */
 export function latin1(reply: Reply | Buffer): Reply {
   if (Buffer.isBuffer(reply)) return reply.latin1Slice();

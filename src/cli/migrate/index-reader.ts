@@ -1,13 +1,11 @@
 /** Reads the search indexes of a running server with `FT._LIST`, `FT.INFO` and `FT.ALIASLIST`. */
-import type { ToolConnection } from '../client/connection.ts';
+import { isUnknownCommand, type ToolConnection } from '../client/connection.ts';
 import { infoFields } from '../client/node-options.ts';
 import type { SourceIndexes, UnlistedIndexes } from '../redis-files/search-indexes.ts';
 import { countDatabases, maySelect } from './databases.ts';
 import { definitionIn } from './index-info.ts';
 
 type Server = Pick<ToolConnection, 'call'>;
-
-export const isUnknownCommand = (error: Error) => /unknown command/i.test(error.message);
 
 /** Selects each database that may have indexes, and yields its number. */
 async function* selectDatabases(server: Server): AsyncGenerator<number> {
@@ -36,7 +34,7 @@ export async function readIndexes(server: Server): Promise<SourceIndexes | Unlis
         }
   } catch (error) {
     // Most servers have no search.
-    if (!isUnknownCommand(error as Error)) return { whyUnlisted: (error as Error).message };
+    if (!isUnknownCommand(error)) return { whyUnlisted: (error as Error).message };
   }
   return found;
 }

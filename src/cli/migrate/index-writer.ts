@@ -5,11 +5,10 @@
  * A running source's indexes are read later than its snapshot begins, so a replayed command may find its work done.
  */
 import type { Definition } from '../../search/index/schema.ts';
-import type { Reply, Words } from '../client/connection.ts';
+import { isUnknownCommand, type Reply, type Words } from '../client/connection.ts';
 import { keyName } from '../redis-files/omissions.ts';
 import type { IndexName, SearchIndex, SourceIndexes } from '../redis-files/search-indexes.ts';
 import { definitionIn } from './index-info.ts';
-import { isUnknownCommand } from './index-reader.ts';
 
 export interface IndexTarget {
   /** Runs a command in a database, and resolves with its reply or its error. Rejects if the connection is lost. */

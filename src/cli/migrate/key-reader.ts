@@ -1,11 +1,13 @@
 /** Reads the keys of a running server with ordinary commands, so any server that speaks Redis's protocol will do. */
+
 import { crc32 } from 'node:zlib';
 import { maxOf } from '../../base/lists.ts';
 import { BLOOM, TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import { RDB_VERSION } from '../../rdb/encoding.ts';
-import { ToolConnection } from '../client/connection.ts';
+import { isUnknownCommand, ToolConnection } from '../client/connection.ts';
 import { type Address, CONNECT_MS, infoFields } from '../client/node-options.ts';
 import { valueIn } from '../redis-files/later-formats.ts';
+import { keyName } from '../redis-files/omissions.ts';
 import type { SnapshotKey, SnapshotPart } from '../redis-files/rdb-reader.ts';
 import { countDatabases } from './databases.ts';
 import { readIndexes } from './index-reader.ts';
@@ -176,8 +178,9 @@ export class KeyReader {
     const paged = await this.inPages(db, key, bytes);
     if (paged !== null) return paged;
     return this.value(db, key).catch((error: Error) => {
-      const name = JSON.stringify(Buffer.from(key, 'latin1').toString());
-      throw new Error(`${name} has about ${bytes} bytes, and can't be read in pages or whole: ${error.message}`);
+      throw new Error(
+        `${keyName(key)} has about ${bytes} bytes, and can't be read in pages or whole: ${error.message}`,
+      );
     });
   }
 
@@ -197,7 +200,7 @@ export class KeyReader {
         return at === -2 ? null : Math.max(0, at);
       } catch (error) {
         // Servers before Redis 7.0 lack `PEXPIRETIME`. `PTTL` is less exact, because its reply ages in transit.
-        if (!/unknown command/i.test((error as Error).message)) throw error;
+        if (!isUnknownCommand(error)) throw error;
         this.tellsDeadlines = false;
       }
     }

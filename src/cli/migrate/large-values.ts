@@ -18,7 +18,7 @@ import { readHeader, writeLayers } from '../../rdb/filters.ts';
 import { nodesOf, writeNode } from '../../rdb/stream-nodes.ts';
 import { type ProducerFacts, unlessUnused, writeStreamEnd, writeTime } from '../../rdb/streams.ts';
 import { RDB } from '../../rdb/values.ts';
-import type { Reply, ToolConnection } from '../client/connection.ts';
+import { isUnknownCommand, type Reply, type ToolConnection } from '../client/connection.ts';
 import { pairs } from '../client/node-options.ts';
 import { writeElement } from './key-parts.ts';
 import { PageSize } from './page-size.ts';
@@ -145,9 +145,6 @@ export async function deadlinesOf(call: Call, key: string, page: readonly Elemen
   return times.map((at) => (at === -1 ? 0 : Math.max(1, at)));
 }
 
-/** Returns true if the server lacks the command. `HPEXPIRETIME` exists since Redis 7.4. */
-export const isUnknownCommand = (error: unknown): boolean => /unknown command/i.test((error as Error).message);
-
 class Pages {
   private readonly call: Call;
   private readonly key: string;
@@ -197,6 +194,7 @@ class Pages {
       for await (const page of this.elements('hash'))
         if ((await deadlinesOf(this.call, this.key, page)).some(Boolean)) return true;
     } catch (error) {
+      // `HPEXPIRETIME` exists since Redis 7.4.
       if (!isUnknownCommand(error)) throw error;
     }
     return false;

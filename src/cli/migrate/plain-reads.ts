@@ -3,21 +3,15 @@
  * 7 would. One command reads the whole value, so the value is that of one moment even if the key keeps changing.
  * Streams and Bloom filters need several commands, and are left to `large-values`.
  */
+
 import { atOnce } from '../../base/time-slices.ts';
 import { DOCUMENT, TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import { writeDocument } from '../../rdb/documents.ts';
 import { RDB_VERSION, writeString } from '../../rdb/encoding.ts';
 import { RDB } from '../../rdb/values.ts';
+import { isUnknownCommand } from '../client/connection.ts';
 import type { SnapshotKey } from '../redis-files/rdb-reader.ts';
-import {
-  bytesOf,
-  type Call,
-  deadlinesOf,
-  elementsIn,
-  encodePage,
-  isUnknownCommand,
-  joinPages,
-} from './large-values.ts';
+import { bytesOf, type Call, deadlinesOf, elementsIn, encodePage, joinPages } from './large-values.ts';
 
 type Found = Pick<SnapshotKey, 'value' | 'version' | 'why'>;
 

@@ -48,7 +48,6 @@ async function refuseSentinel(server: ToolConnection, { host, port }: Address): 
     );
 }
 
-/** True if the source is a node of Gramme. */
 export async function isGramme({ address }: Source): Promise<boolean> {
   const server = await login(address);
   return askForAllKeys(server).finally(() => server.close());

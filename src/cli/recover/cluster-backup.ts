@@ -23,7 +23,6 @@ const POLL_MS = 50;
 /** How long the backup waits for nodes to hand over the keys that they hold for other nodes, in ms. */
 const HAND_OVER_MS = 3000;
 
-/** A node's view of its cluster. */
 export interface ClusterView {
   self: string;
   /** The version of the layout, which is 0 before the node has joined a cluster. */

@@ -25,7 +25,16 @@ import type { Item } from '../../crdt/core/items.ts';
 import { NONE, TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import { addressOf } from '../../services/keyspace/endpoints.ts';
 import type { Reply, ToolConnection, Words } from '../client/connection.ts';
-import { addressIn, connectTo, listOf, pairs, splitAddress, type Target, targetIn } from '../client/node-options.ts';
+import {
+  addressIn,
+  connectTo,
+  listOf,
+  pairs,
+  printProgress,
+  splitAddress,
+  type Target,
+  targetIn,
+} from '../client/node-options.ts';
 import { askForAllKeys } from '../migrate/key-reader.ts';
 import { type Comparison, KINDS, siblingCommand } from './item-kinds.ts';
 import {
@@ -169,7 +178,6 @@ export function outcomeOf(
   return since !== null && w.at >= since ? 'lacks' : 'no trace';
 }
 
-/** A connection to a node of the cluster. */
 class ClusterConnection {
   private readonly node: ToolConnection;
   private db = 0;
@@ -230,10 +238,6 @@ function parseSince(text: string | undefined): number | null {
   return ms;
 }
 
-function printLine(line: string): void {
-  process.stderr.write(`${line}\n`);
-}
-
 /** Writes to standard output or to a file. The file gets its final name only when it is complete. */
 class LineWriter {
   private readonly file: string | null;
@@ -281,9 +285,9 @@ export async function recover(directory: string, options: RecoverOptions): Promi
         batch.push(key);
       }
       await run.recoverBatch(batch);
-      for (const line of salvage.damage) printLine(`damage: ${line}`);
+      for (const line of salvage.damage) printProgress(`damage: ${line}`);
       if (salvage.keysInDoubt > 0)
-        printLine(
+        printProgress(
           `${salvage.keysInDoubt} keys are in doubt: their latest writes were read from the log of a group, and may not have been acknowledged (docs/reference/OPERATING-CORNERS.md#writes-to-groups)`,
         );
       return run.printTotals() && salvage.damage.length === 0 ? 0 : 1;
@@ -427,7 +431,7 @@ class Recovery {
 
   private reportNotCompared(k: SalvagedKey, all: readonly WriteInfo[], error: Error): Outcome[] {
     this.failed++;
-    printLine(`${JSON.stringify(printable(k.key))} can't be compared: ${error.message}`);
+    printProgress(`${JSON.stringify(printable(k.key))} can't be compared: ${error.message}`);
     return this.countOutcomes(all.map(() => 'unknown'));
   }
 
@@ -458,18 +462,18 @@ class Recovery {
       if (error !== undefined) throw error;
     } catch (error) {
       this.failed++;
-      printLine(`${JSON.stringify(printable(k.key))} can't be written: ${(error as Error).message}`);
+      printProgress(`${JSON.stringify(printable(k.key))} can't be written: ${(error as Error).message}`);
     }
   }
 
   /** Prints the totals. Returns false when something has failed. */
   printTotals(): boolean {
     this.lines.end();
-    printLine(`${this.keys} keys with ${this.siblings} siblings and ${this.items} items`);
+    printProgress(`${this.keys} keys with ${this.siblings} siblings and ${this.items} items`);
     if (this.cluster === null) return true;
-    for (const o of OUTCOMES) if (this.counts.has(o)) printLine(`${o.padEnd(8)}  ${this.counts.get(o)}`);
-    if (this.options.yes) printLine(`${this.written} of ${this.wanted} written`);
-    else printLine(`${this.wanted} to write; nothing is written without --yes`);
+    for (const o of OUTCOMES) if (this.counts.has(o)) printProgress(`${o.padEnd(8)}  ${this.counts.get(o)}`);
+    if (this.options.yes) printProgress(`${this.written} of ${this.wanted} written`);
+    else printProgress(`${this.wanted} to write; nothing is written without --yes`);
     return this.failed === 0 && !this.counts.has('unknown');
   }
 }

@@ -406,10 +406,8 @@ function* batchesOf(items: Items, first: number, deadline: number, deadlines: It
     const batch: SalvagedItem[] = [];
     let bytes = 0;
     items.leaves.walk(rank, 1, (head) => {
-      const entries: Entry[] = [];
-      for (let e: Entry | null = head; e !== null; e = e.next) entries.push(e);
       const ownDeadline = deadlineOfField(deadlines, head.field);
-      batch.push({ item: shownOf(head), ownDeadline, ...writeInfoOf(entries, ownDeadline || deadline) });
+      batch.push({ item: shownOf(head), ownDeadline, ...writeInfoOf(listOf(head), ownDeadline || deadline) });
       bytes += head.field.length + head.data.length;
       return batch.length < BATCH_ITEMS && bytes < BATCH_BYTES;
     });

@@ -20,7 +20,6 @@ export interface SearchIndex extends IndexName {
   aliases: string[] | null;
 }
 
-/** All indexes of a source. */
 export interface SourceIndexes {
   indexes: SearchIndex[];
   /** The indexes whose definitions could not be read. */

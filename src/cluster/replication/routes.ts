@@ -269,7 +269,6 @@ export class Routes {
     return this.ring.homes(partition).some((id) => this.peers.isHealthy(id) && this.unreadiness(id, partition) < own);
   }
 
-  /** Returns true if this node coordinates the partition. */
   coordinates(partition: number): boolean {
     const route = this.of(partition);
     return !route.isUnreachable && route.coordinator === null;

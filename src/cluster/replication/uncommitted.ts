@@ -123,7 +123,6 @@ export class UncommittedWrites {
     return this.whenQuorumBatchDecided(n);
   }
 
-  /** Resolves when the quorum batch with number `n` is decided. */
   whenQuorumBatchDecided(n: number): Promise<void> {
     return n <= this.decidedUpTo ? Promise.resolve() : new Promise((resolve) => this.watchers.push({ n, resolve }));
   }
