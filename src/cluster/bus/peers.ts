@@ -177,7 +177,7 @@ export class Peers {
   private readonly timers: Timers;
   private readonly log: Log;
   private readonly w = new ByteWriter(64);
-  private timer: Timer | null = null;
+  private readonly timer: Timer;
   /** The number of bytes that were queued on links since `countAndFlush` last flushed them. */
   private unsentBytes = 0;
   private readonly busyPeers = new Set<Peer>();
@@ -198,8 +198,7 @@ export class Peers {
   }
 
   stop(): void {
-    this.timer?.cancel();
-    this.timer = null;
+    this.timer.cancel();
   }
 
   get(id: string): Peer {

@@ -93,7 +93,6 @@ export class AntiEntropy {
 
   stop(): void {
     this.timer?.cancel();
-    this.timer = null;
   }
 
   // ------------------------------------------------------------------ calls from other components

@@ -66,7 +66,7 @@ export class PartitionTransfer {
   private readonly task: Task;
   private readonly exchanges: MerkleExchange;
   private readonly stats: RepairStats;
-  /** Is called when a partition's move has ended, so that its new replicas serve it. */
+  /** Called when the new home replicas of a partition begin to serve it. */
   private readonly onServed: (partition: number) => void;
 
   constructor(deps: RepairDeps, exchanges: MerkleExchange, stats: RepairStats, onServed: (partition: number) => void) {

@@ -119,8 +119,7 @@ export class UncommittedWrites {
 
   /** Resolves when the replicas have accepted or refused all conditional writes to the slot so far. */
   whenAnswered(slot: number): Promise<void> {
-    const n = this.undecidedWriteBatch(slot);
-    return this.whenQuorumBatchDecided(n);
+    return this.whenQuorumBatchDecided(this.undecidedWriteBatch(slot));
   }
 
   whenQuorumBatchDecided(n: number): Promise<void> {

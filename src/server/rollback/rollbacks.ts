@@ -17,14 +17,11 @@ import type { Cluster } from '../../cluster/cluster.ts';
 import { nameOf } from '../../cluster/leases/lock-table.ts';
 import type { QuorumBatch, Refusal } from '../../cluster/quorum/quorum-batch.ts';
 import type { Delta } from '../../cluster/replication/delta.ts';
-import type { CommandTable } from '../../commands/core/table.ts';
-import type { Log } from '../../ports/log.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { ReplyPlaceholder } from '../../session/client.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
-import { type InternalClients, isInternal, type Sink } from '../execution/internal-client.ts';
-import type { Output } from '../execution/output.ts';
+import { isInternal, type Sink } from '../execution/internal-client.ts';
 import type { Runner } from '../execution/runner.ts';
 import { DROPPED, MAY_BE_DONE, OVERTAKEN } from '../forwarding/forward-frame.ts';
 import type { ReceiverOrder } from '../forwarding/receiver-order.ts';
@@ -81,17 +78,14 @@ export class Rollbacks {
    */
   readonly stats = { reruns: 0, inDoubt: 0 };
   private readonly receiverOrder: ReceiverOrder;
+  private readonly runner: Runner;
   private readonly cluster: ClusterView;
   private readonly store: Store;
-  private readonly output: Output;
-  private readonly log: Log;
   private readonly operations: Operations;
   private readonly commandUndo: CommandUndo;
-  private readonly internalClients: InternalClients;
   /** The rollbacks that are in progress, by the name of each key that they cover. */
   private readonly undoBatches = new Map<string, UndoBatch>();
   private readonly byKey = new OperationsByKey((quorumBatch, op) => this.placesOf(quorumBatch, op));
-  private readonly table: CommandTable;
   readonly reruns = new Reruns();
   readonly laterCommands: LaterCommands;
 
@@ -102,7 +96,8 @@ export class Rollbacks {
     commandUndo: CommandUndo,
     receiverOrder: ReceiverOrder,
   ) {
-    const { store, output, log, internalClients } = runner;
+    const { store } = runner;
+    this.runner = runner;
     this.receiverOrder = receiverOrder;
     store.journal.setGate({
       whenDecided: () => {
@@ -114,12 +109,8 @@ export class Rollbacks {
     });
     this.cluster = cluster;
     this.store = store;
-    this.output = output;
-    this.log = log;
     this.operations = operations;
     this.commandUndo = commandUndo;
-    this.internalClients = internalClients;
-    this.table = runner.table;
     this.laterCommands = new LaterCommands(cluster.replicator, operations);
   }
 
@@ -257,7 +248,7 @@ export class Rollbacks {
           if (isWrite(run.op)) this.replyInDoubt(run);
           else this.fail(run.op, run.placeholder, NO_REPLICAS_TO_READ);
         }
-        this.log.error(
+        this.runner.log.error(
           { error: String(error) },
           'could not roll back a write that replicas refused; check the log for disk errors',
         );
@@ -280,13 +271,13 @@ export class Rollbacks {
   private async undoAndRun(undoBatch: UndoBatch): Promise<boolean> {
     const { cluster, store } = this;
     const { keys } = store;
-    if (cluster.replicator.openQuorumBatch !== null) this.output.flush();
+    if (cluster.replicator.openQuorumBatch !== null) this.runner.output.flush();
     for (const { place } of undoBatch.keys.values()) await cluster.uncommitted.whenAnswered(place.slot);
     const asked = [...undoBatch.keys.values()];
     const deltas = await Promise.all(asked.map(({ peer, place }) => peer && this.fetchDelta(peer, place)));
     const places = () => [...undoBatch.keys.values()].map(({ place }) => place);
     while (places().some(({ db, key, slot }) => !keys.isResident(db, key, slot))) await store.keyCache.load(places());
-    if (cluster.replicator.openQuorumBatch !== null) this.output.flush();
+    if (cluster.replicator.openQuorumBatch !== null) this.runner.output.flush();
     for (const [index, { peer, place }] of asked.entries()) {
       const theirs = deltas[index];
       if (theirs !== null && cluster.fetcher.merge(place, theirs).isBehind) cluster.stateTransfer.send(peer!, place);
@@ -326,16 +317,16 @@ export class Rollbacks {
     const { tag, client } = op;
     assert(isWrite(op), 'only a write can be dropped');
     transition(op, IN_DOUBT);
-    this.log.debug({ tag }, 'dropped an uncommitted write that another node may have accepted');
+    this.runner.log.debug({ tag }, 'dropped an uncommitted write that another node may have accepted');
     if (tag === 0) this.stats.inDoubt++;
     else if (isInternal(client) && client.connectionId > 0)
-      this.receiverOrder.refuseTurn(tag, client.connectionId, client.turn, this.output.tickBeganAt);
-    this.output.fill(placeholder, tag === 0 ? MAY_BE_DONE : DROPPED);
+      this.receiverOrder.refuseTurn(tag, client.connectionId, client.turn, this.runner.output.tickBeganAt);
+    this.runner.output.fill(placeholder, tag === 0 ? MAY_BE_DONE : DROPPED);
   }
 
   private fail(op: Operation, placeholder: ReplyPlaceholder, error: Buffer): void {
     transition(op, FAILED);
-    this.output.fill(placeholder, error);
+    this.runner.output.fill(placeholder, error);
   }
 
   /**
@@ -368,14 +359,14 @@ export class Rollbacks {
     const run = { ...op };
     op.changes = null;
     const argv = argumentsOf(quorumBatch, op);
-    if (this.table.resolve(argv)?.usesAnyKey) this.laterCommands.watch(op, placeholder);
+    if (this.runner.table.resolve(argv)?.usesAnyKey) this.laterCommands.watch(op, placeholder);
     return { quorumBatch, op: run, argv, placeholder, places };
   }
 
   /** Replaces an operation's reply with a placeholder for the caller to fill. Returns null if the reply was sent. */
   replaceReply(quorumBatch: QuorumBatch, op: Operation): ReplyPlaceholder | null {
-    if (op.lateReply !== null) return op.lateReply.replace(this.output, this.internalClients);
-    const placeholder = this.output.patch(quorumBatch, op.client, op.start, op.end);
+    if (op.lateReply !== null) return op.lateReply.replace(this.runner.output, this.runner.internalClients);
+    const placeholder = this.runner.output.patch(quorumBatch, op.client, op.start, op.end);
     if (placeholder !== null) placeholder.replaces = isWrite(op) ? 'write' : 'read';
     // The forwarding node must get the new reply in a message, whatever was piggybacked or sent early before.
     if (placeholder !== null && isInternal(op.client)) {
@@ -396,8 +387,8 @@ export class Rollbacks {
       return;
     }
     transition(op, RERUN);
-    const client = this.internalClients.acquire(op.db, op.resp, op.kind !== REPLICA_READ);
-    const fill: Sink = (buf, start, end) => this.output.fill(placeholder, Buffer.from(buf.subarray(start, end)));
+    const client = this.runner.internalClients.acquire(op.db, op.resp, op.kind !== REPLICA_READ);
+    const fill: Sink = (buf, start, end) => this.runner.output.fill(placeholder, Buffer.from(buf.subarray(start, end)));
     client.sink = fill;
     client.routing.readsAtCoordinator = op.kind === REPLICA_READ;
     client.routing.needsQuorumRead = mustRead;
@@ -410,7 +401,7 @@ export class Rollbacks {
     client.reruns = op.reruns + 1;
     // Two cases skip the queue of reruns. A command that was rerun before already has its turn, and a replica read is
     // sent to the coordinator.
-    if (op.reruns > 0 || op.kind === REPLICA_READ) this.internalClients.run(client, argv);
+    if (op.reruns > 0 || op.kind === REPLICA_READ) this.runner.internalClients.run(client, argv);
     else {
       const slots = this.operations.placesOf(op, argv).map((place) => place.slot);
       this.reruns.add(slots, (onFinished) => {
@@ -418,7 +409,7 @@ export class Rollbacks {
           fill(buf, start, end);
           onFinished();
         };
-        this.internalClients.run(client, argv);
+        this.runner.internalClients.run(client, argv);
       });
     }
   }
