@@ -19,11 +19,7 @@ function fold(c: number): number {
 
 /** Returns true if the pattern could match more than its own text. */
 export function isPattern(s: string): boolean {
-  for (let i = 0; i < s.length; i++) {
-    const c = s.charCodeAt(i);
-    if (c === STAR || c === QUESTION || c === OPEN) return true;
-  }
-  return false;
+  return /[*?[]/.test(s);
 }
 
 /** Returns true if the whole of `text` matches the pattern. */

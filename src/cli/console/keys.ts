@@ -4,10 +4,12 @@
  *
  * Keys and values are binary strings with one character per byte, both here and in the responses to the page.
  */
+
 import { z } from 'zod';
 import { pushAll } from '../../base/lists.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { KeyReader } from '../migrate/key-reader.ts';
+import { LENGTHS } from '../migrate/large-values.ts';
 import { Refused } from './http.ts';
 import { ask, forBytes, type Nodes } from './nodes.ts';
 import { patternOf, SEARCH_MS } from './search.ts';
@@ -70,14 +72,7 @@ export async function aboutKey(node: ToolConnection, key: string): Promise<Found
   };
 }
 
-const SIZES: Record<string, string> = {
-  string: 'STRLEN',
-  hash: 'HLEN',
-  set: 'SCARD',
-  zset: 'ZCARD',
-  list: 'LLEN',
-  stream: 'XLEN',
-};
+const SIZES: Record<string, string> = { string: 'STRLEN', ...LENGTHS };
 
 /** Returns the length of a string in bytes, or the number of items of a collection. */
 export async function sizeOf(node: ToolConnection, { key, type }: FoundKey): Promise<number> {

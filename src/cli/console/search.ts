@@ -3,6 +3,7 @@
  * steps so that other clients are not delayed, and returns a limited number of names at a time. Names are binary
  * strings with one character per byte.
  */
+import { isPattern } from '../../base/glob.ts';
 import { ask, type Nodes } from './nodes.ts';
 
 /** How long one request searches for keys or items, in ms. */
@@ -33,7 +34,7 @@ export interface Found {
 /** Returns the glob pattern for a search text. A text without wildcards matches the names that contain it. */
 export function patternOf(text: string): string {
   if (text === '') return '*';
-  return /[*?[]/.test(text) ? text : `*${text.replace(/\\/g, '\\\\')}*`;
+  return isPattern(text) ? text : `*${text.replace(/\\/g, '\\\\')}*`;
 }
 
 export async function search(nodes: Nodes, asked: Search): Promise<Found> {

@@ -27,7 +27,7 @@ import { idOf, readGroups } from './stream-groups.ts';
 /** A key that changes while it is read is tried this many times. */
 const TRIES = 2;
 
-const LENGTHS: Readonly<Record<string, string>> = {
+export const LENGTHS: Readonly<Record<string, string>> = {
   list: 'LLEN',
   set: 'SCARD',
   zset: 'ZCARD',
