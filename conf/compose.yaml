@@ -14,6 +14,10 @@ x-node: &node
     # Clients outside can't reach the addresses that CLUSTER tells, and some libraries ask for them by themselves.
     - --cluster-commands
     - "no"
+    # Sidekiq and Redisson repeat a write after an error with the default code, although the write may have run.
+    - --in-doubt-code
+    - INDOUBT
+    # For Sentinel clients in this network, add --sentinel-master-name and --sentinel-port 26379 (docs/CLIENTS.md).
     # The alias below, which has the addresses of all nodes. The seeds stay the same at any number of nodes.
     - --cluster-seeds
     - gramme:16379

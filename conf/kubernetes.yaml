@@ -112,6 +112,10 @@ spec:
             # If the password is empty by mistake, clients are refused.
             - --protected-mode
             - "yes"
+            # Sidekiq and Redisson repeat a write after an error with the default code, although the write may have run.
+            - --in-doubt-code
+            - INDOUBT
+            # For Sentinel clients, add --sentinel-master-name and --sentinel-port 26379 (docs/CLIENTS.md).
             - --metrics-port
             - "9121"
             # Probes come to the pod's address, of IPv4 or IPv6, and `kubectl port-forward` to its loopback.

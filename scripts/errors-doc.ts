@@ -378,7 +378,7 @@ export function errorsPage(): string {
     paragraph(`A client needs only two rules. After \`NOREPLICAS\`, \`TRYAGAIN\`, \`CLUSTERDOWN\`, \`LOADING\`, \`READONLY\` or
       \`MOVED\`, nothing has changed, and it is safe to send the command again. Some clients do that by themselves. After
       \`NOREPLICAS_INDOUBT\` or a broken connection, the command [may have taken effect](#the-command-may-have-taken-effect).
-      \`INFO errorstats\` counts \`NOREPLICAS_INDOUBT\` under \`errorstat_NOREPLICAS\`.`),
+      [\`in-doubt-code\`](../CLIENTS.md#writes-that-may-have-run) changes that code to \`INDOUBT\`. \`INFO errorstats\` counts both under \`errorstat_NOREPLICAS\`.`),
     paragraph(`As in Redis, a script or transaction keeps its other writes when one of its commands fails with an error
       such as \`WRONGTYPE\`. An error on this page that says that nothing has changed
       [undoes the whole script or transaction](LIMITS.md#scripts-and-transactions) instead. In the texts, \`<...>\` marks a

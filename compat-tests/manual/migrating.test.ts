@@ -50,9 +50,7 @@ longTest('a reader moves from Sentinel, and back', { skip }, async (t) => {
     writeFileSync(join(cwd, 'program.mjs'), `import { Redis } from 'ioredis';\n${code}${work}`);
     return run(`'${process.execPath}' program.mjs`);
   };
-  const oldProgram = program
-    .replace(/sentinels: .*/, localised("sentinels: [{ host: '10.0.1.1', port: 26379 }],"))
-    .replace(/sentinelPassword.*/, '');
+  const oldProgram = program.replace(/sentinels: .*/, localised("sentinels: [{ host: '10.0.1.1', port: 26379 }],"));
 
   const primary = 'redis-server --bind 10.0.1.1 --port 6379 --requirepass PASSWORD --repl-diskless-sync-delay 0';
   const sentinel =
@@ -74,7 +72,9 @@ longTest('a reader moves from Sentinel, and back', { skip }, async (t) => {
     return launch(start, 'Ready to accept', dir);
   };
   await Promise.all([1, 2, 3].map(startNode));
-  await eventually(async () => assert.match(await run(check), new RegExp(`all is well.*127.1.0.1\n${port}\n$`, 's')));
+  await eventually(async () =>
+    assert.match(await run(check), new RegExp(`all is well.*127.1.0.[123]\n${port}\n$`, 's')),
+  );
 
   const forth = await launch(copy, 'up to date: programs may be moved now');
   assert.equal(await visit(oldProgram), '2 null\n');

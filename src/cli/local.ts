@@ -120,6 +120,8 @@ const OWN_PORTS = [
   'tls-port',
   'metrics-port',
   'site-port',
+  'sentinel-port',
+  'sentinel-announce-port',
   'cluster-announce-port',
   'cluster-announce-tls-port',
   'cluster-announce-bus-port',

@@ -27,6 +27,9 @@ const MAX_UNCOVERED_MS = 300;
 /** Busy intervals that are at most this many ms apart are merged into one busy period. */
 const BUSY_PERIOD_GAP_MS = 400;
 
+/** A stall is a *freeze* if the beacon thread was silent for this many ms of it. Clients may then have been sent away. */
+const FREEZE_MS = 900;
+
 export interface Stall {
   readonly ms: number;
   /** True if only the main thread was blocked, and the beacon thread kept signalling to the peers that it was busy. */
@@ -46,6 +49,7 @@ export class WaitingClocks {
   /** The start and the end of the latest period in which this node or a peer was busy, in monotonic ms. */
   private busyFrom = Number.POSITIVE_INFINITY;
   private busyUntil = Number.NEGATIVE_INFINITY;
+  private frozenAt: number | null = null;
 
   constructor(beacon: Beacon, now: number) {
     this.beacon = beacon;
@@ -78,6 +82,12 @@ export class WaitingClocks {
     return ms > STALL_NOTICE_MS ? { ms, wasBusy } : null;
   }
 
+  /** Returns the monotonic time at which the latest freeze began, or null if there has been none. */
+  latestFreeze(now: number): number | null {
+    if (now - this.sweptAt >= FREEZE_MS) this.accountForGap(now);
+    return this.frozenAt;
+  }
+
   /** Records that this node or a peer was busy between these monotonic times. */
   noteBusy(from: number, until: number): void {
     if (from - this.busyUntil > BUSY_PERIOD_GAP_MS) this.busyFrom = from;
@@ -101,6 +111,7 @@ export class WaitingClocks {
     const ms = now - this.sweptAt;
     this.coveredMs += this.beacon.takeCoveredMs();
     if (ms <= this.maxGapMs) return false;
+    if (ms - this.coveredMs >= FREEZE_MS) this.frozenAt = this.sweptAt;
     const wasBusy = ms - this.coveredMs < MAX_UNCOVERED_MS;
     if (wasBusy) this.noteBusy(this.sweptAt, now);
     else this.busyUntil = Number.NEGATIVE_INFINITY;

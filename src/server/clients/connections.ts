@@ -32,6 +32,7 @@ import type { ClusterRouting } from '../routing/cluster-routing.ts';
 import { ClientLimits } from './client-limits.ts';
 import { LargeCommands } from './large-commands.ts';
 import { Prefetch } from './prefetch.ts';
+import { Thaw } from './thaw.ts';
 
 const MIN_INPUT_BYTES = tunable('input-buffer-least-bytes', 4096, 8);
 /**
@@ -79,6 +80,8 @@ export class Connections {
   private readonly warnedAt = new Map<string, number>();
   private readonly parsed = new Argv(1024);
   private readonly largeCommands = new LargeCommands();
+  /** Null on a node without peers. */
+  private readonly thaw: Thaw | null;
   private readonly prefetch: Prefetch;
   private readonly server: Server;
   private readonly output: Output;
@@ -96,6 +99,7 @@ export class Connections {
     this.dispatch = dispatch;
     this.routing = dispatch.routing;
     this.onGone = onGone;
+    this.thaw = this.routing && new Thaw(this.server, this.routing.cluster, () => this.holdNewInput());
   }
 
   /** The number of further clients that `maxclients` allows. */
@@ -154,10 +158,11 @@ export class Connections {
   /** Handles a half-close: the client has finished sending, but still gets its pending replies. */
   private onInputEnd(client: Client): void {
     if (client.isClosed) return;
+    const isAbandoned = this.thaw?.drops(client) ?? false;
     if (client.input.isStopped) client.input.buffer = null;
     // A blocked client is closed at once, because nobody may be left to receive the element that it waits for. So is a
     // client held by CLIENT PAUSE, whose abandoned command must not run after the pause.
-    if (client.suspension.blockId !== 0 || this.dispatch.clientPause.waiting.has(client)) {
+    if (isAbandoned || client.suspension.blockId !== 0 || this.dispatch.clientPause.waiting.has(client)) {
       this.close(client, false);
     } else this.closeWhenAnswered(client);
   }
@@ -311,6 +316,7 @@ export class Connections {
    * waiting for the replies.
    */
   private onDisconnect(client: Client): void {
+    if (!client.isClosed && this.thaw?.drops(client)) this.onClose(client);
     this.disconnectedClients.add(client);
     if (client.input.awaitsOutput && !client.isClosed) {
       client.input.awaitsOutput = false;
@@ -388,7 +394,8 @@ export class Connections {
     client.lastMs = input.lastMs = this.dispatch.now;
     if (this.limits.isDue) this.limits.enforce(this.dispatch.now);
     if (client.isClosing || client.isClosed) return;
-    if (this.holds > 0 || input.isDismissed) input.isStopped ||= client.isBetweenRequests;
+    if (this.thaw?.isWaiting()) input.isStopped ||= !this.thaw.isExempt(client, buf, start, end);
+    else if (this.holds > 0 || input.isDismissed) input.isStopped ||= client.isBetweenRequests;
     if (!input.isHeld && this.output.holdsTooMuchFor(client)) this.holdInput(client);
     const mustWait = client.suspension.isWaiting || input.isHeld || input.isStopped || input.awaitsOutput;
     if (input.buffer === null && !mustWait) {

@@ -41,7 +41,7 @@ test('a short pause, a dead link and the death of the majority cause no message'
     const [a, b, c] = scene.machines;
     const listeners = await scene.listenAtAll();
     scene.pause(a);
-    await scene.time.sleep(1500);
+    await scene.time.sleep(700);
     scene.resume(a);
     await scene.heal();
     scene.network.partition([a.host], [b.host]);

@@ -1,0 +1,170 @@
+// @isolation simulated
+/** All Sentinel ports name one master, keep it for as long as it is well, and tell of each change once. */
+import assert from 'node:assert/strict';
+import { UNFIT_MS } from '../../server/failover/master-election.ts';
+import type { Machine } from '../cluster.ts';
+import { cases, longTest, scaledTest, test } from '../effort.ts';
+import { DURABLE, FailoverScene, switchMessage } from './failover-scene.ts';
+
+const PORT = 26379;
+const sentinelOf = ({ host }: Machine) => ({ address: `${host}:${PORT}` }) as Machine;
+
+class Scene extends FailoverScene {
+  constructor(nodes: number, settings: string[][] = []) {
+    super(nodes, [['sentinel-port', String(PORT)], ...settings]);
+  }
+
+  /** A node that has become ready names the master after its next periodic check. */
+  override async heal(): Promise<void> {
+    await super.heal();
+    await this.time.sleep(200);
+  }
+
+  async namedAt(at: Machine): Promise<Machine | undefined> {
+    const session = await this.session(sentinelOf(at), 'PING');
+    const reply = (await session.send('SENTINEL', 'GET-MASTER-ADDR-BY-NAME', 'm')) as string[] | null;
+    session.client.drop();
+    return this.machines.find(({ address }) => address === reply?.join(':'));
+  }
+
+  /** Asserts that these nodes name one master, and returns it. */
+  async agreed(machines = this.machines): Promise<Machine> {
+    const named = new Set(await Promise.all(machines.map((machine) => this.namedAt(machine))));
+    assert.ok(named.size === 1 && !named.has(undefined), `${[...named].map((machine) => machine?.name)} are named`);
+    return [...named][0]!;
+  }
+
+  /** Resolves with the master, the other nodes, and a listener at each of those. */
+  async begin() {
+    await this.time.sleep(2000);
+    const master = await this.agreed();
+    const others = this.machines.filter((machine) => machine !== master);
+    const listeners = await Promise.all(others.map((m) => this.session(sentinelOf(m), 'SUBSCRIBE', '+switch-master')));
+    return { master, others, listeners };
+  }
+}
+
+type Fault = 'stop' | 'kill' | 'pause' | 'isolate' | 'powerCut';
+const NOTICE_MS = { stop: 500, kill: 500, pause: 1400, isolate: 1400, powerCut: 1400 };
+
+for (const [nodes, fault] of cases<[number, Fault]>(
+  [
+    [3, 'stop'],
+    [3, 'pause'],
+  ],
+  [
+    [3, 'kill'],
+    [3, 'isolate'],
+    [5, 'powerCut'],
+    [5, 'isolate'],
+  ],
+))
+  scaledTest(`${nodes} nodes switch once after a ${fault} of the master, and not back`, () => {
+    const s = new Scene(nodes);
+    return s.play(async () => {
+      const { master, others, listeners } = await s.begin();
+      const ended = s[fault](master);
+      await s.time.sleep(NOTICE_MS[fault]);
+      const successor = await s.agreed(others);
+      assert.notEqual(successor, master);
+      if (fault === 'isolate') assert.equal(await s.namedAt(master), undefined);
+      await ended;
+      if (fault === 'pause') s.resume(master);
+      const healed = s.heal();
+      for (let i = 0; i < 100; i++, await s.time.sleep(30))
+        if (master.server !== null)
+          assert.ok([successor, undefined].includes(await s.namedAt(master).catch(() => undefined)));
+      await healed;
+      assert.equal(await s.agreed(), successor);
+      for (const { heard } of listeners) assert.deepEqual(heard, [switchMessage(master, successor)]);
+    });
+  });
+
+test('the loss of another node, a short pause, a dead link and a busy master change nothing', () => {
+  const s = new Scene(3);
+  return s.play(async () => {
+    const { master, others, listeners } = await s.begin();
+    s.pause(master);
+    await s.time.sleep(700);
+    s.resume(master);
+    await s.heal();
+    s.block(master);
+    await s.time.sleep(3000);
+    s.resume(master);
+    await s.heal();
+    s.network.partition([master.host], [others[0].host]);
+    await s.time.sleep(4000);
+    assert.equal(await s.agreed(), master);
+    await s.heal();
+    await s.stop(others[0]);
+    await s.heal();
+    assert.equal(await s.agreed(), master);
+    for (const { heard } of listeners) assert.deepEqual(heard, []);
+  });
+});
+
+longTest('the last living node names itself and publishes nothing, and stays the master when the others return', () => {
+  const s = new Scene(3);
+  return s.play(async () => {
+    const { master, others, listeners } = await s.begin();
+    s.kill(master);
+    s.kill(others[1]);
+    await s.time.sleep(1000);
+    assert.equal(await s.namedAt(others[0]), others[0]);
+    await s.heal();
+    await s.time.sleep(1000);
+    assert.equal(await s.agreed(), others[0]);
+    assert.deepEqual(listeners[0].heard, []);
+  });
+});
+
+longTest('a master that stops has answered every command that it has run before any node names another', () => {
+  const s = new Scene(3, DURABLE);
+  return s.play(async () => {
+    const { master, others, listeners } = await s.begin();
+    const writer = await s.session(master, 'PING');
+    listeners[0].client.onMessage = () => writer.client.drop();
+    const stopped = s.time.sleep(100).then(() => s.stop(master));
+    let count = 0;
+    while (typeof (await writer.send('INCR', 'n')) === 'number') count++;
+    await stopped;
+    assert.equal(await s.call(others[0], 'GET', 'n'), String(count));
+  });
+});
+
+longTest('a master that can not write resigns', () => {
+  const s = new Scene(3);
+  return s.play(async () => {
+    const { master } = await s.begin();
+    master.server!.routing!.cluster.status.whyNotReady = () => 'it fetches its partitions';
+    await s.time.sleep(UNFIT_MS + 1000);
+    assert.notEqual(await s.agreed(), master);
+  });
+});
+
+test('the port serves no data, and hears no message of a client', () => {
+  const s = new Scene(3, [['sentinel-login', 'no']]);
+  return s.play(async () => {
+    const [at] = s.machines;
+    const listener = await s.session(sentinelOf(at), 'PSUBSCRIBE', '*');
+    assert.equal(await s.call(at, 'PUBLISH', '+switch-master', 'm a 1 b 2'), 0);
+    assert.equal(await s.call(at, 'CONFIG', 'SET', 'requirepass', 'secret'), 'OK');
+    const guest = await s.session(sentinelOf(at), 'PING');
+    assert.deepEqual(await guest.send('ROLE'), ['sentinel', ['m']]);
+    for (const line of [
+      'GET k',
+      'PUBLISH a b',
+      'CONFIG GET *',
+      'SHUTDOWN',
+      'CLIENT KILL ID 1',
+      'CLIENT LIST',
+      'MONITOR',
+      'RESET',
+    ])
+      assert.match(String(await guest.send(...line.split(' '))), /^-ERR unknown (sub)?command/);
+    assert.doesNotMatch(String(await guest.send('INFO', 'everything', 'keysizes', 'events')), /# (Key|Events|Dynamo)/);
+    at.server!.config.reflect('sentinel-login', 'yes');
+    assert.match(String(await (await s.session(sentinelOf(at), 'PING')).send('ROLE')), /^-NOAUTH/);
+    assert.deepEqual(listener.heard, []);
+  });
+});
