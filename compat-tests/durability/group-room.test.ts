@@ -33,8 +33,9 @@ longTest(
     const { out } = await runHere(...words, '--dry-run');
     assert.match(
       out,
-      /^120 keys move;.*\nnode \w+ needs \d\d\.\d MB of disk space, and has .*\nthe keys will be unavailable for about \d+ s\nwarning: .* Pause them first/m,
+      /^120 keys move;.*\n(node \w+ needs .* of disk space, and has .*\n){2}the keys will be unavailable for about \d+ s\nwarning: .* Pause them first/m,
     );
+    assert.match(out, /needs \d\d\.\d MB/);
 
     const leave = (megabytes: number) => {
       for (const disk of disks) {
@@ -56,5 +57,40 @@ longTest(
     assert.equal(await a.call('FLUSHALL'), 'OK');
     await eventually(async () => assert.equal(await a.call('SET', 'bull:1', 1), 'OK'));
     assert.equal(await a.call('DBSIZE'), 1);
+  },
+);
+
+longTest(
+  'the plan counts the rows that only change their slots, and a node whose disk stops them restarts and flushes',
+  { skip: noSmallDisk },
+  async (t) => {
+    const disk = smallDisk(t, 200);
+    const [node] = (await startNodes(t, { count: 1, mode: 'process' })).nodes;
+    await node.terminate();
+    cpSync(node.directory, disk, { recursive: true });
+    await node.restart({ dir: disk });
+    const value = randomBytes(380);
+    for (let from = 0; from < 60_000; from += 1000) {
+      const keys = Array.from({ length: 1000 }, (_, i) => `${i % 2 ? 'bull' : 'user'}:${from + i}`);
+      await node.call('MSET', ...keys.flatMap((key) => [key, value]));
+    }
+    const words = ['group', 'add', 'jobs', 'bull:', ...node.at];
+    assert.match((await runHere(...words, '--dry-run')).out, /needs 1\d\.\d MB of disk space/);
+
+    const change = async (name: string) => {
+      const fields = (await node.call('DYNAMO', 'GROUPS', 'CHANGE')) as unknown[];
+      return fields[fields.indexOf(name) + 1];
+    };
+    await node.call('DYNAMO', 'GROUPS', 'ADD', 'jobs', 'bull:');
+    while ((await change('makes-room')) || !(await change('moved-copies'))) assert.ok(await change('under-way'));
+    await node.kill();
+    const { bavail, bsize } = statfsSync(disk);
+    appendFileSync(join(disk, 'other'), Buffer.alloc(bavail * bsize));
+    await node.restart({ dir: disk });
+    assert.equal(await node.call('EXISTS', 'user:0'), 1);
+    await eventually(async () => assert.match((await runHere('status', ...node.at)).out, /FLUSHALL work now/));
+    assert.equal(await node.call('FLUSHALL'), 'OK');
+    await eventually(async () => assert.ok(!(await change('under-way'))));
+    assert.equal(await node.call('DBSIZE'), 0);
   },
 );

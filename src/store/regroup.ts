@@ -9,7 +9,8 @@
  * 3. The keyspace switches to the new list in one synchronous step, and the keys are unlocked.
  *
  * The journal names keys and not slots, so it is valid under any list. `data.db` holds both lists during a move, and a
- * start finishes an interrupted move before it reads the journal.
+ * start finishes an interrupted move before it reads the journal. If the disk is too full for that, the node starts
+ * with the moving keys locked. It can, because the journal has no record of them once their rows move.
  */
 
 import { assert } from '../base/assert.ts';
@@ -81,6 +82,8 @@ export async function liveKeysOf(
 export class Regrouper {
   /** The number of keys that this node has moved. Whoever reports progress resets it. */
   movedKeys = 0;
+  /** True if the move has failed and no row has moved since. A flush is harmless then. */
+  isStalled = false;
   /** Called in the step in which the keyspace switches lists, with the partitions that have lost or gained keys. */
   readonly onSwitch: ((partitions: ReadonlySet<number>) => void)[] = [];
   private readonly store: Store;
@@ -128,10 +131,11 @@ export class Regrouper {
   /**
    * Moves the keys, and switches the keyspace to the list `to`. After a failure the moving keys stay locked, and the
    * caller must call again with the same list.
+   * @param isAtStart true if the journal has not been read yet
    */
-  move(to: KeyGroups): Promise<void> {
-    const done = this.running.then(() => this.run(to));
-    this.running = done.catch(() => {});
+  move(to: KeyGroups, isAtStart = false): Promise<void> {
+    const done = this.running.then(() => this.run(to, isAtStart));
+    this.running = done.catch(() => (this.isStalled = true));
     return done;
   }
 
@@ -147,16 +151,18 @@ export class Regrouper {
     await this.running;
   }
 
-  private async run(to: KeyGroups): Promise<void> {
+  private async run(to: KeyGroups, isAtStart: boolean): Promise<void> {
     const { keys, checkpointer, engine } = this.store;
     if (keys.lock.move === null) await this.lock(new KeyMove(keys.groups, to));
     const move = keys.lock.move!;
     assert(move.to.stored === to.stored, 'a move that has begun is finished before another begins');
-    // The rows of a flushed database are in no count, so they are deleted first.
-    if (keys.databases.some((db) => db.floor !== checkpointer.meta.floors[db.index])) await checkpointer.drain();
+    const floors = keys.databases.map((db) => db.floor);
+    // This empties the journal, and deletes the rows of a flushed database, which are in no count.
+    if (!isAtStart) await checkpointer.drain();
     const slots = move.sourceSlots;
     await this.unloadAll(move, slots && new Set(slots.map((slot) => keys.partitionOf(slot))));
-    await this.moveAllRows(move);
+    await this.moveAllRows(move, floors);
+    this.isStalled = false;
     await this.inTransaction(async () => ({ [META]: Buffer.from(to.stored) }));
     await engine.syncRows();
     this.switchList(move);
@@ -212,7 +218,8 @@ export class Regrouper {
     }
   }
 
-  private async moveAllRows(move: KeyMove): Promise<void> {
+  /** @param floors the flush floors of the databases before any name was read */
+  private async moveAllRows(move: KeyMove, floors: readonly number[]): Promise<void> {
     let found: RowName[] = [];
     for await (const { db, page, isLast } of pagesOfNames(this.store, move)) {
       this.expectRunning();
@@ -220,6 +227,10 @@ export class Regrouper {
       for (const row of page)
         if (move.moves(row.key) && row.pos === positionOf(move.from.slotOf(row.key), row.key)) found.push(row);
       if (found.length === 0 || (!isLast && found.length < PAGE_NAMES.value)) continue;
+      // Moved rows take new pages, and the rest of the disk is kept for the commands that make room.
+      if (this.store.journal.failure !== null) throw new Error(this.store.journal.failure);
+      if (db.floor !== floors[db.index]) throw new Error('a database was flushed while the move was stalled');
+      this.isStalled = false;
       await this.moveRows(move, db, found);
       found = [];
     }

@@ -251,7 +251,12 @@ export class Store {
       meta,
       await engine.isEmpty(),
     );
-    for (const list of [placement.to, groups]) await store.regroupAtStart(list);
+    if (groupList.vote === null) for (const list of [placement.to, groups]) await store.regroupAtStart(list);
+    else if (placement.from.stored !== placement.to.stored) {
+      await store.journal.checkFreeSpace();
+      // If the disk is too full, the moving keys stay locked, and `ListChanges` tries again and logs the cause.
+      await store.regroupAtStart(groups).catch(() => {});
+    }
     store.replay.lastActor = actorOf(lastActor);
     if (!options.isSalvage && !SCRUB_FIRST_BYTES.isExceededBy((await engine.size()).data)) await store.scrub.runPass();
     await store.loss.open();
@@ -290,7 +295,7 @@ export class Store {
         { from: keys.groups.text, to: list.text },
         'linearizable-keys has changed: keys are given their new slots',
       );
-    await this.regrouper.move(list);
+    await this.regrouper.move(list, true);
     // Nothing has computed a slot yet.
     keys.lock.recent = null;
   }

@@ -105,7 +105,7 @@ export function latestGroupChange(members: readonly MemberGroups[]): GroupChange
 function adviceOn({ obstacle }: GroupChange): string {
   if (obstacle === '') return 'wait until it has ended; commands on the keys that move wait or get TRYAGAIN';
   if (obstacle.endsWith(' is full'))
-    return 'the change goes on when that disk has room. Enlarge it, or DEL keys that do not move. As a last resort, FLUSHDB and FLUSHALL work now';
+    return 'the change goes on when that disk has room. Enlarge it, or DEL keys that do not move. As a last resort, FLUSHDB and FLUSHALL work now at that member';
   return 'the change goes on by itself when that is mended. Replace or remove a member that is lost for good (docs/MEMBERS.md)';
 }
 

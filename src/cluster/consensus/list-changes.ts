@@ -156,10 +156,12 @@ export class ListChanges {
   }
 
   /**
-   * The id of a member whose full disk keeps the moved keys from arriving, or null. Flushes are then allowed, because
-   * the moved keys can't be deleted in any other way.
+   * The id of this node if its full disk keeps its rows from moving, or of a member whose full disk keeps the moved keys
+   * from arriving, or null. Flushes are then allowed, because the moving keys can't be deleted in any other way.
    */
   get fullMember(): string | null {
+    const { regrouper, journal } = this.deps.store;
+    if (this.attempt?.step === 'moving' && regrouper.isStalled && journal.failure !== null) return this.members.self;
     if (this.attempt?.step !== 'handing' && this.attempt?.step !== 'arrived') return null;
     return this.members.ids().find((id) => this.reportOf(id)?.isFull) ?? null;
   }
@@ -316,7 +318,7 @@ export class ListChanges {
 
   /** Why a move that is decided does not end, or null. */
   private get lateObstacle(): string | null {
-    const full = this.fullMember;
+    const full = this.fullMember ?? this.members.ids().find((id) => this.reportOf(id)?.isFull) ?? null;
     return this.members.absence() ?? (full && `the disk of the member ${full.slice(0, 8)} is full`);
   }
 

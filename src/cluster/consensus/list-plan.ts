@@ -12,6 +12,8 @@ import type { Store } from '../../store/store.ts';
 const TOMBSTONE_BYTES = 256;
 /** The disk space of a row beside its name and its value, in bytes. */
 const ROW_BYTES = 64;
+/** A row that gets a new slot leaves a gap of at most a page, which other rows can't fill. */
+const GAP_BYTES = 4096;
 /** A copy passes through the journal and the write-ahead log, and so needs this multiple of its size. */
 const SPACE_FACTOR = 1.25;
 /** The duration of a move without keys, and what each name, copy and byte adds at one node, in ms. */
@@ -22,6 +24,8 @@ export interface Survey {
   /** The names that the node has read, and the copies of moving keys that it holds. */
   names: number;
   copies: number;
+  /** The bytes by which those copies make the file grow when they get their new slots. */
+  growth: number;
   /** The moving keys that count at this node. */
   keys: number;
   /** What each member would gain of those keys, by its id. */
@@ -53,23 +57,25 @@ export async function surveyRows(
   const from = keys.groups;
   const { free, reserved } = journal.room;
   const room = Number.isFinite(free) ? Math.max(0, Math.floor(free - reserved)) : null;
-  const survey: Survey = { id: identity.nodeId, names: 0, copies: 0, keys: 0, gains: {}, room };
+  const survey: Survey = { id: identity.nodeId, names: 0, copies: 0, growth: 0, keys: 0, gains: {}, room };
   const groupOf = (list: KeyGroups, key: string) => list.at(list.slotOf(key))?.name;
   const isOwn = (key: string) => homesOf(from.slotOf(key)).find((id) => surveyors.includes(id)) === survey.id;
   for await (const { db, page } of pagesOfNames(store, new KeyMove(from, to))) {
     const moving = page.filter(({ key }) => groupOf(from, key) !== groupOf(to, key));
-    const own = moving.filter(({ key }) => isOwn(key));
-    const sizes = (await engine.bytesAt?.(own.map(({ pos }) => [db.index, pos]))) ?? own.map(() => 0);
-    const small = own.filter((_, i) => sizes[i] <= TOMBSTONE_BYTES);
+    const sizes = await engine.bytesAt?.(moving.map(({ pos }) => [db.index, pos]));
+    const rows = moving.map(({ key, pos }, i) => ({ key, pos, size: sizes?.[i] ?? 0 }));
+    const own = rows.filter(({ key }) => isOwn(key));
+    const small = own.filter(({ size }) => size <= TOMBSTONE_BYTES);
+    for (const { key, size } of rows) survey.growth += ROW_BYTES + key.length + Math.min(size, GAP_BYTES);
     survey.names += page.length;
     survey.copies += moving.length;
     survey.keys += own.length - small.length + (await liveKeysOf(store, db, small)).size;
-    for (const [i, { key }] of own.entries())
+    for (const { key, size } of own)
       for (const id of homesOf(to.slotOf(key))) {
         if (homesOf(from.slotOf(key)).includes(id)) continue;
         const gain = (survey.gains[id] ??= { copies: 0, bytes: 0 });
         gain.copies++;
-        gain.bytes += ROW_BYTES + key.length + sizes[i];
+        gain.bytes += ROW_BYTES + key.length + size;
       }
   }
   return survey;
@@ -85,7 +91,11 @@ export function planOf(surveys: readonly Survey[]): ListPlan {
     ms = Math.max(ms, ownMs + gained('copies') * MOVE_MS.sentCopy + gained('bytes') * MOVE_MS.sentByte);
     keys += survey.keys;
     if (survey.room !== null)
-      disks.push({ id: survey.id, needs: Math.ceil(gained('bytes') * SPACE_FACTOR), has: survey.room });
+      disks.push({
+        id: survey.id,
+        needs: Math.ceil((survey.growth + gained('bytes')) * SPACE_FACTOR),
+        has: survey.room,
+      });
   }
   return { keys, ms: Math.ceil(MOVE_MS.least + ms), disks };
 }

@@ -79,6 +79,8 @@ export class Waiters {
   isDue = false;
   /** The waiters of each key, oldest first. The map's keys have the form `db:key`. */
   private readonly waiters = new Map<string, WaiterList>();
+  /** The node that was last told about each key of this node's blocked commands. */
+  private readonly registeredAt = new WeakMap<KeyPlace, Peer | null>();
   private readonly touchedKeys = new Map<string, { db: number; key: string }>();
   /** Work that a flush or a swap of databases has caused, and that runs at the next check of the waiters. */
   private readonly databaseTasks: (() => void)[] = [];
@@ -119,10 +121,15 @@ export class Waiters {
 
   /** Registers, renews or removes a waiter at the coordinator of a key, which may be this node. */
   notifyCoordinator(id: number, type: number, place: KeyPlace, action: number): void {
-    const { cluster, runner } = this;
-    const { db, key, slot } = place;
-    const route = cluster === null || cluster.status.isAlone ? null : cluster.routeOf(slot);
-    const peer = route?.coordinator ?? null;
+    const route = this.isAlone ? null : this.cluster!.routeOf(place.slot);
+    const [peer, former] = [route?.coordinator ?? null, this.registeredAt.get(place)];
+    // A waiter that stayed at a former coordinator would be woken in place of a real one when the key returns there.
+    if (former !== undefined && former !== peer) this.notify(former, id, type, place, REMOVE);
+    this.registeredAt.set(place, peer);
+    this.notify(peer, id, type, place, action);
+  }
+
+  private notify(peer: Peer | null, id: number, type: number, { db, key }: KeyPlace, action: number): void {
     if (peer === null) {
       this.registerWaiter(null, id, type, action, db.index, key);
       return;
@@ -133,7 +140,7 @@ export class Waiters {
     w.u8(type);
     w.u8(db.index);
     w.str(key);
-    if (peer.link?.send(AWAIT, w.buf, 0, w.pos)) runner.output.wake();
+    if (peer.link?.send(AWAIT, w.buf, 0, w.pos)) this.runner.output.wake();
   }
 
   /** Handles an AWAIT message, with which a peer registers, renews or removes a waiter. */

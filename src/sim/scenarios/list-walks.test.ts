@@ -129,3 +129,18 @@ longTest('keys that have left a group are evicted like all others, although they
     assert.ok(change[0] === 'ADD' ? count === KEYS.length : count < KEYS.length / 2, `${count} keys are left`);
   }),
 );
+
+longTest('a client that has stopped waiting keeps no later client from being woken, wherever its key has been', () =>
+  play(4, async (s, change) => {
+    const queues = KEYS.map((key) => `${key}:queue`);
+    const waits = queues.map((queue, i) => s.call(s.machines[i % 4], 'BLPOP', queue, 0));
+    await s.time.sleep(100);
+    await s.change(...change);
+    await s.time.sleep(2000);
+    let woken = 0;
+    for (const wait of waits) void wait.then(() => woken++);
+    for (const queue of queues) await s.call(s.machines[0], 'RPUSH', queue, 'job');
+    await s.time.sleep(200);
+    assert.equal(woken, queues.length);
+  }),
+);
