@@ -131,16 +131,16 @@ longTest('keys that have left a group are evicted like all others, although they
 );
 
 longTest('a client that has stopped waiting keeps no later client from being woken, wherever its key has been', () =>
-  play(4, async (s, change) => {
+  play(4, async (s, [verb]) => {
     const queues = KEYS.map((key) => `${key}:queue`);
-    const waits = queues.map((queue, i) => s.call(s.machines[i % 4], 'BLPOP', queue, 0));
-    await s.time.sleep(100);
-    await s.change(...change);
-    await s.time.sleep(2000);
-    let woken = 0;
-    for (const wait of waits) void wait.then(() => woken++);
-    for (const queue of queues) await s.call(s.machines[0], 'RPUSH', queue, 'job');
-    await s.time.sleep(200);
-    assert.equal(woken, queues.length);
+    for (const change of verb === 'ADD' ? [...CHANGES, ...CHANGES] : []) {
+      let woken = 0;
+      for (const [i, queue] of queues.entries()) void s.call(s.machines[i % 4], 'BLPOP', queue, 0).then(() => woken++);
+      await s.time.sleep(100);
+      await s.change(...change);
+      for (const queue of queues) await s.call(s.machines[0], 'RPUSH', queue, 'job');
+      await s.time.sleep(500);
+      assert.equal(woken, queues.length);
+    }
   }),
 );
