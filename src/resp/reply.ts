@@ -8,7 +8,9 @@ import { copyBytes, grown, putText, workBuffer } from '../base/bytes.ts';
 
 const CR = 13;
 const LF = 10;
-/** From this many bytes on the buffer grows in larger steps, because each step leaves a copy to the garbage collector. */
+/**
+ * From this many bytes on the buffer grows in larger steps, because each step leaves a copy to the garbage collector.
+ */
 const LARGE_BYTES = 2 * 1024 * 1024;
 
 export class ReplyWriter {

@@ -34,7 +34,9 @@ export interface AgreedList {
   /** The text of the list to which further moves lead, or null if none is due. */
   readonly goal: string | null;
   readonly outcome: Outcome | null;
-  /** The hashes of the lists that online changes have replaced, the latest first. A node of 0.7.0 does not report them. */
+  /**
+   * The hashes of the lists that online changes have replaced, the latest first. A node of 0.7.0 does not report them.
+   */
   readonly former?: readonly number[];
 }
 

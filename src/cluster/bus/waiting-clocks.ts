@@ -27,7 +27,9 @@ const MAX_UNCOVERED_MS = 300;
 /** Busy intervals that are at most this many ms apart are merged into one busy period. */
 const BUSY_PERIOD_GAP_MS = 400;
 
-/** A stall is a *freeze* if the beacon thread was silent for this many ms of it. Clients may then have been sent away. */
+/**
+ * A stall is a *freeze* if the beacon thread was silent for this many ms of it. Clients may then have been sent away.
+ */
 const FREEZE_MS = 900;
 
 export interface Stall {

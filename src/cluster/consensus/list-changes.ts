@@ -156,8 +156,8 @@ export class ListChanges {
   }
 
   /**
-   * The id of this node if its full disk keeps its rows from moving, or of a member whose full disk keeps the moved keys
-   * from arriving, or null. Flushes are then allowed, because the moving keys can't be deleted in any other way.
+   * The id of this node if its full disk keeps its rows from moving, or of a member whose full disk keeps the moved
+   * keys from arriving, or null. Flushes are then allowed, because the moving keys can't be deleted in any other way.
    */
   get fullMember(): string | null {
     const { regrouper, journal } = this.deps.store;

@@ -1,7 +1,7 @@
 /**
- * Implements `SENTINEL`, for clients that ask Sentinels for their master. At `sentinel-port`, all nodes name the elected
- * master (`server/failover/master-election`). At the port for data each node names itself, and names another node only
- * while it sends its clients away (`services/failover/referral`).
+ * Implements `SENTINEL`, for clients that ask Sentinels for their master. At `sentinel-port`, all nodes name the
+ * elected master (`server/failover/master-election`). At the port for data each node names itself, and names another
+ * node only while it sends its clients away (`services/failover/referral`).
  *
  * The command is disabled until `sentinel-master-name` is set to the name that clients ask for. The reason is that some
  * tools treat any server that answers `SENTINEL` as a Sentinel, and expect no data there.
@@ -44,9 +44,9 @@ function masterPlace(c: CommandContext): Endpoint {
  * Returns false if this node names no master, so that the client asks the next Sentinel. A node that has not joined its
  * cluster names none.
  *
- * At the port for data, go-redis and redis-py keep asking the same Sentinel for each new connection. They would return here as soon as this
- * node names itself again, so a node that sends them away makes them change their Sentinel too. After a stop that is
- * needed only for go-redis, which drops its commands in flight whenever the answer changes.
+ * At the port for data, go-redis and redis-py keep asking the same Sentinel for each new connection. They would return
+ * here as soon as this node names itself again, so a node that sends them away makes them change their Sentinel too.
+ * After a stop that is needed only for go-redis, which drops its commands in flight whenever the answer changes.
  */
 function namesMaster({ server: { routing, referral, election }, client }: CommandContext): boolean {
   if (routing === null) return true;

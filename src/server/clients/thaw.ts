@@ -1,6 +1,6 @@
 /**
- * Keeps a node that wakes from a freeze from running commands that their clients have given up. Such a client has closed
- * its connection and sent the commands to another node, so they would run twice, and after newer writes.
+ * Keeps a node that wakes from a freeze from running commands that their clients have given up. Such a client has
+ * closed its connection and sent the commands to another node, so they would run twice, and after newer writes.
  *
  * The end of a connection lies behind its unread input. So the node reads for a moment without running anything, and
  * drops the input of the connections that end meanwhile. A client under `CLIENT REPLY OFF` expects no reply and repeats
@@ -12,7 +12,9 @@ import { RequestParser } from '../../resp/parser.ts';
 import type { Server } from '../../services/context.ts';
 import type { Client } from '../../session/client.ts';
 
-/** The node reads for this many pauses of this many ms. Each pause lets the event loop poll the sockets at least once. */
+/**
+ * The node reads for this many pauses of this many ms. Each pause lets the event loop poll the sockets at least once.
+ */
 const PAUSES = 4;
 const PAUSE_MS = 25;
 /** A new connection is exempt if one of its first commands, within this many bytes, is `CLIENT REPLY OFF`. */

@@ -1,6 +1,7 @@
 /**
  * Moves clients to another node when this node stops or is cut off, and tells them when a peer has gone. The rules are
- * in `services/failover/referral`, `master-election` and `switch-master`. This file carries them out in the right order.
+ * in `services/failover/referral`, `master-election` and `switch-master`. This file carries them out in the right
+ * order.
  */
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Server } from '../../services/context.ts';

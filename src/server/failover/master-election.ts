@@ -1,9 +1,10 @@
 /**
- * Chooses the node that `sentinel-port` names as the master. Any node could serve the clients, but Sentinel clients take
- * each new answer for a failover. So all nodes name the same one, for as long as it runs and can write.
+ * Chooses the node that `sentinel-port` names as the master. Any node could serve the clients, but Sentinel clients
+ * take each new answer for a failover. So all nodes name the same one, for as long as it runs and can write.
  *
- * The choice is a register with an epoch, which the nodes with a Sentinel port exchange. The higher epoch wins, and then
- * the lower id. It decides nothing about data, so two choices at once cost only one more switch. A choice is changed:
+ * The choice is a register with an epoch, which the nodes with a Sentinel port exchange. The higher epoch wins, and
+ * then the lower id. It decides nothing about data, so two choices at once cost only one more switch. A choice is
+ * changed:
  *
  * - by the master itself, when it stops or can't write. It first holds back its clients' new commands and finishes the
  *   others, because clients drop and repeat their commands in flight when the answer changes;

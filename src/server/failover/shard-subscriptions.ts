@@ -1,6 +1,7 @@
 /**
  * Implements `cluster-shard-unsubscribe`. When this node stops being the master of a slot in the map, it ends the
- * sharded subscriptions of that slot, as Redis does. A client that follows the slot would otherwise hear each message twice.
+ * sharded subscriptions of that slot, as Redis does. A client that follows the slot would otherwise hear each message
+ * twice.
  */
 import type { Cluster } from '../../cluster/cluster.ts';
 import { slotOf } from '../../ring/slots.ts';

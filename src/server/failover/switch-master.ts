@@ -1,7 +1,7 @@
 /**
  * Publishes `+switch-master` to this node's subscribers, as a Sentinel does after a failover. Subscribers at
- * `sentinel-port` hear only of the elected master (`master-election.ts`). At the port for data each node names itself, so
- * subscribers there hear of every node that stops or dies.
+ * `sentinel-port` hear only of the elected master (`master-election.ts`). At the port for data each node names itself,
+ * so subscribers there hear of every node that stops or dies.
  *
  * Each node decides for itself, and all name the same successor (`services/failover/standing`). Only a node that
  * reaches a majority speaks of other nodes, because Jedis listens to every node and follows any message. A node that

@@ -68,8 +68,9 @@ const masterViews = new WeakMap<SlotRange[], SlotRange[]>();
 /**
  * Returns the slot map for clients that query every master and combine the replies (`cluster-enabled`). Such a client
  * must see every healthy member as a master. It gives each node only one role, so the map lists no replicas. It also
- * ignores masters without slots, so each member is always the master of its *anchor* slot, and forwards the commands if it
- * does not coordinate that slot. Two maps in a row then give a master a slot in common, without which Redisson drops it.
+ * ignores masters without slots, so each member is always the master of its *anchor* slot, and forwards the commands if
+ * it does not coordinate that slot. Two maps in a row then give a master a slot in common, without which Redisson drops
+ * it.
  */
 export function masterRanges(cluster: ClusterView): SlotRange[] {
   const served = slotRanges(cluster);

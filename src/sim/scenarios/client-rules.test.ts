@@ -1,5 +1,8 @@
 // @isolation simulated
-/** The directives and rules that client libraries need: the code of a write in doubt, slots in the map, and subscriptions. */
+/**
+ * The directives and rules that client libraries need: the code of a write in doubt, slots in the map, and
+ * subscriptions.
+ */
 import assert from 'node:assert/strict';
 import { afterSomeSteps, besideWrites } from '../../base/error-codes.ts';
 import * as errors from '../../base/errors.ts';
