@@ -13,9 +13,10 @@ import { clusterCommands } from './cluster.ts';
 /** Returns a fake cluster of 8 partitions with these home replicas, in which the nodes in `ill` are unhealthy. */
 function cluster(homes: string[][], ill: string[] = [], self = 'a'): Cluster & { peers: { epoch: number } } {
   const isHealthy = (id: string) => id === self || !ill.includes(id);
+  const [homesOf, members] = [(p: number) => homes[p], [...new Set(homes.flat())]];
   const fake = {
     self,
-    ring: { partitions: homes.length, epoch: 1, homes: (p: number) => homes[p], members: [...new Set(homes.flat())] },
+    ring: { partitions: homes.length, epoch: 1, homes: homesOf, targetHomes: homesOf, members },
     peers: { epoch: 1, isHealthy },
     stopping: new Set(),
     routes: {

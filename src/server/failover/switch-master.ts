@@ -106,12 +106,14 @@ export class SwitchMaster {
     const { log, channels } = this.server;
     const port = atSentinelPort ? 'sentinel-port' : 'port';
     log.info({ from: from.slice(0, 8), to: to.slice(0, 8), at: port }, 'Sentinel clients are told to switch');
+    // A Sentinel first reports that the former master is down, and some clients react to nothing else.
+    if (atSentinelPort) channels.tellLocally('+sdown', true, (client) => `master ${this.messageFor(client, from)}`);
     channels.tellLocally(SWITCH_MASTER, atSentinelPort, (client) => this.messageFor(client, from, to));
   }
 
   /** Returns Sentinel's message. Its addresses depend on whether the client uses TLS. */
-  private messageFor({ connection }: Client, from: string, to: string): string {
-    const places = [from, to].map((id) => this.server.endpoints.of(id, connection));
+  private messageFor({ connection }: Client, ...nodes: string[]): string {
+    const places = nodes.map((id) => this.server.endpoints.of(id, connection));
     return [this.masterName, ...places.flatMap(({ host, port }) => [host, port])].join(' ');
   }
 }

@@ -249,6 +249,7 @@ const OTHER_ENTRIES: Record<string, string> = {
   'A node is overloaded': BEFOREHAND,
   'A key group has no coordinator': BEFOREHAND,
   'The list of key groups is changing': BEFOREHAND,
+  'A node is adopting the list of key groups': BEFOREHAND,
   'The node has not joined yet': BEFOREHAND,
   'The node is replacing a member': BEFOREHAND,
   'The node was expelled': BEFOREHAND,

@@ -63,6 +63,7 @@ for (const [nodes, fault] of cases<[number, Fault]>(
     const s = new Scene(nodes);
     return s.play(async () => {
       const { master, others, listeners } = await s.begin();
+      const ofDowns = await s.session(sentinelOf(others[0]), 'SUBSCRIBE', '+sdown');
       const ended = s[fault](master);
       await s.time.sleep(NOTICE_MS[fault]);
       const successor = await s.agreed(others);
@@ -77,6 +78,8 @@ for (const [nodes, fault] of cases<[number, Fault]>(
       await healed;
       assert.equal(await s.agreed(), successor);
       for (const { heard } of listeners) assert.deepEqual(heard, [switchMessage(master, successor)]);
+      assert.equal(ofDowns.heard.length, 1);
+      assert.match(String(ofDowns.heard[0]), new RegExp(`master \\w+ ${master.host} \\d+$`));
     });
   });
 
