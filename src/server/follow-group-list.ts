@@ -2,6 +2,7 @@
  * Keeps a server in step with the list of key groups, which can change while it runs. `linearizable-keys` always shows
  * the list in effect, so that `CONFIG REWRITE` brings a configuration file up to date.
  */
+import { textOf } from '../config/file-text.ts';
 import { KeyGroups } from '../ring/key-groups.ts';
 import type { GrammeServer } from './server.ts';
 
@@ -9,7 +10,7 @@ import type { GrammeServer } from './server.ts';
 function commandsFor(verb: string, list: KeyGroups, other: KeyGroups): string[] {
   return list.list.flatMap(({ name, prefixes }) => {
     const more = prefixes.filter((prefix) => !other.named(name)?.prefixes.includes(prefix));
-    const words = [name, ...more.map((prefix) => (prefix === '' ? '*' : prefix))].map(shellWord);
+    const words = [name, ...more.map((prefix) => (prefix === '' ? '*' : textOf(prefix)))].map(shellWord);
     return more.length === 0 ? [] : `gramme group ${verb} ${words.join(' ')}`;
   });
 }

@@ -472,8 +472,8 @@ export class Groups {
     const holds = await Promise.allSettled(groups.map((group) => this.hold(group)));
     const held = holds.flatMap((hold) => (hold.status === 'fulfilled' ? hold.value : []));
     // A change of the list may have begun during the wait, and no flush may run while rows move.
-    const isMoving =
-      (store.keys.frozen !== null && !makesRoom) || store.keys.lock.move !== null || store.keys.groups !== list;
+    const isStalled = makesRoom && listChanges.fullMember !== null;
+    const isMoving = ((store.keys.frozen ?? store.keys.lock.move) !== null && !isStalled) || store.keys.groups !== list;
     const isHeld = !isMoving && held.length === groups.length;
     if (isHeld) for (const { timestamp } of held) store.keys.clock.pass(timestamp);
     const elsewhere = isHeld ? flush() : null;

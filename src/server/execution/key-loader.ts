@@ -7,7 +7,7 @@
  * far. So every run gets further than the one before, until the command finishes or its keys are too large.
  */
 
-import { keysTooLarge, keyTooLarge } from '../../base/errors.ts';
+import { KEYS_MOVING, keysTooLarge, keyTooLarge } from '../../base/errors.ts';
 import { PREFETCH_COMMANDS } from '../../base/limits.ts';
 import { tunable } from '../../base/tunable.ts';
 import { leavesNamedBy, usesLeaves } from '../../commands/collections/by-leaves.ts';
@@ -20,6 +20,7 @@ import { DamagedKeyError } from '../../store/disk/damage.ts';
 import type { KeyCache } from '../../store/disk/key-cache.ts';
 import { withLeavesAhead } from '../../store/disk/read-ahead.ts';
 import { type KeyPlace, NO_LEAVES } from '../../store/keyspace/database.ts';
+import { waitMsFor } from './moving-keys.ts';
 import type { Runner } from './runner.ts';
 
 /** A command with at most this many keys on disk has only the limit `KeyCache.loadLimit`. */
@@ -104,6 +105,13 @@ export class KeyLoader {
       throw keyTooLarge(most);
     if (hasMany && hasParts(command)) keyCache.unloader.keepAll(KEEP_MS);
     try {
+      // The command has reached a moving key that it does not name, and waits no longer than one that does.
+      const { move } = this.runner.server.listChanges;
+      if (move !== null && places.some(({ key }) => keys.lock.has(key))) {
+        const ms = Math.ceil(Math.max(0, waitMsFor(move, this.runner)));
+        await Promise.race([keys.lock.whenReleased(), new Promise<void>((resolve) => timers.after(ms, resolve))]);
+        if (keys.lock.move !== null) throw KEYS_MOVING;
+      }
       await keyCache.loadForUse(places, command.write, most);
     } finally {
       timers.endOfTick(() => {

@@ -24,6 +24,11 @@ export const ROOM_WAIT_MS = 10_000;
 /** The search commands that may need all keys of an index. */
 const READS_INDEX = new Set(['ft.search', 'ft.aggregate', 'ft.info', 'ft.tagvals', 'ft.dropindex']);
 
+/** Returns the ms for which commands may still wait for the move. */
+export function waitMsFor(move: KeyMove, { server }: Runner): number {
+  return (move.onlyMakesRoom ? ROOM_WAIT_MS : MOVE_WAIT_MS) - server.listChanges.heldMs;
+}
+
 export class MovingKeys {
   private readonly waiting = new Set<Client>();
   private timer: Timer | null = null;
@@ -49,9 +54,11 @@ export class MovingKeys {
     if (breaks.servesMovingKeys || !this.isAffected(move, command, argv)) return false;
     const wasAdmitted = isInternal(client) && (client.isPinned || isRerun(client));
     if (wasAdmitted && runner.keys.frozen === null) return false;
-    const waitMs = (move.onlyMakesRoom ? ROOM_WAIT_MS : MOVE_WAIT_MS) - runner.server.listChanges.heldMs;
-    // Only the sender knows whether an earlier attempt of a forwarded command may have run.
-    if (isForwarded(client) && !isRerun(client)) this.routing!.forwardReceiver.sendBack(client);
+    const waitMs = waitMsFor(move, runner);
+    // Only the sender knows whether an earlier attempt of a forwarded command may have run. But it does not know the
+    // keys that a run has discovered here, and would send the command again at once.
+    if (isForwarded(client) && !isRerun(client) && client.progress === null)
+      this.routing!.forwardReceiver.sendBack(client);
     else if (wasAdmitted || waitMs <= 0) runner.refuseNow(client, KEYS_MOVING);
     else {
       client.routing.hasQuorumRead = false;

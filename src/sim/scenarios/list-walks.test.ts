@@ -144,3 +144,23 @@ longTest('a client that has stopped waiting keeps no later client from being wok
     }
   }),
 );
+
+for (const nodes of [1, 4])
+  longTest(`commands that reach moving keys without naming them wait no longer than others, on ${nodes} nodes`, () =>
+    play(nodes, async (s, change) => {
+      if (change[0] === 'ADD') await s.change('ADD', 'other', 'own:');
+      const lists = ['ids:a', 'ids:b', 'ids:c', 'ids:d', 'own:ids'];
+      for (const key of lists) await s.call(s.machines[0], 'SADD', key, ...KEYS.keys());
+      await moveHalf(s, change);
+      const began = s.time.monotonic();
+      const commands = lists.flatMap((key) => [
+        ['SORT_RO', key, 'GET', 'bull:*->text'],
+        ['EVAL', "redis.call('sadd', KEYS[1], 'x') return redis.call('hlen', 'bull:1')", 1, key],
+      ]);
+      const calls = s.machines.flatMap((at) => commands.map((words) => s.call(at, ...words)));
+      for (const reply of await Promise.all(calls)) assert.match(String(reply), /^-TRYAGAIN .* moving/);
+      assert.ok(s.time.monotonic() - began < 3000);
+      await finish(s, 0);
+      for (const key of lists) assert.equal(await s.call(s.machines[0], 'SCARD', key), KEYS.length);
+    }),
+  );
