@@ -164,15 +164,12 @@ function bitcount(c: CommandContext): void {
   let end = argv.argc > 2 ? integer(argv, 3) : -1;
   const bits = argv.argc === 5 && isBitUnit(argv, 4);
   const o = c.keys.findString(c.db, argv.str(1), c.slot(1));
-  if (o === null || (start < 0 && end < 0 && start > end)) {
-    out.int(0);
-    return;
-  }
-  const total = o.size() * (bits ? 8 : 1);
+  const isReversed = start < 0 && end < 0 && start > end;
+  const total = (o?.size() ?? 0) * (bits ? 8 : 1);
   if (start < 0) start = Math.max(0, start + total);
   if (end < 0) end = Math.max(0, end + total);
   if (end >= total) end = total - 1;
-  if (start > end) {
+  if (o === null || isReversed || start > end) {
     out.int(0);
     return;
   }
