@@ -66,7 +66,7 @@ export class StrayHandoff {
    * The partitions that `hasHandedOver` has not yet found free of stray keys, and the layout's hash and the list
    * of key groups that they are for.
    */
-  private unchecked: { layout: number; groups: KeyGroups; partitions: number[] } | null = null;
+  private unchecked: { layout: number; groups: KeyGroups; partitions: Set<number> } | null = null;
   /** The result of `foreignPartitions`, and the ring's epoch for which it holds. */
   private foreign = { epoch: -1, partitions: [] as number[] };
   private readonly deps: RepairDeps;
@@ -134,15 +134,12 @@ export class StrayHandoff {
     const { ring, keys, trees } = this;
     if (this.deps.listChanges.isPlacementInDoubt) return false;
     if (this.unchecked?.layout !== ring.name.hash || this.unchecked.groups !== keys.groups)
-      this.unchecked = {
-        layout: ring.name.hash,
-        groups: keys.groups,
-        partitions: [...keys.databases[0].shards.keys()],
-      };
+      this.unchecked = { layout: ring.name.hash, groups: keys.groups, partitions: new Set(this.foreignPartitions()) };
+    const { partitions } = this.unchecked;
     const hasKeys = (p: number) =>
       !trees.isReady(p) || trees.tree(p).count() > 0 || keys.databases.some((db) => db.keysByPartition[p] > 0);
-    this.unchecked.partitions = this.unchecked.partitions.filter((p) => this.belongsToOthers(p) && hasKeys(p));
-    return this.unchecked.partitions.length === 0;
+    for (const p of partitions) if (!this.belongsToOthers(p) || !hasKeys(p)) partitions.delete(p);
+    return partitions.size === 0;
   }
 
   /** Hands off the stray keys of every partition that is not moving and whose replicas are all healthy. */
@@ -189,14 +186,19 @@ export class StrayHandoff {
 
   private async handOver(s: Stray): Promise<void> {
     if (s.lacks.some((x) => x === null)) return;
+    // A change of the list waits only for its own keys, because transactions may keep borrowing others for ever.
+    const { frozen } = this.keys;
+    let isAwaited = frozen === null;
     for (const db of this.keys.databases) {
       const keys = await this.trees.keysOf(db, s.p);
+      isAwaited ||= keys.some((key) => frozen!.moves(key) || s.groups.at(s.groups.slotOf(key)) !== null);
       for (let i = 0; i < keys.length && this.isCurrent(s); ) {
         const some = keys.slice(i, i + this.task.pieceOf(STRAY_KEYS.cap(keys.length - i)));
         i += some.length;
         await this.task.runPiece(() => this.handKeysOver(s, db, some));
       }
     }
+    if (!isAwaited && this.isCurrent(s) && !this.hasHandedOver()) this.unchecked!.partitions.delete(s.p);
   }
 
   private async handKeysOver(s: Stray, db: Database, keys: readonly string[]): Promise<void> {

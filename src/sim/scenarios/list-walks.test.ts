@@ -164,3 +164,18 @@ for (const nodes of [1, 4])
       for (const key of lists) assert.equal(await s.call(s.machines[0], 'SCARD', key), KEYS.length);
     }),
   );
+
+longTest('a change ends while transactions keep borrowing keys that do not move', () =>
+  play(4, async (s, change) => {
+    let isOver = false;
+    const script = "redis.call('incr', KEYS[1]) return redis.call('incr', KEYS[2])";
+    const workers = Array.from({ length: 12 }, async (_, i) => {
+      for (; !isOver; await s.time.sleep(20)) await s.call(s.machines[i % 4], 'EVAL', script, 2, `a:${i}`, `b:${i}`);
+    });
+    await s.time.sleep(500);
+    const ms = await s.change(...change).finally(() => (isOver = true));
+    await Promise.all(workers);
+    assert.ok(ms < 5000, `${ms} ms`);
+    for (const key of KEYS) assert.equal(await s.call(s.machines[1], 'HGET', key, 'text'), 'word');
+  }),
+);
