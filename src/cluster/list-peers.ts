@@ -108,17 +108,11 @@ export class ListPeers implements Members {
           if (error.isUnknown) return null;
           throw new GrammeError('CONFIG', `the member ${id.slice(0, 8)} has not counted its keys: ${error.message}`);
         });
-    const answers = await Promise.all(
-      surveyors.map((id) => (id === this.self ? this.surveyHere(to, surveyors) : ask(id))),
-    );
-    const surveys = answers.filter((survey) => survey !== null);
+    const answers = surveyors.map((id) => (id === this.self ? this.surveyHere(to, surveyors) : ask(id)));
+    const surveys = (await Promise.all(answers)).filter((survey) => survey !== null);
     // A node of 0.7.0 makes no survey, so the other replicas count its keys.
-    return surveys.length === answers.length
-      ? surveys
-      : this.survey(
-          to,
-          surveys.map(({ id }) => id),
-        );
+    const able = surveys.map(({ id }) => id);
+    return able.length === surveyors.length ? surveys : this.survey(to, able);
   }
 
   drain(): () => boolean {

@@ -273,16 +273,22 @@ export class ListChanges {
     return id === this.members.self ? this.report : this.reports.get(id);
   }
 
-  /** The reports of the other members, as far as they have reported. */
-  private get others(): ListReport[] {
-    return this.members.ids().flatMap((id) => this.reports.get(id) ?? []);
+  /** The members, and the running nodes that have left since the move began. Those may still hold moved keys. */
+  private get participants(): string[] {
+    const running = this.attempt?.members.filter((id) => this.members.isUp(id)) ?? [];
+    return [...new Set([...this.members.ids(), ...running])];
   }
 
-  /** Returns true if every other member has sent a report under this node's layout and version that passes the test. */
+  /** The reports of the other participants, as far as they have reported. */
+  private get others(): ListReport[] {
+    return this.participants.flatMap((id) => this.reports.get(id) ?? []);
+  }
+
+  /** Returns true if all other participants have sent a report under this node's layout and version that passes. */
   private allReport(passes: (report: ListReport) => boolean): boolean {
     const { members, version } = this;
     const layout = members.layout();
-    return members.ids().every((id) => {
+    return this.participants.every((id) => {
       const report = this.reports.get(id);
       return id === members.self || (report?.version === version && report.layout === layout && passes(report));
     });

@@ -31,6 +31,7 @@ function readFor(...behind: string[]): string[] {
       isKnown: () => false,
       isAtHand: ({ key }: { key: string }) => key === 'here',
     },
+    server: { listChanges: { move: null } },
     store: { keyCache: { loadForUse: load, bytesOf: () => 0, loadLimit: 1 } },
     dbOf: () => null,
   };

@@ -179,3 +179,29 @@ longTest('a change ends while transactions keep borrowing keys that do not move'
     for (const key of KEYS) assert.equal(await s.call(s.machines[1], 'HGET', key, 'text'), 'word');
   }),
 );
+
+longTest('a change waits for a node that leaves meanwhile, and still holds the only copies of moved keys', () => {
+  const s = new ListChangeScene(3, {
+    n: 1,
+    settings: [
+      ['cluster-r', '1'],
+      ['cluster-w', '1'],
+    ],
+  });
+  const story = async () => {
+    const keys = Array.from({ length: 2000 }, (_, i) => `bull:${i}`);
+    await s.change(...CHANGES[0]);
+    await s.call(s.machines[0], 'MSET', ...keys.flatMap((key) => [key, 1]));
+    await s.time.sleep(1000);
+    const holder = s.machines.find(({ server }) => server!.keys.databases[0].keys === keys.length)!;
+    const other = s.machines.find((machine) => machine !== holder)!;
+    assert.equal(await s.call(other, 'DYNAMO', 'GROUPS', ...CHANGES[1]), 'OK');
+    assert.equal(await s.call(other, 'DYNAMO', 'LEAVE', holder.server!.nodeId), 'OK');
+    await s.call(other, 'DYNAMO', 'PLAN');
+    assert.equal(typeof (await s.call(other, 'DYNAMO', 'COMMIT')), 'number');
+    await s.time.waitFor('the end of the move', () => s.changesAt(other).move === null, 60_000, 1);
+    assert.equal(await s.call(other, 'EXISTS', ...keys), keys.length);
+    await s.ended();
+  };
+  return withLimits({ 'stray-batch-keys': 1, 'stray-moved-keys': 1 }, () => s.play(story));
+});
