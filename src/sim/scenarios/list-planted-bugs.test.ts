@@ -46,8 +46,10 @@ longTest('planted: a node serves the keys that move', () =>
     await s.count();
     // One node can't move its rows, so no key is handed to its new replica.
     const slow = s.machines.find((m) => m !== s.homeOfGroup('counters'))!;
+    const requested = s.request(s.machines[0], REMOVE);
+    await s.whenReports(slow, 'holding');
     slow.disk.hang = { parts: ['rows'], onlySyncs: false };
-    assert.ok(await s.request(s.machines[0], REMOVE));
+    assert.ok(await requested);
     await s.sleep(500);
     await s.count();
   }),
@@ -98,7 +100,8 @@ longTest('planted: a change ends before the keys have reached their new replicas
 
 longTest('planted: the votes for one change count for another', () =>
   isCaught('countsRivalVotes', /one rule for each key:/, { settings: WITH_GROUP }, async (s) => {
-    // Both changes begin before either node has heard of the other.
+    // Both changes begin before either node has heard of the other, because their plans take no time.
+    for (const { server } of s.machines) server!.listChanges.plan = async () => ({ keys: 0, ms: 0, disks: [] });
     const begin = (prefix: string, i: number) =>
       s.machines[i].server!.listChanges.begin(new KeyGroups(`counters c ${prefix}`));
     await s.sleep(500);
