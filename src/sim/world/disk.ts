@@ -273,6 +273,8 @@ export class SimEngine implements Engine {
     await this.call(this.node, true, () => {
       if (this.disk.owner !== null) throw new GrammeError('DATA_DIR', 'the directory is in use by another server');
       this.disk.owner = this;
+      // A killed process may have queued a call after its end, at a time by its own clock.
+      for (const file of [this.disk.data, this.disk.journal, this.disk.hints]) file.freeAtMs = 0;
     });
   }
 
