@@ -324,7 +324,7 @@ export class ListChanges {
 
   /** Why a move that is decided does not end, or null. */
   private get lateObstacle(): string | null {
-    const full = this.fullMember ?? this.members.ids().find((id) => this.reportOf(id)?.isFull) ?? null;
+    const full = this.members.ids().find((id) => this.reportOf(id)?.isFull) ?? null;
     return this.members.absence() ?? (full && `the disk of the member ${full.slice(0, 8)} is full`);
   }
 

@@ -128,7 +128,7 @@ export class StrayHandoff {
 
   /**
    * Returns true if every partition has been free of stray keys at some moment under the current layout. They need not
-   * all be free at once, because running commands keep creating new stray keys.
+   * all be free at once, because commands keep creating new ones. During a change of the list, see also `handOver`.
    */
   hasHandedOver(): boolean {
     const { ring, keys, trees } = this;

@@ -1,5 +1,5 @@
 /**
- * Publishes `+switch-master` to this node's subscribers, as a Sentinel does after a failover. Subscribers at
+ * Publishes `+switch-master` and `+sdown` to this node's subscribers, as a Sentinel does in a failover. Subscribers at
  * `sentinel-port` hear only of the elected master (`master-election.ts`). At the port for data each node names itself,
  * so subscribers there hear of every node that stops or dies.
  *
