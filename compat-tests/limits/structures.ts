@@ -118,7 +118,8 @@ export const STRUCTURES: Structure[] = [
   },
   {
     name: 'scripts',
-    count: 30_000,
+    // Lua begins with 16 MB, which count at once but become resident only when used. The scripts must outgrow them.
+    count: 120_000,
     measured: 5000,
     add: (name) => [['SCRIPT', 'LOAD', `return '${name}'`]],
     probes: [['EVAL', 'return 1', '0'], ...words('SCRIPT EXISTS a')],

@@ -233,9 +233,10 @@ export class KeyCache {
 
   /**
    * Keeps the keys, and the leaves that the places list, in memory. Call the result once to end that.
-   * @param whole those of the places that also keep all the leaves that they have in memory
+   * @param whole those of the places that keep all their leaves in memory. A collection that is pinned like that again
+   *   and again can't shrink, so the default leaves out the places that list their leaves
    */
-  pin(places: readonly KeyPlace[], whole = places): () => void {
+  pin(places: readonly KeyPlace[], whole = places.filter((p) => p.leaves === undefined || p.preparation)): () => void {
     const { pinned } = this;
     const objects = whole.flatMap(({ db, key, slot }) => this.keys.shard(db, slot).objects.get(key) ?? []);
     const all = [...objects, ...places.flatMap(({ db, key, leaves = [] }) => [nameOf(db.index, key), ...leaves])];
@@ -250,7 +251,7 @@ export class KeyCache {
   }
 
   /** Keeps these keys in memory until `work` is done and the waiting client has run, at the end of that tick. */
-  async withPinned(places: readonly KeyPlace[], work: () => Promise<void>, whole = places): Promise<void> {
+  async withPinned(places: readonly KeyPlace[], work: () => Promise<void>, whole?: KeyPlace[]): Promise<void> {
     const unpin = this.pin(places, whole);
     try {
       await work();
@@ -341,10 +342,7 @@ export class KeyCache {
       loaded = await this.loadRows(places, maxBytes);
       const lacking = loaded.filter((p) => keys.partialKeys.lacks(p));
       const read = (p: KeyPlace) => this.leafCache.read(keys.partialKeys.at(p)!, p.leaves);
-      await this.withPinned(
-        loaded.filter((p) => p.leaves === undefined),
-        async () => void (await Promise.all(lacking.map(read))),
-      );
+      await this.withPinned(loaded, async () => void (await Promise.all(lacking.map(read))));
     };
     const work = () => this.withPinned(places, loadRest, []);
     if (places.every(isKnown) && !PAGE_BYTES.isExceededBy(this.bytesOf(places))) await work();

@@ -18,6 +18,7 @@ import { withLimits } from '../../sim/faults/limits.ts';
 import type { Reply } from '../../sim/world/client.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { LARGE_KEY_BYTES } from '../keyspace/key-accounts.ts';
+import { headOf } from './batch-loads.ts';
 import { DIRECTORY, ITEMS, isLeafRow } from './leaf-rows.ts';
 
 const COUNT = 400;
@@ -293,6 +294,26 @@ test('a collection that is larger than memory is written and read within the lim
     await scene.cluster.time.sleep(600);
     assert.ok(keys.accounts.bytes <= keyCache.limit, `${keys.accounts.bytes} bytes`);
     assert.equal(keys.isKnown(keys.databases[0], 'h', slotOf('h')), true);
+  });
+});
+
+test('a collection shrinks while some of its leaves are pinned, but not while it is pinned whole', async () => {
+  const scene = new Scene(1, 1);
+  await scene.play(async () => {
+    await scene.start();
+    const [store] = scene.stores;
+    const place = store.placeOf(store.keys.databases[0], 'h');
+    const absent = () => store.keys.partialKeys.at(place)?.state?.absent?.count ?? 0;
+    const [leaf] = headOf(store.keys, place)!.state!.collections()[0].trees[0].leaves();
+    const unpinWhole = store.keyCache.pin([place]);
+    store.keyCache.pin([{ ...place, leaves: [leaf] }]);
+    store.keyCache.limit = 10_000;
+    await scene.cluster.time.sleep(1000);
+    assert.equal(absent(), 0);
+    unpinWhole();
+    await scene.cluster.time.sleep(1000);
+    assert.ok(absent() > 0);
+    assert.equal(leaf.absentFrom, null);
   });
 });
 

@@ -212,14 +212,13 @@ function replayEvent(
   const o = keys.objectOf(db, key, slot);
   let diverged: DivergedWrite = null;
   const expected = typeof basis === 'number' ? basis : basis.hash();
-  if ((o?.contextHash() ?? 0) !== expected) {
-    // A differing context does not reject a write that has already arrived by another route, such as a repair, possibly
-    // together with later writes.
+  const seen = (o?.contextHash() ?? 0) === expected ? null : (o?.context() ?? NOTHING_SEEN);
+  // A write may have arrived by a repair already, together with later writes. Reporting that would cause another
+  // repair, which would overtake the next writes in turn.
+  if (seen !== null && !seen.has(event.actor, event.to)) {
     const place = { db, key, slot };
-    if (conditional && o !== null && typeof basis !== 'number' && !breaks.takesStale) {
-      const seen = o.context();
-      if (!seen.has(event.actor, event.to) && !basis.covers(seen)) return { key: place, before: null };
-    }
+    if (conditional && typeof basis !== 'number' && !breaks.takesStale && !basis.covers(seen))
+      return { key: place, before: null };
     diverged = { key: place, before: differenceOf(o) };
   }
   keys.remoteEvents.replay(db, key, event);
