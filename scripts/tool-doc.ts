@@ -51,8 +51,17 @@ function sharedOptions(): { title: string; link: string; rows: string[] }[] {
   ];
 }
 
+/** Returns the commands that do something. A command with subcommands, such as `group`, only holds others. */
+function leavesOf(command: Command): Command[] {
+  return command.commands.length === 0 ? [command] : command.commands.flatMap(leavesOf);
+}
+
+function fullNameOf(command: Command): string {
+  return command.parent === null ? command.name() : `${fullNameOf(command.parent)} ${command.name()}`;
+}
+
 export async function toolPage(): Promise<string> {
-  const { commands } = await tool();
+  const commands = leavesOf(await tool());
   const shared = sharedOptions();
   const out = [
     paragraph(`\`gramme\` is the command-line tool with which you inspect and manage a cluster. This page lists its commands
@@ -67,11 +76,11 @@ export async function toolPage(): Promise<string> {
     const rows = rowsOf(command);
     const groups = shared.filter((group) => group.rows.every((line) => rows.includes(line)));
     const text = command.description();
-    out.push(`## gramme ${command.name()}`, paragraph(`${text[0].toUpperCase()}${text.slice(1)}.`));
+    out.push(`## ${fullNameOf(command)}`, paragraph(`${text[0].toUpperCase()}${text.slice(1)}.`));
     out.push(`    ${help.commandUsage(command)}`);
     out.push(...table(rows.filter((line) => !groups.some((group) => group.rows.includes(line)))));
     const links = groups.map(({ link }) => link).join(' and for ');
-    if (groups.length === 0) out.push('This command takes none of the shared options.');
+    if (groups.length === 0) out.push('This command takes only the options in this table.');
     else if (groups.length < shared.length)
       out.push(`Of the shared options, this command takes only those for ${links}.`);
   }

@@ -49,6 +49,15 @@ const REPORTED = read('compat-tests/public-names/names.txt')
   .split('\n')
   .map((line) => line.split(' '));
 
+test('docs/reference/TOOL.md has a section for each command and subcommand of the tool', () => {
+  const names = REPORTED.filter(([kind, program]) => kind === 'program' && program === 'gramme')
+    .map(([, ...words]) => words.join(' '))
+    .filter((name) => !name.includes(' -'));
+  const commands = names.filter((name) => !names.some((other) => other.startsWith(`${name} `)));
+  const sections = [...read('docs/reference/TOOL.md').matchAll(/^## (gramme .*)/gm)].map(([, name]) => name);
+  assert.deepEqual(sections.sort(), commands.sort());
+});
+
 test('docs/reference/METRICS.md has the metrics and labels that nodes report', () => {
   const documented = metricsOf('sites').flatMap(({ name, labels }) => [name, ...labels.map((x) => `${name} ${x}`)]);
   const reported = REPORTED.filter(([kind, , label]) => kind === 'metric' && label !== 'le').map(([, ...words]) =>
