@@ -18,7 +18,8 @@ const WORDS: Record<Cause, { did: string; counted: [string, string]; advice: str
   disk: {
     did: 'waited for its disk',
     counted: ['command', 'commands'],
-    advice: 'a faster disk helps; so does more maxmemory if keys are read from it, or appendfsync everysec',
+    // A weaker `appendfsync` would help only under `always`, and would take the durable profile's guarantee away.
+    advice: 'a faster disk helps; so does more maxmemory if keys are read from it',
   },
   replicas: {
     did: 'waited for replicas',
