@@ -82,12 +82,10 @@ async function expectAll(redis: Redis, expected: Record<string, unknown>): Promi
 }
 
 const stagedIn = (directory: string) => fs.readdirSync(directory).filter((name) => name.startsWith('backup-'));
-/**
- * Returns the parts of a backup to which other users have rights, except for the list of members, which has no data.
- */
+/** Returns the parts of a backup to which other users have rights. */
 const openToOthers = (backup: string) =>
   ['.', ...fs.readdirSync(backup, { recursive: true, encoding: 'utf8' })].filter(
-    (name) => name !== 'gramme-cluster.json' && (fs.statSync(path.join(backup, name)).mode & 0o077) !== 0,
+    (name) => (fs.statSync(path.join(backup, name)).mode & 0o077) !== 0,
   );
 const newPath = (name: string) => path.join(freshDirectory(), name);
 const addressOf = ({ host, port }: TestNode) => ({ host, port: String(port) });

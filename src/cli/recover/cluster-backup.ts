@@ -204,7 +204,12 @@ export async function backUpCluster(directory: string, target: Target): Promise<
       return { id, address, checksum: await checksumOf(path.join(directory, id, CHECKSUMS)) };
     });
     const list: ClusterList = { format: LIST_FORMAT, began, nodes };
-    await replaceFile(path.join(directory, CLUSTER_LIST), `${JSON.stringify(list, null, 2)}\n`);
+    await replaceFile(
+      path.join(directory, CLUSTER_LIST),
+      `${JSON.stringify(list, null, 2)}\n`,
+      'utf8',
+      PRIVATE_FILE_MODE,
+    );
     made.length = 0;
     await syncDirectory(path.dirname(directory)).catch(() => {});
     return { nodes: nodes.length, bytes: sources.reduce((sum, source) => sum + source.bytes, 0) };

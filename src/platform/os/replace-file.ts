@@ -7,12 +7,17 @@ import * as path from 'node:path';
 
 let written = 0;
 
-/** Resolves when the new file is safe from a power cut. It keeps the old file's permissions. */
-export async function replaceFile(file: string, text: string, encoding: BufferEncoding = 'utf8'): Promise<void> {
+/** Resolves when the new file is safe from a power cut. It keeps the old file's permissions, or else gets `mode`. */
+export async function replaceFile(
+  file: string,
+  text: string,
+  encoding: BufferEncoding = 'utf8',
+  mode?: number,
+): Promise<void> {
   const beside = `${file}.${process.pid}.${written++}.tmp`;
   const old = await fs.promises.stat(file).catch(() => null);
   try {
-    await fs.promises.writeFile(beside, text, { encoding, flush: true, mode: old?.mode });
+    await fs.promises.writeFile(beside, text, { encoding, flush: true, mode: old?.mode ?? mode });
     await fs.promises.rename(beside, file);
   } catch (error) {
     await fs.promises.rm(beside, { force: true }).catch(() => {});
