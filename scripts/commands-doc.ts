@@ -113,7 +113,7 @@ export function commandsPage(): string {
       'Keyspace events, client-side caching and WATCH': reasonsOf(KEPT_EFFECTS),
       'Smaller differences': reasonsOf(KEPT_REPLIES),
     }),
-    paragraph(`[kept-differences.ts](../../compat-tests/redis/kept-differences.ts) also names the tests of Redis's own suite
+    paragraph(`In the repository, \`compat-tests/redis/kept-differences.ts\` also names the tests of Redis's own suite
       that Gramme fails, with the reasons.`),
     '## Corners in a cluster',
     paragraph(`This section describes the edge cases of single commands in a cluster. Read

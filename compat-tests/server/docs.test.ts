@@ -85,23 +85,41 @@ test('docs/reference/METRICS.md explains the fields of INFO that nodes report an
   assert.deepEqual(new Set(documented), new Set([...reported, ...unsurveyed]));
 });
 
-test('relative links in the pages lead to a file, and to a heading of it', () => {
-  const links = FILES.filter((file) => file.endsWith('.md')).flatMap((from) =>
-    [...proseOf(from).matchAll(/\]\((?!\w+:)([^)\s]+)\)/g)].map(([, link]) => ({ from, link })),
-  );
-  assert.ok(links.length > 0);
-  const broken = links.filter(({ from, link }) => {
+/** The relative links of all pages. `file` is the link's target, relative to the root. */
+const LINKS = FILES.filter((file) => file.endsWith('.md')).flatMap((from) =>
+  [...proseOf(from).matchAll(/\]\((?!\w+:)([^)\s]+)\)/g)].map(([, link]) => {
     const [file, anchor] = link.split('#');
-    return !leadsSomewhere(file === '' ? from : path.join(path.dirname(from), file), anchor);
-  });
-  assert.deepEqual(broken, []);
+    return { from, file: file === '' ? from : path.join(path.dirname(from), file), anchor };
+  }),
+);
+
+test('relative links in the pages lead to a file, and to a heading of it', () => {
+  assert.ok(LINKS.length > 0);
+  assert.deepEqual(
+    LINKS.filter(({ file, anchor }) => !leadsSomewhere(file, anchor)),
+    [],
+  );
 });
 
-test('the index of the manual lists every page', () => {
-  const index = read('docs/README.md');
-  const pages = FILES.filter((file) => /^docs\/.*\.md$/.test(file) && file !== 'docs/README.md');
+test('the pages of the npm package link only to files of the package', () => {
+  const entries: string[] = JSON.parse(read('package.json')).files;
+  const isShipped = (file: string) =>
+    entries.findLast((entry) => `${file}/`.startsWith(`${entry.replace(/^!/, '')}/`))?.startsWith('!') === false;
+  const unchecked = ['README.md', 'docs/reference/PERFORMANCE.md'];
+  const links = LINKS.filter(({ from }) => isShipped(from) && !unchecked.includes(from));
+  assert.ok(links.length > 0 && !isShipped('docs/internals/README.md'));
   assert.deepEqual(
-    pages.filter((file) => !index.includes(`](${path.relative('docs', file)})`)),
+    links.filter(({ file }) => !isShipped(file)),
+    [],
+  );
+});
+
+test('the index of the manual, or that of the internals, lists every page', () => {
+  const pages = FILES.filter((file) => /^docs\/.*\.md$/.test(file) && !file.endsWith('/README.md'));
+  const indexOf = (page: string) =>
+    page.startsWith('docs/internals/') ? 'docs/internals/README.md' : 'docs/README.md';
+  assert.deepEqual(
+    pages.filter((page) => !LINKS.some(({ from, file }) => from === indexOf(page) && file === page)),
     [],
   );
 });

@@ -265,8 +265,7 @@ export const INFO_TOPICS: readonly FieldTopic[] = [
   {
     title: 'Storage',
     section: 'dynamo',
-    introduction:
-      'A write goes to the journal first, and a checkpoint later moves it into the data file. [STORAGE.md](../internals/STORAGE.md) explains how that works.',
+    introduction: 'A write goes to the journal first, and a checkpoint later moves it into the data file.',
     fields: {
       engine: 'The value of `engine`.',
       journal_policy: 'When the journal is synced to disk (`appendfsync`).',

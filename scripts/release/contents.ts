@@ -22,7 +22,7 @@ export function assertContents(folder: string): void {
   );
   assert.deepEqual(files.filter((file) => /\.d\.[cm]?ts$/.test(file)).sort(), ['dist/index.d.cts', 'dist/index.d.ts']);
 
-  // A page may link to the internals for how something works, but a message or a configuration file may not.
+  // A message or a configuration file may cite only pages of the package. `docs.test.ts` checks the pages' own links.
   const isShipped = (page: string) => files.some((file) => `/${file}`.endsWith(`/${page}`));
   const missingPages = (file: string) =>
     (fs.readFileSync(path.join(folder, file), 'utf8').match(/\b(docs\/[\w/]*)?[A-Z][A-Z-]+\.md\b/g) ?? [])
