@@ -100,7 +100,7 @@ export const CORNERS: Topics = {
   'Blocking commands and streams': [
     '`BLPOP` and similar commands serve the client that has waited longest, whichever node it is connected to. If that node dies while the client waits, no element has been taken.',
     'A waiting client is served soon after the write, so a command directly behind that write may take the element first. On a single node the waiting client comes first, as in Redis.',
-    'The sequence numbers of `XADD *` have gaps, so that the two sides of a network partition create different ids.',
+    'The sequence numbers that `XADD` generates, for `*` and for an id such as `123-*`, have gaps and need not begin at 0, so that the two sides of a network partition create different ids.',
   ],
   'Pub/sub': [
     'In a healthy cluster, `PUBLISH` reaches the subscribers of all nodes, and the messages of one connection keep their order. A subscriber that is notified of a write can read that write.',
