@@ -1,6 +1,6 @@
 /**
  * The numeric codes of the messages on the cluster bus, and of the operations and flags inside REPLICATE and ACK
- * frames. They are part of the wire protocol, and docs/internals/BUS.md has their payloads. This file also defines
+ * frames. They are part of the wire protocol, and docs/internals/BUS.md names their encoders. This file also defines
  * which kinds of messages must not overtake one another.
  */
 

@@ -1,6 +1,6 @@
 /**
- * Encodes and decodes a key group's consensus messages (docs/internals/BUS.md) and the saves of its log
- * (docs/internals/STORAGE.md). The readers throw `TruncatedError` for any malformed input.
+ * Encodes and decodes a key group's consensus messages, and the saves of its log (docs/internals/STORAGE.md). The
+ * readers throw `TruncatedError` for any malformed input.
  */
 import { type ByteReader, type ByteWriter, readList, TruncatedError, writeList } from '../../base/bytes.ts';
 import { type Hang, HUNG_PARTS } from './disk-watch.ts';

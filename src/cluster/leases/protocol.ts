@@ -1,6 +1,15 @@
 /**
  * What the two sides of a lease share: the time limits, the fields of the messages, and the handling of the keys' flags
  * for OBJECT ENCODING, which travel with a lease. `leases.ts` describes the exchange.
+ *
+ * Each message begins with the u53 number of the holder's transaction. The rest is:
+ *
+ *     ASK_LEASE      u53 age, which a retry keeps; u8 flags; for each key: u8 db, string key, the holder's context
+ *     LEASE_GRANTED  u8 status; if granted, a u8 and the state or events for each key, and then a u8 encoding for each
+ *     PINNED         u8 status
+ *     RETURN         a u8 encoding for each key. Without them, it cancels a request that has no response yet
+ *
+ * The encodings travel because the values alone do not show them.
  */
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import type { Clock } from '../../ports/clock.ts';

@@ -1,7 +1,4 @@
-/**
- * Encodes and decodes the JOIN RPC, by which a node asks to enter a cluster. docs/internals/BUS.md describes the
- * format.
- */
+/** Encodes and decodes the JOIN RPC, by which a node asks to enter a cluster. */
 import { type ByteReader, type ByteWriter, readList, writeList } from '../../base/bytes.ts';
 import type { Member } from '../../ring/layout.ts';
 import type { Charter } from '../../store/identity.ts';

@@ -6,6 +6,10 @@
  * it is on disk. A single acknowledgement after the fsync could deadlock. Every node also coordinates, and its journal
  * may hold a batch back until replicas have accepted the writes in it (`JournalGate.whenDecided`). Two nodes could then
  * each wait for the other's fsync.
+ *
+ * An ACK has a u53 sequence number, a u8 status, and a varint count of the operations that differed or were refused.
+ * Each of these has its u53 quorum batch, varint number, u8 result, u8 db and string key, and then the state or context
+ * that its result announces (`bus/messages`).
  */
 import { assert } from '../../base/assert.ts';
 import { ByteWriter } from '../../base/bytes.ts';

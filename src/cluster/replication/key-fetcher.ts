@@ -2,6 +2,10 @@
  * Implements both ends of the FETCH request, with which a node pulls the part of a key that it lacks from a peer, and
  * merges the result. Quorum reads (`read-coordinator`), anti-entropy and the undoing of refused writes all use it. A
  * response contains only committed state (`committed-state`).
+ *
+ *     FETCH    u53 id, u8 db, string key, u53 hash of the requester's context (0 for none), u8 flags; with SEEN, that
+ *              context. Without SEEN the response has the whole state
+ *     FETCHED  u53 id, u8 flags, u8 status; with DIFFERS a state, and with MISSED the events
  */
 import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { NO_HOMES_TO_READ } from '../../base/errors.ts';

@@ -1,6 +1,17 @@
 /**
- * Helpers that parse the operations of a REPLICATE frame (docs/internals/BUS.md). The replica uses them to apply a
- * frame, and the coordinator to turn an unacknowledged frame into hints and hedged reads.
+ * Helpers that parse the operations of a REPLICATE frame. The replica uses them to apply a frame, and the coordinator
+ * to turn an unacknowledged frame into hints and hedged reads.
+ *
+ * A frame begins with two u53: its sequence number for this peer, and the number of the sender's quorum batch. Each
+ * operation begins with a u8 of its code and flags (`bus/messages`), and a varint with its number in the batch. All
+ * records of one command have the same number. The rest of an operation is:
+ *
+ *     a write          with OP_HINT, a string: the id of the home replica
+ *                      with OP_REQUEST: u32 tag and u53 number of the forwarded command, and a string with its reply
+ *                      the basis (`readBasis`), and the journal record
+ *     OP_COMPARE       u8 db, string key, u53 hash of the context
+ *     OP_BASE          u8 db, string key, context
+ *     OP_ATTACHMENT    a string with the changed libraries, as entries of TELL_INDEXES
  */
 import type { ByteReader } from '../../base/bytes.ts';
 import { Context } from '../../causality/context.ts';

@@ -12,6 +12,9 @@
  *
  * Invariant: a key is in flight to a peer at most once. Further requests for the key are combined and wait for the
  * acknowledgement or a timeout, so a slow peer does not get more work by being slow.
+ *
+ *     STATES        u53 id, u8 flags; for each key: u8 form, u8 db, string key, and its state, hash, events or part
+ *     STATES_TAKEN  u53 id, u8 status; for each offered key that differs: varint its index in the frame, context
  */
 import type { Task } from '../../background/task.ts';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';

@@ -1,4 +1,4 @@
-/** The request and response by which one node searches another node's share of an index (docs/internals/BUS.md). */
+/** The request and response by which one node searches another node's share of an index. */
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { ReplyError } from '../../base/errors.ts';
 import { bytesOf, isList, Matches, NIL, type Scalar, type Value } from '../../search/core/values.ts';
