@@ -12,14 +12,9 @@ import type { Scope } from '../harness/scope.ts';
 import { startNode, startNodes, startRedis } from '../harness/start.ts';
 import { launchTool } from '../harness/tool.ts';
 import { eventually } from '../harness/waiting.ts';
-import { linesOf } from './random-writes.ts';
-import { follow, interrupt, PROMPT } from './support.ts';
+import { follow, interrupt, PROMPT, say } from './support.ts';
 
 const WAYS = [[], ['--scan']];
-
-async function say(node: TestNode, lines: string): Promise<void> {
-  for (const line of linesOf(lines)) await node.call(...(line.split(' ') as [string]));
-}
 
 const arrives = (node: TestNode, key: string, value: string | null) =>
   eventually(async () => assert.equal(await node.call('GET', key), value));

@@ -7,6 +7,7 @@ import type { TestNode } from '../harness/node.ts';
 import type { Scope } from '../harness/scope.ts';
 import { launchTool } from '../harness/tool.ts';
 import { eventually } from '../harness/waiting.ts';
+import { linesOf } from './random-writes.ts';
 
 /** Each partition costs time at every start, backup and restore. */
 export const FEW_PARTITIONS: Directives = { 'cluster-partitions': 4 };
@@ -19,6 +20,11 @@ export const onDisk = (dir = freshDirectory()): Directives => ({ engine: 'sqlite
  * child processes and blocked clients every 100 ms. An import of an idle Redis is up to date only after the next ping.
  */
 export const PROMPT: Directives = { 'repl-diskless-sync-delay': 0, 'repl-ping-replica-period': 1, hz: 200 };
+
+/** Runs commands, which are separated by semicolons or line breaks. */
+export async function say(node: TestNode, lines: string): Promise<void> {
+  for (const line of linesOf(lines)) await node.call(...(line.split(' ') as [string]));
+}
 
 /** Starts `gramme import --follow`. It ends with a signal, so it needs a process of its own. */
 export function follow(scope: Scope, from: { url: string }, to: TestNode, ...options: string[]): Child {

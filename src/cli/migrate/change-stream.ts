@@ -12,6 +12,7 @@ import type { Followers } from './followers.ts';
 import { login } from './key-reader.ts';
 import { OwnKeyError, type OwnKeys } from './own-keys.ts';
 import type { RedisReplica } from './redis-replica.ts';
+import { withoutEmptiedHash } from './renewed-keys.ts';
 import { NOT_TOLD, SourceLag } from './source-lag.ts';
 import { isOf, type Source } from './sources.ts';
 import { isFunction, type TargetWriter } from './target-writer.ts';
@@ -44,6 +45,7 @@ export class ChangeStream {
   private hasRealDeadlines = false;
   /** True once the target has had any real deadline. */
   private mayExpire = false;
+  private isValkey = false;
   /** The commands since a MULTI, which wait for their EXEC. */
   private transaction: string[][] | null = null;
   private commands: string[][] = [];
@@ -79,6 +81,7 @@ export class ChangeStream {
     this.commands = [];
     this.offset = replica.position.offset;
     this.db = 0;
+    this.isValkey = replica.isValkey;
     this.expiries.forgetRepairs();
     this.parser = new RedisParser({
       returnBuffers: true,
@@ -176,8 +179,9 @@ export class ChangeStream {
     else if (name !== 'exec') transaction.push(args);
     else {
       this.transaction = null;
-      if (!transaction.some((one) => this.isPartialFlush(one))) await targetWriter.transaction(transaction);
-      else for (const one of transaction) await this.command(one);
+      const commands = this.isValkey && this.mayExpire ? withoutEmptiedHash(transaction) : transaction;
+      if (!commands.some((one) => this.isPartialFlush(one))) await targetWriter.transaction(commands);
+      else for (const one of commands) await this.command(one);
     }
   }
 

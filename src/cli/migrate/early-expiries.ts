@@ -21,7 +21,7 @@ import { keyName } from '../redis-files/omissions.ts';
 import type { SnapshotKey } from '../redis-files/rdb-reader.ts';
 import { type Place, placesOf } from './command-keys.ts';
 import { KeyNumbers } from './key-numbers.ts';
-import { removalOfExpired } from './renewed-keys.ts';
+import { unlessRenewed } from './renewed-keys.ts';
 import type { TargetWriter } from './target-writer.ts';
 import { deadlineIn } from './ttl-shift.ts';
 
@@ -36,7 +36,6 @@ const KEYS_AT_ONCE = 16;
 const SETS_DEADLINE = /^(del|unlink|persist|p?expire(at)?|restore|m?set|[mp]?setex|getset|getex)$/;
 
 const idOf = ({ db, key }: Place) => `${db} ${key}`;
-const nameOfField = (key: string, field: string) => `${key.length} ${key}${field}`;
 
 /** Returns the fields of a hash that a replicated command names. */
 function fieldsIn(name: string, args: readonly string[]): string[] {
@@ -52,10 +51,14 @@ export class EarlyExpiries {
   private readonly table: CommandTable;
   /** A key's deadline is negated once another write may have removed it, such as one that has emptied the key. */
   private readonly deadlines = new KeyNumbers();
+  /** The same for fields, by the number of their hash and their name. */
   private readonly fieldDeadlines = new KeyNumbers();
+  /** A number for each hash that has had deadlines of fields. It moves with the hash, and a new value gets another. */
+  private readonly hashes = new KeyNumbers();
+  private lastHash = 0;
   /** For each hash, a time before which none of its fields expires. */
   private readonly firstFieldDeadlines = new KeyNumbers();
-  /** The same for each hash that has got its fields from another key, so that `fieldDeadlines` lacks them. */
+  /** The same for each hash that is a `COPY` of another key, so that `fieldDeadlines` lacks its fields. */
   private readonly unknownFields = new KeyNumbers();
   /** The numbers under which the deadlines of swapped databases are kept. */
   private readonly swapped = new Map<number, number>();
@@ -97,7 +100,7 @@ export class EarlyExpiries {
   /** Records the deadlines of a key that is written whole. */
   noteKey({ db, key, deadline, value, version }: SnapshotKey): void {
     this.deadlines.set(this.shelf(db), key, deadline);
-    this.unknownFields.set(this.shelf(db), key, 0);
+    for (const table of [this.hashes, this.unknownFields]) table.set(this.shelf(db), key, 0);
     if (value === null || !hasFieldDeadlines(kindOf(value[0], version))) return;
     for (const field of readElements(new ByteReader(value, 1), kindOf(value[0], version)).all)
       this.noteField({ db, key }, field.name, field.deadline ?? 0);
@@ -105,24 +108,24 @@ export class EarlyExpiries {
 
   private noteField({ db, key }: Place, field: string, deadline: number): void {
     const shelf = this.shelf(db);
-    this.fieldDeadlines.set(shelf, nameOfField(key, field), deadline);
-    if (deadline > 0)
-      this.firstFieldDeadlines.set(
-        shelf,
-        key,
-        Math.min(deadline, this.firstFieldDeadlines.get(shelf, key) || deadline),
-      );
+    if (deadline !== 0 && this.hashes.get(shelf, key) === 0) this.hashes.set(shelf, key, ++this.lastHash);
+    this.fieldDeadlines.set(this.hashes.get(shelf, key), field, deadline);
+    const at = Math.abs(deadline);
+    if (at > 0) this.firstFieldDeadlines.set(shelf, key, Math.min(at, this.firstFieldDeadlines.get(shelf, key) || at));
   }
 
-  /** Records that a key gets the fields of another key, or those of a `DUMP` payload. */
-  private noteUnknownFields({ db, key }: Place, from: Place | string): void {
-    let first = 0;
-    if (typeof from !== 'string') first = this.firstFieldDeadlines.get(this.shelf(from.db), from.key);
-    else {
-      const found = valueIn(Buffer.from(from, 'latin1'));
-      if (found !== null && hasFieldDeadlines(kindOf(found.value[0], found.version))) first = 1;
-    }
-    for (const table of [this.firstFieldDeadlines, this.unknownFields]) table.set(this.shelf(db), key, first);
+  private fieldDeadline({ db, key }: Place, field: string): number {
+    return this.fieldDeadlines.get(this.hashes.get(this.shelf(db), key), field);
+  }
+
+  /** Records that a key gets the fields of another key, which stays only after a `COPY`. */
+  private noteFieldsFrom(from: Place, to: Place, stays: boolean): void {
+    const [here, there] = [this.shelf(from.db), this.shelf(to.db)];
+    const first = this.firstFieldDeadlines.get(here, from.key);
+    this.firstFieldDeadlines.set(there, to.key, first);
+    this.unknownFields.set(there, to.key, stays ? first : this.unknownFields.get(here, from.key));
+    this.hashes.set(there, to.key, stays ? 0 : this.hashes.get(here, from.key));
+    if (!stays) this.hashes.set(here, from.key, 0);
   }
 
   /**
@@ -141,6 +144,7 @@ export class EarlyExpiries {
     const places = placesOf(this.table, db, args);
     const given = Number(args[deadlineIn(name, args)]) || 0;
     const before = places.map((place) => this.deadlines.get(this.shelf(place.db), place.key));
+    const deleted = name === 'hdel' ? args.slice(2).map((field) => this.fieldDeadline(places[0], field)) : null;
     const fields = name[0] === 'h' && places.length > 0 ? this.noteFields(places[0], name, args, given) : Infinity;
     const deadline = before.reduce((least, one) => Math.min(least, Math.abs(one) || least), fields);
     const isRemoval = /^(del|unlink)$/.test(name);
@@ -148,14 +152,16 @@ export class EarlyExpiries {
     const isUnsure = name === 'sort' && args.some((word, i) => i > 1 && /^(by|get)$/i.test(word));
     if (!isRemoval) this.suspect(args, places, isUnsure ? 0 : mayHaveExpired ? deadline : Infinity);
     const isCopy = /^(rename|renamenx|copy|move)$/.test(name) && places.length === 2;
-    if (isCopy || name === 'restore') this.noteUnknownFields(places.at(-1)!, isCopy ? places[0] : args[3]);
+    if (isCopy) this.noteFieldsFrom(places[0], places[1], name === 'copy');
+    const restored = name === 'restore' ? valueIn(Buffer.from(args[3], 'latin1')) : undefined;
+    if (restored !== undefined) this.noteKey({ ...places[0], deadline: given, value: null, version: 0, ...restored });
     const set = (place: Place, at: number) => this.deadlines.set(this.shelf(place.db), place.key, at);
     if (isCopy) set(places[1], before[0]);
     else if (SETS_DEADLINE.test(name) && !/^keepttl$/i.test(args[3] ?? '') && !/^keepttl$/i.test(args.at(-1)!))
       for (const place of places) set(place, given);
     else for (const [i, place] of places.entries()) set(place, -Math.abs(before[i]));
-    const isExpiry = isRemoval && places.length === 1 && deadline <= Date.now();
-    return isExpiry ? removalOfExpired(args[1], before[0]) : args;
+    const removed = isRemoval && places.length === 1 ? before : deleted;
+    return removed === null ? args : unlessRenewed(args, removed);
   }
 
   /** Makes the keys of a command suspects, if one of them is a suspect, is wrong, or has a near deadline. */
@@ -176,9 +182,14 @@ export class EarlyExpiries {
   private noteFields({ db, key }: Place, name: string, args: string[], given: number): number {
     let earliest = this.unknownFields.get(this.shelf(db), key) || Number.POSITIVE_INFINITY;
     const keepsTtl = name.startsWith('hincrby') || (name === 'hsetex' && args.some((word) => /^keepttl$/i.test(word)));
-    for (const field of fieldsIn(name, args)) {
-      earliest = Math.min(earliest, this.fieldDeadlines.get(this.shelf(db), nameOfField(key, field)) || earliest);
-      if (!keepsTtl) this.noteField({ db, key }, field, given);
+    const fields = fieldsIn(name, args);
+    // Valkey also names the fields for which a condition has failed, so only the latest possible deadline is known.
+    const isUnsure = name === 'hpexpireat' && fields.length > 1 && /^(nx|xx|gt|lt)$/i.test(args[3]);
+    for (const field of fields) {
+      const old = Math.abs(this.fieldDeadline({ db, key }, field));
+      earliest = Math.min(earliest, old || earliest);
+      const latest = isUnsure && /^(nx|gt)$/i.test(args[3]) ? Math.max(old, given) : given;
+      this.noteField({ db, key }, field, keepsTtl ? -old : isUnsure ? -latest : given);
     }
     return /^h(del|m?set)$/.test(name) ? Number.POSITIVE_INFINITY : earliest;
   }

@@ -29,6 +29,7 @@ export interface Position {
 export class RedisReplica {
   /** True if this replica continues where an earlier one stopped, so that no snapshot is sent. */
   goesOn = false;
+  isValkey = false;
   /** The replication id of the server's stream. */
   private id = '';
   /** The bytes from the server, which begin with the snapshot. `change-stream` reads the commands that follow it. */
@@ -106,9 +107,10 @@ export class RedisReplica {
   private async begin({ user, password }: Address, from: Position | null): Promise<void> {
     if (password !== '') await this.ask('AUTH', ...(user === '' ? [] : [user]), password);
     await this.ask('REPLCONF', 'capa', 'eof', 'capa', 'psync2');
-    await this.ask('REPLCONF', 'version', VALKEY_RELEASE).catch((error) => {
+    const accepted = await this.ask('REPLCONF', 'version', VALKEY_RELEASE).catch((error) => {
       if (!(error instanceof SourceRefusalError)) throw error;
     });
+    this.isValkey = accepted !== undefined;
     const [how, id, offset] = (
       await this.ask('PSYNC', from?.id ?? '?', String(from === null ? -1 : from.offset + 1))
     ).split(' ');

@@ -1,14 +1,38 @@
-/** Keeps a key's expiry at the source from removing a key that a moved program has renewed or written at the target. */
+/** Keeps an expiry at the source from removing a key or hash field that a moved program has renewed or written. */
 import { SHIFT_MS } from './ttl-shift.ts';
 
-const REMOVE_UNLESS_RENEWED = `local at, expired = redis.call('PEXPIRETIME', KEYS[1]), tonumber(ARGV[1])
-if at > ${SHIFT_MS} then at = at - ${SHIFT_MS} end
-if at > math.abs(expired) or (at == -1 and expired > 0) then return 0 end
+const IS_RENEWED = `local function isRenewed(at, expired)
+  if at > ${SHIFT_MS} then at = at - ${SHIFT_MS} end
+  return at > math.abs(expired) or (at == -1 and expired > 0)
+end`;
+
+const REMOVE_KEY = `${IS_RENEWED}
+if isRenewed(redis.call('PEXPIRETIME', KEYS[1]), tonumber(ARGV[1])) then return 0 end
 return redis.call('UNLINK', KEYS[1])`;
 
-/** @param deadline the key's passed deadline, which is negated if the key may have lost it at the source */
-export function removalOfExpired(key: string, deadline: number): string[] {
-  return ['EVAL', REMOVE_UNLESS_RENEWED, '1', key, String(deadline)];
+/** A target without TTLs on fields lacks `HPEXPIRETIME`, and loses the fields in any case. */
+const REMOVE_FIELDS = `${IS_RENEWED}
+for i = 1, #ARGV, 2 do
+  local at = redis.pcall('HPEXPIRETIME', KEYS[1], 'FIELDS', 1, ARGV[i])[1] or 0
+  if not isRenewed(at, tonumber(ARGV[i + 1])) then redis.call('HDEL', KEYS[1], ARGV[i]) end
+end`;
+
+/**
+ * Returns the command to replay for a `DEL`, `UNLINK` or `HDEL`. It is an expiry if all of its deadlines have passed.
+ * @param deadlines that of the key, or those of the fields; one is negated if it may have been lost at the source
+ */
+export function unlessRenewed(args: string[], deadlines: readonly number[]): string[] {
+  if (deadlines.some((at) => at === 0 || Math.abs(at) > Date.now())) return args;
+  if (!/^hdel$/i.test(args[0])) return ['EVAL', REMOVE_KEY, '1', args[1], String(deadlines[0])];
+  return ['EVAL', REMOVE_FIELDS, '1', args[1], ...deadlines.flatMap((at, i) => [args[2 + i], String(at)])];
 }
 
-export const isRemovalOfExpired = (args: readonly string[]): boolean => args[1] === REMOVE_UNLESS_RENEWED;
+export const isRemovalOfExpired = ([, script]: readonly string[]) => script === REMOVE_KEY || script === REMOVE_FIELDS;
+
+/** Drops from a transaction the removal of a hash, which Valkey adds to the expiry of the hash's last fields. */
+export function withoutEmptiedHash(commands: string[][]): string[][] {
+  const [expiry, [name, key] = []] = commands.slice(-2);
+  return expiry?.[1] === REMOVE_FIELDS && /^(del|unlink)$/i.test(name) && key === expiry[3]
+    ? commands.slice(0, -1)
+    : commands;
+}
