@@ -162,7 +162,7 @@ export class ChangeStream {
     if (groups.isEmpty) return;
     await groups.copy(await this.connect(), this.target, targetWriter).catch((error: Error) => {
       if (NOT_TOLD.test(error.message))
-        printProgress(`counts of deliveries in streams may be too low: ${error.message}`);
+        printProgress(`streams may have too low counts of deliveries, and trimmed entries: ${error.message}`);
       else targetWriter.reportFailure('the groups of streams', error.message);
     });
   }

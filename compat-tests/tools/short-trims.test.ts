@@ -1,0 +1,40 @@
+// @isolation shared
+/** Redis passes some approximate trims on with too low an id. A following import still ends with the source's entries. */
+import assert from 'node:assert/strict';
+import { test } from '../../src/sim/effort.ts';
+import type { TestNode } from '../harness/node.ts';
+import { noReference, startReference } from '../harness/releases.ts';
+import { startNode } from '../harness/start.ts';
+import { runHere } from '../harness/tool-here.ts';
+import { eventually } from '../harness/waiting.ts';
+import { follow, interrupt, PROMPT, say } from './support.ts';
+
+const TRIMS = {
+  delref: 'XTRIM delref MINID ~ 8 DELREF',
+  acked: 'XTRIM acked ACKED MINID ~ 8',
+  add: 'XADD add DELREF MINID ~ 8 10 f v',
+  renamed: 'XADD renamed MINID ~ 8 ACKED 10 f v; RENAME renamed new',
+  used: 'XTRIM used MINID ~ 8 DELREF',
+};
+
+const idsOf = async (node: TestNode, key: string) =>
+  ((await node.call('XRANGE', key, '-', '+')) as string[][]).map(([id]) => id).join();
+
+test('trimmed entries are removed, and the work of moved programs stays', { skip: noReference }, async (t) => {
+  const directives = { ...PROMPT, 'stream-node-max-entries': 5 };
+  const [source, target] = await Promise.all([startReference(t, { directives }), startNode(t)]);
+  for (const key of Object.keys(TRIMS)) {
+    for (let id = 1; id < 10; id++) await source.call('XADD', key, id, 'f', 'v');
+    await say(source, `XGROUP CREATE ${key} g 0; XREADGROUP GROUP g c STREAMS ${key} >; XACK ${key} g 1 3 4 5 6 8`);
+  }
+  const tool = follow(t, source, target);
+  await tool.printed('up to date');
+  await say(target, 'XADD used 11 moved v; XACK used g 9');
+  await say(source, `${Object.values(TRIMS).join(';')}; XADD used 12 f v; XACK acked g 2; SET mark 1`);
+  await eventually(async () => assert.equal(await target.call('GET', 'mark'), '1'));
+  await interrupt(tool);
+  const { code, said } = await runHere('compare', source.url, target.url, '--match', '[^u]*');
+  assert.equal(code, 0, said);
+  assert.equal(await idsOf(target, 'used'), '8-0,9-0,11-0,12-0');
+  assert.deepEqual(await target.call('XPENDING', 'used', 'g', '-', '+', 9), []);
+});
