@@ -29,6 +29,7 @@ import {
   pendingField,
   pendingId,
   pendingRanks,
+  positionAt,
   releaseTime,
   shownCount,
   storedCount,
@@ -274,10 +275,10 @@ export function readStream(r: ByteReader, edition: number): (place: RestoreTarge
   // a group's progress can only be written at the end
   return ({ actor, to }) => [
     ...items,
-    ...groups.map(({ name, last, read }) => ({
+    ...groups.map(({ name, last: position, read }) => ({
       field: groupField(name, actor),
-      data: encodePositions([{ last, seen: Context.of(actor, to - 1, to) }]),
-      num: read ?? guess.addedUpTo(last),
+      data: encodePositions([positionAt(position, Context.of(actor, to - 1, to), last)]),
+      num: read ?? guess.addedUpTo(position),
     })),
   ];
 }

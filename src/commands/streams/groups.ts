@@ -32,6 +32,7 @@ import {
   originField,
   pendingField,
   pendingId,
+  positionAt,
   shownCount,
   UNKNOWN_READ_COUNT,
 } from '../../crdt/collections/stream-groups.ts';
@@ -335,7 +336,8 @@ function groupCreate(c: CommandContext): void {
   if (items !== null) removeLeftovers(c, stream, items, name);
   const origin = nameOfWrite(c, stream);
   if (origin !== '') stream.put(originField(name, origin), '');
-  writeGroup(c, stream, name, [{ last, seen: stream.context }], cappedRead(items, read), { origin, setAt: '' });
+  const position = positionAt(last, stream.context, lastIdOf(items));
+  writeGroup(c, stream, name, [position], cappedRead(items, read), { origin, setAt: '' });
   stream.done('xgroup-create');
   out.ok();
 }
@@ -347,7 +349,8 @@ function groupSetId(c: CommandContext): void {
   const last = argv.str(4) === '$' ? lastIdOf(items) : readAnyId(argv.str(4));
   stream.maxShare = UNLIMITED;
   const lineage = { ...group.lineage, setAt: nameOfWrite(c, stream) };
-  writeGroup(c, stream, group.name, [{ last, seen: stream.context }], cappedRead(items, read), lineage);
+  const position = positionAt(last, stream.context, lastIdOf(items));
+  writeGroup(c, stream, group.name, [position], cappedRead(items, read), lineage);
   stream.done('xgroup-setid');
   out.ok();
 }

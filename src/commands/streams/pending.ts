@@ -1,7 +1,7 @@
 /** Implements the commands on pending (delivered but unacknowledged) entries: XACK, XNACK, XCLAIM and XAUTOCLAIM. */
 
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
-import { FIRST_ID, idIn, idText, type StreamId } from '../../crdt/collections/stream.ts';
+import { FIRST_ID, idIn, idText, lastIdOf, type StreamId } from '../../crdt/collections/stream.ts';
 import {
   decodeDelivery,
   encodeDelivery,
@@ -10,6 +10,7 @@ import {
   pendingField,
   pendingId,
   pendingRanks,
+  positionAt,
   releaseTime,
   storedCount,
 } from '../../crdt/collections/stream-groups.ts';
@@ -174,7 +175,8 @@ function xclaim(c: CommandContext): void {
     ids.push(id);
   }
   const { at, count, force, idsOnly, last } = readClaimOptions(c, i);
-  if (last > group.last) writeGroup(c, stream, name, [{ last, seen: stream.context }], group.entriesRead);
+  if (last > group.last)
+    writeGroup(c, stream, name, [positionAt(last, stream.context, lastIdOf(items))], group.entriesRead);
   const claim = new Claim(c, stream, group);
   let bytes = 0;
   for (const id of ids) {

@@ -95,6 +95,16 @@ test('what merges in behind the last id that a group was given is delivered afte
   });
 });
 
+test('a group that is set beyond the last id skips the entries up to there, but not one that merges in below', async () => {
+  const read = 'XREADGROUP GROUP g me STREAMS k >';
+  await race({
+    before: ['XADD k 1-1 f a', 'XGROUP CREATE k g 0'],
+    one: ['XADD k 3-1 f b', 'XGROUP SETID k g 9', 'XADD k 5-1 f c'],
+    other: ['XADD k 2-1 f d', 'XADD k 6-1 f e'],
+    after: { 'XADD k 10-1 f f': '10-1', [read]: [['k', entries('2-1 d', '10-1 f')]] },
+  });
+});
+
 test('what both deliver is delivered twice and pending once; what one has delivered, the other need not', async () => {
   const before = ['XADD k 1-1 f a', 'XGROUP CREATE k g 0'];
   const read = 'XREADGROUP GROUP g me STREAMS k >';

@@ -42,6 +42,13 @@ export interface GroupPosition {
   last: StreamId;
   /** The causal context at the time of delivery. Entries outside this context were not delivered. */
   seen: Context;
+  /** The stream's last id, if the position was set beyond it. Entries between the two ids count as delivered. */
+  skipsAbove?: StreamId;
+}
+
+/** Returns the position of a group that is set to the id `last`, in a stream whose last id is `top`. */
+export function positionAt(last: StreamId, seen: Context, top: StreamId): GroupPosition {
+  return last > top ? { last, seen, skipsAbove: top } : { last, seen };
 }
 
 // ---------------------------------------------------------------------- items
@@ -94,10 +101,12 @@ export function encodePositions(positions: readonly GroupPosition[], lineage?: L
     scratch.str(last);
     seen.encode(scratch);
   }
-  if (lineage?.origin || lineage?.setAt) {
-    scratch.str(lineage.origin);
-    scratch.str(lineage.setAt);
+  const skips = positions.some(({ skipsAbove }) => skipsAbove !== undefined);
+  if (lineage?.origin || lineage?.setAt || skips) {
+    scratch.str(lineage?.origin ?? '');
+    scratch.str(lineage?.setAt ?? '');
   }
+  if (skips) for (const { last, skipsAbove = last } of positions) scratch.str(skipsAbove);
   return scratch.latin1();
 }
 
@@ -105,7 +114,9 @@ export function decodePositions(data: string): Lineage & { positions: GroupPosit
   const r = ByteReader.latin1(data);
   const positions: GroupPosition[] = [];
   for (let n = r.varint(); n > 0; n--) positions.push({ last: r.str(), seen: Context.decode(r) });
-  return { positions, origin: r.done ? '' : r.str(), setAt: r.done ? '' : r.str() };
+  const [origin, setAt] = [r.done ? '' : r.str(), r.done ? '' : r.str()];
+  if (!r.done) for (const position of positions) position.skipsAbove = r.str();
+  return { positions, origin, setAt };
 }
 
 /** Returns the field of a consumer's item. The item's `num` is the time of the consumer's last command. */

@@ -22,6 +22,7 @@ import {
   idIn,
   isEntry,
   LAST_ID,
+  lastIdOf,
   laterId,
   lengthOf,
   rankAfter,
@@ -44,6 +45,7 @@ import {
   PENDING,
   partsOf,
   pendingField,
+  positionAt,
   ranksOfKind,
   UNKNOWN_READ_COUNT,
 } from './stream-groups.ts';
@@ -91,7 +93,9 @@ export interface Consumer {
 }
 
 const isDelivered = (positions: readonly GroupPosition[], { field, actor, hlc }: ShownItem) =>
-  positions.some(({ last, seen }) => idIn(field) <= last && seen.has(actor, hlc));
+  positions.some(
+    ({ last, seen, skipsAbove = last }) => idIn(field) <= last && (seen.has(actor, hlc) || idIn(field) > skipsAbove),
+  );
 
 const NONE: readonly never[] = [];
 
@@ -313,7 +317,9 @@ export class Group {
     this.last = last;
     this.entriesRead =
       valid.find(({ decoded }) => decoded.positions.some((p) => p.last === last))?.item.num ?? UNKNOWN_READ_COUNT;
-    if (before.every((old) => now.some((p) => p.last >= old.last && p.seen.covers(old.seen)))) return;
+    const isKept = ({ last, seen, skipsAbove }: GroupPosition) =>
+      now.some((p) => p.last >= last && p.seen.covers(seen) && (skipsAbove ?? p.skipsAbove) === p.skipsAbove);
+    if (before.every(isKept)) return;
     // The progress has moved backwards, so delivered entries may count as undelivered. Search for late entries anew.
     this.checkedUpTo = '';
     const fields: string[] = [];
@@ -550,5 +556,5 @@ export function progressMark(items: Items): string {
 export function copiedItem({ field }: Item, items: Items, seen: Context): string | null {
   if (field.charCodeAt(1) !== GROUP) return null;
   const group = groupIn(items, partsOf(field)[0]);
-  return group === null ? null : encodePositions([{ last: group.safeLastId(), seen }], group.lineage);
+  return group && encodePositions([positionAt(group.safeLastId(), seen, lastIdOf(items))], group.lineage);
 }
