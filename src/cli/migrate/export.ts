@@ -39,12 +39,13 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
   const omissions = new Omissions(printProgress);
   let isPart = false;
   let whyUnsure: string | null = null;
+  let whyNoLibraries: string | null = null;
   try {
     const { cluster_enabled } = infoFields(String(await node.call('INFO', 'cluster')));
     if (cluster_enabled === '1' && !(await askForAllKeys(node))) isPart = true;
     const file = await SnapshotFile.open(path, format?.version ?? RDB_VERSION);
     try {
-      for await (const read of new KeyReader(node).readAll()) {
+      for await (const read of new KeyReader(node).readAll((why) => (whyNoLibraries = why))) {
         if ('code' in read) {
           file.library(read.code);
           continue;
@@ -117,5 +118,6 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
       'this node of a cluster lists only its part of the keys, and refuses DYNAMO ALLKEYS: the others are left out',
     );
   if (whyUnsure !== null) throw new Error(`the file is written, but may lack writes: ${whyUnsure}`);
+  if (whyNoLibraries !== null) throw new Error(`the libraries of functions are left out: ${whyNoLibraries}`);
   if (failed > 0) throw new Error(`${failed} keys are left out`);
 }

@@ -172,7 +172,7 @@ async function copyKeys(source: Source, targetWriter: TargetWriter): Promise<voi
   const address = fit?.address ?? source.address;
   const server = await login(address);
   try {
-    await targetWriter.writeAll(new KeyReader(server).readAll());
+    await targetWriter.writeAll(new KeyReader(server).readAll(targetWriter.leaveOutLibraries));
     const why = await whyPartial(server, address);
     if (why !== null) targetWriter.reportFailure('the source', `${why}, so writes may be missing`);
   } finally {

@@ -92,9 +92,10 @@ export class KeyReader {
   /**
    * Yields all libraries, indexes and keys. This is no snapshot: a key that changes meanwhile is given in its old or
    * its new state.
+   * @param onNoLibraries is called with the error if the user may not list the libraries
    */
-  async *readAll(): AsyncGenerator<SnapshotPart> {
-    for (const code of (await readLibraries(this.server))?.values() ?? []) yield { code };
+  async *readAll(onNoLibraries?: (why: string) => void): AsyncGenerator<SnapshotPart> {
+    for (const code of (await readLibraries(this.server, onNoLibraries))?.values() ?? []) yield { code };
     yield await readIndexes(this.server);
     // `SCAN` may list a key twice. The table knows a key by one hash, so a second hash must agree too.
     const seen = new KeyNumbers();

@@ -138,6 +138,9 @@ export class TargetWriter {
     if (this.failed === MAX_COMPLAINTS) this.say('... further failures are only counted');
   }
 
+  /** Reports that the source does not let the tool read its libraries. */
+  readonly leaveOutLibraries = (why: string) => this.reportFailure('the libraries of functions are left out', why);
+
   private leaveOut({ db, key }: Pick<KeyTarget, 'db' | 'key'>, why: string): void {
     this.leftOut.add(`${db} ${key}`);
     this.reportFailure(keyName(key), why);

@@ -211,7 +211,7 @@ export class TrackingMirror {
   private async copyDefinitions({ server }: Link, withIndexes: boolean): Promise<void> {
     const { targetWriter, libraries } = this;
     if (libraries !== null) {
-      const read = await readLibraries(server);
+      const read = await readLibraries(server, targetWriter.leaveOutLibraries);
       if (read !== null) await copyLibraries(targetWriter, libraries, read);
       this.libraries = read;
     }
