@@ -49,6 +49,27 @@ test("the client's own node chooses the code, on every path of a write", () => {
   });
 });
 
+test('the code is also chosen for a flush in the reply of EXEC, wherever the keys of the transaction are', () => {
+  const s = new FailoverScene(3, [['in-doubt-code', 'INDOUBT']]);
+  return s.play(async () => {
+    const sessions = [];
+    for (let i = 0; i < 12; i++) {
+      const session = await s.session(s.machines[0], 'MULTI');
+      await session.send('DEL', `k${i}`, ...(i % 2 === 0 ? [] : [`other${i}`]));
+      await session.send('FLUSHALL');
+      sessions.push(session);
+    }
+    s.pause(s.machines[2]);
+    const replies = JSON.stringify(await Promise.all(sessions.map(({ send }) => send('EXEC'))), (_, value) =>
+      value instanceof Error ? value.message : value,
+    );
+    assert.match(replies, /"INDOUBT a node did not confirm the flush/);
+    assert.doesNotMatch(replies, /NOREPLICAS/);
+    s.resume(s.machines[2]);
+    await s.heal();
+  });
+});
+
 test('with notify-keyspace-scope node, each event is heard at one node', () => {
   const s = new FailoverScene(3, [
     ['notify-keyspace-events', 'E$x'],
