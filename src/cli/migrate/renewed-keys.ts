@@ -32,7 +32,6 @@ export const isRemovalOfExpired = ([, script]: readonly string[]) => script === 
 /** Drops from a transaction the removal of a hash, which Valkey adds to the expiry of the hash's last fields. */
 export function withoutEmptiedHash(commands: string[][]): string[][] {
   const [expiry, [name, key] = []] = commands.slice(-2);
-  return expiry?.[1] === REMOVE_FIELDS && /^(del|unlink)$/i.test(name) && key === expiry[3]
-    ? commands.slice(0, -1)
-    : commands;
+  const isEmptied = expiry?.[1] === REMOVE_FIELDS && /^(del|unlink)$/i.test(name) && key === expiry[3];
+  return isEmptied ? commands.slice(0, -1) : commands;
 }
