@@ -7,6 +7,7 @@ import { Command, CommanderError, InvalidArgumentError } from 'commander';
 import { VERSION } from '../base/version.ts';
 import { MAX_DEPTH, MAX_HOT_MS, MAX_ROWS, MAX_SIZES_MS } from '../services/stats/top-limits.ts';
 import { type BenchOptions, bench } from './bench.ts';
+import { unlessSilent } from './client/connection.ts';
 import { accessOptions, nodeCommand, type Target, tlsOptions, URL_FORM } from './client/node-options.ts';
 import { explain } from './cluster/explain.ts';
 import { addGroupCommands } from './cluster/group-change.ts';
@@ -127,7 +128,8 @@ export async function main(argv: string[]): Promise<number> {
       .option('--recopy', 'with --follow: copy everything again whenever changes were missed, whatever that destroys')
       .option('--scan', 'read the keys one by one: for servers that take no replicas'),
   ).action(async (from: string, options: ImportOptions) => {
-    code = await importFrom(from, options);
+    // An import that follows waits for its servers until ^C.
+    code = await (options.follow ? importFrom(from, options) : unlessSilent(() => importFrom(from, options)));
   });
   sourceOptions(tlsOptions(program.command('compare')))
     .description('read two servers, each Redis, Valkey or Gramme, and name what differs; exit with 1 if anything does')
@@ -136,12 +138,12 @@ export async function main(argv: string[]): Promise<number> {
     .option('--match <pattern>', 'compare only the keys that match, and no libraries or search indexes')
     .option('--json', 'print JSON for scripts')
     .action(async (source: string, target: string, options: CompareOptions) => {
-      code = await compare(source, target, options);
+      code = await unlessSilent(() => compare(source, target, options));
     });
   onNode('export', 'write all that is there into a snapshot, which Redis or Valkey reads when it starts')
     .argument('<file>', 'dump.rdb')
     .option('--for <release>', 'the release that is to read it: 7.0, redis-8.2, valkey-9.0')
-    .action((file: string, options: ExportOptions) => exportTo(file, options));
+    .action((file: string, options: ExportOptions) => unlessSilent(() => exportTo(file, options)));
   program
     .command('local')
     .description(

@@ -5,6 +5,7 @@
  * That parser is not hardened against hostile input. This is acceptable because the operator chooses the server.
  */
 import type * as net from 'node:net';
+import { setImmediate } from 'node:timers/promises';
 import RedisParser from 'redis-parser';
 import { type DialTarget, dial, inWords } from './dial.ts';
 
@@ -23,6 +24,20 @@ export function latin1(reply: Reply | Buffer): Reply {
 
 /** The interval of the pings on an idle connection, in ms. A server's `timeout` is at least 1 s. */
 const KEEP_ALIVE_MS = 400;
+
+/** `unlessSilent` gives up when a server owes a reply, and has neither sent nor taken a byte for this many ms. */
+const SILENT_MS = 60_000;
+/** The state of the running `unlessSilent`, or null outside of it. */
+let watch: { silence?: Error } | null = null;
+
+/** Runs `work`. Once a server falls silent all commands fail, and this rejects even if `work` has ignored that. */
+export function unlessSilent<T>(work: () => Promise<T>): Promise<T> {
+  const own: typeof watch = (watch = {});
+  return work().finally(() => {
+    watch = null;
+    if (own.silence !== undefined) throw own.silence;
+  });
+}
 
 export class ToolConnection {
   /**
@@ -68,6 +83,16 @@ export class ToolConnection {
     };
     socket.on('error', (error) => lose(new Error(inWords(error))));
     socket.on('close', () => lose(new Error('the server closed the connection')));
+    if (watch !== null) socket.setTimeout(SILENT_MS).on('timeout', () => this.waiting.length > 0 && this.onTimeout());
+  }
+
+  private async onTimeout(): Promise<void> {
+    const { bytesRead, remoteAddress, remotePort } = this.socket;
+    // The tool itself may have been suspended, so it first reads what has arrived meanwhile.
+    await setImmediate();
+    if (watch === null || this.socket.bytesRead > bytesRead) return;
+    watch.silence ??= new Error(`${remoteAddress}:${remotePort} has not responded for ${SILENT_MS / 1000} s`);
+    for (const { socket } of ToolConnection.busy) socket.destroy(watch.silence);
   }
 
   private onReply(reply: Reply): void {
@@ -114,6 +139,7 @@ export class ToolConnection {
 
   /** Sends one command; rejects on an error reply. */
   call(...args: Words[]): Promise<Reply> {
+    this.failure ??= watch?.silence ?? null;
     if (this.failure !== null) return Promise.reject(this.failure);
     return new Promise((resolve, reject) => {
       if (this.waiting.push({ resolve, reject }) === 1) {

@@ -8,9 +8,6 @@ import { GrammeNodes, whyPartial } from '../migrate/gramme-nodes.ts';
 import { KeyReader, login } from '../migrate/key-reader.ts';
 import { isGramme, isOf, type Source, sourcesAt } from '../migrate/sources.ts';
 
-/** A server that sends nothing for this many ms counts as unreachable. */
-const SILENT_MS = 60_000;
-
 export interface Master {
   source: Source;
   server: ToolConnection;
@@ -22,9 +19,6 @@ export class Side {
   isGramme = false;
   /** False if the server has no TTLs on hash fields. */
   hasFieldTtls = true;
-  private readonly watch = setInterval(() => {
-    for (const { server } of this.masters) server.dropIfSilent(SILENT_MS);
-  }, 1000);
 
   async connect(address: Address): Promise<void> {
     const sources = await sourcesAt(address);
@@ -66,7 +60,6 @@ export class Side {
   }
 
   close(): void {
-    clearInterval(this.watch);
     for (const { server } of this.masters) server.drop();
   }
 }

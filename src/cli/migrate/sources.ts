@@ -22,6 +22,7 @@ export async function sourcesAt(address: Address): Promise<Source[]> {
   try {
     await refuseSentinel(server, address);
     const info = infoFields(String(await server.call('INFO', 'cluster').catch(() => '')));
+    if (server.failure !== null) throw server.failure;
     if (info['cluster_enabled'] !== '1' || (await askForAllKeys(server))) return [{ address, slots: null }];
     const masters = new Map<string, Source>();
     for (const range of (await server.call('CLUSTER', 'SLOTS')) as [number, number, Reply[]][]) {

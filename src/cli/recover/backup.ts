@@ -2,6 +2,7 @@
 import * as os from 'node:os';
 import * as path from 'node:path';
 import { type Command, Option } from 'commander';
+import { unlessSilent } from '../client/connection.ts';
 import { nodeCommand, print, refuseDatabaseIn, type Target, withNode } from '../client/node-options.ts';
 import { backUpCluster } from './cluster-backup.ts';
 import { checkBackups, type RestoreOptions, restoreLive } from './live-restore.ts';
@@ -31,7 +32,7 @@ async function restoreAny(backups: string[], options: Options): Promise<void> {
     return print(options, { restored, into, seconds: (Date.now() - started) / 1000 });
   }
   refuseDatabaseIn(options.url);
-  const told = await (options.check ? checkBackups : restoreLive)(backups, options);
+  const told = await unlessSilent(() => (options.check ? checkBackups : restoreLive)(backups, options));
   print(options, { ...told, seconds: (Date.now() - started) / 1000 });
   if (told['failed'] === 0) return;
   if (!options.check) throw new Error('not everything was restored');
