@@ -1,5 +1,5 @@
 // @isolation shared
-/** A following import tells the expiry of a hash field from its deletion, and spares what a moved program has renewed. */
+/** A following import tells the expiry of a hash field from its deletion, and spares a field that was renewed. */
 import assert from 'node:assert/strict';
 import { test } from '../../src/sim/effort.ts';
 import type { TestNode } from '../harness/node.ts';

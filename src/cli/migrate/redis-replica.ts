@@ -135,7 +135,7 @@ export class RedisReplica {
   }
 
   private onHeartbeat(): void {
-    if (++this.silentAcks > SILENT_ACKS) this.socket.destroy(new Error('it has been silent for a minute'));
+    if (++this.silentAcks > SILENT_ACKS) this.socket.destroy(new Error('the source has been silent for a minute'));
     else if (this.isAccepted) this.acknowledge();
   }
 
