@@ -16,7 +16,7 @@ const REPLY_MS = 10_000;
 const LOCK_MS = 200;
 const ACCOUNTS = 5;
 const TRANSFER = `redis.call('DECRBY', KEYS[1], ARGV[1]) return redis.call('INCRBY', KEYS[2], ARGV[1])`;
-const NOTHING_CHANGED = /^(TRYAGAIN|CLUSTERDOWN|LOADING) |nothing was changed/;
+const NOTHING_CHANGED = /^(NOREPLICAS|TRYAGAIN|CLUSTERDOWN|LOADING) |nothing was changed/;
 
 type Outcome = { reply: unknown } | 'refused' | 'in doubt';
 
