@@ -2,11 +2,12 @@
  * Compares a cluster of three nodes (N = 3, R = W = 2) with one real redis-server with AOF everysec, on this machine.
  * They take turns, and only the one that is measured is running.
  *
- *   npm run bench:cluster                      everything (some 15 minutes); `npm run build` comes first
- *   npm run bench:cluster -- --quick           about two minutes: fewer requests and keys, one round
+ *   npm run bench:cluster                      everything (some 20 minutes); `npm run build` comes first
+ *   npm run bench:cluster -- --quick           a few minutes: fewer requests and keys, one round
  *   npm run bench:cluster -- --only rates      some of: rates sizes latency converge faults split join
- *                                              jobs quiet tail scale
- *   npm run bench:cluster -- --rounds 5        rounds of the rate rows (default 3)
+ *                                              jobs quiet tail scale outage durable
+ *   npm run bench:cluster -- --only main       rates, sizes and latency, which make up the page's table "A cluster"
+ *   npm run bench:cluster -- --rounds 5        rounds of the rate rows, and runs of each outage (default 3)
  *   npm run bench:cluster -- --check           exit code 1 when a floor is missed
  *
  * For a client of one node, two thirds of its commands are forwarded. "Spread" means three redis-benchmark processes,
@@ -19,8 +20,10 @@ import type { ProcessCluster } from '../compat-tests/harness/cluster.ts';
 import { sendAll } from '../compat-tests/harness/pipeline.ts';
 import { sleep } from '../compat-tests/harness/waiting.ts';
 import { Crowd, type Stretch } from './bench/crowd.ts';
+import { durableTable } from './bench/durable.ts';
 import { jobsTable } from './bench/jobs.ts';
 import { fill, type Measured, run, type Workload } from './bench/load.ts';
+import { outageTable } from './bench/outage.ts';
 import { paced } from './bench/paced.ts';
 import { quietTable } from './bench/quiet.ts';
 import { scaleTable } from './bench/scale.ts';
@@ -51,7 +54,9 @@ const { values: flags } = parseArgs({
 });
 const quick = flags.quick;
 const rounds = Number(flags.rounds ?? (quick ? 1 : 3));
-const only = flags.only?.split(',') ?? null;
+/** The parts that have an opponent. The page has their rows, and the other rows are only printed. */
+const MAIN = ['rates', 'sizes', 'latency'];
+const only = flags.only?.split(',').flatMap((name) => (name === 'main' ? MAIN : name)) ?? null;
 const wants = (name: string) => only === null || only.includes(name);
 
 const rows: Row[] = [];
@@ -437,12 +442,18 @@ if (wants('jobs')) showTable('jobs', await jobsTable());
 if (wants('quiet')) showTable('quiet', await quietTable(quick ? 3 : 10));
 if (wants('tail')) showTable('tail', await tailTable(quick ? 15 : 40));
 if (wants('scale')) showTable('scale', await scaleTable());
+if (wants('outage')) showTable('outage', await outageTable(rounds));
+if (wants('durable')) {
+  const table = await durableTable(rounds);
+  if (table === null) console.log('\n`durable` is left out, because it needs WAITAOF: install Valkey or Redis 7.2');
+  else showTable('durable', table);
+}
 const notes = [
   `${machine()}; redis-benchmark -c ${CLIENTS} -d 100 -r 1000000, the middle of ${rounds} rounds, servers in turn, AOF \`everysec\``,
 ];
-const table = markdown(rows, notes);
-console.log(`\n${table}`);
-if (!quick && only === null && updatePage(table, 'bench:cluster'))
+if (rows.length > 0) console.log(`\n${markdown(rows, notes)}`);
+const compared = rows.filter(([, , redis]) => redis !== '');
+if (!quick && MAIN.every(wants) && updatePage(markdown(compared, notes), 'bench:cluster'))
   console.log('\ndocs/reference/PERFORMANCE.md has the new table');
 for (const m of missed) console.log(`below its floor: ${m}`);
 process.exit(flags.check && missed.length > 0 ? 1 : 0);

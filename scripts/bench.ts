@@ -6,6 +6,7 @@
  *   npm run bench -- --quick            about a minute: fewer requests, one round, no long runs
  *   npm run bench -- --only set,get     some of: set get incr mix costs sizes always programs collections cold
  *                                       sustained restart idle cluster-costs cold-costs room sites json search
+ *   npm run bench -- --only main        the parts that make up the page's table "One node"
  *   npm run bench -- --rounds 5         rounds of the rate rows (default 3)
  *   npm run bench -- --sustained 60     seconds of the sustained run
  *   npm run bench -- --cold-mb 1000     size of the data that doesn't fit into memory
@@ -49,7 +50,9 @@ const sustainedSeconds = Number(flags.sustained ?? (quick ? 6 : 60));
 const burstSeconds = Math.min(5, sustainedSeconds / 2);
 const coldMb = Number(flags['cold-mb'] ?? (quick ? 60 : 1000));
 const restartKeys = Number(flags.keys ?? (quick ? 50_000 : 1_000_000));
-const only = flags.only?.split(',') ?? null;
+/** The parts of the page's first table. It has only their rows with a ratio, and the other rows are only printed. */
+const MAIN = 'set get incr mix sizes always programs collections sustained restart idle'.split(' ');
+const only = flags.only?.split(',').flatMap((name) => (name === 'main' ? MAIN : name)) ?? null;
 const wants = (name: string) => only === null || only.includes(name);
 
 const rows: Row[] = [];
@@ -441,8 +444,9 @@ await ownTable('search', () => searchTable(quick ? 20_000 : undefined));
 notes.push(
   `${machine()}; redis-benchmark -c 50 -d 100 -r 1000000, the middle of ${rounds} rounds, servers in turn, AOF \`everysec\` unless said`,
 );
-const table = markdown(rows, notes);
-if (rows.length > 0) console.log(`\n${table}`);
-if (!quick && only === null && updatePage(table)) console.log('\ndocs/reference/PERFORMANCE.md has the new table');
+if (rows.length > 0) console.log(`\n${markdown(rows, notes)}`);
+const compared = rows.filter(([, , , ratio]) => ratio !== '');
+if (!quick && MAIN.every(wants) && updatePage(markdown(compared, notes)))
+  console.log('\ndocs/reference/PERFORMANCE.md has the new table');
 for (const m of missed) console.log(`below its floor: ${m}`);
 process.exit(flags.check && missed.length > 0 ? 1 : 0);

@@ -56,6 +56,8 @@ export interface ProcessOptions extends Omit<EmbeddedOptions, 'mode'> {
   env?: NodeJS.ProcessEnv;
   /** Gives each node a metrics port (`ProcessNode.pages`). */
   metrics?: boolean;
+  /** Returns the directives that differ between the nodes, given a node's port. */
+  directivesAt?: (port: number) => Directives;
 }
 
 export interface SingleProcessOptions extends Omit<ProcessOptions, 'mode'> {
@@ -100,7 +102,8 @@ export async function launchNode(scope: Scope, options: SingleProcessOptions = {
   const { command = GRAMME, args = [], env } = options;
   const port = options.port ?? (await nodePort());
   const directory = options.directory ?? temporaryDirectory(scope);
-  const directives = { 'metrics-port': options.metrics ? metricsPortOf(port) : undefined, ...options.directives };
+  const metrics = { 'metrics-port': options.metrics ? metricsPortOf(port) : undefined };
+  const directives = { ...metrics, ...options.directives, ...options.directivesAt?.(port) };
   const launch = { command, directives, args, env };
   const node = new ProcessNode(scope, { port, site, directory }, launch, clientOptionsOf(options));
   atEnd(scope, () => node.disconnect());

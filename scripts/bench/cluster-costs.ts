@@ -8,7 +8,7 @@ import { sleep } from '../../compat-tests/harness/waiting.ts';
 import { SimCluster } from '../../src/sim/cluster.ts';
 import { type Operation, operate, processorUs } from './processes.ts';
 import { someJobs } from './programs.ts';
-import { endServer, isInstalled, type Started, startProcesses, startServer, VALKEY } from './servers.ts';
+import { endServer, isInstalled, type Policy, type Started, startProcesses, startServer, VALKEY } from './servers.ts';
 import { machine, markdown, median, type Row, thousands } from './table.ts';
 
 const NODES = 3;
@@ -89,12 +89,12 @@ async function ask(port: number, ...command: string[]): Promise<void> {
   await operate([port], () => [command], 1, 1);
 }
 
-export async function startPeers(): Promise<Started[]> {
+export async function startPeers(policy: Policy = 'everysec'): Promise<Started[]> {
   const who = isInstalled(VALKEY) ? 'valkey' : 'redis';
-  const primary = await startServer(who, 'everysec', undefined, '--repl-diskless-sync-delay', '0');
+  const primary = await startServer(who, policy, undefined, '--repl-diskless-sync-delay', '0');
   const all = [primary];
   const follow = ['--replicaof', '127.0.0.1', String(primary.server.port)];
-  while (all.length < NODES) all.push(await startServer(who, 'everysec', undefined, ...follow));
+  while (all.length < NODES) all.push(await startServer(who, policy, undefined, ...follow));
   const client = await Pipeline.connect(primary.server.port);
   const online = async () => [...(await info(client, 'replication')).values()].filter((x) => x.includes('=online'));
   while ((await online()).length < NODES - 1) await sleep(100);

@@ -2,14 +2,14 @@
  * What a node costs as its cluster grows: the traffic of an idle one, and the bytes that it takes to reap a tombstone.
  * The nodes are simulated, so the figures are exact and the same on any machine.
  *
- *   node --import tsx scripts/bench/nodes.ts                  all sizes, and the table in docs/reference/PERFORMANCE.md
+ *   node --import tsx scripts/bench/nodes.ts                  all sizes
  *   node --import tsx scripts/bench/nodes.ts --nodes 3,24     some sizes
  */
 import { parseArgs } from 'node:util';
 import { LEDGER_MS } from '../../src/cluster/repair/stray-ledger.ts';
 import { REAP_AGE_MS } from '../../src/cluster/repair/tombstone-gc.ts';
 import { SimCluster } from '../../src/sim/cluster.ts';
-import { markdown, thousands, updatePage } from './table.ts';
+import { markdown, thousands } from './table.ts';
 
 /** The last takes most of the time: over ten minutes of one core, and 3 GB. */
 const SIZES = [3, 6, 12, 24, 200];
@@ -100,5 +100,3 @@ const table = markdown(
   ['simulated nodes', ...sizes.map(String)],
 );
 console.log(`\n${table}`);
-if (flags.nodes === undefined && updatePage(table, 'bench:nodes'))
-  console.log('\ndocs/reference/PERFORMANCE.md has the new table');

@@ -55,3 +55,12 @@ export async function endServer({ server, directory }: Started): Promise<void> {
 export function isInstalled(tool: string): boolean {
   return spawnSync(tool, ['--version']).error === undefined;
 }
+
+/** Returns the program that runs as a primary with replicas: Valkey if it is installed, and otherwise Redis. */
+export const peerProgram = (): string => (isInstalled(VALKEY) ? VALKEY : 'redis-server');
+
+/** Returns the name and version of that program, such as "Valkey 9.1". */
+export function peerName(): string {
+  const version = /v=(\d+\.\d+)/.exec(spawnSync(peerProgram(), ['--version'], { encoding: 'utf8' }).stdout)?.[1];
+  return `${isInstalled(VALKEY) ? 'Valkey' : 'Redis'} ${version}`;
+}

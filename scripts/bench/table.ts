@@ -42,10 +42,7 @@ export function machine(): string {
   return `${new Date().toISOString().slice(0, 10)}, ${cpus().length} x ${model.trim()}, ${Math.round(totalmem() / 2 ** 30)} GB, Node ${process.version}`;
 }
 
-/**
- * Replaces the text between a table's markers. If the page has none, they are added at its end. A missing page is not
- * created.
- */
+/** Replaces the text between a table's markers. Returns false if the page does not have this table. */
 export function updatePage(text: string, table = 'bench'): boolean {
   if (!existsSync(PAGE)) return false;
   const page = readFileSync(PAGE, 'utf8');
@@ -54,10 +51,7 @@ export function updatePage(text: string, table = 'bench'): boolean {
   const block = `${begin}\n${text}\n${end}`;
   const from = page.indexOf(begin);
   const to = page.indexOf(end);
-  const next =
-    from >= 0 && to > from
-      ? page.slice(0, from) + block + page.slice(to + end.length)
-      : `${page.trimEnd()}\n\n${block}\n`;
-  writeFileSync(PAGE, next);
+  if (from < 0 || to < from) return false;
+  writeFileSync(PAGE, page.slice(0, from) + block + page.slice(to + end.length));
   return true;
 }
