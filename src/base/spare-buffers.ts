@@ -18,9 +18,12 @@ const bySize = new Map<number, { readonly buffers: Buffer[]; isUsed: boolean }>(
 const lent = new WeakSet<Buffer>();
 let spareBytes = 0;
 
-/** Rounds up to one of four sizes between two powers of two, so that at most a fifth of a buffer is unused. */
+/** The most bytes by which a size is rounded up. */
+const MOST_UNUSED_BYTES = 256 * 1024;
+
+/** Rounds up to one of at least four sizes between two powers of two, so that at most a fifth of a buffer is unused. */
 function sizeFor(bytes: number): number {
-  const step = 2 ** Math.max(0, Math.floor(Math.log2(bytes)) - 2);
+  const step = Math.min(MOST_UNUSED_BYTES, 2 ** Math.max(0, Math.floor(Math.log2(bytes)) - 2));
   return Math.ceil(bytes / step) * step;
 }
 

@@ -51,6 +51,8 @@ const MAX_REPLY_BYTES = 256 * MB;
 const MIN_REPLY_BYTES = 32 * MB;
 /** The share of the total memory for each queue of data for one peer. A write waits in two queues for each replica. */
 const QUEUE_SHARE = 1 / 32;
+/** The share of the total memory above which a string is huge (`store/keyspace/key-accounts.ts`). */
+const HUGE_SHARE = 1 / 128;
 
 export interface MemoryPlan {
   /** The budget for keys, in bytes. `objects` is the budget for keys that are stored as objects on the heap. */
@@ -72,6 +74,8 @@ export interface MemoryPlan {
   table: number;
   /** The limit for each of these, in bytes: a link's queue, a replica's unacknowledged writes, and cached replies. */
   queue: number;
+  /** The size above which memory is reserved for the copies of a string, in bytes. */
+  huge: number;
   isTight: boolean;
 }
 
@@ -99,6 +103,8 @@ export function planMemory(config: Config, host: Sizes): MemoryPlan {
   const room = Math.max(MIN_KEYS_BYTES, (total - OWN_BYTES) * KEYS_SHARE);
   const asked = config.num('maxmemory');
   const keys = asked > 0 ? asked : Math.min(heap, room);
+  // A cache whose keys left for the disk would never be full, and so would never evict.
+  const evicts = asked > 0 && config.get('maxmemory-policy') !== 'noeviction';
   const table = Math.min(total * TABLE_SHARE, host.heapLimitBytes() * TABLE_HEAP_SHARE);
   return {
     keys,
@@ -111,6 +117,7 @@ export function planMemory(config: Config, host: Sizes): MemoryPlan {
     connections: 2 * table,
     table,
     queue: total * QUEUE_SHARE,
+    huge: evicts ? Number.POSITIVE_INFINITY : total * HUGE_SHARE,
     isTight: Math.min(keys, room) < TIGHT_BELOW_BYTES,
   };
 }

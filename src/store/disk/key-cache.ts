@@ -115,8 +115,8 @@ export class KeyCache {
    * True if the keys exceed their limits so far that no new command may begin until some of them have been unloaded.
    */
   get isOverfull(): boolean {
-    const { bytes, objectBytes } = this.keys.accounts;
-    return bytes > this.limit * 1.5 + 16 * 1024 * 1024 || objectBytes > this.objectLimit * 1.25;
+    const { bytes, objectBytes, reservedBytes } = this.keys.accounts;
+    return bytes > this.limit * 1.5 + 16 * 1024 * 1024 || objectBytes + reservedBytes > this.objectLimit * 1.25;
   }
 
   /** The most bytes of keys that one command may need in memory at once. */

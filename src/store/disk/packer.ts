@@ -62,7 +62,8 @@ export class Packer {
     const { databases, partitions } = keys;
     const isMany =
       MANY_OBJECTS_BYTES.isExceededBy(keys.accounts.objectBytes) || keys.accounts.objectBytes > objectLimit / 2;
-    const isTooMany = keys.accounts.objectBytes > objectLimit;
+    const isAboveLimit = () => keys.accounts.objectBytes + keys.accounts.reservedBytes > objectLimit;
+    const isTooMany = isAboveLimit();
     const idleSeconds = isTooMany ? 0 : isMany ? Math.min(PACK_MANY_IDLE_SECONDS, packIdleSeconds) : packIdleSeconds;
     if (Math.abs(keys.scope.seconds - this.roundSeconds) < idleSeconds * REST_SHARE) return;
     const most = (isTooMany ? 4 : isMany ? 2 : 1) * PACK_STEP_OBJECTS.value;
@@ -95,8 +96,7 @@ export class Packer {
           // The object was packed. Copying its value took time, so each KiB counts as one more object.
           if (o.cost === 0) looked += cost >> 10;
           // Only an idle object is unloaded whole, because a command may be waiting to use a key that was just loaded.
-          else if (isTooMany && keys.accounts.objectBytes > objectLimit)
-            this.makeRoom(db, shard, o, idle >= PACK_MANY_IDLE_SECONDS);
+          else if (isTooMany && isAboveLimit()) this.makeRoom(db, shard, o, idle >= PACK_MANY_IDLE_SECONDS);
           continue;
         }
       }

@@ -87,7 +87,8 @@ export class Unloader {
     const { keys, eviction } = this;
     // New records are added to their partitions' lists at every step, because adding them all at once would take long.
     if (eviction.isOn) keys.packed.listNewRecords();
-    if (keys.accounts.bytes <= this.cache.limit) {
+    const isAboveLimit = () => keys.accounts.bytes + keys.accounts.reservedBytes > this.cache.limit;
+    if (!isAboveLimit()) {
       if (this.idleSeconds < 64) this.idleSeconds *= 2;
       return;
     }
@@ -100,7 +101,7 @@ export class Unloader {
     // shortened.
     let looked = eviction.appliesToAllKeys && !this.isFull ? EVICT_STEP_OBJECTS.value * 0.9 : 0;
     let visited = 0;
-    while (!EVICT_STEP_OBJECTS.isReachedBy(looked) && visited <= total && keys.accounts.bytes > this.cache.limit) {
+    while (!EVICT_STEP_OBJECTS.isReachedBy(looked) && visited <= total && isAboveLimit()) {
       const db = databases[Math.floor(this.hand / shards) % databases.length];
       const shard: Shard = db.shards[this.hand % shards];
       if (this.handIterator === null || this.handShard !== shard) {

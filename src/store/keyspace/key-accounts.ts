@@ -5,7 +5,7 @@
  */
 
 import { tunable } from '../../base/tunable.ts';
-import { NONE } from '../../crdt/core/kinds.ts';
+import { NONE, STRING } from '../../crdt/core/kinds.ts';
 import type { PackedKeys } from '../memory/packed-keys.ts';
 import {
   COUNTED,
@@ -24,6 +24,12 @@ import type { KeyspaceListener } from './keyspace-listener.ts';
  */
 export const LARGE_KEY_BYTES = tunable('large-key-bytes', 1024 * 1024, 1024);
 
+/**
+ * A string exists in many copies on its way to the replicas and the disk, and back. For a huge string those would not
+ * fit beside a full budget, so this many of them are reserved while it is in memory.
+ */
+const RESERVED_COPIES = 3;
+
 export class KeyAccounts {
   readonly largeKeys = new Set<StoredKey>();
   /** The estimated memory use in bytes of all keys that are held as objects rather than packed. */
@@ -35,6 +41,11 @@ export class KeyAccounts {
   goneBytes = 0;
   /** For each database index, the number of hashes in memory that have field TTLs. Such hashes are never packed. */
   readonly expiringHashes: (number | undefined)[] = [];
+  /** A string above this many bytes is *huge*. */
+  hugeBytes = Number.POSITIVE_INFINITY;
+  /** The memory that is reserved for copies of huge strings, in bytes. */
+  reservedBytes = 0;
+  private readonly hugeStrings = new Set<StoredKey>();
   private readonly packed: PackedKeys;
   private readonly listener: KeyspaceListener;
 
@@ -56,7 +67,15 @@ export class KeyAccounts {
       if (cost > o.cost) this.largeKeys.add(o);
       else this.largeKeys.delete(o);
     }
+    this.unreserve(o);
     o.cost = cost;
+    if (cost <= this.hugeBytes || o.type !== STRING) return;
+    this.hugeStrings.add(o);
+    this.reservedBytes += RESERVED_COPIES * cost;
+  }
+
+  private unreserve(o: StoredKey): void {
+    if (this.reservedBytes > 0 && this.hugeStrings.delete(o)) this.reservedBytes -= RESERVED_COPIES * o.cost;
   }
 
   updateExpiringHashes(o: StoredKey): void {
@@ -71,6 +90,7 @@ export class KeyAccounts {
   /** Subtracts an object from the memory totals, when the object leaves memory or is packed. */
   releaseBytes(o: StoredKey): void {
     this.objectBytes -= o.cost;
+    this.unreserve(o);
     if (o.flags & COUNTED_FIELDS) this.toggleExpiringHash(o);
     if (LARGE_KEY_BYTES.isReachedBy(o.cost)) this.largeKeys.delete(o);
     if ((o.flags & COUNTED) === 0) this.goneBytes -= o.cost;
