@@ -11,6 +11,7 @@ import { type CommandContext, type CommandSpec, family } from '../core/command.t
 import { container, helpCommand } from '../core/help.ts';
 import { replyValue, setOf } from '../core/reply-values.ts';
 import { replyShared } from '../core/shared-settings.ts';
+import { hasArity } from '../core/table.ts';
 
 const GENPASS_BITS = new ReplyError(
   'ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to 4096',
@@ -96,8 +97,7 @@ function dryrun(c: CommandContext): void {
   const isContainer = command?.subcommands != null && request.argc > 1;
   if (command === null || command.internal || isContainer)
     throw new ReplyError(`ERR Command '${argv.str(3)}' not found`);
-  const { arity, fullName } = command;
-  if (arity > 0 ? request.argc !== arity : request.argc < -arity) throw wrongArity(fullName);
+  if (!hasArity(command, request)) throw wrongArity(command.fullName);
   const denial = denialOf(user, command, request, table);
   if (denial === null) out.ok();
   else out.bulk(explained(denial));

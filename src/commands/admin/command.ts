@@ -9,8 +9,9 @@ import { CATEGORIES } from '../../session/acl-rules.ts';
 import { type CommandContext, type CommandSpec, type KeySpec, withDefaults } from '../core/command.ts';
 import { helpCommand } from '../core/help.ts';
 import { MODULES } from '../core/modules.ts';
-import { pairs, type Reply, replyValue, setOf, wordSet } from '../core/reply-values.ts';
+import { arrayOf, pairs, type Reply, replyValue, setOf, wordSet } from '../core/reply-values.ts';
 import { type Argument, parseSyntax } from '../core/syntax.ts';
+import { type Command, hasArity } from '../core/table.ts';
 
 const INVALID_COMMAND = new ReplyError('ERR Invalid command specified');
 const NO_KEYS = new ReplyError('ERR The command has no key arguments');
@@ -18,24 +19,19 @@ const WRONG_NUMBER = new ReplyError('ERR Invalid number of arguments specified f
 const WRONG_ARGUMENTS = new ReplyError('ERR Invalid arguments specified for command');
 
 /** Returns the command that this node's clients call by this name, taking `rename-command` into account. */
-function named({ table }: CommandContext, name: string): CommandSpec | undefined {
+function named({ table }: CommandContext, name: string): Command | undefined {
   const usual = table.names === null ? name : table.names.usualOf(name.toLowerCase());
-  return usual === null ? undefined : table.lookup(usual);
+  return usual === null ? undefined : table.command(usual);
 }
 
 /** Finds a command by its name, or a subcommand by `container|name`. */
-function find(c: CommandContext, name: string): CommandSpec | undefined {
-  const { table } = c;
+function find(c: CommandContext, name: string): Command | undefined {
   const bar = name.indexOf('|');
   if (bar < 0) return named(c, name);
-  const container = named(c, name.slice(0, bar));
-  return container === undefined ? undefined : table.sub(container, name.slice(bar + 1));
+  return named(c, name.slice(0, bar))?.subcommands?.get(name.slice(bar + 1).toLowerCase());
 }
 
-/** Returns all commands, each followed by its subcommands. */
-export function allCommands(c: CommandContext): CommandSpec[] {
-  return c.table.offered.flatMap((spec) => [spec, ...(spec.subcommands ?? [])]);
-}
+const subcommandsOf = ({ subcommands }: Command) => [...(subcommands?.values() ?? [])];
 
 // ------------------------------------------------------------------ COMMAND INFO
 
@@ -61,12 +57,12 @@ function describeKeySpec(k: KeySpec): Reply {
   };
 }
 
-function infoOf(c: CommandContext, spec: CommandSpec): Reply {
+function infoOf(c: CommandContext, command: Command): Reply {
   const { table } = c;
-  const categories = table.categoriesOf(spec);
-  const subcommands = spec.subcommands ?? [];
+  const { spec, fullName, categories } = command;
+  const subcommands = subcommandsOf(command);
   return [
-    table.fullName(spec),
+    fullName,
     spec.arity,
     wordSet(table.flagsOf(spec)),
     ...table.legacyKeys(spec),
@@ -79,9 +75,7 @@ function infoOf(c: CommandContext, spec: CommandSpec): Reply {
 }
 
 function command(c: CommandContext): void {
-  const commands = c.table.offered;
-  c.out.array(commands.length);
-  for (const spec of commands) replyValue(c.out, infoOf(c, spec));
+  arrayOf(c.table.offered, (each) => infoOf(c, each))(c.out);
 }
 
 function info(c: CommandContext): void {
@@ -92,8 +86,8 @@ function info(c: CommandContext): void {
   }
   out.array(argv.argc - 2);
   for (let i = 2; i < argv.argc; i++) {
-    const spec = find(c, argv.str(i));
-    replyValue(out, spec === undefined ? null : infoOf(c, spec));
+    const found = find(c, argv.str(i));
+    replyValue(out, found === undefined ? null : infoOf(c, found));
   }
 }
 
@@ -127,14 +121,15 @@ function describeArgument(a: Argument): Reply {
   };
 }
 
-function docsOf(c: CommandContext, spec: CommandSpec): Reply {
+function docsOf(command: Command): Reply {
+  const { spec } = command;
   const args = argumentsOf(spec);
   const flags = [
     ...(spec.deprecated !== undefined ? ['deprecated'] : []),
     ...(/^(debug|restore-asking)$/.test(spec.name) ? ['syscmd'] : []),
   ];
   const history = spec.history ?? [];
-  const subcommands = spec.subcommands ?? [];
+  const subcommands = subcommandsOf(command);
   const { summary, since, group, complexity, deprecated } = spec;
   return {
     summary,
@@ -145,47 +140,46 @@ function docsOf(c: CommandContext, spec: CommandSpec): Reply {
     ...(deprecated !== undefined && { deprecated_since: deprecated.since, replaced_by: deprecated.replacedBy }),
     ...(history.length > 0 && { history: setOf(history) }),
     ...(args.length > 0 && { arguments: args.map(describeArgument) }),
-    ...(subcommands.length > 0 && { subcommands: docsByName(c, subcommands) }),
+    ...(subcommands.length > 0 && { subcommands: docsByName(subcommands) }),
   };
 }
 
-function docsByName(c: CommandContext, specs: readonly CommandSpec[]): Reply {
-  return pairs(specs.flatMap((spec): Reply[] => [c.table.fullName(spec), (out) => replyValue(out, docsOf(c, spec))]));
+function docsByName(commands: readonly Command[]): Reply {
+  return pairs(commands.flatMap((each): Reply[] => [each.fullName, (out) => replyValue(out, docsOf(each))]));
 }
 
 function docs(c: CommandContext): void {
   const { argv, out, table } = c;
-  const specs = argv.argc === 2 ? table.offered : argv.strings(2).flatMap((name) => find(c, name) ?? []);
-  replyValue(out, docsByName(c, specs));
+  const chosen = argv.argc === 2 ? table.offered : argv.strings(2).flatMap((name) => find(c, name) ?? []);
+  replyValue(out, docsByName(chosen));
 }
 
 // ------------------------------------------------------------------ COMMAND LIST and GETKEYS
 
 function list(c: CommandContext): void {
-  const { argv, out } = c;
-  const { table } = c;
-  let chosen = allCommands(c);
+  const { argv, out, table } = c;
+  let chosen = table.offered.flatMap((each) => [each, ...subcommandsOf(each)]);
   if (argv.argc === 5 && argv.is(2, 'FILTERBY')) {
     const wanted = argv.str(4);
-    if (argv.is(3, 'MODULE')) chosen = chosen.filter((s) => s.group === MODULES.get(wanted));
-    else if (argv.is(3, 'ACLCAT')) chosen = chosen.filter((s) => table.categoriesOf(s).includes(wanted.toLowerCase()));
-    else if (argv.is(3, 'PATTERN')) chosen = chosen.filter((s) => globMatch(wanted, table.fullName(s), true));
+    if (argv.is(3, 'MODULE')) chosen = chosen.filter((s) => s.spec.group === MODULES.get(wanted));
+    else if (argv.is(3, 'ACLCAT')) chosen = chosen.filter((s) => s.categories.includes(wanted.toLowerCase()));
+    else if (argv.is(3, 'PATTERN')) chosen = chosen.filter((s) => globMatch(wanted, s.fullName, true));
     else throw SYNTAX_ERROR;
   } else if (argv.argc !== 2) throw SYNTAX_ERROR;
   out.array(chosen.length);
-  for (const spec of chosen) out.bulk(table.fullName(spec));
+  for (const { fullName } of chosen) out.bulk(fullName);
 }
 
 /** Parses the request that begins at argument 2. Returns the request, its command and the positions of its keys. */
 function inner(c: CommandContext): { spec: CommandSpec; request: Argv; positions: number[] } {
   const { table } = c;
   const request = Argv.from(c.argv.strings(2));
-  let spec = named(c, request.str(0));
-  if (spec?.subcommands !== undefined && request.argc > 1) spec = table.sub(spec, request.str(1));
-  if (spec === undefined) throw INVALID_COMMAND;
+  let found = named(c, request.str(0));
+  if (found?.subcommands && request.argc > 1) found = found.subcommands.get(request.str(1).toLowerCase());
+  if (found === undefined) throw INVALID_COMMAND;
+  const { spec } = found;
   if ((spec.keys ?? []).length === 0 && spec.getKeys === undefined) throw NO_KEYS;
-  const { arity } = spec;
-  if (arity > 0 ? request.argc !== arity : request.argc < -arity) throw WRONG_NUMBER;
+  if (!hasArity(found, request)) throw WRONG_NUMBER;
   const positions = table.keyPositions(spec, request);
   if (positions === null) {
     if (spec.flags.includes('no_mandatory_keys')) return { spec, request, positions: [] };

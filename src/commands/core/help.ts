@@ -7,7 +7,7 @@ import { plainSyntax } from './syntax.ts';
 
 function help(c: CommandContext): void {
   const { table } = c;
-  const container = table.lookup(c.argv.str(0))!;
+  const container = table.command(c.argv.str(0))!.spec;
   const subcommands = [...(container.subcommands ?? [])].filter((s) => s.name !== 'help');
   subcommands.sort((a, b) => (a.name < b.name ? -1 : 1));
   const lines: [usage: string, about: string][] = subcommands.map((s) => [

@@ -178,6 +178,8 @@ export class Command implements RuledCommand {
   }
 }
 
+export const hasArity = ({ arity }: Command, { argc }: Argv) => (arity > 0 ? argc === arity : argc >= -arity);
+
 const BUCKETS = 2048;
 
 function hashName(buf: Uint8Array, start: number, end: number): number {
@@ -193,18 +195,14 @@ export class CommandTable {
   databases = 16;
   /** The renamings from `rename-command`, or null if there are none. Only `fromClient` and `offered` apply them. */
   names: CommandNames | null = null;
-  /** Top-level commands, in table order. */
-  readonly commands: CommandSpec[];
   /** All commands and subcommands that can run. */
   readonly all: Command[] = [];
   /** The commands of each ACL category. Subcommands follow their container. */
   readonly byCategory: ReadonlyMap<string, Command[]> = new Map(CATEGORIES.map((name) => [name, []]));
   private readonly byName = new Map<string, Command>();
-  private readonly bySpec = new Map<CommandSpec, Command>();
   private readonly buckets: (Command[] | undefined)[] = new Array(BUCKETS).fill(undefined);
 
   constructor(commands: CommandSpec[]) {
-    this.commands = commands.filter((spec) => spec.internal === undefined);
     for (const spec of commands) {
       const { internal } = spec;
       const stat = internal === undefined || spec.uncounted ? undefined : this.byName.get(internal)!.stat;
@@ -212,7 +210,7 @@ export class CommandTable {
       if (internal === undefined) {
         this.byName.set(spec.name, command);
         this.register(command);
-      } else this.bySpec.set(spec, command);
+      }
       const bytes = Buffer.from(spec.name, 'latin1');
       const bucket = hashName(bytes, 0, bytes.length);
       (this.buckets[bucket] ??= []).push(command);
@@ -223,7 +221,6 @@ export class CommandTable {
     command.id = this.all.length;
     this.all.push(command);
     for (const category of command.categories) this.byCategory.get(category)?.push(command);
-    this.bySpec.set(command.spec, command);
     for (const sub of command.subcommands?.values() ?? []) this.register(sub);
   }
 
@@ -264,28 +261,12 @@ export class CommandTable {
   }
 
   /** The top-level commands that clients can call. */
-  get offered(): CommandSpec[] {
-    return this.commands.filter((spec) => !this.names?.isOff(spec.name));
+  get offered(): Command[] {
+    return [...this.byName.values()].filter(({ name }) => !this.names?.isOff(name));
   }
 
   command(name: string): Command | undefined {
     return this.byName.get(name.toLowerCase());
-  }
-
-  commandOf(spec: CommandSpec): Command {
-    return this.bySpec.get(spec)!;
-  }
-
-  lookup(name: string): CommandSpec | undefined {
-    return this.command(name)?.spec;
-  }
-
-  sub(container: CommandSpec, name: string): CommandSpec | undefined {
-    return this.commandOf(container).subcommands?.get(name.toLowerCase())?.spec;
-  }
-
-  fullName(spec: CommandSpec): string {
-    return this.commandOf(spec).fullName;
   }
 
   flagsOf(spec: CommandSpec): string[] {
@@ -296,11 +277,6 @@ export class CommandTable {
 
   private isMovable(spec: CommandSpec): boolean {
     return spec.keys?.some((k) => k.keynum !== undefined || typeof k.begin !== 'number') ?? false;
-  }
-
-  /** Returns a command's ACL categories, without '@'. */
-  categoriesOf(spec: CommandSpec): readonly string[] {
-    return this.commandOf(spec).categories;
   }
 
   /** Returns the first key, last key and step for `COMMAND INFO`. All are 0 if no key has a fixed position. */

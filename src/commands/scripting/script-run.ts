@@ -20,7 +20,7 @@ import { denialOf } from '../core/acl-check.ts';
 import { type CommandContext, RunAgain } from '../core/command.ts';
 import { refusalOf } from '../core/permission.ts';
 import { CommandNames } from '../core/renamed-commands.ts';
-import type { Command } from '../core/table.ts';
+import { type Command, hasArity } from '../core/table.ts';
 import { isFlush, needsRehearsal, WAITS_AFTER_FLUSH } from './rehearsal.ts';
 import type { Called } from './script-body.ts';
 import { isTentative } from './transactions.ts';
@@ -48,8 +48,6 @@ const NO_FLUSH = new OwnError('ERR A script can not flush a cluster: send FLUSHD
 /** The first character of an error reply: '-'. */
 export const ERROR = 45;
 const OK = Buffer.from('+OK\r\n', 'latin1');
-
-const hasArity = ({ arity }: Command, { argc }: Argv) => (arity > 0 ? argc === arity : argc >= -arity);
 
 /** One run of a script. The Lua VM calls this object for each command that the script sends. */
 export class Run implements ScriptHost {
