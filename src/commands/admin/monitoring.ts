@@ -4,7 +4,7 @@ import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { maxOf, minOf } from '../../base/lists.ts';
 import type { LatencyEvent } from '../../services/stats/stats.ts';
 import { byLeaves } from '../collections/by-leaves.ts';
-import { integer } from '../core/args.ts';
+import { integer, wrongArguments } from '../core/args.ts';
 import { type CommandContext, type CommandSpec, family, keyAt } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
 import { pairs, replyValue } from '../core/reply-values.ts';
@@ -17,9 +17,7 @@ const SLOWLOG_DEFAULT = 10;
 
 function slowlogGet(c: CommandContext): void {
   const { argv, out } = c;
-  if (argv.argc > 3) {
-    throw new ReplyError(`ERR unknown subcommand or wrong number of arguments for '${argv.str(1)}'. Try SLOWLOG HELP.`);
-  }
+  if (argv.argc > 3) throw wrongArguments(c);
   let count = SLOWLOG_DEFAULT;
   if (argv.argc === 3) {
     count = argv.int(2);

@@ -5,7 +5,7 @@
  */
 
 import { INFINITY, parseDouble } from '../../base/double.ts';
-import { ReplyError } from '../../base/errors.ts';
+import { ReplyError, TIMEOUT_NEGATIVE } from '../../base/errors.ts';
 import { parseLongDouble } from '../../base/longdouble.ts';
 import { nameIn } from '../../crdt/core/hashed-fields.ts';
 import { LIST, ZSET } from '../../crdt/core/kinds.ts';
@@ -17,7 +17,6 @@ import { scoreText } from './score-text.ts';
 import { popScored, zmpop } from './zsets.ts';
 
 const NOT_A_FLOAT = new ReplyError('ERR timeout is not a float or out of range');
-const NEGATIVE = new ReplyError('ERR timeout is negative');
 const OUT_OF_RANGE = new ReplyError('ERR timeout is out of range');
 const TOO_MANY_MS = 2 ** 63;
 
@@ -26,7 +25,7 @@ export function timeoutOf(argv: Argv, i: number): number {
   const text = argv.str(i);
   if (!INFINITY.test(text) && parseLongDouble(text) === null) throw NOT_A_FLOAT;
   const ms = Math.ceil(parseDouble(text) * 1000);
-  if (ms < 0) throw NEGATIVE;
+  if (ms < 0) throw TIMEOUT_NEGATIVE;
   if (ms >= TOO_MANY_MS) throw OUT_OF_RANGE;
   return ms;
 }
@@ -56,12 +55,6 @@ const pushBack =
   (_: Argv, [key, ...values]: string[]) =>
     Argv.from([left ? 'LPUSH' : 'RPUSH', key, ...values.reverse()]);
 
-const listBlocking = (timeoutMs: Blocks['timeoutMs'], giveBack?: Blocks['giveBack']): Blocks => ({
-  type: LIST,
-  timeoutMs,
-  giveBack,
-});
-
 const popScore = (max: boolean) => (c: CommandContext) => {
   const { argv, out } = c;
   timeoutInLastArgument(argv);
@@ -78,11 +71,6 @@ const popScore = (max: boolean) => (c: CommandContext) => {
   out.nilArray();
 };
 
-const sortedSetBlocking = (timeoutMs: Blocks['timeoutMs'], giveBack?: Blocks['giveBack']): Blocks => ({
-  type: ZSET,
-  timeoutMs,
-  giveBack,
-});
 const restoreScore: Blocks['giveBack'] = (_, [key, member, score]) => Argv.from(['ZADD', key, score, member]);
 
 const commonSpec = {
@@ -98,7 +86,7 @@ export const blockingCommands = family(commonSpec, [
     name: 'blpop',
     arity: -3,
     keys: ALL_BUT_LAST,
-    blocks: listBlocking(timeoutInLastArgument, pushBack(true)),
+    blocks: { type: LIST, timeoutMs: timeoutInLastArgument, giveBack: pushBack(true) },
     summary: 'Takes the first element of a list; waits for one where there is none.',
     since: '2.0.0',
     complexity: 'O(N) where N is the number of provided keys.',
@@ -110,7 +98,7 @@ export const blockingCommands = family(commonSpec, [
     name: 'brpop',
     arity: -3,
     keys: ALL_BUT_LAST,
-    blocks: listBlocking(timeoutInLastArgument, pushBack(false)),
+    blocks: { type: LIST, timeoutMs: timeoutInLastArgument, giveBack: pushBack(false) },
     summary: 'Takes the last element of a list; waits for one where there is none.',
     since: '2.0.0',
     complexity: 'O(N) where N is the number of provided keys.',
@@ -123,7 +111,7 @@ export const blockingCommands = family(commonSpec, [
     arity: 6,
     flags: ['write', 'denyoom', 'blocking'],
     keys: FROM_TO,
-    blocks: { ...listBlocking(timeoutInLastArgument), moves: true },
+    blocks: { type: LIST, timeoutMs: timeoutInLastArgument, moves: true },
     summary: 'Moves an element from one list to another; waits for one where there is none.',
     since: '6.2.0',
     syntax: 'source destination <LEFT | RIGHT> <LEFT | RIGHT> timeout',
@@ -134,7 +122,7 @@ export const blockingCommands = family(commonSpec, [
     arity: 4,
     flags: ['write', 'denyoom', 'blocking'],
     keys: FROM_TO,
-    blocks: { ...listBlocking(timeoutInLastArgument), moves: true },
+    blocks: { type: LIST, timeoutMs: timeoutInLastArgument, moves: true },
     summary: 'Moves the last element of a list to the front of another; waits for one where there is none.',
     since: '2.2.0',
     syntax: 'source destination timeout',
@@ -150,7 +138,7 @@ export const blockingCommands = family(commonSpec, [
     arity: -5,
     flags: ['write', 'blocking'],
     keys: [{ flags: ['RW', 'access', 'delete'], begin: 2, keynum: { at: 0, first: 1, step: 1 } }],
-    blocks: listBlocking(timeoutInFirstArgument),
+    blocks: { type: LIST, timeoutMs: timeoutInFirstArgument },
     summary: 'Takes elements of the first list that has any; waits where none has.',
     since: '7.0.0',
     complexity: 'O(N+M) where N is the number of provided keys and M is the number of elements returned.',
@@ -165,7 +153,7 @@ export const blockingCommands = family(commonSpec, [
       categories: ['sortedset'],
       group: 'sorted-set',
       keys: ALL_BUT_LAST,
-      blocks: sortedSetBlocking(timeoutInLastArgument, restoreScore),
+      blocks: { type: ZSET, timeoutMs: timeoutInLastArgument, giveBack: restoreScore },
       summary: `Takes the member with the ${end === 'min' ? 'lowest' : 'highest'} score; waits for one where there is none.`,
       since: '5.0.0',
       complexity: 'O(log(N)) with N being the number of elements in the sorted set.',
@@ -181,7 +169,7 @@ export const blockingCommands = family(commonSpec, [
     categories: ['sortedset'],
     group: 'sorted-set',
     keys: [{ flags: ['RW', 'access', 'delete'], begin: 2, keynum: { at: 0, first: 1, step: 1 } }],
-    blocks: sortedSetBlocking(timeoutInFirstArgument),
+    blocks: { type: ZSET, timeoutMs: timeoutInFirstArgument },
     summary: 'Takes members of the first sorted set that has any; waits where none has.',
     since: '7.0.0',
     complexity:

@@ -22,6 +22,7 @@ import {
   RO_ACCESS,
   RW_UPDATE,
 } from '../core/command.ts';
+import { replyValue } from '../core/reply-values.ts';
 import { replyChecker } from '../core/size-limits.ts';
 import {
   type Area,
@@ -113,27 +114,18 @@ function geoadd(c: CommandContext): void {
   addScores(c, flags, members);
 }
 
-function geopos(c: CommandContext): void {
-  const { argv, out } = c;
-  const items = c.read(1, ZSET);
-  out.array(argv.argc - 2);
-  for (let i = 2; i < argv.argc; i++) {
-    const position = positionOf(items, argv.str(i));
-    if (position === null) out.nilArray();
-    else replyPosition(c, position);
-  }
+/** Returns the handler of a command that replies with one element for each member that it names. */
+function forPositions(reply: (c: CommandContext, position: Position | null) => void): Handler {
+  return (c) => {
+    const { argv, out } = c;
+    const items = c.read(1, ZSET);
+    out.array(argv.argc - 2);
+    for (let i = 2; i < argv.argc; i++) reply(c, positionOf(items, argv.str(i)));
+  };
 }
 
-function geohashCommand(c: CommandContext): void {
-  const { argv, out } = c;
-  const items = c.read(1, ZSET);
-  out.array(argv.argc - 2);
-  for (let i = 2; i < argv.argc; i++) {
-    const position = positionOf(items, argv.str(i));
-    if (position === null) out.nil();
-    else out.bulk(geohash(position));
-  }
-}
+const geopos = forPositions((c, position) => (position === null ? c.out.nilArray() : replyPosition(c, position)));
+const geohashCommand = forPositions(({ out }, position) => replyValue(out, position && geohash(position)));
 
 function geodist(c: CommandContext): void {
   const { argv, out } = c;

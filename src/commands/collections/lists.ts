@@ -92,14 +92,9 @@ function popHandler(left: boolean): Handler {
     if (!exists) {
       if (many) out.nilArray();
       else out.nil();
-    } else if (many) replyAll(c, values);
+    } else if (many) replyValue(out, values);
     else out.bulk(values[0]);
   };
-}
-
-function replyAll(c: CommandContext, values: readonly string[]): void {
-  c.out.array(values.length);
-  for (const value of values) c.out.bulk(value);
 }
 
 /** Parses LEFT or RIGHT in argument i. Returns true for LEFT. */
@@ -158,7 +153,7 @@ export function lmpop(c: CommandContext, at = 1, checkLast?: (argv: Argv) => unk
     list.done(left ? 'lpop' : 'rpop');
     out.array(2);
     out.bulk(argv.str(i));
-    replyAll(c, values);
+    replyValue(out, values);
     return;
   }
   out.nilArray();

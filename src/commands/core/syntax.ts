@@ -160,14 +160,19 @@ class Parser {
     }
   }
 
+  private alternatives(): Argument[][] {
+    const all = [this.sequence()];
+    while (this.peek() === '|') {
+      this.expect('|');
+      all.push(this.sequence());
+    }
+    return all;
+  }
+
   private bracket(list: Argument[]): void {
     this.expect('[');
     const keysBefore = this.keys;
-    const alternatives = [this.sequence()];
-    while (this.peek() === '|') {
-      this.expect('|');
-      alternatives.push(this.sequence());
-    }
+    const alternatives = this.alternatives();
     const repeats = this.peek() === '...';
     if (repeats) this.expect('...');
     this.expect(']');
@@ -201,11 +206,7 @@ class Parser {
 
   private choice(): Argument {
     this.expect('<');
-    const alternatives = [this.sequence()];
-    while (this.peek() === '|') {
-      this.expect('|');
-      alternatives.push(this.sequence());
-    }
+    const alternatives = this.alternatives();
     this.expect('>');
     return this.together(alternatives);
   }

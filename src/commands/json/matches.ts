@@ -10,6 +10,7 @@ import { type Path, parsePath, type Step } from '../../json/path.ts';
 import { Selection } from '../../json/select.ts';
 import { type Kind, kindOf } from '../../json/text.ts';
 import type { CommandContext } from '../core/command.ts';
+import { replyValue } from '../core/reply-values.ts';
 import { Editor } from './editor.ts';
 
 export const NO_KEY = new ReplyError("ERR could not perform this operation on a key that doesn't exist");
@@ -95,9 +96,5 @@ export function replyEach(
   { isLegacy }: Path,
   results: readonly (string | number | null)[],
 ): void {
-  if (!isLegacy) out.array(results.length);
-  for (const result of results)
-    if (result === null) out.nil();
-    else if (typeof result === 'number') out.int(result);
-    else out.bulk(result);
+  replyValue(out, isLegacy ? results[0] : results);
 }

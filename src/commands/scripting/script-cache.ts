@@ -3,6 +3,7 @@ import { ReplyError } from '../../base/errors.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import { type CommandContext, family } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
+import { replyValue } from '../core/reply-values.ts';
 
 export const SHA1 = /^[0-9a-f]{40}$/;
 export const NO_SCRIPT = new ReplyError('NOSCRIPT No matching script. Please use EVAL.');
@@ -18,10 +19,7 @@ function exists(c: CommandContext): void {
   const { scripts } = server;
   const isKnown = (sha: string) => scripts.get(sha) !== undefined || (!scripts.isAlone && scripts.fetchFromPeers(sha));
   const known = argv.strings(2).map(isKnown);
-  const writerOf = (answers: readonly unknown[]) => (w: ReplyWriter) => {
-    w.array(answers.length);
-    for (const answer of answers) w.int(Number(answer));
-  };
+  const writerOf = (answers: readonly unknown[]) => (w: ReplyWriter) => replyValue(w, answers.map(Number));
   if (known.some((answer) => answer instanceof Promise)) c.defer(Promise.all(known).then(writerOf));
   else writerOf(known)(out);
 }

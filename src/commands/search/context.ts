@@ -29,11 +29,6 @@ export function accessOf({ client, table, argv }: CommandContext, needs: number)
   return { user: client.user!.encode(), selectors, needs };
 }
 
-/** Sends the reply of `work` when it is ready. */
-export function deferReply(c: CommandContext, work: Promise<Reply>): void {
-  c.defer(work.then((reply) => (out) => replyValue(out, reply)));
-}
-
 /**
  * Runs `work` on the index that has this name or alias. If the name is unknown, first waits for the peers, because its
  * definition may still be in flight.
@@ -48,12 +43,10 @@ export function withIndex(
   const { indexes } = c.server.searches;
   const named = indexId(c.db, name);
   const heard = indexes.resolve(named) === null ? informed(c) : null;
-  deferReply(
-    c,
-    Promise.resolve(heard).then(() => {
-      const id = indexes.resolve(named);
-      if (id === null) throw missing;
-      return work(id, indexes.get(id)!);
-    }),
-  );
+  const reply = Promise.resolve(heard).then(() => {
+    const id = indexes.resolve(named);
+    if (id === null) throw missing;
+    return work(id, indexes.get(id)!);
+  });
+  c.defer(reply.then((value) => (out) => replyValue(out, value)));
 }
