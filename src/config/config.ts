@@ -42,12 +42,6 @@ interface DirectiveValue {
 /** Returns a text to refuse the change; anything else accepts it. */
 type Listener = (config: Config) => unknown;
 
-const BY_NAME = new Map<string, Directive>();
-for (const d of DIRECTIVES) for (const name of [d.name, ...d.aliases]) BY_NAME.set(name, d);
-
-/** Names in the order in which `CONFIG GET *` prints them. */
-const NAMES = DIRECTIVES.flatMap((d) => [d.name, ...d.aliases]).concat(Object.keys(RENAMED));
-
 function numberOf(text: string): number {
   return text === 'yes' ? 1 : text === '' ? 0 : Number(text);
 }
@@ -95,6 +89,7 @@ export class Config {
   private readonly given = new Set<Directive>();
   /** The names of the users that included files declare. */
   readonly includedUsers: ReadonlySet<string>;
+  /** By every name of a directive, in the order in which `CONFIG GET *` prints them. */
   private readonly slots = new Map<string, DirectiveValue>();
   private readonly listeners = new Map<string, Listener[]>();
 
@@ -118,7 +113,7 @@ export class Config {
   private load(setting: Setting): void {
     const given = setting.name.toLowerCase();
     const name = RENAMED[given] ?? given;
-    const directive = BY_NAME.get(name);
+    const directive = this.slots.get(name)?.directive;
     if (name === USER) {
       const [first, ...more] = setting.values;
       // within one word, if a program or a shell passes it that way
@@ -222,9 +217,13 @@ export class Config {
   /** Calls `fn` after each change of the directive. What it returns, if anything, refuses the change. */
   onChange(name: string, fn: Listener): void {
     const key = this.slot(name).directive.name;
-    const list = this.listeners.get(key);
-    if (list === undefined) this.listeners.set(key, [fn]);
-    else list.push(fn);
+    this.listeners.set(key, [...(this.listeners.get(key) ?? []), fn]);
+  }
+
+  /** Calls `apply` now, and again after each change of the directive. */
+  follow(name: string, apply: () => void): void {
+    apply();
+    this.onChange(name, () => void apply());
   }
 
   /**
@@ -249,40 +248,32 @@ export class Config {
       named.set(name.toLowerCase(), slot);
     }
     const before = new Map<DirectiveValue, string>();
-    let failed: string | null = null;
     for (const [name, value] of pairs) {
       const slot = named.get(name.toLowerCase())!;
       const { directive } = slot;
       const read = readValue(directive, directive.file ? Buffer.from(value, 'latin1').toString() : value);
       if (read.refusal !== null) {
-        failed = refusal(name, read.refusal);
-        break;
+        for (const [slot, old] of before) put(slot, old);
+        return refusal(name, read.refusal);
       }
       if (!before.has(slot)) before.set(slot, slot.text);
       put(slot, directive.merge?.(slot.text, read.value, false) ?? read.value);
     }
-    if (failed === null) {
-      for (const [name] of pairs) {
-        const slot = named.get(name.toLowerCase())!;
-        // A directive that names a file counts as changed even with the same text, since the file may have changed. So
-        // does the default user's password.
-        const isSame = slot.text === before.get(slot) && !slot.directive.file && slot.directive.name !== 'requirepass';
-        const why = isSame ? null : this.announce(slot);
-        if (why !== null) {
-          failed = refusal(name, why);
-          break;
-        }
-      }
-      if (failed === null) return null;
+    for (const [name] of pairs) {
+      const slot = named.get(name.toLowerCase())!;
+      // A directive that names a file counts as changed even with the same text, since the file may have changed. So
+      // does the default user's password.
+      const isSame = slot.text === before.get(slot) && !slot.directive.file && slot.directive.name !== 'requirepass';
+      const why = isSame ? null : this.announce(slot);
+      if (why === null) continue;
       // Listeners that were called with the new values must be called again with the restored ones.
       // All values are restored first, because a listener may read several directives.
       const changed = [...before].filter(([slot, old]) => slot.text !== old);
       for (const [slot, old] of changed) put(slot, old);
       for (const [slot] of changed) this.announce(slot);
-      return failed;
+      return refusal(name, why);
     }
-    for (const [slot, old] of before) put(slot, old);
-    return failed;
+    return null;
   }
 
   private announce(slot: DirectiveValue): string | null {
@@ -302,8 +293,8 @@ export class Config {
         if (slot !== undefined && !found.has(pattern)) found.set(pattern, valueForClients(slot));
         continue;
       }
-      for (const name of NAMES) {
-        if (!found.has(name) && globMatch(pattern, name, true)) found.set(name, valueForClients(this.slots.get(name)!));
+      for (const [name, slot] of this.slots) {
+        if (!found.has(name) && globMatch(pattern, name, true)) found.set(name, valueForClients(slot));
       }
     }
     return [...found];
@@ -328,7 +319,7 @@ export class Config {
     for (const line of lines) {
       const words = trimBlanks(line).startsWith('#') ? null : splitInline(trimBlanks(line));
       const name = words?.[0]?.toLowerCase() ?? '';
-      const directive = BY_NAME.get(RENAMED[name] ?? name);
+      const directive = this.slots.get(name)?.directive;
       if (name === USER) {
         pushAll(out, users);
         users = [];

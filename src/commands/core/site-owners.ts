@@ -21,14 +21,12 @@ export class SiteOwners {
 
   constructor(config: Config) {
     this.ownName = config.get('site-name');
-    const follow = () => {
+    config.follow('site-owner', () => {
       const words = config.list('site-owner');
       this.rules = words.flatMap((pattern, i) => (i % 2 === 0 ? [{ pattern, site: words[i + 1] }] : []));
       this.isOpen = this.rules.every(({ site }) => site === this.ownName);
       this.groupOwners = new WeakMap();
-    };
-    follow();
-    config.onChange('site-owner', follow);
+    });
   }
 
   /** Returns the site whose patterns cover all prefixes of the key group, or null if no single site does. */

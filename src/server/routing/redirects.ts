@@ -30,11 +30,7 @@ export class Redirects {
   constructor(server: Server, cluster: Cluster) {
     this.server = server;
     this.cluster = cluster;
-    const follow = () => {
-      this.isOn = server.config.bool('cluster-redirects');
-    };
-    follow();
-    server.config.onChange('cluster-redirects', follow);
+    server.config.follow('cluster-redirects', () => (this.isOn = server.config.bool('cluster-redirects')));
     this.noteRing();
     cluster.events.routesChanged.add(() => this.noteRing());
   }
