@@ -6,16 +6,6 @@ import { balance, IMBALANCE_LIMIT } from './balance.ts';
 import { type Layout, LayoutError } from './layout.ts';
 import { Preferences } from './preference.ts';
 
-export interface PartitionMove {
-  readonly partition: number;
-  /** Ids of nodes that become, and that cease to be, home replicas. */
-  readonly gains: readonly string[];
-  readonly loses: readonly string[];
-  /** Ids of the token's owner, before (null for none) and after. */
-  readonly from: string | null;
-  readonly to: string;
-}
-
 export interface NodePlan {
   readonly id: string;
   readonly change: 'joins' | 'leaves' | 'stays';
@@ -33,8 +23,8 @@ export interface Plan {
   readonly toVersion: number;
   readonly partitions: number;
   readonly n: number;
-  /** The partitions whose token or home replicas change. */
-  readonly moves: readonly PartitionMove[];
+  /** The number of partitions whose token or home replicas change. */
+  readonly partitionsMoved: number;
   readonly nodes: readonly NodePlan[];
   readonly tokensMoved: number;
   /** Total number of partition replicas that nodes must fetch. */
@@ -62,7 +52,7 @@ export function plan(old: Layout | null, next: Layout, n: number): Plan {
     return x;
   };
   for (const m of [...(old?.members ?? []), ...next.members]) node(m.id);
-  const moves: PartitionMove[] = [];
+  let partitionsMoved = 0;
   let tokensMoved = 0;
   let replicasMoved = 0;
   for (let p = 0; p < next.partitions; p++) {
@@ -80,14 +70,14 @@ export function plan(old: Layout | null, next: Layout, n: number): Plan {
     node(to).tokensAfter++;
     if (from !== to) tokensMoved++;
     replicasMoved += gains.length;
-    if (from !== to || gains.length > 0 || loses.length > 0) moves.push({ partition: p, gains, loses, from, to });
+    if (from !== to || gains.length > 0 || loses.length > 0) partitionsMoved++;
   }
   return {
     fromVersion: old?.version ?? 0,
     toVersion: next.version,
     partitions: next.partitions,
     n,
-    moves,
+    partitionsMoved,
     nodes: [...nodes.values()].sort((a, b) => (a.id < b.id ? -1 : 1)),
     tokensMoved,
     replicasMoved,

@@ -69,9 +69,7 @@ test('a plan that waits for its commit is shown', () => {
     toVersion: 4,
     partitions: 4,
     n: 2,
-    moves: [
-      { partition: 1, gains: ['2'.repeat(40)], loses: ['1'.repeat(40)], from: '1'.repeat(40), to: '2'.repeat(40) },
-    ],
+    partitionsMoved: 1,
     nodes: [
       { id: '1'.repeat(40), change: 'stays' as const, ...change },
       { id: '2'.repeat(40), change: 'joins' as const, ...change, gains: 1, loses: 0 },

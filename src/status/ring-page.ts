@@ -129,7 +129,7 @@ export function ringJson({ ring, owners, hints, plan }: RingView): object {
     plan: plan && {
       from: plan.fromVersion,
       to: plan.toVersion,
-      partitionsMoved: plan.moves.length,
+      partitionsMoved: plan.partitionsMoved,
       tokensMoved: plan.tokensMoved,
       replicasMoved: plan.replicasMoved,
       imbalanceBefore: percent(plan.imbalanceBefore),
@@ -262,7 +262,7 @@ function planned(p: Plan): string {
         `<tr>${cell(shortId(x.id))}${cell(x.change)}${number(`${x.replicasBefore} → ${x.replicasAfter}`)}${number(x.gains)}${number(x.loses)}</tr>`,
     );
   return `<h2>Planned: layout ${p.fromVersion} → ${p.toVersion}</h2>
-<p>${p.moves.length} partitions change hands, ${p.replicasMoved} copies are fetched, imbalance ${percent(p.imbalanceBefore).toFixed(1)} % → ${percent(p.imbalanceAfter).toFixed(1)} %. <code>gramme commit</code> applies this plan.</p>
+<p>${p.partitionsMoved} partitions change hands, ${p.replicasMoved} copies are fetched, imbalance ${percent(p.imbalanceBefore).toFixed(1)} % → ${percent(p.imbalanceAfter).toFixed(1)} %. <code>gramme commit</code> applies this plan.</p>
 <table><thead><tr>${['node', 'change', 'replicas', 'fetches', 'hands off'].map((t) => cell(t, 'th')).join('')}</tr></thead>
 <tbody>${rows.join('\n')}</tbody></table>`;
 }

@@ -255,7 +255,7 @@ function replyPlan(out: ReplyWriter, planned: Planned | null): void {
     to: p.toVersion,
     partitions: p.partitions,
     n: p.n,
-    'partitions-moved': p.moves.length,
+    'partitions-moved': p.partitionsMoved,
     'tokens-moved': p.tokensMoved,
     'replicas-moved': p.replicasMoved,
     'imbalance-before': p.imbalanceBefore.toFixed(4),
