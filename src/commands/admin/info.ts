@@ -30,7 +30,7 @@ export function humanBytes(n: number): string {
 export function memoryUse(server: Server): { used: number; rss: number; peak: number; keys: number } {
   const { stats, keys } = server;
   // Packed keys, the buffers of clients, Lua's memory and vector graphs are outside of the JavaScript heap.
-  const used = server.host.heapUsedBytes() + server.host.bufferBytes() + server.searches.nativeBytes;
+  const used = server.host.heapUsedBytes() + server.host.bufferBytes() + server.searches.indexes.nativeBytes;
   if (used > stats.peakMemory) {
     stats.peakMemory = used;
     stats.peakMemoryAt = server.clock.now();
@@ -251,13 +251,13 @@ function statsSection({ server, table }: CommandContext): Fields {
   return [
     ['total_connections_received', stats.connectionsReceived],
     ['total_commands_processed', stats.commands],
-    ['instantaneous_ops_per_sec', stats.operationsPerSecond()],
+    ['instantaneous_ops_per_sec', Math.floor(stats.operations.perSecond())],
     ['total_net_input_bytes', stats.netIn],
     ['total_net_output_bytes', stats.netOut],
     ['total_net_repl_input_bytes', 0],
     ['total_net_repl_output_bytes', 0],
-    ['instantaneous_input_kbps', stats.inputKbps().toFixed(2)],
-    ['instantaneous_output_kbps', stats.outputKbps().toFixed(2)],
+    ['instantaneous_input_kbps', (stats.input.perSecond() / 1024).toFixed(2)],
+    ['instantaneous_output_kbps', (stats.output.perSecond() / 1024).toFixed(2)],
     ['instantaneous_input_repl_kbps', '0.00'],
     ['instantaneous_output_repl_kbps', '0.00'],
     ['rejected_connections', stats.connectionsRejected],
@@ -308,7 +308,7 @@ function statsSection({ server, table }: CommandContext): Fields {
     ['eventloop_cycles', stats.ticks],
     ['eventloop_duration_sum', Math.round(stats.tickUsec)],
     ['eventloop_duration_cmd_sum', Math.round(commandUsec)],
-    ['instantaneous_eventloop_cycles_per_sec', stats.ticksPerSecond()],
+    ['instantaneous_eventloop_cycles_per_sec', Math.floor(stats.tickRate.perSecond())],
     ['instantaneous_eventloop_duration_usec', stats.usecPerTick()],
     ['slowlog_commands_count', stats.slow.count],
     ['slowlog_commands_time_ms_max', stats.slow.maxMs.toFixed(2)],

@@ -10,7 +10,7 @@
 import { ReplyError } from '../../base/errors.ts';
 import type { Endpoint } from '../../services/keyspace/endpoints.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
-import { containerAlone, helpCommand } from '../core/help.ts';
+import { container, helpCommand } from '../core/help.ts';
 import { pairs, replyValue } from '../core/reply-values.ts';
 
 const NO_MASTER = new ReplyError('ERR No such master with that name');
@@ -164,17 +164,7 @@ const noReplicas = (c: CommandContext): void => {
 
 export const sentinelCommands: CommandSpec[] = [
   {
-    name: 'sentinel',
-    arity: -2,
-    flags: ['loading', 'stale'],
-    categories: [],
-    summary: 'Tells programs that ask Sentinels where their master is.',
-    since: '2.8.4',
-    group: 'sentinel',
-    complexity: 'Depends on subcommand.',
-    syntax: '',
-    handler: containerAlone,
-    subcommands: [
+    ...container('sentinel', 'sentinel', '2.8.4', 'Tells programs that ask Sentinels where their master is.', [
       sub({
         name: 'ckquorum',
         arity: 3,
@@ -227,6 +217,7 @@ export const sentinelCommands: CommandSpec[] = [
       sub({ name: 'replicas', arity: 3, summary: 'Names no replicas.', since: '5.0.0', handler: noReplicas }),
       sub({ name: 'sentinels', arity: 3, summary: 'Names the other nodes that are healthy.', handler: sentinels }),
       sub({ name: 'slaves', arity: 3, summary: 'Names no replicas.', handler: noReplicas }),
-    ],
+    ]),
+    flags: ['loading', 'stale'],
   },
 ];

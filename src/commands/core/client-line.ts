@@ -24,9 +24,9 @@ export function flagsOf(client: Client): string {
 const CLIENT_BYTES = 2048;
 
 /** Returns the size of a request in RESP encoding, in bytes. */
-function requestBytes(argv: Argv): number {
-  let bytes = `*${argv.argc}\r\n`.length;
-  for (let i = 0; i < argv.argc; i++) bytes += `$${argv.len(i)}\r\n\r\n`.length + argv.len(i);
+export function bytesOnWire(argv: Argv): number {
+  let bytes = String(argv.argc).length + 3;
+  for (let i = 0; i < argv.argc; i++) bytes += String(argv.len(i)).length + argv.len(i) + 5;
   return bytes;
 }
 
@@ -37,7 +37,7 @@ export function describeClient(c: CommandContext, client: Client): string {
   const unsent = connection.pending();
   const isSelf = client === c.client;
   // Redis counts the current command as part of the input buffer.
-  const input = client.input.unreadBytes + (isSelf ? requestBytes(c.argv) : 0);
+  const input = client.input.unreadBytes + (isSelf ? bytesOnWire(c.argv) : 0);
   const room = client.input.buffer === null ? 0 : client.input.buffer.length - client.input.unreadBytes;
   const argument = isSelf ? c.argv.strings().reduce((n, s) => n + s.length, 0) : 0;
   const seconds = (ms: number) => Math.max(0, Math.floor((c.now - ms) / 1000));

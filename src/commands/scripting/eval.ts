@@ -75,7 +75,7 @@ function bodyOf(c: CommandContext, how: By): Argv {
   keyCount(argv, how);
   let script: KnownScript | undefined;
   if (how === 'sha') {
-    script = server.scripts.get(sha) ?? server.scripts.get((sha = sha.toLowerCase()));
+    script = server.scripts.cache.get(sha) ?? server.scripts.cache.get((sha = sha.toLowerCase()));
     if (script === undefined && !SHA1.test(sha)) throw NO_SCRIPT;
   } else if (how === 'source') {
     const { buf, offsets } = argv;
@@ -122,7 +122,7 @@ function becomes(how: By): (c: CommandContext) => Argv | null {
 function onlyReads({ server }: CommandContext, argv: Argv, how: By): boolean {
   const which = scriptOf(argv).name;
   if (how === 'function') return server.functions.find(which)?.flags.includes('no-writes') ?? false;
-  return server.scripts.get(which)?.flags.noWrites ?? false;
+  return server.scripts.cache.get(which)?.flags.noWrites ?? false;
 }
 
 function functionNamed(c: CommandContext, name: string): Pick<KnownScript, 'script' | 'flags'> {

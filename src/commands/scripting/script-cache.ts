@@ -17,7 +17,8 @@ function load(c: CommandContext): void {
 function exists(c: CommandContext): void {
   const { argv, out, server } = c;
   const { scripts } = server;
-  const isKnown = (sha: string) => scripts.get(sha) !== undefined || (!scripts.isAlone && scripts.fetchFromPeers(sha));
+  const isKnown = (sha: string) =>
+    scripts.cache.get(sha) !== undefined || (!scripts.isAlone && scripts.fetchFromPeers(sha));
   const known = argv.strings(2).map(isKnown);
   const writerOf = (answers: readonly unknown[]) => (w: ReplyWriter) => replyValue(w, answers.map(Number));
   if (known.some((answer) => answer instanceof Promise)) c.defer(Promise.all(known).then(writerOf));
@@ -28,11 +29,11 @@ function show(c: CommandContext): void {
   const { scripts } = c.server;
   const sha = c.argv.lower(2);
   const reply = (out: ReplyWriter) => {
-    const known = scripts.get(sha);
+    const known = scripts.cache.get(sha);
     if (known === undefined) out.error('NOSCRIPT No matching script.');
     else out.bulk(known.source.latin1Slice());
   };
-  if (scripts.isAlone || scripts.get(sha) !== undefined || !SHA1.test(sha)) reply(c.out);
+  if (scripts.isAlone || scripts.cache.get(sha) !== undefined || !SHA1.test(sha)) reply(c.out);
   else c.defer(scripts.fetchFromPeers(sha).then(() => reply));
 }
 

@@ -151,11 +151,11 @@ longTest('graphs and their threads count as memory of the indexes', () => {
     await c.run(create('i'), create('j'));
     fill('i');
     await c.run('FT.INFO i');
-    assert.ok(server!.searches.nativeBytes > 16 * MB);
+    assert.ok(server!.searches.indexes.nativeBytes > 16 * MB);
     fill('j');
     assert.match(String(await c.pipeline('FT.INFO i', 'FT.INFO j')), /OOM the index does not fit/);
     await c.run('FT.DROPINDEX i', 'FT.DROPINDEX j');
-    assert.equal(server!.searches.nativeBytes, 0);
+    assert.equal(server!.searches.indexes.nativeBytes, 0);
   });
 });
 

@@ -5,6 +5,8 @@
  * EXEC and EVAL, which are rewritten into internal commands, are also reported as sent, together with their nested
  * commands.
  */
+
+import { bytesOnWire } from '../../commands/core/client-line.ts';
 import type { CommandContext } from '../../commands/core/command.ts';
 import type { Command } from '../../commands/core/table.ts';
 import { BODY, execAsSent, partsOf } from '../../commands/scripting/transactions.ts';
@@ -257,13 +259,6 @@ export class CommandStats {
     this.discardLines();
     this.output.select(client);
   }
-}
-
-/** Returns the size of a command in RESP encoding, in bytes. */
-function bytesOnWire(argv: Argv): number {
-  let bytes = String(argv.argc).length + 3;
-  for (let i = 0; i < argv.argc; i++) bytes += String(argv.len(i)).length + argv.len(i) + 5;
-  return bytes;
 }
 
 /** Returns the command's arguments, with passwords and other secrets replaced by `(redacted)`. */

@@ -22,6 +22,7 @@ import type { Config } from '../../config/config.ts';
 import { STRING } from '../../crdt/core/kinds.ts';
 import type { Clock } from '../../ports/clock.ts';
 import { POSITIONS, positionOf, slotOfPosition } from '../../ring/position.ts';
+import type { Client } from '../../session/client.ts';
 import { type Database, type KeyPlace, NO_LEAVES } from '../../store/keyspace/database.ts';
 import { randomKey, type ScanStep, type Sought } from '../../store/scan.ts';
 import type { Store } from '../../store/store.ts';
@@ -47,12 +48,6 @@ export const PAGE_KEYS = tunable('all-keys-page-keys', 4096, 1);
 /** A step of a walk, with each key's type. */
 export interface TypedStep extends ScanStep {
   types: number[];
-}
-
-/** The part of a client that this file needs: its identity as an object, and these fields. */
-interface Client {
-  readonly isTool: boolean;
-  readonly connection: { readonly remote: string };
 }
 
 /** The partitions that this node walks for a client that asks every node. */
@@ -194,12 +189,6 @@ export class AllKeys {
   async portion(client: Client): Promise<Portion> {
     const division = await this.scanOwners!.agreed(hostAndPort(client.connection.remote).host);
     return division === null ? this.coordinated : { has: division.has, division };
-  }
-
-  /** All other members that can be reached. */
-  private others(): Peer[] {
-    const { ring, peers } = this.cluster!;
-    return [...peers.byId.values()].filter((p) => p.isHealthy && ring.isMember(p.id));
   }
 
   // ------------------------------------------------------------------ walking
@@ -495,8 +484,8 @@ export class AllKeys {
   private estimate(db: Database): number | Promise<number> {
     if (this.holdsAll) return this.held(db);
     const cluster = this.cluster!;
-    const { ring } = cluster;
-    const asked = this.others();
+    const { ring, peers } = cluster;
+    const asked = [...peers.byId.values()].filter((peer) => peer.isHealthy && ring.isMember(peer.id));
     const answering = new Set([cluster.self, ...asked.map((peer) => peer.id)]);
     let copies = 0;
     for (let p = 0; p < ring.partitions; p++) copies += ring.homes(p).filter((id) => answering.has(id)).length;

@@ -19,6 +19,7 @@ import { CLUSTER_DIRECTIVES } from '../../config/cluster-directives.ts';
 import type { Config } from '../../config/config.ts';
 import type { Clock } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
+import type { Users } from '../../session/users.ts';
 import type { Store } from '../../store/store.ts';
 import type { History } from '../stats/history.ts';
 import { ReplicatedMap } from './replicated-map.ts';
@@ -47,15 +48,6 @@ const META_KEY = 'settings';
 const OVERRULED = "the cluster's settings override the values in this node's configuration: see DYNAMO SETTINGS";
 const PASSWORD_KEPT =
   'this node has no password line any more, but the cluster keeps its password. To remove it, write: requirepass ""';
-
-/** The part of `session/users.ts` that the settings use. */
-interface Users {
-  readonly inFile: readonly string[][];
-  all(): readonly { readonly name: string; describe(): string }[];
-  get(name: string): { describe(): string } | undefined;
-  define(name: string, rules: string | null): string | null;
-  closeClientsOf(name: string): void;
-}
 
 export interface SettingsDeps {
   config: Config;

@@ -97,10 +97,6 @@ export class Scripts {
     return ++this.lastSeed;
   }
 
-  get(sha: string): KnownScript | undefined {
-    return this.cache.get(sha);
-  }
-
   /**
    * Compiles and caches a script, and sends it to the other nodes if it is new. Throws an error reply if it is invalid,
    * or if it is loaded and does not fit.
@@ -232,7 +228,7 @@ export class Scripts {
     rpc.on(ASK_SCRIPT, (_, r, w) => {
       const sha = r.str();
       const isEval = !r.done && r.u8() === 1;
-      const source = isEval ? this.cache.sourceOf(sha) : this.get(sha)?.source;
+      const source = isEval ? this.cache.sourceOf(sha) : this.cache.get(sha)?.source;
       w.u8(source === undefined ? 0 : this.cache.isLoaded(sha) ? 2 : 1);
       if (source !== undefined) w.str(source.latin1Slice());
     });

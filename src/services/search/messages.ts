@@ -1,5 +1,5 @@
 /** The request and response by which one node searches another node's share of an index. */
-import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { type ByteReader, type ByteWriter, readList, writeList } from '../../base/bytes.ts';
 import { ReplyError } from '../../base/errors.ts';
 import { bytesOf, isList, Matches, NIL, type Scalar, type Value } from '../../search/core/values.ts';
 import { HIT_BYTES, type Hit } from '../../search/query/hits.ts';
@@ -86,31 +86,18 @@ function writeValue(w: ByteWriter, value: Value): void {
   else if (value instanceof Matches) {
     writeValue(w, value.first);
     w.str(value.text);
-  } else if (isList(value)) {
-    w.varint(value.length);
-    for (const element of value) writeValue(w, element);
-  }
+  } else if (isList(value)) writeList(w, value, (element) => writeValue(w, element));
 }
 
 function readValue(r: ByteReader): Value {
   const form = r.u8();
   if (form === MATCHES) return new Matches(readValue(r) as Scalar, r.str());
   if (form !== LIST) return form === MISSING ? null : form === NULL ? NIL : form === NUMBER ? r.f64() : r.str();
-  const list: Value[] = [];
-  for (let n = r.varint(); n > 0; n--) list.push(readValue(r));
-  return list;
+  return readList(r, readValue);
 }
 
-function writeTexts(w: ByteWriter, texts: readonly string[]): void {
-  w.varint(texts.length);
-  for (const text of texts) w.str(text);
-}
-
-function readTexts(r: ByteReader): string[] {
-  const texts: string[] = [];
-  for (let n = r.varint(); n > 0; n--) texts.push(r.str());
-  return texts;
-}
+const writeTexts = (w: ByteWriter, texts: readonly string[]) => writeList(w, texts, (text) => w.str(text));
+const readTexts = (r: ByteReader) => readList(r, () => r.str());
 
 export function writeQuestion(w: ByteWriter, { args, ...rest }: Question): void {
   w.str(JSON.stringify(rest));

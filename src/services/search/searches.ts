@@ -66,11 +66,6 @@ export class Searches {
     cluster?.singleCoordinator.agreeWhile(() => this.indexes.size > 0);
   }
 
-  /** An estimate of what search takes outside of the main thread's heap and buffers, in bytes. */
-  get nativeBytes(): number {
-    return this.indexes.nativeBytes;
-  }
-
   /**
    * Loads the definitions. Until their indexes are built, other replicas coordinate this node's keys and search them.
    */

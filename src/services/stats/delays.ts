@@ -65,21 +65,17 @@ export class Delays implements Record<Cause, Delay> {
   readonly borrowing = new Delay();
   readonly fsyncs = new Durations();
   onStall: (ms: number) => void = () => {};
-  private readonly monotonic: () => number;
+  readonly now: () => number;
   /** When a timer should run next. */
   private timerDueAt = Number.POSITIVE_INFINITY;
 
   constructor(monotonic: () => number) {
-    this.monotonic = monotonic;
-  }
-
-  now(): number {
-    return this.monotonic();
+    this.now = monotonic;
   }
 
   /** Records that this many commands have waited for `cause` from `since` until now. */
   waited(cause: Delay, since: number, commands = 1): void {
-    const now = this.monotonic();
+    const now = this.now();
     // Check for a stall first, because after a stall responses may be read before the timer runs.
     this.busy(this.timerDueAt, now);
     cause.add(Math.max(since, this.stall.endedAt), now, commands);
@@ -90,7 +86,7 @@ export class Delays implements Record<Cause, Delay> {
    * tick.
    */
   onTimer(nextInMs: number): void {
-    const now = this.monotonic();
+    const now = this.now();
     this.busy(this.timerDueAt, now);
     this.timerDueAt = now + nextInMs;
   }

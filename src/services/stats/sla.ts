@@ -28,7 +28,7 @@ export class Sla {
   limitMs = 0;
   /** All requests since the start. */
   readonly durations = new Durations();
-  private readonly monotonic: () => number;
+  readonly now: () => number;
   /** Commands run so far. */
   private readonly commands: () => number;
   private counted = 0;
@@ -51,16 +51,12 @@ export class Sla {
   private sentTicks = 0;
 
   constructor(monotonic: () => number, commands: () => number) {
-    this.monotonic = monotonic;
+    this.now = monotonic;
     this.commands = commands;
   }
 
-  now(): number {
-    return this.monotonic();
-  }
-
   beginTick(): void {
-    this.begun = this.monotonic();
+    this.begun = this.now();
     const i = this.ticks++ % TICKS;
     this.tickBegun[i] = this.begun;
     this.tickCell[i] = -1;
@@ -82,7 +78,7 @@ export class Sla {
   /** The replies to this many requests of a tick that began at `at` go out. */
   onRepliesSent(requests: number, at: number): void {
     if (requests === 0) return;
-    const now = this.monotonic();
+    const now = this.now();
     const isWithin = now - at <= this.limitMs;
     this.requests += requests;
     if (isWithin) this.withinLimit += requests;
@@ -106,7 +102,7 @@ export class Sla {
     while (tick < this.sentTicks && this.tickCell[tick % TICKS] < 0) tick++;
     // The tick's replies have not been sent yet, so this reply is counted with them.
     if (tick >= this.sentTicks) return;
-    const now = this.monotonic();
+    const now = this.now();
     if (now - at > this.limitMs && this.tickWithin[tick % TICKS] === 1 && this.withinLimit > 0) this.withinLimit--;
     const cell = this.tickCell[tick % TICKS];
     const second = Math.floor(cell / BUCKETS);
@@ -151,7 +147,7 @@ export class Sla {
 
   /** Adds up the last seconds, including the present one. */
   private addUp(seconds: number): Float64Array {
-    this.roll(this.monotonic());
+    this.roll(this.now());
     const { sum, counts } = this;
     sum.fill(0);
     for (let s = Math.max(0, this.second - seconds + 1); s <= this.second; s++) {

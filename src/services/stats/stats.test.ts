@@ -99,13 +99,13 @@ test('rates are averages of the last samples', () => {
     clock.ms += 100;
     stats.cron();
   }
-  assert.equal(stats.operationsPerSecond(), 500);
-  assert.equal(stats.inputKbps(), 10);
-  assert.equal(stats.outputKbps(), 0);
+  assert.equal(stats.operations.perSecond(), 500);
+  assert.equal(stats.input.perSecond(), 10 * 1024);
+  assert.equal(stats.output.perSecond(), 0);
   stats.reset([]);
   clock.ms += 100;
   stats.cron();
-  assert.equal(stats.operationsPerSecond(), 0);
+  assert.equal(stats.operations.perSecond(), 0);
 });
 
 test('the slow log truncates as Redis does and keeps the latest', () => {

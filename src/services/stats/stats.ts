@@ -115,29 +115,23 @@ export class Stats {
   /** Oldest first. */
   readonly slowlog: SlowEntry[] = [];
   readonly events = new Map<string, LatencyEvent>();
+  readonly operations = new Rate();
+  readonly input = new Rate();
+  readonly output = new Rate();
+  readonly tickRate = new Rate();
 
   private readonly clock: Clock;
   private readonly config: Config;
   private nextSlowId = 0;
-  private readonly operations = new Rate();
-  private readonly input = new Rate();
-  private readonly output = new Rate();
-  private readonly tickRate = new Rate();
   private readonly tickUsecRate = new Rate();
 
   constructor(clock: Clock, config: Config) {
     this.clock = clock;
     this.config = config;
-    const settings: [name: string, read: () => void][] = [
-      ['slowlog-log-slower-than', () => (this.slowerThan = config.num('slowlog-log-slower-than'))],
-      ['slowlog-max-len', () => (this.slowlogMax = config.num('slowlog-max-len'))],
-      ['latency-monitor-threshold', () => (this.latencyThreshold = config.num('latency-monitor-threshold'))],
-      ['latency-tracking', () => (this.tracking = config.bool('latency-tracking'))],
-    ];
-    for (const [name, read] of settings) {
-      read();
-      config.onChange(name, () => void read());
-    }
+    config.follow('slowlog-log-slower-than', () => (this.slowerThan = config.num('slowlog-log-slower-than')));
+    config.follow('slowlog-max-len', () => (this.slowlogMax = config.num('slowlog-max-len')));
+    config.follow('latency-monitor-threshold', () => (this.latencyThreshold = config.num('latency-monitor-threshold')));
+    config.follow('latency-tracking', () => (this.tracking = config.bool('latency-tracking')));
   }
 
   // ------------------------------------------------------------------ commands
@@ -176,25 +170,9 @@ export class Stats {
     this.tickUsecRate.sample(now, this.tickUsec);
   }
 
-  operationsPerSecond(): number {
-    return Math.floor(this.operations.perSecond());
-  }
-
-  ticksPerSecond(): number {
-    return Math.floor(this.tickRate.perSecond());
-  }
-
   usecPerTick(): number {
     const ticks = this.tickRate.perSecond();
     return ticks > 0 ? Math.floor(this.tickUsecRate.perSecond() / ticks) : 0;
-  }
-
-  inputKbps(): number {
-    return this.input.perSecond() / 1024;
-  }
-
-  outputKbps(): number {
-    return this.output.perSecond() / 1024;
   }
 
   // ------------------------------------------------------------------ slow log
