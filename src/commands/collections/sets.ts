@@ -117,12 +117,13 @@ function sadd(c: CommandContext): void {
   out.int(added);
 }
 
-function srem(c: CommandContext): void {
+/** Implements SREM and ZREM. */
+export function removeMembers(c: CommandContext, type: number, event: string): void {
   const { argv, out } = c;
-  const set = c.change(1, SET);
+  const set = c.change(1, type);
   const before = set.size;
   for (let i = 2; i < argv.argc; i++) if (set.find(i)) set.removeFound();
-  set.done('srem');
+  set.done(event);
   out.int(before - set.size);
 }
 
@@ -461,7 +462,7 @@ export const setCommands = family({ group: 'set', categories: ['set'] }, [
     complexity: 'O(N) where N is the number of members to be removed.',
     syntax: 'key member [member ...]',
     history: SEVERAL_MEMBERS,
-    handler: byLeaves(srem, ALL_NAMES),
+    handler: byLeaves((c) => removeMembers(c, SET, 'srem'), ALL_NAMES),
   },
   {
     name: 'sscan',

@@ -34,6 +34,7 @@ import { ALL_NAMES, byLeaves, ONE_NAME, SECOND_OF_PAIRS } from './by-leaves.ts';
 import { pickCount, pickRanks } from './random-picks.ts';
 import { isOutgrown, scanItems } from './scan-items.ts';
 import { scoreText } from './score-text.ts';
+import { removeMembers } from './sets.ts';
 
 const NOT_A_NUMBER = new ReplyError('ERR resulting score is not a number (NaN)');
 const NX_AND_XX = new ReplyError('ERR XX and NX options at the same time are not compatible');
@@ -153,15 +154,6 @@ function zadd(given: number): Handler {
     for (let i = first; i < argv.argc; i += 2) members.push({ score: double(argv, i), name: i + 1 });
     addScores(c, flags, members);
   };
-}
-
-function zrem(c: CommandContext): void {
-  const { argv, out } = c;
-  const set = c.change(1, ZSET);
-  const before = set.size;
-  for (let i = 2; i < argv.argc; i++) if (set.find(i)) set.removeFound();
-  set.done('zrem');
-  out.int(before - set.size);
 }
 
 /** Removes and returns up to `count` members at one end, the outermost first. It also completes the change `set`. */
@@ -459,7 +451,7 @@ export const zsetCommands = family({ group: 'sorted-set', categories: ['sortedse
       'O(M*log(N)) with N being the number of elements in the sorted set and M the number of elements to be removed.',
     syntax: 'key member [member ...]',
     history: [SEVERAL_ELEMENTS],
-    handler: byLeaves(zrem, ALL_NAMES),
+    handler: byLeaves((c) => removeMembers(c, ZSET, 'zrem'), ALL_NAMES),
   },
   {
     name: 'zrevrank',

@@ -6,6 +6,7 @@ import type { Work } from '../../base/time-slices.ts';
 import type { Items } from '../../crdt/core/items.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { runSliced, type Waiter } from '../../store/keyspace/sliced-work.ts';
+import type { StoredKey } from '../../store/memory/stored-key.ts';
 import type { CommandContext } from './command.ts';
 
 /**
@@ -146,4 +147,10 @@ export function readPops(
     count = integerFrom(argv, i + 1, 1, 'count should be greater than 0');
   }
   return { where, end, count: count || 1 };
+}
+
+/** Deletes a key that an argument names, and announces that as `DEL` does. */
+export function deleteKey({ keys, db }: CommandContext, o: StoredKey): void {
+  keys.writer.remove(db, o);
+  keys.listener.notify?.(db, 'del', o.key, 'g');
 }

@@ -15,7 +15,7 @@ import { runSliced } from '../../store/keyspace/sliced-work.ts';
 import { type CollectionValue, replaceCollection } from '../../store/write/collections.ts';
 import { GROWING_SHARE } from '../../store/write/key-size-limit.ts';
 import { ranksOf } from '../collections/zsets.ts';
-import { clampDeadline, integer, integer64, waiterOf } from '../core/args.ts';
+import { clampDeadline, deleteKey, integer, integer64, waiterOf } from '../core/args.ts';
 import { type CommandContext, type CommandSpec, keyAt, RO_ACCESS } from '../core/command.ts';
 import { isLong, replyParts } from '../core/long-replies.ts';
 
@@ -115,10 +115,7 @@ function restore(c: CommandContext): void {
   if (ttl > 0n && !absolute) ttl += BigInt(c.now);
   const deadline = clampDeadline(ttl);
   if (deadline !== 0 && deadline <= c.now) {
-    if (old !== null) {
-      keys.writer.remove(db, old);
-      keys.listener.notify?.(db, 'del', key, 'g');
-    }
+    if (old !== null) deleteKey(c, old);
     c.out.ok();
     return;
   }

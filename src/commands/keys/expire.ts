@@ -7,7 +7,7 @@ import { NOT_PACKED, type RecordAddress } from '../../store/memory/slab.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import { deadlineOf } from '../../store/write/collections.ts';
 import { byLeaves } from '../collections/by-leaves.ts';
-import { clampDeadline, integer64, invalidExpire } from '../core/args.ts';
+import { clampDeadline, deleteKey, integer64, invalidExpire } from '../core/args.ts';
 import { type CommandContext, family, type Handler, RO_ACCESS, RW_UPDATE } from '../core/command.ts';
 import { setDeadline } from '../core/deadlines.ts';
 
@@ -82,10 +82,8 @@ function expireHandler(name: string, seconds: boolean, relative: boolean): Handl
       c.out.int(0);
       return;
     }
-    if (deadline <= c.now) {
-      keys.writer.remove(db, o ?? keys.peekForWrite(db, argv.str(1), c.slot(1))!);
-      keys.listener.notify?.(db, 'del', argv.str(1), 'g');
-    } else {
+    if (deadline <= c.now) deleteKey(c, o ?? keys.peekForWrite(db, argv.str(1), c.slot(1))!);
+    else {
       setDeadline(c, address, deadline);
       keys.listener.notify?.(db, 'expire', argv.str(1), 'g');
     }

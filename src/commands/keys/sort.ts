@@ -25,7 +25,7 @@ import type { StoredKey } from '../../store/memory/stored-key.ts';
 import { RAW } from '../../store/memory/stored-key.ts';
 import { replaceCollection } from '../../store/write/collections.ts';
 import { ranksOf } from '../collections/zsets.ts';
-import { integer, workOutOf } from '../core/args.ts';
+import { deleteKey, integer, workOutOf } from '../core/args.ts';
 import { type CommandContext, family, type Handler, type KeySpec, keyAt } from '../core/command.ts';
 import { isLong, replyLong } from '../core/long-replies.ts';
 import { checkReply } from '../core/size-limits.ts';
@@ -224,9 +224,7 @@ function storeList(c: CommandContext, i: number, old: StoredKey | null, items: B
   const { argv, keys, db } = c;
   const key = argv.str(i);
   if (items.count === 0) {
-    if (old === null) return;
-    keys.writer.remove(db, old);
-    keys.listener.notify?.(db, 'del', key, 'g');
+    if (old !== null) deleteKey(c, old);
     return;
   }
   const oldType = old?.type ?? NONE;

@@ -13,6 +13,7 @@ import type { Server } from '../../services/context.ts';
 import type { Access, Asked } from '../../services/search/messages.ts';
 import type { Database } from '../../store/keyspace/database.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
+import { deleteKey } from '../core/args.ts';
 import type { CommandContext } from '../core/command.ts';
 
 /**
@@ -36,10 +37,7 @@ export function deleteDocument(c: CommandContext): void {
   const { argv, db, keys } = c;
   const o = keys.peekForWrite(db, argv.str(1), c.slot(1));
   const belongs = o !== null && belongsTo(parseSchema(JSON.parse(argv.str(2))), o, keys.scope.now);
-  if (belongs) {
-    keys.writer.remove(db, o);
-    keys.listener.notify?.(db, 'del', o.key, 'g');
-  }
+  if (belongs) deleteKey(c, o);
   c.out.int(Number(belongs));
 }
 

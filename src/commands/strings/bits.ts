@@ -22,7 +22,7 @@ import type { Edit } from '../../crdt/strings/edits.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { NEEDS_OBJECT, NOT_PACKED, type RecordAddress } from '../../store/memory/slab.ts';
 import { RAW, type StoredKey } from '../../store/memory/stored-key.ts';
-import { integer, integer64 } from '../core/args.ts';
+import { deleteKey, integer, integer64 } from '../core/args.ts';
 import { type CommandContext, family, keyAt, RO_ACCESS } from '../core/command.ts';
 import { checkLength, checkRepeats, checkRoom } from '../core/size-limits.ts';
 import { replaceWithString } from './strings.ts';
@@ -302,10 +302,7 @@ function bitop(c: CommandContext): void {
   if (result.length > 0) {
     replaceWithString(c, key, slot, result.latin1Slice(), 0).flags |= RAW;
     keys.listener.notify?.(db, 'set', key, '$');
-  } else if (target !== null) {
-    keys.writer.remove(db, target);
-    keys.listener.notify?.(db, 'del', key, 'g');
-  }
+  } else if (target !== null) deleteKey(c, target);
   c.out.int(result.length);
 }
 
@@ -468,9 +465,7 @@ export const bitCommands = family({ group: 'bitmap', categories: ['bitmap'] }, [
     flags: ['write', 'denyoom'],
     keys: [
       {
-        flags: ['RW', 'access', 'update', 'variable_flags'],
-        begin: 1,
-        range: { last: 0, step: 1 },
+        ...keyAt(1, 'RW', 'access', 'update', 'variable_flags'),
         notes: 'This command allows both access and modification of the key',
       },
     ],

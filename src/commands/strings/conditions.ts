@@ -7,6 +7,7 @@ import { xxh3 } from '../../base/xxh3.ts';
 import { STRING } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
+import { deleteKey } from '../core/args.ts';
 import { type CommandContext, family, keyAt, RO_ACCESS } from '../core/command.ts';
 import { CONDITION_WORDS } from '../core/table.ts';
 
@@ -36,13 +37,6 @@ export function isMet(condition: string, o: StoredKey | null, match: string): bo
   return (digestOf(o) === match.toLowerCase()) === isEqual;
 }
 
-function deleteKey(c: CommandContext, o: StoredKey): void {
-  const { keys, db } = c;
-  keys.writer.remove(db, o);
-  keys.listener.notify?.(db, 'del', o.key, 'g');
-  c.out.int(1);
-}
-
 function delex(c: CommandContext): void {
   const { argv, keys, db, out } = c;
   if (argv.argc !== 2 && argv.argc !== 4) throw WRONG_COUNT;
@@ -61,13 +55,15 @@ function delex(c: CommandContext): void {
     }
   }
   deleteKey(c, o);
+  out.int(1);
 }
 
 function delifeq(c: CommandContext): void {
   const { argv, keys, db } = c;
   const o = keys.findStringForWrite(db, argv.str(1), c.slot(1));
-  if (o !== null && isMet('IFEQ', o, argv.str(2))) deleteKey(c, o);
-  else c.out.int(0);
+  const matches = o !== null && isMet('IFEQ', o, argv.str(2));
+  if (matches) deleteKey(c, o);
+  c.out.int(Number(matches));
 }
 
 function digest(c: CommandContext): void {

@@ -22,7 +22,7 @@ import type { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import { NOT_PACKED } from '../../store/memory/slab.ts';
 import { deadlineOf } from '../../store/write/collections.ts';
-import { deadlineArgument } from '../core/args.ts';
+import { deadlineArgument, deleteKey } from '../core/args.ts';
 import { type CommandContext, type CommandSpec, RW_ACCESS_UPDATE } from '../core/command.ts';
 import { setDeadline } from '../core/deadlines.ts';
 import { addInteger, writeStep } from './counters.ts';
@@ -165,9 +165,7 @@ function writeCounter<N>(c: CommandContext, numbers: Arithmetic<N>, step: N, sum
   const { argv, keys, db } = c;
   if (deadline !== null && deadline !== 0 && deadline <= c.now) {
     const o = keys.peekForWrite(db, argv.str(1), c.slot(1));
-    if (o === null) return;
-    keys.writer.remove(db, o);
-    keys.listener.notify?.(db, 'del', o.key, 'g');
+    if (o !== null) deleteKey(c, o);
     return;
   }
   numbers.write(c, step, sum);

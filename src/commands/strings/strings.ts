@@ -11,7 +11,7 @@ import type { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import { NOT_PACKED } from '../../store/memory/slab.ts';
 import { RAW, type StoredKey } from '../../store/memory/stored-key.ts';
-import { deadlineArgument, integer } from '../core/args.ts';
+import { deadlineArgument, deleteKey, integer } from '../core/args.ts';
 import {
   type CommandContext,
   family,
@@ -263,9 +263,7 @@ function getdel(c: CommandContext): void {
   const key = c.argv.str(1);
   const o = keys.findString(db, key, c.slot(1));
   replyValueOrNil(out, o);
-  if (o === null) return;
-  keys.writer.remove(db, o);
-  keys.listener.notify?.(db, 'del', key, 'g');
+  if (o !== null) deleteKey(c, o);
 }
 
 function getex(c: CommandContext): void {
@@ -284,8 +282,7 @@ function getex(c: CommandContext): void {
     const deadline = deadlineArgument(c, options.deadlineAt, options.seconds, options.relative, 'getex');
     replyValue(out, o);
     if (deadline <= c.now) {
-      keys.writer.remove(db, o);
-      keys.listener.notify?.(db, 'del', key, 'g');
+      deleteKey(c, o);
       return;
     }
     keys.writer.setDeadline(db, o, deadline);
@@ -397,9 +394,7 @@ export const stringCommands = family({ group: 'string', categories: ['string'] }
     flags: ['write', 'denyoom'],
     keys: [
       {
-        flags: ['RW', 'access', 'update', 'variable_flags'],
-        begin: 1,
-        range: { last: 0, step: 1 },
+        ...keyAt(1, 'RW', 'access', 'update', 'variable_flags'),
         notes: 'RW and ACCESS due to the optional `GET` argument',
       },
     ],
