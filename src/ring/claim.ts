@@ -77,7 +77,6 @@ class DraftRing {
   private readonly fair: readonly number[];
   private readonly n: number;
   private readonly walk: RingWalk;
-  private readonly reach: number;
   private readonly homes: Int32Array;
   private readonly looked: Int32Array;
   private readonly scratch: Int32Array;
@@ -92,7 +91,6 @@ class DraftRing {
     this.fair = fair;
     this.n = n;
     this.walk = new RingWalk(shape);
-    this.reach = MAX_REACH;
     this.load = new Float64Array(shape.members);
     this.homes = new Int32Array(owners.length * n).fill(-1);
     this.looked = new Int32Array(owners.length);
@@ -125,7 +123,7 @@ class DraftRing {
 
   private rewalk(p: number): void {
     const { n, homes, scratch } = this;
-    const looked = this.walk.fill(this.owners, p, n, scratch, this.reach);
+    const looked = this.walk.fill(this.owners, p, n, scratch, MAX_REACH);
     this.steps += looked + n;
     for (let k = 0; k < n; k++) {
       const was = homes[p * n + k];

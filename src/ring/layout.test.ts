@@ -99,9 +99,9 @@ test('members that cannot be are refused', () => {
   const good = { id: '0'.repeat(40), host: 'h', zone: '', weight: 1, bus: '', client: '' };
   const make = (members: Member[], q = 1) =>
     layoutFromBytes(layoutBytes({ version: 1, partitions: q, members, owners: Array(q).fill(0) }));
-  assert.throws(() => make([good, good]), { code: 'DUPLICATE' });
-  assert.throws(() => make([{ ...good, weight: 0 }]), { code: 'NO_WEIGHT' });
-  assert.throws(() => make([{ ...good, weight: 1e7 }]), { code: 'MEMBER' });
-  assert.throws(() => make([{ ...good, host: 'x'.repeat(300) }]), { code: 'MEMBER' });
-  assert.throws(() => make([]), { code: 'MEMBERS' });
+  assert.throws(() => make([good, good]), /LayoutError: two members have id/);
+  assert.throws(() => make([{ ...good, weight: 0 }]), /LayoutError: no member has a weight/);
+  assert.throws(() => make([{ ...good, weight: 1e7 }]), /LayoutError: the weight of/);
+  assert.throws(() => make([{ ...good, host: 'x'.repeat(300) }]), /LayoutError: a field of/);
+  assert.throws(() => make([]), /LayoutError: a layout needs a member/);
 });

@@ -55,51 +55,37 @@ export interface Layout {
   readonly owners: readonly number[];
 }
 
-export type LayoutFault =
-  | 'PARTITIONS' // not a power of two, or too many
-  | 'MEMBER' // a member's field is malformed
-  | 'DUPLICATE' // two members share an id
-  | 'MEMBERS' // none at all, or too many
-  | 'NO_WEIGHT' // nobody has a weight above 0
-  | 'OWNERS'; // an owner is not a member
-
 /** Thrown for an invalid layout. */
 export class LayoutError extends Error {
-  readonly code: LayoutFault;
-  constructor(code: LayoutFault, message: string) {
-    super(message);
-    this.name = 'LayoutError';
-    this.code = code;
-  }
+  override name = 'LayoutError';
 }
 
 export function checkPartitions(q: number): void {
   if (!Number.isInteger(q) || q < 1 || q > MAX_PARTITIONS || (q & (q - 1)) !== 0)
-    throw new LayoutError('PARTITIONS', `partitions must be a power of two up to ${MAX_PARTITIONS}, not ${q}`);
+    throw new LayoutError(`partitions must be a power of two up to ${MAX_PARTITIONS}, not ${q}`);
 }
 
 const ID = new RegExp(`^[0-9a-f]{${NODE_ID_DIGITS}}$`);
 
 function checkMember(m: Member): void {
-  if (!ID.test(m.id)) throw new LayoutError('MEMBER', `a node id is ${NODE_ID_DIGITS} hex digits, not '${m.id}'`);
+  if (!ID.test(m.id)) throw new LayoutError(`a node id is ${NODE_ID_DIGITS} hex digits, not '${m.id}'`);
   if (!Number.isInteger(m.weight) || m.weight < 0 || m.weight > MAX_WEIGHT)
-    throw new LayoutError('MEMBER', `the weight of ${m.id} must be a whole number from 0 to ${MAX_WEIGHT}`);
+    throw new LayoutError(`the weight of ${m.id} must be a whole number from 0 to ${MAX_WEIGHT}`);
   for (const field of [m.host, m.zone, m.bus, m.client])
     if (field.length > MAX_MEMBER_FIELD_CHARS)
-      throw new LayoutError('MEMBER', `a field of ${m.id} is longer than ${MAX_MEMBER_FIELD_CHARS} characters`);
+      throw new LayoutError(`a field of ${m.id} is longer than ${MAX_MEMBER_FIELD_CHARS} characters`);
 }
 
 /** Validates the members and returns them sorted by id. Throws `LayoutError` if they are invalid. */
 export function canonicalMembers(members: readonly Member[]): Member[] {
-  if (members.length === 0) throw new LayoutError('MEMBERS', 'a layout needs a member');
-  if (members.length > MAX_MEMBERS) throw new LayoutError('MEMBERS', `a layout has at most ${MAX_MEMBERS} members`);
+  if (members.length === 0) throw new LayoutError('a layout needs a member');
+  if (members.length > MAX_MEMBERS) throw new LayoutError(`a layout has at most ${MAX_MEMBERS} members`);
   const sorted = [...members].sort((a, b) => (a.id < b.id ? -1 : a.id > b.id ? 1 : 0));
   for (let i = 0; i < sorted.length; i++) {
     checkMember(sorted[i]);
-    if (i > 0 && sorted[i].id === sorted[i - 1].id)
-      throw new LayoutError('DUPLICATE', `two members have id ${sorted[i].id}`);
+    if (i > 0 && sorted[i].id === sorted[i - 1].id) throw new LayoutError(`two members have id ${sorted[i].id}`);
   }
-  if (!sorted.some((m) => m.weight > 0)) throw new LayoutError('NO_WEIGHT', 'no member has a weight above 0');
+  if (!sorted.some((m) => m.weight > 0)) throw new LayoutError('no member has a weight above 0');
   return sorted;
 }
 
@@ -127,10 +113,10 @@ export function decodeLayout(r: ByteReader): Layout {
   if (r.u8() !== LAYOUT_FORMAT) throw new TruncatedError();
   const version = r.varint();
   const bits = r.u8();
-  if (bits > Math.log2(MAX_PARTITIONS)) throw new LayoutError('PARTITIONS', `2^${bits} partitions are too many`);
+  if (bits > Math.log2(MAX_PARTITIONS)) throw new LayoutError(`2^${bits} partitions are too many`);
   const partitions = 2 ** bits;
   const count = r.varint();
-  if (count > MAX_MEMBERS) throw new LayoutError('MEMBERS', `a layout has at most ${MAX_MEMBERS} members`);
+  if (count > MAX_MEMBERS) throw new LayoutError(`a layout has at most ${MAX_MEMBERS} members`);
   const members: Member[] = [];
   for (let i = 0; i < count; i++) {
     const id = Buffer.from(r.rawStr(NODE_ID_DIGITS / 2), 'latin1').toString('hex');
@@ -140,11 +126,11 @@ export function decodeLayout(r: ByteReader): Layout {
     members.push({ id, host, zone, weight, bus: r.str(), client: r.str() });
   }
   const sorted = canonicalMembers(members);
-  if (sorted.some((m, i) => m.id !== members[i].id)) throw new LayoutError('MEMBERS', 'members are out of order');
+  if (sorted.some((m, i) => m.id !== members[i].id)) throw new LayoutError('members are out of order');
   const owners: number[] = [];
   for (let p = 0; p < partitions; p++) {
     const owner = r.varint();
-    if (owner >= count) throw new LayoutError('OWNERS', `partition ${p} belongs to nobody`);
+    if (owner >= count) throw new LayoutError(`partition ${p} belongs to nobody`);
     owners.push(owner);
   }
   return { version, partitions, members, owners };

@@ -36,7 +36,7 @@ export interface Plan {
 
 export function plan(old: Layout | null, next: Layout, n: number): Plan {
   if (old !== null && old.partitions !== next.partitions)
-    throw new LayoutError('PARTITIONS', 'the number of partitions is fixed for the life of a cluster');
+    throw new LayoutError('the number of partitions is fixed for the life of a cluster');
   const before = old && new Preferences(old);
   const after = new Preferences(next);
   const nodes = new Map<string, { -readonly [K in keyof NodePlan]: NodePlan[K] }>();
