@@ -24,6 +24,7 @@ export interface Advice {
   readonly command: string;
 }
 
+/** What is wrong, and what to do about it. */
 export interface Problem {
   readonly what: string;
   readonly advice: string;

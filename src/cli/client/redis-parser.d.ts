@@ -7,9 +7,7 @@ declare module 'redis-parser' {
       returnError(error: Error): void;
       returnFatalError?(error: Error): void;
       returnBuffers?: boolean;
-      stringNumbers?: boolean;
     });
     execute(data: Buffer): void;
-    reset(): void;
   }
 }

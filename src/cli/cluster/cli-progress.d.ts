@@ -3,8 +3,6 @@ declare module 'cli-progress' {
     constructor(options: {
       format?: string;
       hideCursor?: boolean;
-      clearOnComplete?: boolean;
-      stream?: NodeJS.WriteStream;
     });
     start(total: number, value: number, payload?: object): void;
     setTotal(total: number): void;

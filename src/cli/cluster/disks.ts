@@ -1,7 +1,8 @@
 /** Reports the free space on the nodes' disks, for `gramme status` and the console. */
 import type { DiskRoom } from '../../commands/admin/vitals.ts';
 import { type Level, roomFindings, roomWords } from '../../status/disk-health.ts';
-import type { NodeStatus, Problem } from './status-model.ts';
+import type { Problem } from '../../status/health.ts';
+import type { NodeStatus } from './status-model.ts';
 
 /** Returns the space on a node's disk. Returns null for a node without a disk, and for a node of 0.4.0. */
 export function roomOf(info: Record<string, string>): DiskRoom | null {

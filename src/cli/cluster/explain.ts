@@ -4,6 +4,7 @@
  */
 import { msOfHlc } from '../../causality/clock.ts';
 import { latestWriteOf } from '../../commands/cluster/agreement.ts';
+import { shortId } from '../../status/health.ts';
 import {
   type Fields,
   listOf,
@@ -15,7 +16,6 @@ import {
   withNode,
 } from '../client/node-options.ts';
 import { eventTime } from './events.ts';
-import { shortId } from './status.ts';
 
 /** The words for the roles of `DYNAMO EXPLAIN`. */
 export const ROLES: Record<string, string> = {

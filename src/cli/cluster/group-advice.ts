@@ -1,7 +1,8 @@
 /** Suggests a valid `linearizable-keys` line for keys that scripts often lease from other nodes. */
+
+import type { HeldLease } from '../../cluster/leases/leased-prefixes.ts';
 import { quoteWord } from '../../config/config.ts';
 import { joinGroups, KeyGroups } from '../../ring/key-groups.ts';
-import type { LeasedPrefixes } from './groups.ts';
 import type { GroupAdvice, ListedGroup } from './status-model.ts';
 
 /**
@@ -28,8 +29,8 @@ export function prefixWord(prefix: string): string {
 }
 
 /** Merges the entries that share a prefix, because their scripts need the same key group. */
-function joinShared(all: readonly LeasedPrefixes[]): LeasedPrefixes[] {
-  let sets: LeasedPrefixes[] = [];
+function joinShared(all: readonly HeldLease[]): HeldLease[] {
+  let sets: HeldLease[] = [];
   for (const one of all) {
     const shared = [one, ...sets.filter(({ prefixes }) => prefixes.some((x) => one.prefixes.includes(x)))];
     sets = sets.filter((set) => !shared.includes(set));
@@ -57,7 +58,7 @@ function nameFor(prefixes: readonly string[], lines: readonly string[]): string 
 }
 
 export function groupAdviceOf(
-  leased: readonly LeasedPrefixes[],
+  leased: readonly HeldLease[],
   declared: readonly Pick<ListedGroup, 'name' | 'prefixes'>[],
 ): GroupAdvice[] {
   const lines = declared.map(({ name, prefixes }) => [name, ...prefixes].join(' '));

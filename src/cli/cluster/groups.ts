@@ -1,16 +1,13 @@
 /** Collects each member's report on the key groups, and combines the reports for `gramme status` and the console. */
 import type { HungPart } from '../../cluster/consensus/disk-watch.ts';
 import { GROUP_STATES, type GroupState, type VoterState } from '../../cluster/group-status.ts';
+import type { HeldLease } from '../../cluster/leases/leased-prefixes.ts';
 import { groupProblems } from '../../status/group-health.ts';
+import type { Problem } from '../../status/health.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { type Fields, listOf } from '../client/node-options.ts';
 import { groupChangeOf, groupChangeWords, isChangingKeys } from './group-change.ts';
-import type { ClusterStatus, GroupChange, ListedGroup, NodeStatus, Problem } from './status-model.ts';
-
-export interface LeasedPrefixes {
-  prefixes: string[];
-  times: number;
-}
+import type { ClusterStatus, GroupChange, ListedGroup, NodeStatus } from './status-model.ts';
 
 /** One node's report on the key groups. */
 export interface GroupView {
@@ -18,7 +15,7 @@ export interface GroupView {
   rows: Fields[] | null;
   isSettled: boolean;
   isListChanging: boolean;
-  leased: LeasedPrefixes[];
+  leased: HeldLease[];
   change?: GroupChange;
 }
 

@@ -1,8 +1,8 @@
 /** Finds what is wrong with a cluster. Each problem is a sentence, with advice on what to do about it. */
 import { describeOff, isOff } from '../../causality/node-time.ts';
-import { DAMAGE_ADVICE, DOUBT_ADVICE, WRITES_ADVICE } from '../../status/health.ts';
+import { DAMAGE_ADVICE, DOUBT_ADVICE, type Problem, WRITES_ADVICE } from '../../status/health.ts';
 import { diskFindings } from './disks.ts';
-import type { ClusterStatus, NodeStatus, Problem } from './status-model.ts';
+import type { ClusterStatus, NodeStatus } from './status-model.ts';
 
 const ADVICE: Record<Exclude<NodeStatus['reason'], ''>, { what: string; advice: string }> = {
   'process down': {

@@ -3,19 +3,15 @@
  * got (docs/reference/OPERATING-CORNERS.md). Such a change is a warning until it is finished, so it never holds up a
  * rolling restart.
  */
-import { duration } from '../../status/health.ts';
-import type { NodeStatus, Problem } from './status-model.ts';
+import { duration, type Problem } from '../../status/health.ts';
+import type { MemberInfo } from './settings.ts';
+import type { NodeStatus } from './status-model.ts';
 
 /** A certificate that expires within this many seconds gets a warning. */
 const EXPIRY_WARNING_SECONDS = 30 * 86_400;
 const RENEW_ADVICE = 'give the node a new certificate (docs/SECURITY.md, "Renewing certificates")';
 
 type Node = Pick<NodeStatus, 'id' | 'address' | 'member' | 'up' | 'sees'>;
-
-interface Report {
-  address: string;
-  info: Record<string, string>;
-}
 
 /** A change in two passes. The first lets each node use the new form, and the second makes it refuse the old one. */
 interface Change {
@@ -45,10 +41,10 @@ const CHANGES: readonly Change[] = [
 ];
 
 const listOf = (field = '') => field.split(',').filter(Boolean);
-const addressesOf = (reports: readonly Report[]) => reports.map(({ address }) => address).join(', ');
+const addressesOf = (reports: readonly MemberInfo[]) => reports.map(({ address }) => address).join(', ');
 
 /** Returns true if the node has a link with every node of every other site. */
-function reachesAllSites({ info }: Report): boolean {
+function reachesAllSites({ info }: MemberInfo): boolean {
   const sites = Array.from({ length: Number(info['sites'] ?? 0) }, (_, i) => info[`site${i}`]);
   return sites.every((site) => /,nodes=(\d+),linked_nodes=\1,/.test(site));
 }
@@ -57,7 +53,7 @@ function reachesAllSites({ info }: Report): boolean {
  * Reports the next step of a change that is under way.
  * @param isComplete true if all links are up, so that every node has shown which form it has
  */
-function changeFindings(change: Change, reports: readonly Report[], isComplete: boolean): Problem[] {
+function changeFindings(change: Change, reports: readonly MemberInfo[], isComplete: boolean): Problem[] {
   const { old, firstPass, secondPass } = change;
   const changing = reports.filter(({ info }) => info[change.flag] === '1');
   if (changing.length === 0) return [];
@@ -77,7 +73,7 @@ function changeFindings(change: Change, reports: readonly Report[], isComplete: 
   ];
 }
 
-function renewalFindings({ address, info }: Report): Problem[] {
+function renewalFindings({ address, info }: MemberInfo): Problem[] {
   const stuck = listOf(info['links_not_renewed']);
   if (stuck.length === 0) return [];
   return [
@@ -88,8 +84,8 @@ function renewalFindings({ address, info }: Report): Problem[] {
   ];
 }
 
-function issuerFindings(reports: readonly Report[]): Problem[] {
-  const issuerOf = ({ info }: Report) => info['tls_certificate_issuer'];
+function issuerFindings(reports: readonly MemberInfo[]): Problem[] {
+  const issuerOf = ({ info }: MemberInfo) => info['tls_certificate_issuer'];
   const issuers = [...new Set(reports.map(issuerOf))].filter(Boolean);
   if (issuers.length < 2) return [];
   const sides = issuers.map((issuer) => `${issuer} at ${addressesOf(reports.filter((x) => issuerOf(x) === issuer))}`);
@@ -101,7 +97,7 @@ function issuerFindings(reports: readonly Report[]): Problem[] {
   ];
 }
 
-function expiryFindings(reports: readonly Report[], hasExpired: boolean): Problem[] {
+function expiryFindings(reports: readonly MemberInfo[], hasExpired: boolean): Problem[] {
   return reports.flatMap(({ address, info }) => {
     const seconds = Number(info['tls_certificate_expires_in_seconds'] || Number.POSITIVE_INFINITY);
     if (seconds >= EXPIRY_WARNING_SECONDS || seconds < 0 !== hasExpired) return [];
@@ -118,7 +114,7 @@ function expiryFindings(reports: readonly Report[], hasExpired: boolean): Proble
  */
 export function securityFindingsOf(
   nodes: readonly Node[],
-  answers: ReadonlyMap<string, Pick<Report, 'info'>>,
+  answers: ReadonlyMap<string, Pick<MemberInfo, 'info'>>,
 ): { problems: Problem[]; warnings: Problem[] } {
   const up = nodes.filter((node) => node.up);
   const reports = up.map(({ id, address }) => ({ address, info: answers.get(id)!.info }));

@@ -4,12 +4,12 @@
  */
 import { GUARD_DIRECTIVES } from '../../config/cluster-directives.ts';
 import { quoteWord } from '../../config/config.ts';
-import { clockTime } from '../../status/health.ts';
+import { clockTime, type Problem } from '../../status/health.ts';
 import type { ToolConnection } from '../client/connection.ts';
 import { infoFields, listOf } from '../client/node-options.ts';
-import type { ChangedSetting, Problem } from './status-model.ts';
+import type { ChangedSetting } from './status-model.ts';
 
-interface MemberInfo {
+export interface MemberInfo {
   address: string;
   info: Record<string, string>;
 }

@@ -1,7 +1,7 @@
 /** Finds problems in the replication between this site and the other sites. */
-import { duration } from '../../status/health.ts';
+import { duration, type Problem } from '../../status/health.ts';
 import { type MemberView, worstOf } from './sites.ts';
-import type { OtherSite, Problem } from './status-model.ts';
+import type { OtherSite } from './status-model.ts';
 
 /** A site with a longer lag, in ms, is far behind. */
 const FAR_BEHIND_MS = 60_000;

@@ -4,13 +4,8 @@ import type { HungPart } from '../../cluster/consensus/disk-watch.ts';
 import type { GroupState, VoterState } from '../../cluster/group-status.ts';
 import type { DiskRoom } from '../../commands/admin/vitals.ts';
 import type { Cause, Lately } from '../../services/stats/delays.ts';
+import type { Problem } from '../../status/health.ts';
 import type { Reason } from './reachability.ts';
-
-/** What is wrong, and what to do about it. */
-export interface Problem {
-  what: string;
-  advice: string;
-}
 
 export interface NodeStatus {
   id: string;

@@ -4,7 +4,7 @@
  */
 
 import { pushAll } from '../../base/lists.ts';
-import { warningCount } from '../../status/health.ts';
+import { shortId, warningCount } from '../../status/health.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import {
   connectTo,
@@ -209,9 +209,6 @@ export async function statusOf(
   status.ok &&= status.problems.length === 0;
   return status;
 }
-
-/** Returns the short form of a node's id, which tables show. */
-export const shortId = (id: string) => id.slice(0, 8);
 
 function stateWords(n: NodeStatus): string {
   const words = [n.up ? 'up' : n.reason];
