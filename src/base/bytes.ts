@@ -443,9 +443,11 @@ export function writeList<T>(w: ByteWriter, list: readonly T[], write: (item: T)
   for (const item of list) write(item);
 }
 
-/** Reads what `writeList` has written. */
-export function readList<T>(r: ByteReader, read: (r: ByteReader) => T): T[] {
+/** Reads what `writeList` has written. A list of more than `most` items counts as damaged. */
+export function readList<T>(r: ByteReader, read: (r: ByteReader) => T, most = Infinity): T[] {
+  const length = r.varint();
+  if (length > most) throw new TruncatedError();
   const list: T[] = [];
-  for (let n = r.varint(); n > 0; n--) list.push(read(r));
+  while (list.length < length) list.push(read(r));
   return list;
 }

@@ -2,7 +2,7 @@
  * The RPCs with which an operator addresses one particular node through any other node: to inspect that node's copy of
  * a key, or to make it leave the cluster. Ordinary reads and writes do not use them.
  */
-import type { ByteReader, ByteWriter } from '../base/bytes.ts';
+import { type ByteReader, type ByteWriter, writeList } from '../base/bytes.ts';
 import { actorHex } from '../causality/actors.ts';
 import { liveSiblings } from '../crdt/strings/register.ts';
 import { loadKey, withoutLeaves } from '../store/disk/batch-loads.ts';
@@ -141,8 +141,7 @@ export function encodeHolding(w: ByteWriter, h: Holding): void {
   w.varint(h.entries);
   w.f64(h.deadline);
   w.varint(h.bytes);
-  w.varint(h.hintedFor.length);
-  for (const id of h.hintedFor) w.str(id);
+  writeList(w, h.hintedFor, (id) => w.str(id));
 }
 
 export function decodeHolding(r: ByteReader): Holding {

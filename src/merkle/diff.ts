@@ -25,7 +25,7 @@
  * the round trips, and a fan-out of 64 would double the bytes.
  */
 import { assert } from '../base/assert.ts';
-import { ByteReader, ByteWriter, TruncatedError } from '../base/bytes.ts';
+import { ByteReader, ByteWriter, readList, TruncatedError } from '../base/bytes.ts';
 import { addHash } from '../base/hash.ts';
 import { tunable } from '../base/tunable.ts';
 import { leafTerm, type MerkleTree, TREE_FANOUT } from './tree.ts';
@@ -267,12 +267,8 @@ export class Exchange {
       return { kind: 'sums', range, sums };
     }
     if (kind !== LIST) throw new TruncatedError();
-    const count = r.varint();
-    if (count > MAX_LIST_KEYS) throw new TruncatedError();
-    const rows: ListedKey[] = [];
-    for (let i = 0; i < count; i++)
-      rows.push({ db: r.varint(), key: r.str(), contextHash: r.u53(), checksum: r.u53() });
-    return { kind: 'list', range, rows };
+    const readRow = () => ({ db: r.varint(), key: r.str(), contextHash: r.u53(), checksum: r.u53() });
+    return { kind: 'list', range, rows: readList(r, readRow, MAX_LIST_KEYS) };
   }
 }
 

@@ -3,6 +3,8 @@
  * replace all three and replay a run from a seed.
  */
 
+import type { Log } from './log.ts';
+
 export interface Clock {
   /** Returns the wall-clock time in ms since 1970. It may jump in either direction. */
   now(): number;
@@ -33,4 +35,12 @@ export interface Timers {
   readonly isDozing?: boolean;
   /** Makes periodic work run on time for a while. It is cheap enough to be called for every message. */
   stir?(): void;
+}
+
+/** The ports that nearly every part of a node needs. */
+export interface BasicPorts {
+  clock: Clock;
+  timers: Timers;
+  random: Random;
+  log: Log;
 }

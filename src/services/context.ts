@@ -133,12 +133,15 @@ export interface Server {
   ask(argv: Argv, db: number, resp: 2 | 3): Promise<Buffer>;
   /** Unblocks a client. Returns false if the client is not blocked. */
   unblock(client: Client, withError: boolean): boolean | Promise<boolean>;
-  /** Implements `CLIENT PAUSE`: holds back all commands, or only writes, until `untilMs`. Passing 0 ends the pause. */
-  pause(untilMs: number, writesOnly: boolean): void;
   waits(): Waits;
-  readonly clientPause: { readonly untilMs: number; readonly writesOnly: boolean };
-  /** Clients whose commands wait for the end of a pause. */
-  readonly pausedClients: ReadonlySet<Client>;
+  readonly clientPause: {
+    readonly untilMs: number;
+    readonly writesOnly: boolean;
+    /** Clients whose commands wait for the end of a pause. */
+    readonly waiting: ReadonlySet<Client>;
+    /** Implements `CLIENT PAUSE`: holds back all commands, or only writes, until `untilMs`. Passing 0 ends the pause. */
+    pause(untilMs: number, writesOnly: boolean): void;
+  };
   /** Counts requests by how long they took. */
   readonly sla: Sla;
   readonly delays: Delays;

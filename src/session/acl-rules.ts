@@ -95,7 +95,8 @@ export class Selector {
   private readonly commands: Uint8Array;
   /** For each command id, the first arguments with which an otherwise denied command may be called. */
   private readonly firstArguments = new Map<number, string[]>();
-  private givenRules: readonly string[] = ['-@all'];
+  /** `+@all` or `-@all`, followed by the command rules that were applied after it. */
+  commandRules: readonly string[] = ['-@all'];
   /** The patterns of keys, by their text. */
   private keys = new Map<string, KeyPattern>();
   private channels = new Set<string>();
@@ -110,7 +111,7 @@ export class Selector {
     const copy = new Selector(this.catalogue, this.allChannels);
     copy.allCommands = this.allCommands;
     copy.allKeys = this.allKeys;
-    copy.givenRules = this.givenRules;
+    copy.commandRules = this.commandRules;
     copy.commands.set(this.commands);
     for (const [id, list] of this.firstArguments) copy.firstArguments.set(id, [...list]);
     for (const [pattern, key] of this.keys) copy.keys.set(pattern, { ...key });
@@ -181,7 +182,7 @@ export class Selector {
     else if (rule[0] === '+') this.allow(name);
     else this.change(this.find(name), false);
     const isOverruled = (old: string) => old.slice(1) === name || old.startsWith(`${name}|`, 1);
-    this.givenRules = [...this.givenRules.filter((old) => !isOverruled(old)), rule];
+    this.commandRules = [...this.commandRules.filter((old) => !isOverruled(old)), rule];
   }
 
   private resetKeys(all: boolean): void {
@@ -198,7 +199,7 @@ export class Selector {
     this.allCommands = all;
     this.commands.fill(all ? 1 : 0);
     this.firstArguments.clear();
-    this.givenRules = [all ? '+@all' : '-@all'];
+    this.commandRules = [all ? '+@all' : '-@all'];
   }
 
   private addKeys(rule: string): void {
@@ -271,14 +272,9 @@ export class Selector {
     return this.allChannels ? ['&*'] : [...this.channels].map((pattern) => `&${pattern}`);
   }
 
-  /** Returns `+@all` or `-@all`, followed by the command rules that were applied after it. */
-  commandRules(): readonly string[] {
-    return this.givenRules;
-  }
-
   /** Returns rules that recreate this selector when they are applied in order. */
   rules(): string[] {
     const channels = this.allChannels ? [] : ['resetchannels'];
-    return [...this.keyRules(), ...channels, ...this.channelRules(), ...this.commandRules()];
+    return [...this.keyRules(), ...channels, ...this.channelRules(), ...this.commandRules];
   }
 }

@@ -10,7 +10,7 @@
  * Each end decides for itself, and saves the other site in its list before it accepts any data from that site. A site
  * that is already in the list skips these checks, but is refused if it has been forgotten.
  */
-import type { ByteReader, ByteWriter } from '../base/bytes.ts';
+import { type ByteReader, type ByteWriter, readList, writeList } from '../base/bytes.ts';
 import { BYTE_DATABASES } from '../base/limits.ts';
 import type { Rpc } from '../cluster/bus/rpc.ts';
 import { readField } from '../ring/layout.ts';
@@ -24,7 +24,6 @@ import {
   highestFloors,
   MAX_SITES,
   readEntry,
-  readList,
   type SiteEntry,
   type SiteList,
   siteNameOf,
@@ -219,13 +218,11 @@ function whyNotAgain(known: SiteEntry, { nodeId, entry }: SiteFacts): string | n
 function writeFacts(w: ByteWriter, facts: SiteFacts): void {
   writeEntry(w, facts.entry);
   w.str(facts.nodeId);
-  w.varint(facts.origins.length);
-  for (const id of facts.origins) w.str(id);
+  writeList(w, facts.origins, (id) => w.str(id));
   w.varint(facts.linked);
   w.u8(facts.hasAsSeed ? 1 : 0);
   w.varint(facts.partitions);
-  w.varint(facts.databases.length);
-  for (const index of facts.databases) w.u8(index);
+  writeList(w, facts.databases, (index) => w.u8(index));
   w.varint(facts.libraries.length);
   for (const { name, timestamp, hash } of facts.libraries) {
     w.str(name);
@@ -238,11 +235,11 @@ function readFacts(r: ByteReader): Omit<SiteFacts, 'groups'> {
   return {
     entry: readEntry(r),
     nodeId: readField(r),
-    origins: readList(r, MAX_ORIGINS, () => readField(r)),
+    origins: readList(r, readField, MAX_ORIGINS),
     linked: r.varint(),
     hasAsSeed: r.u8() === 1,
     partitions: r.varint(),
-    databases: readList(r, BYTE_DATABASES, () => r.u8()),
-    libraries: readList(r, MAX_LIBRARIES, () => ({ name: r.str(), timestamp: r.u53(), hash: r.u53() })),
+    databases: readList(r, () => r.u8(), BYTE_DATABASES),
+    libraries: readList(r, () => ({ name: r.str(), timestamp: r.u53(), hash: r.u53() }), MAX_LIBRARIES),
   };
 }

@@ -1,8 +1,7 @@
 /** The options and dependencies that the classes in `src/sites` share. */
 import type { Cluster } from '../cluster/cluster.ts';
 import type { AddressOptions } from '../cluster/discovery/own-address.ts';
-import type { Clock, Random, Timers } from '../ports/clock.ts';
-import type { Log } from '../ports/log.ts';
+import type { BasicPorts } from '../ports/clock.ts';
 import type { TlsOptions, Transport } from '../ports/transport.ts';
 import type { Store } from '../store/store.ts';
 
@@ -29,15 +28,11 @@ export interface SiteServer {
   libraries(): LibraryVersion[];
 }
 
-export interface SiteDeps {
+export interface SiteDeps extends BasicPorts {
   cluster: Cluster;
   store: Store;
   server: SiteServer;
   transport: Transport;
-  clock: Clock;
-  timers: Timers;
-  random: Random;
-  log: Log;
   options: SiteOptions;
 }
 

@@ -5,7 +5,7 @@
  * can merge in any order. A removed site keeps its entry, flagged as forgotten, so that it cannot return with keys that
  * were deleted in the meantime.
  */
-import { ByteReader, ByteWriter, TruncatedError } from '../base/bytes.ts';
+import { ByteReader, ByteWriter, readList, writeList } from '../base/bytes.ts';
 import { hash52 } from '../base/hash.ts';
 import { BYTE_DATABASES } from '../base/limits.ts';
 import type { Engine } from '../ports/engine.ts';
@@ -63,19 +63,12 @@ function mergeEntries(a: SiteEntry, b: SiteEntry): SiteEntry {
   return { ...later, isForgotten, floors: highestFloors(a.floors, b.floors), members, nodes };
 }
 
-export function readList<T>(r: ByteReader, most: number, read: () => T): T[] {
-  const length = r.varint();
-  if (length > most) throw new TruncatedError();
-  return Array.from({ length }, read);
-}
-
 export function writeFloors(w: ByteWriter, floors: readonly number[]): void {
-  w.varint(floors.length);
-  for (const floor of floors) w.u53(floor);
+  writeList(w, floors, (floor) => w.u53(floor));
 }
 
 export function readFloors(r: ByteReader): number[] {
-  return readList(r, BYTE_DATABASES, () => r.u53());
+  return readList(r, () => r.u53(), BYTE_DATABASES);
 }
 
 export function writeEntry(w: ByteWriter, entry: SiteEntry): void {
@@ -83,8 +76,7 @@ export function writeEntry(w: ByteWriter, entry: SiteEntry): void {
   w.u8(entry.isForgotten ? 1 : 0);
   writeFloors(w, entry.floors);
   w.varint(entry.layout);
-  w.varint(entry.members.length);
-  for (const id of entry.members) w.str(id);
+  writeList(w, entry.members, (id) => w.str(id));
   w.varint(entry.nodes.size);
   for (const [id, { address, siteName, timestamp }] of entry.nodes) {
     for (const text of [id, address, siteName]) w.str(text);
@@ -105,13 +97,13 @@ export function readEntry(r: ByteReader): SiteEntry {
     isForgotten: r.u8() === 1,
     floors: readFloors(r),
     layout: r.varint(),
-    members: readList(r, MAX_NODES, () => readField(r)),
-    nodes: new Map(readList(r, MAX_NODES, readNode)),
+    members: readList(r, readField, MAX_NODES),
+    nodes: new Map(readList(r, readNode, MAX_NODES)),
   };
 }
 
 export function readEntries(r: ByteReader): SiteEntry[] {
-  return readList(r, MAX_ENTRIES, () => readEntry(r));
+  return readList(r, readEntry, MAX_ENTRIES);
 }
 
 export class SiteList {

@@ -27,9 +27,8 @@ import { ACTOR_BYTES, actorHex, actorNumber } from '../causality/actors.ts';
 import { COUNTS_PER_MS, HybridClock, hlcOfMs } from '../causality/clock.ts';
 import { NodeTime } from '../causality/node-time.ts';
 import { TokenMint } from '../causality/token.ts';
-import type { Clock, Random, Timer, Timers } from '../ports/clock.ts';
+import type { BasicPorts, Timer } from '../ports/clock.ts';
 import type { Engine, SyncPolicy } from '../ports/engine.ts';
-import type { Log } from '../ports/log.ts';
 import type { KeyGroups } from '../ring/key-groups.ts';
 import { DataLoss } from './data-loss.ts';
 import { Checkpointer } from './disk/checkpointer.ts';
@@ -51,14 +50,10 @@ import { Scrub } from './scrub.ts';
 import { COUNTED_TYPES, recount } from './upgrade/recount.ts';
 import { WritableKeyspace } from './write/writable-keyspace.ts';
 
-export interface StoreOptions {
+export interface StoreOptions extends BasicPorts {
   /** Runs after the engine has opened, before the store changes anything. It rejects to abort the start. */
   checkData?: () => Promise<void>;
   engine: Engine;
-  clock: Clock;
-  timers: Timers;
-  random: Random;
-  log: Log;
   databases: number;
   partitions: number;
   /** The list that `linearizable-keys` gives (`group-list`). Without it, the rows keep the list that they have. */

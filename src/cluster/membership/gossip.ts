@@ -15,7 +15,7 @@
  * Gossip carries only the version and hash of the layout (the assignment of partitions to members). It does not decide
  * which nodes are up; `cluster/bus/failure-detector` does.
  */
-import { ByteReader, ByteWriter, TruncatedError } from '../../base/bytes.ts';
+import { ByteReader, ByteWriter, TruncatedError, writeList } from '../../base/bytes.ts';
 import { hash52 } from '../../base/hash.ts';
 import type { Random } from '../../ports/clock.ts';
 import { type LayoutName, MAX_MEMBER_FIELD_CHARS, MAX_WEIGHT, NODE_ID_DIGITS, readField } from '../../ring/layout.ts';
@@ -385,12 +385,8 @@ export class Gossip {
     const w = new ByteWriter(1024);
     w.u8(GOSSIP_FORMAT);
     w.u8(kind);
-    w.varint(entries.length);
-    for (const e of entries) encodeEntry(w, e);
-    if (kind === ANSWER) {
-      w.varint(wanted.length);
-      for (const id of wanted) encodeId(w, id);
-    }
+    writeList(w, entries, (e) => encodeEntry(w, e));
+    if (kind === ANSWER) writeList(w, wanted, (id) => encodeId(w, id));
     if (by !== '') w.str(by.slice(0, MAX_MEMBER_FIELD_CHARS));
     return w.toBuffer();
   }
@@ -432,10 +428,8 @@ export class Gossip {
   history(): Buffer {
     const w = new ByteWriter(4096);
     w.u8(HISTORY_FORMAT);
-    w.varint(this.seeds.length);
-    for (const s of this.seeds) w.str(s);
-    w.varint(this.entriesById.size);
-    for (const e of this.entries()) encodeEntry(w, e);
+    writeList(w, this.seeds, (s) => w.str(s));
+    writeList(w, this.entries(), (e) => encodeEntry(w, e));
     return w.toBuffer();
   }
 

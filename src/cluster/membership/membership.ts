@@ -13,8 +13,7 @@
 
 import { isIp, parseAddress } from '../../base/address.ts';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
-import type { Clock, Random, Timer, Timers } from '../../ports/clock.ts';
-import type { Log } from '../../ports/log.ts';
+import type { BasicPorts, Timer } from '../../ports/clock.ts';
 import { type Layout, layoutHash, type Member } from '../../ring/layout.ts';
 import type { Store } from '../../store/store.ts';
 import type { Bus } from '../bus/bus.ts';
@@ -148,12 +147,7 @@ export class Membership {
 
   /** True if this node was expelled, or has stopped serving because another server runs with its node id. */
   get isExpelled(): boolean {
-    return this.hasGivenWay || effectiveMark(this.gossip.self) === 'expelled';
-  }
-
-  /** True if this server has stopped serving because another server runs with the same node id. */
-  get hasGivenWay(): boolean {
-    return this.duplicateNode.hasGivenWay;
+    return this.duplicateNode.hasGivenWay || effectiveMark(this.gossip.self) === 'expelled';
   }
 
   get isMember(): boolean {
@@ -547,7 +541,7 @@ export class Membership {
   }
 }
 
-export interface MembershipDeps {
+export interface MembershipDeps extends BasicPorts {
   store: Store;
   bus: Bus;
   peers: Peers;
@@ -559,10 +553,6 @@ export interface MembershipDeps {
   listStage: () => number;
   /** Returns the other sites, which are opened after the cluster. */
   otherSites: () => OtherSites;
-  clock: Clock;
-  timers: Timers;
-  random: Random;
-  log: Log;
   /**
    * Begins a session above `session`, with a new actor id for this node's writes. Called when peers know a later
    * session of this node. Resolves when the attempt has ended, whether or not it succeeded.

@@ -8,7 +8,7 @@
  *
  * N changes only together with the layout (`replica-count.ts`), so such a change moves partitions like any other.
  */
-import { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { ByteReader, ByteWriter, readList, writeList } from '../../base/bytes.ts';
 import { hash52 } from '../../base/hash.ts';
 import type { Engine } from '../../ports/engine.ts';
 import {
@@ -284,8 +284,7 @@ export class Ring {
     encodeLayout(w, layout);
     const names = new Map<string, number>();
     for (const list of this.serving) for (const id of list ?? NOBODY) if (!names.has(id)) names.set(id, names.size);
-    w.varint(names.size);
-    for (const id of names.keys()) w.str(id);
+    writeList(w, [...names.keys()], (id) => w.str(id));
     for (const list of this.serving) {
       w.varint(list === null ? 0 : list.length + 1);
       for (const id of list ?? NOBODY) w.varint(names.get(id)!);
@@ -295,8 +294,7 @@ export class Ring {
   static decode(r: ByteReader): RingState | null {
     if (r.u8() !== RING_FORMAT) return null;
     const layout = decodeLayout(r);
-    const names: string[] = [];
-    for (let n = r.varint(); n > 0; n--) names.push(r.str());
+    const names = readList(r, () => r.str());
     const serving: (readonly string[] | null)[] = [];
     for (let p = 0; p < layout.partitions; p++) {
       const n = r.varint();

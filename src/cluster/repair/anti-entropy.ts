@@ -103,14 +103,6 @@ export class AntiEntropy {
   }
 
   /**
-   * Revokes the provisional in-sync status of all partitions. That status assumes that unreachable replicas are down,
-   * but other nodes may still reach them.
-   */
-  onDeadLinksChange(): void {
-    this.syncState.loseProvisional();
-  }
-
-  /**
    * Handles a change in a peer's health. Another node may have coordinated the partitions shared with that peer, so
    * their sync state is checked again. A peer that is healthy again also gets an early anti-entropy round.
    */
@@ -222,16 +214,15 @@ export class AntiEntropy {
     let differ = await piece(() => this.exchanges.compareRoots(peer, shared));
     if (differ.size === 0) return;
     // Writes in flight make roots differ briefly, so compare again after a pause before repairing.
-    await this.pause(50);
+    await new Promise<void>((resolve) => this.deps.timers.after(50, resolve));
     const again = shared.filter((p) => differ.has(p));
     differ = await piece(() => this.exchanges.compareRoots(peer, again));
     const queue = [...differ];
     const worker = async (): Promise<void> => {
       for (let p = queue.pop(); p !== undefined; p = queue.pop()) {
-        const partition = p;
         // The ring may have changed while this partition waited for the scheduler.
         await piece(async () => {
-          if (this.sharesPartition(peer, partition)) await this.exchanges.exchange(peer, partition);
+          if (this.sharesPartition(peer, p)) await this.exchanges.exchange(peer, p);
         });
       }
     };
@@ -250,9 +241,5 @@ export class AntiEntropy {
       else if (this.ring.homes(only).includes(peer.id)) await this.exchanges.exchange(peer, only);
     }
     return this.stats.differences - before;
-  }
-
-  private pause(ms: number): Promise<void> {
-    return new Promise((resolve) => this.deps.timers.after(ms, resolve));
   }
 }

@@ -2,8 +2,7 @@
  * The dependencies and the statistics that anti-entropy, partition transfer, handoff and tombstone collection share.
  */
 import { type ByteReader, type ByteWriter, readList, writeList } from '../../base/bytes.ts';
-import type { Clock, Random, Timers } from '../../ports/clock.ts';
-import type { Log } from '../../ports/log.ts';
+import type { BasicPorts } from '../../ports/clock.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
 import type { Peers } from '../bus/peers.ts';
@@ -14,7 +13,7 @@ import type { KeyFetcher } from '../replication/key-fetcher.ts';
 import type { StateTransfer } from '../replication/state-transfer.ts';
 import type { MerkleTrees } from './merkle-trees.ts';
 
-export interface RepairDeps {
+export interface RepairDeps extends BasicPorts {
   store: Store;
   trees: MerkleTrees;
   peers: Peers;
@@ -23,10 +22,6 @@ export interface RepairDeps {
   otherSites: () => OtherSites;
   stateTransfer: StateTransfer;
   rpc: Rpc;
-  clock: Clock;
-  timers: Timers;
-  random: Random;
-  log: Log;
   r: number;
   w: number;
   coordinates: (p: number) => boolean;

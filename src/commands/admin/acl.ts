@@ -65,7 +65,7 @@ function deluser(c: CommandContext): void {
 
 function rulesOf(selector: Selector) {
   return {
-    commands: selector.commandRules().join(' '),
+    commands: selector.commandRules.join(' '),
     keys: selector.keyRules().join(' '),
     channels: selector.channelRules().join(' '),
   };

@@ -138,12 +138,12 @@ function pause(c: CommandContext): void {
   const ms = argv.int(2);
   if (Number.isNaN(ms)) throw TIMEOUT_NOT_INTEGER;
   if (ms < 0) throw TIMEOUT_NEGATIVE;
-  server.pause(c.now + ms, writesOnly);
+  server.clientPause.pause(c.now + ms, writesOnly);
   c.out.ok();
 }
 
 function unpause(c: CommandContext): void {
-  c.server.pause(0, false);
+  c.server.clientPause.pause(0, false);
   c.out.ok();
 }
 

@@ -304,6 +304,11 @@ export class CommandTable {
     return positions;
   }
 
+  /** Returns the names of a request's keys. A request with invalid arguments has none. */
+  keysOf({ spec }: Command, argv: Argv): string[] {
+    return this.keyPositions(spec, argv)?.map((i) => argv.str(i)) ?? [];
+  }
+
   /** Maps the position of each key of a request to the key's flags. Returns null if the arguments are invalid. */
   keyFlags(spec: CommandSpec, argv: Argv): Map<number, readonly KeyFlag[]> | null {
     const flags = new Map<number, readonly KeyFlag[]>();

@@ -21,7 +21,7 @@ import {
   type Source,
   sourceOf,
 } from '../index/schema.ts';
-import { wholeKey } from '../query/hits.ts';
+import { isNormalized, wholeKey } from '../query/hits.ts';
 import type { Content, Match } from '../query/local-search.ts';
 
 /**
@@ -81,10 +81,6 @@ export class Columns {
     return null;
   }
 }
-
-/** Returns true if the index keeps the text by which the field sorts in lower case. */
-const isNormalized = ({ type, flags }: Field) =>
-  type !== 'NUMERIC' && flags.has('SORTABLE') && !flags.has('UNF') && !flags.has('CASESENSITIVE');
 
 /** Returns the first match of a JSON path as an index reads it: `null` is missing, and `true` and `false` are texts. */
 function indexedValue(values: Values, source: Source): Value {

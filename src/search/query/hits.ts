@@ -92,8 +92,8 @@ export function* wholeKey(
 }
 
 /** True if the index keeps the field in lower case for sorting. */
-const isNormalized = ({ type, flags }: Field) =>
-  (type === 'TEXT' || type === 'TAG') && flags.has('SORTABLE') && !flags.has('UNF') && !flags.has('CASESENSITIVE');
+export const isNormalized = ({ type, flags }: Field) =>
+  type !== 'NUMERIC' && flags.has('SORTABLE') && !flags.has('UNF') && !flags.has('CASESENSITIVE');
 
 /**
  * Yields the names and values that the reply shows of a key, each name once. As in Redis, the distances come first, and

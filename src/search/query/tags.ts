@@ -6,7 +6,7 @@
  * would depend on the digits of a date or UUID whether an unescaped tag is found.
  */
 import type { QueryText } from './query-text.ts';
-import { isPattern, LATER_LEXICON, type Lexicon, QUOTED, tokensOf } from './tokens.ts';
+import { isPattern, LATER_LEXICON, type Lexicon, QUOTED, type Token, tokensOf } from './tokens.ts';
 
 /** The text up to the next `|` or brace. Quotes protect those characters, unless a quote is part of a word. */
 const SOURCE = new RegExp(
@@ -18,11 +18,7 @@ const WITH_STARS = /^(\*?)((?: ?(?:[^ *\\]|\\[\s\S]))+)(\*?)$/;
 const BEGINS_QUOTED = new RegExp(String.raw`^[\t-\r ]*\*?(?:${QUOTED.source})`);
 
 /** A tag, or with `anyBefore` or `anyAfter` a part of one. */
-export interface Tag {
-  readonly text: string;
-  readonly anyBefore: boolean;
-  readonly anyAfter: boolean;
-}
+export type Tag = Pick<Token, 'text' | 'anyBefore' | 'anyAfter'>;
 
 /** Returns the tag that Redis reads, or null if Redis refuses the source. */
 function ofTokens(source: string, text: QueryText, lexicon: Lexicon): Tag | null {

@@ -146,7 +146,7 @@ export class Drain {
    * @param stopsPipelines true if input that has not begun to run is held back, whatever it belongs to
    */
   private notAtRest(clients: readonly Client[], stopsPipelines: boolean): Client[] {
-    const { clock, pausedClients, scripts } = this.server;
+    const { clock, clientPause, scripts } = this.server;
     const unsent = this.output.clientsWithHeldOutput();
     return clients.filter((client) => {
       if (client.isClosed) return false;
@@ -154,7 +154,7 @@ export class Drain {
       const isSilent = clock.now() - input.lastMs >= ACTIVE_MS;
       // These commands have changed nothing, and may wait for ever. A `WAIT` behind a write usually ends at once.
       const isParked =
-        isSilent && (suspension.isBlocked || pausedClients.has(client) || scripts.busy?.client === client);
+        isSilent && (suspension.isBlocked || clientPause.waiting.has(client) || scripts.busy?.client === client);
       input.isStopped ||= stopsPipelines || isParked || client.isBetweenRequests;
       if (!input.isStopped || (suspension.isWaiting && !isParked) || client.isBehind) return true;
       // A subscriber's messages never stop coming, and may be lost. Only after recent input can replies be among them.

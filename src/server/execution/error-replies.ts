@@ -2,21 +2,15 @@
 import { ReplyError } from '../../base/errors.ts';
 import type { Command } from '../../commands/core/table.ts';
 import { abandonTransaction, BODY } from '../../commands/scripting/transactions.ts';
-import type { Log } from '../../ports/log.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import type { Server } from '../../services/context.ts';
-import type { Stats } from '../../services/stats/stats.ts';
 import type { Client } from '../../session/client.ts';
 
 export class ErrorReplies {
   private readonly server: Server;
-  private readonly stats: Stats;
-  private readonly log: Log;
 
   constructor(server: Server) {
     this.server = server;
-    this.stats = server.stats;
-    this.log = server.log;
   }
 
   /** Rejects a command before it runs. If the command is EXEC, its transaction is also discarded. */
@@ -29,7 +23,7 @@ export class ErrorReplies {
   replyRejected(client: Client, command: Command | null, out: ReplyWriter, message: string): void {
     if (client.origin === 'connection') {
       if (command !== null) command.stat.rejected++;
-      this.stats.countErrorReply(message, command?.stat.mayWrite ?? false);
+      this.server.stats.countErrorReply(message, command?.stat.mayWrite ?? false);
     } else if (client.onBehalfOf !== null) client.onBehalfOf.suspension.isRefused = true;
     out.error(message);
   }
@@ -42,7 +36,7 @@ export class ErrorReplies {
     // The error of a forwarded command is counted by the node that sent the command.
     if (client.origin === 'connection') {
       if (command !== null) command.stat.failed++;
-      this.stats.countErrorReply(message, command?.stat.mayWrite ?? false);
+      this.server.stats.countErrorReply(message, command?.stat.mayWrite ?? false);
     }
     out.error(message);
   }
@@ -57,7 +51,7 @@ export class ErrorReplies {
       return;
     }
     const message = error instanceof Error ? error.message : String(error);
-    this.log.error(
+    this.server.log.error(
       { command: command.fullName, error: error instanceof Error ? error.stack : message },
       'a command failed',
     );

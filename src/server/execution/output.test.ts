@@ -40,7 +40,7 @@ test('what is written for another client in the middle of a reply goes to that o
   const w = output.select(a.client);
   w.raw('+a1\r\n');
   output.select(b.client).raw('+b1\r\n');
-  output.resume(a.client);
+  output.select(a.client);
   w.raw('+a2\r\n');
   endTick();
   assert.equal(a.sent(), '+a1\r\n+a2\r\n');

@@ -63,15 +63,11 @@ export class TrackedReads {
 
   private writes(client: Client, command: Command, argv: Argv): void {
     if (command.internal && client.tracking!.prefixes === null) this.remember(client, command, argv);
-    this.server.tracking.writesElsewhere(client, this.keysOf(command, argv));
+    this.server.tracking.writesElsewhere(client, this.table.keysOf(command, argv));
   }
 
   private remember(client: Client, command: Command, argv: Argv): void {
-    this.server.tracking.remember(client, this.keysOf(command, argv));
-  }
-
-  private keysOf(command: Command, argv: Argv): string[] {
-    return (this.table.keyPositions(command.spec, argv) ?? []).map((i) => argv.str(i));
+    this.server.tracking.remember(client, this.table.keysOf(command, argv));
   }
 }
 

@@ -320,7 +320,7 @@ export class Rollbacks {
     this.runner.log.debug({ tag }, 'dropped an uncommitted write that another node may have accepted');
     if (tag === 0) this.stats.inDoubt++;
     else if (isInternal(client) && client.connectionId > 0)
-      this.receiverOrder.refuseTurn(tag, client.connectionId, client.turn, this.runner.output.tickBeganAt);
+      this.receiverOrder.refuseTurn(tag, client.connectionId, client.turn, this.runner.server.sla.tickBeganAt);
     this.runner.output.fill(placeholder, tag === 0 ? MAY_BE_DONE : DROPPED);
   }
 

@@ -102,7 +102,7 @@ export class ConnectionOrder {
     }
     const runsBeside = lane === SEVERAL && mayRunBeside(client, command) && !underWay.hasUnlisted;
     if (underWay.keys !== null) {
-      const listed = this.keysOf(command, argv).map((key) => underWay.keys!.get(key));
+      const listed = this.runner.table.keysOf(command, argv).map((key) => underWay.keys!.get(key));
       if (listed.includes(true) || (runsBeside && listed.includes(false))) return true;
     }
     return lane === SEVERAL ? compares || !(command.isKeyByKey || runsBeside) : compares && lane !== null;
@@ -113,13 +113,8 @@ export class ConnectionOrder {
     if (!command.keyed || command.local) return;
     routing.runsBeside = mayRunBeside(client, command) && this.laneOf(command, argv) === SEVERAL;
     underWay.keys ??= new Map();
-    for (const key of this.keysOf(command, argv)) underWay.keys.set(key, routing.runsBeside);
+    for (const key of this.runner.table.keysOf(command, argv)) underWay.keys.set(key, routing.runsBeside);
     if (MAX_LISTED_KEYS.isExceededBy(underWay.keys.size)) underWay.hasBarrier = true;
-  }
-
-  /** Returns the names of the command's keys, without regard to their databases. */
-  private keysOf(command: Command, argv: Argv): string[] {
-    return (this.runner.table.keyPositions(command.spec, argv) ?? []).map((i) => argv.str(i));
   }
 
   /**

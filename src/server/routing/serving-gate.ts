@@ -51,7 +51,7 @@ export class ServingGate {
       return false;
     }
     if (cluster.status.isExpelled) {
-      this.runner.refuseNow(client, cluster.membership.hasGivenWay ? DUPLICATE_NODE : EXPELLED);
+      this.runner.refuseNow(client, cluster.membership.duplicateNode.hasGivenWay ? DUPLICATE_NODE : EXPELLED);
       return false;
     }
     if (cluster.groups.isListChanging) {

@@ -10,6 +10,8 @@
  * - This node has not answered them yet.
  * - No definition that the command concerns has changed since. Otherwise the reply would report a state that is gone.
  */
+
+import { writeList } from '../../base/bytes.ts';
 import { hash52 } from '../../base/hash.ts';
 import { tunable } from '../../base/tunable.ts';
 import { ASK_REPEAT } from '../../cluster/bus/rpc.ts';
@@ -56,8 +58,7 @@ export class RepeatedChanges {
     cluster.rpc.on(ASK_REPEAT, (_, r, w) => {
       const change = this.recent(r.u53());
       if (change === undefined) return;
-      w.varint(change.subjects.length);
-      for (const subject of change.subjects) w.str(subject);
+      writeList(w, change.subjects, (subject) => w.str(subject));
       if (change.reply !== null) w.str(change.reply);
     });
   }

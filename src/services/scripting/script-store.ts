@@ -187,12 +187,8 @@ export class ScriptStore {
     if (retired.bytes > maxBytes) this.dropRetiredWhile(() => retired.bytes > maxBytes * (7 / 8));
   }
 
-  /** Forgets the scripts that were retired up to this time, in monotonic ms. */
-  dropRetired(upTo: number): void {
-    this.dropRetiredWhile((at) => at <= upTo);
-  }
-
-  private dropRetiredWhile(isDue: (at: number) => boolean): void {
+  /** Forgets the oldest retired scripts while `isDue` holds for the time of their retirement, in monotonic ms. */
+  dropRetiredWhile(isDue: (at: number) => boolean): void {
     for (const [sha, { at }] of this.retired.bySha) {
       if (!isDue(at)) return;
       this.retired.remove(sha);

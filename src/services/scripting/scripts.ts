@@ -122,7 +122,7 @@ export class Scripts {
     let oldest = this.clock.monotonic();
     for (const { transaction, isInExec, scriptSince } of clients.values())
       if (isInExec || transaction?.hasScript) oldest = Math.min(oldest, scriptSince - 1);
-    this.cache.dropRetired(oldest - (this.cluster === null ? 0 : IN_FLIGHT_MS));
+    this.cache.dropRetiredWhile((at) => at <= oldest - (this.cluster === null ? 0 : IN_FLIGHT_MS));
   }
 
   /**

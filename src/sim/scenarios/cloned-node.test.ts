@@ -38,7 +38,7 @@ longTest('a copy of a node that runs is refused, gives way, and disturbs nobody'
       assert.equal((await s.ask(two, 'incr', ['INCR', 'c1'])).result, 'ok');
       await s.sleep(200);
     }
-    assert.ok(s.parts(copy).membership.hasGivenWay);
+    assert.ok(s.parts(copy).membership.duplicateNode.hasGivenWay);
     const { message } = (await cluster.ask(copy, ['SET', 'c2', 'x'])) as { message: string };
     assert.match(message, /CLUSTERDOWN another server runs with the identity of this node/);
     const sessionOfCopy = sessionOf(s, copy);
@@ -77,7 +77,8 @@ for (const seed of seeds(1, 2)) {
       await s.sleep(1000);
       s.heal(one, two);
       s.heal(copy, three);
-      const gone = () => [one, copy].filter((m) => m.server !== null && s.parts(m).membership.hasGivenWay);
+      const gone = () =>
+        [one, copy].filter((m) => m.server !== null && s.parts(m).membership.duplicateNode.hasGivenWay);
       await s.until('one gives way', () => gone().length > 0, 60_000);
       gone()[0].member = false;
       await s.until('the others are together', () => cluster.unready() === null, 60_000);

@@ -9,7 +9,7 @@
  * An event covers the timestamps (`from`, `to`] of its actor. A *chain* is a series of one actor's writes to a key,
  * each of which continues the interval of the write before. A *run* is a series of one actor's increments.
  */
-import { ByteReader, type ByteWriter, TruncatedError, textOf, u53At } from '../../base/bytes.ts';
+import { ByteReader, type ByteWriter, TruncatedError, textOf, u32At, u53At } from '../../base/bytes.ts';
 import { BYTE_DATABASES } from '../../base/limits.ts';
 import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
@@ -406,7 +406,7 @@ export class CompactRecord {
   /** Like `read`, but sets only `kind`, `db`, the key, `to` and `end`, and checks that the rest is well-formed. */
   skim(buf: Buffer, at: number, limit: number): boolean {
     if (at + 6 > limit) throw new TruncatedError();
-    const end = at + 4 + wordAt(buf, at);
+    const end = at + 4 + u32At(buf, at);
     if (end > limit || end < at + 6) throw new TruncatedError();
     this.end = end;
     const kind = (this.kind = buf[at + 4] & ~WIDE_DATABASES);
@@ -438,8 +438,8 @@ export class CompactRecord {
   read(buf: Buffer, at: number, limit: number): boolean {
     if (!this.skim(buf, at, limit)) return false;
     let p = this.keyEnd;
-    const low = wordAt(buf, p);
-    const high = wordAt(buf, p + 4);
+    const low = u32At(buf, p);
+    const high = u32At(buf, p + 4);
     if (this.actor === 0 || low !== this.nameLow || high !== this.nameHigh) {
       this.actor = actorNumber(buf.latin1Slice(p, p + ACTOR_BYTES));
       this.nameLow = low;
@@ -486,7 +486,3 @@ export class CompactRecord {
 
 /** The view that `readRecord` reuses for every compact record. */
 const compact = new CompactRecord();
-
-function wordAt(buf: Buffer, at: number): number {
-  return (buf[at] | (buf[at + 1] << 8) | (buf[at + 2] << 16) | (buf[at + 3] << 24)) >>> 0;
-}
