@@ -410,14 +410,13 @@ const keysFrom = (from: number) => (argv: Argv) => {
   return target === 0 ? [1] : [1, target];
 };
 
-export const geoCommands = family({ group: 'geo', categories: ['geo'] }, [
+export const geoCommands = family({ group: 'geo', categories: ['geo'], since: '3.2.0' }, [
   {
     name: 'geoadd',
     arity: -5,
     flags: ['write', 'denyoom'],
     keys: RW_UPDATE,
     summary: 'Puts members in a geographical index, each with its place.',
-    since: '3.2.0',
     complexity: 'O(log(N)) for each item added, where N is the number of elements in the sorted set.',
     syntax: 'key [NX | XX] [change:CH] longitude latitude member [longitude latitude member ...]',
     history: [['6.2.0', 'Added the `CH`, `NX` and `XX` options.']],
@@ -429,7 +428,6 @@ export const geoCommands = family({ group: 'geo', categories: ['geo'] }, [
     flags: ['readonly'],
     keys: RO_ACCESS,
     summary: 'Gives the distance between two members.',
-    since: '3.2.0',
     complexity: 'O(log(N))',
     syntax: 'key member1 member2 [M | KM | FT | MI]',
     handler: geodist,
@@ -440,7 +438,6 @@ export const geoCommands = family({ group: 'geo', categories: ['geo'] }, [
     flags: ['readonly'],
     keys: RO_ACCESS,
     summary: 'Gives the places of members as geohashes.',
-    since: '3.2.0',
     complexity: 'O(log(N)) for each member requested, where N is the number of elements in the sorted set.',
     syntax: 'key [member [member ...]]',
     handler: geohashCommand,
@@ -451,7 +448,6 @@ export const geoCommands = family({ group: 'geo', categories: ['geo'] }, [
     flags: ['readonly'],
     keys: RO_ACCESS,
     summary: 'Gives the longitudes and latitudes of members.',
-    since: '3.2.0',
     complexity: 'O(N) where N is the number of members requested.',
     syntax: 'key [member [member ...]]',
     handler: geopos,
@@ -463,7 +459,6 @@ export const geoCommands = family({ group: 'geo', categories: ['geo'] }, [
     keys: keysWithTargets(6),
     getKeys: keysFrom(6),
     summary: 'Finds the members within a distance of a place, and may store them.',
-    since: '3.2.0',
     complexity: IN_CIRCLE,
     syntax: `key longitude latitude radius ${UNIT} ${WITH} ${COUNT} [ASC | DESC] [store:<STORE key | STOREDIST key>]`,
     history: [ANY, UPPERCASE],
@@ -490,7 +485,6 @@ export const geoCommands = family({ group: 'geo', categories: ['geo'] }, [
     keys: keysWithTargets(5),
     getKeys: keysFrom(5),
     summary: 'Finds the members within a distance of another member, and may store them.',
-    since: '3.2.0',
     complexity: IN_CIRCLE,
     syntax: `key member radius ${UNIT} ${WITH} ${COUNT} [ASC | DESC] [store:<STORE key | STOREDIST key>]`,
     history: [ANY, UPPERCASE],

@@ -368,14 +368,13 @@ const PUSHES = {
   syntax: 'key element [element ...]',
 } as const;
 
-export const listCommands = family({ group: 'list', categories: ['list'] }, [
+export const listCommands = family({ group: 'list', categories: ['list'], since: '1.0.0' }, [
   {
     name: 'lindex',
     arity: 3,
     flags: ['readonly'],
     keys: RO_ACCESS,
     summary: 'Gives the element at an index.',
-    since: '1.0.0',
     complexity:
       'O(N) where N is the number of elements to traverse to get to the element at index. This makes asking for the first or the last element of the list O(1).',
     syntax: 'key index',
@@ -399,7 +398,6 @@ export const listCommands = family({ group: 'list', categories: ['list'] }, [
     flags: ['readonly', 'fast'],
     keys: RO,
     summary: 'Gives the length of a list.',
-    since: '1.0.0',
     syntax: 'key',
     handler: byLeaves(llen),
   },
@@ -430,7 +428,6 @@ export const listCommands = family({ group: 'list', categories: ['list'] }, [
     flags: ['write', 'fast'],
     keys: RW_ACCESS_DELETE,
     summary: 'Takes the first elements from a list.',
-    since: '1.0.0',
     complexity: 'O(N) where N is the number of elements returned',
     syntax: 'key [count]',
     history: COUNT_ADDED,
@@ -452,7 +449,6 @@ export const listCommands = family({ group: 'list', categories: ['list'] }, [
     ...PUSHES,
     name: 'lpush',
     summary: 'Puts elements in at the beginning of a list.',
-    since: '1.0.0',
     history: SEVERAL_ELEMENTS('2.4.0'),
     handler: byLeaves(pushHandler(true, false)),
   },
@@ -470,7 +466,6 @@ export const listCommands = family({ group: 'list', categories: ['list'] }, [
     flags: ['readonly'],
     keys: RO_ACCESS,
     summary: 'Gives a range of elements.',
-    since: '1.0.0',
     complexity:
       'O(S+N) where S is the distance of start offset from HEAD for small lists, from nearest end (HEAD or TAIL) for large lists; and N is the number of elements in the specified range.',
     syntax: 'key start stop:integer',
@@ -482,7 +477,6 @@ export const listCommands = family({ group: 'list', categories: ['list'] }, [
     flags: ['write'],
     keys: RW_DELETE,
     summary: 'Deletes elements that are equal to one.',
-    since: '1.0.0',
     complexity: 'O(N+M) where N is the length of the list and M is the number of elements removed.',
     syntax: 'key count element',
     handler: lrem,
@@ -493,7 +487,6 @@ export const listCommands = family({ group: 'list', categories: ['list'] }, [
     flags: ['write', 'denyoom'],
     keys: RW_UPDATE,
     summary: 'Replaces the element at an index.',
-    since: '1.0.0',
     complexity:
       'O(N) where N is the length of the list. Setting either the first or the last element of the list is O(1).',
     syntax: 'key index element',
@@ -505,7 +498,6 @@ export const listCommands = family({ group: 'list', categories: ['list'] }, [
     flags: ['write'],
     keys: RW_DELETE,
     summary: 'Deletes all elements but those of a range.',
-    since: '1.0.0',
     complexity: 'O(N) where N is the number of elements to be removed by the operation.',
     syntax: 'key start stop:integer',
     handler: byLeaves(ltrim),
@@ -516,7 +508,6 @@ export const listCommands = family({ group: 'list', categories: ['list'] }, [
     flags: ['write', 'fast'],
     keys: RW_ACCESS_DELETE,
     summary: 'Takes the last elements from a list.',
-    since: '1.0.0',
     complexity: 'O(N) where N is the number of elements returned',
     syntax: 'key [count]',
     history: COUNT_ADDED,
@@ -537,7 +528,6 @@ export const listCommands = family({ group: 'list', categories: ['list'] }, [
     ...PUSHES,
     name: 'rpush',
     summary: 'Puts elements in at the end of a list.',
-    since: '1.0.0',
     history: SEVERAL_ELEMENTS('2.4.0'),
     handler: byLeaves(pushHandler(false, false)),
   },

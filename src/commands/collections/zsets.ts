@@ -333,14 +333,13 @@ const SEVERAL_ELEMENTS = ['2.4.0', 'Accepts multiple elements.'] as const;
 const POPPED =
   'O(log(N)*M) with N being the number of elements in the sorted set, and M being the number of elements popped.';
 
-export const zsetCommands = family({ group: 'sorted-set', categories: ['sortedset'] }, [
+export const zsetCommands = family({ group: 'sorted-set', categories: ['sortedset'], since: '1.2.0' }, [
   {
     name: 'zadd',
     arity: -4,
     flags: ['write', 'denyoom', 'fast'],
     keys: RW_UPDATE,
     summary: 'Puts members in a sorted set, or gives them other scores.',
-    since: '1.2.0',
     complexity: 'O(log(N)) for each item added, where N is the number of elements in the sorted set.',
     syntax: 'key [NX | XX] [GT | LT] [change:CH] [increment:INCR] score member [score member ...]',
     history: [
@@ -356,7 +355,6 @@ export const zsetCommands = family({ group: 'sorted-set', categories: ['sortedse
     flags: ['readonly', 'fast'],
     keys: RO,
     summary: 'Gives the number of members of a sorted set.',
-    since: '1.2.0',
     syntax: 'key',
     handler: byLeaves(zcard),
   },
@@ -366,7 +364,6 @@ export const zsetCommands = family({ group: 'sorted-set', categories: ['sortedse
     flags: ['write', 'denyoom', 'fast'],
     keys: RW_ACCESS_UPDATE,
     summary: "Adds to a member's score.",
-    since: '1.2.0',
     complexity: 'O(log(N)) where N is the number of elements in the sorted set.',
     syntax: 'key increment member',
     handler: byLeaves(zadd(INCR), SECOND_OF_PAIRS),
@@ -446,7 +443,6 @@ export const zsetCommands = family({ group: 'sorted-set', categories: ['sortedse
     flags: ['write', 'fast'],
     keys: RW_DELETE,
     summary: 'Deletes members of a sorted set; the last one takes the key with it.',
-    since: '1.2.0',
     complexity:
       'O(M*log(N)) with N being the number of elements in the sorted set and M the number of elements to be removed.',
     syntax: 'key member [member ...]',
@@ -484,7 +480,6 @@ export const zsetCommands = family({ group: 'sorted-set', categories: ['sortedse
     flags: ['readonly', 'fast'],
     keys: RO_ACCESS,
     summary: "Gives a member's score.",
-    since: '1.2.0',
     syntax: 'key member',
     handler: byLeaves(zscore, ONE_NAME),
   },

@@ -138,13 +138,12 @@ function reset(c: CommandContext): void {
 
 const ALWAYS = ['noscript', 'loading', 'stale', 'fast', 'no_auth', 'allow_busy'] as const;
 
-export const connectionCommands = family({ group: 'connection', categories: ['connection'] }, [
+export const connectionCommands = family({ group: 'connection', categories: ['connection'], since: '1.0.0' }, [
   {
     name: 'ping',
     arity: -1,
     flags: ['fast'],
     summary: 'Answers PONG, or the message, to show that the connection works.',
-    since: '1.0.0',
     syntax: '[message]',
     tips: ['request_policy:all_shards', 'response_policy:all_succeeded'],
     handler: ping,
@@ -154,7 +153,6 @@ export const connectionCommands = family({ group: 'connection', categories: ['co
     arity: 2,
     flags: ['loading', 'stale', 'fast'],
     summary: 'Answers the message.',
-    since: '1.0.0',
     syntax: 'message',
     handler: echo,
   },
@@ -174,7 +172,6 @@ export const connectionCommands = family({ group: 'connection', categories: ['co
     arity: -2,
     flags: ALWAYS,
     summary: 'Logs the connection in.',
-    since: '1.0.0',
     complexity: 'O(N) where N is the number of passwords of the user',
     syntax: '[username] password',
     history: [['6.0.0', 'Takes a username.']],
@@ -186,7 +183,6 @@ export const connectionCommands = family({ group: 'connection', categories: ['co
     arity: 2,
     flags: ['loading', 'stale', 'fast'],
     summary: 'Chooses the database that the connection works on.',
-    since: '1.0.0',
     syntax: 'index',
     handler: select,
   },
@@ -195,7 +191,6 @@ export const connectionCommands = family({ group: 'connection', categories: ['co
     arity: -1,
     flags: ALWAYS,
     summary: 'Closes the connection.',
-    since: '1.0.0',
     handler: quit,
   },
   {

@@ -309,13 +309,11 @@ const OF_OBJECT = {
   syntax: 'key',
 } as const;
 
-const objectSubcommands = family({ group: 'generic', categories: ['keyspace'] }, [
+const objectSubcommands = family({ group: 'generic', categories: ['keyspace'], since: '2.2.3' }, [
   {
     ...OF_OBJECT,
     name: 'encoding',
     summary: "Gives the encoding that Redis would keep a key's value in.",
-    since: '2.2.3',
-    complexity: 'O(1)',
     handler: objectCommand((c, o) => c.out.bulk(encodingOf(o, c.server.config))),
   },
   {
@@ -323,7 +321,6 @@ const objectSubcommands = family({ group: 'generic', categories: ['keyspace'] },
     name: 'freq',
     summary: 'Gives how often a key is used, under an LFU policy: a number that grows as the logarithm.',
     since: '4.0.0',
-    complexity: 'O(1)',
     handler: objectCommand((c, o) => {
       const { eviction } = c.server.store.keyCache;
       if (!eviction.isLfu)
@@ -339,8 +336,6 @@ const objectSubcommands = family({ group: 'generic', categories: ['keyspace'] },
     ...OF_OBJECT,
     name: 'idletime',
     summary: 'Gives the seconds since a key was last used. In a cluster it may miss reads.',
-    since: '2.2.3',
-    complexity: 'O(1)',
     handler: objectCommand((c, o) => {
       const { eviction } = c.server.store.keyCache;
       if (eviction.isLfu) throw new ReplyError(`ERR An LFU maxmemory policy is selected, idle time ${UNTRACKED}`);
@@ -351,8 +346,6 @@ const objectSubcommands = family({ group: 'generic', categories: ['keyspace'] },
     ...OF_OBJECT,
     name: 'refcount',
     summary: 'Gives the number of references to a value, as Redis would count them.',
-    since: '2.2.3',
-    complexity: 'O(1)',
     handler: objectCommand((c) => c.out.int(1)),
   },
 ]);
@@ -375,7 +368,7 @@ const FLUSHES = {
   ],
 } as const;
 
-export const keyCommands = family({ group: 'generic', categories: ['keyspace'] }, [
+export const keyCommands = family({ group: 'generic', categories: ['keyspace'], since: '1.0.0' }, [
   {
     name: 'copy',
     arity: -3,
@@ -396,7 +389,6 @@ export const keyCommands = family({ group: 'generic', categories: ['keyspace'] }
     follows: true,
     tips: ['request_policy:all_shards', 'response_policy:agg_sum'],
     summary: 'Gives the number of keys in the database.',
-    since: '1.0.0',
     group: 'server',
     handler: dbsize,
   },
@@ -408,7 +400,6 @@ export const keyCommands = family({ group: 'generic', categories: ['keyspace'] }
     tips: SUM_TIPS,
     deletes: true,
     summary: 'Deletes keys, with everything of them that has been seen.',
-    since: '1.0.0',
     complexity: 'O(N) where N is the number of keys that will be removed.',
     syntax: 'key [key ...]',
     handler: byLeaves(del),
@@ -421,7 +412,6 @@ export const keyCommands = family({ group: 'generic', categories: ['keyspace'] }
     keys: KEYS_RO,
     tips: SUM_TIPS,
     summary: 'Counts how many of the named keys exist.',
-    since: '1.0.0',
     complexity: 'O(N) where N is the number of keys to check.',
     syntax: 'key [key ...]',
     history: [['3.0.3', 'Accepts multiple `key` arguments.']],
@@ -449,7 +439,6 @@ export const keyCommands = family({ group: 'generic', categories: ['keyspace'] }
     findsKeys: true,
     databaseAt: 2,
     summary: 'Moves a key to another database.',
-    since: '1.0.0',
     syntax: 'key db',
     handler: move,
   },
@@ -466,7 +455,6 @@ export const keyCommands = family({ group: 'generic', categories: ['keyspace'] }
     flags: ['write'],
     keys: [keyAt(1, 'RW', 'access', 'delete'), keyAt(2, 'OW', 'update')],
     summary: 'Renames a key, overwriting the one that had the name.',
-    since: '1.0.0',
     syntax: 'key newkey',
     history: [['3.2.0', 'The command no longer returns an error when source and destination names are the same.']],
     handler: renameHandler(false),
@@ -477,7 +465,6 @@ export const keyCommands = family({ group: 'generic', categories: ['keyspace'] }
     flags: ['write', 'fast'],
     keys: [keyAt(1, 'RW', 'access', 'delete'), keyAt(2, 'OW', 'insert')],
     summary: 'Renames a key, if no key has the new name.',
-    since: '1.0.0',
     syntax: 'key newkey',
     history: [['3.2.0', 'The command no longer returns an error when source and destination names are the same.']],
     handler: renameHandler(true),
@@ -514,7 +501,6 @@ export const keyCommands = family({ group: 'generic', categories: ['keyspace'] }
     looks: true,
     keys: RO,
     summary: "Gives the type of a key's value.",
-    since: '1.0.0',
     syntax: 'key',
     handler: byLeaves(type),
   },

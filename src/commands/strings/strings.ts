@@ -377,14 +377,13 @@ function isPlainSet(argv: Argv): boolean {
 
 // ---------------------------------------------------------------------- the table's part
 
-export const stringCommands = family({ group: 'string', categories: ['string'] }, [
+export const stringCommands = family({ group: 'string', categories: ['string'], since: '1.0.0' }, [
   {
     name: 'get',
     arity: 2,
     flags: ['readonly', 'fast'],
     keys: RO_ACCESS,
     summary: 'Gives the value of a string key; of several siblings, the latest.',
-    since: '1.0.0',
     syntax: 'key',
     handler: get,
   },
@@ -400,7 +399,6 @@ export const stringCommands = family({ group: 'string', categories: ['string'] }
     ],
     blind: isPlainSet,
     summary: 'Sets a key to a string, whatever it held, and settles its siblings.',
-    since: '1.0.0',
     syntax:
       'key value [NX | XX | IFEQ value | IFNE value | IFDEQ digest:integer | IFDNE digest:integer] [GET] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]',
     history: [
@@ -418,7 +416,6 @@ export const stringCommands = family({ group: 'string', categories: ['string'] }
     flags: ['write', 'denyoom', 'fast'],
     keys: [keyAt(1, 'OW', 'insert')],
     summary: 'Sets a key that does not exist.',
-    since: '1.0.0',
     syntax: 'key value',
     handler: setnx,
   },
@@ -450,7 +447,6 @@ export const stringCommands = family({ group: 'string', categories: ['string'] }
     flags: ['write', 'denyoom', 'fast'],
     keys: RW_ACCESS_UPDATE,
     summary: 'Sets a key and gives the value that it had.',
-    since: '1.0.0',
     syntax: 'key value',
     deprecated: { since: '6.2.0', replacedBy: '`SET` with the `!GET` argument' },
     handler: getset,
@@ -524,7 +520,6 @@ export const stringCommands = family({ group: 'string', categories: ['string'] }
     flags: ['readonly'],
     keys: RO_ACCESS,
     summary: 'Gives part of a string.',
-    since: '1.0.0',
     complexity: 'O(N) where N is the length returned.',
     syntax: 'key start end',
     deprecated: { since: '2.0.0', replacedBy: '`GETRANGE`' },
