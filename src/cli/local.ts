@@ -9,6 +9,7 @@ import { randomBytes } from 'node:crypto';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { BUS_PORT_OFFSET } from '../base/limits.ts';
 import { parseArguments } from '../config/config.ts';
 import { ALLOCATOR_SETTINGS } from '../platform/os/allocator.ts';
 import { type Reply, ToolConnection } from './client/connection.ts';
@@ -25,7 +26,6 @@ import {
 import { areGroupsSettled } from './cluster/groups.ts';
 import { LocalSites } from './local-sites.ts';
 
-const BUS_PORT_OFFSET = 10_000;
 const MAX_NODES = 64;
 const POLL_MS = 100;
 const LOOK_MS = 300;

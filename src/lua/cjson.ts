@@ -5,11 +5,21 @@
  * makes no difference which node runs a script.
  */
 import { formatDigits } from '../base/double.ts';
-import { BOOLEAN, GLOBALS, type HostFunction, type Machine, NIL, NUMBER, POINTER, STRING, TABLE } from './machine.ts';
+import {
+  BOOLEAN,
+  GLOBALS,
+  type HostFunction,
+  MAX_INT,
+  type Machine,
+  NIL,
+  NUMBER,
+  POINTER,
+  STRING,
+  TABLE,
+} from './machine.ts';
 import { parsed, parseNumber } from './numbers.ts';
 import { Output } from './output.ts';
 
-const MAX_INT = 2 ** 31 - 1;
 const TYPE_NAMES = ['nil', 'boolean', 'userdata', 'number', 'string', 'table', 'function', 'userdata', 'thread'];
 /** A table whose metatable has this field is an array, even if it is empty. */
 const ARRAY_MARK = '__is_cjson_array';

@@ -1,12 +1,11 @@
 /** Implements the Lua library `cmsgpack`, which encodes and decodes MessagePack like lua-cmsgpack 0.4.0. */
-import { BOOLEAN, type HostFunction, type Machine, NUMBER, STRING, TABLE } from './machine.ts';
+import { BOOLEAN, type HostFunction, MAX_INT, type Machine, NUMBER, STRING, TABLE } from './machine.ts';
 import type { Output } from './output.ts';
 
 /** A table nested deeper than this is written as nil, as there may be a cycle. */
 const MAX_NESTING = 16;
 /** The deepest nesting that is read. Redis stops at the end of Lua's stack, at about 4000. */
 const MAX_READ_NESTING = 1000;
-const MAX_INT = 2 ** 31 - 1;
 
 export function cmsgpackLibrary(m: Machine, out: Output): Record<string, HostFunction> {
   const { ex } = m;

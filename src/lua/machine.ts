@@ -26,6 +26,8 @@ export const THREAD = 8;
 
 export const REGISTRY = -10000;
 export const GLOBALS = -10002;
+/** The largest `int` of C. */
+export const MAX_INT = 2 ** 31 - 1;
 
 /** Registry indexes from here on hold names of fields. */
 const NAMES = 2000;

@@ -8,6 +8,7 @@ import type { Cjson } from './cjson.ts';
 import {
   GLOBALS,
   type HostFunction,
+  MAX_INT,
   type Machine,
   NIL,
   NUMBER,
@@ -22,7 +23,6 @@ import { toInt64, toUint64 } from './numbers.ts';
 const REMOVED = ['dofile', 'loadfile', 'print', 'getfenv', 'setfenv', 'newproxy'];
 /** The most results that a C function may put on Lua's stack. */
 const MAX_RESULTS = 8000;
-const MAX_INT = 2 ** 31 - 1;
 
 export class Sandbox {
   private readonly m: Machine;

@@ -2,13 +2,12 @@
  * Implements the Lua library `struct`, which packs C structures into strings. It behaves like Roberto Ierusalimschy's
  * library on a little-endian machine with 64 bits.
  */
-import type { HostFunction, Machine } from './machine.ts';
+import { type HostFunction, MAX_INT, type Machine } from './machine.ts';
 import { toUint64 } from './numbers.ts';
 import type { Output } from './output.ts';
 
 const MAX_INTEGER_BYTES = 32;
 const MAX_ALIGNMENT = 8;
-const MAX_INT = 2 ** 31 - 1;
 const BYTES: Record<string, number> = { b: 1, B: 1, h: 2, H: 2, l: 8, L: 8, T: 8, f: 4, d: 8, x: 1 };
 
 /** Reads a format option by option, with each value's size, byte order and alignment. */

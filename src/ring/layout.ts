@@ -21,6 +21,8 @@ export const MAX_MEMBERS = 4096;
  * and keeps hints.
  */
 export const MAX_WEIGHT = 1_000_000;
+/** The weight in a layout that stands for `cluster-weight 1`. */
+export const WEIGHT_UNIT = 100;
 /** Longest host, zone or address, in characters. */
 export const MAX_MEMBER_FIELD_CHARS = 255;
 /** Length of a node id in hex digits. */

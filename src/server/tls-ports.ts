@@ -4,19 +4,12 @@
  */
 import { GrammeError } from '../base/errors.ts';
 import type { Bus } from '../cluster/bus/bus.ts';
-import type { Config } from '../config/config.ts';
 import { busTls, siteTls, tlsOptions } from '../config/tls-options.ts';
-import type { Clock } from '../ports/clock.ts';
 import { FailedHandshakes } from '../ports/failed-handshakes.ts';
-import type { Log } from '../ports/log.ts';
-import type { CertificateFacts, Connection, Listener, ListenOptions, Transport } from '../ports/transport.ts';
+import type { CertificateFacts, Connection, Listener, ListenOptions } from '../ports/transport.ts';
+import type { ServerDeps } from './server.ts';
 
-interface Deps {
-  config: Config;
-  transport: Transport;
-  clock: Clock;
-  log: Log;
-}
+type Deps = Pick<ServerDeps, 'config' | 'transport' | 'clock' | 'log'>;
 
 export class TlsPorts {
   /** The certificate that the ports present, or null if no port speaks TLS. */

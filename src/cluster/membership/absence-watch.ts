@@ -1,9 +1,3 @@
-/**
- * Expels members that have been unreachable for longer than `tombstone-grace`. This file feeds the rules in
- * `expulsion.ts` with the health of each member, saves the downtime counters so that they survive a restart, and
- * carries out the verdict by publishing a layout (the assignment of partitions to members) without the expelled member.
- */
-import { ByteReader } from '../../base/bytes.ts';
 import { claim } from '../../ring/claim.ts';
 import { Expulsion, judgeAbsences, type Sighting, seesMajority } from './expulsion.ts';
 import type { Membership, MembershipDeps, MembershipOptions } from './membership.ts';
@@ -17,7 +11,7 @@ export class AbsenceWatch {
   private readonly deps: MembershipDeps;
   private readonly options: MembershipOptions;
   private readonly membership: Membership;
-  private readonly expulsion = new Expulsion();
+  readonly expulsion = new Expulsion();
   private savedAt = 0;
   /** The ids of overdue members that cannot be expelled and have been logged as such, so that each is logged once. */
   private readonly loggedAsKept = new Set<string>();
@@ -28,11 +22,6 @@ export class AbsenceWatch {
     this.deps = deps;
     this.options = options;
     this.membership = membership;
-  }
-
-  /** Restores the downtime counters that were saved before the last restart. */
-  restore(bytes: Buffer): void {
-    this.expulsion.restore(new ByteReader(bytes));
   }
 
   /** Expels an overdue member, and removes expelled nodes from the layout. Runs once per gossip round. */

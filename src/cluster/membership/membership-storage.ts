@@ -3,6 +3,8 @@
  * state consists of the ring, the gossip entries, the members' downtime counters and their addresses. Writes are
  * queued, so that an older state never overwrites a newer one.
  */
+
+import { ByteReader } from '../../base/bytes.ts';
 import { seedsText } from '../discovery/seeds.ts';
 import { type Entry, effectiveMark } from './gossip.ts';
 import type { Membership, MembershipDeps } from './membership.ts';
@@ -40,7 +42,7 @@ export class MembershipStorage {
     );
     await read(
       'absences',
-      (bytes) => absences.restore(bytes),
+      (bytes) => absences.expulsion.restore(new ByteReader(bytes)),
       "the members' saved downtime counters cannot be read; they restart at zero",
     );
     const hasBook = await read(

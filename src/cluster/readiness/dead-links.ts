@@ -13,8 +13,7 @@
  */
 import { assert } from '../../base/assert.ts';
 import type { ByteWriter } from '../../base/bytes.ts';
-import type { Clock, Timers } from '../../ports/clock.ts';
-import type { Log } from '../../ports/log.ts';
+import type { BasicPorts } from '../../ports/clock.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
 import { ASK_DETOUR, type Rpc } from '../bus/rpc.ts';
 import type { Ring } from '../membership/ring-state.ts';
@@ -32,13 +31,10 @@ const FIRST_LINK_MS = 1500;
 /** A probe is sent through at most this many relays. */
 const MAX_RELAYS = 3;
 
-interface Deps {
+interface Deps extends Omit<BasicPorts, 'random'> {
   peers: Peers;
   ring: Ring;
   rpc: Rpc;
-  clock: Clock;
-  timers: Timers;
-  log: Log;
   /** Called when the set of dead links has changed, or when commands no longer wait for a probe. */
   onChange: () => void;
 }

@@ -14,9 +14,8 @@ import { CATCHING_UP, type Task } from '../../background/task.ts';
 import { assert } from '../../base/assert.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { tunable } from '../../base/tunable.ts';
-import type { Clock, Timer, Timers } from '../../ports/clock.ts';
+import type { BasicPorts, Timer } from '../../ports/clock.ts';
 import type { HintRow } from '../../ports/engine.ts';
-import type { Log } from '../../ports/log.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
@@ -41,13 +40,10 @@ class Owner {
   retryAt = 0;
 }
 
-interface Deps {
+interface Deps extends Omit<BasicPorts, 'random'> {
   store: Store;
   peers: Peers;
   stateTransfer: StateTransfer;
-  clock: Clock;
-  timers: Timers;
-  log: Log;
   isOwner: (id: string) => boolean;
   /** The maximum number of hints for one node. The default is `MAX_HINTS`. */
   limit?: number;

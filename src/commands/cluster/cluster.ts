@@ -10,7 +10,7 @@
 
 import { formatAddress } from '../../base/address.ts';
 import { ReplyError, wrongArity } from '../../base/errors.ts';
-import { HIGHEST_PORT } from '../../base/limits.ts';
+import { BUS_PORT_OFFSET, HIGHEST_PORT } from '../../base/limits.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Connection } from '../../ports/transport.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
@@ -24,7 +24,6 @@ import { type Reply, replyValue } from '../core/reply-values.ts';
 import { countKeysInSlot, getKeysInSlot, slotStats } from './slot-keys.ts';
 
 const DISABLED = new ReplyError('ERR This instance has cluster support disabled');
-const BUS_PORT_OFFSET = 10_000;
 
 /** How long a request for the slot map waits for a starting node, and how often it checks, in ms. */
 const START_MS = 2000;

@@ -5,13 +5,10 @@
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Connection } from '../../ports/transport.ts';
 import { type Balance, balance } from '../../ring/balance.ts';
-import type { Layout } from '../../ring/layout.ts';
+import { type Layout, WEIGHT_UNIT } from '../../ring/layout.ts';
 import type { Server } from '../../services/context.ts';
 import { addressOf } from '../../services/keyspace/endpoints.ts';
 import { clusterSize, knownNodes } from './cluster.ts';
-
-/** A layout stores weights as whole numbers: hundredths of `cluster-weight`. */
-const WEIGHT_UNIT = 100;
 
 export interface RingNode {
   readonly id: string;

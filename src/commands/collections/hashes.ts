@@ -1,7 +1,15 @@
 /** Implements the hash commands (https://redis.io/docs/latest/commands/?group=hash). */
 
 import { INFINITY } from '../../base/double.ts';
-import { INCR_OVERFLOW, NOT_A_FLOAT, ReplyError, SYNTAX_ERROR, wrongArity } from '../../base/errors.ts';
+import {
+  INCR_NOT_FINITE,
+  INCR_OVERFLOW,
+  NOT_A_FLOAT,
+  OUT_OF_RANGE,
+  ReplyError,
+  SYNTAX_ERROR,
+  wrongArity,
+} from '../../base/errors.ts';
 import { INT64_MAX, INT64_MIN, parseInt64, parseSafeInteger } from '../../base/integer.ts';
 import { addLongDouble, formatLongDouble, isInfinite, parseLongDouble } from '../../base/longdouble.ts';
 import { bytesNamedBy, fieldNamedBy } from '../../crdt/collections/argv-fields.ts';
@@ -35,7 +43,6 @@ import { isOutgrown, scanItems } from './scan-items.ts';
 const NOT_AN_INTEGER = new ReplyError('ERR hash value is not an integer');
 const NOT_A_FLOAT_VALUE = new ReplyError('ERR hash value is not a float');
 const INFINITE = new ReplyError('ERR value is NaN or Infinity');
-const WOULD_BE_INFINITE = new ReplyError('ERR increment would produce NaN or Infinity');
 
 // ---------------------------------------------------------------------- writing
 
@@ -153,9 +160,9 @@ function hincrbyfloat(c: CommandContext): void {
   const field = fieldNamedBy(HASH, argv, 2);
   const text = hash.get(field)?.data ?? '0';
   const old = parseLongDouble(text);
-  if (old === null) throw INFINITY.test(text) ? WOULD_BE_INFINITE : NOT_A_FLOAT_VALUE;
+  if (old === null) throw INFINITY.test(text) ? INCR_NOT_FINITE : NOT_A_FLOAT_VALUE;
   const sum = addLongDouble(old, delta);
-  if (isInfinite(sum)) throw WOULD_BE_INFINITE;
+  if (isInfinite(sum)) throw INCR_NOT_FINITE;
   const result = formatLongDouble(sum);
   hash.increment(field, formatLongDouble(delta), result, prepareFieldWriteByName(c, hash, field, result.length));
   hash.noteField(2);
@@ -300,8 +307,6 @@ function hscan(c: CommandContext): void {
   const all = (items: Items) => (isOutgrown(c) ? null : fieldsIfCompact(c, items));
   scanItems(c, HASH, all, ({ data }) => c.out.bulk(data));
 }
-
-const OUT_OF_RANGE = new ReplyError('ERR value is out of range');
 
 function hrandfield(c: CommandContext): void {
   const { argv, out } = c;

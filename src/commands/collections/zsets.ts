@@ -3,7 +3,7 @@
  * commands are in `zset-ranges`, and commands on several sets are in `zset-unions`.
  */
 
-import { ReplyError, SYNTAX_ERROR, wrongArity } from '../../base/errors.ts';
+import { OUT_OF_RANGE, ReplyError, SYNTAX_ERROR, wrongArity } from '../../base/errors.ts';
 import { INT64_MAX } from '../../base/integer.ts';
 import { COPY_AT_ONCE } from '../../base/limits.ts';
 import { fieldNamedBy, NO_DATA } from '../../crdt/collections/argv-fields.ts';
@@ -40,7 +40,6 @@ const NOT_A_NUMBER = new ReplyError('ERR resulting score is not a number (NaN)')
 const NX_AND_XX = new ReplyError('ERR XX and NX options at the same time are not compatible');
 const GT_LT_OR_NX = new ReplyError('ERR GT, LT, and/or NX options at the same time are not compatible');
 const ONE_INCREMENT = new ReplyError('ERR INCR option supports a single increment-element pair');
-const OUT_OF_RANGE = new ReplyError('ERR value is out of range');
 
 /**
  * Up to this size, a write builds the set's score order at once. The order then grows with the set, and no command has

@@ -2,7 +2,7 @@
  * Implements the commands that act on the connection itself: authenticate, choose a protocol or database, and close.
  */
 
-import { REBUILDING, ReplyError, SYNTAX_ERROR, wrongArity } from '../../base/errors.ts';
+import { DB_RANGE, REBUILDING, ReplyError, SYNTAX_ERROR, wrongArity } from '../../base/errors.ts';
 import { REDIS_VERSION } from '../../base/version.ts';
 import { REPLY_ON } from '../../session/client.ts';
 import { clusterEnabled } from '../cluster/cluster.ts';
@@ -21,7 +21,6 @@ const HELLO_NO_AUTH = new ReplyError(
 );
 const PROTOVER = new ReplyError('ERR Protocol version is not an integer or out of range');
 const NO_PROTO = new ReplyError('NOPROTO unsupported protocol version');
-const DB_RANGE = new ReplyError('ERR DB index is out of range');
 export const BAD_CLIENT_NAME = new ReplyError(
   'ERR Client names cannot contain spaces, newlines or special characters.',
 );

@@ -271,12 +271,9 @@ export class CommandTable {
 
   flagsOf(spec: CommandSpec): string[] {
     const flags: string[] = [...spec.flags];
-    if (this.isMovable(spec) && !flags.includes('movablekeys')) flags.push('movablekeys');
+    const isMovable = spec.keys?.some((k) => k.keynum !== undefined || typeof k.begin !== 'number');
+    if (isMovable && !flags.includes('movablekeys')) flags.push('movablekeys');
     return flags;
-  }
-
-  private isMovable(spec: CommandSpec): boolean {
-    return spec.keys?.some((k) => k.keynum !== undefined || typeof k.begin !== 'number') ?? false;
   }
 
   /** Returns the first key, last key and step for `COMMAND INFO`. All are 0 if no key has a fixed position. */
@@ -285,10 +282,6 @@ export class CommandTable {
     if (ranged.length === 0) return [0, 0, 0];
     const first = ranged[0];
     const start = first.begin as number;
-    if (ranged.length === 1) {
-      const { last, step } = first.range!;
-      return [start, last < 0 ? last : start + last, step];
-    }
     // Adjacent key specifications with a common step form one range.
     const last = ranged[ranged.length - 1];
     const end = last.range!.last < 0 ? last.range!.last : (last.begin as number) + last.range!.last;

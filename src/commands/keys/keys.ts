@@ -3,7 +3,7 @@
  * (https://redis.io/docs/latest/commands/?group=generic).
  */
 
-import { NO_SUCH_KEY, OwnError, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { DB_RANGE, NO_SUCH_KEY, OwnError, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { parseInt64 } from '../../base/integer.ts';
 import { NONE, TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
@@ -23,7 +23,6 @@ import { isListed, listSize } from './listed-keys.ts';
 
 const KEYS_RO: KeySpec[] = [{ flags: ['RO'], begin: 1, range: { last: -1, step: 1 } }];
 const SUM_TIPS = ['request_policy:multi_shard', 'response_policy:agg_sum'];
-const DB_RANGE = new ReplyError('ERR DB index is out of range');
 
 /** Redis's UNLINK frees keys with more entries than this in the background, and counts them in INFO. */
 const LAZY_ENTRIES = 64;

@@ -4,14 +4,12 @@
  */
 
 import { INFINITY } from '../../base/double.ts';
-import { INCR_OVERFLOW, NOT_A_FLOAT, NOT_AN_INTEGER, ReplyError } from '../../base/errors.ts';
+import { INCR_NOT_FINITE, INCR_OVERFLOW, NOT_A_FLOAT, NOT_AN_INTEGER, ReplyError } from '../../base/errors.ts';
 import { INT64_MAX, INT64_MIN, parseInt64, parseSafeInteger } from '../../base/integer.ts';
 import { addLongDouble, formatLongDouble, isInfinite, parseLongDouble } from '../../base/longdouble.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import { integer64 } from '../core/args.ts';
 import { type CommandContext, family, RW_ACCESS_UPDATE } from '../core/command.ts';
-
-const NOT_FINITE = new ReplyError('ERR increment would produce NaN or Infinity');
 
 /** Finds the string in argument 1 for a write. */
 function findCounter(c: CommandContext): StoredKey | null {
@@ -88,9 +86,9 @@ function incrbyfloat(c: CommandContext): void {
   const text = c.argv.str(2);
   const delta = parseLongDouble(text);
   if (delta === null && !INFINITY.test(text)) throw NOT_A_FLOAT;
-  if (value === null || delta === null) throw NOT_FINITE;
+  if (value === null || delta === null) throw INCR_NOT_FINITE;
   const sum = addLongDouble(value, delta);
-  if (isInfinite(sum)) throw NOT_FINITE;
+  if (isInfinite(sum)) throw INCR_NOT_FINITE;
   const result = formatLongDouble(sum);
   writeStep(c, o, formatLongDouble(delta), result, true);
   c.out.bulk(result);

@@ -17,16 +17,14 @@ import { FIELD_DEADLINE, HASH, HASH_ITEMS } from '../core/kinds.ts';
 import type { KeyState } from '../state/state.ts';
 import { byTime, type DeadlineWatcher } from './field-expiry-index.ts';
 
-const FIELDS = HASH_ITEMS;
-
 /** Returns the field of the entry that stores the expiry time of the given hash field. */
 export function deadlineField(field: string): string {
-  return FIELD_DEADLINE + field.slice(FIELDS.length);
+  return FIELD_DEADLINE + field.slice(HASH_ITEMS.length);
 }
 
 /** Returns the hash field that an expiry entry belongs to. This is the inverse of `deadlineField`. */
 export function fieldOfDeadline(timed: string): string {
-  return FIELDS + timed.slice(FIELD_DEADLINE.length);
+  return HASH_ITEMS + timed.slice(FIELD_DEADLINE.length);
 }
 
 /** The expiry time that stores an explicit "never expires". It is later than any time that a client can set. */

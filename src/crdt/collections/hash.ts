@@ -8,10 +8,8 @@ import { namedField } from '../core/hashed-fields.ts';
 import type { Item, Items } from '../core/items.ts';
 import { HASH_ITEMS } from '../core/kinds.ts';
 
-const kind = HASH_ITEMS;
-
 export function hashField(name: string): string {
-  return namedField(kind, name);
+  return namedField(HASH_ITEMS, name);
 }
 
 /** Returns the items of a small hash in insertion order. */

@@ -17,15 +17,13 @@ import { actorName } from '../../causality/actors.ts';
 import { BulkItems } from '../core/bulk-items.ts';
 import { encodePayload, type RecordView } from '../core/entry.ts';
 import { LIST_ITEMS } from '../core/kinds.ts';
-import { firstNumberAt, NUMBER_BYTES, numberAt } from '../core/list-position.ts';
+import { firstNumberAt, NUMBER_BYTES, numberAt, TWO_32, TWO_53 } from '../core/list-position.ts';
 
 const kind = LIST_ITEMS;
 const INDEX_BYTES = 3;
 const STEP_BYTES = NUMBER_BYTES + 8 + INDEX_BYTES;
 /** The maximum number of steps in an element's position identifier before the list must be renumbered. */
 const MAX_STEPS = 8;
-const TWO_32 = 2 ** 32;
-const TWO_53 = 2 ** 53;
 /** The distance from a neighbour's number at which an element is inserted, if possible, to leave room for more. */
 const STEP_GAP = 2 ** 20;
 

@@ -9,8 +9,8 @@ export const PLACE_BYTES = 1 + NUMBER_BYTES + 8 + 3;
 /** The offset of the actor's name in the first step of a list position. */
 export const PLACED_ACTOR = 1 + NUMBER_BYTES;
 
-const TWO_32 = 2 ** 32;
-const TWO_53 = 2 ** 53;
+export const TWO_32 = 2 ** 32;
+export const TWO_53 = 2 ** 53;
 
 /** Decodes the signed number that begins at offset `at` in a list position. */
 export function numberAt(place: string, at: number): number {
