@@ -217,11 +217,6 @@ function replicas(c: CommandContext): void {
 
 // ---------------------------------------------------------------------- INFO and what else there is to know
 
-/** Returns the number of slots that can be served. */
-function slotsServed(cluster: Cluster): number {
-  return slotRanges(cluster).reduce((n, r) => n + r.end - r.start + 1, 0);
-}
-
 /** Returns the number of nodes that own partitions. */
 export function clusterSize(cluster: Cluster): number {
   return new Set(cluster.ring.layout?.owners).size;
@@ -231,7 +226,8 @@ function info(c: CommandContext): void {
   const cluster = enabled(c);
   const { layout, name } = cluster.ring;
   const assigned = layout === null ? 0 : SLOTS;
-  const served = c.server.referral?.reason === 'cut-off' ? 0 : slotsServed(cluster);
+  const ranges = c.server.referral?.reason === 'cut-off' ? [] : slotRanges(cluster);
+  const served = ranges.reduce((n, r) => n + r.end - r.start + 1, 0);
   const { stats } = cluster.bus;
   const lines: [string, string | number][] = [
     ['cluster_state', served === SLOTS ? 'ok' : 'fail'],

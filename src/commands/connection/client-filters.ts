@@ -8,11 +8,6 @@ import type { CommandContext } from '../core/command.ts';
 
 type Filter = (client: Client) => boolean;
 
-/** Returns the type by which a TYPE filter selects the client. */
-function classOf(client: Client): string {
-  return client.subscriptions === null ? 'normal' : 'pubsub';
-}
-
 const CLASSES = new Set(['normal', 'master', 'replica', 'pubsub']);
 
 function classArgument(c: CommandContext, i: number): string {
@@ -48,7 +43,7 @@ function propertyFilter(c: CommandContext, name: string, i: number): Filter {
     }
     case 'type': {
       const type = classArgument(c, i);
-      return (client) => classOf(client) === type;
+      return (client) => type === (client.subscriptions === null ? 'normal' : 'pubsub');
     }
     case 'db': {
       const [db, last] = [integerArgument(c, i, 'DB'), c.keys.databasesByNumber.length - 1];

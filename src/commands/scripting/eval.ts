@@ -86,7 +86,7 @@ function bodyOf(c: CommandContext, how: By): Argv {
     sha = script.sha;
     if (server.scripts.addedCount > added) client.transaction?.newScripts.add(sha);
   }
-  const known = how === 'function' ? server.functions.libraryOf(sha) : script;
+  const known = how === 'function' ? server.functions.find(sha)?.library : script;
   if (known?.seesAllKeys !== false) (client.transaction ?? client.routing).seesMore = true;
   const seed = server.scripts.nextSeed();
   const db = client.transaction?.db ?? client.db;
@@ -121,12 +121,12 @@ function becomes(how: By): (c: CommandContext) => Argv | null {
 /** Returns true if the script or function is read-only by its own flags. */
 function onlyReads({ server }: CommandContext, argv: Argv, how: By): boolean {
   const which = scriptOf(argv).name;
-  if (how === 'function') return server.functions.find(which)?.flags.includes('no-writes') ?? false;
+  if (how === 'function') return server.functions.find(which)?.f.flags.includes('no-writes') ?? false;
   return server.scripts.cache.get(which)?.flags.noWrites ?? false;
 }
 
 function functionNamed(c: CommandContext, name: string): Pick<KnownScript, 'script' | 'flags'> {
-  const found = c.server.functions.find(name);
+  const found = c.server.functions.find(name)?.f;
   if (found === undefined) throw NO_FUNCTION;
   const { script, flags } = found;
   return {

@@ -61,7 +61,7 @@ const rightsOf = (c: CommandContext) => accessOf(c, READ)?.user ?? '';
 
 /** Returns the cursor's next rows and its id. If they are too long for a reply, it throws and the cursor stays. */
 function nextBatch({ searches: { cursors }, memory }: Server, cursor: Cursor): Reply {
-  const rows = cursors.nextRows(cursor);
+  const rows = cursor.table.rows.slice(cursor.at, cursor.at + cursor.options.count);
   return [rowsReply(cursor.table, rows, memory.reply), cursors.advance(cursor, rows.length)];
 }
 

@@ -273,46 +273,40 @@ export function extentOf(items: Items): StreamExtent {
  * deleted from the middle of the stream.
  */
 export class EntryCounts {
-  readonly added: number;
-  private readonly length: number;
-  private readonly first: StreamId;
-  private readonly last: StreamId;
-  private readonly deleted: StreamId;
+  readonly extent: StreamExtent;
 
-  constructor({ length, added, first, last, deleted }: StreamExtent) {
-    this.length = length;
-    this.added = added;
-    this.first = first;
-    this.last = last;
-    this.deleted = deleted;
+  constructor(extent: StreamExtent) {
+    this.extent = extent;
   }
 
   /** Returns true if the stream is not empty and `XDEL` has removed an entry with an id of at least `from`. */
   private hasGaps(from: StreamId): boolean {
-    if (this.length === 0 || this.deleted === FIRST_ID) return false;
-    return from <= this.deleted;
+    if (this.extent.length === 0 || this.extent.deleted === FIRST_ID) return false;
+    return from <= this.extent.deleted;
   }
 
   /** Returns the number of entries ever added up to and including `id`, or `UNKNOWN_READ_COUNT`. */
   addedUpTo(id: StreamId): number {
-    if (this.added === 0) return 0;
-    if (id === this.last || (this.length === 0 && id < this.last)) return this.added;
-    if (id !== FIRST_ID && id < this.deleted) return UNKNOWN_READ_COUNT;
-    if (id > this.last || (this.deleted !== FIRST_ID && this.deleted >= this.first)) return UNKNOWN_READ_COUNT;
-    if (id < this.first) return this.added - this.length;
-    return id === this.first ? this.added - this.length + 1 : UNKNOWN_READ_COUNT;
+    const { length, added, first, last, deleted } = this.extent;
+    if (added === 0) return 0;
+    if (id === last || (length === 0 && id < last)) return added;
+    if (id !== FIRST_ID && id < deleted) return UNKNOWN_READ_COUNT;
+    if (id > last || (deleted !== FIRST_ID && deleted >= first)) return UNKNOWN_READ_COUNT;
+    if (id < first) return added - length;
+    return id === first ? added - length + 1 : UNKNOWN_READ_COUNT;
   }
 
   /** Returns a group's new `entries-read` after `id` is delivered, given its previous count and last delivered id. */
   readAfter(read: number, last: StreamId, id: StreamId): number {
-    if (read !== UNKNOWN_READ_COUNT && last >= this.first && !this.hasGaps(last)) return read + 1;
-    return this.added > 0 ? this.addedUpTo(id) : read;
+    if (read !== UNKNOWN_READ_COUNT && last >= this.extent.first && !this.hasGaps(last)) return read + 1;
+    return this.extent.added > 0 ? this.addedUpTo(id) : read;
   }
 
   /** Returns the number of entries that the group has yet to read; null if the number is unknown. */
   lag({ last, entriesRead }: { last: StreamId; entriesRead: number }): number | null {
-    if (this.length === 0 || (last < this.first && this.deleted < this.first)) return this.length;
+    if (this.extent.length === 0 || (last < this.extent.first && this.extent.deleted < this.extent.first))
+      return this.extent.length;
     const done = entriesRead !== UNKNOWN_READ_COUNT && !this.hasGaps(last) ? entriesRead : this.addedUpTo(last);
-    return done === UNKNOWN_READ_COUNT ? null : this.added - done;
+    return done === UNKNOWN_READ_COUNT ? null : this.extent.added - done;
   }
 }

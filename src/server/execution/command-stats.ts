@@ -92,7 +92,7 @@ export class CommandStats {
     // A forwarded command is counted as a call by the node that sent it. It still enters this node's latency monitor
     // and slow log, because it has kept this node busy.
     if (client.origin === 'connection') {
-      stats.recordCall(command.stat, ms * 1000);
+      command.stat.recordCall(ms * 1000, stats.tracking);
       client.calls++;
     }
     stats.latency(command.stat.event, ms);
@@ -151,8 +151,8 @@ export class CommandStats {
       return;
     }
     const usec = (clock.monotonic() - placeholder.at) * 1000;
-    stats.recordCall(stat, usec);
-    for (const part of placeholder.parts ?? []) stats.recordCall(part, usec / placeholder.parts!.length);
+    stat.recordCall(usec, stats.tracking);
+    for (const part of placeholder.parts ?? []) part.recordCall(usec / placeholder.parts!.length, stats.tracking);
   }
 
   /**

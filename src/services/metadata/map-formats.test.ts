@@ -22,7 +22,7 @@ const ON_THE_BUS = new Map([
 ]);
 
 function expectApplied({ server }: Machine): void {
-  assert.equal(server!.functions.libraryOf('price')?.source.latin1Slice(), SOURCE);
+  assert.equal(server!.functions.find('price')?.library.source.latin1Slice(), SOURCE);
   assert.ok(server!.searches.indexes.get('0 i'));
   assert.deepEqual(server!.users.lines().slice(0, -1), [`user bob ${RULES}`]);
 }
@@ -59,7 +59,7 @@ test('a node reads, stores and sends the formats of 0.5.0', async () => {
     await s.cluster.stop(sender);
     await s.cluster.stop(receiver);
     await s.cluster.start(receiver);
-    assert.equal(receiver.server!.functions.libraryOf('price')?.name, 'shop');
+    assert.equal(receiver.server!.functions.find('price')?.library.name, 'shop');
     assert.ok(receiver.server!.searches.indexes.get('0 i'));
     assert.equal(receiver.server!.users.get('bob')?.describe(), RULES);
   });

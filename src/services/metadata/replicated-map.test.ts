@@ -54,7 +54,7 @@ test('all nodes run the same code after concurrent loads, a dead link or a full 
       server!.functions.keep([server!.functions.prepare(Buffer.from(source))]);
     const allRun = (f: string, source: string) =>
       s.until(`all nodes run ${source}`, () =>
-        machines.every(({ server }) => server!.functions.libraryOf(f)?.source.latin1Slice() === source),
+        machines.every(({ server }) => server!.functions.find(f)?.library.source.latin1Slice() === source),
       );
 
     // Both nodes have seen a timestamp that is ahead of their clocks, so their changes get the same one.

@@ -116,7 +116,7 @@ export class Functions {
   readonly budget = new Budget(outOfMemory('the libraries of functions', 'use FUNCTION DELETE'));
   /** The source of each library, by its name. */
   readonly map: ReplicatedMap<SettingEntry>;
-  /** The functions by their names in lower case, because FCALL ignores case. See `registrationOf` for duplicates. */
+  /** The functions by their names in lower case, because FCALL ignores case. See `find` for duplicates. */
   private readonly byName = new Map<string, Registration[]>();
   private readonly vm: Pick<ScriptVM, 'library'>;
   private readonly log: Log;
@@ -169,14 +169,6 @@ export class Functions {
       const isNew = [...changes].some(([name, entry]) => replaces(entry, this.map.entries.get(name)));
       await (isNew ? this.map.take(changes) : this.map.save());
     });
-  }
-
-  find(name: string): ScriptFunction | undefined {
-    return this.registrationOf(name)?.f;
-  }
-
-  libraryOf(name: string): Library | undefined {
-    return this.registrationOf(name)?.library;
   }
 
   get count(): number {
@@ -318,7 +310,7 @@ export class Functions {
    * Libraries that were loaded at two nodes at the same time may register the same function. Every node then calls that
    * of the later library, in whatever order the two have arrived.
    */
-  private registrationOf(name: string): Registration | undefined {
+  find(name: string): Registration | undefined {
     const all = this.byName.get(name.toLowerCase());
     if (all === undefined || all.length === 1) return all?.[0];
     const timestampOf = ({ name }: Library) => this.map.entries.get(name)!.timestamp;

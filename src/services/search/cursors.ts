@@ -7,7 +7,6 @@ import type { Random, Timer, Timers } from '../../ports/clock.ts';
 import type { Columns } from '../../search/aggregation/columns.ts';
 import type { Rows } from '../../search/aggregation/pipeline.ts';
 import type { CursorOptions } from '../../search/aggregation/plan.ts';
-import type { Row } from '../../search/core/values.ts';
 
 /** As in Redis, an index has at most this many cursors on one node. */
 export const MAX_CURSORS = 128;
@@ -80,10 +79,6 @@ export class Cursors {
   find(id: number, indexId: string, rights: string): Cursor | null {
     const cursor = this.byId.get(id);
     return cursor?.indexId === indexId && cursor.rights === rights ? cursor : null;
-  }
-
-  nextRows({ table, at, options }: Cursor): Row[] {
-    return table.rows.slice(at, at + options.count);
   }
 
   /** Moves the cursor on and restarts its timeout. Returns its id, or 0 if it has reached the end and is closed. */

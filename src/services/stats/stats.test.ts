@@ -18,8 +18,8 @@ function make() {
 test('a command counts its calls and their time', () => {
   const { stats } = make();
   const get = new CommandStat('get');
-  for (let i = 0; i < 90; i++) stats.recordCall(get, 3);
-  for (let i = 0; i < 10; i++) stats.recordCall(get, 1000);
+  for (let i = 0; i < 90; i++) get.recordCall(3, stats.tracking);
+  for (let i = 0; i < 10; i++) get.recordCall(1000, stats.tracking);
   assert.equal(get.calls, 100);
   assert.equal(get.totalUsec(), 90 * 3 + 10_000);
   assert.equal(get.percentile(50), 3);
@@ -37,10 +37,10 @@ test('calls that were not timed are reckoned as the next one that was, and the l
   const { stats } = make();
   const get = new CommandStat('get');
   assert.ok(get.calls >= get.nextTimedCall, 'the first is to be timed');
-  stats.recordCall(get, 10);
+  get.recordCall(10, stats.tracking);
   assert.ok(get.calls < get.nextTimedCall);
   get.calls += 3;
-  stats.recordCall(get, 500);
+  get.recordCall(500, stats.tracking);
   assert.equal(get.totalUsec(), 10 + 4 * 500);
   get.calls += 100;
   assert.ok(get.calls >= get.nextTimedCall);
@@ -55,7 +55,7 @@ test('calls that were not timed are reckoned as the next one that was, and the l
 test('percentiles are within a quarter of the truth', () => {
   const { stats } = make();
   const stat = new CommandStat('x');
-  for (let usec = 1; usec <= 100_000; usec += 7) stats.recordCall(stat, usec);
+  for (let usec = 1; usec <= 100_000; usec += 7) stat.recordCall(usec, stats.tracking);
   for (const p of [1, 10, 50, 90, 99, 99.9]) {
     const truth = p * 1000;
     const found = stat.percentile(p);
@@ -68,7 +68,7 @@ test('without tracking there is no histogram', () => {
   const { stats, config } = make();
   assert.equal(config.set([['latency-tracking', 'no']]), null);
   const stat = new CommandStat('x');
-  stats.recordCall(stat, 5);
+  stat.recordCall(5, stats.tracking);
   assert.equal(stat.histogram, null);
   assert.equal(stat.percentile(50), 0);
 });

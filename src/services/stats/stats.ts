@@ -134,13 +134,6 @@ export class Stats {
     config.follow('latency-tracking', () => (this.tracking = config.bool('latency-tracking')));
   }
 
-  // ------------------------------------------------------------------ commands
-
-  /** A client's command ran and was timed. */
-  recordCall(stat: CommandStat, usec: number): void {
-    stat.recordCall(usec, this.tracking);
-  }
-
   // ------------------------------------------------------------------ errors
 
   /**
