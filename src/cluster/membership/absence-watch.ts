@@ -1,3 +1,8 @@
+/**
+ * Expels members that have been unreachable for longer than `tombstone-grace`. This file feeds the rules in
+ * `expulsion.ts` with the health of each member, saves the downtime counters so that they survive a restart, and
+ * carries out the verdict by publishing a layout (the assignment of partitions to members) without the expelled member.
+ */
 import { claim } from '../../ring/claim.ts';
 import { Expulsion, judgeAbsences, type Sighting, seesMajority } from './expulsion.ts';
 import type { Membership, MembershipDeps, MembershipOptions } from './membership.ts';
