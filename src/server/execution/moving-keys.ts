@@ -30,7 +30,7 @@ export function waitMsFor(move: KeyMove, { server }: Runner): number {
 }
 
 export class MovingKeys {
-  private readonly waiting = new Set<Client>();
+  readonly waiting = new Set<Client>();
   private timer: Timer | null = null;
   private readonly runner: Runner;
   private readonly routing: CommandRouting | null;
@@ -42,10 +42,6 @@ export class MovingKeys {
       runner.blocking.onKeysMoved(move);
       this.retryAll();
     });
-  }
-
-  onClientGone(client: Client): void {
-    this.waiting.delete(client);
   }
 
   /** Returns true if the command may not run during the move. It has then been suspended, refused or sent back. */
