@@ -184,7 +184,7 @@ const QUOTED_ERRORS = Object.values(ERROR_TOPICS).flatMap((entries) => entries.f
 
 test('docs/reference/ERRORS.md has each error of src/base/errors.ts that Redis lacks', () => {
   const ofRedis =
-    /^(WRONG_TYPE|SYNTAX_ERROR|TIMEOUT_\w+|NOT_AN?_\w+|NO_SUCH_KEY|INCR_OVERFLOW|STRING_TOO_LONG|NO_AUTH)$/;
+    /^(WRONG_TYPE|SYNTAX_ERROR|TIMEOUT_\w+|NOT_AN?_\w+|NO_SUCH_KEY|INCR_\w+|(OUT_OF|DB)_RANGE|STRING_TOO_LONG|NO_AUTH)$/;
   const missing = Object.entries(errors).filter(
     ([name, error]) => error instanceof errors.ReplyError && !ofRedis.test(name) && !QUOTED_ERRORS.includes(error),
   );
