@@ -105,8 +105,7 @@ test('the pages of the npm package link only to files of the package', () => {
   const entries: string[] = JSON.parse(read('package.json')).files;
   const isShipped = (file: string) =>
     entries.findLast((entry) => `${file}/`.startsWith(`${entry.replace(/^!/, '')}/`))?.startsWith('!') === false;
-  const unchecked = ['README.md', 'docs/reference/PERFORMANCE.md'];
-  const links = LINKS.filter(({ from }) => isShipped(from) && !unchecked.includes(from));
+  const links = LINKS.filter(({ from }) => isShipped(from));
   assert.ok(links.length > 0 && !isShipped('docs/internals/README.md'));
   assert.deepEqual(
     links.filter(({ file }) => !isShipped(file)),

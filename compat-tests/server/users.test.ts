@@ -59,7 +59,13 @@ test('a file of users is read at the start, written by ACL SAVE, and read again 
   fs.appendFileSync(file, 'user later off\n');
   await assert.rejects(admin.acl('LOAD'), /Duplicate user 'later' found on line 5/);
   assert.equal(await app.acl('WHOAMI'), 'app');
-  fs.writeFileSync(file, written.replace(/^user later.*\n/m, ''), 'latin1');
+  fs.writeFileSync(file, written, 'latin1');
+  assert.equal(await admin.acl('LOAD'), 'OK');
+  assert.equal(await app.get('app:1'), null);
+  fs.writeFileSync(file, written.replace(/^user app.*/m, '$& -get'), 'latin1');
+  assert.equal(await admin.acl('LOAD'), 'OK');
+  await assert.rejects(app.get('app:1'), /NOPERM/);
+  fs.writeFileSync(file, written.replace(/^user app.*\n/m, ''), 'latin1');
   const closed = new Promise((resolve) => app.once('end', resolve));
   assert.equal(await admin.acl('LOAD'), 'OK');
   await arrival('the end of the connection', closed);

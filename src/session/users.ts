@@ -302,13 +302,7 @@ export class Users {
       }
     }
     if (user === undefined || draft.bytes > FREE_BYTES) this.budget.mustFit(draft.bytes - (user?.bytes ?? 0));
-    if (user === undefined) this.add(draft);
-    else this.replace(user, draft);
-  }
-
-  private add(user: User): void {
-    this.byName.set(user.name, user);
-    this.budget.add(user.bytes);
+    this.put(draft);
   }
 
   /**
@@ -328,15 +322,16 @@ export class Users {
       if (!(error instanceof BadRule)) throw error;
       [draft, refused] = [new User(name, this.empty), error.message];
     }
-    const user = this.byName.get(name);
-    if (user === undefined) this.add(draft);
-    else this.replace(user, draft);
+    this.put(draft);
     return refused;
   }
 
-  /** Replaces a user's rules. Clients that are logged in as the user get the new permissions at once. */
-  private replace(user: User, draft: User): void {
-    if (user !== this.default) this.budget.add(draft.bytes - user.bytes);
+  /** Adds a user, or replaces its rules. Clients that are logged in as the user get the new permissions at once. */
+  private put(draft: User): void {
+    const user = this.byName.get(draft.name);
+    if (user !== this.default) this.budget.add(draft.bytes - (user?.bytes ?? 0));
+    if (user === undefined) this.byName.set(draft.name, draft);
+    if (user === undefined || user.describe() === draft.describe()) return;
     user.copyFrom(draft);
     this.closeListeners(user);
     this.updateAllRights();
@@ -384,8 +379,7 @@ export class Users {
       const saysOff = words.some((word) => word.toLowerCase() === 'off');
       if (!user.isOn && !saysOff)
         this.log.warn({ user: name }, "a user is disabled: there is no 'on' in its description");
-      if (name === DEFAULT) this.default.copyFrom(user);
-      else this.add(user);
+      this.put(user);
     }
   }
 
@@ -409,15 +403,9 @@ export class Users {
     });
     if (wrong.length > 0) return [...wrong, NOTHING_CHANGED].join(' ');
     this.inFile = lines.map(wordsOfLine);
-    const former = this.byName;
-    const draft = users.get(DEFAULT) ?? this.usualDefault();
-    this.byName = users.set(DEFAULT, this.default);
-    this.budget.usedBytes = [...users.values()].reduce(
-      (sum, user) => sum + (user === this.default ? 0 : user.bytes),
-      0,
-    );
-    this.replace(this.default, draft);
-    for (const user of former.values()) if (user !== this.default) this.closeClientsOf(user.name);
+    if (!users.has(DEFAULT)) users.set(DEFAULT, this.usualDefault());
+    for (const name of [...this.byName.keys()]) if (!users.has(name)) this.remove(name);
+    for (const user of users.values()) this.put(user);
     return null;
   }
 

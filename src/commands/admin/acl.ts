@@ -261,7 +261,7 @@ export const aclCommands: CommandSpec[] = [
         name: 'load',
         arity: 2,
         complexity: PER_USER,
-        summary: 'Reads all users from aclfile anew, and ends the connections of all but the default one.',
+        summary: 'Reads all users from aclfile anew, and ends the connections of those that it lacks.',
         handler: load,
       },
       {
