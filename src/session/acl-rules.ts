@@ -168,12 +168,19 @@ export class Selector {
     else if (word === 'nocommands' || word === '-@all') this.resetCommands(false);
     else if (rule[0] === '~' || rule[0] === '%') this.addKeys(rule);
     else if (rule[0] === '&') this.addChannels(rule.slice(1));
-    else if (/^[+-]/.test(rule) && isAbsent(word.slice(1))) return;
+    else if (/^[+-]/.test(rule) && isAbsent(word.slice(1)) && !this.isOffered(word.slice(1))) return;
     // Valkey writes `alldbs` for every user. In Gramme every user has access to all databases anyway.
     else if (word === 'alldbs') return;
     else if (word === 'resetdbs' || word.startsWith('db=')) throw new BadRule(BY_DATABASE);
     else if (/^[+-]/.test(rule)) this.setCommands(word);
     else throw new BadRule(SYNTAX);
+  }
+
+  /** `isAbsent` covers all commands of Redis's modules, of which Gramme has some. */
+  private isOffered(name: string): boolean {
+    const [container, sub] = name.split('|');
+    const command = this.catalogue.command(container);
+    return command !== undefined && (sub === undefined || (command.subcommands?.has(sub) ?? true));
   }
 
   private setCommands(rule: string): void {

@@ -165,3 +165,34 @@ test('files may have comments, and rules about what only Redis or Valkey has', (
   assert.throws(() => usersOf('user a +@all -flushal'), /Unknown command/);
   assert.throws(() => usersOf('user a +@all db=1'), /can not be restricted to databases/);
 });
+
+test('a rule that names a command of the table takes effect', () => {
+  const users = usersOf();
+  for (const { fullName, id } of table.all) {
+    users.change('a', ['reset', `+${fullName}`]);
+    users.change('b', ['reset', '+@all', `-${fullName}`]);
+    assert.deepEqual(
+      ['a', 'b'].map((name) => users.get(name)!.selectors[0]['commands'][id]),
+      [1, 0],
+      fullName,
+    );
+  }
+});
+
+test('a file without the default user keeps the password of a cluster', () => {
+  const users = usersOf('aclfile x', 'user a on');
+  users.change('default', ['>secret']);
+  assert.equal(users.load(true), null);
+  assert.ok(!users.default.isOpen && users.default.isPassword('secret'));
+});
+
+test('odd names and patterns are read back as they were given, or are refused', () => {
+  assert.ok(usersOf('aclfile x', 'user a on >voil\xc3\xa0').get('a')!.isPassword('voil\xc3\xa0'));
+  assert.ok(usersOf('user "" on').get('')!.isOn);
+  assert.throws(() => usersOf().change('a', ['(+get ~report(*))']), /can't end with/);
+  assert.ok(may(usersOf('user a (+get ~report(*[)])'), 'a', 'get report(1)'));
+});
+
+test('DDEL needs the right to read, since its context shows the sums of a counter', () => {
+  assert.ok(!may(usersOf('user a +@all %W~*'), 'a', 'ddel k'));
+});

@@ -24,6 +24,7 @@ export interface Rights {
 const HASH = /^[0-9a-f]{64}$/;
 const BAD_HASH = 'The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters';
 const NO_SUCH_PASSWORD = 'The password you are trying to remove from the user does not exist';
+const ENDS_SELECTOR = "A pattern in a selector can't end with ')'. Write '[)]' instead";
 const DUPLICATE = 'Duplicate user found. A user can only be defined once in config files';
 const NOTHING_CHANGED = 'WARNING: ACL errors detected, no change to the previously active ACL rules was performed';
 const DEFAULT = 'default';
@@ -113,7 +114,11 @@ export class User implements Rights {
 
   private inParentheses(rules: string): Selector {
     const selector = this.empty();
-    for (const rule of rules.split(/[\t-\r ]+/)) if (rule !== '') selector.set(rule);
+    for (const rule of rules.split(/[\t-\r ]+/)) {
+      // `describe` may put the rule anywhere in the selector, where it would be taken for the selector's end.
+      if (rule.endsWith(')')) throw new BadRule(ENDS_SELECTOR);
+      if (rule !== '') selector.set(rule);
+    }
     return selector;
   }
 
@@ -272,7 +277,7 @@ export class Users {
   /** Closes the user's clients that are subscribed to a channel or pattern which the user may no longer access. */
   private closeListeners(user: User): void {
     for (const client of [...this.clients.values()]) {
-      if (client.user !== user || client.subscriptions === null) continue;
+      if (client.user !== user || client.subscriptions === null || client.isSentinel) continue;
       const { names } = client.subscriptions;
       const mayHear = (name: string, isPattern: boolean) => user.selectors.some((s) => s.mayHear(name, isPattern));
       if (!names.every((set, kind) => [...set].every((name) => mayHear(name, kind === PATTERN)))) this.close(client);
@@ -365,7 +370,7 @@ export class Users {
     for (const { values, where } of config.users) {
       const [name = '', ...words] = values;
       const problem = (what: string) => new GrammeError('CONFIG', `${where}: ${what}`);
-      if (name === '' || hasBlanks(name))
+      if (values.length === 0 || hasBlanks(name))
         throw problem("Usernames can't be empty, or contain spaces or null characters");
       if (seen.has(name)) throw problem(DUPLICATE);
       seen.add(name);
@@ -383,8 +388,12 @@ export class Users {
     }
   }
 
-  /** Replaces all users by those in `aclfile`. If the file has any error, changes nothing and returns the error. */
-  load(): string | null {
+  /**
+   * Replaces all users by those in `aclfile`. If the file has any error, changes nothing and returns the error.
+   * @param isShared true in a cluster, where this node's `requirepass` may be outdated. A file without the default user
+   *   then leaves that user as it is
+   */
+  load(isShared = false): string | null {
     const file = this.config.get('aclfile');
     let text: string;
     try {
@@ -403,7 +412,7 @@ export class Users {
     });
     if (wrong.length > 0) return [...wrong, NOTHING_CHANGED].join(' ');
     this.inFile = lines.map(wordsOfLine);
-    if (!users.has(DEFAULT)) users.set(DEFAULT, this.usualDefault());
+    if (!users.has(DEFAULT)) users.set(DEFAULT, isShared ? this.default : this.usualDefault());
     for (const name of [...this.byName.keys()]) if (!users.has(name)) this.remove(name);
     for (const user of users.values()) this.put(user);
     return null;
@@ -437,7 +446,7 @@ export class Users {
     };
     let rules: string[] = [];
     try {
-      rules = joined(words.map((word) => word.trim()));
+      rules = joined(words.map(trimBlanks));
     } catch (error) {
       failed(error, null);
     }

@@ -109,7 +109,7 @@ function load(c: CommandContext): void {
   const { config, users } = c.server;
   if (config.get('aclfile') === '') throw NO_FILE;
   const before = users.all();
-  const wrong = users.load();
+  const wrong = users.load(c.server.sharedSettings !== null);
   if (wrong !== null) throw new ReplyError(`ERR ${wrong}`);
   const names = new Set([...before, ...users.all()].map((user) => settingOfUser(user.name)));
   replyShared(c, [...names], true, (out) => out.ok());

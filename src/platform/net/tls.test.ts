@@ -185,6 +185,7 @@ test('bad settings are refused with an error that says what is wrong', { skip },
   await refused(of('server', { caFile: '' }), /without a CA/);
   await refused(of('server', { caFile: '', caDir: file('none') }), /tls-ca-cert-dir/);
   await refused(of('server', { protocols: 'SSLv3' }), /tls-protocols/);
+  await refused(of('server', { ciphersuites: 'TLS-AES-256-GCM-SHA384' }), /tls-ciphersuites/);
   await refused(of('server', { keyFile: file('client.key') }), /settings are invalid/);
   await refused(of('locked', { keyFilePass: 'wrong' }), /settings are invalid/);
   const options = { host: '127.0.0.1', port: 1, timeoutMs: 100, tls: of('server', { certFile: file('nothing') }) };

@@ -92,10 +92,10 @@ function protocols(text: string): tls.SecureContextOptions {
 export function cipherList(ciphers: string | undefined, suites: string | undefined): string {
   const defaults = tls.DEFAULT_CIPHERS.split(':');
   const isSuite = (name: string) => name.startsWith('TLS_');
-  return [
-    suites || defaults.filter(isSuite).join(':'),
-    ciphers || defaults.filter((name) => !isSuite(name)).join(':'),
-  ].join(':');
+  const chosen = (suites ? suites.split(':') : defaults).filter(isSuite);
+  if (suites && chosen.length === 0)
+    throw new GrammeError('CONFIG', `tls-ciphersuites: '${suites}' names no suite such as TLS_AES_256_GCM_SHA384`);
+  return [chosen.join(':'), ciphers || defaults.filter((name) => !isSuite(name)).join(':')].join(':');
 }
 
 function settings(o: TlsOptions): tls.SecureContextOptions {

@@ -65,6 +65,7 @@ export class Connections {
   readonly limits: ClientLimits;
   private nextClientId = 1;
   private isThrottled = false;
+  private awaitsUsers = false;
   /** The number of calls of `holdNewInput` that are not released yet. */
   private holds = 0;
   private overloadedAt: number | null = null;
@@ -282,7 +283,7 @@ export class Connections {
 
   /** Returns true if the store is overloaded. A few large values can cause that long before the next periodic check. */
   private throttleIfOverloaded(): boolean {
-    if (this.server.store.isOverloaded()) this.throttle(true, false);
+    if (this.server.store.isOverloaded()) this.throttle(true, this.awaitsUsers);
     return this.waitsForDisk;
   }
 
@@ -351,6 +352,11 @@ export class Connections {
       if (this.clients.size > 0) delays.waited(delays.disk, this.overloadedAt, this.clients.size);
       this.overloadedAt = null;
     }
+    // The clients that have connected meanwhile were judged by an outdated default user.
+    if (this.awaitsUsers && !awaitsUsers)
+      for (const client of this.clients.values())
+        if (client.origin === 'connection' && client.reads === 0) this.server.users.beginAsDefault(client);
+    this.awaitsUsers = awaitsUsers;
     const isThrottled = isOverloaded || awaitsUsers;
     if (isThrottled === this.isThrottled) return;
     this.isThrottled = isThrottled;

@@ -13,9 +13,11 @@ import type { Server } from '../../services/context.ts';
 import type { Client } from '../../session/client.ts';
 
 /**
- * The node reads for this many pauses of this many ms. Each pause lets the event loop poll the sockets at least once.
+ * The node reads until this many pauses in a row have brought no new connection, and for `MAX_PAUSES` at most. Each
+ * pause lets the event loop poll the sockets at least once, but a poll may accept only one connection.
  */
-const PAUSES = 4;
+const QUIET_PAUSES = 4;
+const MAX_PAUSES = 80;
 const PAUSE_MS = 25;
 /** A new connection is exempt if one of its first commands, within this many bytes, is `CLIENT REPLY OFF`. */
 const GREETING_BYTES = 512;
@@ -49,7 +51,11 @@ export class Thaw {
     const dropped = (this.dropped = { connections: 0, commands: 0 });
     const release = this.holdInput();
     for (const client of this.server.clients.values()) client.input.isStopped ||= !client.isMuted;
-    for (let i = 0; i < PAUSES; i++) await this.cluster.sleep(PAUSE_MS);
+    for (let pauses = 0, quiet = 0; quiet < QUIET_PAUSES && pauses < MAX_PAUSES; pauses++) {
+      const before = this.server.stats.connectionsReceived;
+      await this.cluster.sleep(PAUSE_MS);
+      quiet = this.server.stats.connectionsReceived === before ? quiet + 1 : 0;
+    }
     this.dropped = null;
     release();
     if (dropped.commands > 0)

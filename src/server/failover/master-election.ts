@@ -8,7 +8,8 @@
  *
  * - by the master itself, when it stops or can't write. It first holds back its clients' new commands and finishes the
  *   others, because clients drop and repeat their commands in flight when the answer changes;
- * - by each node that reaches a majority, when the master is lost. They all choose the same successor;
+ * - by each node that reaches a majority, when the master is lost, or can't write and fails to resign. They all choose
+ *   the same successor;
  * - by the last living node, with an epoch that loses against the choice of any majority.
  */
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
@@ -22,6 +23,8 @@ import type { SwitchMaster } from './switch-master.ts';
 
 /** A master resigns when it has been unable to write for this many ms. */
 export const UNFIT_MS = 2000;
+/** A master that lacks a majority or is starved can't resign, so its peers replace it after this many ms. */
+export const OVERDUE_MS = 2 * UNFIT_MS;
 const TELL_MS = 500;
 /** A node that has not run `check` for this many ms has stalled, and may have missed a switch. */
 const STALLED_MS = 1000;
@@ -36,7 +39,7 @@ const NO_CHOICE: Choice = { epoch: 0, master: '' };
 
 export class MasterElection implements Election {
   /** What each peer with a Sentinel port has last said of itself. */
-  readonly sentinels = new Map<string, { port: number; isFit: boolean }>();
+  readonly sentinels = new Map<string, { port: number; unfitSince: number | null }>();
   private choice = NO_CHOICE;
   /** The cluster in which `choice` was made. */
   private clusterId = '';
@@ -80,7 +83,7 @@ export class MasterElection implements Election {
     const hasMajority = isAware && reachesMajority(cluster);
     this.isLastSurvivor = isAware && !hasMajority && ring.members.every((id) => id === self || peers.get(id).isGone);
     if (!hasMajority) this.state = 'outdated';
-    if (this.isLastSurvivor) [this.choice, this.named] = [{ epoch: SURVIVOR_EPOCH, master: self }, self];
+    if (this.isLastSurvivor) this.choice = { epoch: SURVIVOR_EPOCH, master: self };
     else if (hasMajority && this.state === 'outdated') void this.catchUp();
     else if (this.state === 'current') this.review(now);
   }
@@ -107,6 +110,7 @@ export class MasterElection implements Election {
       if (now - (this.unfitSince ?? now) >= UNFIT_MS && this.fitSuccessor !== null) void this.resign();
     } else if (!ring.isMember(master) || this.switchMaster.isLost(master, now))
       this.choose(this.fitSuccessor ?? successorOf(this.cluster, master, (id) => this.mayLead(id)));
+    else if (now - (this.sentinels.get(master)?.unfitSince ?? now) >= OVERDUE_MS) this.choose(this.fitSuccessor);
     this.announce();
   }
 
@@ -116,7 +120,8 @@ export class MasterElection implements Election {
   }
 
   private get fitSuccessor(): string | null {
-    const isFit = (id: string) => (id === this.cluster.self ? this.unfitSince === null : this.sentinels.get(id)!.isFit);
+    const isFit = (id: string) =>
+      (id === this.cluster.self ? this.unfitSince : this.sentinels.get(id)!.unfitSince) === null;
     return successorOf(this.cluster, this.choice.master, (id) => this.mayLead(id) && isFit(id));
   }
 
@@ -172,7 +177,8 @@ export class MasterElection implements Election {
   }
 
   private hear(peer: Peer, r: ByteReader): void {
-    this.sentinels.set(peer.id, { port: r.varint(), isFit: r.u8() === 1 });
+    const since = this.sentinels.get(peer.id)?.unfitSince ?? this.server.clock.monotonic();
+    this.sentinels.set(peer.id, { port: r.varint(), unfitSince: r.u8() === 1 ? null : since });
     this.forgetOtherCluster();
     const [theirs, own] = [{ epoch: r.varint(), master: r.str() }, this.choice];
     const wins = theirs.epoch > own.epoch || (theirs.epoch === own.epoch && theirs.master < own.master);

@@ -127,9 +127,9 @@ export class Endpoints {
   ofLoneNode(asker: Connection | null): Endpoint {
     const local = hostAndPort(asker?.local ?? '');
     // a unix socket has no port
-    const ip = local.port > 0 ? local.host : '127.0.0.1';
-    const announced = { ...this.own, tlsPort: this.config.num('tls-port') };
-    return this.endpoint(ip, this.config.num('port'), 0, announced, asker);
+    const ip = this.config.get('cluster-announce-ip') || (local.port > 0 ? local.host : '127.0.0.1');
+    const port = this.config.num('port') && (this.config.num('cluster-announce-port') || this.config.num('port'));
+    return this.endpoint(ip, port, 0, this.own, asker);
   }
 
   private endpoint(

@@ -1,7 +1,7 @@
 // @isolation simulated
 /** All Sentinel ports name one master, keep it for as long as it is well, and tell of each change once. */
 import assert from 'node:assert/strict';
-import { UNFIT_MS } from '../../server/failover/master-election.ts';
+import { OVERDUE_MS, UNFIT_MS } from '../../server/failover/master-election.ts';
 import type { Machine } from '../cluster.ts';
 import { cases, longTest, scaledTest, test } from '../effort.ts';
 import { DURABLE, FailoverScene, switchMessage } from './failover-scene.ts';
@@ -106,7 +106,7 @@ test('the loss of another node, a short pause, a dead link and a busy master cha
   });
 });
 
-longTest('the last living node names itself and publishes nothing, and stays the master when the others return', () => {
+longTest('the last living node names itself, and publishes that only when the others have returned', () => {
   const s = new Scene(3);
   return s.play(async () => {
     const { master, others, listeners } = await s.begin();
@@ -114,10 +114,11 @@ longTest('the last living node names itself and publishes nothing, and stays the
     s.kill(others[1]);
     await s.time.sleep(1000);
     assert.equal(await s.namedAt(others[0]), others[0]);
+    assert.deepEqual(listeners[0].heard, []);
     await s.heal();
     await s.time.sleep(1000);
     assert.equal(await s.agreed(), others[0]);
-    assert.deepEqual(listeners[0].heard, []);
+    assert.deepEqual(listeners[0].heard, [switchMessage(master, others[0])]);
   });
 });
 
@@ -145,6 +146,21 @@ longTest('a master that can not write resigns', () => {
   });
 });
 
+longTest('a master that can neither write nor resign is replaced by its peers', () => {
+  const s = new Scene(5, [['linearizable-keys', 'all', '*']]);
+  return s.play(async () => {
+    const { master, others, listeners } = await s.begin();
+    s.network.partition(
+      [master.host],
+      others.slice(1).map(({ host }) => host),
+    );
+    await s.time.sleep(OVERDUE_MS + 5000);
+    const successor = await s.agreed(others);
+    assert.notEqual(successor, master);
+    for (const { heard } of listeners) assert.deepEqual(heard, [switchMessage(master, successor)]);
+  });
+});
+
 test('the port serves no data, and hears no message of a client', () => {
   const s = new Scene(3, [['sentinel-login', 'no']]);
   return s.play(async () => {
@@ -152,6 +168,8 @@ test('the port serves no data, and hears no message of a client', () => {
     const listener = await s.session(sentinelOf(at), 'PSUBSCRIBE', '*');
     assert.equal(await s.call(at, 'PUBLISH', '+switch-master', 'm a 1 b 2'), 0);
     assert.equal(await s.call(at, 'CONFIG', 'SET', 'requirepass', 'secret'), 'OK');
+    assert.deepEqual(at.server!.users.define('default', 'on >secret +@all'), null);
+    assert.equal(at.server!.channels.localAudience('+switch-master', true).length, 1);
     const guest = await s.session(sentinelOf(at), 'PING');
     assert.deepEqual(await guest.send('ROLE'), ['sentinel', ['m']]);
     for (const line of [

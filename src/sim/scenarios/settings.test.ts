@@ -105,6 +105,20 @@ test('a deleted user can log in nowhere, not even at a node that has just starte
   });
 });
 
+test('a client that connects to a starting node needs the password that was set meanwhile', async () => {
+  const o = new Admin(3, BOB);
+  await o.cluster.play(async () => {
+    const [a, b, c] = o.cluster.machines;
+    await o.cluster.stop(c);
+    await o.cluster.time.sleep(3000);
+    assert.deepEqual(await o.say(a, 'CONFIG SET requirepass secret'), ['OK']);
+    for (const other of [a, b]) o.cluster.network.clog(other.host, c.host);
+    await o.cluster.start(c);
+    o.cluster.time.after(300, () => o.cluster.network.healAll());
+    assert.match(String(await o.say(c, 'ACL WHOAMI')), /^-NOAUTH/);
+  });
+});
+
 test('the reply names a node that may still allow what was forbidden, and the status finds it', async () => {
   const o = new Admin(3, BOB);
   await o.cluster.play(async () => {
