@@ -45,3 +45,17 @@ longTest('a frozen node runs no command of a connection that was closed meanwhil
   assert.deepEqual(await other.call('MGET', 'closed', 'reset', 'late'), [null, null, null]);
   assert.match(node.log, /"commands":[45],.*has dropped the commands/);
 });
+
+longTest('nor does it run those of the hundreds of connections that wait to be accepted', async (t) => {
+  const [node, other] = (await startNodes(t, { count: 3, mode: 'process' })).nodes;
+  await node.call('PING');
+  node.child.signal('SIGSTOP');
+  await sleep(200);
+  const sockets = Array.from({ length: 400 }, () => connect(node.port, '127.0.0.1').on('error', () => {}));
+  t.after(() => sockets.map((socket) => socket.destroy()));
+  await Promise.all(sockets.map((socket) => once(socket.end('INCR late\r\n'), 'finish')));
+  await sleep(1300);
+  node.child.signal('SIGCONT');
+  await node.child.printed(/"commands":400,.*has dropped the commands/);
+  assert.equal(await other.call('GET', 'late'), null);
+});

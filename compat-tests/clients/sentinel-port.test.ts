@@ -88,3 +88,12 @@ test('a client with TLS and a login finds the TLS port of a single node', { skip
     /needs sentinel-master-name/,
   );
 });
+
+test('a node without peers names the address that it is to announce', async (t) => {
+  const port = await freePort();
+  const announced = { 'cluster-announce-ip': '192.0.2.7', 'cluster-announce-port': 7001 };
+  await startNode(t, { directives: { 'sentinel-master-name': 'm', 'sentinel-port': port, ...announced } });
+  const sentinel = await Pipeline.connect(port);
+  t.after(() => sentinel.close());
+  assert.match(await sentinel.call('SENTINEL', 'GET-MASTER-ADDR-BY-NAME', 'm'), /\n192\.0\.2\.7\r\n.*\n7001\r\n$/s);
+});

@@ -147,7 +147,7 @@ longTest('a master that can not write resigns', () => {
 });
 
 longTest('a master that can neither write nor resign is replaced by its peers', () => {
-  const s = new Scene(5, [['linearizable-keys', 'all', '*']]);
+  const s = new Scene(5, [['write-min-nodes', '3']]);
   return s.play(async () => {
     const { master, others, listeners } = await s.begin();
     s.network.partition(
