@@ -40,7 +40,7 @@ export interface Path {
   steps: Step[];
 }
 
-const NAME = /[\w\-+:$#%^~/@\x80-\xff]+/y;
+const NAME = /[\w\-+:$#%^~`/@\x80-\xff]+/y;
 const INTEGER = /-?\d+/y;
 const LITERAL = /-?\d+(\.\d+)?([eE][-+]?\d+)?|true|false|null/y;
 const COMPARISON = /==|!=|<=|>=|=~|<|>/y;

@@ -159,7 +159,11 @@ export class Selection<N extends Node> {
         return this.valuesOf(test.operand, node).length > 0;
       case 'compare': {
         const right = this.valuesOf(test.right, node);
-        return this.valuesOf(test.left, node).some((a) => right.some((b) => this.compares(a, test.by, b)));
+        const left = this.valuesOf(test.left, node);
+        // As in Redis, `!=` is the negation of `==`, so it holds if a side has no value.
+        const by = test.by === '!=' ? '==' : test.by;
+        const hasPair = left.some((a) => right.some((b) => this.compares(a, by, b)));
+        return test.by === '!=' ? !hasPair : hasPair;
       }
     }
   }
@@ -173,11 +177,11 @@ export class Selection<N extends Node> {
     return this.fromRoot.get(operand)!;
   }
 
-  private compares(a: N, by: Comparison, b: N): boolean {
+  private compares(a: N, by: Exclude<Comparison, '!='>, b: N): boolean {
     this.spend(1 + (a.text.length + b.text.length) / VISIT_BYTES);
     if (by === '=~') return isString(a.text) && isString(b.text) && this.matches(a.text, b.text);
     const sign = compare(a.text, b.text);
-    if (by === '==' || by === '!=') return (sign === 0 || this.isEqual(a, b)) === (by === '==');
+    if (by === '==') return sign === 0 || this.isEqual(a, b);
     return (sign === 0 && by.endsWith('=')) || sign === (by.startsWith('<') ? -1 : 1);
   }
 

@@ -67,10 +67,11 @@ export function* membersOf(text: string): Generator<[name: string, value: string
   }
 }
 
-/** The sign of a - b for two numbers or two strings; otherwise NaN. */
+/** Returns the sign of a - b for two scalars of one type, and otherwise NaN. `false` is less than `true`. */
 export function compare(a: string, b: string): number {
-  const read = isNumber(a) && isNumber(b) ? exactValue : isString(a) && isString(b) ? unquote : null;
-  if (read === null) return Number.NaN;
+  const areNumbers = isNumber(a) && isNumber(b);
+  if (!areNumbers && (isContainer(a) || kindOf(a) !== kindOf(b))) return Number.NaN;
+  const read = areNumbers ? exactValue : isString(a) ? unquote : String;
   const [x, y] = [read(a), read(b)];
   return x < y ? -1 : x > y ? 1 : 0;
 }

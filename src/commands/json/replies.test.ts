@@ -237,3 +237,24 @@ test('JSON.MSET skips a write whose matches an earlier write has removed', () =>
     ['MSET k $.l 0 k $.l[*] 2', null, '{"l":0,"n":1}'],
     ['MSET k $.l 0 k $.l[1] 2', 'ERR array index out of range'],
   ]));
+
+test('`!=` is the negation of `==`, also for a missing value and for several values', () =>
+  check('[{"a":[1,2]},{"a":[2]},{"a":[]},{}]', [
+    ['GET k $[?@.a[0]!=1]', '[{"a":[2]},{"a":[]},{}]'],
+    ['GET k $[?1!=@.a[*]]', '[{"a":[2]},{"a":[]},{}]'],
+    ['GET k $[?@.a!=$[1].a]', '[{"a":[1,2]},{"a":[]},{}]'],
+    ['GET k $[?@.x==@.y]', '[]'],
+    ['DEL k $[?@.x!=@.y]', 4, '[]'],
+    ['DEL k $[?@.a[*]!=1]', 3, '[{"a":[1,2]}]'],
+  ]));
+
+test('a filter orders booleans and null only among themselves, and containers not at all', () =>
+  check('[true,false,null,0,"true",[]]', [
+    ['GET k $[?@>false]', '[true]'],
+    ['GET k $[?@<=true]', '[true,false]'],
+    ['GET k $[?@>=null]', '[null]'],
+    ['GET k $[?@<null]', '[]'],
+    ['GET k $[?@<=@]', '[true,false,null,0,"true"]'],
+  ]));
+
+test('a name in a path may have a backtick', () => check('{"a`b":1}', [['GET k $.a`b', '[1]']]));
