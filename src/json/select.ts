@@ -11,8 +11,10 @@ import { compare, isArray, isContainer, isEqual, isObject, isString, unquote } f
 /** A command's paths may visit this many values, plus a further allowance for each byte of the document. */
 const FREE_VISITS = 200_000;
 const VISITS_PER_BYTE = 1.25;
-/** Most values that a command's paths may visit, however large the document is. */
-const MAX_VISITS = 5_000_000;
+/** This many steps of filters take one visit from that allowance. A step is a part of a filter or a compared pair. */
+const FILTER_STEPS_PER_VISIT = 8;
+/** Most visits and steps of filters that a command's paths may take together, however large the document is. */
+const MAX_WORK = 5_000_000;
 /** Reading this much text counts as a visit. */
 const VISIT_BYTES = 64;
 const SHORT_VALUE_BYTES = 8;
@@ -52,6 +54,7 @@ const decoded = (string: string) => Buffer.from(unquote(string), 'latin1').toStr
 export class Selection<N extends Node> {
   private readonly tree: Tree<N>;
   private visits = 0;
+  private filterSteps = 0;
   private rested = 0;
   /** What filters find from the root is the same for all values that they test. */
   private fromRoot: Map<Operand, N[]> | null = null;
@@ -79,13 +82,17 @@ export class Selection<N extends Node> {
     return nodes;
   }
 
+  private get work(): number {
+    return this.visits + this.tree.looks + this.filterSteps;
+  }
+
   /** Counts work. Returns whether a slice is over. */
-  private spend(visits: number): boolean {
+  private spend(visits: number, filterSteps = 0): boolean {
     this.visits += visits;
-    const all = this.visits + this.tree.looks;
-    if (all > FREE_VISITS && all > Math.min(MAX_VISITS, FREE_VISITS + VISITS_PER_BYTE * this.tree.bytes))
-      throw TOO_MUCH_WORK;
-    return all - this.rested > SLICE_VISITS;
+    this.filterSteps += filterSteps;
+    const excess = this.visits + this.tree.looks + this.filterSteps / FILTER_STEPS_PER_VISIT - FREE_VISITS;
+    if (this.work > MAX_WORK || (excess > 0 && excess > VISITS_PER_BYTE * this.tree.bytes)) throw TOO_MUCH_WORK;
+    return this.work - this.rested > SLICE_VISITS;
   }
 
   /** Counts text that was gone through value by value. */
@@ -99,7 +106,7 @@ export class Selection<N extends Node> {
 
   private *rest(found: N[]): Work<void> {
     if (found.length > MAX_MATCHES) throw TOO_MANY_MATCHES;
-    this.rested = this.visits + this.tree.looks;
+    this.rested = this.work;
     yield;
   }
 
@@ -149,7 +156,7 @@ export class Selection<N extends Node> {
   // ------------------------------------------------------------------ filters
 
   private holds(test: Test, node: N): boolean {
-    this.spend(1);
+    this.spend(0, 1);
     switch (test.is) {
       case 'any':
         return test.tests.some((inner) => this.holds(inner, node));
@@ -178,7 +185,7 @@ export class Selection<N extends Node> {
   }
 
   private compares(a: N, by: Exclude<Comparison, '!='>, b: N): boolean {
-    this.spend(1 + (a.text.length + b.text.length) / VISIT_BYTES);
+    this.spend((a.text.length + b.text.length) / VISIT_BYTES, 1);
     if (by === '=~') return isString(a.text) && isString(b.text) && this.matches(a.text, b.text);
     const sign = compare(a.text, b.text);
     if (by === '==') return sign === 0 || this.isEqual(a, b);

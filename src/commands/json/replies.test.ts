@@ -258,3 +258,12 @@ test('a filter orders booleans and null only among themselves, and containers no
   ]));
 
 test('a name in a path may have a backtick', () => check('{"a`b":1}', [['GET k $.a`b', '[1]']]));
+
+test('the comparisons of a filter count less than visits, and are limited too', async () => {
+  const side = await Side.open(1, new VirtualTime(), true);
+  side.run(`JSON.SET k $ [${'1,'.repeat(60_000)}7]`);
+  assert.equal(side.run('JSON.GET k $[?@>=1&&@<1||@==7]'), '[7]');
+  side.run(`JSON.SET k $ [${'1,'.repeat(1000)}7]`);
+  assert.match(String(side.run(`JSON.GET k $[?${'@.a||'.repeat(2000)}@==7]`)), /too many values/);
+  assert.match(String(side.run(`JSON.GET k $[?${'@==0||'.repeat(2000)}@==7]`)), /too many values/);
+});
