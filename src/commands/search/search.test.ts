@@ -339,3 +339,29 @@ test('a user finds, counts and deletes only what it may', () =>
     await ann.run('FT.CREATE own PREFIX 1 d1 SCHEMA t TAG', 'FT.DROPINDEX own DD');
     assert.equal(await c.run('DBSIZE'), 10);
   }));
+
+test('a JSON field is missing only if its path matches nothing', () =>
+  playSearch({}, async (c) => {
+    const types = { t: 'TAG', w: 'TEXT', n: 'NUMERIC', g: 'GEO', v: `${VECTOR} L2` };
+    const fields = Object.entries(types).map(([name, type]) => `$.${name} AS ${name} ${type} INDEXMISSING`);
+    await c.run(`FT.CREATE i ON JSON SCHEMA ${fields.join(' ')}`);
+    const missing = async (name: string) => String(await c.run(search(`ismissing(@${name})`, 'NOCONTENT DIALECT 2')));
+    await c.run('JSON.SET absent $ {}');
+    for (const value of ['null', '[]', '[null]']) {
+      await c.run(`JSON.SET k $ {"t":${value},"w":${value},"n":${value},"g":${value},"v":null}`);
+      for (const name of Object.keys(types)) assert.equal(await missing(name), '1,absent', `${name} ${value}`);
+      assert.deepEqual(await c.run([...search('*=>[KNN 1 @v $v]', 'DIALECT 2 PARAMS 2 v'), floats(1, 2)]), [0]);
+    }
+    await c.run('JSON.DEL k $.v');
+    assert.equal(await missing('v'), '2,absent,k');
+  }));
+
+test('a path that could match several vectors may match one array of them', () =>
+  playSearch({}, async (c) => {
+    await c.run('JSON.SET k $ {"v":[[1,2],null,[3,4]]}');
+    const knn = [...search('*=>[KNN 1 @v $v AS d]', 'RETURN 1 d DIALECT 2 PARAMS 2 v'), floats(3, 5)];
+    for (const [path, reply] of Object.entries({ '$..v': '1,k,d,1', '$.*': '1,k,d,1', '$.v': '0' })) {
+      assert.equal(String(await c.run(`FT.CREATE i ON JSON SCHEMA ${path} AS v ${VECTOR} L2`, knn)), reply, path);
+      await c.run('FT.DROPINDEX i');
+    }
+  }));

@@ -8,6 +8,7 @@ import { hashField } from '../../crdt/collections/hash.ts';
 import type { Items } from '../../crdt/core/items.ts';
 import { HASH } from '../../crdt/core/kinds.ts';
 import { Document } from '../../crdt/documents/document.ts';
+import { isStatic, type Path } from '../../json/path.ts';
 import { Selection } from '../../json/select.ts';
 import { isArray, isString, membersOf, unquote } from '../../json/text.ts';
 import type { Vector } from '../../ports/vectors.ts';
@@ -26,7 +27,10 @@ export type Term = string | number;
 /** Stands between the texts of an array, so that no phrase runs from one into the next. No word has a capital. */
 export const GAP = 'G';
 
-/** A field's indexed content. A single term is stored without an array around it, to save memory. */
+/**
+ * A field's indexed content. A single term is stored without an array around it, to save memory. A field of any type
+ * that is present but has no value, such as JSON's `null`, has an empty array.
+ */
 type Cell = Term | Term[] | Vector | undefined;
 const NO_TERMS: readonly Term[] = [];
 
@@ -100,7 +104,8 @@ export class Doc {
   }
 
   vectors({ number }: Field): Vector | undefined {
-    return this.cells[2 * number] as Vector | undefined;
+    const cell = this.cells[2 * number];
+    return Array.isArray(cell) ? undefined : (cell as Vector | undefined);
   }
 
   setVectors({ number }: Field, vectors: Vector): void {
@@ -199,6 +204,12 @@ function plainValues({ type }: Field, texts: string[]): string[] | null {
   return values.every(fits) ? values.map((text) => (isString(text) ? unquote(text) : text)) : null;
 }
 
+/** Returns the JSON texts of vectors. As in Redis, a path that is not static may match one array of them. */
+function vectorValues({ steps }: Path, texts: string[]): string[] {
+  const isList = texts.length === 1 && texts[0].startsWith('[[') && !steps.every(isStatic);
+  return (isList ? elementsOf(texts[0]) : texts).filter((text) => text !== 'null');
+}
+
 function vectorsOf({ space, path }: Field, values: string[]): Vector | null {
   if (path === null) return vectorOfBytes(space!, values[0]);
   const lists = values.every(isArray) ? values.map((text) => JSON.parse(text) as number[]) : [values.map(Number)];
@@ -225,9 +236,13 @@ function termsOf(field: Field, value: string, { stopWords }: Schema): string[] {
 function fill(doc: Doc, field: Field, found: string[], schema: Schema): boolean {
   const { type, flags, path, number } = field;
   let values: string[] | null = found;
-  if (path !== null) values = type === 'VECTOR' ? found.filter((text) => text !== 'null') : plainValues(field, found);
+  if (path !== null) values = type === 'VECTOR' ? vectorValues(path, found) : plainValues(field, found);
   if (values === null) return false;
-  if (values.length === 0) return true;
+  if (values.length === 0) {
+    // As in Redis, a field is missing only if its path matches nothing.
+    if (found.length > 0) doc.setTerms(field, []);
+    return true;
+  }
   if (type === 'VECTOR') {
     doc.cells[2 * number] = vectorsOf(field, values) ?? undefined;
     return doc.has(field);
