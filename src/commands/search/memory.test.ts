@@ -167,3 +167,18 @@ test('FT.INFO counts the docs without visiting them', () =>
     Object.defineProperty(all, 'docs', { get: () => assert.fail('the docs were visited') });
     assert.match(String(await c.run('FT.INFO i')), /num_docs,2,.*hash_indexing_failures,1,/);
   }));
+
+test('a page of a KNN query does not keep the content of the other neighbours', () =>
+  playSearch({ nodes: effort(1, 3) }, async (c, { machines }) => {
+    const vector = (x: number) => Buffer.from(Float32Array.of(x).buffer);
+    await c.run(
+      'FT.CREATE i SCHEMA n NUMERIC v VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2',
+      ...many(80, (i) => ['HSET', `k${i}`, 'n', `${i}`, 'v', vector(i), 'pad', 'x'.repeat(8 * KB)]),
+    );
+    for (const { server } of machines) server!.searches.answers.queryMemory.limitBytes = () => 2 * QUERY_BYTES;
+    const pages = { 'LIMIT 0 1': 'k0', 'LIMIT 3 1': 'k3', 'SORTBY n DESC LIMIT 0 1': 'k69' };
+    for (const [options, key] of Object.entries(pages)) {
+      const line = [...search('*=>[KNN 70 @v $v]', `${options} RETURN 1 pad PARAMS 2 v`), vector(0)];
+      assert.deepEqual(await c.run(line), [70, key, ['pad', 'x'.repeat(8 * KB)]], options);
+    }
+  }));

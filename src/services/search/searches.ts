@@ -26,8 +26,8 @@ import { Indexes } from './indexes.ts';
 import { AGGREGATION_RULES, type Answer, type Asked, bytesOfQuestion, lengthOf, type Question } from './messages.ts';
 import { Scatter, type SearchesDeps } from './scatter.ts';
 
-/** From this offset on, the keys of a page are found first, so that the hits before the page are not read. */
-const FAR_OFFSET = tunable('search-far-offset', 64, 1);
+/** With this many hits outside a page, the page's keys are found first, so that the other hits are not read. */
+const UNSHOWN_HITS = tunable('search-unshown-hits', 64, 1);
 /** The merge of tags yields after this many. */
 const STEP_TAGS = tunable('search-step-tags', 256, 1);
 
@@ -90,8 +90,10 @@ export class Searches {
       const task = 'search';
       const first = this.answers.parse({ ...asked, task }, indexer.schema, allowance) as Job & { task: 'search' };
       const question = await this.withCounts(indexer, { ...asked, task }, first);
-      const { hasContent, offset, count } = first.search;
-      if (hasContent && FAR_OFFSET.isReachedBy(offset) && count <= MAX_NAMED_KEYS) {
+      const { hasContent, offset, count, knn } = first.search;
+      // Each node contributes all its neighbours to a `KNN`, including those behind the page.
+      const outside = Math.max(offset, knn === null || count === 0 ? 0 : knn.count - count);
+      if (hasContent && UNSHOWN_HITS.isReachedBy(outside) && count <= MAX_NAMED_KEYS) {
         const { total, hits } = await this.pageWith(indexer, question, ['NOCONTENT'], allowance);
         const size = String(hits.length);
         const keys = hits.map(({ key }) => key);
