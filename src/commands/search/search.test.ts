@@ -365,3 +365,15 @@ test('a path that could match several vectors may match one array of them', () =
       await c.run('FT.DROPINDEX i');
     }
   }));
+
+test('an empty tag in a field without INDEXEMPTY matches nothing behind a field with it, and is an error elsewhere', () =>
+  playSearch({}, async (c) => {
+    await c.run('FT.CREATE i SCHEMA e TAG INDEXEMPTY t TAG', ['HSET', 'a', 'e', ''], ['HSET', 'b', 't', '']);
+    const line = (query: string) => [...search(query, 'NOCONTENT DIALECT 2 PARAMS 2 p'), ''];
+    for (const empty of ['$p', '""']) {
+      assert.deepEqual(await c.run(line(`@e:{${empty}} | @t:{${empty}}`)), [1, 'a']);
+      assert.deepEqual(await c.run(line(`@e:{x} | @t:{${empty}}`)), [0]);
+      for (const query of [`@t:{x} | @t:{${empty}}`, `@t:{${empty}} | @e:{x}`])
+        await c.fails(line(query), /Use `INDEXEMPTY`/);
+    }
+  }));

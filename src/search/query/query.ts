@@ -71,6 +71,8 @@ export class QueryParser {
   private readonly ranges = new Map<Condition, VectorQuery>();
   private readonly textFieldsByScope = new Map<Scope, TextFields>();
   private depth = 0;
+  /** True once a list of tags has had a field with `INDEXEMPTY`. As in Redis, any later tag may then be empty. */
+  private allowsEmptyTags = false;
 
   /**
    * @param stemmer finds the other forms of the query's words; null for `VERBATIM`
@@ -261,12 +263,13 @@ export class QueryParser {
   private tags(scope: readonly Field[]): Condition {
     const { text } = this;
     if (scope.length > 1) text.fail('tags are sought in one field');
+    this.allowsEmptyTags ||= scope.some(({ flags }) => flags.has('INDEXEMPTY'));
     const whole: string[] = [];
     const parts: Condition[] = [];
     do {
       if (text.dialect > 1 && text.takeWithSeparators(WILDCARD_TAG)) throw NO_WILDCARDS;
       for (const tag of readTag(text)) {
-        if (tag.text === '') this.needFlag(scope, 'INDEXEMPTY');
+        if (tag.text === '' && !this.allowsEmptyTags) this.needFlag(scope, 'INDEXEMPTY');
         text.allowance.take(TAG_BYTES);
         const patternFor = (field: Field) => is.containing(tagOf(field, tag.text), tag.anyBefore, tag.anyAfter);
         if (isPattern(tag)) parts.push(this.inAny(scope, 'TAG', (field) => is.hasFitting(field, patternFor(field))));
