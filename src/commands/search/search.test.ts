@@ -366,7 +366,7 @@ test('a path that could match several vectors may match one array of them', () =
     }
   }));
 
-test('an empty tag in a field without INDEXEMPTY matches nothing behind a field with it, and is an error elsewhere', () =>
+test('an empty tag needs INDEXEMPTY in its own field or in that of an earlier tag', () =>
   playSearch({}, async (c) => {
     await c.run('FT.CREATE i SCHEMA e TAG INDEXEMPTY t TAG', ['HSET', 'a', 'e', ''], ['HSET', 'b', 't', '']);
     const line = (query: string) => [...search(query, 'NOCONTENT DIALECT 2 PARAMS 2 p'), ''];
