@@ -6,7 +6,7 @@
  */
 
 import assert from 'node:assert/strict';
-import { existsSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, rmSync, statfsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { longTest, test } from '../../src/sim/effort.ts';
 import { varied } from '../../src/sim/world/random.ts';
@@ -162,3 +162,18 @@ longTest(
     await stopCleanly(server);
   },
 );
+
+longTest('deleting a fifth of the keys ends a full disk, although other changes wait for room', { skip }, async (t) => {
+  const disk = smallDisk(t, 4 * SMALL_DISK_MB);
+  const server = await embedOn(t, join(disk, 'data'));
+  const keys = Array.from({ length: 1000 }, (_, i) => `key:${i}`);
+  for (const key of keys) await server.call('SET', key, VALUE.repeat(100));
+  await server.call('SAVE');
+  await server.call('SET', 'latest', 'kept');
+  const { bavail, bsize } = statfsSync(disk);
+  writeFileSync(join(disk, 'ballast'), Buffer.alloc(bavail * bsize - 512 * 1024));
+  await eventually(() => assert.rejects(server.call('SET', 'one', 'more'), { message: /^MISCONF/ }));
+  assert.equal(await server.call('DEL', ...keys.splice(0, 220)), 220);
+  await writesAgain(server);
+  assert.equal(await server.call('EXISTS', 'latest', ...keys), keys.length + 1);
+});

@@ -15,7 +15,10 @@ import { embedOn } from './on-disk.ts';
 
 for (const [name, lose] of cases<[string, (dir: string) => void]>(
   [['deleted', (dir) => fs.rmSync(dir, { recursive: true })]],
-  [['moved', (dir) => fs.renameSync(dir, `${dir}-elsewhere`)]],
+  [
+    ['moved', (dir) => fs.renameSync(dir, `${dir}-elsewhere`)],
+    ['deprived of a write-ahead log', (dir) => fs.rmSync(path.join(dir, 'journal.db-wal'))],
+  ],
 ))
   scaledTest(`a data directory that is ${name}`, async (t) => {
     const home = temporaryDirectory(t);

@@ -53,10 +53,11 @@ export class DiskReserve {
     return { reserved: wanted, free: free - Math.max(0, wanted - there), disk };
   }
 
-  /** Deletes the reserve if the disk has too little space for the few writes of a start. */
-  makeWay(): void {
+  /** True if no reserve is held, and the disk has too little space for the few writes of a start. */
+  get isUsedUp(): boolean {
+    if (this.held > 0) return false;
     const { bsize, bavail } = fs.statfsSync(this.directory);
-    if (bavail * bsize < START_BYTES) this.release();
+    return bavail * bsize < START_BYTES;
   }
 
   private async fill(bytes: number): Promise<void> {

@@ -6,7 +6,7 @@
 import * as fs from 'node:fs';
 import type { Room } from '../../ports/engine.ts';
 import { DiskReserve, isFull } from '../os/disk-reserve.ts';
-import type { Handle } from './files.ts';
+import { DATA_PAGE_BYTES, type Handle } from './files.ts';
 
 /** The largest share of the disk that one log may take, and the lowest limit for a write-ahead log, in pages. */
 const LOG_SHARE = 1 / 16;
@@ -14,8 +14,8 @@ const LEAST_LOG_PAGES = 100;
 /** The empty pages that `data.db` keeps for reuse, and the most pages that it returns to the system each second. */
 const KEPT_EMPTY_PAGES = 2500;
 const RETURNED_PAGES = 2000;
-/** The file shrinks only at a WAL checkpoint, and a full disk takes no writes that would cause one. */
-const RETURN_PAGES = `PRAGMA incremental_vacuum(${RETURNED_PAGES}); PRAGMA wal_checkpoint(PASSIVE)`;
+/** Returned pages pass through the write-ahead log, so a nearly full disk returns fewer at once, down to this many. */
+const LEAST_RETURNED_PAGES = 64;
 /** The most pages in use for which `letShrink` rewrites a file. Rewriting this many takes some tenths of a second. */
 const REWRITTEN_PAGES = 5000;
 
@@ -42,7 +42,7 @@ export class DiskRoom {
 
   /** Releases the reserve if the disk is too full for the writes of a start. */
   makeWayForStart(): void {
-    this.reserve.makeWay();
+    if (this.reserve.isUsedUp) this.reserve.release();
   }
 
   /** Reads the size of the disk, and sets `maxLogBytes`. */
@@ -65,15 +65,27 @@ export class DiskRoom {
     });
   }
 
+  /** Empties the write-ahead log of `data.db` if the disk has no room for the journal. Its file is otherwise reused. */
+  async giveUpLog(): Promise<void> {
+    if (!this.reserve.isUsedUp || this.data.isTaken) return;
+    await this.data.inTurn(() => this.data.exec('PRAGMA wal_checkpoint(TRUNCATE)')).catch(() => {});
+  }
+
   /** Returns some empty pages to the system, creates the reserve if it is missing, and reports the free space. */
   async keep(): Promise<Room> {
+    await this.giveUpLog();
+    const room = await this.reserve.keep();
     const { finishedTurns } = this.data;
-    if (!this.data.isTaken && finishedTurns !== this.countedAfterTurns) {
-      const { pages, empty } = await this.data.pages();
-      this.countedAfterTurns = finishedTurns;
-      if (empty > KEPT_EMPTY_PAGES && empty > pages / 4 && !this.data.isTaken)
-        await this.data.inTurn(() => this.data.exec(RETURN_PAGES)).catch(() => {});
-    }
+    // Writes are accepted again only when twice the reserve is free beside it.
+    const isShort = room.reserved === 0 || room.free <= 2 * room.reserved;
+    if (this.data.isTaken || (finishedTurns === this.countedAfterTurns && !isShort)) return room;
+    const { pages, empty } = await this.data.pages();
+    this.countedAfterTurns = finishedTurns;
+    if (empty <= (isShort ? 0 : Math.max(KEPT_EMPTY_PAGES, pages / 4)) || this.data.isTaken) return room;
+    const count = Math.min(RETURNED_PAGES, Math.max(LEAST_RETURNED_PAGES, Math.floor(room.free / DATA_PAGE_BYTES / 4)));
+    // The file shrinks only at a WAL checkpoint, and a full disk takes no writes that would cause one.
+    const returnPages = `PRAGMA incremental_vacuum(${count}); PRAGMA wal_checkpoint(PASSIVE)`;
+    await this.data.inTurn(() => this.withReserve(() => this.data.exec(returnPages))).catch(() => {});
     return this.reserve.keep();
   }
 

@@ -161,6 +161,7 @@ export class SqliteEngine implements Engine {
     for (const name of [JOURNAL, DATA]) await this.files.inspectLog(name);
     await this.journal.open();
     await this.files.open(this.data, DATA, DATA_SCHEMA, 'NORMAL', 'NORMAL', prepareMove);
+    await this.room.giveUpLog();
     await this.room.letShrink();
     await this.metaOf(this.data);
     for (const name of [NODE, JOURNAL, DATA]) this.inodes.set(name, fs.statSync(path.join(directory, name)).ino);
@@ -299,8 +300,13 @@ export class SqliteEngine implements Engine {
     return this.journal.sync();
   }
 
-  readJournal(each: (row: JournalRow) => Promise<void>): Promise<void> {
-    return this.journal.read(each);
+  async readJournal(each: (row: JournalRow) => Promise<void>): Promise<void> {
+    await this.journal.read(each);
+    // Reading may reopen the journal. From now on the write-ahead logs stay the same files.
+    for (const name of [`${JOURNAL}-wal`, `${DATA}-wal`]) {
+      const found = fs.statSync(path.join(this.options.directory, name), { throwIfNoEntry: false });
+      if (found !== undefined) this.inodes.set(name, found.ino);
+    }
   }
 
   dropJournal(upTo: number): Promise<void> {

@@ -373,28 +373,24 @@ export class Checkpointer {
     let clears = [...this.flushedDatabases];
     this.flushedDatabases.clear();
     // The keys are sorted by slot across all transactions, so that each page of the table is written only once.
-    const list = await this.listedKeys.inSlotOrder(written);
+    let list = await this.listedKeys.inSlotOrder(written);
     let done = 0;
+    /** The keys in list[done, deletedEnd) are deleted, so their rows may be written on a full disk. */
+    let deletedEnd = 0;
     try {
       do {
         if (this.stopped) throw new Error('the server is shutting down');
         const { room } = this.journal;
         if (room.free < Number.POSITIVE_INFINITY) await this.journal.checkFreeSpace();
         const { free, reserved } = this.journal.room;
+        // Deleting rows needs hardly any disk space, and frees some. So a full disk still takes flushes and deletions.
         const isShort = free < (reserved > 0 ? CHECKPOINT_LEAVES_BYTES : LAST_ROOM_BYTES);
-        if (isShort && clears.length > 0) {
-          // Deleting the rows of flushed databases needs hardly any disk space, and frees some.
-          await this.checkpointTransaction(list, 0, 0, clears);
-          clears = [];
-        }
-        // After a flush, all listed keys may have been deleted. The checkpoint then succeeds even on a full disk, and
-        // deleting the journal makes room.
-        if (isShort && list.some((listed, i) => i >= done && this.listedKeys.currentFormOf(listed) !== null))
+        if (isShort && done >= deletedEnd) [list, deletedEnd] = this.listedKeys.withDeletedFirst(list, done);
+        if (isShort && done === deletedEnd && done < list.length && clears.length === 0)
           throw new Error('the disk is full');
-        const end = Math.min(list.length, done + this.rowsOfNextTransaction(free));
-        await this.checkpointTransaction(list, done, end, clears);
+        const end = Math.min(isShort ? deletedEnd : list.length, done + this.rowsOfNextTransaction(free));
+        done = await this.checkpointTransaction(list, done, end, clears, free * FREE_SPACE_SHARE);
         clears = [];
-        done = end;
       } while (CHECKPOINT_TRANSACTION_ROWS.countIf(done < list.length));
     } catch (error) {
       // At a shutdown the keys are not listed again: there may be millions, and no further checkpoint will run.
@@ -410,20 +406,22 @@ export class Checkpointer {
     const factor = CHECKPOINT_POLITE_BYTES.countIf(this.journal.backlogBytes > this.politeBytes)
       ? BACKLOG_ROWS_FACTOR
       : 1;
-    const rowsThatFit = Math.ceil((freeBytes * FREE_SPACE_SHARE) / ROW_ROOM_BYTES);
+    const rowsThatFit = Math.max(1, Math.ceil((freeBytes * FREE_SPACE_SHARE) / ROW_ROOM_BYTES));
     return Math.min(this.transactionRows * factor, rowsThatFit);
   }
 
   /**
    * Writes the keys of list[start, end) in one transaction, after deleting all rows of the databases in `clears`. Keys
-   * that need no write are replaced by `SKIPPED` in the list.
+   * that need no write are replaced by `SKIPPED` in the list. Returns the index at which the transaction has ended.
+   * @param roomBytes ends the transaction early, once its rows take this much in the write-ahead log and the file
    */
   private async checkpointTransaction(
     list: ListedKey[],
     start: number,
     end: number,
     clears: Database[],
-  ): Promise<void> {
+    roomBytes: number,
+  ): Promise<number> {
     const floors = clears.map((db) => db.floor);
     await this.engine.beginRows();
     const meta: RowsMeta = {
@@ -451,8 +449,13 @@ export class Checkpointer {
           if (this.task.mustYield()) await this.task.turn();
           rowFlags.push(this.listedKeys.encodeNext(list, at++, batch));
         }
-        await this.write(batch);
-        await this.encoder.writeEntries((entries) => this.write(entries));
+        const write = async (rows: RowBatch) => {
+          await this.write(rows);
+          roomBytes -= 2 * rows.bytes.length;
+        };
+        await write(batch);
+        await this.encoder.writeEntries(write);
+        if (roomBytes <= 0) end = at;
       }
       const lastEncodedBatch = this.journal.latestBatch;
       await this.journal.flush();
@@ -474,6 +477,7 @@ export class Checkpointer {
     this.encoder.onCommit();
     for (let i = start; i < end; i++) this.listedKeys.afterCommit(list[i], rowFlags[i - start]);
     for (const flags of rowFlags) if (flags !== NOTHING_TO_WRITE) this.rows++;
+    return end;
   }
 
   private async write(batch: RowBatch): Promise<void> {

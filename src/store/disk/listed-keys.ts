@@ -8,6 +8,7 @@
 
 import type { Task } from '../../background/task.ts';
 import { tunable } from '../../base/tunable.ts';
+import { NONE } from '../../crdt/core/kinds.ts';
 import type { RowBatch } from '../../ports/engine.ts';
 import { SLOTS } from '../../ring/slots.ts';
 import type { Database } from '../keyspace/database.ts';
@@ -69,11 +70,21 @@ export class ListedKeys {
     return sorted;
   }
 
+  /** Reorders the list from `from` on so that deleted keys come first. Returns it, and the index at which they end. */
+  withDeletedFirst(list: readonly ListedKey[], from: number): [ListedKey[], number] {
+    const [first, rest] = [list.slice(0, from), [] as ListedKey[]];
+    for (const listed of list.slice(from)) {
+      const current = this.currentFormOf(listed);
+      (current === null || (typeof current !== 'number' && current.type === NONE) ? first : rest).push(listed);
+    }
+    return [first.concat(rest), first.length];
+  }
+
   /**
    * Returns the record or object that now holds a listed key, which may have been packed, unpacked or moved since it
    * was listed. Returns null if the key has been flushed or is no longer in memory.
    */
-  currentFormOf(listed: ListedKey): ListedKey | null {
+  private currentFormOf(listed: ListedKey): ListedKey | null {
     const { keys } = this;
     const { packed } = keys;
     const isRecord = typeof listed === 'number';
