@@ -115,9 +115,9 @@ export class User implements Rights {
   private inParentheses(rules: string): Selector {
     const selector = this.empty();
     for (const rule of rules.split(/[\t-\r ]+/)) {
+      if (rule !== '') selector.set(rule);
       // `describe` may put the rule anywhere in the selector, where it would be taken for the selector's end.
       if (rule.endsWith(')')) throw new BadRule(ENDS_SELECTOR);
-      if (rule !== '') selector.set(rule);
     }
     return selector;
   }

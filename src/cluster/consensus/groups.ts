@@ -528,6 +528,11 @@ export class Groups {
     const [best] = voters.sort(
       (a, b) => b.configurationNumber - a.configurationNumber || b.ballot - a.ballot || b.last - a.last,
     );
+    // A node that is neither a voter nor a home replica hands the keys off again while it collects them.
+    const homes = this.deps.ring.homes(group.partition);
+    const home = homes.find((id) => peers.isHealthy(id));
+    if (best === undefined && home !== undefined && !homes.includes(peers.self))
+      throw new ReplyError(`ERR no voter is left, so force the group at a node that holds its keys, such as ${home}`);
     if (best === undefined || best.id === peers.self) await this.forceHere(group);
     else await q.askGroup(rpc, peers.get(best.id), group.name, q.FORCE, 60_000);
     return best?.id ?? peers.self;

@@ -142,8 +142,8 @@ export class ReadCoordinator {
   }
 
   /**
-   * Fetches the other home replicas' copies of a key, to replace a damaged local row. Rejects if no replica has
-   * returned a copy and at least one has failed to respond.
+   * Fetches the other home replicas' copies of a key, to replace a damaged local row. If one fails to respond,
+   * the others must have a copy. For a key of a group that is not enough, since they may have missed its last write.
    */
   async copiesOf(place: KeyPlace): Promise<KeyState[]> {
     const { store, peers, ring, fetcher } = this.deps;
@@ -153,7 +153,8 @@ export class ReadCoordinator {
       others.map((id) => fetcher.fetchDelta(peers.get(id), place, { isWhole: true })),
     );
     const copies = all.flatMap((x) => (x.status === 'fulfilled' && x.value instanceof KeyState ? [x.value] : []));
-    if (copies.length === 0 && all.some((x) => x.status === 'rejected')) throw NO_HOMES_TO_READ;
+    const needsAll = copies.length === 0 || store.keys.isLogged(place.slot);
+    if (needsAll && all.some((x) => x.status === 'rejected')) throw NO_HOMES_TO_READ;
     return copies;
   }
 }
