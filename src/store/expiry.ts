@@ -352,6 +352,9 @@ export class Expiry {
   /**
    * Pages through the rows whose expiry time has passed, and loads and checks the keys that this node must remove. The
    * other rows are deleted by the first checkpoint after their coordinators have removed the keys.
+   *
+   * An expired key that still waits for `expire-settle` is not loaded, but is invalidated in client-side caches. Each
+   * pass repeats that, because a row shows only its earliest expiry time, and further hash fields may have expired.
    */
   private async loadDueRows(): Promise<void> {
     const { keys } = this;
@@ -359,15 +362,20 @@ export class Expiry {
     const began = this.clock.monotonic();
     try {
       const until = this.clock.now() - keys.removalRules.settleMs();
+      const readsUpTo = keys.listener.onKeyChanged === null ? until : this.clock.now();
       let after: DueRow | null = null;
       while (this.mayGoOn && !this.keyCache.isAllResident) {
-        const rows: DueRow[] = await this.engine.due(until, EXPIRE_STEP_KEYS.value, after);
+        const rows: DueRow[] = await this.engine.due(readsUpTo, EXPIRE_STEP_KEYS.value, after);
         const places: KeyPlace[] = [];
         keys.scope.now = this.clock.now();
         for (const { db: index, pos, key, deadline } of rows) {
           const db = keys.databases[index];
           const slot = slotOfPosition(pos);
           const shard = keys.shard(db, slot);
+          if (deadline > until) {
+            if (!shard.has(key)) keys.listener.onKeyChanged?.(index, key);
+            continue;
+          }
           const isNewer = keys.listener.notify !== null && deadline > this.announcedUpTo;
           const upTo = isNewer || keys.isLogged(slot) ? keys.expiredUpTo(slot) : keys.removableUpTo(slot);
           if (deadline > upTo || keys.frozen?.moves(key) || keys.lock.hidesRow({ pos, key })) continue;

@@ -43,6 +43,29 @@ for (const nodes of cases([3], [5]))
     });
   });
 
+for (const nodes of cases([3], [1, 5]))
+  scaledTest(`${nodes} nodes: clients drop an expired key or field that is only on disk`, async () => {
+    const cluster = new SimCluster({ seed: 1, nodes, partitions: 32, settings: [['enable-debug-command', 'yes']] });
+    const { machines, time } = cluster;
+    const clients = machines.map((machine) => new CachingClient(cluster, machine));
+    await cluster.play(async () => {
+      const expiresMs = time.monotonic() + 2 * TTL_MS;
+      const ttl = ['PX', String(2 * TTL_MS)];
+      for (const [i, key] of KEYS.entries()) {
+        await cluster.ask(machines[0], i % 2 === 0 ? ['SET', key, 'v', ...ttl] : ['HSET', key, 'other', 'v']);
+        if (i % 2 === 1) await cluster.ask(machines[0], ['HSETEX', key, ...ttl, 'FIELDS', '1', 'f', 'v']);
+      }
+      await time.sleep(READ_EVERY_MS);
+      for (const client of clients) for (const [i, key] of KEYS.entries()) await client.read(key, readOf(i));
+      for (const machine of machines) await cluster.ask(machine, ['DEBUG', 'RELOAD']);
+      await time.sleep(expiresMs - READ_EVERY_MS - time.monotonic());
+      for (const { server } of machines) server!.store.keyCache.unloader.clear();
+      for (const client of clients) assert.equal(client.kept.size, KEYS.length);
+      await time.sleep(READ_EVERY_MS + EXPIRED_MS);
+      for (const client of clients) assert.deepEqual([...client.kept.keys()], []);
+    });
+  });
+
 for (const nodes of [3, 5]) {
   const fault = nodes === 3 ? 'two of them have no link' : 'one of them is dead';
   longTest(`${nodes} nodes: clients soon drop old values while ${fault}`, async () => {
