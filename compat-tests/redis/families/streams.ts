@@ -80,6 +80,14 @@ export const streams: Family = {
       'TYPE k',
       'OBJECT ENCODING k',
     ]),
+    sequence('a trim with ACKED leaves the lag known', [
+      ...[1, 2, 3, 4].map((id) => `XADD k ${id} a 1`),
+      'XGROUP CREATE k g 0',
+      'XREADGROUP GROUP g c COUNT 2 STREAMS k >',
+      'XACK k g 2',
+      'XTRIM k MAXLEN 0 ACKED',
+      'XINFO GROUPS k',
+    ]),
     sequence('XADD with options', [
       'XADD k NOMKSTREAM * a 1',
       'EXISTS k',

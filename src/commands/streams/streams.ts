@@ -189,7 +189,7 @@ function trimAcknowledged(stream: CollectionChange, most: number, end: StreamId)
     if (!isAwaited(stream, id)) gone.push({ field });
     return gone.length < most;
   });
-  removeEntries(stream, gone);
+  removeEntries(stream, gone, 'trim');
   return gone.length;
 }
 
@@ -254,8 +254,8 @@ function xadd(c: CommandContext): void {
   out.bulk(idText(id));
 }
 
-/** Removes existing entries. */
-export function removeEntries(stream: CollectionChange, gone: readonly { field: string }[]): void {
+/** Removes existing entries. As in Redis, a trim does not raise `max-deleted-entry-id`. */
+export function removeEntries(stream: CollectionChange, gone: readonly { field: string }[], by?: 'trim'): void {
   const items = stream.items!;
   if (gone.length === 0) return;
   for (const { field } of gone) stream.remove(field);
@@ -264,7 +264,7 @@ export function removeEntries(stream: CollectionChange, gone: readonly { field: 
     .sort()
     .at(-1)!;
   if (highest === topId(items)) stream.put(LAST_ID_FIELD, lastIdOf(items));
-  if (highest > maxDeletedOf(items)) stream.put(MAX_DELETED_FIELD, highest);
+  if (by !== 'trim' && highest > maxDeletedOf(items)) stream.put(MAX_DELETED_FIELD, highest);
   countRemoved(stream, gone.length);
 }
 
