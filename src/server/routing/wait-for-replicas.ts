@@ -144,6 +144,7 @@ export class WaitForReplicas {
       const again = () => {
         if (client.isClosed || client.suspension.closesAfterReply) return end();
         isLate = true;
+        this.runner.server.tracking.giveDeferred(client);
         timer = timers.after(RETRY_MS, again);
         check();
       };

@@ -361,9 +361,12 @@ export class Tracking {
     }
     // Defer the invalidation until after the reply that the client is waiting for.
     tracking.deferredKeys.push(keys);
-    client.suspension.onResume = () => {
-      for (const late of tracking.deferredKeys.splice(0)) if (client.tracking !== null) this.give(client, late);
-    };
+    client.suspension.onResume = () => this.giveDeferred(client);
+  }
+
+  /** Sends the deferred invalidations of a client whose command has replied, or has blocked and may never reply. */
+  giveDeferred(client: Client): void {
+    if (client.tracking !== null) for (const keys of client.tracking.deferredKeys.splice(0)) this.give(client, keys);
   }
 
   private send(client: Client, tracking: TrackingState, keys: readonly string[] | null): void {

@@ -1,5 +1,5 @@
 // @isolation simulated
-/** The reply to a blocked read is tracked for client-side caching, although its key was invalidated during the wait. */
+/** A blocked client gets its invalidations during the wait, and the reply to a blocked read is tracked all the same. */
 import assert from 'node:assert/strict';
 import { SimCluster } from '../cluster.ts';
 import { invalidates, tracking } from '../commands/listening.ts';
@@ -42,6 +42,27 @@ for (const nodes of cases([3], [1, 5]))
             key,
           );
           reader.close();
+        }
+    });
+  });
+
+for (const nodes of cases([3], [1, 5]))
+  scaledTest(`${nodes} nodes: an invalidation does not wait for the end of a blocking command`, () => {
+    const cluster = new SimCluster({ seed: 1, nodes });
+    return cluster.play(async () => {
+      for (const machine of cluster.machines)
+        for (const blocking of [`BLPOP list ${BLOCK_MS / 1000}`, `XREAD BLOCK ${BLOCK_MS} STREAMS stream $`]) {
+          const client = cluster.strictClient();
+          await client.connect(machine.address);
+          await client.send([...tracking(), ['GET', 'k']]);
+          const waiting = client.send([['SET', 'k', 'new'], blocking.split(' ')]);
+          await cluster.time.sleep(PAUSE_MS);
+          assert.ok(
+            client.inbox.pushes.some((push) => invalidates(push, 'k')),
+            `${blocking} at ${machine.name}`,
+          );
+          await waiting;
+          client.close();
         }
     });
   });
