@@ -72,6 +72,8 @@ export const blocking: Family = {
     wakes('BZMPOP 0 2 y z MIN COUNT 2', ['ZADD z 2 b 1 a 3 c'], ['ZRANGE z 0 -1']),
     wakes('XREAD BLOCK 0 STREAMS s $', ['XADD s 5-1 a 1']),
     wakes('XREAD COUNT 2 BLOCK 0 STREAMS r s 0 5', ['XADD s 4-1 a 1', 'XADD s 5-2 a 2']),
+    wakes('XREAD COUNT 1 BLOCK 0 STREAMS s +', ['MULTI', 'XADD s 1 a 1', 'XADD s 2 a 2', 'EXEC']),
+    wakes('XREAD BLOCK 0 STREAMS r s $ $', ['SET r text', 'XADD s 1 a 1']),
     sequence('XREAD waits for what comes, not for what is there', [
       'XADD s 1-1 a 1',
       'XREAD BLOCK 50 STREAMS s $',

@@ -235,6 +235,9 @@ export function family<D extends Partial<CommandSpec>>(shared: D, entries: Entry
  */
 export type Channels = 'one' | 'all' | 'patterns';
 
+/** Runs a command on behalf of a blocked client, and resolves with its reply in RESP2. */
+export type Ask = (...args: string[]) => Promise<Buffer>;
+
 /**
  * Describes how a blocking command waits for data. The handler itself never waits: it replies nil if it finds nothing,
  * and `server/execution/blocking` runs it again later.
@@ -250,8 +253,8 @@ export interface Blocks {
   nothingTest?: (argv: Argv) => (key: string, items: Items) => boolean;
   /** Returns true if the command blocks with these arguments. Without this function the command always blocks. */
   waits?: (argv: Argv) => boolean;
-  /** Resolves arguments that refer to the moment when the wait begins (XREAD's `$`). `ask` runs a command. */
-  begun?: (argv: Argv, ask: (...args: string[]) => Promise<Buffer>) => Promise<Argv>;
+  /** Resolves arguments that refer to the moment when the wait begins (XREAD's `$`), or gives an error reply. */
+  begun?: (argv: Argv, ask: Ask) => Promise<Argv | Buffer>;
   /** Returns the timeout in ms, or 0 for none. Throws the same errors as the handler for invalid arguments. */
   timeoutMs: (argv: Argv) => number;
   /** Returns the time in ms after which the command runs again even if nothing has arrived, or 0 for never. */
@@ -260,12 +263,7 @@ export interface Blocks {
    * Decides what happens if the handler fails for a waiting client, for example because the key has changed its type.
    * Returns the error to send, or null to keep waiting. By default the client gets the handler's error.
    */
-  lost?: (error: string, ask: (...args: string[]) => Promise<Buffer>) => Promise<string | null>;
-  /**
-   * Returns a command that puts back the items that were popped for a client that has disconnected. `reply` holds the
-   * strings of the undelivered reply.
-   */
-  giveBack?: (argv: Argv, reply: string[]) => Argv;
+  lost?: (error: string, argv: Argv, ask: Ask) => Promise<string | null>;
 }
 
 /** A key and its database, by the number that clients use for the database. */

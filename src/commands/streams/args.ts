@@ -2,7 +2,7 @@
  * Shared parts of the commands on streams and consumer groups: parsing ids, ranges and XREAD's arguments, and writing
  * entries into replies.
  */
-import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { NO_SUCH_KEY, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import {
   decodeParts,
   FIRST_ID,
@@ -23,7 +23,7 @@ import { STREAM } from '../../crdt/core/kinds.ts';
 import { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import { integer, integerFrom } from '../core/args.ts';
-import { type Blocks, type CommandContext, type KeySpec, keyAt, withDefaults } from '../core/command.ts';
+import { type Ask, type Blocks, type CommandContext, type KeySpec, keyAt, withDefaults } from '../core/command.ts';
 
 /**
  * The policies for removing an entry that a consumer group still has pending. KEEPREF leaves the entry pending, DELREF
@@ -216,7 +216,7 @@ export function blockingSpec(grouped: boolean): Blocks {
       const { claim } = parseReadRequest(argv, grouped);
       return claim === null ? 0 : Math.min(MAX_LOOK_MS, Math.max(MIN_LOOK_MS, claim / 10));
     },
-    lost: grouped ? undefined : async (error) => (error.startsWith('-WRONGTYPE') ? null : error.slice(1, -2)),
+    lost: grouped ? undefined : errorForReader,
     needsKey: grouped,
     nothingTest: grouped ? nothingForGroup : nothingForReader,
     begun: grouped ? undefined : withLastIds,
@@ -236,31 +236,45 @@ function nothingForReader(argv: Argv): (key: string, items: Items) => boolean {
   const { first, keys } = parseReadRequest(argv, false);
   const after = Array.from({ length: keys }, (_, i) => ({
     key: argv.str(first + i),
-    id: readId(argv.str(first + keys + i)),
+    id: argv.is(first + keys + i, '+') ? FIRST_ID : readId(argv.str(first + keys + i)),
   }));
   return (key, items) =>
     !items.isPartial && after.every((one) => one.key !== key || rankAfter(items, one.id) === items.size);
 }
 
-/** Returns the arguments of XREAD with each `$` and `+` replaced by the stream's last id. */
-async function withLastIds(argv: Argv, ask: (...args: string[]) => Promise<Buffer>): Promise<Argv> {
+/**
+ * Returns the error for a waiting XREAD whose attempt has failed, or null if it keeps waiting. As in Redis, a key of
+ * another type ends the wait only when one of the other streams has entries for the reader.
+ */
+async function errorForReader(error: string, argv: Argv, ask: Ask): Promise<string | null> {
+  if (!error.startsWith('-WRONGTYPE')) return error.slice(1, -2);
   const { first, keys } = parseReadRequest(argv, false);
-  const args = argv.strings();
-  const ids = args.slice(first + keys).map(async (id, i) => {
-    // `+` can be treated like `$`, because the command waits only if the stream has no entry.
-    if (id !== '$' && id !== '+') return id;
-    return /\r\n(\d+-\d+)\r\n/.exec(await lastEntry(args[first + i], ask))?.[1] ?? '0';
-  });
-  return Argv.from([...args.slice(0, first + keys), ...(await Promise.all(ids))]);
+  const read = (i: number) => ask('XREAD', 'COUNT', '1', 'STREAMS', argv.str(first + i), argv.str(first + keys + i));
+  const replies = await Promise.all(Array.from({ length: keys }, (_, i) => read(i)));
+  const has = (start: string) => replies.some((reply) => begins(reply, start));
+  return has('-WRONGTYPE') && has('*1') ? error.slice(1, -2) : null;
 }
 
-/**
- * Returns the reply of XINFO STREAM, whose first id is the stream's last id. Later writes of this client are not
- * included.
- */
-async function lastEntry(key: string, ask: (...args: string[]) => Promise<Buffer>): Promise<string> {
-  return (await ask('XINFO', 'STREAM', key)).latin1Slice();
+/** Returns the arguments of XREAD with each `$` replaced by the stream's last id, or the error that prevents that. */
+async function withLastIds(argv: Argv, ask: Ask): Promise<Argv | Buffer> {
+  const { first, keys } = parseReadRequest(argv, false);
+  const args = argv.strings();
+  const given = args.slice(first + keys);
+  const ids = await Promise.all(given.map((id, i) => (id === '$' ? askLastId(args[first + i], ask) : id)));
+  return ids.find((id) => typeof id !== 'string') ?? Argv.from([...args.slice(0, first + keys), ...ids.map(String)]);
 }
+
+/** Returns a stream's last id, 0 if there is no such stream, or an error reply if that can't be found out. */
+async function askLastId(key: string, ask: Ask): Promise<string | Buffer> {
+  const hasFailed = (reply: Buffer) =>
+    begins(reply, '-') && !begins(reply, '-WRONGTYPE') && !begins(reply, `-${NO_SUCH_KEY.message}`);
+  let reply = await ask('XINFO', 'STREAM', key);
+  // The reply of XINFO holds two entries, which together may exceed the limit for a reply.
+  if (hasFailed(reply)) reply = await ask('XREVRANGE', key, '+', '-', 'COUNT', '1');
+  return hasFailed(reply) ? reply : (/\r\n(\d+-\d+)\r\n/.exec(reply.latin1Slice())?.[1] ?? '0');
+}
+
+const begins = (reply: Buffer, text: string) => reply.toString('latin1', 0, text.length) === text;
 
 /** Begins the part of the reply about one stream. */
 export function replyStream(c: CommandContext, i: number): void {

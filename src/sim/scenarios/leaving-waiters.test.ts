@@ -1,0 +1,60 @@
+// @isolation simulated
+/** A client disconnects during an attempt of its blocking pop. A pop that has begun stays done, and no other begins. */
+import assert from 'node:assert/strict';
+import { SimCluster } from '../cluster.ts';
+import { test } from '../effort.ts';
+
+const STEP_MS = 20;
+
+function scene() {
+  const cluster = new SimCluster({ seed: 1, nodes: 3 });
+  const [machine, ...others] = cluster.machines;
+  const ask = async (line: string) => {
+    const outcome = await cluster.ask(machine, line.split(' '));
+    return outcome.kind === 'ok' ? outcome.reply : assert.fail(`${line}: ${outcome.kind}`);
+  };
+  const sendAndLeave = async (line: string) => {
+    const worker = cluster.client();
+    void worker.call(machine.address, line.split(' '), 5000);
+    await cluster.time.sleep(STEP_MS);
+    worker.drop();
+    await cluster.time.sleep(STEP_MS);
+  };
+  return { cluster, machine, others, ask, sendAndLeave };
+}
+
+test('a pop whose client has left undoes no later write, and removes no TTL', () => {
+  const { cluster, machine, others, ask, sendAndLeave } = scene();
+  return cluster.play(async () => {
+    for (let i = 0; i < 6; i++) {
+      for (const line of [`ZADD z${i} 1 job`, `RPUSH l${i} x`, `EXPIRE l${i} 100`]) await ask(line);
+      for (const other of others) cluster.network.clog(other.name, machine.name);
+      await Promise.all([sendAndLeave(`BZPOPMIN z${i} 0`), sendAndLeave(`BLPOP l${i} 0`)]);
+      const written = ask(`ZADD z${i} 99 job`);
+      await cluster.time.sleep(STEP_MS);
+      for (const other of others) cluster.network.unclog(other.name, machine.name);
+      await written;
+      await cluster.time.sleep(1000);
+      assert.notEqual(await ask(`ZSCORE z${i} job`), '1');
+      assert.notEqual(await ask(`TTL l${i}`), -1);
+    }
+  });
+});
+
+test('a pop that has not begun when its client leaves takes nothing', () => {
+  const { cluster, machine, ask } = scene();
+  return cluster.play(async () => {
+    for (let i = 0; i < 6; i++) {
+      const worker = cluster.client();
+      void worker.call(machine.address, ['BLMPOP', '0', '1', `l${i}`, 'LEFT'], 5000);
+      await cluster.time.sleep(STEP_MS);
+      await ask('CLIENT PAUSE 200 WRITE');
+      const pushed = cluster.client().call(cluster.machines[1].address, ['RPUSH', `l${i}`, 'x'], 5000);
+      await cluster.time.sleep(STEP_MS);
+      worker.drop();
+      await pushed;
+      await cluster.time.sleep(1000);
+      assert.equal(await ask(`LLEN l${i}`), 1);
+    }
+  });
+});
