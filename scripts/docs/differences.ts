@@ -99,6 +99,7 @@ export const CORNERS: Topics = {
   ],
   'Blocking commands and streams': [
     '`BLPOP` and similar commands serve the client that has waited longest, whichever node it is connected to. If that node dies while the client waits, no element has been taken.',
+    'A pop that has begun stays done if its client disconnects before the reply, as in Redis. In a cluster that time includes the way to the coordinator and the wait for replicas. Use `BLMOVE` or a consumer group for jobs that must not be lost.',
     'A waiting client is served soon after the write, so a command directly behind that write may take the element first. On a single node the waiting client comes first, as in Redis.',
     'The sequence numbers that `XADD` generates, for `*` and for an id such as `123-*`, have gaps and need not begin at 0, so that the two sides of a network partition create different ids.',
   ],
@@ -109,7 +110,7 @@ export const CORNERS: Topics = {
   'Client-side caching': [
     'A client with `CLIENT TRACKING` gets an invalidation one network delay after a change. Its next read returns the new value or a later one. If the client has read the new value during that delay, the invalidation costs it one more read.',
     'If a read races with a write, the invalidation arrives after the old value. The invalidation for a write of the client itself arrives with the reply.',
-    'An expiry is announced within half a second, and again when the key is removed.',
+    'An expiry is announced within half a second, and again when the key is removed. For a key that is only on disk it takes about a second, or longer while many such keys expire, and is repeated each second during `expire-settle`.',
     'A change may be announced more than once, and a key that moves to another node may be announced without a change. With more nodes than replicas, a client may be notified of its own write despite `NOLOOP`.',
     'For a script that runs on another node, only the keys that it names are tracked.',
     '`REDIRECT` accepts only a client of the same node.',
