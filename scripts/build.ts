@@ -17,7 +17,7 @@ rmSync('dist', { recursive: true, force: true });
 // The build checks no types, because `npm run types` does. The types of the package's interface keep their comments and
 // refer to no other file, and the code has no comments.
 const tsc = (options: string) => execSync(`tsc ${options} --outDir ${MODULES} --noCheck`, { stdio: 'inherit' });
-tsc('src/index.ts src/index.cts --ignoreConfig --module nodenext --noResolve --declaration --emitDeclarationOnly');
+tsc('src/index.ts --ignoreConfig --module nodenext --noResolve --declaration --emitDeclarationOnly');
 tsc('-p tsconfig.build.json --removeComments --declaration false');
 const threads = ['platform/sqlite/thread', 'platform/net/beacon-thread', 'platform/vectors/graph-thread'];
 const entries = ['main', 'private-files', 'index', 'cli/main', 'cli/parent-guard', 'cli/redis-cli/main', ...threads];
@@ -29,6 +29,7 @@ const bundle = await rollup({
 await bundle.write({ dir: 'dist', format: 'es', chunkFileNames: 'parts/[name]-[hash].js' });
 await bundle.close();
 // the package's interface, and the console's page
-for (const file of ['index.cjs', 'index.d.ts', 'index.d.cts']) cpSync(`${MODULES}/${file}`, `dist/${file}`);
+cpSync(`${MODULES}/index.cjs`, 'dist/index.cjs');
+for (const file of ['index.d.ts', 'index.d.cts']) cpSync(`${MODULES}/index.d.ts`, `dist/${file}`);
 cpSync('src/cli/console/page', 'dist/console/page', { recursive: true });
 rmSync(MODULES, { recursive: true });

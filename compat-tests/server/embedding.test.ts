@@ -98,6 +98,8 @@ longTest('the types work for ES modules and CommonJS', async () => {
     export { port };`;
   fs.writeFileSync(path.join(project, 'modern.mts'), `import { start, startCluster } from 'gramme';${use}`);
   const common = `import gramme = require('gramme');
+    import { type RunningServer, start } from 'gramme';
+    export const server: Promise<RunningServer> = start();
     export async function use(): Promise<number> {
       const { port, stop } = await gramme.start({ requirepass: 'x' });
       await stop();

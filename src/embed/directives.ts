@@ -3,8 +3,10 @@
 import { asBytes, Config, SECRET, type Setting } from '../config/config.ts';
 import type { Directives, DirectiveValue } from '../index.ts';
 import { type OpenLog, openLog } from '../platform/os/log.ts';
+import { bindsOf } from '../server/server.ts';
+import { addressOf } from '../services/keyspace/endpoints.ts';
 
-/** An embedded server listens only on loopback. */
+/** An embedded server listens only on loopback, unless `bind` says otherwise. */
 export const HOST = '127.0.0.1';
 
 /** The default number of partitions. Embedded servers hold few keys, and start three times faster with few. */
@@ -34,7 +36,15 @@ export function logOf(directives: Directives, config: Config): OpenLog {
   return openLog(asked ? config.get('loglevel') : 'nothing', config.get('logfile'), config);
 }
 
+/** Returns an address at which clients on this machine reach the server. */
+export function hostOf(config: Config): string {
+  const binds = bindsOf(config);
+  if (binds.some(({ host }) => host === HOST || host === '0.0.0.0')) return HOST;
+  const { host = HOST } = binds.find(({ isOptional }) => !isOptional) ?? binds[0] ?? {};
+  return host === '::' ? '::1' : host;
+}
+
 export function urlOf(config: Config, port: number): string {
   const password = Buffer.from(config.get('requirepass'), 'latin1').toString();
-  return `redis://${password === '' ? '' : `:${encodeURIComponent(password)}@`}${HOST}:${port}`;
+  return `redis://${password === '' ? '' : `:${encodeURIComponent(password)}@`}${addressOf({ host: hostOf(config), port })}`;
 }

@@ -11,6 +11,7 @@ import { Cluster, Redis } from 'ioredis';
 import { eventually, sleep } from '../../compat-tests/harness/waiting.ts';
 import { type RunningCluster, start, startCluster } from '../index.ts';
 import { longTest, test } from '../sim/effort.ts';
+import { configOf, urlOf } from './directives.ts';
 
 /** Linux's list of this process's open files. */
 const FILES = '/proc/self/fd';
@@ -60,10 +61,27 @@ test('what can not be started says why, and leaves nothing behind', async (t) =>
   const before = await eventually(traces);
   await assert.rejects(start({ databses: 3 }), /databses.*Bad directive/);
   await assert.rejects(start({ port: server.port }), /EADDRINUSE/);
+  await assert.rejects(startCluster(2, { bind: '::1' }), /bind: the nodes need 127.0.0.1/);
   await assert.rejects(startCluster(0), /1 to 16 nodes/);
   await assert.rejects(startCluster(2, { engine: 'sqlite' }), /in memory/);
   await assert.rejects(startCluster(2, { 'tls-port': server.port, 'tls-auth-clients': false }), /certificate/);
   await nothingLeftSince(before);
+});
+
+test('the URL names an address at which the server listens', () => {
+  const urls = ['127.0.0.2', '::*', ['-::1', '127.0.0.2'], ['::1', '*']].map((bind) => urlOf(configOf({ bind }), 1));
+  assert.deepEqual(urls, ['redis://127.0.0.2:1', 'redis://[::1]:1', 'redis://127.0.0.2:1', 'redis://127.0.0.1:1']);
+});
+
+test('a server takes its port as a string, and keeps the real time beside fake timers', async (t) => {
+  const server = await start({ port: '0' as never });
+  t.after(() => server.stop());
+  const redis = connect(t, server);
+  await redis.ping();
+  t.mock.timers.enable();
+  const replies = await Promise.all([redis.set('k', 'v'), redis.time()]).finally(() => t.mock.timers.reset());
+  assert.equal(replies[0], 'OK');
+  assert.ok(Number(replies[1][0]) > 0);
 });
 
 test('nothing is saved of what is in memory only, and nobody is told otherwise', async (t) => {
@@ -199,6 +217,8 @@ test('killed nodes come back with what they had, all at once too', async (t) => 
   const clients = cluster.nodes.map((node) => connect(t, node));
   const ports = cluster.nodes.map((node) => node.port);
   await clients[0].set('kept', 'yes');
+  const length = await clients[0].config('GET', 'slowlog-max-len');
+  await clients[0].config('SET', 'slowlog-max-len', '7');
   for (const i of [0, 1, 2]) cluster.kill(i);
   assert.deepEqual(
     cluster.nodes.map((node) => node.state),
@@ -211,6 +231,17 @@ test('killed nodes come back with what they had, all at once too', async (t) => 
     ports,
   );
   assert.deepEqual(await Promise.all(clients.map((redis) => redis.get('kept'))), ['yes', 'yes', 'yes']);
+  assert.deepEqual(await clients[0].config('GET', 'slowlog-max-len'), length);
+});
+
+test('a restart fails if the node is killed meanwhile, or the cluster has been stopped', async () => {
+  const restarting = cluster.restart(1);
+  cluster.kill(1);
+  await assert.rejects(restarting, /killed while it started/);
+  await cluster.restart(1);
+  await cluster.stop();
+  await assert.rejects(cluster.restart(2), /has been stopped/);
+  assert.equal(cluster.nodes[2].state, 'down');
 });
 
 longTest('a client of Redis Cluster finds its way', async (t) => {

@@ -33,6 +33,7 @@ export class HostedNode {
   private beacon: ThreadBeacon | null = null;
   private readonly base = new PassingTime();
   private readonly time = new PausableTime(this.base);
+  private onKill = () => {};
 
   constructor() {
     this.transport = new NodeTransport(new TcpTransport(), this.time);
@@ -55,7 +56,7 @@ export class HostedNode {
       vectors: vectorLibraryLoader(log),
     };
     try {
-      this.serving = await serve(ports, config, () => this.kill());
+      this.serving = await this.unlessKilled(serve(ports, config, () => this.kill()));
     } catch (error) {
       this.kill();
       throw error;
@@ -64,7 +65,16 @@ export class HostedNode {
 
   /** Resolves when it serves. */
   ready(): Promise<void> {
-    return ready(this.serving!);
+    return this.unlessKilled(ready(this.serving!));
+  }
+
+  /** Rejects if the node is killed during a step of its start, because that step would never end. */
+  private unlessKilled<T>(step: Promise<T>): Promise<T> {
+    return new Promise((resolve, reject) => {
+      this.onKill = () => reject(new Error('the node was killed while it started'));
+      if (this.time.isDead) this.onKill();
+      step.then(resolve, reject);
+    });
   }
 
   /** Once it has started. */
@@ -94,6 +104,7 @@ export class HostedNode {
   /** As SIGKILL. */
   kill(): void {
     this.time.kill();
+    this.onKill();
     this.beacon?.stop();
     this.base.clear();
     this.transport.close();

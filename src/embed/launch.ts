@@ -2,28 +2,29 @@
 import type { Directives, RunningServer } from '../index.ts';
 import { engineOf } from '../serve.ts';
 import { hasPeers } from '../server/node.ts';
-import { configOf, HOST, logOf, urlOf } from './directives.ts';
+import { configOf, hostOf, logOf, urlOf } from './directives.ts';
 import { HeldPorts } from './held-ports.ts';
 import { HostedNode } from './hosted-node.ts';
 
 export async function launch(directives: Directives): Promise<RunningServer> {
   const asked = configOf(directives);
+  const host = hostOf(asked);
   const log = logOf(directives, asked);
   const node = new HostedNode();
   const held = new HeldPorts();
   try {
     const free: Directives = {};
-    if (!directives.port) free.port = await held.take(HOST);
+    if (!Number(directives.port)) free.port = await held.take(host);
     // by default the bus port is 10,000 above the client port, and may not exist
-    if (hasPeers(asked) && !directives['cluster-port']) free['cluster-port'] = await held.take(HOST);
-    if (asked.list('site-seeds').length > 0 && !directives.port && !directives['site-port'])
-      free['site-port'] = await held.take(HOST);
+    if (hasPeers(asked) && !Number(directives['cluster-port'])) free['cluster-port'] = await held.take(host);
+    if (asked.list('site-seeds').length > 0 && 'port' in free && !Number(directives['site-port']))
+      free['site-port'] = await held.take(host);
     const config = configOf(directives, free);
     await node.start(config, await engineOf(config, log), log);
     await node.ready();
     const port = config.num('port');
     return {
-      host: HOST,
+      host,
       port,
       url: urlOf(config, port),
       stop: async () => {

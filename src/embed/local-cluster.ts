@@ -10,12 +10,11 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { GrammeError } from '../base/errors.ts';
 import { isRtt, MAX_RTT_MS } from '../cli/relay.ts';
 import type { Cluster } from '../cluster/cluster.ts';
-import type { Config } from '../config/config.ts';
 import type { ClusterShape, Directives, RunningCluster, RunningNode } from '../index.ts';
 import type { OpenLog } from '../platform/os/log.ts';
 import { digestOf } from '../store/digest.ts';
 import { MemoryEngine } from '../store/engine/memory-engine.ts';
-import { configOf, HOST, logOf, urlOf } from './directives.ts';
+import { configOf, HOST, hostOf, logOf, urlOf } from './directives.ts';
 import { HeldPorts } from './held-ports.ts';
 import { HostedNode } from './hosted-node.ts';
 import { sitesOfNodes } from './shape.ts';
@@ -32,14 +31,16 @@ class Place implements RunningNode {
   readonly site: string;
   /** The id that the node has chosen, and keeps. */
   id = '';
-  readonly config: Config;
+  /** Each start builds its configuration from these, so that the changes of `CONFIG SET` end with the node. */
+  readonly directives: Directives;
   readonly engine = new MemoryEngine();
   node: HostedNode;
 
-  constructor(node: HostedNode, config: Config, site: string) {
+  constructor(node: HostedNode, directives: Directives, site: string) {
+    const config = configOf(directives);
     this.node = node;
     this.site = site;
-    this.config = config;
+    this.directives = directives;
     this.port = config.num('port');
     this.url = urlOf(config, this.port);
   }
@@ -61,6 +62,7 @@ export class LocalCluster implements RunningCluster {
   private readonly cuts = new Set<string>();
   /** Null without sites. */
   private network: SiteNetwork | null = null;
+  private isStopped = false;
 
   private constructor(log: OpenLog) {
     this.log = log;
@@ -70,7 +72,8 @@ export class LocalCluster implements RunningCluster {
     const sites = sitesOfNodes(shape);
     const asked = configOf(directives);
     if (asked.get('engine') !== 'memory') throw new GrammeError('CONFIG', 'a cluster in one process is in memory');
-    if (directives.port) throw new GrammeError('CONFIG', 'port: each node has one of its own');
+    if (![HOST, 'localhost'].includes(hostOf(asked))) throw new GrammeError('CONFIG', `bind: the nodes need ${HOST}`);
+    if (Number(directives.port)) throw new GrammeError('CONFIG', 'port: each node has one of its own');
     const cluster = new LocalCluster(logOf(directives, asked));
     const nodes = sites.map(() => new HostedNode());
     try {
@@ -88,7 +91,7 @@ export class LocalCluster implements RunningCluster {
           own['site-port'] = sitePorts[i];
           own['site-seeds'] = sitePorts.filter((_, k) => sites[k] !== sites[i]).map((port) => `${HOST}:${port}`);
         }
-        cluster.places.push(new Place(node, configOf(common, { 'cluster-seeds': seeds }, directives, own), sites[i]));
+        cluster.places.push(new Place(node, { ...common, 'cluster-seeds': seeds, ...directives, ...own }, sites[i]));
       });
       await Promise.all(cluster.places.map((place) => cluster.open(place)));
       await cluster.settled();
@@ -110,11 +113,12 @@ export class LocalCluster implements RunningCluster {
   }
 
   private async open(place: Place): Promise<void> {
-    place.node.transport.detour = (port) => this.network?.detour(this.places.indexOf(place), port) ?? null;
-    await place.node.start(place.config, place.engine, this.log);
-    place.id = place.node.server.nodeId;
+    const { node } = place;
+    node.transport.detour = (port) => this.network?.detour(this.places.indexOf(place), port) ?? null;
+    await node.start(configOf(place.directives), place.engine, this.log);
+    place.id = node.server.nodeId;
     this.applyCuts();
-    await place.node.ready();
+    await node.ready();
   }
 
   // ------------------------------------------------------------------ faults
@@ -180,6 +184,7 @@ export class LocalCluster implements RunningCluster {
   }
 
   async restart(i: number): Promise<void> {
+    if (this.isStopped) throw new Error('the cluster has been stopped');
     const place = this.place(i);
     place.node.kill();
     place.node = new HostedNode();
@@ -187,6 +192,7 @@ export class LocalCluster implements RunningCluster {
   }
 
   async stop(): Promise<void> {
+    this.isStopped = true;
     for (const { node } of this.places) node.kill();
     this.heldPorts.release();
     await this.network?.close();

@@ -12,6 +12,7 @@
 import * as dns from 'node:dns/promises';
 import * as fs from 'node:fs';
 import * as net from 'node:net';
+import { clearTimeout, setImmediate, setTimeout } from 'node:timers';
 import * as tls from 'node:tls';
 import { formatAddress } from '../../base/address.ts';
 import { workBuffer } from '../../base/bytes.ts';

@@ -3,12 +3,14 @@ import { randomBytes } from 'node:crypto';
 import * as fs from 'node:fs';
 import * as os from 'node:os';
 import { performance } from 'node:perf_hooks';
+import { clearInterval, clearTimeout, setImmediate, setInterval, setTimeout } from 'node:timers';
 import * as v8 from 'node:v8';
 import type { Clock, Random, Timer, Timers } from '../../ports/clock.ts';
 import type { Host } from '../../ports/host.ts';
 
+// A test that embeds the server may fake the globals, so this file keeps the original `Date.now` and imports timers.
 export const systemClock: Clock = {
-  now: () => Date.now(),
+  now: Date.now,
   monotonic: () => performance.now(),
 };
 

@@ -8,6 +8,7 @@
  */
 import * as fs from 'node:fs';
 import * as path from 'node:path';
+import { clearTimeout, setTimeout } from 'node:timers';
 import { MAX_DATABASES } from '../../base/limits.ts';
 import type { RowUpgrade } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
