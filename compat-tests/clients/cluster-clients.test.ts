@@ -187,7 +187,8 @@ test('gramme status shows the cluster', async () => {
   const held = explained.context as { hash: string }[];
   assert.equal(new Set(held.map((h) => h.hash)).size, 1);
   assert.deepEqual(await askTool(port, 'plan'), { change: false });
-  assert.equal((await askTool(port, 'repair')).differences, 0);
+  // The command fails until the nodes have built their Merkle trees.
+  assert.equal((await eventually(() => askTool(port, 'repair'))).differences, 0);
   assert.match((await runHere('status', ...at)).out, /verdict +all is well/);
 });
 

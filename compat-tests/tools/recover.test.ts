@@ -192,7 +192,7 @@ test('damage is reported and the rest is read; wrong use has its own exit code',
   assert.match((await recover(empty)).said, /is not a data directory/);
   assert.equal((await recover(join(empty, 'nothing'))).code, 1);
   assert.equal((await recover()).code, 2);
-  assert.equal((await recover(directory, '--yes')).code, 1);
+  assert.equal((await recover(directory, '--yes')).code, 2);
 });
 
 /** The outcome of each item, by its name. */

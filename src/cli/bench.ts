@@ -4,15 +4,16 @@
  */
 import { setDefaultAutoSelectFamilyAttemptTimeout } from 'node:net';
 import { Cluster, Redis } from 'ioredis';
+import { FROZEN_MS } from './client/connection.ts';
 import { connectionOptions } from './client/dial.ts';
-import { CONNECT_MS, infoFields, loginOf, print, type Target, withNode } from './client/node-options.ts';
+import { CONNECT_MS, infoFields, loginOf, print, printProgress, type Target, withNode } from './client/node-options.ts';
 
 export interface BenchOptions extends Target {
-  seconds: string;
-  clients: string;
-  keys: string;
-  size: string;
-  reads: string;
+  seconds: number;
+  clients: number;
+  keys: number;
+  size: number;
+  reads: number;
 }
 
 const ms = (x: number) => Number(x.toFixed(2));
@@ -24,17 +25,7 @@ export async function bench(options: BenchOptions): Promise<void> {
     // Nodes also give a slot map without `cluster-enabled`, unless `cluster-commands` is off.
     return Number(info['cluster_size']) > 1 && Array.isArray(await node.call('CLUSTER', 'SLOTS').catch(() => null));
   });
-  const [seconds, clients, keys, size, reads] = [
-    options.seconds,
-    options.clients,
-    options.keys,
-    options.size,
-    options.reads,
-  ].map((text) => {
-    const n = Number(text);
-    if (!(n >= 0)) throw new Error(`'${text}' is not a number`);
-    return n;
-  });
+  const { seconds, clients, keys, size, reads } = options;
   const node = { host: options.host, port: Number(options.port) };
   const [password, username] = loginOf(options)?.reverse() ?? [];
   const access = { username, password, tls: options.tls ? connectionOptions(options) : undefined };
@@ -49,6 +40,7 @@ export async function bench(options: BenchOptions): Promise<void> {
   const value = 'x'.repeat(size);
   const times: number[] = [];
   let errors = 0;
+  let firstError: string | undefined;
   const started = performance.now();
   const end = started + seconds * 1000;
   const one = async (): Promise<void> => {
@@ -58,24 +50,30 @@ export async function bench(options: BenchOptions): Promise<void> {
       try {
         if (Math.random() * 100 < reads) await redis.get(key);
         else await redis.set(key, value);
-      } catch {
+        times.push(performance.now() - at);
+      } catch (error) {
         errors++;
+        firstError ??= (error as Error).message;
       }
-      times.push(performance.now() - at);
     }
   };
+  // Disconnecting fails the commands that still wait for a frozen node.
+  const overdue = setInterval(() => performance.now() > end + CONNECT_MS && redis.disconnect(), FROZEN_MS);
   await Promise.all(Array.from({ length: clients }, one));
+  clearInterval(overdue);
   const took = (performance.now() - started) / 1000;
   redis.disconnect();
   times.sort((a, b) => a - b);
   const at = (p: number) => ms(times[Math.min(times.length - 1, Math.floor((p / 100) * times.length))] ?? 0);
   print(options, {
     mode: isCluster ? 'cluster' : 'one node',
-    commands: times.length,
+    commands: times.length + errors,
     errors,
     'commands per second': Math.round(times.length / took),
     'p50 ms': at(50),
     'p99 ms': at(99),
     'worst ms': at(100),
   });
+  if (errors > 0 && times.length === 0) throw new Error(`every command has failed: ${firstError}`);
+  if (errors > 0) printProgress(`the first error was: ${firstError}`);
 }

@@ -2,6 +2,7 @@
 import { HIGHEST_PORT, SITE_PORT_OFFSET } from '../base/limits.ts';
 import { parseArguments } from '../config/config.ts';
 import { MAX_SITES } from '../sites/site-list.ts';
+import { UsageError } from './client/usage-error.ts';
 import { isRtt, MAX_RTT_MS, Relay } from './relay.ts';
 
 /** Returns the names `a`, `b`, `c` and so on. */
@@ -23,19 +24,19 @@ export class LocalSites {
   constructor(size: number, options: { port: string; sites?: string; rtt?: string }, directives: readonly string[]) {
     const count = Number(options.sites);
     if (!Number.isInteger(count) || count < 2 || count > MAX_SITES)
-      throw new Error(`--sites is a number from 2 to ${MAX_SITES}`);
+      throw new UsageError(`--sites is a number from 2 to ${MAX_SITES}`);
     this.names = siteNames(count);
     this.size = size;
     this.total = size * count;
     this.rttMs = Number(options.rtt ?? 0);
-    if (!isRtt(this.rttMs)) throw new Error(`--rtt is a number of milliseconds up to ${MAX_RTT_MS}`);
+    if (!isRtt(this.rttMs)) throw new UsageError(`--rtt is a number of milliseconds up to ${MAX_RTT_MS}`);
     const { settings } = parseArguments(directives);
     const taken = settings.find(({ name }) => ['site-name', 'site-seeds', 'site-announce'].includes(name));
-    if (taken !== undefined) throw new Error(`--sites sets ${taken.name} for each node`);
+    if (taken !== undefined) throw new UsageError(`--sites sets ${taken.name} for each node`);
     const given = settings.filter(({ name }) => name === 'site-port').at(-1);
     this.firstPort = Number(given?.values[0]) || Number(options.port) + SITE_PORT_OFFSET;
     if (this.reachedAt(this.total - 1) > HIGHEST_PORT)
-      throw new Error(`--port must leave room for the site ports, ${SITE_PORT_OFFSET} above the client ports`);
+      throw new UsageError(`--port must leave room for the site ports, ${SITE_PORT_OFFSET} above the client ports`);
   }
 
   /** Returns the site of node `i`, where nodes are counted from 0 across all sites. */

@@ -13,16 +13,8 @@ import { BUS_PORT_OFFSET } from '../base/limits.ts';
 import { parseArguments } from '../config/config.ts';
 import { ALLOCATOR_SETTINGS } from '../platform/os/allocator.ts';
 import { type Reply, ToolConnection } from './client/connection.ts';
-import {
-  type Fields,
-  infoFields,
-  listOf,
-  pairs,
-  printLine,
-  printProgress,
-  sayJson,
-  sleep,
-} from './client/node-options.ts';
+import { infoFields, listOf, pairs, printLine, printProgress, sayJson, sleep } from './client/node-options.ts';
+import { UsageError } from './client/usage-error.ts';
 import { areGroupsSettled } from './cluster/groups.ts';
 import { LocalSites } from './local-sites.ts';
 
@@ -38,10 +30,10 @@ export interface LocalOptions {
   dir: string;
   sites?: string;
   rtt?: string;
-  n?: string;
-  r?: string;
-  w?: string;
-  partitions?: string;
+  n?: number;
+  r?: number;
+  w?: number;
+  partitions?: number;
   password?: string;
   json?: boolean;
 }
@@ -130,43 +122,32 @@ const OWN_PORTS = [
 /** Turns the directives for all nodes into those of node `i` (from 0). */
 export function directivesOf(i: number, directives: readonly string[]): string[] {
   const { file, settings } = parseArguments(directives);
-  if (file !== null) throw new Error(`'${file}': expected a directive, as in --appendfsync always`);
+  if (file !== null) throw new UsageError(`'${file}': expected a directive, as in --appendfsync always`);
   return settings.flatMap(({ name, values }) => [
     `--${name}`,
     ...(OWN_PORTS.includes(name) && Number(values[0]) > 0 ? [String(Number(values[0]) + i)] : values),
   ]);
 }
 
-/** Sends one command to a node. Resolves with null if the node does not answer, or replies with an error. */
+/** Sends one command to a node. Rejects if the node does not answer, or replies with an error. */
 async function ask(port: number, password: string | undefined, ...command: string[]): Promise<Reply> {
-  const login = password === undefined ? undefined : [password];
-  try {
-    const node = await ToolConnection.open('127.0.0.1', port, login, CONNECT_MS);
-    return await node.ask(CONNECT_MS, ...command).finally(() => node.close());
-  } catch {
-    return null;
-  }
+  const node = await ToolConnection.open('127.0.0.1', port, password ? [password] : undefined, CONNECT_MS);
+  return node.ask(CONNECT_MS, ...command).finally(() => node.close());
 }
 
 /** Returns true if every node owns partitions, has their data, and sees all other nodes. */
 async function isFormed(nodes: readonly LocalNode[], password: string | undefined): Promise<boolean> {
   const replies = await Promise.all(nodes.map((n) => ask(n.port, password, 'DYNAMO', 'RING')));
-  const rings = replies.map((reply): Fields | null => (reply === null ? null : pairs(reply)));
-  const ids = rings.map((r) => String(listOf(r?.['nodes'] ?? null).find((x) => x['state'] === 'self')?.['id'] ?? ''));
+  const rings = replies.map(pairs);
+  const ids = rings.map((r) => String(listOf(r['nodes']).find((x) => x['state'] === 'self')?.['id'] ?? ''));
   return rings.every((r) => {
-    if (r === null || Number(r['moving']) !== 0 || r['layout'] !== rings[0]?.['layout']) return false;
+    if (Number(r['moving']) !== 0 || r['layout'] !== rings[0]['layout']) return false;
     const list = listOf(r['nodes']);
     return ids.every((id) => {
       const x = list.find((y) => y['id'] === id);
       return x !== undefined && Number(x['partitions']) > 0 && (x['state'] === 'self' || x['state'] === 'alive');
     });
   });
-}
-
-/** Returns true if every node knows a coordinator for each key group, and each group's voters are its home replicas. */
-async function doGroupsServe(nodes: readonly LocalNode[], password: string | undefined): Promise<boolean> {
-  const replies = await Promise.all(nodes.map((n) => ask(n.port, password, 'INFO', 'dynamo')));
-  return replies.every((reply) => reply !== null && areGroupsSettled(infoFields(String(reply))));
 }
 
 /** Returns true if every site is a complete cluster, serves its key groups, and is up to date with all other sites. */
@@ -176,23 +157,25 @@ async function isReady(nodes: readonly LocalNode[], password: string | undefined
     const members = nodes.filter((n) => n.site === site);
     if (!(await isFormed(members, password))) return false;
   }
-  if (!(await doGroupsServe(nodes, password))) return false;
+  const replies = await Promise.all(nodes.map((n) => ask(n.port, password, 'INFO', 'server', 'dynamo')));
+  const infos = replies.map((reply) => infoFields(String(reply)));
+  // The servers of another cluster may answer on these ports, while ours are about to fail.
+  if (nodes.some((n, i) => infos[i]['process_id'] !== String(n.child.pid))) return false;
+  if (!infos.every(areGroupsSettled)) return false;
   if (sites.size === 1) return true;
   const lists = await Promise.all(nodes.map(async (n) => listOf(await ask(n.port, password, 'DYNAMO', 'SITES'))));
   return lists.every((list) => list.filter((site) => site['state'] === 'in-step').length >= sites.size - 1);
 }
 
 /** Resolves with the exit code once all servers have ended. */
-export async function local(count: string, directives: string[], options: LocalOptions): Promise<number> {
-  const size = Number(count);
+export async function local(size: number, directives: string[], options: LocalOptions): Promise<number> {
   const first = Number(options.port);
-  if (!Number.isInteger(size) || size < 1 || size > MAX_NODES) throw new Error(`NODES is a number up to ${MAX_NODES}`);
-  if (options.sites === undefined && options.rtt !== undefined) throw new Error('--rtt needs --sites');
+  if (options.sites === undefined && options.rtt !== undefined) throw new UsageError('--rtt needs --sites');
   const sites = options.sites === undefined ? null : new LocalSites(size, options, directives);
   const total = size * (sites?.names.length ?? 1);
-  if (total > MAX_NODES) throw new Error(`all sites together have up to ${MAX_NODES} nodes`);
+  if (total > MAX_NODES) throw new UsageError(`there may be up to ${MAX_NODES} nodes in all`);
   if (!Number.isInteger(first) || first < 1 || first + total + BUS_PORT_OFFSET > 65_536)
-    throw new Error(`--port must leave room for the bus ports, ${BUS_PORT_OFFSET} above the client ports`);
+    throw new UsageError(`--port must leave room for the bus ports, ${BUS_PORT_OFFSET} above the client ports`);
   const directory = path.resolve(options.dir);
   fs.mkdirSync(directory, { recursive: true });
   const places = Array.from(
@@ -202,7 +185,7 @@ export async function local(count: string, directives: string[], options: LocalO
   const common = ['--cluster-auto-join', 'yes', '--cluster-secret', secretIn(directory), '--bind', '127.0.0.1'];
   if (options.password !== undefined) common.push('--requirepass', options.password);
   for (const name of ['n', 'r', 'w', 'partitions'] as const)
-    if (options[name] !== undefined) common.push(`--cluster-${name}`, options[name]);
+    if (options[name] !== undefined) common.push(`--cluster-${name}`, String(options[name]));
   try {
     await sites?.open();
     const nodes = places.map((place, i) => {
@@ -214,7 +197,8 @@ export async function local(count: string, directives: string[], options: LocalO
         directory,
       );
     });
-    return await new Cluster(nodes, options).run();
+    const passwords = parseArguments(directives).settings.filter(({ name }) => name === 'requirepass');
+    return await new Cluster(nodes, { ...options, password: passwords.at(-1)?.values[0] ?? options.password }).run();
   } finally {
     sites?.close();
   }
@@ -248,9 +232,10 @@ class Cluster {
     setTimeout(() => this.signal('SIGKILL'), STOP_MS).unref();
   };
 
-  /** Stops all nodes after one has failed to start, because the cluster can then never be complete. */
-  private giveUp(node: LocalNode): void {
-    printProgress(`gramme: node ${node.name} could not start: ${lastWords(node)}`);
+  /** Says why a node has failed. A failure at the start stops all nodes, because the cluster can never be complete. */
+  private onFailure(node: LocalNode): void {
+    printProgress(`gramme: node ${node.name} ${this.ready ? 'has failed' : 'could not start'}: ${lastWords(node)}`);
+    if (this.ready) return;
     this.failed = true;
     this.stop();
   }
@@ -279,15 +264,16 @@ class Cluster {
   }
 
   async run(): Promise<number> {
+    const say = this.options.json ? printProgress : printLine;
     const over = Promise.all(
       this.nodes.map(
         (n) =>
           new Promise<void>((resolve) => {
-            n.child.once('error', (error) => printLine(`node ${n.name} could not be started: ${error.message}`));
+            n.child.once('error', (error) => say(`node ${n.name} could not be started: ${error.message}`));
             n.child.once('close', (code, signal) => {
               n.ended = true;
-              if (!this.stopping) printLine(`node ${n.name} has ended: ${signal ?? `exit code ${code}`}`);
-              if (!this.stopping && !this.ready && (code ?? 0) !== 0) this.giveUp(n);
+              if (!this.stopping) say(`node ${n.name} has ended: ${signal ?? `exit code ${code}`}`);
+              if (!this.stopping && (code ?? 0) !== 0) this.onFailure(n);
               resolve();
             });
           }),
@@ -306,13 +292,15 @@ class Cluster {
 
   private async announce(): Promise<void> {
     while (!this.stopping && this.running.length === this.nodes.length) {
-      if (await isReady(this.nodes, this.options.password)) {
+      if (await isReady(this.nodes, this.options.password).catch(() => false)) {
         this.ready = true;
         if (this.options.json)
           sayJson({
             nodes: this.nodes.map((n) => ({ number: n.number, port: n.port, pid: n.child.pid, site: n.site })),
+            // Scripts wait for these words on standard output.
+            state: 'cluster ready',
           });
-        printLine('cluster ready');
+        else printLine('cluster ready');
         return;
       }
       await sleep(POLL_MS);

@@ -9,6 +9,7 @@ import { MAX_DEPTH, MAX_HOT_MS, MAX_ROWS, MAX_SIZES_MS } from '../services/stats
 import { type BenchOptions, bench } from './bench.ts';
 import { unlessSilent } from './client/connection.ts';
 import { accessOptions, nodeCommand, type Target, tlsOptions, URL_FORM } from './client/node-options.ts';
+import { UsageError } from './client/usage-error.ts';
 import { explain } from './cluster/explain.ts';
 import { addGroupCommands } from './cluster/group-change.ts';
 import { type MayStopOptions, mayStop } from './cluster/may-stop.ts';
@@ -33,6 +34,12 @@ const numberFrom =
       `It must be a whole number from ${least} ${most === Number.POSITIVE_INFINITY ? 'on' : `to ${most}`}.`,
     );
   };
+
+/** Parses an option whose value may have a fraction. */
+function amount(text: string): number {
+  if (Number(text) >= 0) return Number(text);
+  throw new InvalidArgumentError('It must be a number from 0 on.');
+}
 
 /** Adds the options for a source whose TLS differs from the target's. */
 const sourceOptions = (command: Command) =>
@@ -63,10 +70,10 @@ export async function main(argv: string[]): Promise<number> {
         '--no-wait',
         "don't wait until every partition is where it belongs, and the voters of groups have followed",
       )
-      .option('--timeout <seconds>', 'give up waiting after this long; the transfer goes on');
+      .option('--timeout <seconds>', 'give up waiting after this long; the transfer goes on', amount);
   onServer('status', 'show the state of the cluster and its groups of keys, as each of its nodes sees it')
     .option('--check', 'exit with 1 unless all is well and every group serves; warnings and advice do not count')
-    .option('--events [count]', 'show all that has happened, or this many events; the last 5 unless set')
+    .option('--events [count]', 'show all that has happened, or this many events; the last 5 unless set', numberFrom(0))
     .action(async (_, target: StatusOptions & { check?: boolean }) => {
       const ok = await status(target);
       if (target.check && !ok) code = 1;
@@ -78,7 +85,11 @@ export async function main(argv: string[]): Promise<number> {
       if (!(await mayStop(options))) code = 1;
     });
   onServer('console', 'show the cluster and its keys in a browser on this machine, until ^C')
-    .option('--listen <port>', 'the port of the page; the first free one from 8600 on unless set')
+    .option(
+      '--listen <port>',
+      'the port of the page; the first free one from 8600 on unless set',
+      numberFrom(0, 65_535),
+    )
     .option('--open', 'open it in your browser')
     .action((_, options: ConsoleOptions) => openConsole(options));
   onServer('ping', 'tell whether the node answers at all: for health checks')
@@ -109,14 +120,14 @@ export async function main(argv: string[]): Promise<number> {
     (_, target: WaitOptions) => leave(target),
   );
   onNode('repair', 'compare with the other replicas now, and repair what differs')
-    .argument('[partition]')
-    .action((partition: string | undefined, target: Target) => repair(partition, target));
+    .argument('[partition]', '', numberFrom(0))
+    .action((partition: number | undefined, target: Target) => repair(partition, target));
   onServer('bench', 'put some load on a node or a cluster')
-    .option('--seconds <n>', 'how long', '5')
-    .option('--clients <n>', 'requests in flight at once', '50')
-    .option('--keys <n>', 'different keys', '100000')
-    .option('--size <bytes>', 'bytes of a value', '100')
-    .option('--reads <percent>', 'share of reads', '50')
+    .option('--seconds <n>', 'how long', amount, 5)
+    .option('--clients <n>', 'requests in flight at once', amount, 50)
+    .option('--keys <n>', 'different keys', amount, 100_000)
+    .option('--size <bytes>', 'bytes of a value', amount, 100)
+    .option('--reads <percent>', 'share of reads', amount, 50)
     .action((_, options: BenchOptions) => bench(options));
   addGroupCommands(program, numberFrom(0));
   addBackupCommands(program);
@@ -149,19 +160,19 @@ export async function main(argv: string[]): Promise<number> {
     .description(
       "run a cluster on this machine, for as long as this command runs; it says 'cluster ready' when all keys are served",
     )
-    .argument('<nodes>', 'how many')
+    .argument('<nodes>', 'how many', numberFrom(1))
     .argument('[directives...]', "directives for every server, after '--'")
     .option('-p, --port <port>', "the first node's client port; the others follow, the bus is 10000 above", '7001')
     .requiredOption('--dir <directory>', 'where the nodes keep their data, logs and secret')
     .option('--sites <count>', 'this many linked sites (a, b, ...) of <nodes> nodes each; site ports are 11000 above')
     .option('--rtt <ms>', 'with --sites: the time of a round trip between them')
-    .option('--n <n>', 'nodes that hold each key')
-    .option('--r <r>', 'nodes that answer a read')
-    .option('--w <w>', 'nodes that hold a write before it is acknowledged')
-    .option('--partitions <q>', 'partitions of the ring')
+    .option('--n <n>', 'nodes that hold each key', numberFrom(0))
+    .option('--r <r>', 'nodes that answer a read', numberFrom(0))
+    .option('--w <w>', 'nodes that hold a write before it is acknowledged', numberFrom(0))
+    .option('--partitions <q>', 'partitions of the ring', numberFrom(0))
     .option('-a, --password <password>', 'password of the default user')
     .option('--json', 'tell about the nodes as JSON')
-    .action(async (nodes: string, directives: string[], options: LocalOptions) => {
+    .action(async (nodes: number, directives: string[], options: LocalOptions) => {
       code = await local(nodes, directives, options);
     });
   accessOptions(program.command('recover'))
@@ -177,7 +188,7 @@ export async function main(argv: string[]): Promise<number> {
       'where the files are copied to for reading; the directory for temporary files unless set',
     )
     .action(async (directory: string, options: RecoverOptions) => {
-      code = await recover(directory, options);
+      code = await unlessSilent(() => recover(directory, options));
     });
   // A reader that closes the pipe early, as in `gramme status | head`, is not a failure.
   process.stdout.on('error', (error: NodeJS.ErrnoException) => {
@@ -194,6 +205,6 @@ export async function main(argv: string[]): Promise<number> {
   } catch (error) {
     if (error instanceof CommanderError) return error.exitCode === 0 ? 0 : 2;
     process.stderr.write(`gramme: ${error instanceof Error ? error.message : String(error)}\n`);
-    return 1;
+    return error instanceof UsageError ? 2 : 1;
   }
 }

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import * as net from 'node:net';
-import { test } from 'node:test';
+import { type TestContext, test } from 'node:test';
 import { type Reply, ToolConnection } from './connection.ts';
 
 test('a message between a command and its reply is neither lost nor mistaken for the reply', async (t) => {
@@ -24,4 +24,38 @@ test('a message between a command and its reply is neither lost nor mistaken for
   connection.onMessage = (message) => heard.push(message);
   assert.deepEqual(await connection.call('PING'), ['pong', '']);
   assert.deepEqual(heard, [['message', 'c', 'text']]);
+});
+
+/** Connects to a server that passes each request to `onRequest`. Replies are overdue after 5 ms. */
+async function watched(t: TestContext, timeoutMs: number, onRequest: (socket: net.Socket, text: string) => void) {
+  const server = net.createServer((socket) => {
+    socket.on('error', () => {}).on('data', (data) => onRequest(socket, String(data)));
+  });
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  const place = { host: '127.0.0.1', port: (server.address() as net.AddressInfo).port, isSecure: false };
+  const socket = net.connect(place.port, place.host);
+  t.mock.method(socket, 'setTimeout', () => net.Socket.prototype.setTimeout.call(socket, 5));
+  const connection = new ToolConnection(socket, false);
+  connection.dropIfFrozen(place, timeoutMs);
+  t.after(() => {
+    connection.drop();
+    server.close();
+  });
+  return connection;
+}
+
+test('a command fails if its server is frozen', async (t) => {
+  const connection = await watched(t, 20, () => {});
+  await assert.rejects(connection.call('SLOW'), /127.0.0.1:\d+ does not respond/);
+});
+
+test('a command may take any time while its server answers pings, even with an error', async (t) => {
+  let slow: net.Socket | undefined;
+  let pings = 0;
+  const connection = await watched(t, 60_000, (socket, text) => {
+    if (text.includes('SLOW')) slow = socket;
+    else socket.write('-NOAUTH Authentication required.\r\n');
+    if (slow !== undefined && text.includes('PING') && ++pings === 2) slow.write('+OK\r\n');
+  });
+  assert.equal(await connection.call('SLOW'), 'OK');
 });

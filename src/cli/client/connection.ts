@@ -25,6 +25,11 @@ export function latin1(reply: Reply | Buffer): Reply {
 /** The interval of the pings on an idle connection, in ms. A server's `timeout` is at least 1 s. */
 const KEEP_ALIVE_MS = 400;
 
+/** `dropIfFrozen` pings a server that has owed a reply for this many ms. */
+const OVERDUE_MS = 3000;
+/** A server counts as frozen if it does not answer that ping within this many ms. */
+export const FROZEN_MS = 10_000;
+
 /** `unlessSilent` gives up when a server owes a reply, and has neither sent nor taken a byte for this many ms. */
 const SILENT_MS = 60_000;
 /** The state of the running `unlessSilent`, or null outside of it. */
@@ -186,6 +191,21 @@ export class ToolConnection {
   dropIfSilent(ms: number): void {
     if (this.waiting.length > 0 && performance.now() - this.silentSince > ms)
       this.socket.destroy(new Error('no answer in time'));
+  }
+
+  /**
+   * Closes the connection if the server freezes while it owes a reply. A backup or a repair may take any time, so the
+   * server is judged by a ping on a second connection. An error reply such as `NOAUTH` also shows that it runs.
+   */
+  dropIfFrozen(place: DialTarget, timeoutMs = FROZEN_MS): void {
+    this.socket.setTimeout(OVERDUE_MS).on('timeout', async () => {
+      if (this.waiting.length <= this.probes) return;
+      const probe = await ToolConnection.to(place, undefined, timeoutMs).catch(() => null);
+      await probe?.ask(timeoutMs, 'PING').catch(() => {});
+      if (probe !== null && probe.socket.bytesRead > 0) this.socket.setTimeout(OVERDUE_MS);
+      else this.socket.destroy(new Error(`${place.host}:${place.port} does not respond`));
+      probe?.drop();
+    });
   }
 
   static dropSilent(ms: number): void {

@@ -8,6 +8,7 @@ import { maxOf } from '../../base/lists.ts';
 import { hostAndPort } from '../../services/keyspace/endpoints.ts';
 import { type Reply, ToolConnection } from './connection.ts';
 import type { DialTarget, TlsChoices } from './dial.ts';
+import { UsageError } from './usage-error.ts';
 
 /** The options that say how to reach the node. A URL is merged into these fields before a command runs. */
 export interface Target extends TlsChoices {
@@ -47,15 +48,19 @@ export function addressIn(text: string): Address | null {
   }
 }
 
+/** Returns the database that a URL names, or undefined if it names none or database 0. */
+export const databaseIn = (url = ''): string | undefined => /^rediss?:\/\/.*\/0*([1-9]\d*)\/?(\?.*)?$/.exec(url)?.[1];
+
 /** Throws if the URL names a database other than 0, since the caller would change all databases all the same. */
 export function refuseDatabaseIn(url = ''): void {
-  const [, db] = /^rediss?:\/\/.*\/0*([1-9]\d*)\/?(\?.*)?$/.exec(url) ?? [];
-  if (db !== undefined) throw new Error(`the URL names database ${db}, but each database is copied to its own number`);
+  const db = databaseIn(url);
+  if (db !== undefined)
+    throw new UsageError(`the URL names database ${db}, but each database is copied to its own number`);
 }
 
 /** Returns the error for a malformed URL. The message leaves out the password, since it may end up in a log. */
 export function noAddress(text: string): Error {
-  return new Error(`${text.replace(/^(\w+:\/\/)?.*@/, '$1')} is no address: ${URL_FORM}`);
+  return new UsageError(`${text.replace(/^(\w+:\/\/)?.*@/, '$1')} is no address: ${URL_FORM}`);
 }
 
 /**
@@ -104,16 +109,21 @@ export function targetIn(url: string): Pick<Target, 'host' | 'port' | 'user' | '
 }
 
 /**
- * Merges the URL into the other options. A URL on the command line overrides the options that are given there, and a
- * URL from the environment does not.
+ * Merges the URL into the other options. Options on the command line override a URL from the environment. They must
+ * agree with a URL on the command line, because a guess could make the wrong node leave.
  */
 function applyUrl(command: Command): void {
+  const port = Number(command.getOptionValue('port'));
+  if (!Number.isInteger(port) || port < 1 || port > 65_535) throw new UsageError('--port is a number from 1 to 65535');
   const argument = command.args[command.registeredArguments.findIndex((a) => a.name() === 'server')];
   const url: string = argument ?? command.getOptionValue('url') ?? '';
   if (url === '') return;
-  const goesFirst = argument !== undefined || command.getOptionValueSource('url') === 'cli';
-  for (const [name, value] of Object.entries(targetIn(url)))
-    if (goesFirst || command.getOptionValueSource(name) !== 'cli') command.setOptionValue(name, value);
+  const isGiven = (name: string) => command.getOptionValueSource(name) === 'cli';
+  for (const [name, value] of Object.entries({ url, ...targetIn(url) })) {
+    if (!isGiven(name)) command.setOptionValue(name, value);
+    else if ((argument !== undefined || isGiven('url')) && command.getOptionValue(name) !== value)
+      throw new UsageError(`--${name} contradicts the URL: give only one of them`);
+  }
 }
 
 /** Adds a command that talks to a node. If it gets an argument named `server`, that is the node's URL. */
@@ -161,8 +171,10 @@ export function connectTo(target: Target, address?: string, binary = false): Pro
   return ToolConnection.to(placeOf(target, address), loginOf(target), CONNECT_MS, binary);
 }
 
+/** Runs `work` on a connection to the target. Its commands fail if the node freezes. */
 export async function withNode<T>(target: Target, work: (node: ToolConnection) => Promise<T>): Promise<T> {
   const node = await connectTo(target);
+  node.dropIfFrozen(placeOf(target));
   try {
     return await work(node);
   } finally {

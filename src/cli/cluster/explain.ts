@@ -6,6 +6,7 @@ import { msOfHlc } from '../../causality/clock.ts';
 import { latestWriteOf } from '../../commands/cluster/agreement.ts';
 import { shortId } from '../../status/health.ts';
 import {
+  databaseIn,
   type Fields,
   listOf,
   pairs,
@@ -26,6 +27,8 @@ export const ROLES: Record<string, string> = {
 
 export async function explain(key: string, target: Target): Promise<void> {
   await withNode(target, async (node) => {
+    const db = databaseIn(target.url);
+    if (db !== undefined) await node.call('SELECT', db);
     const { context, hinted, ...rest } = pairs(await node.call('DYNAMO', 'EXPLAIN', key));
     const [holders, hints] = [listOf(context), listOf(hinted)];
     if (target.json) {

@@ -1,5 +1,6 @@
 /** `gramme plan|commit|leave|repair`: the commands that change the ring or repair its replicas. */
 import { SingleBar } from 'cli-progress';
+import { shortId } from '../../status/health.ts';
 import type { ToolConnection } from '../client/connection.ts';
 import {
   infoFields,
@@ -12,6 +13,7 @@ import {
   type Target,
   withNode,
 } from '../client/node-options.ts';
+import { clusterStatus } from './status.ts';
 
 /** How often the progress of a transfer is read, in ms. */
 const POLL_MS = 250;
@@ -34,7 +36,7 @@ export async function plan(target: Target & { remove?: string[] }): Promise<void
 
 export interface WaitOptions extends Target {
   wait?: boolean;
-  timeout?: string;
+  timeout?: number;
 }
 
 /**
@@ -43,7 +45,7 @@ export interface WaitOptions extends Target {
  */
 async function awaitTransfers(node: ToolConnection, options: WaitOptions): Promise<Record<string, unknown>> {
   const started = Date.now();
-  const limit = Number(options.timeout ?? 0) * 1000;
+  const limit = (options.timeout ?? 0) * 1000;
   let bar: SingleBar | null = null;
   let most = 0;
   for (;;) {
@@ -102,23 +104,48 @@ export async function commit(target: WaitOptions): Promise<void> {
   });
 }
 
+const nodesAt = async (node: ToolConnection) => listOf(pairs(await node.call('DYNAMO', 'RING'))['nodes']);
+
 export async function leave(target: WaitOptions): Promise<void> {
   await withNode(target, async (node) => {
+    // A plan includes all known nodes, but only `gramme commit` may make a waiting node a member.
+    const joining = listOf(pairs(await node.call('DYNAMO', 'PLAN'))['nodes']).find((n) => n['change'] === 'joins');
+    if (joining !== undefined)
+      throw new Error(`node ${joining['id']} waits to join: first run 'gramme commit', or stop and forget that node`);
+    const nodes = await nodesAt(node);
+    if (!nodes.some((n) => n['state'] !== 'self' && n['member'] === 1 && n['leaving'] === 0))
+      throw new Error('no other member can take over the keys of this node');
     await node.call('DYNAMO', 'LEAVE');
+    const id = String(nodes.find((n) => n['state'] === 'self')?.['id']);
+    if (!target.json) printLine(`node ${shortId(id)} at ${target.host}:${target.port} is leaving`);
     const reply = await node.call('DYNAMO', 'PLAN');
     if (reply !== null) await node.call('DYNAMO', 'COMMIT');
     const end = await awaitTransfers(node, target);
     if (target.json) sayJson({ left: true, ...end });
-    else if (target.wait === false)
-      printLine('the node is leaving; stop it when `gramme status` shows nothing in transfer');
+    else if (target.wait === false) printLine("stop it only when 'gramme may-stop --wait' on this node says yes");
     else printLine('the other nodes have everything that this one held: it can be stopped');
   });
 }
 
-export async function repair(partition: string | undefined, target: Target): Promise<void> {
+/** Returns the reasons why `DYNAMO REPAIR` would skip members now, since its reply does not name them. */
+async function repairObstacles(node: ToolConnection, target: Target): Promise<string[]> {
+  const [nodes, status] = await Promise.all([nodesAt(node), clusterStatus(target)]);
+  if (nodes.length === 1 && nodes[0]['member'] === 1) return [];
+  return nodes.flatMap(({ id, address, state, member }) => {
+    if (member === 0) return state === 'self' ? `${address} is no member` : [];
+    if (state !== 'self' && state !== 'alive') return `${address} is out of reach (${state})`;
+    const [built, all] = status.nodes.find((n) => n.id === id)?.treesReady.split('/') ?? [];
+    return Number(built) < Number(all) ? `${address} is still building its Merkle trees` : [];
+  });
+}
+
+export async function repair(partition: number | undefined, target: Target): Promise<void> {
   await withNode(target, async (node) => {
+    const before = await repairObstacles(node, target);
     const started = Date.now();
-    const differences = await node.call('DYNAMO', 'REPAIR', ...(partition === undefined ? [] : [partition]));
+    const differences = await node.call('DYNAMO', 'REPAIR', partition === undefined ? [] : [String(partition)]);
     print(target, { differences, seconds: (Date.now() - started) / 1000 });
+    const obstacles = before.length > 0 ? before : await repairObstacles(node, target);
+    if (obstacles.length > 0) throw new Error(`not all replicas were compared: ${obstacles.join('; ')}`);
   });
 }

@@ -238,13 +238,7 @@ function groupTable(groups: readonly ListedGroup[]): string {
 
 export interface StatusOptions extends Target {
   /** How many events to show, or true for all of them. */
-  events?: string | true;
-}
-
-function eventCount({ events = String(SHOWN_EVENTS) }: StatusOptions): number {
-  if (events === true) return Number.POSITIVE_INFINITY;
-  if (!/^\d+$/.test(events)) throw new Error(`--events takes a number, not '${events}'`);
-  return Number(events);
+  events?: number | true;
 }
 
 /** Prints the first line beside the title, and the other lines below the first. */
@@ -259,7 +253,7 @@ function verdict({ ok, warnings }: ClusterStatus): string {
 
 /** Runs the command, and resolves with true if the cluster has no problem. */
 export async function status(target: StatusOptions): Promise<boolean> {
-  const shown = eventCount(target);
+  const shown = target.events === true ? Number.POSITIVE_INFINITY : (target.events ?? SHOWN_EVENTS);
   const s = await clusterStatus(target);
   s.settings = await withNode(target, askChangedSettings);
   const earlier = s.events.splice(0, Math.max(0, s.events.length - shown)).length;

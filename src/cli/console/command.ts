@@ -6,7 +6,7 @@ import { addressOfTarget, printLine, printProgress, type Target } from '../clien
 const END_MS = 300;
 
 export interface ConsoleOptions extends Target {
-  listen?: string;
+  listen?: number;
   open?: boolean;
 }
 
@@ -25,12 +25,9 @@ function openBrowser(url: string): void {
 
 /** Serves the console, and resolves when the process receives SIGINT or SIGTERM. */
 export async function openConsole(options: ConsoleOptions): Promise<void> {
-  const port = options.listen === undefined ? null : Number(options.listen);
-  if (port !== null && !(Number.isInteger(port) && port >= 0 && port < 65536))
-    throw new Error(`--listen takes a port from 0 to 65535, not ${options.listen}`);
   // The console is imported only here, so that the tool's other commands start faster.
   const { startConsole } = await import('./console.ts');
-  const page = await startConsole(addressOfTarget(options), port);
+  const page = await startConsole(addressOfTarget(options), options.listen ?? null);
   printLine(page.url);
   if (options.open) openBrowser(page.ticket());
   else if (process.stdout.isTTY) printProgress('open it in a browser on this machine; ^C ends it');

@@ -20,6 +20,7 @@ import {
   type Target,
 } from '../client/node-options.ts';
 import { showProgress } from '../client/progress.ts';
+import { UsageError } from '../client/usage-error.ts';
 import { filesIn } from '../redis-files/manifest.ts';
 import { formatOf } from '../redis-files/rdb-formats.ts';
 import { AS_USUAL, importFiles } from './aof-reader.ts';
@@ -72,8 +73,8 @@ export async function importFrom(from: string, options: ImportOptions): Promise<
   const address = addressIn(from);
   if (address === null) expectFile(from);
   for (const url of [from, options.url]) refuseDatabaseIn(url);
-  if (options.follow && address === null) throw new Error("a file can't be followed: give the address of the server");
-  if (options.recopy && !options.follow) throw new Error('--recopy needs --follow');
+  if (options.follow && address === null) throw new UsageError("a file can't be followed: give the server's address");
+  if (options.recopy && !options.follow) throw new UsageError('--recopy needs --follow');
   const began = performance.now();
   const takers =
     address === null

@@ -35,6 +35,7 @@ import {
   type Target,
   targetIn,
 } from '../client/node-options.ts';
+import { UsageError } from '../client/usage-error.ts';
 import { askForAllKeys } from '../migrate/key-reader.ts';
 import { type Comparison, KINDS, siblingCommand } from './item-kinds.ts';
 import {
@@ -189,7 +190,7 @@ class ClusterConnection {
   static async open(to: string, options: RecoverOptions): Promise<ClusterConnection> {
     const { host, port } = splitAddress(to);
     const isUrl = addressIn(to) !== null;
-    if (!isUrl && (host === '' || port === 0)) throw new Error(`--to takes HOST:PORT or a URL, not '${to}'`);
+    if (!isUrl && (host === '' || port === 0)) throw new UsageError(`--to takes HOST:PORT or a URL, not '${to}'`);
     const target = { ...options, ...(isUrl ? targetIn(to) : { host, port: String(port) }) };
     const node = await connectTo(target, undefined, true);
     await askForAllKeys(node);
@@ -234,7 +235,7 @@ class ClusterConnection {
 function parseSince(text: string | undefined): number | null {
   if (text === undefined) return null;
   const ms = Date.parse(text);
-  if (Number.isNaN(ms)) throw new Error(`--since takes a time as in 2026-01-31T12:00:00Z, not '${text}'`);
+  if (Number.isNaN(ms)) throw new UsageError(`--since takes a time as in 2026-01-31T12:00:00Z, not '${text}'`);
   return ms;
 }
 
@@ -266,7 +267,7 @@ class LineWriter {
  */
 export async function recover(directory: string, options: RecoverOptions): Promise<number> {
   const since = parseSince(options.since);
-  if (options.yes && options.to === undefined) throw new Error('--yes needs --to');
+  if (options.yes && options.to === undefined) throw new UsageError('--yes needs --to');
   const cluster = options.to === undefined ? null : await ClusterConnection.open(options.to, options);
   try {
     const salvage = await openSalvage(directory, options.work);

@@ -236,7 +236,7 @@ const REPLACEMENT_STEPS = [
 
 const EXPLAINED = {
   join: 'Clients are served while the partitions move.',
-  leave: 'The node hands over its keys, and can be stopped when nothing is in transfer any more.',
+  leave: 'The node hands over its keys. Stop it only when gramme may-stop --wait on that node says yes.',
   remove:
     'Only for a node that will never come back: the writes that only this node holds are lost. A node that is only down catches up by itself.',
 };

@@ -1,0 +1,76 @@
+// @isolation shared
+/** The tool acts on the node and the database that were named, and reports no success for work that it has not done. */
+import assert from 'node:assert/strict';
+import { longTest, test } from '../../src/sim/effort.ts';
+import { freshDirectory } from '../harness/directories.ts';
+import { freePort } from '../harness/ports.ts';
+import { atEnd } from '../harness/scope.ts';
+import { launchNode, startNode, startNodes } from '../harness/start.ts';
+import { launchTool } from '../harness/tool.ts';
+import { fails, runHere, succeeds } from '../harness/tool-here.ts';
+import { eventually } from '../harness/waiting.ts';
+
+test('wrong or contradictory arguments end with 2', async () => {
+  const port = await freePort();
+  const url = `redis://127.0.0.1:${port}`;
+  const withPort = ['commit --timeout 1m', 'status --events x', 'bench --seconds x', 'repair x', 'status localhost:1'];
+  for (const line of [
+    ...withPort.map((words) => `${words} -p ${port}`),
+    'status -p abc',
+    `local x --dir ${freshDirectory()}`,
+    `leave -u redis://127.0.0.1:1 --port ${port}`,
+    `leave ${url} --host localhost`,
+    `leave ${url} -u ${url}/1`,
+  ])
+    assert.equal((await runHere(...line.split(' '))).code, 2, line);
+});
+
+test('explain reads the database of its URL, and bench fails if every command does', async (t) => {
+  const node = await startNode(t);
+  const redis = await node.connect();
+  await redis.select(3);
+  await redis.set('k', 'v');
+  assert.match((await runHere('explain', 'k', '-u', `${node.url}/3`, ...node.at)).out, /^type +string$/m);
+  await redis.call('ACL', 'SETUSER', 'app', 'on', '>x', '~app:*', '+@all');
+  // The first command is sent unless the process stalls for the whole time.
+  const bench = ['bench', '--seconds', '0.02', '--clients', '1', '--user', 'app', '-a', 'x', ...node.at];
+  await eventually(() => fails(/per second +0\n.*every command has failed: NOPERM/s, ...bench));
+});
+
+test('repair names the members that it has skipped, and leave says when the node may stop', async (t) => {
+  const cluster = await startNodes(t, { count: 2, directives: { 'cluster-partitions': 16 } });
+  const [one, other] = cluster.nodes;
+  cluster.running.cut([0], [1]);
+  await cluster.running.settled();
+  await fails(new RegExp(`not all replicas were compared: .*:${other.port} is out of reach`), 'repair', ...one.at);
+  cluster.running.heal();
+  await cluster.running.settled();
+  const { out } = await runHere('leave', '--no-wait', ...other.at);
+  assert.match(out, new RegExp(`^node \\w{8} at .*:${other.port} is leaving\\n.*gramme may-stop --wait`));
+  await eventually(() => succeeds('may-stop', ...other.at));
+  await fails(/no other member can take over/, 'leave', ...one.at);
+});
+
+longTest('leave makes no waiting node a member', async (t) => {
+  const bus = await freePort();
+  const common = { 'cluster-secret': 's', 'cluster-partitions': 16 };
+  const member = await startNode(t, { directives: { ...common, 'cluster-port': bus, 'cluster-auto-join': true } });
+  await launchNode(t, { directives: { ...common, 'cluster-seeds': `127.0.0.1:${bus}`, 'cluster-auto-join': false } });
+  await eventually(() => fails(/waits to join/, 'leave', ...member.at));
+  assert.match(String(await member.call('INFO', 'dynamo')), /^member:1/m);
+});
+
+longTest('local waits for its own nodes, with the password of their directives, and prints only JSON', async (t) => {
+  const port = await freePort();
+  const options = ['--port', String(port), '--partitions', '16', '--json', '--', '--requirepass', 'x'];
+  const launch = () => launchTool(t, ['local', '1', '--dir', freshDirectory(), ...options]);
+  const first = launch();
+  atEnd(t, () => first.terminate());
+  let out = '';
+  first.process.stdout!.on('data', (text) => (out += text));
+  await first.printed('cluster ready');
+  const second = launch();
+  assert.equal((await second.exited()).code, 1);
+  assert.doesNotMatch(second.log, /cluster ready/);
+  assert.equal(JSON.parse(out).state, 'cluster ready');
+});
