@@ -23,7 +23,7 @@ import { noRedis as skip } from '../harness/releases.ts';
 import type { Scope } from '../harness/scope.ts';
 import { startNode, startRedis } from '../harness/start.ts';
 import { runHere, succeeds } from '../harness/tool-here.ts';
-import { eventually } from '../harness/waiting.ts';
+import { eventually, sleep } from '../harness/waiting.ts';
 import { FEW_PARTITIONS, follow, interrupt, onDisk, PROMPT, rewritten } from './support.ts';
 
 const LIBRARY = "#!lua name=numbers\nredis.register_function('seven', function() return 7 end)";
@@ -288,11 +288,13 @@ test('all masters of a Redis Cluster are imported at once', { skip }, async (t) 
   await masters[0].call('SET', 'b', 'later');
   await arrives(ours, 'b', 'later');
   // The second ^C gives up the wait for that master.
-  await eventually(() => {
-    tool.signal('SIGINT');
-    assert.match(tool.log, /stopped before the last changes/);
-  });
+  tool.signal('SIGINT');
+  await tool.printed('press ^C again');
+  // A signal within a second counts as an echo of the first.
+  await sleep(1100);
+  tool.signal('SIGINT');
   const { code, output } = await tool.exited();
+  assert.match(output, /stopped before the last changes/);
   assert.equal(code, 1);
   assert.match(output, new RegExp(`incomplete: what has changed at 127.0.0.1:${masters[1].port} since`));
 });

@@ -99,7 +99,7 @@ export const CORNERS: Topics = {
   ],
   'Blocking commands and streams': [
     '`BLPOP` and similar commands serve the client that has waited longest, whichever node it is connected to. If that node dies while the client waits, no element has been taken.',
-    'A pop that has begun stays done if its client disconnects before the reply, as in Redis. In a cluster that time includes the way to the coordinator and the wait for replicas. Use `BLMOVE` or a consumer group for jobs that must not be lost.',
+    'If the client of `BLPOP`, `BRPOP`, `BZPOPMIN` or `BZPOPMAX` disconnects after its pop and before the reply, the element is put back. A key that the pop had emptied then comes back without its TTL. The element of `BLMPOP` or `BZMPOP` is lost, as it can be in Redis.',
     'A waiting client is served soon after the write, so a command directly behind that write may take the element first. On a single node the waiting client comes first, as in Redis.',
     'The sequence numbers that `XADD` generates, for `*` and for an id such as `123-*`, have gaps and need not begin at 0, so that the two sides of a network partition create different ids.',
   ],

@@ -9,8 +9,8 @@ import { ReplyError, TIMEOUT_NEGATIVE } from '../../base/errors.ts';
 import { parseLongDouble } from '../../base/longdouble.ts';
 import { nameIn } from '../../crdt/core/hashed-fields.ts';
 import { LIST, ZSET } from '../../crdt/core/kinds.ts';
-import type { Argv } from '../../resp/argv.ts';
-import { type CommandContext, type CommandSpec, FROM_TO, family } from '../core/command.ts';
+import { Argv } from '../../resp/argv.ts';
+import { type Blocks, type CommandContext, type CommandSpec, FROM_TO, family } from '../core/command.ts';
 import { byLeaves } from './by-leaves.ts';
 import { lmove, lmpop, popFrom, rpoplpush } from './lists.ts';
 import { scoreText } from './score-text.ts';
@@ -49,6 +49,12 @@ const pop = (left: boolean) => (c: CommandContext) => {
   out.nilArray();
 };
 
+/** Builds the command that pushes back the elements that were popped for a client that has disconnected. */
+const pushBack =
+  (left: boolean) =>
+  ([key, ...values]: string[]) =>
+    Argv.from([left ? 'LPUSH' : 'RPUSH', key, ...values.reverse()]);
+
 const popScore = (max: boolean) => (c: CommandContext) => {
   const { argv, out } = c;
   timeoutInLastArgument(argv);
@@ -65,6 +71,9 @@ const popScore = (max: boolean) => (c: CommandContext) => {
   out.nilArray();
 };
 
+/** Another client may have added the member again meanwhile, and its score must stay. */
+const restoreScore: Blocks['giveBack'] = ([key, member, score]) => Argv.from(['ZADD', key, 'NX', score, member]);
+
 const commonSpec = {
   flags: ['write', 'blocking'],
   categories: ['list'],
@@ -78,7 +87,7 @@ export const blockingCommands = family(commonSpec, [
     name: 'blpop',
     arity: -3,
     keys: ALL_BUT_LAST,
-    blocks: { type: LIST, timeoutMs: timeoutInLastArgument },
+    blocks: { type: LIST, timeoutMs: timeoutInLastArgument, giveBack: pushBack(true) },
     summary: 'Takes the first element of a list; waits for one where there is none.',
     since: '2.0.0',
     complexity: 'O(N) where N is the number of provided keys.',
@@ -90,7 +99,7 @@ export const blockingCommands = family(commonSpec, [
     name: 'brpop',
     arity: -3,
     keys: ALL_BUT_LAST,
-    blocks: { type: LIST, timeoutMs: timeoutInLastArgument },
+    blocks: { type: LIST, timeoutMs: timeoutInLastArgument, giveBack: pushBack(false) },
     summary: 'Takes the last element of a list; waits for one where there is none.',
     since: '2.0.0',
     complexity: 'O(N) where N is the number of provided keys.',
@@ -145,7 +154,7 @@ export const blockingCommands = family(commonSpec, [
       categories: ['sortedset'],
       group: 'sorted-set',
       keys: ALL_BUT_LAST,
-      blocks: { type: ZSET, timeoutMs: timeoutInLastArgument },
+      blocks: { type: ZSET, timeoutMs: timeoutInLastArgument, giveBack: restoreScore },
       summary: `Takes the member with the ${end === 'min' ? 'lowest' : 'highest'} score; waits for one where there is none.`,
       since: '5.0.0',
       complexity: 'O(log(N)) with N being the number of elements in the sorted set.',

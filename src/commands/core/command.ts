@@ -264,6 +264,11 @@ export interface Blocks {
    * Returns the error to send, or null to keep waiting. By default the client gets the handler's error.
    */
   lost?: (error: string, argv: Argv, ask: Ask) => Promise<string | null>;
+  /**
+   * Returns a command that puts back the items that were popped for a client that has disconnected. `reply` holds the
+   * strings of the undelivered reply.
+   */
+  giveBack?: (reply: string[]) => Argv;
 }
 
 /** A key and its database, by the number that clients use for the database. */

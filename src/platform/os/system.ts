@@ -8,9 +8,9 @@ import * as v8 from 'node:v8';
 import type { Clock, Random, Timer, Timers } from '../../ports/clock.ts';
 import type { Host } from '../../ports/host.ts';
 
-// A test that embeds the server may fake the globals, so this file keeps the original `Date.now` and imports timers.
+// A test that embeds the server may fake the global timers, so this file imports its own.
 export const systemClock: Clock = {
-  now: Date.now,
+  now: () => Date.now(),
   monotonic: () => performance.now(),
 };
 

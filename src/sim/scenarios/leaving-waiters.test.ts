@@ -1,5 +1,5 @@
 // @isolation simulated
-/** A client disconnects during an attempt of its blocking pop. A pop that has begun stays done, and no other begins. */
+/** A client disconnects during an attempt of its blocking pop. A pop that has begun is given back, and no other begins. */
 import assert from 'node:assert/strict';
 import { SimCluster } from '../cluster.ts';
 import { test } from '../effort.ts';
@@ -23,11 +23,11 @@ function scene() {
   return { cluster, machine, others, ask, sendAndLeave };
 }
 
-test('a pop whose client has left undoes no later write, and removes no TTL', () => {
+test('a pop whose client has left is given back, and undoes no later write', () => {
   const { cluster, machine, others, ask, sendAndLeave } = scene();
   return cluster.play(async () => {
     for (let i = 0; i < 6; i++) {
-      for (const line of [`ZADD z${i} 1 job`, `RPUSH l${i} x`, `EXPIRE l${i} 100`]) await ask(line);
+      for (const line of [`ZADD z${i} 1 job`, `RPUSH l${i} x`]) await ask(line);
       for (const other of others) cluster.network.clog(other.name, machine.name);
       await Promise.all([sendAndLeave(`BZPOPMIN z${i} 0`), sendAndLeave(`BLPOP l${i} 0`)]);
       const written = ask(`ZADD z${i} 99 job`);
@@ -35,8 +35,8 @@ test('a pop whose client has left undoes no later write, and removes no TTL', ()
       for (const other of others) cluster.network.unclog(other.name, machine.name);
       await written;
       await cluster.time.sleep(1000);
-      assert.notEqual(await ask(`ZSCORE z${i} job`), '1');
-      assert.notEqual(await ask(`TTL l${i}`), -1);
+      assert.equal(await ask(`ZSCORE z${i} job`), '99');
+      assert.equal(await ask(`LLEN l${i}`), 1);
     }
   });
 });
