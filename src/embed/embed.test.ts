@@ -73,15 +73,15 @@ test('the URL names an address at which the server listens', () => {
   assert.deepEqual(urls, ['redis://127.0.0.2:1', 'redis://[::1]:1', 'redis://127.0.0.2:1', 'redis://127.0.0.1:1']);
 });
 
-test('a server takes its port as a string, and keeps the real time beside fake timers', async (t) => {
+test('a server takes its port as a string, and serves beside fake timers, with the faked date', async (t) => {
   const server = await start({ port: '0' as never });
   t.after(() => server.stop());
   const redis = connect(t, server);
   await redis.ping();
-  t.mock.timers.enable();
+  t.mock.timers.enable({ apis: ['setTimeout', 'setInterval', 'setImmediate', 'Date'], now: Date.UTC(2100, 0) });
   const replies = await Promise.all([redis.set('k', 'v'), redis.time()]).finally(() => t.mock.timers.reset());
   assert.equal(replies[0], 'OK');
-  assert.ok(Number(replies[1][0]) > 0);
+  assert.equal(Number(replies[1][0]), Date.UTC(2100, 0) / 1000);
 });
 
 test('nothing is saved of what is in memory only, and nobody is told otherwise', async (t) => {

@@ -265,3 +265,37 @@ longTest('a coordinator goes on reading when the disks of the other voters take 
     assert.equal(await s.call(coordinator, 'GET', 'balance:a'), '1');
   });
 });
+
+test('a damaged key of a group is not replaced while the voter with its last write may be the one that is down', () => {
+  const s = new GroupScene(3);
+  return s.play(async () => {
+    const [first, second, third] = s.roles();
+    await s.call(first, 'SET', 'balance:a', 100);
+    await s.call(first, 'SET', 'plain', 100);
+    await s.time.sleep(1000);
+    const { store, routing } = second.server!;
+    const copiesOf = (key: string) => routing!.cluster.reads.copiesOf(store.placeOf(store.keys.databases[0], key));
+    assert.equal((await copiesOf('balance:a')).length, 2);
+    s.kill(third);
+    await assert.rejects(copiesOf('balance:a'), { message: /NOREPLICAS/ });
+    assert.equal((await copiesOf('plain')).length, 1);
+  });
+});
+
+longTest('a group without any voter is forced only at a node that holds its keys', () => {
+  const s = new GroupScene(4);
+  return s.play(async () => {
+    const voters = s.roles().slice(0, 3);
+    const other = s.machines.find((m) => !voters.includes(m))!;
+    await s.call(other, 'SET', 'balance:a', 100);
+    await s.time.sleep(1000);
+    for (const m of voters) s.kill(m);
+    for (const m of voters) m.disk.logs = [];
+    for (const m of voters) await s.start(m);
+    await s.time.sleep(5000);
+    assert.match(String(await s.call(other, 'DYNAMO', 'GROUPS', 'FORCE', 'money')), /no voter is left/);
+    assert.match(String(await s.call(voters[0], 'DYNAMO', 'GROUPS', 'FORCE', 'money')), /^OK/);
+    await s.msUntilWritable(other);
+    assert.equal(await s.call(other, 'GET', 'balance:a'), '100');
+  });
+});

@@ -28,11 +28,11 @@ test('a pop whose client has left is given back, and undoes no later write', () 
   return cluster.play(async () => {
     for (let i = 0; i < 6; i++) {
       for (const line of [`ZADD z${i} 1 job`, `RPUSH l${i} x`]) await ask(line);
-      for (const other of others) cluster.network.clog(other.name, machine.name);
+      for (const other of others) cluster.network.clog(other.host, machine.host);
       await Promise.all([sendAndLeave(`BZPOPMIN z${i} 0`), sendAndLeave(`BLPOP l${i} 0`)]);
       const written = ask(`ZADD z${i} 99 job`);
       await cluster.time.sleep(STEP_MS);
-      for (const other of others) cluster.network.unclog(other.name, machine.name);
+      for (const other of others) cluster.network.unclog(other.host, machine.host);
       await written;
       await cluster.time.sleep(1000);
       assert.equal(await ask(`ZSCORE z${i} job`), '99');
