@@ -48,7 +48,7 @@ const SPARE_WRITERS = tunable('replication-spare-buffers', 64, 1);
 /** The initial size of a frame buffer. */
 const WRITER_BYTES = 16 * 1024;
 /** A frame buffer that has grown beyond this size does not stay with its writer. */
-const MAX_SPARE_WRITER_BYTES = 2 * WRITER_BYTES;
+const MAX_SPARE_WRITER_BYTES = 8 * WRITER_BYTES;
 /** The size of the sequence number that begins a frame. The quorum batch's number follows, and has the same size. */
 const SEQ_BYTES = 7;
 const SEQ_AT = 0;
