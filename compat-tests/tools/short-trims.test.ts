@@ -1,5 +1,7 @@
 // @isolation shared
-/** Redis passes some approximate trims on with too low an id. A following import still ends with the source's entries. */
+/**
+ * Redis passes some approximate trims on with too low an id. A following import still ends with the source's entries.
+ */
 import assert from 'node:assert/strict';
 import { test } from '../../src/sim/effort.ts';
 import type { TestNode } from '../harness/node.ts';

@@ -139,7 +139,9 @@ export interface Server {
     readonly writesOnly: boolean;
     /** Clients whose commands wait for the end of a pause. */
     readonly waiting: ReadonlySet<Client>;
-    /** Implements `CLIENT PAUSE`: holds back all commands, or only writes, until `untilMs`. Passing 0 ends the pause. */
+    /**
+     * Implements `CLIENT PAUSE`: holds back all commands, or only writes, until `untilMs`. Passing 0 ends the pause.
+     */
     pause(untilMs: number, writesOnly: boolean): void;
   };
   /** Counts requests by how long they took. */

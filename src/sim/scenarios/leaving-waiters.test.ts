@@ -1,5 +1,7 @@
 // @isolation simulated
-/** A client disconnects during an attempt of its blocking pop. A pop that has begun is given back, and no other begins. */
+/**
+ * A client disconnects during an attempt of its blocking pop. A pop that has begun is given back, and no other begins.
+ */
 import assert from 'node:assert/strict';
 import { SimCluster } from '../cluster.ts';
 import { test } from '../effort.ts';
