@@ -164,16 +164,17 @@ longTest(
 );
 
 longTest('deleting a fifth of the keys ends a full disk, although other changes wait for room', { skip }, async (t) => {
-  const disk = smallDisk(t, 4 * SMALL_DISK_MB);
+  const disk = smallDisk(t, 6 * SMALL_DISK_MB);
   const server = await embedOn(t, join(disk, 'data'));
-  const keys = Array.from({ length: 1000 }, (_, i) => `key:${i}`);
+  const keys = Array.from({ length: 1800 }, (_, i) => `key:${i}`);
   for (const key of keys) await server.call('SET', key, VALUE.repeat(100));
-  await server.call('SAVE');
+  // A reload makes a checkpoint, so that only the next write waits for one.
+  await server.call('DEBUG', 'RELOAD');
   await server.call('SET', 'latest', 'kept');
   const { bavail, bsize } = statfsSync(disk);
   writeFileSync(join(disk, 'ballast'), Buffer.alloc(bavail * bsize - 512 * 1024));
   await eventually(() => assert.rejects(server.call('SET', 'one', 'more'), { message: /^MISCONF/ }));
-  assert.equal(await server.call('DEL', ...keys.splice(0, 220)), 220);
+  assert.equal(await server.call('DEL', ...keys.splice(0, 400)), 400);
   await writesAgain(server);
   assert.equal(await server.call('EXISTS', 'latest', ...keys), keys.length + 1);
 });
