@@ -13,12 +13,14 @@ import type { Server } from '../../services/context.ts';
 import type { Client } from '../../session/client.ts';
 
 /**
- * The node reads until this many pauses in a row have brought no new connection, and for `MAX_PAUSES` at most. Each
- * pause lets the event loop poll the sockets at least once, but a poll may accept only one connection.
+ * The node reads until no connection has arrived for `QUIET_MS` and for `QUIET_PAUSES`, but for `MAX_MS` at most. Each
+ * pause lets the event loop poll the sockets, and a poll may accept only one connection. The pauses are short, so that
+ * a starved node gets through them in the little time that it runs.
  */
+const QUIET_MS = 100;
 const QUIET_PAUSES = 4;
-const MAX_PAUSES = 80;
-const PAUSE_MS = 25;
+const PAUSE_MS = 1;
+const MAX_MS = 2000;
 /** A new connection is exempt if one of its first commands, within this many bytes, is `CLIENT REPLY OFF`. */
 const GREETING_BYTES = 512;
 const TURNS_REPLIES_OFF = /client\r\n\$5\r\nreply\r\n\$3\r\noff\r\n|^client reply off\r?$/im;
@@ -51,10 +53,12 @@ export class Thaw {
     const dropped = (this.dropped = { connections: 0, commands: 0 });
     const release = this.holdInput();
     for (const client of this.server.clients.values()) client.input.isStopped ||= !client.isMuted;
-    for (let pauses = 0, quiet = 0; quiet < QUIET_PAUSES && pauses < MAX_PAUSES; pauses++) {
-      const before = this.server.stats.connectionsReceived;
+    const { clock, stats } = this.server;
+    const latest = clock.monotonic() + MAX_MS;
+    for (let quiet = 0, until = 0, seen = -1; quiet < QUIET_PAUSES || clock.monotonic() < until; quiet++) {
+      if (stats.connectionsReceived !== seen && clock.monotonic() < latest)
+        [seen, quiet, until] = [stats.connectionsReceived, 0, Math.min(latest, clock.monotonic() + QUIET_MS)];
       await this.cluster.sleep(PAUSE_MS);
-      quiet = this.server.stats.connectionsReceived === before ? quiet + 1 : 0;
     }
     this.dropped = null;
     release();
