@@ -1,7 +1,7 @@
 /**
  * Maintains the number of keys in each database, and the estimated memory use of the keys. `DBSIZE` and eviction need
  * these totals at any time, so they are adjusted with each change. A key's COUNTED flags record which counts include
- * the key at present, so that no key is counted twice.
+ * the key at present, so that no key is counted twice. The accounts also reserve memory for the copies of huge strings.
  */
 
 import { tunable } from '../../base/tunable.ts';
