@@ -20,3 +20,13 @@ export function maxOf(numbers: Iterable<number>): number {
   for (const n of numbers) most = Math.max(most, n);
   return most;
 }
+
+/** Returns the first index from `low` on for which `isBefore` is false, or else `high`. It is a binary search. */
+export function bisect(low: number, high: number, isBefore: (i: number) => boolean): number {
+  while (low < high) {
+    const middle = (low + high) >>> 1;
+    if (isBefore(middle)) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}

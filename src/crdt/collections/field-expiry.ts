@@ -11,6 +11,7 @@
  */
 
 import { MAX_TIMED_MS } from '../../base/limits.ts';
+import { bisect } from '../../base/lists.ts';
 import type { Work } from '../../base/time-slices.ts';
 import { type Index, type Item, Items, type ShownItem } from '../core/items.ts';
 import { FIELD_DEADLINE, HASH, HASH_ITEMS } from '../core/kinds.ts';
@@ -191,13 +192,8 @@ class UnexpiredItems extends Items {
     if (rank < 0) return null;
     this.ranks ??= this.ranksOfHidden();
     const { ranks } = this;
-    let [low, high] = [0, ranks.length];
-    while (low < high) {
-      const middle = (low + high) >>> 1;
-      if (ranks[middle] - middle > rank) high = middle;
-      else low = middle + 1;
-    }
-    return this.allItems.at(rank + low);
+    const skipped = bisect(0, ranks.length, (i) => ranks[i] - i <= rank);
+    return this.allItems.at(rank + skipped);
   }
 
   override fieldAt(rank: number): string | null {

@@ -5,6 +5,7 @@
  * answers rank and range queries. The index is built on first use, and then updated with each change.
  */
 import { ByteWriter, copyBytes } from '../../base/bytes.ts';
+import { bisect } from '../../base/lists.ts';
 import { Texts } from '../../base/sorting.ts';
 import type { Work } from '../../base/time-slices.ts';
 import { BTree, type Codec, Cursor } from '../btree/btree.ts';
@@ -260,14 +261,7 @@ export class ScoreOrder implements Order {
     // Appending a zero byte gives the smallest name that is greater than `name`.
     const after = orEqual ? `${name}\0` : name;
     if (first.num === this.at(this.size - 1)!.num) return this.sorted.rank(rankedField(first.num, after));
-    let low = 0;
-    let high = this.size;
-    while (low < high) {
-      const middle = (low + high) >>> 1;
-      if (nameIn(this.at(middle)!.field) < after) low = middle + 1;
-      else high = middle;
-    }
-    return low;
+    return bisect(0, this.size, (i) => nameIn(this.at(i)!.field) < after);
   }
 
   at(rank: number): Item | null {

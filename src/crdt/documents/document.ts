@@ -7,6 +7,7 @@
  * concurrently at one location, and that are read as a single container (see `twins.ts`).
  */
 import { AHEAD_ITEMS } from '../../base/limits.ts';
+import { bisect } from '../../base/lists.ts';
 import { atOnce, type Work } from '../../base/time-slices.ts';
 import { isNumber } from '../../json/numbers.ts';
 import type { Tree } from '../../json/select.ts';
@@ -168,12 +169,7 @@ export class Document implements Tree<Value> {
     const indexOfInserted = (k: number) => k + left.countBelow(ordinalsBefore(items.fieldAt(rankOf(k))!));
     const at = (i: number) => {
       // Find k, the number of inserted elements before index i, by binary search.
-      let k = Math.max(0, i - inText);
-      for (let most = Math.min(i, count); k < most; ) {
-        const middle = (k + most) >>> 1;
-        if (indexOfInserted(middle) < i) k = middle + 1;
-        else most = middle;
-      }
+      const k = bisect(Math.max(0, i - inText), Math.min(i, count), (j) => indexOfInserted(j) < i);
       if (k < count && indexOfInserted(k) === i) return this.shown(array, items.leaves.at(rankOf(k))!)!;
       const ordinal = left.at(i - k);
       if (hasTwins) return joinedMember(this, array, u32(ordinal))!;

@@ -5,6 +5,7 @@
  * document's items on first use.
  */
 import { hash32 } from '../../base/hash.ts';
+import { bisect } from '../../base/lists.ts';
 import { endOfString } from '../../json/text.ts';
 import type { Index, Item } from '../core/items.ts';
 import { INSERTED, ordinalsOf, PART, PREFIX_BYTES } from './layout.ts';
@@ -17,13 +18,7 @@ const OUTLINE_BYTES = 600;
 
 /** Returns how many numbers in `sorted` are less than `n`. */
 function rankIn(sorted: readonly number[], n: number): number {
-  let low = 0;
-  for (let high = sorted.length; low < high; ) {
-    const middle = (low + high) >>> 1;
-    if (sorted[middle] < n) low = middle + 1;
-    else high = middle;
-  }
-  return low;
+  return bisect(0, sorted.length, (i) => sorted[i] < n);
 }
 
 /** A set of array indexes, stored as sorted, disjoint ranges (spans). */

@@ -6,6 +6,7 @@
  */
 
 import { ByteReader } from '../../base/bytes.ts';
+import { bisect } from '../../base/lists.ts';
 import { BTree, type Codec, Cursor } from '../../crdt/btree/btree.ts';
 import type { Leaf } from '../../crdt/btree/leaf.ts';
 import type { DueRow, EntryRow, KeyRow, RowBatch, RowMove } from '../../ports/engine.ts';
@@ -87,13 +88,7 @@ class EntryRows {
 
   page(after: EntryRow | null, limit: number): EntryRow[] {
     const all = (this.ordered ??= [...this.rows.values()].sort(order));
-    let from = 0;
-    let end = after === null ? 0 : all.length;
-    while (from < end) {
-      const middle = (from + end) >> 1;
-      if (order(all[middle], after!) > 0) end = middle;
-      else from = middle + 1;
-    }
+    const from = after === null ? 0 : bisect(0, all.length, (i) => order(all[i], after) <= 0);
     return all.slice(from, from + limit);
   }
 }
