@@ -109,10 +109,10 @@ export class Leaf {
   }
 
   /** Creates an empty leaf with exactly enough room for `count` records that total `bytes` bytes. */
-  static ofSize(bytes: number, count: number): Leaf {
+  static ofSize(bytes: number, count: number, allocator = allocate): Leaf {
     const leaf = new Leaf();
     const narrow = bytes + 2 * count;
-    leaf.bytes = allocate(narrow > MAX_NARROW ? bytes + 4 * count : narrow);
+    leaf.bytes = allocator(narrow > MAX_NARROW ? bytes + 4 * count : narrow);
     return leaf;
   }
 
@@ -455,11 +455,8 @@ export class Leaf {
   share(): Leaf {
     this.absentFrom?.miss(null);
     const leaf = new Leaf();
-    leaf.bytes = this.bytes;
-    leaf.count = this.count;
-    leaf.usedBytes = this.usedBytes;
-    leaf.deadBytes = this.deadBytes;
-    leaf.isShared = this.isShared = true;
+    this.isShared = true;
+    leaf.takeOverFrom(this);
     return leaf;
   }
 
@@ -544,14 +541,11 @@ export class Leaf {
    * @param isBrief true if the leaf will be discarded soon, so that it can use pooled memory
    */
   static decode(r: ByteReader, isBrief = false): Leaf {
-    const leaf = new Leaf();
     const count = r.varint();
     const bytes = r.end - r.pos;
     // Every record takes at least two bytes, for its two lengths.
     if (count * 2 > bytes) throw new TruncatedError();
-    const narrow = bytes + 2 * count;
-    const room = narrow > MAX_NARROW ? bytes + 4 * count : narrow;
-    leaf.bytes = isBrief ? allocateBriefly(room) : allocate(room);
+    const leaf = Leaf.ofSize(bytes, count, isBrief ? allocateBriefly : allocate);
     copyBytes(leaf.bytes, 0, r.buf, r.pos, r.end);
     for (; leaf.count < count; leaf.count++) {
       if (leaf.usedBytes >= bytes) throw new TruncatedError();
