@@ -5,9 +5,10 @@
  * only `redis` with `register_function`. Afterwards it has all the globals of scripts.
  */
 import { ScriptError, type ScriptFunction } from '../ports/script-vm.ts';
-import { FUNCTION, GLOBALS, type HostFunction, type Machine, REGISTRY, STRING, TABLE } from './machine.ts';
+import { FUNCTION, GLOBALS, type Machine, REGISTRY, STRING, TABLE } from './machine.ts';
 import { REDIS_CONSTANTS, type RedisApi, VALKEY_NAME } from './redis-api.ts';
 import type { Replies } from './replies.ts';
+import type { Sandbox } from './sandbox.ts';
 
 /** The registry index of the functions' globals. */
 const ENVIRONMENT = 10;
@@ -31,20 +32,14 @@ export class FunctionLibraries {
   private readonly nextNumber: () => number;
   private registered: RegisteredFunction[] | null = null;
 
-  constructor(m: Machine, replies: Replies, api: RedisApi, unknownGlobal: HostFunction, nextNumber: () => number) {
+  constructor(m: Machine, replies: Replies, api: RedisApi, sandbox: Sandbox, nextNumber: () => number) {
     this.m = m;
     this.replies = replies;
     this.nextNumber = nextNumber;
     const { ex, L } = m;
     const put = (table: number, name: string) => ex.lua_setfield(L, table, m.text(name));
     const lock = () => {
-      // Reading an unknown name raises an error, as it does for the globals of scripts.
-      ex.lua_getfield(L, GLOBALS, m.text('setmetatable'));
-      ex.lua_pushvalue(L, -2);
-      ex.lua_createtable(L, 0, 1);
-      m.pushFunction(L, unknownGlobal);
-      put(-2, '__index');
-      ex.lua_pcall(L, 2, 0, 0);
+      sandbox.refuseUnknownNames();
       m.readOnly(m.word(m.at(L, -1)), true);
     };
     ex.lua_createtable(L, 0, 0);

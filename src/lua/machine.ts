@@ -159,16 +159,12 @@ export class Machine {
     };
     imports[IMPORTS.protectedCall.name] = (L, f, argument) => this.protectedCall(L, f, argument);
     imports[IMPORTS.loopsCounted.name] = () => this.loopsCounted();
-    imports[IMPORTS.hostFunction.name] = (L) => {
-      const called = this.u32[(this.u32[(L + CALL_INFO) >> 2] + CALLED) >> 2];
-      return this.functions[this.f64[(this.u32[called >> 2] + UPVALUES) >> 3]](L);
-    };
+    imports[IMPORTS.hostFunction.name] = (L) => this.functions[this.upvalue(L, 0)](L);
     this.ex = namedExports(new WebAssembly.Instance(module, { [IMPORT_MODULE]: imports }));
     this.view();
     this.ex.__wasm_call_ctors();
     this.jump = this.ex.malloc(JUMP_BYTES);
     this.scratch = this.ex.malloc(SCRATCH_BYTES);
-    this.running = 0;
     this.L = this.running = this.ex.luaL_newstate();
     const { L, u32, ex } = this;
     // With a jump buffer set, Lua throws an error outside of protected calls to the host, and does not call `exit`.
@@ -576,7 +572,7 @@ export class Machine {
     for (const x of upvalues) this.pushNumber(L, x);
     this.ex.lua_pushcclosure(L, this.hostFunctionAt, 1 + upvalues.length);
   }
-  /** Returns an upvalue of the running host function. The first upvalue has the index 1. */
+  /** Returns an upvalue of the running host function. Upvalue 0 is the function's index in `functions`. */
   upvalue(L: number, i: number): number {
     const called = this.u32[(this.u32[(L + CALL_INFO) >> 2] + CALLED) >> 2];
     return this.f64[(this.u32[called >> 2] + UPVALUES + VALUE * i) >> 3];

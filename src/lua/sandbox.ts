@@ -78,19 +78,24 @@ export class Sandbox {
     this.set(GLOBALS, name, () => m.ex.lua_getfield(m.L, GLOBALS, m.text(library)));
   }
 
+  /** Makes it an error to read an unknown name from the table on top of the stack. */
+  refuseUnknownNames(): void {
+    const { m } = this;
+    const { ex, L } = m;
+    // `lua_setmetatable` is not exported, so this calls Lua's `setmetatable(table, metatable)`.
+    ex.lua_getfield(L, GLOBALS, m.text('setmetatable'));
+    ex.lua_pushvalue(L, -2);
+    ex.lua_createtable(L, 0, 1);
+    this.set(-2, '__index', () => m.pushFunction(L, (state) => this.unknownGlobal(state)));
+    ex.lua_pcall(L, 2, 0, 0);
+  }
+
   /** Makes everything that can be reached from the globals read-only, and reading an unknown global an error. */
   lock(): void {
     const { m } = this;
     const { ex, L } = m;
     ex.lua_pushvalue(L, GLOBALS);
-    ex.lua_createtable(L, 0, 1);
-    this.set(-2, '__index', () => m.pushFunction(L, (state) => this.unknownGlobal(state)));
-    // `lua_setmetatable` is not exported, so this calls Lua's `setmetatable(globals, metatable)`.
-    ex.lua_getfield(L, GLOBALS, m.text('setmetatable'));
-    ex.lua_pushvalue(L, -3);
-    ex.lua_pushvalue(L, -3);
-    ex.lua_pcall(L, 2, 0, 0);
-    ex.lua_settop(L, 1);
+    this.refuseUnknownNames();
     // All strings share one metatable, which must be read-only too.
     ex.lua_getfield(L, GLOBALS, m.text('getmetatable'));
     m.pushString(L, '');
@@ -219,7 +224,7 @@ export class Sandbox {
     return 1;
   }
 
-  unknownGlobal(L: number): number {
+  private unknownGlobal(L: number): number {
     const { m } = this;
     if (!m.isString(m.at(L, 2))) m.fail(L, 'Second argument to luaProtectedTableError must be a string or number');
     return m.fail(L, `Script attempted to access nonexistent global variable '${m.string(m.stringArgument(L, 2))}'`);

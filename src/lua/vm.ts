@@ -97,8 +97,7 @@ class Interpreter {
       _DESCRIPTION: 'MessagePack C implementation for Lua',
     });
     this.sandbox.lock();
-    const unknown = (L: number) => this.sandbox.unknownGlobal(L);
-    this.libraries = new FunctionLibraries(m, this.replies, this.api, unknown, () => this.nextNumber());
+    this.libraries = new FunctionLibraries(m, this.replies, this.api, this.sandbox, () => this.nextNumber());
   }
 
   /** Returns a free registry index for a script or a function. */
