@@ -6,7 +6,7 @@
  */
 import type { Work } from '../../base/time-slices.ts';
 import type { Meter } from '../core/meter.ts';
-import { Top } from '../core/top.ts';
+import { firstOf, Top } from '../core/top.ts';
 import {
   bytesOf,
   compareForSort,
@@ -159,13 +159,9 @@ class Groups implements Collector {
   /** Returns the groups in the order of their first rows. */
   *finish(): Work<Row[]> {
     const { width } = this.grouping.output;
-    const top = new Top<Group>(Infinity, (a, b) => compareValues(a.rank, b.rank) || compareValues(a.values, b.values));
-    for (const group of this.groups.values()) {
-      top.offer(group);
-      yield;
-    }
+    const order = (a: Group, b: Group) => compareValues(a.rank, b.rank) || compareValues(a.values, b.values);
     const rows: Row[] = [];
-    for (const { rank, values, accumulators } of yield* top.sorted()) {
+    for (const { rank, values, accumulators } of yield* firstOf([this.groups.values()], Infinity, order)) {
       const row: Row = [rank, ...values.map((value): Value => value ?? NIL)];
       for (const accumulator of accumulators) row.push(yield* accumulator.result());
       while (row.length < width) row.push(null);

@@ -57,3 +57,14 @@ export class Top<T> {
     items[at] = item;
   }
 }
+
+/** Returns the first `most` items of all the lists in the given order, and yields after each item. */
+export function* firstOf<T>(lists: readonly Iterable<T>[], most: number, order: Order<T>): Work<T[]> {
+  const top = new Top(most, order);
+  for (const list of lists)
+    for (const item of list) {
+      top.offer(item);
+      yield;
+    }
+  return yield* top.sorted();
+}

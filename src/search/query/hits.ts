@@ -6,7 +6,7 @@ import type { Items } from '../../crdt/core/items.ts';
 import { HASH } from '../../crdt/core/kinds.ts';
 import { parsePath } from '../../json/path.ts';
 import type { Meter } from '../core/meter.ts';
-import { type Order, Top } from '../core/top.ts';
+import { firstOf, type Order } from '../core/top.ts';
 import { formatComputed, type Value } from '../core/values.ts';
 import { lowerCase } from '../core/words.ts';
 import { type Doc, type Term, Values } from '../index/doc.ts';
@@ -59,16 +59,6 @@ export function selectionOf(request: Request): Selection {
   if (sortBy === null || sortBy === knn?.query) return { most, order };
   if (sortBy instanceof VectorQuery) return { most, order, sortKeyOf: (doc, meter) => sortBy.distanceOf(doc, meter) };
   return { most, order, sortKeyOf: (doc) => doc.sortKey(sortBy) };
-}
-
-function* firstOf(lists: readonly Hit[][], most: number, order: Order<Hit>): Work<Hit[]> {
-  const top = new Top(most, order);
-  for (const hits of lists)
-    for (const hit of hits) {
-      top.offer(hit);
-      yield;
-    }
-  return yield* top.sorted();
 }
 
 /** Returns the hits of the reply, from the sorted lists that the nodes have contributed. */
