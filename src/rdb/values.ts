@@ -52,7 +52,7 @@ import {
   readZiplist,
 } from './listpack.ts';
 import { OF_MODULE, readModuleType } from './modules.ts';
-import { hasProducers, readStream, writeStream } from './streams.ts';
+import { hasProducers, readStream, writeStream, writeTime } from './streams.ts';
 
 /** The format's numbers for types and their encodings. */
 export const RDB = {
@@ -231,8 +231,7 @@ function* writeHash(w: ByteWriter, items: Items, large: boolean): Work<void> {
 function* writeTimedHash(w: ByteWriter, items: Items, deadlines: Items, large: boolean): Work<void> {
   const first = firstDue(deadlines);
   w.u8(RDB.timedFields);
-  w.u32(first % 2 ** 32);
-  w.u32(Math.floor(first / 2 ** 32));
+  writeTime(w, first);
   writeLength(w, items.size);
   const write = ({ field, data }: Item) => {
     const deadline = deadlineOfField(deadlines, field);

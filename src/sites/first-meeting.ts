@@ -13,13 +13,14 @@ import { maxOf } from '../base/lists.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import { tunable } from '../base/tunable.ts';
 import { CallError } from '../cluster/bus/rpc.ts';
+import { writeFloors } from '../cluster/consensus/encoding.ts';
 import { ENTRY_CODEC, type Entry } from '../crdt/core/entry.ts';
 import { isVoid } from '../crdt/flush-floor.ts';
 import { BATCH_BYTES, loadKey, withHeads, withoutLeaves } from '../store/disk/batch-loads.ts';
 import type { Database, KeyPlace } from '../store/keyspace/database.ts';
 import type { SiteDeps } from './deps.ts';
 import { ASK_CONSENT, ASK_VOIDED, MEMBER_MS, SITE_TIMEOUT_MS } from './messages.ts';
-import { readFloors, type SiteList, writeFloors } from './site-list.ts';
+import { readFloors, type SiteList } from './site-list.ts';
 
 /**
  * After a member has consented to a site, it refuses other sites for this long, in ms. The requesting node relies on

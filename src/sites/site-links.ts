@@ -7,6 +7,7 @@
  * and the flush floors (the timestamps of each database's latest flush) are sent whenever they change.
  */
 import { type ByteReader, ByteWriter } from '../base/bytes.ts';
+import { writeFloors } from '../cluster/consensus/encoding.ts';
 import { Listeners } from '../cluster/events/cluster-events.ts';
 import { Admission, isFormerMember, OwnSiteError } from './admission.ts';
 import { Delivery } from './delivery.ts';
@@ -18,7 +19,7 @@ import { FEED, FEED_TAKEN, HEARTBEAT, SITE_TIMEOUT_MS, TELL_FLOORS, TELL_SITES }
 import { NEVER, type RemoteNode, type RemoteSite } from './remote-site.ts';
 import { Resync } from './resync.ts';
 import { SiteBus } from './site-bus.ts';
-import { readEntries, readFloors, type SiteEntry, type SiteList, siteNameOf, writeFloors } from './site-list.ts';
+import { readEntries, readFloors, type SiteEntry, type SiteList, siteNameOf } from './site-list.ts';
 
 const BEAT_MS = 250;
 /**

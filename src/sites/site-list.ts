@@ -8,6 +8,7 @@
 import { ByteReader, ByteWriter, readList, writeList } from '../base/bytes.ts';
 import { hash52 } from '../base/hash.ts';
 import { BYTE_DATABASES } from '../base/limits.ts';
+import { writeFloors } from '../cluster/consensus/encoding.ts';
 import type { Engine } from '../ports/engine.ts';
 import { readField } from '../ring/layout.ts';
 import { type Identity, parseMeta } from '../store/identity.ts';
@@ -61,10 +62,6 @@ function mergeEntries(a: SiteEntry, b: SiteEntry): SiteEntry {
     if (node !== undefined) nodes.set(id, node);
   }
   return { ...later, isForgotten, floors: highestFloors(a.floors, b.floors), members, nodes };
-}
-
-export function writeFloors(w: ByteWriter, floors: readonly number[]): void {
-  writeList(w, floors, (floor) => w.u53(floor));
 }
 
 export function readFloors(r: ByteReader): number[] {

@@ -3,6 +3,7 @@ import * as fs from 'node:fs';
 import type { FileHandle } from 'node:fs/promises';
 import { ByteWriter } from '../../base/bytes.ts';
 import { crc64, VALKEY_RDB_VERSION, writeLength, writeString } from '../../rdb/encoding.ts';
+import { writeTime } from '../../rdb/streams.ts';
 import { DATABASE, DEADLINE_MS, END, LIBRARY, NOTE, type SnapshotKey } from './rdb-reader.ts';
 import { INDEXES_FIELD, type SearchIndex } from './search-indexes.ts';
 
@@ -40,8 +41,7 @@ export class SnapshotFile {
     }
     if (deadline > 0) {
       w.u8(DEADLINE_MS);
-      w.ensure(8);
-      w.pos = w.buf.writeBigInt64LE(BigInt(deadline), w.pos);
+      writeTime(w, deadline);
     }
     w.u8(value[0]);
     writeString(w, key);

@@ -177,7 +177,7 @@ test('a node whose disk was rolled back learns it from its peers', () => {
   exchange(before, a);
   const restored = node(2, [], { session: 4, incarnation: 1 });
   const changes = exchange(restored, a);
-  assert.deepEqual(changes[0], { kind: 'superseded', session: 5, incarnation: 1, bus: before.self.facts.bus });
+  assert.deepEqual(changes[0], { kind: 'superseded', session: 5, bus: before.self.facts.bus });
   restored.beat();
   assert.equal(
     restored.self.facts.heartbeat,

@@ -15,7 +15,7 @@
  * Gossip carries only the version and hash of the layout (the assignment of partitions to members). It does not decide
  * which nodes are up; `cluster/bus/failure-detector` does.
  */
-import { ByteReader, ByteWriter, TruncatedError, writeList } from '../../base/bytes.ts';
+import { ByteReader, ByteWriter, readList, TruncatedError, writeList } from '../../base/bytes.ts';
 import { hash52 } from '../../base/hash.ts';
 import type { Random } from '../../ports/clock.ts';
 import { type LayoutName, MAX_MEMBER_FIELD_CHARS, MAX_WEIGHT, NODE_ID_DIGITS, readField } from '../../ring/layout.ts';
@@ -75,7 +75,7 @@ export type GossipChange =
    * was rolled back, or a second server runs on a copy of the disk, at the address `bus`. The caller must call
    * `restart` with a higher session, and also with a higher incarnation if it discards the data.
    */
-  | { kind: 'superseded'; session: number; incarnation: number; bus: string }
+  | { kind: 'superseded'; session: number; bus: string }
   /** This node was expelled. It can join again only without its data. */
   | { kind: 'expelled' };
 
@@ -179,12 +179,6 @@ function decodeEntry(r: ByteReader): Entry {
   const mark = MARKS[r.u8()];
   if (mark === undefined) throw new TruncatedError();
   return { id, facts, markedIncarnation, mark };
-}
-
-function decodeCount(r: ByteReader): number {
-  const n = r.varint();
-  if (n > MAX_KNOWN_NODES) throw new TruncatedError();
-  return n;
 }
 
 const GOSSIP_FORMAT = 1;
@@ -335,8 +329,8 @@ export class Gossip {
     const kind = r.u8();
     if (kind === DIGEST) return this.answerDigest(r);
     if (kind !== ANSWER && kind !== ENTRIES) throw new TruncatedError();
-    const entries = Array.from({ length: decodeCount(r) }, () => decodeEntry(r));
-    const wanted = kind === ANSWER ? Array.from({ length: decodeCount(r) }, () => decodeId(r)) : [];
+    const entries = readList(r, decodeEntry, MAX_KNOWN_NODES);
+    const wanted = kind === ANSWER ? readList(r, decodeId, MAX_KNOWN_NODES) : [];
     const changes = entries.flatMap((e) =>
       this.merge(mayMark(e.id) ? e : { ...e, markedIncarnation: 0, mark: 'none' }),
     );
@@ -350,7 +344,8 @@ export class Gossip {
     const send: Entry[] = [];
     const want: string[] = [];
     const named = new Set<string>();
-    const count = decodeCount(r);
+    const count = r.varint();
+    if (count > MAX_KNOWN_NODES) throw new TruncatedError();
     for (let i = 0; i < count; i++) {
       const id = decodeId(r);
       const session = r.varint();
@@ -405,9 +400,8 @@ export class Gossip {
     if (e.id === this.id) {
       const twice = e.facts.session === before.facts.session && e.facts.nonce !== before.facts.nonce;
       if (twice || compareFacts(e.facts, before.facts) > 0) {
-        const incarnation = Math.max(e.facts.incarnation, before.facts.incarnation);
         this.isSuperseded = true;
-        changes.push({ kind: 'superseded', session: after.facts.session, incarnation, bus: e.facts.bus });
+        changes.push({ kind: 'superseded', session: after.facts.session, bus: e.facts.bus });
       }
       if (effectiveMark(after) === 'expelled' && effectiveMark(before) !== 'expelled')
         changes.push({ kind: 'expelled' });
@@ -440,8 +434,8 @@ export class Gossip {
   restore(bytes: Buffer): Entry[] {
     const r = new ByteReader(bytes);
     if (r.u8() !== HISTORY_FORMAT) throw new TruncatedError();
-    const seeds = Array.from({ length: decodeCount(r) }, () => r.str());
-    const entries = Array.from({ length: decodeCount(r) }, () => decodeEntry(r));
+    const seeds = readList(r, () => r.str(), MAX_KNOWN_NODES);
+    const entries = readList(r, decodeEntry, MAX_KNOWN_NODES);
     if (!r.done) throw new TruncatedError();
     this.addSeeds(seeds);
     for (const e of entries) this.merge(e);

@@ -12,7 +12,7 @@
  * Only this file knows the layout. Code on the hot path, which must not allocate a `KeyEvent`, writes events with
  * `beginEvent` and reads them with an `EventCursor`.
  */
-import { ByteReader, ByteWriter, compareBytes, TruncatedError } from '../../base/bytes.ts';
+import { ByteReader, ByteWriter, compareBytes, readList, TruncatedError } from '../../base/bytes.ts';
 import { BULK_ITEMS } from '../../base/limits.ts';
 import { ACTOR_BYTES, actorAt, actorName, actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
@@ -83,10 +83,7 @@ export function encodeRefs(w: ByteWriter, refs: EntryRef[]): void {
 }
 
 export function decodeRefs(r: ByteReader): EntryRef[] {
-  const n = r.varint();
-  const refs: EntryRef[] = [];
-  for (let i = 0; i < n; i++) refs.push(decodeRef(r));
-  return refs;
+  return readList(r, decodeRef);
 }
 
 /** The flags in an event's first byte, which show which parts the event has. */
