@@ -272,7 +272,9 @@ export class Selector {
   // ------------------------------------------------------------------ the rules as text
 
   keyRules(): string[] {
-    return this.allKeys ? ['~*'] : [...this.keys.values()].map(({ pattern, rights }) => `${MARKS[rights]}~${pattern}`);
+    const rules = [...this.keys.values()].map(({ pattern, rights }) => `${MARKS[rights]}~${pattern}`);
+    // No pattern may follow `~*`, and it allows all that the others allow.
+    return this.allKeys || rules.includes('~*') ? ['~*'] : rules;
   }
 
   channelRules(): string[] {

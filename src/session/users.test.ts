@@ -46,7 +46,7 @@ const rule = fc.oneof(
   fc.tuple(fc.constantFrom('+', '-'), fc.constantFrom(...names)).map((pair) => pair.join('')),
   fc.tuple(fc.constantFrom('+@', '-@'), fc.constantFrom(...CATEGORIES)).map((pair) => pair.join('')),
   fc
-    .tuple(fc.constantFrom('~', '%R~', '%W~', '%RW~', '&'), fc.constantFrom('a', 'a*', '[b-d]?', '"\\'))
+    .tuple(fc.constantFrom('~', '%R~', '%W~', '%RW~', '&'), fc.constantFrom('a', '*', 'a*', '[b-d]?', '"\\'))
     .map((pair) => pair.join('')),
   fc.constantFrom('+select|0', '+select|1', '+debug|object', '>secret', '>other'),
 );
@@ -77,6 +77,16 @@ test('what is told of a user makes the same user', () => {
     }),
     { numRuns: 60 },
   );
+});
+
+test('a user who gets both rights to `*` beside other patterns can be sent and stored', () => {
+  for (const rules of ['%R~* ~app:* %W~*', '%RW~* ~app:*', '~app:* %W~* %R~* %R~b']) {
+    const users = usersOf();
+    users.change('u', ['on', '+@all', ...rules.split(' ')]);
+    users.change('again', words(users.lines()[1]));
+    assert.ok(may(users, 'again', 'getset other 1'), rules);
+    assert.equal(users.decode(users.get('u')!.encode()).selectors[0].readsAll, true, rules);
+  }
 });
 
 test('users of the configuration, and how they are written', () => {

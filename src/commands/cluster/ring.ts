@@ -41,9 +41,10 @@ const CATCH_UP_HEARTBEATS = 5;
 
 /**
  * Returns true if the user may run `DYNAMO COMMIT`, and so change the members. The dangerous forms of some otherwise
- * harmless subcommands require the same right.
+ * harmless subcommands require the same right. The user of a forwarded command is not known, and so may not.
  */
 export function mayCommit({ client, table }: CommandContext): boolean {
+  if (client.origin !== 'connection') return false;
   const commit = Argv.from(['DYNAMO', 'COMMIT']);
   return client.hasAllRights || denialOf(client.user!, table.resolve(commit)!, commit, table) === null;
 }

@@ -176,7 +176,7 @@ export interface CommandSpec {
    * Returns the arguments with the user's ACL rules added, because the node that runs the command may not know the
    * user.
    */
-  withRights?: (argv: Argv, rights: string) => Argv;
+  withRights?: (argv: Argv, rights: string | null) => Argv;
   /** Returns true if argument i must be hidden from MONITOR and SLOWLOG. */
   secret?: (argv: Argv, i: number) => boolean;
   /** A one-sentence description in our own words. `COMMAND DOCS` prints it, together with the fields below. */

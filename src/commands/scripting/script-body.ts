@@ -77,7 +77,7 @@ export function scriptOf(argv: Argv): Called {
   return { name, rights: rights === ALL_RIGHTS ? null : rights, names };
 }
 
-export function withRights(argv: Argv, rights: string): Argv {
+export function withRights(argv: Argv, rights: string | null): Argv {
   const at = fixedAt(argv) + SHA;
   const text = calledText({ ...scriptOf(argv), rights });
   return Argv.join([argv.part(0, at), text, argv.part(at + 1, argv.argc - at - 1)]);

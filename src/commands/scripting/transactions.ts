@@ -14,7 +14,6 @@ import { ANY_KEY, Transaction, type Watched, widerOf } from '../../session/trans
 import { MISS } from '../../store/keyspace/command-scope.ts';
 import { NO_LEAVES } from '../../store/keyspace/database.ts';
 import { usesLeaves } from '../collections/by-leaves.ts';
-import { withRights } from '../core/acl-check.ts';
 import { Abort, type CommandContext, family, type NeededKey, RunAgain } from '../core/command.ts';
 import { refusalOf, rightsOf } from '../core/permission.ts';
 import type { Command, CommandTable } from '../core/table.ts';
@@ -77,7 +76,8 @@ export function queue({ client, keys, server }: CommandContext, command: Command
   const { group, name, flags } = command.spec;
   // Commands about the connection, its subscriptions, users or settings must run on this node. PUBLISH need not.
   const isOwn = group === 'pubsub' ? name !== 'publish' : group === 'connection' && !ANYWHERE.has(name);
-  if (isOwn || command.fullName.startsWith('acl|') || flags.includes('admin')) transaction.concernsConnection = true;
+  const needsUser = command.fullName.startsWith('acl|') || command.fullName === 'dynamo|sites';
+  if (isOwn || needsUser || flags.includes('admin')) transaction.concernsConnection = true;
   if (isAboutNode(command)) transaction.asksNode = true;
   if (command.fullName.startsWith('script|')) transaction.hasScriptCommand = true;
   if (command.follows) transaction.seesMore = true;
@@ -130,10 +130,13 @@ function failedPart({ stat }: Command, why: string): Argv {
  */
 export function asAllowed(c: CommandContext, part: Argv, isLast: boolean): Argv {
   const { client, table } = c;
-  if ((client.hasAllRights && table.siteOwners?.isOpen !== false) || part.equals(0, REFUSED)) return part;
+  // A script in a running transaction may carry the rules of an earlier user, which must be replaced.
+  const isFree = client.hasAllRights && table.siteOwners?.isOpen !== false && !client.isInExec;
+  if (isFree || part.equals(0, REFUSED)) return part;
   const command = table.resolve(part)!;
   const refusal = refusalOf(c, rightsOf(client), command, part, 'exec');
-  if (refusal === null) return withRights(client, command, part);
+  if (refusal === null)
+    return command.spec.withRights?.(part, client.hasAllRights ? null : client.user!.encode()) ?? part;
   if (refusal.isFailure) return failedPart(command, refusal.message);
   if (isLast) table.command('exec')!.stat.failed++;
   return refusedPart(refusal.message);

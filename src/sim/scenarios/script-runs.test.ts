@@ -358,6 +358,18 @@ everywhere('the expiry of a hash field breaks WATCH, also before the field is re
   assert.deepEqual(await afterWatching(0), [1]);
 });
 
+test('a transaction does not let a user forget a site, whichever node coordinates its keys', () => {
+  const scene = new Runs(3, { settings: [] });
+  return scene.play(async () => {
+    const send = await scene.connect(scene.machines[0]);
+    await send(['ACL', 'SETUSER', 'app', 'on', 'nopass', '~*', '+@all', '-@dangerous'], ['AUTH', 'app', 'x']);
+    for (let i = 0; i < 12; i++) {
+      const replies = await send(['MULTI'], ['INCR', `k${i}`], ['DYNAMO', 'SITES', 'FORGET', 'b'], ['EXEC']);
+      assert.match(String(replies), /^1,-NOPERM /);
+    }
+  });
+});
+
 test("a transaction's AUTH, ACL SETUSER and CLIENT CACHING apply to its later commands", () => {
   const scene = new Runs(3, { settings: [] });
   return scene.play(async () => {
@@ -373,6 +385,7 @@ test("a transaction's AUTH, ACL SETUSER and CLIENT CACHING apply to its later co
     const afterChange = await inMulti(set('d'), ['ACL', 'SETUSER', 'reader', '-set'], set('e'));
     assert.match(afterChange.join('|'), /^OK\|OK\|-NOPERM /);
     assert.deepEqual(await send(['MGET', 'a', 'b', 'c', 'd', 'e']), ['1', null, null, '1', null]);
+    assert.deepEqual(await inMulti(['AUTH', 'default', 'x'], script), ['OK', 'OK']);
 
     const [listener, heard] = [scene.client(), [] as unknown[]];
     const id = await listener.call(node.address, ['CLIENT', 'ID'], 1000);
