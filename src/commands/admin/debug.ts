@@ -7,10 +7,10 @@ import { encodingOf } from '../collections/encodings.ts';
 import { isAllowed, notAllowed } from '../core/acl-check.ts';
 import { partitionArgument, wrongArguments } from '../core/args.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
-import { replyHelp } from '../core/help.ts';
+import { helpLines, replyHelp } from '../core/help.ts';
 import { pairs, type Reply, replyValue, setOf } from '../core/reply-values.ts';
 
-const HELP: [string, string][] = [
+const HELP = [
   ['DIGEST [<partition>]', 'Hashes all live data that this node is a home replica of, or that of one partition.'],
   ['DIGEST-VALUE <key> [<key> ...]', 'Hashes the value of each key, and its expiry time.'],
   ['ERROR <string>', 'Answers with the string as an error.'],
@@ -23,7 +23,7 @@ const HELP: [string, string][] = [
   ['SET-ACTIVE-EXPIRE <0|1>', 'Turns the removal of expired keys in the background off or on.'],
   ['SET-DISABLE-DENY-SCRIPTS <0|1>', 'Lets scripts run commands that are denied to them, or not.'],
   ['SLEEP <seconds>', 'Answers after this many seconds; other clients are served meanwhile.'],
-];
+].flatMap(([usage, about]) => helpLines(usage, about));
 
 function debug(c: CommandContext): void {
   const { argv, out, server } = c;

@@ -10,24 +10,18 @@ function help(c: CommandContext): void {
   const container = table.command(c.argv.str(0))!.spec;
   const subcommands = [...(container.subcommands ?? [])].filter((s) => s.name !== 'help');
   subcommands.sort((a, b) => (a.name < b.name ? -1 : 1));
-  const lines: [usage: string, about: string][] = subcommands.map((s) => [
-    `${s.name.toUpperCase()} ${plainSyntax(s.syntax)}`.trimEnd(),
-    s.summary,
-  ]);
+  const lines = subcommands.flatMap((s) => helpLines(`${s.name.toUpperCase()} ${plainSyntax(s.syntax)}`, s.summary));
   replyHelp(c, lines);
 }
 
-/** Writes the help text in Redis's form. */
-export function replyHelp(c: CommandContext, lines: readonly (readonly [usage: string, about: string])[]): void {
-  const { out } = c;
-  out.array(3 + lines.length * 2);
-  out.simple(`${c.argv.str(0).toUpperCase()} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:`);
-  for (const [usage, about] of lines) {
-    out.simple(usage);
-    out.simple(`    ${about}`);
-  }
-  out.simple('HELP');
-  out.simple('    Print this help.');
+export const helpLines = (usage: string, about: string) => [usage.trimEnd(), `    ${about}`];
+
+/** Writes a help text in Redis's form, with its heading and with the entry for HELP itself. */
+export function replyHelp({ argv, out }: CommandContext, lines: readonly string[]): void {
+  const heading = `${argv.str(0).toUpperCase()} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:`;
+  const all = [heading, ...lines, ...helpLines('HELP', 'Print this help.')];
+  out.array(all.length);
+  for (const line of all) out.simple(line);
 }
 
 /** Returns the table entry for a container's HELP subcommand. */

@@ -16,7 +16,7 @@ import { encodingOf } from '../collections/encodings.ts';
 import { integer32 } from '../core/args.ts';
 import { whoIs } from '../core/client-line.ts';
 import { type CommandContext, family, type KeySpec, keyAt, RO, RW_ACCESS_UPDATE } from '../core/command.ts';
-import { container, helpCommand } from '../core/help.ts';
+import { container, helpCommand, replyHelp } from '../core/help.ts';
 import type { CommandTable } from '../core/table.ts';
 import { needKeys } from '../scripting/transactions.ts';
 import { isListed, listSize } from './listed-keys.ts';
@@ -271,7 +271,6 @@ function objectCommand(reply: (c: CommandContext, o: StoredKey) => void): (c: Co
 }
 
 const OBJECT_HELP = [
-  'OBJECT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:',
   'ENCODING <key>',
   '    Return the kind of internal representation used in order to store the value',
   '    associated with a <key>.',
@@ -284,16 +283,7 @@ const OBJECT_HELP = [
   'REFCOUNT <key>',
   '    Return the number of references of the value associated with the specified',
   '    <key>.',
-  'HELP',
-  '    Print this help.',
 ];
-
-export function helpHandler(lines: readonly string[]): (c: CommandContext) => void {
-  return (c) => {
-    c.out.array(lines.length);
-    for (const line of lines) c.out.simple(line);
-  };
-}
 
 const UNTRACKED =
   'not tracked. Please note that when switching between policies at runtime LRU and LFU data will take some time to adjust.';
@@ -327,10 +317,7 @@ const objectSubcommands = family({ group: 'generic', categories: ['keyspace'], s
       c.out.int(eviction.useCount(o.flags, o.used));
     }),
   },
-  {
-    ...helpCommand('generic', '6.2.0', ['keyspace']),
-    handler: helpHandler(OBJECT_HELP),
-  },
+  { ...helpCommand('generic', '6.2.0', ['keyspace']), handler: (c) => replyHelp(c, OBJECT_HELP) },
   {
     ...OF_OBJECT,
     name: 'idletime',

@@ -46,9 +46,8 @@ import { DELIVERING_SHARE, UNLIMITED } from '../../store/write/key-size-limit.ts
 import { byLeaves } from '../collections/by-leaves.ts';
 import { integer, wrongArguments } from '../core/args.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
-import { container, helpCommand } from '../core/help.ts';
+import { container, helpCommand, replyHelp } from '../core/help.ts';
 import { checkRepeats } from '../core/size-limits.ts';
-import { helpHandler } from '../keys/keys.ts';
 import {
   blockingSpec,
   entryAt,
@@ -393,7 +392,6 @@ function groupDeleteConsumer(c: CommandContext): void {
 // ---------------------------------------------------------------------- the table's part
 
 const GROUP_HELP = [
-  'XGROUP <subcommand> [<arg> [value] [opt] ...]. Subcommands are:',
   'CREATE <key> <groupname> <id|$> [option]',
   '    Create a new consumer group. Options are:',
   '    * MKSTREAM',
@@ -408,8 +406,6 @@ const GROUP_HELP = [
   '    Remove the specified group.',
   'SETID <key> <groupname> <id|$> [ENTRIESREAD entries_read]',
   '    Set the current group ID and entries_read counter.',
-  'HELP',
-  '    Print this help.',
 ];
 
 export const streamGroupCommands: CommandSpec[] = [
@@ -453,7 +449,7 @@ export const streamGroupCommands: CommandSpec[] = [
       syntax: 'key groupname',
       handler: groupDestroy,
     }),
-    { ...helpCommand('stream', '5.0.0', ['stream']), handler: helpHandler(GROUP_HELP) },
+    { ...helpCommand('stream', '5.0.0', ['stream']), handler: (c) => replyHelp(c, GROUP_HELP) },
     streamCommand({
       name: 'setid',
       arity: -5,

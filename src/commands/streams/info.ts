@@ -34,9 +34,8 @@ import type { ReplyWriter } from '../../resp/reply.ts';
 import { byLeaves } from '../collections/by-leaves.ts';
 import { integer, wrongArguments } from '../core/args.ts';
 import { type CommandContext, type CommandSpec, RO_ACCESS } from '../core/command.ts';
-import { container, helpCommand } from '../core/help.ts';
+import { container, helpCommand, replyHelp } from '../core/help.ts';
 import { arrayOf, type Reply, replyValue } from '../core/reply-values.ts';
-import { helpHandler } from '../keys/keys.ts';
 import {
   noGroup,
   noSuchGroup,
@@ -239,15 +238,12 @@ function replyPending(out: ReplyWriter, { field, data, num }: Item, named: boole
 // ---------------------------------------------------------------------- the table's part
 
 const INFO_HELP = [
-  'XINFO <subcommand> [<arg> [value] [opt] ...]. Subcommands are:',
   'CONSUMERS <key> <groupname>',
   '    Show consumers of <groupname>.',
   'GROUPS <key>',
   '    Show the stream consumer groups.',
   'STREAM <key> [FULL [COUNT <count>]',
   '    Show information about the stream.',
-  'HELP',
-  '    Print this help.',
 ];
 
 export const streamInfoCommands: CommandSpec[] = [
@@ -273,7 +269,7 @@ export const streamInfoCommands: CommandSpec[] = [
       history: [['7.0.0', 'Added the `entries-read` and `lag` fields']],
       handler: byLeaves(infoGroups),
     }),
-    { ...helpCommand('stream', '5.0.0', ['stream']), handler: helpHandler(INFO_HELP) },
+    { ...helpCommand('stream', '5.0.0', ['stream']), handler: (c) => replyHelp(c, INFO_HELP) },
     streamCommand({
       name: 'stream',
       arity: -3,
