@@ -20,7 +20,7 @@ import { positionOf } from '../../ring/position.ts';
 import type { Server } from '../../services/context.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { denialOf, isAllowed } from '../core/acl-check.ts';
-import { partitionArgument } from '../core/args.ts';
+import { isFirstOf, partitionArgument } from '../core/args.ts';
 import { whoIs } from '../core/client-line.ts';
 import { type CommandContext, type CommandSpec, keyAt, withDefaults } from '../core/command.ts';
 import { pairs, type Reply, replyValue } from '../core/reply-values.ts';
@@ -213,8 +213,7 @@ function links(c: CommandContext): void {
   const { argv, server } = c;
   if (!isAllowed(c, 'enable-debug-command')) throw LINKS_GUARDED;
   const cluster = peersOf(c);
-  const cut = argv.is(2, 'CUT');
-  if (!cut && !argv.is(2, 'HEAL')) throw SYNTAX_ERROR;
+  const cut = isFirstOf(argv, 2, 'CUT', 'HEAL');
   const { id } = named(c, cluster, 3);
   if (cut) cluster.bus.cut(id);
   else cluster.bus.heal(id);

@@ -9,7 +9,7 @@ import type { Item, Items } from '../../crdt/core/items.ts';
 import { LIST } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
-import { integer, integer64, integerFrom, readPops, waiterOf } from '../core/args.ts';
+import { integer, integer64, integerFrom, isFirstOf, readPops, waiterOf } from '../core/args.ts';
 import {
   type CommandContext,
   FROM_TO,
@@ -97,13 +97,6 @@ function popHandler(left: boolean): Handler {
   };
 }
 
-/** Parses LEFT or RIGHT in argument i. Returns true for LEFT. */
-function readEnd(argv: Argv, i: number): boolean {
-  if (argv.is(i, 'LEFT')) return true;
-  if (argv.is(i, 'RIGHT')) return false;
-  throw SYNTAX_ERROR;
-}
-
 /** Moves an element from one end of a list to one end of another list, or of the same list. */
 function moveElement(c: CommandContext, fromLeft: boolean, toLeft: boolean): void {
   const { argv, out } = c;
@@ -132,8 +125,8 @@ export function rpoplpush(c: CommandContext): void {
 
 /** @param checkLast validates the remaining arguments, after the others have proved valid */
 export function lmove(c: CommandContext, checkLast?: (argv: Argv) => unknown): void {
-  const fromLeft = readEnd(c.argv, 3);
-  const toLeft = readEnd(c.argv, 4);
+  const fromLeft = isFirstOf(c.argv, 3, 'LEFT', 'RIGHT');
+  const toLeft = isFirstOf(c.argv, 4, 'LEFT', 'RIGHT');
   checkLast?.(c.argv);
   moveElement(c, fromLeft, toLeft);
 }
@@ -144,7 +137,7 @@ export function lmove(c: CommandContext, checkLast?: (argv: Argv) => unknown): v
  */
 export function lmpop(c: CommandContext, at = 1, checkLast?: (argv: Argv) => unknown): void {
   const { argv, out } = c;
-  const { where, end: left, count } = readPops(argv, at, readEnd);
+  const { where, end: left, count } = readPops(argv, at, 'LEFT', 'RIGHT');
   checkLast?.(argv);
   for (let i = at + 1; i < where; i++) {
     const list = c.change(i, LIST);
@@ -255,8 +248,7 @@ function lset(c: CommandContext): void {
 
 function linsert(c: CommandContext): void {
   const { argv, out } = c;
-  const after = argv.is(2, 'AFTER');
-  if (!after && !argv.is(2, 'BEFORE')) throw SYNTAX_ERROR;
+  const after = isFirstOf(argv, 2, 'AFTER', 'BEFORE');
   const list = c.change(1, LIST);
   const { items } = list;
   if (items === null) {

@@ -177,20 +177,13 @@ function zpop(max: boolean): Handler {
   };
 }
 
-/** Parses MIN or MAX in argument i. Returns true for MAX. */
-function readEnd(argv: Argv, i: number): boolean {
-  if (argv.is(i, 'MIN')) return false;
-  if (argv.is(i, 'MAX')) return true;
-  throw SYNTAX_ERROR;
-}
-
 /**
  * @param at the position of the number of keys
  * @param checkLast validates the remaining arguments, after the others have proved valid
  */
 export function zmpop(c: CommandContext, at = 1, checkLast?: (argv: Argv) => unknown): void {
   const { argv, out } = c;
-  const { where, end: max, count } = readPops(argv, at, readEnd);
+  const { where, end: max, count } = readPops(argv, at, 'MAX', 'MIN');
   checkLast?.(argv);
   for (let i = at + 1; i < where; i++) {
     const set = c.change(i, ZSET);

@@ -2,7 +2,7 @@
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { hostAndPort } from '../../services/keyspace/endpoints.ts';
 import type { Client } from '../../session/client.ts';
-import { integerWithin } from '../core/args.ts';
+import { integerWithin, isFirstOf } from '../core/args.ts';
 import { flagsOf } from '../core/client-line.ts';
 import type { CommandContext } from '../core/command.ts';
 
@@ -100,8 +100,7 @@ export function filterClients(
     const name = argv.lower(i);
     // NOT-ID is an exception, because it is stored under its id. Several of these filters exclude several clients.
     if (name !== 'skipme') filters.set(name === 'not-id' ? String(argv.int(i + 1)) : name, readFilter(c, name, i + 1));
-    else if (argv.is(i + 1, 'YES') || argv.is(i + 1, 'NO')) skipsSelf = argv.is(i + 1, 'YES');
-    else throw SYNTAX_ERROR;
+    else skipsSelf = isFirstOf(argv, i + 1, 'YES', 'NO');
   }
   const all = [...filters.values()];
   return among.filter((client) => !(skipsSelf && client === c.client) && all.every((passes) => passes(client)));

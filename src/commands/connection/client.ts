@@ -1,7 +1,7 @@
 /** Implements `CLIENT`, which shows and controls the server's connections. */
 import { ReplyError, SYNTAX_ERROR, TIMEOUT_NEGATIVE, TIMEOUT_NOT_INTEGER } from '../../base/errors.ts';
 import { type Client, REPLY_OFF, REPLY_ON, REPLY_SKIP_NEXT } from '../../session/client.ts';
-import { integer, wrongArguments } from '../core/args.ts';
+import { integer, isFirstOf, wrongArguments } from '../core/args.ts';
 import { describeClient } from '../core/client-line.ts';
 import { type CommandContext, type CommandSpec, withDefaults } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
@@ -97,19 +97,13 @@ function capa(c: CommandContext): void {
   c.out.ok();
 }
 
-function onOff(c: CommandContext): boolean {
-  if (c.argv.is(2, 'ON')) return true;
-  if (c.argv.is(2, 'OFF')) return false;
-  throw SYNTAX_ERROR;
-}
-
 function noEvict(c: CommandContext): void {
-  c.client.noEvict = onOff(c);
+  c.client.noEvict = isFirstOf(c.argv, 2, 'ON', 'OFF');
   c.out.ok();
 }
 
 function noTouch(c: CommandContext): void {
-  c.client.noTouch = onOff(c);
+  c.client.noTouch = isFirstOf(c.argv, 2, 'ON', 'OFF');
   c.out.ok();
 }
 

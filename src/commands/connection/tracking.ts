@@ -1,7 +1,7 @@
 /** Implements client-side caching: CLIENT TRACKING and its related commands. */
 
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
-import { integer } from '../core/args.ts';
+import { integer, isFirstOf } from '../core/args.ts';
 import type { CommandContext } from '../core/command.ts';
 import { replyValue, setOf } from '../core/reply-values.ts';
 
@@ -130,11 +130,9 @@ export function caching(c: CommandContext): void {
   const { argv, client, out } = c;
   const { tracking } = client;
   if (tracking === null) throw NOT_CACHING;
-  if (argv.is(2, 'YES')) {
-    if (!tracking.optIn) throw onlyIn('YES', 'OPTIN');
-  } else if (argv.is(2, 'NO')) {
-    if (!tracking.optOut) throw onlyIn('NO', 'OPTOUT');
-  } else throw SYNTAX_ERROR;
+  const caches = isFirstOf(argv, 2, 'YES', 'NO');
+  if (caches && !tracking.optIn) throw onlyIn('YES', 'OPTIN');
+  if (!caches && !tracking.optOut) throw onlyIn('NO', 'OPTOUT');
   // Within a transaction the choice holds for the rest of that transaction.
   tracking.cachingOf = c.whole === c.argv ? client.commands + 1 : client.commands;
   out.ok();

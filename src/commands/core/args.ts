@@ -46,6 +46,13 @@ export function integer64(argv: Argv, i: number): bigint {
   return big;
 }
 
+/** Parses argument i, which must be one of two words. Returns true for the first. */
+export function isFirstOf(argv: Argv, i: number, first: string, second: string): boolean {
+  if (argv.is(i, first)) return true;
+  if (argv.is(i, second)) return false;
+  throw SYNTAX_ERROR;
+}
+
 /** Matches a number with digits other than 0 before its exponent. */
 const NOT_ZERO = /^[^ep]*[1-9a-f]/i;
 
@@ -131,16 +138,12 @@ export function workOutOf<T>(c: CommandContext, i: number, items: Items, begin: 
 
 /**
  * Parses `numkeys key [key ...] <end> [COUNT count]`, as in LMPOP and ZMPOP. The keys come before the returned position
- * `where`, which holds the end to pop from (LEFT, MIN ...).
+ * `where`, which holds the end to pop from (LEFT, MIN ...). `end` is true for `one`, and false for `other`.
  */
-export function readPops(
-  argv: Argv,
-  at: number,
-  readEnd: (argv: Argv, i: number) => boolean,
-): { where: number; end: boolean; count: number } {
+export function readPops(argv: Argv, at: number, one: string, other: string) {
   const where = at + 1 + integerFrom(argv, at, 1, 'numkeys should be greater than 0');
   if (where >= argv.argc) throw SYNTAX_ERROR;
-  const end = readEnd(argv, where);
+  const end = isFirstOf(argv, where, one, other);
   let count = 0;
   for (let i = where + 1; i < argv.argc; i += 2) {
     if (count > 0 || !argv.is(i, 'COUNT') || i + 1 >= argv.argc) throw SYNTAX_ERROR;

@@ -19,10 +19,9 @@ import {
   runOperation,
 } from '../../crdt/strings/bit-fields.ts';
 import type { Edit } from '../../crdt/strings/edits.ts';
-import type { Argv } from '../../resp/argv.ts';
 import { NEEDS_OBJECT, NOT_PACKED, type RecordAddress } from '../../store/memory/slab.ts';
 import { RAW, type StoredKey } from '../../store/memory/stored-key.ts';
-import { deleteKey, integer, integer64 } from '../core/args.ts';
+import { deleteKey, integer, integer64, isFirstOf } from '../core/args.ts';
 import { type CommandContext, family, keyAt, RO_ACCESS } from '../core/command.ts';
 import { checkLength, checkRepeats, checkRoom } from '../core/size-limits.ts';
 import { replaceWithString } from './strings.ts';
@@ -150,19 +149,12 @@ function countOnes(bytes: Buffer, from: number, to: number): number {
   return n;
 }
 
-/** Parses BYTE or BIT in argument i. Returns true for BIT. */
-function isBitUnit(argv: Argv, i: number): boolean {
-  if (argv.is(i, 'BIT')) return true;
-  if (argv.is(i, 'BYTE')) return false;
-  throw SYNTAX_ERROR;
-}
-
 function bitcount(c: CommandContext): void {
   const { argv, out } = c;
   if (argv.argc === 3 || argv.argc > 5) throw SYNTAX_ERROR;
   let start = argv.argc > 2 ? integer(argv, 2) : 0;
   let end = argv.argc > 2 ? integer(argv, 3) : -1;
-  const bits = argv.argc === 5 && isBitUnit(argv, 4);
+  const bits = argv.argc === 5 && isFirstOf(argv, 4, 'BIT', 'BYTE');
   const o = c.keys.findString(c.db, argv.str(1), c.slot(1));
   const isReversed = start < 0 && end < 0 && start > end;
   const total = (o?.size() ?? 0) * (bits ? 8 : 1);
@@ -209,7 +201,7 @@ function bitpos(c: CommandContext): void {
   if (bit !== 0 && bit !== 1) throw BITPOS_BIT;
   if (argv.argc > 6) throw SYNTAX_ERROR;
   let start = argv.argc > 3 ? integer(argv, 3) : 0;
-  const bits = argv.argc === 6 && isBitUnit(argv, 5);
+  const bits = argv.argc === 6 && isFirstOf(argv, 5, 'BIT', 'BYTE');
   const endGiven = argv.argc > 4;
   let end = endGiven ? integer(argv, 4) : -1;
   const o = c.keys.findString(c.db, argv.str(1), c.slot(1));
