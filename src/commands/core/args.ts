@@ -1,7 +1,7 @@
 /** Parses command arguments (integers, floats and options), and throws the same errors as Redis for invalid ones. */
 import { INFINITY, parseDouble, parseShortDecimal } from '../../base/double.ts';
 import { NOT_A_FLOAT, NOT_AN_INTEGER, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
-import { INT64_MAX, parseInt64 } from '../../base/integer.ts';
+import { INT64_MAX, INT64_MIN, parseInt64 } from '../../base/integer.ts';
 import type { Work } from '../../base/time-slices.ts';
 import type { Items } from '../../crdt/core/items.ts';
 import type { Argv } from '../../resp/argv.ts';
@@ -71,6 +71,7 @@ export function double(argv: Argv, i: number, error = NOT_A_FLOAT): number {
  * @param seconds true if the argument is in seconds, false if it is in ms
  * @param relative true if the argument counts from now
  * @param command the command's name, for the error text
+ * @param acceptsAny true if the argument need not be positive, as for EXPIRE. A time before 1970 then gives 0
  */
 export function deadlineArgument(
   c: CommandContext,
@@ -78,21 +79,16 @@ export function deadlineArgument(
   seconds: boolean,
   relative: boolean,
   command: string,
+  acceptsAny = false,
 ): number {
-  const given = c.argv.int(i);
-  const usual = (seconds ? 1000 * given : given) + (relative ? c.now : 0);
-  if (given > 0 && Number.isSafeInteger(usual)) return usual;
-  let ms = integer64(c.argv, i);
-  if (ms <= 0n) throw invalidExpire(command);
-  if (seconds) {
-    if (ms > INT64_MAX / 1000n) throw invalidExpire(command);
-    ms *= 1000n;
-  }
-  if (relative) {
-    ms += BigInt(c.now);
-    if (ms > INT64_MAX) throw invalidExpire(command);
-  }
-  return clampDeadline(ms);
+  const n = integer(c.argv, i);
+  if (n <= 0 && !acceptsAny) throw invalidExpire(command);
+  const usual = n * (seconds ? 1000 : 1) + (relative ? c.now : 0);
+  if (usual > 0 && Number.isSafeInteger(usual)) return usual;
+  const given = integer64(c.argv, i) * (seconds ? 1000n : 1n);
+  const ms = given + (relative ? BigInt(c.now) : 0n);
+  if (given < INT64_MIN || ms > INT64_MAX) throw invalidExpire(command);
+  return ms <= 0n ? 0 : clampDeadline(ms);
 }
 
 /** Converts an expiry time to a double. A time beyond 2^53 ms (285,000 years) is reduced to that limit. */

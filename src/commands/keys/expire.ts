@@ -1,13 +1,12 @@
 /** Implements the commands on the expiry times (deadlines) of keys: the EXPIRE family, TTL and PERSIST. */
 
 import { ReplyError } from '../../base/errors.ts';
-import { INT64_MAX, INT64_MIN } from '../../base/integer.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { NOT_PACKED, type RecordAddress } from '../../store/memory/slab.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import { deadlineOf } from '../../store/write/collections.ts';
 import { byLeaves } from '../collections/by-leaves.ts';
-import { clampDeadline, deleteKey, integer64, invalidExpire } from '../core/args.ts';
+import { deadlineArgument, deleteKey } from '../core/args.ts';
 import { type CommandContext, family, type Handler, RO_ACCESS, RW_UPDATE } from '../core/command.ts';
 import { setDeadline } from '../core/deadlines.ts';
 
@@ -15,8 +14,6 @@ const NX = 1;
 const XX = 2;
 const GT = 4;
 const LT = 8;
-/** Below this number of ms, a deadline can be computed exactly with doubles. */
-const MAX_EXACT = 2 ** 52;
 
 function readConditions(argv: Argv): number {
   let flags = 0;
@@ -32,25 +29,6 @@ function readConditions(argv: Argv): number {
   }
   if (flags & GT && flags & LT) throw new ReplyError('ERR GT and LT options at the same time are not compatible');
   return flags;
-}
-
-/**
- * Parses the expiry time in argument 2, and returns it in ms since 1970. Any earlier time gives 0.
- * @param seconds true if the argument is in seconds, false if it is in ms
- */
-function deadlineIn(c: CommandContext, name: string, seconds: boolean, relative: boolean): number {
-  const ms = c.argv.int(2) * (seconds ? 1000 : 1) + (relative ? c.now : 0);
-  if (ms > 0 && ms < MAX_EXACT) return ms;
-  let when = integer64(c.argv, 2);
-  if (seconds) {
-    if (when > INT64_MAX / 1000n || when < INT64_MIN / 1000n) throw invalidExpire(name);
-    when *= 1000n;
-  }
-  if (relative) {
-    when += BigInt(c.now);
-    if (when > INT64_MAX) throw invalidExpire(name);
-  }
-  return when <= 0n ? 0 : clampDeadline(when);
 }
 
 /**
@@ -72,7 +50,7 @@ function expireHandler(name: string, seconds: boolean, relative: boolean): Handl
   return (c) => {
     const { argv, keys, db } = c;
     const flags = readConditions(argv);
-    const deadline = deadlineIn(c, name, seconds, relative);
+    const deadline = deadlineArgument(c, 2, seconds, relative, name, true);
     const { address, o } = findForExpire(c);
     const isThere = address !== NOT_PACKED || o !== null;
     if (
