@@ -22,6 +22,7 @@ import {
   RW_UPDATE,
   withDefaults,
 } from '../core/command.ts';
+import { conditionFlag, conditionsHold } from '../core/deadlines.ts';
 import { replyValue } from '../core/reply-values.ts';
 import { checkReply, replyChecker } from '../core/size-limits.ts';
 import { putField } from './hashes.ts';
@@ -83,33 +84,23 @@ function expireField(c: CommandContext, hash: CollectionChange, field: string, d
 
 // ---------------------------------------------------------------------- HEXPIRE and its kin
 
-type Condition = (now: number, wanted: number) => boolean;
-
-const CONDITIONS: Readonly<Record<string, Condition>> = {
-  NX: (now) => now === 0,
-  XX: (now) => now !== 0,
-  GT: (now, wanted) => now !== 0 && wanted > now,
-  // A field without a deadline counts as having an infinite one.
-  LT: (now, wanted) => now === 0 || wanted < now,
-};
-
 /** Parses the condition and the fields of HEXPIRE and its variants, which may come in any order. */
-function readExpireOptions(argv: Argv): { condition: Condition | null; first: number; end: number } {
-  let condition: Condition | null = null;
+function readExpireOptions(argv: Argv): { condition: number; first: number; end: number } {
+  let condition = 0;
   let areSeveral = false;
   let first = 0;
   let end = 0;
   for (let i = 3; i < argv.argc; i++) {
-    const word = argv.str(i).toUpperCase();
-    if (word === 'FIELDS') {
+    const flag = conditionFlag(argv, i);
+    if (argv.is(i, 'FIELDS')) {
       if (first !== 0) throw FIELDS_TWICE;
       first = i + 2;
       if (first >= argv.argc) throw new ReplyError('ERR FIELDS requires at least numfields and one field argument');
       end = endOfFields(argv, i, 1, NOT_ABOVE_ZERO);
       i = end - 1;
-    } else if (Object.hasOwn(CONDITIONS, word)) {
-      areSeveral ||= condition !== null && condition !== CONDITIONS[word];
-      condition = CONDITIONS[word];
+    } else if (flag !== 0) {
+      areSeveral ||= condition !== 0 && condition !== flag;
+      condition = flag;
     } else throw new ReplyError(`ERR unknown argument: ${argv.str(i)}`);
   }
   if (first === 0) throw FIELDS_MISSING;
@@ -127,7 +118,7 @@ function expireHandler(name: string, seconds: boolean, relative: boolean): Handl
     for (let i = first; i < end; i++) {
       const field = fieldNamedBy(HASH, argv, i);
       if (hash.get(field) === null) replies.push(MISSING);
-      else if (condition !== null && !condition(hash.deadlineOf(field), deadline)) replies.push(REFUSED);
+      else if (condition !== 0 && !conditionsHold(condition, hash.deadlineOf(field), deadline)) replies.push(REFUSED);
       else {
         replies.push(expireField(c, hash, field, deadline));
         hash.noteField(i);

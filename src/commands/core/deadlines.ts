@@ -1,11 +1,11 @@
-/**
- * Sets the expiry time (deadline) of the existing key in argument 1. A key that is stored as a packed record, without
- * an object of its own, stays packed if possible.
- */
+/** Shared parts of the commands that set expiry times (deadlines): their conditions, and the write itself. */
+import type { Argv } from '../../resp/argv.ts';
 import { NOT_PACKED, type RecordAddress } from '../../store/memory/slab.ts';
 import type { CommandContext } from './command.ts';
 
 /**
+ * Sets the deadline of the existing key in argument 1. A key that is stored as a packed record, without an object of
+ * its own, stays packed if possible.
  * @param address the address of the key's packed record, or NOT_PACKED if the key is stored as an object
  * @param deadline the expiry time in ms since 1970, or 0 for no expiry
  */
@@ -13,4 +13,25 @@ export function setDeadline(c: CommandContext, address: RecordAddress, deadline:
   const { keys, db } = c;
   if (address !== NOT_PACKED && keys.writer.setRecordDeadline(db, address, deadline)) return;
   keys.writer.setDeadline(db, keys.peekForWrite(db, c.argv.str(1), c.slot(1))!, deadline);
+}
+
+export const NX = 1;
+export const XX = 2;
+export const GT = 4;
+export const LT = 8;
+
+/** Returns the flag of the condition that argument i names, or 0 if the argument is not a condition. */
+export function conditionFlag(argv: Argv, i: number): number {
+  if (argv.is(i, 'NX')) return NX;
+  if (argv.is(i, 'XX')) return XX;
+  if (argv.is(i, 'GT')) return GT;
+  return argv.is(i, 'LT') ? LT : 0;
+}
+
+/** Returns true if NX, XX, GT and LT allow the change. A missing deadline (0) counts as infinite. */
+export function conditionsHold(flags: number, current: number, wanted: number): boolean {
+  if (flags & NX && current !== 0) return false;
+  if (flags & XX && current === 0) return false;
+  if (flags & GT && (current === 0 || wanted <= current)) return false;
+  return !(flags & LT && current !== 0 && wanted >= current);
 }

@@ -8,21 +8,14 @@ import { deadlineOf } from '../../store/write/collections.ts';
 import { byLeaves } from '../collections/by-leaves.ts';
 import { deadlineArgument, deleteKey } from '../core/args.ts';
 import { type CommandContext, family, type Handler, RO_ACCESS, RW_UPDATE } from '../core/command.ts';
-import { setDeadline } from '../core/deadlines.ts';
-
-const NX = 1;
-const XX = 2;
-const GT = 4;
-const LT = 8;
+import { conditionFlag, conditionsHold, GT, LT, NX, setDeadline, XX } from '../core/deadlines.ts';
 
 function readConditions(argv: Argv): number {
   let flags = 0;
   for (let i = 3; i < argv.argc; i++) {
-    if (argv.is(i, 'NX')) flags |= NX;
-    else if (argv.is(i, 'XX')) flags |= XX;
-    else if (argv.is(i, 'GT')) flags |= GT;
-    else if (argv.is(i, 'LT')) flags |= LT;
-    else throw new ReplyError(`ERR Unsupported option ${argv.str(i)}`);
+    const flag = conditionFlag(argv, i);
+    if (flag === 0) throw new ReplyError(`ERR Unsupported option ${argv.str(i)}`);
+    flags |= flag;
   }
   if (flags & NX && flags & (XX | GT | LT)) {
     throw new ReplyError('ERR NX and XX, GT or LT options at the same time are not compatible');
@@ -69,14 +62,6 @@ function expireHandler(name: string, seconds: boolean, relative: boolean): Handl
   };
 }
 
-/** Returns true if NX, XX, GT and LT allow the change. A missing deadline (0) counts as infinite. */
-function conditionsHold(flags: number, current: number, wanted: number): boolean {
-  if (flags & NX && current !== 0) return false;
-  if (flags & XX && current === 0) return false;
-  if (flags & GT && (current === 0 || wanted <= current)) return false;
-  return !(flags & LT && current !== 0 && wanted >= current);
-}
-
 /** Returns the handler of TTL or a variant, which replies -2 for a missing key, and -1 for a key without a deadline. */
 function ttlHandler(seconds: boolean, absolute: boolean): Handler {
   return (c: CommandContext) => {
@@ -97,10 +82,8 @@ function ttlHandler(seconds: boolean, absolute: boolean): Handler {
 function persist(c: CommandContext): void {
   const { keys, db } = c;
   const { address, o } = findForExpire(c);
-  if (
-    (o === null ? address !== NOT_PACKED && keys.packed.deadline(address) : deadlineOf(o)) === 0 ||
-    (address === NOT_PACKED && o === null)
-  ) {
+  const deadline = address !== NOT_PACKED ? keys.packed.deadline(address) : o === null ? 0 : deadlineOf(o);
+  if (deadline === 0) {
     c.out.int(0);
     return;
   }
