@@ -149,48 +149,49 @@ function countOnes(bytes: Buffer, from: number, to: number): number {
   return n;
 }
 
+/**
+ * Returns the offsets of the first and the last bit of a range, within a string of `size` bytes.
+ * @param inBits true if `start` and `end` count bits, and false if they count bytes. Negative ones count from the end
+ */
+function bitRange(size: number, start: number, end: number, inBits: boolean): [from: number, to: number] {
+  const unit = inBits ? 1 : 8;
+  const total = (8 * size) / unit;
+  const indexOf = (n: number) => (n < 0 ? Math.max(0, n + total) : n);
+  return [unit * indexOf(start), unit * Math.min(indexOf(end) + 1, total) - 1];
+}
+
 function bitcount(c: CommandContext): void {
   const { argv, out } = c;
   if (argv.argc === 3 || argv.argc > 5) throw SYNTAX_ERROR;
-  let start = argv.argc > 2 ? integer(argv, 2) : 0;
-  let end = argv.argc > 2 ? integer(argv, 3) : -1;
+  const start = argv.argc > 2 ? integer(argv, 2) : 0;
+  const end = argv.argc > 2 ? integer(argv, 3) : -1;
   const bits = argv.argc === 5 && isFirstOf(argv, 4, 'BIT', 'BYTE');
   const o = c.keys.findString(c.db, argv.str(1), c.slot(1));
   const isReversed = start < 0 && end < 0 && start > end;
-  const total = (o?.size() ?? 0) * (bits ? 8 : 1);
-  if (start < 0) start = Math.max(0, start + total);
-  if (end < 0) end = Math.max(0, end + total);
-  if (end >= total) end = total - 1;
-  if (o === null || isReversed || start > end) {
+  const [from, to] = bitRange(o?.size() ?? 0, start, end, bits);
+  if (isReversed || from > to) {
     out.int(0);
     return;
   }
   const bytes = bytesOf(o);
-  if (!bits) {
-    out.int(countOnes(bytes, start, end + 1));
-    return;
-  }
-  const first = Math.floor(start / 8);
-  const last = Math.floor(end / 8);
+  const first = Math.floor(from / 8);
+  const last = Math.floor(to / 8);
   // The first and the last byte may have bits outside the range, which are subtracted from the count.
-  const before = bytes[first] & ~(255 >> (start % 8)) & 255;
-  const after = bytes[last] & (127 >> (end % 8));
+  const before = bytes[first] & ~(255 >> (from % 8)) & 255;
+  const after = bytes[last] & (127 >> (to % 8));
   out.int(countOnes(bytes, first, last + 1) - ONES[before] - ONES[after]);
 }
 
-/**
- * Returns the offset of the first bit with this value in bytes[from, to], or -1 if there is none. The masks select the
- * bits of the first and the last byte that count.
- */
-function findBit(bytes: Buffer, bit: number, from: number, to: number, firstMask: number, lastMask: number): number {
-  const skip = bit === 1 ? 0 : 255;
-  for (let i = from; i <= to; i++) {
-    let v = bytes[i];
-    if (i === from && firstMask !== 255) v = bit === 1 ? v & firstMask : v | (~firstMask & 255);
-    if (i === to && lastMask !== 255) v = bit === 1 ? v & lastMask : v | (~lastMask & 255);
-    if (v === skip) continue;
-    const wanted = bit === 1 ? v : ~v & 255;
-    return i * 8 + Math.clz32(wanted) - 24;
+/** Returns the offset of the first bit with this value among the bits [from, to], or -1 if there is none. */
+function findBit(bytes: Buffer, bit: number, from: number, to: number): number {
+  const flip = bit === 1 ? 0 : 255;
+  const first = Math.floor(from / 8);
+  const last = Math.floor(to / 8);
+  for (let i = first; i <= last; i++) {
+    let wanted = bytes[i] ^ flip;
+    if (i === first) wanted &= 255 >> (from % 8);
+    if (i === last) wanted &= ~(127 >> (to % 8));
+    if (wanted !== 0) return i * 8 + Math.clz32(wanted) - 24;
   }
   return -1;
 }
@@ -200,28 +201,21 @@ function bitpos(c: CommandContext): void {
   const bit = integer(argv, 2);
   if (bit !== 0 && bit !== 1) throw BITPOS_BIT;
   if (argv.argc > 6) throw SYNTAX_ERROR;
-  let start = argv.argc > 3 ? integer(argv, 3) : 0;
+  const start = argv.argc > 3 ? integer(argv, 3) : 0;
   const bits = argv.argc === 6 && isFirstOf(argv, 5, 'BIT', 'BYTE');
   const endGiven = argv.argc > 4;
-  let end = endGiven ? integer(argv, 4) : -1;
+  const end = endGiven ? integer(argv, 4) : -1;
   const o = c.keys.findString(c.db, argv.str(1), c.slot(1));
   if (o === null) {
     out.int(bit === 1 ? -1 : 0);
     return;
   }
-  const total = o.size() * (bits ? 8 : 1);
-  if (start < 0) start = Math.max(0, start + total);
-  if (end < 0) end = Math.max(0, end + total);
-  if (end >= total) end = total - 1;
-  if (start > end) {
+  const [from, to] = bitRange(o.size(), start, end, bits);
+  if (from > to) {
     out.int(-1);
     return;
   }
-  const from = bits ? Math.floor(start / 8) : start;
-  const to = bits ? Math.floor(end / 8) : end;
-  const firstMask = bits ? 255 >> (start % 8) : 255;
-  const lastMask = bits ? ~(127 >> (end % 8)) & 255 : 255;
-  const found = findBit(bytesOf(o), bit, from, to, firstMask, lastMask);
+  const found = findBit(bytesOf(o), bit, from, to);
   // As in Redis, a string counts as padded with zeros on the right, unless the range has an explicit end.
   if (found < 0 && bit === 0 && !endGiven) out.int(o.size() * 8);
   else out.int(found);
