@@ -11,6 +11,7 @@
  * scans only its *portion* of the partitions, in the same way. `scan-owners.ts` assigns the portions.
  */
 
+import { emptyBitmap, hasBit, setBit } from '../../base/bitmaps.ts';
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { KEYS_INCOMPLETE, KEYS_MOVING, PARTS_CHANGED, WAITING_TO_JOIN } from '../../base/errors.ts';
 import { minOf } from '../../base/lists.ts';
@@ -78,34 +79,7 @@ interface Part {
 }
 
 /** A set of partitions, as a bitmap. */
-class Partitions {
-  readonly bits: Buffer;
-
-  constructor(bits: Buffer) {
-    this.bits = bits;
-  }
-
-  static none(partitions: number): Partitions {
-    return new Partitions(Buffer.alloc(Math.ceil(partitions / 8)));
-  }
-
-  static read(r: ByteReader): Partitions {
-    return new Partitions(Buffer.from(r.rawStr(r.varint()), 'latin1'));
-  }
-
-  write(w: ByteWriter): void {
-    w.varint(this.bits.length);
-    w.bytes(this.bits);
-  }
-
-  add(p: number): void {
-    this.bits[p >> 3] |= 1 << (p & 7);
-  }
-
-  has(p: number): boolean {
-    return (this.bits[p >> 3] & (1 << (p & 7))) !== 0;
-  }
-}
+type Partitions = Buffer;
 
 /** Merges the results of all nodes in ring order, up to the position that every node has reached. */
 function together(parts: readonly Part[]): TypedStep {
@@ -148,7 +122,7 @@ export class AllKeys {
     });
     cluster.rpc.on(ASK_COUNT_OF, async (_, r, w) => {
       const asked = this.readAsked(r);
-      const count = await this.countHere(this.store.keys.databases[r.u8()], (p) => asked.has(p));
+      const count = await this.countHere(this.store.keys.databases[r.u8()], (p) => hasBit(asked, p));
       if (count !== null) w.varint(count);
     });
   }
@@ -253,7 +227,7 @@ export class AllKeys {
     if (this.isAlone || cluster === null) return together([await this.local(walk)]);
     if (portion?.division === null) return together([await this.local(walk, portion.has)]);
     const parts = await this.askShares(walk.cursor, portion, (peer, asked, timeoutMs) =>
-      peer === null ? this.local(walk, (p) => asked.has(p)) : this.ask(peer, walk, asked, timeoutMs),
+      peer === null ? this.local(walk, (p) => hasBit(asked, p)) : this.ask(peer, walk, asked, timeoutMs),
     );
     return together(parts);
   }
@@ -324,8 +298,8 @@ export class AllKeys {
       if (id === undefined) return null;
       const who = id === self ? null : peers.get(id);
       let asked = shares.get(who);
-      if (asked === undefined) shares.set(who, (asked = Partitions.none(ring.partitions)));
-      asked.add(p);
+      if (asked === undefined) shares.set(who, (asked = emptyBitmap(ring.partitions)));
+      setBit(asked, p);
     }
     return shares;
   }
@@ -365,7 +339,7 @@ export class AllKeys {
   ): Promise<Part> {
     const { rpc } = this.cluster!;
     const fill = (w: ByteWriter) => {
-      asked.write(w);
+      w.str(asked.latin1Slice());
       w.u8(db.index);
       w.u53(cursor);
       w.varint(count);
@@ -382,9 +356,9 @@ export class AllKeys {
 
   /** Reads the partitions of a peer's request. Throws if this node cannot serve one of them. */
   private readAsked(r: ByteReader): Partitions {
-    const asked = Partitions.read(r);
+    const asked = Buffer.from(r.str(), 'latin1');
     for (let p = 0; p < this.cluster!.ring.partitions; p++)
-      if (asked.has(p) && !this.mayAnswer(p))
+      if (hasBit(asked, p) && !this.mayAnswer(p))
         throw new CallError('this node cannot serve one of the requested partitions', true);
     return asked;
   }
@@ -392,7 +366,7 @@ export class AllKeys {
   private async answerScan(r: ByteReader, w: ByteWriter, sought: Sought): Promise<void> {
     const asked = this.readAsked(r);
     const walk: Walk = { db: this.store.keys.databases[r.u8()], cursor: r.u53(), count: r.varint(), sought };
-    const { found, upTo } = await this.local(walk, (p) => asked.has(p));
+    const { found, upTo } = await this.local(walk, (p) => hasBit(asked, p));
     w.u8(upTo >= POSITIONS ? 1 : 0);
     if (upTo < POSITIONS) w.u53(upTo);
     for (const f of found) {
@@ -460,9 +434,9 @@ export class AllKeys {
   private async countShares(db: Database, portion: Portion | null): Promise<number | null> {
     if (portion?.division === null) return this.countHere(db, portion.has);
     const counts = await this.askShares(0, portion, (peer, asked, timeoutMs) => {
-      if (peer === null) return this.countHere(db, (p) => asked.has(p));
+      if (peer === null) return this.countHere(db, (p) => hasBit(asked, p));
       const fill = (w: ByteWriter) => {
-        asked.write(w);
+        w.str(asked.latin1Slice());
         w.u8(db.index);
       };
       return this.cluster!.rpc.call(peer, ASK_COUNT_OF, fill, timeoutMs).then((r) => (r.done ? null : r.varint()));

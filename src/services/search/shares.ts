@@ -5,6 +5,7 @@
  * The query goes to all members, and each must agree with the share that it is assigned. So no key is counted twice,
  * and no key is served by a former coordinator that has not yet noticed its replacement.
  */
+import { emptyBitmap, hasBit, setBit } from '../../base/bitmaps.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import { ASK_TIME } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
@@ -13,8 +14,6 @@ import type { Store } from '../../store/store.ts';
 
 /** The timeout for a lease holder to respond, in ms. */
 const LEASE_HOLDER_MS = 500;
-
-const hasBit = (share: Buffer, i: number) => (share[i >> 3] & (1 << (i & 7))) !== 0;
 
 export class Shares {
   private readonly cluster: Cluster;
@@ -32,14 +31,13 @@ export class Shares {
     if (ring.layout === null || readiness.isStarting || groups.isListChanging) return null;
     if (this.store.keys.frozen !== null) return null;
     const bits = ring.partitions + list.length;
-    const none = () => Buffer.alloc(Math.ceil(bits / 8));
     const members = [...peers.byId.values()].filter((peer) => peer.isHealthy && ring.isMember(peer.id));
-    const shares = new Map([null, ...members].map((peer) => [peer, none()]));
+    const shares = new Map([null, ...members].map((peer) => [peer, emptyBitmap(bits)]));
     for (let i = 0; i < bits; i++) {
       const route = i < ring.partitions ? routes.of(i) : this.routeOf(list[i - ring.partitions].slot);
       if (route.isUnreachable) return null;
-      if (!shares.has(route.coordinator)) shares.set(route.coordinator, none());
-      shares.get(route.coordinator)![i >> 3] |= 1 << (i & 7);
+      if (!shares.has(route.coordinator)) shares.set(route.coordinator, emptyBitmap(bits));
+      setBit(shares.get(route.coordinator)!, i);
     }
     return shares;
   }
