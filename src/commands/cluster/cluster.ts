@@ -17,7 +17,13 @@ import type { ReplyWriter } from '../../resp/reply.ts';
 import { SLOTS } from '../../ring/slots.ts';
 import type { Server } from '../../services/context.ts';
 import { hostAndPort, preferredHost } from '../../services/keyspace/endpoints.ts';
-import { masterRanges, rangesBeyondCut, type SlotRange, slotRanges } from '../../services/keyspace/slot-map.ts';
+import {
+  addRange,
+  masterRanges,
+  rangesBeyondCut,
+  type SlotRange,
+  slotRanges,
+} from '../../services/keyspace/slot-map.ts';
 import { type CommandContext, type CommandSpec, withDefaults } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
 import { type Reply, replyValue } from '../core/reply-values.ts';
@@ -171,13 +177,8 @@ function nodeLine(view: View, id: string, master: string | null): string {
   const peer = cluster.peers.byId.get(id);
   const linked = id === cluster.self || (peer?.link ?? null) !== null;
   if (id !== cluster.self && !peer?.isHealthy) flags.push(peer?.state === 'suspect' && linked ? 'fail?' : 'fail');
-  const ranges = master === null ? view.ranges.filter((r) => r.nodes[0] === id) : [];
-  const pairs: [number, number][] = [];
-  for (const { start, end } of ranges) {
-    const last = pairs.at(-1);
-    if (last !== undefined && last[1] === start - 1) last[1] = end;
-    else pairs.push([start, end]);
-  }
+  const ranges: SlotRange[] = [];
+  if (master === null) for (const r of view.ranges) if (r.nodes[0] === id) addRange(ranges, r.start, r.end, [id]);
   const words = [
     id,
     // Redis writes an IPv6 address without brackets in this reply.
@@ -188,7 +189,7 @@ function nodeLine(view: View, id: string, master: string | null): string {
     id === cluster.self || !linked ? 0 : Math.floor(server.clock.now()),
     cluster.ring.name.version,
     linked ? 'connected' : 'disconnected',
-    ...pairs.map(([start, end]) => (start === end ? start : `${start}-${end}`)),
+    ...ranges.map(({ start, end }) => (start === end ? start : `${start}-${end}`)),
   ];
   return words.join(' ');
 }

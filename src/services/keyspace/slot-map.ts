@@ -19,6 +19,13 @@ export interface SlotRange {
   nodes: readonly string[];
 }
 
+/** Appends a range, or extends the last one if that ends just before it and has the same nodes. */
+export function addRange(ranges: SlotRange[], start: number, end: number, nodes: readonly string[]): void {
+  const last = ranges.at(-1);
+  if (last?.end === start - 1 && last.nodes.join() === nodes.join()) last.end = end;
+  else if (start <= end) ranges.push({ start, end, nodes });
+}
+
 const views = new WeakMap<ClusterView, { epoch: number; ranges: SlotRange[] }>();
 
 /** All slots that can be served. Neighbouring slots with the same nodes form one range. */
@@ -29,21 +36,13 @@ export function slotRanges(cluster: ClusterView): SlotRange[] {
   const { ring, peers, self, stopping } = cluster;
   const q = ring.partitions;
   const ranges: SlotRange[] = [];
-  let name = '';
   for (let p = 0; p < q; p++) {
     const route = cluster.routes.of(p);
-    if (route.isUnreachable) {
-      name = '';
-      continue;
-    }
+    if (route.isUnreachable) continue;
     const coordinator = route.coordinator?.id ?? self;
     // sorted, so that partitions of the same nodes form one range
     const others = ring.homes(p).filter((id) => id !== coordinator && peers.isHealthy(id) && !stopping.has(id));
-    const nodes = [coordinator, ...others.sort()];
-    const end = ((p + 1) * SLOTS) / q - 1;
-    if (name === nodes.join()) ranges[ranges.length - 1].end = end;
-    else ranges.push({ start: (p * SLOTS) / q, end, nodes });
-    name = nodes.join();
+    addRange(ranges, (p * SLOTS) / q, ((p + 1) * SLOTS) / q - 1, [coordinator, ...others.sort()]);
   }
   views.set(cluster, { epoch, ranges });
   return ranges;
@@ -79,19 +78,14 @@ export function masterRanges(cluster: ClusterView): SlotRange[] {
   const isServing = (id: string) => cluster.peers.isHealthy(id) && !cluster.stopping.has(id);
   const anchors = anchorsOf(cluster).filter(({ id }) => isServing(id));
   const ranges: SlotRange[] = [];
-  const add = (start: number, end: number, id: string) => {
-    const last = ranges.at(-1);
-    if (last?.nodes[0] === id && last.end === start - 1) last.end = end;
-    else if (start <= end) ranges.push({ start, end, nodes: [id] });
-  };
   for (const { start, end, nodes } of served) {
     let from = start;
     for (const { slot, id } of anchors.filter(({ slot }) => start <= slot && slot <= end)) {
-      add(from, slot - 1, nodes[0]);
-      add(slot, slot, id);
+      addRange(ranges, from, slot - 1, [nodes[0]]);
+      addRange(ranges, slot, slot, [id]);
       from = slot + 1;
     }
-    add(from, end, nodes[0]);
+    addRange(ranges, from, end, [nodes[0]]);
   }
   masterViews.set(served, ranges);
   return ranges;
@@ -111,9 +105,7 @@ export function rangesBeyondCut(cluster: ClusterView): SlotRange[] {
   const ranges: SlotRange[] = [];
   for (let p = 0; p < cluster.ring.partitions; p++) {
     const master = masterBeyondCut(cluster, p) ?? cluster.self;
-    const last = ranges.at(-1);
-    if (last?.nodes[0] === master) last.end += width;
-    else ranges.push({ start: p * width, end: (p + 1) * width - 1, nodes: [master] });
+    addRange(ranges, p * width, (p + 1) * width - 1, [master]);
   }
   return ranges;
 }
