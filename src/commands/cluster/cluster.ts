@@ -335,11 +335,12 @@ function ok(c: CommandContext): void {
 
 const BY_PLAN =
   "partitions are not assigned by hand: 'gramme plan' shows what the ring would give each node, 'gramme commit' does it";
+const BY_COMMIT = "the epoch is the layout's version, and grows with each commit";
 const NO_MASTERS = 'every node takes writes, and the next healthy one of the preference list takes over by itself';
 const REFUSED: [name: string, arity: number, syntax: string, summary: string, why: string][] = [
   ['addslots', -3, 'slot [slot ...]', 'Refuses to assign slots by hand.', BY_PLAN],
   ['addslotsrange', -4, 'start-slot end-slot [start-slot end-slot ...]', 'Refuses to assign slots by hand.', BY_PLAN],
-  ['bumpepoch', 2, '', 'Refuses to change the epoch.', "the epoch is the layout's version, and grows with each commit"],
+  ['bumpepoch', 2, '', 'Refuses to change the epoch.', BY_COMMIT],
   ['delslots', -3, 'slot [slot ...]', 'Refuses to assign slots by hand.', BY_PLAN],
   ['delslotsrange', -4, 'start-slot end-slot [start-slot end-slot ...]', 'Refuses to assign slots by hand.', BY_PLAN],
   ['failover', -2, '[FORCE | TAKEOVER]', 'Refuses to fail over: that happens by itself.', NO_MASTERS],
@@ -358,13 +359,7 @@ const REFUSED: [name: string, arity: number, syntax: string, summary: string, wh
     'Refuses to forget the cluster.',
     "a node leaves with 'gramme leave', and begins anew in an empty directory",
   ],
-  [
-    'set-config-epoch',
-    3,
-    'config-epoch',
-    'Refuses to change the epoch.',
-    "the epoch is the layout's version, and grows with each commit",
-  ],
+  ['set-config-epoch', 3, 'config-epoch', 'Refuses to change the epoch.', BY_COMMIT],
   [
     'setslot',
     -4,

@@ -11,7 +11,7 @@ import { SLOTS } from '../../ring/slots.ts';
 import type { Server } from '../../services/context.ts';
 import type { SlotRange } from '../../services/keyspace/slot-map.ts';
 import type { Database } from '../../store/keyspace/database.ts';
-import { integer, integerWithin } from '../core/args.ts';
+import { integer, integerWithin, wrongArguments } from '../core/args.ts';
 import type { CommandContext } from '../core/command.ts';
 import { pairs, replyValue } from '../core/reply-values.ts';
 import { measure } from './measurements.ts';
@@ -74,8 +74,7 @@ function metricsOf({ config, hotKeys: { slots } }: Server, keyCounts: Float64Arr
 }
 
 function readRange(argv: Argv): Selection {
-  if (argv.argc !== 5 || !argv.is(2, 'SLOTSRANGE'))
-    throw new ReplyError(`ERR unknown subcommand or wrong number of arguments for '${argv.str(1)}'. Try CLUSTER HELP.`);
+  if (argv.argc !== 5 || !argv.is(2, 'SLOTSRANGE')) throw wrongArguments({ argv });
   const [first, last] = [3, 4].map((i) => integerWithin(argv, i, 0, SLOTS - 1, 'ERR Invalid or out of range slot'));
   if (first > last) throw new ReplyError(`ERR Start slot number ${first} is greater than end slot number ${last}`);
   return { first, last, arrange: (slots) => slots };

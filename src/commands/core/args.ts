@@ -101,7 +101,7 @@ export function invalidExpire(command: string): ReplyError {
 }
 
 /** Returns the error for a subcommand whose arguments pass the arity check but do not form a valid combination. */
-export function wrongArguments({ argv }: CommandContext): ReplyError {
+export function wrongArguments({ argv }: Pick<CommandContext, 'argv'>): ReplyError {
   return new ReplyError(
     `ERR unknown subcommand or wrong number of arguments for '${argv.str(1)}'. Try ${argv.str(0).toUpperCase()} HELP.`,
   );
