@@ -189,20 +189,16 @@ function takeTransaction(c: CommandContext): Argv {
   return body;
 }
 
-/**
- * Visits the watched keys of a transaction's body, and then its queued commands. `watched` gets the position of a key.
- * `part` gets the position of a command's name, and the number of its arguments.
- */
-function walk(
-  argv: Argv,
-  watched: (db: number, key: number) => void,
-  part: (db: number, from: number, argc: number) => void,
-): void {
-  let at = 2;
-  for (let n = argv.int(1); n > 0; n--, at += 3) watched(argv.int(at), at + 1);
-  while (at < argv.argc) {
+/** Visits the watched keys of a transaction's body, each with its database and its position. */
+function eachWatched(argv: Argv, visit: (db: number, i: number) => void): void {
+  for (let n = argv.int(1), at = 2; n > 0; n--, at += 3) visit(argv.int(at), at + 1);
+}
+
+/** Visits the queued commands of a transaction's body, each with its database and the position of its name. */
+function eachPart(argv: Argv, visit: (db: number, part: Argv, from: number) => void): void {
+  for (let at = 2 + 3 * argv.int(1); at < argv.argc; ) {
     const argc = argv.int(at + 1);
-    part(argv.int(at), at + 2, argc);
+    visit(argv.int(at), argv.part(at + 2, argc), at + 2);
     at += 2 + argc;
   }
 }
@@ -214,8 +210,8 @@ function keysOfBody(argv: Argv, table: CommandTable): number[] {
     positions.push(i);
     databases.set(i, db);
   };
-  walk(argv, add, (db, from, argc) => {
-    const part = argv.part(from, argc);
+  eachWatched(argv, add);
+  eachPart(argv, (db, part, from) => {
     const command = table.resolve(part);
     for (const i of (command !== null && table.keyPositions(command.spec, part)) || [])
       add(part.databaseOf(i, db), from + i);
@@ -230,13 +226,9 @@ function body(c: CommandContext): void {
   if (c.refusesNewData && parts.some(([, part]) => c.table.resolve(part)?.addsData)) throw DISK_IS_FULL;
   const hasPartialKey = needAll(c, parts);
   let isChanged = false;
-  walk(
-    argv,
-    (db, i) => {
-      if (!isUnchanged(c, db, i)) isChanged = true;
-    },
-    () => {},
-  );
+  eachWatched(argv, (db, i) => {
+    if (!isUnchanged(c, db, i)) isChanged = true;
+  });
   if (isChanged) {
     out.nilArray();
     return;
@@ -261,18 +253,13 @@ export function execAsSent(body: Argv): Argv {
 /** Returns the commands of a transaction, in the form in which EXEC runs them. */
 export function partsOf(argv: Argv): [db: number, part: Argv][] {
   const parts: [db: number, part: Argv][] = [];
-  walk(
-    argv,
-    () => {},
-    (db, from, argc) => parts.push([db, argv.part(from, argc)]),
-  );
+  eachPart(argv, (db, part) => parts.push([db, part]));
   return parts;
 }
 
 /** Returns true if a command may write, or may send a message to other clients. */
 export function mayWrite(c: CommandContext, command: Command, argv: Argv): boolean {
-  const { flags, onlyReads } = command.spec;
-  return (command.write || flags.includes('may_replicate')) && !onlyReads?.(c, argv);
+  return command.mayReplicate && !command.spec.onlyReads?.(c, argv);
 }
 
 function onlyReads(c: CommandContext, argv: Argv): boolean {
