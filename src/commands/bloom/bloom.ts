@@ -1,10 +1,11 @@
 /** Implements the Bloom filter commands (`BF.*`). As in Redis, they have no keyspace notifications of their own. */
-import { ReplyError, WRONG_TYPE, wrongArity } from '../../base/errors.ts';
+
+import { ReplyError, wrongArity } from '../../base/errors.ts';
 import { bytesOf, countOf, type Layer, latestOf, layersOf } from '../../crdt/collections/bloom.ts';
 import { type Settings, USUAL_SETTINGS } from '../../crdt/collections/bloom-shape.ts';
-import type { Items } from '../../crdt/core/items.ts';
 import { BLOOM } from '../../crdt/core/kinds.ts';
 import { byLeaves } from '../collections/by-leaves.ts';
+import { readIfOfType } from '../core/args.ts';
 import { type CommandContext, family, RO, RO_ACCESS, RW_INSERT } from '../core/command.ts';
 import { loadchunk, scandump } from './chunks.ts';
 import { Filter, FULL, NOT_FOUND } from './filter.ts';
@@ -53,13 +54,7 @@ function replyAll({ out }: CommandContext, results: readonly (boolean | ReplyErr
 
 /** Returns the filter for a membership test. As in Redis, a key of another type counts as an empty filter. */
 function filterToAsk(c: CommandContext): Filter {
-  let items: Items | null = null;
-  try {
-    items = c.read(1, BLOOM);
-  } catch (error) {
-    if (error !== WRONG_TYPE) throw error;
-  }
-  return new Filter(c, items, 2);
+  return new Filter(c, readIfOfType(c, 1, BLOOM), 2);
 }
 
 function mexists(c: CommandContext): void {

@@ -1,6 +1,6 @@
 /** Parses command arguments (integers, floats and options), and throws the same errors as Redis for invalid ones. */
 import { INFINITY, parseDouble, parseShortDecimal } from '../../base/double.ts';
-import { NOT_A_FLOAT, NOT_AN_INTEGER, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { NOT_A_FLOAT, NOT_AN_INTEGER, ReplyError, SYNTAX_ERROR, WRONG_TYPE } from '../../base/errors.ts';
 import { INT64_MAX, INT64_MIN, parseInt64 } from '../../base/integer.ts';
 import type { Work } from '../../base/time-slices.ts';
 import type { Items } from '../../crdt/core/items.ts';
@@ -146,6 +146,16 @@ export function readPops(argv: Argv, at: number, one: string, other: string) {
     count = integerFrom(argv, i + 1, 1, 'count should be greater than 0');
   }
   return { where, end, count: count || 1 };
+}
+
+/** Like `CommandContext.read`, but a key of another type counts as missing. */
+export function readIfOfType(c: CommandContext, i: number, type: number): Items | null {
+  try {
+    return c.read(i, type);
+  } catch (error) {
+    if (error === WRONG_TYPE) return null;
+    throw error;
+  }
 }
 
 /** Deletes a key that an argument names, and announces that as `DEL` does. */

@@ -2,7 +2,7 @@
  * Implements `JSON.GET` and `JSON.MGET`, which return the text of the values that paths match. A long text is built in
  * time slices, so that other clients are served in between.
  */
-import { longReply, SYNTAX_ERROR, WRONG_TYPE } from '../../base/errors.ts';
+import { longReply, SYNTAX_ERROR } from '../../base/errors.ts';
 import { atOnce, type Work } from '../../base/time-slices.ts';
 import { DOCUMENT } from '../../crdt/core/kinds.ts';
 import { Document, type Printer } from '../../crdt/documents/document.ts';
@@ -10,11 +10,11 @@ import { type Indentation, indenter } from '../../json/indent.ts';
 import type { Path } from '../../json/path.ts';
 import { Selection } from '../../json/select.ts';
 import { quote } from '../../json/text.ts';
-import { waiterOf } from '../core/args.ts';
+import { readIfOfType, waiterOf } from '../core/args.ts';
 import type { CommandContext } from '../core/command.ts';
 import { replyParts } from '../core/long-replies.ts';
 import { checkRepeats } from '../core/size-limits.ts';
-import { documentIn, LEGACY_ROOT, noSuchPath, pathIn, select } from './matches.ts';
+import { LEGACY_ROOT, noSuchPath, pathIn, select } from './matches.ts';
 import { refuseFormat, refuseProjection } from './unsupported.ts';
 
 /** Pieces of text are joined whenever this many have been collected. */
@@ -123,20 +123,12 @@ export function jsonMget(c: CommandContext): void {
   checkRepeats(c, 1, last);
   out.array(last - 1);
   for (let i = 1; i < last; i++) {
-    const document = documentOrNothing(c, i);
+    const items = readIfOfType(c, i, DOCUMENT);
+    const document = items && new Document(items);
     if (document === null) out.nil();
     else if (path.isLegacy && select(document, path.steps).length === 0) {
       refuseProjection(path);
       out.nil();
     } else out.bulk(atOnce(print(document, [path], new Output(out.limit, null))).text());
-  }
-}
-
-function documentOrNothing(c: CommandContext, i: number): Document | null {
-  try {
-    return documentIn(c, i);
-  } catch (error) {
-    if (error === WRONG_TYPE) return null;
-    throw error;
   }
 }
