@@ -4,11 +4,11 @@
  * master-replica replication.
  */
 
-import { IN_MEMORY, ReplyError, SYNTAX_ERROR, TIMEOUT_NEGATIVE, TIMEOUT_NOT_INTEGER } from '../../base/errors.ts';
+import { IN_MEMORY, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { REDIS_VERSION, VERSION } from '../../base/version.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import { notAllowed } from '../core/acl-check.ts';
-import { integer } from '../core/args.ts';
+import { integer, timeoutArgument } from '../core/args.ts';
 import { type CommandContext, type CommandSpec, family } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
 import { replyModules } from '../core/modules.ts';
@@ -135,12 +135,9 @@ function copies(c: CommandContext, wanted: number, timeoutMs: number, onDisk: bo
 /** Implements WAIT, which replies how many other nodes have this client's writes. A single node replies 0. */
 function wait(c: CommandContext): void {
   const { argv } = c;
-  const timeout = argv.int(2);
-  if (Number.isNaN(timeout)) {
-    integer(argv, 1);
-    throw TIMEOUT_NOT_INTEGER;
-  }
-  if (timeout < 0) throw TIMEOUT_NEGATIVE;
+  // An invalid number of replicas is reported before a timeout that is no integer.
+  if (Number.isNaN(argv.int(2))) integer(argv, 1);
+  const timeout = timeoutArgument(argv, 2);
   const counted = copies(c, integer(argv, 1), timeout, false);
   if (counted === null) c.out.int(0);
   else c.defer(counted.then((n) => (out) => out.int(n)));
@@ -156,9 +153,7 @@ function waitaof(c: CommandContext): void {
   if (local < 0 || local > 1) throw new ReplyError('ERR value is out of range, value must between 0 and 1');
   const wanted = integer(argv, 2);
   if (wanted < 0) throw new ReplyError('ERR value is out of range, must be positive');
-  const timeout = argv.int(3);
-  if (Number.isNaN(timeout)) throw TIMEOUT_NOT_INTEGER;
-  if (timeout < 0) throw TIMEOUT_NEGATIVE;
+  const timeout = timeoutArgument(argv, 3);
   const inMemory = server.config.get('engine') === 'memory';
   if (local === 1 && inMemory) throw NO_JOURNAL;
   const reply = (isOnDisk: boolean, others: number) => (out: ReplyWriter) =>

@@ -1,8 +1,8 @@
 /** Implements `DYNAMO SITES`, which lists the other sites, forgets a site, or waits for the sites (docs/SITES.md). */
 
-import { ReplyError, SYNTAX_ERROR, TIMEOUT_NEGATIVE, TIMEOUT_NOT_INTEGER } from '../../base/errors.ts';
+import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import type { Delivery, WaitLimit } from '../../sites/delivery.ts';
-import { integer } from '../core/args.ts';
+import { integer, timeoutArgument } from '../core/args.ts';
 import { whoIs } from '../core/client-line.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { replyValue } from '../core/reply-values.ts';
@@ -45,9 +45,7 @@ function forget(c: CommandContext): void {
  */
 function replyCount(c: CommandContext, count: (delivery: Delivery, limit: WaitLimit) => Promise<number>): void {
   const { argv, client, server } = c;
-  const ms = argv.int(argv.argc - 1);
-  if (Number.isNaN(ms)) throw TIMEOUT_NOT_INTEGER;
-  if (ms < 0) throw TIMEOUT_NEGATIVE;
+  const ms = timeoutArgument(argv, argv.argc - 1);
   const delivery = server.sites?.links?.delivery;
   // A command cannot wait inside a transaction or script.
   if (delivery === undefined || c.whole !== argv) {

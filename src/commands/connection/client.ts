@@ -1,7 +1,7 @@
 /** Implements `CLIENT`, which shows and controls the server's connections. */
-import { ReplyError, SYNTAX_ERROR, TIMEOUT_NEGATIVE, TIMEOUT_NOT_INTEGER } from '../../base/errors.ts';
+import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { type Client, REPLY_OFF, REPLY_ON, REPLY_SKIP_NEXT } from '../../session/client.ts';
-import { integer, isFirstOf, wrongArguments } from '../core/args.ts';
+import { integer, isFirstOf, timeoutArgument, wrongArguments } from '../core/args.ts';
 import { describeClient } from '../core/client-line.ts';
 import { type CommandContext, type CommandSpec, withDefaults } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
@@ -129,9 +129,7 @@ function pause(c: CommandContext): void {
     if (argv.is(3, 'WRITE')) writesOnly = true;
     else if (!argv.is(3, 'ALL')) throw PAUSE_MODE;
   }
-  const ms = argv.int(2);
-  if (Number.isNaN(ms)) throw TIMEOUT_NOT_INTEGER;
-  if (ms < 0) throw TIMEOUT_NEGATIVE;
+  const ms = timeoutArgument(argv, 2);
   server.clientPause.pause(c.now + ms, writesOnly);
   c.out.ok();
 }

@@ -1,6 +1,14 @@
 /** Parses command arguments (integers, floats and options), and throws the same errors as Redis for invalid ones. */
 import { INFINITY, parseDouble, parseShortDecimal } from '../../base/double.ts';
-import { NOT_A_FLOAT, NOT_AN_INTEGER, ReplyError, SYNTAX_ERROR, WRONG_TYPE } from '../../base/errors.ts';
+import {
+  NOT_A_FLOAT,
+  NOT_AN_INTEGER,
+  ReplyError,
+  SYNTAX_ERROR,
+  TIMEOUT_NEGATIVE,
+  TIMEOUT_NOT_INTEGER,
+  WRONG_TYPE,
+} from '../../base/errors.ts';
 import { INT64_MAX, INT64_MIN, parseInt64 } from '../../base/integer.ts';
 import type { Work } from '../../base/time-slices.ts';
 import type { Items } from '../../crdt/core/items.ts';
@@ -38,6 +46,14 @@ export function integer32(argv: Argv, i: number): number {
     throw new ReplyError('ERR value is out of range, value must between -2147483648 and 2147483647');
   }
   return n;
+}
+
+/** Parses argument i as a timeout in ms. */
+export function timeoutArgument(argv: Argv, i: number): number {
+  const ms = argv.int(i);
+  if (Number.isNaN(ms)) throw TIMEOUT_NOT_INTEGER;
+  if (ms < 0) throw TIMEOUT_NEGATIVE;
+  return ms;
 }
 
 export function integer64(argv: Argv, i: number): bigint {

@@ -4,7 +4,6 @@
  */
 
 import { DB_RANGE, NO_SUCH_KEY, OwnError, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
-import { parseInt64 } from '../../base/integer.ts';
 import { NONE, TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { WHOLE_KEYS } from '../../store/keyspace/command-scope.ts';
@@ -13,7 +12,7 @@ import { NOT_PACKED } from '../../store/memory/slab.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import { byLeaves } from '../collections/by-leaves.ts';
 import { encodingOf } from '../collections/encodings.ts';
-import { integer32 } from '../core/args.ts';
+import { integer32, integerFrom } from '../core/args.ts';
 import { whoIs } from '../core/client-line.ts';
 import { type CommandContext, family, type KeySpec, keyAt, RO, RW_ACCESS_UPDATE } from '../core/command.ts';
 import { container, helpCommand, replyHelp } from '../core/help.ts';
@@ -188,11 +187,7 @@ function move(c: CommandContext): void {
 }
 
 function swapdb(c: CommandContext): void {
-  const numbers = [1, 2].map((i) => {
-    const n = parseInt64(c.argv.str(i));
-    if (n === null) throw new ReplyError(`ERR invalid ${i === 1 ? 'first' : 'second'} DB index`);
-    return Number(n);
-  });
+  const numbers = ['first', 'second'].map((nth, i) => integerFrom(c.argv, 1 + i, -Infinity, `invalid ${nth} DB index`));
   for (const n of numbers) if (n < 0 || n >= c.keys.databasesByNumber.length) throw DB_RANGE;
   if (!c.server.allKeys.isAlone || c.server.sites?.mayExist)
     throw new OwnError(

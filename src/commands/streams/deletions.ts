@@ -4,7 +4,6 @@
  */
 
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
-import { parseInt64 } from '../../base/integer.ts';
 import type { StreamId } from '../../crdt/collections/stream.ts';
 import { pendingField } from '../../crdt/collections/stream-groups.ts';
 import { groupIn, indexOfStream } from '../../crdt/collections/stream-index.ts';
@@ -12,12 +11,12 @@ import type { Item } from '../../crdt/core/items.ts';
 import { STREAM } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { UNLIMITED } from '../../store/write/key-size-limit.ts';
+import { integerFrom } from '../core/args.ts';
 import { type CommandContext, type CommandSpec, keyAt, RW_DELETE } from '../core/command.ts';
 import { replyValue } from '../core/reply-values.ts';
 import { PENDING_POLICIES, readId, streamCommand } from './args.ts';
 import { entriesAt, isAwaited, removeEntries } from './streams.ts';
 
-const NO_COUNT = new ReplyError('ERR Number of IDs must be a positive integer');
 const WRONG_COUNT = new ReplyError('ERR The `numids` parameter must match the number of arguments');
 
 // These are the codes that a reply gives for each id.
@@ -34,9 +33,8 @@ function readArguments(argv: Argv, from: number): { way: string; ids: string[] }
     way = word;
   }
   if (i + 1 >= argv.argc) throw SYNTAX_ERROR;
-  const count = parseInt64(argv.str(i + 1));
-  if (count === null || count < 1n) throw NO_COUNT;
-  const given = BigInt(argv.argc - i - 2);
+  const count = integerFrom(argv, i + 1, 1, 'Number of IDs must be a positive integer');
+  const given = argv.argc - i - 2;
   if (count !== given) throw count > given ? WRONG_COUNT : SYNTAX_ERROR;
   return { way, ids: argv.strings(i + 2) };
 }

@@ -61,9 +61,7 @@ export function writeStep(c: CommandContext, o: StoredKey | null, delta: string,
 }
 
 function incrementInteger(c: CommandContext, delta: number | bigint): void {
-  const sum = addInteger(c, delta);
-  if (typeof sum === 'number') c.out.int(sum);
-  else c.out.bigint(sum);
+  c.out.bigint(addInteger(c, delta));
 }
 
 function incrby(c: CommandContext): void {

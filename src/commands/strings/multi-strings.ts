@@ -1,13 +1,11 @@
 /** Implements the commands on several strings: MGET, MSET and their variants. */
 import { keysTooLarge, ReplyError, wrongArity } from '../../base/errors.ts';
-import { parseInt64 } from '../../base/integer.ts';
-import { deadlineArgument } from '../core/args.ts';
+import { deadlineArgument, integerWithin } from '../core/args.ts';
 import { type CommandContext, family } from '../core/command.ts';
 import { KEEP, NX, options, readOptions, replaceWithString, replyRecord, replyValue, XX } from './strings.ts';
 
-const BAD_COUNT = new ReplyError('ERR invalid numkeys value');
 const TOO_FEW = new ReplyError('ERR wrong number of key-value pairs');
-const MAX_KEYS = 2147483647n;
+const MAX_KEYS = 2147483647;
 
 /** The heap memory that each key of an MSET takes until it is packed, in bytes. */
 const KEY_BYTES = 300;
@@ -65,9 +63,7 @@ function setPairs(c: CommandContext, areNew: boolean): void {
 
 function msetex(c: CommandContext): void {
   const { argv, keys, db } = c;
-  const count = parseInt64(argv.str(1));
-  if (count === null || count < 1n || count > MAX_KEYS) throw BAD_COUNT;
-  const end = 2 + 2 * Number(count);
+  const end = 2 + 2 * integerWithin(argv, 1, 1, MAX_KEYS, 'ERR invalid numkeys value');
   if (end > argv.argc) throw TOO_FEW;
   checkCount(c);
   readOptions(argv, end, false, true);
