@@ -80,15 +80,8 @@ function command(c: CommandContext): void {
 
 function info(c: CommandContext): void {
   const { argv, out } = c;
-  if (argv.argc === 2) {
-    command(c);
-    return;
-  }
-  out.array(argv.argc - 2);
-  for (let i = 2; i < argv.argc; i++) {
-    const found = find(c, argv.str(i));
-    replyValue(out, found === undefined ? null : infoOf(c, found));
-  }
+  const chosen = argv.argc === 2 ? c.table.offered : argv.strings(2).map((name) => find(c, name));
+  arrayOf(chosen, (each) => (each === undefined ? null : infoOf(c, each)))(out);
 }
 
 function count(c: CommandContext): void {

@@ -7,7 +7,7 @@ import { byLeaves } from '../collections/by-leaves.ts';
 import { integer, wrongArguments } from '../core/args.ts';
 import { type CommandContext, type CommandSpec, family, keyAt } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
-import { pairs, replyValue } from '../core/reply-values.ts';
+import { arrayOf, pairs, replyValue } from '../core/reply-values.ts';
 import { humanBytes, memoryUse } from './info.ts';
 
 // ------------------------------------------------------------------ SLOWLOG
@@ -24,12 +24,8 @@ function slowlogGet(c: CommandContext): void {
     if (!(count >= -1)) throw SLOWLOG_COUNT;
   }
   const { slowlog } = c.server.stats;
-  const shown = count < 0 ? slowlog.length : Math.min(count, slowlog.length);
-  out.array(shown);
-  for (let i = 0; i < shown; i++) {
-    const e = slowlog[slowlog.length - 1 - i];
-    replyValue(out, [e.id, e.time, e.usec, e.args, e.peer, e.name]);
-  }
+  const shown = slowlog.slice(count < 0 ? 0 : Math.max(0, slowlog.length - count)).reverse();
+  arrayOf(shown, (e) => [e.id, e.time, e.usec, e.args, e.peer, e.name])(out);
 }
 
 function slowlogLen(c: CommandContext): void {

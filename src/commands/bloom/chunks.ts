@@ -2,6 +2,7 @@
  * Implements `BF.SCANDUMP` and `BF.LOADCHUNK`, which transfer a filter as a header followed by chunks of its bits. The
  * header's cursor is 1. A chunk's cursor is 1 plus the offset of the chunk's end, counted in bytes across all layers.
  */
+
 import { TruncatedError } from '../../base/bytes.ts';
 import { ReplyError } from '../../base/errors.ts';
 import {
@@ -20,6 +21,7 @@ import { BLOOM } from '../../crdt/core/kinds.ts';
 import { headerOf, readHeader } from '../../rdb/filters.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
 import type { CommandContext } from '../core/command.ts';
+import { replyValue } from '../core/reply-values.ts';
 import { NOT_FOUND, requireFields } from './filter.ts';
 import { wholeNumber } from './settings.ts';
 
@@ -62,10 +64,7 @@ function chunkAt(items: Items, cursor: number): [next: number, chunk: string] {
 export function scandump(c: CommandContext): void {
   const items = c.read(1, BLOOM);
   if (items === null) throw NOT_FOUND;
-  const [next, chunk] = chunkAt(items, wholeNumber(c.argv, 2, 'Second argument must be numeric'));
-  c.out.array(2);
-  c.out.int(next);
-  c.out.bulk(chunk);
+  replyValue(c.out, chunkAt(items, wholeNumber(c.argv, 2, 'Second argument must be numeric')));
 }
 
 function loadHeader(change: CollectionChange, header: string): void {

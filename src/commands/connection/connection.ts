@@ -93,9 +93,7 @@ function ping(c: CommandContext): void {
   if (!c.client.isSentinel && c.server.routing?.cluster.status.isRebuilding) throw REBUILDING;
   if (c.client.subscriptions !== null && c.client.resp === 2) {
     // In RESP2, a subscribed client expects every reply in the form of a pub/sub message.
-    out.array(2);
-    out.bulk('pong');
-    out.bulk(argv.argc === 1 ? '' : argv.str(1));
+    replyValue(out, ['pong', argv.argc === 1 ? '' : argv.str(1)]);
   } else if (argv.argc === 1) out.simple('PONG');
   else out.bulk(argv.str(1));
 }

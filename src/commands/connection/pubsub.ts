@@ -69,11 +69,8 @@ const countSubscribers = (kind: Kind) => (c: CommandContext) => {
   const names = c.argv.strings(2);
   replyInformed(c, (out) => {
     const all = channels.subscriberCounts(kind, names);
-    out.array(names.length * 2);
-    for (const [i, name] of names.entries()) {
-      out.bulk(name);
-      out.int(all[i]);
-    }
+    const counts = names.flatMap((name, i) => [name, all[i]]);
+    replyValue(out, counts);
   });
 };
 

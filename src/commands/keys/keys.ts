@@ -255,11 +255,8 @@ function objectCommand(reply: (c: CommandContext, o: StoredKey) => void): (c: Co
     const { keys, db } = c;
     const { buf, offsets } = c.argv;
     const address = keys.findRecordWithoutUse(db, buf, offsets[4], offsets[5]);
-    if (address !== NOT_PACKED) {
-      reply(c, keys.packed.toObject(address));
-      return;
-    }
-    const o = keys.findWithoutUse(db, c.argv.str(2), c.slot(2));
+    const o =
+      address !== NOT_PACKED ? keys.packed.toObject(address) : keys.findWithoutUse(db, c.argv.str(2), c.slot(2));
     if (o === null) c.out.nil();
     else reply(c, o);
   });

@@ -47,6 +47,7 @@ import { byLeaves } from '../collections/by-leaves.ts';
 import { integer, wrongArguments } from '../core/args.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { container, helpCommand, replyHelp } from '../core/help.ts';
+import { replyValue } from '../core/reply-values.ts';
 import { checkRepeats } from '../core/size-limits.ts';
 import {
   blockingSpec,
@@ -256,9 +257,7 @@ function replyHistory(
     const id = pendingId(field);
     const entry = entryAt(stream.items!, id);
     if (entry === null) {
-      out.array(2);
-      out.bulk(idText(id));
-      out.nilArray();
+      replyValue(out, [idText(id), () => out.nilArray()]);
       continue;
     }
     replyEntry(out, entry);
