@@ -1,8 +1,18 @@
 /** Implements the commands on several strings: MGET, MSET and their variants. */
 import { keysTooLarge, ReplyError, wrongArity } from '../../base/errors.ts';
-import { deadlineArgument, integerWithin } from '../core/args.ts';
+import { integerWithin } from '../core/args.ts';
 import { type CommandContext, family } from '../core/command.ts';
-import { KEEP, NX, options, readOptions, replaceWithString, replyRecord, replyValue, XX } from './strings.ts';
+import {
+  KEEP,
+  NX,
+  optionalDeadline,
+  options,
+  readOptions,
+  replaceWithString,
+  replyRecord,
+  replyValue,
+  XX,
+} from './strings.ts';
 
 const TOO_FEW = new ReplyError('ERR wrong number of key-value pairs');
 const MAX_KEYS = 2147483647;
@@ -67,8 +77,8 @@ function msetex(c: CommandContext): void {
   if (end > argv.argc) throw TOO_FEW;
   checkCount(c);
   readOptions(argv, end, false, true);
-  const { flags, deadlineAt, seconds, relative } = options;
-  const given = deadlineAt > 0 ? deadlineArgument(c, deadlineAt, seconds, relative, 'msetex') : 0;
+  const { flags } = options;
+  const given = optionalDeadline(c, 'msetex');
   let refused = false;
   for (let i = 2; i < end; i += 2) {
     const exists = keys.peek(db, argv.str(i), c.slot(i)) !== null;

@@ -75,8 +75,6 @@ export const options = {
   flags: 0,
   deadlineAt: 0,
   word: '',
-  seconds: false,
-  relative: false,
   condition: '',
   matchAt: 0,
 };
@@ -100,8 +98,13 @@ export function readOptions(argv: Argv, from: number, getex: boolean, several = 
     else if (more && !(options.flags & (KEEP | PERSIST)) && readDeadlineWord(argv, i)) options.deadlineAt = ++i;
     else throw SYNTAX_ERROR;
   }
-  options.seconds = options.word === 'EX' || options.word === 'EXAT';
-  options.relative = options.word === 'EX' || options.word === 'PX';
+}
+
+/** Parses the expiry time that `readOptions` has found. Returns 0 if there is none. */
+export function optionalDeadline(c: CommandContext, command: string): number {
+  const { deadlineAt, word } = options;
+  if (deadlineAt === 0) return 0;
+  return deadlineArgument(c, deadlineAt, word === 'EX' || word === 'EXAT', word === 'EX' || word === 'PX', command);
 }
 
 /** Parses a condition on the key's value. The same option may be repeated, and its last value counts. */
@@ -194,9 +197,7 @@ function set(c: CommandContext): void {
   }
   readOptions(argv, 3, false);
   const { flags, condition, matchAt } = options;
-  let deadline = 0;
-  if (options.deadlineAt > 0)
-    deadline = deadlineArgument(c, options.deadlineAt, options.seconds, options.relative, 'set');
+  const deadline = optionalDeadline(c, 'set');
   if (flags === 0 && condition === '' && setBytes(c, slot, 2, deadline)) return;
   if ((flags & (NX | GET)) === NX && isPackedAndLive(c)) {
     out.nil();
@@ -278,21 +279,12 @@ function getex(c: CommandContext): void {
     return;
   }
   checkValueReply(c, o);
-  if (options.deadlineAt > 0) {
-    const deadline = deadlineArgument(c, options.deadlineAt, options.seconds, options.relative, 'getex');
-    replyValue(out, o);
-    if (deadline <= c.now) {
-      deleteKey(c, o);
-      return;
-    }
-    keys.writer.setDeadline(db, o, deadline);
-    keys.listener.notify?.(db, 'expire', key, 'g');
-    return;
-  }
+  const deadline = optionalDeadline(c, 'getex');
   replyValue(out, o);
-  if (flags & PERSIST && o.deadline !== 0) {
-    keys.writer.setDeadline(db, o, 0);
-    keys.listener.notify?.(db, 'persist', key, 'g');
+  if (deadline !== 0 && deadline <= c.now) deleteKey(c, o);
+  else if (deadline !== 0 || (flags & PERSIST && o.deadline !== 0)) {
+    keys.writer.setDeadline(db, o, deadline);
+    keys.listener.notify?.(db, deadline === 0 ? 'persist' : 'expire', key, 'g');
   }
 }
 
