@@ -411,10 +411,7 @@ export class ByteReader {
   }
 
   f64(): number {
-    this.need(8);
-    const v = f64At(this.buf, this.pos);
-    this.pos += 8;
-    return v;
+    return f64At(this.buf, this.skip(8));
   }
 
   str(): string {
@@ -430,10 +427,8 @@ export class ByteReader {
   }
 
   rawStr(n: number): string {
-    this.need(n);
-    const s = textOf(this.buf, this.pos, this.pos + n);
-    this.pos += n;
-    return s;
+    const start = this.skip(n);
+    return textOf(this.buf, start, start + n);
   }
 }
 

@@ -7,7 +7,7 @@ import type { Allowance } from '../../base/budget.ts';
 import { ReplyError } from '../../base/errors.ts';
 import type { Work } from '../../base/time-slices.ts';
 import { Arguments, badValue, notBuilt, shown, unknownArgument } from '../core/arguments.ts';
-import { Top } from '../core/top.ts';
+import { firstOf, Top } from '../core/top.ts';
 import {
   bytesOf,
   compareForSort,
@@ -212,12 +212,8 @@ function distinct(take: Take, resultOf: (firsts: ReadonlyMap<string, Sighting>) 
 }
 
 function* inOrderOfSighting(firsts: ReadonlyMap<string, Sighting>): Work<Value> {
-  const top = new Top<Sighting>(Infinity, compareValues);
-  for (const sighting of firsts.values()) {
-    top.offer(sighting);
-    if (top.items.length % PIECE_VALUES === 0) yield;
-  }
-  return (yield* top.sorted()).map(([, , value]) => value);
+  const sorted = yield* firstOf<Sighting>([firsts.values()], Infinity, compareValues);
+  return sorted.map(([, , value]) => value);
 }
 
 function quantile(take: Take, fraction: number): Start {

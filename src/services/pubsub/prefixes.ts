@@ -2,6 +2,7 @@
  * The prefixes of the clients that use client-side caching in broadcasting mode. A key's prefixes are found with one
  * lookup for each length that a prefix has, so a write does not get slower with prefixes that it does not match.
  */
+import { NameTally } from '../../base/name-tally.ts';
 import type { Client } from '../../session/client.ts';
 
 /** The memory that a client's prefix takes beside its text, in bytes. */
@@ -16,7 +17,7 @@ export function bytesOfPrefixes(prefixes: Iterable<string>): number {
 export class Prefixes {
   private readonly clients = new Map<string, Set<Client>>();
   /** The number of prefixes of each length. */
-  private readonly lengths = new Map<number, number>();
+  private readonly lengths = new NameTally<number>();
 
   get size(): number {
     return this.clients.size;
@@ -27,7 +28,7 @@ export class Prefixes {
     if (clients !== undefined) clients.add(client);
     else {
       this.clients.set(prefix, new Set([client]));
-      this.lengths.set(prefix.length, (this.lengths.get(prefix.length) ?? 0) + 1);
+      this.lengths.add(prefix.length, 1);
     }
   }
 
@@ -36,9 +37,7 @@ export class Prefixes {
     clients.delete(client);
     if (clients.size > 0) return;
     this.clients.delete(prefix);
-    const left = this.lengths.get(prefix.length)! - 1;
-    if (left === 0) this.lengths.delete(prefix.length);
-    else this.lengths.set(prefix.length, left);
+    this.lengths.add(prefix.length, -1);
   }
 
   clientsOf(prefix: string): ReadonlySet<Client> {
@@ -48,7 +47,7 @@ export class Prefixes {
   /** Returns the prefixes with which the key begins. */
   of(key: string): string[] {
     const found: string[] = [];
-    for (const length of this.lengths.keys())
+    for (const length of this.lengths.names())
       if (length <= key.length && this.clients.has(key.slice(0, length))) found.push(key.slice(0, length));
     return found;
   }
