@@ -58,7 +58,6 @@ export type KeyFlag =
   | 'insert'
   | 'delete'
   | 'not_key'
-  | 'incomplete'
   | 'variable_flags';
 
 /**

@@ -63,7 +63,6 @@ const CHOICES: Record<string, string> = {
   'async|sync': 'flush_type',
   'nosave|save': 'save_selector',
   'on|off|skip': 'action',
-  'and|or|xor|not': 'operation',
   'wrap|sat|fail': 'overflow',
   'm|km|ft|mi': 'unit',
   'sum|min|max': 'aggregate',

@@ -377,8 +377,6 @@ function beginOf(k: KeySpec, argv: Argv): number {
   if (k.begin === null) return -1;
   if (typeof k.begin === 'number') return k.begin;
   const { keyword, from } = k.begin;
-  const step = from < 0 ? -1 : 1;
-  for (let i = from < 0 ? argv.argc + from : from; i > 0 && i < argv.argc; i += step)
-    if (argv.is(i, keyword)) return i + 1;
+  for (let i = from; i < argv.argc; i++) if (argv.is(i, keyword)) return i + 1;
   return -1;
 }
