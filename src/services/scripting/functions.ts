@@ -89,25 +89,22 @@ function readLibraries(r: ByteReader, senderId: string): SettingEntries {
 
 /** What a library's first line says (`#!lua name=...`), and the source behind it. */
 export function readHeader(source: Buffer): { name: string; code: Buffer } {
-  const refuse = (message: string): never => {
-    throw new ReplyError(`ERR ${message}`);
-  };
-  if (source.latin1Slice(0, 2) !== '#!') refuse('Missing library metadata');
+  if (source.latin1Slice(0, 2) !== '#!') throw new ReplyError('ERR Missing library metadata');
   const end = source.indexOf(10);
-  if (end < 0) refuse('Invalid library metadata');
+  if (end < 0) throw new ReplyError('ERR Invalid library metadata');
   const [engine, ...options] = source.latin1Slice(2, end).trimEnd().split(/\s+/);
   let name: string | null = null;
   for (const option of options) {
-    if (!/^name=/i.test(option)) refuse(`Invalid metadata value given: ${option}`);
-    if (name !== null) refuse('Invalid metadata value, name argument was given multiple times');
+    if (!/^name=/i.test(option)) throw new ReplyError(`ERR Invalid metadata value given: ${option}`);
+    if (name !== null) throw new ReplyError('ERR Invalid metadata value, name argument was given multiple times');
     name = option.slice(5).replace(/^"(.*)"$/, '$1');
   }
-  if (name === null) return refuse('Library name was not given');
+  if (name === null) throw new ReplyError('ERR Library name was not given');
   if (!/^[a-zA-Z0-9_]+$/.test(name))
-    refuse(
-      'Library names can only contain letters, numbers, or underscores(_) and must be at least one character long',
+    throw new ReplyError(
+      'ERR Library names can only contain letters, numbers, or underscores(_) and must be at least one character long',
     );
-  if (engine.toLowerCase() !== 'lua') refuse(`Engine '${engine}' not found`);
+  if (engine.toLowerCase() !== 'lua') throw new ReplyError(`ERR Engine '${engine}' not found`);
   return { name, code: source.subarray(end) };
 }
 

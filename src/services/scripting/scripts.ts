@@ -255,18 +255,12 @@ export class Scripts {
   }
 
   private broadcastScript(source: Buffer, loaded: boolean): void {
-    for (const peer of this.peers())
-      this.cluster!.rpc.call(
-        peer,
-        TELL_SCRIPT,
-        (w) => {
-          w.u8(loaded ? 1 : 0);
-          w.str(source.latin1Slice());
-        },
-        ANSWER_MS,
-      )
-        // A failure is ignored, because the peer requests the script when it needs it.
-        .catch(() => {});
+    const fill = (w: ByteWriter) => {
+      w.u8(loaded ? 1 : 0);
+      w.str(source.latin1Slice());
+    };
+    // A failure is ignored, because the peer requests the script when it needs it.
+    for (const peer of this.peers()) this.cluster!.rpc.call(peer, TELL_SCRIPT, fill, ANSWER_MS).catch(() => {});
   }
 
   /** True if there is no peer from which a script could be requested. */
