@@ -14,7 +14,7 @@ import { CHECKSUMS, checksumLine, checksumOf } from '../os/backup-checksums.ts';
 import { makePrivateDirectory, PRIVATE_FILE_MODE } from '../os/backup-permissions.ts';
 import { replaceFile } from '../os/replace-file.ts';
 import { DATA, Handle, JOURNAL, JOURNAL_PAGE_BYTES, NODE } from './files.ts';
-import { BatchLocation } from './long-batches.ts';
+import { parseLocation } from './long-batches.ts';
 
 /** The name prefix of the subdirectories of the data directory in which backups wait to be downloaded. */
 const STAGED = 'backup-to-download-';
@@ -178,7 +178,7 @@ export class SqliteBackup implements Backup {
           PAGE_BATCHES,
         );
         for (const { seq, crc, bytes } of rows) {
-          if (typeof bytes === 'string') longFiles.add(BatchLocation.parse(bytes).file);
+          if (typeof bytes === 'string') longFiles.add(parseLocation(bytes).file);
           await copy.run('INSERT INTO batches (seq, crc, bytes) VALUES (?, ?, ?)', seq, crc, bytes);
         }
         after = rows.at(-1)?.seq ?? last;

@@ -12,7 +12,7 @@ import type { Backup, JournalRow, SyncPolicy } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
 import type { DiskRoom } from './disk-room.ts';
 import { confirmed, type DataFiles, type Handle, isCorrupt, JOURNAL, JOURNAL_PAGE_BYTES, unreadable } from './files.ts';
-import { BatchLocation, LongBatches } from './long-batches.ts';
+import { type BatchLocation, formatLocation, LongBatches, parseLocation, readBatch } from './long-batches.ts';
 import { WalSync } from './wal-sync.ts';
 
 /** The length in pages at which the journal's write-ahead log gets a WAL checkpoint, unless the disk is small. */
@@ -92,7 +92,7 @@ export class JournalFile {
       'INSERT INTO batches (seq, crc, bytes) VALUES (?, ?, ?)',
       seq,
       crc,
-      location?.toString() ?? blob,
+      location === null ? blob : formatLocation(location),
     );
     if (location !== null && location.synced < seq) this.unsynced = { seq, location };
     this.appended = seq;
@@ -111,9 +111,8 @@ export class JournalFile {
     if (unsynced !== null) {
       // The row now records the fsync. From here on, a bad checksum means damage and not an interrupted write.
       const { seq, location } = unsynced;
-      const note = () =>
-        this.handle.run('UPDATE batches SET bytes = ? WHERE seq = ?', `${location.syncedTo(seq)}`, seq);
-      await this.room.withReserve(note);
+      const cell = formatLocation({ ...location, synced: seq });
+      await this.room.withReserve(() => this.handle.run('UPDATE batches SET bytes = ? WHERE seq = ?', cell, seq));
       if (this.unsynced === unsynced) this.unsynced = null;
     }
     await this.wal.sync();
@@ -127,6 +126,7 @@ export class JournalFile {
       confirmed(() =>
         this.handle.all<{ seq: number; crc: number; bytes: Buffer | string }>(sql, after, JOURNAL_PAGE_BATCHES),
       );
+    const cannotRead = (error: unknown) => Promise.reject(unreadable(file, error));
     // The next page is read while the caller processes the current page.
     let next = page(-1);
     for (;;) {
@@ -140,9 +140,9 @@ export class JournalFile {
       // This prevents an unhandled rejection if `each` throws before the next page is awaited.
       next.catch(() => {});
       for (const { seq, crc, bytes: cell } of batches) {
-        const location = typeof cell === 'string' ? BatchLocation.parse(cell) : null;
+        const location = typeof cell === 'string' ? parseLocation(cell) : null;
         // Long batches are read one at a time, because a page of them may not fit into memory.
-        const bytes = (await location?.read(file).catch((error) => Promise.reject(unreadable(file, error)))) ?? cell;
+        const bytes = location === null ? cell : await readBatch(file, location).catch(cannotRead);
         if (!Buffer.isBuffer(bytes) || !isSoundBatch(seq, crc, bytes)) {
           await next.catch(() => {});
           if (location !== null && !(await this.wasSynced(seq))) {
@@ -167,7 +167,7 @@ export class JournalFile {
       "SELECT bytes FROM batches WHERE seq >= ? AND typeof(bytes) = 'text'",
       seq,
     );
-    return rows.some(({ bytes }) => !(BatchLocation.parse(bytes).synced < seq));
+    return rows.some(({ bytes }) => !(parseLocation(bytes).synced < seq));
   }
 
   /** Cuts the journal off before a long batch whose bytes were lost in a power cut, and keeps a copy of the journal. */

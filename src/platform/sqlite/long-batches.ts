@@ -29,47 +29,36 @@ interface LongFile {
 }
 
 /** The content of a long batch's row: where the batch is. */
-export class BatchLocation {
+export interface BatchLocation {
   readonly file: number;
-  private readonly at: number;
-  private readonly length: number;
+  readonly at: number;
+  readonly length: number;
   /** The last long batch that was fsynced when the row was written. */
   readonly synced: number;
+}
 
-  constructor(file: number, at: number, length: number, synced: number) {
-    this.file = file;
-    this.at = at;
-    this.length = length;
-    this.synced = synced;
-  }
+export function parseLocation(text: string): BatchLocation {
+  const [file, at, length, synced] = text.split(' ').map(Number);
+  return { file, at, length, synced };
+}
 
-  static parse(text: string): BatchLocation {
-    const [file, at, length, synced] = text.split(' ').map(Number);
-    return new BatchLocation(file, at, length, synced);
-  }
+export function formatLocation({ file, at, length, synced }: BatchLocation): string {
+  return `${file} ${at} ${length} ${synced}`;
+}
 
-  syncedTo(seq: number): BatchLocation {
-    return new BatchLocation(this.file, this.at, this.length, seq);
-  }
-
-  toString(): string {
-    return `${this.file} ${this.at} ${this.length} ${this.synced}`;
-  }
-
-  /** Reads the batch. The result is shorter, or empty, when the file has no more. */
-  async read(journal: string): Promise<Buffer> {
-    // Invalid numbers mean that the row is damaged.
-    if (![this.file, this.at, this.length].every((n) => Number.isSafeInteger(n) && n >= 0)) return Buffer.alloc(0);
-    const handle = await fs.promises.open(`${journal}-${this.file}`).catch(nullIfMissing);
-    if (handle === null) return Buffer.alloc(0);
-    try {
-      const { size } = await handle.stat();
-      const bytes = Buffer.allocUnsafeSlow(Math.max(0, Math.min(this.length, size - this.at)));
-      const { bytesRead } = await handle.read(bytes, 0, bytes.length, this.at);
-      return bytes.subarray(0, bytesRead);
-    } finally {
-      await handle.close();
-    }
+/** Reads a long batch. The result is shorter, or empty, when the file has no more. */
+export async function readBatch(journal: string, { file, at, length }: BatchLocation): Promise<Buffer> {
+  // Invalid numbers mean that the row is damaged.
+  if (![file, at, length].every((n) => Number.isSafeInteger(n) && n >= 0)) return Buffer.alloc(0);
+  const handle = await fs.promises.open(`${journal}-${file}`).catch(nullIfMissing);
+  if (handle === null) return Buffer.alloc(0);
+  try {
+    const { size } = await handle.stat();
+    const bytes = Buffer.allocUnsafeSlow(Math.max(0, Math.min(length, size - at)));
+    const { bytesRead } = await handle.read(bytes, 0, bytes.length, at);
+    return bytes.subarray(0, bytesRead);
+  } finally {
+    await handle.close();
   }
 }
 
@@ -142,7 +131,7 @@ export class LongBatches {
     file.unsynced = true;
     this.written = seq;
     if (sync) await this.sync();
-    return new BatchLocation(file.first, at, bytes.length, this.synced);
+    return { file: file.first, at, length: bytes.length, synced: this.synced };
   }
 
   private async create(seq: number): Promise<LongFile> {
