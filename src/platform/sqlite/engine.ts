@@ -3,7 +3,7 @@
  *
  * `data.db` holds the rows, `journal.db` the journal, and `node.db` small named values. Each is in WAL mode and has one
  * writer. This file opens and closes them, and runs the transactions of checkpoints. It delegates the journal to
- * `journal-file`, reads of rows to `row-reader`, and disk space to `disk-room`.
+ * `journal-file` and disk space to `disk-room`, and inherits the reads of rows from `row-reader`.
  */
 
 import * as fs from 'node:fs';
@@ -12,19 +12,15 @@ import { GrammeError } from '../../base/errors.ts';
 import { CHECK_PAGES_BYTES } from '../../base/limits.ts';
 import type {
   Backup,
-  DueRow,
   Engine,
   EngineListener,
-  EntryRow,
   HintRow,
   JournalRow,
-  KeyRow,
   LogStep,
   Losses,
   Room,
   RowBatch,
   RowMove,
-  RowName,
   SyncPolicy,
 } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
@@ -96,9 +92,9 @@ export async function isInUse(directory: string): Promise<boolean> {
   }
 }
 
-export class SqliteEngine implements Engine {
+export class SqliteEngine extends RowReader implements Engine {
   private readonly data: Handle;
-  private readonly reader: RowReader;
+  protected readonly reader: Handle;
   private readonly journal: JournalFile;
   private readonly node: Handle;
   private readonly hints: HintsFile;
@@ -119,10 +115,11 @@ export class SqliteEngine implements Engine {
   private owner = false;
 
   constructor(options: SqliteOptions) {
+    super();
     this.options = options;
     this.files = new DataFiles(options.directory, options.log);
     this.data = this.files.handle(DATA);
-    this.reader = new RowReader(this.files.handle(DATA), (error) => this.noteError(error));
+    this.reader = this.files.handle(DATA);
     this.dataWal = new WalSync(this.data);
     this.node = this.files.handle(NODE);
     this.hints = new HintsFile(this.files);
@@ -172,7 +169,7 @@ export class SqliteEngine implements Engine {
     );
     await this.journal.fitToDisk();
     this.groupLogs.walPages = this.room.walPages(MAX_WAL_PAGES, GROUP_LOG_DIVISOR * 4096);
-    await this.reader.open(this.options.cacheBytes);
+    await this.openReader(this.options.cacheBytes);
     await this.upgrade.open();
   }
 
@@ -358,50 +355,10 @@ export class SqliteEngine implements Engine {
 
   // ------------------------------------------------------------------ reading
 
-  private noteError(error: unknown): void {
+  protected noteError(error: unknown): void {
     if (!isCorrupt(error)) return;
     this.upgrade.giveUp();
     this.listener?.onDamage((error as Error).message);
-  }
-
-  load(places: number[], maxBytes?: number): Promise<KeyRow[]> {
-    return this.reader.load(places, maxBytes);
-  }
-
-  range(db: number, from: number, to: number, limit: number, maxBytes?: number): Promise<KeyRow[]> {
-    return this.reader.range(db, from, to, limit, maxBytes);
-  }
-
-  keyNames(db: number, from: number, to: number): Promise<string[]> {
-    return this.reader.keyNames(db, from, to);
-  }
-
-  rowNames(db: number, from: number, to: number, limit: number): Promise<RowName[]> {
-    return this.reader.rowNames(db, from, to, limit);
-  }
-
-  countFitting(places: [db: number, pos: number][], bytes: number): Promise<number> {
-    return this.reader.countFitting(places, bytes);
-  }
-
-  bytesAt(places: [db: number, pos: number][]): Promise<number[]> {
-    return this.reader.bytesAt(places);
-  }
-
-  entryBytes(db: number, pos: number, key: string): Promise<number> {
-    return this.reader.entryBytes(db, pos, key);
-  }
-
-  entries(...args: Parameters<Engine['entries']>): Promise<EntryRow[]> {
-    return this.reader.entries(...args);
-  }
-
-  due(until: number, limit: number, after?: DueRow | null): Promise<DueRow[]> {
-    return this.reader.due(until, limit, after);
-  }
-
-  isEmpty(): Promise<boolean> {
-    return this.reader.isEmpty();
   }
 
   // ------------------------------------------------------------------ backups and checks
@@ -447,7 +404,7 @@ export class SqliteEngine implements Engine {
     const checker = new Handle(this.data.file);
     try {
       // A row with a damaged database number sorts first or last, and no other read would reach it.
-      await this.reader.readFirstAndLast();
+      await this.readFirstAndLast();
       if ((await this.size()).data > CHECK_PAGES_BYTES) return null;
       await checker.open('copier');
       await checker.exec('PRAGMA busy_timeout = 5000');

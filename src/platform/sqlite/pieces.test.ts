@@ -351,7 +351,7 @@ test('rows that are out of order are not moved', async () => {
   for (let at = bytes.indexOf('k200'); at >= 0; at = bytes.indexOf('k200', at + 1)) bytes[at - 7] ^= 4;
   fs.writeFileSync(dataOf(directory), bytes);
   const engine = await open(directory);
-  const names = () => engine['reader']['handle'].all('SELECT pos, key FROM keys');
+  const names = () => engine['reader'].all('SELECT pos, key FROM keys');
   const before = await names();
   await assert.rejects(finish(engine), /SQLITE_CORRUPT/);
   assert.deepEqual(await names(), before);

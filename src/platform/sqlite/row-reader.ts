@@ -22,41 +22,33 @@ import {
   SUM_ENTRIES,
 } from './rows.ts';
 
-export class RowReader {
-  private readonly handle: Handle;
-  private readonly onError: (error: unknown) => void;
-
-  /** @param onError is called when a read of keys or entries fails, so that the engine can check for damage */
-  constructor(handle: Handle, onError: (error: unknown) => void) {
-    this.handle = handle;
-    this.onError = onError;
-  }
+/** The part of `SqliteEngine` that reads rows. */
+export abstract class RowReader {
+  protected abstract readonly reader: Handle;
+  /** Checks the error of a failed read of keys or entries for damage. */
+  protected abstract noteError(error: unknown): void;
 
   /** @param cacheBytes the size of the writer's page cache. The reader gets a quarter of that */
-  async open(cacheBytes: number): Promise<void> {
-    await this.handle.open('reader');
-    await this.handle.exec(
+  protected async openReader(cacheBytes: number): Promise<void> {
+    await this.reader.open('reader');
+    await this.reader.exec(
       `PRAGMA query_only = 1; PRAGMA cell_size_check = 1; PRAGMA busy_timeout = 5000; PRAGMA cache_size = -${Math.ceil(cacheBytes / 4096)}; PRAGMA mmap_size = 0`,
     );
   }
 
-  close(): Promise<void> {
-    return this.handle.close();
-  }
-
   /** Reads the first and the last row of the table, and rejects if either shows that the file is damaged. */
-  async readFirstAndLast(): Promise<void> {
+  protected async readFirstAndLast(): Promise<void> {
     for (const sql of [READ_FIRST, READ_LAST]) await this.read(keysIn, sql, []);
   }
 
   /** Runs one of the `READ_` queries, and parses its blob. */
   private async read<T>(parse: (bytes: Buffer) => T[], sql: string, params: unknown[]): Promise<T[]> {
     try {
-      const [{ bytes }] = await confirmed(() => this.handle.all<{ bytes: Buffer | number | null }>(sql, ...params));
+      const [{ bytes }] = await confirmed(() => this.reader.all<{ bytes: Buffer | number | null }>(sql, ...params));
       if (typeof bytes === 'number') throw new TooManyBytes(Math.floor(bytes));
       return bytes === null ? [] : parse(bytes);
     } catch (error) {
-      if (!(error instanceof TooManyBytes)) this.onError(error);
+      if (!(error instanceof TooManyBytes)) this.noteError(error);
       throw error;
     }
   }
@@ -83,17 +75,17 @@ export class RowReader {
   }
 
   async countFitting(places: [db: number, pos: number][], bytes: number): Promise<number> {
-    const [excess] = await this.handle.all<{ i: number }>(FIND_EXCESS, JSON.stringify(places), bytes);
+    const [excess] = await this.reader.all<{ i: number }>(FIND_EXCESS, JSON.stringify(places), bytes);
     return excess?.i ?? places.length;
   }
 
   async bytesAt(places: [db: number, pos: number][]): Promise<number[]> {
-    const [{ sizes }] = await this.handle.all<{ sizes: string }>(READ_SIZES, JSON.stringify(places));
+    const [{ sizes }] = await this.reader.all<{ sizes: string }>(READ_SIZES, JSON.stringify(places));
     return JSON.parse(sizes);
   }
 
   async keyNames(db: number, from: number, to: number): Promise<string[]> {
-    const rows = await this.handle.all<{ key: Buffer }>(
+    const rows = await this.reader.all<{ key: Buffer }>(
       'SELECT key FROM keys WHERE db = ? AND pos >= ? AND pos < ?',
       db,
       from,
@@ -107,7 +99,7 @@ export class RowReader {
   }
 
   async entryBytes(db: number, pos: number, key: string): Promise<number> {
-    const [{ bytes }] = await this.handle.all<{ bytes: number }>(SUM_ENTRIES, db, pos, Buffer.from(key, 'latin1'));
+    const [{ bytes }] = await this.reader.all<{ bytes: number }>(SUM_ENTRIES, db, pos, Buffer.from(key, 'latin1'));
     return bytes;
   }
 
@@ -124,7 +116,7 @@ export class RowReader {
   }
 
   async due(until: number, limit: number, after: DueRow | null = null): Promise<DueRow[]> {
-    const rows = await this.handle.all<{ db: number; pos: number; key: Buffer; deadline: number }>(
+    const rows = await this.reader.all<{ db: number; pos: number; key: Buffer; deadline: number }>(
       `SELECT db, pos, key, deadline FROM keys WHERE deadline > 0 AND deadline <= ?
         AND (deadline, db, pos, key) > (?, ?, ?, ?) ORDER BY deadline, db, pos, key LIMIT ?`,
       until,
@@ -138,7 +130,7 @@ export class RowReader {
   }
 
   async isEmpty(): Promise<boolean> {
-    const rows = await this.handle.all('SELECT 1 FROM keys LIMIT 1').catch((error) => {
+    const rows = await this.reader.all('SELECT 1 FROM keys LIMIT 1').catch((error) => {
       if (isCorrupt(error)) return null;
       throw error;
     });
