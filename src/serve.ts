@@ -3,11 +3,12 @@
  * and a server that is embedded in another program (`embed`) start here.
  */
 import * as path from 'node:path';
+import { formatAddress } from './base/address.ts';
 import { GrammeError } from './base/errors.ts';
 import { VERSION } from './base/version.ts';
 import type { Config } from './config/config.ts';
 import { fileBytes } from './config/file-text.ts';
-import { HttpPages } from './platform/net/http.ts';
+import { type HttpPages, servePages } from './platform/net/http.ts';
 import { historyFile } from './platform/os/history-file.ts';
 import { forgetLentFile, readNamedFile } from './platform/os/lent-files.ts';
 import { replaceFile } from './platform/os/replace-file.ts';
@@ -80,8 +81,9 @@ export async function serve(
       const { PrometheusMetrics } = await import('./platform/net/prometheus.ts');
       const metrics = new PrometheusMetrics();
       registerMetrics(server, metrics);
-      pages = new HttpPages([...ringPages(server), metrics.page, ...probePages(server)]);
-      addresses.push(`http://${await pages.listen(config.get('metrics-bind'), config.num('metrics-port'))}`);
+      const [host, port] = [config.get('metrics-bind'), config.num('metrics-port')];
+      pages = await servePages([...ringPages(server), metrics.page, ...probePages(server)], host, port);
+      addresses.push(`http://${formatAddress(host, port)}`);
     }
     return { server, addresses, pages };
   } catch (error) {

@@ -1,6 +1,5 @@
 /** A small HTTP server for the pages of `ports/pages`, such as the metrics. It accepts only `GET` and `HEAD`. */
-import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
-import { formatAddress } from '../../base/address.ts';
+import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
 import { GrammeError } from '../../base/errors.ts';
 import type { Page } from '../../ports/pages.ts';
 
@@ -9,57 +8,48 @@ const METHODS = 'GET, HEAD';
 /** Enough for browsers and a Prometheus or two. Each connection takes one of the process's open files. */
 const MAX_CONNECTIONS = 32;
 
-export class HttpPages {
-  private readonly pages: Map<string, Page>;
-  private server: Server | null = null;
+/** A running server of pages. */
+export interface HttpPages {
+  close(): void;
+}
 
-  constructor(pages: readonly Page[]) {
-    this.pages = new Map(pages.map((p) => [p.path, p]));
-  }
-
-  /**
-   * Serves the pages. Resolves with the address, `host:port`; throws BUSY or IO.
-   * @param host `*` for all addresses of IPv4, and of IPv6 where the machine has it
-   */
-  listen(host: string, port: number): Promise<string> {
-    const server = createServer((request, response) => void this.answer(request, response));
-    server.maxConnections = MAX_CONNECTIONS;
-    this.server = server;
-    return new Promise((resolve, reject) => {
-      server.once('error', (error: NodeJS.ErrnoException) => {
-        const code = error.code === 'EADDRINUSE' ? 'BUSY' : 'IO';
-        reject(new GrammeError(code, `can't serve metrics on ${host}:${port}: ${error.message}`));
-      });
-      server.listen({ port, host: host === '*' ? undefined : host }, () => {
-        const bound = server.address();
-        resolve(formatAddress(host, typeof bound === 'object' && bound !== null ? bound.port : port));
-      });
+/**
+ * Serves the pages. Rejects with BUSY or IO.
+ * @param host `*` for all addresses of IPv4, and of IPv6 where the machine has it
+ */
+export function servePages(pages: readonly Page[], host: string, port: number): Promise<HttpPages> {
+  const server = createServer((request, response) => void answer(pages, request, response));
+  server.maxConnections = MAX_CONNECTIONS;
+  const close = () => {
+    server.close();
+    server.closeAllConnections();
+  };
+  return new Promise((resolve, reject) => {
+    server.once('error', (error: NodeJS.ErrnoException) => {
+      const code = error.code === 'EADDRINUSE' ? 'BUSY' : 'IO';
+      reject(new GrammeError(code, `can't serve metrics on ${host}:${port}: ${error.message}`));
     });
-  }
+    server.listen({ port, host: host === '*' ? undefined : host }, () => resolve({ close }));
+  });
+}
 
-  private async answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
-    const [path, query] = (request.url ?? '').split('?');
-    const page = this.pages.get(path);
-    if (page === undefined) {
-      send(response, 404, PLAIN, `no such page; there are ${[...this.pages.keys()].join(', ')}\n`);
-      return;
-    }
-    if (request.method !== 'GET' && request.method !== 'HEAD') {
-      send(response, 405, PLAIN, 'these pages can only be read\n', { allow: METHODS });
-      return;
-    }
-    try {
-      const why = page.whyUnavailable?.(new URLSearchParams(query)) ?? null;
-      if (why !== null) send(response, 503, PLAIN, `${why}\n`);
-      else send(response, 200, page.type, await page.body(), page.headers);
-    } catch (error) {
-      send(response, 500, PLAIN, `${String(error)}\n`);
-    }
+async function answer(pages: readonly Page[], request: IncomingMessage, response: ServerResponse): Promise<void> {
+  const [path, query] = (request.url ?? '').split('?');
+  const page = pages.find((one) => one.path === path);
+  if (page === undefined) {
+    send(response, 404, PLAIN, `no such page; there are ${pages.map((one) => one.path).join(', ')}\n`);
+    return;
   }
-
-  close(): void {
-    this.server?.close();
-    this.server?.closeAllConnections();
+  if (request.method !== 'GET' && request.method !== 'HEAD') {
+    send(response, 405, PLAIN, 'these pages can only be read\n', { allow: METHODS });
+    return;
+  }
+  try {
+    const why = page.whyUnavailable?.(new URLSearchParams(query)) ?? null;
+    if (why !== null) send(response, 503, PLAIN, `${why}\n`);
+    else send(response, 200, page.type, await page.body(), page.headers);
+  } catch (error) {
+    send(response, 500, PLAIN, `${String(error)}\n`);
   }
 }
 
