@@ -1,6 +1,5 @@
 /** Assembles the parts of the console, and defines the API requests that its page may send. */
 import { z } from 'zod';
-import { RING_STYLE } from '../../status/ring-svg.ts';
 import type { Address } from '../client/node-options.ts';
 import { activity, topKeys } from './activity.ts';
 import { runLine } from './command-line.ts';
@@ -15,8 +14,6 @@ import { search } from './search.ts';
 import { MEASURES } from './series.ts';
 import { Versions } from './versions.ts';
 
-/** The first port that is tried for the page. */
-const FIRST_PORT = 8600;
 /** The page may ask about this many keys in one request. */
 const MAX_ASKED_KEYS = 200;
 
@@ -100,7 +97,7 @@ export async function startConsole(address: Address, port: number | null = null)
       steps.commit(step, shown as ShownPlan),
     ),
   };
-  const server = new ConsoleServer(answers, { 'ring.css': RING_STYLE });
+  const server = new ConsoleServer(answers);
   const stop = () => {
     observer.stop();
     server.close();
@@ -108,7 +105,7 @@ export async function startConsole(address: Address, port: number | null = null)
   };
   try {
     await observer.start();
-    const url = await server.listen(port, FIRST_PORT);
+    const url = await server.listen(port);
     return { url, ticket: () => server.ticketFor(url), stop };
   } catch (error) {
     stop();

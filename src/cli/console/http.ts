@@ -7,6 +7,7 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import { createRequire } from 'node:module';
 import * as path from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { RING_STYLE } from '../../status/ring-svg.ts';
 import { Access } from './access.ts';
 
 export type Answer = (question: unknown) => Promise<unknown>;
@@ -15,8 +16,9 @@ export type Answer = (question: unknown) => Promise<unknown>;
 export class Refused extends Error {}
 
 const HOST = '127.0.0.1';
-/** This many consecutive ports are tried if the user has named none. */
-const PORTS = 20;
+/** The ports that are tried if the user has named none. */
+const FIRST_PORT = 8600;
+const LAST_PORT = 8619;
 /** The size limit of a request body. It fits the largest value that the page may write, encoded as JSON. */
 const MAX_QUESTION_BYTES = 16 * 1024 * 1024;
 
@@ -48,21 +50,18 @@ const HEADERS = {
 export class ConsoleServer {
   private readonly access = new Access();
   private readonly answers: Readonly<Record<string, Answer>>;
-  /** The content of the files that are generated rather than read from disk, by name. */
-  private readonly made: Readonly<Record<string, string>>;
   private server: Server | null = null;
 
-  constructor(answers: Readonly<Record<string, Answer>>, made: Readonly<Record<string, string>>) {
+  constructor(answers: Readonly<Record<string, Answer>>) {
     this.answers = answers;
-    this.made = made;
   }
 
   /**
    * Starts listening, and resolves with the page's URL, which includes the key.
-   * @param port 0 for any port, and null for the first free one from `first` on
+   * @param port 0 for any port, and null for the first free one from `FIRST_PORT` on
    */
-  async listen(port: number | null, first: number): Promise<string> {
-    const bound = await this.bind(port ?? first, port ?? first + PORTS - 1);
+  async listen(port: number | null): Promise<string> {
+    const bound = await this.bind(port ?? FIRST_PORT, port ?? LAST_PORT);
     return `http://${HOST}:${bound}/?key=${this.access.key}`;
   }
 
@@ -107,7 +106,7 @@ export class ConsoleServer {
     if (asked.path.startsWith('api/')) return this.answer(asked.path.slice(4), request, response);
     if (request.method !== 'GET' && request.method !== 'HEAD') return send(response, 405, 'text/plain', 'GET only\n');
     const name = asked.path || 'index.html';
-    if (Object.hasOwn(this.made, name)) return send(response, 200, typeOf(name), this.made[name]);
+    if (name === 'ring.css') return send(response, 200, typeOf(name), RING_STYLE);
     const file = Object.hasOwn(FILES, name) ? FILES[name] : /^[\w-]+\.\w+$/.test(name) ? path.join(PAGE, name) : '';
     const text = file === '' || typeOf(name) === '' ? null : await fs.promises.readFile(file).catch(() => null);
     if (text === null) return send(response, 404, 'text/plain', 'there is no such file\n');
