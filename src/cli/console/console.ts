@@ -6,13 +6,13 @@ import { runLine } from './command-line.ts';
 import { readDocument, readFilter } from './documents.ts';
 import { type Answer, ConsoleServer, Refused } from './http.ts';
 import { aboutKeys, bytes, CHANGE, change, create, databases, NEW_KEY, pageOf, time } from './keys.ts';
-import { MembershipSteps, type ShownPlan } from './membership.ts';
+import { commitStep, previewStep } from './membership.ts';
 import { Nodes } from './nodes.ts';
 import { Observer } from './observer.ts';
 import { rightsOf } from './rights.ts';
 import { search } from './search.ts';
 import { MEASURES } from './series.ts';
-import { Versions } from './versions.ts';
+import { readKey, settle, whereIs } from './versions.ts';
 
 /** The page may ask about this many keys in one request. */
 const MAX_ASKED_KEYS = 200;
@@ -48,8 +48,6 @@ export interface Console {
 export async function startConsole(address: Address, port: number | null = null): Promise<Console> {
   const nodes = new Nodes(address);
   const observer = new Observer(nodes);
-  const versions = new Versions(nodes, observer);
-  const steps = new MembershipSteps(nodes, observer);
   const key = { db, key: bytes };
   /** The measurement of the top keys that is under way. Pages that ask meanwhile share its result. */
   let measuring: Promise<unknown> | null = null;
@@ -71,7 +69,7 @@ export async function startConsole(address: Address, port: number | null = null)
       return {};
     }),
     run: question(z.object({ node: z.string(), db, line: bytes }), (q) => runLine(nodes, q.node, q.db, q.line)),
-    read: question(z.object(key), (q) => versions.read(q.db, q.key)),
+    read: question(z.object(key), (q) => readKey(nodes, observer, q.db, q.key)),
     page: question(z.object({ ...key, match: bytes, from: z.string() }), (q) =>
       pageOf(nodes, q.db, q.key, q.match, q.from),
     ),
@@ -81,10 +79,11 @@ export async function startConsole(address: Address, port: number | null = null)
       await change(nodes, q.db, q.key, q.change);
       return {};
     }),
-    settle: question(z.object({ ...key, value: bytes, context: z.string(), deadline: time }), (q) =>
-      versions.settle(q.db, q.key, q.value, q.context, q.deadline),
-    ),
-    where: question(z.object(key), (q) => versions.where(q.db, q.key)),
+    settle: question(z.object({ ...key, value: bytes, context: z.string(), deadline: time }), async (q) => {
+      await settle(nodes, q.db, q.key, q);
+      return readKey(nodes, observer, q.db, q.key);
+    }),
+    where: question(z.object(key), (q) => whereIs(nodes, observer, q.db, q.key)),
     activity: question(z.object({}), () => activity(nodes, observer)),
     top: question(z.object({}), () => {
       measuring ??= topKeys(nodes, observer).finally(() => {
@@ -92,9 +91,9 @@ export async function startConsole(address: Address, port: number | null = null)
       });
       return measuring;
     }),
-    preview: question(z.object({ step: STEP }), ({ step }) => steps.preview(step)),
+    preview: question(z.object({ step: STEP }), ({ step }) => previewStep(nodes, observer, step)),
     commit: question(z.object({ step: STEP, shown: z.unknown() }), ({ step, shown }) =>
-      steps.commit(step, shown as ShownPlan),
+      commitStep(nodes, observer, step, shown),
     ),
   };
   const server = new ConsoleServer(answers);

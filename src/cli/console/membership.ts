@@ -36,78 +36,64 @@ export interface ShownPlan {
  */
 export type Step = { kind: 'join' } | { kind: 'remove' | 'leave'; id: string };
 
-export class MembershipSteps {
-  private readonly nodes: Nodes;
-  private readonly observer: Observer;
+/** Returns what a step would move, or null if it would change nothing. */
+export async function previewStep(nodes: Nodes, observer: Observer, step: Step): Promise<ShownPlan | null> {
+  return previewOn(await plannerOf(nodes, observer, step), observer, step);
+}
 
-  constructor(nodes: Nodes, observer: Observer) {
-    this.nodes = nodes;
-    this.observer = observer;
-  }
-
-  /** Returns what a step would move, or null if it would change nothing. */
-  async preview(step: Step): Promise<ShownPlan | null> {
-    return this.previewOn(await this.planner(step), step);
-  }
-
-  /**
-   * Commits a step, unless its plan has changed since the preview.
-   * @param shown the plan that `preview` returned
-   * @returns null if the step was committed, or else the new plan
-   */
-  async commit(step: Step, shown: ShownPlan): Promise<ShownPlan | null> {
-    const planner = await this.planner(step);
-    const now = await this.previewOn(planner, step);
-    if (now === null) throw new Refused('there is nothing to change any more');
-    if (JSON.stringify(now) !== JSON.stringify(shown)) return now;
-    if (step.kind !== 'leave') {
-      await ask(planner, 'DYNAMO', 'COMMIT');
-      return null;
-    }
-    const node = await this.nodes.at(this.addressOf(step.id), 'plan');
-    await ask(node, 'DYNAMO', 'LEAVE');
-    if ((await ask(node, 'DYNAMO', 'PLAN')) !== null) await ask(node, 'DYNAMO', 'COMMIT');
+/**
+ * Commits a step, unless its plan has changed since the preview.
+ * @param shown the plan that `previewStep` returned
+ * @returns null if the step was committed, or else the new plan
+ */
+export async function commitStep(
+  nodes: Nodes,
+  observer: Observer,
+  step: Step,
+  shown: unknown,
+): Promise<ShownPlan | null> {
+  const planner = await plannerOf(nodes, observer, step);
+  const now = await previewOn(planner, observer, step);
+  if (now === null) throw new Refused('there is nothing to change any more');
+  if (JSON.stringify(now) !== JSON.stringify(shown)) return now;
+  if (step.kind !== 'leave') {
+    await ask(planner, 'DYNAMO', 'COMMIT');
     return null;
   }
+  const leaving = observer.status.nodes.find((n) => n.id === step.id);
+  if (leaving === undefined) throw new Refused('there is no such node');
+  const node = await nodes.at(observer.addressOf(leaving), 'plan');
+  await ask(node, 'DYNAMO', 'LEAVE');
+  if ((await ask(node, 'DYNAMO', 'PLAN')) !== null) await ask(node, 'DYNAMO', 'COMMIT');
+  return null;
+}
 
-  /** Connects to a node that can plan the step. A node can't make a plan that leaves itself out. */
-  private async planner(step: Step): Promise<ToolConnection> {
-    if (step.kind === 'join') return this.nodes.any('plan');
-    const other = this.observer.status.nodes.find((n) => n.id !== step.id && n.up && n.member);
-    if (other === undefined)
-      throw new Refused('no other member is up to take over the keys of this node: start one first');
-    return this.nodes.at(this.observer.addressOf(other), 'plan');
-  }
+/** Connects to a node that can plan the step. A node can't make a plan that leaves itself out. */
+async function plannerOf(nodes: Nodes, observer: Observer, step: Step): Promise<ToolConnection> {
+  if (step.kind === 'join') return nodes.any('plan');
+  const other = observer.status.nodes.find((n) => n.id !== step.id && n.up && n.member);
+  if (other === undefined)
+    throw new Refused('no other member is up to take over the keys of this node: start one first');
+  return nodes.at(observer.addressOf(other), 'plan');
+}
 
-  private async previewOn(node: ToolConnection, step: Step): Promise<ShownPlan | null> {
-    const plan = await ask(node, 'DYNAMO', 'PLAN', ...(step.kind === 'join' ? [] : ['REMOVE', step.id]));
-    // Planning again discards the preview's plan, which would expel a running node if somebody committed it.
-    if (step.kind === 'leave') await ask(node, 'DYNAMO', 'PLAN');
-    return this.shown(plan);
-  }
-
-  private addressOf(id: string): string {
-    const node = this.observer.status.nodes.find((n) => n.id === id);
-    if (node === undefined) throw new Refused('there is no such node');
-    return this.observer.addressOf(node);
-  }
-
-  private shown(reply: Reply): ShownPlan | null {
-    if (reply === null) return null;
-    const p = pairs(reply);
-    const num = (value: Reply | undefined) => Number(value ?? 0);
-    const addresses = new Map(this.observer.status.nodes.map((n) => [n.id, n.address]));
-    return {
-      ...{ from: num(p['from']), to: num(p['to']), partitions: num(p['partitions']) },
-      ...{ moved: num(p['partitions-moved']), copies: num(p['replicas-moved']) },
-      nodes: listOf(p['nodes'])
-        .map((n) => ({
-          node: addresses.get(String(n['id'])) ?? String(n['id']).slice(0, 8),
-          change: String(n['change']),
-          ...{ before: num(n['replicas-before']), after: num(n['replicas-after']) },
-          ...{ gains: num(n['gains']), loses: num(n['loses']) },
-        }))
-        .sort((a, b) => byAddress({ address: a.node }, { address: b.node })),
-    };
-  }
+async function previewOn(node: ToolConnection, observer: Observer, step: Step): Promise<ShownPlan | null> {
+  const plan = await ask(node, 'DYNAMO', 'PLAN', ...(step.kind === 'join' ? [] : ['REMOVE', step.id]));
+  // Planning again discards the preview's plan, which would expel a running node if somebody committed it.
+  if (step.kind === 'leave') await ask(node, 'DYNAMO', 'PLAN');
+  if (plan === null) return null;
+  const p = pairs(plan);
+  const num = (value: Reply | undefined) => Number(value ?? 0);
+  return {
+    ...{ from: num(p['from']), to: num(p['to']), partitions: num(p['partitions']) },
+    ...{ moved: num(p['partitions-moved']), copies: num(p['replicas-moved']) },
+    nodes: listOf(p['nodes'])
+      .map((n) => ({
+        node: observer.nameOf(n['id']),
+        change: String(n['change']),
+        ...{ before: num(n['replicas-before']), after: num(n['replicas-after']) },
+        ...{ gains: num(n['gains']), loses: num(n['loses']) },
+      }))
+      .sort((a, b) => byAddress({ address: a.node }, { address: b.node })),
+  };
 }

@@ -5,10 +5,10 @@
 import { resolve } from 'node:path';
 import { shellWord } from '../../platform/os/start-command.ts';
 import { joinGroups, KeyGroups, NO_GROUPS } from '../../ring/key-groups.ts';
-import { type AllWell, allWell, type Seen, type SeenNode } from '../../status/health.ts';
+import { type AllWell, allWell, type Seen, type SeenNode, shortId } from '../../status/health.ts';
 import type { Drawn } from '../../status/markup.ts';
 import { byAddress, drawRing } from '../../status/ring-svg.ts';
-import type { Words } from '../client/connection.ts';
+import type { Reply, Words } from '../client/connection.ts';
 import { type Address, type Fields, listOf, pairs, splitAddress } from '../client/node-options.ts';
 import { eventWords, mergeEvents, type NodeEvents } from '../cluster/events.ts';
 import { prefixWord } from '../cluster/group-advice.ts';
@@ -118,6 +118,11 @@ export class Observer {
   /** Returns the name of the key group that a key is in, or '' if it is in none. */
   groupOf(key: string): string {
     return this.keyGroups.at(this.keyGroups.slotOf(key))?.name ?? '';
+  }
+
+  /** Returns the address of the node with this id, or its short id if the node is unknown. */
+  nameOf(id: Reply): string {
+    return this.status.nodes.find((n) => n.id === id)?.address ?? shortId(String(id));
   }
 
   /** Returns the events of all nodes, the newest first. */

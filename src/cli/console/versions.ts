@@ -3,7 +3,7 @@
  * writers. DSET then writes with exactly the context that the page showed, so that no value is overwritten that the
  * user has not seen.
  */
-import type { Reply, ToolConnection } from '../client/connection.ts';
+import type { Reply } from '../client/connection.ts';
 import { listOf, pairs } from '../client/node-options.ts';
 import { ROLES, stateNameOf } from '../cluster/explain.ts';
 import { aboutKey, type FoundKey, sizeOf } from './keys.ts';
@@ -34,82 +34,69 @@ export interface ShownKey extends FoundKey {
   context: string;
 }
 
-export class Versions {
-  private readonly nodes: Nodes;
-  private readonly observer: Observer;
+/** The value that the user has chosen, with the context and the expiry time that the page showed. */
+type Choice = { value: string; context: string; deadline: number };
 
-  constructor(nodes: Nodes, observer: Observer) {
-    this.nodes = nodes;
-    this.observer = observer;
+export async function readKey(nodes: Nodes, observer: Observer, db: number, key: string): Promise<ShownKey> {
+  const node = await nodes.database(db);
+  const about = { ...(await aboutKey(node, key)), group: observer.groupOf(key) };
+  const size = await sizeOf(node, about);
+  if (about.type !== 'string') return { ...about, size, versions: [], context: '' };
+  if (Math.max(size, about.bytes ?? 0) > WHOLE_BYTES) {
+    const value = String(await ask(node, 'GETRANGE', key, '0', String(PART_BYTES - 1)));
+    return { ...about, size, versions: [{ value, at: 0, node: '', deadline: about.deadline }], context: '' };
   }
+  const [context, values, dots] = (await ask(node, 'DGET', key, 'WITHDOTS')) as [string, string[], Reply[][]];
+  const versions = values.map((value, i): Version => {
+    const [actor, at, deadline] = dots[i];
+    return { value, at: Number(at), node: writerOf(observer, String(actor)), deadline: Number(deadline) };
+  });
+  return { ...about, size, context, versions };
+}
 
-  async read(db: number, key: string): Promise<ShownKey> {
-    const node = await this.nodes.database(db);
-    const about = { ...(await aboutKey(node, key)), group: this.observer.groupOf(key) };
-    const size = await sizeOf(node, about);
-    if (about.type !== 'string') return { ...about, size, versions: [], context: '' };
-    if (Math.max(size, about.bytes ?? 0) > WHOLE_BYTES) {
-      const value = String(await ask(node, 'GETRANGE', key, '0', String(PART_BYTES - 1)));
-      return { ...about, size, versions: [{ value, at: 0, node: '', deadline: about.deadline }], context: '' };
-    }
-    return { ...about, size, ...(await this.versionsOf(node, key)) };
-  }
+/** Returns the address of the node that writes as this actor, or '' if no known node does. */
+function writerOf({ status, info }: Observer, actor: string): string {
+  return status.nodes.find((n) => info.get(n.id)?.['actor'] === actor)?.address ?? '';
+}
 
-  private async versionsOf(node: ToolConnection, key: string): Promise<Pick<ShownKey, 'versions' | 'context'>> {
-    const [context, values, dots] = (await ask(node, 'DGET', key, 'WITHDOTS')) as [string, string[], Reply[][]];
-    const versions = values.map((value, i): Version => {
-      const [actor, at, deadline] = dots[i];
-      return { value, at: Number(at), node: this.writer(String(actor)), deadline: Number(deadline) };
-    });
-    return { context, versions };
-  }
+/**
+ * Replaces the siblings that the context covers with one value, and keeps the expiry time that the page showed. The key
+ * has several siblings afterwards if another client has written meanwhile.
+ */
+export async function settle(
+  nodes: Nodes,
+  db: number,
+  key: string,
+  { value, context, deadline }: Choice,
+): Promise<void> {
+  const node = await nodes.database(db);
+  const left = deadline === 0 ? [] : ['PX', String(Math.max(1, deadline - Date.now()))];
+  await ask(node, 'DSET', key, value, context === '' ? [] : ['CONTEXT', context], left);
+}
 
-  /** Returns the address of the node that writes as this actor, or '' if no known node does. */
-  private writer(actor: string): string {
-    const { nodes } = this.observer.status;
-    return nodes.find((n) => this.observer.info.get(n.id)?.['actor'] === actor)?.address ?? '';
-  }
-
-  /**
-   * Replaces the siblings that the context covers with one value, and keeps the expiry time that the page showed.
-   * Returns the siblings that exist afterwards, which are several if another client has written meanwhile.
-   */
-  async settle(db: number, key: string, value: string, context: string, deadline: number): Promise<ShownKey> {
-    const node = await this.nodes.database(db);
-    const left = deadline === 0 ? [] : ['PX', String(Math.max(1, deadline - Date.now()))];
-    await ask(node, 'DSET', key, value, ...(context === '' ? [] : ['CONTEXT', context]), left);
-    return this.read(db, key);
-  }
-
-  /** Returns the nodes that hold a key, as `gramme explain` reports them. */
-  async where(db: number, key: string): Promise<Where> {
-    const { context, hinted, ...rest } = pairs(await ask(await this.nodes.database(db), 'DYNAMO', 'EXPLAIN', key));
-    const { nodes } = this.observer.status;
-    const name = (id: Reply) => nodes.find((n) => n.id === id)?.address ?? String(id).slice(0, 8);
-    const states = new Map<string, number>();
-    const holders = listOf(context).map((h) => {
-      const state = stateNameOf(h, 'group' in rest);
-      if (!states.has(state) && h['context']) states.set(state, states.size);
-      const holds = h['context'] === null ? 'no answer' : h['context'] === '' ? 'nothing' : 'a copy';
-      return {
-        ...{
-          node: name(h['node']),
-          role: ROLES[String(h['role'])] ?? String(h['role']),
-          holds,
-          copy: h['context'] ? states.get(state)! : -1,
-        },
-        siblings: Number(h['siblings']),
-        isCoordinator: h['node'] === rest['coordinator'],
-      };
-    });
+/** Returns the nodes that hold a key, as `gramme explain` reports them. */
+export async function whereIs(nodes: Nodes, observer: Observer, db: number, key: string): Promise<Where> {
+  const { context, hinted, ...rest } = pairs(await ask(await nodes.database(db), 'DYNAMO', 'EXPLAIN', key));
+  const states = new Map<string, number>();
+  const holders = listOf(context).map((h) => {
+    const state = stateNameOf(h, 'group' in rest);
+    if (!states.has(state) && h['context']) states.set(state, states.size);
     return {
-      partition: Number(rest['partition']),
-      slot: Number(rest['slot']),
-      agree: rest['agree'] === 1,
-      holders,
-      hints: listOf(hinted).map((h) => ({ owner: name(h['owner']), heldBy: name(h['held-by']) })),
+      node: observer.nameOf(h['node']),
+      role: ROLES[String(h['role'])] ?? String(h['role']),
+      holds: h['context'] === null ? 'no answer' : h['context'] === '' ? 'nothing' : 'a copy',
+      copy: h['context'] ? states.get(state)! : -1,
+      siblings: Number(h['siblings']),
+      isCoordinator: h['node'] === rest['coordinator'],
     };
-  }
+  });
+  return {
+    partition: Number(rest['partition']),
+    slot: Number(rest['slot']),
+    agree: rest['agree'] === 1,
+    holders,
+    hints: listOf(hinted).map((h) => ({ owner: observer.nameOf(h['owner']), heldBy: observer.nameOf(h['held-by']) })),
+  };
 }
 
 export interface Where {
