@@ -10,8 +10,9 @@
 
 import { randomBytes } from 'node:crypto';
 import { slotOf } from '../../ring/slots.ts';
-import type { Reply, Words } from '../client/connection.ts';
+import type { Reply } from '../client/connection.ts';
 import type { KeyParts } from './key-parts.ts';
+import type { Pipeline } from './pipeline.ts';
 import { bytesOfCommand, type Limit } from './target-limits.ts';
 
 /** The TTL of a key whose parts are being written, in ms. */
@@ -24,16 +25,6 @@ const STAGING_MARK = '.gramme-staging-';
 const STAGING_ID_BYTES = 6;
 
 const VANISHED = 'it was evicted, or changed by somebody else, while its parts were written';
-
-/** The connection to the target, on which the key's database is selected. */
-export interface PartsConnection {
-  /** Sends a command without waiting for its reply. */
-  send(args: string[], failed: (why: string) => void): Promise<void>;
-  /** Sends a command and waits for all replies. An error reply is returned, not thrown. */
-  ask(...args: Words[]): Promise<Reply>;
-  /** Runs a transaction. Resolves with the reply of `EXEC`, or with the error that has prevented it. */
-  askAtomically(commands: readonly string[][]): Promise<Reply>;
-}
 
 /** Signals that the key would take more memory than the target has for renaming it. */
 export class RenameLimitError extends Error {
@@ -60,12 +51,13 @@ export function errorIn(reply: Reply): Error | undefined {
 
 /** Completes one key that `RESTORE` has created from its seed. Each method resolves with an error, or with null. */
 export class PartsWriter {
-  private readonly connection: PartsConnection;
+  /** The pipeline to the target, on which the key's database is selected. */
+  private readonly pipeline: Pipeline;
   /** The key that receives the parts: the staging key, or the real one. */
   private readonly name: string;
 
-  constructor(connection: PartsConnection, name: string) {
-    this.connection = connection;
+  constructor(pipeline: Pipeline, name: string) {
+    this.pipeline = pipeline;
     this.name = name;
   }
 
@@ -74,12 +66,10 @@ export class PartsWriter {
    * @param limit the size of the key at which the writer gives up; null for none
    */
   async addParts({ create, commands }: KeyParts, partBytes: number, limit: Limit | null): Promise<Error | null> {
-    const { connection, name } = this;
+    const { pipeline, name } = this;
     const expire = ['PEXPIRE', name, String(UNFINISHED_MS)];
     let failure =
-      create === undefined
-        ? null
-        : (errorIn(await connection.askAtomically([['UNLINK', name], create, expire])) ?? null);
+      create === undefined ? null : (errorIn(await pipeline.askAtomically([['UNLINK', name], create, expire])) ?? null);
     if (failure !== null) return failure;
     // If the key has expired, the next part has created it again without a TTL. XX detects that.
     const renew = async () => {
@@ -91,7 +81,7 @@ export class PartsWriter {
       bytes += bytesOfCommand(args);
       storedBytes += bytesOfCommand(args.slice(2)) + (args.length - 2) * STORED_WORD_BYTES;
       if (limit !== null && storedBytes > limit.bytes) return new RenameLimitError(limit);
-      await connection.send(args, (why) => (failure ??= new Error(why)));
+      await pipeline.send(args, (why) => (failure ??= new Error(why)));
       if (bytes < partBytes && ++count < RENEWAL_COMMANDS) continue;
       [bytes, count] = [0, 0];
       const error = await renew();
@@ -113,9 +103,9 @@ export class PartsWriter {
    * @param replaces if false, an existing key stays and the error is `BUSYKEY`
    */
   async finishStaged(key: string, deadline: number, replaces: boolean): Promise<Error | null> {
-    const { connection, name } = this;
+    const { pipeline, name } = this;
     // The UNLINK removes a staging key that was not renamed, because that key has lost its short TTL.
-    const replies = await connection.askAtomically([
+    const replies = await pipeline.askAtomically([
       this.finalTtl(deadline),
       [replaces ? 'RENAME' : 'RENAMENX', name, key],
       ['UNLINK', name],
@@ -126,7 +116,7 @@ export class PartsWriter {
     if (!(renamed instanceof Error)) return renamed === 0 ? new Error('BUSYKEY Target key name already exists.') : null;
     if (!renamed.message.startsWith('ERR no such key')) return renamed;
     // The deadline has passed meanwhile. RESTORE with REPLACE also deletes the old value in that case.
-    return replaces ? (errorIn(await connection.ask('UNLINK', key)) ?? null) : null;
+    return replaces ? (errorIn(await pipeline.ask('UNLINK', key)) ?? null) : null;
   }
 
   private finalTtl(deadline: number): string[] {
@@ -135,7 +125,7 @@ export class PartsWriter {
 
   /** Changes the TTL. The reply is 1 only if the key still has the TTL that it was created with. */
   private async confirm(args: string[]): Promise<Error | null> {
-    const reply = await this.connection.ask(args);
+    const reply = await this.pipeline.ask(args);
     return reply === 1 ? null : (errorIn(reply) ?? new Error(VANISHED));
   }
 }

@@ -6,7 +6,6 @@
  */
 
 import type { Reply, ToolConnection, Words } from '../client/connection.ts';
-import type { PartsConnection } from './parts-writer.ts';
 import { bytesOfCommand, exceeds, NO_LIMITS, type TargetLimits } from './target-limits.ts';
 
 /** The most commands that may be waiting for their replies, and the most bytes that they may have together. */
@@ -19,7 +18,7 @@ export type CommandSink = Pick<ToolConnection, 'call' | 'failure'>;
 /** Thrown when the target lacks a database of the source. */
 export class NoDatabaseError extends Error {}
 
-export class Pipeline implements PartsConnection {
+export class Pipeline {
   readonly node: CommandSink;
   limits: TargetLimits = NO_LIMITS;
   /** The selected database. Code that sends `SELECT` without `select` or `selectAgain` must update this field. */
