@@ -31,7 +31,6 @@ import { GrammeNodes, whyPartial } from './gramme-nodes.ts';
 import { askForAllKeys, KeyReader, login } from './key-reader.ts';
 import { readLibraries } from './libraries.ts';
 import { OwnKeys } from './own-keys.ts';
-import { RecopyRule } from './recopy.ts';
 import { beReplica } from './replica-import.ts';
 import { areSame, identitiesOf, isGramme, isOf, nameOf, type Source, sourcesAt } from './sources.ts';
 import { limitsOf, watchEvictions } from './target-limits.ts';
@@ -195,7 +194,7 @@ async function follow(
     // A user who may not list the target's keys can't tell whether it has any.
     const own = await OwnKeys.read(reader, (key) => isOf(source, key)).catch(() => undefined);
     const hadKeys = !options.replace && own !== null;
-    const recopies = new RecopyRule(options, followers, hadKeys);
+    const recopies = { replace: options.replace, recopy: options.recopy, hadKeys, followers };
     if (!options.scan) {
       const changes = new ChangeStream(targetWriter, followers, source, copy, await loadCommands());
       changes.ownKeys = own ?? null;

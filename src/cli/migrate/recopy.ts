@@ -6,9 +6,13 @@
  */
 import { printProgress } from '../client/node-options.ts';
 
-export interface RecopyChoices {
+/** What decides whether an import may copy everything again. */
+export interface RecopyRule {
   replace?: boolean;
   recopy?: boolean;
+  /** True if the target may have had keys before the import, and must keep them. */
+  hadKeys: boolean;
+  followers: { readonly hasBeenUpToDate: boolean };
 }
 
 export interface Gap {
@@ -23,33 +27,18 @@ export interface Gap {
 /** Thrown if the tool must not copy everything again. */
 export class RecopyRefusal extends Error {}
 
-export class RecopyRule {
-  private readonly choices: RecopyChoices;
-  private readonly followers: { readonly hasBeenUpToDate: boolean };
-  private readonly hadKeys: boolean;
+/** Announces that everything is copied again. Throws if that is not allowed. */
+export function beginRecopy(rule: RecopyRule, gap: Gap): void {
+  const refusal = rule.recopy ? null : whyNot(rule, gap);
+  if (refusal !== null)
+    throw new RecopyRefusal(
+      `${gap.why}, so the tool would have to copy everything again. It has stopped, because ${refusal}. To make the target an exact copy all the same, run the tool again with --scan --follow --replace. With --recopy it does that by itself`,
+    );
+  printProgress(`${gap.why}: everything is compared`);
+}
 
-  /** @param hadKeys true if the target may have had keys before the import */
-  constructor(choices: RecopyChoices, followers: { readonly hasBeenUpToDate: boolean }, hadKeys: boolean) {
-    this.choices = choices;
-    this.followers = followers;
-    this.hadKeys = hadKeys;
-  }
-
-  /** Announces that everything is copied again. Throws if that is not allowed. */
-  begin(gap: Gap): void {
-    const refusal = this.choices.recopy ? null : this.whyNot(gap);
-    if (refusal !== null)
-      throw new RecopyRefusal(
-        `${gap.why}, so the tool would have to copy everything again. It has stopped, because ${refusal}. To make the target an exact copy all the same, run the tool again with --scan --follow --replace. With --recopy it does that by itself`,
-      );
-    printProgress(`${gap.why}: everything is compared`);
-  }
-
-  private whyNot({ isSameSource, isWayBack }: Gap): string | null {
-    const { replace } = this.choices;
-    if (!this.followers.hasBeenUpToDate)
-      return replace || !this.hadKeys ? null : 'that would delete the keys that the target had before';
-    if (!isSameSource) return 'the source may have restarted without its data, and the target would then lose it too';
-    return replace || isWayBack ? null : 'that would destroy what moved programs have written';
-  }
+function whyNot({ replace, hadKeys, followers }: RecopyRule, { isSameSource, isWayBack }: Gap): string | null {
+  if (!followers.hasBeenUpToDate) return hadKeys ? 'that would delete the keys that the target had before' : null;
+  if (!isSameSource) return 'the source may have restarted without its data, and the target would then lose it too';
+  return replace || isWayBack ? null : 'that would destroy what moved programs have written';
 }

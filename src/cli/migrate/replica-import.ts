@@ -10,7 +10,7 @@ import { login } from './key-reader.ts';
 import { copyLibraries, readLibraries } from './libraries.ts';
 import { OwnKeyError } from './own-keys.ts';
 import { NoDatabaseError } from './pipeline.ts';
-import { RecopyRefusal, type RecopyRule } from './recopy.ts';
+import { beginRecopy, RecopyRefusal, type RecopyRule } from './recopy.ts';
 import { type Position, RedisReplica, SourceRefusalError } from './redis-replica.ts';
 import { isGramme, isOf, nameOf, runIdOf, type Source } from './sources.ts';
 import type { TargetWriter } from './target-writer.ts';
@@ -125,7 +125,7 @@ async function follow(
         followers.onReached(source);
         if (!replica.goesOn) {
           const isSameSource = runId === null ? replica.position.id === lastId : runId === newRunId;
-          recopies.begin({
+          beginRecopy(recopies, {
             why: `${nameOf(source)} can't continue from where the link broke`,
             isSameSource,
             isWayBack: false,

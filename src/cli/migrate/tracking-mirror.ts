@@ -20,7 +20,7 @@ import { KeyReader, login } from './key-reader.ts';
 import { copyLibraries, type Libraries, readLibraries } from './libraries.ts';
 import { MirroredKeys } from './mirrored-keys.ts';
 import { NoDatabaseError } from './pipeline.ts';
-import { RecopyRefusal, type RecopyRule } from './recopy.ts';
+import { beginRecopy, RecopyRefusal, type RecopyRule } from './recopy.ts';
 import { isGramme, isOf, nameOf, runIdOf, type Source } from './sources.ts';
 import type { TargetWriter } from './target-writer.ts';
 
@@ -229,7 +229,7 @@ export class TrackingMirror {
     const isWayBack = this.nodes !== null && !targetWriter.isGramme;
     if (this.keys !== null) {
       followers.fallBehind(source);
-      this.recopies.begin({ why: this.gap!, isSameSource, isWayBack });
+      beginRecopy(this.recopies, { why: this.gap!, isSameSource, isWayBack });
     }
     const keys = (this.keys = new MirroredKeys(targetWriter));
     [this.gap, this.isSameSource, this.pollAt] = [null, true, 0];
