@@ -15,10 +15,7 @@ import { EMPTY_STREAM, readStreamEnd, withReleased, writeStreamEnd } from '../..
 import { kindOf, RDB, STREAMS } from '../../rdb/values.ts';
 import { partsOfModuleValue } from './module-parts.ts';
 import { groupChanges, setPosition } from './stream-groups.ts';
-
-/** The most elements in one command, and the bytes that each word takes in addition to its content. */
-const MAX_ELEMENTS = 2000;
-const WORD_BYTES = 16;
+import { inBatches, WORD_BYTES } from './target-limits.ts';
 
 export interface KeyParts {
   /** The value from which `RESTORE` creates the key, without the version and checksum of a `DUMP` payload. */
@@ -87,18 +84,8 @@ export function partsOfElements({ type, all }: Elements, rules: PartRules): KeyP
     writeElement(w, first);
   });
   function* commands() {
-    let batch: Element[] = [];
-    let bytes = 0;
-    for (const element of rest) {
-      const size = element.name.length + (element.value?.length ?? 0) + 2 * WORD_BYTES;
-      if (batch.length === MAX_ELEMENTS || (batch.length > 0 && bytes + size > rules.partBytes)) {
-        yield* addAll(type, rules.key, batch);
-        [batch, bytes] = [[], 0];
-      }
-      batch.push(element);
-      bytes += size;
-    }
-    if (batch.length > 0) yield* addAll(type, rules.key, batch);
+    const bytesOf = ({ name, value = '' }: Element) => name.length + value.length + 2 * WORD_BYTES;
+    for (const batch of inBatches(rest, bytesOf, rules.partBytes)) yield* addAll(type, rules.key, batch);
     yield* expireFields(rules.key, [first]);
   }
   return { seed, commands: commands() };

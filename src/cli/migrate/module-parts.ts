@@ -8,10 +8,7 @@ import { type DumpedFilter, headerOf, readFilter } from '../../rdb/filters.ts';
 import { readModuleType } from '../../rdb/modules.ts';
 import { RDB } from '../../rdb/values.ts';
 import type { KeyParts, PartRules } from './key-parts.ts';
-
-/** The bytes that an element takes in a command in addition to its content, and the most elements in one command. */
-const WORD_BYTES = 16;
-const MAX_ELEMENTS = 2000;
+import { inBatches, WORD_BYTES } from './target-limits.ts';
 
 export function partsOfModuleValue(value: Buffer, rules: PartRules): KeyParts {
   const r = new ByteReader(value, 1);
@@ -54,20 +51,10 @@ function partsOfDocument(whole: string, { key, partBytes }: PartRules): KeyParts
   }
 
   function* append(path: string, array: string): Generator<string[]> {
-    let batch: string[] = [];
-    let bytes = 0;
-    for (const [, value] of membersOf(array)) {
-      const element = begun(value);
-      if (batch.length === MAX_ELEMENTS || (batch.length > 0 && bytes + element.length > partBytes)) {
-        yield ['JSON.ARRAPPEND', key, path, ...batch];
-        [batch, bytes] = [[], 0];
-      }
-      batch.push(element);
-      bytes += element.length + WORD_BYTES;
-    }
-    yield ['JSON.ARRAPPEND', key, path, ...batch];
+    const bytesOf = ([, value]: readonly string[]) => begun(value).length + WORD_BYTES;
+    for (const batch of inBatches(membersOf(array), bytesOf, partBytes))
+      yield ['JSON.ARRAPPEND', key, path, ...batch.map(([, value]) => begun(value))];
   }
-
   const w = new ByteWriter(64);
   atOnce(writeDocument(w, [begun(whole)]));
   return { seed: w.toBuffer(), commands: fill('$', whole) };

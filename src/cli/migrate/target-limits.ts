@@ -16,7 +16,9 @@ const ANSWER_MS = 5000;
 const SETTLE_MS = 30_000;
 const LOOK_MS = 200;
 /** The most bytes that the protocol adds to a command for each of its arguments. */
-const WORD_BYTES = 16;
+export const WORD_BYTES = 16;
+/** The most elements that one command adds to a large key. */
+const MAX_ELEMENTS = 2000;
 /** While Gramme renames a key, its memory holds the staging key, the copy, and the value that is replaced. */
 const RENAME_COPIES = 3;
 /** Gramme keeps at most half of its heap for keys, and that must hold those copies of a key of this size. */
@@ -45,6 +47,26 @@ export const NO_LIMITS: TargetLimits = {
 
 export const bytesOfCommand = (args: readonly string[]) =>
   args.reduce((sum, a) => sum + a.length + WORD_BYTES, WORD_BYTES);
+
+/** Divides elements among commands of about `partBytes`. A longer element gets a command of its own. */
+export function* inBatches<T>(
+  elements: Iterable<T>,
+  bytesOf: (element: T) => number,
+  partBytes: number,
+): Generator<T[]> {
+  let batch: T[] = [];
+  let bytes = 0;
+  for (const element of elements) {
+    const size = bytesOf(element);
+    if (batch.length === MAX_ELEMENTS || (batch.length > 0 && bytes + size > partBytes)) {
+      yield batch;
+      [batch, bytes] = [[], 0];
+    }
+    batch.push(element);
+    bytes += size;
+  }
+  if (batch.length > 0) yield batch;
+}
 
 const lowestOf = (limits: Limit[]) => limits.reduce((a, b) => (b.bytes < a.bytes ? b : a));
 
