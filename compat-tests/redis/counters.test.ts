@@ -13,7 +13,7 @@ const script = (source: string, name = 'EVAL') => [name, source, '0'];
 
 /** Runs commands on a new connection. A command's counters are given as `calls/rejected/failed`. */
 async function countsAfter(scope: Scope, port: number, commands: (string | string[])[]) {
-  const open = () => ToolConnection.open('127.0.0.1', port, undefined);
+  const open = () => ToolConnection.to({ host: '127.0.0.1', port, isSecure: false }, undefined, 0);
   const [client, observer] = [await open(), await open()];
   scope.after(() => {
     client.close();
@@ -91,7 +91,7 @@ const REFUSALS = [
 ];
 
 async function checkRefusals(scope: Scope, port: number): Promise<void> {
-  const open = () => ToolConnection.open('127.0.0.1', port, undefined);
+  const open = () => ToolConnection.to({ host: '127.0.0.1', port, isSecure: false }, undefined, 0);
   const [client, operator] = [await open(), await open()];
   scope.after(() => {
     client.close();

@@ -48,7 +48,7 @@ test('a server that is idle or slow is not silent', async (t) => {
   await unlessSilent(async () => {
     const [[socket], connection] = await Promise.all([
       once(server, 'connection'),
-      ToolConnection.open('127.0.0.1', port, undefined),
+      ToolConnection.to({ host: '127.0.0.1', port, isSecure: false }, undefined, 0),
     ]);
     t.after(() => connection.drop());
     await sleep(2 * SILENT_MS);

@@ -51,7 +51,7 @@ const KEYS: Record<string, [make: string[][], read: string[]]> = {
   ],
 };
 
-const open = (port: number) => ToolConnection.open('127.0.0.1', port, undefined, 0, true);
+const open = (port: number) => ToolConnection.to({ host: '127.0.0.1', port, isSecure: false }, undefined, 0, true);
 
 async function connect(scope: Scope, port: number): Promise<ToolConnection> {
   const connection = await open(port);

@@ -23,7 +23,12 @@ const FAR = Date.now() + 3_600_000;
 const numbers = (n: number) => Array.from({ length: n }, (_, i) => i);
 
 async function connected<Server extends TestNode>(scope: Scope, server: Server) {
-  const connection = await ToolConnection.open(server.host, server.port, undefined, 0, true);
+  const connection = await ToolConnection.to(
+    { host: server.host, port: server.port, isSecure: false },
+    undefined,
+    0,
+    true,
+  );
   atEnd(scope, () => connection.close());
   const ask = (line: string) => connection.call(...line.split(' '));
   return { server, connection, ask, at: server.at, url: server.url };

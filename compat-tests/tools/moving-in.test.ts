@@ -64,7 +64,7 @@ async function importer(scope: Scope) {
   return async (files: Files) => {
     await redis.flushall();
     const names = Object.keys(files);
-    const node = await ToolConnection.open(server.host, server.port, undefined, 0, true);
+    const node = await ToolConnection.to({ host: server.host, port: server.port, isSecure: false }, undefined, 0, true);
     const said: string[] = [];
     const targetWriter = new TargetWriter(node, false, null, (line) => said.push(line));
     const take = async () =>

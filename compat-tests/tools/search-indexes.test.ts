@@ -21,7 +21,12 @@ import { FEW_PARTITIONS, follow, interrupt, onDisk } from './support.ts';
 const commandsIn = (script: string) => script.split(/[;\n] */).map((line) => line.split(' '));
 
 async function connected<Server extends TestNode>(scope: Scope, server: Server) {
-  const connection = await ToolConnection.open(server.host, server.port, undefined, 0, true);
+  const connection = await ToolConnection.to(
+    { host: server.host, port: server.port, isSecure: false },
+    undefined,
+    0,
+    true,
+  );
   atEnd(scope, () => connection.close());
   /** Runs commands, and returns the last reply. */
   const ask = async (script: string) => {

@@ -82,7 +82,8 @@ async function saved({ port }: Node): Promise<{ backup: string; snapshot: string
 
 /** Reads each collection in pages, and writes it in parts. */
 async function copyInParts(from: Node, to: Node): Promise<void> {
-  const open = ({ port }: Node) => ToolConnection.open('127.0.0.1', Number(port), undefined, 0, true);
+  const open = ({ port }: Node) =>
+    ToolConnection.to({ host: '127.0.0.1', port: Number(port), isSecure: false }, undefined, 0, true);
   const [source, target] = [await open(from), await open(to)];
   const call = (...args: string[]) => {
     assert.ok(args[0] !== 'DUMP' || args[1] === 'string', `DUMP ${args[1]}`);

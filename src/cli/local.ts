@@ -131,7 +131,8 @@ export function directivesOf(i: number, directives: readonly string[]): string[]
 
 /** Sends one command to a node. Rejects if the node does not answer, or replies with an error. */
 async function ask(port: number, password: string | undefined, ...command: string[]): Promise<Reply> {
-  const node = await ToolConnection.open('127.0.0.1', port, password ? [password] : undefined, CONNECT_MS);
+  const place = { host: '127.0.0.1', port, isSecure: false };
+  const node = await ToolConnection.to(place, password ? [password] : undefined, CONNECT_MS);
   return node.ask(CONNECT_MS, ...command).finally(() => node.close());
 }
 

@@ -15,7 +15,7 @@ test('a message between a command and its reply is neither lost nor mistaken for
   server.listen(0, '127.0.0.1');
   await once(server, 'listening');
   const { port } = server.address() as net.AddressInfo;
-  const connection = await ToolConnection.open('127.0.0.1', port, undefined, 0, true);
+  const connection = await ToolConnection.to({ host: '127.0.0.1', port, isSecure: false }, undefined, 0, true);
   t.after(() => {
     connection.close();
     server.close();

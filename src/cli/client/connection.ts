@@ -106,17 +106,6 @@ export class ToolConnection {
     else this.waiting.shift()?.resolve(reply);
   }
 
-  /** Connects without TLS. The other parameters are those of `to`. */
-  static open(
-    host: string,
-    port: number,
-    login: readonly string[] | undefined,
-    timeoutMs = 0,
-    bytes = false,
-  ): Promise<ToolConnection> {
-    return ToolConnection.to({ host, port, isSecure: false }, login, timeoutMs, bytes);
-  }
-
   /**
    * Connects to a server, and logs in.
    * @param login a password, or a user and a password
