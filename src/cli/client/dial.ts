@@ -5,11 +5,10 @@
  * name, because the addresses of nodes change. `redis-cli` and the cluster bus do the same. The system's authorities
  * sign certificates for anybody, so with them the host name must match too.
  */
-import * as fs from 'node:fs';
 import * as net from 'node:net';
 import * as tls from 'node:tls';
 import { connectToAny, handshakeOf, type OneAddress } from '../../platform/net/any-address.ts';
-import { authorities, cipherList } from '../../platform/net/tls.ts';
+import { authorities, cipherList, readTlsFile } from '../../platform/net/tls.ts';
 import { addressOf } from '../../services/keyspace/endpoints.ts';
 
 /** After this many ms without traffic, the system begins to check whether the server's machine is still there. */
@@ -39,14 +38,6 @@ export interface DialTarget {
   named?: string;
 }
 
-function read(file: string, option: string): Buffer {
-  try {
-    return fs.readFileSync(file);
-  } catch (error) {
-    throw new Error(`can't read ${option} ${file}: ${(error as Error).message}`);
-  }
-}
-
 /** Converts the choices into the options of Node's `tls.connect`. Throws if the files can't be read. */
 export function connectionOptions(choices: TlsChoices = {}): tls.ConnectionOptions {
   const { cacert, cacertdir, cert, key, sni } = choices;
@@ -55,7 +46,7 @@ export function connectionOptions(choices: TlsChoices = {}): tls.ConnectionOptio
   if (cacertdir && ca === undefined) throw new Error(`--cacertdir ${cacertdir} holds no certificate`);
   return {
     ca,
-    ...(cert ? { cert: read(cert, '--cert'), key: read(key || cert, '--key') } : {}),
+    ...(cert ? { cert: readTlsFile(cert, '--cert'), key: readTlsFile(key || cert, '--key') } : {}),
     ...(sni ? { servername: sni } : {}),
     ...(ca === undefined ? {} : { checkServerIdentity: () => undefined }),
     ciphers: cipherList(choices.tlsCiphers, choices.tlsCiphersuites),

@@ -28,7 +28,7 @@ const OFF = [
 ];
 const DEFAULT_PROTOCOLS = 'TLSv1.2 TLSv1.3';
 
-function read(file: string, what: string): Buffer {
+export function readTlsFile(file: string, what: string): Buffer {
   try {
     return readNamedFile(file);
   } catch (error) {
@@ -40,7 +40,7 @@ const PEM_CERTIFICATE = /-----BEGIN (TRUSTED |X509 )?CERTIFICATE-----/;
 
 /** Reads a CA file. Node accepts one without certificates silently, and then trusts nobody. */
 function authority(file: string, what: string): Buffer {
-  const bytes = read(file, what);
+  const bytes = readTlsFile(file, what);
   try {
     if (!PEM_CERTIFICATE.test(bytes.latin1Slice())) throw new Error('none is in PEM format');
     new X509Certificate(bytes);
@@ -68,7 +68,7 @@ export function authorities(
     for (const name of names) {
       const file = path.join(caDir, name);
       if (!fs.statSync(file).isFile()) continue;
-      const bytes = read(file, 'certificate');
+      const bytes = readTlsFile(file, 'certificate');
       if (PEM_CERTIFICATE.test(bytes.latin1Slice())) found.push(bytes);
     }
   }
@@ -101,8 +101,8 @@ export function cipherList(ciphers: string | undefined, suites: string | undefin
 function settings(o: TlsOptions): tls.SecureContextOptions {
   if (o.certFile === '') throw new GrammeError('CONFIG', 'TLS needs a certificate: set tls-cert-file');
   return {
-    cert: read(o.certFile, 'tls-cert-file'),
-    key: read(o.keyFile || o.certFile, 'tls-key-file'),
+    cert: readTlsFile(o.certFile, 'tls-cert-file'),
+    key: readTlsFile(o.keyFile || o.certFile, 'tls-key-file'),
     passphrase: o.keyFilePass || undefined,
     ca: authorities(o),
     ...protocols(o.protocols || DEFAULT_PROTOCOLS),
