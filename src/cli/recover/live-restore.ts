@@ -17,6 +17,7 @@ import { dumpValue, RDB } from '../../rdb/values.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { connectTo, infoFields, listOf, printProgress, type Target } from '../client/node-options.ts';
+import { maySelect } from '../migrate/databases.ts';
 import { IndexWriter } from '../migrate/index-writer.ts';
 import { partsOfElements } from '../migrate/key-parts.ts';
 import { askForAllKeys } from '../migrate/key-reader.ts';
@@ -217,12 +218,7 @@ const SAY_WHICH = 'pass --keep to add only what it lacks, or --replace to overwr
 
 async function countDatabases(node: ToolConnection, mustBeEmpty: boolean): Promise<number> {
   for (let db = 0; ; db++) {
-    try {
-      await node.call('SELECT', String(db));
-    } catch (error) {
-      if (/out of range/.test((error as Error).message)) return db;
-      throw error;
-    }
+    if (!(await maySelect(node, db))) return db;
     // `RANDOMKEY` is used because `DBSIZE` is only an estimate in a large cluster.
     if (mustBeEmpty && (await node.call('RANDOMKEY')) !== null)
       throw new Error(`the target has keys in database ${db}: ${SAY_WHICH}`);
