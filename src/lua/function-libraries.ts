@@ -135,32 +135,24 @@ export class FunctionLibraries {
           L,
           'calling redis.register_function with a single argument is only applicable to Lua table (representing named arguments).',
         );
-      let wrong = '';
       m.pairs(m.word(m.at(L, 1)), (_index, key, value) => {
-        const option = key !== 0 && m.type(key) === STRING ? m.string(key).toLowerCase() : null;
-        const isText = m.isString(value);
-        const text = m.type(value) === STRING ? m.string(value) : String(m.number(value));
-        if (option === null) wrong = 'named argument key given to redis.register_function is not a string';
-        else if (option === 'function_name' || option === 'description') {
-          if (!isText) wrong = `${option} argument given to redis.register_function must be a string`;
-          else if (option === 'description') description = text;
+        if (key === 0 || m.type(key) !== STRING)
+          replies.raise(L, 'named argument key given to redis.register_function is not a string');
+        const option = m.string(key).toLowerCase();
+        if (option === 'function_name' || option === 'description') {
+          if (!m.isString(value))
+            replies.raise(L, `${option} argument given to redis.register_function must be a string`);
+          const text = m.type(value) === STRING ? m.string(value) : String(m.number(value));
+          if (option === 'description') description = text;
           else name = text;
         } else if (option === 'callback') {
           if (m.type(value) !== FUNCTION)
-            wrong = 'callback argument given to redis.register_function must be a function';
-          else callback = m.word(value);
-        } else if (option === 'flags') {
-          if (m.type(value) !== TABLE)
-            wrong = 'flags argument to redis.register_function must be a table representing function flags';
-          else {
-            const list = this.flags(m.word(value));
-            if (list === null) wrong = 'unknown flag given';
-            else flags = list;
-          }
-        } else wrong = 'unknown argument given to redis.register_function';
-        return wrong === '';
+            replies.raise(L, 'callback argument given to redis.register_function must be a function');
+          callback = m.word(value);
+        } else if (option === 'flags') flags = this.flags(L, value);
+        else replies.raise(L, 'unknown argument given to redis.register_function');
+        return true;
       });
-      if (wrong !== '') replies.raise(L, wrong);
       if (name === null) return replies.raise(L, 'redis.register_function must get a function name argument');
       if (callback === 0) replies.raise(L, 'redis.register_function must get a callback argument');
     }
@@ -173,14 +165,16 @@ export class FunctionLibraries {
     return 0;
   }
 
-  private flags(table: number): string[] | null {
-    const { m } = this;
+  private flags(L: number, table: number): string[] {
+    const { m, replies } = this;
+    if (m.type(table) !== TABLE)
+      replies.raise(L, 'flags argument to redis.register_function must be a table representing function flags');
     const list: string[] = [];
     for (let i = 1; ; i++) {
-      const value = m.element(table, i);
+      const value = m.element(m.word(table), i);
       if (value === 0) break;
       const flag = m.type(value) === STRING ? m.string(value).toLowerCase() : '';
-      if (!FLAGS.includes(flag)) return null;
+      if (!FLAGS.includes(flag)) replies.raise(L, 'unknown flag given');
       list.push(flag);
     }
     return FLAGS.filter((flag) => list.includes(flag));
