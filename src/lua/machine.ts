@@ -240,10 +240,7 @@ export class Machine {
     this.busySince = NOT_BUSY;
     const { u8, u32 } = this;
     const mayPause = L === this.script && u8.readUInt16LE(L + C_CALLS) === u8.readUInt16LE(L + BASE_C_CALLS) + 1;
-    let pause = false;
-    this.leave(() => {
-      pause = this.atSafePoint(mayPause);
-    });
+    const pause = this.leave(() => this.atSafePoint(mayPause));
     if (!pause || !mayPause) return;
     u8[L + STATUS] = YIELDED;
     u32[(L + BASE) >> 2] = u32[(L + TOP) >> 2];

@@ -15,7 +15,7 @@
 import { createHash } from 'node:crypto';
 import * as fs from 'node:fs';
 import { createRequire } from 'node:module';
-import { ByteReader } from '../base/bytes.ts';
+import { ByteReader, ByteWriter } from '../base/bytes.ts';
 import { LUA_LOOP_TURNS } from '../base/limits.ts';
 import { ADDED_FUNCTIONS, IMPORTS } from './symbols.ts';
 
@@ -63,13 +63,9 @@ const GE_DOUBLE = 0x66;
 const IF_VOID = [0x04, 0x40];
 
 function unsigned(n: number): number[] {
-  const bytes: number[] = [];
-  do {
-    const more = n > 127;
-    bytes.push((n & 127) | (more ? 128 : 0));
-    n >>>= 7;
-  } while (n > 0);
-  return bytes;
+  const w = new ByteWriter(8);
+  w.varint(n);
+  return [...w.toBuffer()];
 }
 
 /** Encodes a constant as signed LEB128, in which bit 6 of the last byte is the sign. */
