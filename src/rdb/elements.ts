@@ -4,7 +4,7 @@
  */
 import { type ByteReader, TruncatedError } from '../base/bytes.ts';
 import { HASH, LIST, SET, ZSET } from '../crdt/core/kinds.ts';
-import { type Contents, eachTimedField, hasFieldDeadlines, openCollection } from './values.ts';
+import { type Contents, hasFieldDeadlines, openCollection, timedFields } from './values.ts';
 
 export interface Element {
   /** An element of a list, a member, or a field. */
@@ -39,13 +39,5 @@ function* elementsOf({ type, count, next }: Contents): Generator<Element> {
       const [name, score] = next();
       yield { name, score };
     } else yield type === SET ? { name: next() } : { name: next(), value: next() };
-  }
-}
-
-function* timedFields(r: ByteReader, kind: number): Generator<Element> {
-  for (const [name, value, text] of eachTimedField(r, kind)) {
-    const deadline = Number(text);
-    if (!(deadline >= 0)) throw new TruncatedError();
-    yield { name, value, deadline };
   }
 }

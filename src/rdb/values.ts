@@ -10,7 +10,6 @@ import { type ByteReader, type ByteWriter, TruncatedError } from '../base/bytes.
 import { INFINITY } from '../base/double.ts';
 import { parseInt64 } from '../base/integer.ts';
 import { MAX_TIMED_MS } from '../base/limits.ts';
-import { pushAll } from '../base/lists.ts';
 import { inSlices, type Work } from '../base/time-slices.ts';
 import { deadlineField, deadlineOfField, firstDue, itemsShown, NEVER_DUE } from '../crdt/collections/field-expiry.ts';
 import { hashField, inOrderOfArrival } from '../crdt/collections/hash.ts';
@@ -261,7 +260,7 @@ function* readTyped(r: ByteReader, kind: number, place: RestoreTarget): Work<Res
   if (kind === RDB.string) return { value: readString(r) };
   if (kind === OF_MODULE) return yield* readModuleValue(r, place);
   if (STREAMS.includes(kind)) return collectionValue(STREAM, readStream(r, STREAMS.indexOf(kind))(place));
-  if (hasFieldDeadlines(kind)) return yield* timedHashOf(readTimedFields(r, kind));
+  if (hasFieldDeadlines(kind)) return yield* timedHashOf(timedFields(r, kind));
   if (kind === COMPACT.packed || kind === COMPACT.plain) return yield* hashOf(namesAndValues(readCompactHash(r, kind)));
   const contents = openCollection(r, kind);
   if (contents.type === LIST) return yield* listOf(contents, place);
@@ -348,30 +347,31 @@ const TIMED: readonly number[] = [
 /** Returns true if this kind is a hash whose fields have expiry times. */
 export const hasFieldDeadlines = (kind: number): boolean => TIMED.includes(kind);
 
-/** Returns the fields of a hash as a flat list of name, value and expiry time; 0 means no expiry. */
-export function readTimedFields(r: ByteReader, kind: number): string[] {
-  const parts: string[] = [];
-  for (const field of eachTimedField(r, kind)) pushAll(parts, field);
-  return parts;
-}
+/** A field of a hash. Its expiry time is in ms since 1970, or 0 for none. */
+type TimedField = { name: string; value: string; deadline: number };
 
-/** Yields the result of `readTimedFields` one field at a time. */
-export function* eachTimedField(r: ByteReader, kind: number): Generator<string[]> {
+/** Yields the fields of a hash that has expiry times. */
+export function* timedFields(r: ByteReader, kind: number): Generator<TimedField> {
   if (kind === RDB.timedListpack) readTime(r);
   if (kind === RDB.timedListpack || kind === RDB.timedListpackEarly) {
     const parts = readListpack(readString(r));
-    for (let i = 0; i < parts.length; i += 3) yield parts.slice(i, i + 3);
+    for (let i = 0; i < parts.length; i += 3) {
+      const deadline = Number(parts[i + 2]);
+      if (!(deadline >= 0)) throw new TruncatedError();
+      yield { name: parts[i], value: parts[i + 1], deadline };
+    }
     return;
   }
   const from = kind === RDB.timedFields ? readTime(r) - 1 : 0;
   for (let n = readLength(r); n > 0; n--) {
     if (kind === RDB.valkeyTimedFields) {
-      // -1 for none
-      yield [readString(r), readString(r), String(Math.max(0, Number(r.buf.readBigInt64LE(r.skip(8)))))];
+      const [name, value] = [readString(r), readString(r)];
+      // Valkey writes -1 for none.
+      yield { name, value, deadline: Math.max(0, Number(r.buf.readBigInt64LE(r.skip(8)))) };
       continue;
     }
     const deadline = Number(readNumber(r));
-    yield [readString(r), readString(r), String(deadline === 0 ? 0 : deadline + from)];
+    yield { name: readString(r), value: readString(r), deadline: deadline === 0 ? 0 : deadline + from };
   }
 }
 
@@ -471,15 +471,13 @@ function hashOf({ count: parts, next }: Reader<string>): Work<CollectionValue> {
   return readNamedItems(HASH, count, field, isShort, SMALL_ITEMS);
 }
 
-/** @param parts three for each field: its name, its value, and its expiry time, 0 for none */
-function* timedHashOf(parts: string[]): Work<CollectionValue> {
+function* timedHashOf(fields: Iterable<TimedField>): Work<CollectionValue> {
   const plain: string[] = [];
   const timed: Item[] = [];
-  for (let i = 0; i < parts.length; i += 3) {
-    const num = Number(parts[i + 2]);
-    if (!(num >= 0 && num <= MAX_TIMED_MS)) throw new TruncatedError();
-    plain.push(parts[i], parts[i + 1]);
-    if (num > 0) timed.push({ field: deadlineField(hashField(parts[i])), data: '', num });
+  for (const { name, value, deadline } of fields) {
+    if (deadline > MAX_TIMED_MS) throw new TruncatedError();
+    plain.push(name, value);
+    if (deadline > 0) timed.push({ field: deadlineField(hashField(name)), data: '', num: deadline });
   }
   return { ...(yield* hashOf(oneByOne(plain))), fieldDeadlines: timed };
 }

@@ -20,7 +20,7 @@ import {
 import { hasAmbiguousLength, listpackOf, readListpack } from '../../rdb/listpack.ts';
 import { moduleTypeOf, whyUnreadable } from '../../rdb/modules.ts';
 import { readStreamEnd, writeStreamEnd, writeTime } from '../../rdb/streams.ts';
-import { hasFieldDeadlines, kindOf, PACKED, RDB, readTimedFields, STREAMS } from '../../rdb/values.ts';
+import { hasFieldDeadlines, kindOf, PACKED, RDB, STREAMS, timedFields } from '../../rdb/values.ts';
 import type { SnapshotKey } from './rdb-reader.ts';
 
 export interface Format {
@@ -151,20 +151,18 @@ export function fitToFormat(
   }
   const format = wanted ?? REDIS_7_4;
   const w = new ByteWriter(value.length * 2);
-  const fields = readTimedFields(new ByteReader(value, 1), kind);
-  if (format.timed !== null) for (let i = 2; i < fields.length; i += 3) fields[i] = String(moved(Number(fields[i])));
+  const fields = [...timedFields(new ByteReader(value, 1), kind)];
+  if (format.timed !== null) for (const field of fields) field.deadline = moved(field.deadline);
   w.u8((format.timed ?? RDB.hash) & 0xff);
   let first = Number.MAX_SAFE_INTEGER;
-  for (let i = 2; i < fields.length; i += 3) if (fields[i] !== '0') first = Math.min(first, Number(fields[i]));
+  for (const { deadline } of fields) if (deadline !== 0) first = Math.min(first, deadline);
   if (format.timed === RDB.timedFields) writeTime(w, first);
-  writeLength(w, fields.length / 3);
-  for (let i = 0; i < fields.length; i += 3) {
-    const deadline = Number(fields[i + 2]);
+  writeLength(w, fields.length);
+  for (const { name, value, deadline } of fields) {
     if (format.timed === RDB.timedFields) writeLength(w, deadline === 0 ? 0 : deadline - first + 1);
-    writeString(w, fields[i]);
-    writeString(w, fields[i + 1]);
+    writeString(w, name);
+    writeString(w, value);
     if (format.timed === RDB.valkeyTimedFields) writeTime(w, deadline === 0 ? -1 : deadline);
   }
-  const written = Buffer.from(w.buf.subarray(0, w.pos));
-  return { key: { ...key, value: written, version: format.version }, lost: format.timed === null };
+  return { key: { ...key, value: w.toBuffer(), version: format.version }, lost: format.timed === null };
 }
