@@ -19,11 +19,9 @@ export interface Connection {
   /** Runs statements without parameters. */
   exec(sql: string): Promise<void>;
   /**
-   * Runs one statement, which stays prepared. Its parameters are all `?`, or all numbered from `?1` on. The caller may
-   * change its buffers at once.
+   * Runs one statement, which stays prepared, and returns its rows, whose blobs are Buffers. Its parameters are all
+   * `?`, or all numbered from `?1` on. The caller may change its buffers at once.
    */
-  run(sql: string, ...params: unknown[]): Promise<void>;
-  /** As `run`, and returns the rows. Blobs are Buffers. */
   all<T>(sql: string, ...params: unknown[]): Promise<T[]>;
   close(): Promise<void>;
 }

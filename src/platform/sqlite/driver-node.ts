@@ -108,10 +108,6 @@ export class BuiltInConnection implements Connection {
     await this.ask('exec', sql);
   }
 
-  async run(sql: string, ...params: unknown[]): Promise<void> {
-    await this.ask('run', sql, params);
-  }
-
   all<T>(sql: string, ...params: unknown[]): Promise<T[]> {
     return this.ask('all', sql, params) as Promise<T[]>;
   }

@@ -38,21 +38,13 @@ export class PackageConnection implements Connection {
     return s;
   }
 
-  async run(sql: string, ...params: unknown[]): Promise<void> {
-    await this.call('run', sql, params);
-  }
-
   all<T>(sql: string, ...params: unknown[]): Promise<T[]> {
-    return this.call('all', sql, params) as Promise<T[]>;
-  }
-
-  private call(method: 'run' | 'all', sql: string, params: unknown[]): Promise<unknown> {
     return new Promise((resolve, reject) => {
       const statement = this.statement(sql, reject);
-      statement[method](params, (e: Error | null, rows: unknown) => {
+      statement.all(params, (e: Error | null, rows: unknown) => {
         if (isTooLongToKeep(params)) statement.bind([null], () => {});
         if (e) reject(e);
-        else resolve(rows);
+        else resolve(rows as T[]);
       });
     });
   }

@@ -73,8 +73,8 @@ export class Handle {
     return this.connection!.exec(sql);
   }
 
-  run(sql: string, ...params: unknown[]): Promise<void> {
-    return this.connection!.run(sql, ...params);
+  async run(sql: string, ...params: unknown[]): Promise<void> {
+    await this.all(sql, ...params);
   }
 
   all<T>(sql: string, ...params: unknown[]): Promise<T[]> {

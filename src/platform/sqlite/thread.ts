@@ -15,7 +15,7 @@ export type Row = Record<string, unknown>;
 
 export interface Question {
   connection: number;
-  action: 'open' | 'exec' | 'run' | 'all' | 'close';
+  action: 'open' | 'exec' | 'all' | 'close';
   /** For `open` this is the file, and `params` say whether it is read-only and whether it may be created. */
   sql: string;
   params: unknown[];
@@ -113,9 +113,7 @@ async function serve(port: MessagePort): Promise<void> {
     if (statement === undefined) statements.set(sql, (statement = db.prepare(sql)));
     const values = valuesFor(sql, params);
     try {
-      if (action === 'all') return statement.all(...values);
-      statement.run(...values);
-      return [];
+      return statement.all(...values);
     } finally {
       // `iterate` replaces the parameters, and runs nothing until its first row is requested.
       if (isTooLongToKeep(params)) statement.iterate().return?.();
