@@ -141,6 +141,8 @@ export interface Losses {
   readonly findings: readonly string[];
   /** The latest journal batch that is known to have been on disk before this start; 0 if that is unknown. */
   readonly journalReached: number;
+  /** The saved copies of files that were found damaged at startup. The engine continues without a part of each file. */
+  readonly setAside: readonly string[];
   note(finding: string): Promise<void>;
   clear(): Promise<void>;
 }
@@ -243,8 +245,6 @@ export interface Engine {
   verify(): Promise<string | null>;
   /** Sets the listener. An engine without a disk has nothing to report, and lacks this method. */
   listen?(listener: EngineListener): void;
-  /** The saved copies of files that were found damaged at startup. The engine continues without a part of each file. */
-  readonly setAside?: readonly string[];
   /** The record of lost data. Absent in an engine without files. */
   readonly losses?: Losses;
   /**

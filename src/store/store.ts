@@ -405,7 +405,7 @@ export class Store {
 
   /** A description of lost data or unrepaired damage for operators, or null if there is none. */
   get trouble(): string | null {
-    const [aside] = this.engine.setAside?.filter((name) => !name.startsWith('hints')) ?? [];
+    const [aside] = this.engine.losses?.setAside.filter((name) => !name.startsWith('hints')) ?? [];
     const cut = aside === undefined ? null : `the start could not read all of a file, and has kept it as ${aside}`;
     return this.loss.trouble ?? this.damage.trouble ?? cut;
   }

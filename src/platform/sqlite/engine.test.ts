@@ -226,8 +226,8 @@ test('a batch that fails its checksum is reported, and the file is set aside', a
   const size = fs.statSync(path.join(directory, 'journal.db')).size;
   engine = await open(directory);
   await assert.rejects(journal(engine), isCode('DATA_DAMAGED', /batch 77 .*set aside as journal\.db\.damaged-/));
-  assert.equal(engine.setAside.length, 1);
-  assert.equal(fs.statSync(path.join(directory, engine.setAside[0])).size, size);
+  assert.equal(engine.losses.setAside.length, 1);
+  assert.equal(fs.statSync(path.join(directory, engine.losses.setAside[0])).size, size);
   assert.ok(!fs.existsSync(path.join(directory, 'journal.db')));
   await engine.close();
 });
@@ -247,7 +247,7 @@ for (const name of ['data.db', 'journal.db', 'node.db']) {
       engine.open(),
       isCode('DATA_DAMAGED', new RegExp(`^${name} is damaged .* set aside as ${name}\\.damaged-`)),
     );
-    const [aside] = engine.setAside;
+    const [aside] = engine.losses.setAside;
     assert.deepEqual(fs.readFileSync(path.join(directory, aside)), bytes);
     await engine.close();
     engine = await open(directory);
@@ -263,7 +263,7 @@ test('a file that can not be opened is named, and is not set aside', async () =>
   const engine = new SqliteEngine({ directory, log: NO_LOG, cacheBytes: MB });
   await assert.rejects(engine.open(), isCode('IO', /can't open .*journal\.db/));
   await engine.close();
-  assert.deepEqual(engine.setAside, []);
+  assert.deepEqual(engine.losses.setAside, []);
 });
 
 test('a file without its table is reported', async () => {
@@ -583,7 +583,7 @@ for (const name of ['data.db', 'journal.db', 'node.db']) {
     const engine = new SqliteEngine({ directory, log: NO_LOG, cacheBytes: MB });
     await assert.rejects(engine.open(), isCode('SCHEMA_NEWER', /has schema 1000/));
     await engine.close();
-    assert.deepEqual(engine.setAside, []);
+    assert.deepEqual(engine.losses.setAside, []);
     assert.deepEqual(fs.readFileSync(file), bytes);
   });
 }

@@ -244,11 +244,6 @@ export class SqliteEngine extends RowReader implements Engine {
     return this.files;
   }
 
-  /** The names under which damaged files were set aside. */
-  get setAside(): readonly string[] {
-    return this.files.setAside;
-  }
-
   async getMeta(name: string): Promise<Buffer | null> {
     return (await this.metaOf(name.startsWith('rows.') ? this.data : this.node)).get(name) ?? null;
   }

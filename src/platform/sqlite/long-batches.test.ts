@@ -159,7 +159,7 @@ test('a long batch that was fsynced is damaged and not torn, though no other lon
   const torn = await open(unsynced);
   assert.deepEqual(await read(torn), []);
   await torn.close();
-  const [aside] = torn.setAside;
+  const [aside] = torn.losses.setAside;
   assert.ok(fs.readFileSync(path.join(unsynced, aside)).includes('batch 2'), 'what follows is kept');
   assert.equal(fs.statSync(path.join(unsynced, `${aside}-1`)).size, 1000);
 });
