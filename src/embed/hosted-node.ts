@@ -6,7 +6,6 @@
 import type { Config } from '../config/config.ts';
 import { LuaVM } from '../lua/vm.ts';
 import { ThreadBeacon } from '../platform/net/beacon.ts';
-import { TcpTransport } from '../platform/net/tcp.ts';
 import { PassingTime, systemHost, systemRandom } from '../platform/os/system.ts';
 import { vectorLibraryLoader } from '../platform/vectors/library.ts';
 import type { Engine } from '../ports/engine.ts';
@@ -28,16 +27,12 @@ function engineFor(time: PausableTime, engine: Engine): Engine {
 }
 
 export class HostedNode {
-  readonly transport: NodeTransport;
   private serving: Serving | null = null;
   private beacon: ThreadBeacon | null = null;
   private readonly base = new PassingTime();
   private readonly time = new PausableTime(this.base);
+  readonly transport = new NodeTransport(this.time);
   private onKill = () => {};
-
-  constructor() {
-    this.transport = new NodeTransport(new TcpTransport(), this.time);
-  }
 
   /** Resolves when it listens. If that fails, nothing of it is left. */
   async start(config: Config, engine: Engine, log: Log): Promise<void> {

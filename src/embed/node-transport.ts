@@ -3,16 +3,15 @@
  * a process of its own.
  */
 
+import { TcpTransport } from '../platform/net/tcp.ts';
 import type { PausableTime } from '../ports/pausable-time.ts';
 import {
-  type CertificateFacts,
   type Connection,
   type ConnectionHandler,
   type ConnectOptions,
   type Listener,
   type ListenOptions,
   NOBODY,
-  type TlsOptions,
   type Transport,
 } from '../ports/transport.ts';
 
@@ -21,26 +20,21 @@ class NodeConnection implements Connection {
   /** True unless the node itself has paused reading from this connection. */
   reads = true;
   readonly inner: Connection;
+  readonly remote: string;
+  readonly local: string;
+  readonly fd: number;
+  readonly commonName?: string;
+  readonly isTls?: boolean;
 
   constructor(inner: Connection) {
     this.inner = inner;
+    this.remote = inner.remote;
+    this.local = inner.local;
+    this.fd = inner.fd;
+    this.commonName = inner.commonName;
+    this.isTls = inner.isTls;
   }
 
-  get remote(): string {
-    return this.inner.remote;
-  }
-  get local(): string {
-    return this.inner.local;
-  }
-  get fd(): number {
-    return this.inner.fd;
-  }
-  get commonName(): string | undefined {
-    return this.inner.commonName;
-  }
-  get isTls(): boolean | undefined {
-    return this.inner.isTls;
-  }
   write(buf: Buffer, start: number, end: number): boolean {
     return this.inner.write(buf, start, end);
   }
@@ -69,15 +63,14 @@ class NodeConnection implements Connection {
 export class NodeTransport implements Transport {
   /** The port to dial in place of this one; null for none. */
   detour: (port: number) => Promise<number> | null = () => null;
-  readonly readCertificate?: (tls: TlsOptions) => CertificateFacts;
-  private readonly base: Transport;
+  private readonly base = new TcpTransport();
+  readonly readTls = this.base.readTls.bind(this.base);
+  readonly readCertificate = this.base.readCertificate.bind(this.base);
   private readonly time: PausableTime;
   private readonly connections = new Set<NodeConnection>();
   private readonly listeners = new Set<Listener>();
 
-  constructor(base: Transport, time: PausableTime) {
-    this.base = base;
-    this.readCertificate = base.readCertificate?.bind(base);
+  constructor(time: PausableTime) {
     this.time = time;
   }
 
@@ -103,10 +96,6 @@ export class NodeTransport implements Transport {
         (error) => this.run(() => reject(error)),
       );
     });
-  }
-
-  readTls(tls: TlsOptions): void {
-    this.base.readTls?.(tls);
   }
 
   private adopt(inner: Connection): NodeConnection {
