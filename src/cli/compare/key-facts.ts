@@ -12,7 +12,7 @@ import { FRAME_BYTES } from '../../rdb/encoding.ts';
 import { headerOf, readHeader } from '../../rdb/filters.ts';
 import type { Reply } from '../client/connection.ts';
 import { listOf, pairs } from '../client/node-options.ts';
-import { type Call, deadlinesOf, elementsIn } from '../migrate/large-values.ts';
+import { type Call, deadlinesOf, scanPages } from '../migrate/large-values.ts';
 import { PageSize } from '../migrate/page-size.ts';
 import { hasMessage, pendingPages } from '../migrate/stream-groups.ts';
 
@@ -112,13 +112,7 @@ export class ValueReader {
     const isHash = type === 'hash';
     const size = await this.pageSize(isHash ? 'HLEN' : 'SCARD');
     const [values, deadlines] = [new Sum(), new Sum()];
-    let cursor = '0';
-    do {
-      const [[next, words]] = await size.read<[string, string[]]>((n) =>
-        call(isHash ? 'HSCAN' : 'SSCAN', key, cursor, 'COUNT', String(n)),
-      );
-      cursor = next;
-      const page = elementsIn(type, words);
+    for await (const page of scanPages(call, key, type, size)) {
       const times = isHash && this.allowances.hasFieldTtls ? await deadlinesOf(call, key, page) : [];
       for (const [i, { name, value }] of page.entries()) {
         // A server may list a field that has expired.
@@ -126,7 +120,7 @@ export class ValueReader {
         values.add(name, value);
         if (times[i]) deadlines.add(name, times[i]);
       }
-    } while (cursor !== '0');
+    }
     return { 'its value': String(values), 'the TTLs of its fields': String(deadlines) };
   }
 

@@ -59,8 +59,10 @@ export async function readLargeValue(call: Call, key: string, bytes: number): Pr
         if (LENGTHS[type] === undefined) return null;
         const length = Number(await call(LENGTHS[type], key));
         if (length === 0 && type !== 'stream') return null;
-        const pages = new Pages(call, key, length, new PageSize(bytes / Math.max(1, length)));
-        found = await (type === 'stream' ? pages.stream() : pages.collection(type));
+        const size = new PageSize(bytes / Math.max(1, length));
+        found = await (type === 'stream'
+          ? readStream(call, key, length, size)
+          : readCollection(call, key, type, length, size));
       }
       await call('MULTI');
       if ((await call('EXEC')) !== null && found !== null) return found;
@@ -145,94 +147,83 @@ export async function deadlinesOf(call: Call, key: string, page: readonly Elemen
   return times.map((at) => (at === -1 ? 0 : Math.max(1, at)));
 }
 
-class Pages {
-  private readonly call: Call;
-  private readonly key: string;
-  private readonly length: number;
-  private readonly size: PageSize;
+/** Yields the elements of a set, sorted set or hash in pages. */
+export async function* scanPages(call: Call, key: string, type: string, size: PageSize): AsyncGenerator<Element[]> {
+  const scan = `${type[0].toUpperCase()}SCAN`;
+  let cursor = '0';
+  do {
+    const [[next, words]] = await size.read<[string, string[]]>((n) => call(scan, key, cursor, 'COUNT', String(n)));
+    cursor = next;
+    yield elementsIn(type, words);
+  } while (cursor !== '0');
+}
 
-  constructor(call: Call, key: string, length: number, size: PageSize) {
-    this.call = call;
-    this.key = key;
-    this.length = length;
-    this.size = size;
+async function* listPages(call: Call, key: string, length: number, size: PageSize): AsyncGenerator<Element[]> {
+  for (let at = 0; at < length; ) {
+    const [words, count] = await size.read<string[]>((n) => call('LRANGE', key, String(at), String(at + n - 1)));
+    at += count;
+    yield elementsIn('list', words);
   }
+}
 
-  /** Reads a list, set, sorted set or hash. Returns null if the pages do not add up to the collection's length. */
-  async collection(type: string): Promise<DumpedValue | null> {
-    const isTimed = type === 'hash' && (await this.hasDeadlines());
-    const parts: Buffer[] = [];
-    let count = 0;
-    for await (const page of this.elements(type)) {
-      count += page.length;
-      parts.push(encodePage(page, isTimed ? await deadlinesOf(this.call, this.key, page) : null));
-    }
-    return count === this.length ? joinPages(type, count, parts, isTimed) : null;
+/** Reads a list, set, sorted set or hash. Returns null if the pages do not add up to the collection's length. */
+async function readCollection(
+  call: Call,
+  key: string,
+  type: string,
+  length: number,
+  size: PageSize,
+): Promise<DumpedValue | null> {
+  const isTimed = type === 'hash' && (await hasDeadlines(call, key, size));
+  const parts: Buffer[] = [];
+  let count = 0;
+  for await (const page of type === 'list' ? listPages(call, key, length, size) : scanPages(call, key, type, size)) {
+    count += page.length;
+    parts.push(encodePage(page, isTimed ? await deadlinesOf(call, key, page) : null));
   }
+  return count === length ? joinPages(type, count, parts, isTimed) : null;
+}
 
-  private async *elements(type: string): AsyncGenerator<Element[]> {
-    const { call, key, size } = this;
-    if (type === 'list') {
-      for (let at = 0; at < this.length; ) {
-        const [words, count] = await size.read<string[]>((n) => call('LRANGE', key, String(at), String(at + n - 1)));
-        at += count;
-        yield elementsIn(type, words);
-      }
-      return;
-    }
-    const scan = `${type[0].toUpperCase()}SCAN`;
-    let cursor = '0';
-    do {
-      const [[next, words]] = await size.read<[string, string[]]>((n) => call(scan, key, cursor, 'COUNT', String(n)));
-      cursor = next;
-      yield elementsIn(type, words);
-    } while (cursor !== '0');
+async function hasDeadlines(call: Call, key: string, size: PageSize): Promise<boolean> {
+  try {
+    for await (const page of scanPages(call, key, 'hash', size))
+      if ((await deadlinesOf(call, key, page)).some(Boolean)) return true;
+  } catch (error) {
+    // `HPEXPIRETIME` exists since Redis 7.4.
+    if (!isUnknownCommand(error)) throw error;
   }
+  return false;
+}
 
-  private async hasDeadlines(): Promise<boolean> {
-    try {
-      for await (const page of this.elements('hash'))
-        if ((await deadlinesOf(this.call, this.key, page)).some(Boolean)) return true;
-    } catch (error) {
-      // `HPEXPIRETIME` exists since Redis 7.4.
-      if (!isUnknownCommand(error)) throw error;
-    }
-    return false;
+async function readStream(call: Call, key: string, total: number, size: PageSize): Promise<DumpedValue | null> {
+  const nodes: Buffer[] = [];
+  let length = 0;
+  for (let from = '-'; length < total; ) {
+    const [page] = await size.read<[string, string[]][]>((n) => call('XRANGE', key, from, '+', 'COUNT', String(n)));
+    if (page.length === 0) return null;
+    const entries = page.map(([id, parts]) => ({ field: entryField(idOf(id)), data: encodeParts(parts), num: 0 }));
+    for (const node of nodesOf((add) => entries.forEach(add))) nodes.push(bytesOf((w) => writeNode(w, node)));
+    length += page.length;
+    from = `(${page.at(-1)![0]}`;
   }
-
-  async stream(): Promise<DumpedValue | null> {
-    const { call, key } = this;
-    const nodes: Buffer[] = [];
-    let length = 0;
-    for (let from = '-'; length < this.length; ) {
-      const [page] = await this.size.read<[string, string[]][]>((n) =>
-        call('XRANGE', key, from, '+', 'COUNT', String(n)),
-      );
-      if (page.length === 0) return null;
-      const entries = page.map(([id, parts]) => ({ field: entryField(idOf(id)), data: encodeParts(parts), num: 0 }));
-      for (const node of nodesOf((add) => entries.forEach(add))) nodes.push(bytesOf((w) => writeNode(w, node)));
-      length += page.length;
-      from = `(${page.at(-1)![0]}`;
-    }
-    const info = pairs(await call('XINFO', 'STREAM', key));
-    const groups = await readGroups(call, key);
-    const end = {
-      length,
-      last: idOf(info['last-generated-id']),
-      first: idOf((info['first-entry'] as Reply[] | null)?.[0] ?? '0-0'),
-      deleted: idOf(info['max-deleted-entry-id'] ?? '0-0'),
-      added: BigInt(String(info['entries-added'] ?? length)),
-      groups,
-      producers: producersIn(info),
-    };
-    const head = bytesOf((w) => {
-      w.u8(end.producers === null ? RDB.stream2 : RDB.stream5);
-      writeLength(w, nodes.length);
-    });
-    return {
-      value: Buffer.concat([head, ...nodes, bytesOf((w) => writeStreamEnd(w, end))]),
-      version: end.producers === null ? RDB_VERSION : PRODUCERS_RDB_VERSION,
-      ...(Number(info['iids-tracked']) > 0 && { whyNoProducers: 'it is read in pages, which lack their messages' }),
-    };
-  }
+  const info = pairs(await call('XINFO', 'STREAM', key));
+  const groups = await readGroups(call, key);
+  const end = {
+    length,
+    last: idOf(info['last-generated-id']),
+    first: idOf((info['first-entry'] as Reply[] | null)?.[0] ?? '0-0'),
+    deleted: idOf(info['max-deleted-entry-id'] ?? '0-0'),
+    added: BigInt(String(info['entries-added'] ?? length)),
+    groups,
+    producers: producersIn(info),
+  };
+  const head = bytesOf((w) => {
+    w.u8(end.producers === null ? RDB.stream2 : RDB.stream5);
+    writeLength(w, nodes.length);
+  });
+  return {
+    value: Buffer.concat([head, ...nodes, bytesOf((w) => writeStreamEnd(w, end))]),
+    version: end.producers === null ? RDB_VERSION : PRODUCERS_RDB_VERSION,
+    ...(Number(info['iids-tracked']) > 0 && { whyNoProducers: 'it is read in pages, which lack their messages' }),
+  };
 }
