@@ -7,7 +7,7 @@
  * one node to another could be missed at both. So during the sealing no partition may move, and no fallback node may
  * hand over the writes that it held when the backup began.
  */
-import { createHash } from 'node:crypto';
+import { createHash, type Hash } from 'node:crypto';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { CHECKSUMS, checksumOf, checksumsIn } from '../../platform/os/backup-checksums.ts';
@@ -106,11 +106,13 @@ class BackupSource {
       throw new Error('it is handing over keys that it holds for other nodes; try again when that is over');
   }
 
-  private async *pieces(name: string): AsyncGenerator<Buffer> {
+  /** Yields the bytes of a file of the backup, and adds them to `hash`. */
+  private async *pieces(name: string, hash?: Hash): AsyncGenerator<Buffer> {
     for (let at = 0; ; ) {
       const piece = Buffer.from(String(await this.step('READ', name, String(at))), 'latin1');
       if (piece.length === 0) return;
       at += piece.length;
+      hash?.update(piece);
       yield piece;
     }
   }
@@ -122,19 +124,11 @@ class BackupSource {
     if (checksums === null) throw new Error("its list of files can't be read");
     await fs.promises.writeFile(path.join(directory, CHECKSUMS), '', { flush: true, mode: PRIVATE_FILE_MODE });
     for (const [name, checksum] of checksums) {
+      const file = path.join(directory, name);
       const hash = createHash('sha256');
-      const file = await fs.promises.open(path.join(directory, name), 'wx', PRIVATE_FILE_MODE);
-      try {
-        for await (const piece of this.pieces(name)) {
-          hash.update(piece);
-          this.bytes += piece.length;
-          await file.appendFile(piece);
-        }
-        await file.sync();
-      } finally {
-        await file.close();
-      }
+      await fs.promises.writeFile(file, this.pieces(name, hash), { flag: 'wx', flush: true, mode: PRIVATE_FILE_MODE });
       if (hash.digest('hex') !== checksum) throw new Error(`${name} was damaged in transfer`);
+      this.bytes += fs.statSync(file).size;
     }
     await replaceFile(path.join(directory, CHECKSUMS), list);
     await this.step('END');

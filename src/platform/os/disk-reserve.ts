@@ -60,17 +60,12 @@ export class DiskReserve {
     return bavail * bsize < START_BYTES;
   }
 
-  private async fill(bytes: number): Promise<void> {
-    const handle = await fs.promises.open(this.file, 'w');
-    try {
-      // The bytes are random, so that a file system can't compress them.
-      const chunk = randomBytes(Math.min(bytes, CHUNK_BYTES));
-      for (let at = 0; at < bytes; at += chunk.length)
-        await handle.write(chunk, 0, Math.min(chunk.length, bytes - at), at);
-      await handle.datasync();
-    } finally {
-      await handle.close();
-    }
+  private fill(bytes: number): Promise<void> {
+    // The bytes are random, so that a file system can't compress them.
+    const chunk = randomBytes(Math.min(bytes, CHUNK_BYTES));
+    const chunks: Buffer[] = [];
+    for (let left = bytes; left > 0; left -= chunk.length) chunks.push(chunk.subarray(0, left));
+    return fs.promises.writeFile(this.file, chunks, { flush: true });
   }
 
   /** Deletes the reserve. Returns false when there was none. */
