@@ -58,12 +58,6 @@ export function crc64(bytes: Uint8Array, before: Crc = [0, 0]): Crc {
   return [high >>> 0, low >>> 0];
 }
 
-function* crcOf(bytes: Uint8Array): Work<Crc> {
-  let crc: Crc = [0, 0];
-  yield* inSlices(bytes.length, (from, to) => (crc = crc64(bytes.subarray(from, to), crc)), CRC_BYTES);
-  return crc;
-}
-
 export function writeLength(w: ByteWriter, n: number | bigint): void {
   if (n < 64) w.u8(Number(n));
   else if (n < 16384) {
@@ -154,7 +148,9 @@ export function hasChecksum(payload: Buffer): boolean {
 
 export function* checksumHolds(payload: Buffer): Work<boolean> {
   const foot = payload.length - FRAME_BYTES;
-  const [high, low] = yield* crcOf(payload.subarray(0, foot + 2));
+  let crc: Crc = [0, 0];
+  yield* inSlices(foot + 2, (from, to) => (crc = crc64(payload.subarray(from, to), crc)), CRC_BYTES);
+  const [high, low] = crc;
   return payload.readUInt32LE(foot + 2) === low && payload.readUInt32LE(foot + 6) === high;
 }
 

@@ -31,15 +31,12 @@ const PIECE_BYTES = 4096;
 
 export const ID_BYTES = 16;
 
-function u64(n: bigint): string {
-  const bytes = Buffer.alloc(8);
-  bytes.writeBigUInt64BE(n);
-  return bytes.latin1Slice();
-}
-
 /** An id in sixteen bytes, the highest first. */
 export function rawId(id: StreamId): string {
-  return u64(msOf(id)) + u64(seqOf(id));
+  const bytes = Buffer.alloc(ID_BYTES);
+  bytes.writeBigUInt64BE(msOf(id), 0);
+  bytes.writeBigUInt64BE(seqOf(id), 8);
+  return bytes.latin1Slice();
 }
 
 export function numbersIn(raw: string): [ms: bigint, seq: bigint] {
