@@ -3,12 +3,12 @@
  * `target-writer` sends these parts. The parts are generated one at a time, so a large key is never decoded as a whole.
  */
 
-import { ByteReader, ByteWriter, TruncatedError } from '../../base/bytes.ts';
+import { ByteReader, type ByteWriter, TruncatedError } from '../../base/bytes.ts';
 import { formatDouble } from '../../base/double.ts';
 import { decodeParts, FIRST_ID, idIn, idText, type StreamId } from '../../crdt/collections/stream.ts';
 import { HASH, LIST, SET, ZSET } from '../../crdt/core/kinds.ts';
 import { type Element, type Elements, readElements } from '../../rdb/elements.ts';
-import { readLength, readString, skipString, writeLength, writeString } from '../../rdb/encoding.ts';
+import { encode, readLength, readString, skipString, writeLength, writeString } from '../../rdb/encoding.ts';
 import { OF_MODULE } from '../../rdb/modules.ts';
 import { streamEntries } from '../../rdb/stream-nodes.ts';
 import { EMPTY_STREAM, readStreamEnd, withReleased, writeStreamEnd } from '../../rdb/streams.ts';
@@ -59,18 +59,11 @@ export function partsOfValue(value: Buffer, version: number, rules: PartRules): 
   return partsOfElements(readElements(r, kind), rules);
 }
 
-function seedOf(kind: number, write: (w: ByteWriter) => void): Buffer {
-  const w = new ByteWriter(64);
-  w.u8(kind);
-  write(w);
-  return w.buf.subarray(0, w.pos);
-}
-
 export function partsOfString(text: string, { key, partBytes }: PartRules): KeyParts {
   function* commands() {
     for (let at = 0; at < text.length; at += partBytes) yield ['APPEND', key, text.slice(at, at + partBytes)];
   }
-  return { seed: seedOf(RDB.string, (w) => writeString(w, '')), commands: commands(), length: text.length };
+  return { seed: Buffer.of(RDB.string, 0), commands: commands(), length: text.length };
 }
 
 /** Splits the elements of a collection into parts. Returns null if all elements have expired. */
@@ -79,7 +72,8 @@ export function partsOfElements({ type, all }: Elements, rules: PartRules): KeyP
   const next = rest.next();
   if (next.done) return null;
   const first = next.value;
-  const seed = seedOf(TYPES[type].kind, (w) => {
+  const seed = encode((w) => {
+    w.u8(TYPES[type].kind);
     writeLength(w, 1);
     writeElement(w, first);
   });
@@ -166,7 +160,8 @@ function partsOfStream(value: Buffer, edition: number, { key, hasLatestStreams }
     for (const group of groups) yield setPosition(key, group);
   }
   const kept = hasLatestStreams ? producers : null;
-  const seed = seedOf(kept === null ? RDB.stream2 : RDB.stream5, (w) => {
+  const seed = encode((w) => {
+    w.u8(kept === null ? RDB.stream2 : RDB.stream5);
     writeLength(w, 0);
     writeStreamEnd(w, { ...EMPTY_STREAM, producers: kept });
   });

@@ -6,14 +6,14 @@
  * `WATCH` verifies that the key did not change between the pages.
  */
 
-import { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { ByteReader } from '../../base/bytes.ts';
 import { parseDouble } from '../../base/double.ts';
 import { atOnce } from '../../base/time-slices.ts';
-import { bytesOf as bytesOfLayers } from '../../crdt/collections/bloom.ts';
+import { bytesOf } from '../../crdt/collections/bloom.ts';
 import { encodeParts, entryField } from '../../crdt/collections/stream.ts';
 import { BLOOM, TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import type { Element } from '../../rdb/elements.ts';
-import { PRODUCERS_RDB_VERSION, RDB_VERSION, TIMED_RDB_VERSION, writeLength } from '../../rdb/encoding.ts';
+import { encode, PRODUCERS_RDB_VERSION, RDB_VERSION, TIMED_RDB_VERSION, writeLength } from '../../rdb/encoding.ts';
 import { readHeader, writeLayers } from '../../rdb/filters.ts';
 import { nodesOf, writeNode } from '../../rdb/stream-nodes.ts';
 import { type ProducerFacts, unlessUnused, writeStreamEnd, writeTime } from '../../rdb/streams.ts';
@@ -77,16 +77,14 @@ export async function readLargeValue(call: Call, key: string, bytes: number): Pr
 async function readChunks(call: Call, key: string): Promise<DumpedValue | null> {
   const chunkAt = (cursor: number) => call('BF.SCANDUMP', key, String(cursor)) as Promise<[number, string]>;
   const layers = readHeader((await chunkAt(0))[1]);
-  const bits = Buffer.alloc(bytesOfLayers(layers));
+  const bits = Buffer.alloc(bytesOf(layers));
   for (let at = 0; at < bits.length; ) {
     const [next, chunk] = await chunkAt(at + 1);
     at += bits.write(chunk, at, 'latin1');
     if (chunk === '' || next !== at + 1) return null;
   }
   const r = new ByteReader(bits);
-  const value = bytesOf((w) =>
-    atOnce(writeLayers(w, layers, (_, from, to) => bits.subarray(r.skip(to - from), r.pos))),
-  );
+  const value = encode((w) => atOnce(writeLayers(w, layers, (_, from, to) => bits.subarray(r.skip(to - from), r.pos))));
   return { value, version: RDB_VERSION };
 }
 
@@ -98,12 +96,6 @@ function producersIn(info: Record<string, Reply>): ProducerFacts | null {
     counts: { added: Number(info['iids-added']), duplicates: Number(info['iids-duplicates']) },
     messages: [],
   });
-}
-
-export function bytesOf(write: (w: ByteWriter) => void): Buffer {
-  const w = new ByteWriter(1024);
-  write(w);
-  return Buffer.from(w.buf.subarray(0, w.pos));
 }
 
 /** Returns the elements of a list, set, sorted set or hash, given the words of a reply that lists them. */
@@ -120,7 +112,7 @@ export function elementsIn(type: string, words: readonly string[]): Element[] {
  * @param deadlines the deadlines of a hash's fields; null if none of the hash's fields has one
  */
 export function encodePage(page: readonly Element[], deadlines: readonly number[] | null): Buffer {
-  return bytesOf((w) => {
+  return encode((w) => {
     for (const [i, element] of page.entries()) {
       if (deadlines !== null) writeLength(w, deadlines[i]);
       writeElement(w, element);
@@ -130,7 +122,7 @@ export function encodePage(page: readonly Element[], deadlines: readonly number[
 
 /** Joins the results of `encodePage`, which have `count` elements in all. */
 export function joinPages(type: string, count: number, pages: readonly Buffer[], isTimed: boolean): DumpedValue {
-  const head = bytesOf((w) => {
+  const head = encode((w) => {
     w.u8(isTimed ? RDB.timedFields : RDB[type as 'list' | 'set' | 'zset' | 'hash']);
     // Each deadline is stored as its distance from this base time, plus one. With base 1, that is the deadline itself.
     if (isTimed) writeTime(w, 1);
@@ -202,7 +194,7 @@ async function readStream(call: Call, key: string, total: number, size: PageSize
     const [page] = await size.read<[string, string[]][]>((n) => call('XRANGE', key, from, '+', 'COUNT', String(n)));
     if (page.length === 0) return null;
     const entries = page.map(([id, parts]) => ({ field: entryField(idOf(id)), data: encodeParts(parts), num: 0 }));
-    for (const node of nodesOf((add) => entries.forEach(add))) nodes.push(bytesOf((w) => writeNode(w, node)));
+    for (const node of nodesOf((add) => entries.forEach(add))) nodes.push(encode((w) => writeNode(w, node)));
     length += page.length;
     from = `(${page.at(-1)![0]}`;
   }
@@ -217,12 +209,12 @@ async function readStream(call: Call, key: string, total: number, size: PageSize
     groups,
     producers: producersIn(info),
   };
-  const head = bytesOf((w) => {
+  const head = encode((w) => {
     w.u8(end.producers === null ? RDB.stream2 : RDB.stream5);
     writeLength(w, nodes.length);
   });
   return {
-    value: Buffer.concat([head, ...nodes, bytesOf((w) => writeStreamEnd(w, end))]),
+    value: Buffer.concat([head, ...nodes, encode((w) => writeStreamEnd(w, end))]),
     version: end.producers === null ? RDB_VERSION : PRODUCERS_RDB_VERSION,
     ...(Number(info['iids-tracked']) > 0 && { whyNoProducers: 'it is read in pages, which lack their messages' }),
   };

@@ -1,9 +1,10 @@
 /** Splits a JSON document or Bloom filter that is too large for one command into parts (see `key-parts`). */
-import { ByteReader, ByteWriter, TruncatedError } from '../../base/bytes.ts';
+import { ByteReader, TruncatedError } from '../../base/bytes.ts';
 import { atOnce } from '../../base/time-slices.ts';
 import { BLOOM, DOCUMENT } from '../../crdt/core/kinds.ts';
 import { isArray, isContainer, membersOf } from '../../json/text.ts';
 import { readDocument, writeDocument } from '../../rdb/documents.ts';
+import { encode } from '../../rdb/encoding.ts';
 import { type DumpedFilter, headerOf, readFilter } from '../../rdb/filters.ts';
 import { readModuleType } from '../../rdb/modules.ts';
 import { RDB } from '../../rdb/values.ts';
@@ -55,7 +56,5 @@ function partsOfDocument(whole: string, { key, partBytes }: PartRules): KeyParts
     for (const batch of inBatches(membersOf(array), bytesOf, partBytes))
       yield ['JSON.ARRAPPEND', key, path, ...batch.map(([, value]) => begun(value))];
   }
-  const w = new ByteWriter(64);
-  atOnce(writeDocument(w, [begun(whole)]));
-  return { seed: w.toBuffer(), commands: fill('$', whole) };
+  return { seed: encode((w) => atOnce(writeDocument(w, [begun(whole)]))), commands: fill('$', whole) };
 }

@@ -7,11 +7,11 @@
 import { atOnce } from '../../base/time-slices.ts';
 import { DOCUMENT, TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import { writeDocument } from '../../rdb/documents.ts';
-import { RDB_VERSION, writeString } from '../../rdb/encoding.ts';
+import { encode, RDB_VERSION, writeString } from '../../rdb/encoding.ts';
 import { RDB } from '../../rdb/values.ts';
 import { isUnknownCommand } from '../client/connection.ts';
 import type { SnapshotKey } from '../redis-files/rdb-reader.ts';
-import { bytesOf, type Call, deadlinesOf, elementsIn, encodePage, joinPages } from './large-values.ts';
+import { type Call, deadlinesOf, elementsIn, encodePage, joinPages } from './large-values.ts';
 
 type Found = Pick<SnapshotKey, 'value' | 'version' | 'why'>;
 
@@ -44,7 +44,7 @@ async function readWhole(call: Call, key: string, type: string, [name, ...args]:
   const reply = (await call(name, key, args)) as string | string[] | null;
   if (reply === null) return MISSING;
   if (typeof reply === 'string') {
-    const value = bytesOf((w) => {
+    const value = encode((w) => {
       if (type !== 'string') return atOnce(writeDocument(w, [reply]));
       w.u8(RDB.string);
       writeString(w, reply);
