@@ -64,10 +64,7 @@ export async function startConsole(address: Address, port: number | null = null)
     facts: question(z.object({ db, keys: z.array(bytes).max(MAX_ASKED_KEYS) }), async (q) =>
       (await aboutKeys(nodes, q.db, q.keys)).map((found) => found && { ...found, group: observer.groupOf(found.key) }),
     ),
-    create: question(z.object({ ...key, ...NEW_KEY.shape }), async (q) => {
-      await create(nodes, q.db, q.key, q);
-      return {};
-    }),
+    create: question(z.object({ ...key, ...NEW_KEY.shape }), (q) => create(nodes, q.db, q.key, q)),
     run: question(z.object({ node: z.string(), db, line: bytes }), (q) => runLine(nodes, q.node, q.db, q.line)),
     read: question(z.object(key), (q) => readKey(nodes, observer, q.db, q.key)),
     page: question(z.object({ ...key, match: bytes, from: z.string() }), (q) =>
@@ -75,10 +72,7 @@ export async function startConsole(address: Address, port: number | null = null)
     ),
     document: question(z.object({ ...key, path: bytes }), (q) => readDocument(nodes, q.db, q.key, q.path)),
     filter: question(z.object(key), (q) => readFilter(nodes, q.db, q.key)),
-    change: question(z.object({ ...key, change: CHANGE }), async (q) => {
-      await change(nodes, q.db, q.key, q.change);
-      return {};
-    }),
+    change: question(z.object({ ...key, change: CHANGE }), (q) => change(nodes, q.db, q.key, q.change)),
     settle: question(z.object({ ...key, value: bytes, context: z.string(), deadline: time }), async (q) => {
       await settle(nodes, q.db, q.key, q);
       return readKey(nodes, observer, q.db, q.key);

@@ -129,7 +129,8 @@ export class ConsoleServer {
       return json(400, { error: 'the body of the request is not valid JSON' });
     }
     try {
-      json(200, await this.answers[name](question));
+      const result = await this.answers[name](question);
+      json(200, result === undefined ? {} : result);
     } catch (error) {
       json(error instanceof Refused ? 400 : 502, { error: error instanceof Error ? error.message : String(error) });
     }
