@@ -3,6 +3,7 @@
  * and print them as tables or JSON.
  */
 
+import { isUtf8 } from 'node:buffer';
 import { type Command, Option } from 'commander';
 import { maxOf } from '../../base/lists.ts';
 import { hostAndPort } from '../../services/keyspace/endpoints.ts';
@@ -215,6 +216,12 @@ export function printLine(line: string): void {
 /** Prints progress and warnings to standard error, so that standard output holds only the answer. */
 export function printProgress(line: string): void {
   process.stderr.write(`${line}\n`);
+}
+
+/** Returns bytes for JSON: as text if they are valid UTF-8, and otherwise as `{ base64 }`. */
+export function printable(bytes: string): string | { base64: string } {
+  const buffer = Buffer.from(bytes, 'latin1');
+  return isUtf8(buffer) ? buffer.toString() : { base64: buffer.toString('base64') };
 }
 
 export function sayJson(value: unknown): void {

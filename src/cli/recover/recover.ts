@@ -30,6 +30,7 @@ import {
   connectTo,
   listOf,
   pairs,
+  printable,
   printProgress,
   splitAddress,
   type Target,
@@ -65,13 +66,6 @@ export const OUTCOMES = ['has', 'replaced', 'deleted', 'lacks', 'no trace', 'exp
 export type Outcome = (typeof OUTCOMES)[number];
 
 // ---------------------------------------------------------------------- lines
-
-/** Returns bytes as text if they are valid UTF-8, and otherwise as `{ base64 }`. */
-export function printable(bytes: string): string | { base64: string } {
-  const buffer = Buffer.from(bytes, 'latin1');
-  const text = buffer.toString('utf8');
-  return Buffer.from(text, 'utf8').equals(buffer) ? text : { base64: buffer.toString('base64') };
-}
 
 /** Applies `printable` to all strings of an object. */
 function printableFields(fields: Record<string, string | number | string[]>): object {

@@ -3,7 +3,6 @@
  * they cannot inject terminal control sequences.
  */
 
-import { isUtf8 } from 'node:buffer';
 import { bytesOf } from '../../config/file-text.ts';
 import { quote } from '../../session/monitor.ts';
 import { ToolConnection } from '../client/connection.ts';
@@ -13,6 +12,7 @@ import {
   listOf,
   pairs,
   percent,
+  printable,
   printLine,
   printProgress,
   size,
@@ -80,11 +80,8 @@ function sizeLines({ keys, measuredKeys, bytes, memoryBytes, largest, prefixes }
 
 /** Formats the result as JSON. A name that is not UTF-8 becomes `{ base64 }`, and invisible characters are escaped. */
 function jsonOf(top: Top): string {
-  const named = (field: string, value: unknown) => {
-    if (field !== 'key' && field !== 'prefix') return value;
-    const bytes = Buffer.from(value as string, 'latin1');
-    return isUtf8(bytes) ? bytes.toString() : { base64: bytes.toString('base64') };
-  };
+  const named = (field: string, value: unknown) =>
+    field === 'key' || field === 'prefix' ? printable(value as string) : value;
   const escaped = (unit: string) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`;
   return JSON.stringify(top, named, 2).replace(/(?!\n)[\p{Cc}\p{Cf}]/gu, (c) => c.split('').map(escaped).join(''));
 }
