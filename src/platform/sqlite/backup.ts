@@ -14,6 +14,7 @@ import { CHECKSUMS, checksumLine, checksumOf } from '../os/backup-checksums.ts';
 import { makePrivateDirectory, PRIVATE_FILE_MODE } from '../os/backup-permissions.ts';
 import { replaceFile } from '../os/replace-file.ts';
 import { DATA, Handle, JOURNAL, JOURNAL_PAGE_BYTES, NODE } from './files.ts';
+import type { JournalFile } from './journal-file.ts';
 import { parseLocation } from './long-batches.ts';
 
 /** The name prefix of the subdirectories of the data directory in which backups wait to be downloaded. */
@@ -29,13 +30,12 @@ const LEAVES_SHARE = 1 / 8;
 /** What a backup needs of its engine. */
 export interface BackupSource {
   readonly directory: string;
-  readonly journal: Handle;
+  readonly journal: JournalFile;
   readonly node: Handle;
   /** Estimates the size of a backup in bytes. */
   bytes(): Promise<number>;
-  /** Prevents the deletion of journal batches until `releaseJournal` is called. */
-  keepJournal(): Promise<void>;
-  releaseJournal(): Promise<void>;
+  /** Throws if a file of the engine was deleted or moved. */
+  checkFiles(): Promise<void>;
 }
 
 /** Throws if the directory is an unfinished backup. A server may be started on a finished one. */
@@ -108,7 +108,9 @@ export class SqliteBackup implements Backup {
     return this.next(async () => {
       await this.claim();
       await this.expectRoom();
-      await this.original.keepJournal();
+      // The backup opens `data.db` by its path, so that path must still lead to the open file.
+      await this.original.checkFiles();
+      this.original.journal.keepFor(this);
       const rows = new Handle(path.join(this.original.directory, DATA));
       await rows.open('copier');
       try {
@@ -143,7 +145,7 @@ export class SqliteBackup implements Backup {
   seal(): Promise<void> {
     return this.next(async () => {
       await this.copyJournal();
-      await this.original.releaseJournal();
+      await this.original.journal.releaseFor(this);
       await this.original.node.exec(vacuumInto(await this.make(NODE)));
       let lines = '';
       for (const name of this.made.filter((name) => name !== CHECKSUMS)) {
@@ -158,7 +160,7 @@ export class SqliteBackup implements Backup {
 
   /** Copies the journal a few batches at a time, because clients' writes share the journal's only connection. */
   private async copyJournal(): Promise<void> {
-    const { journal } = this.original;
+    const journal = this.original.journal.handle;
     const [{ last }] = await journal.all<{ last: number }>('SELECT coalesce(max(seq), 0) AS last FROM batches');
     const [{ sql }] = await journal.all<{ sql: string }>("SELECT sql FROM sqlite_master WHERE name = 'batches'");
     const [{ user_version: version }] = await journal.all<{ user_version: number }>('PRAGMA user_version');
@@ -215,7 +217,7 @@ export class SqliteBackup implements Backup {
   }
 
   private async clear(): Promise<void> {
-    await this.original.releaseJournal();
+    await this.original.journal.releaseFor(this);
     if (this.isStaged) await fs.promises.rm(this.directory, { recursive: true, force: true });
     // The empty checksum file is removed last, because it marks the directory as an unfinished backup.
     else if (!this.isSealed)

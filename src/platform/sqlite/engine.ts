@@ -373,21 +373,15 @@ export class SqliteEngine extends RowReader implements Engine {
   }
 
   private newBackup(directory: string | null): Backup {
-    const { journal } = this;
     const original: BackupSource = {
       directory: this.options.directory,
-      journal: journal.handle,
+      journal: this.journal,
       node: this.node,
       bytes: async () => {
         const { pages, empty } = await this.data.pages();
         return (pages - empty) * DATA_PAGE_BYTES + (await this.size()).journal;
       },
-      keepJournal: async () => {
-        // The backup opens `data.db` by its path, so that path must still lead to the open file.
-        await this.checkFiles();
-        journal.keepFor(backup);
-      },
-      releaseJournal: () => journal.releaseFor(backup),
+      checkFiles: () => this.checkFiles(),
     };
     const backup: Backup = new SqliteBackup(original, directory, () => this.backups.delete(backup));
     this.backups.add(backup);
