@@ -5,6 +5,7 @@
  *
  * - A flush in one site would delete a key of the other, or a library of one site would replace a library of the other.
  * - One site is a restored backup of a site that the other knows. Changes to a copy must not reach the original.
+ * - One site is linked with a site that the other has forgotten, and so may hold keys that were deleted long ago.
  * - Neither site has the other in `site-seeds`. An address may have been reassigned to an unrelated cluster.
  *
  * Each end decides for itself, and saves the other site in its list before it accepts any data from that site. A site
@@ -23,6 +24,7 @@ import type { SiteBus } from './site-bus.ts';
 import {
   highestFloors,
   MAX_SITES,
+  readEntries,
   readEntry,
   type SiteEntry,
   type SiteList,
@@ -42,8 +44,10 @@ interface SiteFacts {
   /** True if the sender has the receiver in its `site-seeds`. */
   readonly hasAsSeed: boolean;
   readonly partitions: number;
-  /** The hash of the site's `linearizable-keys`, which affects the slots of keys. It comes last in a message. */
+  /** The hash of the site's `linearizable-keys`, which affects the slots of keys. */
   readonly groups: number;
+  /** The site's list of sites. It comes last in a message, after `groups`. A node of 0.7.0 sends none. */
+  readonly known: readonly SiteEntry[];
   /** The internal index of the database for each number that clients `SELECT`. `SWAPDB` changes this mapping. */
   readonly databases: readonly number[];
   readonly libraries: readonly LibraryVersion[];
@@ -77,12 +81,12 @@ export class Admission {
     this.rpc.on(ASK_SITE_FACTS, (peer, _, w) => {
       const own = this.ownFacts(nodeOf(peer));
       writeFacts(w, own);
-      w.u53(own.groups);
+      writeEnd(w, own);
     });
     this.rpc.on(ASK_ADMISSION, async (peer, r) => {
       const node = nodeOf(peer);
       const [facts, floors] = [readFacts(r), r.str()];
-      const theirs = { ...facts, groups: r.u53() };
+      const theirs = { ...facts, ...readEnd(r) };
       const commit = await this.judge(node, theirs);
       if (this.floors().join() !== floors)
         throw new Error('a database was flushed while the sites were being linked; the link is retried');
@@ -96,13 +100,13 @@ export class Admission {
    */
   async introduce(node: RemoteNode): Promise<void> {
     const r = await this.rpc.call(node.peer, ASK_SITE_FACTS, () => {}, SITE_TIMEOUT_MS);
-    const theirs = { ...readFacts(r), groups: r.u53() };
+    const theirs = { ...readFacts(r), ...readEnd(r) };
     const commit = await this.judge(node, theirs);
     const own = this.ownFacts(node);
     const ask = (w: ByteWriter) => {
       writeFacts(w, own);
       w.str(theirs.entry.floors.join());
-      w.u53(own.groups);
+      writeEnd(w, own);
     };
     await this.rpc.call(node.peer, ASK_ADMISSION, ask, SITE_TIMEOUT_MS).catch((error) => {
       throw error.isRefused ? new Error(`the other site refuses the link: ${error.message}`) : error;
@@ -122,6 +126,7 @@ export class Admission {
       hasAsSeed: this.events.isSeed(node),
       partitions: store.keys.partitions,
       groups: store.keys.groups.hash,
+      known: [...this.list.all],
       databases: store.keys.databasesByNumber.map((db) => db.index),
       libraries: server.libraries(),
     };
@@ -143,7 +148,10 @@ export class Admission {
       const own = this.ownFacts(node);
       if (own.entry.id === entry.id) throw new OwnSiteError('it is a node of the same site');
       const known = list.get(entry.id);
-      const why = whyUnfit(own, theirs) ?? (known ? whyNotAgain(known, theirs) : this.whyNotNew(own, theirs));
+      const why =
+        whyUnfit(own, theirs) ??
+        (known ? whyNotAgain(known, theirs) : this.whyNotNew(own, theirs)) ??
+        whyTainted(own, theirs);
       if (why !== null) throw new Error(why);
       return own;
     };
@@ -159,7 +167,7 @@ export class Admission {
         throw new Error('the consent of the members expired before the sites were linked; the link is retried');
       if (list.get(entry.id) === undefined) {
         deps.log.info({ site: siteNameOf(entry), id: entry.id }, 'a new site is linked');
-        list.merge([own.entry, entry]);
+        list.merge([own.entry, entry, ...theirs.known.filter((site) => site.isForgotten)]);
       }
       await list.save();
       node.nodeId = theirs.nodeId;
@@ -201,6 +209,15 @@ function whyUnfit(own: SiteFacts, theirs: SiteFacts): string | null {
   return null;
 }
 
+/** Refuses a first link that would let in the keys of a forgotten site. One end may already have heard of the other. */
+function whyTainted(own: SiteFacts, theirs: SiteFacts): string | null {
+  const entryAt = ({ known }: SiteFacts, id: string) => known.find((site) => site.id === id);
+  if (entryAt(own, theirs.entry.id) && entryAt(theirs, own.entry.id)) return null;
+  const outcast = own.known.find(({ id, isForgotten }) => entryAt(theirs, id)?.isForgotten === !isForgotten);
+  if (outcast === undefined) return null;
+  return `one of the two is linked with site ${siteNameOf(outcast)}, which the other has forgotten. Stop that site, and start the one that is linked with it empty`;
+}
+
 /**
  * Returns true if the node was removed from its site and still uses an older layout. Such a node may hold keys that
  * were deleted long ago.
@@ -231,7 +248,16 @@ function writeFacts(w: ByteWriter, facts: SiteFacts): void {
   }
 }
 
-function readFacts(r: ByteReader): Omit<SiteFacts, 'groups'> {
+function writeEnd(w: ByteWriter, { groups, known }: SiteFacts): void {
+  w.u53(groups);
+  writeList(w, known, (entry) => writeEntry(w, entry));
+}
+
+function readEnd(r: ByteReader): Pick<SiteFacts, 'groups' | 'known'> {
+  return { groups: r.u53(), known: r.done ? [] : readEntries(r) };
+}
+
+function readFacts(r: ByteReader): Omit<SiteFacts, 'groups' | 'known'> {
   return {
     entry: readEntry(r),
     nodeId: readField(r),

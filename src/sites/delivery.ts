@@ -33,6 +33,8 @@ export interface DeliveryState {
    */
   deliveredUpTo(site: RemoteSite, dirtyFlagsOnly: boolean): number;
   claims(): PartitionBits;
+  /** Returns true if this site has never been linked. */
+  isNew(): boolean;
 }
 
 /** The limits of a wait. It ends at `until`, in monotonic ms, or as soon as `isWanted` returns false. */
@@ -77,7 +79,7 @@ export class Delivery {
   awaitReceived(limit: WaitLimit): Promise<number> {
     // A new site knows no other site yet, so it waits for at least one.
     return this.count(
-      () => Math.max(1, this.state.sites.size),
+      () => (this.state.isNew() ? 1 : this.state.sites.size),
       limit,
       (site, own) =>
         this.repeat(own, async (ms) => {
@@ -93,21 +95,21 @@ export class Delivery {
     { until, isWanted }: WaitLimit,
     wait: (site: RemoteSite, limit: WaitLimit) => Promise<boolean>,
   ): Promise<number> {
-    let count = 0;
+    const done = new Set<RemoteSite>();
+    // A site that is forgotten meanwhile no longer counts.
+    const count = () => [...this.state.sites.values()].filter((site) => done.has(site)).length;
     let isOver = false;
     const begun = new Set<RemoteSite>();
     await this.poll({ until, isWanted }, () => {
       for (const site of this.state.sites.values()) {
         if (begun.has(site)) continue;
         begun.add(site);
-        void wait(site, { until, isWanted: () => !isOver }).then((ok) => {
-          if (ok) count++;
-        });
+        void wait(site, { until, isWanted: () => !isOver }).then((ok) => ok && done.add(site));
       }
-      return count >= wanted();
+      return count() >= wanted();
     });
     isOver = true;
-    return count;
+    return count();
   }
 
   private deliver(site: RemoteSite, limit: WaitLimit): Promise<boolean> {

@@ -52,6 +52,8 @@ export class SiteLinks {
   readonly delivery: Delivery;
   /** Emits a remote node once that node and this node have admitted each other's sites. */
   readonly linked = new Listeners<RemoteNode>();
+  /** For each replicated map that crosses sites: returns true if a node has not confirmed all of its changes. */
+  readonly mapBacklogs: ((node: RemoteNode) => boolean)[] = [];
   private readonly admission: Admission;
   private readonly introductions = new WeakMap<RemoteNode, Introduction>();
   private dialled = new Set<string>();
@@ -80,6 +82,7 @@ export class SiteLinks {
       sites,
       deliveredUpTo: (site, dirtyFlagsOnly) => this.deliveredUpTo(site, dirtyFlagsOnly),
       claims: () => this.resync.updateClaims(),
+      isNew: () => list.isEmpty,
     });
     messages.on(HEARTBEAT, (peer, r) => this.onHeartbeat(nodeOf(peer), r));
     messages.on(FEED, (peer, r) => this.receiver.onFeed(nodeOf(peer), r.buf.subarray(r.pos, r.end)));
@@ -152,7 +155,8 @@ export class SiteLinks {
   deliveredUpTo(site: RemoteSite, dirtyFlagsOnly = false): number {
     if (!site.isReachable || this.deps.cluster.readiness.isStarting) return NEVER;
     const floors = this.sumOfFloors();
-    for (const node of site.nodes) if (node.confirmedFloors !== floors) return NEVER;
+    for (const node of site.nodes)
+      if (node.confirmedFloors !== floors || this.mapBacklogs.some((isBehind) => isBehind(node))) return NEVER;
     this.resync.updateClaims();
     return dirtyFlagsOnly ? site.dirtySince : Math.min(site.dirtySince, this.sender.inFlightSince(site));
   }

@@ -377,7 +377,8 @@ export class Expiry {
             continue;
           }
           const isNewer = keys.listener.notify !== null && deadline > this.announcedUpTo;
-          const upTo = isNewer || keys.isLogged(slot) ? keys.expiredUpTo(slot) : keys.removableUpTo(slot);
+          const usual = isNewer ? keys.expiredUpTo(slot) : keys.removableUpTo(slot);
+          const upTo = keys.isLogged(slot) ? keys.time.certainUpTo() : usual;
           if (deadline > upTo || keys.frozen?.moves(key) || keys.lock.hidesRow({ pos, key })) continue;
           if (shard.pendingReplay === null && !shard.has(key) && keys.mayRemove(slot))
             places.push({ db, key, slot, leaves: keys.isSoleMember ? NO_LEAVES : undefined });

@@ -192,6 +192,7 @@ export const backupSubcommands = family({ group: 'dynamo', flags: ['admin', 'nos
     arity: 3,
     summary: 'Writes a consistent copy of all data into an empty directory.',
     syntax: 'directory',
+    follows: true,
     handler: backup,
   },
   {

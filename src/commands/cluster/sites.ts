@@ -72,6 +72,7 @@ export const sitesSubcommand: CommandSpec = {
   name: 'sites',
   arity: -2,
   flags: ['noscript'],
+  follows: true,
   categories: ['connection'],
   summary:
     'Lists the other sites. UNREACHED lists the addresses that this node dials in vain, and why. FORGET removes one for good. WAIT waits until this many sites have what this site has acknowledged, SYNC until this site has what they have.',

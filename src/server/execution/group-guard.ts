@@ -8,6 +8,7 @@
  */
 import { NO_GROUP_COORDINATOR, ReplyError } from '../../base/errors.ts';
 import type { Command } from '../../commands/core/table.ts';
+import { isFlush } from '../../commands/scripting/rehearsal.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { KeyGroup } from '../../ring/key-groups.ts';
 import type { Runner } from './runner.ts';
@@ -51,14 +52,15 @@ export class GroupGuard {
         membershipOf(argv.str(positions[other]), groups[other]),
       );
     }
-    const isFlush = command.write && !command.keyed;
-    if (server.routing === null && (this.isMixed || this.group !== null || isFlush)) {
+    const isKeyless = command.write && !command.keyed;
+    if (server.routing === null && (this.isMixed || this.group !== null || isKeyless)) {
       // This node runs alone on a cluster member's data, so the group's other voters may have log entries that it
       // lacks.
-      if (server.whyIncomplete !== null && !isFlush) return NO_GROUP_COORDINATOR;
+      if (server.whyIncomplete !== null && !isKeyless) return NO_GROUP_COORDINATOR;
       if (command.write) keys.journal.requireSync();
     }
-    for (const group of server.sites?.mayExist ? new Set(groups) : [])
+    if (!server.sites?.mayExist) return null;
+    for (const group of isFlush(command) ? keys.groups.list : new Set(groups))
       if (group !== null && table.siteOwners!.ownerOf(group) === null) return ownerless(group);
     return null;
   }

@@ -9,6 +9,7 @@
  */
 import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { failToKeep } from '../../base/errors.ts';
+import { NameTally } from '../../base/name-tally.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import type { CallError, Rpc } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
@@ -71,6 +72,8 @@ export class ReplicatedMap<E extends SettingEntry> {
   private readonly sites: SiteLinks | null;
   /** The peers to which a message has failed, each with the `Rpc` of the bus on which to retry. */
   private readonly behind = new Map<Peer, Rpc>();
+  /** The number of unanswered messages to each peer. */
+  private readonly unanswered = new NameTally<Peer>();
   /** The earliest time of the next retry, in monotonic ms. */
   private nextRetryAt = 0;
 
@@ -173,6 +176,7 @@ export class ReplicatedMap<E extends SettingEntry> {
     const { rpc, nodeOf } = sites.bus;
     rpc.on(spec.rpc, (peer, r) => this.take(spec.readFromBus(r, nodeOf(peer).nodeId)));
     sites.linked.add(({ peer }) => void this.sendAll(peer, rpc));
+    sites.mapBacklogs.push(({ peer }) => this.behind.has(peer) || this.unanswered.get(peer) > 0);
   }
 
   /**
@@ -242,6 +246,7 @@ export class ReplicatedMap<E extends SettingEntry> {
 
   private async send(peer: Peer, rpc: Rpc, entries: ReadonlyMap<string, E>): Promise<CallError | null> {
     if (entries.size === 0) return null;
+    this.unanswered.add(peer, 1);
     try {
       await rpc.call(peer, this.spec.rpc, (w) => this.spec.writeToBus(w, entries), ANSWER_MS);
       return null;
@@ -249,6 +254,8 @@ export class ReplicatedMap<E extends SettingEntry> {
       const failure = error as CallError;
       if (!failure.isRefused) this.behind.set(peer, rpc);
       return failure;
+    } finally {
+      this.unanswered.add(peer, -1);
     }
   }
 }

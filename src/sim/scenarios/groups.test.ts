@@ -266,12 +266,31 @@ longTest('the site that owns a group writes it, and the others read', () => {
     await s.until('it has arrived', async () => (await s.call(b, 'GET', 'balance:a')) === '5', 1000);
     assert.match(String(await s.call(b, 'INCR', 'balance:a')), /^-READONLY/);
     assert.match(String(await s.call(a, 'SET', 'lock:a', 1)), /need a site-owner for the group locks/);
+    assert.match(String(await s.call(a, 'FLUSHALL')), /need a site-owner for the group locks/);
     s.cut(b);
     assert.equal(await s.call(a, 'INCR', 'balance:a'), 6);
     await s.time.sleep(10_000);
     await s.heal();
     await s.expectEverywhere('6', 'GET', 'balance:a');
   });
+});
+
+longTest("the owning site removes a group's expired keys that are only on disk", async () => {
+  for (const owner of [0, 1]) {
+    const settings = [
+      ['linearizable-keys', 'g', 'g:'],
+      ['site-owner', 'g:*', 'ab'[owner]],
+      ['enable-debug-command', 'yes'],
+    ];
+    const s = new SiteScene({ seed: 1, sizes: [1, 1], partitions: 16, settings });
+    const site = s.sites[owner];
+    await s.play(async () => {
+      await s.startAll();
+      assert.equal(await s.call(site, 'SET', 'g:k', 1, 'PX', 5000), 'OK');
+      assert.equal(await s.call(site, 'DEBUG', 'RELOAD'), 'OK');
+      await s.until('it is removed', async () => /expired_keys:1/.test(String(await s.call(site, 'INFO', 'stats'))));
+    });
+  }
 });
 
 longTest('a coordinator that has missed settled entries compares its store first', async () => {

@@ -35,6 +35,72 @@ test('what a forgotten site had sent to one site only is not missing in another 
   });
 });
 
+test('a new site does not bring back the data of a forgotten one, whichever it meets first', async () => {
+  for (const meetsForgottenFirst of [true, false]) {
+    const s = new SiteScene({ seed: 1, sizes: [1, 1] });
+    const [a, b] = s.sites;
+    await s.play(async () => {
+      await s.startAll();
+      s.cut(b);
+      assert.equal(await s.call(a, 'DYNAMO', 'SITES', 'FORGET', 'b'), 'OK');
+      await s.call(b, 'SET', 'k', 'stale');
+      const c = s.addSite(1);
+      s.setSeeds(c, [a, b]);
+      s.cut(c, [meetsForgottenFirst ? a : b]);
+      await c.startAll();
+      await s.time.sleep(10_000);
+      s.network.healAll();
+      await s.time.sleep(20_000);
+      assert.equal(await s.call(a, 'GET', 'k'), null);
+      const expected = meetsForgottenFirst
+        ? /linked with site b, which the other has forgotten/
+        : /name,c,id,\w+,state,in-step/;
+      assert.match(String(await s.call(a, 'DYNAMO', 'SITES')), expected);
+    });
+  }
+});
+
+test('SITES SYNC counts only the sites that are left, and ends when none is', () => {
+  const s = new SiteScene({ seed: 1, sizes: [1, 1, 1] });
+  const [a, , c] = s.sites;
+  return s.play(async () => {
+    await s.startAll();
+    s.cut(c);
+    let reply: unknown;
+    const waiting = s.call(a, 'DYNAMO', 'SITES', 'SYNC', 0).then((n) => (reply = n));
+    await s.time.sleep(1000);
+    await s.call(a, 'DYNAMO', 'SITES', 'FORGET', 'b');
+    await s.time.sleep(1000);
+    assert.equal(reply, undefined);
+    await s.call(a, 'DYNAMO', 'SITES', 'FORGET', 'c');
+    assert.equal(await waiting, 0);
+  });
+});
+
+test('SITES WAIT covers the earlier commands of its pipeline, functions and indexes', () => {
+  const s = new SiteScene({ seed: 1, sizes: [3, 1] });
+  const [a, b] = s.sites;
+  const library = "#!lua name=l\nredis.register_function('f', function() end)";
+  const writes = [
+    ['MSET', 'k1', '1', 'k2', '2', 'k3', '3', 'k4', '4'],
+    ['FUNCTION', 'LOAD', library],
+    ['FT.CREATE', 'i', 'SCHEMA', 't', 'TAG'],
+  ];
+  return s.play(async () => {
+    await s.startAll();
+    for (const write of writes) {
+      s.cut(b);
+      const wait = ['DYNAMO', 'SITES', 'WAIT', '1', '300'];
+      const outcomes = await a.client().pipeline(a.machines[0].address, [write, wait], 5000);
+      assert.deepEqual(outcomes.at(-1), { kind: 'ok', reply: 0 }, write[0]);
+      s.network.healAll();
+      assert.equal(await s.call(a, 'DYNAMO', 'SITES', 'WAIT', 1, 30_000), 1);
+      await s.ready();
+    }
+    assert.deepEqual(await s.call(b, 'FT._LIST'), ['i']);
+  });
+});
+
 for (const seed of seeds(0, 2, 10))
   scaledTest(`clients of hot keys get no error and no wait while a resync brings them (seed ${seed})`, () => {
     const s = new SiteScene({ seed, sizes: [3, 1], appendfsync: seed % 2 === 0 ? 'always' : 'everysec' });
