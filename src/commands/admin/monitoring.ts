@@ -105,7 +105,6 @@ const ADVICE: Record<string, string> = {
   command: 'Look at SLOWLOG for the commands that took long; commands over large values and KEYS are the usual ones.',
   'fast-command': 'Commands that should be fast were not: is the machine busy, or out of memory?',
   'journal-fsync': 'The disk is slow to sync. See appendfsync, and what else writes to that disk.',
-  fold: 'A checkpoint of the journal into the data file took long. A faster disk helps, and so does a larger maxmemory.',
 };
 
 function latencyDoctor(c: CommandContext): void {

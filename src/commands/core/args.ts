@@ -70,7 +70,7 @@ export function isFirstOf(argv: Argv, i: number, first: string, second: string):
 }
 
 /** Matches a number with digits other than 0 before its exponent. */
-const NOT_ZERO = /^[^ep]*[1-9a-f]/i;
+const NOT_ZERO = /^[^ep]*[1-9]|x[^p]*[1-9a-f]/i;
 
 /** Parses argument i as a double. Throws `error` for an invalid number, and for one that overflows or underflows. */
 export function double(argv: Argv, i: number, error = NOT_A_FLOAT): number {

@@ -235,7 +235,7 @@ export class Stats {
     this.ticks = this.tickUsec = this.inputLimitDisconnections = this.outputLimitDisconnections = 0;
     this.errors.clear();
     this.slow = new SlowCalls();
-    this.lazyFreed = 0;
+    this.lazyFreed = this.evictedClients = 0;
     for (const stat of commands) stat.clear();
   }
 }
