@@ -1,6 +1,7 @@
 // @isolation shared
 /** The tool acts on the node and the database that were named, and reports no success for work that it has not done. */
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
 import { longTest, test } from '../../src/sim/effort.ts';
 import { freshDirectory } from '../harness/directories.ts';
 import { freePort } from '../harness/ports.ts';
@@ -17,6 +18,8 @@ test('wrong or contradictory arguments end with 2', async () => {
   for (const line of [
     ...withPort.map((words) => `${words} -p ${port}`),
     'status -p abc',
+    `bench ${url}/5`,
+    `bench ${url} --clients 0`,
     `local x --dir ${freshDirectory()}`,
     `leave -u redis://127.0.0.1:1 --port ${port}`,
     `leave ${url} --host localhost`,
@@ -35,6 +38,15 @@ test('explain reads the database of its URL, and bench fails if every command do
   // The first command is sent unless the process stalls for the whole time.
   const bench = ['bench', '--seconds', '0.02', '--clients', '1', '--user', 'app', '-a', 'x', ...node.at];
   await eventually(() => fails(/per second +0\n.*every command has failed: NOPERM/s, ...bench));
+});
+
+longTest('a closed pipe does not turn a difference into a success', async (t) => {
+  const [source, target] = [await startNode(t), await startNode(t)];
+  await source.call('SET', 'only-here', '1');
+  const compare = launchTool(t, ['compare', source.url, target.url]);
+  compare.process.stdout!.destroy();
+  const [code] = await once(compare.process, 'exit');
+  assert.ok(code === 1 || code === 141, `exit code ${code}`);
 });
 
 test('repair names the members that it has skipped, and leave says when the node may stop', async (t) => {

@@ -6,7 +6,17 @@ import { setDefaultAutoSelectFamilyAttemptTimeout } from 'node:net';
 import { Cluster, Redis } from 'ioredis';
 import { FROZEN_MS } from './client/connection.ts';
 import { connectionOptions } from './client/dial.ts';
-import { CONNECT_MS, infoFields, loginOf, print, printProgress, type Target, withNode } from './client/node-options.ts';
+import {
+  CONNECT_MS,
+  databaseIn,
+  infoFields,
+  loginOf,
+  print,
+  printProgress,
+  type Target,
+  withNode,
+} from './client/node-options.ts';
+import { UsageError } from './client/usage-error.ts';
 
 export interface BenchOptions extends Target {
   seconds: number;
@@ -19,6 +29,7 @@ export interface BenchOptions extends Target {
 const ms = (x: number) => Number(x.toFixed(2));
 
 export async function bench(options: BenchOptions): Promise<void> {
+  if (databaseIn(options.url) !== undefined) throw new UsageError('bench uses database 0: give a URL without another');
   const isCluster = await withNode(options, async (node) => {
     const info = infoFields(String(await node.call('INFO', 'cluster')));
     if (info['cluster_enabled'] === '1') return true;

@@ -7,6 +7,8 @@ test('each node on a machine gets its own ports', () => {
   const said = ['--metrics-port', '9121', '--tls-port 6400', '--requirepass', 'a b', '--save'];
   const rest = ['--requirepass', 'a b', '--save', ''];
   assert.deepEqual(directivesOf(0, said), ['--metrics-port', '9121', '--tls-port', '6400', ...rest]);
+  const accented = ['--requirepass', 'sésame', '--majority-keys', 'clé:', '--logfile', 'journal-é'];
+  assert.deepEqual(directivesOf(1, accented), accented);
   assert.deepEqual(directivesOf(2, said), ['--metrics-port', '9123', '--tls-port', '6402', ...rest]);
   assert.deepEqual(directivesOf(1, ['--metrics-port', '0']), ['--metrics-port', '0']);
   assert.throws(() => directivesOf(0, ['x.conf']), /expected a directive/);

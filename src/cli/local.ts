@@ -10,7 +10,7 @@ import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { BUS_PORT_OFFSET } from '../base/limits.ts';
-import { parseArguments } from '../config/config.ts';
+import { asText, parseArguments } from '../config/config.ts';
 import { ALLOCATOR_SETTINGS } from '../platform/os/allocator.ts';
 import { type Reply, ToolConnection } from './client/connection.ts';
 import { infoFields, listOf, pairs, printLine, printProgress, sayJson, sleep } from './client/node-options.ts';
@@ -125,7 +125,9 @@ export function directivesOf(i: number, directives: readonly string[]): string[]
   if (file !== null) throw new UsageError(`'${file}': expected a directive, as in --appendfsync always`);
   return settings.flatMap(({ name, values }) => [
     `--${name}`,
-    ...(OWN_PORTS.includes(name) && Number(values[0]) > 0 ? [String(Number(values[0]) + i)] : values),
+    ...(OWN_PORTS.includes(name) && Number(values[0]) > 0
+      ? [String(Number(values[0]) + i)]
+      : values.map((word) => asText(name, word))),
   ]);
 }
 
@@ -199,7 +201,8 @@ export async function local(size: number, directives: string[], options: LocalOp
       );
     });
     const passwords = parseArguments(directives).settings.filter(({ name }) => name === 'requirepass');
-    return await new Cluster(nodes, { ...options, password: passwords.at(-1)?.values[0] ?? options.password }).run();
+    const [password = options.password] = passwords.at(-1)?.values.map((word) => asText('requirepass', word)) ?? [];
+    return await new Cluster(nodes, { ...options, password }).run();
   } finally {
     sites?.close();
   }
@@ -211,6 +214,7 @@ class Cluster {
   private stopping = false;
   private ready = false;
   private failed = false;
+  private hasWarned = false;
 
   constructor(nodes: LocalNode[], options: LocalOptions) {
     this.nodes = nodes;
@@ -293,7 +297,14 @@ class Cluster {
 
   private async announce(): Promise<void> {
     while (!this.stopping && this.running.length === this.nodes.length) {
-      if (await isReady(this.nodes, this.options.password).catch(() => false)) {
+      const outcome = await isReady(this.nodes, this.options.password).catch((error: Error) => error.message);
+      if (/NOAUTH|WRONGPASS|NOPERM/.test(String(outcome)) && !this.hasWarned) {
+        this.hasWarned = true;
+        printProgress(
+          `gramme: can't tell when the cluster is ready (${outcome}); give the default user's password with -a`,
+        );
+      }
+      if (outcome === true) {
         this.ready = true;
         if (this.options.json)
           sayJson({

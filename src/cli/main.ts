@@ -3,6 +3,7 @@
  * usage. `status --check` also exits with 1 if the cluster is not healthy, and `may-stop` if the node must not be
  * stopped.
  */
+import { constants } from 'node:os';
 import { Command, CommanderError, InvalidArgumentError } from 'commander';
 import { VERSION } from '../base/version.ts';
 import { MAX_DEPTH, MAX_HOT_MS, MAX_ROWS, MAX_SIZES_MS } from '../services/stats/top-limits.ts';
@@ -124,7 +125,7 @@ export async function main(argv: string[]): Promise<number> {
     .action((partition: number | undefined, target: Target) => repair(partition, target));
   onServer('bench', 'put some load on a node or a cluster')
     .option('--seconds <n>', 'how long', amount, 5)
-    .option('--clients <n>', 'requests in flight at once', amount, 50)
+    .option('--clients <n>', 'requests in flight at once', numberFrom(1), 50)
     .option('--keys <n>', 'different keys', amount, 100_000)
     .option('--size <bytes>', 'bytes of a value', amount, 100)
     .option('--reads <percent>', 'share of reads', amount, 50)
@@ -190,9 +191,11 @@ export async function main(argv: string[]): Promise<number> {
     .action(async (directory: string, options: RecoverOptions) => {
       code = await unlessSilent(() => recover(directory, options));
     });
-  // A reader that closes the pipe early, as in `gramme status | head`, is not a failure.
+  // A reader that closes the pipe early, as in `gramme status | head`, is no failure once the command has its result.
+  // Before that, the tool ends as SIGPIPE would end it.
+  let isDone = false;
   process.stdout.on('error', (error: NodeJS.ErrnoException) => {
-    if (error.code === 'EPIPE') process.exit(code);
+    if (error.code === 'EPIPE') process.exit(isDone ? code : 128 + constants.signals.SIGPIPE);
     throw error;
   });
   if (argv.length === 0) {
@@ -201,6 +204,7 @@ export async function main(argv: string[]): Promise<number> {
   }
   try {
     await program.parseAsync(argv, { from: 'user' });
+    isDone = true;
     return code;
   } catch (error) {
     if (error instanceof CommanderError) return error.exitCode === 0 ? 0 : 2;

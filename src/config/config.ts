@@ -450,6 +450,11 @@ export function asBytes(name: string, text: string): string {
   return BYTES.test(name) ? Buffer.from(text, 'utf8').latin1Slice() : text;
 }
 
+/** The reverse of `asBytes`. */
+export function asText(name: string, word: string): string {
+  return BYTES.test(name) ? textOf(word) : word;
+}
+
 const MAX_INCLUDE_DEPTH = 16;
 
 /** A file and what is in it, a character a byte (`file-text`). */

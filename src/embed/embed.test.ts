@@ -271,6 +271,26 @@ test('a write from before `settled` stays on every node if a cut follows at once
   }
 });
 
+longTest(
+  'a settled cluster serves its groups, has delivered its hints, and may have a node that has left',
+  async (t) => {
+    const nodes = await startCluster(3, { 'cluster-n': 1, 'linearizable-keys': 'locks lock:' });
+    t.after(() => nodes.stop());
+    const [redis, , last] = nodes.nodes.map((node) => connect(t, node));
+    assert.match(String(await redis.call('DYNAMO', 'GROUPS')), /state,serving/);
+    nodes.cut([0], [1, 2]);
+    await nodes.settled();
+    const keys = Array.from({ length: 3000 }, (_, i) => `k${i}`);
+    await Promise.all(keys.map((key) => redis.set(key, 'v')));
+    nodes.heal();
+    await nodes.settled();
+    assert.equal(await last.exists(...keys), keys.length);
+    for (const step of ['LEAVE', 'PLAN', 'COMMIT']) await last.call('DYNAMO', step);
+    await eventually(async () => assert.match(await last.info('dynamo'), /^member:0/m));
+    await nodes.settled();
+  },
+);
+
 test('others are served while a large collection is copied; in a transaction it is copied once', async (t) => {
   const server = await start();
   t.after(() => server.stop());

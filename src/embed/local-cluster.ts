@@ -10,6 +10,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { GrammeError } from '../base/errors.ts';
 import { isRtt, MAX_RTT_MS } from '../cli/relay.ts';
 import type { Cluster } from '../cluster/cluster.ts';
+import { whyGroupsNotReady } from '../cluster/group-status.ts';
 import type { ClusterShape, Directives, RunningCluster, RunningNode } from '../index.ts';
 import type { OpenLog } from '../platform/os/log.ts';
 import { digestOf } from '../store/digest.ts';
@@ -31,6 +32,8 @@ class Place implements RunningNode {
   readonly site: string;
   /** The id that the node has chosen, and keeps. */
   id = '';
+  /** True once the node has been a member. It may have left the ring since. */
+  hasJoined = false;
   /** Each start builds its configuration from these, so that the changes of `CONFIG SET` end with the node. */
   readonly directives: Directives;
   readonly engine = new MemoryEngine();
@@ -217,9 +220,10 @@ export class LocalCluster implements RunningCluster {
   private unsettled(): string | null {
     const up = this.places.filter((p) => p.state === 'up');
     for (const a of up) {
-      const { readiness, peers, ring, uncommitted } = a.cluster;
+      const { readiness, peers, ring, uncommitted, hints } = a.cluster;
       const name = `node ${this.places.indexOf(a)}`;
-      if (readiness.isStarting || !ring.isMember(a.id)) return `${name} is starting`;
+      a.hasJoined ||= ring.isMember(a.id);
+      if (readiness.isStarting || !a.hasJoined) return `${name} is starting`;
       if (ring.movingPartitions().length > 0) return `${name} sees ${ring.movingPartitions().length} partitions moving`;
       // The client may already have its reply from another replica, but a cut would still make this node drop its copy.
       if (uncommitted.isAnyOpen()) return `${name} waits for replicas to accept a write`;
@@ -229,7 +233,10 @@ export class LocalCluster implements RunningCluster {
         if (peers.isHealthy(b.id) !== reaches)
           return `${name} does not know yet that node ${this.places.indexOf(b)} is ${reaches ? 'there' : 'out of reach'}`;
         if (reaches && ring.digest() !== b.cluster.ring.digest()) return `${name} has another ring than others`;
+        if (reaches && hints.byOwner().has(b.id)) return `${name} has hints to deliver`;
       }
+      const why = whyGroupsNotReady(a.cluster, a.node.server.store.keys.groups);
+      if (why !== null) return `${name} is not ready: ${why}`;
     }
     return null;
   }

@@ -28,10 +28,10 @@ const PAGED_BYTES = 32 * 1024 * 1024;
 /** If the server does not report sizes, a value counts with this many bytes, or as the largest of the last batch. */
 const UNKNOWN_BYTES = 512 * 1024;
 
-/** Opens a binary connection, and logs in if the address has a password. */
+/** Opens a binary connection, and logs in if the address has a user or a password. */
 export async function login(address: Address): Promise<ToolConnection> {
   const { user, password } = address;
-  const words = password === '' ? undefined : [...(user === '' ? [] : [user]), password];
+  const words = user !== '' ? [user, password] : password === '' ? undefined : [password];
   const server = await ToolConnection.to(address, words, CONNECT_MS, true);
   server.keepAlive();
   return server;

@@ -74,7 +74,7 @@ export class RedisReplica {
       signal?.throwIfAborted();
       await replica.begin(address, from);
     } catch (error) {
-      replica.close();
+      replica.discard();
       throw error;
     }
     return replica;
@@ -105,7 +105,7 @@ export class RedisReplica {
   }
 
   private async begin({ user, password }: Address, from: Position | null): Promise<void> {
-    if (password !== '') await this.ask('AUTH', ...(user === '' ? [] : [user]), password);
+    if (user !== '' || password !== '') await this.ask('AUTH', ...(user === '' ? [] : [user]), password);
     await this.ask('REPLCONF', 'capa', 'eof', 'capa', 'psync2');
     const accepted = await this.ask('REPLCONF', 'version', VALKEY_RELEASE).catch((error) => {
       if (!(error instanceof SourceRefusalError)) throw error;
@@ -167,6 +167,12 @@ export class RedisReplica {
   close(): void {
     clearInterval(this.timer);
     this.socket.destroy();
+  }
+
+  /** Closes the connection, and frees the file with the bytes that have not been read. */
+  discard(): void {
+    this.close();
+    this.spool.close();
   }
 }
 

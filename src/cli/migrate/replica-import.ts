@@ -147,7 +147,7 @@ async function follow(
       if (targetWriter.pipeline.isGone) throw new Error(`the server that imports is gone: ${message}`);
       followers.onTrouble(source, `${nameOf(source)} is gone (${message})`);
     } finally {
-      replica.close();
+      replica.discard();
     }
   }
 }

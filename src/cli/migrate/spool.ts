@@ -13,6 +13,7 @@ export class Spool {
   private written = 0;
   private read = 0;
   private ended = false;
+  private isClosed = false;
   private failure: Error | null = null;
   private wake: () => void = () => {};
 
@@ -43,6 +44,14 @@ export class Spool {
     this.wake();
   }
 
+  /** Frees the file, and discards the bytes that have not been read. Nothing may be appended afterwards. */
+  close(): void {
+    if (!this.isClosed) fs.closeSync(this.file);
+    this.isClosed = true;
+    this.read = this.written = 0;
+    this.end(new Error('the connection was closed'));
+  }
+
   /** Yields the appended bytes as they arrive, until `end` is called. */
   async *chunks(): AsyncGenerator<Buffer> {
     for (;;) {
@@ -61,6 +70,5 @@ export class Spool {
       this.read += n;
       yield chunk.subarray(0, n);
     }
-    fs.closeSync(this.file);
   }
 }

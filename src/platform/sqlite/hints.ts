@@ -25,11 +25,12 @@ export class HintsFile {
   private open(): Promise<void> {
     const open = () => this.files.open(this.handle, HINTS, SCHEMA, 'NORMAL', 'EXCLUSIVE');
     // A damaged file has been set aside, so the second attempt creates a new one. Anti-entropy makes up for the lost
-    // Hints.
+    // hints.
     this.opening ??= open().catch((error) => {
       if (error.code !== 'DATA_DAMAGED') throw error;
       return open();
     });
+    this.opening.catch(() => (this.opening = null));
     return this.opening;
   }
 
