@@ -24,11 +24,13 @@ export const DELETE_DOCUMENT = 'ft.dropindex|document';
 /** The option `DD` finds up to FOUND_KEYS keys per search, and deletes DELETED_KEYS keys concurrently. */
 const FOUND_KEYS = 20_000;
 const DELETED_KEYS = 256;
+const REDEFINED = new ReplyError('ERR another client has changed the index meanwhile');
 export const COUNT_ALL = ['*', 'LIMIT', '0', '0'];
 
-/** Returns true if the index has the key, or lacks it only for its size. The key must have a prefix of the index. */
+/** Returns true if the index has the key, or lacks it only for its size. */
 function belongsTo(schema: Schema, { key, slot, type, state }: StoredKey, now: number): boolean {
-  const items = type === schema.keyType ? itemsShown(state!, type, now) : null;
+  const isCovered = type === schema.keyType && schema.prefixes.some((prefix) => key.startsWith(prefix));
+  const items = isCovered ? itemsShown(state!, type, now) : null;
   const doc = items && docOf(schema, { key, slot, due: 0, items });
   return doc !== null && (doc.failure === null || doc.failure === 'too large');
 }
@@ -41,10 +43,17 @@ export function deleteDocument(c: CommandContext): void {
   c.out.int(Number(belongs));
 }
 
-/** Deletes the keys of an index, also those that are too large for it. Deletes none unless the user may delete all. */
+/**
+ * Deletes the keys of an index, also those that are too large for it. Deletes none unless the user may delete all.
+ * Rejects if the name has got another definition meanwhile, which the caller must not drop.
+ */
 export async function deleteDocuments(server: Server, db: Database, id: string, access: Access | null): Promise<void> {
   const { searches, keys } = server;
-  const definition = searches.definitions.map.entries.get(id)!.value!;
+  const current = () => searches.definitions.map.entries.get(id)?.value ?? null;
+  const definition = current()!;
+  const mustBeSame = () => {
+    if ((current() ?? definition) !== definition) throw REDEFINED;
+  };
   const all = { id, access, countsFailures: true, listsTooLarge: true };
   const forbidden =
     access && (await searches.search({ ...all, args: COUNT_ALL, access: { ...access, isInverted: true } }));
@@ -60,16 +69,18 @@ export async function deleteDocuments(server: Server, db: Database, id: string, 
   try {
     for (let after: string | undefined; ; ) {
       const { hits } = await searches.search(after === undefined ? question : { ...question, after });
+      mustBeSame();
       for (let at = 0; at < hits.length; at += DELETED_KEYS) {
         const replies = await Promise.all(hits.slice(at, at + DELETED_KEYS).map(remove));
         const failed = replies.find((reply) => reply.startsWith('-'));
         if (failed !== undefined) throw new ReplyError(failed.slice(1, -2));
       }
-      if (hits.length < FOUND_KEYS) return;
+      if (hits.length < FOUND_KEYS) return mustBeSame();
       after = hits[hits.length - 1].key;
     }
   } catch (error) {
     if (!(error instanceof ReplyError) || !mayHaveDeleted) throw error;
-    throw new ReplyError(`${afterSomeSteps(error.message)}; the index stays, and some of its keys may be deleted`);
+    const fate = current() === null ? 'another client has dropped the index' : 'the index stays';
+    throw new ReplyError(`${afterSomeSteps(error.message)}; ${fate}, and some of its keys may be deleted`);
   }
 }

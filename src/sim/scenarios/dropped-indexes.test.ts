@@ -49,6 +49,26 @@ for (const [nodes, prefix, type] of cases<[number, string, keyof typeof INDEXES]
     }),
   );
 
+for (const redefinesFirst of [true, false])
+  longTest(`DD spares another index that takes the name ${redefinesFirst ? 'before' : 'after'} its search`, () =>
+    playSearch({ nodes: 1 }, async (c, cluster) => {
+      await c.run('FT.CREATE i PREFIX 1 old: SCHEMA n NUMERIC', 'HSET old:1 n 1', 'HSET new:1 n 1');
+      const { searches } = cluster.machines[0].server!;
+      const search = searches.search.bind(searches);
+      const redefine = () =>
+        new SearchClient(cluster).run('FT.DROPINDEX i', 'FT.CREATE i PREFIX 1 new: SCHEMA n NUMERIC');
+      searches.search = async (question) => {
+        if (redefinesFirst) await redefine();
+        const found = await search(question);
+        if (!redefinesFirst) await redefine();
+        return found;
+      };
+      const [dropped, ...rest] = await c.pipeline('FT.DROPINDEX i DD', 'EXISTS new:1', 'FT._LIST');
+      assert.match(String(dropped), /another client has changed the index/);
+      assert.deepEqual(rest, [1, ['i']]);
+    }),
+  );
+
 longTest('DD sends a coordinator of an older version only commands that it knows', () => {
   const tamper = (ports: { busVersions?: unknown }, { index }: Machine) => {
     if (index === 1) ports.busVersions = [MIN_BUS_VERSION, CHECKED_DROP_VERSION - 1];
