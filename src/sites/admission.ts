@@ -70,6 +70,8 @@ export class Admission {
   private readonly rpc: Rpc;
   private readonly events: AdmissionEvents;
   private readonly firstMeeting: FirstMeeting;
+  /** The ids of the sites that an accepted site has forgotten. They are refused even before its list has arrived. */
+  private readonly outcasts = new Set<string>();
 
   constructor(deps: SiteDeps, list: SiteList, firstMeeting: FirstMeeting, bus: SiteBus, events: AdmissionEvents) {
     this.deps = deps;
@@ -156,6 +158,7 @@ export class Admission {
       return own;
     };
     check();
+    for (const site of theirs.known) if (site.isForgotten) this.outcasts.add(site.id);
     const isFirst = () => list.others.length === 0 && list.get(entry.id) === undefined;
     const hasConsent = isFirst()
       ? await this.firstMeeting.prepare(entry.id, siteNameOf(entry), entry.floors)
@@ -182,6 +185,7 @@ export class Admission {
     const original = theirs.origins.find((id) => id === own.entry.id || list.get(id) !== undefined);
     if (original !== undefined || own.origins.includes(theirs.entry.id))
       return 'one of the two is a restored copy of a site that the other knows. Start it empty: it gets all keys from the other sites';
+    if (this.outcasts.has(theirs.entry.id)) return whyNotAgain({ ...theirs.entry, isForgotten: true }, theirs);
     if (!own.hasAsSeed && !theirs.hasAsSeed)
       return 'the two sites have never been linked, and neither has the other in site-seeds';
     if (own.linked + theirs.linked + 2 > MAX_SITES) return `at most ${MAX_SITES} sites can be linked`;
