@@ -121,6 +121,8 @@ export async function leave(target: WaitOptions): Promise<void> {
     const reply = await node.call('DYNAMO', 'PLAN');
     if (reply !== null) await node.call('DYNAMO', 'COMMIT');
     const end = await awaitTransfers(node, target);
+    if (target.wait !== false && (await nodesAt(node)).some((n) => n['state'] === 'self' && n['member'] === 1))
+      throw new Error("another layout has won, and the node is still a member: run 'gramme leave' again");
     if (target.json) sayJson({ left: true, ...end });
     else if (target.wait === false) printLine("stop it only when 'gramme may-stop --wait' on this node says yes");
     else printLine('the other nodes have everything that this one held: it can be stopped');

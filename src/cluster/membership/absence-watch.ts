@@ -86,6 +86,7 @@ export class AbsenceWatch {
       this.savedAt = now;
       this.saveAbsences();
     }
+    if (seesMajority(members)) this.expelDeadLeavers();
     const verdict = judgeAbsences({
       self,
       members,
@@ -121,6 +122,15 @@ export class AbsenceWatch {
     );
     this.membership.expel(verdict.expel, 'tombstone-grace');
     this.membership.advance(next);
+  }
+
+  /** Expels overdue nodes that stopped before they had handed over their keys, since they hold back tombstones too. */
+  private expelDeadLeavers(): void {
+    const { lastHeard, ring } = this.membership;
+    const graceMs = this.options.tombstoneGrace();
+    for (const id of lastHeard.outsiders())
+      if (graceMs > 0 && this.membership.holdsKeys(id) && !ring.isOwner(id) && lastHeard.silentMs(id) >= graceMs)
+        this.membership.expel(id, 'tombstone-grace');
   }
 
   private saveAbsences(): void {

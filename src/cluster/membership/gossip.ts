@@ -12,13 +12,13 @@
  * Entries are never deleted, because a node behind a network partition could bring a deleted entry back. Seeds are
  * contacted forever, so that separated parts of a cluster always find each other.
  *
- * Gossip carries only the version and hash of the layout (the assignment of partitions to members). It does not decide
+ * Gossip carries only the version of the layout (the assignment of partitions to members). It does not decide
  * which nodes are up; `cluster/bus/failure-detector` does.
  */
 import { ByteReader, ByteWriter, readList, TruncatedError, writeList } from '../../base/bytes.ts';
 import { hash52 } from '../../base/hash.ts';
 import type { Random } from '../../ports/clock.ts';
-import { type LayoutName, MAX_MEMBER_FIELD_CHARS, MAX_WEIGHT, NODE_ID_DIGITS, readField } from '../../ring/layout.ts';
+import { MAX_MEMBER_FIELD_CHARS, MAX_WEIGHT, NODE_ID_DIGITS, readField } from '../../ring/layout.ts';
 
 /** A node gossips with a random peer this often, in ms (paper 4.8.1: each second). */
 export const GOSSIP_MS = 1000;
@@ -45,8 +45,13 @@ export interface Facts {
   readonly host: string;
   readonly zone: string;
   readonly weight: number;
-  /** The version and hash of the layout that the node uses. The version is 0 if the node has no layout. */
-  readonly layout: LayoutName;
+  /** The version of the layout that the node uses, or 0 if the node has no layout. */
+  readonly layoutVersion: number;
+  /**
+   * True from the moment that the node is a member until it has left and handed over all its keys. It is sent where
+   * 0.7.0 has the layout's hash, which no release reads. For a node of 0.7.0 it is therefore false.
+   */
+  readonly holdsKeys: boolean;
   /** True if the node has asked to leave the cluster. Unlike the departure status, this can be revoked. */
   readonly leaving: boolean;
 }
@@ -69,7 +74,7 @@ export type GossipChange =
   | { kind: 'node'; entry: Entry }
   /** A known node has restarted, or has moved to other addresses. */
   | { kind: 'restarted' | 'moved'; entry: Entry }
-  | { kind: 'leaving' | 'marked'; entry: Entry }
+  | { kind: 'leaving' | 'holding' | 'marked'; entry: Entry }
   /**
    * Peers know a later session of this node, or the same session number from a different start. Either this node's disk
    * was rolled back, or a second server runs on a copy of the disk, at the address `bus`. The caller must call
@@ -131,8 +136,8 @@ function encodeFacts(w: ByteWriter, f: Facts): void {
   w.str(f.host);
   w.str(f.zone);
   w.varint(f.weight);
-  w.varint(f.layout.version);
-  w.u53(f.layout.hash);
+  w.varint(f.layoutVersion);
+  w.u53(f.holdsKeys ? 1 : 0);
   w.u8(f.leaving ? 1 : 0);
 }
 
@@ -153,8 +158,8 @@ function decodeFacts(r: ByteReader): Facts {
   const zone = readField(r);
   const weight = r.varint();
   if (weight > MAX_WEIGHT) throw new TruncatedError();
-  const layout = { version: r.varint(), hash: r.u53() };
-  return { session, nonce, heartbeat, incarnation, bus, client, host, zone, weight, layout, leaving: r.u8() === 1 };
+  const standing = { layoutVersion: r.varint(), holdsKeys: r.u53() === 1, leaving: r.u8() === 1 };
+  return { session, nonce, heartbeat, incarnation, bus, client, host, zone, weight, ...standing };
 }
 
 function encodeId(w: ByteWriter, id: string): void {
@@ -232,7 +237,7 @@ export class Gossip {
   }
 
   /** Updates this node's own facts. Does nothing while peers know a later session of this node, until `restart`. */
-  change(facts: Partial<Omit<Facts, 'session' | 'heartbeat' | 'incarnation'>>): void {
+  change(facts: Partial<Omit<Facts, 'session' | 'heartbeat'>>): void {
     if (this.isSuperseded) return;
     const before = this.self;
     const heartbeat = before.facts.heartbeat + 1;
@@ -412,6 +417,7 @@ export class Gossip {
     if (is.session !== was.session || is.nonce !== was.nonce) changes.push({ kind: 'restarted', entry: after });
     if (is.bus !== was.bus || is.client !== was.client) changes.push({ kind: 'moved', entry: after });
     if (is.leaving !== was.leaving) changes.push({ kind: 'leaving', entry: after });
+    if (is.holdsKeys !== was.holdsKeys) changes.push({ kind: 'holding', entry: after });
     if (effectiveMark(after) !== effectiveMark(before)) changes.push({ kind: 'marked', entry: after });
     return changes;
   }

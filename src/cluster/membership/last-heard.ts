@@ -23,7 +23,7 @@ export class LastHeard {
   noteNews(): void {
     const now = this.deps.clock.monotonic();
     for (const { id, facts } of this.membership.knownNodes()) {
-      if (id === this.membership.self || facts.layout.version === 0) continue;
+      if (id === this.membership.self || facts.layoutVersion === 0) continue;
       const before = this.news.get(id);
       if (before === undefined || isNewer(facts, before.pulse)) this.news.set(id, { pulse: facts, at: now });
     }
@@ -42,7 +42,8 @@ export class LastHeard {
 
   /**
    * Returns the ids of nodes that are not members but are still running, as a link or recent gossip shows. Such a node
-   * may have left the layout and still hold keys that it has not handed off. Stopped and expelled nodes are omitted.
+   * may have left the layout and still hold keys that it has not handed off. A stopped node is included only if it had
+   * such keys. Expelled nodes are omitted.
    */
   outsiders(): string[] {
     const now = this.deps.clock.monotonic();
@@ -50,7 +51,7 @@ export class LastHeard {
     const outside = [...this.news].filter(
       ([id]) => !this.membership.ring.isMember(id) && !this.membership.hasExpelled(id),
     );
-    return outside.filter(([id, { at }]) => isUp(id, at)).map(([id]) => id);
+    return outside.filter(([id, { at }]) => isUp(id, at) || this.membership.holdsKeys(id)).map(([id]) => id);
   }
 
   clear(): void {

@@ -67,6 +67,7 @@ export class LayoutPlanner {
     if (layout !== this.membership.ring.layout) return yield* this.planning(without);
     const same =
       layout !== null &&
+      !without.some((id) => this.membership.holdsKeys(id)) &&
       layout.members.length === next.members.length &&
       layout.members.every((m, i) => isSameMember(m, next.members[i]));
     this.planned = same ? null : { next, plan: planMoves(layout, next, n) };

@@ -40,6 +40,8 @@ export class MembershipStorage {
       (bytes) => (history = ring.layout === null ? [] : gossip.restore(bytes)),
       'the saved membership history cannot be read; gossip will restore it',
     );
+    const own = history.find((e) => e.id === gossip.id)?.facts;
+    if (own !== undefined) gossip.change({ incarnation: own.incarnation, holdsKeys: own.holdsKeys });
     await read(
       'absences',
       (bytes) => absences.expulsion.restore(new ByteReader(bytes)),

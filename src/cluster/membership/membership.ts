@@ -111,8 +111,8 @@ export class Membership {
       this.resolveJoined = resolve;
     });
     const { nodeId, session } = deps.store.identity;
-    const facts = { ...this.factsOfSession(session), incarnation: 0, layout: ring.name, leaving: false };
-    this.gossip = new Gossip(nodeId, facts, deps.seeds.list);
+    const standing = { incarnation: 0, layoutVersion: 0, holdsKeys: false, leaving: false };
+    this.gossip = new Gossip(nodeId, { ...this.factsOfSession(session), ...standing }, deps.seeds.list);
     this.addressBook = new AddressBook(deps.bus, deps.seeds, deps.ownAddress);
     this.storage = new MembershipStorage(deps, this);
     this.ownHello = new OwnHello(deps, options, this);
@@ -130,6 +130,7 @@ export class Membership {
     const m = new Membership(deps, options, await Ring.load(deps.store.engine, options.n()));
     await m.storage.load();
     m.gossip.change({ bus: deps.ownAddress.bus, client: deps.ownAddress.client });
+    m.gossipLayout();
     m.wasMember = m.isMember;
     m.lastHeard.noteNews();
     return m;
@@ -235,6 +236,28 @@ export class Membership {
     this.seedLookup.step();
     if (this.addressBook.settleMove(this.deps.clock.monotonic() - this.startedAt)) this.storage.save();
     this.joining.step();
+    // A node that was forgotten holds no keys, so it can join as a new incarnation. Plans would omit the old one.
+    const { self } = this.gossip;
+    if (effectiveMark(self) === 'left' && this.ring.isMember(self.id))
+      this.announce({ incarnation: self.markedIncarnation + 1 });
+  }
+
+  private gossipLayout(): void {
+    const { ring, gossip } = this;
+    const holdsKeys = ring.isOwner(this.self) || (ring.layout !== null && this.holdsKeys(this.self));
+    gossip.change({ layoutVersion: ring.name.version, holdsKeys });
+  }
+
+  /** Returns true if the node is a member, or a former member that may not have handed over all its keys. */
+  holdsKeys(id: string): boolean {
+    return !this.isGone(id) && (this.gossip.entry(id)?.facts.holdsKeys ?? false);
+  }
+
+  /** Changes this node's facts, and sends its entry to all peers without waiting for a round of gossip. */
+  announce(facts: Partial<Pick<Facts, 'incarnation' | 'holdsKeys' | 'leaving'>>): void {
+    this.gossip.change(facts);
+    this.storage.save();
+    send(this.links(), GOSSIP, this.gossip.messageAbout(this.self)!);
   }
 
   // ------------------------------------------------------------------ layouts
@@ -258,7 +281,7 @@ export class Membership {
    */
   private onLayoutChange(before: readonly string[], from: string): void {
     const { log } = this.deps;
-    this.gossip.change({ layout: this.ring.name });
+    this.gossipLayout();
     this.planner.discard();
     for (const id of before.filter((x) => !this.ring.isMember(x)))
       log.warn({ node: id.slice(0, 8), from: from.slice(0, 8) }, 'a node has been removed from the layout');
@@ -285,7 +308,7 @@ export class Membership {
   forgetCluster(): Promise<void> {
     this.ring.clear();
     this.gossip.clear();
-    this.gossip.change({ layout: this.ring.name });
+    this.gossipLayout();
     this.addressBook.clear();
     this.lastHeard.clear();
     this.planner.discard();
@@ -399,7 +422,7 @@ export class Membership {
 
   onFrame(link: Link, kind: number, buf: Buffer, start: number, end: number): void {
     if (kind === GOSSIP) {
-      const isBelieved = this.believes(link.nodeId, this.gossip.entry(link.nodeId)?.facts.layout.version ?? 0);
+      const isBelieved = this.believes(link.nodeId, this.gossip.entry(link.nodeId)?.facts.layoutVersion ?? 0);
       const mayMark = (id: string) =>
         isBelieved || (id !== this.self && !this.ring.isMember(id) && !this.isGone(link.nodeId));
       const { reply, changes, by } = this.gossip.receive(Buffer.from(buf.subarray(start, end)), mayMark);
@@ -503,7 +526,7 @@ export class Membership {
   beginSession(session: number): void {
     // Set all local facts again, because this node's gossip entry may have come from a duplicate server.
     this.gossip.restart({ ...this.gossip.self.facts, ...this.factsOfSession(session) });
-    this.gossip.change({ layout: this.ring.name });
+    this.gossipLayout();
   }
 
   /** Returns the facts that this server itself determines, with a new nonce. */
@@ -514,12 +537,11 @@ export class Membership {
   }
 
   /**
-   * Announces that this node wants to leave, so that the next planned layout omits it. The entry itself is sent, and
-   * not a digest, so that a peer which has asked this node to leave has the news before it gets the response.
+   * Announces that this node wants to leave, so that the next planned layout omits it. A peer which has asked this
+   * node to leave has the news before it gets the response.
    */
   leave(): void {
-    this.gossip.change({ leaving: true });
-    send(this.links(), GOSSIP, this.gossip.messageAbout(this.self)!);
+    this.announce({ leaving: true });
   }
 
   /** Contacts the node at this bus address. */
@@ -533,6 +555,15 @@ export class Membership {
     this.addressBook.note(id, '');
     this.addressBook.dial();
     this.storage.save();
+  }
+
+  /**
+   * True if most members are out of reach. They may have moved partitions meanwhile, and a layout from this node would
+   * give those back to replicas that have deleted their copies.
+   */
+  get isInMinority(): boolean {
+    const { members } = this.ring;
+    return 2 * members.filter((id) => this.deps.peers.isHealthy(id)).length < members.length;
   }
 
   /** Returns true if the node `id` has announced that it wants to leave the cluster. */

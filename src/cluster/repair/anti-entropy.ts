@@ -113,7 +113,8 @@ export class AntiEntropy {
 
   /** The number of partitions of which this node holds keys without being one of their replicas. */
   get strayPartitions(): number {
-    return this.strays.count;
+    // A node that has left counts as holding some until its peers know otherwise, so that nobody stops it too early.
+    return Math.max(this.strays.count, Number(this.deps.isHandingOver()));
   }
 
   /** Returns true if this node has handed off the partitions that it no longer owns (`StrayHandoff.hasHandedOver`). */
@@ -144,7 +145,7 @@ export class AntiEntropy {
     if (now >= this.nextStray || this.deps.listChanges.isHandingOver)
       this.runOnce('strays', () => {
         this.nextStray = now + STRAY_MS;
-        return this.strays.handAllOver();
+        return this.strays.handAllOver().then(() => this.strays.announceIfEmpty());
       });
     if (now >= this.nextLedger)
       this.runOnce('ledger', async () => {

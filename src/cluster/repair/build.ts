@@ -67,6 +67,8 @@ export function buildRepair(deps: Deps, { fetcher, stateTransfer, routes, receiv
     isLagging: (id) => deps.readiness.isAvoided(id),
     isGone: (id) => membership.isGone(id),
     outsiders: () => membership.lastHeard.outsiders(),
+    isHandingOver: () => !ring.isOwner(peers.self) && membership.holdsKeys(peers.self),
+    announceHandedOver: () => membership.announce({ holdsKeys: false }),
     isBusy,
     hasWork,
     onServingChange: () => membership.onServingChange(),

@@ -31,8 +31,11 @@ export interface RepairDeps extends BasicPorts {
   hasRelay: (id: string) => boolean;
   /** Returns true if the node has left the cluster or was expelled, so that nothing may wait for it. */
   isGone: (id: string) => boolean;
-  /** Returns the ids of running nodes that are not members but may still hold old copies of keys. */
+  /** Returns the ids of nodes that are not members but may still hold old copies of keys. */
   outsiders: () => readonly string[];
+  /** Returns true if this node has left the layout, and has not announced yet that it has handed over all keys. */
+  isHandingOver: () => boolean;
+  announceHandedOver: () => void;
   /** Returns true if data of any partition is in flight that may be old enough to resurrect a deleted key. */
   isBusy: () => boolean;
   /** Returns true if `isBusy` does, or if the partition is moving or has undelivered hints. */

@@ -161,6 +161,16 @@ export class StrayHandoff {
     }
   }
 
+  /** If this node has left and has no keys any more, even after a crash, tells its peers to stop waiting for it. */
+  async announceIfEmpty(): Promise<void> {
+    const { deps, trees } = this;
+    const isEmpty = () =>
+      deps.isHandingOver() && this.foreignPartitions().every((p) => trees.isReady(p)) && this.count === 0;
+    if (!isEmpty()) return;
+    await this.syncToDisk();
+    if (isEmpty()) deps.announceHandedOver();
+  }
+
   /**
    * The number of partitions to hand off concurrently. Under client load, batches are small and each waits for the
    * scheduler and the replicas' disks. A node that has left the cluster compensates by running several at once, and so

@@ -6,7 +6,7 @@
  *    same tombstone, and no hint, old unacknowledged frame, state in flight or log entry that could resurrect the key.
  *    From then on no replica can send out an old copy. Other sites must confirm too (`sites/site-tombstones`).
  * 2. It finds all other nodes that hold keys of the partition (`stray-census.ts`), among the members and the former
- *    members that are still running. Each of those nodes must confirm that it has no copy of the key.
+ *    members that are still running, or that stopped with keys. Each of those nodes must confirm that it has no copy of the key.
  * 3. The replicas delete the tombstones. A replica that misses this step spreads its tombstone again by anti-entropy,
  *    and a later round removes it.
  *
@@ -130,7 +130,7 @@ export class TombstoneGc {
   }
 
   /**
-   * Returns the healthy nodes among the members and running former members, and the id of the one unreachable member or
+   * Returns the healthy nodes among the members and the `outsiders`, and the id of the one unreachable member or
    * ''. Returns null if the stray ledgers (`stray-ledger.ts`) cannot cover for the missing nodes: if several are
    * unreachable, if the unreachable node is a non-member or a replica of the partition, or if other sites may exist.
    */

@@ -24,6 +24,7 @@ import {
   type SlotRange,
   slotRanges,
 } from '../../services/keyspace/slot-map.ts';
+import { whoIs } from '../core/client-line.ts';
 import { type CommandContext, type CommandSpec, withDefaults } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
 import { type Reply, replyValue } from '../core/reply-values.ts';
@@ -310,7 +311,11 @@ function forget(c: CommandContext): void {
       `ERR ${id} owns partitions: remove it with 'gramme leave' on it, or 'gramme plan --remove' and 'gramme commit' when it is lost`,
     );
   }
-  cluster.membership.forget(id);
+  const { membership, peers } = cluster;
+  if (!membership.holdsKeys(id)) membership.forget(id);
+  else if (peers.isHealthy(id)) throw new ReplyError(`ERR ${id} is still handing over its keys`);
+  // Its copies could bring deleted keys back, once the cluster no longer waits for it.
+  else membership.expel(id, whoIs(c.client));
   c.out.ok();
 }
 

@@ -167,7 +167,7 @@ function together(server: Server, cluster: Cluster, asker: Connection | null): R
         leaving: membership.isLeaving(id),
         moving: gaining.get(id) ?? 0,
         silent: silence(cluster, now, id),
-        layout: facts?.layout.version ?? 0,
+        layout: facts?.layoutVersion ?? 0,
       };
     }),
   };

@@ -34,6 +34,9 @@ const LINKS_GUARDED = new ReplyError(
   'ERR DYNAMO LINKS is for tests: it needs enable-debug-command yes (or local) in the configuration file',
 );
 const NOTHING_PLANNED = new ReplyError('ERR nothing is planned: DYNAMO PLAN shows what would change');
+const IN_MINORITY = new ReplyError(
+  'ERR this node reaches fewer than half of the members, so its layout may be outdated: reconnect them, or plan to remove those that are lost',
+);
 /** EXPLAIN shows and asks up to this many nodes of the preference list. */
 const EXPLAINED_NODES = 16;
 /** EXPLAIN gives the voters of a group up to this many heartbeats to apply the writes that are in flight. */
@@ -278,6 +281,7 @@ function commit(c: CommandContext): void {
   const cluster = peersOf(c);
   const without = removals.get(cluster) ?? [];
   if (without.length > 0 || cluster.membership.planner.plansRemoval) cluster.status.mustBeMember();
+  if (without.length === 0 && cluster.membership.isInMinority) throw IN_MINORITY;
   const version = cluster.membership.planner.commit(without, whoIs(c.client));
   if (version === null) throw NOTHING_PLANNED;
   removals.delete(cluster);

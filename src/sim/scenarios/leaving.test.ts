@@ -1,0 +1,108 @@
+// @isolation simulated
+/** A node that leaves, is forgotten or is cut off neither brings deleted keys back nor hides existing ones. */
+import assert from 'node:assert/strict';
+import type { Machine } from '../cluster.ts';
+import { longTest, test } from '../effort.ts';
+import { Scene } from '../scene.ts';
+
+const KEYS = Array.from({ length: 40 }, (_, i) => `k${i}`);
+
+class Leaving extends Scene {
+  constructor(settings: string[][] = []) {
+    super({ seed: 1, nodes: 5, partitions: 16, settings });
+  }
+
+  async call(at: Machine, ...words: string[]): Promise<string> {
+    const outcome = await this.cluster.ask(at, words, 10_000);
+    return outcome.kind === 'ok' ? String(outcome.reply) : `-${outcome.message}`;
+  }
+
+  /** Writes the keys, lets the last node die right after it has left the layout, and deletes the keys. */
+  async dieWhileLeaving(): Promise<{ first: Machine; leaver: Machine; id: string }> {
+    const { machines } = this.cluster;
+    const [first, leaver] = [machines[0], machines[4]];
+    const id = leaver.server!.nodeId;
+    for (const key of KEYS) await this.call(first, 'SET', key, 'old');
+    await this.sleep(2000);
+    for (const step of ['LEAVE', 'PLAN', 'COMMIT']) await this.call(leaver, 'DYNAMO', step);
+    await this.until('the layout has arrived', () => !this.parts(first).ring.isMember(id));
+    this.cluster.kill(leaver);
+    leaver.member = false;
+    leaver.directives = [...leaver.directives, ['cluster-auto-join', 'no']];
+    assert.ok(await this.cluster.ready(30_000));
+    assert.equal(await this.call(first, 'DEL', ...KEYS), String(KEYS.length));
+    return { first, leaver, id };
+  }
+
+  untilCollected(): Promise<void> {
+    const { members } = this.cluster;
+    const isCollected = () => !members.some((m) => KEYS.some((key) => this.has(m, key)));
+    return this.time.waitFor('the tombstones are collected', isCollected, 200_000, 1000);
+  }
+}
+
+longTest('tombstones wait for a node that died while leaving, until it has handed over', () => {
+  const s = new Leaving();
+  return s.cluster.play(async () => {
+    const { first, leaver } = await s.dieWhileLeaving();
+    await s.sleep(120_000);
+    await s.cluster.start(leaver);
+    const { ring, repair, self } = s.parts(leaver);
+    await s.until('it has handed over', () => !ring.isOwner(self) && repair.strayPartitions === 0, 60_000);
+    await s.sleep(100);
+    await s.cluster.stop(leaver);
+    assert.equal(await s.call(first, 'EXISTS', ...KEYS), '0');
+    await s.untilCollected();
+  });
+});
+
+const ENDS: Record<string, (id: string) => string[][]> = {
+  'CLUSTER FORGET': (id) => [['CLUSTER', 'FORGET', id]],
+  'a plan': (id) => [
+    ['DYNAMO', 'PLAN', 'REMOVE', id],
+    ['DYNAMO', 'COMMIT'],
+  ],
+  'tombstone-grace': () => [],
+};
+for (const [how, commands] of Object.entries(ENDS))
+  longTest(`${how} expels a node that died while leaving`, () => {
+    const s = new Leaving([['tombstone-grace', how === 'tombstone-grace' ? '60' : '0']]);
+    return s.cluster.play(async () => {
+      const { first, leaver, id } = await s.dieWhileLeaving();
+      for (const words of commands(id)) assert.doesNotMatch(await s.call(first, ...words), /^-/);
+      await s.untilCollected();
+      await s.cluster.start(leaver);
+      await s.until('it knows', () => s.parts(leaver).membership.isExpelled);
+      await s.sleep(10_000);
+      assert.equal(await s.call(first, 'EXISTS', ...KEYS), '0');
+    });
+  });
+
+test('a node that is cut off does not commit a layout', () => {
+  const s = new Leaving();
+  return s.cluster.play(async () => {
+    const [lone, ...others] = s.cluster.machines;
+    for (const other of others) s.cut(lone, other);
+    await s.sleep(10_000);
+    for (const step of ['LEAVE', 'PLAN']) await s.call(lone, 'DYNAMO', step);
+    assert.match(await s.call(lone, 'DYNAMO', 'COMMIT'), /fewer than half of the members/);
+  });
+});
+
+longTest('a forgotten node that joins again is a member like any other', () => {
+  const s = new Leaving();
+  return s.cluster.play(async () => {
+    const [first, leaver] = s.cluster.machines;
+    const id = leaver.server!.nodeId;
+    assert.ok(await s.cluster.leave(leaver, 60_000));
+    assert.equal(await s.call(first, 'CLUSTER', 'FORGET', id), 'OK');
+    leaver.member = true;
+    for (let start = 0; start < 2; start++) {
+      await s.cluster.start(leaver);
+      assert.ok(await s.cluster.ready(60_000));
+      await s.sleep(3000);
+      assert.equal(await s.call(first, 'DYNAMO', 'PLAN'), 'null');
+      await s.cluster.stop(leaver);
+    }
+  });
+});
