@@ -69,7 +69,8 @@ export async function toolPage(): Promise<string> {
     '```sh\ngramme status --port 6379\n```',
     paragraph(`Unless its section says otherwise, a command also takes the options for
       ${shared.map(({ link }) => link).join(' and for ')}. The argument \`[server]\` means the same as \`--url\`.`),
-    paragraph(`The tool exits with 0 if it has succeeded, with 1 if it has failed, and with 2 if its arguments are wrong. It
+    paragraph(`The tool exits with 0 if it has succeeded, with 1 if it has failed, and with 2 if its arguments are wrong. If
+the reader of its output closes the pipe before the work is done, it stops with 141. It
       works through the server's own [\`DYNAMO\` commands](COMMANDS.md#dynamos-own), so your programs can do the same.`),
   ];
   for (const command of commands) {

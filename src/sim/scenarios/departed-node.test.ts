@@ -63,6 +63,7 @@ test('the last member keeps traces of deletes while the one before it holds copi
     s.heal(leaver, last);
     await s.until('it has handed all over', () => !s.has(leaver, 'r0'));
     assert.equal((await s.ask(last, 'get', ['GET', 'r0'])).reply, null);
+    await s.until('it may stop', () => s.parts(leaver).repair.strayPartitions === 0);
     await s.cluster.stop(leaver);
     await s.until('it is alone', () => last.server!.keys.isSoleMember);
   });
