@@ -366,7 +366,7 @@ test('a path that could match several vectors may match one array of them', () =
     }
   }));
 
-test('an empty tag needs INDEXEMPTY in its own field or in that of an earlier tag', () =>
+test('an empty tag needs INDEXEMPTY in its own field or in that of an earlier tag, unless it is a parameter', () =>
   playSearch({}, async (c) => {
     await c.run('FT.CREATE i SCHEMA e TAG INDEXEMPTY t TAG', ['HSET', 'a', 'e', ''], ['HSET', 'b', 't', '']);
     const line = (query: string) => [...search(query, 'NOCONTENT DIALECT 2 PARAMS 2 p'), ''];
@@ -374,6 +374,7 @@ test('an empty tag needs INDEXEMPTY in its own field or in that of an earlier ta
       assert.deepEqual(await c.run(line(`@e:{${empty}} | @t:{${empty}}`)), [1, 'a']);
       assert.deepEqual(await c.run(line(`@e:{x} | @t:{${empty}}`)), [0]);
       for (const query of [`@t:{x} | @t:{${empty}}`, `@t:{${empty}} | @e:{x}`])
-        await c.fails(line(query), /Use `INDEXEMPTY`/);
+        if (empty === '$p') assert.deepEqual(await c.run(line(query)), [0]);
+        else await c.fails(line(query), /Use `INDEXEMPTY`/);
     }
   }));

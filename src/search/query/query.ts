@@ -269,7 +269,7 @@ export class QueryParser {
     do {
       if (text.dialect > 1 && text.takeWithSeparators(WILDCARD_TAG)) throw NO_WILDCARDS;
       for (const tag of readTag(text)) {
-        if (tag.text === '' && !this.allowsEmptyTags) this.needFlag(scope, 'INDEXEMPTY');
+        if (tag.text === '' && !tag.isParameter && !this.allowsEmptyTags) this.needFlag(scope, 'INDEXEMPTY');
         text.allowance.take(TAG_BYTES);
         const patternFor = (field: Field) => is.containing(tagOf(field, tag.text), tag.anyBefore, tag.anyAfter);
         if (isPattern(tag)) parts.push(this.inAny(scope, 'TAG', (field) => is.hasFitting(field, patternFor(field))));

@@ -18,15 +18,16 @@ const WITH_STARS = /^(\*?)((?: ?(?:[^ *\\]|\\[\s\S]))+)(\*?)$/;
 const BEGINS_QUOTED = new RegExp(String.raw`^[\t-\r ]*\*?(?:${QUOTED.source})`);
 
 /** A tag, or with `anyBefore` or `anyAfter` a part of one. */
-export type Tag = Pick<Token, 'text' | 'anyBefore' | 'anyAfter'>;
+export type Tag = Pick<Token, 'text' | 'anyBefore' | 'anyAfter'> & { readonly isParameter?: boolean };
 
 /** Returns the tag that Redis reads, or null if Redis refuses the source. */
 function ofTokens(source: string, text: QueryText, lexicon: Lexicon): Tag | null {
   const tokens = tokensOf(source, lexicon) ?? [];
   if (tokens.length === 0 || (tokens.length > 1 && tokens.some(isPattern))) return null;
   if (tokens.some((token) => token.kind === 'parameter' && !text.hasParameter(token.text))) return null;
-  const [{ anyBefore, anyAfter }] = tokens;
-  return { text: tokens.map((token) => text.valueOf(token)).join(' '), anyBefore, anyAfter };
+  const [{ anyBefore, anyAfter, kind }] = tokens;
+  const isParameter = kind === 'parameter';
+  return { text: tokens.map((token) => text.valueOf(token)).join(' '), anyBefore, anyAfter, isParameter };
 }
 
 /** Returns the tag with all its punctuation and one blank between its words, or null if it has a `*` within. */
