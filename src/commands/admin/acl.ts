@@ -112,6 +112,8 @@ function load(c: CommandContext): void {
   const wrong = users.load(c.server.sharedSettings !== null);
   if (wrong !== null) throw new ReplyError(`ERR ${wrong}`);
   const names = new Set([...before, ...users.all()].map((user) => settingOfUser(user.name)));
+  // A file without the default user leaves it as it is, and this node's version may be outdated.
+  if (!users.inFile.some(([name]) => name === 'default')) names.delete(settingOfUser('default'));
   replyShared(c, [...names], true, (out) => out.ok());
 }
 

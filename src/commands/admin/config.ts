@@ -24,7 +24,8 @@ function set(c: CommandContext): void {
   const shared = names.filter((name) => CLUSTER_DIRECTIVES.includes(name));
   const isPassword = names.includes('requirepass');
   if (isPassword) shared.push(DEFAULT_USER_SETTING);
-  replyShared(c, shared, isPassword || names.some((name) => GUARD_DIRECTIVES.includes(name)), (out) => out.ok());
+  const isGuard = isPassword || names.some((name) => GUARD_DIRECTIVES.includes(name));
+  replyShared(c, shared, isGuard, (out) => out.ok(), ['resetpass']);
 }
 
 function resetstat(c: CommandContext): void {

@@ -17,7 +17,7 @@ function refusalOf(untold: readonly string[], isGuard: boolean, isMember: boolea
  * Shares changed settings with the other nodes, and then replies.
  * @param names the settings that the command has applied at this node
  * @param isGuard true if the change may forbid something. The client then gets an error if a node has not applied it
- * @param words the rules that were passed to `ACL SETUSER`
+ * @param words the rules of `ACL SETUSER` that the command has applied; null if it has defined whole users
  */
 export function replyShared(
   c: CommandContext,

@@ -128,7 +128,9 @@ export class Settings {
       readFromBus: readSettings,
       merge: mergeSetting,
       apply: (name, entry) => {
-        if (this.apply(name)) this.logChange(name, entry);
+        if (!this.apply(name)) return;
+        this.logChange(name, entry);
+        if (this.isJoining) this.closeClientsOf(name);
       },
       demote: ({ value, by }) => ({ value, by, timestamp: INITIAL_TIMESTAMP }),
       tombstoneHorizon: () => {
@@ -283,7 +285,7 @@ export class Settings {
   /**
    * Records the settings that a command has set at this node. A setting whose value is unchanged is recorded too,
    * because other nodes may have a different value.
-   * @param words the rules that `ACL SETUSER` was given; null for any other command
+   * @param words the rules of `ACL SETUSER` that the command has applied; null if it has defined whole users
    * @returns the entries to send to other nodes
    */
   record(names: readonly string[], by: string, words: readonly string[] | null = null): Entries {
@@ -340,9 +342,13 @@ export class Settings {
     // Of several entries with the same name, the last in this list stays.
     this.map.reset([...ownDirectives, ...theirs, ...changedHere]);
     this.isJoining = false;
-    const overruled = this.applyAndWarn();
-    // The clients of an overruled user have authenticated with credentials that only this node accepted.
-    for (const user of overruled.map(userOfSetting)) if (user !== null) this.deps.users.closeClientsOf(user);
+    for (const name of this.applyAndWarn()) this.closeClientsOf(name);
+  }
+
+  /** Closes the clients of a user that the cluster has overruled. Only this node has accepted their credentials. */
+  private closeClientsOf(setting: string): void {
+    const user = userOfSetting(setting);
+    if (user !== null) this.deps.users.closeClientsOf(user);
   }
 
   /** Applies all settings. Logs and returns the names of those that have overruled this node's own values. */

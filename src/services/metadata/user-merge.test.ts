@@ -66,6 +66,11 @@ test('a revocation wins over a change that has not seen it, whichever is later',
   }
 });
 
+test('a change of only the passwords keeps the rules of a concurrent change', () => {
+  for (const rules of ['#new', '#new !old', 'resetpass #new', 'nopass', '#old'])
+    assert.match(merged(afterAll('+set', 10), afterAll(rules, 20)).value!, /\+get \+set$/, rules);
+});
+
 test('an off counts even where the user is off already', () => {
   const off = afterAll('off', 1);
   assert.match(merged(afterAll('off', 10, off), afterAll('on', 20, off)).value!, /^off /);

@@ -8,7 +8,7 @@
  * - The *epoch* is the timestamp of the latest deletion that the entry has seen. The higher epoch wins, so a deletion
  *   wins over every change that has not seen it.
  * - Within an epoch, the passwords and the other rules are two registers that merge separately. So a change of
- *   permissions does not undo a new password.
+ *   permissions does not undo a new password, nor the reverse.
  * - A *grant* is `on`, `nopass` or the hash of a password. A change that removes a grant records a *revocation*. A
  *   grant in a register counts only if the register's writer had seen the latest revocation of that grant.
  *
@@ -24,6 +24,7 @@ import { replaces, type SettingEntry } from './setting-entries.ts';
 export const MAX_REVOKED_PASSWORDS = 256;
 const ON = 'on';
 const NO_PASSWORD = 'nopass';
+const PASSWORD_RULE = /^(?:[<>#!]|(?:no|reset)pass$)/i;
 
 /** The timestamp of the latest revocation of each grant. */
 type Revocations = ReadonlyMap<string, number>;
@@ -116,8 +117,9 @@ export function mergeUser(theirs: UserEntry, own: UserEntry | undefined): UserEn
   const revoked = latestRevocations([...other.revoked, ...mine.revoked], epoch);
   const revokesMore = [...revoked].some(([grant, timestamp]) => timestamp !== mine.revoked.get(grant));
   if (rules === mine.rules && passwords === mine.passwords && !revokesMore) return null;
-  const { timestamp } = rules;
-  const { by } = rules === mine.rules ? own : theirs;
+  const latest = passwords.timestamp > rules.timestamp ? passwords : rules;
+  const { timestamp } = latest;
+  const { by } = latest === mine.rules || latest === mine.passwords ? own : theirs;
   if (timestamp === epoch && revoked.size === 0) return { value: rules.value, timestamp, by };
   const history = { epoch, rules, passwords, revoked };
   return { value: rulesOf(history), timestamp, by, history };
@@ -144,10 +146,14 @@ export function withHistory(change: SettingEntry, old: UserEntry, words: readonl
   const revoked = latestRevocations([...before.revoked, ...taken.map((x) => [x, timestamp] as const)], before.epoch);
   const seenOf = (own: readonly string[]) => new Map([...revoked].filter(([grant]) => own.includes(grant)));
 
-  const rules = { value, timestamp, seen: seenOf([ON]), lastRemoval: 0 };
+  // A change of only the passwords must not undo a concurrent restriction. Its rules still get the next timestamp, because
+  // 0.7.0 ignores the passwords of an entry whose rules are as old as its epoch.
+  const setsOnlyPasswords = old.value !== null && !!words?.length && words.every((word) => PASSWORD_RULE.test(word));
+  const rulesTimestamp = setsOnlyPasswords ? before.rules.timestamp + 1 : timestamp;
+  const rules = { value, timestamp: rulesTimestamp, seen: seenOf([ON]), lastRemoval: 0 };
   let { passwords } = before;
   const hasChanged = old.value === null || String(passwordsOf(value)) !== String(passwordsOf(old.value));
-  if (hasChanged || says('reset', 'resetpass', NO_PASSWORD)) {
+  if (hasChanged || setsOnlyPasswords || says('reset', 'resetpass', NO_PASSWORD)) {
     const removals = [...revoked].filter(([grant]) => grant !== ON).map(([, at]) => at);
     const lastRemoval = Math.max(passwords.lastRemoval, maxOf(removals));
     passwords = { value, timestamp, seen: seenOf(passwordsOf(value)), lastRemoval };

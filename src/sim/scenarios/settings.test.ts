@@ -119,6 +119,45 @@ test('a client that connects to a starting node needs the password that was set 
   });
 });
 
+test('a joining node closes the connections that only its own configuration has let in', async () => {
+  const o = new Admin(2, BOB);
+  await o.cluster.play(async () => {
+    const [a, b] = o.cluster.machines;
+    await o.say(a, 'SET k v', 'ACL SETUSER bob resetpass >new', 'CONFIG SET requirepass secret');
+    const joining = o.cluster.addMachine();
+    joining.directives = a.directives;
+    o.isolate(joining, [a, b]);
+    await o.cluster.start(joining);
+    const [nobody, bob] = [o.cluster.client(), o.cluster.client()];
+    await nobody.call(joining.address, ['PING'], 3000);
+    assert.equal((await bob.call(joining.address, ['AUTH', 'bob', 'secret'], 3000)).kind, 'ok');
+    joining.member = true;
+    o.cluster.network.healAll();
+    await o.settle();
+    for (const client of [nobody, bob])
+      assert.notEqual((await client.call(joining.address, ['GET', 'k'], 3000)).kind, 'ok');
+  });
+});
+
+test('a new password, or a file without the default user, undoes no concurrent restriction', async () => {
+  for (const command of ['CONFIG SET requirepass new', 'ACL LOAD']) {
+    const o = new Admin(2);
+    await o.cluster.play(async () => {
+      const [a, b] = o.cluster.machines;
+      const { config } = b.server!;
+      const get = config.get.bind(config);
+      config.get = (name) => (name === 'aclfile' ? 'users.acl' : get(name));
+      config.aclFile = { read: () => 'user ops on nopass', write: async () => {} };
+      o.isolate(b);
+      await o.say(a, 'ACL SETUSER default resetkeys ~public:*');
+      await o.say(b, command);
+      o.cluster.network.healAll();
+      await o.settle();
+      for (const m of [a, b]) assert.match(m.server!.users.get('default')!.describe(), / ~public:\* /, command);
+    });
+  }
+});
+
 test('the reply names a node that may still allow what was forbidden, and the status finds it', async () => {
   const o = new Admin(3, BOB);
   await o.cluster.play(async () => {
