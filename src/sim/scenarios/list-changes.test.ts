@@ -85,13 +85,16 @@ for (const [verb, step, victim, how] of STEPS.flatMap((step, i) =>
           () => s.time.sleep(200),
         );
         assertCountsUp(replies);
+        // If the victim was the last to drain, all others may have voted. Then nobody is left to abandon the move.
+        const othersHaveVoted = s.running.every((m) => s.changesAt(m).report.attempt?.step === 'voted');
         await s.heal();
         await s.ended();
         const { outcome } = s.changesAt(witness).status;
         assert.equal(outcome?.goal, wanted);
         assert.equal(s.list, outcome.why === null ? wanted : before);
         if (STEPS.indexOf(step) > STEPS.indexOf('voted')) assert.equal(outcome.why, null);
-        if (STEPS.indexOf(step) < STEPS.indexOf('closed')) assert.match(outcome.why!, /is down/);
+        if (step === 'drained' && othersHaveVoted) assert.equal(outcome.why, null);
+        else if (STEPS.indexOf(step) < STEPS.indexOf('closed')) assert.match(outcome.why!, /is down/);
         await expectKeys(s, 2, 1);
       });
     },
