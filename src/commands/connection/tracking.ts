@@ -37,7 +37,8 @@ function readOptions({ argv, server }: CommandContext): Options {
     if (argv.is(i, 'REDIRECT') && hasMore) {
       if (options.redirect !== 0) throw ONE_REDIRECT;
       options.redirect = integer(argv, ++i);
-      if (server.clients.get(options.redirect)?.isClosing ?? true) throw NO_SUCH_REDIRECT;
+      const target = server.clients.get(options.redirect);
+      if (target === undefined || target.isClosing || target.isSentinel) throw NO_SUCH_REDIRECT;
     } else if (argv.is(i, 'PREFIX') && hasMore) options.prefixes.push(argv.str(++i));
     else if (argv.is(i, 'BCAST')) options.bcast = true;
     else if (argv.is(i, 'OPTIN')) options.optIn = true;

@@ -6,10 +6,10 @@
  * then the lower id. It decides nothing about data, so two choices at once cost only one more switch. A choice is
  * changed:
  *
- * - by the master itself, when it stops or can't write. It first holds back its clients' new commands and finishes the
- *   others, because clients drop and repeat their commands in flight when the answer changes;
- * - by each node that reaches a majority, when the master is lost, or can't write and fails to resign. They all choose
- *   the same successor;
+ * - by the master itself, when it stops, leaves the cluster or can't write. It first holds back its clients' new
+ *   commands and finishes the others, because clients drop and repeat their commands in flight when the answer changes;
+ * - by each node that reaches a majority, when the master is lost or expelled, or should resign and fails to. They all
+ *   choose the same successor;
  * - by the last living node, with an epoch that loses against the choice of any majority.
  */
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
@@ -49,7 +49,7 @@ export class MasterElection implements Election {
   private state: 'outdated' | 'asking' | 'current' = 'outdated';
   private isLastSurvivor = false;
   private checkedAt = 0;
-  /** Since when this node has been unable to write, in monotonic ms. Null if it can. */
+  /** Since when this node has been leaving or unable to write, in monotonic ms. Null if it is fit to be the master. */
   private unfitSince: number | null = null;
   private resigning: Promise<void> | null = null;
   private readonly server: Server;
@@ -88,9 +88,15 @@ export class MasterElection implements Election {
     else if (this.state === 'current') this.review(now);
   }
 
+  /** True if this node is about to leave its cluster, or is no member any more. */
+  private get isLeaving(): boolean {
+    const { membership, self } = this.cluster;
+    return membership.isLeaving(self) || !membership.isMember;
+  }
+
   private checkFitness(now: number): void {
     const wasFit = this.unfitSince === null;
-    this.unfitSince = whyNotWritable(this.server) === null ? null : (this.unfitSince ?? now);
+    this.unfitSince = !this.isLeaving && whyNotWritable(this.server) === null ? null : (this.unfitSince ?? now);
     if (wasFit !== (this.unfitSince === null)) void this.tellAll();
   }
 
@@ -107,8 +113,8 @@ export class MasterElection implements Election {
     const { master } = this.choice;
     if (master === '') this.choose(ring.members.filter((id) => this.mayLead(id)).sort()[0] ?? null);
     else if (master === self) {
-      if (now - (this.unfitSince ?? now) >= UNFIT_MS && this.fitSuccessor !== null) void this.resign();
-    } else if (!ring.isMember(master) || this.switchMaster.isLost(master, now))
+      if (this.isLeaving || now - (this.unfitSince ?? now) >= UNFIT_MS) void this.resign();
+    } else if ((!ring.isMember(master) && !this.mayLead(master)) || this.switchMaster.isLost(master, now))
       this.choose(this.fitSuccessor ?? successorOf(this.cluster, master, (id) => this.mayLead(id)));
     else if (now - (this.sentinels.get(master)?.unfitSince ?? now) >= OVERDUE_MS) this.choose(this.fitSuccessor);
     this.announce();
@@ -182,7 +188,8 @@ export class MasterElection implements Election {
     this.forgetOtherCluster();
     const [theirs, own] = [{ epoch: r.varint(), master: r.str() }, this.choice];
     const wins = theirs.epoch > own.epoch || (theirs.epoch === own.epoch && theirs.master < own.master);
-    if (!wins || !this.cluster.ring.isMember(peer.id)) return;
+    // A master that leaves may name its successor after it has ceased to be a member.
+    if (!wins || !(this.cluster.ring.isMember(peer.id) || peer.id === own.master)) return;
     this.choice = theirs;
     // The sender may not reach all of this node's peers.
     void this.tellAll();

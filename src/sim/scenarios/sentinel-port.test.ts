@@ -136,6 +136,49 @@ longTest('a master that stops has answered every command that it has run before 
   });
 });
 
+for (const nodes of cases([4], [2, 3]))
+  for (const askedAt of ['itself', 'a peer'])
+    scaledTest(`a master of ${nodes} that is told to leave by ${askedAt} has answered all that it has run`, () => {
+      const s = new Scene(nodes, DURABLE);
+      return s.play(async () => {
+        const { master, others, listeners } = await s.begin();
+        const writers = await Promise.all(Array.from({ length: 8 }, () => s.session(master, 'PING')));
+        const counts = writers.map(async (writer, i) => {
+          let count = 0;
+          while (listeners[0].heard.length === 0 && typeof (await writer.send('INCR', `n${i}`)) === 'number') count++;
+          return count;
+        });
+        const { onMessage } = listeners[0].client;
+        let inFlight = Number.NaN;
+        listeners[0].client.onMessage = (message) => {
+          inFlight = [...master.server!.clients.values()].filter((c) => c.isBehind || c.suspension.isWaiting).length;
+          onMessage(message);
+        };
+        await s.time.sleep(50);
+        const at = askedAt === 'itself' ? master : others[0];
+        await s.call(at, 'DYNAMO', 'LEAVE', master.server!.nodeId);
+        for (const step of ['PLAN', 'COMMIT']) await s.call(at, 'DYNAMO', step);
+        await s.time.sleep(1000);
+        assert.equal(inFlight, 0);
+        assert.ok((await Promise.all(counts)).every((count) => count > 0));
+        await s.time.sleep(OVERDUE_MS);
+        const successor = await s.agreed();
+        for (const { heard } of listeners) assert.deepEqual(heard, [switchMessage(master, successor)]);
+      });
+    });
+
+longTest('a master that is expelled while it runs is replaced at once', () => {
+  const s = new Scene(3);
+  return s.play(async () => {
+    const { master, others } = await s.begin();
+    const { planner } = others[0].server!.routing!.cluster.membership;
+    planner.plan([master.server!.nodeId]);
+    planner.commit([master.server!.nodeId]);
+    await s.time.sleep(500);
+    assert.notEqual(await s.agreed(others), master);
+  });
+});
+
 longTest('a master that can not write resigns', () => {
   const s = new Scene(3);
   return s.play(async () => {
@@ -158,6 +201,15 @@ longTest('a master that can neither write nor resign is replaced by its peers', 
     const successor = await s.agreed(others);
     assert.notEqual(successor, master);
     for (const { heard } of listeners) assert.deepEqual(heard, [switchMessage(master, successor)]);
+  });
+});
+
+test('invalidations can not be redirected to the port', () => {
+  const s = new Scene(3);
+  return s.play(async () => {
+    const [at] = s.machines;
+    const id = await (await s.session(sentinelOf(at), 'PING')).send('CLIENT', 'ID');
+    assert.match(String(await s.call(at, 'CLIENT', 'TRACKING', 'ON', 'REDIRECT', String(id))), /does not exist/);
   });
 });
 
