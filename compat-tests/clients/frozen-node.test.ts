@@ -17,7 +17,7 @@ longTest('a frozen node runs no command of a connection that was closed meanwhil
     await once(socket, 'data');
     return socket;
   };
-  const [closed, reset, patient] = [await open(), await open(), await open()];
+  const [closed, reset, patient, idle] = [await open(), await open(), await open(), await open()];
   const muted = await open('PING\r\nCLIENT REPLY OFF');
 
   node.child.signal('SIGSTOP');
@@ -26,6 +26,7 @@ longTest('a frozen node runs no command of a connection that was closed meanwhil
   reset.write('INCR reset\r\n');
   patient.write('INCR patient\r\n');
   muted.end('INCR muted\r\n');
+  idle.end('CLIENT REPLY OFF\r\nINCR idle-muted\r\n');
   connect(node.port, '127.0.0.1')
     .on('error', () => {})
     .resume()
@@ -40,8 +41,8 @@ longTest('a frozen node runs no command of a connection that was closed meanwhil
 
   assert.equal(String((await once(patient, 'data'))[0]), ':1\r\n');
   (await open()).end('INCR afterwards\r\n');
-  const served = ['patient', 'muted', 'late-muted', 'afterwards'];
-  await eventually(async () => assert.deepEqual(await other.call('MGET', ...served), ['1', '1', '1', '1']));
+  const served = ['patient', 'muted', 'idle-muted', 'late-muted', 'afterwards'];
+  await eventually(async () => assert.deepEqual(await other.call('MGET', ...served), ['1', '1', '1', '1', '1']));
   assert.deepEqual(await other.call('MGET', 'closed', 'reset', 'late'), [null, null, null]);
   assert.match(node.log, /"commands":[45],.*has dropped the commands/);
 });

@@ -21,7 +21,7 @@ const QUIET_MS = 100;
 const QUIET_PAUSES = 4;
 const PAUSE_MS = 1;
 const MAX_MS = 2000;
-/** A new connection is exempt if one of its first commands, within this many bytes, is `CLIENT REPLY OFF`. */
+/** An idle connection is exempt if `CLIENT REPLY OFF` lies within this many bytes from the start of its new input. */
 const GREETING_BYTES = 512;
 const TURNS_REPLIES_OFF = /client\r\n\$5\r\nreply\r\n\$3\r\noff\r\n|^client reply off\r?$/im;
 
@@ -43,23 +43,33 @@ export class Thaw {
 
   /** Returns true while no input may run. The wait begins at the first call after a freeze. */
   isWaiting(): boolean {
-    const freeze = this.cluster.peers.clocks.latestFreeze(this.server.clock.monotonic());
-    if (freeze !== this.handledFreeze && this.dropped === null && !this.cluster.status.isAlone) void this.wait();
-    this.handledFreeze = freeze;
+    if (this.dropped === null && this.takeFreeze()) void this.wait();
     return this.dropped !== null;
+  }
+
+  /** Returns true once for each freeze that needs a wait. */
+  private takeFreeze(): boolean {
+    const handled = this.handledFreeze;
+    this.handledFreeze = this.cluster.peers.clocks.latestFreeze(this.server.clock.monotonic());
+    return this.handledFreeze !== handled && !this.cluster.status.isAlone;
   }
 
   private async wait(): Promise<void> {
     const dropped = (this.dropped = { connections: 0, commands: 0 });
     const release = this.holdInput();
-    for (const client of this.server.clients.values()) client.input.isStopped ||= !client.isMuted;
     const { clock, stats } = this.server;
-    const latest = clock.monotonic() + MAX_MS;
-    for (let quiet = 0, until = 0, seen = -1; quiet < QUIET_PAUSES || clock.monotonic() < until; quiet++) {
-      if (stats.connectionsReceived !== seen && clock.monotonic() < latest)
-        [seen, quiet, until] = [stats.connectionsReceived, 0, Math.min(latest, clock.monotonic() + QUIET_MS)];
-      await this.cluster.sleep(PAUSE_MS);
-    }
+    // A further freeze repeats the wait. A starved node would never finish, so it lets its input through to refuse it.
+    do {
+      // The input of an idle client is stopped when it arrives, unless it is exempt.
+      for (const client of this.server.clients.values())
+        client.input.isStopped ||= !client.isMuted && (!client.isBetweenRequests || client.suspension.isWaiting);
+      const latest = clock.monotonic() + MAX_MS;
+      for (let quiet = 0, until = 0, seen = -1; quiet < QUIET_PAUSES || clock.monotonic() < until; quiet++) {
+        if (stats.connectionsReceived !== seen && clock.monotonic() < latest)
+          [seen, quiet, until] = [stats.connectionsReceived, 0, Math.min(latest, clock.monotonic() + QUIET_MS)];
+        await this.cluster.sleep(PAUSE_MS);
+      }
+    } while (this.cluster.readiness.node() !== 'starved' && this.takeFreeze());
     this.dropped = null;
     release();
     if (dropped.commands > 0)
@@ -71,8 +81,7 @@ export class Thaw {
 
   /** Returns true if this input of a client may run during the wait. */
   isExempt(client: Client, buf: Buffer, start: number, end: number): boolean {
-    if (client.isMuted || client.commands > 0) return client.isMuted;
-    return TURNS_REPLIES_OFF.test(buf.latin1Slice(start, Math.min(end, start + GREETING_BYTES)));
+    return client.isMuted || TURNS_REPLIES_OFF.test(buf.latin1Slice(start, Math.min(end, start + GREETING_BYTES)));
   }
 
   /** Handles the end of a connection. Returns true if its commands that have not begun are to be dropped. */
