@@ -16,7 +16,7 @@ import { COLLECTIONS } from '../../crdt/collections/index.ts';
 import { progressMark } from '../../crdt/collections/stream-index.ts';
 import type { Items } from '../../crdt/core/items.ts';
 import { NONE, STREAM } from '../../crdt/core/kinds.ts';
-import type { Database, KeyPlace } from '../../store/keyspace/database.ts';
+import { type Database, type KeyPlace, NO_LEAVES } from '../../store/keyspace/database.ts';
 import type { Runner } from './runner.ts';
 
 type ClusterView = Pick<Cluster, 'messages' | 'status' | 'routeOf'>;
@@ -59,6 +59,11 @@ interface Waiter {
 class WaiterList extends Map<string, Waiter> {
   /** The number of waiters that read a stream. */
   streamReaders = 0;
+  /**
+   * True if the key may hold something for a waiter, because a waiter has registered since the key was last seen in
+   * memory, or because it had an element for a waiter then. Only such a key is read from disk for a check.
+   */
+  mayBeServed = false;
 
   add(waiter: Waiter): void {
     this.set(waiterName(waiter.peer, waiter.id), waiter);
@@ -156,12 +161,14 @@ export class Waiters {
     const name = nameOf(db, key);
     const list = this.waiters.get(name) ?? new WaiterList();
     const known = list.get(waiterName(peer, id));
+    const isKnown = known?.peer === peer && known.type === type;
+    const isNew = action === REGISTER || (action === RENEW && !isKnown);
     if (action === REMOVE) {
       if (known === undefined) return;
       list.remove(known);
       if (list.size === 0) this.waiters.delete(name);
       this.updateListening();
-    } else if (known?.peer !== peer || known.type !== type) {
+    } else if (!isKnown) {
       // A node that has restarted uses the ids of its earlier waiters again.
       if (known !== undefined) list.remove(known);
       list.add({ id, peer, type, renewedAt: this.now(), wokenAt: 0, versionToken: '' });
@@ -174,7 +181,8 @@ export class Waiters {
     }
     // Check the key now: an element may have arrived before the waiter registered, and a waiter that leaves may not
     // have taken the element that it was woken for. For a stream, only a new registration needs this check.
-    if (action !== REGISTER && type === STREAM) return;
+    if (isNew) list.mayBeServed = true;
+    else if (type === STREAM) return;
     if (!this.isAlone) this.wakeWaitersOf(name, db, key);
     // A renewal during a check comes from a waiter that was just woken and found nothing, so no new check is needed.
     else if (action !== RENEW || !this.isChecking) this.onKeyChange(db, key);
@@ -240,12 +248,16 @@ export class Waiters {
     const list = this.waiters.get(name);
     if (list === undefined) return;
     const { keys } = this.runner;
-    const { slot } = this.runner.store.placeOf(keys.databases[db], key);
-    const o = keys.shard(keys.databases[db], slot).peek(key);
+    const place = this.runner.store.placeOf(keys.databases[db], key);
+    if (!keys.isKnown(place.db, key, place.slot)) {
+      if (list.mayBeServed) void this.checkFromDisk(list, place);
+      return;
+    }
+    list.mayBeServed = false;
+    const o = keys.shard(place.db, place.slot).peek(key);
     if (o === undefined) {
-      // The key is not in memory. If it may be on disk, it has not been written to, and nobody is woken. If it does not
-      // exist, stream readers are woken, because the stream may have been deleted before they registered.
-      if (keys.isResident(keys.databases[db], key, slot)) this.wakeStreamReaders(list);
+      // The stream may have been deleted before its readers registered.
+      this.wakeStreamReaders(list);
       return;
     }
     const type = keys.isLive(o) && COLLECTIONS[o.type] !== undefined ? o.type : NONE;
@@ -262,6 +274,7 @@ export class Waiters {
       if (waiter.type !== STREAM) {
         if (waiter.type !== type || left <= 0) continue;
         left--;
+        list.mayBeServed = true;
         if (waiter.wokenAt > 0) {
           // A waiter that has not reacted to its wake-up in time leaves its element to the next waiter.
           if (now - waiter.wokenAt > WAKE_TIMEOUT_MS) left++;
@@ -275,6 +288,16 @@ export class Waiters {
         continue;
       this.wakeWaiter(waiter, versionToken);
     }
+  }
+
+  /** Loads a key without its items, and checks its waiters before the key can leave memory again. */
+  private async checkFromDisk(list: WaiterList, { db, key, slot }: KeyPlace): Promise<void> {
+    const { keys, store } = this.runner;
+    await store.keyCache.load([{ db, key, slot, leaves: NO_LEAVES }]).catch(() => {});
+    // After a failed read, stream readers try for themselves. The other waiters get a new check at their next renewal.
+    if (keys.isKnown(db, key, slot)) this.onKeyChange(db.index, key);
+    else this.wakeStreamReaders(list);
+    this.checkTouchedKeys();
   }
 
   /**
