@@ -3,19 +3,19 @@
  * `services/pubsub/tracking` can send invalidations. Whether a read is tracked depends on the command, on the tracking
  * mode, and on a preceding `CLIENT CACHING`.
  */
+import type { CommandContext } from '../../commands/core/command.ts';
 import type { Command, CommandTable } from '../../commands/core/table.ts';
 import { BODY, partsOf } from '../../commands/scripting/transactions.ts';
 import type { Argv } from '../../resp/argv.ts';
-import type { Server } from '../../services/context.ts';
 import type { Client } from '../../session/client.ts';
 
 export class TrackedReads {
-  private readonly server: Server;
+  private readonly context: CommandContext;
   private readonly table: CommandTable;
 
-  constructor(server: Server, table: CommandTable) {
-    this.server = server;
-    this.table = table;
+  constructor(context: CommandContext) {
+    this.context = context;
+    this.table = context.table;
   }
 
   /** Tracks the keys of a command for which `isRead` is true, just before it runs. */
@@ -46,28 +46,35 @@ export class TrackedReads {
       return;
     }
     if (command.spec.name !== BODY) {
-      this.writes(client, command, argv);
+      this.uses(client, command, argv, this.mayWrite(argv));
       return;
     }
     const parts = partsOf(argv).map(([, part]) => part);
     // A script may use any key of the transaction, so all of the transaction's keys are tracked once, at the last
     // script.
-    const lastScript = parts.findLast((part) => this.table.resolve(part)!.internal);
+    const scripts = parts.filter((part) => this.table.resolve(part)!.internal);
+    const scriptsWrite = scripts.some((script) => this.mayWrite(script));
     for (const part of parts) {
       const one = this.table.resolve(part)!;
       this.trackNested(client, part, argv);
-      if (part === lastScript) this.writes(client, command, argv);
-      else if (!isRead(one) && !one.internal) this.writes(client, one, part);
+      if (part === scripts.at(-1)) this.uses(client, command, argv, scriptsWrite);
+      else if (!isRead(one) && !one.internal) this.uses(client, one, part, true);
     }
   }
 
-  private writes(client: Client, command: Command, argv: Argv): void {
+  /** Returns false for a script that can only read. FCALL may write, because its function may be replaced meanwhile. */
+  private mayWrite(argv: Argv): boolean {
+    const { fullName, spec } = this.table.resolve(argv)!;
+    return fullName === 'fcall' || !spec.onlyReads?.(this.context, argv);
+  }
+
+  private uses(client: Client, command: Command, argv: Argv, mayWrite: boolean): void {
     if (command.internal && client.tracking!.prefixes === null) this.remember(client, command, argv);
-    this.server.tracking.writesElsewhere(client, this.table.keysOf(command, argv));
+    if (mayWrite) this.context.server.tracking.writesElsewhere(client, this.table.keysOf(command, argv));
   }
 
   private remember(client: Client, command: Command, argv: Argv): void {
-    this.server.tracking.remember(client, this.table.keysOf(command, argv));
+    this.context.server.tracking.remember(client, this.table.keysOf(command, argv));
   }
 }
 
