@@ -10,6 +10,7 @@ import { parseLongDouble } from '../../base/longdouble.ts';
 import { nameIn } from '../../crdt/core/hashed-fields.ts';
 import { LIST, ZSET } from '../../crdt/core/kinds.ts';
 import { Argv } from '../../resp/argv.ts';
+import { readPops } from '../core/args.ts';
 import { type Blocks, type CommandContext, type CommandSpec, FROM_TO, family } from '../core/command.ts';
 import { byLeaves } from './by-leaves.ts';
 import { lmove, lmpop, popFrom, rpoplpush } from './lists.ts';
@@ -55,6 +56,8 @@ const pushBack =
   ([key, ...values]: string[]) =>
     Argv.from([left ? 'LPUSH' : 'RPUSH', key, ...values.reverse()]);
 
+const pushBackMany: Blocks['giveBack'] = (reply, argv) => pushBack(readPops(argv, 2, 'LEFT', 'RIGHT').end)(reply);
+
 const popScore = (max: boolean) => (c: CommandContext) => {
   const { argv, out } = c;
   timeoutInLastArgument(argv);
@@ -71,8 +74,8 @@ const popScore = (max: boolean) => (c: CommandContext) => {
   out.nilArray();
 };
 
-/** Another client may have added the member again meanwhile, and its score must stay. */
-const restoreScore: Blocks['giveBack'] = ([key, member, score]) => Argv.from(['ZADD', key, 'NX', score, member]);
+/** Reversing the popped pairs puts each score first. A member that another client has added again keeps its score. */
+const restoreScores: Blocks['giveBack'] = ([key, ...pairs]) => Argv.from(['ZADD', key, 'NX', ...pairs.reverse()]);
 
 const commonSpec = {
   flags: ['write', 'blocking'],
@@ -139,7 +142,7 @@ export const blockingCommands = family(commonSpec, [
     arity: -5,
     flags: ['write', 'blocking'],
     keys: [{ flags: ['RW', 'access', 'delete'], begin: 2, keynum: { at: 0, first: 1, step: 1 } }],
-    blocks: { type: LIST, timeoutMs: timeoutInFirstArgument },
+    blocks: { type: LIST, timeoutMs: timeoutInFirstArgument, giveBack: pushBackMany },
     summary: 'Takes elements of the first list that has any; waits where none has.',
     since: '7.0.0',
     complexity: 'O(N+M) where N is the number of provided keys and M is the number of elements returned.',
@@ -154,7 +157,7 @@ export const blockingCommands = family(commonSpec, [
       categories: ['sortedset'],
       group: 'sorted-set',
       keys: ALL_BUT_LAST,
-      blocks: { type: ZSET, timeoutMs: timeoutInLastArgument, giveBack: restoreScore },
+      blocks: { type: ZSET, timeoutMs: timeoutInLastArgument, giveBack: restoreScores },
       summary: `Takes the member with the ${end === 'min' ? 'lowest' : 'highest'} score; waits for one where there is none.`,
       since: '5.0.0',
       complexity: 'O(log(N)) with N being the number of elements in the sorted set.',
@@ -170,7 +173,7 @@ export const blockingCommands = family(commonSpec, [
     categories: ['sortedset'],
     group: 'sorted-set',
     keys: [{ flags: ['RW', 'access', 'delete'], begin: 2, keynum: { at: 0, first: 1, step: 1 } }],
-    blocks: { type: ZSET, timeoutMs: timeoutInFirstArgument },
+    blocks: { type: ZSET, timeoutMs: timeoutInFirstArgument, giveBack: restoreScores },
     summary: 'Takes members of the first sorted set that has any; waits where none has.',
     since: '7.0.0',
     complexity:

@@ -43,6 +43,22 @@ test('a pop whose client has left is given back, and undoes no later write', () 
   });
 });
 
+test('all elements of a pop of several are given back, in their order and with their scores', () => {
+  const { cluster, machine, others, ask, sendAndLeave } = scene();
+  return cluster.play(async () => {
+    for (let i = 0; i < 6; i++) {
+      for (const line of [`ZADD z${i} 1 a 2.5 b 3 c`, `RPUSH l${i} a b c`]) await ask(line);
+      for (const other of others) cluster.network.clog(other.host, machine.host);
+      const [end, side] = i % 2 === 0 ? ['MIN', 'LEFT'] : ['MAX', 'RIGHT'];
+      await Promise.all([`BZMPOP 0 1 z${i} ${end} COUNT 2`, `BLMPOP 0 1 l${i} ${side} COUNT 2`].map(sendAndLeave));
+      for (const other of others) cluster.network.unclog(other.host, machine.host);
+      await cluster.time.sleep(1000);
+      assert.deepEqual(await ask(`ZRANGE z${i} 0 -1 WITHSCORES`), ['a', '1', 'b', '2.5', 'c', '3']);
+      assert.deepEqual(await ask(`LRANGE l${i} 0 -1`), ['a', 'b', 'c']);
+    }
+  });
+});
+
 test('a pop that has not begun when its client leaves takes nothing', () => {
   const { cluster, machine, ask } = scene();
   return cluster.play(async () => {
