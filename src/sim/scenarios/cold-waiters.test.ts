@@ -47,7 +47,7 @@ for (const [wait, write] of [WAITS[0], WAITS[2]])
       for (const at of s.machines)
         void (await s.session(at, 'PING')).send(...words(wait, 'k')).then((r) => replies.push(r));
       await s.time.sleep(200);
-      for (const { server } of s.machines) server!.dispatch.waiters.dropAbandoned(Number.POSITIVE_INFINITY);
+      for (const { server } of s.machines) server!.dispatch.blocking.waiters.dropAbandoned(Number.POSITIVE_INFINITY);
       for (const _ of s.machines) await s.call(s.machines[0], ...words(write, 'k'));
       await s.time.sleep(500);
       for (const { server } of s.machines) await server!.store.reload();

@@ -1,5 +1,5 @@
 // @isolation simulated
-/** A node that freezes again during its wait after a freeze runs no abandoned command, and still answers its clients. */
+/** A node that freezes again while it waits after a freeze runs no abandoned command, and still answers. */
 import assert from 'node:assert/strict';
 import { cases, scaledTest, test } from '../effort.ts';
 import { FailoverScene } from './failover-scene.ts';
@@ -26,7 +26,7 @@ for (const runsMs of cases([80], [10, 60, 95, 150]))
       for (const session of sessions) void session.send('INCR', 'n');
       await s.time.sleep(FREEZE_MS);
       s.resume(node);
-      await s.time.sleep(20);
+      await s.time.sleep(50);
       for (const { client } of sessions) client.drop();
       await s.time.sleep(3000);
       assert.equal(await s.call(other, 'GET', 'n'), null);

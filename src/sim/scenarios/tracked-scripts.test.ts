@@ -1,5 +1,5 @@
 // @isolation simulated
-/** The reply of a script that can only read stays in a client's cache until its key changes, wherever the script runs. */
+/** The reply of a read-only script stays in a client's cache until its key changes, wherever the script runs. */
 import assert from 'node:assert/strict';
 import { SimCluster } from '../cluster.ts';
 import { invalidates, tracking } from '../commands/listening.ts';
