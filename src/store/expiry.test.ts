@@ -234,3 +234,18 @@ longTest('keys that have fallen due and come again are as simple after a crash a
   await time.advance(100_000 + SOON_MS);
   await node.holds(0);
 });
+
+test('a damaged row does not stop the expiry of the other keys on disk', async () => {
+  const node = await Node.open();
+  const { time, store, engine } = node;
+  node.set('key:0', 9000);
+  for (let i = 1; i <= 3000; i++) node.set(`key:${i}`, 10_000);
+  await time.advance(3000);
+  await time.during(store.reload());
+  const load = engine.load.bind(engine);
+  engine.load = async (places) =>
+    (await load(places)).map((row) => (row.key === 'key:0' ? { ...row, state: Buffer.alloc(0) } : row));
+  await time.advance(7000 + SOON_MS);
+  assert.equal(store.trouble, 'the key "key:0" is damaged on disk');
+  assert.equal(store.keys.stats.expired, 3000);
+});

@@ -380,6 +380,8 @@ export class Expiry {
           const usual = isNewer ? keys.expiredUpTo(slot) : keys.removableUpTo(slot);
           const upTo = keys.isLogged(slot) ? keys.time.certainUpTo() : usual;
           if (deadline > upTo || keys.frozen?.moves(key) || keys.lock.hidesRow({ pos, key })) continue;
+          // The load of a damaged key would fail the whole pass. The scrub has it healed.
+          if (this.keyCache.damage.mayHideKey({ db, key, slot })) continue;
           if (shard.pendingReplay === null && !shard.has(key) && keys.mayRemove(slot))
             places.push({ db, key, slot, leaves: keys.isSoleMember ? NO_LEAVES : undefined });
         }

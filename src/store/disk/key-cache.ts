@@ -77,9 +77,9 @@ export class KeyCache {
   readonly unloader: Unloader;
   readonly partitions: PartitionLoader;
   readonly rows: RowReads;
+  readonly damage: Damage;
   private readonly slicer: Slicer;
   private readonly packer: Packer;
-  private readonly damage: Damage;
   private readonly keys: WritableKeyspace;
   private readonly timers: Timers;
 
