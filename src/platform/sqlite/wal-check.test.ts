@@ -93,3 +93,22 @@ test('a log may be longer than one read', async () => {
   fs.truncateSync(`${copy}-wal`, 3 * 1024 ** 3);
   assert.equal(await findBadFrame(`${copy}-wal`), null);
 });
+
+test('damaged salts and a wiped stretch of frames do not pass for the end of the log', async () => {
+  const file = path.join(base, `${files++}.db`);
+  const connection = await open(file);
+  for (let i = 0; i < 5; i++) await connection.exec(insert(20));
+  const wal = `${crash(file)}-wal`;
+  await connection.close();
+  const sound = fs.readFileSync(wal);
+  const frame = 24 + sound.readUInt32BE(8);
+  const [middle, last] = [32 + 10 * frame, sound.length - frame];
+  for (const [at, from, to] of [
+    [middle, 8, 16],
+    [last, 8, 16],
+    [middle, 100, 3 * frame],
+  ]) {
+    fs.writeFileSync(wal, Buffer.from(sound).fill(0x55, at + from, at + to));
+    assert.equal((await findBadFrame(wal))?.at, at);
+  }
+});

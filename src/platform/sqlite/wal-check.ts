@@ -78,14 +78,17 @@ async function findIn(handle: fs.promises.FileHandle, header: Buffer, sum: Check
   for (let start = HEADER_BYTES; ; start += chunk.length) {
     const { bytesRead } = await handle.read(chunk, 0, chunk.length, start);
     for (let at = 0; at + frameBytes <= bytesRead; at += frameBytes) {
-      // The rest are old frames of an earlier generation.
-      if (!salts.equals(chunk.subarray(at + 8, at + 16))) return isDamage(bad);
+      const hasSalts = salts.equals(chunk.subarray(at + 8, at + 16));
+      // Only the last frame of a transaction says how many pages the database has.
+      const commits = view.getUint32(at + 4) === 0 ? 0 : 1;
       if (bad === null) {
         sum.add(view, at, at + 8);
         sum.add(view, at + FRAME_HEADER_BYTES, at + frameBytes);
-        if (!sum.isAt(view, at + 16)) bad = { at: start + at, commits: 0 };
-        // Only the last frame of a transaction says how many pages the database has.
-      } else if (view.getUint32(at + 4) !== 0) bad.commits++;
+        const hasSum = sum.isAt(view, at + 16);
+        // The checksum leaves out the salts. A frame that has neither is from an earlier generation, and ends the log.
+        if (!hasSum && !hasSalts) return null;
+        if (!hasSum || !hasSalts) bad = { at: start + at, commits: hasSum ? commits : 0 };
+      } else if (hasSalts) bad.commits += commits;
     }
     if (bytesRead < chunk.length) return isDamage(bad);
   }
