@@ -178,3 +178,58 @@ longTest('deleting a fifth of the keys ends a full disk, although other changes 
   await writesAgain(server);
   assert.equal(await server.call('EXISTS', 'latest', ...keys), keys.length + 1);
 });
+
+/** Fills the disk with a file, until only this many bytes are free. */
+function leaveFree(disk: string, bytes: number): void {
+  const { bavail, bsize } = statfsSync(disk);
+  writeFileSync(join(disk, 'ballast'), Buffer.alloc(bavail * bsize - bytes));
+}
+
+for (const removal of [['FLUSHALL'], ['FLUSHDB'], ['DEL', 'hash']])
+  longTest(`${removal[0]} ends a full disk, although its rows are larger than the free space`, { skip }, async (t) => {
+    const disk = smallDisk(t, DISK_MB);
+    const server = await startOn(t, join(disk, 'data'));
+    const other = await pipelineTo(t, server);
+    await other.call('SELECT', '1');
+    await other.call('HSET', 'other', 'a', VALUE.repeat(10), 'b', VALUE.repeat(10));
+    for (let i = 0; i < 200; i++)
+      await server.call('HSET', 'hash', ...Array.from({ length: 100 }, (_, j) => [`${i}:${j}`, VALUE]).flat());
+    await server.call('DEBUG', 'RELOAD');
+    // A clean stop removes the write-ahead logs, whose room the deletion could otherwise use.
+    await stopCleanly(server);
+    leaveFree(disk, 2 * 1024 * 1024);
+    await server.restart();
+    await eventually(() => assert.rejects(server.call('SET', 'one', 'more'), { message: /^MISCONF/ }));
+    await server.call(removal[0], ...removal.slice(1));
+    await writesAgain(server);
+    await server.restart();
+    assert.equal(await server.call('EXISTS', 'hash'), 0);
+    const again = await pipelineTo(t, server);
+    await again.call('SELECT', '1');
+    assert.equal(await again.call('HSTRLEN', 'other', 'b'), removal[0] === 'FLUSHALL' ? ':0\r\n' : ':10000\r\n');
+  });
+
+longTest('a key that fits into the log but not into the file as well is not checkpointed', { skip }, async (t) => {
+  const disk = smallDisk(t, DISK_MB);
+  const server = await startOn(t, join(disk, 'data'));
+  await eventually(() => assert.ok(existsSync(join(disk, 'data', 'reserve')), 'there is no reserve'));
+  leaveFree(disk, 44 * 1024 * 1024);
+  await server.call('SET', 'large', VALUE.repeat(20_000));
+  await assert.rejects(server.call('DEBUG', 'RELOAD'), { message: /the disk is full/ });
+  await server.restart();
+  assert.equal(await server.call('DEL', 'large'), 1);
+  await eventually(() => server.call('DEBUG', 'RELOAD'));
+  await writesAgain(server);
+});
+
+longTest('the last bytes of a disk are kept for a flush', { skip }, async (t) => {
+  const disk = smallDisk(t, DISK_MB);
+  const server = await startOn(t, join(disk, 'data'));
+  await server.call('SET', 'key', VALUE);
+  await stopCleanly(server);
+  rmSync(join(disk, 'data', 'reserve'));
+  leaveFree(disk, 500 * 1024);
+  await server.restart();
+  await assert.rejects(server.call('DEL', 'key'), { message: /^MISCONF/ });
+  assert.equal(await server.call('FLUSHALL'), 'OK');
+});

@@ -187,6 +187,8 @@ export interface Engine {
   moveRows(db: number, moves: readonly RowMove[]): Promise<void>;
   /** Removes every row of one database. */
   clearDb(db: number): Promise<void>;
+  /** Removes those rows in small transactions if the disk may lack the room for one. The flush must be fsynced. */
+  clearAhead?(db: number): Promise<void>;
 
   /**
    * Reads the key rows at the given ring positions, which are a flat list of pairs (db, pos). Several keys can share a

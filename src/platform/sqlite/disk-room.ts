@@ -4,6 +4,7 @@
  */
 
 import * as fs from 'node:fs';
+import { CHECKPOINT_TRANSACTION_ROWS } from '../../base/limits.ts';
 import type { Room } from '../../ports/engine.ts';
 import { DiskReserve, isFull } from '../os/disk-reserve.ts';
 import { DATA_PAGE_BYTES, type Handle } from './files.ts';
@@ -18,6 +19,10 @@ const RETURNED_PAGES = 2000;
 const LEAST_RETURNED_PAGES = 64;
 /** The most pages in use for which `letShrink` rewrites a file. Rewriting this many takes some tenths of a second. */
 const REWRITTEN_PAGES = 5000;
+/** A write-ahead log, and a step of a deletion at two pages for each row, may take this share of the free space. */
+const FREE_SHARE = 1 / 4;
+
+export const sizeOf = (file: string) => fs.statSync(file, { throwIfNoEntry: false })?.size ?? 0;
 
 export class DiskRoom {
   /** The most bytes that one log file may take on this disk. It is known after `measure`. */
@@ -65,15 +70,53 @@ export class DiskRoom {
     });
   }
 
-  /** Empties the write-ahead log of `data.db` if the disk has no room for the journal. Its file is otherwise reused. */
-  async giveUpLog(): Promise<void> {
-    if (!this.reserve.isUsedUp || this.data.isTaken) return;
-    await this.data.inTurn(() => this.data.exec('PRAGMA wal_checkpoint(TRUNCATE)')).catch(() => {});
+  get free(): number {
+    const { bsize, bavail } = fs.statfsSync(this.directory);
+    return bavail * bsize;
+  }
+
+  /** True if one transaction may lack the room to delete many rows, since all their pages pass through the log. */
+  get isTight(): boolean {
+    return this.free < 2 * (sizeOf(this.data.file) + sizeOf(`${this.data.file}-wal`));
+  }
+
+  /** Empties a write-ahead log while its file has room for the pages. No transaction may be open. */
+  async giveUpLog(handle = this.data, mode: 'TRUNCATE' | 'PASSIVE' = 'TRUNCATE'): Promise<void> {
+    if (sizeOf(`${handle.file}-wal`) <= this.free * FREE_SHARE) return;
+    await this.withReserve(() => handle.exec(`PRAGMA wal_checkpoint(${mode})`)).catch(() => {});
+  }
+
+  /**
+   * Throws unless a transaction fits into the `free` bytes of its beginning, both in the log and in the file. A log
+   * whose pages the file can't take could never be emptied again.
+   */
+  async expectRoom(free: number, writtenBytes: number, nextBytes: number): Promise<void> {
+    if (writtenBytes + nextBytes <= free * FREE_SHARE) return;
+    const growth = Math.max(0, (await this.data.pages()).pages * DATA_PAGE_BYTES - sizeOf(this.data.file));
+    if (writtenBytes + growth + 2 * nextBytes > free * (1 - FREE_SHARE)) throw new Error('the disk is full');
+  }
+
+  /** Runs `step` in transactions that fit on the disk, until it returns true. Call it in a turn. */
+  async deleteInSteps(step: (rows: number) => Promise<boolean>): Promise<void> {
+    const transaction = async () => {
+      await this.giveUpLog();
+      const fitting = 1 + Math.floor((this.free * FREE_SHARE) / (2 * DATA_PAGE_BYTES));
+      try {
+        await this.data.exec('BEGIN IMMEDIATE');
+        const isDone = await step(Math.min(CHECKPOINT_TRANSACTION_ROWS.value, fitting));
+        await this.data.exec('COMMIT');
+        return isDone;
+      } catch (error) {
+        await this.data.exec('ROLLBACK').catch(() => {});
+        throw error;
+      }
+    };
+    while (!(await this.withReserve(transaction)));
   }
 
   /** Returns some empty pages to the system, creates the reserve if it is missing, and reports the free space. */
   async keep(): Promise<Room> {
-    await this.giveUpLog();
+    if (!this.data.isTaken) await this.giveUpLog();
     const room = await this.reserve.keep();
     const { finishedTurns } = this.data;
     // Writes are accepted again only when twice the reserve is free beside it.

@@ -17,6 +17,7 @@ import type { Log } from '../../ports/log.ts';
 import { longTest, test } from '../../sim/effort.ts';
 import { readRange } from '../../store/disk/pages.ts';
 import { sqliteDriver } from './connection.ts';
+import { DiskRoom } from './disk-room.ts';
 import { SqliteEngine } from './engine.ts';
 import { valuesFor } from './thread.ts';
 
@@ -687,5 +688,52 @@ test('hints are stored once, dropped by name, and survive a restart', async () =
   await engine.close();
   engine = await open(directory);
   assert.deepEqual(hints(await engine.readHints()), hints(all.filter((h) => h.key !== key)));
+  await engine.close();
+});
+
+test('damage in the middle of the log of node.db is a loss', async () => {
+  const [directory, copy] = [freshDirectory(), freshDirectory()];
+  const engine = await open(directory);
+  for (const name of ['first', 'second', 'third']) await engine.setMeta(name, Buffer.from(`the ${name} value`));
+  fs.cpSync(directory, copy, { recursive: true });
+  await engine.close();
+  const file = path.join(copy, 'node.db-wal');
+  const log = fs.readFileSync(file);
+  log[log.indexOf('the second value')] ^= 1;
+  fs.writeFileSync(file, log);
+  const next = await open(copy);
+  assert.match(next.losses.findings.join(), /^node.db-wal was damaged/);
+  assert.deepEqual(fs.readFileSync(path.join(copy, next.losses.setAside[0])), log);
+  await next.close();
+});
+
+test('on a tight disk the entries of a deleted key go later, but before the key can be written again', async (t) => {
+  t.mock.getter(DiskRoom.prototype, 'isTight', () => true);
+  t.mock.getter(DiskRoom.prototype, 'free', () => MB);
+  const directory = freshDirectory();
+  const [gone, kept] = ['gone\xff', 'kept'].map((key, pos) => ({ pos, key, spread: true }));
+  const entries = (of: Put, count: number) =>
+    Array.from({ length: count }, (_, hlc) => ({ ...of, field: 'f', hlc, payload: 'v'.repeat(600) }));
+  let engine = await open(directory);
+  await transaction(engine, batch({ puts: [gone, kept], entryPuts: [...entries(gone, 100), ...entries(kept, 9)] }));
+  await transaction(engine, batch({ deletes: [gone], entryClears: [kept], puts: [kept], entryPuts: entries(kept, 2) }));
+  await engine.close();
+  engine = await open(directory);
+  const counts = () =>
+    Promise.all([gone, kept].map(async ({ pos, key }) => (await engine.entries(0, pos, key)).length));
+  assert.deepEqual(await counts(), [100, 2]);
+  await transaction(engine, batch({ puts: [gone], entryPuts: entries(gone, 1) }));
+  assert.deepEqual(await counts(), [1, 2]);
+  assert.equal(await engine.getMeta('rows.orphans'), null);
+  await engine.close();
+});
+
+test('on a tight disk the journal takes the pages of its log before the room is measured', async (t) => {
+  t.mock.getter(DiskRoom.prototype, 'free', () => MB);
+  const directory = freshDirectory();
+  const engine = await open(directory);
+  for (let seq = 1; seq <= 10; seq++) await engine.append(seq, Buffer.alloc(100_000), 100_000);
+  await engine.keepRoom();
+  assert.ok(fs.statSync(path.join(directory, 'journal.db')).size > 1_000_000);
   await engine.close();
 });

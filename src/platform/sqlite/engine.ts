@@ -27,7 +27,7 @@ import type { Log } from '../../ports/log.ts';
 import { type BackupSource, clearBackups, expectFinished, SqliteBackup } from './backup.ts';
 import { sqliteDriver } from './connection.ts';
 import { MAKE_NUMBERS } from './digits.ts';
-import { DiskRoom } from './disk-room.ts';
+import { DiskRoom, sizeOf } from './disk-room.ts';
 import {
   confirmed,
   DATA,
@@ -48,7 +48,7 @@ import { longSuffixes } from './long-batches.ts';
 import { isSound, META_SCHEMA, putMeta, readMeta } from './meta.ts';
 import { prepareMove, RowMover } from './row-mover.ts';
 import { RowReader } from './row-reader.ts';
-import { clearDatabase, DATA_SCHEMA, moveRows, writeRows } from './rows.ts';
+import { clearDatabase, DATA_SCHEMA, deleteOrphans, moveRows, type Orphan, writeRows } from './rows.ts';
 import { WalSync } from './wal-sync.ts';
 
 /**
@@ -56,6 +56,8 @@ import { WalSync } from './wal-sync.ts';
  * reserve.
  */
 const GROUP_LOG_DIVISOR = 8;
+/** The named value of `data.db` that lists the deleted keys whose entry rows are still there. */
+const ORPHANS = 'rows.orphans';
 
 export interface SqliteOptions {
   directory: string;
@@ -111,6 +113,10 @@ export class SqliteEngine extends RowReader implements Engine {
   readonly upgrade: RowMover;
   /** Releases the write connection, which `beginRows` has taken. Null if no transaction is open. */
   private endRows: (() => void) | null = null;
+  /** The open transaction's free disk space at its beginning, its bytes so far, and on a tight disk its orphans. */
+  private transaction: { free: number; bytes: number; orphans?: Orphan[] } = { free: 0, bytes: 0 };
+  /** The stored value of `ORPHANS`. No transaction begins while there is one, since it might create such a key anew. */
+  private orphans: Buffer | undefined;
   /** True if this engine has locked the directory. */
   private owner = false;
 
@@ -160,7 +166,7 @@ export class SqliteEngine extends RowReader implements Engine {
     await this.files.open(this.data, DATA, DATA_SCHEMA, 'NORMAL', 'NORMAL', prepareMove);
     await this.room.giveUpLog();
     await this.room.letShrink();
-    await this.metaOf(this.data);
+    this.orphans = (await this.metaOf(this.data)).get(ORPHANS);
     for (const name of [NODE, JOURNAL, DATA]) this.inodes.set(name, fs.statSync(path.join(directory, name)).ino);
     await this.room.measure();
     const dataWalPages = this.room.walPages(8000, DATA_PAGE_BYTES);
@@ -179,13 +185,19 @@ export class SqliteEngine extends RowReader implements Engine {
     const hasOthers = !(await files.isGone(JOURNAL)) || !(await files.isGone(DATA));
     if (hasOthers && (await files.isGone(NODE))) await files.noteGone(NODE);
     await files.open(this.node, NODE, META_SCHEMA, 'FULL', 'EXCLUSIVE', async (_, version) => {
+      await files.inspectLog(NODE);
       if (hasOthers && version === 0) await files.noteGone(NODE);
     });
+    // The log is inspected before the first write, but only under the lock, because another server may be writing it.
+    await files.inspectLog(NODE);
   }
 
   async keepRoom(): Promise<Room> {
     await this.checkFiles();
     void this.journal.saveHighWater();
+    // The journal's log keeps its file for reuse. But its pages must not hide how much room the journal needs.
+    await this.room.giveUpLog(this.journal.handle, 'PASSIVE');
+    if (this.orphans && !this.data.isTaken) await this.data.inTurn(() => this.deleteOrphans()).catch(() => {});
     return this.room.keep();
   }
 
@@ -211,7 +223,7 @@ export class SqliteEngine extends RowReader implements Engine {
     await Promise.allSettled([...this.backups].map((backup) => backup.end()));
     this.dataWal.close();
     await this.reader.close();
-    await this.data.close();
+    await this.data.inTurn(() => this.data.close());
     await this.journal.close();
     await this.hints.close();
     await this.groupLogs.close();
@@ -309,20 +321,37 @@ export class SqliteEngine extends RowReader implements Engine {
 
   async beginRows(): Promise<void> {
     this.endRows = await this.data.takeTurn();
-    await this.data.exec('BEGIN IMMEDIATE').catch(async (error) => {
+    try {
+      await this.deleteOrphans();
+      this.transaction = { free: this.room.free, bytes: 0, orphans: this.room.isTight ? [] : undefined };
+      await this.data.exec('BEGIN IMMEDIATE');
+    } catch (error) {
       await this.rollbackRows();
       throw error;
-    });
+    }
   }
 
-  writeRows(batch: RowBatch): Promise<void> {
-    return writeRows(this.data, batch);
+  async writeRows(batch: RowBatch): Promise<void> {
+    await this.room.expectRoom(this.transaction.free, this.transaction.bytes, batch.bytes.length);
+    this.transaction.bytes += batch.bytes.length;
+    await writeRows(this.data, batch, this.transaction.orphans);
   }
 
   async commitRows(meta: Record<string, Buffer>): Promise<void> {
     for (const [name, value] of Object.entries(meta)) await putMeta(this.data, name, value);
+    const found = this.transaction.orphans;
+    const orphans = found?.length ? Buffer.from(JSON.stringify(found)) : undefined;
+    if (orphans) await putMeta(this.data, ORPHANS, orphans);
     await this.data.exec('COMMIT');
+    this.orphans = orphans;
     this.endTurn();
+  }
+
+  private async deleteOrphans(): Promise<void> {
+    if (this.orphans === undefined) return;
+    await this.room.deleteInSteps((rows) => deleteOrphans(this.data, String(this.orphans), rows));
+    await this.data.run('DELETE FROM meta WHERE name = ?', ORPHANS);
+    this.orphans = undefined;
   }
 
   syncRows(): Promise<void> {
@@ -332,6 +361,7 @@ export class SqliteEngine extends RowReader implements Engine {
   async rollbackRows(): Promise<void> {
     if (this.endRows === null) return;
     await this.data.exec('ROLLBACK').catch(() => {});
+    await this.room.giveUpLog().catch(() => {});
     this.endTurn();
   }
 
@@ -344,8 +374,13 @@ export class SqliteEngine extends RowReader implements Engine {
     return moveRows(this.data, db, moves);
   }
 
-  clearDb(db: number): Promise<void> {
-    return clearDatabase(this.data, db);
+  async clearDb(db: number): Promise<void> {
+    await clearDatabase(this.data, db);
+  }
+
+  async clearAhead(db: number): Promise<void> {
+    if (!this.room.isTight) return;
+    await this.data.inTurn(() => this.room.deleteInSteps((rows) => clearDatabase(this.data, db, rows)));
   }
 
   // ------------------------------------------------------------------ reading
@@ -408,14 +443,7 @@ export class SqliteEngine extends RowReader implements Engine {
   }
 
   async size(): Promise<{ data: number; journal: number }> {
-    const bytes = (name: string) =>
-      ['', '-wal', ...longSuffixes(path.join(this.options.directory, name))].reduce((sum, suffix) => {
-        try {
-          return sum + fs.statSync(path.join(this.options.directory, name + suffix)).size;
-        } catch {
-          return sum;
-        }
-      }, 0);
-    return { data: bytes(DATA), journal: bytes(JOURNAL) };
+    const bytes = (file: string) => ['', '-wal', ...longSuffixes(file)].reduce((sum, x) => sum + sizeOf(file + x), 0);
+    return { data: bytes(this.data.file), journal: bytes(this.journal.handle.file) };
   }
 }

@@ -3,6 +3,7 @@
  * as one blob, because letting the driver create an object for each row costs several times as much.
  */
 import { crcOf } from '../../base/hash.ts';
+import { pushAll } from '../../base/lists.ts';
 import { ACTOR_BYTES } from '../../causality/actors.ts';
 import type { EntryRow, KeyRow, RowBatch, RowMove, RowName } from '../../ports/engine.ts';
 import { Digits, EACH_ROW, part } from './digits.ts';
@@ -156,6 +157,21 @@ const DELETE_KEYS = deletion('keys', KEY_NAME, NAMED_KEY);
 const CLEAR_ENTRIES = deletion('entries', KEY_NAME, NAMED_KEY);
 const DELETE_ENTRIES = deletion('entries', ENTRY_NAME, NAMED_ENTRY);
 
+/** A key whose entry rows are obsolete, with its name in hexadecimal digits. */
+export type Orphan = { db: number; pos: number; hex: string };
+const FIND_ORPHANS = `SELECT j.value->>0 AS db, j.value->>1 AS pos, hex(substr(?1, (j.value->>2) + 1, j.value->>3))
+  AS hex FROM json_each(?2) j WHERE EXISTS (SELECT 1 FROM entries WHERE (${KEY_NAME}) = (${NAMED_KEY}))`;
+const ORPHANED = `(SELECT r.* FROM json_each(?1) j
+  CROSS JOIN entries r ON (r.db, r.pos, r.key) = (j.value->>'db', j.value->>'pos', unhex(j.value->>'hex'))
+  WHERE NOT EXISTS (SELECT 1 FROM keys k WHERE (k.db, k.pos, k.key) = (r.db, r.pos, r.key) AND k.spread) LIMIT ?2) r`;
+
+/** Deletes up to `limit` entry rows of a JSON list of orphans. Returns true if none is left. */
+export async function deleteOrphans(file: Handle, orphans: string, limit: number): Promise<boolean> {
+  await file.run(deletePiecesOf(ORPHANED), orphans, limit);
+  const sql = `DELETE FROM entries WHERE (${ENTRY_NAME}) IN (SELECT ${ENTRY_NAME} FROM ${ORPHANED}) RETURNING 1`;
+  return (await file.all(sql, orphans, limit)).length < limit;
+}
+
 /**
  * Returns what a row's numeric columns contribute to its checksum. The ring position is left out, because it is checked
  * against the key name (`store/disk/damage`). A row without a journal position has 0 for `batch` and `offset`, which
@@ -167,14 +183,22 @@ function mixOf(db: number, deadline: number, spread: number, batch: number, offs
   return Math.imul(2 * db + spread, 0x9e3779b1) ^ Math.imul(deadline / 2 ** 32, 0x85ebca6b) ^ deadline ^ position;
 }
 
-/** Writes a batch, one statement at a time, because the package `sqlite3` may reorder concurrent statements. */
-export async function writeRows(file: Handle, batch: RowBatch): Promise<void> {
+/**
+ * Writes a batch, one statement at a time, because the package `sqlite3` may reorder concurrent statements.
+ * @param orphans if given, receives the keys that get no new entries, and their old entries stay for `deleteOrphans`
+ */
+export async function writeRows(file: Handle, batch: RowBatch, orphans?: Orphan[]): Promise<void> {
   const { bytes } = batch;
   const remove = async (statements: string[], rows: number[][]) => {
     if (rows.length > 0) for (const sql of statements) await file.run(sql, bytes, JSON.stringify(rows));
   };
-  await remove(CLEAR_ENTRIES, batch.entryClears);
-  await remove([...CLEAR_ENTRIES, ...DELETE_KEYS], batch.deletes);
+  const spreadAt = new Set(batch.puts.filter((row) => row[7] === 1).map((row) => row[1]));
+  const clears = batch.entryClears.concat(batch.deletes);
+  const later = clears.filter(([, pos]) => !spreadAt.has(pos));
+  const now = orphans ? clears.filter(([, pos]) => spreadAt.has(pos)) : clears;
+  if (orphans && later.length > 0) pushAll(orphans, await file.all<Orphan>(FIND_ORPHANS, bytes, JSON.stringify(later)));
+  await remove(CLEAR_ENTRIES, now);
+  await remove(DELETE_KEYS, batch.deletes);
   await remove(DELETE_ENTRIES, batch.entryDeletes);
   const entries = batch.entryPuts.map((row) => [...row, 0]);
   await put(file, ENTRY_PUTS, bytes, entries);
@@ -201,18 +225,22 @@ export async function moveRows(file: Handle, db: number, moves: readonly RowMove
   for (const sql of MOVES) await file.run(sql, bytes, JSON.stringify(rows));
 }
 
-export async function clearDatabase(file: Handle, db: number): Promise<void> {
+/** Deletes a database's rows, or about `limit` of them, beginning with the keys. Returns true if none is left. */
+export async function clearDatabase(file: Handle, db: number, limit?: number): Promise<boolean> {
   const others = (table: string) =>
     `SELECT 1 FROM ${table} WHERE db < ?1 UNION ALL SELECT 1 FROM ${table} WHERE db > ?1 LIMIT 1`;
-  for (const [table, findOthers, isOwn] of [
-    ['keys', others('keys'), 'db = ?1'],
-    ['entries', others('entries'), 'db = ?1'],
-    ['pieces', FIND_OTHER_PIECES, ARE_OF_DATABASE],
+  for (const [table, findOthers, isOwn, name] of [
+    ['keys', others('keys'), 'db = ?1', KEY_NAME.join()],
+    ['entries', others('entries'), 'db = ?1', ENTRY_NAME.join()],
+    ['pieces', FIND_OTHER_PIECES, ARE_OF_DATABASE, 'id'],
   ]) {
+    const some = `DELETE FROM ${table} WHERE (${name}) IN (SELECT ${name} FROM ${table} WHERE ${isOwn} LIMIT ?2)`;
     // A DELETE without a condition frees whole pages and writes none of them, so it works on a full disk.
     if ((await file.all(findOthers, db)).length === 0) await file.exec(`DELETE FROM ${table}`);
-    else await file.run(`DELETE FROM ${table} WHERE ${isOwn}`, db);
+    else if (limit === undefined) await file.run(`DELETE FROM ${table} WHERE ${isOwn}`, db);
+    else if ((await file.all(`${some} RETURNING 1`, db, limit)).length === limit) return false;
   }
+  return true;
 }
 
 // ---------------------------------------------------------------------- reading

@@ -86,3 +86,39 @@ test('a store whose checkpoint keeps failing stops, and its journal has all writ
   await time.until(store.close(), 1000);
   assert.ok((await engine.size()).journal > 4 * MB);
 });
+
+/** Runs commands while a checkpoint waits for the journal's fsync. */
+class BusySync extends MemoryEngine {
+  duringSync = () => {};
+
+  override async syncJournal(): Promise<void> {
+    this.duringSync();
+  }
+}
+
+for (const command of ['SWAPDB', 'FLUSHDB'])
+  for (const isJournaled of [true, false])
+    test(`a ${command} during a checkpoint counts ${isJournaled ? 'once' : 'not at all if a crash loses it'}`, async () => {
+      const time = new VirtualTime();
+      const ports = { clock: time, timers: time, random: new SeededRandom(1), log: new QuietLog() };
+      const start = (engine: MemoryEngine) =>
+        time.during(startStore({ ...ports, engine, databases: 3, partitions: 16, maxSiblings: 10, sync: 'no' }));
+      const engine = new BusySync();
+      const { keys, checkpointer, journal } = await start(engine);
+      const counts = ({ databasesByNumber }: typeof keys) => databasesByNumber.map((db) => db.keys);
+      keys.strings.set(keys.databases[0], null, 'k', slotOf('k'), 'v', 0);
+      keys.wholeDatabases.swap(0, 1);
+      if (!isJournaled) engine.duringSync = () => (engine.append = () => new Promise(() => {}));
+      const { duringSync } = engine;
+      engine.duringSync = () => {
+        engine.duringSync = () => {};
+        duringSync();
+        if (command === 'SWAPDB') keys.wholeDatabases.swap(1, 2);
+        else keys.wholeDatabases.flush(keys.databases[0]);
+      };
+      await time.during(checkpointer.drain());
+      if (isJournaled) await time.during(journal.flush());
+      const next = await start(engine.copyAfterCrash(new MemoryEngine()));
+      await time.during(next.keys.catchUpAll());
+      assert.deepEqual(counts(next.keys), isJournaled ? counts(keys) : [0, 1, 0]);
+    });

@@ -378,6 +378,8 @@ export class Checkpointer {
     /** The keys in list[done, deletedEnd) are deleted, so their rows may be written on a full disk. */
     let deletedEnd = 0;
     try {
+      if (clears.length > 0 && this.engine.clearAhead) await this.journal.flush().then(() => this.journal.sync(true));
+      for (const db of clears) await this.engine.clearAhead?.(db.index);
       do {
         if (this.stopped) throw new Error('the server is shutting down');
         const { room } = this.journal;
@@ -385,10 +387,13 @@ export class Checkpointer {
         const { free, reserved } = this.journal.room;
         // Deleting rows needs hardly any disk space, and frees some. So a full disk still takes flushes and deletions.
         const isShort = free < (reserved > 0 ? CHECKPOINT_LEAVES_BYTES : LAST_ROOM_BYTES);
-        if (isShort && done >= deletedEnd) [list, deletedEnd] = this.listedKeys.withDeletedFirst(list, done);
+        // After a failure they go first too, because a large key that does not fit would hold them up for good.
+        if ((isShort && done >= deletedEnd) || (this.failure !== null && done === 0))
+          [list, deletedEnd] = this.listedKeys.withDeletedFirst(list, done);
         if (isShort && done === deletedEnd && done < list.length && clears.length === 0)
           throw new Error('the disk is full');
-        const end = Math.min(isShort ? deletedEnd : list.length, done + this.rowsOfNextTransaction(free));
+        const onlyDeletes = isShort || done < deletedEnd || (this.failure !== null && clears.length > 0);
+        const end = Math.min(onlyDeletes ? deletedEnd : list.length, done + this.rowsOfNextTransaction(free));
         done = await this.checkpointTransaction(list, done, end, clears, free * FREE_SPACE_SHARE);
         clears = [];
       } while (CHECKPOINT_TRANSACTION_ROWS.countIf(done < list.length));
@@ -457,16 +462,17 @@ export class Checkpointer {
         await this.encoder.writeEntries(write);
         if (roomBytes <= 0) end = at;
       }
+      // Commands run during the waits below. `meta` must show none of them unless the journal has fsynced it.
+      for (let i = start; i < end; i++) this.listedKeys.updateRowCounts(meta, list[i], rowFlags[i - start]);
       const lastEncodedBatch = this.journal.latestBatch;
       await this.journal.flush();
+      meta.swapsUpTo = Math.max(meta.swapsUpTo, this.journal.committed);
+      meta.names = this.keys.wholeDatabases.namesAfter(meta.swapsUpTo);
       // A power cut must not leave the rows ahead of the journal. A deleted key has no row, and so no journal position
       // that would stop the replay from applying the key's older records.
       await this.journal.sync(true);
       assert(this.journal.committed >= lastEncodedBatch, 'the journal holds every write that the rows show');
       assert(!this.encoder.hasPendingEntries, 'a key and its entries are committed together');
-      meta.names = this.keys.databasesByNumber.map((db) => db.index);
-      meta.swapsUpTo = Math.max(meta.swapsUpTo, this.journal.committed);
-      for (let i = start; i < end; i++) this.listedKeys.updateRowCounts(meta, list[i], rowFlags[i - start]);
       await this.engine.commitRows({ 'rows.meta': Buffer.from(JSON.stringify(meta)) });
     } catch (error) {
       this.encoder.onRollback();

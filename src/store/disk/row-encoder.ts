@@ -89,6 +89,8 @@ export class RowEncoder {
       if (object.flags & ROW_EXISTS) batch.deletes.push(rowName);
       return NO_ROW;
     }
+    // After a failed checkpoint, a deleted key no longer knows whether it was spread.
+    if (!wasSpread && !isSpread && object.type === NONE && object.flags & ROW_LIVE) batch.entryClears.push(rowName);
     let entryRows: SpreadRows | null = null;
     if (isSpread) {
       // Entry rows may be left from an earlier spread form of the key, or from an interrupted checkpoint.

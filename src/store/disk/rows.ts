@@ -40,7 +40,7 @@ export interface RowsMeta {
   byPartition: Record<number, number[]>;
   floors: number[];
   names: number[];
-  /** The last journal batch when the transaction committed. `names` includes every `SWAPDB` up to that batch. */
+  /** The last journal batch that the transaction has fsynced. `names` includes exactly the swaps up to that batch. */
   swapsUpTo: number;
   /** The version of the set of types that the counts include (`upgrade/recount`). Files of 0.2.0 and older lack it. */
   types?: number;

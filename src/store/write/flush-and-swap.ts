@@ -32,6 +32,8 @@ export class WholeDatabases {
   readonly onFlushed: ((db: Database) => void)[] = [];
   /** The number of flushes and swaps that commands have run on this node. The undo log can't roll back either. */
   flushesAndSwaps = 0;
+  /** The swaps that no checkpoint has stored yet, oldest first, each with the number of its journal batch. */
+  private recentSwaps: { batch: number; a: number; b: number }[] = [];
   private readonly keys: WritableKeyspace;
 
   constructor(keys: WritableKeyspace) {
@@ -146,7 +148,16 @@ export class WholeDatabases {
     const { keys } = this;
     this.flushesAndSwaps++;
     recordSwap(keys.journal.w, a, b);
+    this.recentSwaps.push({ batch: keys.journal.latestBatch, a, b });
     this.applySwap(a, b);
+  }
+
+  /** Returns the databases' indexes by number at the end of a journal batch, and forgets the swaps up to it. */
+  namesAfter(batch: number): number[] {
+    const names = this.keys.databasesByNumber.map((db) => db.index);
+    this.recentSwaps = this.recentSwaps.filter((swap) => swap.batch > batch);
+    for (const { a, b } of this.recentSwaps.toReversed()) [names[a], names[b]] = [names[b], names[a]];
+    return names;
   }
 
   applySwap(a: number, b: number): void {
