@@ -29,6 +29,7 @@ import {
   type SiteEntry,
   type SiteList,
   siteNameOf,
+  writeEntries,
   writeEntry,
 } from './site-list.ts';
 
@@ -170,7 +171,11 @@ export class Admission {
         throw new Error('the consent of the members expired before the sites were linked; the link is retried');
       if (list.get(entry.id) === undefined) {
         deps.log.info({ site: siteNameOf(entry), id: entry.id }, 'a new site is linked');
-        list.merge([own.entry, entry, ...theirs.known.filter((site) => site.isForgotten)]);
+        list.merge([
+          own.entry,
+          { ...entry, origins: theirs.origins },
+          ...theirs.known.filter((site) => site.isForgotten),
+        ]);
       }
       await list.save();
       node.nodeId = theirs.nodeId;
@@ -213,10 +218,18 @@ function whyUnfit(own: SiteFacts, theirs: SiteFacts): string | null {
   return null;
 }
 
-/** Refuses a first link that would let in the keys of a forgotten site. One end may already have heard of the other. */
+/** Refuses a first link that would let in the keys of a forgotten site or of a restored copy. */
 function whyTainted(own: SiteFacts, theirs: SiteFacts): string | null {
   const entryAt = ({ known }: SiteFacts, id: string) => known.find((site) => site.id === id);
+  // One end may already have heard of the other from a third site.
   if (entryAt(own, theirs.entry.id) && entryAt(theirs, own.entry.id)) return null;
+  const copyIn = ({ known }: SiteFacts, other: SiteFacts) =>
+    known.find(
+      ({ isForgotten, origins }) => !isForgotten && origins.some((id) => id === other.entry.id || entryAt(other, id)),
+    );
+  const copy = copyIn(own, theirs) ?? copyIn(theirs, own);
+  if (copy !== undefined)
+    return `one of the two is linked with site ${siteNameOf(copy)}, a restored copy of a site that the other knows. Stop that copy, and start the one that is linked with it empty`;
   const outcast = own.known.find(({ id, isForgotten }) => entryAt(theirs, id)?.isForgotten === !isForgotten);
   if (outcast === undefined) return null;
   return `one of the two is linked with site ${siteNameOf(outcast)}, which the other has forgotten. Stop that site, and start the one that is linked with it empty`;
@@ -254,7 +267,7 @@ function writeFacts(w: ByteWriter, facts: SiteFacts): void {
 
 function writeEnd(w: ByteWriter, { groups, known }: SiteFacts): void {
   w.u53(groups);
-  writeList(w, known, (entry) => writeEntry(w, entry));
+  writeEntries(w, known);
 }
 
 function readEnd(r: ByteReader): Pick<SiteFacts, 'groups' | 'known'> {

@@ -53,11 +53,12 @@ export class RemoteNode {
   heardUpTo = 0;
   /**
    * What was last sent to the node: this node's claims, the version of the list of sites, and the sum of the flush
-   * floors. `confirmedFloors` is the sum that the node has acknowledged.
+   * floors. `confirmedList` and `confirmedFloors` are what the node has acknowledged.
    */
   sentClaims: string | null = null;
   sentList = -1;
   sentFloors = 0n;
+  confirmedList = -1;
   confirmedFloors = 0n;
   /**
    * The records for the next frame to the node. `frameSince` is when the first record was written, in monotonic ms, and

@@ -136,7 +136,7 @@ export class SiteLinks {
     const { cluster, store, clock, options } = this.deps;
     const { ring, membership, self } = cluster;
     if (!ring.isOwner(self) || membership.isExpelled || membership.clusterMerge.isChanging) return null;
-    const { clusterId: id, tokenCluster, tokenKey } = store.identity;
+    const { clusterId: id, tokenCluster, tokenKey, origins } = store.identity;
     // `cluster-announce-hostname` is not used here. In another site that name is unknown, or refers to a local node.
     const [address, siteName] = [this.bus.address.bus, options.name];
     const told = this.list.get(id)?.nodes.get(self);
@@ -145,7 +145,17 @@ export class SiteLinks {
       ? told
       : { address, siteName, timestamp: Math.max(Math.floor(clock.now()), (told?.timestamp ?? 0) + 1) };
     const [layout, nodes] = [ring.name.version, new Map([[self, node]])];
-    return { id, tokenCluster, tokenKey, isForgotten: false, floors: [], layout, members: ring.members, nodes };
+    return {
+      id,
+      tokenCluster,
+      tokenKey,
+      isForgotten: false,
+      floors: [],
+      layout,
+      members: ring.members,
+      nodes,
+      origins,
+    };
   }
 
   /**
@@ -291,8 +301,10 @@ export class SiteLinks {
     const tell = (what: number, fill: (w: ByteWriter) => void) =>
       this.bus.rpc.call(node.peer, what, fill, SITE_TIMEOUT_MS).catch(() => node.link.destroy());
     if (node.sentList !== list.version) {
-      node.sentList = list.version;
-      void tell(TELL_SITES, (w) => list.write(w));
+      const version = (node.sentList = list.version);
+      void tell(TELL_SITES, (w) => list.write(w)).then(() => {
+        node.confirmedList = version;
+      });
     }
     const sum = this.sumOfFloors();
     if (node.sentFloors === sum) return;
@@ -321,7 +333,9 @@ export class SiteLinks {
 
   private onHeartbeat(node: RemoteNode, r: ByteReader): void {
     node.heardAt = this.deps.clock.monotonic();
-    node.heardUpTo = r.u53();
+    const upTo = r.u53();
+    // A node that does not know yet that a site is forgotten does not vouch for the writes that it has from that site.
+    if (node.confirmedList >= this.list.versionOfLastRemoval) node.heardUpTo = upTo;
     node.layout = r.varint();
     if (r.done) return;
     node.reach = r.varint();

@@ -11,7 +11,7 @@ import { BYTE_DATABASES } from '../base/limits.ts';
 import { writeFloors } from '../cluster/consensus/encoding.ts';
 import type { Engine } from '../ports/engine.ts';
 import { readField } from '../ring/layout.ts';
-import { type Identity, parseMeta } from '../store/identity.ts';
+import { type Identity, MAX_ORIGINS, parseMeta } from '../store/identity.ts';
 
 /** The most sites that can be linked at a time, including this site. */
 export const MAX_SITES = 16;
@@ -40,6 +40,8 @@ export interface SiteEntry {
   readonly layout: number;
   readonly members: readonly string[];
   readonly nodes: ReadonlyMap<string, NodeEntry>;
+  /** The ids of the clusters of which the site is a restored copy. */
+  readonly origins: readonly string[];
 }
 
 /** Returns the site's `site-name`, or the beginning of its id if it has no name. */
@@ -61,7 +63,8 @@ function mergeEntries(a: SiteEntry, b: SiteEntry): SiteEntry {
     const node = x === undefined || (y !== undefined && y.timestamp > x.timestamp) ? y : x;
     if (node !== undefined) nodes.set(id, node);
   }
-  return { ...later, isForgotten, floors: highestFloors(a.floors, b.floors), members, nodes };
+  const origins = [...new Set([...a.origins, ...b.origins])].sort().slice(0, MAX_ORIGINS);
+  return { ...later, isForgotten, origins, floors: highestFloors(a.floors, b.floors), members, nodes };
 }
 
 export function readFloors(r: ByteReader): number[] {
@@ -96,16 +99,26 @@ export function readEntry(r: ByteReader): SiteEntry {
     layout: r.varint(),
     members: readList(r, readField, MAX_NODES),
     nodes: new Map(readList(r, readNode, MAX_NODES)),
+    origins: [],
   };
 }
 
+/** Writes entries, which must come last in a message or file, because 0.7.0 stops reading before their origins. */
+export function writeEntries(w: ByteWriter, entries: readonly SiteEntry[]): void {
+  writeList(w, entries, (entry) => writeEntry(w, entry));
+  for (const { origins } of entries) writeList(w, origins, (id) => w.str(id));
+}
+
 export function readEntries(r: ByteReader): SiteEntry[] {
-  return readList(r, readEntry, MAX_ENTRIES);
+  const entries = readList(r, readEntry, MAX_ENTRIES);
+  return r.done ? entries : entries.map((entry) => ({ ...entry, origins: readList(r, readField, MAX_ORIGINS) }));
 }
 
 export class SiteList {
   /** A counter that increases with each change of the list. */
   version = 0;
+  /** The version at which a site was last forgotten, or -1 if none was since the start. */
+  versionOfLastRemoval = -1;
   /** The other sites that are not forgotten, in the order of their ids. */
   others: readonly SiteEntry[] = [];
   private onChange = () => {};
@@ -187,8 +200,7 @@ export class SiteList {
   }
 
   write(w: ByteWriter): void {
-    w.varint(this.entries.size);
-    for (const entry of this.all) writeEntry(w, entry);
+    writeEntries(w, [...this.all]);
   }
 
   get isSaved(): boolean {

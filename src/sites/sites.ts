@@ -234,6 +234,9 @@ export class Sites implements OtherSites {
       sites.delete(id);
       // The removed site may have sent its last writes to only some sites, so the remaining sites must resync.
       for (const site of sites.values()) this.links?.resync.markOwnDirty(site);
+      for (const node of this.links?.bus.nodes.values() ?? []) node.heardUpTo = 0;
+      list.versionOfLastRemoval = list.version;
+      this.heardUpTo = 0;
     }
     for (const { id } of list.others) {
       if (sites.has(id)) continue;

@@ -60,6 +60,28 @@ test('a new site does not bring back the data of a forgotten one, whichever it m
   }
 });
 
+for (const seed of [1, 2, 3, 4])
+  longTest(`keys that a forgotten site has prolonged at a third site do not expire (seed ${seed})`, () => {
+    const s = new SiteScene({ seed, sizes: [1, 1, 1] });
+    const [a, b, c] = s.sites;
+    const keys = Array.from({ length: 200 }, (_, i) => `k${i}`);
+    return s.play(async () => {
+      await s.startAll();
+      for (const key of keys) await s.call(a, 'SET', key, 'v', 'EX', 8);
+      await s.call(a, 'DYNAMO', 'SITES', 'WAIT', 2, 0);
+      s.cut(a, [b]);
+      for (const key of keys) await s.call(a, 'EXPIRE', key, 3600);
+      await s.call(b, 'SET', 'brief', 'v', 'EX', 1);
+      await s.time.sleep(15_000 + seed * 83);
+      assert.equal(await s.call(a, 'DYNAMO', 'SITES', 'WAIT', 1, 0), 1);
+      await s.call(b, 'DYNAMO', 'SITES', 'FORGET', 'a');
+      await a.stop(a.machines[0]);
+      await s.time.sleep(20_000);
+      for (const site of [b, c])
+        assert.deepEqual([await s.call(site, 'EXISTS', ...keys), await s.call(site, 'DBSIZE')], [200, 200]);
+    });
+  });
+
 test('SITES SYNC counts only the sites that are left, and ends when none is', () => {
   const s = new SiteScene({ seed: 1, sizes: [1, 1, 1] });
   const [a, , c] = s.sites;

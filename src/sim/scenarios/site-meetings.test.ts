@@ -140,6 +140,26 @@ longStory('a restored copy of a site reaches neither it nor the others', async (
   assert.equal(await s.call(other, 'GET', 'precious'), 'x');
 });
 
+longStory('a restored copy does not get in through a new site', async (s, production, other) => {
+  await link(s, production, other);
+  await s.ready();
+  const copy = s.addSite(other.machines.length);
+  for (const [i, { disk }] of copy.machines.entries()) {
+    disk.copy(other.machines[i].disk);
+    disk.values.set('restored', Buffer.from('yes'));
+  }
+  const newcomer = s.addSite(1);
+  for (const site of [copy, newcomer]) s.setSeeds(site, s.sites);
+  s.cut(newcomer, [production, other]);
+  for (const site of [copy, newcomer]) assert.ok(await site.startAll());
+  await s.time.sleep(10_000);
+  assert.equal(await s.call(copy, 'DEL', 'precious'), 1);
+  s.network.healAll();
+  await s.time.sleep(20_000);
+  assert.equal(await s.call(other, 'GET', 'precious'), 'x');
+  assert.match(String(await s.call(newcomer, 'DYNAMO', 'SITES')), /linked with site \w+, a restored copy/);
+});
+
 longStory(
   'a member without site-seeds holds the tombstones back, and a node alone does not start without',
   async (s, a, b) => {
