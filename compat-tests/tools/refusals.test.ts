@@ -63,6 +63,12 @@ test('repair names the members that it has skipped, and leave says when the node
   await fails(/no other member can take over/, 'leave', ...one.at);
 });
 
+longTest('repair has all members compare if there are more than N', async (t) => {
+  const { nodes } = await startNodes(t, { count: 4, directives: { 'cluster-partitions': 16 } });
+  await eventually(() => succeeds('repair', ...nodes[0].at));
+  for (const node of nodes) assert.match(String(await node.call('INFO', 'commandstats')), /dynamo\|repair:calls=[1-9]/);
+});
+
 longTest('leave makes no waiting node a member', async (t) => {
   const bus = await freePort();
   const common = { 'cluster-secret': 's', 'cluster-partitions': 16 };

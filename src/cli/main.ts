@@ -120,7 +120,7 @@ export async function main(argv: string[]): Promise<number> {
   waiting(onServer('leave', 'have this node hand over what it holds, and leave the cluster')).action(
     (_, target: WaitOptions) => leave(target),
   );
-  onNode('repair', 'compare with the other replicas now, and repair what differs')
+  onNode('repair', 'have the replicas of all partitions, or of one, compare their data now, and repair what differs')
     .argument('[partition]', '', numberFrom(0))
     .action((partition: number | undefined, target: Target) => repair(partition, target));
   onServer('bench', 'put some load on a node or a cluster')

@@ -173,9 +173,13 @@ export function connectTo(target: Target, address?: string, binary = false): Pro
 }
 
 /** Runs `work` on a connection to the target. Its commands fail if the node freezes. */
-export async function withNode<T>(target: Target, work: (node: ToolConnection) => Promise<T>): Promise<T> {
-  const node = await connectTo(target);
-  node.dropIfFrozen(placeOf(target));
+export async function withNode<T>(
+  target: Target,
+  work: (node: ToolConnection) => Promise<T>,
+  address?: string,
+): Promise<T> {
+  const node = await connectTo(target, address);
+  node.dropIfFrozen(placeOf(target, address));
   try {
     return await work(node);
   } finally {

@@ -115,6 +115,9 @@ export async function leave(target: WaitOptions): Promise<void> {
     const nodes = await nodesAt(node);
     if (!nodes.some((n) => n['state'] !== 'self' && n['member'] === 1 && n['leaving'] === 0))
       throw new Error('no other member can take over the keys of this node');
+    const members = nodes.filter((n) => n['member'] === 1);
+    if (2 * members.filter((n) => n['state'] === 'self' || n['state'] === 'alive').length < members.length)
+      throw new Error('this node reaches fewer than half of the members');
     await node.call('DYNAMO', 'LEAVE');
     const id = String(nodes.find((n) => n['state'] === 'self')?.['id']);
     if (!target.json) printLine(`node ${shortId(id)} at ${target.host}:${target.port} is leaving`);
@@ -145,7 +148,12 @@ export async function repair(partition: number | undefined, target: Target): Pro
   await withNode(target, async (node) => {
     const before = await repairObstacles(node, target);
     const started = Date.now();
-    const differences = await node.call('DYNAMO', 'REPAIR', partition === undefined ? [] : [String(partition)]);
+    let differences = Number(await node.call('DYNAMO', 'REPAIR', partition === undefined ? [] : [String(partition)]));
+    // A node compares only its own partitions, so in a cluster of more than N members all others must compare too.
+    const ring = pairs(await node.call('DYNAMO', 'RING'));
+    const others = listOf(ring['nodes']).filter((n) => n['member'] === 1 && n['state'] === 'alive');
+    for (const { address } of partition === undefined && others.length >= Number(ring['n']) ? others : [])
+      differences += Number(await withNode(target, (other) => other.call('DYNAMO', 'REPAIR'), String(address)));
     print(target, { differences, seconds: (Date.now() - started) / 1000 });
     const obstacles = before.length > 0 ? before : await repairObstacles(node, target);
     if (obstacles.length > 0) throw new Error(`not all replicas were compared: ${obstacles.join('; ')}`);

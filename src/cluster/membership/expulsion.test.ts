@@ -103,6 +103,8 @@ test('an expulsion leaves N members, needs N - W + 1 healthy replicas, and waits
   keeps(situation({ away: 'd', n: 5 }));
   // Members a and b share partitions with only one other replica, so a write may exist only on a and b.
   keeps(situation({ away: 'ab' }));
+  // Members that share no partition can still have acknowledged a write together, one of them as a fallback.
+  keeps(situation({ away: 'ab', homes: (p) => [p === 0 ? 'a' : 'b', 'c', 'd'] }));
   // With W = 1, any single member may hold the only copy of a write.
   keeps(situation({ away: 'd', w: 1 }));
   assert.deepEqual(judgeAbsences(situation({ away: 'ab', w: 3 })), { expel: 'a' });

@@ -17,6 +17,7 @@
  *   operator must add a node first.
  * - Each partition that the member serves must have N - W + 1 healthy replicas. Every write quorum includes one of
  *   these replicas, so no acknowledged write is lost, and the new replicas can fetch everything.
+ * - Fewer than W members may be away, because any W nodes can acknowledge a write as fallbacks.
  * - Members are expelled one at a time: no expulsion happens while a partition is moving to healthy nodes.
  */
 import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
@@ -168,6 +169,8 @@ export function judgeAbsences(s: Situation): Verdict | null {
   }
   if (s.members.length <= s.n)
     return { keep: overdue[0], why: `there would be fewer than ${s.n} members, and so fewer copies of everything` };
+  if (s.w > 1 && s.members.length - well.size >= s.w)
+    return { keep: overdue[0], why: `${s.w} or more members are away, and may hold the only copies of a write` };
   for (const id of overdue) if (mayGo(s, id, well)) return { expel: id };
   return {
     keep: overdue[0],

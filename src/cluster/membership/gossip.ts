@@ -48,7 +48,7 @@ export interface Facts {
   /** The version of the layout that the node uses, or 0 if the node has no layout. */
   readonly layoutVersion: number;
   /**
-   * True from the moment that the node is a member until it has left and handed over all its keys. It is sent where
+   * True while the node is a member, and while it has copies of keys to hand over without being one. It is sent where
    * 0.7.0 has the layout's hash, which no release reads. For a node of 0.7.0 it is therefore false.
    */
   readonly holdsKeys: boolean;

@@ -87,6 +87,8 @@ export class LayoutPlanner {
   commit(without: readonly string[], by = 'an operator'): number | null {
     const next = this.planned?.next;
     if (next === undefined || next.version !== (this.membership.ring.layout?.version ?? 0) + 1) return null;
+    // A node may have been forgotten since the plan was made.
+    if (next.members.some(({ id }) => this.membership.isGone(id))) return null;
     for (const id of without) this.membership.expel(id, by);
     this.membership.advance(next);
     return next.version;

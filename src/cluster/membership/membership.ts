@@ -248,7 +248,7 @@ export class Membership {
     gossip.change({ layoutVersion: ring.name.version, holdsKeys });
   }
 
-  /** Returns true if the node is a member, or a former member that may not have handed over all its keys. */
+  /** Returns true if the node is a member, or another node that may have copies of keys to hand over. */
   holdsKeys(id: string): boolean {
     return !this.isGone(id) && (this.gossip.entry(id)?.facts.holdsKeys ?? false);
   }

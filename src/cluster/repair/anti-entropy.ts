@@ -142,6 +142,7 @@ export class AntiEntropy {
     }
     this.runOnce('transfers', () => this.transfers.step());
     this.runOnce('rounds', () => this.runDueRounds(now));
+    this.strays.announceIfHolding();
     if (now >= this.nextStray || this.deps.listChanges.isHandingOver)
       this.runOnce('strays', () => {
         this.nextStray = now + STRAY_MS;

@@ -68,7 +68,7 @@ export function buildRepair(deps: Deps, { fetcher, stateTransfer, routes, receiv
     isGone: (id) => membership.isGone(id),
     outsiders: () => membership.lastHeard.outsiders(),
     isHandingOver: () => !ring.isOwner(peers.self) && membership.holdsKeys(peers.self),
-    announceHandedOver: () => membership.announce({ holdsKeys: false }),
+    announceHolding: (holdsKeys) => membership.announce({ holdsKeys }),
     isBusy,
     hasWork,
     onServingChange: () => membership.onServingChange(),

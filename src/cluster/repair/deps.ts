@@ -33,9 +33,9 @@ export interface RepairDeps extends BasicPorts {
   isGone: (id: string) => boolean;
   /** Returns the ids of nodes that are not members but may still hold old copies of keys. */
   outsiders: () => readonly string[];
-  /** Returns true if this node has left the layout, and has not announced yet that it has handed over all keys. */
+  /** Returns true if this node is outside the layout, and has announced that it has keys to hand over. */
   isHandingOver: () => boolean;
-  announceHandedOver: () => void;
+  announceHolding: (holdsKeys: boolean) => void;
   /** Returns true if data of any partition is in flight that may be old enough to resurrect a deleted key. */
   isBusy: () => boolean;
   /** Returns true if `isBusy` does, or if the partition is moving or has undelivered hints. */

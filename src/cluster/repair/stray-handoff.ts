@@ -161,14 +161,21 @@ export class StrayHandoff {
     }
   }
 
-  /** If this node has left and has no keys any more, even after a crash, tells its peers to stop waiting for it. */
+  /** If this node is no member and has taken a copy for a client's command, tells its peers to wait for it. */
+  announceIfHolding(): void {
+    const { deps, ring, peers } = this;
+    if (!ring.isOwner(peers.self) && !deps.isHandingOver() && !deps.isGone(peers.self) && this.count > 0)
+      deps.announceHolding(true);
+  }
+
+  /** If this node is no member and has no keys any more, even after a crash, tells its peers to stop waiting for it. */
   async announceIfEmpty(): Promise<void> {
     const { deps, trees } = this;
     const isEmpty = () =>
       deps.isHandingOver() && this.foreignPartitions().every((p) => trees.isReady(p)) && this.count === 0;
     if (!isEmpty()) return;
     await this.syncToDisk();
-    if (isEmpty()) deps.announceHandedOver();
+    if (isEmpty()) deps.announceHolding(false);
   }
 
   /**

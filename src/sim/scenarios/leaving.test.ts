@@ -56,6 +56,41 @@ longTest('tombstones wait for a node that died while leaving, until it has hande
   });
 });
 
+longTest(
+  'tombstones wait for a waiting node that stopped with a copy, and no plan made before adds a forgotten node',
+  () => {
+    const s = new Leaving();
+    return s.cluster.play(async () => {
+      const waiting = s.cluster.addMachine();
+      waiting.directives = [['cluster-auto-join', 'no']];
+      waiting.member = false;
+      await s.cluster.start(waiting);
+      await s.sleep(5000);
+      const id = waiting.server!.nodeId;
+      const [first, , absent] = s.cluster.homes(KEYS[0]);
+      await s.cluster.stop(absent);
+      await s.sleep(3000);
+      const commands = [['MULTI'], ['SELECT', '0'], ['SET', KEYS[0], 'old'], ['EXEC']];
+      await s.cluster.client().pipeline(waiting.address, commands, 5000);
+      await s.sleep(500);
+      assert.ok(s.has(waiting, KEYS[0]));
+      await s.cluster.stop(waiting);
+      await s.cluster.start(absent);
+      assert.ok(await s.cluster.ready(30_000));
+      assert.equal(await s.call(first, 'DEL', KEYS[0]), '1');
+      await s.sleep(120_000);
+      await s.cluster.start(waiting);
+      await s.sleep(10_000);
+      assert.equal(await s.call(first, 'GET', KEYS[0]), 'null');
+
+      await s.cluster.stop(waiting);
+      assert.match(await s.call(first, 'DYNAMO', 'PLAN'), /joins/);
+      assert.equal(await s.call(first, 'CLUSTER', 'FORGET', id), 'OK');
+      assert.match(await s.call(first, 'DYNAMO', 'COMMIT'), /nothing is planned/);
+    });
+  },
+);
+
 const ENDS: Record<string, (id: string) => string[][]> = {
   'CLUSTER FORGET': (id) => [['CLUSTER', 'FORGET', id]],
   'a plan': (id) => [
