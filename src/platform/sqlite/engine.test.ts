@@ -728,6 +728,23 @@ test('on a tight disk the entries of a deleted key go later, but before the key 
   await engine.close();
 });
 
+test('on a tight disk all entries of keys that a transaction names twice are deleted', async (t) => {
+  t.mock.getter(DiskRoom.prototype, 'isTight', () => true);
+  t.mock.getter(DiskRoom.prototype, 'free', () => MB);
+  const keys = ['a', 'b', 'c', 'd'].map((key, pos) => ({ pos, key, spread: true }));
+  const engine = await open(freshDirectory());
+  for (const key of keys) {
+    const entryPuts = Array.from({ length: 50 }, (_, hlc) => ({ ...key, field: 'f', hlc, payload: 'v' }));
+    await transaction(engine, batch({ puts: [key], entryPuts }));
+  }
+  await engine.beginRows();
+  for (const key of keys) await engine.writeRows(batch({ deletes: [key], entryClears: [key] }));
+  await engine.commitRows({});
+  await transaction(engine, batch({}));
+  for (const { pos, key } of keys) assert.equal((await engine.entries(0, pos, key)).length, 0, key);
+  await engine.close();
+});
+
 test('on a tight disk the journal takes the pages of its log before the room is measured', async (t) => {
   t.mock.getter(DiskRoom.prototype, 'free', () => MB);
   const directory = freshDirectory();

@@ -161,15 +161,15 @@ const DELETE_ENTRIES = deletion('entries', ENTRY_NAME, NAMED_ENTRY);
 export type Orphan = { db: number; pos: number; hex: string };
 const FIND_ORPHANS = `SELECT j.value->>0 AS db, j.value->>1 AS pos, hex(substr(?1, (j.value->>2) + 1, j.value->>3))
   AS hex FROM json_each(?2) j WHERE EXISTS (SELECT 1 FROM entries WHERE (${KEY_NAME}) = (${NAMED_KEY}))`;
-const ORPHANED = `(SELECT r.* FROM json_each(?1) j
+const ORPHANED = `(SELECT r.* FROM (SELECT DISTINCT value FROM json_each(?1)) j
   CROSS JOIN entries r ON (r.db, r.pos, r.key) = (j.value->>'db', j.value->>'pos', unhex(j.value->>'hex'))
   WHERE NOT EXISTS (SELECT 1 FROM keys k WHERE (k.db, k.pos, k.key) = (r.db, r.pos, r.key) AND k.spread) LIMIT ?2) r`;
 
-/** Deletes up to `limit` entry rows of a JSON list of orphans. Returns true if none is left. */
+/** Deletes up to `limit` entry rows of a JSON list of orphans. Returns true if none was left. */
 export async function deleteOrphans(file: Handle, orphans: string, limit: number): Promise<boolean> {
   await file.run(deletePiecesOf(ORPHANED), orphans, limit);
   const sql = `DELETE FROM entries WHERE (${ENTRY_NAME}) IN (SELECT ${ENTRY_NAME} FROM ${ORPHANED}) RETURNING 1`;
-  return (await file.all(sql, orphans, limit)).length < limit;
+  return (await file.all(sql, orphans, limit)).length === 0;
 }
 
 /**

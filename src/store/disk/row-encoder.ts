@@ -94,8 +94,7 @@ export class RowEncoder {
     let entryRows: SpreadRows | null = null;
     if (isSpread) {
       // Entry rows may be left from an earlier spread form of the key, or from an interrupted checkpoint.
-      const hasOldEntries = wasSpread ? state.rowChanges!.cleared : (object.flags & ROW_EXISTS) !== 0;
-      if (hasOldEntries) batch.entryClears.push(rowName);
+      if (!wasSpread || state.rowChanges!.cleared) batch.entryClears.push(rowName);
       entryRows = new SpreadRows(state);
       this.pendingEntries.push({ object, rows: entryRows });
       if (isPartial) this.partialRows.push(entryRows);
