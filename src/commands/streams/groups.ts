@@ -120,10 +120,10 @@ function findNew(stream: CollectionChange, items: Items, group: Group, count: nu
   const { context } = stream;
   if (late.length > count) {
     const at = { last: idIn(entries[count - 1].field), seen: context };
-    return { entries, positions: [...group.positions.filter((p) => p.last > at.last), at], read: group.entriesRead };
+    return { entries, positions: [...group.positions.filter((p) => p.last > at.last), at], read: UNKNOWN_READ_COUNT };
   }
   const counts = new EntryCounts(extentOf(items));
-  let { entriesRead } = group;
+  let entriesRead = late.length > 0 ? UNKNOWN_READ_COUNT : group.entriesRead;
   let previous = last;
   if (entries.length < count)
     items.walk(rankAfter(items, last), 1, (item) => {

@@ -146,7 +146,7 @@ function progressOf(counts: EntryCounts, group: Group) {
   return {
     'last-delivered-id': idText(group.last),
     'entries-read': group.entriesRead === UNKNOWN_READ_COUNT ? null : group.entriesRead,
-    lag: counts.lag(group),
+    lag: group.entriesRead === UNKNOWN_READ_COUNT && group.lateEntries(1).length > 0 ? null : counts.lag(group),
   };
 }
 

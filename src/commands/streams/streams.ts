@@ -196,7 +196,8 @@ function trimAcknowledged(stream: CollectionChange, most: number, end: StreamId)
 /** Returns true if one of the stream's groups must still read or acknowledge an entry. */
 export function isAwaited(stream: CollectionChange, id: StreamId): boolean {
   const index = indexOfStream(stream.items!);
-  return index.isAheadOfAGroup(id) || index.pendingFieldsOf(id).some((field) => stream.get(field) !== null);
+  if (index.isAheadOfAGroup(id) || index.pendingFieldsOf(id).some((field) => stream.get(field) !== null)) return true;
+  return index.groupCount > 0 && entriesAt(stream.items!, id).some(({ field }) => index.isLate(field));
 }
 
 function countRemoved(stream: CollectionChange, n: number): void {

@@ -229,7 +229,7 @@ export class Group {
 
   /** Returns up to `most` undelivered entries that were merged in at or below the last delivered id, in id order. */
   lateEntries(most: number): Item[] {
-    if (this.checkedUpTo < this.last) this.findLateEntries();
+    this.findLateEntries();
     const { late, items } = this.index;
     if (late === null) return [];
     const { positions } = this;
@@ -246,7 +246,8 @@ export class Group {
     return found;
   }
 
-  private findLateEntries(): void {
+  findLateEntries(): void {
+    if (this.checkedUpTo >= this.last) return;
     const { index, last, positions } = this;
     const { items } = index;
     const from = this.checkedUpTo === '' ? firstRank(items) : rankAfter(items, this.checkedUpTo);
@@ -315,8 +316,8 @@ export class Group {
     const last = now.reduce((highest, p) => laterId(highest, p.last), FIRST_ID);
     this.validItems = valid.length === this.ownItems.length ? this.ownItems : valid.map(({ item }) => item);
     this.last = last;
-    this.entriesRead =
-      valid.find(({ decoded }) => decoded.positions.some((p) => p.last === last))?.item.num ?? UNKNOWN_READ_COUNT;
+    // The counts of concurrent readers can't be added, since both may have read the same entries.
+    this.entriesRead = now.length === 1 ? valid[0].item.num : UNKNOWN_READ_COUNT;
     const isKept = ({ last, seen, skipsAbove }: GroupPosition) =>
       now.some((p) => p.last >= last && p.seen.covers(seen) && (skipsAbove ?? p.skipsAbove) === p.skipsAbove);
     if (before.every(isKept)) return;
@@ -349,6 +350,8 @@ export class StreamIndex implements Index {
   /** The highest id up to which any group has searched for late entries. Entries above it concern no group. */
   checkedUpTo: StreamId = '';
   private readonly byName = new Map<string, Group>();
+  /** The groups whose positions have changed since the last `isLate`. */
+  private readonly unsearched = new Set<Group>();
   private groupBytes = 0;
   /** The lowest last delivered id of all groups, or null if it must be computed again. */
   private knownLowestLast: StreamId | null = null;
@@ -386,6 +389,13 @@ export class StreamIndex implements Index {
         if (exists && last < this.knownLowestLast) this.knownLowestLast = last;
     }
     return this.knownLowestLast < id;
+  }
+
+  /** Returns true if the entry was merged in below a group's last delivered id, and that group has not been given it. */
+  isLate(field: string): boolean {
+    for (const group of this.unsearched) if (group.exists) group.findLateEntries();
+    this.unsearched.clear();
+    return this.late !== null && this.all().some(({ positions }) => !isDelivered(positions, this.items.get(field)!));
   }
 
   /** Returns the fields of the items with which existing groups hold the entry `id` pending. */
@@ -481,6 +491,7 @@ export class StreamIndex implements Index {
       const { exists, last } = group;
       if (kind === ORIGIN) group.changeOrigin(rest, after !== null);
       else group.changePositions(field, after);
+      this.unsearched.add(group);
       this.countGroupItem(before, -1);
       this.countGroupItem(after, 1);
       this.groupCount += Number(group.exists) - Number(exists);
@@ -493,6 +504,7 @@ export class StreamIndex implements Index {
     } else if (before === null || after === null) this.noteOfConsumer(group, rest, '', after !== null);
     if (!group.isEmpty) return;
     this.byName.delete(name);
+    this.unsearched.delete(group);
     this.groupBytes -= GROUP_BYTES + name.length;
   }
 

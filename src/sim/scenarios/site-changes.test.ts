@@ -82,6 +82,35 @@ for (const seed of [1, 2, 3, 4])
     });
   });
 
+test('an entry that is merged in late is kept by ACKED, and leaves no lag when it is read', () => {
+  const s = new SiteScene({ seed: 1, sizes: [1, 1] });
+  const [a, b] = s.sites;
+  const call = (site: typeof a, line: string) => s.call(site, ...line.split(' '));
+  const lagOf = async (key: string) => ((await call(b, `XINFO GROUPS ${key}`)) as unknown[][])[0].at(-1);
+  const removals = ['XTRIM K MAXLEN 0 ACKED', 'XDELEX K ACKED IDS 1 1-1', 'XADD K ACKED MAXLEN 1 3-1 f v'];
+  const keys = [...removals.keys(), 'both'].map((i) => `s${i}`);
+  return s.play(async () => {
+    await s.startAll();
+    for (const key of keys) await call(a, `XGROUP CREATE ${key} g 0 MKSTREAM`);
+    await s.ready();
+    s.cut(b);
+    for (const key of keys) {
+      await call(a, `XADD ${key} 1-1 f late`);
+      await call(b, `XADD ${key} 2-1 f v`);
+      await call(b, `XREADGROUP GROUP g w NOACK STREAMS ${key} >`);
+    }
+    await call(a, 'XREADGROUP GROUP g w NOACK STREAMS sboth >');
+    await s.heal();
+    assert.equal(await lagOf('sboth'), 0);
+    for (const [i, removal] of removals.entries()) {
+      await call(b, removal.replace(' K ', ` s${i} `));
+      assert.match(String(await call(b, `XREADGROUP GROUP g w NOACK STREAMS s${i} >`)), /late/, removal);
+      assert.equal(await lagOf(`s${i}`), 0, removal);
+      assert.deepEqual(await call(b, `XDELEX s${i} ACKED IDS 1 1-1`), [1], removal);
+    }
+  });
+});
+
 test('SITES SYNC counts only the sites that are left, and ends when none is', () => {
   const s = new SiteScene({ seed: 1, sizes: [1, 1, 1] });
   const [a, , c] = s.sites;
