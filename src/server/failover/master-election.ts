@@ -78,11 +78,13 @@ export class MasterElection implements Election {
     const { cluster } = this;
     const { ring, peers, readiness, self } = cluster;
     this.checkedAt = now;
+    this.forgetOtherCluster();
     this.checkFitness(now);
     const isAware = ring.layout !== null && !readiness.isStarting && !cluster.status.isExpelled;
     const hasMajority = isAware && reachesMajority(cluster);
     this.isLastSurvivor = isAware && !hasMajority && ring.members.every((id) => id === self || peers.get(id).isGone);
     if (!hasMajority) this.state = 'outdated';
+    if (this.isLastSurvivor) this.named ||= self;
     if (this.isLastSurvivor) this.choice = { epoch: SURVIVOR_EPOCH, master: self };
     else if (hasMajority && this.state === 'outdated') void this.catchUp();
     else if (this.state === 'current') this.review(now);

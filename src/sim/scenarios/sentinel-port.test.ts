@@ -122,6 +122,21 @@ longTest('the last living node names itself, and publishes that only when the ot
   });
 });
 
+longTest('the first node that returns after an outage of all stays the master', () => {
+  const s = new Scene(3);
+  return s.play(async () => {
+    await s.begin();
+    const [first] = s.machines.toSorted((a, b) => (a.server!.nodeId < b.server!.nodeId ? 1 : -1));
+    for (const machine of s.machines) s.kill(machine);
+    await s.start(first);
+    await s.time.sleep(5000);
+    assert.equal(await s.namedAt(first), first);
+    await s.heal();
+    await s.time.sleep(1000);
+    assert.equal(await s.agreed(), first);
+  });
+});
+
 longTest('a master that stops has answered every command that it has run before any node names another', () => {
   const s = new Scene(3, DURABLE);
   return s.play(async () => {
