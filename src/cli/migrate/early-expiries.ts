@@ -34,6 +34,9 @@ const KEYS_AT_ONCE = 16;
 
 /** Matches the commands after which a key has the deadline in the command, or none, or an unknown one. */
 const SETS_DEADLINE = /^(del|unlink|persist|p?expire(at)?|restore|m?set|[mp]?setex|getset|getex)$/;
+/** Matches the other commands that can neither empty nor replace their key, and so keep its deadline. */
+const KEEPS_KEY =
+  /^(append|set(range|bit)?|bitfield|[hz]?(in|de)cr.*|hm?set.*|(s|z|pf|geo)add|[lr]pushx?|lset|linsert|x.*)$/;
 
 const idOf = ({ db, key }: Place) => `${db} ${key}`;
 
@@ -56,6 +59,9 @@ export class EarlyExpiries {
   /** A number for each hash that has had deadlines of fields. It moves with the hash, and a new value gets another. */
   private readonly hashes = new KeyNumbers();
   private lastHash = 0;
+  /** True once keys may have vanished without a command that names them, so that their deadlines are outdated. */
+  private mayHaveMissedRemovals = false;
+  private snapshots = 0;
   /** For each hash, a time before which none of its fields expires. */
   private readonly firstFieldDeadlines = new KeyNumbers();
   /** The same for each hash that is a `COPY` of another key, so that `fieldDeadlines` lacks its fields. */
@@ -91,6 +97,7 @@ export class EarlyExpiries {
     this.hasUnread = false;
     this.readings.length = 0;
     this.wrong.clear();
+    this.mayHaveMissedRemovals ||= ++this.snapshots > 1;
   }
 
   private shelf(db: number): number {
@@ -141,6 +148,7 @@ export class EarlyExpiries {
         [b, this.shelf(a)],
       ])
         this.swapped.set(one, shelf);
+    this.mayHaveMissedRemovals ||= name.startsWith('flush');
     const places = placesOf(this.table, db, args);
     const given = Number(args[deadlineIn(name, args)]) || 0;
     const before = places.map((place) => this.deadlines.get(this.shelf(place.db), place.key));
@@ -156,10 +164,12 @@ export class EarlyExpiries {
     const restored = name === 'restore' ? valueIn(Buffer.from(args[3], 'latin1')) : undefined;
     if (restored !== undefined) this.noteKey({ ...places[0], deadline: given, value: null, version: 0, ...restored });
     const set = (place: Place, at: number) => this.deadlines.set(this.shelf(place.db), place.key, at);
+    if (isCopy && name !== 'copy') set(places[0], 0);
     if (isCopy) set(places[1], before[0]);
     else if (SETS_DEADLINE.test(name) && !/^keepttl$/i.test(args[3] ?? '') && !/^keepttl$/i.test(args.at(-1)!))
       for (const place of places) set(place, given);
-    else for (const [i, place] of places.entries()) set(place, -Math.abs(before[i]));
+    else if (this.mayHaveMissedRemovals || !KEEPS_KEY.test(name))
+      for (const [i, place] of places.entries()) set(place, -Math.abs(before[i]));
     const removed = isRemoval && places.length === 1 ? before : deleted;
     return removed === null ? args : unlessRenewed(args, removed);
   }

@@ -14,6 +14,7 @@ import type { ToolConnection } from '../client/connection.ts';
 import type { SnapshotKey } from '../redis-files/rdb-reader.ts';
 import { KeyNumbers } from './key-numbers.ts';
 import { isMissing } from './key-reader.ts';
+import { mayBeExpiry } from './renewed-keys.ts';
 import { isAboutMissingGroup, readGroups } from './stream-groups.ts';
 import type { TargetWriter } from './target-writer.ts';
 
@@ -59,7 +60,7 @@ export class MirroredKeys {
     const deadline = this.deadlines.get(db, key);
     this.deadlines.set(db, key, read.deadline);
     // The target's copy expires by itself, unless a moved program has renewed it.
-    if (digest === 0) return deadline > 0 && deadline <= Date.now() ? this.forget(db, key) : this.remove(db, key);
+    if (digest === 0) return mayBeExpiry(deadline) ? this.forget(db, key) : this.remove(db, key);
     this.digests.set(db, key, digest);
     if (groups === null) this.streams.get(db)?.delete(key);
     else this.streams.set(db, (this.streams.get(db) ?? new Map()).set(key, groups));

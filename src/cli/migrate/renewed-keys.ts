@@ -1,6 +1,12 @@
 /** Keeps an expiry at the source from removing a key or hash field that a moved program has renewed or written. */
 import { SHIFT_MS } from './ttl-shift.ts';
 
+/** The source's clock may be ahead of the tool's by this many ms. */
+const SOURCE_AHEAD_MS = 1000;
+
+/** Returns true if a removal that the source reports now may be the expiry at this deadline. */
+export const mayBeExpiry = (deadline: number) => deadline > 0 && deadline <= Date.now() + SOURCE_AHEAD_MS;
+
 const IS_RENEWED = `local function isRenewed(at, expired)
   if at > ${SHIFT_MS} then at = at - ${SHIFT_MS} end
   return at > math.abs(expired) or (at == -1 and expired > 0)
@@ -22,7 +28,7 @@ end`;
  * @param deadlines that of the key, or those of the fields; one is negated if it may have been lost at the source
  */
 export function unlessRenewed(args: string[], deadlines: readonly number[]): string[] {
-  if (deadlines.some((at) => at === 0 || Math.abs(at) > Date.now())) return args;
+  if (!deadlines.every((at) => mayBeExpiry(Math.abs(at)))) return args;
   if (!/^hdel$/i.test(args[0])) return ['EVAL', REMOVE_KEY, '1', args[1], String(deadlines[0])];
   return ['EVAL', REMOVE_FIELDS, '1', args[1], ...deadlines.flatMap((at, i) => [args[2 + i], String(at)])];
 }

@@ -1,12 +1,11 @@
 /** The command lines of `gramme backup` and `gramme restore` (docs/BACKUP.md). */
-import * as os from 'node:os';
 import * as path from 'node:path';
 import { type Command, Option } from 'commander';
 import { unlessSilent } from '../client/connection.ts';
 import { nodeCommand, print, refuseDatabaseIn, type Target, withNode } from '../client/node-options.ts';
 import { backUpCluster } from './cluster-backup.ts';
 import { checkBackups, type RestoreOptions, restoreLive } from './live-restore.ts';
-import { restore } from './restore.ts';
+import { exitAtSignals, restore } from './restore.ts';
 
 async function backup(given: string, options: Target & { cluster?: boolean }): Promise<void> {
   if (given === '') throw new Error('the name of the directory is empty');
@@ -22,9 +21,7 @@ async function backup(given: string, options: Target & { cluster?: boolean }): P
 type Options = RestoreOptions & { dir?: string; check?: boolean };
 
 async function restoreAny(backups: string[], options: Options): Promise<void> {
-  // The copies of the backups are removed on the process's `exit` event, which a signal would skip.
-  for (const signal of ['SIGINT', 'SIGTERM'] as const)
-    process.once(signal, () => process.exit(128 + os.constants.signals[signal]));
+  exitAtSignals();
   const started = Date.now();
   if (options.dir !== undefined) {
     await restore(backups[0], options.dir);

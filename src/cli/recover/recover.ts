@@ -39,6 +39,7 @@ import {
 import { UsageError } from '../client/usage-error.ts';
 import { askForAllKeys } from '../migrate/key-reader.ts';
 import { type Comparison, KINDS, siblingCommand } from './item-kinds.ts';
+import { exitAtSignals } from './restore.ts';
 import {
   openSalvage,
   type SalvagedCollection,
@@ -245,7 +246,7 @@ class LineWriter {
 
   write(text: string): void {
     if (this.file === null) process.stdout.write(text);
-    else fs.writeSync(this.fd, text);
+    else fs.writeFileSync(this.fd, text);
   }
 
   end(): void {
@@ -260,6 +261,7 @@ class LineWriter {
  * Runs the command, and resolves with the exit code, which is 1 if something could not be read, compared or written.
  */
 export async function recover(directory: string, options: RecoverOptions): Promise<number> {
+  exitAtSignals();
   const since = parseSince(options.since);
   if (options.yes && options.to === undefined) throw new UsageError('--yes needs --to');
   const cluster = options.to === undefined ? null : await ClusterConnection.open(options.to, options);

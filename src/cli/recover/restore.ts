@@ -6,6 +6,7 @@
  * only after they have been verified and flagged.
  */
 import * as fs from 'node:fs';
+import * as os from 'node:os';
 import * as path from 'node:path';
 import { HIGH_WATER_SUFFIX } from '../../platform/os/high-water.ts';
 import { LOSS_FILE } from '../../platform/os/loss-file.ts';
@@ -62,4 +63,10 @@ async function checkAndMark(directory: string): Promise<void> {
   } finally {
     await engine.close();
   }
+}
+
+/** Makes signals end the process through its `exit` event, on which the temporary copies of files are removed. */
+export function exitAtSignals(): void {
+  for (const signal of ['SIGINT', 'SIGTERM'] as const)
+    process.once(signal, () => process.exit(128 + os.constants.signals[signal]));
 }
