@@ -151,6 +151,13 @@ export class Admission {
       const own = this.ownFacts(node);
       if (own.entry.id === entry.id) throw new OwnSiteError('it is a node of the same site');
       const known = list.get(entry.id);
+      // A site that learns that it is forgotten keeps away from all others, since some may not have heard of it yet.
+      if (
+        known?.isForgotten === false &&
+        theirs.known.some(({ id, isForgotten }) => isForgotten && id === own.entry.id)
+      )
+        list.merge([{ ...own.entry, isForgotten: true }]);
+      if (list.get(own.entry.id)?.isForgotten) throw new Error(whyNotAgain(list.get(own.entry.id)!, own)!);
       const why =
         whyUnfit(own, theirs) ??
         (known ? whyNotAgain(known, theirs) : this.whyNotNew(own, theirs)) ??

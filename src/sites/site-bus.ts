@@ -90,7 +90,7 @@ export class SiteBus {
     }));
     const limits = { callMs: SITE_TIMEOUT_MS, sessionMs: SITE_TIMEOUT_MS };
     this.exchange = new MerkleExchange(
-      { store, trees, clock, rpc, stateTransfer, fetcher, passOn },
+      { store, trees, clock, rpc, stateTransfer, fetcher, passOn, showsOnlyStored: true },
       this.stats,
       limits,
     );
@@ -153,12 +153,12 @@ export class SiteBus {
     else link.destroy();
   }
 
-  /** Sends a key that a resync has received to its other replicas, before the other site gets the acknowledgement. */
-  private passOn(place: KeyPlace): Promise<unknown> | undefined {
+  /** Stores a key that a resync has received, and sends it to its other replicas, before it is acknowledged. */
+  private passOn(place: KeyPlace): Promise<unknown> {
     const { cluster, store } = this.deps;
     const { targets, absentOwners } = cluster.routes.of(store.keys.partitionOf(place.slot)).write;
     const well = targets.filter((peer) => peer.isHealthy);
     for (const owner of absentOwners) cluster.hints.add(owner, place);
-    return well.length === 0 ? undefined : cluster.stateTransfer.sendToAll(well, place, false);
+    return Promise.all([store.journal.flush(), well.length > 0 && cluster.stateTransfer.sendToAll(well, place, false)]);
   }
 }

@@ -88,9 +88,10 @@ export class SiteLinks {
     messages.on(FEED, (peer, r) => this.receiver.onFeed(nodeOf(peer), r.buf.subarray(r.pos, r.end)));
     messages.on(FEED_TAKEN, (peer, r) => this.sender.onTaken(nodeOf(peer), r));
     rpc.on(TELL_SITES, (_, r) => list.merge(readEntries(r)));
-    rpc.on(TELL_FLOORS, (peer, r) => {
+    rpc.on(TELL_FLOORS, async (peer, r) => {
       const name = siteNameOf(list.get(nodeOf(peer).site!.id)!);
-      return deps.server.adoptFloors(readFloors(r), `a client of site ${name}`);
+      await deps.server.adoptFloors(readFloors(r), `a client of site ${name}`);
+      await deps.store.journal.flush();
     });
     bus.linkDown.add((node) => this.onLinkDown(node));
   }
@@ -298,6 +299,8 @@ export class SiteLinks {
    */
   private sendChanges(node: RemoteNode): void {
     const { list } = this;
+    // A forgotten site does not say so itself. A new site that has its keys would then look like one that never met it.
+    if (list.get(this.deps.store.identity.clusterId)?.isForgotten) return node.link.destroy();
     const tell = (what: number, fill: (w: ByteWriter) => void) =>
       this.bus.rpc.call(node.peer, what, fill, SITE_TIMEOUT_MS).catch(() => node.link.destroy());
     if (node.sentList !== list.version) {

@@ -31,6 +31,8 @@ export interface ExchangeDeps
    * so that no peer concludes from a comparison that its own copy is complete.
    */
   isWithheld?: () => boolean;
+  /** True if roots are reported only when the journal has their writes, because the peer takes them as a receipt. */
+  showsOnlyStored?: boolean;
 }
 
 interface Limits {
@@ -134,6 +136,7 @@ export class MerkleExchange {
       const root = r.u53();
       if (!this.mayShow(p) || this.trees.tree(p).root() !== root) differ.push(p);
     }
+    if (this.deps.showsOnlyStored) await this.deps.store.journal.flush();
     writePartitions(w, differ);
     this.stats.bytes += w.pos;
   }

@@ -76,6 +76,8 @@ export class ReplicatedMap<E extends SettingEntry> {
   private readonly unanswered = new NameTally<Peer>();
   /** The earliest time of the next retry, in monotonic ms. */
   private nextRetryAt = 0;
+  /** True if entries of a peer are only in memory. They are saved when any peer sends entries again. */
+  private hasFailedToSave = false;
 
   /** @param sites null if the map stays within its site */
   constructor(spec: MapSpec<E>, cluster: ClusterView | null = null, sites: SiteLinks | null = null) {
@@ -192,10 +194,16 @@ export class ReplicatedMap<E extends SettingEntry> {
   /** Merges a peer's entries and forwards those that were new. Resolves when the changes are on disk. */
   async take(theirs: ReadonlyMap<string, E>): Promise<void> {
     const changed = this.merge(theirs);
-    if (changed.size === 0) return;
+    if (changed.size === 0 && !this.hasFailedToSave) return;
     // The node that has made the change may not reach every other node.
     void this.broadcast(changed);
-    await this.save();
+    await this.save().then(
+      () => (this.hasFailedToSave = false),
+      (error) => {
+        this.hasFailedToSave = true;
+        throw error;
+      },
+    );
   }
 
   /** Sends the whole map to a peer that may have missed changes. */
@@ -252,7 +260,8 @@ export class ReplicatedMap<E extends SettingEntry> {
       return null;
     } catch (error) {
       const failure = error as CallError;
-      if (!failure.isRefused) this.behind.set(peer, rpc);
+      // Another site must have stored the change before a wait for that site ends.
+      if (!failure.isRefused || rpc === this.sites?.bus.rpc) this.behind.set(peer, rpc);
       return failure;
     } finally {
       this.unanswered.add(peer, -1);

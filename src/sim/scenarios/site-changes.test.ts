@@ -111,6 +111,46 @@ test('an entry that is merged in late is kept by ACKED, and leaves no lag when i
   });
 });
 
+test('a site that knows that it is forgotten does not flush a site that has not heard of it', () => {
+  const s = new SiteScene({ seed: 1, sizes: [1, 1, 1] });
+  const [a, b, c] = s.sites;
+  return s.play(async () => {
+    await s.startAll();
+    await s.call(a, 'SET', 'k', 'v');
+    await s.ready();
+    await c.stop(c.machines[0]);
+    await s.call(a, 'DYNAMO', 'SITES', 'FORGET', 'b');
+    await s.time.sleep(5000);
+    await s.call(b, 'FLUSHALL');
+    s.cut(a, [c]);
+    await c.startAll();
+    await s.time.sleep(10_000);
+    s.network.healAll();
+    await s.ready(30_000, [a, c]);
+    for (const site of [a, c]) assert.equal(await s.call(site, 'GET', 'k'), 'v');
+  });
+});
+
+for (const write of [
+  ['SET', 'k', 'v'.repeat(200_000)],
+  ['FLUSHALL'],
+  ['FUNCTION', 'LOAD', "#!lua name=l\nredis.register_function('f', function() end)"],
+])
+  longTest(`SITES WAIT does not confirm a ${write[0]} that the other site can't store`, () => {
+    const s = new SiteScene({ seed: 1, sizes: [1, 1] });
+    const [a, b] = s.sites;
+    return s.play(async () => {
+      await s.startAll();
+      await s.call(a, 'SET', 'older', 'v');
+      await s.ready();
+      b.machines[0].disk.failing = 'disk I/O error';
+      await s.call(a, ...write);
+      assert.equal(await s.call(a, 'DYNAMO', 'SITES', 'WAIT', 1, 50_000), 0);
+      b.machines[0].disk.failing = null;
+      assert.equal(await s.call(a, 'DYNAMO', 'SITES', 'WAIT', 1, 50_000), 1);
+    });
+  });
+
 test('SITES SYNC counts only the sites that are left, and ends when none is', () => {
   const s = new SiteScene({ seed: 1, sizes: [1, 1, 1] });
   const [a, , c] = s.sites;
