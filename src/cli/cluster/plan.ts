@@ -98,7 +98,12 @@ export async function commit(target: WaitOptions): Promise<void> {
     const version = await commitOn(node, target);
     if (version === null) return sayUnchanged(target);
     if (!target.json) printLine(`layout ${version} is committed`);
+    const members = (await nodesAt(node)).filter((n) => n['member'] === 1);
     const end = await awaitTransfers(node, target);
+    const staying = (await nodesAt(node)).filter((n) => n['member'] === 1);
+    const missing = members.find(({ id }) => !staying.some((n) => n['id'] === id));
+    if (missing !== undefined)
+      throw new Error(`another layout has won, in which node ${missing['id']} is no member: run 'gramme plan' again`);
     if (target.json) sayJson({ change: true, ...end });
     else if (target.wait !== false) printLine('every partition is in its place');
   });

@@ -20,7 +20,7 @@ export class MembershipStorage {
   }
 
   /** Loads the gossip entries, downtime counters and addresses. An unreadable value is logged and skipped. */
-  async load(): Promise<void> {
+  async load(joinsByItself: boolean): Promise<void> {
     const { deps } = this;
     const { store } = deps;
     const { ring, gossip, addressBook, absences } = this.membership;
@@ -41,7 +41,9 @@ export class MembershipStorage {
       'the saved membership history cannot be read; gossip will restore it',
     );
     const own = history.find((e) => e.id === gossip.id)?.facts;
-    if (own !== undefined) gossip.change({ incarnation: own.incarnation, holdsKeys: own.holdsKeys });
+    // A restart revokes the wish to leave, unless the node is in the middle of handing over its keys.
+    const leaving = own?.leaving === true && own.holdsKeys && !ring.isMember(gossip.id) && !joinsByItself;
+    if (own !== undefined) gossip.change({ incarnation: own.incarnation, holdsKeys: own.holdsKeys, leaving });
     await read(
       'absences',
       (bytes) => absences.expulsion.restore(new ByteReader(bytes)),

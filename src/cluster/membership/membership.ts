@@ -128,7 +128,7 @@ export class Membership {
 
   static async open(deps: MembershipDeps, options: MembershipOptions): Promise<Membership> {
     const m = new Membership(deps, options, await Ring.load(deps.store.engine, options.n()));
-    await m.storage.load();
+    await m.storage.load(options.autoJoin);
     m.gossip.change({ bus: deps.ownAddress.bus, client: deps.ownAddress.client });
     m.gossipLayout();
     m.wasMember = m.isMember;

@@ -91,6 +91,21 @@ longTest(
   },
 );
 
+longTest('a node that restarts in the middle of its handover is still leaving', () => {
+  const s = new Leaving();
+  return s.cluster.play(async () => {
+    const [first, leaver] = s.cluster.machines;
+    for (const key of KEYS) await s.call(first, 'SET', key, 'v');
+    for (const step of ['LEAVE', 'PLAN', 'COMMIT']) await s.call(leaver, 'DYNAMO', step);
+    await s.parts(leaver).membership.storage.saved();
+    s.cluster.kill(leaver);
+    leaver.directives = [...leaver.directives, ['cluster-auto-join', 'no']];
+    await s.cluster.start(leaver);
+    await s.sleep(20_000);
+    assert.equal(await s.call(first, 'DYNAMO', 'PLAN'), 'null');
+  });
+});
+
 const ENDS: Record<string, (id: string) => string[][]> = {
   'CLUSTER FORGET': (id) => [['CLUSTER', 'FORGET', id]],
   'a plan': (id) => [
