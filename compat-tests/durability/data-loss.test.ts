@@ -162,6 +162,18 @@ const readAll = (node: ProcessNode) => Promise.all(KEYS.map((key) => node.call('
 const healed = (...nodes: ProcessNode[]) => eventually(() => assert.ok(!nodes.some(isMarked), 'a node is not healed'));
 const ALL_THERE = KEYS.map(() => 'v');
 
+longTest('a member that has lost its data keeps the groups that were added while it ran', async (t) => {
+  const directives = { 'linearizable-keys': 'money money:', 'cluster-partitions': 16, 'background-latency-ms': 0 };
+  const [a] = (await startNodes(t, { count: 3, mode: 'process', directives })).nodes;
+  assert.equal((await runHere('group', 'add', 'locks', 'lock:', ...a.at)).code, 0);
+  await fill(a);
+  await stop(a, true);
+  await a.restart();
+  await healed(a);
+  assert.match(String(await a.call('CONFIG', 'GET', 'linearizable-keys')), /locks lock:/);
+  assert.deepEqual(await readAll(a), ALL_THERE);
+});
+
 longTest('members wait for a replica that has lost nothing, and for a person when all have lost', async (t) => {
   const cluster = await startNodes(t, {
     count: 3,

@@ -300,7 +300,10 @@ export class SiteLinks {
   private sendChanges(node: RemoteNode): void {
     const { list } = this;
     // A forgotten site does not say so itself. A new site that has its keys would then look like one that never met it.
-    if (list.get(this.deps.store.identity.clusterId)?.isForgotten) return node.link.destroy();
+    if (list.get(this.deps.store.identity.clusterId)?.isForgotten) {
+      node.link.destroy();
+      return;
+    }
     const tell = (what: number, fill: (w: ByteWriter) => void) =>
       this.bus.rpc.call(node.peer, what, fill, SITE_TIMEOUT_MS).catch(() => node.link.destroy());
     if (node.sentList !== list.version) {

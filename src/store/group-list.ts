@@ -8,7 +8,7 @@
  */
 import { breaks } from '../base/planted-bugs.ts';
 import type { Engine } from '../ports/engine.ts';
-import { KeyGroups } from '../ring/key-groups.ts';
+import { KeyGroups, NO_GROUPS } from '../ring/key-groups.ts';
 import { parseMeta } from './identity.ts';
 
 const META = 'group-list';
@@ -58,6 +58,13 @@ export function saveGroupList(engine: Engine, list: GroupList): Promise<void> {
   // Release 0.7.0 needs the field `wish`.
   const text = JSON.stringify({ ...list, wish: null });
   return engine.setMeta(META, Buffer.from(text.replace(/[\x80-\uffff]/g, escaped)));
+}
+
+/** Returns the stored list if the node's rows must have some group, and otherwise null. */
+export async function listOfGroupedRows(engine: Engine): Promise<string | null> {
+  const bytes = await engine.getMeta(META);
+  const found = bytes === null ? null : parseMeta<GroupList>(META, bytes);
+  return found === null || [found.list, found.vote?.to, found.other].includes(NO_GROUPS.stored) ? null : found.list;
 }
 
 /**

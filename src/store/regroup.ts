@@ -25,6 +25,7 @@ import { firstPositionOfSlot, POSITIONS, positionOf, slotOfPosition } from '../r
 import { readPage } from './disk/pages.ts';
 import type { RowsMeta } from './disk/rows.ts';
 import { decodeRow, readOutline } from './disk/rows.ts';
+import { listOfGroupedRows } from './group-list.ts';
 import type { Database, KeyPlace } from './keyspace/database.ts';
 import { CHECKPOINTING, DIRTY, type StoredKey } from './memory/stored-key.ts';
 import type { Store } from './store.ts';
@@ -45,6 +46,16 @@ export async function placementOfRows(engine: Pick<Engine, 'getMeta'>): Promise<
   const text = (await engine.getMeta(META))?.toString() ?? '';
   const [from, to = from] = (text.startsWith('[') ? (JSON.parse(text) as string[]) : [text]).map(KeyGroups.ofStored);
   return new KeyMove(from, to);
+}
+
+/**
+ * Gives a data file that has replaced a lost one the list that the node had. Otherwise that list would look outdated.
+ */
+export async function placeReplacedRows(engine: Engine): Promise<void> {
+  const list = await listOfGroupedRows(engine);
+  if (list === null || (await engine.getMeta(META)) !== null || !(await engine.isEmpty())) return;
+  await engine.beginRows();
+  await engine.commitRows({ [META]: Buffer.from(list) });
 }
 
 /** Yields the names of the rows in the slots that keys may leave. `isLast` marks the last page of a range of slots. */

@@ -44,7 +44,7 @@ import { type Identity, noteNewGroups, openIdentity, parseMeta, saveIdentity } f
 import { Journal } from './journal/journal.ts';
 import type { Database, KeyPlace } from './keyspace/database.ts';
 import { ALONE, type RemovalRules } from './keyspace/removal-rules.ts';
-import { placementOfRows, Regrouper } from './regroup.ts';
+import { placementOfRows, placeReplacedRows, Regrouper } from './regroup.ts';
 import { Scanner } from './scan.ts';
 import { Scrub } from './scrub.ts';
 import { COUNTED_TYPES, recount } from './upgrade/recount.ts';
@@ -204,6 +204,7 @@ export class Store {
     await engine.open();
     await options.checkData?.();
     await engine.setSync(options.sync);
+    if (options.groups !== undefined) await placeReplacedRows(engine);
     const placement = await placementOfRows(engine);
     const { stored: groupList, wanted: groups } = await openGroupList(engine, placement.to, options.groups);
     // A new list is recorded first, because nothing else reveals it once the rows have moved.
