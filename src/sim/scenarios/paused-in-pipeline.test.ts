@@ -4,6 +4,7 @@
  * the first goes on at any moment of that. No client gets a wrong result.
  */
 import assert from 'node:assert/strict';
+import { slotOf } from '../../ring/slots.ts';
 import { type Machine, mix, SimCluster } from '../cluster.ts';
 import { longTest, scaledTest, seeds, test } from '../effort.ts';
 import type { Outcome } from '../world/client.ts';
@@ -135,7 +136,9 @@ for (const slow of [0, 1])
         network.faults = { ...network.faults, delay: { kind: 'fixed', ms: 0.5 } };
         network.clog(first.host, others[slow].host);
         const early = client.pipeline(first.address, [['GET', 'k'], incr, incr], REPLY_MS);
-        await time.sleep(1.2);
+        const { keys } = quick.server!.store;
+        const isTaken = () => keys.peek(keys.databases[0], 'k', slotOf('k'))?.text() === '3';
+        await time.waitFor('the replica has taken the writes', isTaken, 100, 0.05);
         cluster.pause(first, false);
         await time.sleep(1000);
         assert.equal(shown(await cluster.ask(quick, incr, REPLY_MS)), 4);
