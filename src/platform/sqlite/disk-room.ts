@@ -22,7 +22,14 @@ const REWRITTEN_PAGES = 5000;
 /** A write-ahead log, and a step of a deletion at two pages for each row, may take this share of the free space. */
 const FREE_SHARE = 1 / 4;
 
-export const sizeOf = (file: string) => fs.statSync(file, { throwIfNoEntry: false })?.size ?? 0;
+/** Returns a file's size, or 0 if it is missing or unreadable. Whoever reads the file reports that. */
+export function sizeOf(file: string): number {
+  try {
+    return fs.statSync(file).size;
+  } catch {
+    return 0;
+  }
+}
 
 export class DiskRoom {
   /** The most bytes that one log file may take on this disk. It is known after `measure`. */

@@ -83,7 +83,8 @@ longTest('planted: two nodes hand a key to each other while they place it by dif
     const slow = s.homeOfGroup('counters');
     // The new replica can't make the group's log, and keeps the former list meanwhile.
     slow.disk.hang = { parts: ['logs'], onlySyncs: false };
-    for (const m of s.machines) m.disk.times = { call: { min: 0.5, mean: 1 }, sync: { min: 1200, mean: 1500 } };
+    // Its fsync outlasts two rounds of handoff, so it hands the keys back before it has confirmed them.
+    slow.disk.times = { call: { min: 0.5, mean: 1 }, sync: { min: 2200, mean: 2250 } };
     void s.request(s.machines[0], ADD);
     await s.sleep(40_000);
   }),
