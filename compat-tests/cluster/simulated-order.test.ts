@@ -25,7 +25,8 @@ longTest(
   async () => {
     const found: (string | null)[] = [];
     const trouble = { pause: true, kill: false, stutter: true, meanMs: 1 };
-    for (const seed of seeds(0, 6, 100)) found.push(await findDisorder(seed, trouble));
+    // About a quarter of the runs end in doubt, so a handful of them says little about that share.
+    for (const seed of seeds(0, 30, 100)) found.push(await findDisorder(seed, trouble));
     assert.deepEqual(
       found.filter((x) => x !== null && x !== IN_DOUBT),
       [],

@@ -165,14 +165,16 @@ longTest(
 
 longTest('deleting a fifth of the keys ends a full disk, although other changes wait for room', { skip }, async (t) => {
   const disk = smallDisk(t, 6 * SMALL_DISK_MB);
-  const server = await embedOn(t, join(disk, 'data'));
+  const server = await startOn(t, join(disk, 'data'));
   const keys = Array.from({ length: 1800 }, (_, i) => `key:${i}`);
   for (const key of keys) await server.call('SET', key, VALUE.repeat(100));
   // A reload makes a checkpoint, so that only the next write waits for one.
   await server.call('DEBUG', 'RELOAD');
   await server.call('SET', 'latest', 'kept');
-  const { bavail, bsize } = statfsSync(disk);
-  writeFileSync(join(disk, 'ballast'), Buffer.alloc(bavail * bsize - 512 * 1024));
+  // A clean stop removes the write-ahead logs. A running server would give up their room, and so never be full.
+  await stopCleanly(server);
+  leaveFree(disk, 512 * 1024);
+  await server.restart();
   await eventually(() => assert.rejects(server.call('SET', 'one', 'more'), { message: /^MISCONF/ }));
   assert.equal(await server.call('DEL', ...keys.splice(0, 400)), 400);
   await writesAgain(server);
