@@ -64,9 +64,11 @@ test('repair names the members that it has skipped, and leave says when the node
 });
 
 longTest('repair has all members compare if there are more than N', async (t) => {
-  const { nodes } = await startNodes(t, { count: 4, directives: { 'cluster-partitions': 16 } });
+  const { nodes, running } = await startNodes(t, { count: 4, directives: { 'cluster-partitions': 16 } });
   await eventually(() => succeeds('repair', ...nodes[0].at));
   for (const node of nodes) assert.match(String(await node.call('INFO', 'commandstats')), /dynamo\|repair:calls=[1-9]/);
+  running.cut([1], [2]);
+  await eventually(() => fails(/not all replicas were compared/, 'repair', ...nodes[0].at));
 });
 
 longTest('leave makes no waiting node a member', async (t) => {

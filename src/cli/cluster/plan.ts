@@ -1,5 +1,6 @@
 /** `gramme plan|commit|leave|repair`: the commands that change the ring or repair its replicas. */
 import { SingleBar } from 'cli-progress';
+import { pushAll } from '../../base/lists.ts';
 import { shortId } from '../../status/health.ts';
 import type { ToolConnection } from '../client/connection.ts';
 import {
@@ -157,10 +158,14 @@ export async function repair(partition: number | undefined, target: Target): Pro
     // A node compares only its own partitions, so in a cluster of more than N members all others must compare too.
     const ring = pairs(await node.call('DYNAMO', 'RING'));
     const others = listOf(ring['nodes']).filter((n) => n['member'] === 1 && n['state'] === 'alive');
+    const compare = async (other: ToolConnection) => {
+      pushAll(before, await repairObstacles(other, target));
+      return Number(await other.call('DYNAMO', 'REPAIR'));
+    };
     for (const { address } of partition === undefined && others.length >= Number(ring['n']) ? others : [])
-      differences += Number(await withNode(target, (other) => other.call('DYNAMO', 'REPAIR'), String(address)));
+      differences += await withNode(target, compare, String(address));
     print(target, { differences, seconds: (Date.now() - started) / 1000 });
     const obstacles = before.length > 0 ? before : await repairObstacles(node, target);
-    if (obstacles.length > 0) throw new Error(`not all replicas were compared: ${obstacles.join('; ')}`);
+    if (obstacles.length > 0) throw new Error(`not all replicas were compared: ${[...new Set(obstacles)].join('; ')}`);
   });
 }
