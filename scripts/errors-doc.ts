@@ -209,8 +209,8 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
       title: 'The disk refuses writes',
       quotes: [errors.READ_ONLY_DISK],
       advice: `The disk is full or failing, and the log says which. Make room: \`DEL\` and \`FLUSHALL\` still work on a full
-        disk ([When a disk fails](../TROUBLE.md#when-a-disk-fails)). A write to a key group gets this error if no majority of
-        the voters has room for it.`,
+        disk ([When a disk fails](../TROUBLE.md#when-a-disk-fails)). In the last 512 KB of the disk, only a flush works.
+        A write to a key group gets this error if no majority of the voters has room for it.`,
     },
     {
       title: 'Data is damaged',

@@ -5,7 +5,7 @@
  *
  * - A flush in one site would delete a key of the other, or a library of one site would replace a library of the other.
  * - One site is a restored backup of a site that the other knows. Changes to a copy must not reach the original.
- * - One site is linked with a site that the other has forgotten, and so may hold keys that were deleted long ago.
+ * - One site is linked with such a copy, or with a site that the other has forgotten, and so may hold their keys.
  * - Neither site has the other in `site-seeds`. An address may have been reassigned to an unrelated cluster.
  *
  * Each end decides for itself, and saves the other site in its list before it accepts any data from that site. A site

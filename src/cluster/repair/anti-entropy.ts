@@ -114,7 +114,7 @@ export class AntiEntropy {
   /** The number of partitions of which this node holds keys without being one of their replicas. */
   get strayPartitions(): number {
     // A node that has left counts as holding some until its peers know otherwise, so that nobody stops it too early.
-    return Math.max(this.strays.count, Number(this.deps.isHandingOver()));
+    return Math.max(this.strays.count, Number(this.deps.hasAnnouncedKeys()));
   }
 
   /** Returns true if this node has handed off the partitions that it no longer owns (`StrayHandoff.hasHandedOver`). */

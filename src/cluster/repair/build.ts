@@ -67,7 +67,7 @@ export function buildRepair(deps: Deps, { fetcher, stateTransfer, routes, receiv
     isLagging: (id) => deps.readiness.isAvoided(id),
     isGone: (id) => membership.isGone(id),
     outsiders: () => membership.lastHeard.outsiders(),
-    isHandingOver: () => !ring.isOwner(peers.self) && membership.holdsKeys(peers.self),
+    hasAnnouncedKeys: () => !ring.isOwner(peers.self) && membership.holdsKeys(peers.self),
     announceHolding: (holdsKeys) => membership.announce({ holdsKeys }),
     isBusy,
     hasWork,

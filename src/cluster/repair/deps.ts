@@ -34,7 +34,7 @@ export interface RepairDeps extends BasicPorts {
   /** Returns the ids of nodes that are not members but may still hold old copies of keys. */
   outsiders: () => readonly string[];
   /** Returns true if this node is outside the layout, and has announced that it has keys to hand over. */
-  isHandingOver: () => boolean;
+  hasAnnouncedKeys: () => boolean;
   announceHolding: (holdsKeys: boolean) => void;
   /** Returns true if data of any partition is in flight that may be old enough to resurrect a deleted key. */
   isBusy: () => boolean;

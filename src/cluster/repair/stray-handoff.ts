@@ -164,7 +164,7 @@ export class StrayHandoff {
   /** If this node is no member and has taken a copy for a client's command, tells its peers to wait for it. */
   announceIfHolding(): void {
     const { deps, ring, peers } = this;
-    if (!ring.isOwner(peers.self) && !deps.isHandingOver() && !deps.isGone(peers.self) && this.count > 0)
+    if (!ring.isOwner(peers.self) && !deps.hasAnnouncedKeys() && !deps.isGone(peers.self) && this.count > 0)
       deps.announceHolding(true);
   }
 
@@ -172,7 +172,7 @@ export class StrayHandoff {
   async announceIfEmpty(): Promise<void> {
     const { deps, trees } = this;
     const isEmpty = () =>
-      deps.isHandingOver() && this.foreignPartitions().every((p) => trees.isReady(p)) && this.count === 0;
+      deps.hasAnnouncedKeys() && this.foreignPartitions().every((p) => trees.isReady(p)) && this.count === 0;
     if (!isEmpty()) return;
     await this.syncToDisk();
     if (isEmpty()) deps.announceHolding(false);

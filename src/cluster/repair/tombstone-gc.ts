@@ -6,7 +6,7 @@
  *    same tombstone, and no hint, old unacknowledged frame, state in flight or log entry that could resurrect the key.
  *    From then on no replica can send out an old copy. Other sites must confirm too (`sites/site-tombstones`).
  * 2. It finds all other nodes that hold keys of the partition (`stray-census.ts`), among the members and the former
- *    members that are still running, or that stopped with keys. Each of those nodes must confirm that it has no copy of the key.
+ *    members that are still running, or that stopped with keys. Each must confirm that it has no copy of the key.
  * 3. The replicas delete the tombstones. A replica that misses this step spreads its tombstone again by anti-entropy,
  *    and a later round removes it.
  *

@@ -415,7 +415,7 @@ const subcommands: CommandSpec[] = [
     arity: 3,
     flags: CHANGES,
     syntax: 'node-id',
-    summary: 'Makes all nodes stop looking for a node that is not a member.',
+    summary: 'Makes all nodes stop looking for a node that is not a member. Expels it if it has stopped with keys.',
     handler: forget,
   }),
   sub({
