@@ -15,6 +15,7 @@ class Process {
   objects = 20;
   young = 0;
   collections = 0;
+  pauses = 0;
   private workedMs = 0;
   private readonly time = new VirtualTime();
   private readonly timers = new Metronome(this.time, this.time, { setDozing() {} });
@@ -28,6 +29,10 @@ class Process {
       startShrinking: () => {
         this.collections++;
         this.garbage = this.young = 0;
+      },
+      collectNow: () => {
+        this.pauses++;
+        heap.startShrinking();
       },
     };
     const host = { residentBytes: heldBytes, totalMemoryBytes: () => 512 * MB };
@@ -94,6 +99,18 @@ test('under full load, garbage waits until the process nears its limit or the lo
   assert.equal(await p.run(2 * CALM_MS, 0.9), 0);
   await p.run(2 * CALM_MS, 0);
   assert.equal(p.garbage, 0);
+});
+
+test('a crowded process blocks for a collection only while it has few objects', async () => {
+  for (const [objects, pauses] of [
+    [20, 1],
+    [150, 0],
+  ]) {
+    const p = new Process();
+    Object.assign(p, { objects, garbage: 250 });
+    assert.equal(await p.run(2 * BEAT_MS, 0.9), 1);
+    assert.equal(p.pauses, pauses);
+  }
 });
 
 test('under moderate load, only a large surplus is collected', async () => {

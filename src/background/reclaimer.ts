@@ -35,6 +35,11 @@ const LOADED_SHARE = 0.75;
  */
 const CROWDED_SHARE = 2 / 3;
 const CROWDED_SURPLUS_SHARE = 1 / 32;
+/**
+ * Huge values leave dead buffers faster than a collection beside the commands frees them. So a crowded process blocks
+ * for its collection if its objects take at most this many bytes, which keeps the pause near a tenth of a second.
+ */
+const FEW_OBJECTS_BYTES = 64 * 1024 * 1024;
 
 interface Deps {
   readonly heap: Heap;
@@ -88,10 +93,10 @@ export class Reclaimer {
 
   private collectIfCrowded(): void {
     const { host } = this.deps;
-    const { overhead, surplus } = this.measure();
+    const { overhead, surplus, objectBytes } = this.measure();
     const total = host.totalMemoryBytes();
     if (surplus >= total * CROWDED_SURPLUS_SHARE && host.residentBytes() >= total * CROWDED_SHARE)
-      this.collect(overhead);
+      this.collect(overhead, objectBytes <= FEW_OBJECTS_BYTES);
   }
 
   private measure(): { overhead: number; surplus: number; objectBytes: number } {
@@ -110,10 +115,11 @@ export class Reclaimer {
     return share;
   }
 
-  private collect(overhead: number): void {
+  private collect(overhead: number, blocks = false): void {
     this.lowestOverhead = overhead;
     this.oldOverheadBefore = overhead - this.deps.heap.youngBytes();
     this.keyBytesBefore = this.deps.keyBytes();
-    this.deps.heap.startShrinking();
+    if (blocks) this.deps.heap.collectNow();
+    else this.deps.heap.startShrinking();
   }
 }

@@ -13,6 +13,8 @@ const COPY_LOOP_BYTES = 48;
 const COPY_WORDS_BYTES = 192;
 const TEXT_LOOP_BYTES = 24;
 const SHORT_TEXT_BYTES = 20;
+/** The cache of source buffers takes none of more than this many bytes, because it keeps them alive. */
+const MAX_CACHED_BYTES = 4 * 1024 * 1024;
 
 /**
  * The property under which a work buffer keeps a `DataView` of itself. It is a symbol because Node.js 20 repeats the
@@ -46,6 +48,7 @@ function view(src: Uint8Array, start: number, end: number): Uint8Array {
   const words = wordsOf(src);
   if (words !== undefined) return new Uint8Array(words.buffer, start, end - start);
   if (src !== last) {
+    if (src.length > MAX_CACHED_BYTES) return src.subarray(start, end);
     const memory = otherMemory;
     const offset = otherOffset;
     const known = src === other;

@@ -36,4 +36,6 @@ export interface Heap {
   workedMs(): number;
   /** Starts a collection that runs beside the commands, and returns the free memory to the system. */
   startShrinking(): void;
+  /** Collects all garbage, and blocks the thread meanwhile. */
+  collectNow(): void;
 }

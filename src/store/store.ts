@@ -89,6 +89,8 @@ const UNSAVED_FACTOR = 1.5;
 const REPLAY_ROUND_BYTES = tunable('replay-round-bytes', 2048 * 1024 * 1024, 256);
 
 const UPKEEP_MS = 20;
+/** A write that waits for memory asks again after at most this many ms. */
+const ROOM_WAIT_MS = 200;
 /** The interval in ms between the steps of `EvictionLoader`. */
 const LOAD_FOR_EVICTION_MS = 100;
 
@@ -561,6 +563,15 @@ export class Store {
     const { bytes, objectBytes } = this.keys.accounts;
     const share = (bytes + this.journal.unwrittenBytes) / Math.max(limit, objectLimit);
     return Math.max(share, objectBytes / objectLimit) > UNSAVED_FACTOR && this.isDiskBehind();
+  }
+
+  /**
+   * Returns null if a write of this many bytes may run. Otherwise the promise resolves when it should ask again. A huge
+   * write waits as early as this node's clients do, since a few of them would fill the memory.
+   */
+  whenRoomFor(bytes: number): Promise<void> | null {
+    const mustWait = bytes > this.keys.accounts.hugeBytes ? this.isOverloaded() : this.isOutOfMemory;
+    return mustWait ? this.whenNotOverloaded(ROOM_WAIT_MS) : null;
   }
 
   private isDiskBehind(): boolean {

@@ -65,6 +65,19 @@ test('every message comes whole, and those of a lane in their order', () => {
   );
 });
 
+test('the headers of a stable message may change for its next attempt while the first one is still queued', () => {
+  const outgoing = new Fragmenter(PART);
+  const bytes = Buffer.alloc(3 * PART, '.');
+  for (const attempt of ['1', '2']) {
+    bytes.write(attempt);
+    outgoing.add(STATES, bytes, 0, bytes.length, true);
+  }
+  assert.deepEqual(
+    carry(outgoing).map(({ text }) => text),
+    ['1', '2'].map((attempt) => attempt.padEnd(3 * PART, '.')),
+  );
+});
+
 test('lanes take turns, so that a short message does not wait for a long one', () => {
   const outgoing = new Fragmenter(PART);
   outgoing.add(STATES, Buffer.alloc(50 * PART), 0, 50 * PART);

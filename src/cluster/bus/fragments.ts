@@ -80,16 +80,17 @@ export class Fragmenter {
   }
 
   /**
-   * Queues a message, which is copied unless it is large and stable (`Link.send`). Throws `RangeError` if there is no
-   * memory for it.
+   * Queues a copy of a message, or only of its first part if it is large and stable (`Link.send`). Throws `RangeError`
+   * if there is no memory for it.
    */
   add(kind: number, payload: Buffer, start: number, end: number, isStable = false): void {
     const lane = laneOf(kind);
     const list = this.lanes.get(lane) ?? [];
     if (end - start > this.partBytes) {
       const message = { kind, payload, at: start, end };
-      const added: (Frames | Uncut)[] = isStable ? [message] : [];
-      while (!isStable && message.at < end) added.push(this.cutPart(message));
+      const added: (Frames | Uncut)[] = [this.cutPart(message)];
+      if (isStable) added.push(message);
+      else while (message.at < end) added.push(this.cutPart(message));
       const before = this.bytes;
       for (const queued of added) {
         list.push(queued);

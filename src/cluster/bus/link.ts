@@ -42,7 +42,8 @@ export interface Link {
    * Returns false if the link is down. A link that can't queue a message at all also returns false, and then closes. A
    * caller may therefore ignore the result: both nodes learn of every lost message as the loss of their link.
    * @param haste the default is `prompt`
-   * @param isStable true if the bytes stay unchanged until the peer has them, so that a large message needs no copy
+   * @param isStable true if all bytes but the message's headers stay unchanged until the peer has them, so that only
+   *   the first part of a large message is copied
    */
   send(kind: number, buf: Buffer, start: number, end: number, haste?: Haste, isStable?: boolean): boolean;
   /**

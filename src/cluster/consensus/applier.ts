@@ -87,11 +87,13 @@ export class Applier {
       const index = log.applied + 1;
       const next = () =>
         Array.from({ length: READ_AHEAD.cap(log.decided - index) }, (_, i) => log.entryAt(index + 1 + i));
-      if (deps.store.isOutOfMemory) {
-        void this.waitFor(deps.store.whenNotOverloaded(STORE_MS));
+      const entry = log.entryAt(index);
+      const room = deps.store.whenRoomFor(entry.kind === 'records' ? entry.bytes.length : 0);
+      if (room !== null) {
+        void this.waitFor(room);
         return;
       }
-      const first = applyEntry(deps, log.entryAt(index), next);
+      const first = applyEntry(deps, entry, next);
       if (first === null) {
         log.onApplied(index);
         deps.tick.wake();

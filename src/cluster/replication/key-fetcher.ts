@@ -250,7 +250,7 @@ export class KeyFetcher {
     else if (theirs !== null) await this.store.slicer.encode(w, theirs);
     this.answerBytes -= bytes;
     if (theirs !== null) peer.noteKey(place.slot);
-    peer.link?.send(FETCHED, w.buf, 0, w.pos);
+    peer.link?.send(FETCHED, w.buf, 0, w.pos, 'prompt', true);
   }
 
   onFetched(peer: Peer, r: ByteReader): void {

@@ -437,7 +437,7 @@ export class StateTransfer {
     queue.frames.set(id, { wants, bytes: w.pos, sentAt: this.deps.clock.monotonic() });
     for (const want of wants) want.lacking = null;
     for (const { place } of wants) peer.noteKey(place.slot);
-    if (peer.link === null || !peer.link.send(STATES, w.buf, 0, w.pos)) this.onLinkDown(peer);
+    if (!peer.link?.send(STATES, w.buf, 0, w.pos, 'prompt', true)) this.onLinkDown(peer);
   }
 
   /** Fails all transfers to a peer whose link has closed. The callers retry when the peer is reachable again. */

@@ -15,7 +15,7 @@ export function keepHeapTight(): void {
   v8.setFlagsFromString('--heap-growing-percent=25');
 }
 
-type Collect = (options: { type: 'minor' }) => void;
+type Collect = (options?: { type: 'minor' }) => void;
 
 /** Runs `work` while these boolean options of V8 are on. */
 function withOptions<T>(names: readonly string[], work: () => T): T {
@@ -28,6 +28,7 @@ function withOptions<T>(names: readonly string[], work: () => T): T {
 }
 
 let collect: Collect | null = null;
+const collector = () => (collect ??= withOptions(['expose-gc'], () => vm.runInNewContext('gc') as Collect));
 
 export const systemHeap: Heap = {
   sizes() {
@@ -42,7 +43,8 @@ export const systemHeap: Heap = {
    * heap. The first option makes it decide to, and the second makes that collection compact and shrink the heap.
    */
   startShrinking() {
-    collect ??= withOptions(['expose-gc'], () => vm.runInNewContext('gc') as Collect);
-    withOptions(['stress-incremental-marking', 'optimize-for-size'], () => collect!({ type: 'minor' }));
+    const gc = collector();
+    withOptions(['stress-incremental-marking', 'optimize-for-size'], () => gc({ type: 'minor' }));
   },
+  collectNow: () => withOptions(['optimize-for-size'], collector()),
 };

@@ -124,6 +124,28 @@ test('statements work again after they have dropped a value of megabytes, even u
   await engine.close();
 });
 
+test('values of megabytes are cut into large pieces, which both forms of a query join again', async () => {
+  const directory = freshDirectory();
+  const [engine, model] = [await open(directory), new MemoryEngine()];
+  const [name, other] = NAMES;
+  const noise = Buffer.alloc(17 * MB + 1, NOISE.subarray(0, 79_999));
+  const limited = async (one: Engine) => [
+    (await one.range(0, 0, POSITIONS, 10, 100 * MB)).map(({ state }) => crc32(state)),
+    (await one.entries(name.db, name.pos, name.key, null, 10, 100 * MB)).map(({ payload }) => crc32(payload)),
+  ];
+  for (const bytes of [MB, MB + 1, 17 * MB + 1, 5000, 3 * MB]) {
+    const value = noise.subarray(0, bytes) as Buffer;
+    const short = { ...other, value: NOISE.subarray(0, 1000) as Buffer };
+    const batch = batchOf([{ ...name, value }, short, { ...name, field: 'f', value }]);
+    for (const one of [engine, model]) await write(one, batch);
+    assert.deepEqual(await contents(engine, [name]), await contents(model, [name]));
+    assert.deepEqual(await limited(engine), await limited(model));
+  }
+  await engine.close();
+  const longest = 'SELECT max(length(bytes)) AS bytes FROM pieces';
+  assert.deepEqual({ ...(await withFile(directory, (file) => file.all<object>(longest)))[0] }, { bytes: MB });
+});
+
 const ROUNDS = scaled(25, 250, 1000);
 const VALUES_BYTES = scaled(MB, 5 * MB, 20 * MB);
 

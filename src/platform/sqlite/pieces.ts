@@ -23,8 +23,13 @@ const PIECE_BYTES = 568;
  */
 const LOCAL_BYTES = 489;
 const OVERFLOW_BYTES = 4092;
-/** A longer value is stored as one piece, because it wastes less than a page. */
+/** A longer value needs no short pieces, because it wastes less than a page. */
 const MAX_CUT_BYTES = 16 * 1024;
+/**
+ * A longer value is cut into *large* pieces, each of which has a statement of its own. The driver and SQLite together
+ * make five copies of what a statement writes.
+ */
+const LARGE_BYTES = 1024 * 1024;
 
 /** The most pieces, and so the most IDs, that one value may use. */
 const MAX_PIECES = 16;
@@ -62,7 +67,15 @@ export const contentOf = (row: string, column: string) => `iif(${row}.at IS NULL
 
 /** SQL for the length of a row's value, including its pieces. */
 export const lengthOf = (row: string, column: string) =>
-  `(length(${row}.${column}) + (SELECT total(length(p.bytes)) FROM pieces p WHERE ${isPieceAt(`${row}.at`)}))`;
+  `(length(${row}.${column}) + (SELECT total(octet_length(p.bytes)) FROM pieces p WHERE ${isPieceAt(`${row}.at`)}))`;
+
+/**
+ * SQL for a query with one result for each piece of the rows `r`, or one for a row without pieces. The column `head` is
+ * NULL in all but a row's first result.
+ */
+export const readPieces = (head: string, rows: string) => `SELECT CAST(p.bytes AS BLOB) AS piece,
+    iif(p.id IS (SELECT min(p.id) FROM pieces p WHERE ${isPieceAt('r.at')}), CAST(${head} AS BLOB), NULL) AS head
+  FROM (SELECT r.* FROM ${rows}) r LEFT JOIN pieces p ON ${isPieceAt('r.at')}`;
 
 /** Deletes the pieces of the rows `r` of a join, before these are deleted. */
 export const deletePiecesOf = (rows: string) => `DELETE FROM pieces WHERE id IN
@@ -112,7 +125,7 @@ export async function replaceValues(file: Handle, bytes: Buffer, values: readonl
   const pieces: number[][] = [];
   const rests = values.map((value) => [value.db, value.address, cut(value, pieces)]);
   await FROM_DIGITS.run(file, DELETE_FROM, null, rests);
-  await PIECE_DIGITS.run(file, REPLACE_PIECES, bytes, pieces);
+  await writePieces(file, REPLACE_PIECES, bytes, pieces);
 }
 
 /** Stores values, and gives each an address. */
@@ -125,7 +138,19 @@ export async function addValues(file: Handle, bytes: Buffer, values: readonly Lo
   }
   const pieces: number[][] = [];
   for (const value of values) cut(value, pieces);
-  await PIECE_DIGITS.run(file, ADD_PIECES, bytes, pieces);
+  await writePieces(file, ADD_PIECES, bytes, pieces);
+}
+
+/** Writes pieces. Each statement gets a span of at most `LARGE_BYTES` of the bytes, or else one large piece. */
+async function writePieces(file: Handle, sql: string, bytes: Buffer, pieces: readonly number[][]): Promise<void> {
+  const endOf = (i: number) => pieces[i][3] + pieces[i][4];
+  for (let first = 0, next = 1; first < pieces.length; first = next++) {
+    const from = pieces[first][3];
+    while (next < pieces.length && pieces[next][3] >= endOf(next - 1) && endOf(next) - from <= LARGE_BYTES) next++;
+    const span = bytes.subarray(from, endOf(next - 1)) as Buffer;
+    const some = pieces.slice(first, next).map(([db, address, n, at, length]) => [db, address, n, at - from, length]);
+    await PIECE_DIGITS.run(file, sql, span, some);
+  }
 }
 
 async function lastAddress(file: Handle, db: number): Promise<number> {
@@ -135,9 +160,10 @@ async function lastAddress(file: Handle, db: number): Promise<number> {
 
 /** Adds the numbers of a value's pieces to a list. Returns how many pieces it has. */
 function cut({ db, address, start, length }: LongValue, pieces: number[][]): number {
+  const largeBytes = Math.max(LARGE_BYTES, Math.ceil(length / MAX_PIECES));
   let n = 0;
   for (let at = 0; at < length; n++) {
-    const size = nextPieceBytes(length - at);
+    const size = length > LARGE_BYTES ? Math.min(length - at, largeBytes) : nextPieceBytes(length - at);
     pieces.push([db, address, n, start + at, size]);
     at += size;
   }

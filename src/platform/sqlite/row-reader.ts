@@ -22,6 +22,20 @@ import {
   SUM_ENTRIES,
 } from './rows.ts';
 
+/** A result of either form of a `Query`. */
+type Result = { bytes?: Buffer | number | null; head?: Buffer | null; piece?: Buffer | null };
+
+function blobsOf(results: readonly Result[]): Buffer[] {
+  const blobs: Buffer[][] = [];
+  for (const { bytes, head, piece } of results) {
+    if (typeof bytes === 'number') throw new TooManyBytes(Math.floor(bytes));
+    const first = bytes ?? head;
+    if (first) blobs.push([first]);
+    if (piece) blobs.at(-1)?.push(piece);
+  }
+  return blobs.map((parts) => (parts.length === 1 ? parts[0] : Buffer.concat(parts)));
+}
+
 /** The part of `SqliteEngine` that reads rows. */
 export abstract class RowReader {
   protected abstract readonly reader: Handle;
@@ -41,12 +55,10 @@ export abstract class RowReader {
     for (const sql of [READ_FIRST, READ_LAST]) await this.read(keysIn, sql, []);
   }
 
-  /** Runs one of the `READ_` queries, and parses its blob. */
+  /** Runs one of the `READ_` queries, and parses its blob, or the blob of each row. */
   private async read<T>(parse: (bytes: Buffer) => T[], sql: string, params: unknown[]): Promise<T[]> {
     try {
-      const [{ bytes }] = await confirmed(() => this.reader.all<{ bytes: Buffer | number | null }>(sql, ...params));
-      if (typeof bytes === 'number') throw new TooManyBytes(Math.floor(bytes));
-      return bytes === null ? [] : parse(bytes);
+      return blobsOf(await confirmed(() => this.reader.all<Result>(sql, ...params))).flatMap(parse);
     } catch (error) {
       if (!(error instanceof TooManyBytes)) this.noteError(error);
       throw error;

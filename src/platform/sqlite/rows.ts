@@ -22,6 +22,7 @@ import {
   type LongValue,
   lengthOf,
   PIECES_SCHEMA,
+  readPieces,
   replaceValues,
 } from './pieces.ts';
 
@@ -246,38 +247,55 @@ export async function clearDatabase(file: Handle, db: number, limit?: number): P
 // ---------------------------------------------------------------------- reading
 
 /**
- * Two forms of a query. `limited` has a further parameter: the most bytes that the rows may have. If they have more, it
- * reads no value, and returns the number of rows that would fit in place of the blob.
+ * Two forms of a query. `limited` returns all rows as one blob, and has a further parameter: the most bytes that the
+ * rows may have. If they have more, it reads no value, and returns the number of rows that would fit in place of the
+ * blob. `plain` is for rows of any size. It returns their pieces one by one, because joining them in SQL takes six
+ * copies.
  */
 export interface Query {
   plain: string;
   limited: string;
 }
 
-/**
- * @param rows the SQL after FROM, for rows `r`
- * @param column the column with the rows' values
- * @param most the parameter for the limit, which follows the numbered parameters of `rows`
- */
-function query(read: (rows: string) => string, rows: string, column: string, most: string): Query {
-  const sizes = `SELECT length(r.key) + ${lengthOf('r', column)} AS size FROM ${rows}`;
-  return {
-    plain: read(rows),
-    limited: `SELECT iif(total(size) > ${most}, ${most} / avg(size), (${read(rows)})) AS bytes FROM (${sizes})`,
-  };
+/** Describes how a query returns the rows `r` of one table. */
+interface Reads {
+  /** The column with the rows' values, and the other columns that `row` uses. */
+  value: string;
+  others: string;
+  /** Returns SQL for a row's bytes. These end with `value`, and announce `length` bytes for it. */
+  row(value: string, length: string): string;
+}
+
+/** @param rows the SQL after FROM, for rows `r` */
+function plainQuery({ value, row }: Reads, rows: string): string {
+  return readPieces(row(`r.${value}`, lengthOf('r', value)), rows);
 }
 
 /**
- * Builds a query that returns entry rows as one blob. Each row is: its numbers in hexadecimal digits (length of the
- * field, hlc, length of the payload), actor, field, payload.
+ * @param rows the SQL after FROM, for rows `r`. It needs a LIMIT, or SQLite fetches the pieces for each use of a value
+ * @param most the parameter for the limit, which follows the numbered parameters of `rows`
  */
-const readEntries = (rows: string) => `SELECT CAST(group_concat(
-    printf('%08x%014x%08x', length(field), hlc, length(payload)) || actor || field || payload, '') AS BLOB) AS bytes
-  FROM (SELECT field, actor, hlc, ${contentOf('r', 'payload')} AS payload FROM ${rows})`;
+function query(reads: Reads, rows: string, most: string): Query {
+  const { value, others, row } = reads;
+  const sizes = `SELECT length(r.key) + ${lengthOf('r', value)} AS size FROM ${rows}`;
+  const blob = `SELECT CAST(group_concat(${row('content', 'length(content)')}, '') AS BLOB)
+    FROM (SELECT ${others}, ${contentOf('r', value)} AS content FROM ${rows})`;
+  return {
+    plain: plainQuery(reads, rows),
+    limited: `SELECT iif(total(size) > ${most}, ${most} / avg(size), (${blob})) AS bytes FROM (${sizes})`,
+  };
+}
+
+/** An entry row is: three numbers in hexadecimal digits (field's length, hlc, payload's length), actor, field, payload. */
+const ENTRY_READS: Reads = {
+  value: 'payload',
+  others: 'field, actor, hlc',
+  row: (payload, length) => `printf('%08x%014x%08x', length(field), hlc, ${length}) || actor || field || ${payload}`,
+};
 
 const ENTRIES_AFTER = `entries r WHERE db = ?1 AND pos = ?2 AND key = ?3 AND (field, actor, hlc) > (?4, ?5, ?6)
   ORDER BY field, actor, hlc LIMIT ?7`;
-export const READ_ENTRIES = query(readEntries, ENTRIES_AFTER, 'payload', '?8');
+export const READ_ENTRIES = query(ENTRY_READS, ENTRIES_AFTER, '?8');
 
 export const SUM_ENTRIES = `SELECT total(${lengthOf('r', 'payload')}) AS bytes FROM entries r WHERE db = ? AND pos = ? AND key = ?`;
 
@@ -322,27 +340,25 @@ const LARGEST = Number.MAX_SAFE_INTEGER;
 /** If a row fails its checksum, this many database numbers are tried, to detect a damaged `db` column. */
 const LIKELY_DATABASES = 256;
 
-/**
- * Builds a query that returns key rows as one blob, like `readEntries` but with decimal digits. Numbers are masked, so
- * that a damaged one can't exceed its width.
- * @param rows the SQL after FROM, for rows `r`. It needs a LIMIT, or SQLite fetches the pieces for each use of `state`
- */
-const readKeys = (rows: string) => `SELECT CAST(group_concat(iif(
-    typeof(key) = 'blob' AND typeof(state) = 'blob' AND db BETWEEN 0 AND 99999 AND pos BETWEEN 0 AND ${LARGEST},
+/** A key row has its numbers in decimal digits. They are masked, so that a damaged one can't exceed its width. */
+const KEY_READS: Reads = {
+  value: 'state',
+  others: 'r.db, r.pos, r.key, r.deadline, r.spread, r.crc, r.mark_batch, r.mark_offset',
+  row: (state, length) => `iif(
+    typeof(key) = 'blob' AND typeof(${state}) = 'blob' AND db BETWEEN 0 AND 99999 AND pos BETWEEN 0 AND ${LARGEST},
     printf('%05d%016d%016d%d%010d%016d%010d%010d%010d', db, pos, deadline & ${LARGEST}, spread & 1,
       ifnull(crc & ${NO_CRC - 1}, ${NO_CRC}), mark_batch & ${LARGEST}, mark_offset & ${2 ** 32 - 1},
-      length(key), length(state)) || key || state,
-    '${MALFORMED}'), '') AS BLOB) AS bytes
-  FROM (SELECT r.db, r.pos, r.key, r.deadline, r.spread, r.crc, r.mark_batch, r.mark_offset,
-    ${contentOf('r', 'state')} AS state FROM ${rows})`;
+      length(key), ${length}) || key || ${state},
+    '${MALFORMED}')`,
+};
 
-export const READ_FIRST = readKeys('keys r ORDER BY db, pos LIMIT 1');
-export const READ_LAST = readKeys('keys r ORDER BY db DESC, pos DESC LIMIT 1');
-export const READ_PLACE = readKeys('keys r WHERE db = ? AND pos = ? LIMIT -1');
+export const READ_FIRST = plainQuery(KEY_READS, 'keys r ORDER BY db, pos LIMIT 1');
+export const READ_LAST = plainQuery(KEY_READS, 'keys r ORDER BY db DESC, pos DESC LIMIT 1');
+export const READ_PLACE = plainQuery(KEY_READS, 'keys r WHERE db = ? AND pos = ? LIMIT -1');
 const AT_PLACES = 'json_each(?1) j CROSS JOIN keys r ON r.db = j.value->>0 AND r.pos = j.value->>1 LIMIT -1';
-export const READ_PLACES = query(readKeys, AT_PLACES, 'state', '?2');
+export const READ_PLACES = query(KEY_READS, AT_PLACES, '?2');
 const IN_RANGE = 'keys r WHERE db = ?1 AND pos >= ?2 AND pos < ?3 ORDER BY pos LIMIT ?4';
-export const READ_RANGE = query(readKeys, IN_RANGE, 'state', '?5');
+export const READ_RANGE = query(KEY_READS, IN_RANGE, '?5');
 
 /**
  * Reads positions and key names as one blob. The parameters are db, the first and the end position, and the number of

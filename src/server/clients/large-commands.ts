@@ -2,13 +2,17 @@
  * Limits the large commands that a node receives at one time. A node reads all sockets in turns, so many clients that
  * each send one large command would fill its memory before any command is complete. The excess stays in the sockets.
  */
+import { transferMs } from '../../cluster/bus/fragments.ts';
 import type { Client } from '../../session/client.ts';
 
 /** A command is large if it has more than this many bytes. */
 const LARGE_BYTES = 256 * 1024;
 /** The share of `maxmemory-clients` for large commands that are arriving, or that wait to run. */
 const LARGE_SHARE = 1 / 4;
-/** A command stops counting after this many ms, so that slow senders can't keep the others out. */
+/**
+ * A command stops counting after this many ms, so that slow senders can't keep the others out. The bytes that have
+ * arrived add the time that a large message between nodes would get for them.
+ */
 const COUNTED_MS = 1000;
 
 export class LargeCommands {
@@ -22,7 +26,8 @@ export class LargeCommands {
 
   /** Admits the client's large command and returns true, if there is room for it. */
   admit(client: Client, now: number, maxClientBytes: number): boolean {
-    if (this.countBytes(now) > maxClientBytes * LARGE_SHARE) return false;
+    const others = this.countBytes(now);
+    if (others > 0 && others + client.input.parser.bytesWanted() > maxClientBytes * LARGE_SHARE) return false;
     this.admitted.set(client, { commands: client.commands, at: now });
     return true;
   }
@@ -32,8 +37,10 @@ export class LargeCommands {
     let bytes = 0;
     for (const [client, { commands, at }] of this.admitted) {
       const { isClosed, input, suspension } = client;
+      const waiting = suspension.argv?.buf.length ?? 0;
+      const countedMs = COUNTED_MS + transferMs(waiting + (input.buffer === null ? 0 : input.end - input.start));
       if (isClosed || (client.commands !== commands && !suspension.isWaiting)) this.admitted.delete(client);
-      else if (now - at < COUNTED_MS) bytes += input.parser.bytesWanted() + (suspension.argv?.buf.length ?? 0);
+      else if (now - at < countedMs) bytes += input.parser.bytesWanted() + waiting;
     }
     return bytes;
   }

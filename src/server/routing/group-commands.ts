@@ -79,12 +79,11 @@ export class GroupCommands {
       // Keys are loaded completely before the command runs. A write to a partly loaded key could not be undone
       // synchronously if the log does not commit it.
       const isCold = places.some(({ db, key, slot }) => !keys.isResident(db, key, slot));
-      if (isCold || group.isFull) {
-        this.retryAfter(
-          client,
-          argv,
-          isCold ? this.load(group, places) : group.until(() => !group.isFull || !group.isServing),
-        );
+      let wait = isCold ? this.load(group, places) : null;
+      if (group.isFull) wait ??= group.until(() => !group.isFull || !group.isServing);
+      if (command.write) wait ??= store.whenRoomFor(argv.span);
+      if (wait !== null) {
+        this.retryAfter(client, argv, wait);
         return false;
       }
       for (const place of places) store.expiry.removeNow(place);

@@ -57,8 +57,6 @@ const SEVERAL_PARTITIONS = -1;
  * ones such as COPY can write much.
  */
 const TICK_BYTES = tunable('tick-written-bytes', 4 * 1024 * 1024, 256);
-/** A write that waits for this node's disk is routed again after this many ms. */
-const DISK_WAIT_MS = 200;
 
 interface Deps {
   current: CurrentCommand;
@@ -375,20 +373,19 @@ export class Router {
    * Neither does a command with leases (`multi-key-leases`).
    */
   private waitForBacklog(client: Client, argv: Argv): boolean {
-    const room = this.whenThereIsRoom();
+    const room = this.whenThereIsRoom(argv);
     if (room === null || isRerun(client) || this.multiKeyLeases.hasKeys(client)) return false;
     this.runner.suspend(client, argv);
     room.then(() => this.runner.retry(client));
     return true;
   }
 
-  private whenThereIsRoom(): Promise<void> | null {
+  private whenThereIsRoom(argv: Argv): Promise<void> | null {
     const { replicator } = this.cluster;
     const { store } = this.runner;
     if (TICK_BYTES.isExceededBy(replicator.frameBytes))
       return new Promise((done) => this.runner.timers.endOfTick(done));
-    if (store.isOutOfMemory) return store.whenNotOverloaded(DISK_WAIT_MS);
-    return replicator.isBacklogged ? replicator.whenAcknowledged() : null;
+    return store.whenRoomFor(argv.span) ?? (replicator.isBacklogged ? replicator.whenAcknowledged() : null);
   }
 
   /** Decides whether the write is conditional, which means that replicas may reject it. If so, starts its undo log. */

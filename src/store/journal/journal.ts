@@ -27,9 +27,9 @@ const SLOW_FOR_MS = 10_000;
 /** A batch is allowed one more ms for each of this many bytes before the disk counts as slow. */
 const SLOW_BYTES_PER_MS = 20_000;
 const FULL = 'the disk is full: only commands that free memory are accepted until there is room';
-/** The initial size of a batch's buffer, and the size above which a buffer is not reused. */
+/** The initial size of a batch's buffer, and the size above which a buffer goes back to the shared pool. */
 const FIRST_BYTES = tunable('journal-first-buffer-bytes', 16 * 1024, 16);
-const MAX_KEPT_BYTES = tunable('journal-kept-buffer-bytes', 64 * 1024 * 1024, 64);
+const MAX_KEPT_BYTES = tunable('journal-kept-buffer-bytes', 16 * 1024 * 1024, 64);
 
 interface Batch {
   w: ByteWriter;
@@ -373,10 +373,11 @@ export class Journal {
     if (this.refusal === null && this.isLowOnSpace) this.refuseWrites();
     this.committed = batch.seq;
     this.unsynced ||= !batch.needsSync;
-    batch.w.reset();
     spoilBytes(batch.w.buf);
     FIRST_BYTES.countIf(batch.w.buf.length > FIRST_BYTES.value);
-    this.spare = MAX_KEPT_BYTES.isExceededBy(batch.w.buf.length) ? null : batch.w;
+    MAX_KEPT_BYTES.countIf(batch.w.buf.length > MAX_KEPT_BYTES.value);
+    batch.w.clear(MAX_KEPT_BYTES.value);
+    this.spare = batch.w;
     this.listener.onCommitted(batch.seq);
     while (this.waiters.length > 0 && this.waiters[0].seq <= batch.seq) this.waiters.shift()!.resolve();
     if (this.waiters.length > 0 && this.policy !== 'always') this.flushIfIdle();
