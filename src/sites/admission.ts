@@ -1,9 +1,9 @@
 /**
- * Decides whether two sites may be linked. Linking merges their keys, their libraries of functions and their flush
- * floors (for each database, the timestamp up to which a flush has deleted all writes). The first link between two
- * sites is therefore refused if it could destroy data:
+ * Decides whether two sites may be linked. Linking merges their keys, their *definitions* (libraries of functions,
+ * search indexes and aliases) and their flush floors (for each database, the timestamp up to which a flush has deleted
+ * all writes). The first link between two sites is therefore refused if it could destroy data:
  *
- * - A flush in one site would delete a key of the other, or a library of one site would replace a library of the other.
+ * - A flush in one site would delete a key of the other, or the link would delete or replace a definition.
  * - One site is a restored backup of a site that the other knows. Changes to a copy must not reach the original.
  * - One site is linked with such a copy, or with a site that the other has forgotten, and so may hold their keys.
  * - Neither site has the other in `site-seeds`. An address may have been reassigned to an unrelated cluster.
@@ -12,11 +12,12 @@
  * that is already in the list skips these checks, but is refused if it has been forgotten.
  */
 import { type ByteReader, type ByteWriter, readList, writeList } from '../base/bytes.ts';
+import { hash52 } from '../base/hash.ts';
 import { BYTE_DATABASES } from '../base/limits.ts';
 import type { Rpc } from '../cluster/bus/rpc.ts';
 import { readField } from '../ring/layout.ts';
 import { MAX_ORIGINS } from '../store/identity.ts';
-import type { LibraryVersion, SiteDeps } from './deps.ts';
+import type { SiteDeps } from './deps.ts';
 import { FirstMeeting } from './first-meeting.ts';
 import { ASK_ADMISSION, ASK_SITE_FACTS, SITE_TIMEOUT_MS } from './messages.ts';
 import type { RemoteNode } from './remote-site.ts';
@@ -33,7 +34,7 @@ import {
   writeEntry,
 } from './site-list.ts';
 
-const MAX_LIBRARIES = 1 << 20;
+const MAX_DEFINITIONS = 1 << 20;
 
 /** A node's description of its site. `entry.floors` includes the flush floors that the site has yet to receive. */
 interface SiteFacts {
@@ -51,7 +52,8 @@ interface SiteFacts {
   readonly known: readonly SiteEntry[];
   /** The internal index of the database for each number that clients `SELECT`. `SWAPDB` changes this mapping. */
   readonly databases: readonly number[];
-  readonly libraries: readonly LibraryVersion[];
+  /** The latest change of each definition. `hash` is 0 if it was deleted. A node of 0.7.0 names only libraries. */
+  readonly definitions: readonly { name: string; timestamp: number; hash: number }[];
 }
 
 export interface AdmissionEvents {
@@ -71,8 +73,6 @@ export class Admission {
   private readonly rpc: Rpc;
   private readonly events: AdmissionEvents;
   private readonly firstMeeting: FirstMeeting;
-  /** The ids of the sites that an accepted site has forgotten. They are refused even before its list has arrived. */
-  private readonly outcasts = new Set<string>();
 
   constructor(deps: SiteDeps, list: SiteList, firstMeeting: FirstMeeting, bus: SiteBus, events: AdmissionEvents) {
     this.deps = deps;
@@ -131,7 +131,9 @@ export class Admission {
       groups: store.keys.groups.hash,
       known: [...this.list.all],
       databases: store.keys.databasesByNumber.map((db) => db.index),
-      libraries: server.libraries(),
+      definitions: server
+        .definitions()
+        .map(([name, { timestamp, value }]) => ({ name, timestamp, hash: value === null ? 0 : 1 + hash52(value) })),
     };
   }
 
@@ -166,7 +168,8 @@ export class Admission {
       return own;
     };
     check();
-    for (const site of theirs.known) if (site.isForgotten) this.outcasts.add(site.id);
+    // What a new site has forgotten is refused from now on, because that site may admit this one at any moment.
+    if (list.get(entry.id) === undefined) list.merge(theirs.known.filter((site) => site.isForgotten));
     const isFirst = () => list.others.length === 0 && list.get(entry.id) === undefined;
     const hasConsent = isFirst()
       ? await this.firstMeeting.prepare(entry.id, siteNameOf(entry), entry.floors)
@@ -178,11 +181,7 @@ export class Admission {
         throw new Error('the consent of the members expired before the sites were linked; the link is retried');
       if (list.get(entry.id) === undefined) {
         deps.log.info({ site: siteNameOf(entry), id: entry.id }, 'a new site is linked');
-        list.merge([
-          own.entry,
-          { ...entry, origins: theirs.origins },
-          ...theirs.known.filter((site) => site.isForgotten),
-        ]);
+        list.merge([own.entry, { ...entry, origins: theirs.origins }]);
       }
       await list.save();
       node.nodeId = theirs.nodeId;
@@ -197,21 +196,28 @@ export class Admission {
     const original = theirs.origins.find((id) => id === own.entry.id || list.get(id) !== undefined);
     if (original !== undefined || own.origins.includes(theirs.entry.id))
       return 'one of the two is a restored copy of a site that the other knows. Start it empty: it gets all keys from the other sites';
-    if (this.outcasts.has(theirs.entry.id)) return whyNotAgain({ ...theirs.entry, isForgotten: true }, theirs);
     if (!own.hasAsSeed && !theirs.hasAsSeed)
       return 'the two sites have never been linked, and neither has the other in site-seeds';
     if (own.linked + theirs.linked + 2 > MAX_SITES) return `at most ${MAX_SITES} sites can be linked`;
     // A site that is already linked refuses any newer flush, because it cannot check the keys of its other sites.
     const flushed = theirs.entry.floors.findIndex((floor, db) => floor > (own.entry.floors[db] ?? 0));
     if (own.linked > 0 && flushed >= 0) return FirstMeeting.wouldVoid(name, flushed);
-    const replaced = own.libraries.find((x) => x.hash !== 0 && theirs.libraries.some((y) => replaces(y, x)));
-    if (replaced === undefined) return null;
-    return `site ${name} has deleted or changed the library of functions ${replaced.name}. Load the same one in both sites`;
+    return whyDefinitionIsLost(own, theirs, name);
   }
 }
 
-function replaces(theirs: LibraryVersion, own: LibraryVersion): boolean {
-  return theirs.name === own.name && theirs.timestamp >= own.timestamp && theirs.hash !== own.hash;
+function whyDefinitionIsLost(own: SiteFacts, theirs: SiteFacts, site: string): string | null {
+  const changes = new Map(theirs.definitions.map((change) => [change.name, change]));
+  for (const { name, timestamp, hash } of own.definitions.filter(({ hash }) => hash !== 0)) {
+    const [, db, index] = /^(\d+) (.*)/s.exec(name) ?? [];
+    if (db !== undefined && timestamp <= theirs.entry.floors[Number(db)])
+      return FirstMeeting.wouldVoid(site, Number(db));
+    const change = changes.get(name);
+    if (change === undefined || change.timestamp < timestamp || change.hash === hash) continue;
+    const what = db === undefined ? `library of functions ${name}. Load` : `search index or alias ${index}. Create`;
+    return `site ${site} has deleted or changed the ${what} the same one in both sites`;
+  }
+  return null;
 }
 
 function whyUnfit(own: SiteFacts, theirs: SiteFacts): string | null {
@@ -264,12 +270,11 @@ function writeFacts(w: ByteWriter, facts: SiteFacts): void {
   w.u8(facts.hasAsSeed ? 1 : 0);
   w.varint(facts.partitions);
   writeList(w, facts.databases, (index) => w.u8(index));
-  w.varint(facts.libraries.length);
-  for (const { name, timestamp, hash } of facts.libraries) {
+  writeList(w, facts.definitions, ({ name, timestamp, hash }) => {
     w.str(name);
     w.u53(timestamp);
     w.u53(hash);
-  }
+  });
 }
 
 function writeEnd(w: ByteWriter, { groups, known }: SiteFacts): void {
@@ -290,6 +295,6 @@ function readFacts(r: ByteReader): Omit<SiteFacts, 'groups' | 'known'> {
     hasAsSeed: r.u8() === 1,
     partitions: r.varint(),
     databases: readList(r, () => r.u8(), BYTE_DATABASES),
-    libraries: readList(r, () => ({ name: r.str(), timestamp: r.u53(), hash: r.u53() }), MAX_LIBRARIES),
+    definitions: readList(r, () => ({ name: r.str(), timestamp: r.u53(), hash: r.u53() }), MAX_DEFINITIONS),
   };
 }

@@ -13,19 +13,16 @@ export interface SiteOptions {
   tls: TlsOptions | null;
 }
 
-/** The latest change to a library of functions. `hash` is the hash of its source, or 0 if it was deleted. */
-export interface LibraryVersion {
-  readonly name: string;
-  readonly timestamp: number;
-  readonly hash: number;
-}
-
 /** The operations that replication between sites needs from the server. */
 export interface SiteServer {
   /** Schedules the server's end-of-tick work, such as sending replicated writes to peers. */
   wake(): void;
   adoptFloors(floors: readonly number[], by: string): Promise<void>;
-  libraries(): LibraryVersion[];
+  /**
+   * Returns the latest change of each library of functions, search index and alias, whose value is null if it was
+   * deleted. The name of an index or alias begins with its database's index and a space, which no library's name has.
+   */
+  definitions(): [name: string, change: { readonly timestamp: number; readonly value: string | null }][];
 }
 
 export interface SiteDeps extends BasicPorts {

@@ -47,7 +47,7 @@ export class FirstMeeting {
   }
 
   static wouldVoid(site: string, db: number): string {
-    return `site ${site} has flushed database ${db}, and that would remove older keys of the other site. Start the flushed site with empty directories`;
+    return `site ${site} has flushed database ${db}, and that would remove older keys or indexes of the other site. Start the flushed site with empty directories`;
   }
 
   /**

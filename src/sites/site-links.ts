@@ -82,7 +82,7 @@ export class SiteLinks {
       sites,
       deliveredUpTo: (site, dirtyFlagsOnly) => this.deliveredUpTo(site, dirtyFlagsOnly),
       claims: () => this.resync.updateClaims(),
-      isNew: () => list.isEmpty,
+      isNew: () => list.isNew,
     });
     messages.on(HEARTBEAT, (peer, r) => this.onHeartbeat(nodeOf(peer), r));
     messages.on(FEED, (peer, r) => this.receiver.onFeed(nodeOf(peer), r.buf.subarray(r.pos, r.end)));
@@ -187,7 +187,7 @@ export class SiteLinks {
     this.speakFor(entry?.id ?? null);
     this.resync.updateClaims();
     if (entry === null) return;
-    if (!this.list.isEmpty) this.list.merge([entry]);
+    if (!this.list.isNew) this.list.merge([entry]);
     this.dial();
     if (cluster.readiness.isStarting) return;
     for (const node of [...this.bus.nodes.values()]) {

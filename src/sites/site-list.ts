@@ -161,6 +161,11 @@ export class SiteList {
     return this.entries.size === 0;
   }
 
+  /** True if this site has never been linked. It may know of forgotten sites already, from a link that is under way. */
+  get isNew(): boolean {
+    return !this.entries.has(this.owner);
+  }
+
   get all(): IterableIterator<SiteEntry> {
     return this.entries.values();
   }

@@ -87,12 +87,32 @@ test('what merges in behind the last id that a group was given is delivered afte
     other: ['XADD k 3-1 f c'],
     after: { 'XREADGROUP GROUP g me STREAMS d >': null },
   });
-  await race({
-    before,
-    one: ['XADD k 5-1 f b', read],
-    other: ['XADD k 3-1 f c'],
-    after: { 'COPY k d': 1, 'XREADGROUP GROUP g me STREAMS d >': [['d', entries('3-1 c', '5-1 b')]] },
-  });
+});
+
+test('a copy of a stream delivers to each group the late entries that it lacks, and no others', async () => {
+  const read = (group: string, key: string, count = 100) =>
+    `XREADGROUP GROUP ${group} me COUNT ${count} STREAMS ${key} >`;
+  const adds = (list: string[]) => list.map((entry) => `XADD k ${entry.replace(' ', ' f ')}`);
+  const even = Array.from({ length: 20 }, (_, i) => `${2 * i + 2}-1 even`);
+  const odd = ['3-1 odd', '4-1 same', '7-1 odd', '39-1 odd'];
+  for (const [copy, reply] of Object.entries({ 'COPY k d': 1, 'RENAME k d': 'OK' }))
+    await race({
+      before: ['XADD k 1-1 f a', ...['g', 'h', 'some', 'all'].map((group) => `XGROUP CREATE k ${group} $`)],
+      one: [...adds(even), read('g', 'k'), read('some', 'k')],
+      other: [...adds(odd), read('h', 'k')],
+      after: {
+        [read('some', 'k', 1)]: [['k', entries(odd[0])]],
+        'XGROUP SETID k all $': 'OK',
+        [copy]: reply,
+        'XLEN d': 25,
+        [read('g', 'd')]: [['d', entries(...odd)]],
+        [read('h', 'd')]: [['d', entries(...even)]],
+        [read('some', 'd', 1)]: [['d', entries(odd[1])]],
+        [read('some', 'd')]: [['d', entries(...odd.slice(2))]],
+        [read('all', 'd')]: null,
+        [read('g', 'd', 1)]: null,
+      },
+    });
 });
 
 test('a group that is set beyond the last id skips the entries up to there, but not one that merges in below', async () => {

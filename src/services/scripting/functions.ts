@@ -13,7 +13,6 @@ import { TELL_FUNCTIONS } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Log } from '../../ports/log.ts';
 import { ScriptError, type ScriptFunction, type ScriptVM } from '../../ports/script-vm.ts';
-import type { LibraryVersion } from '../../sites/deps.ts';
 import type { SiteLinks } from '../../sites/site-links.ts';
 import type { Store } from '../../store/store.ts';
 import { type MapSpec, ReplicatedMap } from '../metadata/replicated-map.ts';
@@ -323,13 +322,5 @@ export class Functions {
     if (this.map.entries.size === 0) return;
     this.map.demote();
     await this.map.save();
-  }
-
-  versions(): LibraryVersion[] {
-    return [...this.map.entries].map(([name, { timestamp, value }]) => ({
-      name,
-      timestamp,
-      hash: value === null ? 0 : 1 + hash52(value),
-    }));
   }
 }

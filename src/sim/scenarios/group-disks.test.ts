@@ -106,6 +106,31 @@ longTest('a group begins again by itself when all volumes are restored without t
   });
 });
 
+test('a log from before all volumes were restored does not stop the group that has begun again', () => {
+  const s = new GroupScene(3);
+  return s.play(async () => {
+    const restartWithoutLogs = async (machines: readonly Machine[]) => {
+      for (const m of machines) {
+        s.kill(m);
+        m.disk.logs = [];
+      }
+      await s.heal();
+      await s.msUntilWritable(s.machines[0]);
+      await s.time.sleep(2000);
+    };
+    await restartWithoutLogs([s.machines[2]]);
+    const snapshots = s.machines.map(snapshotOf);
+    await restartWithoutLogs(s.machines);
+    const [coordinator, follower] = s.roles();
+    assert.equal(await s.call(coordinator, 'INCR', 'balance:n'), 1);
+    s.kill(follower);
+    follower.disk.copy(snapshots[s.machines.indexOf(follower)]);
+    await s.start(follower);
+    await s.time.sleep(3000);
+    for (const m of s.machines) assert.equal(await s.call(m, 'GET', 'balance:n'), '1');
+  });
+});
+
 for (const seed of seeds(0, 2))
   longTest(`no voter loses its vote to kills and power cuts in the middle of writes (seed ${seed})`, () => {
     const s = new GroupScene(3, { seed });

@@ -100,6 +100,32 @@ longStory(
   },
 );
 
+const INDEX = ['FT.CREATE', 'products', 'SCHEMA', 'name', 'TEXT'] as const;
+
+story('a site that would drop or replace an index of the other is refused until it has the same', async (s, a, b) => {
+  await s.call(a, ...INDEX);
+  await s.call(b, 'FT.CREATE', 'products', 'SCHEMA', 'x', 'TAG');
+  await link(s, a, b);
+  await isRefused(s, a, /site b has deleted or changed the search index or alias products/);
+  await s.call(b, 'FT.DROPINDEX', 'products');
+  await s.time.sleep(5000);
+  assert.deepEqual(await s.call(a, 'FT._LIST'), ['products']);
+  await s.call(b, ...INDEX);
+  await s.ready();
+  await s.expectEverywhere(['products'], 'FT._LIST');
+});
+
+story('a site whose flush would drop only an index of the other is refused', async (s, a, b) => {
+  await s.call(a, ...INDEX);
+  await s.time.sleep(100);
+  await tryAndFlush(s, b);
+  await s.time.sleep(100);
+  await s.call(a, 'SET', 'precious', 'x');
+  await link(s, a, b);
+  await isRefused(s, a, /site b has flushed database 0/);
+  assert.deepEqual(await s.call(a, 'FT._LIST'), ['products']);
+});
+
 longStory('sites with other partitions are refused', async (s, a, b) => {
   for (const machine of b.machines) b.wipe(machine);
   s.setSeeds(b, [a]);

@@ -26,7 +26,7 @@ import {
   withoutIncrement,
 } from '../../crdt/core/item-counter.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
-import { DEADLINE, FIELD_DEADLINE, HASH, ITEM_KINDS, ITEM_RECORDS, RECORD } from '../../crdt/core/kinds.ts';
+import { DEADLINE, FIELD_DEADLINE, HASH, ITEM_KINDS, ITEM_RECORDS, RECORD, STREAM } from '../../crdt/core/kinds.ts';
 import { askedDeadline, foundDeadline } from '../../crdt/state/key-deadline.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import type { Database } from '../keyspace/database.ts';
@@ -35,6 +35,7 @@ import { NOT_PACKED } from '../memory/slab.ts';
 import { RAW, type StoredKey } from '../memory/stored-key.ts';
 import { type ItemIncrement, makerLookupOf, type UndoRecord } from '../memory/undo-log.ts';
 import { COPYING_SHARE, exceedsShare } from './key-size-limit.ts';
+import { keepLate, lateSetsOf } from './late-entries.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
 /**
@@ -371,6 +372,7 @@ export function copyCollection(
     keys.scope.miss({ db: keys.databases[source.db], key, slot, preparation: copying });
   }
   unfinishedCopies.delete(items);
+  const late = type === STREAM ? lateSetsOf(keys, items) : null;
   const to = keys.clock.next();
   const head = makeHead(type, deadline, hasOutgrown(source));
   target.flags &= ~RAW;
@@ -380,6 +382,7 @@ export function copyCollection(
   const timed = deadlines === null ? null : new SlicedCopy(deadlines, keys.actor, null).toBulk(seen);
   keys.writer.noteReplaced(db, target);
   keys.writer.overwrite(db, target, [head], to, bulk);
+  if (late?.size) keepLate(keys, db, target, items, late, to);
   if (timed === null) return;
   keys.writer.commit(db, target, { bulk: timed });
   // Fields that have expired are reported for the source, and must not expire a second time in the copy.

@@ -1,0 +1,80 @@
+/**
+ * Keeps the late entries of a stream (`crdt/collections/stream-groups.ts`) late in a copy of that stream.
+ *
+ * A consumer group knows its late entries by their dots, but a copy gives all entries one new dot. Its groups therefore
+ * begin before their first late entry, and would get all later entries again. So the late entries are written once more
+ * with dots of their own, and each group then gets a position that lacks the dots of the entries it still waits for.
+ */
+import { keyTooLarge } from '../../base/errors.ts';
+import { Context } from '../../causality/context.ts';
+import { lastIdOf } from '../../crdt/collections/stream.ts';
+import { encodePositions, positionAt } from '../../crdt/collections/stream-groups.ts';
+import { indexOfStream } from '../../crdt/collections/stream-index.ts';
+import type { Item, Items } from '../../crdt/core/items.ts';
+import type { Database } from '../keyspace/database.ts';
+import type { StoredKey } from '../memory/stored-key.ts';
+import type { WritableKeyspace } from './writable-keyspace.ts';
+
+/** The memory in bytes that rewriting an entry takes beside its data, until the write is replicated. */
+const REWRITE_BYTES = 512;
+
+/** The fields of the entries that are late for the same groups, by the JSON array of those groups' indexes. */
+type LateSets = Map<string, string[]>;
+
+/** Returns the stream's late entries. Throws if there is not enough memory to rewrite them. */
+export function lateSetsOf({ wholeKeyBytes }: WritableKeyspace, stream: Items): LateSets {
+  const waiting = new Map<string, number[]>();
+  for (const [i, group] of indexOfStream(stream).all().entries()) {
+    for (const { field } of group.lateEntries(wholeKeyBytes / REWRITE_BYTES + 1))
+      if (!waiting.get(field)?.push(i)) waiting.set(field, [i]);
+    if (waiting.size * REWRITE_BYTES > wholeKeyBytes) throw keyTooLarge(wholeKeyBytes);
+  }
+  const sets: LateSets = new Map();
+  for (const [field, groups] of waiting) {
+    const name = JSON.stringify(groups);
+    if (!sets.get(name)?.push(field)) sets.set(name, [field]);
+  }
+  return sets;
+}
+
+/** Corrects the groups of `copy`, which the write with the timestamp `copiedAt` has just made from `stream`. */
+export function keepLate(
+  keys: WritableKeyspace,
+  db: Database,
+  copy: StoredKey,
+  stream: Items,
+  sets: LateSets,
+  copiedAt: number,
+): void {
+  const { actor } = keys;
+  const rewrite = (items: Item[], to?: number) => {
+    const removes = items.map(({ field }) => ({ field, actor, hlc: copiedAt }));
+    keys.writer.commit(
+      db,
+      copy,
+      { removes, adds: items.map(({ field, data, num }) => ({ field, data, num, aux: '' })) },
+      to,
+    );
+  };
+  const groups = indexOfStream(stream).all();
+  const copied = Context.of(actor, copiedAt - 1, copiedAt);
+  const seen = groups.map(() => copied.clone());
+  let from = copiedAt;
+  for (const [name, fields] of sets) {
+    const [waiting, to] = [new Set(JSON.parse(name)), keys.clock.next()];
+    rewrite(
+      fields.map((field) => stream.get(field)!),
+      to,
+    );
+    for (const [i, context] of seen.entries()) if (!waiting.has(i)) context.add(actor, from, to);
+    from = to;
+  }
+  const top = lastIdOf(stream);
+  const progress = groups.flatMap((group, i) => {
+    const positions = [positionAt(group.last, seen[i], top)];
+    // With a single position, `Group.findLateEntries` would take this node's later writes for appends, and skip them.
+    if (group.safeLastId() < group.last) positions.push(positionAt(group.safeLastId(), copied, top));
+    return group.fields().map((field) => ({ ...stream.get(field)!, data: encodePositions(positions, group.lineage) }));
+  });
+  rewrite(progress);
+}
