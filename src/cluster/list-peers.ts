@@ -158,7 +158,7 @@ export class ListPeers implements Members {
     for (const peer of peers.byId.values()) groups.announceTo(peer);
     let isStored = false;
     void groups.whenListIsStored().then(() => (isStored = true));
-    return () => isStored && ring.movingPartitions().length === 0 && repair.hasHandedOver();
+    return () => isStored && ring.movingPartitions().length === 0 && repair.strays.hasHandedOver();
   }
 
   strayKeys(): number {

@@ -31,6 +31,7 @@ export class TickEnd implements OutputListener {
 
   onTickEnd(): void {
     if (this.routing === null) return;
+    this.routing.cluster.repair.strays.announceIfHolding();
     this.routing.cluster.groups.onTickEnd();
     this.routing.cluster.receiver.acks.onTickEnd();
   }

@@ -26,7 +26,7 @@ export function reportOf({ store, ring, repair }: GroupDeps, log: GroupLog): Rep
     isWhole,
     floors,
     layout: ring.name.hash,
-    hasHandedOver: repair.hasHandedOver(),
+    hasHandedOver: repair.strays.hasHandedOver(),
   };
 }
 

@@ -17,8 +17,8 @@ export interface GroupDeps {
   ring: Ring;
   peers: Peers;
   rpc: Rpc;
-  repair: Pick<AntiEntropy, 'compareWith' | 'hasHandedOver'>;
-  listChanges: Pick<ListChanges, 'move' | 'version' | 'isBehind' | 'isHandingOver' | 'isOwnRequest' | 'fullMember'>;
+  repair: Pick<AntiEntropy, 'compareWith' | 'strays'>;
+  listChanges: Pick<ListChanges, 'move' | 'isBehind' | 'isHandingOver' | 'isOwnRequest' | 'fullMember'>;
   tick: Tick;
   timers: Pick<Timers, 'isDozing' | 'stir'>;
   clock: Clock;

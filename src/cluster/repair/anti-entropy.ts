@@ -68,7 +68,7 @@ export class AntiEntropy {
   readonly exchanges: MerkleExchange;
   readonly syncState: SyncState;
   readonly transfers: PartitionTransfer;
-  private readonly strays: StrayHandoff;
+  readonly strays: StrayHandoff;
   readonly tombstoneGc: TombstoneGc;
 
   constructor(deps: RepairDeps) {
@@ -115,11 +115,6 @@ export class AntiEntropy {
   get strayPartitions(): number {
     // A node that has left counts as holding some until its peers know otherwise, so that nobody stops it too early.
     return Math.max(this.strays.count, Number(this.deps.hasAnnouncedKeys()));
-  }
-
-  /** Returns true if this node has handed off the partitions that it no longer owns (`StrayHandoff.hasHandedOver`). */
-  hasHandedOver(): boolean {
-    return this.strays.hasHandedOver();
   }
 
   /** Synchronizes one partition with a peer immediately. Resolves with true if no difference is left unrepaired. */

@@ -214,7 +214,7 @@ export class MerkleTrees {
   }
 
   /** The number of changed keys that are waiting to be rehashed. */
-  private get pendingTerms(): number {
+  get pendingTerms(): number {
     return (this.keys.dirtyLists.stale?.length ?? 0) + this.keys.dirtyLists.staleRecords.length;
   }
 

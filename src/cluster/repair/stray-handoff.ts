@@ -161,18 +161,26 @@ export class StrayHandoff {
     }
   }
 
-  /** If this node is no member and has taken a copy for a client's command, tells its peers to wait for it. */
+  /** True if this node, which is no member, has a copy of a key, or a change that its Merkle trees do not show yet. */
+  private get mayHoldKeys(): boolean {
+    return this.trees.pendingTerms > 0 || this.count > 0;
+  }
+
+  /**
+   * If this node is no member and has taken a copy for a client's command, tells its peers to wait for it. It is also
+   * called at the end of each tick, so that the peers learn of the copy together with the command's writes.
+   */
   announceIfHolding(): void {
     const { deps, ring, peers } = this;
-    if (!ring.isOwner(peers.self) && !deps.hasAnnouncedKeys() && !deps.isGone(peers.self) && this.count > 0)
-      deps.announceHolding(true);
+    if (ring.layout === null || ring.isOwner(peers.self) || deps.hasAnnouncedKeys() || deps.isGone(peers.self)) return;
+    if (this.mayHoldKeys) deps.announceHolding(true);
   }
 
   /** If this node is no member and has no keys any more, even after a crash, tells its peers to stop waiting for it. */
   async announceIfEmpty(): Promise<void> {
     const { deps, trees } = this;
     const isEmpty = () =>
-      deps.hasAnnouncedKeys() && this.foreignPartitions().every((p) => trees.isReady(p)) && this.count === 0;
+      deps.hasAnnouncedKeys() && this.foreignPartitions().every((p) => trees.isReady(p)) && !this.mayHoldKeys;
     if (!isEmpty()) return;
     await this.syncToDisk();
     if (isEmpty()) deps.announceHolding(false);

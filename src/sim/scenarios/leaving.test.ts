@@ -57,7 +57,7 @@ longTest('tombstones wait for a node that died while leaving, until it has hande
 });
 
 longTest(
-  'tombstones wait for a waiting node that stopped with a copy, and no plan made before adds a forgotten node',
+  'tombstones wait for a waiting node that died with a new copy, and no plan made before adds a forgotten node',
   () => {
     const s = new Leaving();
     return s.cluster.play(async () => {
@@ -72,9 +72,9 @@ longTest(
       await s.sleep(3000);
       const commands = [['MULTI'], ['SELECT', '0'], ['SET', KEYS[0], 'old'], ['EXEC']];
       await s.cluster.client().pipeline(waiting.address, commands, 5000);
-      await s.sleep(500);
       assert.ok(s.has(waiting, KEYS[0]));
-      await s.cluster.stop(waiting);
+      await waiting.server!.store.journal.flush();
+      s.cluster.kill(waiting);
       await s.cluster.start(absent);
       assert.ok(await s.cluster.ready(30_000));
       assert.equal(await s.call(first, 'DEL', KEYS[0]), '1');
