@@ -111,6 +111,35 @@ test('an entry that is merged in late is kept by ACKED, and leaves no lag when i
   });
 });
 
+test('a new site that has heard of a forgotten one refuses it after a restart too, and still counts as new', () => {
+  const s = new SiteScene({ seed: 1, sizes: [1, 1] });
+  const [a, b] = s.sites;
+  return s.play(async () => {
+    await s.startAll();
+    s.cut(b);
+    await s.call(a, 'DYNAMO', 'SITES', 'FORGET', 'b');
+    await s.call(a, 'FT.CREATE', 'i', 'SCHEMA', 't', 'TEXT');
+    const c = s.addSite(1);
+    s.setSeeds(c, [a, b]);
+    s.cut(c, [a, b]);
+    await c.startAll();
+    // This index makes `a` refuse the link, which `c` has already accepted.
+    await s.call(c, 'FT.CREATE', 'i', 'SCHEMA', 't', 'TAG');
+    await s.call(b, 'SET', 'stale', 'x');
+    s.network.healAll();
+    s.cut(b);
+    await s.time.sleep(10_000);
+    await a.stopAll();
+    await s.restart(c);
+    s.network.healAll();
+    await s.time.sleep(10_000);
+    assert.equal(await s.call(c, 'GET', 'stale'), null);
+    const began = s.time.monotonic();
+    assert.equal(await s.call(c, 'DYNAMO', 'SITES', 'SYNC', 1000), 0);
+    assert.ok(s.time.monotonic() - began >= 1000);
+  });
+});
+
 test('a site that knows that it is forgotten does not flush a site that has not heard of it', () => {
   const s = new SiteScene({ seed: 1, sizes: [1, 1, 1] });
   const [a, b, c] = s.sites;

@@ -106,3 +106,15 @@ test('a collection is counted with the unused room in its leaves', async () => {
   assert.equal(followed, leaves.memoryBytes);
   assert.ok(side.store.keys.accounts.bytes > followed && followed > 3 * side.state('k').bytes);
 });
+
+test('a stream with more late entries than there is memory to rewrite is not renamed until they are delivered', async () => {
+  const [side, other] = [await limitedSide(1), await limitedSide(2)];
+  const read = 'XREADGROUP GROUP g me NOACK STREAMS k >';
+  for (const line of [GROUP, 'XADD k 999-1 f v', read]) side.run(line);
+  for (let i = 1; i <= 100; i++) other.run(`XADD k ${i}-1 f v`);
+  for (const made of other.made) side.receive(made);
+  assert.match(String(side.reply('RENAME k d')), /OOM the command needs more of a key/);
+  assert.equal(side.run('EXISTS d'), 0);
+  side.run(read);
+  assert.equal(side.run('RENAME k d'), 'OK');
+});

@@ -47,25 +47,20 @@ export function keepLate(
   copiedAt: number,
 ): void {
   const { actor } = keys;
-  const rewrite = (items: Item[], to?: number) => {
+  const rewrite = (items: Item[]) => {
     const removes = items.map(({ field }) => ({ field, actor, hlc: copiedAt }));
-    keys.writer.commit(
-      db,
-      copy,
-      { removes, adds: items.map(({ field, data, num }) => ({ field, data, num, aux: '' })) },
-      to,
-    );
+    const adds = items.map(({ field, data, num }) => ({ field, data, num, aux: '' }));
+    const to = keys.clock.next();
+    keys.writer.commit(db, copy, { removes, adds }, to);
+    return to;
   };
   const groups = indexOfStream(stream).all();
   const copied = Context.of(actor, copiedAt - 1, copiedAt);
   const seen = groups.map(() => copied.clone());
   let from = copiedAt;
   for (const [name, fields] of sets) {
-    const [waiting, to] = [new Set(JSON.parse(name)), keys.clock.next()];
-    rewrite(
-      fields.map((field) => stream.get(field)!),
-      to,
-    );
+    const waiting = new Set(JSON.parse(name));
+    const to = rewrite(fields.map((field) => stream.get(field)!));
     for (const [i, context] of seen.entries()) if (!waiting.has(i)) context.add(actor, from, to);
     from = to;
   }
