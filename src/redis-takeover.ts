@@ -156,14 +156,12 @@ export async function takeOver(server: GrammeServer, left: RedisFiles | null): P
   const targetWriter = await takeOverFiles(server, left).catch(async (error: Error) => {
     // Remove the partial import, so that the next start does not serve it if the operator moves Redis's files away.
     await clearServer(server)
-      .then(() => store.journal.flush())
-      .then(() => store.journal.sync(true))
+      .then(() => store.syncJournal())
       .then(() => replaceFile(path.join(directory, UNFINISHED_MARKER), NOTHING_KEPT))
       .catch(() => {});
     throw new GrammeError('DATA_DIR', `the data of Redis can't be taken over: ${error.message}`);
   });
-  await store.journal.flush();
-  await store.journal.sync(true);
+  await store.syncJournal();
   const { failed } = targetWriter;
   if (failed > 0) await store.loss.note(`${failed} of Redis's keys or commands could not be taken over`);
   await removeMarker(directory);

@@ -20,6 +20,7 @@ import {
   consumerField,
   decodeDelivery,
   EntryCounts,
+  eachInRanks,
   encodeActivity,
   encodeDelivery,
   encodePositions,
@@ -195,15 +196,11 @@ function factsOf(items: Items, group: Group): GroupFacts {
   const consumers = new Map<string, ConsumerFacts>();
   for (const { name, seen, active } of group.consumers()) consumers.set(name, { name, seen, active, pending: [] });
   const released: PendingFacts[] = [];
-  const [from, end] = pendingRanks(items, group.name);
-  let left = end - from;
-  if (left > 0)
-    items.walk(from, 1, (item) => {
-      const { consumer, count } = decodeDelivery(item.data);
-      const list = isReleased(item) ? released : consumers.get(consumer)!.pending;
-      list.push({ id: pendingId(item.field), at: item.num, count });
-      return --left > 0;
-    });
+  eachInRanks(items, pendingRanks(items, group.name), (item) => {
+    const { consumer, count } = decodeDelivery(item.data);
+    const list = isReleased(item) ? released : consumers.get(consumer)!.pending;
+    list.push({ id: pendingId(item.field), at: item.num, count });
+  });
   released.sort((a, b) => a.at - b.at);
   const { name, entriesRead: read } = group;
   return { name, last: group.safeLastId(), read, consumers: [...consumers.values()], released };

@@ -201,6 +201,12 @@ export class Store {
     this.groupListAtStart = options.groupList;
   }
 
+  /** Resolves when all writes so far are on disk, whatever `appendfsync` says. */
+  async syncJournal(): Promise<void> {
+    await this.journal.flush();
+    await this.journal.sync(true);
+  }
+
   static async open(options: StoreOptions): Promise<Store> {
     const { engine } = options;
     await engine.open();
@@ -510,8 +516,7 @@ export class Store {
       await this.regrouper.stop();
       if (this.keys.partitionsToReplay === 0) await this.checkpointer.finishLarge();
       await this.checkpointer.stop();
-      await this.journal.flush();
-      await this.journal.sync(true);
+      await this.syncJournal();
       // No later timestamp was issued, so the lease is cut to the current value and the next start need not skip ahead.
       // If the disk is full, the longer lease stays, which is safe.
       await this.engine.setMeta('clock', Buffer.from(String(this.hlc.current()))).catch((error) => {

@@ -60,11 +60,6 @@ export function applyEntry(
   return null;
 }
 
-export async function syncStore({ journal }: Store): Promise<void> {
-  await journal.flush();
-  await journal.sync(true);
-}
-
 export class Applier {
   private readonly deps: GroupDeps;
   private readonly log: GroupLog;
@@ -120,7 +115,8 @@ export class Applier {
     if (stored === applied || now < this.nextStoreAt) return;
     this.nextStoreAt = Number.POSITIVE_INFINITY;
     // A failed fsync is ignored here, because the journal reports disk failures itself.
-    void syncStore(this.deps.store)
+    void this.deps.store
+      .syncJournal()
       .then(
         () => this.log.onStored(applied, gaps),
         () => {},

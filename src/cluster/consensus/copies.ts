@@ -5,7 +5,6 @@
  */
 import { breaks } from '../../base/planted-bugs.ts';
 import type { Peer } from '../bus/peers.ts';
-import { syncStore } from './applier.ts';
 import type { GroupDeps } from './deps.ts';
 import type { GroupLog } from './log.ts';
 import { askGroup, REPORT, type Report, readReport } from './questions.ts';
@@ -102,7 +101,7 @@ export class Copies {
       void Promise.allSettled(ids.map(take)).then(() => resolve(false));
     });
     if (isEnough)
-      await syncStore(deps.store).then(
+      await deps.store.syncJournal().then(
         () => log.onWhole(gaps),
         () => {},
       );

@@ -18,7 +18,7 @@ import { GROUP } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
 import { nameOf } from '../leases/lock-table.ts';
 import { loggedRoute, type Route } from '../replication/routes.ts';
-import { Applier, eachRecord, keysOf, syncStore } from './applier.ts';
+import { Applier, eachRecord, keysOf } from './applier.ts';
 import { Coordinator, type Surroundings } from './coordinator.ts';
 import { Copies, reportOf } from './copies.ts';
 import { ANSWER_MS, type GroupDeps, STALLED_MS } from './deps.ts';
@@ -547,7 +547,7 @@ export class Group implements Surroundings {
     log.keep();
     this.advance();
     const theirs = giver === undefined ? null : await this.copies.takeFrom(giver);
-    await syncStore(deps.store);
+    await deps.store.syncJournal();
     await this.whenSaved();
     if (log.head.configuration.n !== n || (theirs?.configurationNumber ?? n) !== n || this.isStopped)
       throw new Error('the configuration of the group differs between the nodes, or the group has stopped');

@@ -15,7 +15,7 @@ import type { Peer } from '../bus/peers.ts';
 import { ASK_GROUP, ASK_TIME, CallError } from '../bus/rpc.ts';
 import type { MessageHandlers } from '../events/message-handlers.ts';
 import type { Route } from '../replication/routes.ts';
-import { applyEntry, keysOf, syncStore } from './applier.ts';
+import { applyEntry, keysOf } from './applier.ts';
 import { Copies, reportOf } from './copies.ts';
 import { ANSWER_MS, type GroupDeps, servesList } from './deps.ts';
 import { DiskWatch } from './disk-watch.ts';
@@ -236,7 +236,7 @@ export class Groups {
         if (this.isStopped) return;
         for (const entry of entries)
           for (let first = applyEntry(deps, entry); first !== null; first = applyEntry(deps, entry)) await first;
-        await syncStore(deps.store);
+        await deps.store.syncJournal();
         await file.save('', emptySave(0));
       }
       if (this.isStopped) return;
@@ -543,7 +543,7 @@ export class Groups {
     const { log, copies, partition } = group;
     const ids = new Set([...log.head.configuration.voters.map(({ id }) => id), ...ring.homes(partition)]);
     for (const id of ids) if (id !== peers.self && peers.isHealthy(id)) await copies.takeFrom(peers.get(id));
-    await syncStore(store);
+    await store.syncJournal();
     const { configuration, disk } = log.head;
     const n = configuration.n + Math.floor(SKIPPED_CONFIGURATIONS * (1 + random.next()));
     this.deps.log.warn(

@@ -80,8 +80,7 @@ export function withoutPeers(store: Store, obstacle: string | null): Members {
     async moveKeys(to) {
       await store.regrouper.move(to);
       // No client may see a write to a key group that a power cut could still undo.
-      await store.journal.flush();
-      await store.journal.sync(true);
+      await store.syncJournal();
     },
     handOver: done,
     strayKeys: () => 0,

@@ -15,12 +15,10 @@
 import type { Task } from '../../background/task.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Timer } from '../../ports/clock.ts';
-import type { Peer, Peers } from '../bus/peers.ts';
-import type { Ring } from '../membership/ring-state.ts';
+import type { Peer } from '../bus/peers.ts';
 import { SyncState } from '../readiness/sync-state.ts';
 import { type RepairDeps, RepairStats } from './deps.ts';
 import { MerkleExchange } from './merkle-exchange.ts';
-import type { MerkleTrees } from './merkle-trees.ts';
 import { PartitionTransfer } from './partition-transfer.ts';
 import { StrayHandoff } from './stray-handoff.ts';
 import { LEDGER_MS } from './stray-ledger.ts';
@@ -60,9 +58,6 @@ export class AntiEntropy {
   /** The ids of peers that have become healthy again, and with which a round should run as soon as possible. */
   private readonly urgentPeers = new Set<string>();
   private readonly deps: RepairDeps;
-  private readonly peers: Peers;
-  private readonly ring: Ring;
-  private readonly trees: MerkleTrees;
   private readonly task: Task;
   readonly stats = new RepairStats();
   readonly exchanges: MerkleExchange;
@@ -73,9 +68,6 @@ export class AntiEntropy {
 
   constructor(deps: RepairDeps) {
     this.deps = deps;
-    this.peers = deps.peers;
-    this.ring = deps.ring;
-    this.trees = deps.trees;
     this.task = deps.store.scheduler.tasks.repair;
     // A node that refuses to serve because it has lost data must not be a source for repair. A new replica would
     // otherwise take its incomplete partition for a complete one.
@@ -119,14 +111,14 @@ export class AntiEntropy {
 
   /** Synchronizes one partition with a peer immediately. Resolves with true if no difference is left unrepaired. */
   async compareWith(peer: Peer, p: number): Promise<boolean> {
-    if (!this.trees.isReady(p)) return false;
+    if (!this.deps.trees.isReady(p)) return false;
     return (await this.exchanges.compareRoots(peer, [p])).size === 0 || this.exchanges.exchange(peer, p);
   }
 
   // ------------------------------------------------------------------ steps
 
   private step(): void {
-    if (this.ring.layout === null) return;
+    if (this.deps.ring.layout === null) return;
     const now = this.deps.clock.monotonic();
     const fetch = (peer: Peer, p: number) => this.transfers.fetchAll(peer, p);
     this.runOnce('sync', () => this.syncState.gain(fetch));
@@ -150,7 +142,7 @@ export class AntiEntropy {
       });
     if (now >= this.nextReap)
       this.runOnce('reaping', () => {
-        const parts = partsAtOnce(this.ring.members.length);
+        const parts = partsAtOnce(this.deps.ring.members.length);
         this.nextReap = now + (REAP_MS * parts) / REAP_PARTS;
         return this.tombstoneGc.collectNext(parts);
       });
@@ -168,15 +160,15 @@ export class AntiEntropy {
   }
 
   private async runDueRounds(now: number): Promise<void> {
-    const { isLagging } = this.deps;
+    const { isLagging, peers, ring } = this.deps;
     for (const id of [...this.urgentPeers]) {
       // While either node is lagging, wait for hinted handoff, which is cheaper. The round then finds the remainder.
-      if (isLagging(id) || isLagging(this.peers.self)) continue;
+      if (isLagging(id) || isLagging(peers.self)) continue;
       this.urgentPeers.delete(id);
-      const peer = this.peers.byId.get(id);
+      const peer = peers.byId.get(id);
       if (!peer?.isHealthy) continue;
       // Repeat the round if it fails, or if some Merkle trees were not built yet and could not be compared.
-      const whole = this.trees.readyCount === this.deps.store.keys.partitions;
+      const whole = this.deps.trees.readyCount === this.deps.store.keys.partitions;
       const done = await this.runRound(peer).then(
         () => true,
         () => false,
@@ -185,18 +177,18 @@ export class AntiEntropy {
     }
     if (now < this.nextRound) return;
     this.nextRound = now + ROUND_MS * (0.5 + this.deps.random.next());
-    if (this.trees.isPuttingOff && now - this.lastRound < ROUND_MS * BUSY_ROUNDS) return;
+    if (this.deps.trees.isPuttingOff && now - this.lastRound < ROUND_MS * BUSY_ROUNDS) return;
     this.lastRound = now;
     const partners = new Set<string>();
-    for (let p = 0; p < this.ring.partitions; p++)
-      if (this.ring.homes(p).includes(this.peers.self)) for (const id of this.ring.homes(p)) partners.add(id);
-    const well = [...this.peers.byId.values()].filter((x) => x.isHealthy && partners.has(x.id));
+    for (let p = 0; p < ring.partitions; p++)
+      if (ring.homes(p).includes(peers.self)) for (const id of ring.homes(p)) partners.add(id);
+    const well = [...peers.byId.values()].filter((x) => x.isHealthy && partners.has(x.id));
     if (well.length > 0) await this.runRound(well[Math.floor(this.deps.random.next() * well.length)]);
   }
 
   private sharesPartition(peer: Peer, p: number): boolean {
-    const homes = this.ring.homes(p);
-    return homes.includes(this.peers.self) && homes.includes(peer.id) && this.trees.isReady(p);
+    const homes = this.deps.ring.homes(p);
+    return homes.includes(this.deps.peers.self) && homes.includes(peer.id) && this.deps.trees.isReady(p);
   }
 
   /**
@@ -206,7 +198,7 @@ export class AntiEntropy {
   async runRound(peer: Peer, piece: Piece = (work) => this.task.runPiece(work)): Promise<void> {
     this.stats.rounds++;
     const shared: number[] = [];
-    for (let p = 0; p < this.ring.partitions; p++) if (this.sharesPartition(peer, p)) shared.push(p);
+    for (let p = 0; p < this.deps.ring.partitions; p++) if (this.sharesPartition(peer, p)) shared.push(p);
     if (shared.length === 0) return;
     let differ = await piece(() => this.exchanges.compareRoots(peer, shared));
     if (differ.size === 0) return;
@@ -232,10 +224,10 @@ export class AntiEntropy {
    */
   async repairAll(only: number | null): Promise<number> {
     const before = this.stats.differences;
-    for (const peer of this.peers.byId.values()) {
+    for (const peer of this.deps.peers.byId.values()) {
       if (!peer.isHealthy) continue;
       if (only === null) await this.runRound(peer, (work) => work());
-      else if (this.ring.homes(only).includes(peer.id)) await this.exchanges.exchange(peer, only);
+      else if (this.deps.ring.homes(only).includes(peer.id)) await this.exchanges.exchange(peer, only);
     }
     return this.stats.differences - before;
   }

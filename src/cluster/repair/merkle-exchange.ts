@@ -20,7 +20,6 @@ import type { Peer } from '../bus/peers.ts';
 import { ASK_ROOTS } from '../bus/rpc.ts';
 import { bytesOf, type Delta } from '../replication/delta.ts';
 import { CALL_MS, type RepairDeps, type RepairStats, readPartitions, writePartitions } from './deps.ts';
-import type { MerkleTrees } from './merkle-trees.ts';
 
 export interface ExchangeDeps
   extends Pick<RepairDeps, 'store' | 'trees' | 'clock' | 'rpc' | 'stateTransfer' | 'fetcher'> {
@@ -90,14 +89,12 @@ export class MerkleExchange {
   private readonly limits: Limits;
   private readonly deps: ExchangeDeps;
   private readonly keys: WritableKeyspace;
-  private readonly trees: MerkleTrees;
   private readonly stats: RepairStats;
 
   constructor(deps: ExchangeDeps, stats: RepairStats, limits = WITHIN_A_CLUSTER) {
     this.limits = limits;
     this.deps = deps;
     this.keys = deps.store.keys;
-    this.trees = deps.trees;
     this.stats = stats;
     deps.rpc.on(ASK_ROOTS, (peer, r, w) => this.onAskRoots(peer, r, w));
   }
@@ -107,7 +104,7 @@ export class MerkleExchange {
   /** Returns the partitions in `list` whose Merkle roots differ at the peer, or that the peer cannot compare yet. */
   async compareRoots(peer: Peer, list: readonly number[]): Promise<Set<number>> {
     if (list.length === 0) return new Set();
-    await this.trees.refreshAll();
+    await this.deps.trees.refreshAll();
     const r = await this.deps.rpc.call(
       peer,
       ASK_ROOTS,
@@ -115,7 +112,7 @@ export class MerkleExchange {
         w.varint(list.length);
         for (const p of list) {
           w.varint(p);
-          w.u53(this.trees.tree(p).root());
+          w.u53(this.deps.trees.tree(p).root());
         }
         this.stats.bytes += w.pos;
       },
@@ -125,16 +122,16 @@ export class MerkleExchange {
   }
 
   private mayShow(p: number): boolean {
-    return p < this.keys.partitions && this.trees.isReady(p) && !this.deps.isWithheld?.();
+    return p < this.keys.partitions && this.deps.trees.isReady(p) && !this.deps.isWithheld?.();
   }
 
   private async onAskRoots(_peer: Peer, r: ByteReader, w: ByteWriter): Promise<void> {
-    await this.trees.refreshAll();
+    await this.deps.trees.refreshAll();
     const differ: number[] = [];
     for (let n = r.varint(); n > 0; n--) {
       const p = r.varint();
       const root = r.u53();
-      if (!this.mayShow(p) || this.trees.tree(p).root() !== root) differ.push(p);
+      if (!this.mayShow(p) || this.deps.trees.tree(p).root() !== root) differ.push(p);
     }
     if (this.deps.showsOnlyStored) await this.deps.store.journal.flush();
     writePartitions(w, differ);
@@ -148,8 +145,8 @@ export class MerkleExchange {
    * and with false if some keys could not be repaired.
    */
   async exchange(peer: Peer, p: number): Promise<boolean> {
-    await this.trees.refreshAll();
-    if (!this.trees.isReady(p)) throw new Error("the partition's Merkle tree is not built yet");
+    await this.deps.trees.refreshAll();
+    if (!this.deps.trees.isReady(p)) throw new Error("the partition's Merkle tree is not built yet");
     this.stats.exchanges++;
     const s = this.session(peer, p, ++this.lastSession, true);
     return new Promise((resolve, reject) => {
@@ -165,7 +162,7 @@ export class MerkleExchange {
       p,
       id,
       isMine: mine,
-      exchange: new Exchange(this.trees.tree(p)),
+      exchange: new Exchange(this.deps.trees.tree(p)),
       openRepairs: 0,
       isOver: false,
       isPeerOver: false,
@@ -214,7 +211,7 @@ export class MerkleExchange {
     }
     s.chain = s.chain.then(async () => {
       try {
-        await this.trees.refreshAll();
+        await this.deps.trees.refreshAll();
         await this.process(session, session.exchange.receive(bytes));
       } catch (error) {
         if (!session.isMine) this.sendMessage(peer, YOURS_FAILED, id, p, Buffer.alloc(0));
@@ -238,7 +235,7 @@ export class MerkleExchange {
       if (e.kind === 'send') this.sendMessage(s.peer, s.isMine ? MINE : YOURS, s.id, s.p, e.bytes);
       else if (e.kind === 'difference') this.repairKey(s, e.what, e.db, e.key);
       else if (e.kind === 'scan') {
-        const rows = await this.trees.scan(s.p, e.first, e.end);
+        const rows = await this.deps.trees.scan(s.p, e.first, e.end);
         if (!this.sessions.has(`${s.isMine ? 'm' : 't'}:${s.peer.id}:${s.id}`)) return;
         s.at = this.deps.clock.monotonic();
         await this.process(s, s.exchange.onRowsScanned(rows));

@@ -17,12 +17,11 @@ import type { LayoutName } from '../../ring/layout.ts';
 import { positionOf } from '../../ring/position.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { CONFIRM } from '../bus/messages.ts';
-import type { Peer, Peers } from '../bus/peers.ts';
+import type { Peer } from '../bus/peers.ts';
 import { ASK_TRANSFER } from '../bus/rpc.ts';
-import { fewestWithAll, type Ring } from '../membership/ring-state.ts';
+import { fewestWithAll } from '../membership/ring-state.ts';
 import { type RepairDeps, type RepairStats, readPartitions, writePartitions } from './deps.ts';
 import type { MerkleExchange } from './merkle-exchange.ts';
-import type { MerkleTrees } from './merkle-trees.ts';
 import { writeLayoutName } from './stray-census.ts';
 
 /** The maximum number of partitions that are fetched concurrently. */
@@ -60,9 +59,6 @@ export class PartitionTransfer {
   private workers = 0;
   private confirmedAt = 0;
   private readonly deps: RepairDeps;
-  private readonly peers: Peers;
-  private readonly ring: Ring;
-  private readonly trees: MerkleTrees;
   private readonly task: Task;
   private readonly exchanges: MerkleExchange;
   private readonly stats: RepairStats;
@@ -72,9 +68,6 @@ export class PartitionTransfer {
   constructor(deps: RepairDeps, exchanges: MerkleExchange, stats: RepairStats, onServed: (partition: number) => void) {
     this.onServed = onServed;
     this.deps = deps;
-    this.peers = deps.peers;
-    this.ring = deps.ring;
-    this.trees = deps.trees;
     this.task = deps.store.scheduler.tasks.transfers;
     this.task.backlog = () => CATCHING_UP;
     this.exchanges = exchanges;
@@ -102,16 +95,16 @@ export class PartitionTransfer {
 
   /** Updates `moves` from the ring, and returns the incoming transfers that this node has not confirmed yet. */
   private unconfirmedMoves(): Move[] {
-    const { self } = this.peers;
+    const { self } = this.deps.peers;
     if (!this.isLayout(this.layout)) {
-      this.layout = this.ring.name;
+      this.layout = this.deps.ring.name;
       this.moves = new Map();
       this.queue = [];
     }
     const wanted = new Map<number, Move>();
-    for (const p of this.ring.movingPartitions()) {
-      if (!this.ring.confirmingHomes(p).includes(self) || this.ring.hasConfirmed(p, self) || !this.trees.isReady(p))
-        continue;
+    const { ring, trees } = this.deps;
+    for (const p of ring.movingPartitions()) {
+      if (!ring.confirmingHomes(p).includes(self) || ring.hasConfirmed(p, self) || !trees.isReady(p)) continue;
       wanted.set(
         p,
         this.moves.get(p) ?? { p, agreedSources: new Set(), isFetched: false, isQueued: false, retryAt: 0 },
@@ -122,15 +115,13 @@ export class PartitionTransfer {
   }
 
   private isCurrent(m: Move): boolean {
-    return (
-      this.isLayout(this.layout) &&
-      this.moves.get(m.p) === m &&
-      this.ring.confirmingHomes(m.p).includes(this.peers.self)
-    );
+    const { ring, peers } = this.deps;
+    return this.isLayout(this.layout) && this.moves.get(m.p) === m && ring.confirmingHomes(m.p).includes(peers.self);
   }
 
   private isWhole(m: Move): boolean {
-    const agreed = this.ring.homes(m.p).filter((id) => id === this.peers.self || m.agreedSources.has(id)).length;
+    const { ring, peers } = this.deps;
+    const agreed = ring.homes(m.p).filter((id) => id === peers.self || m.agreedSources.has(id)).length;
     return agreed >= this.sourcesNeeded(m.p);
   }
 
@@ -140,7 +131,7 @@ export class PartitionTransfer {
    */
   private async compare(moves: readonly Move[]): Promise<void> {
     const ask = async (peer: Peer): Promise<void> => {
-      const list = moves.filter((m) => !m.agreedSources.has(peer.id) && this.ring.homes(m.p).includes(peer.id));
+      const list = moves.filter((m) => !m.agreedSources.has(peer.id) && this.deps.ring.homes(m.p).includes(peer.id));
       if (list.length === 0) return;
       const differ = await this.exchanges.compareRoots(
         peer,
@@ -148,7 +139,7 @@ export class PartitionTransfer {
       );
       for (const m of list) if (!differ.has(m.p)) m.agreedSources.add(peer.id);
     };
-    const peers = [...this.peers.byId.values()].filter((x) => x.isHealthy);
+    const peers = [...this.deps.peers.byId.values()].filter((x) => x.isHealthy);
     await Promise.all(peers.map((peer) => ask(peer).catch((error) => this.onInterrupted(null, error))));
   }
 
@@ -158,8 +149,7 @@ export class PartitionTransfer {
     const whole = moves.filter((m) => this.isCurrent(m) && this.isWhole(m));
     if (whole.length === 0) return;
     this.confirmedAt = now;
-    await this.deps.store.journal.flush();
-    await this.deps.store.journal.sync(true);
+    await this.deps.store.syncJournal();
     const list = whole.filter((m) => this.isCurrent(m) && this.isWhole(m)).map((m) => m.p);
     if (list.length === 0) return;
     this.stats.transferred += list.length;
@@ -172,7 +162,7 @@ export class PartitionTransfer {
    * lost.
    */
   private sourcesNeeded(p: number): number {
-    const homes = this.ring.homes(p);
+    const homes = this.deps.ring.homes(p);
     const left = homes.filter((id) => !this.deps.isGone(id));
     return Math.min(fewestWithAll(homes.length, this.deps.w), left.length);
   }
@@ -218,9 +208,9 @@ export class PartitionTransfer {
     // The ring may have changed while this transfer was queued.
     if (!this.isCurrent(m)) return;
     const { p } = m;
-    const sources = this.ring
+    const sources = this.deps.ring
       .homes(p)
-      .map((id) => this.peers.byId.get(id))
+      .map((id) => this.deps.peers.byId.get(id))
       .filter((x): x is Peer => x?.isHealthy ?? false);
     if (!m.isFetched) {
       // Fetch from a replica that does not match yet. A replica that matches has nothing that this node lacks.
@@ -243,30 +233,30 @@ export class PartitionTransfer {
    * Sends a partition's Merkle bucket sums to a peer, and waits until the peer has sent all keys of differing buckets.
    */
   async fetchAll(peer: Peer, p: number): Promise<void> {
-    await this.trees.refreshAll();
+    await this.deps.trees.refreshAll();
     const sums = (w: ByteWriter) => {
       w.varint(p);
-      this.trees.tree(p).writeSums(w);
+      this.deps.trees.tree(p).writeSums(w);
     };
     await this.deps.rpc.call(peer, ASK_TRANSFER, sums, TRANSFER_MS);
   }
 
   private isLayout(name: LayoutName): boolean {
-    return name.version === this.ring.name.version && name.hash === this.ring.name.hash;
+    return name.version === this.deps.ring.name.version && name.hash === this.deps.ring.name.hash;
   }
 
   private confirm(list: number[]): void {
     const w = new ByteWriter(64);
     writeLayoutName(w, this.deps);
     writePartitions(w, list);
-    for (const peer of this.peers.byId.values()) peer.link?.send(CONFIRM, w.buf, 0, w.pos);
-    this.recordConfirmations(list, this.peers.self);
+    for (const peer of this.deps.peers.byId.values()) peer.link?.send(CONFIRM, w.buf, 0, w.pos);
+    this.recordConfirmations(list, this.deps.peers.self);
   }
 
   private recordConfirmations(list: number[], id: string): void {
     let settled = false;
     for (const p of list) {
-      if (!this.ring.confirm(p, id)) continue;
+      if (!this.deps.ring.confirm(p, id)) continue;
       settled = true;
       this.onServed(p);
     }
@@ -280,7 +270,7 @@ export class PartitionTransfer {
 
   /** Sends this node's confirmations again for partitions that are still moving, in case a peer has missed them. */
   repeatConfirmations(): void {
-    const list = this.ring.movingPartitions().filter((p) => this.ring.hasConfirmed(p, this.peers.self));
+    const list = this.deps.ring.movingPartitions().filter((p) => this.deps.ring.hasConfirmed(p, this.deps.peers.self));
     if (list.length > 0) this.confirm(list);
   }
 
@@ -290,9 +280,9 @@ export class PartitionTransfer {
    */
   private async onAskTransfer(peer: Peer, r: ByteReader, w: ByteWriter): Promise<void> {
     const p = r.varint();
-    await this.trees.refreshAll();
-    const tree = this.trees.tree(p);
-    const differ = this.trees.isReady(p) ? tree.differingBuckets(r) : null;
+    await this.deps.trees.refreshAll();
+    const tree = this.deps.trees.tree(p);
+    const differ = this.deps.trees.isReady(p) ? tree.differingBuckets(r) : null;
     const { task } = this;
     const send = (place: KeyPlace) =>
       new Promise<boolean>((done) => this.deps.stateTransfer.send(peer, place, { task, done }));
@@ -304,7 +294,7 @@ export class PartitionTransfer {
     for (const db of this.deps.store.keys.databases) {
       // Send the keys bucket by bucket, so that a retry after an interruption can skip the completed buckets.
       const buckets: KeyPlace[][] = [];
-      for (const key of await this.trees.keysOf(db, p)) {
+      for (const key of await this.deps.trees.keysOf(db, p)) {
         if (task.mustYield()) await task.turn();
         const place = this.deps.store.placeOf(db, key);
         const bucket = tree.bucketOf(positionOf(place.slot, key));

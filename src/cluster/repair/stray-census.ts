@@ -91,8 +91,7 @@ export class StrayCensus {
       own: partitions.filter((p) => this.hasStrays(p)),
       absent: absent === '' ? [] : this.ledger.mayHold(absent, partitions),
     };
-    await store.journal.flush();
-    await store.journal.sync(true);
+    await store.syncJournal();
     return report;
   }
 

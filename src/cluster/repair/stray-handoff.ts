@@ -11,6 +11,7 @@
 
 import { CATCHING_UP, type Task } from '../../background/task.ts';
 import { assert } from '../../base/assert.ts';
+import { emptyBitmap, hasBit, setBit } from '../../base/bitmaps.ts';
 import { type ByteReader, type ByteWriter, readList } from '../../base/bytes.ts';
 import { subtractHash } from '../../base/hash.ts';
 import { breaks } from '../../base/planted-bugs.ts';
@@ -22,11 +23,10 @@ import { withHeads } from '../../store/disk/batch-loads.ts';
 import type { Database, KeyPlace } from '../../store/keyspace/database.ts';
 import { IN_TREE, STALE, type StoredKey } from '../../store/memory/stored-key.ts';
 import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
-import type { Peer, Peers } from '../bus/peers.ts';
+import type { Peer } from '../bus/peers.ts';
 import { ASK_KEYS_HELD, ASK_PARTS_HELD } from '../bus/rpc.ts';
-import type { Ring } from '../membership/ring-state.ts';
 import { CALL_MS, type RepairDeps, type RepairStats } from './deps.ts';
-import { checksumOf, type MerkleTrees } from './merkle-trees.ts';
+import { checksumOf } from './merkle-trees.ts';
 
 /** The maximum number of stray keys that are handed off in one batch. */
 const STRAY_KEYS = tunable('stray-batch-keys', 2000, 1);
@@ -71,23 +71,17 @@ export class StrayHandoff {
   private foreign = { epoch: -1, partitions: [] as number[] };
   private readonly deps: RepairDeps;
   private readonly keys: WritableKeyspace;
-  private readonly peers: Peers;
-  private readonly ring: Ring;
-  private readonly trees: MerkleTrees;
   private readonly task: Task;
   private readonly stats: RepairStats;
 
   constructor(deps: RepairDeps, stats: RepairStats) {
     this.deps = deps;
     this.keys = deps.store.keys;
-    this.peers = deps.peers;
-    this.ring = deps.ring;
-    this.trees = deps.trees;
     this.task = deps.store.scheduler.tasks.handoff;
     // A node that has left the cluster cannot be stopped until its handoff ends, so it gives the handoff priority.
     // Clients wait for the keys that have moved into or out of a key group.
     this.task.backlog = () =>
-      deps.listChanges.isHandingOver ? 1 : this.ring.isMember(this.peers.self) ? 0 : 2 * CATCHING_UP;
+      deps.listChanges.isHandingOver ? 1 : this.deps.ring.isMember(this.deps.peers.self) ? 0 : 2 * CATCHING_UP;
     this.stats = stats;
     deps.rpc.on(ASK_PARTS_HELD, (_, r, w) => this.onAskBuckets(r, w));
     deps.rpc.on(ASK_KEYS_HELD, (_, r, w) => this.onAskKeys(r, w));
@@ -96,13 +90,13 @@ export class StrayHandoff {
   /** The number of partitions of which this node holds keys without being one of their replicas. */
   get count(): number {
     let n = 0;
-    for (let p = 0; p < this.ring.partitions; p++) if (this.isStray(p) || this.isKept(p)) n++;
+    for (let p = 0; p < this.deps.ring.partitions; p++) if (this.isStray(p) || this.isKept(p)) n++;
     return n;
   }
 
   /** Returns the partitions of which this node is no replica, and is not becoming one. */
   private foreignPartitions(): readonly number[] {
-    const { ring, peers } = this;
+    const { ring, peers } = this.deps;
     if (this.foreign.epoch !== ring.epoch) {
       const all = Array.from({ length: ring.partitions }, (_, p) => p);
       this.foreign = { epoch: ring.epoch, partitions: all.filter((p) => !ring.isHomeOrGaining(p, peers.self)) };
@@ -111,11 +105,11 @@ export class StrayHandoff {
   }
 
   private isStray(p: number): boolean {
-    return this.trees.isReady(p) && this.trees.tree(p).count() > 0 && this.belongsToOthers(p);
+    return this.deps.trees.isReady(p) && this.deps.trees.tree(p).count() > 0 && this.belongsToOthers(p);
   }
 
   private belongsToOthers(p: number): boolean {
-    return !this.ring.isHomeOrGaining(p, this.peers.self) && !this.isKept(p);
+    return !this.deps.ring.isHomeOrGaining(p, this.deps.peers.self) && !this.isKept(p);
   }
 
   /**
@@ -123,7 +117,7 @@ export class StrayHandoff {
    * the data until it learns of a configuration without it, even if the ring has moved the partition.
    */
   private isKept(p: number): boolean {
-    return this.deps.groups().keepsKeysOf(p) && !this.ring.isHomeOrGaining(p, this.peers.self);
+    return this.deps.groups().keepsKeysOf(p) && !this.deps.ring.isHomeOrGaining(p, this.deps.peers.self);
   }
 
   /**
@@ -131,8 +125,9 @@ export class StrayHandoff {
    * all be free at once, because commands keep creating new ones. During a change of the list, see also `handOver`.
    */
   hasHandedOver(): boolean {
-    const { ring, keys, trees } = this;
-    if (this.deps.listChanges.isPlacementInDoubt) return false;
+    const { ring, trees, listChanges } = this.deps;
+    const { keys } = this;
+    if (listChanges.isPlacementInDoubt) return false;
     if (this.unchecked?.layout !== ring.name.hash || this.unchecked.groups !== keys.groups)
       this.unchecked = { layout: ring.name.hash, groups: keys.groups, partitions: new Set(this.foreignPartitions()) };
     const { partitions } = this.unchecked;
@@ -148,9 +143,9 @@ export class StrayHandoff {
     const { groups } = this.keys;
     const list: Stray[] = [];
     for (const p of this.foreignPartitions()) {
-      if (!this.isStray(p) || this.ring.isMoving(p)) continue;
-      const homes = this.ring.homes(p);
-      const owners = homes.map((id) => this.peers.byId.get(id)).filter((x): x is Peer => x?.isHealthy ?? false);
+      if (!this.isStray(p) || this.deps.ring.isMoving(p)) continue;
+      const homes = this.deps.ring.homes(p);
+      const owners = homes.map((id) => this.deps.peers.byId.get(id)).filter((x): x is Peer => x?.isHealthy ?? false);
       if (homes.length === 0 || owners.length < homes.length) continue;
       list.push({ p, groups, homes, owners, sums: new Float64Array(TREE_BUCKETS), lacks: [] });
     }
@@ -163,7 +158,7 @@ export class StrayHandoff {
 
   /** True if this node, which is no member, has a copy of a key, or a change that its Merkle trees do not show yet. */
   private get mayHoldKeys(): boolean {
-    return this.trees.pendingTerms > 0 || this.count > 0;
+    return this.deps.trees.pendingTerms > 0 || this.count > 0;
   }
 
   /**
@@ -171,19 +166,19 @@ export class StrayHandoff {
    * called at the end of each tick, so that the peers learn of the copy together with the command's writes.
    */
   announceIfHolding(): void {
-    const { deps, ring, peers } = this;
-    if (ring.layout === null || ring.isOwner(peers.self) || deps.hasAnnouncedKeys() || deps.isGone(peers.self)) return;
-    if (this.mayHoldKeys) deps.announceHolding(true);
+    const { ring, peers, hasAnnouncedKeys, isGone, announceHolding } = this.deps;
+    if (ring.layout === null || ring.isOwner(peers.self) || hasAnnouncedKeys() || isGone(peers.self)) return;
+    if (this.mayHoldKeys) announceHolding(true);
   }
 
   /** If this node is no member and has no keys any more, even after a crash, tells its peers to stop waiting for it. */
   async announceIfEmpty(): Promise<void> {
-    const { deps, trees } = this;
+    const { trees, hasAnnouncedKeys, announceHolding } = this.deps;
     const isEmpty = () =>
-      deps.hasAnnouncedKeys() && this.foreignPartitions().every((p) => trees.isReady(p)) && !this.mayHoldKeys;
+      hasAnnouncedKeys() && this.foreignPartitions().every((p) => trees.isReady(p)) && !this.mayHoldKeys;
     if (!isEmpty()) return;
     await this.syncToDisk();
-    if (isEmpty()) deps.announceHolding(false);
+    if (isEmpty()) announceHolding(false);
   }
 
   /**
@@ -192,10 +187,11 @@ export class StrayHandoff {
    * does a node whose clients wait for keys that have left a key group.
    */
   private sideBySide(list: readonly Stray[]): number {
+    const { ring, peers, trees, listChanges } = this.deps;
     let keys = 0;
-    const isFull = ({ p }: Stray) => MOVED_KEYS.isReachedBy((keys += this.trees.tree(p).count()));
-    if (this.deps.listChanges.isHandingOver) return list.findIndex(isFull) + 1 || list.length;
-    return this.ring.isMember(this.peers.self) ? 1 : Math.floor(STRAY_KEYS.value / this.task.pieceOf(STRAY_KEYS.value));
+    const isFull = ({ p }: Stray) => MOVED_KEYS.isReachedBy((keys += trees.tree(p).count()));
+    if (listChanges.isHandingOver) return list.findIndex(isFull) + 1 || list.length;
+    return ring.isMember(peers.self) ? 1 : Math.floor(STRAY_KEYS.value / this.task.pieceOf(STRAY_KEYS.value));
   }
 
   /** True while two nodes may each take the other for a key's replica, and would both delete their copies. */
@@ -206,7 +202,7 @@ export class StrayHandoff {
   /** Returns true if the partition still has the replicas that were queried, and its keys here are still stray keys. */
   private isCurrent(s: Stray): boolean {
     if (this.isPaused || s.groups !== this.keys.groups) return false;
-    return this.ring.homes(s.p) === s.homes && !this.ring.isMoving(s.p) && this.belongsToOthers(s.p);
+    return this.deps.ring.homes(s.p) === s.homes && !this.deps.ring.isMoving(s.p) && this.belongsToOthers(s.p);
   }
 
   private async handOver(s: Stray): Promise<void> {
@@ -215,7 +211,7 @@ export class StrayHandoff {
     const { frozen } = this.keys;
     let isAwaited = frozen === null;
     for (const db of this.keys.databases) {
-      const keys = await this.trees.keysOf(db, s.p);
+      const keys = await this.deps.trees.keysOf(db, s.p);
       isAwaited ||= keys.some((key) => frozen!.moves(key) || s.groups.at(s.groups.slotOf(key)) !== null);
       for (let i = 0; i < keys.length && this.isCurrent(s); ) {
         const some = keys.slice(i, i + this.task.pieceOf(STRAY_KEYS.cap(keys.length - i)));
@@ -244,7 +240,7 @@ export class StrayHandoff {
 
   /** Deletes the stray keys whose Merkle buckets all replicas have on disk. Returns the keys still to be confirmed. */
   private dropHeld(s: Stray, places: readonly KeyPlace[]): UnconfirmedKey[] {
-    const tree = this.trees.currentTree(s.p);
+    const tree = this.deps.trees.currentTree(s.p);
     const rest: UnconfirmedKey[] = [];
     if (!this.isCurrent(s)) return rest;
     const now = tree.bucketSums();
@@ -272,8 +268,8 @@ export class StrayHandoff {
 
   private drop(s: Stray, place: KeyPlace, o: StoredKey): void {
     assert(this.keys.partitionOf(place.slot) === s.p, 'only keys of the stray partition are deleted');
-    assert(!s.homes.includes(this.peers.self), 'a home replica never deletes a key as a stray');
-    const b = this.trees.tree(s.p).bucketOf(positionOf(place.slot, place.key));
+    assert(!s.homes.includes(this.deps.peers.self), 'a home replica never deletes a key as a stray');
+    const b = this.deps.trees.tree(s.p).bucketOf(positionOf(place.slot, place.key));
     s.sums[b] = subtractHash(s.sums[b], o.term);
     this.stats.strays++;
     this.keys.remoteEvents.forgetKey(place.db, o);
@@ -285,10 +281,10 @@ export class StrayHandoff {
    * Asks each replica which Merkle buckets it has on disk exactly as they are here, and records the result in `lacks`.
    */
   private async askBuckets(list: readonly Stray[]): Promise<void> {
-    await this.trees.refreshAll();
+    await this.deps.trees.refreshAll();
     const byOwner = new Map<Peer, Stray[]>();
     for (const s of list) {
-      s.sums = this.trees.tree(s.p).bucketSums();
+      s.sums = this.deps.trees.tree(s.p).bucketSums();
       s.lacks = s.owners.map(() => null);
       for (const peer of s.owners) {
         const theirs = byOwner.get(peer);
@@ -300,7 +296,7 @@ export class StrayHandoff {
       w.varint(strays.length);
       for (const s of strays) {
         w.varint(s.p);
-        this.trees.tree(s.p).writeSums(w);
+        this.deps.trees.tree(s.p).writeSums(w);
       }
       this.stats.bytes += w.pos;
     };
@@ -320,11 +316,11 @@ export class StrayHandoff {
    * Merkle bucket, set if the bucket differs here. The journal is fsynced before the response is sent.
    */
   private async onAskBuckets(r: ByteReader, w: ByteWriter): Promise<void> {
-    await this.trees.refreshAll();
+    await this.deps.trees.refreshAll();
     for (let n = r.varint(); n > 0; n--) {
-      const tree = this.trees.tree(r.varint());
+      const tree = this.deps.trees.tree(r.varint());
       const differ = tree.differingBuckets(r);
-      const ready = this.trees.isReady(tree.partition);
+      const ready = this.deps.trees.isReady(tree.partition);
       w.u8(ready ? 1 : 0);
       if (ready) writeBits(w, differ);
     }
@@ -382,24 +378,17 @@ export class StrayHandoff {
    */
   private async syncToDisk(): Promise<void> {
     if (breaks.dropsUnsynced) return;
-    await this.deps.store.journal.flush();
-    await this.deps.store.journal.sync(true);
+    await this.deps.store.syncJournal();
   }
 }
 
 function writeBits(w: ByteWriter, bits: Uint8Array): void {
-  for (let i = 0; i < bits.length; i += 8) {
-    let byte = 0;
-    for (let k = 0; k < 8 && i + k < bits.length; k++) byte |= bits[i + k] << k;
-    w.u8(byte);
-  }
+  const bitmap = emptyBitmap(bits.length);
+  for (const [i, bit] of bits.entries()) if (bit === 1) setBit(bitmap, i);
+  w.bytes(bitmap);
 }
 
 function readBits(r: ByteReader, n: number): Uint8Array {
-  const bits = new Uint8Array(n);
-  for (let i = 0; i < n; i += 8) {
-    const byte = r.u8();
-    for (let k = 0; k < 8 && i + k < n; k++) bits[i + k] = (byte >> k) & 1;
-  }
-  return bits;
+  const bitmap = r.buf.subarray(r.skip(Math.ceil(n / 8)), r.pos);
+  return new Uint8Array(n).map((_, i) => Number(hasBit(bitmap, i)));
 }

@@ -22,10 +22,8 @@ import { hlcOfMs } from '../../causality/clock.ts';
 import { withHeads } from '../../store/disk/batch-loads.ts';
 import type { Store } from '../../store/store.ts';
 import { type Tombstone, Tombstones } from '../../store/tombstones.ts';
-import type { Peers } from '../bus/peers.ts';
 import { ASK_TOMBSTONES, DROP_TOMBSTONES } from '../bus/rpc.ts';
 import { SMALL_CLUSTER_NODES } from '../bus/watch-list.ts';
-import type { Ring } from '../membership/ring-state.ts';
 import type { SyncState } from '../readiness/sync-state.ts';
 import { CALL_MS, type RepairDeps, type RepairStats } from './deps.ts';
 import { readLayoutName, StrayCensus, writeLayoutName } from './stray-census.ts';
@@ -69,8 +67,6 @@ export class TombstoneGc {
   readonly census: StrayCensus;
   private cursor = 0;
   private readonly deps: RepairDeps;
-  private readonly peers: Peers;
-  private readonly ring: Ring;
   /** The number of old tombstones in the partition that was scanned last. It sets this task's scheduling priority. */
   private lastFound = 0;
   private readonly task: Task;
@@ -80,8 +76,6 @@ export class TombstoneGc {
 
   constructor(deps: RepairDeps, syncState: SyncState, stats: RepairStats) {
     this.deps = deps;
-    this.peers = deps.peers;
-    this.ring = deps.ring;
     this.task = deps.store.scheduler.tasks.tombstones;
     this.task.backlog = () => Math.min(1, (this.lastFound * this.deps.store.keys.partitions) / URGENT_TOMBSTONES);
     this.syncState = syncState;
@@ -97,7 +91,7 @@ export class TombstoneGc {
 
   /** Runs one round of tombstone collection over the next `parts` slices of the partitions. */
   async collectNext(parts: number): Promise<void> {
-    const q = this.ring.partitions;
+    const q = this.deps.ring.partitions;
     const count = Math.min(q, Math.ceil(q / REAP_PARTS) * parts);
     const horizon = hlcOfMs(this.deps.clock.now() - REAP_AGE_MS);
     const round: Candidates[] = [];
@@ -116,7 +110,7 @@ export class TombstoneGc {
             // Batching partitions saves only census requests, and few are needed if every member is a replica of every
             // key.
             const isFull = CENSUS_KEYS.isReachedBy(round.reduce((n, x) => n + x.list.length, 0));
-            if (isFull || this.ring.members.length <= this.ring.n) await this.finish(round.splice(0));
+            if (isFull || this.deps.ring.members.length <= this.deps.ring.n) await this.finish(round.splice(0));
           }
         });
       }
@@ -135,20 +129,20 @@ export class TombstoneGc {
    * unreachable, if the unreachable node is a non-member or a replica of the partition, or if other sites may exist.
    */
   private attendance(p: number): { present: string[]; absent: string } | null {
-    const all = [...this.ring.members, ...this.deps.outsiders()];
-    const present = all.filter((id) => this.peers.isHealthy(id));
-    const absent = all.find((id) => !this.peers.isHealthy(id)) ?? '';
+    const all = [...this.deps.ring.members, ...this.deps.outsiders()];
+    const present = all.filter((id) => this.deps.peers.isHealthy(id));
+    const absent = all.find((id) => !this.deps.peers.isHealthy(id)) ?? '';
     if (absent === '') return { present, absent };
     if (present.length + 1 < all.length || this.deps.otherSites().mayExist) return null;
-    return this.ring.isMember(absent) && !this.ring.homes(p).includes(absent) ? { present, absent } : null;
+    return this.deps.ring.isMember(absent) && !this.deps.ring.homes(p).includes(absent) ? { present, absent } : null;
   }
 
   /** Asks the replicas and other sites to confirm the tombstones. Returns those that all confirm, or null if none. */
   private async begin(p: number, all: readonly Tombstone[]): Promise<Candidates | null> {
     if (!this.leads(p) || this.attendance(p) === null || this.deps.hasWork(p)) return null;
     const sites = this.deps.otherSites();
-    const [{ epoch }, { listHash }] = [this.ring, sites];
-    const homes = this.ring.homes(p);
+    const [{ epoch }, { listHash }] = [this.deps.ring, sites];
+    const homes = this.deps.ring.homes(p);
     assert(homes.length > 0, 'some replica is asked before a tombstone is collected');
     const [here, elsewhere] = await Promise.all([this.askAll(homes, p, all), sites.askTombstones(p, all)]);
     const list = all.filter((_, i) => here[i] && elsewhere[i]);
@@ -165,7 +159,8 @@ export class TombstoneGc {
       if (ids === undefined) continue;
       const promised = await this.askAll(ids, p, list);
       const free = list.filter((x, i) => promised[i] && this.tombstones.hashOf(x) === x.hash);
-      if (free.length === 0 || epoch !== this.ring.epoch || listHash !== sites.listHash || !this.leads(p)) continue;
+      if (free.length === 0 || epoch !== this.deps.ring.epoch || listHash !== sites.listHash || !this.leads(p))
+        continue;
       sites.dropTombstones(p, free);
       await this.dropAtHomes(p, free);
     }
@@ -181,18 +176,19 @@ export class TombstoneGc {
   /** Returns, for each tombstone, true if nothing in this cluster could resurrect its key. */
   async askMembers(p: number, list: readonly Tombstone[]): Promise<boolean[]> {
     if (this.attendance(p) === null) return list.map(() => false);
-    const { epoch } = this.ring;
-    const atHomes = await this.askAll(this.ring.homes(p), p, list);
+    const { epoch } = this.deps.ring;
+    const atHomes = await this.askAll(this.deps.ring.homes(p), p, list);
     const holders = (await this.strayHolders([p])).get(p);
     if (holders === undefined) return list.map(() => false);
     const elsewhere = await this.askAll(holders, p, list);
-    return list.map((_, i) => epoch === this.ring.epoch && atHomes[i] && elsewhere[i]);
+    return list.map((_, i) => epoch === this.deps.ring.epoch && atHomes[i] && elsewhere[i]);
   }
 
   /** Returns, for each tombstone, true if all nodes in `ids` confirm that they could not resurrect its key. */
   private async askAll(ids: readonly string[], p: number, list: readonly Tombstone[]): Promise<boolean[]> {
     const ask = (id: string) => this.ask(id, ASK_TOMBSTONES, p, list).then((r) => list.map(() => r.u8() === 1));
-    const answers = await Promise.all(ids.map((id) => (id === this.peers.self ? this.vouchFor(p, list) : ask(id))));
+    const { self } = this.deps.peers;
+    const answers = await Promise.all(ids.map((id) => (id === self ? this.vouchFor(p, list) : ask(id))));
     return list.map((_, i) => answers.every((answer) => answer[i]));
   }
 
@@ -201,29 +197,27 @@ export class TombstoneGc {
    * next write to such a key finds all replicas in the same state.
    */
   async dropAtHomes(p: number, list: readonly Tombstone[]): Promise<void> {
-    const others = this.ring.homes(p).filter((id) => id !== this.peers.self);
+    const others = this.deps.ring.homes(p).filter((id) => id !== this.deps.peers.self);
     const told = others.map((id) => this.ask(id, DROP_TOMBSTONES, p, list));
     this.drop(list);
     await Promise.allSettled(told);
   }
 
   private ask(id: string, what: number, p: number, list: readonly Tombstone[]): Promise<ByteReader> {
-    return this.deps.rpc.call(this.peers.get(id), what, (w) => this.writeQuestion(w, p, list), CALL_MS);
+    return this.deps.rpc.call(this.deps.peers.get(id), what, (w) => this.writeQuestion(w, p, list), CALL_MS);
   }
 
   /** Returns, for each tombstone, true if nothing on this node could resurrect its key, even after a crash. */
   private async vouchFor(p: number, list: readonly Tombstone[]): Promise<boolean[]> {
-    const { journal } = this.deps.store;
     const isInLog = await this.deps.groups().mayBringBack(list);
     const free: boolean[] = [];
     for await (const batch of withHeads(this.deps.store, list)) {
       if (this.deps.hasWork(p)) return list.map(() => false);
-      const isHome = this.ring.homes(p).includes(this.peers.self);
+      const isHome = this.deps.ring.homes(p).includes(this.deps.peers.self);
       for (const x of batch)
         free.push(breaks.reapsDespiteCopies || this.tombstones.hashOf(x) === (isHome ? x.hash : 0));
     }
-    await journal.flush();
-    await journal.sync(true);
+    await this.deps.store.syncJournal();
     return free.map((isFree, i) => isFree && !isInLog[i]);
   }
 

@@ -70,11 +70,9 @@ function shutdown(c: CommandContext): void {
 
 /** Makes everything acknowledged so far survive a power cut. */
 async function makeDurable(c: CommandContext): Promise<void> {
-  const { journal } = c.server.store;
   const { stats } = c.keys;
   const { events } = stats;
-  await journal.flush();
-  await journal.sync(true);
+  await c.server.store.syncJournal();
   stats.noteSaved(events);
 }
 

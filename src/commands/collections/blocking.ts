@@ -86,30 +86,18 @@ const commonSpec = {
 const ALL_BUT_LAST = [{ flags: ['RW', 'access', 'delete'], begin: 1, range: { last: -2, step: 1 } }] as const;
 
 export const blockingCommands = family(commonSpec, [
-  {
-    name: 'blpop',
+  ...[true, false].map((left) => ({
+    name: left ? 'blpop' : 'brpop',
     arity: -3,
     keys: ALL_BUT_LAST,
-    blocks: { type: LIST, timeoutMs: timeoutInLastArgument, giveBack: pushBack(true) },
-    summary: 'Takes the first element of a list; waits for one where there is none.',
+    blocks: { type: LIST, timeoutMs: timeoutInLastArgument, giveBack: pushBack(left) },
+    summary: `Takes the ${left ? 'first' : 'last'} element of a list; waits for one where there is none.`,
     since: '2.0.0',
     complexity: 'O(N) where N is the number of provided keys.',
     syntax: 'key [key ...] timeout',
-    history: [['6.0.0', '`timeout` is interpreted as a double instead of an integer.']],
-    handler: byLeaves(pop(true)),
-  },
-  {
-    name: 'brpop',
-    arity: -3,
-    keys: ALL_BUT_LAST,
-    blocks: { type: LIST, timeoutMs: timeoutInLastArgument, giveBack: pushBack(false) },
-    summary: 'Takes the last element of a list; waits for one where there is none.',
-    since: '2.0.0',
-    complexity: 'O(N) where N is the number of provided keys.',
-    syntax: 'key [key ...] timeout',
-    history: [['6.0.0', '`timeout` is interpreted as a double instead of an integer.']],
-    handler: byLeaves(pop(false)),
-  },
+    history: [['6.0.0', '`timeout` is interpreted as a double instead of an integer.']] as const,
+    handler: byLeaves(pop(left)),
+  })),
   {
     name: 'blmove',
     arity: 6,

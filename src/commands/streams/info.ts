@@ -4,16 +4,7 @@
  */
 
 import { NO_SUCH_KEY, SYNTAX_ERROR } from '../../base/errors.ts';
-import {
-  bottomId,
-  FIRST_ID,
-  firstRank,
-  idText,
-  lastIdOf,
-  lengthOf,
-  maxDeletedOf,
-  removedCountOf,
-} from '../../crdt/collections/stream.ts';
+import { FIRST_ID, firstRank, idText, lengthOf } from '../../crdt/collections/stream.ts';
 import {
   type Delivery,
   decodeDelivery,
@@ -163,17 +154,16 @@ function infoStream(c: CommandContext): void {
     }
   }
   const items = readStream(c);
-  const length = lengthOf(items);
-  const removed = removedCountOf(items);
+  const { length, added, first, last, deleted } = extentOf(items);
   const pieces = nodeCountOf(c, items);
   replyValue(out, {
     length,
     'radix-tree-keys': pieces,
     'radix-tree-nodes': Math.max(1, 2 * pieces),
-    'last-generated-id': idText(lastIdOf(items)),
-    'max-deleted-entry-id': idText(maxDeletedOf(items)),
-    'entries-added': length + removed,
-    'recorded-first-entry-id': idText(bottomId(items) ?? FIRST_ID),
+    'last-generated-id': idText(last),
+    'max-deleted-entry-id': idText(deleted),
+    'entries-added': added,
+    'recorded-first-entry-id': idText(first),
     ...producerFacts(c, items),
     ...(full ? fullFacts(c, items, count || Infinity) : briefFacts(items)),
   });

@@ -4,6 +4,7 @@ import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { FIRST_ID, idIn, idText, lastIdOf, type StreamId } from '../../crdt/collections/stream.ts';
 import {
   decodeDelivery,
+  eachInRanks,
   encodeDelivery,
   isReleased,
   MAX_DELIVERIES,
@@ -41,6 +42,15 @@ function xack(c: CommandContext): void {
   out.int(before - stream.size);
 }
 
+/** Begins a change of the stream in argument 1, and finds the group in argument 2. Throws if either is missing. */
+function changeGroup(c: CommandContext) {
+  const [name, stream] = [c.argv.str(2), c.change(1, STREAM)];
+  const group = groupIn(stream.items, name);
+  if (group === null) throw noGroup(c.argv.str(1), name);
+  stream.maxShare = DELIVERING_SHARE;
+  return { name, stream, items: stream.items!, group };
+}
+
 /** For each mode of XNACK, the function that gives an entry's new delivery count. */
 const RELEASE_MODES = new Map<string, (count: number) => number>([
   ['SILENT', (count) => Math.max(0, count - 1)],
@@ -72,12 +82,8 @@ function readRelease(argv: Argv): { ids: StreamId[]; force: boolean; recount: (c
 
 function xnack(c: CommandContext): void {
   const { argv, out } = c;
-  const name = argv.str(2);
-  const stream = c.change(1, STREAM);
-  const { items } = stream;
-  if (items === null || groupIn(items, name) === null) throw noGroup(argv.str(1), name);
+  const { name, stream, items } = changeGroup(c);
   const { ids, force, recount } = readRelease(argv);
-  stream.maxShare = DELIVERING_SHARE;
   let released = 0;
   for (const id of ids) {
     const field = pendingField(name, id);
@@ -108,7 +114,6 @@ class Claim {
     this.c = c;
     this.stream = stream;
     this.group = group;
-    stream.maxShare = DELIVERING_SHARE;
     this.consumer = c.argv.str(3);
   }
 
@@ -161,11 +166,7 @@ function readClaimOptions(c: CommandContext, from: number): ClaimOptions {
 
 function xclaim(c: CommandContext): void {
   const { argv, now } = c;
-  const name = argv.str(2);
-  const stream = c.change(1, STREAM);
-  const { items } = stream;
-  const group = groupIn(items, name);
-  if (items === null || group === null) throw noGroup(argv.str(1), name);
+  const { name, stream, items, group } = changeGroup(c);
   const idle = readIdle(c, 'XCLAIM');
   const ids: StreamId[] = [];
   let i = 5;
@@ -226,38 +227,30 @@ function xautoclaim(c: CommandContext): void {
     } else if (argv.is(i, 'JUSTID')) idsOnly = true;
     else throw SYNTAX_ERROR;
   }
-  const name = argv.str(2);
-  const stream = c.change(1, STREAM);
-  const { items } = stream;
-  const group = groupIn(items, name);
-  if (items === null || group === null) throw noGroup(argv.str(1), name);
+  const { name, stream, items, group } = changeGroup(c);
   const claim = new Claim(c, stream, group);
   const gone: StreamId[] = [];
   let attempts = left * ATTEMPTS_PER_CLAIM;
   let next = FIRST_ID;
-  const from = items.rank(pendingField(name, start));
   const [, end] = pendingRanks(items, name);
-  let rank = from;
-  if (from < end)
-    items.walk(from, 1, ({ field, data, num }) => {
-      if (rank++ === end) return false;
-      const id = pendingId(field);
-      if (left === 0 || attempts-- === 0) {
-        next = id;
-        return false;
-      }
-      const entry = entryAt(items, id);
-      if (entry === null) {
-        stream.remove(field);
-        gone.push(id);
-        left--;
-      } else if (now - num >= idle || isReleased({ field, data, num })) {
-        const { count } = decodeDelivery(data);
-        claim.claimEntry(entry, field, idsOnly ? count : count + 1, now);
-        left--;
-      }
-      return true;
-    });
+  eachInRanks(items, [items.rank(pendingField(name, start)), end], ({ field, data, num }) => {
+    const id = pendingId(field);
+    if (left === 0 || attempts-- === 0) {
+      next = id;
+      return false;
+    }
+    const entry = entryAt(items, id);
+    if (entry === null) {
+      stream.remove(field);
+      gone.push(id);
+      left--;
+    } else if (now - num >= idle || isReleased({ field, data, num })) {
+      const { count } = decodeDelivery(data);
+      claim.claimEntry(entry, field, idsOnly ? count : count + 1, now);
+      left--;
+    }
+    return true;
+  });
   claim.done();
   out.array(3);
   out.bulk(idText(next));

@@ -22,7 +22,7 @@ import { Context } from '../../causality/context.ts';
 import { afterPrefix } from '../btree/field-set.ts';
 import type { Entry } from '../core/entry.ts';
 import { listOf } from '../core/item-counter.ts';
-import type { Item, Items } from '../core/items.ts';
+import type { Item, Items, ShownItem } from '../core/items.ts';
 import { STREAM_ITEMS } from '../core/kinds.ts';
 import { bottomId, FIRST_ID, lastIdOf, lengthOf, maxDeletedOf, removedCountOf, type StreamId } from './stream.ts';
 
@@ -192,7 +192,7 @@ export function encodeActivity(seen: number, active: number): string {
 }
 
 /** Returns the rank range [from, to) of one kind of a group's items. */
-function ranksOf(items: Items, kind: number, group: string): [from: number, to: number] {
+export function ranksOf(items: Items, kind: number, group: string): [from: number, to: number] {
   const prefix = fieldOf(kind, group, '');
   return [items.rank(prefix), items.rank(afterPrefix(prefix))];
 }
@@ -201,6 +201,11 @@ function ranksOf(items: Items, kind: number, group: string): [from: number, to: 
 export function ranksOfKind(items: Items, kind: number): [from: number, to: number] {
   const prefix = STREAM_ITEMS + String.fromCharCode(kind);
   return [items.rank(prefix), items.rank(afterPrefix(prefix))];
+}
+
+/** Visits the items in a range of ranks, until `visit` returns false. */
+export function eachInRanks(items: Items, [rank, end]: [number, number], visit: (item: ShownItem) => unknown): void {
+  if (rank < end) items.walk(rank, 1, (item) => visit(item) !== false && ++rank < end);
 }
 
 /** Returns true if the stream holds the delivery positions of any group. */
@@ -241,7 +246,7 @@ export function leftoversIn(items: Items, context: Context): (e: Entry) => boole
 
 /** Returns the rank range [from, to) of the items for a group's pending entries. */
 export function pendingRanks(items: Items, group: string): [from: number, to: number] {
-  return [items.rank(pendingField(group, '')), items.rank(pendingField(group, '\xff'))];
+  return ranksOf(items, PENDING, group);
 }
 
 // ---------------------------------------------------------------------- entries read, and lag

@@ -35,6 +35,7 @@ import {
   consumerField,
   decodeDelivery,
   decodePositions,
+  eachInRanks,
   encodePositions,
   GROUP,
   type GroupPosition,
@@ -46,6 +47,7 @@ import {
   partsOf,
   pendingField,
   positionAt,
+  ranksOf,
   ranksOfKind,
   UNKNOWN_READ_COUNT,
 } from './stream-groups.ts';
@@ -164,13 +166,10 @@ export class Group {
     const { items } = this.index;
     const counts = this.pendingCounts();
     const all: (Consumer & { pending: number })[] = [];
-    const prefix = consumerField(this.name, '');
-    items.walk(items.rank(prefix), 1, ({ field, data, num }) => {
-      if (!field.startsWith(prefix)) return false;
-      const name = field.slice(prefix.length);
+    eachInRanks(items, ranksOf(items, CONSUMER, this.name), ({ field, data, num }) => {
+      const [, name] = partsOf(field);
       all.push({ name, seen: num, active: Number(data || num), pending: counts.get(name) ?? 0 });
       counts.delete(name);
-      return true;
     });
     for (const [name, pending] of counts) all.push({ name, seen: 0, active: NEVER_ACTIVE, pending });
     return counts.size === 0 ? all : all.sort((a, b) => (a.name < b.name ? -1 : 1));
@@ -415,7 +414,7 @@ export class StreamIndex implements Index {
 
   private orderOfPending(keyOf: (group: string, id: StreamId, time: number) => string): FieldSet {
     const order = new FieldSet();
-    this.eachOfKind(PENDING, ({ field, num }) => {
+    eachInRanks(this.items, ranksOfKind(this.items, PENDING), ({ field, num }) => {
       const [group, id] = partsOf(field);
       order.put(keyOf(group, id, num));
     });
@@ -439,16 +438,8 @@ export class StreamIndex implements Index {
 
   /** Reads the items of the groups. The entries are not needed, so their leaves may stay on disk. */
   fill(): void {
-    for (const kind of [ORIGIN, GROUP, CONSUMER, PENDING]) this.eachOfKind(kind, (item) => this.change(null, item));
-  }
-
-  private eachOfKind(kind: number, visit: (item: ShownItem) => void): void {
-    let [rank, end] = ranksOfKind(this.items, kind);
-    if (rank < end)
-      this.items.walk(rank, 1, (item) => {
-        visit(item);
-        return ++rank < end;
-      });
+    for (const kind of [ORIGIN, GROUP, CONSUMER, PENDING])
+      eachInRanks(this.items, ranksOfKind(this.items, kind), (item) => this.change(null, item));
   }
 
   /** Lets a very large removal discard the index, because following it would need an object for each removed item. */
