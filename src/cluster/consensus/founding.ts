@@ -3,8 +3,8 @@
  * configuration serves no commands, and ends once the home replicas have the keys. No other node can found the group
  * too, because a survey shows that all members have the same ring layout and know of no later configuration.
  *
- * The first configuration's number is the time in ms. A group thus outranks an earlier group of the same name, which was
- * removed or has lost all its logs, and whose log may come back with a restored volume.
+ * The first configuration's number is the time in ms. A group thus outranks an earlier group of the same name, which
+ * was removed or has lost all its logs, and whose log may come back with a restored volume.
  */
 import type { Surroundings } from './coordinator.ts';
 import type { GroupDeps } from './deps.ts';
