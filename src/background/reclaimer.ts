@@ -9,6 +9,7 @@
  * *surplus* is how far the overhead has risen above its lowest value since the last collection, and estimates what
  * another collection would free. A node whose memory does not change has no surplus, and so never collects.
  */
+import { trimScratchWriters } from '../base/bytes.ts';
 import type { Clock, Timers } from '../ports/clock.ts';
 import type { Heap, Host } from '../ports/host.ts';
 import { BEAT_MS } from './metronome.ts';
@@ -119,6 +120,7 @@ export class Reclaimer {
     this.lowestOverhead = overhead;
     this.oldOverheadBefore = overhead - this.deps.heap.youngBytes();
     this.keyBytesBefore = this.deps.keyBytes();
+    trimScratchWriters();
     if (blocks) this.deps.heap.collectNow();
     else this.deps.heap.startShrinking();
   }

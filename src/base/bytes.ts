@@ -239,12 +239,29 @@ export function putU53(buf: Buffer, at: number, v: number): number {
 const FIRST_BYTES = 1024;
 const MAX_KEPT_BYTES = 1024 * 1024;
 
+/** All scratch writers, and those of them whose buffer has more than `MAX_KEPT_BYTES`. */
+const scratchWriters = new WeakSet<ByteWriter>();
+const swollen = new Set<ByteWriter>();
+
+/** Frees the large buffers of scratch writers. No writer may be in use, so call it only from a timer. */
+export function trimScratchWriters(): void {
+  for (const w of swollen) [w.buf, w.pos] = [workBuffer(FIRST_BYTES), 0];
+  swollen.clear();
+}
+
 export class ByteWriter {
   buf: Buffer;
   pos = 0;
 
   constructor(capacity = FIRST_BYTES) {
     this.buf = workBuffer(capacity);
+  }
+
+  /** Makes a long-lived writer whose bytes are never needed beyond one synchronous piece of work. */
+  static scratch(capacity?: number): ByteWriter {
+    const w = new ByteWriter(capacity);
+    scratchWriters.add(w);
+    return w;
   }
 
   /** Makes room for `n` more bytes. Call it before the unchecked `put*` methods. */
@@ -254,6 +271,7 @@ export class ByteWriter {
 
   protected grow(n: number): void {
     this.buf = grown(this.buf, this.pos, n);
+    if (this.buf.length > MAX_KEPT_BYTES && scratchWriters.has(this)) swollen.add(this);
   }
 
   reset(): void {

@@ -54,7 +54,7 @@ interface Grant {
 
 export class LeaseGrantor {
   private readonly grants = new Map<string, Grant>();
-  private readonly w = new ByteWriter(4096);
+  private readonly w = ByteWriter.scratch(4096);
   private readonly deps: LeasesDeps;
   private readonly stats: LeaseStats;
   private readonly pendingDeliveries: ReadonlyMap<Peer, Promise<unknown>>;

@@ -40,7 +40,7 @@ import {
 export class LeaseHolder {
   private readonly transactions = new Map<number, LeaseRequest>();
   private lastRequestNumber = 0;
-  private readonly w = new ByteWriter(4096);
+  private readonly w = ByteWriter.scratch(4096);
   private readonly deps: LeasesDeps;
   private readonly stats: LeaseStats;
   private readonly pendingDeliveries: ReadonlyMap<Peer, Promise<unknown>>;

@@ -55,7 +55,7 @@ export class AckSender {
   private dueAcks: PendingAck[] = [];
   /** Encoded acknowledgements that are sent once their journal batch is on disk, oldest first. */
   private acksAwaitingJournal: { batch: number; peer: Peer; bytes: Buffer }[] = [];
-  private readonly ackWriter = new ByteWriter(256);
+  private readonly ackWriter = ByteWriter.scratch(256);
 
   constructor(store: Store, log: Log) {
     this.store = store;

@@ -32,7 +32,7 @@ export interface CopiedLeaf {
 }
 
 const NOTHING = new Context();
-const scratch = new ByteWriter(8192);
+const scratch = ByteWriter.scratch(8192);
 const x = new ItemOffsets();
 
 /** Returns the data that an item must have in the copy; null if it is unchanged. See `Collection.copiedContent`. */

@@ -71,9 +71,9 @@ export class Cursor<T> {
   record: T | null = null;
 }
 
-const soughtField = new ByteWriter();
-const rest = new ByteWriter();
-const whole = new ByteWriter();
+const soughtField = ByteWriter.scratch();
+const rest = ByteWriter.scratch();
+const whole = ByteWriter.scratch();
 
 export class BTree<T> {
   private root: Node;

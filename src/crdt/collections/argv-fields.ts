@@ -21,7 +21,7 @@ export interface Arguments {
 export const NO_DATA = -1;
 export const REMOVED_ITEM = -2;
 
-const scratch = new ByteWriter(256);
+const scratch = ByteWriter.scratch(256);
 
 /**
  * Returns the encoded field of the item that argument `i` names in a collection of this type. The result is a shared

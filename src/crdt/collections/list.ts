@@ -28,7 +28,7 @@ const MAX_STEPS = 8;
 const STEP_GAP = 2 ** 20;
 
 // Positions are built in this buffer, because flat strings compare much faster than concatenated strings.
-const scratch = new ByteWriter(256);
+const scratch = ByteWriter.scratch(256);
 
 /** Returns the position identifier `path`, extended by one step of number, actor and index. */
 function appendStep(path: string, n: number, actor: number, index: number): string {

@@ -53,7 +53,7 @@ export function positionAt(last: StreamId, seen: Context, top: StreamId): GroupP
 
 // ---------------------------------------------------------------------- items
 
-const scratch = new ByteWriter(256);
+const scratch = ByteWriter.scratch(256);
 
 function fieldOf(kind: number, group: string, rest: string): string {
   scratch.reset();

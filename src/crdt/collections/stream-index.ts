@@ -68,7 +68,7 @@ const FEW_GROUPS = 16;
 const PROGRESS_MODULUS = 2 ** 48;
 const TIME_BYTES = 8;
 
-const scratch = new ByteWriter(256);
+const scratch = ByteWriter.scratch(256);
 
 /** Returns the names, each after its length, so that the result is no prefix of the result for other names. */
 function prefixOf(group: string, consumer?: string): string {

@@ -41,7 +41,7 @@ export interface Message {
   id: StreamId;
 }
 
-const scratch = new ByteWriter(256);
+const scratch = ByteWriter.scratch(256);
 
 function fieldOf(kind: string, producer: string, rest: string): string {
   scratch.reset();

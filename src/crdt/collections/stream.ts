@@ -39,7 +39,7 @@ export const REMOVED_COUNT_FIELD = `${STREAM_ITEMS}\x03`;
 
 // ---------------------------------------------------------------------- ids
 
-const scratch = new ByteWriter(1024);
+const scratch = ByteWriter.scratch(1024);
 
 /** The ms or sequence part of an id. Typical values are numbers, because bigint operations are ten times slower. */
 type IdPart = bigint | number;

@@ -29,7 +29,7 @@ export function isScored({ field }: Item): boolean {
 
 const bits = new DataView(new ArrayBuffer(8));
 const HIGHEST_BIT = 1 << 31;
-const scratch = new ByteWriter(256);
+const scratch = ByteWriter.scratch(256);
 
 /** Writes a score as eight bytes whose bytewise order equals the numeric order of scores. */
 export function putScore(w: ByteWriter, score: number): void {

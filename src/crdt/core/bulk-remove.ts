@@ -10,7 +10,7 @@ import type { BulkRemovals } from './bulk-items.ts';
 import { DOT_BYTES, dataStart, encodeShown } from './entry.ts';
 import type { Items } from './items.ts';
 
-const scratch = new ByteWriter(8192);
+const scratch = ByteWriter.scratch(8192);
 
 /** A bulk removal that has been prepared and can be committed. */
 export interface Remainder {

@@ -7,7 +7,7 @@ import { type Entry, numberIn, type RecordView, readEntries } from './entry.ts';
 import { shownOf } from './item-counter.ts';
 import type { Item } from './items.ts';
 
-const scratch = new ByteWriter(256);
+const scratch = ByteWriter.scratch(256);
 const NO_BYTES: Buffer = Buffer.alloc(0);
 
 export class EncodedItems implements RecordView {

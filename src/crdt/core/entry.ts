@@ -95,7 +95,7 @@ export function decodeEntry(r: ByteReader): Entry {
   return new Entry(field, actor, hlc, data, num, aux);
 }
 
-const scratch = new ByteWriter(8192);
+const scratch = ByteWriter.scratch(8192);
 
 /** Returns the 52-bit hash of an entry's canonical encoding (field, dot and payload). */
 export function hashEntry(e: Entry): number {

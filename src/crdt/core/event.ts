@@ -94,7 +94,7 @@ const ADDS = 4;
 /** The encoding of an empty context. An event that creates a new collection has this context as its `covers` part. */
 export const NOTHING = Buffer.of(0);
 
-const scratch = new ByteWriter();
+const scratch = ByteWriter.scratch();
 
 /**
  * Writes the header of an event that has no parts yet. Returns the event's offset, which `putCovers`, `beginRemovals`

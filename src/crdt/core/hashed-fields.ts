@@ -12,7 +12,7 @@ import { hash32, hash32OfBytes } from '../../base/hash.ts';
 export const PREFIX_BYTES = 5;
 
 // Fields are built in a buffer to get flat strings, because comparing concatenated strings takes ten times as long.
-const scratch = new ByteWriter(256);
+const scratch = ByteWriter.scratch(256);
 
 /** Returns the field (the internal sort key) of the item with this name. */
 export function namedField(kind: string, name: string): string {

@@ -88,7 +88,7 @@ export const LOWERS = '<';
 
 const TIMESTAMP_BYTES = 7;
 const SCORED = ZSET_ITEMS.charCodeAt(0);
-const scratch = new ByteWriter(256);
+const scratch = ByteWriter.scratch(256);
 
 function isScored(field: string): boolean {
   return field.charCodeAt(0) === SCORED;

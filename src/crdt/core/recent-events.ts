@@ -20,7 +20,7 @@ const MAX_RECENT_BYTES = 8 * 1024 * 1024;
 /** The size of the length that follows each buffered event, so that the buffer can be read backwards. */
 const LENGTH_BYTES = 4;
 const NO_EVENTS = Buffer.alloc(0);
-const scratch = new ByteWriter(1024);
+const scratch = ByteWriter.scratch(1024);
 
 /** The location of an encoded event: buf[start, end). */
 interface EventBytes {

@@ -23,7 +23,7 @@ export const STATE_FORMAT = 1;
 const SPREAD = 1;
 const HAS_LEAVES = 2;
 
-const scratch = new ByteWriter(8192);
+const scratch = ByteWriter.scratch(8192);
 
 /**
  * A summary of the rows that hold a collection's B-tree leaves. The key's main row stores the summary, so that missing

@@ -87,7 +87,7 @@ const SIGNED = 1;
 const INCREMENTS = 2;
 const OVERFLOW_SHIFT = 2;
 
-const scratch = new ByteWriter();
+const scratch = ByteWriter.scratch();
 
 export function encodeEdits(edits: readonly Edit[]): string {
   const w = scratch;

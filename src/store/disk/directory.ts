@@ -34,7 +34,7 @@ export interface Page {
   readonly bytes: Buffer;
 }
 
-const scratch = new ByteWriter();
+const scratch = ByteWriter.scratch();
 
 /** Returns a page's checksum, or `NO_CHECKSUM` if the page is damaged. */
 export function checksumOfPage(bytes: Buffer): number {

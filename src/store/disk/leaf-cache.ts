@@ -27,7 +27,7 @@ const FEW_ABSENT = 8;
 /** The most reads of single leaves that one load has in flight. */
 const READ_LEAVES = tunable('leaf-reads', 64, 1);
 
-const scratch = new ByteWriter();
+const scratch = ByteWriter.scratch();
 
 function leavesOf(o: StoredKey): Leaf[] {
   return o.state!.collections()[0].trees.flatMap((tree): Leaf[] => [...tree.leaves()]);

@@ -32,7 +32,7 @@ import { KeyState } from '../../crdt/state/state.ts';
 import type { StoredKey } from './stored-key.ts';
 import type { LazyEntries } from './undo-log.ts';
 
-const scratch = new ByteWriter(8192);
+const scratch = ByteWriter.scratch(8192);
 
 /** The offset of the u16 that says where the items begin, relative to the value's start. Byte 0 holds the type. */
 export const ITEMS_AT = 1;

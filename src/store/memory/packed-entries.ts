@@ -209,12 +209,12 @@ export function timestampAt(buf: Buffer, start: number, end: number): number {
 }
 
 /** Scratch space for `writeBasis`: one name per entry, the names' offsets in sorted order, and the joined names. */
-const names = new ByteWriter();
+const names = ByteWriter.scratch();
 const nameStarts = new Int32Array(MAX_ENTRIES.usual);
 const nameEnds = new Int32Array(MAX_ENTRIES.usual);
-const joined = new ByteWriter();
+const joined = ByteWriter.scratch();
 /** Scratch space for the bytes that an entry's note (`aux`) is expected to contain. */
-const expected = new ByteWriter();
+const expected = ByteWriter.scratch();
 
 /**
  * A reusable view that reads a string's packed entries in place, by index. It computes from bytes the same results that

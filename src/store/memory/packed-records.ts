@@ -129,7 +129,7 @@ export const PLACE_BYTES = 28;
 const TWO_32 = 4294967296;
 
 /** A reusable buffer in which a string's value, causal context and entries are assembled for packing. */
-const scratch = new ByteWriter();
+const scratch = ByteWriter.scratch();
 
 /** Returns true if a string key with a name and a value of these lengths fits into a record. */
 export function isPackable(keyBytes: number, valueBytes: number): boolean {

@@ -69,9 +69,9 @@ const WORK_BYTES = 4 * LEAF_BYTES;
 /** The most bytes that the items of a packed collection may occupy. */
 const MAX_ITEMS_BYTES = LEAF_BYTES - FIRST_ITEMS_AT;
 
-const scratch = new ByteWriter();
+const scratch = ByteWriter.scratch();
 /** A reusable buffer for encoding all entries (concurrent versions) of one item. */
-const siblings = new ByteWriter();
+const siblings = ByteWriter.scratch();
 
 export class CollectionEditor {
   private readonly keys: WritableKeyspace;
@@ -106,12 +106,12 @@ export class CollectionEditor {
   actor = 0;
   to = 0;
   /** The current event's removals, encoded as in its journal record. `adds` holds its additions in the same way. */
-  readonly removes = new ByteWriter();
+  readonly removes = ByteWriter.scratch();
   removed = 0;
-  readonly adds = new ByteWriter();
+  readonly adds = ByteWriter.scratch();
   added = 0;
   /** The entries that the current event removes, including their payloads, so that an undo can restore them. */
-  readonly displacedBytes = new ByteWriter();
+  readonly displacedBytes = ByteWriter.scratch();
   /** True if the write has turned out not to fit the packed form. */
   needsGeneralPath = false;
 

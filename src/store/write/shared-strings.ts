@@ -29,7 +29,7 @@ export class SharedStrings {
   private readonly event = new EventCursor();
   private readonly entries = new PackedEntries();
   /** A reusable buffer for the new value, followed by the new context. */
-  private readonly scratch = new ByteWriter();
+  private readonly scratch = ByteWriter.scratch();
 
   constructor(keys: WritableKeyspace) {
     this.keys = keys;

@@ -38,7 +38,7 @@ const NO_ENTRIES: Entry[] = [];
 /** An upper bound on the length of an integer as decimal text, in bytes. */
 const DIGITS_BYTES = 24;
 /** A reusable buffer in which a key and its new value are assembled. */
-const scratch = new ByteWriter(4096);
+const scratch = ByteWriter.scratch(4096);
 
 export class StringWriter {
   private readonly keys: WritableKeyspace;
