@@ -122,6 +122,7 @@ async function takeOverFiles(server: GrammeServer, left: RedisFiles): Promise<Ta
   );
   try {
     await importFiles(files === left.snapshot ? [{ file: files, isSnapshot: true }] : filesIn(files), targetWriter, {
+      isRestart: true,
       mayBeCut: config.bool('aof-load-truncated'),
       // With `rename-command`, Redis's AOF contains some commands under their new names and others under their original
       // names.

@@ -1,9 +1,11 @@
 // @isolation shared
-/** A following import tells the expiry of a hash field from its deletion, and spares a field that was renewed. */
+/** A following import tells the expiry of a key or hash field from its deletion, and spares what was renewed. */
 import assert from 'node:assert/strict';
-import { test } from '../../src/sim/effort.ts';
+import { describe } from 'node:test';
+import { longTest, test } from '../../src/sim/effort.ts';
 import type { TestNode } from '../harness/node.ts';
 import { OTHER_RELEASES } from '../harness/releases.ts';
+import type { Scope } from '../harness/scope.ts';
 import { startNode, startRedis } from '../harness/start.ts';
 import { eventually } from '../harness/waiting.ts';
 import { follow, interrupt, PROMPT, say } from './support.ts';
@@ -45,3 +47,82 @@ for (const { name, program, skip } of OTHER_RELEASES)
     const left = ['h', 'last', 'renamed', 'counts', 'replaced', 'unmet'].map((key) => fieldsOf(target, key));
     assert.deepEqual(await Promise.all(left), ['renewed,stays,written', 'b', 'a,b', '', '', '']);
   });
+
+const ONLY_REPLICATES = 'ACL SETUSER copier on >secret +psync +replconf +ping';
+
+// These tests wait for real TTLs.
+describe('an expiry at the source', { concurrency: 4 }, () => {
+  for (const { name, program, skip } of OTHER_RELEASES) {
+    async function start(scope: Scope, options: string[] = [], login = '') {
+      const [source, target] = await Promise.all([
+        startRedis(scope, { program, directives: PROMPT }),
+        startNode(scope),
+      ]);
+      await say(source, ONLY_REPLICATES);
+      const tool = follow(scope, { url: source.url.replace('//', `//${login}`) }, target, ...options);
+      await tool.printed('up to date');
+      let turn = 0;
+      /** Runs commands at the source. The second mark arrives after all that the tool has read for them. */
+      const copied = async (lines: string) => {
+        await say(source, lines);
+        for (const mark of [String(++turn), String(++turn)]) {
+          await source.call('SET', 'mark', mark);
+          await eventually(async () => assert.equal(await target.call('GET', 'mark'), mark));
+        }
+      };
+      const expired = () => eventually(async () => assert.doesNotMatch(String(await source.call('KEYS', '*')), /gone/));
+      return { source, target, tool, copied, expired };
+    }
+
+    for (const way of [[], ['--scan']])
+      longTest(`${name}: spares renewed fields, also in a copied hash ${way}`, { skip }, async (t) => {
+        const { source, target, tool, copied, expired } = await start(t, way);
+        await copied(`HSET h renewed 1 kept 1 goes 1 stays 1; HPEXPIRE h 4000 FIELDS 3 renewed kept goes; COPY h copy
+          HSET deleted a 1 b 1; HEXPIRE deleted 900 FIELDS 2 a b; HSET gone a 1; HPEXPIRE gone 4100 FIELDS 1 a
+          HSET unmet a 1 b 1; HPEXPIRE unmet 4000 FIELDS 1 a; HEXPIRE unmet 900 NX FIELDS 2 a b`);
+        for (const key of ['h', 'copy'])
+          await say(target, `HEXPIRE ${key} 900 FIELDS 1 renewed; HPERSIST ${key} FIELDS 1 kept`);
+        await say(target, 'HEXPIRE gone 900 FIELDS 1 a; HEXPIRE unmet 600 FIELDS 1 a');
+        await say(source, 'HDEL deleted a');
+        await expired();
+        await interrupt(tool);
+        const left = ['h', 'copy', 'deleted', 'gone', 'unmet'].map((key) => fieldsOf(target, key));
+        assert.deepEqual(await Promise.all(left), ['kept,renewed,stays', 'kept,renewed,stays', 'b', 'a', 'a,b']);
+      });
+
+    longTest(`${name}: spares what was made permanent, whatever the source has written`, { skip }, async (t) => {
+      const { source, target, tool, copied, expired } = await start(t);
+      await copied(`FLUSHALL; SET gone:count 1 PX 4000; INCR gone:count
+        RPUSH gone:list a b; PEXPIRE gone:list 4000; LPOP gone:list
+        HSET gone:hash a 1; HPEXPIRE gone:hash 4000 FIELDS 1 a; HINCRBY gone:hash a 1
+        RPUSH anew a; PEXPIRE anew 3000; LPOP anew; RPUSH anew b`);
+      await say(target, 'PERSIST gone:count; PERSIST gone:list; HPERSIST gone:hash FIELDS 1 a');
+      await expired();
+      await say(source, 'DEL anew');
+      await interrupt(tool);
+      const keys = (await target.call('KEYS', '*')) as string[];
+      assert.deepEqual(keys.sort(), ['gone:count', 'gone:hash', 'gone:list', 'mark']);
+    });
+
+    longTest(`${name}: names a permanent key if the source can't be asked about it`, { skip }, async (t) => {
+      const { target, tool, copied, expired } = await start(t, [], 'copier:secret@');
+      await copied('RPUSH gone:kept a b; PEXPIRE gone:kept 4000; LPOP gone:kept; COPY gone:kept gone:too');
+      await say(target, 'PERSIST gone:kept');
+      await expired();
+      tool.signal('SIGINT');
+      const { code, output } = await tool.exited();
+      assert.match(output, /^"gone:kept": .*expired or been deleted/m);
+      assert.doesNotMatch(output, /gone:too/);
+      assert.deepEqual([code, await target.call('KEYS', 'gone*')], [1, ['gone:kept']]);
+    });
+
+    longTest(`${name}: is not mistaken for a transaction that deletes a field and its hash`, { skip }, async (t) => {
+      const { source, target, tool, copied } = await start(t);
+      await copied('HSET asked a 1 b 1; HPEXPIRE asked 900 FIELDS 1 a');
+      await say(source, 'MULTI; HDEL asked a; DEL asked; EXEC');
+      await say(source, 'MULTI; HSET quick a 1 b 1; HPEXPIRE quick 900 FIELDS 1 a; HDEL quick a; DEL quick; EXEC');
+      await interrupt(tool);
+      assert.deepEqual(await target.call('KEYS', '*'), ['mark']);
+    });
+  }
+});

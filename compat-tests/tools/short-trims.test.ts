@@ -1,8 +1,10 @@
 // @isolation shared
 /**
- * Redis passes some approximate trims on with too low an id. A following import still ends with the source's entries.
+ * Redis passes some approximate trims on with too low an id. A following import still ends with the source's entries,
+ * and an import of append-only files names the streams.
  */
 import assert from 'node:assert/strict';
+import { join } from 'node:path';
 import { test } from '../../src/sim/effort.ts';
 import type { TestNode } from '../harness/node.ts';
 import { noReference, startReference } from '../harness/releases.ts';
@@ -39,4 +41,20 @@ test('trimmed entries are removed, and the work of moved programs stays', { skip
   assert.equal(code, 0, said);
   assert.equal(await idsOf(target, 'used'), '8-0,9-0,11-0,12-0');
   assert.deepEqual(await target.call('XPENDING', 'used', 'g', '-', '+', 9), []);
+});
+
+test('an import of append-only files names the streams that may keep entries', { skip: noReference }, async (t) => {
+  const directives = { appendonly: true, appendfsync: 'always', 'stream-node-max-entries': 5 };
+  const [source, target] = await Promise.all([startReference(t, { directives }), startNode(t)]);
+  for (const key of ['delref', 'add', 'exact', 'length', 'plain'])
+    for (let id = 1; id < 10; id++) await source.call('XADD', key, id, 'f', 'v');
+  await say(
+    source,
+    `${TRIMS.delref}; ${TRIMS.add}; XTRIM exact MINID 8 DELREF; XTRIM length MAXLEN ~ 2 DELREF
+    XADD plain MINID ~ 8 10 DELREF ACKED`,
+  );
+  const { code, said } = await runHere('import', join(source.directory, 'appendonlydir'), ...target.at);
+  assert.deepEqual([code, said.match(/"\w+"(?=: .*trimmed)/g)], [1, ['"delref"', '"add"']]);
+  const compared = await runHere('compare', source.url, target.url, '--match', '[elp]*');
+  assert.equal(compared.code, 0, compared.said);
 });

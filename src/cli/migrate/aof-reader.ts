@@ -9,9 +9,11 @@ import * as fs from 'node:fs';
 import { type ByteReader, TruncatedError } from '../../base/bytes.ts';
 import { isTooNew } from '../../rdb/encoding.ts';
 import { ByteStream, EarlyEndError } from '../redis-files/byte-stream.ts';
+import { mayBeShortTrim } from '../redis-files/command-rewrites.ts';
 import { repeatedIn } from '../redis-files/duplicate-keys.ts';
 import { UnknownFormatError, USE_SCAN } from '../redis-files/later-formats.ts';
 import type { RedisFile } from '../redis-files/manifest.ts';
+import { keyName } from '../redis-files/omissions.ts';
 import { HEAD_BYTES, readSnapshot, type SnapshotPart, versionIn } from '../redis-files/rdb-reader.ts';
 import type { OwnKeys } from './own-keys.ts';
 import type { TargetWriter } from './target-writer.ts';
@@ -22,10 +24,14 @@ const DOLLAR = 0x24;
 const HASH = 0x23;
 /** Matches the start of a file of commands, which is a command or a timestamp, even if it is only partly written. */
 const COMMANDS = /^(\*(\d|$)|#(TS:|T?S?$))/;
+const SHORT_TRIM =
+  'it may have entries that Redis had trimmed with MINID ~, because the file names too low an id. Trim it again, or run BGREWRITEAOF at the source first';
 
 export interface AofOptions {
   /** True if the last file may end in the middle of a command, as with `aof-load-truncated yes`. */
   mayBeCut: boolean;
+  /** True if the result need only be what Redis would load, so that a fault of Redis's log is only a warning. */
+  isRestart?: true;
   /** Returns the original name of a command that the server has renamed with `rename-command`. */
   usualName(name: string): string;
   /** Lists the keys of the target, which the commands in the files must not build on. */
@@ -53,8 +59,9 @@ export async function importFiles(
   how = AS_USUAL,
 ): Promise<void> {
   const own = files.every(({ isSnapshot }) => isSnapshot) ? null : ((await how.readOwnKeys?.()) ?? null);
+  const trimmed = new Set<string>();
   for (const one of files)
-    await check(one, how, one === files.at(-1), targetWriter.replaces ? null : own).catch((error: Error) => {
+    await check(one, how, one === files.at(-1), targetWriter.replaces ? null : own, trimmed).catch((error: Error) => {
       const advice = error instanceof UnknownFormatError ? `. ${USE_SCAN}` : '';
       throw new Error(`${one.file}: ${error.message}. Nothing has been imported${advice}`);
     });
@@ -65,6 +72,9 @@ export async function importFiles(
         `${file} has the unknown version ${version}. It can be read safely, because all its opcodes and values are known and its checksum holds`,
       );
   }
+  for (const key of trimmed)
+    if (how.isRestart) targetWriter.say(`${keyName(key)}: ${SHORT_TRIM}`);
+    else targetWriter.reportFailure(keyName(key), SHORT_TRIM);
   // TTLs are shifted whenever commands may follow the snapshot, which is the case unless it is a single RDB file.
   if (files.length > 1 || !files[0].isSnapshot) targetWriter.ttlShift.begin();
   try {
@@ -74,13 +84,21 @@ export async function importFiles(
   }
 }
 
-async function check(one: RedisFile, how: AofOptions, isLast: boolean, own: OwnKeys | null): Promise<void> {
+/** @param trimmed receives the names of the streams for which `mayBeShortTrim` is true */
+async function check(
+  one: RedisFile,
+  how: AofOptions,
+  isLast: boolean,
+  own: OwnKeys | null,
+  trimmed: Set<string>,
+): Promise<void> {
   const twice = await repeatedIn(async function* () {
     let db = 0;
     for await (const part of partsOf(one, how)) {
       for (const args of commandsIn(part)) {
         if (/^select$/i.test(args[0])) db = Number(args[1]);
         own?.expectUnusedBy(db, args);
+        if (mayBeShortTrim(args)) trimmed.add(args[1]);
       }
       if ('key' in part) yield `${JSON.stringify(part.key)} of database ${part.db}`;
       if (!('cutAt' in part) || (isLast && how.mayBeCut)) continue;

@@ -12,7 +12,6 @@ import type { Followers } from './followers.ts';
 import { login } from './key-reader.ts';
 import { OwnKeyError, type OwnKeys } from './own-keys.ts';
 import type { RedisReplica } from './redis-replica.ts';
-import { withoutEmptiedHash } from './renewed-keys.ts';
 import { NOT_TOLD, SourceLag } from './source-lag.ts';
 import { isOf, type Source } from './sources.ts';
 import { isFunction, type TargetWriter } from './target-writer.ts';
@@ -45,7 +44,6 @@ export class ChangeStream {
   private hasRealDeadlines = false;
   /** True once the target has had any real deadline. */
   private mayExpire = false;
-  private isValkey = false;
   /** The commands since a MULTI, which wait for their EXEC. */
   private transaction: string[][] | null = null;
   private commands: string[][] = [];
@@ -81,8 +79,7 @@ export class ChangeStream {
     this.commands = [];
     this.offset = replica.position.offset;
     this.db = 0;
-    this.isValkey = replica.isValkey;
-    this.expiries.forgetRepairs();
+    this.expiries.begin(replica.isValkey);
     this.parser = new RedisParser({
       returnBuffers: true,
       returnReply: (args: Buffer[]) => this.commands.push(args.map((a) => a.latin1Slice())),
@@ -122,6 +119,7 @@ export class ChangeStream {
         if (expiries.isRepairDueAt(this.offset) && this.transaction === null) await expiries.repairAt(this.offset);
       }
       if (this.transaction !== null) continue;
+      await expiries.settleDoubts(() => this.connect());
       await expiries.readAgain(() => this.connect());
       await expiries.repairAt(this.offset);
       if (!targetWriter.ttlShift.isOn || !replica.isDrained) continue;
@@ -144,7 +142,7 @@ export class ChangeStream {
     this.offset += lengthOf(args);
     if (/^select$/i.test(args[0])) this.db = Number(args[1]);
     this.groups.noteCommand(args);
-    return this.expiries.noteCommand(this.db, args, this.mayExpire);
+    return this.expiries.noteCommand(this.db, args, this.offset, this.mayExpire);
   }
 
   private async connect(): Promise<ToolConnection> {
@@ -179,9 +177,8 @@ export class ChangeStream {
     else if (name !== 'exec') transaction.push(args);
     else {
       this.transaction = null;
-      const commands = this.isValkey && this.mayExpire ? withoutEmptiedHash(transaction) : transaction;
-      if (!commands.some((one) => this.isPartialFlush(one))) await targetWriter.transaction(commands);
-      else for (const one of commands) await this.command(one);
+      if (!transaction.some((one) => this.isPartialFlush(one))) await targetWriter.transaction(transaction);
+      else for (const one of transaction) await this.command(one);
     }
   }
 

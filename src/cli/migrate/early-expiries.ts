@@ -4,10 +4,13 @@
  * A replica never expires a key by itself, but the target is an ordinary server. It may drop a key whose TTL the source
  * has just extended, and a late write may then create the key anew. So the tool remembers each key's deadline. If the
  * target runs a command after the deadline of one of its keys, the command's keys are read from the source again. So is
- * the result of a `SORT` with patterns. The deadlines also tell an expiry from a deletion (`renewed-keys`).
+ * the result of a `SORT` with patterns, and the `COPY` of a hash whose fields have deadlines.
  *
  * That reading is ahead of the replication stream. It includes the source's replication offset, and is written to the
  * target when the stream has reached exactly that offset, so that no command is applied twice.
+ *
+ * The deadlines also tell an expiry from a deletion (`renewed-keys`). The stream does not show whether a write has
+ * emptied a key and so removed its deadline, or how many fields a hash has. The tool asks the source about such *doubts*.
  */
 import { ByteReader } from '../../base/bytes.ts';
 import type { CommandTable } from '../../commands/core/table.ts';
@@ -21,7 +24,8 @@ import { keyName } from '../redis-files/omissions.ts';
 import type { SnapshotKey } from '../redis-files/rdb-reader.ts';
 import { type Place, placesOf } from './command-keys.ts';
 import { KeyNumbers } from './key-numbers.ts';
-import { unlessRenewed } from './renewed-keys.ts';
+import { keepHash, unlessRenewed } from './renewed-keys.ts';
+import { NOT_TOLD } from './source-lag.ts';
 import type { TargetWriter } from './target-writer.ts';
 import { deadlineIn } from './ttl-shift.ts';
 
@@ -39,6 +43,8 @@ const KEEPS_KEY =
   /^(append|set(range|bit)?|bitfield|[hz]?(in|de)cr.*|hm?set.*|(s|z|pf|geo)add|[lr]pushx?|lset|linsert|x.*)$/;
 
 const idOf = ({ db, key }: Place) => `${db} ${key}`;
+const offsetIn = (info: Reply) => Number(infoFields(String(info))['master_repl_offset']);
+const noneIfRetyped = (error: Error) => (error.message.startsWith('WRONGTYPE') ? 0 : Promise.reject(error));
 
 /** Returns the fields of a hash that a replicated command names. */
 function fieldsIn(name: string, args: readonly string[]): string[] {
@@ -52,7 +58,7 @@ function fieldsIn(name: string, args: readonly string[]): string[] {
 export class EarlyExpiries {
   private readonly targetWriter: TargetWriter;
   private readonly table: CommandTable;
-  /** A key's deadline is negated once another write may have removed it, such as one that has emptied the key. */
+  /** A key's deadline is negated after a write that may have removed it, unless the source has confirmed it since. */
   private readonly deadlines = new KeyNumbers();
   /** The same for fields, by the number of their hash and their name. */
   private readonly fieldDeadlines = new KeyNumbers();
@@ -62,10 +68,16 @@ export class EarlyExpiries {
   /** True once keys may have vanished without a command that names them, so that their deadlines are outdated. */
   private mayHaveMissedRemovals = false;
   private snapshots = 0;
-  /** For each hash, a time before which none of its fields expires. */
-  private readonly firstFieldDeadlines = new KeyNumbers();
-  /** The same for each hash that is a `COPY` of another key, so that `fieldDeadlines` lacks its fields. */
-  private readonly unknownFields = new KeyNumbers();
+  /** True if the source is Valkey, which follows the expiry of a hash's last fields with a `DEL`. */
+  private isValkey = false;
+  /** By the number of a hash: its count of `fields`, or 0 if that is unknown, and the `offset` of that count. */
+  private readonly lengths = new KeyNumbers();
+  /** The name of the last command, and the hash that it may have emptied by an expiry. */
+  private previous: { name: string; emptied?: { key: string; isSure: boolean } } = { name: '' };
+  /** The keys that are in doubt, each with those of its fields whose deadlines are in doubt. */
+  private readonly doubts = new Map<string, Place & { fields: Set<string> }>();
+  /** True if the source has not answered about the last doubts. */
+  private isUnasked = false;
   /** The numbers under which the deadlines of swapped databases are kept. */
   private readonly swapped = new Map<number, number>();
   /** The keys of the commands since the last `readAgain`, each with the earliest deadline among that command's keys. */
@@ -92,7 +104,8 @@ export class EarlyExpiries {
   }
 
   /** Drops the pending repairs, because a new snapshot has replaced all keys. */
-  forgetRepairs(): void {
+  begin(isValkey: boolean): void {
+    this.isValkey = isValkey;
     this.suspects.clear();
     this.hasUnread = false;
     this.readings.length = 0;
@@ -107,39 +120,42 @@ export class EarlyExpiries {
   /** Records the deadlines of a key that is written whole. */
   noteKey({ db, key, deadline, value, version }: SnapshotKey): void {
     this.deadlines.set(this.shelf(db), key, deadline);
-    for (const table of [this.hashes, this.unknownFields]) table.set(this.shelf(db), key, 0);
+    this.hashes.set(this.shelf(db), key, 0);
     if (value === null || !hasFieldDeadlines(kindOf(value[0], version))) return;
-    for (const field of readElements(new ByteReader(value, 1), kindOf(value[0], version)).all)
+    let count = 0;
+    for (const field of readElements(new ByteReader(value, 1), kindOf(value[0], version)).all) {
       this.noteField({ db, key }, field.name, field.deadline ?? 0);
+      count++;
+    }
+    if (this.hashOf({ db, key }) !== 0) this.lengths.set(this.hashOf({ db, key }), 'fields', count);
   }
 
-  private noteField({ db, key }: Place, field: string, deadline: number): void {
-    const shelf = this.shelf(db);
-    if (deadline !== 0 && this.hashes.get(shelf, key) === 0) this.hashes.set(shelf, key, ++this.lastHash);
-    this.fieldDeadlines.set(this.hashes.get(shelf, key), field, deadline);
-    const at = Math.abs(deadline);
-    if (at > 0) this.firstFieldDeadlines.set(shelf, key, Math.min(at, this.firstFieldDeadlines.get(shelf, key) || at));
+  private hashOf({ db, key }: Place): number {
+    return this.hashes.get(this.shelf(db), key);
   }
 
-  private fieldDeadline({ db, key }: Place, field: string): number {
-    return this.fieldDeadlines.get(this.hashes.get(this.shelf(db), key), field);
+  private noteField(place: Place, field: string, deadline: number): void {
+    if (deadline !== 0 && this.hashOf(place) === 0) this.hashes.set(this.shelf(place.db), place.key, ++this.lastHash);
+    this.fieldDeadlines.set(this.hashOf(place), field, deadline);
+    if (deadline < 0) this.doubt(place).fields.add(field);
   }
 
-  /** Records that a key gets the fields of another key, which stays only after a `COPY`. */
-  private noteFieldsFrom(from: Place, to: Place, stays: boolean): void {
-    const [here, there] = [this.shelf(from.db), this.shelf(to.db)];
-    const first = this.firstFieldDeadlines.get(here, from.key);
-    this.firstFieldDeadlines.set(there, to.key, first);
-    this.unknownFields.set(there, to.key, stays ? first : this.unknownFields.get(here, from.key));
-    this.hashes.set(there, to.key, stays ? 0 : this.hashes.get(here, from.key));
-    if (!stays) this.hashes.set(here, from.key, 0);
+  private noteDeadline(place: Place, deadline: number): void {
+    this.deadlines.set(this.shelf(place.db), place.key, deadline);
+    if (deadline < 0) this.doubt(place);
+  }
+
+  private doubt(place: Place) {
+    if (!this.doubts.has(idOf(place))) this.doubts.set(idOf(place), { ...place, fields: new Set() });
+    return this.doubts.get(idOf(place))!;
   }
 
   /**
    * Records a command that is about to be replayed. Returns the command to send, which is another one for an expiry.
-   * @param mayHaveExpired false while the target has only shifted deadlines (`ttl-shift`)
+   * @param offset the replication offset behind the command
+   * @param mayHaveExpired false while the target has only shifted deadlines (`ttl-shift`), and no moved programs
    */
-  noteCommand(db: number, args: string[], mayHaveExpired: boolean): string[] {
+  noteCommand(db: number, args: string[], offset: number, mayHaveExpired: boolean): string[] {
     const name = args[0].toLowerCase();
     const [a, b] = [Number(args[1]), Number(args[2])];
     if (name === 'swapdb')
@@ -152,26 +168,94 @@ export class EarlyExpiries {
     const places = placesOf(this.table, db, args);
     const given = Number(args[deadlineIn(name, args)]) || 0;
     const before = places.map((place) => this.deadlines.get(this.shelf(place.db), place.key));
-    const deleted = name === 'hdel' ? args.slice(2).map((field) => this.fieldDeadline(places[0], field)) : null;
+    const hash = places.length > 0 ? this.hashOf(places[0]) : 0;
+    const deleted = name === 'hdel' ? args.slice(2).map((field) => this.fieldDeadlines.get(hash, field)) : null;
     const fields = name[0] === 'h' && places.length > 0 ? this.noteFields(places[0], name, args, given) : Infinity;
     const deadline = before.reduce((least, one) => Math.min(least, Math.abs(one) || least), fields);
     const isRemoval = /^(del|unlink)$/.test(name);
     // The result of a sort depends on keys that it does not name, and on how a server orders ties.
     const isUnsure = name === 'sort' && args.some((word, i) => i > 1 && /^(by|get)$/i.test(word));
     if (!isRemoval) this.suspect(args, places, isUnsure ? 0 : mayHaveExpired ? deadline : Infinity);
-    const isCopy = /^(rename|renamenx|copy|move)$/.test(name) && places.length === 2;
-    if (isCopy) this.noteFieldsFrom(places[0], places[1], name === 'copy');
+    const isMove = /^(rename|renamenx|move)$/.test(name);
+    const isCopy = (isMove || name === 'copy') && places.length === 2;
+    if (isMove || isRemoval) for (const place of places) this.hashes.set(this.shelf(place.db), place.key, 0);
+    if (isCopy) this.hashes.set(this.shelf(places[1].db), places[1].key, isMove ? hash : 0);
+    if (name === 'copy' && hash !== 0) this.suspect(args, places.slice(1), 0);
     const restored = name === 'restore' ? valueIn(Buffer.from(args[3], 'latin1')) : undefined;
     if (restored !== undefined) this.noteKey({ ...places[0], deadline: given, value: null, version: 0, ...restored });
-    const set = (place: Place, at: number) => this.deadlines.set(this.shelf(place.db), place.key, at);
-    if (isCopy && name !== 'copy') set(places[0], 0);
-    if (isCopy) set(places[1], before[0]);
+    if (isMove) this.noteDeadline(places[0], 0);
+    if (isCopy) this.noteDeadline(places[1], before[0]);
     else if (SETS_DEADLINE.test(name) && !/^keepttl$/i.test(args[3] ?? '') && !/^keepttl$/i.test(args.at(-1)!))
-      for (const place of places) set(place, given);
+      for (const place of places) this.noteDeadline(place, given);
     else if (this.mayHaveMissedRemovals || !KEEPS_KEY.test(name))
-      for (const [i, place] of places.entries()) set(place, -Math.abs(before[i]));
+      for (const [i, place] of places.entries()) this.noteDeadline(place, -Math.abs(before[i]));
     const removed = isRemoval && places.length === 1 ? before : deleted;
-    return removed === null ? args : unlessRenewed(args, removed);
+    const sent = removed === null || !mayHaveExpired ? args : unlessRenewed(args, removed, this.isUnasked);
+    return this.isValkey
+      ? this.noteLengths(name, places, offset, sent, sent === args ? 0 : (deleted?.length ?? 0))
+      : sent;
+  }
+
+  /**
+   * Follows the lengths of hashes. They tell the `DEL` of a hash that an expiry has emptied from a client's `DEL`, which
+   * is passed on only if fields were left. Returns the command to send.
+   * @param expired the number of fields that the command has removed by an expiry
+   */
+  private noteLengths(name: string, places: Place[], offset: number, sent: string[], expired: number): string[] {
+    const { lengths, previous } = this;
+    this.previous = { name };
+    for (const place of places) {
+      const hash = this.hashOf(place);
+      if (hash === 0) continue;
+      // A count is ahead of the stream, and says nothing about the commands before its offset.
+      const count = expired > 0 && offset > lengths.get(hash, 'offset') ? lengths.get(hash, 'fields') : 0;
+      lengths.set(hash, 'fields', Math.max(0, count - expired));
+      lengths.set(hash, 'offset', 0);
+      if (count === 0) this.doubt(place);
+      if (expired > 0 && count <= expired && /^(multi|select)$/.test(previous.name))
+        this.previous.emptied = { key: place.key, isSure: count === expired };
+    }
+    const { emptied } = previous;
+    const isOfExpiry = /^(del|unlink)$/.test(name) && places.length === 1 && places[0].key === emptied?.key;
+    return isOfExpiry ? keepHash(emptied.key, emptied.isSure) : sent;
+  }
+
+  /** Asks the source whether the doubtful deadlines are still in force, and how long the doubtful hashes are. */
+  async settleDoubts(connect: () => Promise<ToolConnection>): Promise<void> {
+    const { deadlines, fieldDeadlines, lengths } = this;
+    const questions: { db: number; args: string[]; settle(answer: number, offset: number): void }[] = [];
+    for (const { db, key, fields } of this.doubts.values()) {
+      const hash = this.hashOf({ db, key });
+      const confirm = (table: KeyNumbers, shelf: number, name: string, args: string[]) => {
+        const deadline = -table.get(shelf, name);
+        if (deadline > 0) questions.push({ db, args, settle: (at) => at === deadline && table.set(shelf, name, at) });
+      };
+      confirm(deadlines, this.shelf(db), key, ['PEXPIRETIME', key]);
+      for (const field of fields) confirm(fieldDeadlines, hash, field, ['HPEXPIRETIME', key, 'FIELDS', '1', field]);
+      const settle = (count: number, offset: number) => {
+        lengths.set(hash, 'fields', count);
+        lengths.set(hash, 'offset', offset);
+      };
+      if (this.isValkey && hash !== 0) questions.push({ db, args: ['HLEN', key], settle });
+    }
+    if (questions.length === 0) return this.doubts.clear();
+    try {
+      const server = await connect();
+      const asked = questions.map(({ db, args }, i) =>
+        Promise.all([
+          db !== questions[i - 1]?.db && server.call('SELECT', String(db)),
+          server.call(args).catch(noneIfRetyped),
+        ]),
+      );
+      const [answers, info] = await Promise.all([Promise.all(asked), server.call('INFO', 'replication')]);
+      const offset = offsetIn(info);
+      for (const [i, [, answer]] of answers.entries()) questions[i].settle(Number(answer), offset);
+      this.isUnasked = false;
+    } catch (error) {
+      this.isUnasked = true;
+      if (!NOT_TOLD.test((error as Error).message)) return;
+    }
+    this.doubts.clear();
   }
 
   /** Makes the keys of a command suspects, if one of them is a suspect, is wrong, or has a near deadline. */
@@ -189,17 +273,18 @@ export class EarlyExpiries {
   /**
    * Records the new deadlines of a command's fields. Returns the earliest of the former ones that the command needs.
    */
-  private noteFields({ db, key }: Place, name: string, args: string[], given: number): number {
-    let earliest = this.unknownFields.get(this.shelf(db), key) || Number.POSITIVE_INFINITY;
+  private noteFields(place: Place, name: string, args: string[], given: number): number {
+    let earliest = Number.POSITIVE_INFINITY;
     const keepsTtl = name.startsWith('hincrby') || (name === 'hsetex' && args.some((word) => /^keepttl$/i.test(word)));
     const fields = fieldsIn(name, args);
-    // Valkey also names the fields for which a condition has failed, so only the latest possible deadline is known.
-    const isUnsure = name === 'hpexpireat' && fields.length > 1 && /^(nx|xx|gt|lt)$/i.test(args[3]);
+    // Valkey also names the fields for which a condition has failed. The latest possible deadline is then a doubt.
+    const condition = name === 'hpexpireat' && fields.length > 1 && /^(nx|xx|gt|lt)$/.exec(args[3].toLowerCase())?.[0];
     for (const field of fields) {
-      const old = Math.abs(this.fieldDeadline({ db, key }, field));
-      earliest = Math.min(earliest, old || earliest);
-      const latest = isUnsure && /^(nx|gt)$/i.test(args[3]) ? Math.max(old, given) : given;
-      this.noteField({ db, key }, field, keepsTtl ? -old : isUnsure ? -latest : given);
+      const old = this.fieldDeadlines.get(this.hashOf(place), field);
+      earliest = Math.min(earliest, Math.abs(old) || earliest);
+      const isUnmet = old > 0 && (condition === 'nx' || condition === (old > given ? 'gt' : 'lt'));
+      const latest = condition === 'nx' || condition === 'gt' ? Math.max(-old, given) : given;
+      this.noteField(place, field, keepsTtl ? -Math.abs(old) : isUnmet ? old : condition ? -latest : given);
     }
     return /^h(del|m?set)$/.test(name) ? Number.POSITIVE_INFINITY : earliest;
   }
@@ -233,14 +318,13 @@ export class EarlyExpiries {
     const sent = [['SELECT', String(db)], ['MULTI'], ...commands, ['EXEC']].map((args) => server.call(args));
     const replies = await Promise.allSettled(sent);
     const refusal = replies.find((reply) => reply.status === 'rejected')?.reason as Error | undefined;
-    if (refusal !== undefined && !/^(NOPERM|ERR unknown)/.test(refusal.message)) throw refusal;
+    if (refusal !== undefined && !NOT_TOLD.test(refusal.message)) throw refusal;
     const [dump, deadline, info] = refusal ? [] : ((await sent.at(-1)) as Reply[]);
     const found = dump === null ? { value: null, version: RDB_VERSION } : valueIn(Buffer.from(String(dump), 'latin1'));
     if (refusal !== undefined || found === null)
       return this.reportUnread(key, refusal?.message ?? 'its DUMP has an unknown form');
-    const offset = Number(infoFields(String(info))['master_repl_offset']);
     const read = { db, key, deadline: Math.max(0, Number(deadline)), ...found };
-    this.readings.push({ offset, at: performance.now(), read });
+    this.readings.push({ offset: offsetIn(info), at: performance.now(), read });
     this.wrong.set(idOf(read), read);
   }
 

@@ -3,13 +3,16 @@
  *
  * Invariant: only what has changed at the source since then is written, so that the writes of moved programs stay. The
  * source reports a change by the key's name alone, which may stand for a key of another database, or for a change of
- * only a stream's consumer groups.
+ * only a stream's consumer groups. An expiry is no change either, because the target's copy of a key or field expires by
+ * itself, unless a moved program has renewed it.
  */
 import { createHash } from 'node:crypto';
 import { ByteReader } from '../../base/bytes.ts';
+import { hash52 } from '../../base/hash.ts';
+import { readElements } from '../../rdb/elements.ts';
 import { streamEntries } from '../../rdb/stream-nodes.ts';
 import { type GroupFacts, readStreamEnd } from '../../rdb/streams.ts';
-import { kindOf, STREAMS } from '../../rdb/values.ts';
+import { hasFieldDeadlines, kindOf, RDB, STREAMS } from '../../rdb/values.ts';
 import type { ToolConnection } from '../client/connection.ts';
 import type { SnapshotKey } from '../redis-files/rdb-reader.ts';
 import { KeyNumbers } from './key-numbers.ts';
@@ -37,10 +40,24 @@ function digestOf({ value, version, deadline }: SnapshotKey): { digest: number; 
   return { digest: 1 + hash.digest().readUIntLE(0, 6), groups };
 }
 
+/** Returns a hash's deadlines by the digests of what ends with them. All that has no deadline of its own is one entry. */
+function expiringParts({ value, version, deadline }: SnapshotKey): Map<number, number> {
+  const parts = new Map<number, number>();
+  let rest = 0;
+  for (const field of readElements(new ByteReader(value!, 1), kindOf(value![0], version)).all) {
+    const digest = hash52(JSON.stringify([field.name, field.value, field.deadline ?? 0, deadline]));
+    if (field.deadline) parts.set(digest, Math.min(field.deadline, deadline || Infinity));
+    else rest = (rest + digest) % 2 ** 52;
+  }
+  return rest === 0 ? parts : parts.set(rest, deadline);
+}
+
 export class MirroredKeys {
   private readonly targetWriter: TargetWriter;
   private readonly digests = new KeyNumbers();
   private readonly deadlines = new KeyNumbers();
+  /** The `expiringParts` of each hash whose fields have deadlines, by database and key. */
+  private readonly hashes = new Map<string, Map<number, number>>();
   /** The groups of each stream as they were last copied, by database and key. */
   private readonly streams = new Map<number, Map<string, GroupFacts[]>>();
 
@@ -57,14 +74,29 @@ export class MirroredKeys {
     const { db, key } = read;
     const { digest, groups } = isMissing(read) ? { digest: 0, groups: null } : digestOf(read);
     if (digest === this.digests.get(db, key)) return groups === null ? undefined : this.copyGroups(db, key, groups);
-    const deadline = this.deadlines.get(db, key);
-    this.deadlines.set(db, key, read.deadline);
-    // The target's copy expires by itself, unless a moved program has renewed it.
-    if (digest === 0) return mayBeExpiry(deadline) ? this.forget(db, key) : this.remove(db, key);
+    const hasOnlyExpired = this.noteDeadlines(read);
+    if (digest === 0) return hasOnlyExpired ? this.forget(db, key) : this.remove(db, key);
     this.digests.set(db, key, digest);
+    if (hasOnlyExpired) return;
     if (groups === null) this.streams.get(db)?.delete(key);
     else this.streams.set(db, (this.streams.get(db) ?? new Map()).set(key, groups));
     await this.targetWriter.key(read);
+  }
+
+  /** Records the deadlines of a key that has changed. Returns true if expiries explain the whole change. */
+  private noteDeadlines(read: SnapshotKey): boolean {
+    const { db, key, value } = read;
+    const [id, deadline] = [`${db} ${key}`, this.deadlines.get(db, key)];
+    const before = this.hashes.get(id);
+    const kind = value === null ? RDB.string : kindOf(value[0], read.version);
+    const isTimed = hasFieldDeadlines(kind) && this.targetWriter.format?.timed !== null;
+    const parts = isTimed || (before && (kind === RDB.hash || kind === RDB.hashListpack)) ? expiringParts(read) : null;
+    this.deadlines.set(db, key, read.deadline);
+    if (isTimed) this.hashes.set(id, parts!);
+    else this.hashes.delete(id);
+    if (isMissing(read)) return [...(before?.values() ?? [deadline])].every(mayBeExpiry);
+    if (before === undefined || parts === null || [...parts.keys()].some((part) => !before.has(part))) return false;
+    return [...before].every(([part, at]) => parts.has(part) || mayBeExpiry(at));
   }
 
   /** Removes a key that the source does not have, whether or not it was copied. */

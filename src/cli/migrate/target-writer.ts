@@ -104,7 +104,7 @@ export class TargetWriter {
   isMirror = false;
   /** The size above which a collection is sent to Gramme in parts, in bytes. */
   wholeBytes = WHOLE_BYTES;
-  private readonly format: Format | null;
+  readonly format: Format | null;
   /** Prints a line for the operator, such as a failure. */
   readonly say: (line: string) => void;
 
@@ -496,6 +496,7 @@ export class TargetWriter {
       const isRepaired = MAY_BE_EXPIRY.test(why) && (this.repairedAfter.get(args) ?? Infinity) <= Date.now();
       if (isRepaired || (isFunction(args, 'DELETE') && /not found/i.test(why))) return;
       if (why === FULL.message) this.omissions.noteFullFilter(db, args[1]);
+      else if (isRemovalOfExpired(args)) this.reportFailure(keyName(args[3]), why);
       else this.reportFailure(`${args[0]} ${args[1] ?? ''}`.trimEnd(), why);
     };
   }

@@ -14,6 +14,7 @@ import type { GroupFacts } from '../../rdb/streams.ts';
 import { kindOf, STREAMS } from '../../rdb/values.ts';
 import type { ToolConnection } from '../client/connection.ts';
 import { pairs } from '../client/node-options.ts';
+import { mayBeShortTrim } from '../redis-files/command-rewrites.ts';
 import type { SnapshotKey } from '../redis-files/rdb-reader.ts';
 import { KeyReader } from './key-reader.ts';
 import { deliveriesOf, hasMessage, isAboutMissingGroup, readGroups } from './stream-groups.ts';
@@ -74,8 +75,7 @@ export class UnreplicatedGroups {
     const [name, first, second] = args;
     if (/^xgroup$/i.test(name)) this.names.add(second);
     else if (/^xclaim$/i.test(name)) this.names.add(first);
-    else if (/^x(add|trim)$/i.test(name) && args.some((word) => /^(delref|acked)$/i.test(word)))
-      this.trimmed.add(first);
+    else if (mayBeShortTrim(args)) this.trimmed.add(first);
     else if (/^(rename|copy)/i.test(name))
       for (const set of [this.names, this.trimmed]) if (set.has(first)) set.add(second);
   }

@@ -75,6 +75,18 @@ function withoutExactLimit(args: string[]): string[] {
 }
 
 /**
+ * Returns true if the command may have removed more entries than it says. Redis passes `MINID ~` on as `MINID =` with the
+ * first id of the stream's first node, although `DELREF` and `ACKED` also remove entries within that node.
+ */
+export function mayBeShortTrim(args: readonly string[]): boolean {
+  if (!/^x(add|trim)$/i.test(args[0])) return false;
+  let options = '';
+  for (let i = 2; i < args.length && !/^[\d*]/.test(args[i]); i += wordsOfOption(args, i))
+    options += ` ${args[i]}${args[i + 1] === '=' ? '=' : ''}`;
+  return /minid=/i.test(options) && /delref|acked/i.test(options);
+}
+
+/**
  * Returns RESTORE with a payload that needs no more of the target than it must. Redis 8.10 passes `HIMPORT SET` on as
  * the RESTORE of a compact hash without a checksum. A payload that can't be read is left for the target to refuse.
  */
