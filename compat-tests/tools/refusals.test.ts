@@ -2,14 +2,18 @@
 /** The tool acts on the node and the database that were named, and reports no success for work that it has not done. */
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
+import { type AddressInfo, createServer } from 'node:net';
+import RedisParser from 'redis-parser';
 import { longTest, test } from '../../src/sim/effort.ts';
 import { freshDirectory } from '../harness/directories.ts';
 import { freePort } from '../harness/ports.ts';
-import { atEnd } from '../harness/scope.ts';
-import { launchNode, startNode, startNodes } from '../harness/start.ts';
+import { noRedis } from '../harness/releases.ts';
+import { atEnd, type Scope } from '../harness/scope.ts';
+import { launchNode, startNode, startNodes, startRedis } from '../harness/start.ts';
 import { launchTool } from '../harness/tool.ts';
 import { fails, runHere, succeeds } from '../harness/tool-here.ts';
 import { eventually } from '../harness/waiting.ts';
+import { PROMPT, say } from './support.ts';
 
 test('wrong or contradictory arguments end with 2', async () => {
   const port = await freePort();
@@ -93,4 +97,71 @@ longTest('local waits for its own nodes, with the password of their directives, 
   assert.equal((await second.exited()).code, 1);
   assert.doesNotMatch(second.log, /cluster ready/);
   assert.equal(JSON.parse(out).state, 'cluster ready');
+});
+
+longTest("local says that it can't log in to its nodes", async (t) => {
+  const user = ['--user', 'default', 'on', '>secret', '~*', '+@all'];
+  const options = ['--port', String(await freePort()), '--partitions', '16', '--', ...user];
+  const tool = launchTool(t, ['local', '1', '--dir', freshDirectory(), ...options]);
+  atEnd(t, () => tool.terminate());
+  await tool.printed("can't tell when the cluster is ready (NOAUTH");
+});
+
+test('an import logs in as a user without a password', { skip: noRedis }, async (t) => {
+  const [source, target] = await Promise.all([startRedis(t, { directives: PROMPT }), startNode(t)]);
+  await say(source, 'SET k v; ACL SETUSER copier on nopass ~* +@all; ACL SETUSER default -@all');
+  for (const way of [[], ['--scan']]) {
+    const { code, said } = await runHere('import', source.url.replace('//', '//copier@'), ...way, ...target.at);
+    assert.equal(code, 0, said);
+    assert.doesNotMatch(said, /takes no replicas/);
+    assert.equal(await target.call('GETDEL', 'k'), 'v');
+  }
+});
+
+type Value = string | number | Value[];
+
+function encoded(value: Value): string {
+  if (Array.isArray(value)) return `*${value.length}\r\n${value.map(encoded).join('')}`;
+  return typeof value === 'number' ? `:${value}\r\n` : `$${value.length}\r\n${value}\r\n`;
+}
+
+/**
+ * Starts a stand-in for the node `a` of 0.7.0, which refuses no change. Its members are `a`, `b` and `c`, and `lost` is
+ * none once the tool has waited for the transfers.
+ */
+async function startStandIn(scope: Scope, state: string, lost = '') {
+  const seen: string[] = [];
+  const node = (id: string) =>
+    Object.entries({
+      id,
+      state: id === 'a' ? 'self' : state,
+      member: id === lost && seen.includes('INFO dynamo') ? 0 : 1,
+      leaving: 0,
+    }).flat();
+  const replyTo = (command: string): Value => {
+    seen.push(command);
+    if (command === 'DYNAMO RING') return ['layout', 2, 'moving', 0, 'nodes', ['a', 'b', 'c'].map(node)];
+    return command === 'DYNAMO PLAN' ? ['nodes', []] : 2;
+  };
+  const server = createServer((socket) => {
+    const returnReply = (args: string[]) => socket.write(encoded(replyTo(args.join(' '))));
+    const parser = new RedisParser({ returnReply, returnError() {} });
+    socket.on('error', () => {}).on('data', (bytes) => parser.execute(bytes));
+  });
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  atEnd(scope, () => server.close());
+  return { seen, at: ['--port', String((server.address() as AddressInfo).port)] };
+}
+
+test('commit and leave fail if another layout has won', async (t) => {
+  await succeeds('commit', ...(await startStandIn(t, 'alive')).at);
+  await fails(/another layout has won, in which node c is no/, 'commit', ...(await startStandIn(t, 'alive', 'c')).at);
+  await succeeds('leave', ...(await startStandIn(t, 'alive', 'a')).at);
+  await fails(/another layout has won, and the node is still/, 'leave', ...(await startStandIn(t, 'alive')).at);
+});
+
+test('leave in a minority is refused before the node begins to leave', async (t) => {
+  const { seen, at } = await startStandIn(t, 'down');
+  await fails(/fewer than half of the members/, 'leave', ...at);
+  assert.ok(!seen.includes('DYNAMO LEAVE'));
 });
