@@ -201,9 +201,11 @@ test('collections are read a page at a time and changed item by item, and bytes 
   );
 
   const change = (key: string, what: object) => ask(page, 'change', { db: 0, key, change: what });
+  await redis.call('HEXPIREAT', 'h', 4_000_000_000, 'FIELDS', 1, 'f1');
   await change('h', { do: 'set-field', name: 'f1', value: 'new', old: 'v1' });
   await assert.rejects(change('h', { do: 'set-field', name: 'f1', value: 'late', old: 'v1' }), /somebody else/);
   assert.equal(await redis.hget('h', 'f1'), 'new');
+  assert.deepEqual(await redis.call('HEXPIRETIME', 'h', 'FIELDS', 1, 'f1'), [4_000_000_000]);
   await change('l', { do: 'set-element', name: '1', value: '\xff', old: binary.toString('latin1') });
   assert.deepEqual(await redis.lindexBuffer('l', 1), Buffer.from([255]));
   await change('h', { do: 'remove' });

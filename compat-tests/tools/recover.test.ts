@@ -6,15 +6,20 @@
 
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
-import { copyFileSync, existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { once } from 'node:events';
+import fs, { copyFileSync, existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { syncBuiltinESMExports } from 'node:module';
+import { type AddressInfo, createServer } from 'node:net';
 import { join } from 'node:path';
 import { longTest, test } from '../../src/sim/effort.ts';
 import { freshDirectory } from '../harness/directories.ts';
 import type { TestNode } from '../harness/node.ts';
+import { atEnd, type Scope } from '../harness/scope.ts';
 import { startNode, startNodes } from '../harness/start.ts';
+import { launchTool } from '../harness/tool.ts';
 import { runHere } from '../harness/tool-here.ts';
 import { eventually, sleep } from '../harness/waiting.ts';
-import { FEW_PARTITIONS, onDisk } from './support.ts';
+import { FEW_PARTITIONS, onDisk, say } from './support.ts';
 
 interface Line {
   db: number;
@@ -159,13 +164,88 @@ longTest('collections are printed item by item in a readable form', async (t) =>
     { member: 'least', score: '-inf' },
     { member: 'm', score: 1.5 },
   ]);
-  assert.deepEqual(itemsOf(told, 'stream'), [{ id: '5-1', fields: ['f', 'v', 'f', 'w'] }]);
+  assert.deepEqual(itemsOf(told, 'stream'), [
+    { id: '5-1', fields: ['f', 'v', 'f', 'w'] },
+    { lastId: '5-1', groups: ['group', '0-0'] },
+  ]);
   assert.deepEqual(new Set(find(told, 'many')?.items?.map((x) => x['member'])), new Set(many));
   assert.deepEqual(
     find(told, 'wide')?.items?.map((x) => String(x['value']).length),
     [700_000, 700_000, 1],
   );
-  assert.match(told.said, /7 keys with 0 siblings and 2514 items/);
+  assert.match(told.said, /7 keys with 0 siblings and 2515 items/);
+});
+
+test('an empty stream comes back with its groups and its last id, and those of other streams are listed', async (t) => {
+  const directory = freshDirectory();
+  const [old, target] = await Promise.all([startNode(t, { directives: onDisk(directory) }), startNode(t)]);
+  await say(
+    old,
+    `XADD empty 5-1 f v; XGROUP CREATE empty g 0; XREADGROUP GROUP g c STREAMS empty >; XDEL empty 5-1
+    XGROUP CREATE bare g 0 MKSTREAM; XGROUP DESTROY bare g
+    XADD full 1-1 f v; XADD full 2-1 f v; XDEL full 2-1; XGROUP CREATE full g 1-1`,
+  );
+  await old.terminate();
+  const options = [directory, '--to', `127.0.0.1:${target.port}`, '--yes', '--include-deleted'];
+  const told = await recover(...options);
+  assert.equal(told.code, 0, told.said);
+  assert.deepEqual(itemsOf(told, 'empty'), [{ lastId: '5-1', groups: ['g', '5-1'], cluster: 'no trace' }]);
+  assert.deepEqual(itemsOf(told, 'full')[1], { lastId: '2-1', groups: ['g', '1-1'], cluster: 'by hand' });
+  assert.equal(await target.call('EXISTS', 'empty', 'bare', 'full'), 3);
+  assert.equal(((await target.call('XPENDING', 'empty', 'g')) as unknown[])[0], 1);
+  await assert.rejects(target.call('XADD', 'empty', '5-1', 'f', 'v'), /equal or smaller/);
+  await say(target, 'XGROUP CREATE full g $');
+  assert.deepEqual(
+    (await recover(...options)).lines.map(({ key }) => key),
+    ['full'],
+  );
+  await say(target, 'XSETID full 2-1');
+  assert.deepEqual((await recover(...options)).lines, []);
+});
+
+/** Returns the directory of a stopped server with one long string. */
+async function directoryWithLongValue(scope: Scope): Promise<string> {
+  const directory = freshDirectory();
+  const server = await startNode(scope, { directives: onDisk(directory) });
+  await server.call('SET', 'k', 'x'.repeat(2_000_000));
+  await server.terminate();
+  return directory;
+}
+
+test('a line is completed after a short write', async (t) => {
+  const [directory, file] = [await directoryWithLongValue(t), join(freshDirectory(), 'lines')];
+  const { writeSync } = fs;
+  // A disk that is nearly full takes only a part of a write.
+  const shortened = t.mock.method(fs, 'writeSync', (fd: number, data: string | Buffer, at = 0, ...rest: never[]) =>
+    data.length > 2_000_000 && data.includes('"siblings"') && at === 0
+      ? writeSync(fd, Buffer.from(data), 0, 1000)
+      : writeSync(fd, data as Buffer, at, ...rest),
+  );
+  syncBuiltinESMExports();
+  const told = await recover(directory, '--out', file).finally(() => {
+    shortened.mock.restore();
+    syncBuiltinESMExports();
+  });
+  assert.equal(told.code, 0, told.said);
+  assert.equal(String(linesOf(readFileSync(file, 'utf8'))[0].siblings[0].value).length, 2_000_000);
+});
+
+longTest('^C removes the copy of the directory', async (t) => {
+  const [directory, work] = [await directoryWithLongValue(t), freshDirectory()];
+  // This server never answers, so the tool waits with its copy open.
+  let isCompared = false;
+  const silent = createServer((socket) => {
+    socket.on('error', () => {});
+    socket.on('data', (bytes) => (bytes.includes('ALLKEYS') ? socket.write('+OK\r\n') : (isCompared = true)));
+  });
+  await once(silent.listen(0, '127.0.0.1'), 'listening');
+  atEnd(t, () => silent.close());
+  const to = `127.0.0.1:${(silent.address() as AddressInfo).port}`;
+  const tool = launchTool(t, ['recover', directory, '--work', work, '--to', to]);
+  await eventually(() => assert.ok(isCompared && readdirSync(work).length === 1));
+  tool.signal('SIGINT');
+  const { code } = await tool.exited();
+  assert.deepEqual([code, readdirSync(work)], [130, []]);
 });
 
 test('damage is reported and the rest is read; wrong use has its own exit code', async (t) => {

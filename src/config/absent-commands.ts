@@ -27,6 +27,9 @@ const SUBCOMMANDS = new Set(
 /** How the commands of the modules that come with Redis 8 begin. */
 const OF_MODULE = /^_?(bf|cf|cms|ft|json|search|tdigest|timeseries|topk|ts)\.\w/;
 
+/** Matches what the modules of JSON, Bloom filters and search have beyond Gramme's commands and `SEARCH`. */
+const REST_OF_MODULES = /^(\w+\.debug|ft\.(_\w+|(safe)?add|del|m?get|internal_update|cursor\|(gc|profile)))(\||$)/;
+
 const CATEGORIES = new Set(['array', 'cms', 'cuckoo', 'tdigest', 'timeseries', 'topk']);
 
 /** @param name in lower case: `psync`, `cluster|migration` or `@json` */
@@ -34,6 +37,10 @@ export function isAbsent(name: string): boolean {
   if (name.startsWith('@')) return CATEGORIES.has(name.slice(1));
   return COMMANDS.has(name.split('|')[0]) || SUBCOMMANDS.has(name) || OF_MODULE.test(name);
 }
+
+/** Returns true if a name that Gramme lacks only looks like a command of a module that is built into Gramme. */
+export const isMistyped = (name: string): boolean =>
+  /^(bf|ft|json)\./.test(name) && !SEARCH.test(name.split('|')[0]) && !REST_OF_MODULES.test(name);
 
 /** The type of Redis 8 that a command belongs to, if Gramme lacks it. @param name in lower case */
 export function absentTypeOf(name: string): string | null {

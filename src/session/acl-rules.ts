@@ -6,7 +6,7 @@
  * against the patterns of keys and channels.
  */
 import { globMatch } from '../base/glob.ts';
-import { isAbsent } from '../config/absent-commands.ts';
+import { isAbsent, isMistyped } from '../config/absent-commands.ts';
 import type { Argv } from '../resp/argv.ts';
 
 /** Categories of commands in Redis's order. */
@@ -61,7 +61,7 @@ export class BadRule extends Error {
   }
 }
 
-const UNKNOWN = 'Unknown command or category name in ACL';
+export const UNKNOWN = 'Unknown command or category name in ACL';
 const BY_DATABASE = 'Users can not be restricted to databases';
 const SYNTAX = 'Syntax error';
 const OF_SUBCOMMAND = 'Allowing first-arg of a subcommand is not supported';
@@ -90,6 +90,8 @@ export class Selector {
   allCommands = false;
   allKeys = false;
   allChannels: boolean;
+  /** A rule that was ignored although no server has its command. Files may hold one, since older releases took it. */
+  typo: string | null = null;
   private readonly catalogue: Catalogue;
   /** For each command id, 1 if the command is allowed. */
   private readonly commands: Uint8Array;
@@ -168,7 +170,8 @@ export class Selector {
     else if (word === 'nocommands' || word === '-@all') this.resetCommands(false);
     else if (rule[0] === '~' || rule[0] === '%') this.addKeys(rule);
     else if (rule[0] === '&') this.addChannels(rule.slice(1));
-    else if (/^[+-]/.test(rule) && isAbsent(word.slice(1)) && !this.isOffered(word.slice(1))) return;
+    else if (/^[+-]/.test(rule) && isAbsent(word.slice(1)) && !this.isOffered(word.slice(1)))
+      this.typo ??= isMistyped(word.slice(1)) ? word : null;
     // Valkey writes `alldbs` for every user. In Gramme every user has access to all databases anyway.
     else if (word === 'alldbs') return;
     else if (word === 'resetdbs' || word.startsWith('db=')) throw new BadRule(BY_DATABASE);

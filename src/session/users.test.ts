@@ -7,6 +7,7 @@ import { denialOf } from '../commands/core/acl-check.ts';
 import { CommandTable } from '../commands/core/table.ts';
 import { COMMANDS } from '../commands/index.ts';
 import { Config, parseConfigText } from '../config/config.ts';
+import type { Log } from '../ports/log.ts';
 import { Argv } from '../resp/argv.ts';
 import { QuietLog } from '../sim/world/quiet-log.ts';
 import { CATEGORIES } from './acl-rules.ts';
@@ -15,10 +16,17 @@ import { Users } from './users.ts';
 const quietLog = new QuietLog();
 const table = new CommandTable(COMMANDS);
 
-function usersOf(text = '', aclFile = ''): Users {
+function usersOf(text = '', aclFile = '', log: Log = quietLog): Users {
   const config = new Config(parseConfigText(Buffer.from(text).latin1Slice(), () => []));
   config.aclFile = { read: () => aclFile, write: async () => {} };
-  return new Users(config, table, quietLog);
+  return new Users(config, table, log);
+}
+
+function warningsOf(text: string, aclFile = ''): string {
+  const warnings: string[] = [];
+  const warn = (fields: object, message: string) => void warnings.push(`${message} ${JSON.stringify(fields)}`);
+  usersOf(text, aclFile, { debug() {}, info() {}, warn, error: warn });
+  return warnings.join('\n');
 }
 
 function may(users: Users, name: string, line: string): boolean {
@@ -205,4 +213,26 @@ test('odd names and patterns are read back as they were given, or are refused', 
 
 test('DDEL needs the right to read, since its context shows the sums of a counter', () => {
   assert.ok(!may(usersOf('user a +@all %W~*'), 'a', 'ddel k'));
+});
+
+test('a start warns if a line of the default user overrides requirepass', () => {
+  const line = 'user default on >old ~* &* +@all';
+  assert.match(warningsOf(`${line}\nrequirepass new`), /requirepass has no effect/);
+  assert.match(warningsOf('aclfile users.acl\nrequirepass new', line), /requirepass has no effect/);
+  for (const text of [line, 'requirepass new', `${line}\nrequirepass old`]) assert.equal(warningsOf(text), '');
+});
+
+test('a mistyped command of JSON, Bloom or search is refused, but a file with it still loads', () => {
+  const users = usersOf();
+  for (const typo of ['-json.dell', '+BF.AD', '-ft.dropindx', '-ft.cursor|reed', '(~* -json.dell)']) {
+    assert.throws(() => users.change('app', ['on', typo]), /Unknown command/, typo);
+    assert.match(warningsOf(`user app on ${typo}`), /no command.*"app"/, typo);
+    assert.match(warningsOf('aclfile users.acl', `user app on ${typo}`), /no command.*"app"/, typo);
+    assert.equal(users.define('stored', `on ${typo}`), null);
+    users.change('stored', ['+get']);
+  }
+  assert.equal(users.get('app'), undefined);
+  const known = '-json.del -json.debug -bf.debug -ft.sugadd -ft._createifnx -ft.cursor|gc -_ft.debug -ts.add +psync';
+  users.change('app', known.split(' '));
+  assert.equal(warningsOf(`user app on ${known}`), '');
 });

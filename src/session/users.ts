@@ -11,7 +11,7 @@ import { GrammeError, outOfMemory } from '../base/errors.ts';
 import type { Config } from '../config/config.ts';
 import { trimBlanks } from '../config/file-text.ts';
 import type { Log } from '../ports/log.ts';
-import { BadRule, type Catalogue, hasBlanks, Selector } from './acl-rules.ts';
+import { BadRule, type Catalogue, hasBlanks, Selector, UNKNOWN } from './acl-rules.ts';
 import type { Client } from './client.ts';
 import { PATTERN } from './subscriptions.ts';
 
@@ -27,6 +27,7 @@ const NO_SUCH_PASSWORD = 'The password you are trying to remove from the user do
 const ENDS_SELECTOR = "A pattern in a selector can't end with ')'. Write '[)]' instead";
 const DUPLICATE = 'Duplicate user found. A user can only be defined once in config files';
 const NOTHING_CHANGED = 'WARNING: ACL errors detected, no change to the previously active ACL rules was performed';
+const OVERRIDDEN = "requirepass has no effect, because a line 'user default' overrides it: remove one of the two";
 const DEFAULT = 'default';
 const EVERYTHING = ['+@all', '~*', '&*', 'on', 'nopass'];
 /** The memory of each selector of a user, and of each of its rules and passwords beside the text, in bytes. */
@@ -203,6 +204,8 @@ export class Users {
     this.default = this.usualDefault();
     this.byName.set(DEFAULT, this.default);
     this.loadConfigured();
+    if (config.get('requirepass') !== '' && !this.default.isPassword(config.get('requirepass')))
+      log.warn({}, OVERRIDDEN);
     config.onChange('requirepass', () => {
       this.setRequired(this.default);
       this.updateAllRights();
@@ -301,6 +304,7 @@ export class Users {
     for (const rule of joined(words)) {
       try {
         draft.set(rule);
+        if (draft.selectors.some(({ typo }) => typo !== null)) throw new BadRule(UNKNOWN);
       } catch (error) {
         if (!(error instanceof BadRule)) throw error;
         throw new BadRule(`Error in ACL SETUSER modifier '${rule}': ${error.message}`);
@@ -333,6 +337,8 @@ export class Users {
 
   /** Adds a user, or replaces its rules. Clients that are logged in as the user get the new permissions at once. */
   private put(draft: User): void {
+    for (const { typo } of draft.selectors)
+      if (typo !== null) this.log.warn({ user: draft.name, rule: typo }, 'an ACL rule names no command: correct it');
     const user = this.byName.get(draft.name);
     if (user !== this.default) this.budget.add(draft.bytes - (user?.bytes ?? 0));
     if (user === undefined) this.byName.set(draft.name, draft);

@@ -201,8 +201,10 @@ export async function change(nodes: Nodes, db: number, key: string, what: z.infe
       if (what.deadline === 0) await ask(node, 'PERSIST', key);
       else await ask(node, 'PEXPIREAT', key, String(what.deadline));
       return;
-    case 'set-field':
-      return replace(['HGET', key, what.name], what.old, ['HSET', key, what.name, what.value]);
+    case 'set-field': {
+      const write = what.old === null ? ['HSET', key] : ['HSETEX', key, 'FXX', 'KEEPTTL', 'FIELDS', '1'];
+      return replace(['HGET', key, what.name], what.old, [...write, what.name, what.value]);
+    }
     case 'remove-field':
       return done(await ask(node, 'HDEL', key, what.name));
     case 'add-member':
@@ -249,12 +251,12 @@ async function unlessChanged(
 
 /**
  * Runs the commands in a transaction.
- * @param conflict the error text for the case that a watched key has changed
+ * @param conflict the error text for the case that a watched key has changed, or the first command has done nothing
  */
 async function transact(node: ToolConnection, commands: string[][], conflict: string): Promise<void> {
   for (const command of [['MULTI'], ...commands]) await ask(node, command);
   const replies = (await ask(node, 'EXEC')) as Reply[] | null;
-  if (replies === null) throw new Refused(conflict);
+  if (replies === null || replies[0] === 0) throw new Refused(conflict);
   const failed = replies.find((reply) => reply instanceof Error);
   if (failed !== undefined) throw new Refused(failed.message);
 }

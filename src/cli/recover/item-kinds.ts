@@ -5,12 +5,13 @@
  */
 import { formatDouble, parseDouble } from '../../base/double.ts';
 import { hash52 } from '../../base/hash.ts';
-import { decodeParts, idIn, idText, makeId } from '../../crdt/collections/stream.ts';
+import { decodeParts, idIn, idText } from '../../crdt/collections/stream.ts';
 import { nameIn } from '../../crdt/core/hashed-fields.ts';
 import type { Item } from '../../crdt/core/items.ts';
 import { BLOOM, DOCUMENT, HASH, LIST, SET, STREAM, ZSET } from '../../crdt/core/kinds.ts';
 import type { Reply, Words } from '../client/connection.ts';
-import { pairs } from '../client/node-options.ts';
+import { listOf, pairs } from '../client/node-options.ts';
+import { idOf } from '../migrate/stream-groups.ts';
 
 /** This many elements of a list are read at once. */
 const PAGE_ELEMENTS = 1000;
@@ -21,11 +22,12 @@ const PAGE_ELEMENTS = 1000;
  */
 export type Comparison = 'same' | 'nothing' | 'beside' | 'instead';
 
+export type Described = Record<string, string | number | string[]>;
 export type Ask = (...args: Words[]) => Promise<Reply>;
 
 interface ItemKind {
   /** Returns the item's fields for printing. Their strings have one character per byte. */
-  describe(item: Item): Record<string, string | number | string[]>;
+  describe(item: Item): Described;
   /**
    * Reads what is needed of the cluster's collection, and returns a function that compares batches of items with it.
    * That function must be given the batches in order.
@@ -122,23 +124,36 @@ export const KINDS: Readonly<Record<number, ItemKind>> = {
     addCommand: (key, { data }) => ['RPUSH', key, data],
   },
 
-  // An entry can be added only while its id is above the stream's last id.
+  // An entry can be added only while its id is above the stream's last id. The item without a field is the stream's
+  // state: the dump of an empty stream or else '', the last id, and each group's name and position.
   [STREAM]: {
-    describe: ({ field, data }) => ({ id: idText(idIn(field)), fields: decodeParts(data) }),
-    readFromCluster: async (ask, key) => {
-      const [ms, seq] = String(pairs(await ask('XINFO', 'STREAM', key))['last-generated-id']).split('-');
-      const last = makeId(BigInt(ms), BigInt(seq));
-      return (items) =>
-        Promise.all(
-          items.map(async ({ field, data }) => {
-            const id = idIn(field);
-            if (id > last) return 'nothing';
-            const found = (await ask('XRANGE', key, idText(id), idText(id))) as [string, string[]][];
-            const parts = JSON.stringify(decodeParts(data));
-            return found.some(([, there]) => JSON.stringify(there) === parts) ? 'same' : 'instead';
-          }),
-        );
+    describe: ({ field, data }): Described => {
+      const parts = decodeParts(data);
+      return field === '' ? { lastId: parts[1], groups: parts.slice(2) } : { id: idText(idIn(field)), fields: parts };
     },
-    addCommand: (key, { field, data }) => ['XADD', key, idText(idIn(field)), ...decodeParts(data)],
+    readFromCluster: async (ask, key) => {
+      const last = idOf(pairs(await ask('XINFO', 'STREAM', key))['last-generated-id']);
+      const compare = async ({ field, data }: Item): Promise<Comparison> => {
+        const parts = decodeParts(data);
+        if (field === '') {
+          const names = listOf(await ask('XINFO', 'GROUPS', key)).map(({ name }) => name);
+          const hasGroups = parts.slice(2).every((name, i) => i % 2 === 1 || names.includes(name));
+          return hasGroups && idOf(parts[1]) <= last ? 'same' : 'instead';
+        }
+        const id = idIn(field);
+        if (id > last) return 'nothing';
+        const found = (await ask('XRANGE', key, idText(id), idText(id))) as [string, string[]][];
+        return found.some(([, there]) => JSON.stringify(there) === JSON.stringify(parts)) ? 'same' : 'instead';
+      };
+      return (items) => Promise.all(items.map(compare));
+    },
+    addCommand: (key, { field, data }) =>
+      field === ''
+        ? ['RESTORE', key, '0', decodeParts(data)[0]]
+        : ['XADD', key, idText(idIn(field)), ...decodeParts(data)],
   },
 };
+
+/** Returns true for the state of a stream that has entries, which no single command can add. */
+export const isOnlyListed = (type: number, { field, data }: Item): boolean =>
+  type === STREAM && field === '' && decodeParts(data)[0] === '';

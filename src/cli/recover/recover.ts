@@ -38,7 +38,7 @@ import {
 } from '../client/node-options.ts';
 import { UsageError } from '../client/usage-error.ts';
 import { askForAllKeys } from '../migrate/key-reader.ts';
-import { type Comparison, KINDS, siblingCommand } from './item-kinds.ts';
+import { type Comparison, type Described, isOnlyListed, KINDS, siblingCommand } from './item-kinds.ts';
 import { exitAtSignals } from './restore.ts';
 import {
   openSalvage,
@@ -69,7 +69,7 @@ export type Outcome = (typeof OUTCOMES)[number];
 // ---------------------------------------------------------------------- lines
 
 /** Applies `printable` to all strings of an object. */
-function printableFields(fields: Record<string, string | number | string[]>): object {
+function printableFields(fields: Described): object {
   const value = (x: string | number | string[]) =>
     typeof x === 'string' ? printable(x) : Array.isArray(x) ? x.map(printable) : x;
   return Object.fromEntries(Object.entries(fields).map(([name, x]) => [name, value(x)]));
@@ -324,7 +324,9 @@ async function readKnownCollection(
   const [shows, seen] = await Promise.all([cluster.ask('TYPE', key), cluster.seen(key)]);
   const isAbsent = shows === TYPE_NAMES[NONE];
   if (shows === TYPE_NAMES[type]) return { seen, isAbsent, look: await KINDS[type].readFromCluster(cluster.ask, key) };
-  return { seen, isAbsent, look: async (items) => items.map(() => (isAbsent ? 'nothing' : 'instead')) };
+  const look = async (items: readonly Item[]) =>
+    items.map((x) => (isAbsent && !isOnlyListed(type, x) ? 'nothing' : 'instead'));
+  return { seen, isAbsent, look };
 }
 
 function unknownCollection(error: Error): KnownCollection {

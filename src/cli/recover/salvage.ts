@@ -19,7 +19,8 @@ import { msOfHlc } from '../../causality/clock.ts';
 import type { Dot } from '../../causality/dot.ts';
 import { nameOf } from '../../cluster/leases/lock-table.ts';
 import { deadlineOfField } from '../../crdt/collections/field-expiry.ts';
-import { firstRank } from '../../crdt/collections/stream.ts';
+import { encodeParts, firstRank, idText, isEntry, lastIdOf, topId } from '../../crdt/collections/stream.ts';
+import { indexOfStream } from '../../crdt/collections/stream-index.ts';
 import type { Entry } from '../../crdt/core/entry.ts';
 import { listOf, shownOf } from '../../crdt/core/item-counter.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
@@ -35,6 +36,7 @@ import { longSuffixes } from '../../platform/sqlite/long-batches.ts';
 import type { Log } from '../../ports/log.ts';
 import { framePayload } from '../../rdb/encoding.ts';
 import { writeFilter } from '../../rdb/filters.ts';
+import { dumpValue } from '../../rdb/values.ts';
 import { POSITIONS } from '../../ring/position.ts';
 import { readRecord } from '../../store/journal/records.ts';
 import type { Database, KeyPlace } from '../../store/keyspace/database.ts';
@@ -364,9 +366,11 @@ export function salvageKey(o: StoredKey, db: number): SalvagedKey | null {
         isLarge: isLarge || o.type === BLOOM,
         batches: () => asOneItem(items, key.deadline),
       };
-    // The items before a stream's entries describe the stream itself, and are skipped.
-    const first = o.type === STREAM ? firstRank(items) : 0;
-    return { ...key, type: o.type, isLarge, batches: () => batchesOf(items, first, key.deadline, o.fieldDeadlines) };
+    if (o.type === STREAM) {
+      const dump = topId(items) === null ? Buffer.concat(atOnce(dumpValue(o, 0, 0))).latin1Slice() : '';
+      return { ...key, type: STREAM, isLarge, batches: () => batchesOfStream(items, dump, key.deadline) };
+    }
+    return { ...key, type: o.type, isLarge, batches: () => batchesOf(items, 0, key.deadline, o.fieldDeadlines) };
   }
   const { counter, siblings } = siblingsOf(o);
   return siblings.length === 0 ? null : { ...key, type: STRING, counter, siblings };
@@ -381,6 +385,18 @@ function* asOneItem(items: Items, deadline: number): Generator<SalvagedItem[]> {
     items.kind === BLOOM_ITEMS ? framePayload((w) => atOnce(writeFilter(w, items))).latin1Slice() : documentText(items);
   const entries = [...items.all()].flatMap(listOf);
   yield [{ item: { field: '', data, num: 0 }, ownDeadline: 0, ...writeInfoOf(entries, deadline) }];
+}
+
+/** Yields a stream's entries, and then its state (`item-kinds`) unless the entries alone would restore that. */
+function* batchesOfStream(items: Items, dump: string, deadline: number): Generator<SalvagedItem[]> {
+  yield* batchesOf(items, firstRank(items), deadline, null);
+  const groups = indexOfStream(items).all();
+  if (groups.length === 0 && topId(items) === lastIdOf(items)) return;
+  const positions = groups.flatMap((group) => [group.name, idText(group.safeLastId())]);
+  const own: Entry[] = [];
+  items.leaves.walk(0, 1, (head) => !isEntry(head.field) && own.push(head) > 0);
+  const item = { field: '', data: encodeParts([dump, idText(lastIdOf(items)), ...positions]), num: 0 };
+  yield [{ item, ownDeadline: 0, ...writeInfoOf(own.flatMap(listOf), deadline) }];
 }
 
 function writeInfoOf(entries: readonly Entry[], deadline: number): WriteInfo {
