@@ -10,7 +10,7 @@ import * as fs from 'node:fs';
 import * as path from 'node:path';
 import type { Redis } from 'ioredis';
 import { parseDouble } from '../../src/base/double.ts';
-import { ByteStream } from '../../src/cli/redis-files/byte-stream.ts';
+import { ByteStream } from '../../src/cli/client/byte-stream.ts';
 import { readSnapshot } from '../../src/cli/redis-files/rdb-reader.ts';
 import type { Directives } from '../../src/index.ts';
 import { SLOTS, slotOf } from '../../src/ring/slots.ts';

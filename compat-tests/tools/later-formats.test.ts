@@ -11,7 +11,7 @@ import * as net from 'node:net';
 import * as path from 'node:path';
 import RedisParser from 'redis-parser';
 import { ByteReader } from '../../src/base/bytes.ts';
-import { ByteStream } from '../../src/cli/redis-files/byte-stream.ts';
+import { ByteStream } from '../../src/cli/client/byte-stream.ts';
 import { HashTemplates } from '../../src/cli/redis-files/hash-templates.ts';
 import { readSnapshot } from '../../src/cli/redis-files/rdb-reader.ts';
 import { crc64 } from '../../src/rdb/encoding.ts';

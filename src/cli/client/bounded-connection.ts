@@ -1,16 +1,17 @@
 /**
- * A connection for commands that a person types. A reply may have any size, so the connection reads only the beginning
- * of a long reply and then closes. To show replies as `redis-cli` does, it distinguishes status replies from strings,
- * and keeps all digits of an integer.
+ * A connection for commands that a person types. A reply may have any size, so by default the connection reads only
+ * the beginning of a long reply and then closes. To show replies as `redis-cli` does, it distinguishes status replies
+ * from strings, and keeps all digits of an integer.
  */
 import type { Socket } from 'node:net';
+import { type ByteReader, TruncatedError } from '../../base/bytes.ts';
+import { ByteStream, EarlyEndError } from './byte-stream.ts';
 import type { Reply, Words } from './connection.ts';
 import { inWords } from './dial.ts';
 
 /** The limits of what is read of one reply: its bytes, its values, and the nesting of its arrays. */
-const MAX_REPLY_BYTES = 256 * 1024;
-const MAX_REPLY_VALUES = 5000;
-const MAX_REPLY_DEPTH = 32;
+const LIMITS = { bytes: 256 * 1024, values: 5000, depth: 32 };
+export const CLOSED = 'the server closed the connection';
 
 /**
  * A RESP2 value. Text has one character per byte. In a truncated reply, an array may have fewer items than `length`.
@@ -26,96 +27,84 @@ export interface BoundedReply {
   isCut: boolean;
 }
 
-export const LINES = { '+': 'status', '-': 'error', ':': 'integer' } as const;
+const LINES = { '+': 'status', '-': 'error', ':': 'integer' } as const;
 
-/** Parses as much of one reply as the given bytes contain. */
-class ReplyReader {
-  /** Why the reader has stopped before the reply's end: the bytes ran out, or a limit was reached. */
-  stop: 'bytes' | 'limit' | null = null;
-  private readonly bytes: string;
-  private at = 0;
-  private values = 0;
+/** Parses one reply, as far as the limits allow. Throws `TruncatedError` if more bytes are needed. */
+function readReply(r: ByteReader, limits: typeof LIMITS): BoundedReply {
+  const bytes = r.buf.subarray(0, r.pos + limits.bytes);
+  const mayGrow = bytes.length - r.pos < limits.bytes;
+  let isCut = false;
+  let values = 0;
 
-  constructor(bytes: string) {
-    this.bytes = bytes;
+  /** Returns the text up to `end`, and skips the line break there. */
+  function upTo(end: number): string {
+    isCut ||= end + 2 > bytes.length;
+    if (isCut && mayGrow) throw new TruncatedError();
+    const text = bytes.toString('latin1', r.pos, end);
+    r.pos = Math.min(end + 2, bytes.length);
+    return text;
   }
 
-  /** Reads the next value. Returns null if no part of the value could be read. */
-  value(depth = 0): Value | null {
-    if (++this.values > MAX_REPLY_VALUES || depth > MAX_REPLY_DEPTH) this.stop = 'limit';
-    else if (this.at >= this.bytes.length) this.stop = 'bytes';
-    if (this.stop !== null) return null;
-    const sign = this.bytes[this.at++];
-    const end = this.bytes.indexOf('\r\n', this.at);
-    const line = this.upTo(end < 0 ? this.bytes.length : end);
-    if (sign === '+' || sign === '-' || sign === ':') return { kind: LINES[sign], text: line };
-    if (sign !== '$' && sign !== '*') throw new Error('the reply is not RESP2');
-    if (this.stop !== null) return null;
-    const length = Number(line);
+  /** Returns null if no part of the next value could be read. */
+  function value(depth: number): Value | null {
+    isCut ||= ++values > limits.values || depth > limits.depth;
+    if (isCut) return null;
+    const end = bytes.indexOf('\r\n', r.pos);
+    const line = upTo(end < 0 ? bytes.length : end);
+    const [sign, text] = [line[0], line.slice(1)];
+    if (sign === '+' || sign === '-' || sign === ':') return { kind: LINES[sign], text };
+    if (isCut) return null;
+    const length = Number(text);
+    if ((sign !== '$' && sign !== '*') || !Number.isInteger(length)) throw new Error('the reply is not RESP2');
     if (length < 0) return { kind: 'nil' };
-    if (sign === '$') return { kind: 'string', text: this.upTo(this.at + length) };
+    if (sign === '$') return { kind: 'string', text: upTo(r.pos + length) };
     const items: Value[] = [];
-    while (items.length < length && this.stop === null) {
-      const item = this.value(depth + 1);
+    while (items.length < length && !isCut) {
+      const item = value(depth + 1);
       if (item !== null) items.push(item);
     }
     return { kind: 'array', length, items };
   }
 
-  /** Returns the text up to `end`, and skips the line break there. */
-  private upTo(end: number): string {
-    const text = this.bytes.slice(this.at, end);
-    this.at = end + 2;
-    if (this.at > this.bytes.length) this.stop = 'bytes';
-    return text;
-  }
+  const whole = value(0);
+  if (whole === null) throw new Error('the reply is not RESP2');
+  return { value: whole, isCut };
 }
 
 /** A connection that runs one command at a time, and limits the size of each reply. */
 export class BoundedConnection {
   private readonly socket: Socket;
-  private received = '';
-  private waiting: { resolve: (reply: BoundedReply) => void; reject: (error: Error) => void } | null = null;
-  private failure: Error | null = null;
+  private readonly replies: ByteStream;
+  private readonly limits: typeof LIMITS;
 
-  constructor(socket: Socket) {
+  constructor(socket: Socket, limits = LIMITS) {
     this.socket = socket;
-    socket.on('data', (data: Buffer) => this.onData(data));
-    socket.on('error', (error) => this.fail(new Error(inWords(error))));
-    socket.on('close', () => this.fail(new Error('the server closed the connection')));
-  }
-
-  private onData(data: Buffer): void {
-    this.received = (this.received + data.latin1Slice()).slice(0, MAX_REPLY_BYTES);
-    const reader = new ReplyReader(this.received);
-    try {
-      const value = reader.value();
-      if (value === null || (reader.stop === 'bytes' && this.received.length < MAX_REPLY_BYTES)) return;
-      this.received = '';
-      this.waiting?.resolve({ value, isCut: reader.stop !== null });
-      if (reader.stop !== null) this.close();
-    } catch (error) {
-      this.fail(error as Error);
-    }
-  }
-
-  private fail(error: Error): void {
-    this.failure ??= error;
-    this.waiting?.reject(this.failure);
-    this.close();
+    this.replies = new ByteStream(socket);
+    this.limits = limits;
+    // The next read reports the error.
+    socket.on('error', () => {});
   }
 
   /**
-   * Sends a command, and resolves with its reply, even if that is an error. After the timeout it rejects and
-   * disconnects.
+   * Sends a command, and resolves with its reply, even if that is an error. The arguments have one character per byte.
+   * @param timeoutMs the time after which the call rejects and disconnects; 0 for no limit
    */
   send(timeoutMs: number, args: readonly string[]): Promise<BoundedReply> {
-    if (this.failure !== null) return Promise.reject(this.failure);
-    const timer = setTimeout(() => this.fail(new Error(`no answer in ${timeoutMs / 1000} s`)), timeoutMs);
-    return new Promise<BoundedReply>((resolve, reject) => {
-      this.waiting = { resolve, reject };
-      this.socket.write(`*${args.length}\r\n${args.map((a) => `$${a.length}\r\n${a}\r\n`).join('')}`, 'latin1');
-    }).finally(() => clearTimeout(timer));
+    const giveUp = () => this.socket.destroy(new Error(`no answer in ${timeoutMs / 1000} s`));
+    const timer = timeoutMs > 0 ? setTimeout(giveUp, timeoutMs) : undefined;
+    this.socket.write(`*${args.length}\r\n${args.map((a) => `$${a.length}\r\n${a}\r\n`).join('')}`, 'latin1');
+    return this.next().finally(() => clearTimeout(timer));
+  }
+
+  /** Resolves with the next reply, or with a message that the server pushes. */
+  async next(): Promise<BoundedReply> {
+    const reply = await this.replies
+      .parse((r) => readReply(r, this.limits))
+      .catch((error) => {
+        throw new Error(error instanceof EarlyEndError ? CLOSED : inWords(error));
+      });
+    if (reply.isCut) this.close();
+    return reply;
   }
 
   /** Sends a command that only has to succeed, such as `AUTH`. Rejects on an error reply. */

@@ -3,7 +3,6 @@
  * also works with nodes of 0.4.0.
  */
 import {
-  connectTo,
   listOf,
   pairs,
   printLine,
@@ -13,7 +12,7 @@ import {
   type Target,
   withNode,
 } from '../client/node-options.ts';
-import { askNode, statusOf } from './status.ts';
+import { clusterStatus } from './status.ts';
 import { QUORUM_SETTINGS, reasonsNotToStop, type StopReason } from './stop-reasons.ts';
 
 /** The timeout for each reply of a node, and the pause between two checks, in ms. */
@@ -41,12 +40,7 @@ export async function whyNotStop(target: Target): Promise<StopReason[]> {
   );
   const id = String(listOf(ring['nodes']).find((node) => node['state'] === 'self')?.['id']);
   const infos = new Map<string, Record<string, string>>();
-  const status = await statusOf(ring, `${target.host}:${target.port}`, async (address) => {
-    const node = await connectTo(target, address);
-    const answers = await askNode(node).finally(() => node.close());
-    infos.set(answers.info['node_id'], answers.info);
-    return answers;
-  });
+  const status = await clusterStatus(target, { onInfo: (info) => infos.set(info['node_id'], info) });
   const self = status.nodes.find((node) => node.id === id);
   if (!self?.up) throw new Error(`the node does not report its state (${self?.reason ?? 'it is not in its own ring'})`);
   return reasonsNotToStop({ id, status, infos, settings });

@@ -53,7 +53,7 @@ export interface Answers {
 /** The state and the callback of a caller that polls the nodes repeatedly. */
 interface Watcher {
   /** The events that the nodes have reported earlier, by node id. */
-  events: ReadonlyMap<string, NodeEvents>;
+  events?: ReadonlyMap<string, NodeEvents>;
   /** Receives the node's `INFO` before any further request is sent to the node. */
   onInfo(info: Record<string, string>): void;
 }
@@ -68,7 +68,7 @@ export async function askNode(node: Pick<ToolConnection, 'ask'>, watcher?: Watch
     node.ask(ANSWER_MS, 'DYNAMO', 'HINTS'),
     askSites(node, info, ANSWER_MS),
     askGroups(node, info, ANSWER_MS),
-    askEvents(node, info, ANSWER_MS, watcher?.events.get(info['node_id'])),
+    askEvents(node, info, ANSWER_MS, watcher?.events?.get(info['node_id'])),
   ]);
   return { clockOffset, info, ring: pairs(ring), hints: pairs(hints), sites, groups, events };
 }
@@ -129,11 +129,11 @@ function nodeStatus(about: Fields, answers: Answers | null, reason: Reason | '')
   };
 }
 
-export async function clusterStatus(target: Target): Promise<ClusterStatus> {
+export async function clusterStatus(target: Target, watcher?: Watcher): Promise<ClusterStatus> {
   const ring = await withNode(target, async (node) => pairs(await node.call('DYNAMO', 'RING')));
   return statusOf(ring, `${target.host}:${target.port}`, async (address) => {
     const node = await connectTo(target, address);
-    return askNode(node).finally(() => node.close());
+    return askNode(node, watcher).finally(() => node.close());
   });
 }
 
@@ -321,9 +321,8 @@ export async function status(target: StatusOptions): Promise<boolean> {
     s.waits.flatMap(({ what, advice }, i) => (i === 0 ? [what, `  ${advice}`] : [what])),
   );
   for (const { what, advice } of s.problems) printLines('problem', [what, ...advice.split('\n')]);
-  for (const { what, advice } of s.warnings) printLine(`warning        ${what}\n               ${advice}`);
-  for (const { what, advice, line } of s.advice)
-    printLine(`advice         ${what}\n               ${advice}:\n               ${line}`);
+  for (const { what, advice } of s.warnings) printLines('warning', [what, advice]);
+  for (const { what, advice, line } of s.advice) printLines('advice', [what, `${advice}:`, line]);
   printLine(`verdict        ${verdict(s)}`);
   return s.ok;
 }

@@ -5,14 +5,13 @@
  * the server stores or prints the value, nor on the order in which it lists the members of a set or hash.
  */
 import { createHash, type Hash } from 'node:crypto';
-import { parseDouble } from '../../base/double.ts';
 import { BLOOM, DOCUMENT, TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import { DamagedHllError, HyperLogLog, MAX_HLL_BYTES } from '../../crdt/strings/hyperloglog.ts';
 import { FRAME_BYTES } from '../../rdb/encoding.ts';
 import { headerOf, readHeader } from '../../rdb/filters.ts';
 import type { Reply } from '../client/connection.ts';
 import { listOf, pairs } from '../client/node-options.ts';
-import { type Call, deadlinesOf, scanPages } from '../migrate/large-values.ts';
+import { type Call, deadlinesOf, LENGTHS, rankedPages, scanPages, streamPages } from '../migrate/large-values.ts';
 import { PageSize } from '../migrate/page-size.ts';
 import { hasMessage, pendingPages } from '../migrate/stream-groups.ts';
 
@@ -80,9 +79,9 @@ export class ValueReader {
     return { 'its value': this.hash.digest('base64'), ...more };
   }
 
-  private async pageSize(lengthCommand: string): Promise<PageSize> {
+  private async pageSize(type: string): Promise<PageSize> {
     if (this.bytes <= PAGE_BYTES) return new PageSize(1);
-    return new PageSize(this.bytes / Math.max(1, Number(await this.call(lengthCommand, this.key))));
+    return new PageSize(this.bytes / Math.max(1, Number(await this.call(LENGTHS[type], this.key))));
   }
 
   private async string(): Promise<void> {
@@ -94,23 +93,14 @@ export class ValueReader {
   }
 
   private async ranked(type: string): Promise<void> {
-    const isList = type === 'list';
-    const size = await this.pageSize(isList ? 'LLEN' : 'ZCARD');
-    const [name, ...options] = isList ? ['LRANGE'] : ['ZRANGE', 'WITHSCORES'];
-    for (let at = 0; ; ) {
-      const [words, count] = await size.read<string[]>((n) =>
-        this.call(name, this.key, String(at), String(at + n - 1), options),
-      );
-      at += count;
-      for (const [i, word] of words.entries()) add(this.hash, isList || i % 2 === 0 ? word : parseDouble(word));
-      if (words.length < (isList ? count : 2 * count)) return;
-    }
+    for await (const page of rankedPages(this.call, this.key, type, await this.pageSize(type)))
+      for (const { name, score } of page) add(this.hash, name, score);
   }
 
   private async unordered(type: string): Promise<Facts> {
     const { call, key } = this;
     const isHash = type === 'hash';
-    const size = await this.pageSize(isHash ? 'HLEN' : 'SCARD');
+    const size = await this.pageSize(type);
     const [values, deadlines] = [new Sum(), new Sum()];
     for await (const page of scanPages(call, key, type, size)) {
       const times = isHash && this.allowances.hasFieldTtls ? await deadlinesOf(call, key, page) : [];
@@ -127,16 +117,9 @@ export class ValueReader {
   /** Consumers without pending entries are left out, because a file of Redis may lack them. */
   private async stream(): Promise<Facts> {
     const { call, key } = this;
-    const size = await this.pageSize('XLEN');
     const { 'last-generated-id': last } = pairs(await call('XINFO', 'STREAM', key));
-    for (let from: string | null = '-'; from !== null; ) {
-      const start: string = from;
-      const [page, count] = await size.read<[string, string[]][]>((n) =>
-        call('XRANGE', key, start, '+', 'COUNT', String(n)),
-      );
+    for await (const page of streamPages(call, key, String(last), await this.pageSize('stream')))
       for (const [id, parts] of page) for (const word of [id, parts.length, ...parts]) add(this.hash, word);
-      from = page.length < count || page.at(-1)![0] === last ? null : `(${page.at(-1)![0]}`;
-    }
     const groups = new Sum();
     for (const { name, 'last-delivered-id': position } of listOf(await call('XINFO', 'GROUPS', key))) {
       const pending = createHash('sha1');

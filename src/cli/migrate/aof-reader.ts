@@ -8,7 +8,7 @@
 import * as fs from 'node:fs';
 import { type ByteReader, TruncatedError } from '../../base/bytes.ts';
 import { isTooNew } from '../../rdb/encoding.ts';
-import { ByteStream, EarlyEndError } from '../redis-files/byte-stream.ts';
+import { ByteStream, EarlyEndError } from '../client/byte-stream.ts';
 import { mayBeShortTrim } from '../redis-files/command-rewrites.ts';
 import { repeatedIn } from '../redis-files/duplicate-keys.ts';
 import { UnknownFormatError, USE_SCAN } from '../redis-files/later-formats.ts';

@@ -12,7 +12,7 @@ import type { Followers } from './followers.ts';
 import { login } from './key-reader.ts';
 import { OwnKeyError, type OwnKeys } from './own-keys.ts';
 import type { RedisReplica } from './redis-replica.ts';
-import { NOT_TOLD, SourceLag } from './source-lag.ts';
+import { NOT_TOLD, watchLag } from './source-lag.ts';
 import { isOf, type Source } from './sources.ts';
 import { isFunction, type TargetWriter } from './target-writer.ts';
 import { UnreplicatedGroups } from './unreplicated-groups.ts';
@@ -92,17 +92,13 @@ export class ChangeStream {
   async readFrom(replica: RedisReplica): Promise<void> {
     const { targetWriter, source, followers, expiries } = this;
     let isComplete = false;
-    const sourceLag = new SourceLag(source, replica, targetWriter, followers, (askedAt) => {
+    const stopWatching = watchLag(source, replica, targetWriter, followers, (askedAt) => {
       if (followers.isFinal(askedAt)) {
         isComplete = true;
         replica.close();
       } else if (this.hasRealDeadlines && expiries.isSettledSince(askedAt)) followers.onCaughtUp(source, askedAt);
     });
-    try {
-      await this.repeat(replica);
-    } finally {
-      sourceLag.stop();
-    }
+    await this.repeat(replica).finally(stopWatching);
     if (!isComplete) throw new Error('it closed the connection');
     await this.copyTheRest();
   }

@@ -304,7 +304,7 @@ export class EarlyExpiries {
         for (const place of some) this.suspects.delete(idOf(place));
       }
     } catch {
-      // `SourceLag` notices a source that does not answer.
+      // `source-lag` notices a source that does not answer.
     }
     this.hasUnread = this.suspects.size > 0;
   }

@@ -131,11 +131,15 @@ export function joinPages(type: string, count: number, pages: readonly Buffer[],
   return { value: Buffer.concat([head, ...pages]), version: isTimed ? TIMED_RDB_VERSION : RDB_VERSION };
 }
 
-/** Returns the deadlines of fields, 0 for none. A field that has expired since it was read gets a time long ago. */
+/**
+ * Returns the deadlines of fields, 0 for none. A field that has expired since it was read gets a time long ago. The list
+ * is empty for a server before Redis 7.4.
+ */
 export async function deadlinesOf(call: Call, key: string, page: readonly Element[]): Promise<number[]> {
   if (page.length === 0) return [];
   const names = page.map(({ name }) => name);
-  const times = (await call('HPEXPIRETIME', key, 'FIELDS', String(names.length), names)) as number[];
+  const none = (error: Error) => (isUnknownCommand(error) ? [] : Promise.reject(error));
+  const times = (await call('HPEXPIRETIME', key, 'FIELDS', String(names.length), names).catch(none)) as number[];
   return times.map((at) => (at === -1 ? 0 : Math.max(1, at)));
 }
 
@@ -150,11 +154,25 @@ export async function* scanPages(call: Call, key: string, type: string, size: Pa
   } while (cursor !== '0');
 }
 
-async function* listPages(call: Call, key: string, length: number, size: PageSize): AsyncGenerator<Element[]> {
-  for (let at = 0; at < length; ) {
-    const [words, count] = await size.read<string[]>((n) => call('LRANGE', key, String(at), String(at + n - 1)));
-    at += count;
-    yield elementsIn('list', words);
+/** Yields the elements of a list or sorted set in pages, in their order. */
+export async function* rankedPages(call: Call, key: string, type: string, size: PageSize): AsyncGenerator<Element[]> {
+  const [name, ...options] = type === 'list' ? ['LRANGE'] : ['ZRANGE', 'WITHSCORES'];
+  for (let at = 0, isFull = true; isFull; ) {
+    const [words, count] = await size.read<string[]>((n) => call(name, key, String(at), String(at + n - 1), options));
+    const page = elementsIn(type, words);
+    [at, isFull] = [at + count, page.length === count];
+    yield page;
+  }
+}
+
+/** Yields the entries of a stream in pages, up to the id `last`. */
+export async function* streamPages(call: Call, key: string, last: string, size: PageSize) {
+  for (let from = '-'; from !== `(${last}`; ) {
+    const [page, count] = await size.read<[string, string[]][]>((n) =>
+      call('XRANGE', key, from, last, 'COUNT', `${n}`),
+    );
+    yield page;
+    from = `(${page.length < count ? last : page.at(-1)![0]}`;
   }
 }
 
@@ -165,40 +183,30 @@ async function readCollection(
   type: string,
   length: number,
   size: PageSize,
+  isTimed = false,
 ): Promise<DumpedValue | null> {
-  const isTimed = type === 'hash' && (await hasDeadlines(call, key, size));
   const parts: Buffer[] = [];
   let count = 0;
-  for await (const page of type === 'list' ? listPages(call, key, length, size) : scanPages(call, key, type, size)) {
-    count += page.length;
-    parts.push(encodePage(page, isTimed ? await deadlinesOf(call, key, page) : null));
+  for await (const page of (type === 'list' ? rankedPages : scanPages)(call, key, type, size)) {
+    const deadlines = type === 'hash' ? await deadlinesOf(call, key, page) : [];
+    // A hash with any deadline has another encoding, so its reading begins again.
+    if (!isTimed && deadlines.some(Boolean)) return readCollection(call, key, type, length, size, true);
+    if ((count += page.length) > length) return null;
+    parts.push(encodePage(page, isTimed ? deadlines : null));
   }
   return count === length ? joinPages(type, count, parts, isTimed) : null;
-}
-
-async function hasDeadlines(call: Call, key: string, size: PageSize): Promise<boolean> {
-  try {
-    for await (const page of scanPages(call, key, 'hash', size))
-      if ((await deadlinesOf(call, key, page)).some(Boolean)) return true;
-  } catch (error) {
-    // `HPEXPIRETIME` exists since Redis 7.4.
-    if (!isUnknownCommand(error)) throw error;
-  }
-  return false;
 }
 
 async function readStream(call: Call, key: string, total: number, size: PageSize): Promise<DumpedValue | null> {
   const nodes: Buffer[] = [];
   let length = 0;
-  for (let from = '-'; length < total; ) {
-    const [page] = await size.read<[string, string[]][]>((n) => call('XRANGE', key, from, '+', 'COUNT', String(n)));
-    if (page.length === 0) return null;
+  const info = pairs(await call('XINFO', 'STREAM', key));
+  for await (const page of streamPages(call, key, String(info['last-generated-id']), size)) {
     const entries = page.map(([id, parts]) => ({ field: entryField(idOf(id)), data: encodeParts(parts), num: 0 }));
     for (const node of nodesOf((add) => entries.forEach(add))) nodes.push(encode((w) => writeNode(w, node)));
     length += page.length;
-    from = `(${page.at(-1)![0]}`;
   }
-  const info = pairs(await call('XINFO', 'STREAM', key));
+  if (length !== total) return null;
   const groups = await readGroups(call, key);
   const end = {
     length,

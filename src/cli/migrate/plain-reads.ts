@@ -9,7 +9,6 @@ import { DOCUMENT, TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import { writeDocument } from '../../rdb/documents.ts';
 import { encode, RDB_VERSION, writeString } from '../../rdb/encoding.ts';
 import { RDB } from '../../rdb/values.ts';
-import { isUnknownCommand } from '../client/connection.ts';
 import type { SnapshotKey } from '../redis-files/rdb-reader.ts';
 import { type Call, deadlinesOf, elementsIn, encodePage, joinPages } from './large-values.ts';
 
@@ -53,8 +52,7 @@ async function readWhole(call: Call, key: string, type: string, [name, ...args]:
   }
   const elements = elementsIn(type, reply);
   if (elements.length === 0) return MISSING;
-  const none = (error: Error) => (isUnknownCommand(error) ? [] : Promise.reject(error));
-  const deadlines = type === 'hash' ? await deadlinesOf(call, key, elements).catch(none) : [];
+  const deadlines = type === 'hash' ? await deadlinesOf(call, key, elements) : [];
   const isTimed = deadlines.some(Boolean);
   return joinPages(type, elements.length, [encodePage(elements, isTimed ? deadlines : null)], isTimed);
 }

@@ -2,10 +2,10 @@
  * Connects to a running Redis server as a replica: it gets a snapshot, and then every command that changes something.
  */
 import type * as net from 'node:net';
+import { ByteStream } from '../client/byte-stream.ts';
 import { ToolConnection } from '../client/connection.ts';
 import { dial } from '../client/dial.ts';
 import { type Address, CONNECT_MS } from '../client/node-options.ts';
-import { ByteStream } from '../redis-files/byte-stream.ts';
 import { Spool } from './spool.ts';
 
 /**

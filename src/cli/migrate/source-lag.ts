@@ -26,58 +26,36 @@ const PING_MS = 10_000;
  */
 export const NOT_TOLD = /^(NOPERM|ERR unknown command)/;
 
-export class SourceLag {
-  private readonly source: Source;
-  private readonly followers: Followers;
-  private readonly replica: RedisReplica;
-  private readonly targetWriter: TargetWriter;
-  private readonly heard: (askedAt: number) => void;
-  private server: ToolConnection | null = null;
-  private isStopped = false;
+/**
+ * Watches the lag until the returned function is called.
+ * @param heard called when everything that the source had at the time `askedAt` (`performance.now`) has been copied
+ */
+export function watchLag(
+  source: Source,
+  replica: RedisReplica,
+  { pipeline }: TargetWriter,
+  followers: Followers,
+  heard: (askedAt: number) => void,
+): () => void {
+  let server: ToolConnection | null = null;
+  let isStopped = false;
+  const isOn = () => !isStopped && replica.isOpen;
 
-  /**
-   * @param heard called when everything that the source had at the time `askedAt` (`performance.now`) has been copied
-   */
-  constructor(
-    source: Source,
-    replica: RedisReplica,
-    targetWriter: TargetWriter,
-    followers: Followers,
-    heard: (askedAt: number) => void,
-  ) {
-    this.source = source;
-    this.followers = followers;
-    this.replica = replica;
-    this.targetWriter = targetWriter;
-    this.heard = heard;
-    void this.run();
-  }
-
-  stop(): void {
-    this.isStopped = true;
-    this.server?.drop();
-  }
-
-  private get isOn(): boolean {
-    return !this.isStopped && this.replica.isOpen;
-  }
-
-  private async run(): Promise<void> {
-    for (; this.isOn; await sleep(ASK_MS, null, { ref: false })) {
+  async function run(): Promise<void> {
+    for (; isOn(); await sleep(ASK_MS, null, { ref: false })) {
       try {
-        this.server ??= await login(this.source.address);
-        if (this.isOn) await this.beat(this.server);
+        server ??= await login(source.address);
+        if (isOn()) await beat(server);
       } catch {
         // `Followers` notices and reports a source that does not answer.
-        this.server?.drop();
-        this.server = null;
+        server?.drop();
+        server = null;
       }
     }
-    this.server?.drop();
+    server?.drop();
   }
 
-  private async beat(server: ToolConnection): Promise<void> {
-    const { replica, followers, source } = this;
+  async function beat(server: ToolConnection): Promise<void> {
     const askedAt = performance.now();
     const text = await server.ask(ANSWER_MS, 'INFO', 'replication').catch((error: Error) => {
       if (!NOT_TOLD.test(error.message)) throw error;
@@ -88,20 +66,25 @@ export class SourceLag {
     if (id !== undefined && id !== replica.position.id) return;
     if (link === 'down')
       return followers.onTrouble(source, `${nameOf(source)} is a replica that does not reach its primary`);
-    if (offset === undefined) await this.whenQuiet(askedAt);
-    else while (this.isOn && replica.position.offset < Number(offset)) await sleep(LOOK_MS);
-    await this.targetWriter.pipeline.answered;
-    if (this.isOn && !this.targetWriter.pipeline.isGone) this.heard(askedAt);
+    if (offset === undefined) await whenQuiet(askedAt);
+    else while (isOn() && replica.position.offset < Number(offset)) await sleep(LOOK_MS);
+    await pipeline.answered;
+    if (isOn() && !pipeline.isGone) heard(askedAt);
   }
 
   /**
    * Waits until all that has arrived is copied, for a user who may not see the offset. Only new bytes prove that the
    * link still works. So after ^C this also waits for the next ping, which the source sends every ten seconds.
    */
-  private async whenQuiet(askedAt: number): Promise<void> {
-    const { replica } = this;
-    for (; this.isOn && this.followers.isFinal(askedAt) && replica.heardAt < askedAt; await sleep(LOOK_MS))
+  async function whenQuiet(askedAt: number): Promise<void> {
+    for (; isOn() && followers.isFinal(askedAt) && replica.heardAt < askedAt; await sleep(LOOK_MS))
       if (performance.now() - askedAt < PING_MS) ToolConnection.workedAt = performance.now();
-    for (let quiet = 0; this.isOn && quiet < 2; await sleep(LOOK_MS)) quiet = replica.isDrained ? quiet + 1 : 0;
+    for (let quiet = 0; isOn() && quiet < 2; await sleep(LOOK_MS)) quiet = replica.isDrained ? quiet + 1 : 0;
   }
+
+  void run();
+  return () => {
+    isStopped = true;
+    server?.drop();
+  };
 }

@@ -17,6 +17,7 @@ import { dumpValue, RDB } from '../../rdb/values.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { connectTo, infoFields, listOf, printProgress, type Target } from '../client/node-options.ts';
+import { showProgress } from '../client/progress.ts';
 import { maySelect } from '../migrate/databases.ts';
 import { IndexWriter } from '../migrate/index-writer.ts';
 import { partsOfElements } from '../migrate/key-parts.ts';
@@ -32,8 +33,6 @@ import { type SalvagedCollection, type SalvagedString, salvageKey } from './salv
 
 /** Sets of up to this many integers are written compactly, as by a server with the usual configuration. */
 const MAX_INTEGERS = 512;
-/** How often progress is reported, in ms. */
-const PROGRESS_MS = 10_000;
 
 export interface RestoreOptions extends Target {
   /**
@@ -149,7 +148,7 @@ export async function restoreLive(
   return withBackups(directories, options, async (backups) => {
     const { node, databases } = await openTarget(options);
     const targetWriter = new TargetWriter(node, options.replace === true, null);
-    const progress = setInterval(() => printProgress(`${targetWriter.keys} keys so far`), PROGRESS_MS);
+    const endProgress = showProgress(() => `${targetWriter.keys} keys so far`);
     try {
       targetWriter.pipeline.limits = await limitsOf(node);
       targetWriter.wholeBytes = wholeBytes ?? targetWriter.wholeBytes;
@@ -183,7 +182,7 @@ export async function restoreLive(
       if (targetWriter.keys === 0) throw error;
       throw new Error(`the restore ended after ${targetWriter.keys} keys: ${(error as Error).message}`);
     } finally {
-      clearInterval(progress);
+      endProgress();
       node.close();
     }
   });

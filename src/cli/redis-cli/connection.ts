@@ -4,31 +4,9 @@
  */
 import { once } from 'node:events';
 import * as net from 'node:net';
-import { type ByteReader, TruncatedError } from '../../base/bytes.ts';
-import { LINES, type Value } from '../client/bounded-connection.ts';
-import { dial, inWords } from '../client/dial.ts';
-import { ByteStream, EarlyEndError } from '../redis-files/byte-stream.ts';
+import { BoundedConnection, CLOSED, type Value } from '../client/bounded-connection.ts';
+import { dial } from '../client/dial.ts';
 import type { Options } from './options.ts';
-
-function readUpTo(r: ByteReader, end: number): string {
-  if (end < 0 || end + 2 > r.buf.length) throw new TruncatedError();
-  const text = r.buf.latin1Slice(r.pos, end);
-  r.pos = end + 2;
-  return text;
-}
-
-function readValue(r: ByteReader): Value {
-  const sign = String.fromCharCode(r.u8());
-  const text = readUpTo(r, r.buf.indexOf('\r\n', r.pos));
-  if (sign === '+' || sign === '-' || sign === ':') return { kind: LINES[sign], text };
-  const length = Number(text);
-  if ((sign !== '$' && sign !== '*') || !Number.isInteger(length)) throw new Error('the reply is not RESP2');
-  if (length < 0) return { kind: 'nil' };
-  if (sign === '$') return { kind: 'string', text: readUpTo(r, r.pos + length) };
-  const items: Value[] = [];
-  while (items.length < length) items.push(readValue(r));
-  return { kind: 'array', length, items };
-}
 
 export function placeOf({ socket, host, port }: Options): string {
   return socket ?? `${host}:${port}`;
@@ -43,20 +21,10 @@ async function openSocket(options: Options): Promise<net.Socket> {
   return socket;
 }
 
-export class CliConnection {
-  private readonly socket: net.Socket;
-  private readonly replies: ByteStream;
-
-  private constructor(socket: net.Socket) {
-    this.socket = socket;
-    this.replies = new ByteStream(socket);
-    // The next read reports the error.
-    socket.on('error', () => {});
-  }
-
+export class CliConnection extends BoundedConnection {
   static async open(options: Options): Promise<CliConnection> {
     try {
-      return new CliConnection(await openSocket(options));
+      return new CliConnection(await openSocket(options), { bytes: Infinity, values: Infinity, depth: Infinity });
     } catch (error) {
       const { message } = error as Error;
       const why = message.includes('ECONNREFUSED')
@@ -66,19 +34,13 @@ export class CliConnection {
     }
   }
 
-  /** Sends a command, and resolves with its reply. The arguments have one character per byte. */
-  call(args: readonly string[]): Promise<Value> {
-    this.socket.write(`*${args.length}\r\n${args.map((a) => `$${a.length}\r\n${a}\r\n`).join('')}`, 'latin1');
-    return this.next();
+  async call(args: readonly string[]): Promise<Value> {
+    return (await this.send(0, args)).value;
   }
 
-  next(): Promise<Value> {
-    return this.replies.parse(readValue).catch((error) => {
-      throw new Error(`Error: ${error instanceof EarlyEndError ? 'Server closed the connection' : inWords(error)}`);
+  override next() {
+    return super.next().catch(({ message }: Error) => {
+      throw new Error(`Error: ${message === CLOSED ? 'Server closed the connection' : message}`);
     });
-  }
-
-  close(): void {
-    this.socket.destroy();
   }
 }

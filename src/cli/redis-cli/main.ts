@@ -115,7 +115,7 @@ class Session {
     if (reply === null) return;
     if (reply.kind === 'error' && this.options.failsOnError) throw new Error(reply.text);
     await this.print(reply, REPORTS.test(name));
-    if (reply.kind !== 'error' && LISTENS.test(name)) for (;;) await this.print(await this.connection.next());
+    if (reply.kind !== 'error' && LISTENS.test(name)) for (;;) await this.print((await this.connection.next()).value);
   }
 
   private async runLines(): Promise<void> {

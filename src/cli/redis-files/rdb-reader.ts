@@ -20,7 +20,7 @@ import {
 import { ELEMENT, OF_MODULE, readModuleType, whyUnreadable } from '../../rdb/modules.ts';
 import { readProducers } from '../../rdb/streams.ts';
 import { kindOf, RDB } from '../../rdb/values.ts';
-import type { ByteStream } from './byte-stream.ts';
+import type { ByteStream } from '../client/byte-stream.ts';
 import { HashTemplates, type Template } from './hash-templates.ts';
 import { isDecodable, UnknownFormatError, versionToSend } from './later-formats.ts';
 import { keyName } from './omissions.ts';

@@ -37,17 +37,10 @@ export class ByteStream {
   private async isComing(): Promise<boolean> {
     this.nextChunk ??= this.chunks.next();
     // A failure counts as an arrival here, and is thrown when the chunk is taken.
-    const came = this.nextChunk.then(
-      () => true,
-      () => true,
-    );
+    const came = this.nextChunk.then(Boolean, () => true);
     let timer: NodeJS.Timeout | undefined;
-    const silence = new Promise<boolean>((resolve) => {
-      timer = setTimeout(() => resolve(false), SILENCE_MS);
-    });
-    const isComing = await Promise.race([came, silence]);
-    clearTimeout(timer);
-    return isComing;
+    const silence = new Promise<boolean>((resolve) => (timer = setTimeout(resolve, SILENCE_MS, false)));
+    return Promise.race([came, silence]).finally(() => clearTimeout(timer));
   }
 
   /**
