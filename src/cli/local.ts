@@ -99,12 +99,7 @@ function start(place: Place, directives: string[], directory: string): LocalNode
 /** Returns the last error that a server printed before it ended. */
 function lastWords({ log, logFrom }: LocalNode): string {
   const said = fs.readFileSync(log).subarray(logFrom).toString();
-  return (
-    said
-      .match(/^gramme-server: .*/gm)
-      ?.at(-1)
-      ?.replace('gramme-server: ', '') ?? `${log} says why`
-  );
+  return said.match(/(?<=^gramme-server: ).*/gm)?.at(-1) ?? `${log} says why`;
 }
 
 /** The directives for ports that nodes on one machine can't share. Each node gets the next port number. */

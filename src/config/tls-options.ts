@@ -1,22 +1,12 @@
 /** Converts the `tls-*` directives into the transport's `TlsOptions`. */
 import type { TlsOptions } from '../ports/transport.ts';
 import type { Config } from './config.ts';
+import { TLS_ROWS } from './tls-directives.ts';
 
-/** The TLS directives that may change while the server runs. */
-export const TLS_DIRECTIVES = [
-  'tls-cert-file',
-  'tls-key-file',
-  'tls-key-file-pass',
-  'tls-ca-cert-file',
-  'tls-ca-cert-dir',
-  'tls-auth-clients',
-  'tls-protocols',
-  'tls-ciphers',
-  'tls-ciphersuites',
-  'tls-prefer-server-ciphers',
-  'tls-cluster',
-  'tls-replication',
-];
+/** The TLS directives whose change gives the transport new options. */
+export const TLS_DIRECTIVES = [...TLS_ROWS.map(([name]) => name), 'tls-replication'].filter(
+  (name) => !['tls-port', 'tls-auth-clients-user', 'tls-auto-reload-interval'].includes(name),
+);
 
 /** What the `tls-*` directives say, as Redis names them. */
 export function tlsOptions(config: Config): TlsOptions {

@@ -121,6 +121,7 @@ export async function leave(target: WaitOptions): Promise<void> {
     const nodes = await nodesAt(node);
     if (!nodes.some((n) => n['state'] !== 'self' && n['member'] === 1 && n['leaving'] === 0))
       throw new Error('no other member can take over the keys of this node');
+    // The node would refuse only the commit, when it is leaving already. A node of 0.7.0 would refuse nothing.
     const members = nodes.filter((n) => n['member'] === 1);
     if (2 * members.filter((n) => n['state'] === 'self' || n['state'] === 'alive').length < members.length)
       throw new Error('this node reaches fewer than half of the members');

@@ -7,9 +7,10 @@
 import { addressIn, noAddress, print, printLine, sayJson, sleep } from '../client/node-options.ts';
 import { showProgress } from '../client/progress.ts';
 import { type SourceTlsOptions, sourceTls } from '../migrate/import.ts';
+import { inBatches } from '../migrate/target-limits.ts';
 import { keyName } from '../redis-files/omissions.ts';
 import { compareDefinitions, type Difference, ONLY_AT_SOURCE, ONLY_AT_TARGET } from './definitions.ts';
-import { type Allowances, type Facts, ValueReader } from './key-facts.ts';
+import { type Allowances, type Facts, readFacts } from './key-facts.ts';
 import { Side } from './side.ts';
 
 /** The pauses before a difference is read again, in ms. The last is only for what an import copies that seldom. */
@@ -20,9 +21,9 @@ const LARGE_BYTES = 64 * 1024;
 /** At most this many keys wait to be read again, and at most this many differences are listed in JSON. */
 const MAX_SUSPECTS = 100_000;
 const MAX_LISTED = 10_000;
-/** The keys that are read at once, by their number and their size. A large key counts with the size of its pages. */
-const KEYS_AT_ONCE = 200;
+/** The size of the keys that are read at once, at most 200 of them. A large key counts with the size of its pages. */
 const BYTES_AT_ONCE = 8 * 1024 * 1024;
+const MIN_KEY_BYTES = BYTES_AT_ONCE / 200;
 const PAGE_BYTES = 2 * 1024 * 1024;
 /**
  * A server before Redis 7.0 shows and replicates TTLs only as durations, so its deadlines may be off by this many ms.
@@ -122,12 +123,9 @@ class Comparison {
 
   /** Reads the keys from both sides. Those that differ become suspects, and the others cease to be. */
   private async readAll(list: readonly Suspect[]): Promise<void> {
-    const bytesOf = ({ sizes }: Suspect) => Math.min(PAGE_BYTES, Math.max(sizes[0], sizes[1]));
-    for (let from = 0, to = 1; from < list.length; from = to++) {
-      for (let bytes = bytesOf(list[from]); to < list.length && to - from < KEYS_AT_ONCE && bytes < BYTES_AT_ONCE; )
-        bytes += bytesOf(list[to++]);
-      await Promise.all(list.slice(from, to).map((suspect) => this.readBoth(suspect)));
-    }
+    const bytesOf = ({ sizes }: Suspect) => Math.min(PAGE_BYTES, Math.max(sizes[0], sizes[1], MIN_KEY_BYTES));
+    for (const batch of inBatches(list, bytesOf, BYTES_AT_ONCE))
+      await Promise.all(batch.map((one) => this.readBoth(one)));
   }
 
   private async readBoth(suspect: Suspect): Promise<void> {
@@ -150,9 +148,7 @@ class Comparison {
     const [type, deadline] = await Promise.all([server.call('TYPE', key).then(String), reader.deadline(key)]);
     if (type === 'none' || deadline === null) return MISSING;
     try {
-      const facts = await new ValueReader((...args) => server.call(...args), key, sizes[side], this.allowances).read(
-        type,
-      );
+      const facts = await readFacts((...args) => server.call(...args), key, type, sizes[side], this.allowances);
       // Gramme reduces later deadlines to this one.
       return { type, deadline: Math.min(deadline, Number.MAX_SAFE_INTEGER), facts };
     } catch (error) {

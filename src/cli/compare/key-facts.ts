@@ -52,58 +52,40 @@ class Sum {
   }
 }
 
-export class ValueReader {
-  private readonly call: Call;
-  private readonly key: string;
-  private readonly allowances: Allowances;
-  /** The key's approximate size, or 0 if it is unknown. */
-  private readonly bytes: number;
-  private readonly hash = createHash('sha1');
+/** @param bytes the key's approximate size, or 0 if it is unknown */
+export async function readFacts(
+  call: Call,
+  key: string,
+  type: string,
+  bytes: number,
+  allowances: Allowances,
+): Promise<Facts> {
+  const hash = createHash('sha1');
 
-  constructor(call: Call, key: string, bytes: number, allowances: Allowances) {
-    this.call = call;
-    this.key = key;
-    this.bytes = bytes;
-    this.allowances = allowances;
+  async function pageSize(): Promise<PageSize> {
+    if (bytes <= PAGE_BYTES) return new PageSize(1);
+    return new PageSize(bytes / Math.max(1, Number(await call(LENGTHS[type], key))));
   }
 
-  async read(type: string): Promise<Facts> {
-    if (type === 'set' || type === 'hash') return this.unordered(type);
-    let more: Facts = {};
-    if (type === 'string') await this.string();
-    else if (type === 'list' || type === 'zset') await this.ranked(type);
-    else if (type === 'stream') more = await this.stream();
-    else if (type === TYPE_NAMES[DOCUMENT]) await this.document();
-    else if (type === TYPE_NAMES[BLOOM]) await this.filter();
-    else add(this.hash, String(await this.call('DUMP', this.key)).slice(0, -FRAME_BYTES));
-    return { 'its value': this.hash.digest('base64'), ...more };
-  }
-
-  private async pageSize(type: string): Promise<PageSize> {
-    if (this.bytes <= PAGE_BYTES) return new PageSize(1);
-    return new PageSize(this.bytes / Math.max(1, Number(await this.call(LENGTHS[type], this.key))));
-  }
-
-  private async string(): Promise<void> {
+  async function string(): Promise<void> {
     for (let at = 0; ; at += PAGE_BYTES) {
-      const page = String(await this.call('GETRANGE', this.key, String(at), String(at + PAGE_BYTES - 1)));
-      this.hash.update((at === 0 && registersOf(page)) || Buffer.from(page, 'latin1'));
+      const page = String(await call('GETRANGE', key, String(at), String(at + PAGE_BYTES - 1)));
+      hash.update((at === 0 && registersOf(page)) || Buffer.from(page, 'latin1'));
       if (page.length < PAGE_BYTES) return;
     }
   }
 
-  private async ranked(type: string): Promise<void> {
-    for await (const page of rankedPages(this.call, this.key, type, await this.pageSize(type)))
-      for (const { name, score } of page) add(this.hash, name, score);
+  async function ranked(): Promise<void> {
+    for await (const page of rankedPages(call, key, type, await pageSize()))
+      for (const { name, score } of page) add(hash, name, score);
   }
 
-  private async unordered(type: string): Promise<Facts> {
-    const { call, key } = this;
+  async function unordered(): Promise<Facts> {
     const isHash = type === 'hash';
-    const size = await this.pageSize(type);
+    const size = await pageSize();
     const [values, deadlines] = [new Sum(), new Sum()];
     for await (const page of scanPages(call, key, type, size)) {
-      const times = isHash && this.allowances.hasFieldTtls ? await deadlinesOf(call, key, page) : [];
+      const times = isHash && allowances.hasFieldTtls ? await deadlinesOf(call, key, page) : [];
       for (const [i, { name, value }] of page.entries()) {
         // A server may list a field that has expired.
         if (times[i] === 1) continue;
@@ -115,11 +97,10 @@ export class ValueReader {
   }
 
   /** Consumers without pending entries are left out, because a file of Redis may lack them. */
-  private async stream(): Promise<Facts> {
-    const { call, key } = this;
+  async function stream(): Promise<Facts> {
     const { 'last-generated-id': last } = pairs(await call('XINFO', 'STREAM', key));
-    for await (const page of streamPages(call, key, String(last), await this.pageSize('stream')))
-      for (const [id, parts] of page) for (const word of [id, parts.length, ...parts]) add(this.hash, word);
+    for await (const page of streamPages(call, key, String(last), await pageSize()))
+      for (const [id, parts] of page) for (const word of [id, parts.length, ...parts]) add(hash, word);
     const groups = new Sum();
     for (const { name, 'last-delivered-id': position } of listOf(await call('XINFO', 'GROUPS', key))) {
       const pending = createHash('sha1');
@@ -134,25 +115,35 @@ export class ValueReader {
     return { 'its last id': String(last), 'its consumer groups': String(groups) };
   }
 
-  private async document(): Promise<void> {
-    const text = String(await this.call('JSON.GET', this.key));
+  async function document(): Promise<void> {
+    const text = String(await call('JSON.GET', key));
     const normalised = (token: string, before?: string, number?: string) => {
       if (number === undefined || !/[.eE]/.test(number)) return token;
-      return `${before}${before && this.allowances.packsFloats ? Math.fround(Number(number)) : Number(number)}f`;
+      return `${before}${before && allowances.packsFloats ? Math.fround(Number(number)) : Number(number)}f`;
     };
-    add(this.hash, text.replace(JSON_TOKEN, normalised));
+    add(hash, text.replace(JSON_TOKEN, normalised));
   }
 
-  private async filter(): Promise<void> {
-    const chunkAt = (cursor: Reply) => this.call('BF.SCANDUMP', this.key, String(cursor)) as Promise<[number, string]>;
+  async function filter(): Promise<void> {
+    const chunkAt = (cursor: Reply) => call('BF.SCANDUMP', key, String(cursor)) as Promise<[number, string]>;
     let [cursor, chunk] = await chunkAt(0);
-    add(this.hash, headerOf(readHeader(chunk)));
+    add(hash, headerOf(readHeader(chunk)));
     for (;;) {
       [cursor, chunk] = await chunkAt(cursor);
       if (cursor === 0) return;
-      this.hash.update(chunk, 'latin1');
+      hash.update(chunk, 'latin1');
     }
   }
+
+  if (type === 'set' || type === 'hash') return unordered();
+  let more: Facts = {};
+  if (type === 'string') await string();
+  else if (type === 'list' || type === 'zset') await ranked();
+  else if (type === 'stream') more = await stream();
+  else if (type === TYPE_NAMES[DOCUMENT]) await document();
+  else if (type === TYPE_NAMES[BLOOM]) await filter();
+  else add(hash, String(await call('DUMP', key)).slice(0, -FRAME_BYTES));
+  return { 'its value': hash.digest('base64'), ...more };
 }
 
 /** Returns the registers of a HyperLogLog, which has two encodings and a cached count, or null for any other string. */

@@ -190,17 +190,15 @@ export const CHANGE = z.discriminatedUnion('do', [
 
 export async function change(nodes: Nodes, db: number, key: string, what: z.infer<typeof CHANGE>): Promise<void> {
   const node = await nodes.database(db);
+  const run = async (...command: string[]) => void (await ask(node, command));
   // WATCH applies to a whole connection, so no other request may share the connection.
   const replace = (read: string[], old: string | null, write: string[]) =>
     nodes.alone(nodes.entry, db, forBytes, (own) => unlessChanged(own, key, read, old, write));
   switch (what.do) {
     case 'remove':
-      await ask(node, 'UNLINK', key);
-      return;
+      return run('UNLINK', key);
     case 'expire':
-      if (what.deadline === 0) await ask(node, 'PERSIST', key);
-      else await ask(node, 'PEXPIREAT', key, String(what.deadline));
-      return;
+      return what.deadline === 0 ? run('PERSIST', key) : run('PEXPIREAT', key, String(what.deadline));
     case 'set-field': {
       const write = what.old === null ? ['HSET', key] : ['HSETEX', key, 'FXX', 'KEEPTTL', 'FIELDS', '1'];
       return replace(['HGET', key, what.name], what.old, [...write, what.name, what.value]);
@@ -208,20 +206,17 @@ export async function change(nodes: Nodes, db: number, key: string, what: z.infe
     case 'remove-field':
       return done(await ask(node, 'HDEL', key, what.name));
     case 'add-member':
-      await ask(node, 'SADD', key, what.name);
-      return;
+      return run('SADD', key, what.name);
     case 'remove-member':
       return done(await ask(node, 'SREM', key, what.name));
     case 'set-score':
-      await ask(node, 'ZADD', key, what.value, what.name);
-      return;
+      return run('ZADD', key, what.value, what.name);
     case 'remove-scored':
       return done(await ask(node, 'ZREM', key, what.name));
     case 'set-element':
       return replace(['LINDEX', key, what.name], what.old, ['LSET', key, what.name, what.value]);
     case 'add-element':
-      await ask(node, 'RPUSH', key, what.value);
-      return;
+      return run('RPUSH', key, what.value);
     case 'remove-entry':
       return done(await ask(node, 'XDEL', key, what.name));
     case 'set-document':

@@ -10,7 +10,7 @@
  * target when the stream has reached exactly that offset, so that no command is applied twice.
  *
  * The deadlines also tell an expiry from a deletion (`renewed-keys`). The stream does not show whether a write has
- * emptied a key and so removed its deadline, or how many fields a hash has. The tool asks the source about such *doubts*.
+ * emptied a key and so removed its deadline, or how many fields a hash has. The source is asked about such *doubts*.
  */
 import { ByteReader } from '../../base/bytes.ts';
 import type { CommandTable } from '../../commands/core/table.ts';
@@ -45,6 +45,9 @@ const KEEPS_KEY =
 const idOf = ({ db, key }: Place) => `${db} ${key}`;
 const offsetIn = (info: Reply) => Number(infoFields(String(info))['master_repl_offset']);
 const noneIfRetyped = (error: Error) => (error.message.startsWith('WRONGTYPE') ? 0 : Promise.reject(error));
+/** Returns a function that makes a negated deadline certain again if the source still has it. */
+const confirmIn = (table: KeyNumbers, shelf: number, name: string) => (at: number) =>
+  at > 0 && at === -table.get(shelf, name) && table.set(shelf, name, at);
 
 /** Returns the fields of a hash that a replicated command names. */
 function fieldsIn(name: string, args: readonly string[]): string[] {
@@ -74,8 +77,8 @@ export class EarlyExpiries {
   private readonly lengths = new KeyNumbers();
   /** The name of the last command, and the hash that it may have emptied by an expiry. */
   private previous: { name: string; emptied?: { key: string; isSure: boolean } } = { name: '' };
-  /** The keys that are in doubt, each with those of its fields whose deadlines are in doubt. */
-  private readonly doubts = new Map<string, Place & { fields: Set<string> }>();
+  /** The questions for the source, by their database and command. `settle` also gets the offset of the answer. */
+  private readonly doubts = new Map<string, Place & { args: string[]; settle(answer: number, offset: number): void }>();
   /** True if the source has not answered about the last doubts. */
   private isUnasked = false;
   /** The numbers under which the deadlines of swapped databases are kept. */
@@ -127,7 +130,12 @@ export class EarlyExpiries {
       this.noteField({ db, key }, field.name, field.deadline ?? 0);
       count++;
     }
-    if (this.hashOf({ db, key }) !== 0) this.lengths.set(this.hashOf({ db, key }), 'fields', count);
+    if (this.hashOf({ db, key }) !== 0) this.noteLength(this.hashOf({ db, key }), count, 0);
+  }
+
+  private noteLength(hash: number, count: number, offset: number): void {
+    this.lengths.set(hash, 'fields', count);
+    this.lengths.set(hash, 'offset', offset);
   }
 
   private hashOf({ db, key }: Place): number {
@@ -136,18 +144,20 @@ export class EarlyExpiries {
 
   private noteField(place: Place, field: string, deadline: number): void {
     if (deadline !== 0 && this.hashOf(place) === 0) this.hashes.set(this.shelf(place.db), place.key, ++this.lastHash);
-    this.fieldDeadlines.set(this.hashOf(place), field, deadline);
-    if (deadline < 0) this.doubt(place).fields.add(field);
+    const [table, hash] = [this.fieldDeadlines, this.hashOf(place)];
+    table.set(hash, field, deadline);
+    if (deadline < 0)
+      this.doubt(place, ['HPEXPIRETIME', place.key, 'FIELDS', '1', field], confirmIn(table, hash, field));
   }
 
   private noteDeadline(place: Place, deadline: number): void {
-    this.deadlines.set(this.shelf(place.db), place.key, deadline);
-    if (deadline < 0) this.doubt(place);
+    const shelf = this.shelf(place.db);
+    this.deadlines.set(shelf, place.key, deadline);
+    if (deadline < 0) this.doubt(place, ['PEXPIRETIME', place.key], confirmIn(this.deadlines, shelf, place.key));
   }
 
-  private doubt(place: Place) {
-    if (!this.doubts.has(idOf(place))) this.doubts.set(idOf(place), { ...place, fields: new Set() });
-    return this.doubts.get(idOf(place))!;
+  private doubt(place: Place, args: string[], settle: (answer: number, offset: number) => void): void {
+    this.doubts.set(JSON.stringify([place.db, args]), { ...place, args, settle });
   }
 
   /**
@@ -157,13 +167,11 @@ export class EarlyExpiries {
    */
   noteCommand(db: number, args: string[], offset: number, mayHaveExpired: boolean): string[] {
     const name = args[0].toLowerCase();
-    const [a, b] = [Number(args[1]), Number(args[2])];
-    if (name === 'swapdb')
-      for (const [one, shelf] of [
-        [a, this.shelf(b)],
-        [b, this.shelf(a)],
-      ])
-        this.swapped.set(one, shelf);
+    if (name === 'swapdb') {
+      const [a, b] = [Number(args[1]), Number(args[2])];
+      const shelfOfA = this.shelf(a);
+      this.swapped.set(a, this.shelf(b)).set(b, shelfOfA);
+    }
     this.mayHaveMissedRemovals ||= name.startsWith('flush');
     const places = placesOf(this.table, db, args);
     const given = Number(args[deadlineIn(name, args)]) || 0;
@@ -191,14 +199,13 @@ export class EarlyExpiries {
       for (const [i, place] of places.entries()) this.noteDeadline(place, -Math.abs(before[i]));
     const removed = isRemoval && places.length === 1 ? before : deleted;
     const sent = removed === null || !mayHaveExpired ? args : unlessRenewed(args, removed, this.isUnasked);
-    return this.isValkey
-      ? this.noteLengths(name, places, offset, sent, sent === args ? 0 : (deleted?.length ?? 0))
-      : sent;
+    const expired = sent === args ? 0 : (deleted?.length ?? 0);
+    return this.isValkey ? this.noteLengths(name, places, offset, sent, expired) : sent;
   }
 
   /**
-   * Follows the lengths of hashes. They tell the `DEL` of a hash that an expiry has emptied from a client's `DEL`, which
-   * is passed on only if fields were left. Returns the command to send.
+   * Follows the lengths of hashes. They tell the `DEL` of a hash that an expiry has emptied from a client's `DEL`,
+   * which is passed on only if fields were left. Returns the command to send.
    * @param expired the number of fields that the command has removed by an expiry
    */
   private noteLengths(name: string, places: Place[], offset: number, sent: string[], expired: number): string[] {
@@ -209,9 +216,9 @@ export class EarlyExpiries {
       if (hash === 0) continue;
       // A count is ahead of the stream, and says nothing about the commands before its offset.
       const count = expired > 0 && offset > lengths.get(hash, 'offset') ? lengths.get(hash, 'fields') : 0;
-      lengths.set(hash, 'fields', Math.max(0, count - expired));
-      lengths.set(hash, 'offset', 0);
-      if (count === 0) this.doubt(place);
+      this.noteLength(hash, Math.max(0, count - expired), 0);
+      const settle = (n: number, at: number) => this.hashOf(place) === hash && this.noteLength(hash, n, at);
+      if (count === 0) this.doubt(place, ['HLEN', place.key], settle);
       if (expired > 0 && count <= expired && /^(multi|select)$/.test(previous.name))
         this.previous.emptied = { key: place.key, isSure: count === expired };
     }
@@ -222,32 +229,13 @@ export class EarlyExpiries {
 
   /** Asks the source whether the doubtful deadlines are still in force, and how long the doubtful hashes are. */
   async settleDoubts(connect: () => Promise<ToolConnection>): Promise<void> {
-    const { deadlines, fieldDeadlines, lengths } = this;
-    const questions: { db: number; args: string[]; settle(answer: number, offset: number): void }[] = [];
-    for (const { db, key, fields } of this.doubts.values()) {
-      const hash = this.hashOf({ db, key });
-      const confirm = (table: KeyNumbers, shelf: number, name: string, args: string[]) => {
-        const deadline = -table.get(shelf, name);
-        if (deadline > 0) questions.push({ db, args, settle: (at) => at === deadline && table.set(shelf, name, at) });
-      };
-      confirm(deadlines, this.shelf(db), key, ['PEXPIRETIME', key]);
-      for (const field of fields) confirm(fieldDeadlines, hash, field, ['HPEXPIRETIME', key, 'FIELDS', '1', field]);
-      const settle = (count: number, offset: number) => {
-        lengths.set(hash, 'fields', count);
-        lengths.set(hash, 'offset', offset);
-      };
-      if (this.isValkey && hash !== 0) questions.push({ db, args: ['HLEN', key], settle });
-    }
-    if (questions.length === 0) return this.doubts.clear();
+    const questions = [...this.doubts.values()];
+    if (questions.length === 0) return;
     try {
       const server = await connect();
-      const asked = questions.map(({ db, args }, i) =>
-        Promise.all([
-          db !== questions[i - 1]?.db && server.call('SELECT', String(db)),
-          server.call(args).catch(noneIfRetyped),
-        ]),
-      );
-      const [answers, info] = await Promise.all([Promise.all(asked), server.call('INFO', 'replication')]);
+      const ask = ({ db, args }: (typeof questions)[number]) =>
+        Promise.all([server.call('SELECT', String(db)), server.call(args).catch(noneIfRetyped)]);
+      const [answers, info] = await Promise.all([Promise.all(questions.map(ask)), server.call('INFO', 'replication')]);
       const offset = offsetIn(info);
       for (const [i, [, answer]] of answers.entries()) questions[i].settle(Number(answer), offset);
       this.isUnasked = false;

@@ -28,7 +28,7 @@ import { ChangeStream } from './change-stream.ts';
 import { loadCommands } from './command-keys.ts';
 import { Followers } from './followers.ts';
 import { GrammeNodes, whyPartial } from './gramme-nodes.ts';
-import { askForAllKeys, KeyReader, login } from './key-reader.ts';
+import { askForAllKeys, KeyReader, login, withLogin } from './key-reader.ts';
 import { readLibraries } from './libraries.ts';
 import { OwnKeys } from './own-keys.ts';
 import { beReplica } from './replica-import.ts';
@@ -170,14 +170,11 @@ async function refuseSameServer(sources: readonly Source[], options: Target): Pr
 async function copyKeys(source: Source, targetWriter: TargetWriter): Promise<void> {
   const fit = (await isGramme(source)) ? await new GrammeNodes(source.address).choose().catch(() => null) : null;
   const address = fit?.address ?? source.address;
-  const server = await login(address);
-  try {
+  await withLogin(address, async (server) => {
     await targetWriter.writeAll(new KeyReader(server).readAll(targetWriter.leaveOutLibraries));
     const why = await whyPartial(server, address);
     if (why !== null) targetWriter.reportFailure('the source', `${why}, so writes may be missing`);
-  } finally {
-    server.close();
-  }
+  });
 }
 
 /** Resolves when the target has all that the source had at ^C, and rejects if the import ends in any other way. */

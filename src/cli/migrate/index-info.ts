@@ -7,6 +7,7 @@
 import { pushAll } from '../../base/lists.ts';
 import type { Definition } from '../../search/index/schema.ts';
 import type { Reply } from '../client/connection.ts';
+import { pairs } from '../client/node-options.ts';
 
 /** The entries of a reply, by their names in lower case. */
 type Facts = Map<string, Reply>;
@@ -38,10 +39,7 @@ const wordsIn = (reply: Reply | undefined): string[] => listIn(reply).map(String
 const counted = (words: readonly string[]) => [String(words.length), ...words];
 
 function factsIn(reply: Reply | undefined): Facts {
-  const list = listIn(reply);
-  const facts: Facts = new Map();
-  for (let i = 0; i + 1 < list.length; i += 2) facts.set(String(list[i]).toLowerCase(), list[i + 1]);
-  return facts;
+  return new Map(Object.entries(pairs(listIn(reply))).map(([name, value]) => [name.toLowerCase(), value]));
 }
 
 /** Returns the first of these entries that the reply has. Throws if it has none. */

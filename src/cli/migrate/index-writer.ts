@@ -149,12 +149,8 @@ export class IndexWriter {
 
   /** Creates an index with all its fields, or leaves none. */
   private async create({ db, name }: IndexName, definition: Definition): Promise<void> {
-    await this.call(
-      db,
-      'FT.CREATE',
-      name,
-      definition.filter((part) => typeof part === 'string'),
-    );
+    const words = definition.filter((part) => typeof part === 'string');
+    await this.call(db, 'FT.CREATE', name, words);
     try {
       for (const added of definition)
         if (typeof added !== 'string') await this.call(db, 'FT.ALTER', name, 'SCHEMA', 'ADD', added);

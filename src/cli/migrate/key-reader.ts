@@ -37,6 +37,12 @@ export async function login(address: Address): Promise<ToolConnection> {
   return server;
 }
 
+/** Runs `work` on a connection of its own. */
+export async function withLogin<T>(address: Address, work: (server: ToolConnection) => Promise<T>): Promise<T> {
+  const server = await login(address);
+  return work(server).finally(() => server.close());
+}
+
 /**
  * Asks a node of Gramme to list and serve the keys of all nodes on this connection. Resolves with false if it refuses.
  */

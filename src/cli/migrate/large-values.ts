@@ -132,8 +132,8 @@ export function joinPages(type: string, count: number, pages: readonly Buffer[],
 }
 
 /**
- * Returns the deadlines of fields, 0 for none. A field that has expired since it was read gets a time long ago. The list
- * is empty for a server before Redis 7.4.
+ * Returns the deadlines of fields, 0 for none. A field that has expired since it was read gets a time long ago. The
+ * list is empty for a server before Redis 7.4.
  */
 export async function deadlinesOf(call: Call, key: string, page: readonly Element[]): Promise<number[]> {
   if (page.length === 0) return [];

@@ -3,8 +3,8 @@
  *
  * Invariant: only what has changed at the source since then is written, so that the writes of moved programs stay. The
  * source reports a change by the key's name alone, which may stand for a key of another database, or for a change of
- * only a stream's consumer groups. An expiry is no change either, because the target's copy of a key or field expires by
- * itself, unless a moved program has renewed it.
+ * only a stream's consumer groups. An expiry is no change either, because the target's copy of a key or field expires
+ * by itself, unless a moved program has renewed it.
  */
 import { createHash } from 'node:crypto';
 import { ByteReader } from '../../base/bytes.ts';
@@ -40,7 +40,7 @@ function digestOf({ value, version, deadline }: SnapshotKey): { digest: number; 
   return { digest: 1 + hash.digest().readUIntLE(0, 6), groups };
 }
 
-/** Returns a hash's deadlines by the digests of what ends with them. All that has no deadline of its own is one entry. */
+/** Returns a hash's deadlines by the digests of what ends with them. All fields without one share an entry. */
 function expiringParts({ value, version, deadline }: SnapshotKey): Map<number, number> {
   const parts = new Map<number, number>();
   let rest = 0;

@@ -41,7 +41,7 @@ export function unlessRenewed(args: string[], deadlines: readonly number[], isUn
 }
 
 /**
- * Returns the command to replay for the `DEL` that Valkey adds to the expiry of a hash's last fields. It removes nothing.
+ * Returns a command that removes nothing, in place of the `DEL` that Valkey adds to the expiry of a hash's last fields.
  * @param isSure false if a client may have sent that `DEL`; the command then fails if anything of the hash is left
  */
 export const keepHash = (key: string, isSure: boolean) => ['EVAL', KEEP, '1', key, String(isSure)];

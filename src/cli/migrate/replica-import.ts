@@ -6,7 +6,7 @@ import { readSnapshot, type SnapshotPart } from '../redis-files/rdb-reader.ts';
 import type { ChangeStream } from './change-stream.ts';
 import { readIndexes } from './index-reader.ts';
 import { KeyNumbers } from './key-numbers.ts';
-import { login } from './key-reader.ts';
+import { withLogin } from './key-reader.ts';
 import { copyLibraries, readLibraries } from './libraries.ts';
 import { OwnKeyError } from './own-keys.ts';
 import { NoDatabaseError } from './pipeline.ts';
@@ -33,10 +33,7 @@ async function* snapshotOf(
   replica: RedisReplica,
   changes?: ChangeStream,
 ): AsyncGenerator<SnapshotPart> {
-  const listed = await login(address).then(
-    (server) => readIndexes(server).finally(() => server.close()),
-    (error: Error) => ({ whyUnlisted: error.message }),
-  );
+  const listed = await withLogin(address, readIndexes).catch((error: Error) => ({ whyUnlisted: error.message }));
   if ('indexes' in listed) yield listed;
   for await (const part of readSnapshot(replica.input)) {
     changes?.followers.signal.throwIfAborted();
@@ -69,7 +66,7 @@ export async function beReplica(
   }
   try {
     const ownLibraries = following && (await readLibraries(targetWriter.pipeline.node));
-    const runId = following && (await runIdAt(source));
+    const runId = following && (await withLogin(source.address, runIdOf));
     await changes?.fallBehind();
     try {
       await targetWriter.writeAll(snapshotOf(source, replica, changes));
@@ -83,11 +80,6 @@ export async function beReplica(
   } finally {
     replica.close();
   }
-}
-
-async function runIdAt({ address }: Source): Promise<string | null> {
-  const server = await login(address);
-  return runIdOf(server).finally(() => server.close());
 }
 
 /**
@@ -120,7 +112,7 @@ async function follow(
       if (isNew) {
         await sleep(AGAIN_MS, null, { signal: followers.signal });
         replica = await RedisReplica.open(source.address, position, followers.signal);
-        const newRunId = await runIdAt(source);
+        const newRunId = await withLogin(source.address, runIdOf);
         await changes.fallBehind();
         followers.onReached(source);
         if (!replica.goesOn) {

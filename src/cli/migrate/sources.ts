@@ -2,7 +2,7 @@
 import { SLOTS, slotOf } from '../../ring/slots.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { type Address, CONNECT_MS, infoFields, listOf, pairs } from '../client/node-options.ts';
-import { askForAllKeys, login } from './key-reader.ts';
+import { askForAllKeys, withLogin } from './key-reader.ts';
 
 export interface Source {
   address: Address;
@@ -17,9 +17,8 @@ export function isOf({ slots }: Source, key: string): boolean {
 export const nameOf = ({ address }: Source): string => `${address.host}:${address.port}`;
 
 /** Returns the server at this address, or all masters of its Redis Cluster. One node of Gramme serves all keys. */
-export async function sourcesAt(address: Address): Promise<Source[]> {
-  const server = await login(address);
-  try {
+export function sourcesAt(address: Address): Promise<Source[]> {
+  return withLogin(address, async (server) => {
     await refuseSentinel(server, address);
     const info = infoFields(String(await server.call('INFO', 'cluster').catch(() => '')));
     if (server.failure !== null) throw server.failure;
@@ -35,9 +34,7 @@ export async function sourcesAt(address: Address): Promise<Source[]> {
       source.slots!.fill(1, first, last + 1);
     }
     return [...masters.values()];
-  } finally {
-    server.close();
-  }
+  });
 }
 
 /** Throws if the server is a Sentinel, which has no keys, and would otherwise look like an empty source. */
@@ -49,10 +46,7 @@ async function refuseSentinel(server: ToolConnection, { host, port }: Address): 
     );
 }
 
-export async function isGramme({ address }: Source): Promise<boolean> {
-  const server = await login(address);
-  return askForAllKeys(server).finally(() => server.close());
-}
+export const isGramme = ({ address }: Source): Promise<boolean> => withLogin(address, askForAllKeys);
 
 /** Returns the id of the server's process, or null if the user may not see it. */
 export async function runIdOf(server: ToolConnection): Promise<string | null> {

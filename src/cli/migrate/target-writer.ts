@@ -169,14 +169,7 @@ export class TargetWriter {
         ? { key: given, lost: false }
         : fitToFormat(given, format, (at) => ttlShift.of(at, true));
     await this.pipeline.select(given.db);
-    const args = restoreCommand(
-      key,
-      fits.value!,
-      fits.version,
-      String(ttlShift.of(given.deadline)),
-      this.replaces,
-      'ABSTTL',
-    );
+    const args = restoreCommand(key, fits.value!, fits.version, ttlShift.of(given.deadline), this.replaces);
     if (this.pipeline.whyTooLong(args) !== null) return inParts();
     const failed = (why: string) => (why.startsWith('BUSYKEY') ? this.there++ : this.leaveOut(given, why));
     if (isSurelyTaken(value)) await this.pipeline.send(args, failed, () => this.countKey(fits));
@@ -196,7 +189,7 @@ export class TargetWriter {
    */
   async keyWithCommands(given: KeyTarget, value: Buffer, version: number, more: string[][]): Promise<boolean> {
     const { db, key, deadline } = given;
-    const commands = [restoreCommand(key, value, version, String(deadline), this.replaces, 'ABSTTL'), ...more];
+    const commands = [restoreCommand(key, value, version, deadline, this.replaces), ...more];
     const bytes = commands.reduce((sum, args) => sum + bytesOfCommand(args), 0);
     if (bytes > this.pipeline.limits.input.bytes || commands.some((args) => this.pipeline.whyTooLong(args) !== null))
       return false;
@@ -290,7 +283,7 @@ export class TargetWriter {
     try {
       const parts = make({ key: name, partBytes, fieldDeadline, hasLatestStreams: takesProducers(format) });
       if (parts === null) return await this.remove(db, this.replaces ? [key] : []).then(() => null);
-      const seed = restoreCommand(name, parts.seed, RDB_VERSION, String(UNFINISHED_MS), this.isMirror);
+      const seed = restoreCommand(name, parts.seed, RDB_VERSION, UNFINISHED_MS, this.isMirror, []);
       const made = this.whyNoString(parts, refusal) ?? (await this.pipeline.ask(seed));
       if (made instanceof Error) return made;
       isMade = true;
@@ -382,10 +375,8 @@ export class TargetWriter {
       for await (const names of here.names(db)) {
         // Reading the names has selected the database on this connection.
         this.pipeline.db = db;
-        await this.remove(
-          db,
-          names.filter((key) => !stays(db, key)),
-        );
+        const gone = names.filter((key) => !stays(db, key));
+        await this.remove(db, gone);
       }
   }
 
@@ -549,18 +540,8 @@ export const isFunction = ([name, sub]: readonly string[], subcommand: string): 
 
 const isSelect = (args: readonly string[]) => args[0].toLowerCase() === 'select';
 
-/**
- * Builds a `RESTORE` command.
- * @param ttl the TTL in ms from now, or an expiry time if the options include `ABSTTL`
- */
-function restoreCommand(
-  key: string,
-  value: Buffer,
-  version: number,
-  ttl: string,
-  replaces: boolean,
-  ...options: string[]
-): string[] {
+/** @param ttl an expiry time, or the TTL in ms from now if `how` is empty */
+function restoreCommand(key: string, value: Buffer, version: number, ttl: number, replaces: boolean, how = ['ABSTTL']) {
   const payload = framePayload((w) => w.bytes(value), version).latin1Slice();
-  return ['RESTORE', key, ttl, payload, ...options, ...(replaces ? ['REPLACE'] : [])];
+  return ['RESTORE', key, String(ttl), payload, ...how, ...(replaces ? ['REPLACE'] : [])];
 }

@@ -79,10 +79,6 @@ function timeOf({ at }: WriteInfo): string {
   return new Date(at).toISOString();
 }
 
-function orNull(deadline: number): number | null {
-  return deadline === 0 ? null : deadline;
-}
-
 function lineOf(k: SalvagedString, outcomes: readonly Outcome[] | null): string {
   return JSON.stringify({
     db: k.db,
@@ -92,48 +88,21 @@ function lineOf(k: SalvagedString, outcomes: readonly Outcome[] | null): string 
     siblings: k.siblings.map((s, i) => ({
       value: printable(s.value),
       written: timeOf(s),
-      deadline: orNull(s.deadline),
+      deadline: s.deadline || null,
       cluster: outcomes?.[i],
     })),
-    deadline: orNull(k.deadline),
+    deadline: k.deadline || null,
   });
 }
 
-/** Builds the line of a collection in pieces, as it may be longer than a string can be. */
-class LongLine {
-  private readonly k: SalvagedCollection;
-  private text = '';
-  private items = 0;
+/** Returns the beginning of a collection's line, up to its first item. */
+function lineStartOf({ db, key, type, isInDoubt: doubt }: SalvagedCollection): string {
+  return `${JSON.stringify({ db, key: printable(key), type: TYPE_NAMES[type], doubt }).slice(0, -1)},"items":[`;
+}
 
-  constructor(k: SalvagedCollection) {
-    this.k = k;
-  }
-
-  add(x: SalvagedItem, outcome: Outcome | undefined): void {
-    const { db, key, type, isInDoubt: doubt } = this.k;
-    if (this.items++ > 0) this.text += ',';
-    else
-      this.text = `${JSON.stringify({ db, key: printable(key), type: TYPE_NAMES[type], doubt }).slice(0, -1)},"items":[`;
-    const deadline = x.ownDeadline === 0 ? undefined : x.ownDeadline;
-    this.text += JSON.stringify({
-      ...printableFields(KINDS[type].describe(x.item)),
-      deadline,
-      written: timeOf(x),
-      cluster: outcome,
-    });
-  }
-
-  /** Returns the text that was built since the last call. */
-  takeText(): string {
-    const { text } = this;
-    this.text = '';
-    return text;
-  }
-
-  /** Returns the rest of the line, or '' if there were no items. */
-  end(): string {
-    return this.items === 0 ? '' : `${this.takeText()}],"deadline":${orNull(this.k.deadline)}}\n`;
-  }
+function itemText({ type }: SalvagedCollection, x: SalvagedItem, cluster: Outcome | undefined): string {
+  const fields = printableFields(KINDS[type].describe(x.item));
+  return JSON.stringify({ ...fields, deadline: x.ownDeadline || undefined, written: timeOf(x), cluster });
 }
 
 // ---------------------------------------------------------------------- what the cluster knows
@@ -367,10 +336,8 @@ class Recovery {
     if (outcomes === null || outcomes.some(isMissing)) this.lines.write(`${lineOf(k, outcomes)}\n`);
     // The oldest sibling is written first, so that `GET` shows the latest.
     const wanted = k.siblings.filter((_, i) => this.isWanted(outcomes?.[i])).reverse();
-    await this.add(
-      k,
-      wanted.map((s) => siblingCommand(k.key, s)),
-    );
+    const commands = wanted.map((s) => siblingCommand(k.key, s));
+    await this.add(k, commands);
   }
 
   private async compare(k: SalvagedString, { ask, seen }: ClusterConnection): Promise<Outcome[]> {
@@ -391,20 +358,23 @@ class Recovery {
   private async recoverCollection(k: SalvagedCollection): Promise<void> {
     this.keys++;
     const known = this.cluster && (await readKnownCollection(k, this.cluster).catch(unknownCollection));
-    const line = new LongLine(k);
+    let [line, listed] = ['', 0];
     for (const items of k.batches()) {
       this.items += items.length;
       const outcomes = known && (await this.compareItems(k, items, known));
-      for (const [i, x] of items.entries()) if (outcomes === null || isMissing(outcomes[i])) line.add(x, outcomes?.[i]);
-      if (k.isLarge) this.lines.write(line.takeText());
+      for (const [i, x] of items.entries())
+        if (outcomes === null || isMissing(outcomes[i]))
+          line += (listed++ === 0 ? lineStartOf(k) : ',') + itemText(k, x, outcomes?.[i]);
+      // The line of a large key is written in pieces, as it may be longer than a string can be.
+      if (k.isLarge) {
+        this.lines.write(line);
+        line = '';
+      }
       const wanted = items.filter((_, i) => this.isWanted(outcomes?.[i]));
-      await this.add(
-        k,
-        wanted.map(({ item, ownDeadline }) => KINDS[k.type].addCommand(k.key, item, ownDeadline)),
-        known?.isAbsent ? k.deadline : 0,
-      );
+      const commands = wanted.map(({ item, ownDeadline }) => KINDS[k.type].addCommand(k.key, item, ownDeadline));
+      await this.add(k, commands, known?.isAbsent ? k.deadline : 0);
     }
-    this.lines.write(line.end());
+    if (listed > 0) this.lines.write(`${line}],"deadline":${k.deadline || null}}\n`);
   }
 
   private async compareItems(k: SalvagedKey, items: SalvagedItem[], known: KnownCollection): Promise<Outcome[]> {

@@ -75,8 +75,8 @@ function withoutExactLimit(args: string[]): string[] {
 }
 
 /**
- * Returns true if the command may have removed more entries than it says. Redis passes `MINID ~` on as `MINID =` with the
- * first id of the stream's first node, although `DELREF` and `ACKED` also remove entries within that node.
+ * Returns true if the command may have removed more entries than it says. Redis passes `MINID ~` on as `MINID =` with
+ * the first id of the stream's first node, although `DELREF` and `ACKED` also remove entries within that node.
  */
 export function mayBeShortTrim(args: readonly string[]): boolean {
   if (!/^x(add|trim)$/i.test(args[0])) return false;
