@@ -51,7 +51,7 @@ const MAX_REPLY_BYTES = 256 * MB;
 const MIN_REPLY_BYTES = 32 * MB;
 /** The share of the total memory for each queue of data for one peer. A write waits in two queues for each replica. */
 const QUEUE_SHARE = 1 / 32;
-/** The share of the total memory above which a string is huge (`store/keyspace/key-accounts.ts`). */
+/** The share of the total memory above which a value is huge (`store/keyspace/key-accounts.ts`). */
 const HUGE_SHARE = 1 / 128;
 
 export interface MemoryPlan {
@@ -74,7 +74,7 @@ export interface MemoryPlan {
   table: number;
   /** The limit for each of these, in bytes: a link's queue, a replica's unacknowledged writes, and cached replies. */
   queue: number;
-  /** The size above which memory is reserved for the copies of a string, in bytes. */
+  /** The size above which memory is reserved for the copies of a value, in bytes. */
   huge: number;
   isTight: boolean;
 }

@@ -18,8 +18,7 @@ import { startNode, startNodes } from '../../harness/start.ts';
 
 export const MB = 1024 * 1024;
 const MEMORY_BYTES = 512 * MB;
-/** A fifth of the memory must stay free. */
-const MOST_BYTES = 0.8 * MEMORY_BYTES;
+const FREE_SHARE = 1 / 5;
 const SAMPLE_MS = 20;
 
 export const VALUE = Buffer.alloc(3 * MB, 'x');
@@ -86,11 +85,11 @@ export class Box {
     }
   }
 
-  /** Asserts that a fifth of the memory has stayed free in every process. Returns a line about the peak. */
-  assertRoomLeft(): string {
+  /** Asserts that this share of the memory has stayed free in every process. Returns a line about the peak. */
+  assertRoomLeft(freeShare = FREE_SHARE): string {
     this.sample();
     const line = `${this.peak.name} has taken ${Math.round(this.peak.bytes / MB)} of ${MEMORY_BYTES / MB} MB`;
-    assert.ok(this.peak.bytes > 0 && this.peak.bytes <= MOST_BYTES, line);
+    assert.ok(this.peak.bytes > 0 && this.peak.bytes <= (1 - freeShare) * MEMORY_BYTES, line);
     return line;
   }
 }

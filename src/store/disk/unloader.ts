@@ -87,7 +87,8 @@ export class Unloader {
     const { keys, eviction } = this;
     // New records are added to their partitions' lists at every step, because adding them all at once would take long.
     if (eviction.isOn) keys.packed.listNewRecords();
-    const isAboveLimit = () => keys.accounts.bytes + keys.accounts.reservedBytes > this.cache.limit;
+    const takenBytes = () => keys.accounts.bytes + keys.accounts.reservedBytes;
+    const isAboveLimit = () => takenBytes() > this.cache.limit;
     if (!isAboveLimit()) {
       if (this.idleSeconds < 64) this.idleSeconds *= 2;
       return;
@@ -125,7 +126,7 @@ export class Unloader {
       if (eviction.appliesTo(x)) this.deleteIfColdest(db, shard, x);
       else if (typeof x !== 'number' && this.leafCache.hasLeavesToShed(x)) {
         if (keys.scope.seconds - x.used >= this.idleSeconds)
-          this.shed(db, shard, x, keys.accounts.bytes - this.cache.limit * (1 - SHED_SHARE));
+          this.shed(db, shard, x, takenBytes() - this.cache.limit * (1 - SHED_SHARE));
       } else if (this.isCold(x)) this.unloadKey(db, shard, x);
     }
     // Clients may write faster than the timer's steps evict, so another step follows at the end of the tick.
@@ -139,7 +140,8 @@ export class Unloader {
 
   /** Unloads an object or some of its leaves, because the objects exceed their limit on the JavaScript heap. */
   unloadObject(db: Database, shard: Shard, o: StoredKey, isIdle: boolean): void {
-    const excess = this.keys.accounts.objectBytes - this.cache.objectLimit * (1 - SHED_SHARE);
+    const { objectBytes, reservedBytes } = this.keys.accounts;
+    const excess = objectBytes + reservedBytes - this.cache.objectLimit * (1 - SHED_SHARE);
     if (this.leafCache.hasLeavesToShed(o)) this.shed(db, shard, o, excess);
     else if (isIdle && (o.flags & (DIRTY | CHECKPOINTING)) === 0) this.unloadKey(db, shard, o);
   }

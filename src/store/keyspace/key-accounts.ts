@@ -1,7 +1,7 @@
 /**
  * Maintains the number of keys in each database, and the estimated memory use of the keys. `DBSIZE` and eviction need
  * these totals at any time, so they are adjusted with each change. A key's COUNTED flags record which counts include
- * the key at present, so that no key is counted twice. The accounts also reserve memory for the copies of huge strings.
+ * the key at present, so that no key is counted twice. The accounts also reserve memory for the copies of huge values.
  */
 
 import { tunable } from '../../base/tunable.ts';
@@ -25,8 +25,8 @@ import type { KeyspaceListener } from './keyspace-listener.ts';
 export const LARGE_KEY_BYTES = tunable('large-key-bytes', 1024 * 1024, 1024);
 
 /**
- * A string exists in many copies on its way to the replicas and the disk, and back. For a huge string those would not
- * fit beside a full budget, so this many of them are reserved while it is in memory.
+ * A value exists in many copies on its way to the replicas and the disk, and back. For a huge value those would not
+ * fit beside a full budget, so this many of them are reserved while its key is in memory.
  */
 const RESERVED_COPIES = 3;
 
@@ -41,11 +41,11 @@ export class KeyAccounts {
   goneBytes = 0;
   /** For each database index, the number of hashes in memory that have field TTLs. Such hashes are never packed. */
   readonly expiringHashes: (number | undefined)[] = [];
-  /** A string above this many bytes is *huge*. */
+  /** A value above this many bytes is *huge*. The value of a collection is its average item. */
   hugeBytes = Number.POSITIVE_INFINITY;
-  /** The memory that is reserved for copies of huge strings, in bytes. */
+  /** The memory that is reserved for copies of huge values, in bytes. */
   reservedBytes = 0;
-  private readonly hugeStrings = new Set<StoredKey>();
+  private readonly reservations = new Map<StoredKey, number>();
   private readonly packed: PackedKeys;
   private readonly listener: KeyspaceListener;
 
@@ -69,13 +69,19 @@ export class KeyAccounts {
     }
     this.unreserve(o);
     o.cost = cost;
-    if (cost <= this.hugeBytes || o.type !== STRING) return;
-    this.hugeStrings.add(o);
-    this.reservedBytes += RESERVED_COPIES * cost;
+    if (cost <= this.hugeBytes) return;
+    const { state } = o;
+    // One of a collection's entries is its head.
+    const valueBytes = o.type === STRING || !state ? cost : Math.floor(state.bytes / Math.max(1, state.count - 1));
+    if (valueBytes <= this.hugeBytes) return;
+    this.reservations.set(o, RESERVED_COPIES * valueBytes);
+    this.reservedBytes += RESERVED_COPIES * valueBytes;
   }
 
   private unreserve(o: StoredKey): void {
-    if (this.reservedBytes > 0 && this.hugeStrings.delete(o)) this.reservedBytes -= RESERVED_COPIES * o.cost;
+    if (this.reservedBytes === 0) return;
+    this.reservedBytes -= this.reservations.get(o) ?? 0;
+    this.reservations.delete(o);
   }
 
   updateExpiringHashes(o: StoredKey): void {

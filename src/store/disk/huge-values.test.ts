@@ -1,0 +1,42 @@
+// @isolation simulated
+/** Tests that huge values leave room for their copies, and that the clients go on meanwhile. */
+import assert from 'node:assert/strict';
+import { SimCluster } from '../../sim/cluster.ts';
+import { test } from '../../sim/effort.ts';
+
+const VALUE_BYTES = 1_100_000;
+const LIMIT_BYTES = 10 * VALUE_BYTES;
+const KEYS = Array.from({ length: 8 }, (_, i) => `k${i}`);
+const textOf = (key: string) => key.padEnd(VALUE_BYTES, '.');
+
+for (const [kind, write, read, ...field] of [
+  ['strings', 'SET', 'GET'],
+  ['fields', 'HSET', 'HGET', 'f'],
+])
+  test(`huge ${kind} that fit the budget only without their copies stay on disk`, async () => {
+    const cluster = new SimCluster({ seed: 1, nodes: 1 });
+    const [machine] = cluster.machines;
+    const ask = async (...words: string[]) => {
+      const outcome = await cluster.ask(machine, words, 20_000);
+      return outcome.kind === 'ok' ? outcome.reply : outcome.message;
+    };
+    const scene = async () => {
+      assert.ok(await cluster.startAll());
+      const { store } = machine.server!;
+      const { accounts } = store.keys;
+      store.setMemoryLimit(LIMIT_BYTES, LIMIT_BYTES);
+      accounts.hugeBytes = VALUE_BYTES / 2;
+      for (const key of KEYS) assert.equal(await ask(write, key, ...field, textOf(key)), write === 'SET' ? 'OK' : 1);
+      for (const key of KEYS) {
+        assert.equal(await ask(read, key, ...field), textOf(key));
+        assert.ok(accounts.bytes < LIMIT_BYTES / 2, `${accounts.bytes} bytes`);
+      }
+      assert.ok(accounts.reservedBytes > 0);
+      assert.equal(await ask('FLUSHALL'), 'OK');
+      assert.equal(accounts.reservedBytes, 0);
+      assert.equal(await ask('CONFIG', 'SET', 'maxmemory', '1gb', 'maxmemory-policy', 'allkeys-lru'), 'OK');
+      assert.equal(accounts.hugeBytes, Number.POSITIVE_INFINITY);
+    };
+    await cluster.time.until(scene(), 600_000);
+    assert.deepEqual(cluster.problems, []);
+  });
