@@ -1,8 +1,9 @@
 // @isolation simulated
 /** Tests that huge values leave room for their copies, and that the clients go on meanwhile. */
 import assert from 'node:assert/strict';
-import { SimCluster } from '../../sim/cluster.ts';
+import { type Machine, SimCluster } from '../../sim/cluster.ts';
 import { test } from '../../sim/effort.ts';
+import { GroupScene } from '../../sim/scenarios/group-scene.ts';
 
 const VALUE_BYTES = 1_100_000;
 const LIMIT_BYTES = 10 * VALUE_BYTES;
@@ -39,4 +40,33 @@ for (const [kind, write, read, ...field] of [
     };
     await cluster.time.until(scene(), 600_000);
     assert.deepEqual(cluster.problems, []);
+  });
+
+for (const [where, prefix] of [
+  ['ordinary keys', 'plain:'],
+  ['a group', 'balance:'],
+])
+  test(`huge writes to ${where} that other nodes forward wait while their coordinator's checkpoints hang`, () => {
+    const s = new GroupScene(3);
+    return s.play(async () => {
+      const keys = KEYS.map((key) => `${prefix}{tag}${key}`);
+      await s.msUntilWritable(s.machines[0]);
+      const coordinates = ({ server }: Machine) =>
+        server!.routing!.cluster.routeOf(server!.store.keys.groups.slotOf(keys[0])).coordinator === null;
+      const coordinator = s.machines.find(coordinates)!;
+      const origin = s.machines.find((machine) => machine !== coordinator)!;
+      const { store } = coordinator.server!;
+      store.setMemoryLimit(LIMIT_BYTES, LIMIT_BYTES);
+      store.keys.accounts.hugeBytes = VALUE_BYTES / 2;
+      coordinator.disk.hang = { parts: ['rows'], onlySyncs: false };
+      const writes = (async () => {
+        for (const key of keys) assert.equal(await s.call(origin, 'SET', key, textOf(key)), 'OK');
+      })();
+      await s.time.sleep(1500);
+      // Each value counts four times, so the fourth takes the keys beyond 1.25 times their limit.
+      assert.equal(Math.floor(store.keys.accounts.bytes / VALUE_BYTES), 4);
+      coordinator.disk.endHang();
+      await writes;
+      for (const key of keys) assert.equal(await s.call(origin, 'STRLEN', key), VALUE_BYTES);
+    });
   });
