@@ -390,6 +390,14 @@ const CHANGES = ['admin', 'stale', 'no_async_loading'] as const;
 const RESETS = ['admin', 'noscript', 'stale'] as const;
 const UNTOLD = { tips: ['nondeterministic_output'] };
 const PER_NODE = 'O(N) where N is the total number of cluster nodes';
+const LISTS_REPLICAS = {
+  ...UNTOLD,
+  arity: 3,
+  flags: ['admin', 'stale'],
+  syntax: 'node-id',
+  handler: replicas,
+} as const;
+const OF_ALL_NODES = { ...UNTOLD, arity: 2, complexity: PER_NODE } as const;
 
 const subcommands: CommandSpec[] = [
   sub({
@@ -438,13 +446,11 @@ const subcommands: CommandSpec[] = [
     handler: keyslot,
   }),
   sub({
+    ...OF_ALL_NODES,
     name: 'links',
-    arity: 2,
     since: '7.0.0',
-    complexity: PER_NODE,
     summary: "Lists this node's links to its peers.",
     handler: links,
-    ...UNTOLD,
   }),
   sub({
     name: 'meet',
@@ -465,22 +471,16 @@ const subcommands: CommandSpec[] = [
     ...UNTOLD,
   }),
   sub({
+    ...OF_ALL_NODES,
     name: 'nodes',
-    arity: 2,
-    complexity: PER_NODE,
     summary: 'Lists the nodes, each with the slots that it coordinates now.',
     handler: givingMap(nodes),
-    ...UNTOLD,
   }),
   sub({
+    ...LISTS_REPLICAS,
     name: 'replicas',
-    arity: 3,
-    flags: ['admin', 'stale'],
     since: '5.0.0',
-    syntax: 'node-id',
     summary: 'Lists the other replicas of the slots that a node coordinates now.',
-    handler: replicas,
-    ...UNTOLD,
   }),
   sub({
     name: 'saveconfig',
@@ -490,23 +490,17 @@ const subcommands: CommandSpec[] = [
     handler: saveconfig,
   }),
   sub({
+    ...OF_ALL_NODES,
     name: 'shards',
-    arity: 2,
     since: '7.0.0',
-    complexity: PER_NODE,
     summary: 'Lists who serves which slots now, by sets of nodes.',
     handler: givingMap(shards),
-    ...UNTOLD,
   }),
   sub({
+    ...LISTS_REPLICAS,
     name: 'slaves',
-    arity: 3,
-    flags: ['admin', 'stale'],
-    syntax: 'node-id',
     summary: 'As CLUSTER REPLICAS.',
     deprecated: { since: '5.0.0', replacedBy: '`CLUSTER REPLICAS`' },
-    handler: replicas,
-    ...UNTOLD,
   }),
   sub({
     name: 'slot-stats',
@@ -520,9 +514,8 @@ const subcommands: CommandSpec[] = [
     handler: (c) => slotStats(c, mapOf(c.server, enabled(c))),
   }),
   sub({
+    ...OF_ALL_NODES,
     name: 'slots',
-    arity: 2,
-    complexity: PER_NODE,
     summary: 'Lists who serves which slots now, by ranges of slots.',
     deprecated: { since: '7.0.0', replacedBy: '`CLUSTER SHARDS`' },
     history: [
@@ -530,7 +523,6 @@ const subcommands: CommandSpec[] = [
       ['7.0.0', 'Has a field for more of the network.'],
     ],
     handler: givingMap(slots),
-    ...UNTOLD,
   }),
   ...REFUSED.map(([name, arity, syntax, summary, why]) =>
     sub({

@@ -339,6 +339,15 @@ function hrandfield(c: CommandContext): void {
 
 // ---------------------------------------------------------------------- the table's part
 
+const LISTS_FIELDS = {
+  arity: 2,
+  flags: ['readonly'],
+  keys: RO_ACCESS,
+  tips: ['nondeterministic_output_order'],
+  complexity: 'O(N) where N is the size of the hash.',
+  syntax: 'key',
+} as const;
+
 export const hashCommands = family({ group: 'hash', categories: ['hash'], since: '2.0.0' }, [
   {
     name: 'hdel',
@@ -370,14 +379,9 @@ export const hashCommands = family({ group: 'hash', categories: ['hash'], since:
     handler: byLeaves(hget, ONE_NAME),
   },
   {
+    ...LISTS_FIELDS,
     name: 'hgetall',
-    arity: 2,
-    flags: ['readonly'],
-    keys: RO_ACCESS,
-    tips: ['nondeterministic_output_order'],
     summary: 'Gives all fields of a hash with their values.',
-    complexity: 'O(N) where N is the size of the hash.',
-    syntax: 'key',
     handler: hgetall,
   },
   {
@@ -400,14 +404,9 @@ export const hashCommands = family({ group: 'hash', categories: ['hash'], since:
     handler: byLeaves(hincrbyfloat, ONE_NAME),
   },
   {
+    ...LISTS_FIELDS,
     name: 'hkeys',
-    arity: 2,
-    flags: ['readonly'],
-    keys: RO_ACCESS,
-    tips: ['nondeterministic_output_order'],
     summary: 'Gives the names of all fields of a hash.',
-    complexity: 'O(N) where N is the size of the hash.',
-    syntax: 'key',
     handler: hkeysOrVals(({ field }) => nameIn(field)),
   },
   {
@@ -497,14 +496,9 @@ export const hashCommands = family({ group: 'hash', categories: ['hash'], since:
     handler: byLeaves(hstrlen, ONE_NAME),
   },
   {
+    ...LISTS_FIELDS,
     name: 'hvals',
-    arity: 2,
-    flags: ['readonly'],
-    keys: RO_ACCESS,
-    tips: ['nondeterministic_output_order'],
     summary: 'Gives the values of all fields of a hash.',
-    complexity: 'O(N) where N is the size of the hash.',
-    syntax: 'key',
     handler: hkeysOrVals(({ data }) => data),
   },
 ]);

@@ -347,7 +347,6 @@ function ltrim(c: CommandContext): void {
 // ---------------------------------------------------------------------- the table's part
 
 const SEVERAL_ELEMENTS = (since: string) => [[since, 'Accepts multiple `element` arguments.']] as const;
-const COUNT_ADDED = [['6.2.0', 'Added the `count` argument.']] as const;
 
 /** The fields that LPUSH and its variants share. */
 const PUSHES = {
@@ -358,6 +357,15 @@ const PUSHES = {
   complexity:
     'O(1) for each element added, so O(N) to add N elements when the command is called with multiple arguments.',
   syntax: 'key element [element ...]',
+} as const;
+/** The fields that LPOP and RPOP share. */
+const POPS = {
+  arity: -2,
+  flags: ['write', 'fast'],
+  keys: RW_ACCESS_DELETE,
+  complexity: 'O(N) where N is the number of elements returned',
+  syntax: 'key [count]',
+  history: [['6.2.0', 'Added the `count` argument.']],
 } as const;
 
 export const listCommands = family({ group: 'list', categories: ['list'], since: '1.0.0' }, [
@@ -415,14 +423,9 @@ export const listCommands = family({ group: 'list', categories: ['list'], since:
     handler: byLeaves((c) => lmpop(c)),
   },
   {
+    ...POPS,
     name: 'lpop',
-    arity: -2,
-    flags: ['write', 'fast'],
-    keys: RW_ACCESS_DELETE,
     summary: 'Takes the first elements from a list.',
-    complexity: 'O(N) where N is the number of elements returned',
-    syntax: 'key [count]',
-    history: COUNT_ADDED,
     handler: byLeaves(popHandler(true)),
   },
   {
@@ -495,14 +498,9 @@ export const listCommands = family({ group: 'list', categories: ['list'], since:
     handler: byLeaves(ltrim),
   },
   {
+    ...POPS,
     name: 'rpop',
-    arity: -2,
-    flags: ['write', 'fast'],
-    keys: RW_ACCESS_DELETE,
     summary: 'Takes the last elements from a list.',
-    complexity: 'O(N) where N is the number of elements returned',
-    syntax: 'key [count]',
-    history: COUNT_ADDED,
     handler: byLeaves(popHandler(false)),
   },
   {

@@ -301,6 +301,19 @@ const STORE: KeySpec[] = [
 const INTERSECTING = 'O(N*M) worst case where N is the cardinality of the smallest set and M is the number of sets.';
 const TOGETHER = 'O(N) where N is the total number of elements in all given sets.';
 const SEVERAL_MEMBERS = [['2.4.0', 'Accepts multiple `member` arguments.']] as const;
+const COMBINES = {
+  arity: -2,
+  flags: ['readonly'],
+  keys: RO_ALL,
+  tips: ['nondeterministic_output_order'],
+  syntax: 'key [key ...]',
+} as const;
+const STORES_RESULT = {
+  arity: -3,
+  flags: ['write', 'denyoom'],
+  keys: STORE,
+  syntax: 'destination key [key ...]',
+} as const;
 
 export const setCommands = family({ group: 'set', categories: ['set'], since: '1.0.0' }, [
   {
@@ -325,35 +338,24 @@ export const setCommands = family({ group: 'set', categories: ['set'], since: '1
     handler: byLeaves(scard),
   },
   {
+    ...COMBINES,
     name: 'sdiff',
-    arity: -2,
-    flags: ['readonly'],
-    keys: RO_ALL,
-    tips: ['nondeterministic_output_order'],
     summary: 'Gives the members of the first set that are in none of the others.',
     complexity: TOGETHER,
-    syntax: 'key [key ...]',
     handler: algebraHandler(difference),
   },
   {
+    ...STORES_RESULT,
     name: 'sdiffstore',
-    arity: -3,
-    flags: ['write', 'denyoom'],
-    keys: STORE,
     summary: 'Stores the members of the first set that are in none of the others.',
     complexity: TOGETHER,
-    syntax: 'destination key [key ...]',
     handler: algebraStoreHandler(difference, 'sdiffstore'),
   },
   {
+    ...COMBINES,
     name: 'sinter',
-    arity: -2,
-    flags: ['readonly'],
-    keys: RO_ALL,
-    tips: ['nondeterministic_output_order'],
     summary: 'Gives the members that several sets have in common.',
     complexity: INTERSECTING,
-    syntax: 'key [key ...]',
     handler: algebraHandler(intersection),
   },
   {
@@ -368,13 +370,10 @@ export const setCommands = family({ group: 'set', categories: ['set'], since: '1
     handler: sintercard,
   },
   {
+    ...STORES_RESULT,
     name: 'sinterstore',
-    arity: -3,
-    flags: ['write', 'denyoom'],
-    keys: STORE,
     summary: 'Stores the members that several sets have in common.',
     complexity: INTERSECTING,
-    syntax: 'destination key [key ...]',
     handler: algebraStoreHandler(intersection, 'sinterstore'),
   },
   {
@@ -466,24 +465,17 @@ export const setCommands = family({ group: 'set', categories: ['set'], since: '1
     handler: byLeaves(sscan),
   },
   {
+    ...COMBINES,
     name: 'sunion',
-    arity: -2,
-    flags: ['readonly'],
-    keys: RO_ALL,
-    tips: ['nondeterministic_output_order'],
     summary: 'Gives the members of all given sets.',
     complexity: TOGETHER,
-    syntax: 'key [key ...]',
     handler: algebraHandler(union),
   },
   {
+    ...STORES_RESULT,
     name: 'sunionstore',
-    arity: -3,
-    flags: ['write', 'denyoom'],
-    keys: STORE,
     summary: 'Stores the members of all given sets.',
     complexity: TOGETHER,
-    syntax: 'destination key [key ...]',
     handler: algebraStoreHandler(union, 'sunionstore'),
   },
 ]);

@@ -169,12 +169,13 @@ const INTERSECTING =
 const SUBTRACTING =
   'O(L + (N-K)log(N)) worst case where L is the total number of elements in all the sets, N is the size of the first set, and K is the size of the result set.';
 
+const COMBINES = { arity: -3, flags: ['readonly'], keys: SOURCES } as const;
+const STORES_RESULT = { arity: -4, flags: ['write', 'denyoom'], keys: TARGET_AND_SOURCES } as const;
+
 export const zsetUnionCommands = family({ group: 'sorted-set', categories: ['sortedset'] }, [
   {
+    ...COMBINES,
     name: 'zdiff',
-    arity: -3,
-    flags: ['readonly'],
-    keys: SOURCES,
     summary: 'Gives the members of the first sorted set that are in none of the others.',
     since: '6.2.0',
     complexity: SUBTRACTING,
@@ -182,10 +183,8 @@ export const zsetUnionCommands = family({ group: 'sorted-set', categories: ['sor
     handler: algebraHandler({ operation: difference }),
   },
   {
+    ...STORES_RESULT,
     name: 'zdiffstore',
-    arity: -4,
-    flags: ['write', 'denyoom'],
-    keys: TARGET_AND_SOURCES,
     summary: 'Stores the members of the first sorted set that are in none of the others.',
     since: '6.2.0',
     complexity: SUBTRACTING,
@@ -193,10 +192,8 @@ export const zsetUnionCommands = family({ group: 'sorted-set', categories: ['sor
     handler: algebraHandler({ operation: difference, event: 'zdiffstore' }),
   },
   {
+    ...COMBINES,
     name: 'zinter',
-    arity: -3,
-    flags: ['readonly'],
-    keys: SOURCES,
     summary: 'Gives the members that several sorted sets have in common.',
     since: '6.2.0',
     complexity: INTERSECTING,
@@ -205,10 +202,8 @@ export const zsetUnionCommands = family({ group: 'sorted-set', categories: ['sor
     handler: algebraHandler({ operation: intersection }),
   },
   {
+    ...COMBINES,
     name: 'zintercard',
-    arity: -3,
-    flags: ['readonly'],
-    keys: SOURCES,
     summary: 'Counts the members that several sorted sets have in common.',
     since: '7.0.0',
     complexity:
@@ -217,10 +212,8 @@ export const zsetUnionCommands = family({ group: 'sorted-set', categories: ['sor
     handler: algebraHandler({ operation: intersection, counts: true }),
   },
   {
+    ...STORES_RESULT,
     name: 'zinterstore',
-    arity: -4,
-    flags: ['write', 'denyoom'],
-    keys: TARGET_AND_SOURCES,
     summary: 'Stores the members that several sorted sets have in common.',
     since: '2.0.0',
     complexity: INTERSECTING,
@@ -229,10 +222,8 @@ export const zsetUnionCommands = family({ group: 'sorted-set', categories: ['sor
     handler: algebraHandler({ operation: intersection, event: 'zinterstore' }),
   },
   {
+    ...COMBINES,
     name: 'zunion',
-    arity: -3,
-    flags: ['readonly'],
-    keys: SOURCES,
     summary: 'Gives the members of all given sorted sets.',
     since: '6.2.0',
     complexity: UNITING,
@@ -241,10 +232,8 @@ export const zsetUnionCommands = family({ group: 'sorted-set', categories: ['sor
     handler: algebraHandler({ operation: union }),
   },
   {
+    ...STORES_RESULT,
     name: 'zunionstore',
-    arity: -4,
-    flags: ['write', 'denyoom'],
-    keys: TARGET_AND_SOURCES,
     summary: 'Stores the members of all given sorted sets.',
     since: '2.0.0',
     complexity:

@@ -322,8 +322,25 @@ function zscan(c: CommandContext): void {
 // ---------------------------------------------------------------------- the table's part
 
 const SEVERAL_ELEMENTS = ['2.4.0', 'Accepts multiple elements.'] as const;
-const POPPED =
-  'O(log(N)*M) with N being the number of elements in the sorted set, and M being the number of elements popped.';
+
+const RANKS = {
+  arity: -3,
+  flags: ['readonly', 'fast'],
+  keys: RO_ACCESS,
+  since: '2.0.0',
+  complexity: 'O(log(N))',
+  syntax: 'key member [WITHSCORE]',
+  history: [['7.2.0', 'Added the optional `WITHSCORE` argument.']],
+} as const;
+const POPS = {
+  arity: -2,
+  flags: ['write', 'fast'],
+  keys: RW_ACCESS_DELETE,
+  since: '5.0.0',
+  complexity:
+    'O(log(N)*M) with N being the number of elements in the sorted set, and M being the number of elements popped.',
+  syntax: 'key [count]',
+} as const;
 
 export const zsetCommands = family({ group: 'sorted-set', categories: ['sortedset'], since: '1.2.0' }, [
   {
@@ -384,25 +401,15 @@ export const zsetCommands = family({ group: 'sorted-set', categories: ['sortedse
     handler: byLeaves(zmscore, ALL_NAMES),
   },
   {
+    ...POPS,
     name: 'zpopmax',
-    arity: -2,
-    flags: ['write', 'fast'],
-    keys: RW_ACCESS_DELETE,
     summary: 'Takes the members with the highest scores.',
-    since: '5.0.0',
-    complexity: POPPED,
-    syntax: 'key [count]',
     handler: byLeaves(zpop(true)),
   },
   {
+    ...POPS,
     name: 'zpopmin',
-    arity: -2,
-    flags: ['write', 'fast'],
-    keys: RW_ACCESS_DELETE,
     summary: 'Takes the members with the lowest scores.',
-    since: '5.0.0',
-    complexity: POPPED,
-    syntax: 'key [count]',
     handler: byLeaves(zpop(false)),
   },
   {
@@ -418,15 +425,9 @@ export const zsetCommands = family({ group: 'sorted-set', categories: ['sortedse
     handler: zrandmember,
   },
   {
+    ...RANKS,
     name: 'zrank',
-    arity: -3,
-    flags: ['readonly', 'fast'],
-    keys: RO_ACCESS,
     summary: 'Tells how many members come before one.',
-    since: '2.0.0',
-    complexity: 'O(log(N))',
-    syntax: 'key member [WITHSCORE]',
-    history: [['7.2.0', 'Added the optional `WITHSCORE` argument.']],
     handler: byLeaves(zrank(false), ONE_NAME),
   },
   {
@@ -442,15 +443,9 @@ export const zsetCommands = family({ group: 'sorted-set', categories: ['sortedse
     handler: byLeaves((c) => removeMembers(c, ZSET, 'zrem'), ALL_NAMES),
   },
   {
+    ...RANKS,
     name: 'zrevrank',
-    arity: -3,
-    flags: ['readonly', 'fast'],
-    keys: RO_ACCESS,
     summary: 'Tells how many members come after one.',
-    since: '2.0.0',
-    complexity: 'O(log(N))',
-    syntax: 'key member [WITHSCORE]',
-    history: [['7.2.0', 'Added the optional `WITHSCORE` argument.']],
     handler: byLeaves(zrank(true), ONE_NAME),
   },
   {

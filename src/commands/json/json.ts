@@ -16,6 +16,9 @@ const SHRINKS = { since, flags: ['write'], keys: RW_DELETE } as const;
 
 const BY_MATCH = 'O(log(N)) for each match, where N is the size of the document.';
 const BY_SIZE = 'O(N) where N is the size of the values.';
+const INSPECTS = { ...READS, arity: -2, syntax: 'key [path]' } as const;
+const CALCULATES = { ...CHANGES, arity: 4, complexity: BY_MATCH, syntax: 'key path value' } as const;
+const REMOVES = { ...SHRINKS, arity: -2, syntax: 'key [path]' } as const;
 
 export const jsonCommands = family({ group: 'json', categories: ['json'], complexity: BY_SIZE }, [
   {
@@ -63,37 +66,29 @@ export const jsonCommands = family({ group: 'json', categories: ['json'], comple
     handler: jsonMerge,
   },
   {
+    ...REMOVES,
     name: 'json.del',
-    arity: -2,
-    ...SHRINKS,
     summary: 'Removes a document, or the values at a path.',
-    syntax: 'key [path]',
     handler: jsonDel,
   },
   {
+    ...REMOVES,
     name: 'json.forget',
-    arity: -2,
-    ...SHRINKS,
     summary: 'The same as JSON.DEL.',
-    syntax: 'key [path]',
     handler: jsonDel,
   },
   {
+    ...REMOVES,
     name: 'json.clear',
-    arity: -2,
-    ...SHRINKS,
     since: '2.0.0',
     summary: 'Empties objects and arrays, and sets numbers to 0.',
-    syntax: 'key [path]',
     handler: jsonClear,
   },
   {
+    ...INSPECTS,
     name: 'json.type',
-    arity: -2,
-    ...READS,
     summary: 'Gives the types of the values at a path.',
     complexity: BY_MATCH,
-    syntax: 'key [path]',
     handler: jsonType,
   },
   {
@@ -107,30 +102,21 @@ export const jsonCommands = family({ group: 'json', categories: ['json'], comple
     handler: jsonToggle,
   },
   {
+    ...CALCULATES,
     name: 'json.numincrby',
-    arity: 4,
-    ...CHANGES,
     summary: 'Adds to the numbers at a path.',
-    complexity: BY_MATCH,
-    syntax: 'key path value',
     handler: numberCommand('+'),
   },
   {
+    ...CALCULATES,
     name: 'json.nummultby',
-    arity: 4,
-    ...CHANGES,
     summary: 'Multiplies the numbers at a path.',
-    complexity: BY_MATCH,
-    syntax: 'key path value',
     handler: numberCommand('*'),
   },
   {
+    ...CALCULATES,
     name: 'json.numpowby',
-    arity: 4,
-    ...CHANGES,
     summary: 'Raises the numbers at a path to a power.',
-    complexity: BY_MATCH,
-    syntax: 'key path value',
     handler: numberCommand('**'),
   },
   {
@@ -142,11 +128,9 @@ export const jsonCommands = family({ group: 'json', categories: ['json'], comple
     handler: jsonStrAppend,
   },
   {
+    ...INSPECTS,
     name: 'json.strlen',
-    arity: -2,
-    ...READS,
     summary: 'Gives the lengths of the strings at a path, in bytes.',
-    syntax: 'key [path]',
     handler: lengthCommand('string'),
   },
   {
@@ -176,12 +160,10 @@ export const jsonCommands = family({ group: 'json', categories: ['json'], comple
     handler: jsonArrIndex,
   },
   {
+    ...INSPECTS,
     name: 'json.arrlen',
-    arity: -2,
-    ...READS,
     summary: 'Gives the lengths of the arrays at a path.',
     complexity: BY_MATCH,
-    syntax: 'key [path]',
     handler: lengthCommand('array'),
   },
   {
@@ -203,27 +185,21 @@ export const jsonCommands = family({ group: 'json', categories: ['json'], comple
     handler: jsonArrTrim,
   },
   {
+    ...INSPECTS,
     name: 'json.objkeys',
-    arity: -2,
-    ...READS,
     summary: 'Gives the names of the members of the objects at a path.',
-    syntax: 'key [path]',
     handler: jsonObjKeys,
   },
   {
+    ...INSPECTS,
     name: 'json.objlen',
-    arity: -2,
-    ...READS,
     summary: 'Counts the members of the objects at a path.',
-    syntax: 'key [path]',
     handler: lengthCommand('object'),
   },
   {
+    ...INSPECTS,
     name: 'json.resp',
-    arity: -2,
-    ...READS,
     summary: 'Gives the values at a path as nested replies.',
-    syntax: 'key [path]',
     handler: jsonResp,
   },
   container('json.debug', 'json', since, 'Facts about how documents are stored.', [

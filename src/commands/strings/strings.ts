@@ -369,6 +369,16 @@ function isPlainSet(argv: Argv): boolean {
 
 // ---------------------------------------------------------------------- the table's part
 
+const READS_RANGE = {
+  arity: 4,
+  flags: ['readonly'],
+  keys: RO_ACCESS,
+  summary: 'Gives part of a string.',
+  complexity: 'O(N) where N is the length returned.',
+  syntax: 'key start end',
+  handler: getrange,
+} as const;
+
 export const stringCommands = family({ group: 'string', categories: ['string'], since: '1.0.0' }, [
   {
     name: 'get',
@@ -496,25 +506,13 @@ export const stringCommands = family({ group: 'string', categories: ['string'], 
     handler: setrange,
   },
   {
+    ...READS_RANGE,
     name: 'getrange',
-    arity: 4,
-    flags: ['readonly'],
-    keys: RO_ACCESS,
-    summary: 'Gives part of a string.',
     since: '2.4.0',
-    complexity: 'O(N) where N is the length returned.',
-    syntax: 'key start end',
-    handler: getrange,
   },
   {
+    ...READS_RANGE,
     name: 'substr',
-    arity: 4,
-    flags: ['readonly'],
-    keys: RO_ACCESS,
-    summary: 'Gives part of a string.',
-    complexity: 'O(N) where N is the length returned.',
-    syntax: 'key start end',
     deprecated: { since: '2.0.0', replacedBy: '`GETRANGE`' },
-    handler: getrange,
   },
 ]);
