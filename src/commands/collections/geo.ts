@@ -151,21 +151,21 @@ interface SearchForm {
   readOnly?: boolean;
 }
 
-interface Search {
-  center: Position | null;
+class Search {
+  center: Position | null = null;
   /** The area around the centre, in metres. */
-  shape: { radius: number } | { width: number; height: number } | null;
-  unit: number;
-  order: 'none' | 'asc' | 'desc';
+  shape: { radius: number } | { width: number; height: number } | null = null;
+  unit = 1;
+  order: 'none' | 'asc' | 'desc' = 'none';
   /** The most members to return, or 0 for all. */
-  count: number;
-  any: boolean;
-  withDistance: boolean;
-  withHash: boolean;
-  withPosition: boolean;
+  count = 0;
+  any = false;
+  withDistance = false;
+  withHash = false;
+  withPosition = false;
   /** The position of the destination key, or 0 if the result is not stored. */
-  store: number;
-  storesDistance: boolean;
+  store = 0;
+  storesDistance = false;
 }
 
 interface GeoMatch {
@@ -226,19 +226,8 @@ function readCenterOrShape(argv: Argv, i: number, items: Items | null, search: S
 }
 
 function readSearch(argv: Argv, items: Items | null, { by, target, readOnly }: SearchForm): Search {
-  const search: Search = {
-    center: null,
-    shape: null,
-    unit: 1,
-    order: 'none',
-    count: 0,
-    any: false,
-    withDistance: false,
-    withHash: false,
-    withPosition: false,
-    store: target ? 1 : 0,
-    storesDistance: false,
-  };
+  const search = new Search();
+  if (target) search.store = 1;
   let i = target ? 3 : 2;
   if (by === 'position') {
     search.center = readPosition(argv, 2);

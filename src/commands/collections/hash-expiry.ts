@@ -173,18 +173,18 @@ function hpersist(c: CommandContext): void {
 
 // ---------------------------------------------------------------------- HGETEX, HSETEX, HGETDEL
 
-interface Options {
+class Options {
   /** The new deadline, or null if none is given. */
-  deadline: number | null;
+  deadline: number | null = null;
   /** True if PERSIST or KEEPTTL is given. */
-  hasPersistOrKeepTtl: boolean;
+  hasPersistOrKeepTtl = false;
   /** The condition on the fields: FNX, FXX, or '' for none. */
-  condition: string;
+  condition = '';
   /** Valkey's condition on the key: NX, XX, or '' for none. */
-  keyCondition: string;
+  keyCondition = '';
   /** The position of the first field. `end` is the position after the last field's arguments. */
-  first: number;
-  end: number;
+  first = 0;
+  end = 0;
 }
 
 const TIMES: Readonly<Record<string, readonly [seconds: boolean, relative: boolean]>> = {
@@ -200,14 +200,7 @@ const TIMES: Readonly<Record<string, readonly [seconds: boolean, relative: boole
  */
 function readOptions(c: CommandContext, name: string, other: 'PERSIST' | 'KEEPTTL', per: number): Options {
   const { argv } = c;
-  const options: Options = {
-    deadline: null,
-    hasPersistOrKeepTtl: false,
-    condition: '',
-    keyCondition: '',
-    first: 0,
-    end: 0,
-  };
+  const options = new Options();
   for (let i = 2; i < argv.argc; i++) {
     const word = argv.str(i).toUpperCase();
     if (word === 'FIELDS') {

@@ -33,35 +33,25 @@ import { lookUpValues, type ValueRef, type Values, valueRefOf } from './sort-pat
 
 const NOT_NUMBERS = new ReplyError("ERR One or more scores can't be converted into double");
 
-interface Options {
+class Options {
   /** The pattern of the values to sort by, or null to sort by the elements. */
-  by: string | null;
-  gets: string[];
+  by: string | null = null;
+  gets: string[] = [];
   /** True if the elements keep their order. */
-  unsorted: boolean;
-  alpha: boolean;
+  unsorted = false;
+  alpha = false;
   /** The collation for ALPHA, or null to compare bytes. As in Redis, STORE always compares bytes. */
-  collator: Intl.Collator | null;
-  descending: boolean;
-  start: number;
+  collator: Intl.Collator | null = null;
+  descending = false;
+  start = 0;
   /** The most elements to return. A negative number means all. */
-  count: number;
+  count = -1;
   /** The position of the destination key, or 0 if the result is not stored. */
-  store: number;
+  store = 0;
 }
 
 function readOptions(argv: Argv, reads: boolean): Options {
-  const options: Options = {
-    by: null,
-    gets: [],
-    unsorted: false,
-    alpha: false,
-    collator: null,
-    descending: false,
-    start: 0,
-    count: -1,
-    store: 0,
-  };
+  const options = new Options();
   for (let i = 2; i < argv.argc; i++) {
     const left = argv.argc - i - 1;
     if (argv.is(i, 'ASC')) options.descending = false;

@@ -75,22 +75,22 @@ export interface KeyFilter {
   readonly expression: ParsedExpression;
 }
 
-export interface Schema {
-  keyType: number;
-  prefixes: string[];
-  filter: KeyFilter | null;
+export class Schema {
+  keyType = HASH;
+  prefixes: string[] = [];
+  filter: KeyFilter | null = null;
   /** The language in lower case, or null if the definition names none. */
-  language: string | null;
-  stemmer: Stemmer;
+  language: string | null = null;
+  stemmer: Stemmer = stemmerOf(DEFAULT_LANGUAGE);
   /** The factor of every document's score. */
-  score: number;
-  stopWords: Set<string>;
-  hasOwnStopWords: boolean;
-  readonly options: string[];
-  readonly fields: Field[];
+  score = 1;
+  stopWords: Set<string> = new Set(STOP_WORDS);
+  hasOwnStopWords = false;
+  readonly options: string[] = [];
+  readonly fields: Field[] = [];
   /** The `TEXT` fields that queries can search. */
-  readonly textFields: Field[];
-  readonly byName: Map<string, Field>;
+  readonly textFields: Field[] = [];
+  readonly byName: Map<string, Field> = new Map();
 }
 
 export const isIndexed = ({ flags }: Field) => !flags.has('NOINDEX');
@@ -214,20 +214,7 @@ function parseFilter(text: string, schema: Schema): KeyFilter {
 /** Parses a definition. Any word passes as a language, because 0.5.0 has stored definitions without checking it. */
 export function parseSchema(definition: Definition): Schema {
   const args = new Arguments(definition.filter((part) => typeof part === 'string'));
-  const schema: Schema = {
-    keyType: HASH,
-    prefixes: [],
-    filter: null,
-    language: null,
-    stemmer: stemmerOf(DEFAULT_LANGUAGE),
-    score: 1,
-    stopWords: new Set(STOP_WORDS),
-    hasOwnStopWords: false,
-    options: [],
-    fields: [],
-    textFields: [],
-    byName: new Map(),
-  };
+  const schema = new Schema();
   let filter: string | null = null;
   while (!args.take('SCHEMA')) {
     const option = args.keyword('SCHEMA');

@@ -29,15 +29,15 @@ const ABSENT_OPTIONS =
   `BM25STD_TANH_FACTOR EXPANDER EXPLAINSCORE FORMAT HIGHLIGHT INFIELDS NOSTOPWORDS PAYLOAD SUMMARIZE
   WITHCURSOR WITHPAYLOADS WITHRAWIDS WITHSORTKEYS`.split(/\s+/);
 
-interface Options {
-  offset: number;
-  count: number;
-  isDescending: boolean;
-  hasContent: boolean;
-  hasScores: boolean;
+class Options {
+  offset = 0;
+  count = DEFAULT_HITS;
+  isDescending = false;
+  hasContent = true;
+  hasScores = false;
   /** The fields of `RETURN`, or null for the whole key. */
-  returned: Source[] | null;
-  keys: readonly string[] | null;
+  returned: Source[] | null = null;
+  keys: readonly string[] | null = null;
 }
 
 export interface Request extends Search, Readonly<Options> {
@@ -109,15 +109,7 @@ export function parseRequest(list: readonly string[], schema: Schema, allowance:
   const common = new QueryOptions();
   const filters: Filter[] = [];
   let sortName: string | null = null;
-  const options: Options = {
-    offset: 0,
-    count: DEFAULT_HITS,
-    isDescending: false,
-    hasContent: true,
-    hasScores: false,
-    returned: null,
-    keys: null,
-  };
+  const options = new Options();
   while (!args.isDone) {
     const option = args.keyword('FT.SEARCH');
     if (option === 'LIMIT') {
