@@ -9,7 +9,7 @@ import { denialOf, explained } from '../core/acl-check.ts';
 import { integer, wrongArguments } from '../core/args.ts';
 import { type CommandContext, type CommandSpec, family } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
-import { replyValue, setOf } from '../core/reply-values.ts';
+import { arrayOf, deferOk, replyValue, setOf } from '../core/reply-values.ts';
 import { replyShared } from '../core/shared-settings.ts';
 import { hasArity } from '../core/table.ts';
 
@@ -32,10 +32,7 @@ function whoami(c: CommandContext): void {
 }
 
 function users(c: CommandContext): void {
-  replyValue(
-    c.out,
-    c.server.users.all().map((user) => user.name),
-  );
+  arrayOf(c.server.users.all(), (user) => user.name)(c.out);
 }
 
 function list(c: CommandContext): void {
@@ -120,18 +117,11 @@ function load(c: CommandContext): void {
 function save(c: CommandContext): void {
   const { config, log, users, sharedSettings } = c.server;
   if (config.get('aclfile') === '') throw NO_FILE;
-  c.defer(
-    users
-      .save()
-      .then(() => sharedSettings?.settings.save())
-      .then(
-        () => (out) => out.ok(),
-        (error: unknown) => {
-          log.warn({ error: error instanceof Error ? error.message : String(error) }, 'ACL SAVE failed');
-          throw NOT_SAVED;
-        },
-      ),
-  );
+  const saved = users.save().then(() => sharedSettings?.settings.save());
+  deferOk(c, saved, (error) => {
+    log.warn({ error: error instanceof Error ? error.message : String(error) }, 'ACL SAVE failed');
+    return NOT_SAVED;
+  });
 }
 
 // ------------------------------------------------------------------ the rest
@@ -145,10 +135,7 @@ function cat(c: CommandContext): void {
   }
   const commands = table.byCategory.get(argv.lower(2));
   if (commands === undefined) throw new ReplyError(`ERR Unknown category '${argv.str(2).slice(0, 128)}'`);
-  replyValue(
-    out,
-    commands.map((command) => command.fullName),
-  );
+  arrayOf(commands, (command) => command.fullName)(out);
 }
 
 const GENPASS_DEFAULT_BITS = 256;

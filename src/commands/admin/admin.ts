@@ -12,7 +12,7 @@ import { integer, timeoutArgument } from '../core/args.ts';
 import { type CommandContext, type CommandSpec, family } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
 import { replyModules } from '../core/modules.ts';
-import { replyValue } from '../core/reply-values.ts';
+import { deferOk, replyValue } from '../core/reply-values.ts';
 import { lastSave } from './info.ts';
 
 const NO_SHUTDOWN = new ReplyError('ERR No shutdown in progress.');
@@ -83,7 +83,7 @@ function mustLast({ server }: CommandContext): void {
 
 function save(c: CommandContext): void {
   mustLast(c);
-  c.defer(makeDurable(c).then(() => (out) => out.ok()));
+  deferOk(c, makeDurable(c));
 }
 
 function bgsave(c: CommandContext): void {
@@ -171,10 +171,6 @@ function waitaof(c: CommandContext): void {
 }
 
 // ------------------------------------------------------------------ modules
-
-function moduleList(c: CommandContext): void {
-  replyModules(c.out);
-}
 
 function moduleRefused(): void {
   throw notAllowed('MODULE');
@@ -319,7 +315,7 @@ export const adminCommands: CommandSpec[] = [
         flags: ['admin', 'noscript'],
         complexity: 'O(N) where N is the number of loaded modules.',
         summary: 'Lists the modules that are built in.',
-        handler: moduleList,
+        handler: (c) => replyModules(c.out),
         tips: ['nondeterministic_output_order'],
       },
       {

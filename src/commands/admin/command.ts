@@ -159,8 +159,7 @@ function list(c: CommandContext): void {
     else if (argv.is(3, 'PATTERN')) chosen = chosen.filter((s) => globMatch(wanted, s.fullName, true));
     else throw SYNTAX_ERROR;
   } else if (argv.argc !== 2) throw SYNTAX_ERROR;
-  out.array(chosen.length);
-  for (const { fullName } of chosen) out.bulk(fullName);
+  arrayOf(chosen, ({ fullName }) => fullName)(out);
 }
 
 /** Parses the request that begins at argument 2. Returns the request, its command and the positions of its keys. */
@@ -183,16 +182,13 @@ function inner(c: CommandContext): { spec: CommandSpec; request: Argv; positions
 
 function getkeys(c: CommandContext): void {
   const { request, positions } = inner(c);
-  c.out.array(positions.length);
-  for (const i of positions) c.out.bulk(request.str(i));
+  arrayOf(positions, (i) => request.str(i))(c.out);
 }
 
 function getkeysandflags(c: CommandContext): void {
-  const { out } = c;
   const { spec, request, positions } = inner(c);
   const flags = c.table.keyFlags(spec, request);
-  out.array(positions.length);
-  for (const i of positions) replyValue(out, [request.str(i), wordSet(flags?.get(i) ?? [])]);
+  arrayOf(positions, (i) => [request.str(i), wordSet(flags?.get(i) ?? [])])(c.out);
 }
 
 // ------------------------------------------------------------------ the table's part

@@ -6,7 +6,7 @@ import { DEFAULT_USER_SETTING } from '../../services/metadata/setting-entries.ts
 import { isLocal } from '../core/acl-check.ts';
 import { type CommandContext, type CommandSpec, family } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
-import { pairs, replyValue } from '../core/reply-values.ts';
+import { deferOk, pairs, replyValue } from '../core/reply-values.ts';
 import { replyShared } from '../core/shared-settings.ts';
 
 function get(c: CommandContext): void {
@@ -46,19 +46,14 @@ function resetstat(c: CommandContext): void {
 function rewrite(c: CommandContext): void {
   const { config, log, sharedSettings } = c.server;
   if (config.rewriteFile === null) throw new ReplyError('ERR The server is running without a config file');
-  c.defer(
-    config
-      .rewriteFile((text) => config.rewrite(text))
-      .then(() => sharedSettings?.settings.noteRewrite())
-      .then(
-        () => (out) => out.ok(),
-        (error: unknown) => {
-          const why = error instanceof Error ? error.message : String(error);
-          log.warn({ error: why }, 'CONFIG REWRITE failed');
-          throw new ReplyError(`ERR Rewriting config file: ${why}`);
-        },
-      ),
-  );
+  const rewritten = config
+    .rewriteFile((text) => config.rewrite(text))
+    .then(() => sharedSettings?.settings.noteRewrite());
+  deferOk(c, rewritten, (error) => {
+    const why = error instanceof Error ? error.message : String(error);
+    log.warn({ error: why }, 'CONFIG REWRITE failed');
+    return new ReplyError(`ERR Rewriting config file: ${why}`);
+  });
 }
 
 /** Directives whose values are not shown. */

@@ -3,12 +3,13 @@
 import { NO_SUCH_KEY, ReplyError } from '../../base/errors.ts';
 import { NONE } from '../../crdt/core/kinds.ts';
 import { digestOf, digestOfValue } from '../../store/digest.ts';
+import { clusterOf } from '../cluster/ring-facts.ts';
 import { encodingOf } from '../collections/encodings.ts';
 import { isAllowed, notAllowed } from '../core/acl-check.ts';
 import { partitionArgument, wrongArguments } from '../core/args.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { helpLines, replyHelp } from '../core/help.ts';
-import { pairs, type Reply, replyValue, setOf } from '../core/reply-values.ts';
+import { deferOk, pairs, type Reply, replyValue, setOf } from '../core/reply-values.ts';
 
 const HELP = [
   ['DIGEST [<partition>]', 'Hashes all live data that this node is a home replica of, or that of one partition.'],
@@ -37,8 +38,7 @@ function debug(c: CommandContext): void {
   } else if (name === 'digest' && argv.argc <= 3) debugDigest(c);
   else if (name === 'digest-value' && argv.argc >= 3) digestValue(c);
   else if (name === 'object' && argv.argc >= 3) debugObject(c);
-  else if ((name === 'reload' || name === 'loadaof') && argv.argc === 2)
-    c.defer(server.store.reload().then(() => (w) => w.ok()));
+  else if ((name === 'reload' || name === 'loadaof') && argv.argc === 2) deferOk(c, server.store.reload());
   else if (name === 'quicklist-packed-threshold' && argv.argc === 3) out.ok();
   else if (name === 'set-active-expire' && argv.argc === 3) {
     server.store.expiry.active = argv.str(2) !== '0';
@@ -57,9 +57,8 @@ function debug(c: CommandContext): void {
 /** Replies with a digest that is equal on all replicas with the same data. An empty partition has 40 zeros. */
 function debugDigest(c: CommandContext): void {
   const { argv, server } = c;
-  const cluster = server.routing?.cluster ?? null;
-  const isHome = (p: number) =>
-    cluster === null || cluster.ring.layout === null || cluster.ring.homes(p).includes(server.nodeId);
+  const cluster = clusterOf(server);
+  const isHome = (p: number) => cluster === null || cluster.ring.homes(p).includes(server.nodeId);
   const all = argv.argc === 2;
   const list = all ? Array.from({ length: c.keys.partitions }, (_, p) => p) : [partitionArgument(c, 2)];
   c.defer(digestOf(server.store, server.timers, list.filter(isHome)).then((hex) => (w) => w.simple(hex)));

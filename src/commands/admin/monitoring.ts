@@ -40,20 +40,15 @@ function slowlogReset(c: CommandContext): void {
 // ------------------------------------------------------------------ LATENCY
 
 function latencyLatest(c: CommandContext): void {
-  const { out } = c;
-  const { events } = c.server.stats;
-  out.array(events.size);
-  for (const e of events.values()) {
-    const last = e.samples[e.samples.length - 1];
-    replyValue(out, [e.name, last.time, last.ms, e.max]);
-  }
+  arrayOf([...c.server.stats.events.values()], ({ name, samples, max }) => {
+    const last = samples[samples.length - 1];
+    return [name, last.time, last.ms, max];
+  })(c.out);
 }
 
 function latencyHistory(c: CommandContext): void {
-  const { out } = c;
   const samples = c.server.stats.events.get(c.argv.str(2))?.samples ?? [];
-  out.array(samples.length);
-  for (const { time, ms } of samples) replyValue(out, [time, ms]);
+  arrayOf(samples, ({ time, ms }) => [time, ms])(c.out);
 }
 
 function latencyReset(c: CommandContext): void {
@@ -64,25 +59,18 @@ const GRAPH_ROWS = 5;
 
 /** Draws bars for the samples, the oldest on the left, with their ages below. */
 function drawLatency(e: LatencyEvent, nowSeconds: number): string {
+  const lineOf = (characters: string[]) => `${characters.join('').trimEnd()}\n`;
   const low = minOf(e.samples.map((s) => s.ms));
   const high = maxOf(e.samples.map((s) => s.ms));
   const heights = e.samples.map((s) =>
     high === low ? 1 : 1 + Math.round(((s.ms - low) / (high - low)) * (GRAPH_ROWS - 1)),
   );
   let text = `${e.name} - high ${high} ms, low ${low} ms (all time high ${e.max} ms)\n${'-'.repeat(80)}\n`;
-  for (let row = GRAPH_ROWS; row >= 1; row--)
-    text += `${heights
-      .map((h) => (h >= row ? '#' : ' '))
-      .join('')
-      .trimEnd()}\n`;
+  for (let row = GRAPH_ROWS; row >= 1; row--) text += lineOf(heights.map((h) => (h >= row ? '#' : ' ')));
   const ages = e.samples.map((s) => age(Math.max(0, nowSeconds - s.time)));
   const longest = maxOf(ages.map((a) => a.length));
   text += '\n';
-  for (let i = 0; i < longest; i++)
-    text += `${ages
-      .map((a) => a[i] ?? ' ')
-      .join('')
-      .trimEnd()}\n`;
+  for (let i = 0; i < longest; i++) text += lineOf(ages.map((a) => a[i] ?? ' '));
   return text;
 }
 
@@ -175,8 +163,7 @@ function memoryStats(c: CommandContext): void {
   const { out, server } = c;
   server.keys.requireAllKeys();
   const { used, rss, peak, keys } = memoryUse(server);
-  let count = 0;
-  for (const db of server.keys.databases) count += db.keys;
+  const count = server.keys.databases.reduce((sum, db) => sum + db.keys, 0);
   const overhead = Math.max(0, used - keys);
   const fields: [string, number | string][] = [
     ['peak.allocated', peak],

@@ -27,7 +27,7 @@ import {
 import { whoIs } from '../core/client-line.ts';
 import { type CommandContext, type CommandSpec, withDefaults } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
-import { type Reply, replyValue } from '../core/reply-values.ts';
+import { arrayOf, deferOk, type Reply, replyValue } from '../core/reply-values.ts';
 import { countKeysInSlot, getKeysInSlot, slotStats } from './slot-keys.ts';
 
 const DISABLED = new ReplyError('ERR This instance has cluster support disabled');
@@ -162,8 +162,7 @@ function shards(out: ReplyWriter, { server, cluster, asker, ranges }: View): voi
       health: cluster.peers.isHealthy(id) ? 'online' : 'fail',
     };
   };
-  out.array(list.length);
-  for (const { nodes, pairs } of list) replyValue(out, { slots: pairs, nodes: nodes.map(describe) });
+  arrayOf(list, ({ nodes, pairs }) => ({ slots: pairs, nodes: nodes.map(describe) }))(out);
 }
 
 /**
@@ -213,8 +212,7 @@ function replicas(c: CommandContext): void {
   const found = new Set<string>();
   const view = { server: c.server, cluster, asker: c.client.connection, ranges: slotRanges(cluster) };
   for (const r of view.ranges) if (r.nodes[0] === master) for (const id of r.nodes.slice(1)) found.add(id);
-  c.out.array(found.size);
-  for (const id of [...found].sort()) c.out.bulk(nodeLine(view, id, master));
+  arrayOf([...found].sort(), (id) => nodeLine(view, id, master))(c.out);
 }
 
 // ---------------------------------------------------------------------- INFO and what else there is to know
@@ -249,20 +247,15 @@ function info(c: CommandContext): void {
 }
 
 function links(c: CommandContext): void {
-  const cluster = enabled(c);
-  const { out } = c;
-  const list = [...cluster.bus.links()];
-  out.array(list.length);
-  for (const link of list)
-    replyValue(out, {
-      // One link serves both directions, so every link is reported as `to`, whichever node has opened it.
-      direction: 'to',
-      node: link.nodeId,
-      'create-time': 0,
-      events: link.pending() > 0 ? 'rw' : 'r',
-      'send-buffer-allocated': link.pending(),
-      'send-buffer-used': link.pending(),
-    });
+  arrayOf([...enabled(c).bus.links()], (link) => ({
+    // One link serves both directions, so every link is reported as `to`, whichever node has opened it.
+    direction: 'to',
+    node: link.nodeId,
+    'create-time': 0,
+    events: link.pending() > 0 ? 'rw' : 'r',
+    'send-buffer-allocated': link.pending(),
+    'send-buffer-used': link.pending(),
+  }))(c.out);
 }
 
 function myid(c: CommandContext): void {
@@ -320,8 +313,7 @@ function forget(c: CommandContext): void {
 }
 
 function saveconfig(c: CommandContext): void {
-  const cluster = enabled(c);
-  c.defer(cluster.membership.storage.saved().then(() => (out: ReplyWriter) => out.ok()));
+  deferOk(c, enabled(c).membership.storage.saved());
 }
 
 function readsReplicas(value: boolean): CommandSpec['handler'] {
@@ -376,10 +368,9 @@ const REFUSED: [name: string, arity: number, syntax: string, summary: string, wh
 
 function refuse(name: string, why: string): (c: CommandContext) => void {
   const error = new ReplyError(`ERR CLUSTER ${name.toUpperCase()} has no meaning here: ${why}`);
-  return (c) => {
-    enabled(c);
+  return withPeers(() => {
     throw error;
-  };
+  });
 }
 
 // ---------------------------------------------------------------------- the table's part

@@ -2,9 +2,10 @@
  * Defines which commands a node still answers after it has lost data that no replica can restore (`store/data-loss`).
  * Also implements `DYNAMO ACCEPT-LOSS`, which lets the node serve the remaining data.
  */
+
 import { ReplyError } from '../../base/errors.ts';
-import type { ReplyWriter } from '../../resp/reply.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { deferOk } from '../core/reply-values.ts';
 import type { Command } from '../core/table.ts';
 
 /** The commands that reveal no keys, but lack the flag `loading` or do not exist in Redis. */
@@ -30,15 +31,8 @@ function acceptLoss(c: CommandContext): void {
       `ERR the loss of data is not accepted, because this node could not write to its disk: ${String(why)}`,
     );
   if (!journal.acceptsRemovals) throw failed(journal.failure);
-  c.defer(
-    Promise.all([
-      loss.end(`client ${c.client.id} has accepted the loss of data: this node serves what is left`),
-      lostWrites?.accept(),
-    ]).then(
-      () => (out: ReplyWriter) => out.ok(),
-      (error) => Promise.reject(failed(error)),
-    ),
-  );
+  const ended = loss.end(`client ${c.client.id} has accepted the loss of data: this node serves what is left`);
+  deferOk(c, Promise.all([ended, lostWrites?.accept()]), failed);
 }
 
 export const acceptLossSubcommand: CommandSpec = {

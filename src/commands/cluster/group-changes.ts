@@ -10,7 +10,7 @@ import type { ReplyWriter } from '../../resp/reply.ts';
 import type { KeyGroups } from '../../ring/key-groups.ts';
 import { whoIs } from '../core/client-line.ts';
 import type { CommandContext } from '../core/command.ts';
-import { replyValue } from '../core/reply-values.ts';
+import { deferOk, replyValue } from '../core/reply-values.ts';
 import { mayCommit } from './ring.ts';
 
 const MAY_NOT_CHANGE = new ReplyError("NOPERM only a user who may run 'dynamo|commit' can change the list of groups");
@@ -62,12 +62,7 @@ export function beginChange(c: CommandContext): void {
   const { server, client } = c;
   const wanted = wantedList(c, 2);
   server.log.info({ list: wanted.text, by: whoIs(client) }, 'an operator asks to change the list of groups');
-  c.defer(
-    server.listChanges.begin(wanted).then(
-      () => (out) => out.ok(),
-      (error) => Promise.reject(refusal(error)),
-    ),
-  );
+  deferOk(c, server.listChanges.begin(wanted), refusal);
 }
 
 export function showChange({ out, server, keys }: CommandContext): void {

@@ -9,7 +9,7 @@ import { type GroupStatus, groupStatuses } from '../../cluster/group-status.ts';
 import type { Server } from '../../services/context.ts';
 import { whoIs } from '../core/client-line.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
-import { replyValue } from '../core/reply-values.ts';
+import { arrayOf, replyValue } from '../core/reply-values.ts';
 import { beginChange, planChange, showChange } from './group-changes.ts';
 import { mayCommit } from './ring.ts';
 
@@ -55,10 +55,7 @@ function list({ out, server }: CommandContext): void {
 
 function leased({ out, server }: CommandContext): void {
   const sets = server.routing?.cluster.leases.prefixes.list() ?? [];
-  replyValue(
-    out,
-    sets.map((set) => ({ ...set })),
-  );
+  arrayOf(sets, (set) => ({ ...set }))(out);
 }
 
 function force(c: CommandContext): void {

@@ -23,7 +23,7 @@ import { denialOf, isAllowed } from '../core/acl-check.ts';
 import { isFirstOf, partitionArgument } from '../core/args.ts';
 import { whoIs } from '../core/client-line.ts';
 import { type CommandContext, type CommandSpec, keyAt, withDefaults } from '../core/command.ts';
-import { pairs, type Reply, replyValue } from '../core/reply-values.ts';
+import { deferOk, pairs, type Reply, replyValue } from '../core/reply-values.ts';
 import { areEqual, doVotersAgree } from './agreement.ts';
 import { clusterOf, ringFacts, stateOf } from './ring-facts.ts';
 
@@ -32,6 +32,9 @@ const ALONE = new ReplyError(
 );
 const LINKS_GUARDED = new ReplyError(
   'ERR DYNAMO LINKS is for tests: it needs enable-debug-command yes (or local) in the configuration file',
+);
+const UNREACHABLE = new ReplyError(
+  'ERR the node can not be reached: remove it with DYNAMO PLAN REMOVE and DYNAMO COMMIT',
 );
 const NOTHING_PLANNED = new ReplyError('ERR nothing is planned: DYNAMO PLAN shows what would change');
 const IN_MINORITY = new ReplyError(
@@ -298,14 +301,7 @@ function leave(c: CommandContext): void {
     return;
   }
   const peer = named(c, cluster, 2);
-  c.defer(
-    cluster.adminRpc.askToLeave(peer).then(
-      () => (out: ReplyWriter) => out.ok(),
-      () => {
-        throw new ReplyError('ERR the node can not be reached: remove it with DYNAMO PLAN REMOVE and DYNAMO COMMIT');
-      },
-    ),
-  );
+  deferOk(c, cluster.adminRpc.askToLeave(peer), () => UNREACHABLE);
 }
 
 // ---------------------------------------------------------------------- the table's part

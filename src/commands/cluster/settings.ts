@@ -8,7 +8,7 @@ import { ALIKE_DIRECTIVES, CLUSTER_DIRECTIVES } from '../../config/cluster-direc
 import { DIRECTIVES } from '../../config/directives.ts';
 import type { Server } from '../../services/context.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
-import { replyValue } from '../core/reply-values.ts';
+import { arrayOf } from '../core/reply-values.ts';
 
 const DIGEST_DIGITS = 8;
 const DEFAULTS = new Map(DIRECTIVES.map(({ name, initial }) => [name, initial]));
@@ -54,15 +54,12 @@ export function settingFields(server: Server): [string, string][] {
 function settings({ out, server }: CommandContext): void {
   const entries = [...(server.sharedSettings?.settings.all ?? [])];
   entries.sort(([a, x], [b, y]) => y.timestamp - x.timestamp || (a < b ? -1 : 1));
-  replyValue(
-    out,
-    entries.map(([name, { value, timestamp, by }]) => ({
-      name,
-      value: value?.replace(/(?<= )#[0-9a-f]{64}\b/g, '#...') ?? null,
-      by,
-      at: timestamp,
-    })),
-  );
+  arrayOf(entries, ([name, { value, timestamp, by }]) => ({
+    name,
+    value: value?.replace(/(?<= )#[0-9a-f]{64}\b/g, '#...') ?? null,
+    by,
+    at: timestamp,
+  }))(out);
 }
 
 export const settingsSubcommand: CommandSpec = {

@@ -5,7 +5,7 @@ import type { Delivery, WaitLimit } from '../../sites/delivery.ts';
 import { integer, timeoutArgument } from '../core/args.ts';
 import { whoIs } from '../core/client-line.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
-import { replyValue } from '../core/reply-values.ts';
+import { arrayOf, deferOk, replyValue } from '../core/reply-values.ts';
 import { mayCommit } from './ring.ts';
 
 const NO_SITES = new ReplyError('ERR this node is linked with no other site');
@@ -25,10 +25,7 @@ function list({ out, server: { sites } }: CommandContext): void {
 }
 
 function unreached({ out, server: { sites } }: CommandContext): void {
-  replyValue(
-    out,
-    (sites?.links?.unreached() ?? []).map((row) => ({ ...row })),
-  );
+  arrayOf(sites?.links?.unreached() ?? [], (row) => ({ ...row }))(out);
 }
 
 function forget(c: CommandContext): void {
@@ -36,7 +33,7 @@ function forget(c: CommandContext): void {
   // Applications may wait for sites, but forgetting a site needs the right to remove a member.
   if (!mayCommit(c)) throw MAY_NOT_FORGET;
   if (sites === null) throw NO_SITES;
-  c.defer(sites.forget(c.argv.str(3), whoIs(c.client)).then(() => (out) => out.ok()));
+  deferOk(c, sites.forget(c.argv.str(3), whoIs(c.client)));
 }
 
 /**

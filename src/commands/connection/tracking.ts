@@ -3,7 +3,7 @@
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { integer, isFirstOf } from '../core/args.ts';
 import type { CommandContext } from '../core/command.ts';
-import { replyValue, setOf } from '../core/reply-values.ts';
+import { deferOk, replyValue, setOf } from '../core/reply-values.ts';
 
 const NO_SUCH_REDIRECT = new ReplyError('ERR The client ID you want redirect to does not exist');
 const ONE_REDIRECT = new ReplyError('ERR A client can only redirect to a single other client');
@@ -97,15 +97,10 @@ export function tracking(c: CommandContext): void {
   const told = server.tracking.start(client, { ...options, prefixes: all });
   if (told === null) c.out.ok();
   else
-    c.defer(
-      told.then(
-        () => (out) => out.ok(),
-        (error) => {
-          if (client.tracking !== null) server.tracking.stop(client);
-          throw error;
-        },
-      ),
-    );
+    deferOk(c, told, (error) => {
+      if (client.tracking !== null) server.tracking.stop(client);
+      return error;
+    });
 }
 
 export function trackingInfo({ client, out }: CommandContext): void {

@@ -1,5 +1,7 @@
 /** Writes a reply that is given as a tree of plain values, so that a handler shows the shape of its reply. */
+
 import type { ReplyWriter } from '../../resp/reply.ts';
+import type { CommandContext } from './command.ts';
 
 /** A part of a reply. A function writes what plain values can't express, or what is too large to be held at once. */
 export type Reply =
@@ -43,3 +45,9 @@ export const arrayOf =
     out.array(items.length);
     for (const item of items) replyValue(out, replyOf(item));
   };
+
+/** Replies OK when `work` has ended. If the work fails, `errorOf` turns its error into the one that the client gets. */
+export function deferOk(c: CommandContext, work: Promise<unknown>, errorOf = (error: unknown) => error): void {
+  const failed = (error: unknown) => Promise.reject(errorOf(error));
+  c.defer(work.then(() => (out: ReplyWriter) => out.ok(), failed));
+}

@@ -99,8 +99,7 @@ function keysCommand(c: CommandContext): void {
   const { allKeys } = c.server;
   const { db } = c;
   if (isListed(c)) {
-    const list = listAll(c, { db, pattern, type: null }, portionFor(c, pattern));
-    replyValue(c.out, list);
+    replyValue(c.out, listAll(c, { db, pattern, type: null }, portionFor(c, pattern)));
     return;
   }
   const portion = portionFor(c, pattern)();

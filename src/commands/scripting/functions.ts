@@ -1,9 +1,8 @@
 /** Implements FUNCTION and FCALL (https://redis.io/docs/latest/develop/interact/programmability/functions-intro/). */
 
-import { ByteReader } from '../../base/bytes.ts';
 import { ReplyError } from '../../base/errors.ts';
 import { globMatch } from '../../base/glob.ts';
-import { framePayload, readString, verifyDump, writeString } from '../../rdb/encoding.ts';
+import { framePayload, payloadReaderOf, readString, verifyDump, writeString } from '../../rdb/encoding.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import { subjectOf } from '../../services/metadata/repeated-changes.ts';
 import type { Library } from '../../services/scripting/functions.ts';
@@ -20,8 +19,6 @@ import { kill } from './script-cache.ts';
 const ENGINE = 'LUA';
 /** The RDB opcode that precedes each library in a dump. */
 const RDB_FUNCTION = 245;
-/** The length of the version and the checksum at the end of a dump. */
-const DUMP_END_BYTES = 10;
 
 /** The change that a command makes to the libraries. `reply` is a name that the command returns in place of `OK`. */
 interface Plan {
@@ -161,13 +158,11 @@ function restore(c: CommandContext): void {
     throw new ReplyError('ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.');
   const payload = Buffer.from(argv.str(2), 'latin1');
   if (!verifyDump(payload)) throw new ReplyError('ERR DUMP payload version or checksum are wrong');
-  const r = new ByteReader(payload, 0, payload.length - DUMP_END_BYTES);
+  const r = payloadReaderOf(payload);
   const libraries: Library[] = [];
   while (!r.done) {
     if (r.u8() !== RDB_FUNCTION) throw new ReplyError('ERR given type is not a function');
-    const source = readString(r);
-    if (source === null) throw new ReplyError('ERR failed loading the given functions payload');
-    libraries.push(functions.prepare(Buffer.from(source, 'latin1')));
+    libraries.push(functions.prepare(Buffer.from(readString(r), 'latin1')));
   }
   change(c, () => {
     const there = libraries.find((l) => functions.libraries.has(l.name));

@@ -3,7 +3,7 @@ import { ReplyError } from '../../base/errors.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import { type CommandContext, family } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
-import { replyValue } from '../core/reply-values.ts';
+import { deferOk, replyValue } from '../core/reply-values.ts';
 
 export const SHA1 = /^[0-9a-f]{40}$/;
 export const NO_SCRIPT = new ReplyError('NOSCRIPT No matching script. Please use EVAL.');
@@ -41,7 +41,7 @@ function flush(c: CommandContext): void {
   const { argv, server } = c;
   if (argv.argc > 3 || (argv.argc === 3 && !argv.is(2, 'SYNC') && !argv.is(2, 'ASYNC')))
     throw new ReplyError('ERR SCRIPT FLUSH only support SYNC|ASYNC option');
-  c.defer(server.scripts.forgetAll().then(() => (out) => out.ok()));
+  deferOk(c, server.scripts.forgetAll());
 }
 
 function debug(c: CommandContext): void {
@@ -55,7 +55,7 @@ function debug(c: CommandContext): void {
 export function kill(c: CommandContext, isFunction: boolean): void {
   const { scripts, config } = c.server;
   if (scripts.killable === null && !scripts.isAlone) {
-    c.defer(scripts.killAtPeers(isFunction, config.num('busy-reply-threshold')).then(() => (out) => out.ok()));
+    deferOk(c, scripts.killAtPeers(isFunction, config.num('busy-reply-threshold')));
     return;
   }
   scripts.kill(isFunction);

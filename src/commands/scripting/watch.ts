@@ -12,6 +12,7 @@
  * - Without the absence, a node of a cluster relies on tombstones. The key must have the same context as at WATCH, or
  *   have none although neither tombstone collection nor a flush can have removed a later write.
  */
+
 import { ReplyError } from '../../base/errors.ts';
 import { addHash, hash52 } from '../../base/hash.ts';
 import { ABSENCE_VERSION } from '../../cluster/bus/handshake.ts';
@@ -24,6 +25,7 @@ import type { StoredKey } from '../../store/memory/stored-key.ts';
 import { countExpiredFields, deadlineOf } from '../../store/write/collections.ts';
 import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
 import type { CommandContext } from '../core/command.ts';
+import { arrayOf } from '../core/reply-values.ts';
 
 const WATCH_INSIDE = new ReplyError('ERR WATCH inside MULTI is not allowed');
 /** A version token includes the members of a set that has at most this many. */
@@ -134,9 +136,7 @@ export function isUnchanged(c: CommandContext, db: number, i: number): boolean {
 }
 
 export function marks(c: CommandContext): void {
-  const list = takeMarks(c);
-  c.out.array(list.length);
-  for (const { mark } of list) c.out.bulk(mark);
+  arrayOf(takeMarks(c), ({ mark }) => mark)(c.out);
 }
 
 export function watch(c: CommandContext): void {

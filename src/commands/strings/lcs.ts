@@ -28,11 +28,7 @@ function prefixLengths(a: string, b: string): Uint32Array {
     const char = a.charCodeAt(i - 1);
     for (let j = 1; j <= b.length; j++) {
       if (char === b.charCodeAt(j - 1)) cells[row + j] = cells[above + j - 1] + 1;
-      else {
-        const up = cells[above + j];
-        const left = cells[row + j - 1];
-        cells[row + j] = Math.max(up, left);
-      }
+      else cells[row + j] = Math.max(cells[above + j], cells[row + j - 1]);
     }
   }
   return cells;
