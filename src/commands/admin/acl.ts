@@ -167,21 +167,18 @@ function log(c: CommandContext): void {
     return;
   }
   const count = argv.argc === 3 ? Math.max(0, integer(argv, 2)) : SHOWN_ENTRIES;
-  const entries = aclLog.entries.slice(0, count);
-  out.array(entries.length);
-  for (const entry of entries)
-    replyValue(out, {
-      count: entry.count,
-      reason: entry.reason,
-      context: entry.context,
-      object: entry.object,
-      username: entry.user,
-      'age-seconds': () => out.double(formatDouble((c.now - entry.at) / 1000)),
-      'client-info': entry.client,
-      'entry-id': entry.id,
-      'timestamp-created': entry.firstAt,
-      'timestamp-last-updated': entry.at,
-    });
+  arrayOf(aclLog.entries.slice(0, count), (entry) => ({
+    count: entry.count,
+    reason: entry.reason,
+    context: entry.context,
+    object: entry.object,
+    username: entry.user,
+    'age-seconds': () => out.double(formatDouble((c.now - entry.at) / 1000)),
+    'client-info': entry.client,
+    'entry-id': entry.id,
+    'timestamp-created': entry.firstAt,
+    'timestamp-last-updated': entry.at,
+  }))(out);
 }
 
 // ------------------------------------------------------------------ the table's part

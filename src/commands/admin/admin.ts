@@ -182,6 +182,7 @@ const SAVING = ['admin', 'noscript', 'no_async_loading'] as const;
 const REPLICATION = ['admin', 'noscript', 'stale', 'no_async_loading'] as const;
 const POWERS = ['admin', 'dangerous'];
 const UNTOLD = { tips: ['nondeterministic_output'] };
+const SETS_MASTER = { arity: 3, flags: REPLICATION, syntax: '<host port | NO ONE>', handler: replicaof } as const;
 
 export const adminCommands: CommandSpec[] = [
   ...family({ group: 'server' }, [
@@ -263,22 +264,16 @@ export const adminCommands: CommandSpec[] = [
       handler: role,
     },
     {
+      ...SETS_MASTER,
       name: 'replicaof',
-      arity: 3,
-      flags: REPLICATION,
       since: '5.0.0',
-      syntax: '<host port | NO ONE>',
       summary: 'Refuses to make this server a replica; nodes join with cluster-seeds.',
-      handler: replicaof,
     },
     {
+      ...SETS_MASTER,
       name: 'slaveof',
-      arity: 3,
-      flags: REPLICATION,
       since: '1.0.0',
-      syntax: '<host port | NO ONE>',
       summary: 'An old name of REPLICAOF.',
-      handler: replicaof,
       deprecated: { since: '5.0.0', replacedBy: '`REPLICAOF`' },
     },
   ]),

@@ -198,6 +198,7 @@ const PER_COMMAND = 'O(N) where N is the number of commands to look up';
 const PER_ARGUMENT = 'O(N) where N is the number of arguments to the command';
 
 const entry = withDefaults({ group: 'server', categories: ['connection'], flags: ['loading', 'stale'] });
+const FINDS_KEYS = { arity: -3, syntax: 'command [arg [arg ...]]', complexity: PER_ARGUMENT } as const;
 
 export const introspectionCommands: CommandSpec[] = [
   entry({
@@ -221,20 +222,16 @@ export const introspectionCommands: CommandSpec[] = [
         tips: ANY_ORDER,
       }),
       entry({
+        ...FINDS_KEYS,
         name: 'getkeys',
-        arity: -3,
         since: '2.8.13',
-        syntax: 'command [arg [arg ...]]',
-        complexity: PER_ARGUMENT,
         summary: 'Finds the keys in a request.',
         handler: getkeys,
       }),
       entry({
+        ...FINDS_KEYS,
         name: 'getkeysandflags',
-        arity: -3,
         since: '7.0.0',
-        syntax: 'command [arg [arg ...]]',
-        complexity: PER_ARGUMENT,
         summary: 'Finds the keys in a request and what is done to them.',
         handler: getkeysandflags,
       }),

@@ -6,6 +6,7 @@ import { SLOTS } from '../../ring/slots.ts';
 import type { Server } from '../../services/context.ts';
 import { MAX_SIBLINGS } from '../../store/keyspace/key-stats.ts';
 import { groupsOf } from '../cluster/groups.ts';
+import { clusterOf } from '../cluster/ring-facts.ts';
 import { settingFields } from '../cluster/settings.ts';
 import type { CommandContext } from '../core/command.ts';
 import { securityFields } from './info-security.ts';
@@ -133,7 +134,7 @@ function siteFields({ sites, config }: Server): Fields {
 
 export function dynamoSection({ server }: CommandContext): Fields {
   const { store, keys, config, routing } = server;
-  const cluster = routing === null || routing.cluster.ring.layout === null ? null : routing.cluster;
+  const cluster = clusterOf(server);
   const fields: Fields = [];
   for (let n = 1; n <= MAX_SIBLINGS; n++) {
     fields.push([

@@ -323,10 +323,7 @@ function readsReplicas(value: boolean): CommandSpec['handler'] {
   };
 }
 
-function ok(c: CommandContext): void {
-  enabled(c);
-  c.out.ok();
-}
+const ok = withPeers((c) => c.out.ok());
 
 // ---------------------------------------------------------------------- what has no meaning here
 

@@ -122,17 +122,14 @@ function sentinels(c: CommandContext): void {
 export function sentinelInfo(c: CommandContext): [string, string | number][] {
   const { host, port } = masterPlace(c);
   const place = namesMaster(c) ? `status=ok,address=${host}:${port}` : 'status=odown,address=?:0';
-  const idle = [
-    'tilt',
-    'tilt_since_seconds',
-    'total_tilt',
-    'running_scripts',
-    'scripts_queue_length',
-    'simulate_failure_flags',
-  ];
   return [
     ['sentinel_masters', 1],
-    ...idle.map((name): [string, number] => [`sentinel_${name}`, name === 'tilt_since_seconds' ? -1 : 0]),
+    ['sentinel_tilt', 0],
+    ['sentinel_tilt_since_seconds', -1],
+    ['sentinel_total_tilt', 0],
+    ['sentinel_running_scripts', 0],
+    ['sentinel_scripts_queue_length', 0],
+    ['sentinel_simulate_failure_flags', 0],
     ['master0', `name=${nameOf(c)},${place},slaves=0,sentinels=${1 + others(c).length}`],
   ];
 }

@@ -399,6 +399,13 @@ const keysFrom = (from: number) => (argv: Argv) => {
   return target === 0 ? [1] : [1, target];
 };
 
+const READS_POSITIONS = {
+  arity: -2,
+  flags: ['readonly'],
+  keys: RO_ACCESS,
+  syntax: 'key [member [member ...]]',
+} as const;
+
 export const geoCommands = family({ group: 'geo', categories: ['geo'], since: '3.2.0' }, [
   {
     name: 'geoadd',
@@ -422,23 +429,17 @@ export const geoCommands = family({ group: 'geo', categories: ['geo'], since: '3
     handler: geodist,
   },
   {
+    ...READS_POSITIONS,
     name: 'geohash',
-    arity: -2,
-    flags: ['readonly'],
-    keys: RO_ACCESS,
     summary: 'Gives the places of members as geohashes.',
     complexity: 'O(log(N)) for each member requested, where N is the number of elements in the sorted set.',
-    syntax: 'key [member [member ...]]',
     handler: geohashCommand,
   },
   {
+    ...READS_POSITIONS,
     name: 'geopos',
-    arity: -2,
-    flags: ['readonly'],
-    keys: RO_ACCESS,
     summary: 'Gives the longitudes and latitudes of members.',
     complexity: 'O(N) where N is the number of members requested.',
-    syntax: 'key [member [member ...]]',
     handler: geopos,
   },
   {

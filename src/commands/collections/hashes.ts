@@ -1,15 +1,7 @@
 /** Implements the hash commands (https://redis.io/docs/latest/commands/?group=hash). */
 
 import { INFINITY } from '../../base/double.ts';
-import {
-  INCR_NOT_FINITE,
-  INCR_OVERFLOW,
-  NOT_A_FLOAT,
-  OUT_OF_RANGE,
-  ReplyError,
-  SYNTAX_ERROR,
-  wrongArity,
-} from '../../base/errors.ts';
+import { INCR_NOT_FINITE, INCR_OVERFLOW, NOT_A_FLOAT, ReplyError, wrongArity } from '../../base/errors.ts';
 import { INT64_MAX, INT64_MIN, parseInt64, parseSafeInteger } from '../../base/integer.ts';
 import { addLongDouble, formatLongDouble, isInfinite, parseLongDouble } from '../../base/longdouble.ts';
 import { bytesNamedBy, fieldNamedBy } from '../../crdt/collections/argv-fields.ts';
@@ -37,8 +29,9 @@ import {
 } from '../core/command.ts';
 import { isLong, replyLong } from '../core/long-replies.ts';
 import { ALL_NAMES, byLeaves, FIRST_OF_PAIRS, ONE_NAME } from './by-leaves.ts';
-import { pickCount, pickRanks } from './random-picks.ts';
+import { pickRanks, readPicks } from './random-picks.ts';
 import { isOutgrown, scanItems } from './scan-items.ts';
+import { existsHandler } from './sets.ts';
 
 const NOT_AN_INTEGER = new ReplyError('ERR hash value is not an integer');
 const NOT_A_FLOAT_VALUE = new ReplyError('ERR hash value is not a float');
@@ -196,11 +189,6 @@ function hmget(c: CommandContext): void {
   for (let i = 2; i < argv.argc; i++) valueOrNil(c, items, i);
 }
 
-function hexists(c: CommandContext): void {
-  const item = c.look(1, HASH)?.get(fieldNamedBy(HASH, c.argv, 2)) ?? null;
-  c.out.int(item === null ? 0 : 1);
-}
-
 function hstrlen(c: CommandContext): void {
   c.out.int(c.look(1, HASH)?.get(fieldNamedBy(HASH, c.argv, 2))?.data.length ?? 0);
 }
@@ -317,10 +305,7 @@ function hrandfield(c: CommandContext): void {
     else out.bulk(nameIn(items.at(pickRanks(random, items.size, 1)[0])!.field));
     return;
   }
-  const count = pickCount(argv, 2);
-  const values = argv.argc === 4 && argv.is(3, 'WITHVALUES');
-  if (argv.argc > 4 || (argv.argc === 4 && !values)) throw SYNTAX_ERROR;
-  if (values && (count > INT64_MAX / 2n || count < -INT64_MAX / 2n)) throw OUT_OF_RANGE;
+  const [count, values] = readPicks(argv, 'WITHVALUES');
   const items = c.read(1, HASH);
   if (items === null) {
     out.array(0);
@@ -347,6 +332,8 @@ const LISTS_FIELDS = {
   complexity: 'O(N) where N is the size of the hash.',
   syntax: 'key',
 } as const;
+const READS_FIELD = { arity: 3, flags: ['readonly', 'fast'], syntax: 'key field' } as const;
+const INCREMENTS = { arity: 4, flags: ['write', 'denyoom', 'fast'], keys: RW_ACCESS_UPDATE } as const;
 
 export const hashCommands = family({ group: 'hash', categories: ['hash'], since: '2.0.0' }, [
   {
@@ -361,21 +348,17 @@ export const hashCommands = family({ group: 'hash', categories: ['hash'], since:
     handler: byLeaves(hdel, ALL_NAMES),
   },
   {
+    ...READS_FIELD,
     name: 'hexists',
-    arity: 3,
-    flags: ['readonly', 'fast'],
     keys: RO,
     summary: 'Tells whether a hash has a field.',
-    syntax: 'key field',
-    handler: byLeaves(hexists, ONE_NAME),
+    handler: byLeaves(existsHandler(HASH), ONE_NAME),
   },
   {
+    ...READS_FIELD,
     name: 'hget',
-    arity: 3,
-    flags: ['readonly', 'fast'],
     keys: RO_ACCESS,
     summary: "Gives a field's value.",
-    syntax: 'key field',
     handler: byLeaves(hget, ONE_NAME),
   },
   {
@@ -385,19 +368,15 @@ export const hashCommands = family({ group: 'hash', categories: ['hash'], since:
     handler: hgetall,
   },
   {
+    ...INCREMENTS,
     name: 'hincrby',
-    arity: 4,
-    flags: ['write', 'denyoom', 'fast'],
-    keys: RW_ACCESS_UPDATE,
     summary: 'Adds an integer to a field.',
     syntax: 'key field increment',
     handler: byLeaves(hincrby, ONE_NAME),
   },
   {
+    ...INCREMENTS,
     name: 'hincrbyfloat',
-    arity: 4,
-    flags: ['write', 'denyoom', 'fast'],
-    keys: RW_ACCESS_UPDATE,
     summary: 'Adds a floating point number to a field.',
     since: '2.6.0',
     syntax: 'key field increment:double',
@@ -486,13 +465,11 @@ export const hashCommands = family({ group: 'hash', categories: ['hash'], since:
     handler: byLeaves(hsetnx, ONE_NAME),
   },
   {
+    ...READS_FIELD,
     name: 'hstrlen',
-    arity: 3,
-    flags: ['readonly', 'fast'],
     keys: RO,
     summary: "Gives the length of a field's value.",
     since: '3.2.0',
-    syntax: 'key field',
     handler: byLeaves(hstrlen, ONE_NAME),
   },
   {

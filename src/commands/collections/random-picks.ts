@@ -1,6 +1,6 @@
 /** Picks random items from a collection, for HRANDFIELD and similar commands. */
 
-import { OwnError, ReplyError } from '../../base/errors.ts';
+import { OUT_OF_RANGE, OwnError, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { INT64_MAX, INT64_MIN } from '../../base/integer.ts';
 import { MAX_RANDOM_PICKS } from '../../base/limits.ts';
 import type { Random } from '../../ports/clock.ts';
@@ -8,7 +8,7 @@ import type { Argv } from '../../resp/argv.ts';
 import { integer64 } from '../core/args.ts';
 
 const COUNT_RANGE = new ReplyError(`ERR value is out of range, value must between ${-INT64_MAX} and ${INT64_MAX}`);
-const OUT_OF_RANGE = new OwnError('ERR value is out of range');
+const TOO_MANY_PICKS = new OwnError('ERR value is out of range');
 
 /** Parses the number of picks in argument i. A negative number means that an item may be picked several times. */
 export function pickCount(argv: Argv, i: number): bigint {
@@ -23,7 +23,7 @@ export function pickCount(argv: Argv, i: number): bigint {
  */
 export function pickRanks(random: Random, size: number, count: number): number[] {
   if (count < 0) {
-    if (-count > MAX_RANDOM_PICKS) throw OUT_OF_RANGE;
+    if (-count > MAX_RANDOM_PICKS) throw TOO_MANY_PICKS;
     return Array.from({ length: -count }, () => Math.floor(random.next() * size));
   }
   if (count >= size) return Array.from({ length: size }, (_, i) => i);
@@ -34,4 +34,13 @@ export function pickRanks(random: Random, size: number, count: number): number[]
     picked.add(picked.has(rank) ? last : rank);
   }
   return [...picked];
+}
+
+/** Reads the arguments of HRANDFIELD or ZRANDMEMBER: the count, and whether `option`, which asks for pairs, follows. */
+export function readPicks(argv: Argv, option: string): [count: bigint, isPaired: boolean] {
+  const count = pickCount(argv, 2);
+  const isPaired = argv.argc === 4 && argv.is(3, option);
+  if (argv.argc > 3 && !isPaired) throw SYNTAX_ERROR;
+  if (isPaired && (count > INT64_MAX / 2n || count < -INT64_MAX / 2n)) throw OUT_OF_RANGE;
+  return [count, isPaired];
 }

@@ -170,9 +170,9 @@ function scard(c: CommandContext): void {
   c.out.int(c.look(1, SET)?.size ?? 0);
 }
 
-function sismember(c: CommandContext): void {
-  const item = c.look(1, SET)?.get(fieldNamedBy(SET, c.argv, 2)) ?? null;
-  c.out.int(item === null ? 0 : 1);
+/** Returns the handler of SISMEMBER or HEXISTS. */
+export function existsHandler(type: number): Handler {
+  return (c) => c.out.int(c.look(1, type)?.get(fieldNamedBy(type, c.argv, 2)) ? 1 : 0);
 }
 
 function smismember(c: CommandContext): void {
@@ -383,7 +383,7 @@ export const setCommands = family({ group: 'set', categories: ['set'], since: '1
     keys: RO,
     summary: 'Tells whether a set has a member.',
     syntax: 'key member',
-    handler: byLeaves(sismember, ALL_NAMES),
+    handler: byLeaves(existsHandler(SET), ALL_NAMES),
   },
   {
     name: 'smembers',

@@ -3,8 +3,7 @@
  * commands are in `zset-ranges`, and commands on several sets are in `zset-unions`.
  */
 
-import { OUT_OF_RANGE, ReplyError, SYNTAX_ERROR, wrongArity } from '../../base/errors.ts';
-import { INT64_MAX } from '../../base/integer.ts';
+import { ReplyError, SYNTAX_ERROR, wrongArity } from '../../base/errors.ts';
 import { COPY_AT_ONCE } from '../../base/limits.ts';
 import { fieldNamedBy, NO_DATA } from '../../crdt/collections/argv-fields.ts';
 import { ScoreOrder, ScoreOrderBuilder, scoreOrderOf } from '../../crdt/collections/zset.ts';
@@ -31,7 +30,7 @@ import {
 } from '../core/command.ts';
 import { replyChecker } from '../core/size-limits.ts';
 import { ALL_NAMES, byLeaves, ONE_NAME, SECOND_OF_PAIRS } from './by-leaves.ts';
-import { pickCount, pickRanks } from './random-picks.ts';
+import { pickRanks, readPicks } from './random-picks.ts';
 import { isOutgrown, scanItems } from './scan-items.ts';
 import { scoreText } from './score-text.ts';
 import { removeMembers } from './sets.ts';
@@ -298,10 +297,7 @@ function zrandmember(c: CommandContext): void {
     else out.bulk(nameIn(order.at(pickRanks(random, order.size, 1)[0])!.field));
     return;
   }
-  const count = pickCount(argv, 2);
-  const withScores = argv.argc === 4 && argv.is(3, 'WITHSCORES');
-  if (argv.argc > 4 || (argv.argc === 4 && !withScores)) throw SYNTAX_ERROR;
-  if (withScores && (count > INT64_MAX / 2n || count < -INT64_MAX / 2n)) throw OUT_OF_RANGE;
+  const [count, withScores] = readPicks(argv, 'WITHSCORES');
   const order = readOrder(c, 1);
   if (order === null || count >= order.size) {
     // If the count covers the whole set, Redis returns the members in descending order.

@@ -213,6 +213,7 @@ function body(c: CommandContext, by: By, asReader: boolean): void {
 // ---------------------------------------------------------------------- the table
 
 const WHAT = { source: 'a script', sha: 'a script that is known by its SHA1', function: 'a function' };
+const FLAGS = ['noscript', 'stale', 'skip_monitor', 'no_mandatory_keys', 'movablekeys'] as const;
 const FIRST = { source: 'script', sha: 'sha1', function: 'function' };
 
 export function evaluating(name: string, how: By, readOnly: boolean): CommandSpec[] {
@@ -220,9 +221,7 @@ export function evaluating(name: string, how: By, readOnly: boolean): CommandSpe
     ...COMMON,
     name,
     arity: -3,
-    flags: readOnly
-      ? ['readonly', 'noscript', 'stale', 'skip_monitor', 'no_mandatory_keys', 'movablekeys']
-      : ['noscript', 'stale', 'skip_monitor', 'no_mandatory_keys', 'movablekeys'],
+    flags: readOnly ? ['readonly', ...FLAGS] : FLAGS,
     keys: [
       {
         flags: readOnly ? ['RO', 'access'] : ['RW', 'access', 'update'],

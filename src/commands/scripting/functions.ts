@@ -12,7 +12,7 @@ import { whoIs } from '../core/client-line.ts';
 import { type CommandContext, type CommandSpec, family } from '../core/command.ts';
 import { deferChange } from '../core/definition-changes.ts';
 import { container, helpCommand } from '../core/help.ts';
-import { replyValue, wordSet } from '../core/reply-values.ts';
+import { arrayOf, replyValue, wordSet } from '../core/reply-values.ts';
 import { evaluating } from './eval.ts';
 import { kill } from './script-cache.ts';
 
@@ -110,14 +110,12 @@ function list(c: CommandContext): void {
 }
 
 function writeLibraries(out: ReplyWriter, shown: readonly Library[], withCode: boolean): void {
-  out.array(shown.length);
-  for (const { name, functions, source } of shown)
-    replyValue(out, {
-      library_name: name,
-      engine: ENGINE,
-      functions: functions.map((f) => ({ name: f.name, description: f.description, flags: wordSet(f.flags) })),
-      ...(withCode && { library_code: () => out.bulkBytes(source) }),
-    });
+  arrayOf(shown, ({ name, functions, source }) => ({
+    library_name: name,
+    engine: ENGINE,
+    functions: functions.map((f) => ({ name: f.name, description: f.description, flags: wordSet(f.flags) })),
+    ...(withCode && { library_code: () => out.bulkBytes(source) }),
+  }))(out);
 }
 
 function stats(c: CommandContext): void {

@@ -378,6 +378,7 @@ const READS_RANGE = {
   syntax: 'key start end',
   handler: getrange,
 } as const;
+const SETS_WITH_TTL = { arity: 4, flags: ['write', 'denyoom'], keys: OW_UPDATE, blind: true } as const;
 
 export const stringCommands = family({ group: 'string', categories: ['string'], since: '1.0.0' }, [
   {
@@ -422,22 +423,16 @@ export const stringCommands = family({ group: 'string', categories: ['string'], 
     handler: setnx,
   },
   {
+    ...SETS_WITH_TTL,
     name: 'setex',
-    arity: 4,
-    flags: ['write', 'denyoom'],
-    keys: OW_UPDATE,
-    blind: true,
     summary: 'Sets a key with a time to live in seconds.',
     since: '2.0.0',
     syntax: 'key seconds value',
     handler: setWithDeadline(true, 'setex'),
   },
   {
+    ...SETS_WITH_TTL,
     name: 'psetex',
-    arity: 4,
-    flags: ['write', 'denyoom'],
-    keys: OW_UPDATE,
-    blind: true,
     summary: 'Sets a key with a time to live in milliseconds.',
     since: '2.6.0',
     syntax: 'key milliseconds value',
