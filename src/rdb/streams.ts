@@ -32,6 +32,7 @@ import {
   pendingRanks,
   positionAt,
   releaseTime,
+  type StreamExtent,
   shownCount,
   storedCount,
   UNKNOWN_READ_COUNT,
@@ -112,12 +113,8 @@ export interface ProducerFacts {
 }
 
 /** What follows a stream's entries. */
-export interface StreamEnd {
-  length: number;
-  last: StreamId;
-  first: StreamId;
-  /** The highest deleted id, and how many entries were ever added. */
-  deleted: StreamId;
+export interface StreamEnd extends Omit<StreamExtent, 'added'> {
+  /** The number of entries that were ever added. */
   added: bigint;
   groups: GroupFacts[];
   /** Null if it has had none, and has no limits of its own. */

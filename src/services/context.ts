@@ -29,12 +29,9 @@ import type { Tracking } from './pubsub/tracking.ts';
 import type { Functions } from './scripting/functions.ts';
 import type { Scripts } from './scripting/scripts.ts';
 import type { Searches } from './search/searches.ts';
-import type { Delays } from './stats/delays.ts';
 import type { DiskTrend } from './stats/disk-trend.ts';
-import type { History } from './stats/history.ts';
 import type { HotKeys } from './stats/hot-keys.ts';
-import type { Sla } from './stats/sla.ts';
-import type { Stats } from './stats/stats.ts';
+import type { Meters } from './stats/meters.ts';
 
 /** What commands may know about routing. */
 export interface Routing {
@@ -88,13 +85,12 @@ export interface Election {
   readonly sentinels: ReadonlyMap<string, { readonly port: number }>;
 }
 
-export interface Server {
+export interface Server extends Meters {
   /** Null on a node without peers or without `sentinel-port`. */
   readonly election: Election | null;
   readonly config: Config;
   /** Memory budgets in bytes: `command` for one command's input or writes, and `objects` for objects on the heap. */
   readonly memory: { readonly command: number; readonly objects: number; readonly reply: number };
-  readonly stats: Stats;
   readonly hotKeys: HotKeys;
   readonly clock: Clock;
   readonly timers: Timers;
@@ -144,12 +140,7 @@ export interface Server {
      */
     pause(untilMs: number, writesOnly: boolean): void;
   };
-  /** Counts requests by how long they took. */
-  readonly sla: Sla;
-  readonly delays: Delays;
   readonly diskTrend: DiskTrend;
-  /** The list of notable events that operators see in `INFO events`. */
-  readonly history: History;
   /** Access to the other nodes; null for a node that is configured without any. */
   readonly routing: Routing | null;
   /** Says whether clients should use another node; null for a node without peers. */

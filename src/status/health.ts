@@ -79,6 +79,14 @@ export const count = (n: number) => n.toLocaleString('en');
 const plural = (n: number, one: string, many: string) => `${count(n)} ${n === 1 ? one : many}`;
 export const warningCount = (n: number) => plural(n, 'warning', 'warnings');
 
+/** Returns a node's state for a table, followed by what is unusual about its membership. */
+export function stateWords(state: string, { member, leaving }: Pick<SeenNode, 'member' | 'leaving'>): string {
+  const words = [state];
+  if (!member) words.push('no member');
+  if (leaving) words.push('leaving');
+  return words.join(', ');
+}
+
 /** `12:03`, of another day with its date, and where clocks show UTC it says so. */
 export function clockTime(ms: number, now: number): string {
   const date = new Date(ms);

@@ -18,7 +18,7 @@ import type { Plan } from '../ring/plan.ts';
 import type { Server } from '../services/context.ts';
 import { roomFindings } from './disk-health.ts';
 import { groupProblems } from './group-health.ts';
-import { type AllWell, allWell, DAMAGE_ADVICE, DOUBT_ADVICE, shortId, WRITES_ADVICE } from './health.ts';
+import { type AllWell, allWell, DAMAGE_ADVICE, DOUBT_ADVICE, shortId, stateWords, WRITES_ADVICE } from './health.ts';
 import { escapeHtml, toHtml } from './markup.ts';
 import { RING_SCRIPT } from './ring-page-script.ts';
 import { byAddress, drawRing, RING_STYLE } from './ring-svg.ts';
@@ -174,10 +174,7 @@ function outlook(view: RingView): AllWell {
     n: ring.n,
     partitions: ring.partitions,
     nodes: ring.nodes.map((x) => ({
-      id: x.id,
-      address: x.address,
-      member: x.member,
-      leaving: x.leaving,
+      ...x,
       up: isUp(x),
       heardAt: x.silent === null ? null : now - x.silent * 1000,
       start: '',
@@ -220,13 +217,6 @@ function headline(view: RingView): string {
 ${items.length === 0 ? '' : `<ul>${items.join('')}</ul>`}`;
 }
 
-function stateWords(x: RingNode): string {
-  const words = [x.state === 'self' ? 'this node' : x.state];
-  if (!x.member) words.push('no member');
-  if (x.leaving) words.push('leaving');
-  return words.join(', ');
-}
-
 const cell = (text: string | number, tag = 'td') => `<${tag}>${escapeHtml(String(text))}</${tag}>`;
 const number = (value: string | number) => `<td class="n">${escapeHtml(String(value))}</td>`;
 const signed = (value: number) => `${value >= 0 ? '+' : ''}${value.toFixed(1)} %`;
@@ -238,7 +228,7 @@ function row(x: RingNode, i: number, hints: number): string {
     `<tr class="${kind}"><td class="n">${i + 1}</td>`,
     cell(shortId(x.id)),
     cell(x.address),
-    cell(stateWords(x)),
+    cell(stateWords(x.state === 'self' ? 'this node' : x.state, x)),
     cell(x.zone === '' ? '-' : x.zone),
     number(x.weight),
     number(`${percent(x.share).toFixed(1)} %`),

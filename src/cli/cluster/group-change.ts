@@ -4,18 +4,9 @@
  */
 import type { Command } from 'commander';
 import type { Reply, ToolConnection } from '../client/connection.ts';
-import {
-  listOf,
-  nodeCommand,
-  pairs,
-  printLine,
-  sayJson,
-  size,
-  sleep,
-  type Target,
-  withNode,
-} from '../client/node-options.ts';
+import { listOf, nodeCommand, pairs, printLine, sayJson, size, sleep, withNode } from '../client/node-options.ts';
 import { prefixWord } from './group-advice.ts';
+import type { WaitOptions } from './plan.ts';
 import type { GroupChange } from './status-model.ts';
 
 /** How often the progress of a change is read, and how often it is printed within one step, in ms. */
@@ -24,10 +15,8 @@ const PRINT_MS = 1000;
 /** Commands wait for a moving key for this many ms, and then fail. */
 const WAIT_MS = 2000;
 
-interface ChangeOptions extends Target {
+interface ChangeOptions extends WaitOptions {
   dryRun?: boolean;
-  wait?: boolean;
-  timeout?: number;
 }
 
 /**

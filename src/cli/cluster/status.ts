@@ -4,7 +4,7 @@
  */
 
 import { pushAll } from '../../base/lists.ts';
-import { shortId, warningCount } from '../../status/health.ts';
+import { shortId, stateWords, warningCount } from '../../status/health.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import {
   connectTo,
@@ -85,8 +85,7 @@ const num = (v: Reply | undefined) => Number(v ?? 0);
 
 function nodeStatus(about: Fields, answers: Answers | null, reason: Reason | ''): NodeStatus {
   const info = answers?.info ?? {};
-  const hints: Record<string, number> = {};
-  for (const [owner, n] of Object.entries(answers?.hints ?? {})) hints[owner] = num(n);
+  const hints = Object.fromEntries(Object.entries(answers?.hints ?? {}).map(([owner, n]) => [owner, num(n)]));
   const sees: Record<string, string> = {};
   const troubles: Record<string, string> = {};
   for (const other of listOf(answers?.ring['nodes'] ?? null)) {
@@ -210,13 +209,6 @@ export async function statusOf(
   return status;
 }
 
-function stateWords(n: NodeStatus): string {
-  const words = [n.up ? 'up' : n.reason];
-  if (!n.member) words.push('no member');
-  if (n.leaving) words.push('leaving');
-  return words.join(', ');
-}
-
 /** Returns one letter for each node, in the table's order. The letter shows the state in which `n` sees that node. */
 function opinionLetters(n: NodeStatus, nodes: readonly NodeStatus[]): string {
   if (!n.up) return '?'.repeat(nodes.length);
@@ -264,7 +256,7 @@ export async function status(target: StatusOptions): Promise<boolean> {
   const rows = s.nodes.map((n) => [
     shortId(n.id),
     n.address,
-    stateWords(n),
+    stateWords(n.up ? 'up' : n.reason, n),
     n.zone === '' ? '-' : n.zone,
     percent(n.share),
     `${n.off >= 0 ? '+' : ''}${percent(n.off)}`,

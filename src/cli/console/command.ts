@@ -1,5 +1,7 @@
 /** Implements `gramme console`, which serves a web console for as long as the command runs. */
+
 import { spawn } from 'node:child_process';
+import { once } from 'node:events';
 import { addressOfTarget, printLine, printProgress, type Target } from '../client/node-options.ts';
 
 /** How long connections have to close, in ms. */
@@ -31,10 +33,7 @@ export async function openConsole(options: ConsoleOptions): Promise<void> {
   printLine(page.url);
   if (options.open) openBrowser(page.ticket());
   else if (process.stdout.isTTY) printProgress('open it in a browser on this machine; ^C ends it');
-  await new Promise<void>((resolve) => {
-    process.once('SIGINT', () => resolve());
-    process.once('SIGTERM', () => resolve());
-  });
+  await Promise.race([once(process, 'SIGINT'), once(process, 'SIGTERM')]);
   page.stop();
   // A stalled node does not close its end of the connection, which would keep this process alive.
   setTimeout(() => process.exit(), END_MS).unref();

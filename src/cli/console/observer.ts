@@ -14,7 +14,7 @@ import { eventWords, mergeEvents, type NodeEvents } from '../cluster/events.ts';
 import { prefixWord } from '../cluster/group-advice.ts';
 import { groupChangeWords } from '../cluster/group-change.ts';
 import { askNode, statusOf } from '../cluster/status.ts';
-import type { ClusterStatus, ListedGroup, NodeStatus, OtherSite, Wait } from '../cluster/status-model.ts';
+import type { ClusterStatus, ListedGroup, NodeStatus } from '../cluster/status-model.ts';
 import { type Nodes, textOf } from './nodes.ts';
 import { type Sample, Series } from './series.ts';
 
@@ -40,27 +40,19 @@ export interface ListedNode extends Omit<NodeStatus, 'hints' | 'sees' | 'trouble
   votes: number;
 }
 
-export interface Overview {
+export interface Overview
+  extends Pick<ClusterStatus, 'moving' | 'partitions' | 'layout' | 'waits' | 'singleCoordinator' | 'site' | 'sites'> {
   now: number;
   entry: string;
   allWell: AllWell;
   ring: Drawn;
   nodes: ListedNode[];
   keys: number;
-  moving: number;
-  partitions: number;
-  layout: number;
   samples: Sample[];
-  waits: Wait[];
-  /** The address of the node that coordinates all keys, if one does. */
-  singleCoordinator?: string;
   /** The key groups, with their prefixes written as in the configuration. The field is absent without groups. */
   groups?: ListedGroup[];
   /** A sentence about the change of the list of groups that is under way, or else about the latest one. */
   groupChange?: string;
-  /** This site's name, and the other sites. Both are absent without sites. */
-  site?: string;
-  sites?: OtherSite[];
 }
 
 interface Look {

@@ -5,7 +5,7 @@ import { DOCUMENT, HASH } from '../../crdt/core/kinds.ts';
 import { type Path, parsePath } from '../../json/path.ts';
 import { Arguments, badValue, notBuilt, shown, unknownArgument } from '../core/arguments.ts';
 import { METRICS, type VectorSpace } from '../core/distances.ts';
-import { DEFAULT_LANGUAGE, isLanguage, type Stemmer, stemmerOf } from '../core/stemmers.ts';
+import { DEFAULT_LANGUAGE, isLanguage, stemmerOf } from '../core/stemmers.ts';
 import { lowerCase, STOP_WORDS } from '../core/words.ts';
 import { type ParsedExpression, parseExpression } from '../expressions/expression.ts';
 
@@ -81,16 +81,16 @@ export class Schema {
   filter: KeyFilter | null = null;
   /** The language in lower case, or null if the definition names none. */
   language: string | null = null;
-  stemmer: Stemmer = stemmerOf(DEFAULT_LANGUAGE);
+  stemmer = stemmerOf(DEFAULT_LANGUAGE);
   /** The factor of every document's score. */
   score = 1;
-  stopWords: Set<string> = new Set(STOP_WORDS);
+  stopWords = new Set(STOP_WORDS);
   hasOwnStopWords = false;
   readonly options: string[] = [];
   readonly fields: Field[] = [];
   /** The `TEXT` fields that queries can search. */
   readonly textFields: Field[] = [];
-  readonly byName: Map<string, Field> = new Map();
+  readonly byName = new Map<string, Field>();
 }
 
 export const isIndexed = ({ flags }: Field) => !flags.has('NOINDEX');

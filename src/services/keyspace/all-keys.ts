@@ -311,7 +311,7 @@ export class AllKeys {
     if (this.cluster !== null) await this.hearWriters(this.cluster, (p) => p >= first && (wanted?.(p) ?? true));
     const step = await scanner.step(db, cursor, count, wanted, sought);
     const places = step.keys.map((key) => ({ db, key, slot: this.store.keys.groups.slotOf(key), leaves: NO_LEAVES }));
-    const found: Part['found'] = [];
+    const found: Found[] = [];
     const add = ({ key, slot }: KeyPlace, type: number) => found.push({ key, type, pos: positionOf(slot, key) });
     // Only strings have siblings. The types of other keys are looked up.
     if (sought === 'siblings') for (const place of places) add(place, STRING);

@@ -11,8 +11,10 @@ import { Stats } from './stats.ts';
 
 export interface Meters {
   readonly stats: Stats;
+  /** Counts requests by how long they took. */
   readonly sla: Sla;
   readonly delays: Delays;
+  /** The list of notable events that operators see in `INFO events`. */
   readonly history: History;
 }
 

@@ -46,9 +46,7 @@ class Rate {
   }
 
   perSecond(): number {
-    let sum = 0;
-    for (const s of this.samples) sum += s;
-    return Math.max(0, sum / SAMPLES);
+    return Math.max(0, this.samples.reduce((sum, s) => sum + s, 0) / SAMPLES);
   }
 }
 
