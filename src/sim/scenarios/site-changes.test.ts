@@ -67,7 +67,8 @@ for (const seed of [1, 2, 3, 4])
     const keys = Array.from({ length: 200 }, (_, i) => `k${i}`);
     return s.play(async () => {
       await s.startAll();
-      for (const key of keys) await s.call(a, 'SET', key, 'v', 'EX', 8);
+      // Overdue keys are looked at once a second. With different TTLs, some are looked at right after the removal.
+      for (const [i, key] of keys.entries()) await s.call(a, 'SET', key, 'v', 'PX', 8000 + 5 * i);
       await s.call(a, 'DYNAMO', 'SITES', 'WAIT', 2, 0);
       s.cut(a, [b]);
       for (const key of keys) await s.call(a, 'EXPIRE', key, 3600);
