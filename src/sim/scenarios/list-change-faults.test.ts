@@ -179,3 +179,20 @@ longTest('a node that is still starting reports the state of a change', () => {
     assert.deepEqual(goals, [null]);
   });
 });
+
+test('a change and its plan are refused if the disk fails during the count of the keys', () => {
+  const s = new ListChangeScene(1);
+  return s.play(async () => {
+    const [machine] = s.machines;
+    for (const words of [['ADD'], ['PLAN', 'ADD']]) {
+      await s.call(machine, 'SET', 'bull:n', 1);
+      await s.time.sleep(1500);
+      machine.disk.failing = 'the disk is full';
+      const reply = await s.call(machine, 'DYNAMO', 'GROUPS', ...words, 'jobs', 'bull:');
+      assert.match(String(reply), /the list of groups is not changed: the disk is full/);
+      machine.disk.failing = null;
+      await s.time.sleep(3000);
+    }
+    await s.change('ADD', 'jobs', 'bull:');
+  });
+});

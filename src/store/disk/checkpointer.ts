@@ -20,6 +20,7 @@
 import type { Scheduler } from '../../background/scheduler.ts';
 import type { Task } from '../../background/task.ts';
 import { assert } from '../../base/assert.ts';
+import { GrammeError } from '../../base/errors.ts';
 import {
   CHECKPOINT_EXPIRED_MS,
   CHECKPOINT_POLITE_BYTES,
@@ -214,7 +215,7 @@ export class Checkpointer {
       while (this.pauses > 0 || this.running) await this.nextIdle();
       await this.run();
     });
-    if (this.failure !== null) throw new Error(this.failure);
+    if (this.failure !== null) throw new GrammeError('IO', this.failure);
   }
 
   /** Checkpoints all changes while the start is still reading the journal, so no batch is deleted. Does not reject. */
@@ -229,7 +230,7 @@ export class Checkpointer {
       // Only a full checkpoint may clear the rows of a flushed database.
       await this.run(this.flushedDatabases.size > 0 ? null : () => this.checkpointList(list));
     });
-    if (this.failure !== null) throw new Error(this.failure);
+    if (this.failure !== null) throw new GrammeError('IO', this.failure);
   }
 
   /** Checkpoints the changed large collections, and all other changed keys too if there are few of them. */
@@ -382,8 +383,7 @@ export class Checkpointer {
       for (const db of clears) await this.engine.clearAhead?.(db.index);
       do {
         if (this.stopped) throw new Error('the server is shutting down');
-        const { room } = this.journal;
-        if (room.free < Number.POSITIVE_INFINITY) await this.journal.checkFreeSpace();
+        if (this.journal.room.free < Number.POSITIVE_INFINITY) await this.journal.checkFreeSpace();
         const { free, reserved } = this.journal.room;
         // Deleting rows needs hardly any disk space, and frees some. So a full disk still takes flushes and deletions.
         const isShort = free < (reserved > 0 ? CHECKPOINT_LEAVES_BYTES : LAST_ROOM_BYTES);
