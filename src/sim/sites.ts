@@ -145,6 +145,8 @@ export class LinkedSites implements Ground {
   readonly all: SimSites;
   /** Those that are not destroyed. */
   readonly sites: SimCluster[];
+  /** The site whose clients have moved to the first site, because it is being removed. */
+  retired: SimCluster | null = null;
 
   constructor(all: SimSites) {
     this.all = all;
@@ -200,7 +202,8 @@ export class LinkedSites implements Ground {
   /** Where a client of this machine goes with a key. */
   machineFor(key: string, machine: Machine): Machine {
     const { machines } = this.sites[0];
-    return !isOwned(key) || machines.includes(machine) ? machine : machines[machine.index % machines.length];
+    const mustMove = isOwned(key) || this.retired?.machines.includes(machine);
+    return !mustMove || machines.includes(machine) ? machine : machines[machine.index % machines.length];
   }
 
   unready(): string | null {

@@ -16,6 +16,8 @@ import type { Ground, Machine, SimCluster } from '../cluster.ts';
 import { DISK_PARTS, FAST_DISK, SLOW_DISK } from '../world/disk.ts';
 import { CALM } from '../world/network.ts';
 import type { SeededRandom } from '../world/random.ts';
+import { DyingLeaver } from './dying-leaver.ts';
+import { endProcess, restart, until } from './processes.ts';
 import type { SiteFaults } from './site-faults.ts';
 
 export const FAULTS = [
@@ -41,8 +43,20 @@ export const FAULTS = [
 /** Faults that only a run with several sites has. */
 export const SITE_FAULTS = ['site-cut', 'thin', 'site-lost', 'address'] as const;
 
-/** With those that a run has only if it names them: seeds that tests rely on draw from the list above. */
-export const NAMED_FAULTS = [...FAULTS, 'link', 'busy', 'hungdisk', 'rollback', 'outage', ...SITE_FAULTS] as const;
+/** Faults that strike at one step of a procedure. A run with one of them has clients that can see the harm. */
+export const AIMED_FAULTS = ['leave-kill', 'site-forget', 'checkpoint'] as const;
+
+/** All faults. A seed draws them in this order, so a new fault goes last, where it changes the fewest plans. */
+export const NAMED_FAULTS = [
+  ...FAULTS,
+  'link',
+  'busy',
+  'hungdisk',
+  'rollback',
+  'outage',
+  ...SITE_FAULTS,
+  ...AIMED_FAULTS,
+] as const;
 
 export type Fault = (typeof NAMED_FAULTS)[number];
 
@@ -50,11 +64,28 @@ export type Fault = (typeof NAMED_FAULTS)[number];
 export const USUAL_FAULTS: Fault[] = FAULTS.filter((f) => !['join', 'leave', 'wipe'].includes(f));
 
 /** Faults in which a process loses its memory. The header explains when they are allowed. */
-const DEADLY: ReadonlySet<Fault> = new Set<Fault>(['kill', 'power', 'wipe', 'address', 'rollback', 'outage']);
+const DEADLY: ReadonlySet<Fault> = new Set<Fault>([
+  'kill',
+  'power',
+  'wipe',
+  'address',
+  'rollback',
+  'outage',
+  'checkpoint',
+]);
 /**
  * Faults that change the ring or take data from a node. They come one at a time, with enough time for the data to move.
  */
-const MOVING: ReadonlySet<Fault> = new Set<Fault>(['join', 'leave', 'wipe', 'site-lost', 'address', 'rollback']);
+const MOVING: ReadonlySet<Fault> = new Set<Fault>([
+  'join',
+  'leave',
+  'wipe',
+  'site-lost',
+  'address',
+  'rollback',
+  'leave-kill',
+  'site-forget',
+]);
 /** Faults that the clients of a site must not notice. */
 const BETWEEN: ReadonlySet<Fault> = new Set<Fault>(['site-cut', 'thin']);
 /** Faults under which order still holds (`cluster/readiness/sync-state`). */
@@ -82,6 +113,7 @@ const SOCIAL: ReadonlySet<Fault> = new Set<Fault>([
   'link',
   'rollback',
   'outage',
+  'leave-kill',
 ]);
 
 /** How long all nodes must have been healthy before a deadly fault, in ms. */
@@ -91,6 +123,9 @@ const MENDING_MS = 5000;
 const MOVE_LIMIT_MS = 30_000;
 /** An hour, a day and a year. */
 const CLOCK_LEAPS_MS = [1, 24, 365 * 24].map((hours) => hours * 3_600_000);
+/** How long a fault waits for a checkpoint to begin, and then for its end, in ms. */
+const CHECKPOINT_MS = 3000;
+const DISK_FULL = 'SQLITE_FULL: database or disk is full';
 const MAX_EXTRA_NODES = 2;
 /** Longest time for which a stuttering node stalls, and for which it then runs, in ms. */
 const STUTTER_MS = 400;
@@ -138,7 +173,9 @@ export class Nemesis {
 
   /** The sites that this fault may strike. */
   private sitesFor(fault: Fault): SimCluster[] {
-    if (this.siteFaults === null && SITE_FAULTS.some((f) => f === fault)) return [];
+    if (this.siteFaults === null && [...SITE_FAULTS, 'site-forget'].includes(fault)) return [];
+    // A node that must not crash is stopped cleanly.
+    if (fault === 'checkpoint') return [...this.ground.sites];
     // With acknowledgements from memory, two deaths may lose data.
     if (fault === 'outage' && !this.safe) return [];
     // alone, and with acknowledgements from memory, a death may lose data
@@ -184,7 +221,7 @@ export class Nemesis {
         this.random.next() < (this.mixed ? 0.8 : 0.4) && first !== second && !alone(first) && !alone(second)
           ? [first, second]
           : [first];
-      const onTop = faults.some((f) => BETWEEN.has(f) || f === 'site-lost')
+      const onTop = faults.some((f) => BETWEEN.has(f) || f === 'site-lost' || f === 'site-forget')
         ? []
         : this.faults.filter((f) => BETWEEN.has(f));
       if (onTop.length > 0 && this.random.next() < 0.5) faults.push(this.pick(onTop));
@@ -249,11 +286,13 @@ export class Nemesis {
         return siteFaults!.thin(ms);
       case 'site-lost':
         return siteFaults!.lose(ms);
+      case 'site-forget':
+        return siteFaults!.forgetAlive(ms);
       case 'address':
         cluster.kill(victim);
         await time.sleep(ms);
         siteFaults!.readdress(victim);
-        return this.restart(cluster, victim);
+        return restart(cluster, victim);
       case 'slow':
         network.faults = { ...network.faults, delay: { kind: 'exponential', min: 1, mean: this.between(5, 150) } };
         await time.sleep(ms);
@@ -315,7 +354,7 @@ export class Nemesis {
         if (fault === 'kill') cluster.kill(victim);
         else cluster.powerCut(victim);
         await time.sleep(ms);
-        return this.restart(cluster, victim);
+        return restart(cluster, victim);
       }
       case 'clock': {
         if (cluster.clustered && random.next() < 0.3) {
@@ -333,7 +372,7 @@ export class Nemesis {
         return;
       }
       case 'full':
-        victim.disk.failing = 'SQLITE_FULL: database or disk is full';
+        victim.disk.failing = DISK_FULL;
         await time.sleep(ms);
         victim.disk.failing = null;
         return;
@@ -356,7 +395,7 @@ export class Nemesis {
         const majority = voters.slice(0, (voters.length >> 1) + 1);
         for (const m of majority) cluster.kill(m);
         await time.sleep(ms + LONG_MS[0]);
-        await Promise.all(majority.map((m) => this.restart(cluster, m)));
+        await Promise.all(majority.map((m) => restart(cluster, m)));
         return;
       }
       case 'rollback':
@@ -373,12 +412,20 @@ export class Nemesis {
         // A machine remains a member if no plan without it was committed.
         if (victim.member) this.leaving.delete(victim);
         return;
+      case 'leave-kill':
+        if (cluster.members.length <= cluster.n || !(await cluster.ready(MOVE_LIMIT_MS))) return;
+        return new DyingLeaver(cluster, random, victim).play(ms);
+      case 'checkpoint':
+        // Under `everysec`, a cluster needs a rest between two deaths.
+        for (let left = this.safe || !cluster.clustered ? 3 : 1; left > 0; left--)
+          await this.endAtCheckpoint(cluster, victim);
+        return;
       case 'wipe': {
         if (this.up(cluster).length < cluster.members.length || cluster.members.length < 3) return;
         const { nodeId } = victim.server!;
         cluster.wipe(victim);
         await time.sleep(ms);
-        await this.restart(cluster, victim);
+        await restart(cluster, victim);
         await cluster.expel(nodeId, MOVE_LIMIT_MS);
         // Until the wiped node holds its share again, the other nodes have the only copies.
         await cluster.ready(MOVE_LIMIT_MS);
@@ -435,7 +482,7 @@ export class Nemesis {
     cluster.trace.note(`${restored.name} is rolled back ${deletesLogs ? 'without' : 'with'} its logs`);
     if (hasCuts) cutOff(restored, behind);
     this.mayHaveLostWrites ||= hasGroups && isCutAtSnapshot && !deletesLogs;
-    await this.restart(cluster, restored);
+    await restart(cluster, restored);
     if (hasCuts) {
       await time.sleep(this.between(500, 8000));
       cutOff();
@@ -456,12 +503,29 @@ export class Nemesis {
     }
   }
 
-  /** Starts it again; it may be killed meanwhile, so nobody waits for `start` itself. */
-  private async restart(cluster: SimCluster, machine: Machine): Promise<void> {
-    if (machine.state !== 'down') return;
-    void cluster.start(machine);
-    const starting = () => machine.state === 'starting';
-    for (let i = 0; i < 200 && starting(); i++) await this.time.sleep(50);
+  /**
+   * Ends a process during a checkpoint, mostly right after a commit of rows, and starts it again. The next checkpoint would replace wrong
+   * rows before any start has read them. Sometimes the disk fails in the middle of the checkpoint before.
+   */
+  private async endAtCheckpoint(cluster: SimCluster, machine: Machine): Promise<void> {
+    const { random, time } = this;
+    const reach = (isRunning: boolean) =>
+      until(cluster, () => machine.server?.store.checkpointer.running === isRunning, CHECKPOINT_MS, 1);
+    await reach(true);
+    if (random.next() < 0.3) {
+      await time.sleep(this.between(0, 5));
+      machine.disk.failing = DISK_FULL;
+      await reach(false);
+      machine.disk.failing = null;
+      await reach(true);
+    }
+    const storedMeta = () => machine.server?.store.checkpointer.meta;
+    const before = storedMeta();
+    if (random.next() < 0.8) await until(cluster, () => storedMeta() !== before, CHECKPOINT_MS, 0.5);
+    await time.sleep(random.next() ** 3 * 30);
+    await endProcess(cluster, random, machine, this.safe || cluster.clustered);
+    await time.sleep(this.between(0, 500));
+    await restart(cluster, machine);
   }
 
   /** Partitions the network: in both directions, in one direction, or with a bridge node that both sides can reach. */

@@ -8,7 +8,7 @@ import type { Placement } from '../clients/contest.ts';
 import { type KeyClass, USUAL } from '../clients/workload.ts';
 import { mix } from '../cluster.ts';
 import { drawLimits } from '../faults/limits.ts';
-import { NAMED_FAULTS } from '../faults/nemesis.ts';
+import { type Fault, NAMED_FAULTS } from '../faults/nemesis.ts';
 import { SeededRandom } from '../world/random.ts';
 import type { RunOptions } from './run.ts';
 
@@ -89,7 +89,8 @@ export function drawPlan(seed: number, wishes: Wishes = {}): RunOptions & { feat
     const names = has(feature) ? random.subset(Object.keys(choices), share) : [];
     return names.map((name) => [name, String(random.pick(choices[name]))]);
   };
-  const nodes = wishes.nodes ?? forShape.pick(SHAPES);
+  const faults = wishes.faults ?? forFaults.subset(NAMED_FAULTS, forFaults.pick(FAULT_SHARES));
+  const nodes = wishes.nodes ?? shapeFor(faults, forShape.pick(SHAPES));
   const limits = { ...drawLimits(forLimits) };
   // A long script makes each turn of the event loop last 60 ms. Short turns would then slow a healthy link to 11 KB/s.
   if (has('scripts')) delete limits['link-turn-bytes'];
@@ -113,7 +114,7 @@ export function drawPlan(seed: number, wishes: Wishes = {}): RunOptions & { feat
     seed,
     nodes,
     seconds: SECONDS,
-    faults: forFaults.subset(NAMED_FAULTS, forFaults.pick(FAULT_SHARES)),
+    faults,
     limits,
     mixed: has('mixed'),
     linearizable: typeof nodes === 'number' && forShape.next() < 0.1 && !regroup,
@@ -142,6 +143,11 @@ export function drawPlan(seed: number, wishes: Wishes = {}): RunOptions & { feat
       ],
     },
   };
+}
+
+/** Adds a third site if a site may be forgotten, so that the remaining sites can differ in what they have from it. */
+function shapeFor(faults: readonly Fault[], shape: RunOptions['nodes']): RunOptions['nodes'] {
+  return typeof shape !== 'number' && faults.includes('site-forget') ? [...shape, 1] : shape;
 }
 
 /** @param needsKeys true if the command line asks for certain classes of keys */

@@ -22,16 +22,19 @@ import { checkNothingUndead } from '../checkers/undead.ts';
 import { type Verdict, verdict } from '../checkers/verdict.ts';
 import { type CommandOptions, CommandWorkload, DATABASES } from '../clients/command-workload.ts';
 import { ARRIVAL_MS, type Contest, GROUP_PREFIX } from '../clients/contest.ts';
+import { Fates } from '../clients/fates.ts';
+import { REWRITTEN_DATABASES, Rewriter } from '../clients/rewriter.ts';
 import { isAddedTo, USUAL, Workload, type WorkloadOptions } from '../clients/workload.ts';
 import { type ClusterOptions, type Ground, mix, SimCluster, START_STEP_MS } from '../cluster.ts';
 import { ALL_EVENTS } from '../commands/listening.ts';
 import { type Limits, withLimits } from '../faults/limits.ts';
 import { CONTEST_GROUP } from '../faults/list-operator.ts';
-import { type Fault, Nemesis, ORDERLY } from '../faults/nemesis.ts';
+import { AIMED_FAULTS, type Fault, Nemesis, ORDERLY } from '../faults/nemesis.ts';
 import { SiteFaults } from '../faults/site-faults.ts';
 import { isOwned, LinkedSites, SimSites } from '../sites.ts';
 import { GroupWatch } from '../watches/group-watch.ts';
 import { SiteWatch } from '../watches/site-watch.ts';
+import { auditStores } from '../watches/store-audit.ts';
 import { SeededRandom } from '../world/random.ts';
 import { SOCKET_BUFFER_BYTES } from '../world/transport.ts';
 import { ListChanging } from './list-changing.ts';
@@ -111,7 +114,8 @@ export async function runSeed(options: RunOptions): Promise<RunResult> {
 }
 
 /** Returns the directives that the options imply. */
-function directivesOf({ nodes, linearizable, regroup, commands }: RunOptions): string[][] {
+function directivesOf(options: RunOptions): string[][] {
+  const { nodes, linearizable, regroup, commands } = options;
   const directives = commands === undefined ? [] : [['databases', String(DATABASES)]];
   if (commands?.listens) directives.push(ALL_EVENTS);
   if (linearizable) directives.push(['linearizable-keys', 'all', '*']);
@@ -119,7 +123,14 @@ function directivesOf({ nodes, linearizable, regroup, commands }: RunOptions): s
     directives.push(['linearizable-keys', CONTEST_GROUP, GROUP_PREFIX]);
     if (typeof nodes !== 'number') directives.push(['site-owner', `${GROUP_PREFIX}*`, 'a']);
   }
-  return regroup ? [...directives, ...ListChanging.directives(typeof nodes !== 'number')] : directives;
+  if (regroup) directives.push(...ListChanging.directives(typeof nodes !== 'number'));
+  if (hasRewriter(options)) directives.push(['databases', String(REWRITTEN_DATABASES.at(-1)! + 1)]);
+  return directives;
+}
+
+/** True if a client swaps databases, which only a single node allows. */
+function hasRewriter({ nodes, faults }: RunOptions): boolean {
+  return nodes === 1 && faults.includes('checkpoint');
 }
 
 async function run(options: RunOptions) {
@@ -149,6 +160,9 @@ async function run(options: RunOptions) {
   });
   const commands = options.commands && new CommandWorkload(cluster, seed, options.commands);
   const groupWatch = hasGroup ? new GroupWatch(cluster, nemesis, `${GROUP_PREFIX}watched`) : null;
+  const isAimed = AIMED_FAULTS.some((fault) => options.faults.includes(fault));
+  const fates = isAimed ? new Fates(cluster, new SeededRandom(mix(seed, 27))) : null;
+  const rewriter = hasRewriter(options) ? new Rewriter(cluster.sites[0], new SeededRandom(mix(seed, 28))) : null;
   /** True if small limits or other clients may delay a command, so that its latency proves nothing. */
   const isSlowedDown = Object.keys(options.limits ?? {}).length > 0 || (options.commands?.longScripts ?? 0) > 0;
   const allKeys = () => [...workload.keys(), ...(commands?.keys() ?? [])];
@@ -171,6 +185,8 @@ async function run(options: RunOptions) {
     commands?.start();
     watch?.traveller.start();
     groupWatch?.start();
+    fates?.start();
+    rewriter?.start();
     await cluster.time.sleep(CALM_MS);
     const troubleMs = cluster.time.monotonic();
     changing?.start();
@@ -191,7 +207,7 @@ async function run(options: RunOptions) {
     // clients that wait for a command get its answer, or give up
     const travelling = watch?.traveller.stop();
     const regrouping = changing?.stop();
-    await Promise.all([workload.stop(), commands?.stop()]);
+    await Promise.all([workload.stop(), commands?.stop(), fates?.stop(), rewriter?.stop()]);
     if (regrouping) await regrouping;
     if (travelling) await travelling;
     if (groupWatch) verdicts.push(...(await groupWatch.stop()));
@@ -213,6 +229,7 @@ async function run(options: RunOptions) {
     const prompt = isSlowedDown || watch === null ? [] : workload.history.filter((o) => !hasWaited(o));
     verdicts.push(converged, ...(watch?.verdicts(prompt, nemesis, healedMs) ?? []));
     siteFaults?.doubtLost(workload.history);
+    if (fates) siteFaults?.doubtLost(fates.history);
     // Waits a little longer, so that every clock has passed all expiry times and checkpoints have finished.
     await cluster.time.sleep(15_000 + nemesis.clockErrorMs);
     // Only now is the cluster idle, because some of the checks below write.
@@ -221,7 +238,9 @@ async function run(options: RunOptions) {
     if (changing) {
       const healthy = [{ fromMs: 0, toMs: Math.min(nemesis.firstLocalMs, cluster.time.monotonic()) }];
       verdicts.push(...(await changing.verdicts(healthy, nemesis.mayHaveLostWrites ? null : nemesis.clockErrorMs)));
-    }
+    } else if (isAimed) verdicts.push(await auditStores(cluster));
+    if (rewriter) verdicts.push(await rewriter.judge());
+    if (fates && !nemesis.mayHaveLostWrites) verdicts.push(await fates.judge(!options.faults.includes('clock')));
 
     const calmMs = cluster.time.monotonic();
     const finalReads = await workload.final(seed);

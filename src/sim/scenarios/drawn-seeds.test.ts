@@ -32,6 +32,6 @@ for (const seed of seeds(0, 5, 200))
   scaledTest(`the plan of seed ${seed} passes`, async () => void (await play(seed, {})));
 
 longTest('a run goes on when a site is destroyed between two steps of the client that changes site', async () => {
-  const { verdicts } = await runSeed(drawPlan(7403020, {}));
+  const { verdicts } = await runSeed(drawPlan(7403020, { faults: ['site-lost'] }));
   assert.deepEqual(problemsOf(verdicts), []);
 });
