@@ -41,16 +41,14 @@ export function eventAboveFloor(event: KeyEvent, floor: number): KeyEvent {
     covers = covers.clone();
     covers.forgetUpTo(floor);
   }
-  const adds = event.adds.filter((a) => !isVoid(a, event.to, floor));
   return {
     ...event,
-    isCut: adds.length < event.adds.length,
     bulk: event.to > floor ? event.bulk : undefined,
     from: Math.max(event.from, floor),
     covers,
     coversGone: event.coversGone.filter((g) => g.hlc > floor),
     removes: removesOf(event, floor),
     removals: event.removals?.isAbove(floor) ? event.removals : undefined,
-    adds,
+    adds: event.adds.filter((a) => !isVoid(a, event.to, floor)),
   };
 }

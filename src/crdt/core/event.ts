@@ -55,8 +55,6 @@ export interface KeyEvent {
   adds: Addition[];
   /** Further additions, kept in encoded form because they are many items sorted by field. */
   bulk?: BulkItems;
-  /** True if some of the event's additions were left out because a flush has deleted them. */
-  isCut?: boolean;
 }
 
 /** Returns a predicate that is true for each entry that the event removes. */

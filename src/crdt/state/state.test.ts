@@ -7,13 +7,14 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { actorNumber } from '../../causality/actors.ts';
 import { runs, scaled, scaledTest, test } from '../../sim/effort.ts';
 import { Replica } from '../../sim/world/model-replica.ts';
 import { decodeEvent, encodeEvent, type KeyEvent } from '../core/event.ts';
 import { LARGE_BYTES, MissedEvents } from '../core/recent-events.ts';
 import { decodeState, encodeState, fingerprint } from './encoding.ts';
 import { joinInto } from './join.ts';
-import type { KeyState } from './state.ts';
+import { KeyState } from './state.ts';
 
 /** One field of a string and two fields of collection items. They are stored differently, but obey the same laws. */
 const FIELDS = ['sf', 'Hg', 'Lh'];
@@ -292,4 +293,17 @@ test('a crash that lost the last events leaves a gap that is seen', () => {
   a.restart(snapshot);
   b.apply(a.write(['sg'], '3'));
   assert.equal(b.state.context.has(lost.actor, lost.to), false);
+});
+
+test('a remembered removal ends when its entry is seen by an event that lacks the entry', () => {
+  const [field, actor] = ['Hg', actorNumber('12345678')];
+  const empty = { actor, covers: null, coversGone: [], removes: [], adds: [] };
+  const [early, late] = [new KeyState(), new KeyState()];
+  // A transfer in parts makes such an event from the entries of a write that are still there.
+  const remainder = { ...empty, from: 0, to: 10 };
+  const removal = { ...empty, from: 10, to: 20, removes: [{ field, actor, hlc: 10 }] };
+  for (const event of [removal, remainder]) early.apply(event);
+  for (const event of [remainder, removal]) late.apply(event);
+  assert.equal(fingerprint(early), fingerprint(late));
+  assert.equal(early.rememberedRemovals, null);
 });

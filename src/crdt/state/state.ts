@@ -341,9 +341,7 @@ export class KeyState {
   /** Deletes the entries and remembered removals for which `isVoid` returns true. The context is not changed. */
   dropEntries(isVoid: (e: EntryRef) => boolean): void {
     for (const e of [...this.entries()]) if (isVoid(e)) this.deleteEntry(e);
-    if (this.rememberedRemovals === null) return;
-    for (const [k, g] of this.rememberedRemovals) if (isVoid(g)) this.rememberedRemovals.delete(k);
-    if (this.rememberedRemovals.size === 0) this.rememberedRemovals = null;
+    this.forgetSeenRemovals(isVoid);
   }
 
   // ------------------------------------------------------------------ removals
@@ -387,10 +385,10 @@ export class KeyState {
    * Forgets the remembered removals of the entries that this event adds, because the event has now arrived. Where
    * possible it looks up only those entries, since a node that was unreachable may remember thousands of removals.
    */
-  private forgetRemovalsOf({ actor, to, covers, adds, bulk, isCut }: KeyEvent): void {
+  private forgetRemovalsOf({ actor, to, covers, adds, bulk }: KeyEvent): void {
     const { rememberedRemovals } = this;
     if (rememberedRemovals === null) return;
-    if (covers !== null || bulk !== undefined || isCut) {
+    if (covers !== null || bulk !== undefined) {
       this.forgetSeenRemovals();
       return;
     }
@@ -398,11 +396,11 @@ export class KeyState {
     if (rememberedRemovals.size === 0) this.rememberedRemovals = null;
   }
 
-  /** Forgets each remembered removal whose target the context now covers, since that entry can no longer be added. */
-  forgetSeenRemovals(): void {
+  /** Forgets each remembered removal whose target can no longer be added: the context covers it, or it is void. */
+  forgetSeenRemovals(isVoid?: (e: EntryRef) => boolean): void {
     if (this.rememberedRemovals === null) return;
     for (const [k, g] of this.rememberedRemovals)
-      if (this.context.has(g.actor, g.hlc)) this.rememberedRemovals.delete(k);
+      if (this.context.has(g.actor, g.hlc) || isVoid?.(g)) this.rememberedRemovals.delete(k);
     if (this.rememberedRemovals.size === 0) this.rememberedRemovals = null;
   }
 
@@ -411,6 +409,8 @@ export class KeyState {
   }
 
   listRememberedRemovals(): EntryRef[] {
+    // `forgetRemovalsOf` misses the entries that an event has lost to a flush, a rollback or a transfer in parts.
+    this.forgetSeenRemovals();
     return this.rememberedRemovals === null ? [] : [...this.rememberedRemovals.values()];
   }
 
