@@ -70,7 +70,10 @@ export class ListPeers implements Members {
   }
 
   absence(): string | null {
-    const id = this.ids().find((member) => !this.isUp(member));
+    const { membership } = this.cluster;
+    // A node that died while leaving may still take itself for an owner, and would serve keys by the old list.
+    const leavers = membership.lastHeard.outsiders().filter((id) => membership.holdsKeys(id));
+    const id = [...this.ids(), ...leavers].find((member) => !this.isUp(member));
     return id === undefined ? null : `the member ${id.slice(0, 8)} is down`;
   }
 

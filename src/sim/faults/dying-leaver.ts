@@ -104,6 +104,8 @@ export class DyingLeaver {
     const { cluster, machine } = this;
     await this.forget();
     await cluster.ready(STEP_MS);
+    // An expelled node must not start on its directory. Its data stays out anyway, but its list of groups may be old.
+    if (this.others.some(({ server }) => server?.listChanges.stage !== 1)) return;
     await this.startOutside();
     await cluster.time.sleep(2 * REST_MS);
     await cluster.stop(machine);

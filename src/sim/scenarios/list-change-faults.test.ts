@@ -196,3 +196,20 @@ test('a change and its plan are refused if the disk fails during the count of th
     await s.change('ADD', 'jobs', 'bull:');
   });
 });
+
+longTest('a change waits for a node that died while leaving, which would serve the keys by their old rules', () => {
+  const s = new ListChangeScene(4);
+  return s.play(async () => {
+    const [first, , , leaver] = s.machines;
+    const id = leaver.server!.nodeId;
+    for (const step of ['LEAVE', 'PLAN', 'COMMIT']) await s.call(leaver, 'DYNAMO', step);
+    await s.time.waitFor('the layout', () => !first.server!.routing!.cluster.ring.isMember(id), 1000, 0.1);
+    s.kill(leaver);
+    leaver.member = false;
+    await s.time.sleep(20_000);
+    assert.match(String(await s.call(first, 'DYNAMO', 'GROUPS', 'ADD', 'jobs', 'bull:')), /is down/);
+    assert.equal(await s.call(first, 'CLUSTER', 'FORGET', id), 'OK');
+    await s.time.sleep(1000);
+    await s.change('ADD', 'jobs', 'bull:');
+  });
+});
