@@ -6,6 +6,7 @@
  * lagging, and they are 0 on a node that has just started. All of them are on this node's clock, in ms since 1970.
  */
 import { CATCH_UP_MS, HORIZON_MS, UNNOTICED_MS } from '../base/limits.ts';
+import { breaks } from '../base/planted-bugs.ts';
 import type { Clock } from '../ports/clock.ts';
 import type { Cluster } from './cluster.ts';
 
@@ -17,7 +18,7 @@ const LOST_MS = 1500;
 const MAX_BUSY_LAG_MS = 400;
 
 export class Contact {
-  /** This node has the writes of all members up to this time. */
+  /** This node has the writes of all members up to this time, and was linked with all members of other sites. */
   private membersHeardUpTo = 0;
   /** Up to this time, this node has the writes of all members and sites, and they have this node's writes. */
   exchangedUpTo = 0;
@@ -48,14 +49,16 @@ export class Contact {
 
   /** Advances the times. It is called at each periodic check, and whenever a peer's health changes. */
   update(now: number): void {
-    const { readiness, peers } = this.cluster;
+    const { readiness, peers, otherSites } = this.cluster;
     if (this.noteLosses(now)) this.onLost();
     if (this.missing.size > 0 || !readiness.avoidsNobody || readiness.isStarting) this.memberApartAt = now;
     if (this.memberApartAt === now || this.apartSites.length > 0) this.anybodyApartAt = now;
     // A busy peer counts as healthy, but its latest writes may not have arrived.
     if (peers.longestBusyMs(now) > MAX_BUSY_LAG_MS) this.onStall(now);
     const time = this.clock.now();
-    if (now - this.memberApartAt >= CATCH_UP_MS) this.membersHeardUpTo = time - UNNOTICED_MS;
+    // The heartbeats of another site say nothing about the writes of its members that this node is not linked with.
+    const hasAllLinks = otherSites.voters().length >= otherSites.members.length || breaks.expiresWithoutSites;
+    if (now - this.memberApartAt >= CATCH_UP_MS && hasAllLinks) this.membersHeardUpTo = time - UNNOTICED_MS;
     if (now - this.anybodyApartAt >= CATCH_UP_MS) this.exchangedUpTo = time - UNNOTICED_MS;
     if (now - this.anybodyApartAt >= HORIZON_MS) this.horizon = time - HORIZON_MS;
   }
@@ -89,8 +92,8 @@ export class Contact {
    * that reaches a majority of the partition's replicas waits for unreachable members no longer than `expire-wait`.
    */
   expiresUpTo(p: number): number {
-    const { ring, self } = this.cluster;
-    if (ring.isSole(self)) return Number.POSITIVE_INFINITY;
+    const { ring, self, otherSites } = this.cluster;
+    if (ring.isSole(self) && !otherSites.mayExist) return Number.POSITIVE_INFINITY;
     const waitedUpTo = this.clock.now() - this.expireWaitMs();
     return waitedUpTo > this.membersHeardUpTo && this.reachesMost(p) ? waitedUpTo : this.membersHeardUpTo;
   }

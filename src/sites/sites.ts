@@ -236,15 +236,14 @@ export class Sites implements OtherSites {
       for (const site of sites.values()) this.links?.resync.markOwnDirty(site);
       for (const node of this.links?.bus.nodes.values() ?? []) node.heardUpTo = 0;
       list.versionOfLastRemoval = list.version;
-      this.heardUpTo = 0;
     }
     for (const { id } of list.others) {
       if (sites.has(id)) continue;
       const site = new RemoteSite(id, store.keys.partitions, clock.monotonic());
       sites.set(id, site);
       this.links?.resync.markOwnDirty(site);
-      this.heardUpTo = 0;
     }
+    this.heardUpTo = 0;
     this.rank = list.ids.indexOf(store.identity.clusterId);
     store.foreignTokenKeys.clear();
     for (const { tokenCluster, tokenKey } of list.all) store.foreignTokenKeys.set(tokenCluster, tokenKey);

@@ -345,3 +345,31 @@ longTest('what a node writes that is no member yet reaches the other site', () =
     assert.equal(await s.call(b, 'EXISTS', ...keys), keys.length);
   });
 });
+
+longTest('keys that an isolated member of another site has prolonged do not expire', () => {
+  const s = new SiteScene({ seed: 1, sizes: [3, 1] });
+  const [a, b] = s.sites;
+  // Each site removes the expired keys of half of the partitions, so the names must spread over all of them.
+  const keys = Array.from({ length: 40 }, (_, i) => `k${i * 7919}`);
+  return s.play(async () => {
+    await s.startAll();
+    const [isolated, ...others] = s.machines;
+    for (const key of keys) await s.call(a, 'SET', key, 'v', 'EX', 15);
+    await s.ready();
+    // The stop closes the member's links, so the other site does not wait for its heartbeats.
+    await a.stop(isolated, { isUrgent: true });
+    await s.time.sleep(100);
+    s.network.partition(
+      [isolated.host],
+      others.map(({ host }) => host),
+    );
+    await a.start(isolated);
+    await s.time.sleep(8000);
+    for (const key of keys) assert.deepEqual(await a.ask(isolated, ['EXPIRE', key, '3600']), { kind: 'ok', reply: 1 });
+    await s.time.sleep(40_000);
+    s.network.healAll();
+    await s.ready(60_000);
+    await s.time.sleep(5000);
+    for (const site of [a, b]) assert.equal(await s.call(site, 'EXISTS', ...keys), keys.length);
+  });
+});
