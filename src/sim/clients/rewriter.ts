@@ -8,7 +8,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { type Verdict, verdict } from '../checkers/verdict.ts';
 import type { Machine, SimCluster } from '../cluster.ts';
-import { until } from '../faults/processes.ts';
+import { until } from '../processes.ts';
 import type { Outcome, SimClient } from '../world/client.ts';
 import type { SeededRandom } from '../world/random.ts';
 import { FLUSHED_DATABASE } from './ballast.ts';

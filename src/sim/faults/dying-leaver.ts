@@ -7,8 +7,8 @@
 import { REAP_MS } from '../../cluster/repair/anti-entropy.ts';
 import { REAP_AGE_MS } from '../../cluster/repair/tombstone-gc.ts';
 import type { Machine, SimCluster } from '../cluster.ts';
+import { endProcess, restart, until } from '../processes.ts';
 import type { SeededRandom } from '../world/random.ts';
-import { endProcess, restart, until } from './processes.ts';
 
 /** How long each step of the operator may take, in ms. Small limits make a handover slow. */
 const STEP_MS = 120_000;

@@ -13,11 +13,11 @@
  * With several sites each fault strikes one of them, and a fault between sites may be added to any episode.
  */
 import type { Ground, Machine, SimCluster } from '../cluster.ts';
+import { endProcess, restart, until } from '../processes.ts';
 import { DISK_PARTS, FAST_DISK, SLOW_DISK } from '../world/disk.ts';
 import { CALM } from '../world/network.ts';
 import type { SeededRandom } from '../world/random.ts';
 import { DyingLeaver } from './dying-leaver.ts';
-import { endProcess, restart, until } from './processes.ts';
 import type { SiteFaults } from './site-faults.ts';
 
 export const FAULTS = [

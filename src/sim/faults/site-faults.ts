@@ -1,10 +1,10 @@
 /** The faults that the nemesis injects into whole sites and into the links between sites. */
 import type { Op } from '../checkers/history.ts';
 import type { Machine, SimCluster } from '../cluster.ts';
+import { endProcess, restart } from '../processes.ts';
 import type { LinkedSites } from '../sites.ts';
 import type { Outcome } from '../world/client.ts';
 import type { SeededRandom } from '../world/random.ts';
-import { endProcess, restart } from './processes.ts';
 
 /** How long the operator of a site that is about to be destroyed waits for the others, in ms. */
 const WAIT_MS = 5000;

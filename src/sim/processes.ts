@@ -1,6 +1,6 @@
 /** The steps with which faults end and start processes. Another fault may kill the process during any of them. */
-import type { Machine, SimCluster } from '../cluster.ts';
-import type { SeededRandom } from '../world/random.ts';
+import type { Machine, SimCluster } from './cluster.ts';
+import type { SeededRandom } from './world/random.ts';
 
 /** The longest time for which a fault waits for a clean stop, in ms. It outlasts a disk that hangs. */
 const STOP_MS = 120_000;
