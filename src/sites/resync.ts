@@ -171,7 +171,9 @@ export class Resync {
       for (let p = queue.pop(); p !== undefined; p = queue.pop()) {
         if (!isDue(p)) continue;
         site.beginRepair(p);
-        if (await this.exchange.exchange(node.peer, p).catch(() => false)) succeed(p);
+        const isEqual = await this.exchange.exchange(node.peer, p).catch(() => false);
+        // A key that the peer has fetched by itself may be only in its memory. It reports roots once that is stored.
+        if (isEqual && (await this.exchange.compareRoots(node.peer, [p]).catch(() => false))) succeed(p);
         else ok = false;
       }
     };

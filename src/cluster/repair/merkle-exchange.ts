@@ -14,7 +14,6 @@ import { tunable } from '../../base/tunable.ts';
 import { KeyState } from '../../crdt/state/state.ts';
 import { Exchange, type ExchangeEffect } from '../../merkle/diff.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
-import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
 import { EXCHANGE } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
 import { ASK_ROOTS } from '../bus/rpc.ts';
@@ -88,13 +87,11 @@ export class MerkleExchange {
   private readonly waitingFetches: (() => void)[] = [];
   private readonly limits: Limits;
   private readonly deps: ExchangeDeps;
-  private readonly keys: WritableKeyspace;
   private readonly stats: RepairStats;
 
   constructor(deps: ExchangeDeps, stats: RepairStats, limits = WITHIN_A_CLUSTER) {
     this.limits = limits;
     this.deps = deps;
-    this.keys = deps.store.keys;
     this.stats = stats;
     deps.rpc.on(ASK_ROOTS, (peer, r, w) => this.onAskRoots(peer, r, w));
   }
@@ -122,7 +119,7 @@ export class MerkleExchange {
   }
 
   private mayShow(p: number): boolean {
-    return p < this.keys.partitions && this.deps.trees.isReady(p) && !this.deps.isWithheld?.();
+    return p < this.deps.store.keys.partitions && this.deps.trees.isReady(p) && !this.deps.isWithheld?.();
   }
 
   private async onAskRoots(_peer: Peer, r: ByteReader, w: ByteWriter): Promise<void> {
@@ -248,7 +245,7 @@ export class MerkleExchange {
 
   private repairKey(s: Session, what: string, dbIndex: number, key: string): void {
     this.stats.differences++;
-    const db = this.keys.databases[dbIndex];
+    const db = this.deps.store.keys.databases[dbIndex];
     if (db === undefined) return;
     const place = this.deps.store.placeOf(db, key);
     s.openRepairs++;
@@ -285,16 +282,16 @@ export class MerkleExchange {
     try {
       theirs = await fetcher.fetchDelta(peer, place, { isWhole: damaged });
     } finally {
-      const own = this.keys.shard(place.db, place.slot).objects.get(place.key) ?? null;
+      const own = this.deps.store.keys.shard(place.db, place.slot).objects.get(place.key) ?? null;
       this.endFetch(Math.max(bytesOf(own), theirs instanceof KeyState ? theirs.bytes : 0));
     }
     if (theirs === null) return true;
     if (theirs instanceof KeyState && damaged && !breaks.joinsLosses) {
       // The copies have seen the same writes but differ, so one is corrupt. The copy with more entries replaces the
       // other.
-      const mine = this.keys.shard(place.db, place.slot).get(place.key)?.toState();
+      const mine = this.deps.store.keys.shard(place.db, place.slot).get(place.key)?.toState();
       if (mine?.context.equals(theirs.context) && mine.count < theirs.count) {
-        this.keys.remoteEvents.replaceState(place.db, place.key, place.slot, theirs);
+        this.deps.store.keys.remoteEvents.replaceState(place.db, place.key, place.slot, theirs);
       } else stateTransfer.send(peer, place, { replace: true });
       return true;
     }

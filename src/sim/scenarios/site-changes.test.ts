@@ -373,3 +373,24 @@ longTest('keys that an isolated member of another site has prolonged do not expi
     for (const site of [a, b]) assert.equal(await s.call(site, 'EXISTS', ...keys), keys.length);
   });
 });
+
+longTest("SITES WAIT does not confirm a key that the other site has fetched by itself and can't store", () => {
+  const s = new SiteScene({ seed: 1, sizes: [1, 1] });
+  const [a, b] = s.sites;
+  const [{ disk }] = b.machines;
+  // Such a value is too long for the feed, so each site compares the partition after its own write.
+  const long = 'v'.repeat(140_000);
+  return s.play(async () => {
+    await s.startAll();
+    for (let ms = 0; ms < 200; ms += 20) {
+      await s.call(b, 'SET', `{tag}theirs${ms}`, long);
+      await s.time.sleep(10 + ms);
+      disk.failing = 'disk I/O error';
+      await s.call(a, 'SET', `{tag}ours${ms}`, long);
+      assert.equal(await s.call(a, 'DYNAMO', 'SITES', 'WAIT', 1, 2000), 0, `after ${ms} ms`);
+      disk.failing = null;
+      await s.time.sleep(2000);
+      await s.ready();
+    }
+  });
+});
