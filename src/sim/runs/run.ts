@@ -147,7 +147,8 @@ async function run(options: RunOptions) {
       : new LinkedSites(new SimSites({ sizes: nodes, ...settings }));
   const linked = cluster instanceof LinkedSites ? cluster : null;
   const siteFaults = linked && new SiteFaults(linked, new SeededRandom(mix(seed, 5)));
-  const watch = linked && new SiteWatch(linked, new SeededRandom(mix(seed, 6)));
+  const isAimed = AIMED_FAULTS.some((fault) => options.faults.includes(fault));
+  const watch = linked && new SiteWatch(linked, new SeededRandom(mix(seed, 6)), isAimed);
   const hasOrder = (o: Op) => linked === null || isOwned(o.key);
   const workload = new Workload(cluster, seed, { ...USUAL, ...options.workload });
   const hasGroup = linearizable || options.commands?.placements.includes('group');
@@ -160,7 +161,6 @@ async function run(options: RunOptions) {
   });
   const commands = options.commands && new CommandWorkload(cluster, seed, options.commands);
   const groupWatch = hasGroup ? new GroupWatch(cluster, nemesis, `${GROUP_PREFIX}watched`) : null;
-  const isAimed = AIMED_FAULTS.some((fault) => options.faults.includes(fault));
   const fates = isAimed ? new Fates(cluster, new SeededRandom(mix(seed, 27))) : null;
   const rewriter = hasRewriter(options) ? new Rewriter(cluster.sites[0], new SeededRandom(mix(seed, 28))) : null;
   /** True if small limits or other clients may delay a command, so that its latency proves nothing. */

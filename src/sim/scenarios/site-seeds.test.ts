@@ -33,6 +33,8 @@ for (const seed of seeds(0, 3, 8)) {
   holds(seed, [1, 1, 1], 15, ['site-cut', 'site-lost', 'kill', 'address'], ['in step', 'nothing lost']);
 }
 
+for (const seed of seeds(0, 2, 30)) holds(seed, [1, 1], 20, ['full'], ['confirmed']);
+
 for (const seed of seeds(0, 1, 8))
   for (const nodes of [
     [3, 3],

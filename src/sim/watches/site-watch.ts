@@ -26,10 +26,13 @@ class Traveller {
   private readonly client: SimClient;
   private readonly linked: LinkedSites;
   private readonly random: SeededRandom;
+  private readonly pipelines: boolean;
 
-  constructor(linked: LinkedSites, random: SeededRandom) {
+  /** @param pipelines true if some writes share a pipeline with their `WAIT` */
+  constructor(linked: LinkedSites, random: SeededRandom, pipelines: boolean) {
     this.linked = linked;
     this.random = random;
+    this.pipelines = pipelines;
     this.client = linked.client();
   }
 
@@ -54,11 +57,18 @@ class Traveller {
       const [key, fromMs, others] = [`w${n}`, time.monotonic(), sites.length - 1];
       const length = random.next() < longShare ? LONG_BYTES : 1;
       const how = random.next() < 0.5 ? 'WAIT' : 'SYNC';
+      const [value, wait] = ['x'.repeat(length), ['DYNAMO', 'SITES', 'WAIT', String(others), String(WAIT_MS)]];
+      const writes = to.members.map(({ disk }) => disk.writeCount);
       const isConfirmed =
-        (await this.call(any(from), 'APPEND', key, 'x'.repeat(length))) === length &&
-        (how === 'WAIT'
-          ? await this.call(any(from), 'DYNAMO', 'SITES', how, String(others), String(WAIT_MS))
-          : await this.call(any(to), 'DYNAMO', 'SITES', how, String(WAIT_MS))) === others;
+        how === 'WAIT' && this.pipelines && random.next() < 0.5
+          ? (await this.callAfter(any(from), ['MSET', key, value, `${key}:twin`, 'x'], wait)) === others
+          : (await this.call(any(from), 'APPEND', key, value)) === length &&
+            (how === 'WAIT'
+              ? await this.call(any(from), ...wait)
+              : await this.call(any(to), 'DYNAMO', 'SITES', how, String(WAIT_MS))) === others;
+      const hasStoredNothing = ({ disk }: Machine, i: number) => disk.writeCount === writes[i];
+      if (isConfirmed && how === 'WAIT' && sites.includes(to) && to.members.every(hasStoredNothing))
+        linked.problems.push(`WAIT has confirmed ${key} for a site whose disks have taken no write since`);
       if (isConfirmed && sites.includes(to)) {
         const reader = any(to);
         const found = await this.call(reader, 'STRLEN', key);
@@ -74,6 +84,14 @@ class Traveller {
       }
       await time.sleep(random.next() * PAUSE_MS);
     }
+  }
+
+  /** Sends a write and a second command in one pipeline. Returns the second reply if both have succeeded. */
+  private async callAfter(at: Machine | undefined, write: string[], words: string[]): Promise<Reply | undefined> {
+    if (at === undefined) return undefined;
+    const [written, outcome] = await this.client.pipeline(at.address, [write, words], 2 * WAIT_MS);
+    this.linked.trace.note(`traveller < ${at.name} ${write[0]} ${write[1]} ${JSON.stringify([written, outcome])}`);
+    return written.kind === 'ok' && outcome.kind === 'ok' ? outcome.reply : undefined;
   }
 
   /**
@@ -96,9 +114,9 @@ export class SiteWatch {
   private readonly inStep = verdict('in step');
   private readonly linked: LinkedSites;
 
-  constructor(linked: LinkedSites, random: SeededRandom) {
+  constructor(linked: LinkedSites, random: SeededRandom, pipelines: boolean) {
     this.linked = linked;
-    this.traveller = new Traveller(linked, random);
+    this.traveller = new Traveller(linked, random, pipelines);
   }
 
   sampleQueues(): void {

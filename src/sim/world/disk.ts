@@ -133,6 +133,8 @@ export class SimDisk {
   times: DiskTimes = FAST_DISK;
   /** Why writes fail, as a full disk or a broken one says it; null when they don't. */
   failing: string | null = null;
+  /** The number of writes that have not failed. */
+  writeCount = 0;
   /** The calls that hang until `endHang`, or null. */
   hang: Hang | null = null;
   /** What `endHang` calls. */
@@ -259,6 +261,7 @@ export class SimEngine implements Engine {
   private write<T>(file: CallQueue, syncs: boolean, effect: () => T): Promise<T> {
     return this.call(file, syncs, () => {
       if (this.disk.failing !== null) throw new Error(this.disk.failing);
+      this.disk.writeCount++;
       return effect();
     });
   }
