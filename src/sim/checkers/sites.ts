@@ -11,6 +11,8 @@ export interface Journey {
   fromMs: number;
   toMs: number;
   isFound: boolean;
+  /** False if no disk of the other site took any write between this write and its confirmation. */
+  mayBeStored: boolean;
 }
 
 /**
@@ -40,6 +42,23 @@ export function checkConfirmed(
     if (wasSplit(fromMs, toMs)) continue;
     v.judged++;
     if (!isFound) v.problems.push(`${how} has confirmed ${key}, and n${node} lacks it at ${toMs.toFixed(1)}`);
+  }
+  return v;
+}
+
+/**
+ * *Stored*: WAIT does not count a site whose disks have taken no write since the write that it confirms.
+ * @param wasSplit a site was split within itself, and WAIT does not wait for a write that only its other side has
+ */
+export function checkStored(
+  journeys: readonly Journey[],
+  wasSplit: (fromMs: number, toMs: number) => boolean,
+): Verdict {
+  const v = verdict('stored');
+  for (const { key, how, fromMs, toMs, mayBeStored } of journeys) {
+    if (how !== 'WAIT' || wasSplit(fromMs, toMs)) continue;
+    v.judged++;
+    if (!mayBeStored) v.problems.push(`WAIT has confirmed ${key} by ${toMs.toFixed(1)}, and no disk has taken it`);
   }
   return v;
 }

@@ -239,12 +239,18 @@ export class Nemesis {
     }
   }
 
-  /** Returns true if there may have been a network partition at some moment between the two times. */
-  wasSplit(fromMs: number, toMs: number): boolean {
+  /**
+   * Returns true if there may have been a network partition at some moment between the two times.
+   * @param ignored a fault that does not count as one
+   */
+  wasSplit(fromMs: number, toMs: number, ignored?: Fault): boolean {
     const splits = (faults: Fault[]) =>
       !faults.every((f) => ORDERLY.has(f)) && !(faults.length === 1 && SINGLE.has(faults[0]));
     return this.episodes.some(
-      (e) => splits(e.faults.filter((f) => !BETWEEN.has(f))) && e.fromMs <= toMs && fromMs <= e.toMs + MENDING_MS,
+      (e) =>
+        splits(e.faults.filter((f) => !BETWEEN.has(f) && f !== ignored)) &&
+        e.fromMs <= toMs &&
+        fromMs <= e.toMs + MENDING_MS,
     );
   }
 

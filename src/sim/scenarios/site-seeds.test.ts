@@ -2,7 +2,7 @@
 /** Several sites under random faults. */
 import assert from 'node:assert/strict';
 import { op } from '../checkers/history.ts';
-import { checkConfirmed, checkInStep, checkLocal } from '../checkers/sites.ts';
+import { checkConfirmed, checkInStep, checkLocal, checkStored } from '../checkers/sites.ts';
 import { problemsOf } from '../checkers/verdict.ts';
 import { longTest, seeds, test } from '../effort.ts';
 import { FAULTS, type Fault, SITE_FAULTS } from '../faults/nemesis.ts';
@@ -33,7 +33,7 @@ for (const seed of seeds(0, 3, 8)) {
   holds(seed, [1, 1, 1], 15, ['site-cut', 'site-lost', 'kill', 'address'], ['in step', 'nothing lost']);
 }
 
-for (const seed of seeds(0, 2, 30)) holds(seed, [1, 1], 20, ['full'], ['confirmed']);
+for (const seed of seeds(0, 2, 30)) holds(seed, [1, 1], 20, ['full'], ['stored']);
 
 for (const seed of seeds(0, 1, 8))
   for (const nodes of [
@@ -47,8 +47,9 @@ test('the checkers of sites complain', () => {
     new Map([['k', states.map((state, node) => ({ node, context: state, state, live: true }))]]);
   assert.equal(checkInStep([site('x', 'x'), site('y')]).problems.length, 1);
   assert.equal(checkInStep([site('x', 'y'), site('y')]).judged, 0);
-  const journey = { key: 'w0', how: 'WAIT', node: 0, fromMs: 0, toMs: 1, isFound: false } as const;
+  const journey = { key: 'w0', how: 'WAIT', node: 0, fromMs: 0, toMs: 1, isFound: false, mayBeStored: false } as const;
   assert.equal(checkConfirmed([journey], () => false).problems.length, 1);
+  assert.equal(checkStored([journey], () => false).problems.length, 1);
   const history = [{}, { respondMs: 80 }, { result: 'error' as const }].map((x, id) => op({ id, name: 'get', ...x }));
   assert.equal(checkLocal(history, 1000, 80).problems.length, 2);
 });

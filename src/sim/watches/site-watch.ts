@@ -3,7 +3,7 @@ import { PART_BYTES } from '../../cluster/bus/fragments.ts';
 import { WINDOW_BYTES } from '../../sites/feed-sender.ts';
 import { checkBounded } from '../checkers/bounded.ts';
 import type { Op } from '../checkers/history.ts';
-import { checkConfirmed, checkInStep, checkLocal, type Journey } from '../checkers/sites.ts';
+import { checkConfirmed, checkInStep, checkLocal, checkStored, type Journey } from '../checkers/sites.ts';
 import { type Verdict, verdict } from '../checkers/verdict.ts';
 import type { Machine, SimCluster } from '../cluster.ts';
 import type { Nemesis } from '../faults/nemesis.ts';
@@ -58,7 +58,7 @@ class Traveller {
       const length = random.next() < longShare ? LONG_BYTES : 1;
       const how = random.next() < 0.5 ? 'WAIT' : 'SYNC';
       const [value, wait] = ['x'.repeat(length), ['DYNAMO', 'SITES', 'WAIT', String(others), String(WAIT_MS)]];
-      const writes = to.members.map(({ disk }) => disk.writeCount);
+      const diskWrites = diskWritesOf(to);
       const isConfirmed =
         how === 'WAIT' && this.pipelines && random.next() < 0.5
           ? (await this.callAfter(any(from), ['MSET', key, value, `${key}:twin`, 'x'], wait)) === others
@@ -66,9 +66,7 @@ class Traveller {
             (how === 'WAIT'
               ? await this.call(any(from), ...wait)
               : await this.call(any(to), 'DYNAMO', 'SITES', how, String(WAIT_MS))) === others;
-      const hasStoredNothing = ({ disk }: Machine, i: number) => disk.writeCount === writes[i];
-      if (isConfirmed && how === 'WAIT' && sites.includes(to) && to.members.every(hasStoredNothing))
-        linked.problems.push(`WAIT has confirmed ${key} for a site whose disks have taken no write since`);
+      const mayBeStored = diskWritesOf(to) > diskWrites;
       if (isConfirmed && sites.includes(to)) {
         const reader = any(to);
         const found = await this.call(reader, 'STRLEN', key);
@@ -80,6 +78,7 @@ class Traveller {
             fromMs,
             toMs: time.monotonic(),
             isFound: found === length,
+            mayBeStored,
           });
       }
       await time.sleep(random.next() * PAUSE_MS);
@@ -140,9 +139,14 @@ export class SiteWatch {
       this.inStep,
       this.queues,
       checkConfirmed(this.traveller.journeys, (fromMs, toMs) => nemesis.wasSplit(fromMs, toMs)),
+      checkStored(this.traveller.journeys, (fromMs, toMs) => nemesis.wasSplit(fromMs, toMs, 'full')),
       checkLocal(history, Math.min(untilMs, nemesis.firstLocalMs), this.linked.all.rttMs),
     ];
   }
+}
+
+function diskWritesOf({ machines }: SimCluster): number {
+  return machines.reduce((sum, { disk }) => sum + disk.writeCount, 0);
 }
 
 function add(sum: Verdict, one: Verdict): void {
