@@ -510,8 +510,8 @@ export class Nemesis {
   }
 
   /**
-   * Ends a process during a checkpoint, mostly right after a commit of rows, and starts it again. The next checkpoint would replace wrong
-   * rows before any start has read them. Sometimes the disk fails in the middle of the checkpoint before.
+   * Ends a process during a checkpoint, mostly right after a commit of rows, and starts it again. The next checkpoint
+   * would replace wrong rows before any start has read them. Sometimes the disk fails during the checkpoint before.
    */
   private async endAtCheckpoint(cluster: SimCluster, machine: Machine): Promise<void> {
     const { random, time } = this;
