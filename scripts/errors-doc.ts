@@ -173,7 +173,8 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
       title: 'A string has too many pending edits',
       quotes: [errors.TOO_MANY_EDITS],
       advice: `Gramme keeps the edits of a string, such as those of \`APPEND\`, until every member and site has received
-        them. Reconnect the one that is unreachable, or replace the value with \`SET\`.`,
+        them, and for at least four seconds. Reconnect the one that is unreachable, or replace the value with \`SET\`. If
+        all are reachable, megabytes of \`SETRANGE\` have come too fast, so send the command again in a moment.`,
     },
   ],
   'This node cannot serve': [

@@ -6,7 +6,7 @@
  * Gramme gives undoes them all (`abortOn`), because no program that was written for Redis expects it.
  */
 import { besideWrites, isOwnError, isRepeated } from '../../base/error-codes.ts';
-import { ReplyError, writesTooMuch } from '../../base/errors.ts';
+import { ReplyError } from '../../base/errors.ts';
 import { Abort, type CommandContext, RunAgain } from '../../commands/core/command.ts';
 import type { Command } from '../../commands/core/table.ts';
 import { areAllAtHand } from '../../commands/keys/listed-keys.ts';
@@ -253,7 +253,7 @@ export class NestedCommands {
         if (isLasting(command)) this.runOnce(position, command, part, parts);
         else this.run(number, command, part, parts);
         mayHaveOtherRights ||= command.noAuth || command.fullName.startsWith('acl|');
-        if (this.memory.dataBytes > maxBytes && c.mayRunAgain) throw new Abort(writesTooMuch(maxBytes));
+        this.memory.check(maxBytes);
         if (c.deferred === null) continue;
         pieces.push(Buffer.from(out.buf.subarray(replyStart, out.pos)));
         const started = c.clock.monotonic();

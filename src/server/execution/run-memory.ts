@@ -4,7 +4,7 @@
  * outweigh the data of small ones, and count against the memory for such objects.
  */
 import { writesTooMuch } from '../../base/errors.ts';
-import type { CommandContext } from '../../commands/core/command.ts';
+import { Abort, type CommandContext } from '../../commands/core/command.ts';
 import type { Command } from '../../commands/core/table.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Runner } from './runner.ts';
@@ -13,10 +13,14 @@ import type { Runner } from './runner.ts';
 const WRITE_BYTES = 600;
 /** The heap memory of a message or keyspace event that waits for the end of the run, beside its text, in bytes. */
 const EFFECT_BYTES = 400;
+/** A run may always take this many times the command limit, which small writes need beside their arguments. */
+const COMMAND_FACTOR = 4;
 
 export class RunMemory {
   /** The length of the journal's open batch when the run began, in bytes. */
   private journalStart = 0;
+  /** The memory of the keys when the run began, in bytes. */
+  private keyBytesStart = 0;
   private publishedBytes = 0;
   private writes = 0;
   private readonly run: CommandContext & Runner;
@@ -27,12 +31,26 @@ export class RunMemory {
 
   begin(): void {
     this.journalStart = this.run.keys.journal.w.pos;
+    this.keyBytesStart = this.run.keys.accounts.bytes;
     this.publishedBytes = this.writes = 0;
   }
 
   /** The number of bytes that the run has put into the journal or has published from scripts. */
-  get dataBytes(): number {
+  private get dataBytes(): number {
     return this.run.keys.journal.w.pos - this.journalStart + this.publishedBytes;
+  }
+
+  /**
+   * Throws if the run has written more than `maxData` bytes, or has filled the memory with its writes and the values
+   * that they have made, and can still be undone. A short command such as SETBIT can make a large value.
+   */
+  check(maxData: number): void {
+    const { keys, mayRunAgain, server } = this.run;
+    const { dataBytes } = this;
+    if (!mayRunAgain || dataBytes === 0) return;
+    if (dataBytes > maxData) throw new Abort(writesTooMuch(maxData));
+    const most = Math.max(server.memory.objects, COMMAND_FACTOR * server.memory.command);
+    if (dataBytes + keys.accounts.bytes - this.keyBytesStart > most) throw new Abort(writesTooMuch(most));
   }
 
   /** Counts a script's call that writes or publishes. Throws if the call does not fit, and the run can be undone. */
@@ -44,6 +62,7 @@ export class RunMemory {
     if (mayRunAgain && this.dataBytes + bytes > maxData) throw writesTooMuch(maxData);
     const heapBytes = this.writes * WRITE_BYTES + (effects?.length ?? 0) * EFFECT_BYTES;
     if (mayRunAgain && heapBytes > maxHeap) throw writesTooMuch(maxHeap);
+    this.check(Number.POSITIVE_INFINITY);
     if (command.write) this.writes++;
     else this.publishedBytes += bytes;
   }

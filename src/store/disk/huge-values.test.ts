@@ -70,3 +70,21 @@ for (const [where, prefix] of [
       for (const key of keys) assert.equal(await s.call(origin, 'STRLEN', key), VALUE_BYTES);
     });
   });
+
+for (const nodes of [1, 3])
+  test(`a transaction or script whose short commands make too many large values is undone on ${nodes} nodes`, () => {
+    const s = new GroupScene(nodes, { settings: [] });
+    return s.play(async () => {
+      const [machine] = s.machines;
+      for (const { server } of s.machines) server!.memory = { ...server!.memory, command: 1e6, objects: 4e6 };
+      const keys = Array.from({ length: 20 }, (_, i) => `{day}${i}`);
+      const client = s.client();
+      const call = (...words: string[]) => client.call(machine.address, words, 10_000);
+      await call('MULTI');
+      for (const key of keys) await call('SETBIT', key, '4000000', '1');
+      const script = "for _, key in ipairs(KEYS) do redis.call('SETBIT', key, 4000000, 1) end";
+      for (const outcome of [await call('EXEC'), await call('EVAL', script, '20', ...keys)])
+        assert.match(JSON.stringify(outcome), /the script or transaction writes more/);
+      assert.equal(await s.call(machine, 'EXISTS', ...keys), 0);
+    });
+  });

@@ -5,7 +5,7 @@
  */
 
 import { tunable } from '../../base/tunable.ts';
-import { NONE, STRING } from '../../crdt/core/kinds.ts';
+import { NONE } from '../../crdt/core/kinds.ts';
 import type { PackedKeys } from '../memory/packed-keys.ts';
 import {
   COUNTED,
@@ -70,9 +70,10 @@ export class KeyAccounts {
     this.unreserve(o);
     o.cost = cost;
     if (cost <= this.hugeBytes) return;
-    const { state } = o;
-    // One of a collection's entries is its head.
-    const valueBytes = o.type === STRING || !state ? cost : Math.floor(state.bytes / Math.max(1, state.count - 1));
+    const { state, value, bytes } = o;
+    // A string's edits and siblings are no copies of its value. One of a collection's entries is its head.
+    const entryBytes = state === null ? 0 : Math.floor(state.bytes / Math.max(1, state.count - 1));
+    const valueBytes = Math.max(entryBytes, typeof value === 'string' ? value.length : (bytes?.length ?? 0));
     if (valueBytes <= this.hugeBytes) return;
     this.reservations.set(o, RESERVED_COPIES * valueBytes);
     this.reservedBytes += RESERVED_COPIES * valueBytes;

@@ -1,7 +1,7 @@
 // @isolation simulated
 /** Checks which writes are refused for a key that must be wholly in memory, and what such a key is counted as. */
 import assert from 'node:assert/strict';
-import { KEY_IS_FULL } from '../../base/errors.ts';
+import { KEY_IS_FULL, TOO_MANY_EDITS } from '../../base/errors.ts';
 import { COPY_AT_ONCE } from '../../base/limits.ts';
 import { HASH } from '../../crdt/core/kinds.ts';
 import { fingerprint } from '../../crdt/state/encoding.ts';
@@ -117,4 +117,27 @@ test('a stream with more late entries than there is memory to rewrite is not ren
   assert.equal(side.run('EXISTS d'), 0);
   side.run(read);
   assert.equal(side.run('RENAME k d'), 'OK');
+});
+
+test('siblings are limited in bytes, and a plain write still replaces them', async () => {
+  const side = await limitedSide(1);
+  const replies = Array.from({ length: 9 }, () => side.run(`DSET k ${TEXT.repeat(40)}`) === FULL);
+  assert.deepEqual(replies, [false, false, false, false, false, false, true, true, true]);
+  assert.equal(side.run('SET k v'), 'OK');
+});
+
+test('the edits of a string are limited in bytes until they can be folded, but APPEND is not', async () => {
+  const [side, replica] = [await limitedSide(1), await limitedSide(2)];
+  const rewrite = (i: number) => side.run(`SETRANGE k 0 ${String(i % 10).repeat(2000)}`);
+  let count = 0;
+  while (rewrite(count) !== TOO_MANY_EDITS.message) assert.ok(++count < 10, 'the edits have no limit');
+  assert.equal(side.run('GET k'), String(count - 1).repeat(2000));
+  for (let i = 1; i <= 50; i++) assert.equal(side.run(`APPEND log ${TEXT.repeat(20)}`), 2000 * i);
+  side.store.keys.removalRules = { ...side.store.keys.removalRules, exchangedUpTo: () => Number.POSITIVE_INFINITY };
+  for (let i = 0; i < 100; i++) {
+    assert.equal(rewrite(i), 2000);
+    assert.ok(side.state('k').bytes < 25_000);
+  }
+  for (const event of side.made) replica.receive(event);
+  assert.equal(replica.run('GET k'), '9'.repeat(2000));
 });

@@ -3,7 +3,7 @@
  * replaces only the versions that its client has read, and concurrent versions remain as *siblings*.
  */
 
-import { TOO_MANY_SIBLINGS, WRONG_TYPE } from '../../base/errors.ts';
+import { KEY_IS_FULL, TOO_MANY_SIBLINGS, WRONG_TYPE } from '../../base/errors.ts';
 import type { Context } from '../../causality/context.ts';
 import type { TokenContents } from '../../causality/token.ts';
 import type { Addition, EntryRef } from '../../crdt/core/event.ts';
@@ -11,6 +11,7 @@ import { DEADLINE, NONE, RECORD, REGISTER, STRING } from '../../crdt/core/kinds.
 import { liveSiblings } from '../../crdt/strings/register.ts';
 import type { Database } from '../keyspace/database.ts';
 import type { StoredKey } from '../memory/stored-key.ts';
+import { GROWING_SHARE } from './key-size-limit.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
 export class SiblingWriter {
@@ -45,6 +46,8 @@ export class SiblingWriter {
     if (before !== undefined) {
       const kept = liveSiblings(before, keys.scope.now).filter((e) => !covered.covers?.has(e.actor, e.hlc));
       if (kept.length >= keys.maxSiblings) throw TOO_MANY_SIBLINGS;
+      const keptBytes = kept.reduce((sum, { data }) => sum + data.length, 0);
+      if (kept.length > 1 && keptBytes > keys.wholeKeyBytes * GROWING_SHARE) throw KEY_IS_FULL;
     }
     const to = keys.strings.beginWrite(value.length);
     const o = found ?? keys.ensureObject(db, key, slot);

@@ -37,6 +37,9 @@ import { COUNTER, RAW, type StoredKey, TEXT } from '../memory/stored-key.ts';
 import { refOf } from './collections.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
+/** The share of `Keyspace.wholeKeyBytes` that the unfolded edits of one string may take, beyond the string's size. */
+const EDITS_SHARE = 1 / 4;
+
 export class StringEdits {
   private readonly keys: WritableKeyspace;
 
@@ -55,11 +58,11 @@ export class StringEdits {
     const o = keys.ensureObject(db, key, slot);
     const isLive = keys.isLive(o);
     if (isLive && (o.flags & COUNTER || (o.state !== null && hasSteps(o.state)))) return null;
-    if (isLive && o.state !== null && (editsOf(o.state)?.size ?? 0) >= MAX_EDITS) throw TOO_MANY_EDITS;
+    if (isLive && this.isFull(o) && this.foldsUpTo(o) === null) throw TOO_MANY_EDITS;
     keys.writer.prepareAddition(db, o);
     const s = expandToState(o);
     const anchor = anchorOf(s);
-    if (anchor !== null) this.fold(db, o, s, anchor);
+    if (anchor !== null) while (this.fold(db, o, s, anchor) && this.isFull(o));
     const to = keys.clock.next();
     const entry = editEntry(keys.actor, to, encodeEdits(edits));
     const adds: Addition[] = [entry];
@@ -87,22 +90,40 @@ export class StringEdits {
     keys.writer.commit(db, o, { removes, adds });
   }
 
+  /** Returns true if the string has as many unfolded edits as it may have, by their number or by their bytes. */
+  private isFull(o: StoredKey): boolean {
+    const items = o.state && editsOf(o.state);
+    if (items === null) return false;
+    const excess = items.leafBytes - this.keys.wholeKeyBytes * EDITS_SHARE;
+    // The edits that have built the string, as with APPEND, do not count. Their leaves may be half empty.
+    return items.size >= MAX_EDITS || (excess > 0 && excess > 2 * o.size());
+  }
+
   /**
-   * Folds (compacts) the oldest edits into chunks, once enough of them have reached every member and site. If too many
-   * edits have piled up, the one node that leads for the slot folds them without waiting for that.
+   * Returns the time up to which edits are to be folded now, or null if no fold is due. One is due once enough edits
+   * have reached every member and site. If too many have piled up, the one node that leads for the slot does not wait.
    */
-  private fold(db: Database, o: StoredKey, s: KeyState, anchor: string): void {
-    const { keys } = this;
-    const items = editsOf(s);
-    if (items === null || !EDITS_BEFORE_FOLD.isReachedBy(items.size)) return;
-    const isForced = items.size > MANY_EDITS && keys.removalRules.leads(o.slot);
-    const until = isForced ? Number.POSITIVE_INFINITY : keys.removalRules.exchangedUpTo();
+  private foldsUpTo(o: StoredKey): number | null {
+    const { removalRules } = this.keys;
+    const items = editsOf(o.state!);
+    if (items === null) return null;
+    const isFull = this.isFull(o);
+    if (!isFull && !EDITS_BEFORE_FOLD.isReachedBy(items.size)) return null;
+    const isForced = items.size > MANY_EDITS && removalRules.leads(o.slot);
+    const until = isForced ? Number.POSITIVE_INFINITY : removalRules.exchangedUpTo();
     // With many edits a fold costs other nodes more, so wait for a larger batch.
-    const least = Math.max(EDITS_BEFORE_FOLD.value, Math.min(FOLD_CHUNKS.value, items.size >> 3));
-    if (msOfHlc(timestampOfEdit(items.at(least - 1)!)) > until) return;
+    const least = isFull ? 1 : Math.max(EDITS_BEFORE_FOLD.value, Math.min(FOLD_CHUNKS.value, items.size >> 3));
+    return msOfHlc(timestampOfEdit(items.at(least - 1)!)) > until ? null : until;
+  }
+
+  /** Folds (compacts) the oldest edits into chunks. Returns false if no fold is due. */
+  private fold(db: Database, o: StoredKey, s: KeyState, anchor: string): boolean {
+    const { keys } = this;
+    const until = this.foldsUpTo(o);
+    if (until === null) return false;
     const fold = new Fold(s, baseOf(s, keys.scope.now));
     const removes: EntryRef[] = [];
-    items.walk(0, 1, (item) => {
+    editsOf(s)!.walk(0, 1, (item) => {
       if (msOfHlc(timestampOfEdit(item)) > until) return false;
       fold.add(item);
       pushAll(removes, s.siblings(item.field).map(refOf));
@@ -111,6 +132,7 @@ export class StringEdits {
     const adds = fold.entries(anchor);
     for (const { field } of adds) pushAll(removes, s.siblings(field).map(refOf));
     keys.writer.commit(db, o, { removes, adds, shows: true });
+    return true;
   }
 }
 
