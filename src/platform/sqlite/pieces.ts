@@ -65,17 +65,26 @@ export const addressOf = (row: string) =>
 export const contentOf = (row: string, column: string) => `iif(${row}.at IS NULL, ${row}.${column},
   (SELECT CAST(ifnull(group_concat(p.bytes, ''), '') AS BLOB) FROM pieces p WHERE ${isPieceAt(`${row}.at`)}))`;
 
+const lengthOfPieces = (row: string) =>
+  `(SELECT total(octet_length(p.bytes)) FROM pieces p WHERE ${isPieceAt(`${row}.at`)})`;
+
 /** SQL for the length of a row's value, including its pieces. */
-export const lengthOf = (row: string, column: string) =>
-  `(length(${row}.${column}) + (SELECT total(octet_length(p.bytes)) FROM pieces p WHERE ${isPieceAt(`${row}.at`)}))`;
+export const lengthOf = (row: string, column: string) => `(length(${row}.${column}) + ${lengthOfPieces(row)})`;
 
 /**
- * SQL for a query with one result for each piece of the rows `r`, or one for a row without pieces. The column `head` is
- * NULL in all but a row's first result.
+ * SQL for a query with one result for each of the rows `r`, or for each piece of a row whose value is large. The column
+ * `head` is NULL in all but a row's first result.
+ * @param head returns SQL for a row's bytes, from SQL for its value without the large pieces, and for its whole length
  */
-export const readPieces = (head: string, rows: string) => `SELECT CAST(p.bytes AS BLOB) AS piece,
-    iif(p.id IS (SELECT min(p.id) FROM pieces p WHERE ${isPieceAt('r.at')}), CAST(${head} AS BLOB), NULL) AS head
-  FROM (SELECT r.* FROM ${rows}) r LEFT JOIN pieces p ON ${isPieceAt('r.at')}`;
+export function readPieces(head: (value: string, length: string) => string, column: string, rows: string): string {
+  const isLarge = `r.size > ${LARGE_BYTES}`;
+  const isFirst = `p.id IS NULL OR p.id = (SELECT min(p.id) FROM pieces p WHERE ${isPieceAt('r.at')})`;
+  return `SELECT CAST(p.bytes AS BLOB) AS piece,
+      iif(${isFirst}, CAST(${head('content', `iif(${isLarge}, r.size, length(content))`)} AS BLOB), NULL) AS head
+    FROM (SELECT r.*, iif(${isLarge}, x'', ${contentOf('r', column)}) AS content
+      FROM (SELECT r.*, ${lengthOfPieces('r')} AS size FROM ${rows}) r LIMIT -1) r
+    LEFT JOIN pieces p ON ${isLarge} AND ${isPieceAt('r.at')}`;
+}
 
 /** Deletes the pieces of the rows `r` of a join, before these are deleted. */
 export const deletePiecesOf = (rows: string) => `DELETE FROM pieces WHERE id IN

@@ -249,7 +249,7 @@ export async function clearDatabase(file: Handle, db: number, limit?: number): P
 /**
  * Two forms of a query. `limited` returns all rows as one blob, and has a further parameter: the most bytes that the
  * rows may have. If they have more, it reads no value, and returns the number of rows that would fit in place of the
- * blob. `plain` is for rows of any size. It returns their pieces one by one, because joining them in SQL takes six
+ * blob. `plain` is for rows of any size. It returns large pieces one by one, because joining them in SQL takes six
  * copies.
  */
 export interface Query {
@@ -268,7 +268,7 @@ interface Reads {
 
 /** @param rows the SQL after FROM, for rows `r` */
 function plainQuery({ value, row }: Reads, rows: string): string {
-  return readPieces(row(`r.${value}`, lengthOf('r', value)), rows);
+  return readPieces(row, value, rows);
 }
 
 /**
