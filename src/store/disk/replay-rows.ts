@@ -21,8 +21,8 @@ import { leafSummaryOfRow, readEntries, readWithoutLeaves } from './rows.ts';
 const FETCH_KEYS = tunable('replay-fetch-keys', 4096, 1);
 
 /**
- * Yields the rows at these ring positions, each with an object that belongs to no shard yet, or with null if the row is
- * damaged. The partition must still await its replay, so that nothing else loads these keys.
+ * Yields the rows at these ring positions in order, each with an object that belongs to no shard yet, or with null if
+ * the row is damaged. The partition must still await its replay, so that nothing else loads these keys.
  * @param inMemory the keys that an earlier part of the journal has changed. They are newer than their rows
  * @param recordsOf returns the records that will be applied to a row which has a journal position
  */
@@ -58,7 +58,7 @@ export async function* readForReplay(
   for (let at = 0; at < positions.length; ) {
     const some = positions.subarray(at, at + FETCH_KEYS.cap(positions.length - at));
     const { rows, count } = await cache.rows.pageAt([...some].flatMap((pos) => [db.index, pos]));
-    for (const row of rows) {
+    for (const row of rows.toSorted((a, b) => a.pos - b.pos)) {
       const known = inMemory?.get(row.key);
       const o = await (known?.state?.absent ? complete(row, known) : readInPart(row));
       yield [row, o ?? cache.rows.objectOf(row, await readEntries(engine, row))];

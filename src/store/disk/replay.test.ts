@@ -22,6 +22,8 @@ import { VirtualTime } from '../../sim/world/time.ts';
 import { MemoryEngine } from '../engine/memory-engine.ts';
 import { CompactRecord, readRecord, recordOverwrite, recordStep } from '../journal/records.ts';
 import { MISS } from '../keyspace/command-scope.ts';
+import { KeyAccounts } from '../keyspace/key-accounts.ts';
+import type { StoredKey } from '../memory/stored-key.ts';
 import type { Store } from '../store.ts';
 import { CollectionChange } from '../write/collection-change.ts';
 import { readItems } from '../write/collections.ts';
@@ -30,7 +32,13 @@ const KEYS = 60;
 const name = (k: number) => `key:${k}`;
 
 /** A store whose replay lets others have their turn after each partition. */
-async function open(engine: Engine, time: VirtualTime, sole = true, log = new QuietLog()): Promise<Store> {
+async function open(
+  engine: Engine,
+  time: VirtualTime,
+  sole = true,
+  log = new QuietLog(),
+  bytes?: number,
+): Promise<Store> {
   let ms = 0;
   const clock = {
     now: () => time.now(),
@@ -46,7 +54,8 @@ async function open(engine: Engine, time: VirtualTime, sole = true, log = new Qu
     every: (every, run) => time.every(every, run),
     endOfTick: (run) => void time.after(1, run),
   };
-  const opening = startStore({ engine, clock, timers, random, log, ...options });
+  const memory = bytes === undefined ? undefined : { keys: bytes, objects: bytes };
+  const opening = startStore({ engine, clock, timers, random, log, memory, ...options });
   let opened = false;
   void opening.finally(() => {
     opened = true;
@@ -408,4 +417,134 @@ test('a checkpoint that is asked for during the replay drops no batch that is no
   await time.during(store.checkpointer.drain());
   const again = await open(left(engine), time);
   for (let k = 0; k < KEYS; k++) assert.equal(await command(again, time, () => shown(again, k)), 'v2', name(k));
+});
+
+const LIMIT_BYTES = 1024 * 1024;
+const LONG = 'x'.repeat(100_000);
+/** Names keys that are all in one partition. */
+const tagged = (k: number) => `{tag}${k}`;
+const TAG_SLOT = slotOf(tagged(0));
+
+function putField({ keys }: Store, k: number, field: string, value: string): void {
+  const hash = new CollectionChange(keys, keys.databasesByNumber[0], Argv.from([tagged(k)]), 0, HASH);
+  hash.put(hashField(field), value);
+  hash.done();
+}
+
+const fieldCount = ({ keys }: Store, k: number) =>
+  readItems(keys, keys.databasesByNumber[0], tagged(k), TAG_SLOT, HASH)?.size ?? 0;
+const objectOf = ({ keys }: Store, k: number) => keys.objectOf(keys.databasesByNumber[0], tagged(k), TAG_SLOT);
+
+function setString(store: Store, k: number, value: string): void {
+  store.keys.strings.set(store.keys.databasesByNumber[0], objectOf(store, k), tagged(k), TAG_SLOT, value, 0);
+}
+
+/** Ways in which short records name long rows. `touch` makes such a record, and `check` asserts its effect. */
+const SHORT_RECORDS = {
+  'appends to strings, checkpointed while the journal is kept': {
+    isCheckpointed: true,
+    fill: (store: Store, k: number) => setString(store, k, LONG),
+    touch: ({ keys }: Store, k: number) =>
+      keys.strings.patch(keys.databasesByNumber[0], tagged(k), TAG_SLOT, LONG.length, 'y'),
+    check: (store: Store, k: number) => assert.ok(objectOf(store, k)?.text() === `${LONG}y`),
+  },
+  'overwrites of strings': {
+    isCheckpointed: false,
+    fill: (store: Store, k: number) => setString(store, k, LONG),
+    touch: (store: Store, k: number) => setString(store, k, 'short'),
+    check: (store: Store, k: number) => assert.ok(objectOf(store, k)?.text() === 'short'),
+  },
+  'new fields beside long ones': {
+    isCheckpointed: false,
+    fill: (store: Store, k: number) => {
+      for (let i = 0; i < 5; i++) putField(store, k, `long${i}`, LONG.slice(0, 20_000));
+      putField(store, k, 'short', '0');
+    },
+    touch: (store: Store, k: number) => putField(store, k, 'new', '1'),
+    check: (store: Store, k: number) => assert.equal(fieldCount(store, k), 7),
+  },
+};
+
+for (const [what, { isCheckpointed, fill, touch, check }] of Object.entries(SHORT_RECORDS))
+  for (const sole of [true, false])
+    test(`the replay of ${sole ? 'a single node' : 'a member'} does not hold all rows: ${what}`, async (t) => {
+      const time = new VirtualTime();
+      const engine = new MemoryEngine();
+      const first = await open(engine, time, sole);
+      for (let k = 0; k < KEYS; k++) await command(first, time, () => fill(first, k));
+      await time.during(first.checkpointer.drain());
+      engine.dropJournal = async () => {};
+      for (let k = 0; k < KEYS; k++) await command(first, time, () => touch(first, k));
+      await time.during(isCheckpointed ? first.checkpointer.drain() : first.journal.flush());
+
+      let peak = 0;
+      const { updateBytes } = KeyAccounts.prototype;
+      const watch = t.mock.method(KeyAccounts.prototype, 'updateBytes', function (this: KeyAccounts, o: StoredKey) {
+        updateBytes.call(this, o);
+        peak = Math.max(peak, this.bytes);
+      });
+      const store = await withLimits({ 'load-batch-bytes': LONG.length }, async () => {
+        const store = await open(left(engine), time, sole, new QuietLog(), LIMIT_BYTES);
+        store.keyCache.stop();
+        await time.during(store.replay.catchUpAll());
+        return store;
+      });
+      watch.mock.restore();
+      assert.ok(peak < (KEYS * LONG.length) / 2, `the keys have taken ${peak} bytes`);
+      for (let k = 0; k < KEYS; k++) await command(store, time, () => check(store, k));
+      assert.equal(store.keys.databases[0].keys, KEYS);
+    });
+
+test('a partition goes on after a failed read between its pieces, and applies each record once', async () => {
+  for (const isHidden of [false, true]) {
+    const time = new VirtualTime();
+    const engine = new MemoryEngine();
+    const first = await open(engine, time);
+    const append = (store: Store, k: number, text: string) =>
+      command(store, time, () => {
+        const size = objectOf(store, k)?.size() ?? 0;
+        store.keys.strings.patch(store.keys.databasesByNumber[0], tagged(k), TAG_SLOT, size, text);
+      });
+    // The odd keys have no row.
+    for (let k = 0; k < KEYS; k += 2) await append(first, k, 'a');
+    await time.during(first.checkpointer.drain());
+    for (let k = 0; k < KEYS; k++) await append(first, k, k % 2 === 0 ? 'b' : 'ab');
+    if (isHidden) first.keys.wholeDatabases.flush(first.keys.databasesByNumber[1]);
+    for (let k = 0; k < KEYS; k++) await append(first, k, 'c');
+    await time.during(first.journal.flush());
+
+    const disk = left(engine);
+    const load = disk.load.bind(disk);
+    let loads = 0;
+    const failingLoad = (isHidden ? KEYS : 0) + KEYS / 2;
+    disk.load = (places) => (++loads === failingLoad ? Promise.reject(new Error('EIO')) : load(places));
+    await withLimits({ 'load-batch-bytes': 64, 'replay-fetch-keys': 1 }, async () => {
+      const store = await open(disk, time);
+      await time.advance(100);
+      assert.deepEqual([loads, store.keys.partitionsToReplay], [failingLoad, 1]);
+      for (let k = 0; k < KEYS; k++) await append(store, k, 'd');
+      await time.during(store.journal.flush());
+      for (const each of [store, await open(left(disk), time)]) {
+        for (let k = 0; k < KEYS; k++) assert.equal(await command(each, time, () => objectOf(each, k)?.text()), 'abcd');
+        assert.equal(each.keys.databases[0].keys, KEYS);
+      }
+    });
+  }
+});
+
+test('a key that the last round of a replay creates is not taken as missing', async () => {
+  const time = new VirtualTime();
+  const engine = new MemoryEngine();
+  const first = await open(engine, time);
+  setString(first, 0, LONG);
+  await time.during(first.journal.flush());
+  setString(first, 1, 'new');
+  await time.during(first.journal.flush());
+
+  const disk = left(engine);
+  const load = disk.load.bind(disk);
+  disk.load = (places) => new Promise<void>((resolve) => time.after(50, resolve)).then(() => load(places));
+  const store = await withLimits({ 'replay-round-bytes': 256 }, () => open(disk, time));
+  assert.equal(store.keys.partitionsToReplay, 1);
+  assert.equal(await command(store, time, () => objectOf(store, 1)?.text()), 'new');
 });

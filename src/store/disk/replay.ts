@@ -2,15 +2,16 @@
  * Crash recovery: after a start, applies the journal records that the rows don't include yet, one partition at a time.
  *
  * One quick pass over the journal assigns each record to its partition, so that even a large journal delays the start
- * only briefly. Until a partition has been replayed, none of its keys is visible, and none is known to be missing. A
+ * only briefly. Until a key has been replayed it is not visible, and no key of its partition is known to be missing. A
  * command that needs such a key waits (`KeyCache.load`), and its partition is replayed next. The other partitions
- * follow in the background. A partition's rows are read first, and its records are then applied in order, in one
- * synchronous step.
+ * follow in the background. A partition is replayed in *pieces*: the rows of some keys are read, and all records of
+ * those keys are then applied in order, in one synchronous step. So a key in memory is never partly replayed.
  *
  * Partitions are independent of each other, except at a flush. All records before a flush are applied before the flush.
  *
  * A key's row may be newer than some of the key's records. The row therefore stores a journal position: records before
- * that position are skipped, and all others are applied (docs/internals/STORAGE.md).
+ * that position are skipped, and all others are applied (docs/internals/STORAGE.md). A key whose records are all
+ * skipped stays on disk. The others had not been checkpointed, so their changes have fitted into memory before.
  */
 
 import { ByteReader, TruncatedError } from '../../base/bytes.ts';
@@ -23,7 +24,7 @@ import { NONE } from '../../crdt/core/kinds.ts';
 import type { Clock, Timers } from '../../ports/clock.ts';
 import type { Engine, JournalPosition, KeyRow } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
-import { positionOf } from '../../ring/position.ts';
+import { POSITIONS, positionOf } from '../../ring/position.ts';
 import { CompactRecord, type JournalRecord, OVERWRITE, readRecord } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import { firstAt } from '../memory/key-order.ts';
@@ -32,6 +33,7 @@ import { ROW_EXISTS, type StoredKey } from '../memory/stored-key.ts';
 import { replayErasure } from '../write/erase.ts';
 import { replayCompact } from '../write/replica-check.ts';
 import type { WritableKeyspace } from '../write/writable-keyspace.ts';
+import { BATCH_BYTES } from './batch-loads.ts';
 import { type Damage, isMisplaced } from './damage.ts';
 import type { KeyCache } from './key-cache.ts';
 import { readForReplay } from './replay-rows.ts';
@@ -43,6 +45,8 @@ const BLOCK_BYTES = tunable('replay-block-bytes', 1024 * 1024, 128);
 const SLICE_MS = 4;
 /** The wait in ms before the replay of a partition is tried again after a failure. */
 const RETRY_MS = 1000;
+/** Replayed collections keep their unchanged leaves until the objects take this share of their limit. */
+const WHOLE_SHARE = 1 / 4;
 
 /** The initial capacity of the arrays `places` and `owners`. */
 const FIRST_PLACES = tunable('replay-first-places', 65_536, 1);
@@ -56,6 +60,15 @@ interface ReplayWaiter {
 /** Maps each key with a row to the offset in `Replay.blocks` from which its records apply, or to `NO_POSITION`. */
 type RowPlaces = ReadonlyMap<string, number>;
 const NO_POSITION = -1;
+
+/** The records of a partition's keys from `PendingReplay.replayedBelow` up to the ring position `end`. */
+interface Piece {
+  places: Float64Array;
+  end: number;
+  rows: RowPlaces;
+  /** The keys whose rows lack some of these records. Damaged rows are left out. */
+  found: StoredKey[];
+}
 
 interface PendingPartition {
   db: Database;
@@ -235,8 +248,10 @@ export class Replay {
         kept = shard;
         shard = this.keys.residents.hideShard(db, partition);
       }
-      shard.pendingReplay = { places: NO_PLACES, complete, keysBeforeFlush: kept };
+      shard.pendingReplay = { places: NO_PLACES, replayedBelow: 0, complete, keysBeforeFlush: kept };
       shard.complete = false;
+      // The filter of an earlier round would report the keys that these records create as missing.
+      shard.filter = null;
       this.keys.partitionsToReplay++;
       this.pendingPartitions.push({ db, partition });
     }
@@ -406,31 +421,38 @@ export class Replay {
     if (behind.failure !== undefined) throw behind.failure;
     // Each partition is checked separately, because an interrupted checkpoint may have written only some of them.
     const hasNoRows = behind.complete || (await this.keyCache.partitions.hasNoRows(db, partition));
-    const rows = new Map<string, number>();
-    const found = hasNoRows ? [] : await this.readRows(db, behind, rows);
+    const whole = { places: behind.places, end: POSITIONS, rows: new Map(), found: [] };
+    for await (const piece of hasNoRows ? [whole] : this.readPieces(db, behind))
+      this.applyPiece({ db, partition }, behind, piece, hasNoRows);
+  }
+
+  private applyPiece({ db, partition }: PendingPartition, behind: PendingReplay, piece: Piece, hasNoRows: boolean) {
     const isDamaged = this.damage.mayHideKeysOf(db, partition);
     const complete = hasNoRows && !isDamaged;
     const shard = behind.keysBeforeFlush ?? db.shards[partition];
-    // The rest of this method is synchronous, so no command sees a partly replayed partition.
     this.keys.residents.showShard(db, partition, shard);
     shard.pendingReplay = null;
-    // Every key that has both records and a row was fetched above. So while the records are applied, a key that is not
+    // The piece has the row of every key to which a record applies. So while the records are applied, a key that is not
     // in memory counts as missing.
     shard.complete = true;
     try {
-      for (const o of found) {
+      for (const o of piece.found) {
         if (shard.has(o.key)) continue;
         if (o.state?.absent) this.keyCache.leafCache.adopt(o);
         this.keys.listener.onLoaded?.(o);
         this.keys.residents.addPackedIfPossible(shard, o);
       }
-      this.keys.scope.withLeavesAtHand(() => this.applyAll(db, behind.places, rows, isDamaged));
+      this.keys.scope.withLeavesAtHand(() => this.applyAll(db, piece.places, piece.rows, isDamaged));
       shard.complete = complete;
-      this.keys.partitionsToReplay--;
+      this.shedLeaves(shard, piece.rows);
+      behind.replayedBelow = piece.end;
+      if (piece.end === POSITIONS) this.keys.partitionsToReplay--;
+      else if (behind.keysBeforeFlush === null) shard.pendingReplay = behind;
+      else this.keys.residents.hideShard(db, partition).pendingReplay = behind;
     } catch (error) {
       // A partly replayed partition must not be visible, so it is emptied and awaits its replay again.
       // That loses the effect of earlier records, which only the next start can apply again.
-      const failure = behind.keysBeforeFlush === null ? undefined : error;
+      const failure = behind.keysBeforeFlush === null && behind.replayedBelow === 0 ? undefined : error;
       this.keys.residents.clearShard(db, partition, false).pendingReplay = {
         ...behind,
         keysBeforeFlush: null,
@@ -440,11 +462,21 @@ export class Replay {
     }
   }
 
+  /** Unloads the unchanged leaves of replayed keys if memory is filling up, as the node had done while it ran. */
+  private shedLeaves(shard: Shard, rows: RowPlaces): void {
+    const { leafCache, objectLimit } = this.keyCache;
+    if (this.keys.accounts.objectBytes <= objectLimit * WHOLE_SHARE) return;
+    for (const [key, first] of rows) {
+      const o = first === NO_POSITION ? undefined : shard.objects.get(key);
+      if (o && leafCache.hasLeavesToShed(o) && this.damage.rowsReplacedBy(o).length === 0) leafCache.shed(o, o.cost);
+    }
+  }
+
   /**
-   * Returns the keys that have a row and records in this partition. Damaged rows are left out.
-   * @param rows receives the place from which each key's records apply
+   * Yields a partition's remaining pieces, each of which must be applied before the next is read. The rows of a whole
+   * partition may not fit into memory, for example if its records delete large values.
    */
-  private async readRows(db: Database, behind: PendingReplay, rows: Map<string, number>): Promise<StoredKey[]> {
+  private async *readPieces(db: Database, behind: PendingReplay): AsyncGenerator<Piece> {
     const { places, keysBeforeFlush } = behind;
     const { groups } = this.keys;
     const block = new BlockCursor(this.blocks, this.starts);
@@ -453,27 +485,30 @@ export class Replay {
       const key = this.keyAt(block.buf, at);
       return positionOf(groups.slotOf(key), key);
     });
-    const positions = all.toSorted().filter((pos, i, sorted) => i === 0 || pos !== sorted[i - 1]);
-    const recordsOf = (row: KeyRow) =>
-      this.recordsOf(
-        row,
-        places.filter((_, i) => all[i] === row.pos),
-      );
-    const found: StoredKey[] = [];
-    for await (const [row, o] of readForReplay(
-      this.engine,
-      this.keyCache,
-      db,
-      positions,
-      keysBeforeFlush?.objects,
-      recordsOf,
-    ))
+    const positions = all.toSorted().filter((pos, i, sorted) => pos >= behind.replayedBelow && pos !== sorted[i - 1]);
+    const lastPlaces = new Float64Array(positions.length);
+    for (let i = 0; i < all.length; i++)
+      if (all[i] >= behind.replayedBelow) lastPlaces[firstAt(positions, all[i])] = places[i];
+    const placesAt = (pos: number) => places.filter((_, i) => all[i] === pos);
+    const recordsOf = (row: KeyRow) => this.recordsOf(row, placesAt(row.pos));
+    const placesBelow = (end: number) => places.filter((_, i) => all[i] >= behind.replayedBelow && all[i] < end);
+    let [rows, found, bytes, lastPos] = [new Map<string, number>(), [] as StoredKey[], 0, 0];
+    const read = readForReplay(this.engine, this.keyCache, db, positions, keysBeforeFlush?.objects, recordsOf);
+    for await (const [row, o] of read) {
       if (o === null || isMisplaced(row, groups)) this.damage.noteDamagedRow(row);
       else if (o.flags & ROW_EXISTS) {
-        found.push(o);
-        rows.set(row.key, row.mark === undefined ? NO_POSITION : this.placeOf(row.mark));
+        if (row.pos > lastPos && BATCH_BYTES.isExceededBy(bytes)) {
+          yield { places: placesBelow(row.pos), end: row.pos, rows, found };
+          [rows, found, bytes] = [new Map(), [], 0];
+        }
+        const first = row.mark === undefined ? NO_POSITION : this.placeOf(row.mark);
+        rows.set(row.key, first);
+        if (first <= lastPlaces[firstAt(positions, row.pos)]) found.push(o);
+        bytes += o.estimateBytes();
+        lastPos = row.pos;
       }
-    return found;
+    }
+    yield { places: placesBelow(POSITIONS), end: POSITIONS, rows, found };
   }
 
   /** Yields those of the records at these places that belong to the row's key, and that the row does not include. */

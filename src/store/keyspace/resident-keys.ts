@@ -74,7 +74,11 @@ export class ResidentKeys {
   /** Restores a shard that `hideShard` replaced, and schedules the expiry of its keys again. */
   showShard(db: Database, partition: number, shard: Shard): void {
     db.shards[partition] = shard;
-    for (const o of shard.objects.values()) this.noteDeadline(o);
+    for (const o of shard.objects.values()) {
+      this.noteDeadline(o);
+      // `PartialKeys.list` forgets a key while it is hidden.
+      if (o.state?.absent) this.keys.partialKeys.add(o, o.state.absent);
+    }
   }
 
   // ------------------------------------------------------------------ adding and removing keys

@@ -22,6 +22,8 @@ export interface PendingReplay {
   failure?: unknown;
   /** The locations of the partition's records in the journal, in journal order. */
   places: Float64Array;
+  /** The ring position below which the partition's keys have been replayed. */
+  replayedBelow: number;
   /** True if the partition has no rows on disk, so that all its keys are in memory once the records are replayed. */
   complete: boolean;
   /** The hidden shard with the keys that were replayed from the records before a flush, or null if there were none. */
@@ -48,8 +50,8 @@ export class Shard {
    */
   hasKeysOnDiskOnly: boolean;
   /**
-   * The journal records that still have to be replayed, or null. Until the replay, no key of the shard is visible, and
-   * no key is known to be missing.
+   * The journal records that still have to be replayed, or null. Until then the shard has only keys that have been
+   * replayed, and no key is known to be missing.
    */
   pendingReplay: PendingReplay | null = null;
   /** The shard's packed records, except for new records that have not been listed yet. Use `records` to get all. */
