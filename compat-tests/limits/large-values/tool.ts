@@ -1,4 +1,4 @@
-/** The rows about the tool: backup and restore, import and export. */
+/** The rows about the tool: backup and restore, recovery, import and export. */
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { temporaryDirectory } from '../../harness/directories.ts';
@@ -40,6 +40,19 @@ export const TOOL: Row[] = [
       await takeKeys(node);
       await succeed(box, 'import', file, ...node.at);
       await takeKeys(node);
+    },
+  },
+  {
+    name: 'the recovery of strings from a directory',
+    async run(box) {
+      const [old, node] = await Promise.all([box.node(), box.node()]);
+      await fill(await old.connect(), keysOf('{one partition}'));
+      await old.terminate();
+      const work = temporaryDirectory(box.scope);
+      const to = ['--to', `127.0.0.1:${node.port}`, '--include-deleted', '--yes'];
+      await succeed(box, 'recover', old.directory, '--work', work, '--out', join(work, 'lines'), ...to);
+      assert.equal(await node.call('DBSIZE'), COUNT);
+      await expectValues(await node.connect(), [['GET', '{one partition}0']]);
     },
   },
   {

@@ -11,10 +11,8 @@ import type { Item } from '../../crdt/core/items.ts';
 import { BLOOM, DOCUMENT, HASH, LIST, SET, STREAM, ZSET } from '../../crdt/core/kinds.ts';
 import type { Reply, Words } from '../client/connection.ts';
 import { listOf, pairs } from '../client/node-options.ts';
+import { PageSize } from '../migrate/page-size.ts';
 import { idOf } from '../migrate/stream-groups.ts';
-
-/** This many elements of a list are read at once. */
-const PAGE_ELEMENTS = 1000;
 
 /**
  * What the cluster has in the place of a salvaged value: the same value; nothing; another value, with room for both
@@ -50,10 +48,12 @@ function compareValues(there: Reply, value: string): Comparison {
 /** Counts how often each element occurs in a list. The elements may be large, so the map's keys are their hashes. */
 async function countElements(ask: Ask, key: string): Promise<Map<number, number>> {
   const counts = new Map<number, number>();
-  for (let at = 0; ; at += PAGE_ELEMENTS) {
-    const page = (await ask('LRANGE', key, String(at), String(at + PAGE_ELEMENTS - 1))) as string[];
+  const size = new PageSize(Number.POSITIVE_INFINITY);
+  for (let at = 0; ; ) {
+    const [page, count] = await size.read<string[]>((n) => ask('LRANGE', key, String(at), String(at + n - 1)));
     for (const hash of page.map(hash52)) counts.set(hash, (counts.get(hash) ?? 0) + 1);
-    if (page.length < PAGE_ELEMENTS) return counts;
+    if (page.length < count) return counts;
+    at += count;
   }
 }
 

@@ -42,6 +42,7 @@ import { type Comparison, type Described, isOnlyListed, KINDS, siblingCommand } 
 import { exitAtSignals } from './restore.ts';
 import {
   openSalvage,
+  type PinnedKey,
   type SalvagedCollection,
   type SalvagedItem,
   type SalvagedKey,
@@ -49,8 +50,9 @@ import {
   type WriteInfo,
 } from './salvage.ts';
 
-/** This many keys are compared at once. A large collection is compared alone. */
+/** A batch of keys is compared at once, and ends at either of these sizes. A large collection is compared alone. */
 const BATCH_KEYS = 64;
+const BATCH_BYTES = 4 * 1024 * 1024;
 /** How long the cluster may take for a command, in ms. */
 const BATCH_MS = 60_000;
 
@@ -238,17 +240,12 @@ export async function recover(directory: string, options: RecoverOptions): Promi
     const salvage = await openSalvage(directory, options.work);
     try {
       const run = new Recovery(cluster, options, since);
-      let batch: SalvagedKey[] = [];
+      const batch: PinnedKey[] = [];
       for await (const key of salvage.keys()) {
-        const [first] = batch;
-        if (
-          batch.length === BATCH_KEYS ||
-          (first !== undefined && (first.db !== key.db || isLarge(first) || isLarge(key)))
-        ) {
-          await run.recoverBatch(batch);
-          batch = [];
-        }
+        if (batch[0]?.db !== key.db || key.isLarge) await run.recoverBatch(batch.splice(0));
         batch.push(key);
+        const bytes = batch.reduce((sum, k) => sum + k.bytes, 0);
+        if (batch.length === BATCH_KEYS || bytes >= BATCH_BYTES || key.isLarge) await run.recoverBatch(batch.splice(0));
       }
       await run.recoverBatch(batch);
       for (const line of salvage.damage) printProgress(`damage: ${line}`);
@@ -263,10 +260,6 @@ export async function recover(directory: string, options: RecoverOptions): Promi
   } finally {
     cluster?.close();
   }
-}
-
-function isLarge(k: SalvagedKey): boolean {
-  return 'isLarge' in k && k.isLarge;
 }
 
 /** Returns true if the value is missing in the cluster. A value that was replaced there does not count as missing. */
@@ -323,10 +316,11 @@ class Recovery {
   }
 
   /** Compares and writes keys of one database, all at once. */
-  async recoverBatch(batch: readonly SalvagedKey[]): Promise<void> {
+  async recoverBatch(batch: readonly PinnedKey[]): Promise<void> {
     if (batch.length === 0) return;
     await this.cluster?.use(batch[0].db);
     await Promise.all(batch.map((k) => ('siblings' in k ? this.recoverString(k) : this.recoverCollection(k))));
+    for (const k of batch) k.unpin();
   }
 
   private async recoverString(k: SalvagedString): Promise<void> {

@@ -29,7 +29,7 @@ import { documentText } from '../../crdt/documents/print.ts';
 import { endsOf, liveSiblings } from '../../crdt/strings/register.ts';
 import { HIGH_WATER_SUFFIX } from '../../platform/os/high-water.ts';
 import { readLosses } from '../../platform/os/loss-file.ts';
-import { systemClock, systemRandom, systemTimers } from '../../platform/os/system.ts';
+import { systemClock, systemHost, systemRandom, systemTimers } from '../../platform/os/system.ts';
 import { isInUse, SqliteEngine } from '../../platform/sqlite/engine.ts';
 import { GROUPS } from '../../platform/sqlite/files.ts';
 import { longSuffixes } from '../../platform/sqlite/long-batches.ts';
@@ -38,6 +38,7 @@ import { framePayload } from '../../rdb/encoding.ts';
 import { writeFilter } from '../../rdb/filters.ts';
 import { dumpValue } from '../../rdb/values.ts';
 import { POSITIONS } from '../../ring/position.ts';
+import { firstBatch } from '../../store/disk/batch-loads.ts';
 import { readRecord } from '../../store/journal/records.ts';
 import type { Database, KeyPlace } from '../../store/keyspace/database.ts';
 import { REMOVES_NOTHING } from '../../store/keyspace/removal-rules.ts';
@@ -52,7 +53,7 @@ const SUFFIXES = ['', '-wal', HIGH_WATER_SUFFIX];
 const PARTITIONS = 1024;
 const DATABASES = 16;
 const LOAD_KEYS = 256;
-const MEMORY_BYTES = 256 * 1024 * 1024;
+const MEMORY_BYTES = Math.min(256 * 1024 * 1024, systemHost.totalMemoryBytes() / 8);
 const CACHE_BYTES = 32 * 1024 * 1024;
 /** The most attempts to open a copy. Each failed attempt sets one damaged file aside, and there are three files. */
 const MAX_OPENS = 4;
@@ -108,6 +109,9 @@ export interface SalvagedCollection extends SalvagedBase {
 }
 
 export type SalvagedKey = SalvagedString | SalvagedCollection;
+
+/** A key with its size in memory. The store unloads none of its items until `unpin` is called. */
+export type PinnedKey = SalvagedKey & { isLarge?: boolean; bytes: number; unpin(): void };
 
 /** Copies a file and makes the copy writable, because the original may be read-only. */
 export function copyWritable(from: string, to: string): void {
@@ -280,7 +284,7 @@ export class Salvage {
     return this.inDoubt.size;
   }
 
-  async *keys(): AsyncGenerator<SalvagedKey> {
+  async *keys(): AsyncGenerator<PinnedKey> {
     const { databasesByNumber } = this.store.keys;
     for (const [n, db] of databasesByNumber.entries()) {
       if (await this.isEmpty(db)) continue;
@@ -297,17 +301,21 @@ export class Salvage {
     return rows?.length === 0;
   }
 
-  private async *partition(db: Database, n: number, p: number): AsyncGenerator<SalvagedKey> {
+  private async *partition(db: Database, n: number, p: number): AsyncGenerator<PinnedKey> {
     const names = await this.namesIn(db, p);
-    for (let i = 0; i < names.length; i += LOAD_KEYS) {
-      const places = names.slice(i, i + LOAD_KEYS).map((key) => this.store.placeOf(db, key));
+    for (let i = 0; i < names.length; ) {
+      const next = names.slice(i, i + LOAD_KEYS).map((key) => this.store.placeOf(db, key));
+      const places = await firstBatch(this.store, next);
+      i += places.length;
       const bad = await this.load(places);
       for (const place of places) {
         // The key is loaded again, because with little memory it may have been unloaded before its turn.
         if (bad.has(place.key) || (await this.load([place])).size > 0) continue;
         const o = this.store.keys.shard(db, place.slot).get(place.key);
         const key = o?.slot !== place.slot ? null : salvageKey(o, n);
-        if (key !== null) yield this.inDoubt.has(nameOf(place)) ? { ...key, isInDoubt: true } : key;
+        if (key === null) continue;
+        const pinned = { ...key, bytes: o!.estimateBytes(), unpin: this.store.keyCache.pin([place]) };
+        yield this.inDoubt.has(nameOf(place)) ? { ...pinned, isInDoubt: true } : pinned;
       }
     }
   }
