@@ -22,8 +22,7 @@ import { VirtualTime } from '../../sim/world/time.ts';
 import { MemoryEngine } from '../engine/memory-engine.ts';
 import { CompactRecord, readRecord, recordOverwrite, recordStep } from '../journal/records.ts';
 import { MISS } from '../keyspace/command-scope.ts';
-import { KeyAccounts } from '../keyspace/key-accounts.ts';
-import type { StoredKey } from '../memory/stored-key.ts';
+import { ResidentKeys } from '../keyspace/resident-keys.ts';
 import type { Store } from '../store.ts';
 import { CollectionChange } from '../write/collection-change.ts';
 import { readItems } from '../write/collections.ts';
@@ -478,14 +477,14 @@ for (const [what, { isCheckpointed, fill, touch, check }] of Object.entries(SHOR
       await time.during(isCheckpointed ? first.checkpointer.drain() : first.journal.flush());
 
       let peak = 0;
-      const { updateBytes } = KeyAccounts.prototype;
-      const watch = t.mock.method(KeyAccounts.prototype, 'updateBytes', function (this: KeyAccounts, o: StoredKey) {
-        updateBytes.call(this, o);
-        peak = Math.max(peak, this.bytes);
-      });
+      const { addPackedIfPossible: add } = ResidentKeys.prototype;
+      function measure(this: ResidentKeys, ...args: Parameters<typeof add>): void {
+        add.apply(this, args);
+        peak = Math.max(peak, this['keys'].accounts.bytes);
+      }
+      const watch = t.mock.method(ResidentKeys.prototype, 'addPackedIfPossible', measure);
       const store = await withLimits({ 'load-batch-bytes': LONG.length }, async () => {
         const store = await open(left(engine), time, sole, new QuietLog(), LIMIT_BYTES);
-        store.keyCache.stop();
         await time.during(store.replay.catchUpAll());
         return store;
       });
