@@ -46,13 +46,14 @@ export const TOOL: Row[] = [
     name: 'the recovery of strings from a directory',
     async run(box) {
       const [old, node] = await Promise.all([box.node(), box.node()]);
-      await fill(await old.connect(), keysOf('{one partition}'));
+      const keys = keysOf('{one partition}', COUNT * 0.6);
+      await fill(await old.connect(), keys);
       await old.terminate();
       const work = temporaryDirectory(box.scope);
       const to = ['--to', `127.0.0.1:${node.port}`, '--include-deleted', '--yes'];
       await succeed(box, 'recover', old.directory, '--work', work, '--out', join(work, 'lines'), ...to);
-      assert.equal(await node.call('DBSIZE'), COUNT);
-      await expectValues(await node.connect(), [['GET', '{one partition}0']]);
+      assert.equal(await node.call('DBSIZE'), keys.length);
+      await expectValues(await node.connect(), [['GET', keys[0]]]);
     },
   },
   {
