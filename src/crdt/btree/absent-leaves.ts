@@ -9,6 +9,8 @@ export class AbsentLeaves {
   count = 0;
   /** The approximate number of bytes of memory saved by not having all leaves loaded. */
   savedBytes = 0;
+  /** The average memory in bytes that a leaf takes even while it is absent: its objects and its first field. */
+  heldPerLeaf = 0;
   /** True if the disk row of an absent leaf was found to be missing or corrupt. */
   isDamaged = false;
   /**
@@ -18,4 +20,9 @@ export class AbsentLeaves {
   miss: (leaves: readonly Leaf[] | null) => never = () => {
     throw new Error('a leaf of the collection is not in memory');
   };
+
+  /** The average number of bytes that loading an absent leaf brings into memory. */
+  get bytesPerLeaf(): number {
+    return this.savedBytes / Math.max(1, this.count) + this.heldPerLeaf;
+  }
 }

@@ -266,6 +266,7 @@ export class BTree<T> {
     else if (!found && index === 0 && (isAlone || endsInFirstLeaf(cursor))) {
       right = new Node(leaf.field(0), leaf);
       node.leaf = Leaf.withRoom();
+      node.leaf.bound = node.first;
       node.count = 0;
     } else {
       const half = leaf.split();

@@ -86,6 +86,8 @@ export class Leaf {
   /** The collection's tracker of unloaded leaves while this leaf's bytes are on disk only; otherwise null. */
   absentFrom: AbsentLeaves | null = null;
   private absentFirst = '';
+  /** The lower bound that the leaf's node holds. It usually equals the first field, and then both share one string. */
+  bound = '';
   /** True if the leaf was read since the last eviction pass of `store/disk/leaf-cache`. */
   isUsed = true;
   private bytes: Buffer = NO_BYTES;
@@ -209,7 +211,13 @@ export class Leaf {
   firstField(): string {
     if (this.absentFrom !== null) return this.absentFirst;
     this.parse(this.startOf(0));
-    return textOf(this.bytes, this.fieldAt, this.fieldEnd);
+    const first = textOf(this.bytes, this.fieldAt, this.fieldEnd);
+    return first === this.bound ? this.bound : first;
+  }
+
+  /** The bytes of the fields that are held as strings, and that stay in memory while the leaf is on disk only. */
+  get heldFieldBytes(): number {
+    return this.bound.length + (this.absentFirst === this.bound ? 0 : this.absentFirst.length);
   }
 
   /** Compares the field of record `i` with buf[start, end). The result is negative if the record sorts first. */

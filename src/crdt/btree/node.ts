@@ -21,7 +21,9 @@ export class Node {
   constructor(first: string, leaf: Leaf | null) {
     this.first = first;
     this.leaf = leaf;
-    if (leaf !== null) this.count = leaf.count;
+    if (leaf === null) return;
+    this.count = leaf.count;
+    leaf.bound = first;
   }
 }
 

@@ -29,9 +29,14 @@ const MAX_FIELD_BYTES = 1024;
 export const NO_CHECKSUM = -1;
 const CHECKSUM_BYTES = 4;
 
+/** A page that is not encoded yet. It shares the leaves' first fields, because a copy of all of them can be large. */
 export interface Page {
   readonly row: number;
-  readonly bytes: Buffer;
+  readonly kind: string;
+  readonly isOrder: boolean;
+  readonly firsts: readonly string[];
+  /** The row number, version and count of items of each leaf. */
+  readonly numbers: readonly number[];
 }
 
 const scratch = ByteWriter.scratch();
@@ -58,11 +63,12 @@ export function updateDirectory(state: KeyState, trees: readonly Leaf[][]): { ch
     for (const leaves of trees)
       for (let from = 0, to = 1; from < leaves.length && room >= 0; from = to++) {
         while (to < leaves.length && leaves[to].row % PAGE_LEAVES !== 0) to++;
-        const { row } = leaves[from];
-        const crc = encodePage(kind, leaves.slice(from, to), room);
+        const page = pageOf(kind, leaves.slice(from, to));
+        scratch.reset();
+        const crc = encodePage(scratch, page, room);
         room -= scratch.pos;
-        now.set(row, crc);
-        if (before?.get(row) !== crc) changed.push({ row, bytes: Buffer.from(scratch.buf.subarray(0, scratch.pos)) });
+        now.set(page.row, crc);
+        if (before?.get(page.row) !== crc) changed.push(page);
       }
   }
   state.hasLongFields = room < 0;
@@ -71,28 +77,30 @@ export function updateDirectory(state: KeyState, trees: readonly Leaf[][]): { ch
   return { changed: state.directory === null ? [] : changed, obsolete };
 }
 
-/** Writes a page into `scratch`, and returns its checksum. The page is cut short once it exceeds `room` bytes. */
-function encodePage(kind: string, leaves: readonly Leaf[], room: number): number {
-  const w = scratch;
-  w.reset();
+function pageOf(kind: string, leaves: readonly Leaf[]): Page {
+  const numbers: number[] = [];
+  for (const { row, version, count } of leaves) numbers.push(row, version, count);
+  return { row: leaves[0].row, kind, isOrder: leaves[0].isOfOrder, firsts: leaves.map((x) => x.firstField()), numbers };
+}
+
+/** Appends a page to `w`, and returns its checksum. The page is cut short once it exceeds `room` bytes. */
+export function encodePage(w: ByteWriter, { kind, isOrder, firsts, numbers }: Page, room = Infinity): number {
+  const start = w.pos;
   w.u32(0);
   w.rawStr(kind);
-  w.u8(leaves[0].isOfOrder ? 1 : 0);
+  w.u8(isOrder ? 1 : 0);
   let previous = '';
-  for (const leaf of leaves) {
-    if (w.pos > room) break;
-    const first = leaf.firstField();
+  for (let i = 0; i < firsts.length && w.pos - start <= room; i++) {
+    const first = firsts[i];
     let shared = 0;
     while (shared < previous.length && previous.charCodeAt(shared) === first.charCodeAt(shared)) shared++;
     w.varint(shared);
     w.str(first.slice(shared));
-    w.varint(leaf.row);
-    w.varint(leaf.version);
-    w.varint(leaf.count);
+    for (let at = 3 * i; at < 3 * i + 3; at++) w.varint(numbers[at]);
     previous = first;
   }
-  const crc = crcOf(w.buf, CHECKSUM_BYTES, w.pos);
-  w.buf.writeUInt32LE(crc, 0);
+  const crc = crcOf(w.buf, start + CHECKSUM_BYTES, w.pos);
+  w.buf.writeUInt32LE(crc, start);
   return crc;
 }
 

@@ -206,7 +206,7 @@ export class KeyCache {
       const absent = o?.state?.absent;
       if (absent && leaves !== undefined)
         for (const leaf of leaves.filter(isNew))
-          bytes += leaf.absentFrom === null ? leaf.buffer.length : absent.savedBytes / Math.max(1, absent.count);
+          bytes += leaf.absentFrom === null ? leaf.buffer.length : absent.bytesPerLeaf;
       else if (!isNew(o ?? address)) continue;
       else if (address !== NOT_PACKED) bytes += keys.packed.valueBytes(address);
       else bytes += absent ? o.cost + absent.savedBytes : (o?.state?.bytes ?? o?.size() ?? 0);

@@ -20,7 +20,7 @@ import { LEAST_LISTED_LEAVES } from './directory.ts';
 import { decodeLeaf, ITEMS, isLeafRow, numberOfRow, ORDER, rowBefore } from './leaf-rows.ts';
 import { entryPages } from './pages.ts';
 
-/** The estimated memory in bytes that a leaf takes apart from its items: its object, its node and its first field. */
+/** The estimated memory in bytes that a leaf takes apart from its items and its first field: its object and node. */
 const LEAF_OBJECT_BYTES = 320;
 /** If more than one leaf in this many is absent, a whole key is loaded by a range query instead of leaf by leaf. */
 const FEW_ABSENT = 8;
@@ -63,8 +63,9 @@ export class LeafCache {
   }
 
   private measure({ state }: StoredKey, leaves: readonly Leaf[]): void {
-    const bytes = leaves.reduce((sum, leaf) => sum + LEAF_OBJECT_BYTES + leaf.buffer.length, 0);
-    state!.absent!.savedBytes = indexedBytes(state!) - bytes;
+    const held = leaves.reduce((sum, leaf) => sum + LEAF_OBJECT_BYTES + leaf.heldFieldBytes, 0);
+    state!.absent!.heldPerLeaf = held / leaves.length;
+    state!.absent!.savedBytes = indexedBytes(state!) - leaves.reduce((sum, leaf) => sum + leaf.buffer.length, held);
   }
 
   // ------------------------------------------------------------------ reading

@@ -14,11 +14,10 @@ const GROWTH = 4;
  * leaves of the previous read, they are `GROWTH` times as many as those.
  */
 export function withLeavesAhead(state: KeyState, leaf: Leaf, previous: readonly Leaf[]): Leaf[] {
-  const { savedBytes, count } = state.absent!;
   const all = state.collections()[0].trees.flatMap((tree): Leaf[] => [...tree.leaves()]);
   if (all.indexOf(leaf) < all.indexOf(previous.at(-1)!)) all.reverse();
   const behind = all.indexOf(previous.at(-1)!);
   const absent = all.slice(behind + 1).filter(({ absentFrom }) => absentFrom !== null);
   if (behind < 0 || absent[0] !== leaf) return [leaf];
-  return absent.slice(0, Math.max(1, Math.min(GROWTH * previous.length, (AHEAD_BYTES * count) / savedBytes)));
+  return absent.slice(0, Math.max(1, Math.min(GROWTH * previous.length, AHEAD_BYTES / state.absent!.bytesPerLeaf)));
 }

@@ -14,7 +14,7 @@ import type { Items } from '../../crdt/core/items.ts';
 import type { LeafRows } from '../../crdt/state/encoding.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import type { RowBatch } from '../../ports/engine.ts';
-import { NO_CHECKSUM, type Page, updateDirectory } from './directory.ts';
+import { encodePage, NO_CHECKSUM, type Page, updateDirectory } from './directory.ts';
 import { DIRECTORY, encodeLeaf, encodeRowName, ITEMS, ORDER, type RowName } from './leaf-rows.ts';
 
 export class SpreadRows {
@@ -86,10 +86,10 @@ export class SpreadRows {
     const name =
       'field' in x
         ? encodeName(w, x)
-        : encodeRowName(w, { prefix: 'bytes' in x ? DIRECTORY : x.isOrder ? ORDER : ITEMS, row: x.row });
+        : encodeRowName(w, { prefix: 'firsts' in x ? DIRECTORY : x.isOrder ? ORDER : ITEMS, row: x.row });
     const payload = w.pos;
     if ('field' in x) encodePayload(w, x.data, x.num, x.aux);
-    else if ('bytes' in x) w.bytes(x.bytes);
+    else if ('firsts' in x) encodePage(w, x);
     else encodeLeaf(w, x);
     batch.entryPuts.push([...key, ...name, payload, w.pos - payload]);
   }

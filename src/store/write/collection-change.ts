@@ -62,7 +62,7 @@ import { ArgvItems, FieldItems } from './changed-items.ts';
 import { overwriteWithItems, refOf, settleHead } from './collections.ts';
 import { isEarlyFieldDeadline } from './early-deadlines.ts';
 import { FieldDeadlineChanges } from './field-deadline-changes.ts';
-import { exceedsShare, GROWING_SHARE, isUsedWhole } from './key-size-limit.ts';
+import { exceedsShare, GROWING_SHARE, hasTooManyLeaves, isUsedWhole } from './key-size-limit.ts';
 import { entriesBesideOrphans } from './orphans.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
@@ -674,8 +674,9 @@ export class CollectionChange implements KeyPlace {
   }
 
   private isFull(makesWhole = this.fieldDeadlines !== null): boolean {
-    const { keys, o } = this;
-    return this.state !== null && exceedsShare(keys, o!, this.maxShare) && (makesWhole || isUsedWhole(keys, o!));
+    const { keys, o, state } = this;
+    if (state === null || !exceedsShare(keys, o!, this.maxShare)) return false;
+    return makesWhole || hasTooManyLeaves(keys, state) || isUsedWhole(keys, o!);
   }
 
   /** Returns by about how many bytes the pending changes make the collection larger. */

@@ -1,6 +1,7 @@
 /**
  * Limits the size of a collection that must be wholly in memory to be used. Other collections may outgrow memory,
  * because their leaves are loaded one by one (`store/keyspace/partial-keys.ts`).
+ * Only the number of their leaves is limited.
  *
  * Only this node's own commands are refused, and only if they make the collection larger. The limit is checked before
  * the write, so the last accepted command may pass it.
@@ -8,6 +9,7 @@
 
 import { hasGroupItems } from '../../crdt/collections/stream-groups.ts';
 import { DOCUMENT, STREAM } from '../../crdt/core/kinds.ts';
+import type { KeyState } from '../../crdt/state/state.ts';
 import { fadedRecords } from '../keyspace/item-records.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import type { StoredKey } from '../memory/stored-key.ts';
@@ -21,6 +23,8 @@ export const GROWING_SHARE = 1 / 2;
 export const DELIVERING_SHARE = 3 / 4;
 /** The share above which a collection of any kind is not copied, renamed or moved. */
 export const COPYING_SHARE = 1;
+/** The share that the absent leaves of any collection may hold, which leaves room for the leaves that are in use. */
+const ABSENT_SHARE = 3 / 4;
 /** The share for a command that removes something, and is therefore never refused, even if it adds a note of that. */
 export const UNLIMITED = Number.POSITIVE_INFINITY;
 
@@ -29,6 +33,11 @@ export const UNLIMITED = Number.POSITIVE_INFINITY;
  */
 export function exceedsShare(keys: Keyspace, { cost, state }: StoredKey, share: number): boolean {
   return cost + (state?.absent?.savedBytes ?? 0) > keys.wholeKeyBytes * share;
+}
+
+/** Returns true if the part of a collection that can't move to disk has reached its limit. */
+export function hasTooManyLeaves(keys: Keyspace, { absent }: KeyState): boolean {
+  return absent !== null && absent.count * absent.heldPerLeaf > keys.wholeKeyBytes * ABSENT_SHARE;
 }
 
 /**
