@@ -64,6 +64,8 @@ export interface MemoryPlan {
   reply: number;
   /** The size limit for a command, for a string, and for all writes of one transaction or script, in bytes. */
   command: number;
+  /** The memory beyond what the program itself needs, in bytes. A tiny machine counts as one of 256 MB. */
+  spare: number;
   /** The memory that a script may allocate, in bytes. */
   script: number;
   /** The limit for the buffers and state of all clients together, in bytes (`maxmemory-clients`). */
@@ -112,6 +114,7 @@ export function planMemory(config: Config, host: Sizes): MemoryPlan {
     cache: Math.min(MAX_CACHE_BYTES, Math.max(MIN_CACHE_BYTES, Math.min(keys, room) * CACHE_SHARE)),
     reply: Math.min(MAX_REPLY_BYTES, Math.max(MIN_REPLY_BYTES, total * REPLY_SHARE)),
     command: Math.min(MAX_COMMAND_BYTES, Math.max(MIN_COMMAND_BYTES, (total - OWN_BYTES) * COMMAND_SHARE)),
+    spare: Math.max(OWN_BYTES, total - OWN_BYTES),
     script: Math.min(LUA_MEMORY_BYTES, total * LUA_SHARE),
     clients: clientBytes(config, keys) || Math.max(MIN_CLIENTS_BYTES, total * CLIENTS_SHARE),
     connections: 2 * table,

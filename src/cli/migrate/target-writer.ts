@@ -39,7 +39,7 @@ const SURELY_TAKEN_BYTES = MIN_COMMAND_BYTES / 2;
 const SURELY_TAKEN_COMPRESSED_BYTES = MIN_COMMAND_BYTES / 128;
 /** The first byte of a compressed string. */
 const COMPRESSED = 0xc3;
-const TOO_LARGE = /^ERR .* than the (\d+) MB that there is memory for/;
+const TOO_LARGE = /^(?:ERR|OOM) .* than the (\d+) MB that there is memory for/;
 /**
  * Matches the errors for a command or key that the user may not use, and for a command disabled by `rename-command`.
  */

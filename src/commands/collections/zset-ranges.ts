@@ -14,6 +14,7 @@ import { type Item, Items } from '../../crdt/core/items.ts';
 import { ZSET } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
+import { checkResult } from '../../store/write/key-size-limit.ts';
 import { integer, waiterOf } from '../core/args.ts';
 import { type CommandContext, family, type Handler, keyAt, RO_ACCESS, RW_DELETE } from '../core/command.ts';
 import { isLong, isLongRange, replyLong } from '../core/long-replies.ts';
@@ -177,6 +178,8 @@ function zrange(form: RangeForm): Handler {
 export function storeMembers(c: CommandContext, found: readonly Item[], event: string, i = 1): void {
   const target = c.change(i, ZSET, true);
   const members = target.memberWriter();
+  const bytes = found.reduce((sum, { field }) => sum + field.length, 0);
+  checkResult(c.keys, ZSET, found.length, bytes);
   for (const at of orderOf(found.map(({ field }) => field))) members.addItem(found[at]);
   storeCollected(c, target, members.toBulk(), event);
 }

@@ -13,7 +13,7 @@ import type { Argv } from '../../resp/argv.ts';
 import { withUses } from '../../store/disk/eviction.ts';
 import { runSliced } from '../../store/keyspace/sliced-work.ts';
 import { type CollectionValue, replaceCollection } from '../../store/write/collections.ts';
-import { GROWING_SHARE } from '../../store/write/key-size-limit.ts';
+import { checkResult, GROWING_SHARE } from '../../store/write/key-size-limit.ts';
 import { ranksOf } from '../collections/zsets.ts';
 import { clampDeadline, deleteKey, integer, integer64, waiterOf } from '../core/args.ts';
 import { type CommandContext, type CommandSpec, keyAt, RO_ACCESS } from '../core/command.ts';
@@ -66,12 +66,13 @@ function payloadIn({ buf, offsets }: Argv): Buffer {
 }
 
 /** Verifies and parses a payload. For a collection with many items, it also builds the B-tree leaves. */
-function* readPayload(argv: () => Argv, place: RestoreTarget): Work<Payload> {
+function* readPayload({ keys }: CommandContext, argv: () => Argv, place: RestoreTarget): Work<Payload> {
   const bytes = payloadIn(argv());
   if (!(yield* verifyDumpInSlices(bytes))) throw new ReplyError('ERR DUMP payload version or checksum are wrong');
   const value = yield* readValue(bytes, place);
   if (value === null) throw new ReplyError('ERR Bad data format');
   const items = 'items' in value && value.items instanceof BulkItems ? value.items : null;
+  if (items !== null) checkResult(keys, (value as CollectionValue).type, items.count, items.eventBytes);
   if (items === null || !COPY_AT_ONCE.isExceededBy(items.count)) return { value, eventBytes: 0 };
   const made = yield* loadLeaves(items, dotOf(place.actor, 0));
   return { value: { ...(value as CollectionValue), items: made }, eventBytes: made.eventBytes };
@@ -81,7 +82,7 @@ function* readPayload(argv: () => Argv, place: RestoreTarget): Work<Payload> {
 function restoredValue(c: CommandContext, place: RestoreTarget): RestoredValue {
   const { argv, client, db, keys } = c;
   // `argv` is reused while the command is suspended, so the suspended client's copy of the arguments is read.
-  const begin = () => readPayload(() => client.suspension.argv ?? argv, place);
+  const begin = () => readPayload(c, () => client.suspension.argv ?? argv, place);
   const task = { waiter: waiterOf(c), most: argv.len(3) / ITEM_BYTES, sources: [], begin };
   return runSliced(keys, { db, key: argv.str(1), slot: c.slot(1) }, task).value;
 }

@@ -19,11 +19,12 @@ import { putScore, scoreOrderOf } from '../../crdt/collections/zset.ts';
 import { type BulkItems, dotOf } from '../../crdt/core/bulk-items.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { LIST, NONE, SET, ZSET } from '../../crdt/core/kinds.ts';
+import { PLACE_BYTES } from '../../crdt/core/list-position.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
-import type { StoredKey } from '../../store/memory/stored-key.ts';
-import { RAW } from '../../store/memory/stored-key.ts';
+import { ITEM_BYTES, RAW, type StoredKey } from '../../store/memory/stored-key.ts';
 import { replaceCollection } from '../../store/write/collections.ts';
+import { checkResult } from '../../store/write/key-size-limit.ts';
 import { ranksOf } from '../collections/zsets.ts';
 import { deleteKey, integer, workOutOf } from '../core/args.ts';
 import { type CommandContext, family, type Handler, type KeySpec, keyAt } from '../core/command.ts';
@@ -162,7 +163,7 @@ const SORTED = [LIST, SET, ZSET];
 /** Returns the elements in the collection's own order. With DESC they are reversed here if no sorting follows. */
 function* elementsOf(items: Items, type: number, options: Options, isScripted: boolean): Work<Texts> {
   const { unsorted, descending, store } = options;
-  const elements = new Texts(items.size);
+  const elements = new Texts(items.size, items.leafBytes);
   const { w } = elements;
   const add = ({ field, data }: Item) => {
     const start = w.pos;
@@ -193,16 +194,21 @@ function* resultOf(c: CommandContext, elements: Texts, options: Options): Work<S
 }
 
 /**
- * Builds the items of a list from the result.
+ * Builds the items of a list from the result, unless that is too large to store.
  * @param timestamp the timestamp of the write's event, or another unique timestamp
  */
-function* listOf({ count, at }: SortResult, actor: number, timestamp: number): Work<BulkItems> {
-  const list = new ListWriter(actor, timestamp);
+function* listOf({ keys }: CommandContext, { count, at }: SortResult, timestamp: number): Work<BulkItems> {
+  let bytes = 0;
+  yield* inSlices(count, (from, to) => {
+    for (let i = from; i < to; i++) checkResult(keys, LIST, i + 1, (bytes += PLACE_BYTES + (at(i)?.length ?? 0)));
+  });
+  const list = new ListWriter(keys.actor, timestamp);
+  list.w.ensure(bytes + count * ITEM_BYTES);
   yield* inSlices(count, (from, to) => {
     for (let i = from; i < to; i++) list.add(at(i) ?? '');
   });
   const items = list.toBulk();
-  return COPY_AT_ONCE.isExceededBy(count) ? yield* loadLeaves(items, dotOf(actor, 0)) : items;
+  return COPY_AT_ONCE.isExceededBy(count) ? yield* loadLeaves(items, dotOf(keys.actor, 0)) : items;
 }
 
 /**
@@ -275,7 +281,7 @@ function sort(reads: boolean): Handler {
     const old = keys.peekForWrite(c.db, argv.str(options.store), c.slot(options.store));
     const to = keys.clock.next();
     const make = function* () {
-      return yield* listOf(yield* find(), keys.actor, to);
+      return yield* listOf(c, yield* find(), to);
     };
     const list = isAhead ? workOutOf(c, 1, items, make) : atOnce(make());
     storeList(c, options.store, old, list, to);

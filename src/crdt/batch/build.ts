@@ -6,7 +6,6 @@
 
 import { ByteReader } from '../../base/bytes.ts';
 import { AHEAD_ITEMS } from '../../base/limits.ts';
-import { pushAll } from '../../base/lists.ts';
 import type { Work } from '../../base/time-slices.ts';
 import { LEAF_BYTES } from '../btree/leaf-buffers.ts';
 import { type BulkItems, ItemOffsets } from '../core/bulk-items.ts';
@@ -27,7 +26,7 @@ export function* buildLeaves(
   gather: () => MemberWriter,
   dot: Buffer,
 ): Work<BulkItems> {
-  const pieces: CopiedLeaf[] = [];
+  const parts: Buffer[] = [];
   for (;;) {
     const members = gather();
     resumeCursors(sets);
@@ -36,14 +35,14 @@ export function* buildLeaves(
       members.add(leaf, score);
       return --left > 0;
     });
-    for (const part of members.toBulk().parts) pushAll(pieces, cutIntoLeaves(Buffer.from(part), dot));
-    if (left > 0) return bulkOf(pieces);
+    for (const part of members.toBulk().parts) parts.push(Buffer.from(part));
+    if (left > 0) return yield* loadLeaves({ parts }, dot);
     yield;
   }
 }
 
 /** Builds leaves, in time slices, from items that are already encoded in `bulk`. */
-export function* loadLeaves(bulk: BulkItems, dot: Buffer): Work<BulkItems> {
+export function* loadLeaves(bulk: Pick<BulkItems, 'parts'>, dot: Buffer): Work<BulkItems> {
   const pieces: CopiedLeaf[] = [];
   let next = AHEAD_ITEMS.value;
   let count = 0;

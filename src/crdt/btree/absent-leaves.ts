@@ -11,6 +11,8 @@ export class AbsentLeaves {
   savedBytes = 0;
   /** The average memory in bytes that a leaf takes even while it is absent: its objects and its first field. */
   heldPerLeaf = 0;
+  /** The average number of bytes that loading an absent leaf brings into memory. */
+  bytesPerLeaf = 0;
   /** True if the disk row of an absent leaf was found to be missing or corrupt. */
   isDamaged = false;
   /**
@@ -20,9 +22,4 @@ export class AbsentLeaves {
   miss: (leaves: readonly Leaf[] | null) => never = () => {
     throw new Error('a leaf of the collection is not in memory');
   };
-
-  /** The average number of bytes that loading an absent leaf brings into memory. */
-  get bytesPerLeaf(): number {
-    return this.savedBytes / Math.max(1, this.count) + this.heldPerLeaf;
-  }
 }

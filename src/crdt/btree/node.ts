@@ -21,9 +21,8 @@ export class Node {
   constructor(first: string, leaf: Leaf | null) {
     this.first = first;
     this.leaf = leaf;
-    if (leaf === null) return;
-    this.count = leaf.count;
-    leaf.bound = first;
+    if (leaf !== null) this.count = leaf.count;
+    if (leaf !== null) leaf.bound = first;
   }
 }
 

@@ -91,7 +91,7 @@ const MAX_ELEMENTS_PER_EVENT = 2 ** 24;
 
 /** Encodes the elements of a new list as items with ascending positions, for a single bulk write. */
 export class ListWriter {
-  private readonly w = new ByteWriter();
+  readonly w = new ByteWriter();
   private count = 0;
   private place = '';
   private readonly actor: number;

@@ -72,7 +72,9 @@ const CASES: Case[] = [
     error: /OOM the command needs/,
     before: [`RPUSH k:x ${LONG} ${LONG}`],
     fails: 'COPY k:x k:y',
-    arrange: noRoom,
+    arrange: ({ keys }) => {
+      keys.spareBytes = 80 * KB;
+    },
   },
   {
     entry: 'The command is too large',

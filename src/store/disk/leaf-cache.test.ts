@@ -332,6 +332,40 @@ test('a command that needs more than the load limit is refused before it has rea
     });
   }));
 
+test('the first members that unloaded leaves keep are counted, and a set stops growing when they fill the memory', async () => {
+  const scene = new Scene(1, 1);
+  const memberOf = (i: number) => String(i).padEnd(800, 'x');
+  await scene.play(async () => {
+    assert.ok(await scene.cluster.startAll());
+    const [store] = scene.stores;
+    store.setMemoryLimit(100_000);
+    store.keys.wholeKeyBytes = 100_000;
+    let count = 0;
+    for (; (await scene.ask(`SADD s ${memberOf(count)}`)) === 1; await scene.cluster.time.sleep(100))
+      assert.ok(++count < 500, 'the set has no limit');
+    assert.ok(count * 800 > 100_000, `the set is refused with ${count} members`);
+    await scene.reload();
+    assert.equal(await scene.ask('SCARD s'), count);
+    const o = store.keys.partialKeys.list()[0];
+    assert.ok(o.cost > o.state!.absent!.count * 800, `${o.cost} bytes are counted`);
+    assert.match(String(await scene.ask('SADD s new')), /OOM the key must fit/);
+    for (let i = 0; i < count - 20; i++) assert.equal(await scene.ask(`SREM s ${memberOf(i)}`), 1);
+    assert.equal(await scene.ask('SADD s new'), 1);
+  });
+});
+
+test('a payload that restores to more than a node can store at once is refused', async () => {
+  const scene = new Scene(1, 1);
+  await scene.play(async () => {
+    await scene.start();
+    const restore = "EVAL return_redis.call('restore',KEYS[2],0,redis.call('dump',KEYS[1])) 2 l copy";
+    scene.stores[0].keys.spareBytes = 200_000;
+    assert.match(String(await scene.ask(restore)), /OOM the command needs more of a key/);
+    scene.stores[0].keys.spareBytes = 500_000;
+    assert.equal(await scene.ask(restore), 'OK');
+  });
+});
+
 for (const nodes of cases([1], [3]))
   for (const seed of seeds(1, 3, 12))
     scaledTest(`a replay that reads only some leaves restores every write (${nodes} nodes, seed ${seed})`, () =>

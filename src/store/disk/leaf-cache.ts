@@ -59,13 +59,14 @@ export class LeafCache {
   /** Registers a key that was read without its leaves as partial. Call it before the key is put into memory. */
   adopt(o: StoredKey): void {
     this.keys.partialKeys.add(o, o.state!.absent!);
-    this.measure(o, leavesOf(o));
+    this.measure(o, o.state!.absent!, leavesOf(o));
   }
 
-  private measure({ state }: StoredKey, leaves: readonly Leaf[]): void {
+  private measure({ state }: StoredKey, absent: AbsentLeaves, leaves: readonly Leaf[]): void {
     const held = leaves.reduce((sum, leaf) => sum + LEAF_OBJECT_BYTES + leaf.heldFieldBytes, 0);
-    state!.absent!.heldPerLeaf = held / leaves.length;
-    state!.absent!.savedBytes = indexedBytes(state!) - leaves.reduce((sum, leaf) => sum + leaf.buffer.length, held);
+    absent.savedBytes = indexedBytes(state!) - leaves.reduce((sum, leaf) => sum + leaf.buffer.length, held);
+    absent.heldPerLeaf = held / leaves.length;
+    absent.bytesPerLeaf = absent.savedBytes / absent.count + absent.heldPerLeaf;
   }
 
   // ------------------------------------------------------------------ reading
@@ -201,7 +202,7 @@ export class LeafCache {
       state.setAbsent(absent);
       this.keys.partialKeys.add(o, absent);
     }
-    this.measure(o, leaves);
+    this.measure(o, absent, leaves);
     this.keys.accounts.updateBytes(o);
     return true;
   }

@@ -119,6 +119,8 @@ export class Keyspace {
    * The memory in bytes for a key that can't be used by parts. `store/write/key-size-limit` derives its limits from it.
    */
   wholeKeyBytes = Number.MAX_SAFE_INTEGER;
+  /** The memory in bytes beyond what the program itself needs. It limits copies and stored results (`checkResult`). */
+  spareBytes = Number.MAX_SAFE_INTEGER;
   /**
    * The journal records of local writes that `cluster/replication/replicator` has not sent yet. Null on a single node.
    */

@@ -62,7 +62,7 @@ import { ArgvItems, FieldItems } from './changed-items.ts';
 import { overwriteWithItems, refOf, settleHead } from './collections.ts';
 import { isEarlyFieldDeadline } from './early-deadlines.ts';
 import { FieldDeadlineChanges } from './field-deadline-changes.ts';
-import { exceedsShare, GROWING_SHARE, hasTooManyLeaves, isUsedWhole } from './key-size-limit.ts';
+import { checkResult, exceedsShare, GROWING_SHARE, isBoundToMemory } from './key-size-limit.ts';
 import { entriesBesideOrphans } from './orphans.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
@@ -417,7 +417,7 @@ export class CollectionChange implements KeyPlace {
   }
 
   /**
-   * Collects the members that `run` produces, for a set that replaces the key's value, as in SUNIONSTORE.
+   * Collects the members that `run` produces to replace the key's value, as in SUNIONSTORE. Checks their size.
    * @param most An upper bound on the number of members. A large result is built in slices, between which other
    *   clients' commands run.
    * @param waiter The client that waits for the command. Null if the command can't be run again, which rules out
@@ -425,6 +425,12 @@ export class CollectionChange implements KeyPlace {
    */
   buildMembers(sets: readonly MemberCursor[], most: number, run: MemberSource, waiter: Waiter | null): BulkItems {
     const { keys, db, key, slot } = this;
+    let [count, bytes] = [0, 0];
+    const checked: MemberSource = (add) =>
+      run((leaf, score) => {
+        checkResult(keys, this.type, ++count, (bytes += leaf.fieldEnd - leaf.fieldAt));
+        return add(leaf, score);
+      });
     if (waiter !== null && COPY_AT_ONCE.isExceededBy(most)) {
       // In a cluster the old members are an input too, because replacing a member must record its increments.
       const all = keys.isSoleMember ? sets : [...sets, new MemberCursor(this.oldItems)];
@@ -435,12 +441,12 @@ export class CollectionChange implements KeyPlace {
           waiter,
           most,
           sources: all.map(({ items }) => items),
-          begin: () => buildLeaves(sets, run, () => this.memberWriter(), dotOf(keys.actor, 0)),
+          begin: () => buildLeaves(sets, checked, () => this.memberWriter(), dotOf(keys.actor, 0)),
         },
       );
     }
     const members = this.memberWriter();
-    run((leaf, score) => members.add(leaf, score));
+    checked((leaf, score) => members.add(leaf, score));
     return members.toBulk();
   }
 
@@ -674,9 +680,8 @@ export class CollectionChange implements KeyPlace {
   }
 
   private isFull(makesWhole = this.fieldDeadlines !== null): boolean {
-    const { keys, o, state } = this;
-    if (state === null || !exceedsShare(keys, o!, this.maxShare)) return false;
-    return makesWhole || hasTooManyLeaves(keys, state) || isUsedWhole(keys, o!);
+    const { keys, o } = this;
+    return this.state !== null && exceedsShare(keys, o!, this.maxShare) && (makesWhole || isBoundToMemory(keys, o!));
   }
 
   /** Returns by about how many bytes the pending changes make the collection larger. */

@@ -3,7 +3,7 @@
  * its expiry time, which the code calls its *deadline*. Changes to single items go through `collection-change.ts`.
  */
 
-import { keyTooLarge, WRONG_TYPE } from '../../base/errors.ts';
+import { WRONG_TYPE } from '../../base/errors.ts';
 import { COPY_AT_ONCE, COPY_PASSES, EXPIRE_ROUND_FIELDS } from '../../base/limits.ts';
 import { pushAll } from '../../base/lists.ts';
 import { Context } from '../../causality/context.ts';
@@ -34,7 +34,7 @@ import { writerOf } from '../keyspace/item-records.ts';
 import { NOT_PACKED } from '../memory/slab.ts';
 import { RAW, type StoredKey } from '../memory/stored-key.ts';
 import { type ItemIncrement, makerLookupOf, type UndoRecord } from '../memory/undo-log.ts';
-import { COPYING_SHARE, exceedsShare } from './key-size-limit.ts';
+import { checkResult } from './key-size-limit.ts';
 import { keepLate, lateSetsOf } from './late-entries.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
@@ -353,11 +353,10 @@ export function copyCollection(
   target: StoredKey,
   mayWait: boolean,
 ): void {
-  // The source, the copy and its journal record are in memory together.
-  if (exceedsShare(keys, source, COPYING_SHARE)) throw keyTooLarge(keys.wholeKeyBytes * COPYING_SHARE);
   const { type, key, slot } = source;
   const deadline = deadlineOf(source);
   const state = source.state!;
+  checkResult(keys, type, state.count, state.bytes);
   const items = state.itemsOf(type)!;
   const copying =
     unfinishedCopies.get(items) ?? new SlicedCopy(items, keys.actor, COLLECTIONS[type].copiedContent ?? null);

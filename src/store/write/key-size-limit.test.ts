@@ -141,3 +141,45 @@ test('the edits of a string are limited in bytes until they can be folded, but A
   for (const event of side.made) replica.receive(event);
   assert.equal(replica.run('GET k'), '9'.repeat(2000));
 });
+
+/** Commands that store all of the list `l`, the set `s` or the sorted set `z` in the key `d`. */
+const STORES = [
+  ...['l', 's', 'z'].flatMap((key) => [`COPY ${key} d REPLACE`, `SORT ${key} BY nosort STORE d`]),
+  ...['SUNIONSTORE d s', 'SINTERSTORE d s s', 'SDIFFSTORE d s none'],
+  ...['ZUNIONSTORE d 1 z', 'ZINTERSTORE d 2 z z', 'ZDIFFSTORE d 1 z', 'ZRANGESTORE d z 0 -1'],
+  ...['', ' COUNT 999'].map((count) => `GEOSEARCHSTORE d z FROMLONLAT 1 1 BYRADIUS 9 km${count}`),
+  'RENAME l d',
+];
+
+async function filledSide(sole: boolean): Promise<Side> {
+  const side = await Side.open(1, new VirtualTime(), sole);
+  for (let i = 0; i < 200; i++)
+    for (const command of ['RPUSH l', 'SADD s', 'GEOADD z 1 1']) side.run(`${command} ${TEXT}${i}`);
+  side.run('SET d old');
+  return side;
+}
+
+test('a copy or a result that is too large is refused before anything is written', async () => {
+  for (const sole of [true, false]) {
+    const side = await filledSide(sole);
+    const events = side.made.length;
+    side.store.keys.spareBytes = 100_000;
+    for (const line of STORES) assert.match(String(side.run(line)), /^OOM the command needs more of a key/, line);
+    assert.deepEqual([side.made.length, side.run('GET d')], [events, 'old']);
+    for (const line of ['SORT l BY nosort LIMIT 0 9 STORE d', 'ZRANGESTORE d z 0 8']) assert.equal(side.run(line), 9);
+    side.store.keys.spareBytes = 250_000;
+    for (const line of STORES) assert.match(String(side.run(line)), /^(1|200|OK)$/, line);
+  }
+});
+
+test('a node with peers stores less at once than a single node, but takes what a peer has stored', async () => {
+  const [single, member] = [await filledSide(true), await filledSide(false)];
+  single.store.keys.spareBytes = member.store.keys.spareBytes = 160_000;
+  assert.equal(single.run('COPY l copy'), 1);
+  assert.match(String(member.run('COPY l copy')), /^OOM/);
+  const peer = await Side.open(2, new VirtualTime());
+  peer.run(`RPUSH other ${TEXT.repeat(600)}`);
+  peer.run('COPY other copy');
+  for (const event of peer.made) member.receive(event);
+  assert.equal(member.run('LLEN copy'), 1);
+});
