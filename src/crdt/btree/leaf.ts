@@ -85,7 +85,7 @@ export class Leaf {
   isOfOrder = false;
   /** The collection's tracker of unloaded leaves while this leaf's bytes are on disk only; otherwise null. */
   absentFrom: AbsentLeaves | null = null;
-  private absentFirst = '';
+  absentFirst = '';
   /** The lower bound that the leaf's node holds. It usually equals the first field, and then both share one string. */
   bound = '';
   /** True if the leaf was read since the last eviction pass of `store/disk/leaf-cache`. */
@@ -213,11 +213,6 @@ export class Leaf {
     this.parse(this.startOf(0));
     const first = textOf(this.bytes, this.fieldAt, this.fieldEnd);
     return first === this.bound ? this.bound : first;
-  }
-
-  /** The bytes of the fields that are held as strings, and that stay in memory while the leaf is on disk only. */
-  get heldFieldBytes(): number {
-    return this.bound.length + (this.absentFirst === this.bound ? 0 : this.absentFirst.length);
   }
 
   /** Compares the field of record `i` with buf[start, end). The result is negative if the record sorts first. */

@@ -63,7 +63,8 @@ export class LeafCache {
   }
 
   private measure({ state }: StoredKey, absent: AbsentLeaves, leaves: readonly Leaf[]): void {
-    const held = leaves.reduce((sum, leaf) => sum + LEAF_OBJECT_BYTES + leaf.heldFieldBytes, 0);
+    let held = leaves.length * LEAF_OBJECT_BYTES;
+    for (const { bound, absentFirst: first } of leaves) held += bound.length + (first === bound ? 0 : first.length);
     absent.savedBytes = indexedBytes(state!) - leaves.reduce((sum, leaf) => sum + leaf.buffer.length, held);
     absent.heldPerLeaf = held / leaves.length;
     absent.bytesPerLeaf = absent.savedBytes / absent.count + absent.heldPerLeaf;

@@ -7,6 +7,7 @@
  */
 
 import { keyTooLarge } from '../../base/errors.ts';
+import { MAX_COMMAND_BYTES } from '../../base/limits.ts';
 import { hasGroupItems } from '../../crdt/collections/stream-groups.ts';
 import { DOCUMENT, LIST, STREAM } from '../../crdt/core/kinds.ts';
 import { fadedRecords } from '../keyspace/item-records.ts';
@@ -39,9 +40,8 @@ export function exceedsShare(keys: Keyspace, { cost, state }: StoredKey, share: 
 
 /** Throws if a copy or a result of `count` items, whose fields and data have `bytes` bytes, is too large to store. */
 export function checkResult(keys: Keyspace, type: number, count: number, bytes: number): void {
-  const copies =
-    (type === LIST || type === STREAM ? COPIES.full : COPIES.split) + (keys.isSoleMember ? 0 : COPIES.sent);
-  const most = keys.spareBytes / copies;
+  const copies = type === LIST || type === STREAM ? COPIES.full : COPIES.split;
+  const most = Math.min(MAX_COMMAND_BYTES, keys.spareBytes / (keys.isSoleMember ? copies : copies + COPIES.sent));
   if (bytes + count * ITEM_BYTES > most) throw keyTooLarge(most);
 }
 
