@@ -284,14 +284,16 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
       title: 'The key is too large for memory',
       quotes: [errors.KEY_IS_FULL],
       advice: `Some keys can only be used while they are wholly in memory, such as a stream with consumer groups, a hash
-        with TTLs of fields, and a JSON document. Their size is [limited](LIMITS.md#memory-that-cant-move-to-disk). Reads
-        and removals still work. \`XGROUP DELCONSUMER\` removes a consumer that is no longer used.`,
+        with TTLs of fields, and a JSON document. Their size is [limited](LIMITS.md#memory-that-cant-move-to-disk), and
+        so is the index that any other collection keeps in memory. Reads and removals still work.
+        \`XGROUP DELCONSUMER\` removes a consumer that is no longer used.`,
     },
     {
       title: 'The command needs too much of a key',
       quotes: [errors.keyTooLarge(SOME_BYTES)],
       advice: `The collection is larger than the [load limit](LIMITS.md#limits-that-depend-on-memory), and the command
-        needs all or too much of it at once. Commands such as \`HSCAN\`, \`HDEL\` and \`LTRIM\` work on a part at a time.`,
+        needs all or too much of it at once. Commands such as \`HSCAN\`, \`HDEL\` and \`LTRIM\` work on a part at a time.
+        A command that copies or stores a whole collection gets this error beyond the copy limit, on the same page.`,
     },
     {
       title: 'The quorum is larger than the cluster',

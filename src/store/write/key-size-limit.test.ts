@@ -167,7 +167,7 @@ test('a copy or a result that is too large is refused before anything is written
     for (const line of STORES) assert.match(String(side.run(line)), /^OOM the command needs more of a key/, line);
     assert.deepEqual([side.made.length, side.run('GET d')], [events, 'old']);
     for (const line of ['SORT l BY nosort LIMIT 0 9 STORE d', 'ZRANGESTORE d z 0 8']) assert.equal(side.run(line), 9);
-    side.store.keys.spareBytes = 250_000;
+    side.store.keys.spareBytes = 400_000;
     for (const line of STORES) assert.match(String(side.run(line)), /^(1|200|OK)$/, line);
   }
 });

@@ -22,14 +22,14 @@ export const GROWING_SHARE = 1 / 2;
  */
 export const DELIVERING_SHARE = 3 / 4;
 /** The share that the absent leaves of any collection may hold, which leaves room for the leaves that are in use. */
-const ABSENT_SHARE = 3 / 4;
+const ABSENT_SHARE = 2 / 3;
 /** The share for a command that removes something, and is therefore never refused, even if it adds a note of that. */
 export const UNLIMITED = Number.POSITIVE_INFINITY;
 /**
  * The measured multiple of its size that storing a collection takes, with its source and journal record. Lists and
  * streams have `full` leaves, and other types have `split` ones. A node with peers also holds what it has `sent`.
  */
-const COPIES = { full: 4, split: 5.5, sent: 2.5 };
+const COPIES = { full: 4, split: 6.5, sent: 5 };
 
 /**
  * Returns true if the key would take more than this share of `Keyspace.wholeKeyBytes` with all of its leaves loaded.
