@@ -68,8 +68,8 @@ const cannotBeStaged = (error: Error) =>
 
 function isSurelyTaken(value: Buffer): boolean {
   if (value.length <= SURELY_TAKEN_COMPRESSED_BYTES) return true;
-  const mayBeCompressed = value[0] === RDB.string ? value[1] === COMPRESSED : value.includes(COMPRESSED);
-  return value.length <= SURELY_TAKEN_BYTES && !mayBeCompressed;
+  // The short items of a collection take many times their bytes when they are stored.
+  return value.length <= SURELY_TAKEN_BYTES && value[0] === RDB.string && value[1] !== COMPRESSED;
 }
 
 /** Writes to one target server, and counts what was written and what has failed. */
