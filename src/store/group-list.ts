@@ -8,7 +8,7 @@
  */
 import { breaks } from '../base/planted-bugs.ts';
 import type { Engine } from '../ports/engine.ts';
-import { KeyGroups } from '../ring/key-groups.ts';
+import { KeyGroups, NO_GROUPS } from '../ring/key-groups.ts';
 import { parseMeta } from './identity.ts';
 
 const META = 'group-list';
@@ -60,30 +60,28 @@ export function saveGroupList(engine: Engine, list: GroupList): Promise<void> {
   return engine.setMeta(META, Buffer.from(text.replace(/[\x80-\uffff]/g, escaped)));
 }
 
-export async function readGroupList(engine: Engine): Promise<GroupList | null> {
+/** Returns the stored list if the node's rows must have some group, and otherwise null. */
+export async function listOfGroupedRows(engine: Engine): Promise<string | null> {
   const bytes = await engine.getMeta(META);
-  return bytes && parseMeta<GroupList>(META, bytes);
-}
-
-/** Returns true if, according to what the node has stored, its rows may be placed by the list `placed`. */
-export function allows({ list, vote, other }: GroupList, placed: KeyGroups): boolean {
-  return [list, vote?.to, other].includes(placed.stored);
+  const found = bytes === null ? null : parseMeta<GroupList>(META, bytes);
+  return found === null || [found.list, found.vote?.to, found.other].includes(NO_GROUPS.stored) ? null : found.list;
 }
 
 /**
- * Stores what the directive changes about the list that was `found` at a start. Resolves with the stored list, and with
- * the list that the rows must have before the node serves.
+ * Reads the stored list at a start, and stores what the directive changes about it. Resolves with the stored list, and
+ * with the list that the rows must have before the node serves.
  * @param placed the list that the rows have
  * @param configured the list that the directive gives; undefined for a tool that only reads the files
  */
 export async function openGroupList(
   engine: Engine,
-  found: GroupList | null,
   placed: KeyGroups,
   configured: KeyGroups | undefined,
 ): Promise<{ stored: GroupList; wanted: KeyGroups }> {
+  const bytes = await engine.getMeta(META);
+  const found = bytes === null ? null : parseMeta<GroupList>(META, bytes);
   // Rows with an unknown list were moved by 0.6.0, which knows only the directive.
-  const isValid = found !== null && allows(found, placed);
+  const isValid = found !== null && [found.list, found.vote?.to, found.other].includes(placed.stored);
   const before = isValid ? found : foundedWith(placed);
   if (configured === undefined || before.vote !== null) return { stored: before, wanted: placed };
   const agreed = KeyGroups.ofStored(before.list);

@@ -19,13 +19,13 @@ import { tunable } from '../base/tunable.ts';
 import { NONE } from '../crdt/core/kinds.ts';
 import type { Timers } from '../ports/clock.ts';
 import type { Engine, RowName } from '../ports/engine.ts';
-import { KeyGroups, NO_GROUPS } from '../ring/key-groups.ts';
+import { KeyGroups } from '../ring/key-groups.ts';
 import { KeyMove } from '../ring/key-move.ts';
 import { firstPositionOfSlot, POSITIONS, positionOf, slotOfPosition } from '../ring/position.ts';
 import { readPage } from './disk/pages.ts';
 import type { RowsMeta } from './disk/rows.ts';
 import { decodeRow, readOutline } from './disk/rows.ts';
-import { allows, type GroupList } from './group-list.ts';
+import { listOfGroupedRows } from './group-list.ts';
 import type { Database, KeyPlace } from './keyspace/database.ts';
 import { CHECKPOINTING, DIRTY, type StoredKey } from './memory/stored-key.ts';
 import type { Store } from './store.ts';
@@ -51,10 +51,11 @@ export async function placementOfRows(engine: Pick<Engine, 'getMeta'>): Promise<
 /**
  * Gives a data file that has replaced a lost one the list that the node had. Otherwise that list would look outdated.
  */
-export async function placeReplacedRows(engine: Engine, found: GroupList): Promise<void> {
-  if (allows(found, NO_GROUPS) || (await engine.getMeta(META)) !== null || !(await engine.isEmpty())) return;
+export async function placeReplacedRows(engine: Engine): Promise<void> {
+  const list = await listOfGroupedRows(engine);
+  if (list === null || (await engine.getMeta(META)) !== null || !(await engine.isEmpty())) return;
   await engine.beginRows();
-  await engine.commitRows({ [META]: Buffer.from(found.list) });
+  await engine.commitRows({ [META]: Buffer.from(list) });
 }
 
 /** Yields the names of the rows in the slots that keys may leave. `isLast` marks the last page of a range of slots. */

@@ -39,7 +39,7 @@ import { Replay } from './disk/replay.ts';
 import type { RowsMeta } from './disk/rows.ts';
 import { Slicer } from './disk/slicer.ts';
 import { Expiry } from './expiry.ts';
-import { type GroupList, openGroupList, readGroupList } from './group-list.ts';
+import { type GroupList, openGroupList } from './group-list.ts';
 import { type Identity, noteNewGroups, openIdentity, parseMeta, saveIdentity } from './identity.ts';
 import { Journal } from './journal/journal.ts';
 import type { Database, KeyPlace } from './keyspace/database.ts';
@@ -212,10 +212,9 @@ export class Store {
     await engine.open();
     await options.checkData?.();
     await engine.setSync(options.sync);
-    const found = await readGroupList(engine);
-    if (found !== null && options.groups !== undefined) await placeReplacedRows(engine, found);
+    if (options.groups !== undefined) await placeReplacedRows(engine);
     const placement = await placementOfRows(engine);
-    const { stored: groupList, wanted: groups } = await openGroupList(engine, found, placement.to, options.groups);
+    const { stored: groupList, wanted: groups } = await openGroupList(engine, placement.to, options.groups);
     // A new list is recorded first, because nothing else reveals it once the rows have moved.
     if (groups.text !== placement.to.text) await noteNewGroups(engine);
     const { identity, lastActor } = await openIdentity(
