@@ -39,6 +39,11 @@ const PART_ADDITIONS = tunable('key-part-additions', 512, 2);
 const PLAN_BYTES = tunable('key-part-plan-bytes', 16 * 1024 * 1024, 512);
 /** The memory for an entry's name beside its field, in bytes. */
 const REF_BYTES = 100;
+/**
+ * The share of an entry's data that counts towards a list. A list carries no data, but its receiver must read the whole
+ * range from disk before the frame times out. Otherwise the transfer would begin again for ever.
+ */
+const DATA_SHARE = 1 / 16;
 /** The receiver waits at most this many ms for an overloaded store, before each page of removals. */
 const OVERLOAD_MS = 2000;
 
@@ -135,7 +140,7 @@ export async function* partsFor(
     let [from, refs, bytes] = ['', [] as EntryRef[], 0];
     for await (const { entries, next } of pagesOf(store, place, '', '', expectAll)) {
       for (const { field, actor, hlc } of entries) refs.push({ field, actor, hlc });
-      bytes += entries.reduce((sum, { field }) => sum + REF_BYTES + field.length, 0);
+      bytes += entries.reduce((sum, { field, data }) => sum + REF_BYTES + field.length + data.length * DATA_SHARE, 0);
       if (next !== '' && !PART_BYTES.isReachedBy(bytes)) continue;
       yield committed({ unseen, all, from, to: next, refs });
       [from, refs, bytes] = [next, [], 0];

@@ -44,6 +44,8 @@ class Scene {
   readonly leavesRead = [0, 0, 0];
   /** Is asked before each commit of rows. */
   failsCheckpoint = () => false;
+  /** How long the disks take for each row of entries that they read, in ms. */
+  rowMs = 0;
 
   constructor(seed: number, nodes: number, beside?: Scene) {
     this.cluster = new SimCluster({
@@ -55,6 +57,7 @@ class Scene {
         engine.entries = async (...args) => {
           const rows = await entries(...args);
           this.leavesRead[index] += rows.filter(isLeafRow).length;
+          if (this.rowMs > 0) await this.cluster.time.sleep(rows.length * this.rowMs);
           return rows;
         };
         engine.commitRows = (meta) =>
@@ -451,6 +454,35 @@ for (const seed of seeds(1, 4, 40))
       assert.deepEqual(cluster.problems, []);
     }),
   );
+
+longTest('a repair in parts ends although reading the whole collection takes longer than a frame may', () =>
+  withLimits({ ...IN_PARTS, 'key-part-bytes': 32_768 }, async () => {
+    const scene = new Scene(1, 2);
+    const { cluster } = scene;
+    const [a, b] = cluster.machines;
+    await scene.play(async () => {
+      assert.ok(await cluster.startAll());
+      for (let i = 0; i < 200; i++) await scene.ask(`HSET big f${i} ${'x'.repeat(20_000)}`);
+      await scene.reload();
+      cluster.kill(b);
+      await cluster.time.sleep(3000);
+      await scene.askAll(['HSET big last 1', 'HDEL big f7']);
+      // The restart loses the events that `b` lacks.
+      await a.server!.store.reload();
+      cluster.kill(a);
+      scene.rowMs = 50;
+      // Leaves do not stay in memory, as if the collection were larger than it.
+      for (const machine of [a, b]) machine.directives = [['maxmemory', '1mb']];
+      await Promise.all([cluster.start(a), cluster.start(b)]);
+      await cluster.time.sleep(120_000);
+      const [one, other] = scene.stores.map((store) =>
+        headOf(store.keys, store.placeOf(store.keys.databases[0], 'big'))?.contextHash(),
+      );
+      assert.ok(one !== undefined);
+      assert.equal(other, one);
+    });
+  }),
+);
 
 // The replay applies all records before a flush first, so it meets the key twice.
 for (const later of ['HSET h f300 b', 'HEXPIRE h 9999 FIELDS 1 f300'])
