@@ -38,7 +38,7 @@ const CROWDED_SHARE = 2 / 3;
 const CROWDED_SURPLUS_SHARE = 1 / 32;
 /**
  * Huge values leave dead buffers faster than a collection beside the commands frees them. So a crowded process blocks
- * for its collection if its objects take at most this many bytes, which keeps the pause near a tenth of a second.
+ * for its collection if its objects take at most this many bytes, because the pause grows with the objects.
  */
 const FEW_OBJECTS_BYTES = 64 * 1024 * 1024;
 

@@ -235,6 +235,7 @@ function body(c: CommandContext): void {
   }
   out.array(parts.length);
   // The queued commands fit into the command limit, so only a command that copies or finds data can write much more.
+  // `RunMemory.check` limits the large values that short commands such as SETBIT make.
   const mayWriteMore = ([, part]: [number, Argv]) => {
     const spec = c.table.resolve(part)?.spec;
     const copies = (spec?.keys?.length ?? 0) > 1;

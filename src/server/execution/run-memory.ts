@@ -1,7 +1,8 @@
 /**
  * Limits what one run of a script or transaction writes and publishes, because all of that stays in memory until the
  * run ends. The data counts against the command limit. Each write and message also takes objects on the heap, which
- * outweigh the data of small ones, and count against the memory for such objects.
+ * outweigh the data of small ones, and count against the memory for such objects. So do the values that the
+ * writes make.
  */
 import { writesTooMuch } from '../../base/errors.ts';
 import { Abort, type CommandContext } from '../../commands/core/command.ts';
