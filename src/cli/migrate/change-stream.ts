@@ -203,7 +203,7 @@ export class ChangeStream {
   private async moveBack(): Promise<void> {
     const { targetWriter, source } = this;
     try {
-      await targetWriter.ttlShift.moveBack(this.target, (key) => isOf(source, key));
+      await targetWriter.ttlShift.moveBack(this.target, (key) => isOf(source, key), targetWriter.pipeline);
     } catch (error) {
       targetWriter.reportFailure('some TTLs are too long; import again with --replace', (error as Error).message);
     }

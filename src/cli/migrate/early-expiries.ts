@@ -120,6 +120,19 @@ export class EarlyExpiries {
     return this.swapped.get(db) ?? db;
   }
 
+  /** Moves the deadlines and the suspects with their keys. A wrong key must be read again in its new database. */
+  private noteSwap(a: number, b: number): void {
+    const shelfOfA = this.shelf(a);
+    this.swapped.set(a, this.shelf(b)).set(b, shelfOfA);
+    const wrong = [...this.wrong.values()].map(({ db, key }) => ({ db, key, deadline: 0 }));
+    const moving = [...this.suspects.values(), ...wrong].filter(({ db }) => db === a || db === b);
+    for (const suspect of moving) this.suspects.delete(idOf(suspect));
+    for (const suspect of moving) {
+      suspect.db = suspect.db === a ? b : a;
+      this.suspects.set(idOf(suspect), suspect);
+    }
+  }
+
   /** Records the deadlines of a key that is written whole. */
   noteKey({ db, key, deadline, value, version }: SnapshotKey): void {
     this.deadlines.set(this.shelf(db), key, deadline);
@@ -167,11 +180,7 @@ export class EarlyExpiries {
    */
   noteCommand(db: number, args: string[], offset: number, mayHaveExpired: boolean): string[] {
     const name = args[0].toLowerCase();
-    if (name === 'swapdb') {
-      const [a, b] = [Number(args[1]), Number(args[2])];
-      const shelfOfA = this.shelf(a);
-      this.swapped.set(a, this.shelf(b)).set(b, shelfOfA);
-    }
+    if (name === 'swapdb') this.noteSwap(Number(args[1]), Number(args[2]));
     this.mayHaveMissedRemovals ||= name.startsWith('flush');
     const places = placesOf(this.table, db, args);
     const given = Number(args[deadlineIn(name, args)]) || 0;

@@ -471,7 +471,7 @@ export class TargetWriter {
     }
     const known = forClients(args);
     if (known === null) return [];
-    const changes: Change[] = [[this.ttlShift.command(known), this.failureReporter(args)]];
+    const changes = this.ttlShift.commands(known).map((one): Change => [one, this.failureReporter(args)]);
     const message = messageIn(args);
     if (message === null) return changes;
     const lost = (why: string) => omissions.noteProducers(db, key, why);
@@ -498,7 +498,7 @@ export class TargetWriter {
   async endPast(): Promise<void> {
     this.ttlShift.end();
     await this.pipeline.idle();
-    await this.ttlShift.moveBack(this.pipeline.node, () => true);
+    await this.ttlShift.moveBack(this.pipeline.node, () => true, this.pipeline);
   }
 
   summary(): Record<string, number> {

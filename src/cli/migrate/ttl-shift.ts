@@ -8,6 +8,7 @@
  */
 import type { ToolConnection } from '../client/connection.ts';
 import { KeyReader } from './key-reader.ts';
+import type { Pipeline } from './pipeline.ts';
 
 /** The shift leads to years that nobody chooses for a TTL, and in which a hash field's TTL may still end. */
 export const SHIFT_MS = 2100 * 365 * 86_400_000;
@@ -25,16 +26,14 @@ local key = KEYS[1]
 local function ofField(field) return redis.call('HPEXPIRETIME', key, 'FIELDS', 1, field)[1] end`;
 
 const MOVE_BACK = `${REAL}
-local moved = 0
 if ARGV[2] == 'true' and redis.call('TYPE', key).ok == 'hash' then
   for _, field in ipairs(redis.call('HKEYS', key)) do
     local at = ofField(field)
-    if real(at) ~= at then moved = 1 redis.call('HPEXPIREAT', key, real(at), 'FIELDS', 1, field) end
+    if real(at) ~= at then redis.call('HPEXPIREAT', key, real(at), 'FIELDS', 1, field) end
   end
 end
 local at = redis.call('PEXPIRETIME', key)
-if real(at) ~= at then moved = 1 redis.call('PEXPIREAT', key, real(at)) end
-return moved`;
+if real(at) ~= at then redis.call('PEXPIREAT', key, real(at)) end`;
 
 /** The script that replaces `HPEXPIREAT` with `GT` or `LT`, which must compare the real deadlines. */
 const COMPARE_FIELDS = `${REAL}
@@ -77,8 +76,8 @@ export class TtlShift {
   /** The highest shifted deadline, or 0 if there is none. */
   private highest = 0;
   private hasFields = false;
-  /** True if keys were renamed, copied or moved to another database, so that a scan may have missed them. */
-  private hasRenamed = false;
+  /** True if databases were swapped during the scan of `moveBack`, which may therefore have missed keys. */
+  private hasSwapped = false;
 
   get isOn(): boolean {
     return this.until > 0;
@@ -104,10 +103,17 @@ export class TtlShift {
     return deadline + SHIFT_MS;
   }
 
-  /** Returns the command to send in place of this one. */
-  command(given: string[]): string[] {
+  /** Returns the commands to send in place of this one. */
+  commands(given: string[]): string[][] {
     const name = given[0].toLowerCase();
-    this.hasRenamed ||= /^(rename|renamenx|copy|move|swapdb)$/.test(name);
+    this.hasSwapped ||= name === 'swapdb';
+    // A key gets its real deadlines before it moves, because the scan of `moveBack` may have passed its new place.
+    if (!this.isOn && this.highest > 0 && /^(rename|renamenx|copy|move)$/.test(name))
+      return [['EVAL', MOVE_BACK, '1', given[1], String(this.highest), String(this.hasFields)], given];
+    return [this.shifted(name, given)];
+  }
+
+  private shifted(name: string, given: string[]): string[] {
     const at = deadlineIn(name, given);
     if (at === 0) return given;
     const moved = this.of(Number(given[at]), name.startsWith('h'));
@@ -123,22 +129,26 @@ export class TtlShift {
    * Restores the real expiry times of the keys. All commands from before `end` must have been answered.
    * @param server a connection that nobody else uses meanwhile
    * @param isOwn returns true for the keys of this import
+   * @param replay the pipeline that goes on replaying commands
    */
-  async moveBack(server: Pick<ToolConnection, 'call'>, isOwn: (key: string) => boolean): Promise<void> {
+  async moveBack(
+    server: Pick<ToolConnection, 'call'>,
+    isOwn: (key: string) => boolean,
+    replay: Pipeline,
+  ): Promise<void> {
     if (this.highest === 0) return;
     const sha = String(await server.call('SCRIPT', 'LOAD', MOVE_BACK));
     const move = async (key: string) => {
-      if (!this.hasFields && Number(await server.call('PEXPIRETIME', key)) <= SHIFT_MS) return 0;
-      return server.call('EVALSHA', sha, '1', key, String(this.highest), String(this.hasFields));
+      if (!this.hasFields && Number(await server.call('PEXPIRETIME', key)) <= SHIFT_MS) return;
+      await server.call('EVALSHA', sha, '1', key, String(this.highest), String(this.hasFields));
     };
     const reader = new KeyReader(server);
-    let hasMoved: boolean;
     do {
-      hasMoved = this.hasRenamed = false;
+      this.hasSwapped = false;
+      await replay.answered;
       for (const db of await reader.databases())
-        for await (const names of reader.names(db))
-          if ((await Promise.all(names.filter(isOwn).map(move))).includes(1)) hasMoved = true;
-    } while (hasMoved && this.hasRenamed);
+        for await (const names of reader.names(db)) await Promise.all(names.filter(isOwn).map(move));
+    } while (this.hasSwapped);
     this.highest = 0;
     this.hasFields = false;
   }
