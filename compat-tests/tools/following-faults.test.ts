@@ -73,7 +73,8 @@ async function play(scope: Scope, { source, target, steady = source, options, li
       await sleep(random.int(1500));
       await run(50);
     }
-    tool.signal('SIGINT');
+    // A tool that has lost a server must stop by itself. A signal could hit its exit, and would replace its exit code.
+    if (expected === 0) tool.signal('SIGINT');
     const { code, output } = await tool.exited();
     assert.equal(code, expected, `in round ${round}:\n${output}`);
     if (code !== 0) continue;

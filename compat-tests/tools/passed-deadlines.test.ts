@@ -11,7 +11,7 @@ import { once } from 'node:events';
 import * as fs from 'node:fs';
 import * as net from 'node:net';
 import { join } from 'node:path';
-import { scaledTest } from '../../src/sim/effort.ts';
+import { longTest, scaledTest } from '../../src/sim/effort.ts';
 import { contents } from '../harness/contents.ts';
 import { freshDirectory } from '../harness/directories.ts';
 import type { TestNode } from '../harness/node.ts';
@@ -20,7 +20,7 @@ import { atEnd, type Scope } from '../harness/scope.ts';
 import { startNode, startRedis } from '../harness/start.ts';
 import { succeeds } from '../harness/tool-here.ts';
 import { eventually } from '../harness/waiting.ts';
-import { follow, onDisk, PROMPT, rewritten } from './support.ts';
+import { follow, interrupt, onDisk, PROMPT, rewritten } from './support.ts';
 
 /** The first deadline, which replaces each % below. All other TTLs are longer. */
 const FIRST = Date.now() + 2_000_000;
@@ -118,4 +118,22 @@ for (const { name, program, skip } of releaseCases(1))
     assert.deepEqual(await contentsOf(target), expected, 'from the folder');
     const started = await startNode(t, { directives: onDisk(directory) });
     assert.deepEqual(await contentsOf(started), expected, 'at a first start');
+  });
+
+for (const { name, program, skip } of releaseCases(1))
+  longTest(`${name}: a key with the latest possible deadline is copied in every way`, { skip }, async (t) => {
+    const [source, target] = await Promise.all([startRedis(t, { program, directives: PROMPT }), startNode(t)]);
+    const latest = 2n ** 63n - 1n;
+    await say(source, `SET k 1 PXAT ${latest}; SAVE`);
+    for (const from of [[source.url], [source.url, '--scan'], [join(source.directory, 'dump.rdb')]]) {
+      await succeeds('import', ...from, ...target.at);
+      await succeeds('compare', source.url, target.url);
+      await target.call('FLUSHALL');
+    }
+    const tool = follow(t, source, target);
+    await tool.printed('up to date');
+    // The short TTL makes the tool read the key again.
+    await say(source, `MULTI; SET again 1 PX 40; PEXPIREAT again ${latest}; EXEC`);
+    await interrupt(tool);
+    await succeeds('compare', source.url, target.url);
   });

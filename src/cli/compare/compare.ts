@@ -149,8 +149,7 @@ class Comparison {
     if (type === 'none' || deadline === null) return MISSING;
     try {
       const facts = await readFacts((...args) => server.call(...args), key, type, sizes[side], this.allowances);
-      // Gramme reduces later deadlines to this one.
-      return { type, deadline: Math.min(deadline, Number.MAX_SAFE_INTEGER), facts };
+      return { type, deadline, facts };
     } catch (error) {
       if (HAS_CHANGED.test((error as Error).message)) return null;
       throw new Error(`${keyName(key)} can't be read: ${(error as Error).message}`);

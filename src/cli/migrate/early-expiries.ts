@@ -21,7 +21,7 @@ import type { Reply, ToolConnection } from '../client/connection.ts';
 import { infoFields } from '../client/node-options.ts';
 import { valueIn } from '../redis-files/later-formats.ts';
 import { keyName } from '../redis-files/omissions.ts';
-import type { SnapshotKey } from '../redis-files/rdb-reader.ts';
+import { type SnapshotKey, safeDeadline } from '../redis-files/rdb-reader.ts';
 import { type Place, placesOf } from './command-keys.ts';
 import { KeyNumbers } from './key-numbers.ts';
 import { keepHash, unlessRenewed } from './renewed-keys.ts';
@@ -320,7 +320,7 @@ export class EarlyExpiries {
     const found = dump === null ? { value: null, version: RDB_VERSION } : valueIn(Buffer.from(String(dump), 'latin1'));
     if (refusal !== undefined || found === null)
       return this.reportUnread(key, refusal?.message ?? 'its DUMP has an unknown form');
-    const read = { db, key, deadline: Math.max(0, Number(deadline)), ...found };
+    const read = { db, key, deadline: Math.max(0, safeDeadline(Number(deadline))), ...found };
     this.readings.push({ offset: offsetIn(info), at: performance.now(), read });
     this.wrong.set(idOf(read), read);
   }

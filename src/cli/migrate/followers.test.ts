@@ -1,6 +1,8 @@
 // @isolation shared @quick
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
+import { execFile } from 'node:child_process';
+import { promisify } from 'node:util';
+import { longTest, test } from '../../sim/effort.ts';
 import { Followers } from './followers.ts';
 import type { Source } from './sources.ts';
 
@@ -20,4 +22,14 @@ test('all sources must have been heard since the last one caught up', (t) => {
   // This confirmation is old, because the changes before it have only now been copied.
   followers.onCaughtUp(a, now - 60_000);
   assert.equal(said(), 'up to date,behind a');
+});
+
+longTest('a signal just after the end leaves the tool time to print its result', async () => {
+  const program = `
+    import { Followers } from '${new URL('followers.ts', import.meta.url)}';
+    await new Followers([]).run();
+    process.kill(process.pid, 'SIGINT');
+    setImmediate(() => console.log('the result'));`;
+  const args = ['--import', 'tsx', '--input-type=module', '-e', program];
+  assert.deepEqual(await promisify(execFile)(process.execPath, args), { stdout: 'the result\n', stderr: '' });
 });

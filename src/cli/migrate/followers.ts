@@ -41,7 +41,7 @@ export class Followers {
   /** True once the operator has been told that programs may move. */
   hasBeenUpToDate = false;
   private isUpToDate = false;
-  /** The time of ^C. */
+  /** The time of ^C, or of the import's end. */
   private endsAt = Number.POSITIVE_INFINITY;
   private readonly progress = new Map<Source, Progress>();
   private readonly abort = new AbortController();
@@ -70,7 +70,9 @@ export class Followers {
       });
     const results = await Promise.all([...this.progress.keys()].map(followOne));
     clearInterval(timer);
-    for (const signal of SIGNALS) process.off(signal, onSignal);
+    // A signal that arrives now must not end the process before it has printed its result.
+    this.endsAt = performance.now();
+    for (const signal of SIGNALS) setTimeout(() => process.off(signal, onSignal), ECHO_MS).unref();
     if (incomplete.length === 0) return results as T[];
     throw new Error([this.signal.reason.message, ...incomplete].join('\n'));
   }

@@ -8,7 +8,7 @@ import { isUnknownCommand, ToolConnection } from '../client/connection.ts';
 import { type Address, CONNECT_MS, infoFields } from '../client/node-options.ts';
 import { valueIn } from '../redis-files/later-formats.ts';
 import { keyName } from '../redis-files/omissions.ts';
-import type { SnapshotKey, SnapshotPart } from '../redis-files/rdb-reader.ts';
+import { type SnapshotKey, type SnapshotPart, safeDeadline } from '../redis-files/rdb-reader.ts';
 import { countDatabases } from './databases.ts';
 import { readIndexes } from './index-reader.ts';
 import { KeyNumbers } from './key-numbers.ts';
@@ -204,7 +204,7 @@ export class KeyReader {
     if (this.tellsDeadlines) {
       try {
         const at = Number(await this.server.call('PEXPIRETIME', key));
-        return at === -2 ? null : Math.max(0, at);
+        return at === -2 ? null : Math.max(0, safeDeadline(at));
       } catch (error) {
         // Servers before Redis 7.0 lack `PEXPIRETIME`. `PTTL` is less exact, because its reply ages in transit.
         if (!isUnknownCommand(error)) throw error;
@@ -212,7 +212,7 @@ export class KeyReader {
       }
     }
     const left = Number(await this.server.call('PTTL', key));
-    return left === -2 ? null : left < 0 ? 0 : Date.now() + left;
+    return left === -2 ? null : left < 0 ? 0 : safeDeadline(Date.now() + left);
   }
 
   /** Returns those of the keys that do not exist. */

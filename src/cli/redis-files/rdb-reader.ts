@@ -60,6 +60,9 @@ const ZIPMAP = 9;
 const ARRAY = 28;
 const ARRAY_TEXTS = [0n, 3n];
 
+/** Lowers an expiry time as Gramme does. A later one may have been rounded up beyond the 64 bits that servers accept. */
+export const safeDeadline = (ms: number) => Math.min(ms, Number.MAX_SAFE_INTEGER);
+
 export interface SnapshotKey {
   db: number;
   key: string;
@@ -177,7 +180,7 @@ function readPart(r: ByteReader, version: number, templates: HashTemplates): Rdb
     case DATABASE:
       return { db: Number(readNumber(r)) };
     case DEADLINE_MS:
-      return { deadline: Number(r.buf.readBigInt64LE(r.skip(8))) };
+      return { deadline: safeDeadline(Number(r.buf.readBigInt64LE(r.skip(8)))) };
     case DEADLINE_SECONDS:
       return { deadline: r.buf.readInt32LE(r.skip(4)) * 1000 };
     case LIBRARY:
