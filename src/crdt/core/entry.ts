@@ -96,14 +96,29 @@ export function decodeEntry(r: ByteReader): Entry {
 }
 
 const scratch = ByteWriter.scratch(8192);
+/** Longer data is hashed in pieces of this many bytes, so that no copy of a whole value is made. */
+const HASHED_BYTES = 64 * 1024;
 
 /** Returns the 52-bit hash of an entry's canonical encoding (field, dot and payload). */
 export function hashEntry(e: Entry): number {
+  const { data } = e;
+  const isLong = data.length > HASHED_BYTES;
   scratch.reset();
-  encodeEntry(scratch, e);
-  const hash = hashEncoded(scratch.buf, 0, scratch.pos);
+  encodeEntry(scratch, isLong ? { ...e, data: '' } : e);
+  let crc = 0;
+  if (isLong) {
+    // The encoding ends with the length of the empty data, which the real length replaces.
+    scratch.pos--;
+    scratch.varint(data.length);
+    for (let at = 0; at < data.length; at += HASHED_BYTES) {
+      crc = crcOf(scratch.buf, 0, scratch.pos, crc);
+      scratch.reset();
+      scratch.rawStr(data.slice(at, at + HASHED_BYTES));
+    }
+  }
+  crc = crcOf(scratch.buf, 0, scratch.pos, crc);
   scratch.clear();
-  return hash;
+  return spread52(crc);
 }
 
 /** Returns the same hash as `hashEntry` for an entry that is already encoded in buf[start, end). */
