@@ -18,16 +18,7 @@ export class PrometheusMetrics implements Metrics {
   }
 
   gauges(name: string, help: string, labelNames: readonly string[], read: () => readonly Sample[]): void {
-    new Gauge({
-      name,
-      help,
-      labelNames,
-      registers: [this.registry],
-      collect() {
-        this.reset();
-        for (const { labels, value } of read()) this.set(labels, value);
-      },
-    });
+    this.register(Gauge, name, help, labelNames, read);
   }
 
   counter(name: string, help: string, read: () => number): void {
@@ -35,16 +26,20 @@ export class PrometheusMetrics implements Metrics {
   }
 
   counters(name: string, help: string, labelNames: readonly string[], read: () => readonly Sample[]): void {
-    new Counter({
-      name,
-      help,
-      labelNames,
-      registers: [this.registry],
-      collect() {
-        this.reset();
-        for (const { labels, value } of read()) this.inc(labels, value);
-      },
-    });
+    this.register(Counter, name, help, labelNames, read);
+  }
+
+  /** Adds a metric whose samples are read anew for each request. */
+  private register(
+    Kind: typeof Counter | typeof Gauge,
+    ...[name, help, labelNames, read]: Parameters<Metrics['gauges']>
+  ) {
+    const collect = () => {
+      metric.reset();
+      const put: (labels: Sample['labels'], value: number) => void = metric instanceof Gauge ? metric.set : metric.inc;
+      for (const { labels, value } of read()) put.call(metric, labels, value);
+    };
+    const metric = new Kind({ name, help, labelNames, registers: [this.registry], collect });
   }
 
   histograms(...[name, help, read]: Parameters<Metrics['histograms']>): void {
