@@ -91,7 +91,7 @@ export class Pods {
       hints.count === 0 &&
       stateTransfer.outstanding === 0 &&
       fetcher.outstanding === 0 &&
-      replicator.waitingQuorumBatches === 0 &&
+      replicator.unfinishedQuorumBatches().every((batch) => batch === replicator.openQuorumBatch) &&
       leases.outstanding === 0 &&
       repair.strayPartitions === 0 &&
       ring.movingPartitions().length === 0
