@@ -45,6 +45,24 @@ test("an append-only file is refused if one of its commands uses the target's ke
   await fails(/names database 3/, 'import', counts, '--replace', '-u', `${node.url}/3`);
 });
 
+test("--replace builds on no old key that a swap has moved, and removes none of the source's", async (t) => {
+  const node = await startNode(t);
+  const databases = await Promise.all([0, 1, 2].map((db) => node.connect({ db })));
+  const counts = 'SELECT 0; INCR n; SELECT 1; INCR n; SELECT 2; INCR n';
+  const cases = { 'SWAPDB 0 1': '6,1,1', 'SWAPDB 0 1; SWAPDB 1 2': '6,1,1', 'SWAPDB 1 2; SWAPDB 0 1': '1,1,6' };
+  for (const [swaps, expected] of Object.entries(cases))
+    for (const lines of [
+      `${swaps}; ${counts}`,
+      `MULTI; ${swaps}; ${counts}; EXEC`,
+      `MULTI; ${swaps}; EXEC; ${counts}`,
+    ]) {
+      await node.call('FLUSHALL');
+      await node.call('SET', 'n', 100);
+      await succeeds('import', fileOf(`SELECT 1; SET n 5; ${lines}`), '--replace', ...node.at);
+      assert.equal(String(await Promise.all(databases.map((one) => one.get('n')))), expected, lines);
+    }
+});
+
 longTest("a following import stops if the source has or changes the target's keys", { skip }, async (t) => {
   const [redis, node] = [await startRedis(t, { directives: PROMPT }), await startNode(t)];
   await node.call('SET', 'own', 'mine');

@@ -131,11 +131,7 @@ async function importFile(
         await targetWriter.change(['SELECT', '0']);
         hasBegun = true;
       }
-      let { db } = targetWriter.pipeline;
-      for (const args of own === null ? [] : commandsIn(part)) {
-        if (/^select$/i.test(args[0])) db = Number(args[1]);
-        await own!.makeWayFor(db, args, targetWriter);
-      }
+      await own?.makeWayFor(commandsIn(part), targetWriter);
       await ('command' in part ? targetWriter.change(part.command) : targetWriter.transaction(part.transaction));
     }
   }

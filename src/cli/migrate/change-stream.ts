@@ -110,7 +110,6 @@ export class ChangeStream {
       this.followers.signal.throwIfAborted();
       this.parser.execute(bytes);
       for (const args of this.commands.splice(0)) {
-        await this.ownKeys?.makeWayFor(this.db, args, targetWriter);
         await this.command(this.note(args));
         if (expiries.isRepairDueAt(this.offset) && this.transaction === null) await expiries.repairAt(this.offset);
       }
@@ -165,6 +164,7 @@ export class ChangeStream {
     const { targetWriter, source, transaction } = this;
     const name = args[0].toLowerCase();
     if (THEIRS.has(name)) return;
+    if (transaction === null || name === 'exec') await this.ownKeys?.makeWayFor(transaction ?? [args], targetWriter);
     if (name === 'multi') this.transaction = [];
     else if (transaction === null)
       await (this.isPartialFlush(args)

@@ -46,8 +46,8 @@ const idOf = ({ db, key }: Place) => `${db} ${key}`;
 const offsetIn = (info: Reply) => Number(infoFields(String(info))['master_repl_offset']);
 const noneIfRetyped = (error: Error) => (error.message.startsWith('WRONGTYPE') ? 0 : Promise.reject(error));
 /** Returns a function that makes a negated deadline certain again if the source still has it. */
-const confirmIn = (table: KeyNumbers, shelf: number, name: string) => (at: number) =>
-  at > 0 && at === -table.get(shelf, name) && table.set(shelf, name, at);
+const confirmIn = (table: KeyNumbers, owner: number, name: string) => (at: number) =>
+  at > 0 && at === -table.get(owner, name) && table.set(owner, name, at);
 
 /** Returns the fields of a hash that a replicated command names. */
 function fieldsIn(name: string, args: readonly string[]): string[] {
@@ -81,8 +81,6 @@ export class EarlyExpiries {
   private readonly doubts = new Map<string, Place & { args: string[]; settle(answer: number, offset: number): void }>();
   /** True if the source has not answered about the last doubts. */
   private isUnasked = false;
-  /** The numbers under which the deadlines of swapped databases are kept. */
-  private readonly swapped = new Map<number, number>();
   /** The keys of the commands since the last `readAgain`, each with the earliest deadline among that command's keys. */
   private readonly suspects = new Map<string, Place & { deadline: number }>();
   /** True if the source has not answered when the suspects were to be read. */
@@ -116,14 +114,9 @@ export class EarlyExpiries {
     this.mayHaveMissedRemovals ||= ++this.snapshots > 1;
   }
 
-  private shelf(db: number): number {
-    return this.swapped.get(db) ?? db;
-  }
-
   /** Moves the deadlines and the suspects with their keys. A wrong key must be read again in its new database. */
   private noteSwap(a: number, b: number): void {
-    const shelfOfA = this.shelf(a);
-    this.swapped.set(a, this.shelf(b)).set(b, shelfOfA);
+    for (const table of [this.deadlines, this.hashes]) table.swap(a, b);
     const wrong = [...this.wrong.values()].map(({ db, key }) => ({ db, key, deadline: 0 }));
     const moving = [...this.suspects.values(), ...wrong].filter(({ db }) => db === a || db === b);
     for (const suspect of moving) this.suspects.delete(idOf(suspect));
@@ -135,8 +128,8 @@ export class EarlyExpiries {
 
   /** Records the deadlines of a key that is written whole. */
   noteKey({ db, key, deadline, value, version }: SnapshotKey): void {
-    this.deadlines.set(this.shelf(db), key, deadline);
-    this.hashes.set(this.shelf(db), key, 0);
+    this.deadlines.set(db, key, deadline);
+    this.hashes.set(db, key, 0);
     if (value === null || !hasFieldDeadlines(kindOf(value[0], version))) return;
     let count = 0;
     for (const field of readElements(new ByteReader(value, 1), kindOf(value[0], version)).all) {
@@ -152,11 +145,11 @@ export class EarlyExpiries {
   }
 
   private hashOf({ db, key }: Place): number {
-    return this.hashes.get(this.shelf(db), key);
+    return this.hashes.get(db, key);
   }
 
   private noteField(place: Place, field: string, deadline: number): void {
-    if (deadline !== 0 && this.hashOf(place) === 0) this.hashes.set(this.shelf(place.db), place.key, ++this.lastHash);
+    if (deadline !== 0 && this.hashOf(place) === 0) this.hashes.set(place.db, place.key, ++this.lastHash);
     const [table, hash] = [this.fieldDeadlines, this.hashOf(place)];
     table.set(hash, field, deadline);
     if (deadline < 0)
@@ -164,9 +157,8 @@ export class EarlyExpiries {
   }
 
   private noteDeadline(place: Place, deadline: number): void {
-    const shelf = this.shelf(place.db);
-    this.deadlines.set(shelf, place.key, deadline);
-    if (deadline < 0) this.doubt(place, ['PEXPIRETIME', place.key], confirmIn(this.deadlines, shelf, place.key));
+    this.deadlines.set(place.db, place.key, deadline);
+    if (deadline < 0) this.doubt(place, ['PEXPIRETIME', place.key], confirmIn(this.deadlines, place.db, place.key));
   }
 
   private doubt(place: Place, args: string[], settle: (answer: number, offset: number) => void): void {
@@ -184,7 +176,7 @@ export class EarlyExpiries {
     this.mayHaveMissedRemovals ||= name.startsWith('flush');
     const places = placesOf(this.table, db, args);
     const given = Number(args[deadlineIn(name, args)]) || 0;
-    const before = places.map((place) => this.deadlines.get(this.shelf(place.db), place.key));
+    const before = places.map((place) => this.deadlines.get(place.db, place.key));
     const hash = places.length > 0 ? this.hashOf(places[0]) : 0;
     const deleted = name === 'hdel' ? args.slice(2).map((field) => this.fieldDeadlines.get(hash, field)) : null;
     const fields = name[0] === 'h' && places.length > 0 ? this.noteFields(places[0], name, args, given) : Infinity;
@@ -195,8 +187,8 @@ export class EarlyExpiries {
     if (!isRemoval) this.suspect(args, places, isUnsure ? 0 : mayHaveExpired ? deadline : Infinity);
     const isMove = /^(rename|renamenx|move)$/.test(name);
     const isCopy = (isMove || name === 'copy') && places.length === 2;
-    if (isMove || isRemoval) for (const place of places) this.hashes.set(this.shelf(place.db), place.key, 0);
-    if (isCopy) this.hashes.set(this.shelf(places[1].db), places[1].key, isMove ? hash : 0);
+    if (isMove || isRemoval) for (const place of places) this.hashes.set(place.db, place.key, 0);
+    if (isCopy) this.hashes.set(places[1].db, places[1].key, isMove ? hash : 0);
     if (name === 'copy' && hash !== 0) this.suspect(args, places.slice(1), 0);
     const restored = name === 'restore' ? valueIn(Buffer.from(args[3], 'latin1')) : undefined;
     if (restored !== undefined) this.noteKey({ ...places[0], deadline: given, value: null, version: 0, ...restored });

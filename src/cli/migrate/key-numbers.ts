@@ -12,17 +12,29 @@ export class KeyNumbers {
   /** Each slot is a hash and a number. A slot with the hash 0 is free. */
   private slots = new Float64Array(2 * FIRST_SLOTS);
   private used = 0;
+  /** For each swapped database, the number with which its keys are hashed. */
+  private readonly swapped = new Map<number, number>();
 
   /** Returns the key's number, or 0 if it has none. */
   get(db: number, key: string): number {
-    return this.used === 0 ? 0 : this.slots[this.find(hashOf(db, key)) + 1];
+    return this.used === 0 ? 0 : this.slots[this.find(this.hashOf(db, key)) + 1];
   }
 
   /** Sets the key's number. The number 0 removes the key. */
   set(db: number, key: string, number: number): void {
     if (number === 0 && this.used === 0) return;
-    this.put(hashOf(db, key), number);
+    this.put(this.hashOf(db, key), number);
     if (this.used > (this.slots.length / 2) * MAX_LOAD) this.rebuild();
+  }
+
+  /** Exchanges the keys of two databases, as `SWAPDB` does. */
+  swap(a: number, b: number): void {
+    const [ofA, ofB] = [a, b].map((db) => this.swapped.get(db) ?? db);
+    this.swapped.set(a, ofB).set(b, ofA);
+  }
+
+  private hashOf(db: number, key: string): number {
+    return 1 + hash52(`${this.swapped.get(db) ?? db} ${key}`);
   }
 
   private find(hash: number): number {
@@ -52,5 +64,3 @@ export class KeyNumbers {
     for (let at = 0; at < old.length; at += 2) this.put(old[at], old[at + 1]);
   }
 }
-
-const hashOf = (db: number, key: string) => 1 + hash52(`${db} ${key}`);

@@ -17,7 +17,7 @@ export class OwnKeyError extends Error {
 }
 
 export class OwnKeys {
-  private names = new KeyNumbers();
+  private readonly names = new KeyNumbers();
   private readonly databases = new Set<number>();
   private table!: CommandTable;
 
@@ -40,17 +40,24 @@ export class OwnKeys {
     this.names.set(db, key, 0);
   }
 
-  /** Prepares the target for a command of the source, which runs in database `db`. Throws if that is not allowed. */
-  async makeWayFor(db: number, args: string[], targetWriter: TargetWriter): Promise<void> {
-    if (!targetWriter.replaces) return this.expectUnusedBy(db, args);
-    // After a swap, a name may stand for a key of the source.
-    if (/^swapdb$/i.test(args[0])) this.names = new KeyNumbers();
-    for (const place of placesOf(this.table, db, args)) {
-      if (this.names.get(place.db, place.key) === 0) continue;
-      this.noteKey(place);
-      const reply = await targetWriter.pipeline.askIn(place.db, 'UNLINK', place.key);
-      if (reply instanceof Error) targetWriter.reportFailure(keyName(place.key), reply.message);
+  /** Prepares the target for the next command, or those of the next transaction. Throws if that is not allowed. */
+  async makeWayFor(commands: readonly string[][], targetWriter: TargetWriter): Promise<void> {
+    let { db } = targetWriter.pipeline;
+    const swaps: number[][] = [];
+    for (const args of commands) {
+      if (/^select$/i.test(args[0])) db = Number(args[1]);
+      if (/^swapdb$/i.test(args[0])) swaps.push(args.slice(1).map(Number));
+      if (!targetWriter.replaces) this.expectUnusedBy(db, args);
+      for (const { db: later, key } of placesOf(this.table, db, args)) {
+        // The key is removed before the transaction, and so in the database that has it before the swaps.
+        const now = swaps.reduceRight((at, [a, b]) => (at === a ? b : at === b ? a : at), later);
+        if (this.names.get(now, key) === 0) continue;
+        this.noteKey({ db: now, key });
+        const reply = await targetWriter.pipeline.askIn(now, 'UNLINK', key);
+        if (reply instanceof Error) targetWriter.reportFailure(keyName(key), reply.message);
+      }
     }
+    for (const [a, b] of swaps) this.names.swap(a, b);
   }
 
   /** Throws if a command of the source, which runs in database `db`, uses one of the keys. */
