@@ -41,6 +41,8 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
         'Only two replicas of the key are up, and one of them pauses.',
         'Two nodes pause within half a second.',
         'Replicas refuse a command on keys of several nodes.',
+        'The coordinator has dropped the write, for example after a pause, and a replica has accepted it all the same.',
+        'The coordinator has failed or dropped the write, and another node has restarted since the write was sent.',
         'A link has just failed. This case is rare.',
         "The write was in flight during a [group's failover](../GROUPS.md#failover), and its outcome can't be learned.",
       ],
