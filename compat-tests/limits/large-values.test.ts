@@ -7,22 +7,28 @@ import assert from 'node:assert/strict';
 import { describe } from 'node:test';
 import { longTest } from '../../src/sim/effort.ts';
 import { needs } from '../harness/programs.ts';
-import { Box, keysOf, MB } from './large-values/box.ts';
+import { Box, keysOf, MB, type Row } from './large-values/box.ts';
 import { REPLICATION } from './large-values/replication.ts';
 import { REPLIES } from './large-values/replies.ts';
 import { STORAGE } from './large-values/storage.ts';
 import { TOOL } from './large-values/tool.ts';
 
+const ROWS = [...REPLICATION, ...TOOL, ...STORAGE, ...REPLIES];
+
+function testRow({ name, program, run }: Row): void {
+  const skip = needs('Linux', process.platform === 'linux') || (program !== undefined && needs(program));
+  longTest(name, { skip }, async (t) => {
+    const box = new Box(t);
+    await run(box);
+    t.diagnostic(box.assertRoomLeft());
+  });
+}
+
 describe('large values', { concurrency: 2 }, () => {
-  for (const { name, program, run } of [...REPLICATION, ...TOOL, ...STORAGE, ...REPLIES]) {
-    const skip = needs('Linux', process.platform === 'linux') || (program !== undefined && needs(program));
-    longTest(name, { skip }, async (t) => {
-      const box = new Box(t);
-      await run(box);
-      t.diagnostic(box.assertRoomLeft());
-    });
-  }
+  for (const row of ROWS) if (!row.runsAlone) testRow(row);
 });
+
+for (const row of ROWS) if (row.runsAlone) testRow(row);
 
 longTest(
   'nine clients write values of 12 MB to three nodes',

@@ -3,10 +3,13 @@ import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Redis } from 'ioredis';
 import { Certificates } from '../../harness/certificates.ts';
+import { Child } from '../../harness/child.ts';
 import type { ProcessCluster } from '../../harness/cluster.ts';
 import { temporaryDirectory } from '../../harness/directories.ts';
 import type { ProcessNode } from '../../harness/node.ts';
 import { freePort } from '../../harness/ports.ts';
+import type { Scope } from '../../harness/scope.ts';
+import { arrival } from '../../harness/waiting.ts';
 import { COUNT, expectValues, fill, keysOf, type Row, VALUE } from './box.ts';
 
 /** The time for which a slow client reads nothing, or a slow replica is paused, in ms. */
@@ -46,6 +49,21 @@ async function subscribe(redis: Redis, count: number): Promise<{ received: Promi
     redis.on('close', () => reject(new Error(`a subscriber was closed with ${count} messages to go`)));
   });
   return { received };
+}
+
+/**
+ * Pauses a node again and again, so that it reads slowly but stays healthy. Returns the function that ends this.
+ * Another process times the pauses, because a stall of this one would lengthen them until the node loses its link.
+ */
+async function stutter(scope: Scope, node: ProcessNode): Promise<() => Promise<void>> {
+  const program = `
+    const signal = (name, ms, next) => process.kill(${node.child.pid}, name) && setTimeout(next, ms);
+    const pause = () => signal('SIGSTOP', 30, () => signal('SIGCONT', 10, pause));
+    pause();
+    console.log('begun');`;
+  const child = new Child(scope, [process.execPath, '-e', program]);
+  await child.printed('begun');
+  return () => child.kill().then(() => node.resume());
 }
 
 export const REPLIES: Row[] = [
@@ -151,23 +169,17 @@ export const REPLIES: Row[] = [
   },
   {
     name: 'messages to a slow node, to many subscribers and to a monitor',
+    runsAlone: true,
     async run(box) {
       const cluster = await box.cluster(2);
       const publisher = await connect(cluster.node(0));
       const far = await subscribe(await connect(cluster.node(1)), COUNT);
-      // A node that is paused again and again reads slowly, but stays healthy.
-      let isSlow = true;
-      const stutter = async () => {
-        for (; isSlow; await sleep(10)) {
-          cluster.node(1).pause();
-          await sleep(30);
-          cluster.node(1).resume();
-        }
-      };
+      const endStutter = await stutter(box.scope, cluster.node(1));
       const publish = async (count: number) => {
         for (let i = 0; i < count; i++) await publisher.publish('news', VALUE);
       };
-      await Promise.all([stutter(), Promise.all([publish(COUNT), far.received]).finally(() => (isSlow = false))]);
+      const delivered = publish(COUNT).then(() => arrival('all messages at the slow node', far.received));
+      await Promise.all([delivered, far.received]).finally(endStutter);
 
       const monitor = await publisher.monitor();
       const seen = new Promise((resolve) => monitor.on('monitor', (_, [name]) => name === 'publish' && resolve(name)));
