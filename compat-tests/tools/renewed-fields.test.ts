@@ -104,6 +104,26 @@ describe('an expiry at the source', { concurrency: 4 }, () => {
       assert.deepEqual(keys.sort(), ['gone:count', 'gone:hash', 'gone:list', 'mark']);
     });
 
+    // With a long way between the write and the swap, the source answers about a swap that the tool has not seen yet.
+    for (const megabytes of [0, 8])
+      longTest(`${name}: spares what was made permanent after a swap ${megabytes} MB later`, { skip }, async (t) => {
+        const { source, target, tool, copied, expired } = await start(t);
+        tool.signal('SIGSTOP');
+        await say(
+          source,
+          `SELECT 1; RPUSH gone:list a b; PEXPIRE gone:list 8000; LPOP gone:list
+          HSET gone:hash a 1; HPEXPIRE gone:hash 8000 FIELDS 1 a; HINCRBY gone:hash a 1; SELECT 0`,
+        );
+        for (let i = 0; i < megabytes; i++) await source.call('SET', 'filler', 'x'.repeat(2 ** 20));
+        await source.call('SWAPDB', 0, 1);
+        tool.signal('SIGCONT');
+        await copied('PING');
+        await say(target, 'PERSIST gone:list; HPERSIST gone:hash FIELDS 1 a');
+        await expired();
+        await interrupt(tool);
+        assert.equal(await target.call('EXISTS', 'gone:list', 'gone:hash'), 2);
+      });
+
     longTest(`${name}: names a permanent key if the source can't be asked about it`, { skip }, async (t) => {
       const { target, tool, copied, expired } = await start(t, [], 'copier:secret@');
       await copied('RPUSH gone:kept a b; PEXPIRE gone:kept 4000; LPOP gone:kept; COPY gone:kept gone:too');

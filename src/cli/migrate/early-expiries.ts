@@ -42,6 +42,9 @@ const SETS_DEADLINE = /^(del|unlink|persist|p?expire(at)?|restore|m?set|[mp]?set
 const KEEPS_KEY =
   /^(append|set(range|bit)?|bitfield|[hz]?(in|de)cr.*|hm?set.*|(s|z|pf|geo)add|[lr]pushx?|lset|linsert|x.*)$/;
 
+/** A question for the source. `settle` gets the answer, its replication offset, and the key's present place. */
+type Doubt = Place & { args: string[]; settle(answer: number, offset: number, place: Place): void };
+
 const idOf = ({ db, key }: Place) => `${db} ${key}`;
 const offsetIn = (info: Reply) => Number(infoFields(String(info))['master_repl_offset']);
 const noneIfRetyped = (error: Error) => (error.message.startsWith('WRONGTYPE') ? 0 : Promise.reject(error));
@@ -77,8 +80,10 @@ export class EarlyExpiries {
   private readonly lengths = new KeyNumbers();
   /** The name of the last command, and the hash that it may have emptied by an expiry. */
   private previous: { name: string; emptied?: { key: string; isSure: boolean } } = { name: '' };
-  /** The questions for the source, by their database and command. `settle` also gets the offset of the answer. */
-  private readonly doubts = new Map<string, Place & { args: string[]; settle(answer: number, offset: number): void }>();
+  /** The open questions, by their database and command. */
+  private readonly doubts = new Map<string, Doubt>();
+  /** The questions whose answers are ahead of the stream. A swap in between makes them answers about other keys. */
+  private readonly answered: { offset: number; questions: Doubt[] }[] = [];
   /** True if the source has not answered about the last doubts. */
   private isUnasked = false;
   /** The keys of the commands since the last `readAgain`, each with the earliest deadline among that command's keys. */
@@ -109,19 +114,23 @@ export class EarlyExpiries {
     this.isValkey = isValkey;
     this.suspects.clear();
     this.hasUnread = false;
-    this.readings.length = 0;
+    this.readings.length = this.answered.length = 0;
     this.wrong.clear();
     this.mayHaveMissedRemovals ||= ++this.snapshots > 1;
   }
 
-  /** Moves the deadlines and the suspects with their keys. A wrong key must be read again in its new database. */
+  /** Moves the deadlines, doubts and suspects with their keys. A wrong key must be read again in its new database. */
   private noteSwap(a: number, b: number): void {
+    const swapped = (db: number) => (db === a ? b : db === b ? a : db);
     for (const table of [this.deadlines, this.hashes]) table.swap(a, b);
+    const doubts = [...this.answered.splice(0).flatMap(({ questions }) => questions), ...this.doubts.values()];
+    this.doubts.clear();
+    for (const { db, key, args, settle } of doubts) this.doubt({ db: swapped(db), key }, args, settle);
     const wrong = [...this.wrong.values()].map(({ db, key }) => ({ db, key, deadline: 0 }));
     const moving = [...this.suspects.values(), ...wrong].filter(({ db }) => db === a || db === b);
     for (const suspect of moving) this.suspects.delete(idOf(suspect));
     for (const suspect of moving) {
-      suspect.db = suspect.db === a ? b : a;
+      suspect.db = swapped(suspect.db);
       this.suspects.set(idOf(suspect), suspect);
     }
   }
@@ -158,10 +167,11 @@ export class EarlyExpiries {
 
   private noteDeadline(place: Place, deadline: number): void {
     this.deadlines.set(place.db, place.key, deadline);
-    if (deadline < 0) this.doubt(place, ['PEXPIRETIME', place.key], confirmIn(this.deadlines, place.db, place.key));
+    if (deadline < 0)
+      this.doubt(place, ['PEXPIRETIME', place.key], (at, _, { db, key }) => confirmIn(this.deadlines, db, key)(at));
   }
 
-  private doubt(place: Place, args: string[], settle: (answer: number, offset: number) => void): void {
+  private doubt(place: Place, args: string[], settle: Doubt['settle']): void {
     this.doubts.set(JSON.stringify([place.db, args]), { ...place, args, settle });
   }
 
@@ -172,6 +182,7 @@ export class EarlyExpiries {
    */
   noteCommand(db: number, args: string[], offset: number, mayHaveExpired: boolean): string[] {
     const name = args[0].toLowerCase();
+    while (this.answered[0]?.offset < offset) this.answered.shift();
     if (name === 'swapdb') this.noteSwap(Number(args[1]), Number(args[2]));
     this.mayHaveMissedRemovals ||= name.startsWith('flush');
     const places = placesOf(this.table, db, args);
@@ -218,7 +229,7 @@ export class EarlyExpiries {
       // A count is ahead of the stream, and says nothing about the commands before its offset.
       const count = expired > 0 && offset > lengths.get(hash, 'offset') ? lengths.get(hash, 'fields') : 0;
       this.noteLength(hash, Math.max(0, count - expired), 0);
-      const settle = (n: number, at: number) => this.hashOf(place) === hash && this.noteLength(hash, n, at);
+      const settle = (n: number, at: number, now: Place) => this.hashOf(now) === hash && this.noteLength(hash, n, at);
       if (count === 0) this.doubt(place, ['HLEN', place.key], settle);
       if (expired > 0 && count <= expired && /^(multi|select)$/.test(previous.name))
         this.previous.emptied = { key: place.key, isSure: count === expired };
@@ -234,11 +245,12 @@ export class EarlyExpiries {
     if (questions.length === 0) return;
     try {
       const server = await connect();
-      const ask = ({ db, args }: (typeof questions)[number]) =>
+      const ask = ({ db, args }: Doubt) =>
         Promise.all([server.call('SELECT', String(db)), server.call(args).catch(noneIfRetyped)]);
       const [answers, info] = await Promise.all([Promise.all(questions.map(ask)), server.call('INFO', 'replication')]);
       const offset = offsetIn(info);
-      for (const [i, [, answer]] of answers.entries()) questions[i].settle(Number(answer), offset);
+      for (const [i, [, answer]] of answers.entries()) questions[i].settle(Number(answer), offset, questions[i]);
+      this.answered.push({ offset, questions });
       this.isUnasked = false;
     } catch (error) {
       this.isUnasked = true;
