@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { appendFileSync, cpSync, rmSync, statfsSync } from 'node:fs';
 import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { longTest } from '../../src/sim/effort.ts';
 import { startNodes } from '../harness/start.ts';
 import { fails, runHere, succeeds } from '../harness/tool-here.ts';
@@ -52,9 +53,11 @@ longTest(
     leave(64);
     await eventually(() => succeeds(...words, '--no-wait'));
     leave(14);
-    const wayOut = /the disk of the member \w+ is full\n.*FLUSHDB and FLUSHALL work now/;
-    await eventually(async () => assert.match((await runHere('status', ...a.at)).out, wayOut));
-    assert.equal(await a.call('FLUSHALL'), 'OK');
+    const wayOut = /the disk of the member (\w+) is full\n.*FLUSHDB and FLUSHALL work now/;
+    let status = '';
+    await eventually(async () => assert.match((status = (await runHere('status', ...a.at)).out), wayOut));
+    const isFirst = String(await a.call('CLUSTER', 'MYID')).startsWith(wayOut.exec(status)![1]);
+    assert.equal(await cluster.nodes[isFirst ? 0 : 1].call('FLUSHALL'), 'OK');
     await eventually(async () => assert.equal(await a.call('SET', 'bull:1', 1), 'OK'));
     assert.equal(await a.call('DBSIZE'), 1);
   },
@@ -89,6 +92,8 @@ longTest(
     await node.restart({ dir: disk });
     assert.equal(await node.call('EXISTS', 'user:0'), 1);
     await eventually(async () => assert.match((await runHere('status', ...node.at)).out, /FLUSHALL work now/));
+    // An operator takes a while, in which the move is retried and the journal regains its room.
+    await sleep(3000);
     assert.equal(await node.call('FLUSHALL'), 'OK');
     await eventually(async () => assert.ok(!(await change('under-way'))));
     assert.equal(await node.call('DBSIZE'), 0);

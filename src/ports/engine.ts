@@ -45,6 +45,11 @@ export interface EntryRow {
   payload: Buffer;
 }
 
+/** Returns true if the error means that the disk is full. */
+export function isDiskFull(error: unknown): boolean {
+  return /SQLITE_FULL|ENOSPC|EDQUOT/.test(String((error as Error).message));
+}
+
 /** The error of a read whose rows have more than its `maxBytes`. An engine whose rows are in memory never throws it. */
 export class TooManyBytes extends Error {
   /** The number of rows of the average size that would have fitted. */

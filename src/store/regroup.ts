@@ -18,7 +18,7 @@ import { breaks } from '../base/planted-bugs.ts';
 import { tunable } from '../base/tunable.ts';
 import { NONE } from '../crdt/core/kinds.ts';
 import type { Timers } from '../ports/clock.ts';
-import type { Engine, RowName } from '../ports/engine.ts';
+import { type Engine, isDiskFull, type RowName } from '../ports/engine.ts';
 import { KeyGroups } from '../ring/key-groups.ts';
 import { KeyMove } from '../ring/key-move.ts';
 import { firstPositionOfSlot, POSITIONS, positionOf, slotOfPosition } from '../ring/position.ts';
@@ -93,7 +93,7 @@ export async function liveKeysOf(
 export class Regrouper {
   /** The number of keys that this node has moved. Whoever reports progress resets it. */
   movedKeys = 0;
-  /** True if the move has failed and no row has moved since. A flush is harmless then. */
+  /** True if the move has found the disk full, and has stored nothing since. The journal may still have room. */
   isStalled = false;
   /** Called in the step in which the keyspace switches lists, with the partitions that have lost or gained keys. */
   readonly onSwitch: ((partitions: ReadonlySet<number>) => void)[] = [];
@@ -146,7 +146,7 @@ export class Regrouper {
    */
   move(to: KeyGroups, isAtStart = false): Promise<void> {
     const done = this.running.then(() => this.run(to, isAtStart));
-    this.running = done.catch(() => (this.isStalled = true));
+    this.running = done.catch((error) => (this.isStalled = isDiskFull(error)));
     return done;
   }
 
@@ -173,7 +173,6 @@ export class Regrouper {
     const slots = move.sourceSlots;
     await this.unloadAll(move, slots && new Set(slots.map((slot) => keys.partitionOf(slot))));
     await this.moveAllRows(move, floors);
-    this.isStalled = false;
     await this.inTransaction(async () => ({ [META]: Buffer.from(to.stored) }));
     await engine.syncRows();
     this.switchList(move);
@@ -240,15 +239,13 @@ export class Regrouper {
       if (found.length === 0 || (!isLast && found.length < PAGE_NAMES.value)) continue;
       // Moved rows take new pages, and the rest of the disk is kept for the commands that make room.
       if (this.store.journal.failure !== null) throw new Error(this.store.journal.failure);
-      if (db.floor !== floors[db.index]) throw new Error('a database was flushed while the move was stalled');
-      this.isStalled = false;
-      await this.moveRows(move, db, found);
+      await this.moveRows(move, db, floors[db.index], found);
       found = [];
     }
   }
 
   /** Moves some rows in one transaction, together with their share of the key counts. */
-  private async moveRows(move: KeyMove, db: Database, rows: readonly RowName[]): Promise<void> {
+  private async moveRows(move: KeyMove, db: Database, floor: number, rows: readonly RowName[]): Promise<void> {
     const { engine, keys, checkpointer, keyCache } = this.store;
     const moves = rows.map(({ pos, key }) => ({ pos, key, to: positionOf(move.to.slotOf(key), key) }));
     const partitionOf = (pos: number) => keys.partitionOf(slotOfPosition(pos));
@@ -263,6 +260,7 @@ export class Regrouper {
     let meta: RowsMeta;
     await this.inTransaction(
       async () => {
+        if (db.floor !== floor) throw new Error('a database was flushed during the move');
         meta = { ...checkpointer.meta, byPartition: structuredClone(checkpointer.meta.byPartition) };
         recount((meta.byPartition[db.index] ??= new Array<number>(keys.partitions).fill(0)));
         await engine.moveRows(db.index, moves);
@@ -271,9 +269,11 @@ export class Regrouper {
       },
       () => {
         checkpointer.meta = meta;
-        recount(db.keysByPartition);
+        // A flush during the transaction has reset these counts, and the next checkpoint deletes the rows.
+        if (db.floor === floor) recount(db.keysByPartition);
       },
     );
+    if (db.floor !== floor) return;
     this.movedKeys += live.size;
     for (const { pos, key, to } of moves) {
       this.changedPartitions.add(partitionOf(pos)).add(partitionOf(to));
@@ -297,6 +297,7 @@ export class Regrouper {
         await engine.rollbackRows();
         throw error;
       }
+      this.isStalled = false;
       onCommit();
     });
   }

@@ -28,7 +28,7 @@ import { COUNTS_PER_MS, HybridClock, hlcOfMs } from '../causality/clock.ts';
 import { NodeTime } from '../causality/node-time.ts';
 import { TokenMint } from '../causality/token.ts';
 import type { BasicPorts, Timer } from '../ports/clock.ts';
-import type { Engine, SyncPolicy } from '../ports/engine.ts';
+import { type Engine, isDiskFull, type SyncPolicy } from '../ports/engine.ts';
 import type { KeyGroups } from '../ring/key-groups.ts';
 import { DataLoss } from './data-loss.ts';
 import { Checkpointer } from './disk/checkpointer.ts';
@@ -519,7 +519,7 @@ export class Store {
       // No later timestamp was issued, so the lease is cut to the current value and the next start need not skip ahead.
       // If the disk is full, the longer lease stays, which is safe.
       await this.engine.setMeta('clock', Buffer.from(String(this.hlc.current()))).catch((error) => {
-        if (!/disk is full|ENOSPC/.test(String(error))) throw error;
+        if (!isDiskFull(error)) throw error;
       });
     } finally {
       this.journal.stop();

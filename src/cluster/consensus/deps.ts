@@ -18,7 +18,7 @@ export interface GroupDeps {
   peers: Peers;
   rpc: Rpc;
   repair: Pick<AntiEntropy, 'compareWith' | 'strays'>;
-  listChanges: Pick<ListChanges, 'move' | 'isBehind' | 'isHandingOver' | 'isOwnRequest' | 'fullMember'>;
+  listChanges: Pick<ListChanges, 'move' | 'isBehind' | 'isHandingOver' | 'isOwnRequest' | 'allowsFlush'>;
   tick: Tick;
   timers: Pick<Timers, 'isDozing' | 'stir'>;
   clock: Clock;

@@ -466,13 +466,13 @@ export class Groups {
   async flush(flush: () => Promise<void> | null): Promise<void> {
     const { store, listChanges } = this.deps;
     const list = store.keys.groups;
-    const makesRoom = listChanges.fullMember !== null;
+    const makesRoom = listChanges.allowsFlush;
     // A group that still waits for its keys has no log to record the flush, and has had no writes.
     const groups = this.all.filter(({ log }) => !makesRoom || log.head.configuration.n > 0);
     const holds = await Promise.allSettled(groups.map((group) => this.hold(group)));
     const held = holds.flatMap((hold) => (hold.status === 'fulfilled' ? hold.value : []));
     // A change of the list may have begun during the wait, and no flush may run while rows move.
-    const isStalled = makesRoom && listChanges.fullMember !== null;
+    const isStalled = makesRoom && listChanges.allowsFlush;
     const isMoving = ((store.keys.frozen ?? store.keys.lock.move) !== null && !isStalled) || store.keys.groups !== list;
     const isHeld = !isMoving && held.length === groups.length;
     if (isHeld) for (const { timestamp } of held) store.keys.clock.pass(timestamp);

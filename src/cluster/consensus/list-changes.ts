@@ -54,6 +54,7 @@ interface Attempt {
   /** Returns true once the work of the present step is done. */
   isDone: () => boolean;
   obstacleSince: number | null;
+  hasAllowedFlush?: boolean;
 }
 
 export interface ListChangeStatus {
@@ -156,14 +157,19 @@ export class ListChanges {
   }
 
   /**
-   * The id of this node if its full disk keeps its rows from moving, or of a member whose full disk keeps the moved
-   * keys from arriving, or null. Flushes are then allowed, because the moving keys can't be deleted in any other way.
+   * True if a full disk has held up the move, whose keys can't be deleted in any other way than by a flush. Retries
+   * fill and free a disk by turns, so this stays true until the keys have arrived, when a new group may take writes.
    */
-  get fullMember(): string | null {
+  get allowsFlush(): boolean {
+    if (this.attempt === null) return false;
+    if (this.attempt.hasAllowedFlush && this.attempt.step !== 'arrived') return true;
+    // A member applies the flush of another only when its own rows have moved.
+    return this.isFull || (this.isHandingOver && this.others.some(({ isFull }) => isFull));
+  }
+
+  private get isFull(): boolean {
     const { regrouper, journal } = this.deps.store;
-    if (this.attempt?.step === 'moving' && regrouper.isStalled && journal.failure !== null) return this.members.self;
-    if (this.attempt?.step !== 'handing' && this.attempt?.step !== 'arrived') return null;
-    return this.members.ids().find((id) => this.reportOf(id)?.isFull) ?? null;
+    return hasReached(this.attempt?.step ?? 'holding', 'moving') && (regrouper.isStalled || journal.failure !== null);
   }
 
   /** True while the members may place keys by different lists. No node may then give up its copy of a key. */
@@ -252,7 +258,7 @@ export class ListChanges {
       former: stored.former,
       layout: members.layout(),
       obstacle: this.isUnderWay && !has('voted') ? this.obstacle : null,
-      isFull: deps.store.journal.failure !== null,
+      isFull: this.isFull,
       attempt: attempt && { goal: attempt.goal, members: attempt.members, step: attempt.step },
       moved: has('moving') ? deps.store.regrouper.movedKeys : 0,
       strays: has('moved') ? members.strayKeys() : 0,
@@ -346,6 +352,7 @@ export class ListChanges {
       before = this.attempt?.step ?? '';
       this.stepOnce();
     }
+    if (this.allowsFlush) this.attempt!.hasAllowedFlush = true;
     this.sendReport();
     if (this.timer !== null || !this.isActive) return;
     this.timer = this.deps.timers.after(STEP_MS, () => {

@@ -213,7 +213,7 @@ function flushHandler(all: boolean): (c: CommandContext) => void {
     const databases = all ? c.keys.databases : [c.db];
     // An unused database needs no flush record, unless other nodes or sites may have keys in it.
     const alone = c.server.allKeys.isAlone && !c.server.sites?.mayExist;
-    if (c.server.listChanges.fullMember === null) c.server.allKeys.mustHaveAllKeys();
+    if (!c.server.listChanges.allowsFlush) c.server.allKeys.mustHaveAllKeys();
     c.server.routing?.cluster.status.mustBeMember();
     const { server, client } = c;
     const isUsed = (db: Database) => !isPristine(db) || server.searches.indexes.namesIn(db).length > 0;

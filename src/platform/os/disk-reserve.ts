@@ -76,8 +76,3 @@ export class DiskReserve {
     return true;
   }
 }
-
-/** Returns true if the error means that the disk is full. */
-export function isFull(error: unknown): boolean {
-  return /SQLITE_FULL|ENOSPC|EDQUOT/.test(String((error as Error).message));
-}

@@ -5,8 +5,8 @@
 
 import * as fs from 'node:fs';
 import { CHECKPOINT_TRANSACTION_ROWS } from '../../base/limits.ts';
-import type { Room } from '../../ports/engine.ts';
-import { DiskReserve, isFull } from '../os/disk-reserve.ts';
+import { isDiskFull, type Room } from '../../ports/engine.ts';
+import { DiskReserve } from '../os/disk-reserve.ts';
 import { DATA_PAGE_BYTES, type Handle } from './files.ts';
 
 /** The largest share of the disk that one log may take, and the lowest limit for a write-ahead log, in pages. */
@@ -73,7 +73,7 @@ export class DiskRoom {
     const { pages, empty, canShrink } = await this.data.pages();
     if (canShrink || pages - empty > REWRITTEN_PAGES) return;
     await this.data.rewrite().catch((error) => {
-      if (!isFull(error)) throw error;
+      if (!isDiskFull(error)) throw error;
     });
   }
 
@@ -144,7 +144,7 @@ export class DiskRoom {
     try {
       return await write();
     } catch (error) {
-      if (!isFull(error) || !this.reserve.release()) throw error;
+      if (!isDiskFull(error) || !this.reserve.release()) throw error;
       this.onFull();
       return write();
     }

@@ -66,7 +66,7 @@ export class MovingKeys {
   }
 
   private isAffected(move: KeyMove, command: Command, argv: Argv): boolean {
-    if (isFlush(command)) return this.runner.server.listChanges.fullMember === null;
+    if (isFlush(command)) return !this.runner.server.listChanges.allowsFlush;
     if (command.listsKeys || READS_INDEX.has(command.name)) return true;
     if (!command.keyed) return false;
     return this.runner.table.keyPositions(command.spec, argv)?.some((i) => move.moves(argv.str(i))) ?? false;

@@ -1,0 +1,69 @@
+// @isolation simulated
+/** A disk may have room for the journal and none for the rows that move. A flush must then work at any moment. */
+import assert from 'node:assert/strict';
+import { cases, scaledTest } from '../effort.ts';
+import { withLimits } from '../faults/limits.ts';
+import { ListChangeScene } from './list-change-scene.ts';
+
+const KEYS = Array.from({ length: 60 }, (_, i) => `bull:${i}`);
+/** The calls of the engine that a move makes for each page of rows. */
+const CALLS = ['rowNames', 'load', 'beginRows', 'moveRows', 'commitRows'] as const;
+
+/** Fills two databases, and begins a change whose rows find the first node's disk full. Returns how to give it room. */
+async function stall(s: ListChangeScene): Promise<() => void> {
+  const [at] = s.machines;
+  for (const key of KEYS) await s.call(at, 'HSET', key, 'text', 'word');
+  await s.call(at, 'FT.CREATE', 'words', 'SCHEMA', 'text', 'TEXT');
+  for (const key of KEYS) await s.call(at, 'COPY', key, key, 'DB', 1);
+  const { engine, regrouper, journal } = at.server!.store;
+  const moveRows = engine.moveRows.bind(engine);
+  engine.moveRows = (db, moves) =>
+    regrouper.movedKeys < 16 ? moveRows(db, moves) : Promise.reject(new Error('SQLITE_FULL: database or disk is full'));
+  await s.call(at, 'DYNAMO', 'GROUPS', 'ADD', 'jobs', 'bull:');
+  await s.time.sleep(3000);
+  assert.equal(journal.failure, null);
+  for (const { server } of s.machines) assert.match(String(server!.listChanges.status.obstacle), /disk .* is full$/);
+  return () => void (engine.moveRows = moveRows);
+}
+
+async function expectOnlyOneDatabase(s: ListChangeScene): Promise<void> {
+  for (const machine of s.machines) {
+    assert.deepEqual(await s.call(machine, 'KEYS', '*'), []);
+    assert.equal(await s.call(machine, 'DBSIZE'), 0);
+    const [flushed, kept] = machine.server!.store.keys.databases;
+    assert.deepEqual([...flushed.keysByPartition].filter(Boolean), []);
+    assert.deepEqual([...kept.keysByPartition].filter(Boolean), [KEYS.length]);
+  }
+}
+
+for (const nodes of cases([1], [3]))
+  for (const call of CALLS)
+    for (const nth of [1, 2])
+      scaledTest(`a flush works during call ${nth} of ${call} after a stall, on ${nodes} nodes`, () =>
+        withLimits({ 'regroup-page-names': 8 }, () => {
+          const s = new ListChangeScene(nodes, { settings: [['databases', '2']] });
+          return s.play(async () => {
+            const [at] = s.machines;
+            const giveRoom = await stall(s);
+            giveRoom();
+            const { engine } = at.server!.store;
+            const original = engine[call].bind(engine);
+            let calls = 0;
+            let flushed: Promise<unknown> | undefined;
+            engine[call] = async (...args) => {
+              if (++calls === nth) {
+                flushed = s.call(at, 'FLUSHDB');
+                await s.time.sleep(200);
+              }
+              return original(...args);
+            };
+            await s.ended();
+            assert.equal(await flushed, 'OK');
+            await expectOnlyOneDatabase(s);
+            s.kill(at);
+            await s.start(at);
+            await s.time.sleep(5000);
+            await expectOnlyOneDatabase(s);
+          });
+        }),
+      );
