@@ -209,14 +209,16 @@ export class BTree<T> {
   put(x: T): void {
     const { codec } = this;
     const field = codec.fieldOf(x);
-    rest.clear();
+    rest.reset();
     codec.write(rest, x);
-    whole.clear();
+    whole.reset();
     whole.str(field);
     whole.varint(rest.pos);
     whole.copy(rest.buf, 0, rest.pos);
+    rest.clear();
     const cursor = this.seek(field);
     this.write(whole);
+    whole.clear();
     cursor.record = x;
   }
 

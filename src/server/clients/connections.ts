@@ -21,7 +21,7 @@ import { FRAME_HEADER_BYTES, writeFrame } from '../../cluster/bus/frames.ts';
 import { CLOSE_CODES, KIND_CLOSE } from '../../cluster/bus/handshake.ts';
 import { describeClient } from '../../commands/core/client-line.ts';
 import type { Connection } from '../../ports/transport.ts';
-import { Argv } from '../../resp/argv.ts';
+import { Argv, EMPTY } from '../../resp/argv.ts';
 import { BUS, HTTP, INCOMPLETE, INVALID } from '../../resp/parser.ts';
 import type { Server } from '../../services/context.ts';
 import { Client } from '../../session/client.ts';
@@ -278,7 +278,7 @@ export class Connections {
 
   private admitLarge(client: Client): boolean {
     if (this.throttleIfOverloaded() || this.isThrottled) return false;
-    return this.largeCommands.admit(client, this.server.clock.monotonic(), this.limits.maxBytes);
+    return this.largeCommands.admit(client, this.limits.maxBytes);
   }
 
   /** Returns true if the store is overloaded. A few large values can cause that long before the next periodic check. */
@@ -374,11 +374,11 @@ export class Connections {
 
   /**
    * Frees unused buffers, enforces the limits on client buffers, and closes clients that have been idle for `timeout`
-   * seconds. Waiting clients, monitors and subscribers never count as idle. The server calls this every `CRON_MS`.
+   * seconds. Waiting clients, monitors and subscribers never count as idle. The server calls this periodically.
    */
-  cron(now: number): void {
+  cron(now: number, periodMs: number): void {
     trimSpareBuffers();
-    this.largeCommands.countBytes(this.server.clock.monotonic());
+    this.largeCommands.age(this.isThrottled ? 0 : periodMs);
     this.releaseHeldInput();
     this.limits.enforce(now);
     const timeoutMs = this.server.config.num('timeout') * 1000 || Number.POSITIVE_INFINITY;
@@ -480,8 +480,11 @@ export class Connections {
     if (this.pausesForOutput(client)) return;
     const at = this.executeInput(client, pending, pendingStart, pendingEnd);
     if (client.input.buffer === null) return;
-    if (at >= client.input.end) {
+    // A short rest may wait for long, and must not keep the buffer of a large command meanwhile.
+    if (at >= pendingEnd || MAX_TRUSTED_BYTES.isExceededBy(at - 4 * (pendingEnd - at))) {
       client.input.buffer = null;
+      if (this.parsed.buf === pending) this.parsed.buf = EMPTY;
+      if (at < pendingEnd) this.bufferInput(client, pending, at, pendingEnd);
       recycleBuffer(pending);
     } else client.input.start = at;
   }

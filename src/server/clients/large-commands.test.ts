@@ -17,17 +17,18 @@ function sending(mb: number, arrivedMb = 0): Client {
 test('a large command is admitted if it fits beside the others, or if it is the only one', () => {
   const large = new LargeCommands();
   assert.deepEqual(
-    [20, 20, 12, 1].map((mb) => large.admit(sending(mb), 0, CLIENT_BYTES)),
+    [20, 20, 12, 1].map((mb) => large.admit(sending(mb), CLIENT_BYTES)),
     [true, false, true, false],
   );
-  assert.ok(new LargeCommands().admit(sending(100), 0, CLIENT_BYTES));
+  assert.ok(new LargeCommands().admit(sending(100), CLIENT_BYTES));
 });
 
 test('a command counts for a second, and for longer only if its bytes keep arriving', () => {
   const isAdmittedBeside = (arrivedMb: number, ms: number) => {
     const large = new LargeCommands();
-    large.admit(sending(24, arrivedMb), 0, CLIENT_BYTES);
-    return large.admit(sending(24), ms, CLIENT_BYTES);
+    large.admit(sending(24, arrivedMb), CLIENT_BYTES);
+    large.age(ms);
+    return large.admit(sending(24), CLIENT_BYTES);
   };
   assert.deepEqual([isAdmittedBeside(0, 900), isAdmittedBeside(0, 1100)], [false, true]);
   assert.deepEqual([isAdmittedBeside(16, 2900), isAdmittedBeside(16, 3100)], [false, true]);

@@ -16,8 +16,8 @@ const LARGE_SHARE = 1 / 4;
 const COUNTED_MS = 1000;
 
 export class LargeCommands {
-  /** For each client with an admitted command: its count of commands before that one, and the time in monotonic ms. */
-  private readonly admitted = new Map<Client, { commands: number; at: number }>();
+  /** For each client with an admitted command: its count of commands before that one, and the command's age. */
+  private readonly admitted = new Map<Client, { commands: number; ms: number }>();
 
   /** Returns true if a large command of the client has begun to arrive, and has not been admitted yet. */
   isNew(client: Client): boolean {
@@ -25,22 +25,25 @@ export class LargeCommands {
   }
 
   /** Admits the client's large command and returns true, if there is room for it. */
-  admit(client: Client, now: number, maxClientBytes: number): boolean {
-    const others = this.countBytes(now);
+  admit(client: Client, maxClientBytes: number): boolean {
+    const others = this.age(0);
     if (others > 0 && others + client.input.parser.bytesWanted() > maxClientBytes * LARGE_SHARE) return false;
-    this.admitted.set(client, { commands: client.commands, at: now });
+    this.admitted.set(client, { commands: client.commands, ms: 0 });
     return true;
   }
 
-  /** Forgets the commands that have run, and returns the bytes of those that count. */
-  countBytes(now: number): number {
+  /**
+   * Forgets the commands that have run, and returns the bytes of those that still count.
+   * @param readMs how long the node has read its sockets since the last call. Its own pauses are no fault of a sender
+   */
+  age(readMs: number): number {
     let bytes = 0;
-    for (const [client, { commands, at }] of this.admitted) {
+    for (const [client, command] of this.admitted) {
       const { isClosed, input, suspension } = client;
       const waiting = suspension.argv?.buf.length ?? 0;
       const countedMs = COUNTED_MS + transferMs(waiting + (input.buffer === null ? 0 : input.end - input.start));
-      if (isClosed || (client.commands !== commands && !suspension.isWaiting)) this.admitted.delete(client);
-      else if (now - at < countedMs) bytes += input.parser.bytesWanted() + waiting;
+      if (isClosed || (client.commands !== command.commands && !suspension.isWaiting)) this.admitted.delete(client);
+      else if ((command.ms += readMs) < countedMs) bytes += input.parser.bytesWanted() + waiting;
     }
     return bytes;
   }

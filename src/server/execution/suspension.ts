@@ -6,7 +6,7 @@
 import { ReplyError } from '../../base/errors.ts';
 import type { CommandContext } from '../../commands/core/command.ts';
 import type { Command } from '../../commands/core/table.ts';
-import type { Argv } from '../../resp/argv.ts';
+import { type Argv, EMPTY } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import type { Sla } from '../../services/stats/sla.ts';
 import type { Client } from '../../session/client.ts';
@@ -71,6 +71,7 @@ export class Suspension {
     this.retried = argv;
     executor.execute(client, argv);
     this.retried = null;
+    if (client.suspension.argv !== argv) argv.buf = EMPTY;
     // The command may have been refused, forwarded or suspended before it got to its paused script.
     if (paused !== null && scripts.busy === paused) scripts.abandon(client);
     if (!client.suspension.isWaiting) this.resume(client);

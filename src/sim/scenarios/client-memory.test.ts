@@ -158,3 +158,30 @@ test('forwarded commands wait for a client that reads nothing beyond their timeo
       assert.deepEqual(await replies, Array(200).fill(page));
     }),
   ));
+
+test('the input behind a large command does not keep its buffer', () =>
+  play({ nodes: 1 }, async (connect, { time }) => {
+    const [send, other] = [await connect(), await connect()];
+    // The first wait makes the other commands share one buffer.
+    const replies = send(words('BLPOP list 1', `SET large ${'x'.repeat(3 * MB)}`, 'BLPOP list 0', 'STRLEN large'));
+    await time.sleep(2000);
+    const [, unread, all] = /qbuf=(\d+) .* tot-mem=(\d+).* cmd=blpop/.exec(String(await other(words('CLIENT LIST'))))!;
+    assert.ok(Number(unread) > 0 && Number(all) < MB / 4, `${unread} unread bytes take ${all}`);
+    await other(words('RPUSH list job'));
+    assert.deepEqual(await replies, [null, 'OK', ['list', 'job'], 3 * MB]);
+  }));
+
+test('a large command keeps the next one out for as long as the node does not read', () =>
+  play({ nodes: 1 }, async (connect, { time, machines: [{ server }] }) => {
+    const [slow, next] = [await connect(), await connect()];
+    const command = ['SET', 'large', 'x'.repeat(9 * MB)];
+    void slow([command], { unsentBytes: 9 * MB - 1000, hangUpMs: 20_000 });
+    await time.sleep(100);
+    const replies = next([command]);
+    await time.sleep(100);
+    server!.store.isOverloaded = () => true;
+    await time.sleep(5000);
+    server!.store.isOverloaded = () => false;
+    assert.equal(await Promise.race([replies, time.sleep(500)]), undefined);
+    assert.deepEqual(await Promise.race([replies, time.sleep(2000)]), ['OK']);
+  }));
