@@ -4,9 +4,9 @@ import { addHash } from '../base/hash.ts';
 import { actorHex } from '../causality/actors.ts';
 import { isTombstone } from '../crdt/collections/head.ts';
 import { hashEntry } from '../crdt/core/entry.ts';
-import { fingerprint } from '../crdt/state/encoding.ts';
 import type { StoredKey } from '../store/memory/stored-key.ts';
 import type { Copy } from './checkers/convergence.ts';
+import { fingerprint } from './checkers/fingerprint.ts';
 
 export function copyOf(node: number, o: StoredKey | null): Copy {
   // An empty object only records that the disk has no row of the key.

@@ -7,7 +7,6 @@ import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { ByteWriter } from '../base/bytes.ts';
 import { NONE } from '../crdt/core/kinds.ts';
-import { fingerprint } from '../crdt/state/encoding.ts';
 import { KeyState } from '../crdt/state/state.ts';
 import { slotOf } from '../ring/slots.ts';
 import { encodeObject, rowDeadline } from '../store/disk/rows.ts';
@@ -18,6 +17,7 @@ import type { UndoRecord } from '../store/memory/undo-log.ts';
 import { erase } from '../store/write/erase.ts';
 import { applyRecord, type Basis } from '../store/write/replica-check.ts';
 import type { WritableKeyspace } from '../store/write/writable-keyspace.ts';
+import { fingerprint } from './checkers/fingerprint.ts';
 import { Side } from './sides.ts';
 import { VirtualTime } from './world/time.ts';
 

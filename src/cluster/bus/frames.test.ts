@@ -74,7 +74,7 @@ test('any bytes at all: the same outcome however they are cut, and no more memor
       const good = whole.reader.read(stream, 0, stream.length);
       assert.equal(feed(parts.reader, stream, cuts), good);
       assert.deepEqual(parts.frames, whole.frames);
-      assert.ok(parts.reader.tailBytes <= 512);
+      assert.ok(parts.reader['tail'].length <= 512);
     }),
     { numRuns: 1000 },
   );
@@ -88,15 +88,15 @@ test('a length is a promise that allocates nothing', () => {
       const { reader, frames } = collect(MAX_UNPROVEN_FRAME_BYTES);
       assert.equal(feed(reader, Buffer.concat([header, Buffer.alloc(100)]), cuts), false, `${length}`);
       assert.equal(frames.length, 0);
-      assert.ok(reader.tailBytes <= 256);
+      assert.ok(reader['tail'].length <= 256);
     }
   }
   const { reader } = collect(MAX_UNPROVEN_FRAME_BYTES);
   header.writeUInt32LE(MAX_UNPROVEN_FRAME_BYTES);
   assert.ok(reader.read(header, 0, 4));
-  assert.ok(reader.tailBytes <= 256);
+  assert.ok(reader['tail'].length <= 256);
   for (let i = 1; i < MAX_UNPROVEN_FRAME_BYTES; i++) assert.ok(reader.read(Buffer.of(1), 0, 1));
-  assert.ok(reader.tailBytes <= MAX_UNPROVEN_FRAME_BYTES + 4);
+  assert.ok(reader['tail'].length <= MAX_UNPROVEN_FRAME_BYTES + 4);
 });
 
 test('a large frame leaves no large buffer behind, and the limit may change between two frames', () => {
@@ -115,7 +115,7 @@ test('a large frame leaves no large buffer behind, and the limit may change betw
   ]);
   assert.ok(feed(reader, stream, [100, 250_000]));
   assert.deepEqual(seen, [10, 500_000, 3]);
-  assert.equal(reader.tailBytes, 0);
+  assert.equal(reader['tail'].length, 0);
 });
 
 test('a reader that is stopped by a frame gives no other', () => {

@@ -57,11 +57,6 @@ export class FrameReader {
     this.maxFrameBytes = max;
   }
 
-  /** The size of the buffer that is held for incomplete frames, in bytes. */
-  get tailBytes(): number {
-    return this.tail.length;
-  }
-
   /** Stops the reader for good. It delivers no more frames, not even from input that it is currently parsing. */
   stop(): void {
     this.isStopped = true;

@@ -69,17 +69,13 @@ export class ReadQuorum {
   private readonly sources = new Map<string, Source>();
   private readonly r: number;
   private readonly min: number;
-  private outcome: 'open' | 'answered' | 'failed' = 'open';
+  outcome: 'open' | 'answered' | 'failed' = 'open';
 
   constructor(options: ReadOptions) {
     assert(options.r >= 1, 'a read needs at least one replica');
     this.options = options;
     this.r = Math.max(1, Math.min(Math.max(options.r, options.min), options.replicas.homes));
     this.min = Math.max(1, Math.min(options.min, this.r));
-  }
-
-  get isOpen(): boolean {
-    return this.outcome === 'open';
   }
 
   start(): ReadAction[] {

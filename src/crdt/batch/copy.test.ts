@@ -9,12 +9,13 @@ import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { AHEAD_ITEMS } from '../../base/limits.ts';
 import { actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
+import { fingerprint } from '../../sim/checkers/fingerprint.ts';
 import { runs, scaledTest, test } from '../../sim/effort.ts';
 import { BulkItems, type BulkReader } from '../core/bulk-items.ts';
 import type { Addition, KeyEvent } from '../core/event.ts';
 import { namedField } from '../core/hashed-fields.ts';
 import { HASH } from '../core/kinds.ts';
-import { decodeState, encodeState, fingerprint, itemsOfState, StateEncoder } from '../state/encoding.ts';
+import { decodeState, encodeState, itemsOfState, StateEncoder } from '../state/encoding.ts';
 import { KeyState } from '../state/state.ts';
 import { SlicedCopy } from './copy.ts';
 

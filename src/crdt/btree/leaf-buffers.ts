@@ -14,26 +14,29 @@ export const NO_BYTES = Buffer.alloc(0);
 
 /** The size of one pooled buffer from which short-lived leaves are allocated. */
 const BRIEF_BYTES = 65_536;
-let shortLivedPool: Buffer = NO_BYTES;
-let shortLivedPoolUsed = 0;
 
 /**
  * The size of one pooled buffer for small leaves, for which a separate allocation would cost more than the content. The
  * pool is kept small because it is freed only when its last leaf is.
  */
 const SHARED_BYTES = 2048;
-let sharedPool: Buffer = NO_BYTES;
-let sharedPoolUsed = 0;
 
-export function allocate(bytes: number): Buffer {
-  if (bytes > SMALL_BYTES) return Buffer.allocUnsafeSlow(bytes);
-  if (sharedPoolUsed + bytes > sharedPool.length) {
-    sharedPool = Buffer.allocUnsafeSlow(SHARED_BYTES);
-    sharedPoolUsed = 0;
-  }
-  sharedPoolUsed += bytes;
-  return sharedPool.subarray(sharedPoolUsed - bytes, sharedPoolUsed);
+/** Returns an allocator that cuts the buffers of up to `mostBytes` from pooled buffers of `poolBytes`. */
+function pooled(poolBytes: number, mostBytes: number): (bytes: number) => Buffer {
+  let pool: Buffer = NO_BYTES;
+  let used = 0;
+  return (bytes) => {
+    if (bytes > mostBytes) return Buffer.allocUnsafeSlow(bytes);
+    if (used + bytes > pool.length) {
+      pool = Buffer.allocUnsafeSlow(poolBytes);
+      used = 0;
+    }
+    used += bytes;
+    return pool.subarray(used - bytes, used);
+  };
 }
+
+export const allocate = pooled(SHARED_BYTES, SMALL_BYTES);
 
 /** Allocates the buffer for a leaf that is being modified. A large buffer is a `workBuffer`, for faster copying. */
 export function allocateToChange(bytes: number): Buffer {
@@ -41,15 +44,7 @@ export function allocateToChange(bytes: number): Buffer {
 }
 
 /** Allocates the buffer for a leaf that will be discarded soon, from the pool for short-lived leaves if it fits. */
-export function allocateBriefly(bytes: number): Buffer {
-  if (bytes > LEAF_BYTES) return Buffer.allocUnsafeSlow(bytes);
-  if (shortLivedPoolUsed + bytes > shortLivedPool.length) {
-    shortLivedPool = Buffer.allocUnsafeSlow(BRIEF_BYTES);
-    shortLivedPoolUsed = 0;
-  }
-  shortLivedPoolUsed += bytes;
-  return shortLivedPool.subarray(shortLivedPoolUsed - bytes, shortLivedPoolUsed);
-}
+export const allocateBriefly = pooled(BRIEF_BYTES, LEAF_BYTES);
 
 /** Returns the capacity for a growing leaf of this size: 25% more, capped at `LEAF_BYTES` if the content fits. */
 export function withSpare(bytes: number): number {

@@ -6,7 +6,7 @@
  * their own.
  */
 
-import { type ByteReader, ByteWriter, TruncatedError } from '../../base/bytes.ts';
+import { type ByteReader, type ByteWriter, TruncatedError } from '../../base/bytes.ts';
 import { BULK_ITEMS } from '../../base/limits.ts';
 import { pushAll } from '../../base/lists.ts';
 import { Context } from '../../causality/context.ts';
@@ -22,8 +22,6 @@ import { ENTRY_ROOM, KeyState, refKey } from './state.ts';
 export const STATE_FORMAT = 1;
 const SPREAD = 1;
 const HAS_LEAVES = 2;
-
-const scratch = ByteWriter.scratch(8192);
 
 /**
  * A summary of the rows that hold a collection's B-tree leaves. The key's main row stores the summary, so that missing
@@ -207,13 +205,4 @@ export function itemsOfState(r: ByteReader): BulkReader | null {
   r.u53();
   const count = r.varint();
   return BULK_ITEMS.isReachedBy(count) ? new BulkReader(r, count) : null;
-}
-
-/** Returns a state's canonical encoding as a latin1 string. Two states are equal exactly if these strings are equal. */
-export function fingerprint(s: KeyState): string {
-  scratch.reset();
-  encodeState(scratch, s, false);
-  const encoded = scratch.latin1();
-  scratch.clear();
-  return encoded;
 }

@@ -8,11 +8,12 @@ import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { actorNumber } from '../../causality/actors.ts';
+import { fingerprint } from '../../sim/checkers/fingerprint.ts';
 import { runs, scaled, scaledTest, test } from '../../sim/effort.ts';
 import { Replica } from '../../sim/world/model-replica.ts';
 import { decodeEvent, encodeEvent, type KeyEvent } from '../core/event.ts';
 import { LARGE_BYTES, MissedEvents } from '../core/recent-events.ts';
-import { decodeState, encodeState, fingerprint } from './encoding.ts';
+import { decodeState, encodeState } from './encoding.ts';
 import { joinInto } from './join.ts';
 import { KeyState } from './state.ts';
 

@@ -11,7 +11,7 @@ import { type Verdict, verdict } from './verdict.ts';
 export interface Copy {
   node: number;
   context: string | null;
-  /** Everything: context, live entries, remembered removals (`crdt/state/state` fingerprint). */
+  /** Everything: context, live entries, remembered removals (`fingerprint.ts`). */
   state: string | null;
   /** Something in it is live; a tombstone, or nothing, is not. */
   live: boolean;

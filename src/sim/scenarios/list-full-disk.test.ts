@@ -46,7 +46,7 @@ for (const nodes of cases([1], [3]))
             const [at] = s.machines;
             const giveRoom = await stall(s);
             giveRoom();
-            const { engine } = at.server!.store;
+            const engine: Record<typeof call, (...args: never[]) => Promise<unknown>> = at.server!.store.engine;
             const original = engine[call].bind(engine);
             let calls = 0;
             let flushed: Promise<unknown> | undefined;

@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict';
 import { isDeepStrictEqual } from 'node:util';
 import { COMMANDS } from '../../commands/index.ts';
-import { fingerprint } from '../../crdt/state/encoding.ts';
+import { fingerprint } from '../checkers/fingerprint.ts';
 import { allPairs, KEY_KINDS, type RaceCase, STARTS, WITHOUT_EXAMPLES, writesOf } from '../checkers/race-matrix.ts';
 import { type Facts, wrongFacts } from '../checkers/races.ts';
 import { SimCluster } from '../cluster.ts';

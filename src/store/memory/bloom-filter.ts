@@ -19,7 +19,7 @@ interface Layer {
 }
 
 export class BloomFilter {
-  private layers: Layer[] = [];
+  readonly layers: Layer[] = [];
 
   private grow(): Layer {
     FIRST_LAYER_KEYS.countIf(this.layers.length > 0);
@@ -61,10 +61,5 @@ export class BloomFilter {
       if (i === PROBES) return true;
     }
     return false;
-  }
-
-  /** Returns the size of the filter in bytes. */
-  size(): number {
-    return this.layers.reduce((n, layer) => n + layer.bits.byteLength, 0);
   }
 }

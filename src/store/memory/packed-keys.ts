@@ -69,11 +69,6 @@ export class PackedKeys extends PackedRecords {
     for (let t = 0; t < TABLES; t++) this.tables.push(new Int32Array(2 * FIRST_PAIRS));
   }
 
-  /** The size of the hash tables in bytes. */
-  get tableBytes(): number {
-    return this.tables.reduce((sum, table) => sum + table.byteLength, 0);
-  }
-
   // ------------------------------------------------------------------ lookups
 
   /** Returns the address of the record for the key buf[start, end), or NOT_PACKED if there is none. */

@@ -45,11 +45,12 @@ test('after most keys are deleted, a quiet node shrinks its slab and its hash ta
   const { time, packed, set, remove } = await onBusyMachine();
   const [count, value] = [30_000, 'x'.repeat(500)];
   for (let n = 0; n < count; n++) set(n, value);
-  const { tableBytes } = packed;
+  const tableBytes = () => packed['tables'].reduce((sum, table) => sum + table.byteLength, 0);
+  const tableBytesBefore = tableBytes();
   assert.ok(packed.slab.chunkBytes > 15 * MB);
   for (let n = 0; n < count; n++) if (n % 20 !== 0) remove(n);
   await time.advance(15_000);
   assert.ok(packed.slab.chunkBytes < 6 * MB);
-  assert.ok(packed.tableBytes < tableBytes / 2);
+  assert.ok(tableBytes() < tableBytesBefore / 2);
   for (let n = 0; n < count; n++) assert.equal(packed.findKey(0, `k${n}`) > 0, n % 20 === 0);
 });

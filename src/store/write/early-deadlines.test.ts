@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { HORIZON_MS } from '../../base/limits.ts';
 import { isItem } from '../../crdt/core/kinds.ts';
-import { fingerprint } from '../../crdt/state/encoding.ts';
 import { slotOf } from '../../ring/slots.ts';
+import { fingerprint } from '../../sim/checkers/fingerprint.ts';
 import { cases, longTest, scaledTest, test } from '../../sim/effort.ts';
 import { race, Side } from '../../sim/sides.ts';
 import { VirtualTime } from '../../sim/world/time.ts';

@@ -6,8 +6,9 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
-import { decodeState, encodeState, fingerprint } from '../../crdt/state/encoding.ts';
+import { decodeState, encodeState } from '../../crdt/state/encoding.ts';
 import { slotOf } from '../../ring/slots.ts';
+import { fingerprint } from '../../sim/checkers/fingerprint.ts';
 import { cases, longTest, scaled, scaledTest, test } from '../../sim/effort.ts';
 import { race, Side } from '../../sim/sides.ts';
 import { VirtualTime } from '../../sim/world/time.ts';

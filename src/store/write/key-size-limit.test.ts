@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { KEY_IS_FULL, TOO_MANY_EDITS } from '../../base/errors.ts';
 import { COPY_AT_ONCE } from '../../base/limits.ts';
 import { HASH } from '../../crdt/core/kinds.ts';
-import { fingerprint } from '../../crdt/state/encoding.ts';
+import { fingerprint } from '../../sim/checkers/fingerprint.ts';
 import { test } from '../../sim/effort.ts';
 import { Side } from '../../sim/sides.ts';
 import { VirtualTime } from '../../sim/world/time.ts';

@@ -1,7 +1,7 @@
 // @isolation simulated
 /** Checks what the creation of a key or a consumer group does with writes whose own key or group is missing. */
 import assert from 'node:assert/strict';
-import { fingerprint } from '../../crdt/state/encoding.ts';
+import { fingerprint } from '../../sim/checkers/fingerprint.ts';
 import { test } from '../../sim/effort.ts';
 import { race, Side } from '../../sim/sides.ts';
 import { VirtualTime } from '../../sim/world/time.ts';

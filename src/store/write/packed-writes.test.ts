@@ -7,8 +7,8 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { EDITS_BEFORE_FOLD } from '../../base/limits.ts';
-import { fingerprint } from '../../crdt/state/encoding.ts';
 import { isEdited } from '../../crdt/strings/edit-log.ts';
+import { fingerprint } from '../../sim/checkers/fingerprint.ts';
 import { runs, scaledTest, test } from '../../sim/effort.ts';
 import { Side } from '../../sim/sides.ts';
 import { oneOf, playTwins, SLOT, type Step, stateOf, stepsOf } from '../../sim/twin-stores.ts';

@@ -7,11 +7,11 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { EDITS_BEFORE_FOLD } from '../../base/limits.ts';
-import { fingerprint } from '../../crdt/state/encoding.ts';
 import { editsOf } from '../../crdt/strings/edit-log.ts';
 import { HyperLogLog } from '../../crdt/strings/hyperloglog.ts';
 import { viewOf } from '../../crdt/view.ts';
 import { slotOf } from '../../ring/slots.ts';
+import { fingerprint } from '../../sim/checkers/fingerprint.ts';
 import { effort, longTest, scaled, scaledTest, test } from '../../sim/effort.ts';
 import { Side } from '../../sim/sides.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
