@@ -264,3 +264,14 @@ export interface Engine {
   /** Returns the sizes of the rows and of the journal on disk, in bytes. */
   size(): Promise<{ data: number; journal: number }>;
 }
+
+/** Runs one transaction. `change` changes rows, and resolves with the stored values to commit with them. */
+export async function changeRows(engine: Engine, change: () => Promise<Record<string, Buffer>>): Promise<void> {
+  await engine.beginRows();
+  try {
+    await engine.commitRows(await change());
+  } catch (error) {
+    await engine.rollbackRows();
+    throw error;
+  }
+}

@@ -18,13 +18,12 @@ import { breaks } from '../base/planted-bugs.ts';
 import { tunable } from '../base/tunable.ts';
 import { NONE } from '../crdt/core/kinds.ts';
 import type { Timers } from '../ports/clock.ts';
-import { type Engine, isDiskFull, type RowName } from '../ports/engine.ts';
+import { changeRows, type Engine, isDiskFull, type RowName } from '../ports/engine.ts';
 import { KeyGroups } from '../ring/key-groups.ts';
 import { KeyMove } from '../ring/key-move.ts';
 import { firstPositionOfSlot, POSITIONS, positionOf, slotOfPosition } from '../ring/position.ts';
 import { readPage } from './disk/pages.ts';
-import type { RowsMeta } from './disk/rows.ts';
-import { decodeRow, readOutline } from './disk/rows.ts';
+import { decodeRow, type RowsMeta, readOutline } from './disk/rows.ts';
 import { listOfGroupedRows } from './group-list.ts';
 import type { Database, KeyPlace } from './keyspace/database.ts';
 import { CHECKPOINTING, DIRTY, type StoredKey } from './memory/stored-key.ts';
@@ -54,8 +53,7 @@ export async function placementOfRows(engine: Pick<Engine, 'getMeta'>): Promise<
 export async function placeReplacedRows(engine: Engine): Promise<void> {
   const list = await listOfGroupedRows(engine);
   if (list === null || (await engine.getMeta(META)) !== null || !(await engine.isEmpty())) return;
-  await engine.beginRows();
-  await engine.commitRows({ [META]: Buffer.from(list) });
+  await changeRows(engine, async () => ({ [META]: Buffer.from(list) }));
 }
 
 /** Yields the names of the rows in the slots that keys may leave. `isLast` marks the last page of a range of slots. */
@@ -282,21 +280,12 @@ export class Regrouper {
     }
   }
 
-  /**
-   * Runs a transaction between two checkpoints.
-   * @param change changes rows, and resolves with the stored values to commit with them
-   */
+  /** Runs a transaction (`changeRows`) between two checkpoints. */
   private inTransaction(change: () => Promise<Record<string, Buffer>>, onCommit = () => {}): Promise<void> {
     const { engine, checkpointer } = this.store;
     return checkpointer.pauseDuring(async () => {
       this.expectRunning();
-      await engine.beginRows();
-      try {
-        await engine.commitRows(await change());
-      } catch (error) {
-        await engine.rollbackRows();
-        throw error;
-      }
+      await changeRows(engine, change);
       this.isStalled = false;
       onCommit();
     });

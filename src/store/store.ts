@@ -28,7 +28,7 @@ import { COUNTS_PER_MS, HybridClock, hlcOfMs } from '../causality/clock.ts';
 import { NodeTime } from '../causality/node-time.ts';
 import { TokenMint } from '../causality/token.ts';
 import type { BasicPorts, Timer } from '../ports/clock.ts';
-import { type Engine, isDiskFull, type SyncPolicy } from '../ports/engine.ts';
+import { changeRows, type Engine, isDiskFull, type SyncPolicy } from '../ports/engine.ts';
 import type { KeyGroups } from '../ring/key-groups.ts';
 import { DataLoss } from './data-loss.ts';
 import { Checkpointer } from './disk/checkpointer.ts';
@@ -630,11 +630,7 @@ export class Store {
     await engine.syncJournal();
     await checkpointer.pauseDuring(async () => {
       const meta = { ...checkpointer.meta, floors: checkpointer.meta.floors.map(() => 0) };
-      await engine.beginRows();
-      await engine.commitRows({ 'rows.meta': Buffer.from(JSON.stringify(meta)) }).catch(async (error) => {
-        await engine.rollbackRows();
-        throw error;
-      });
+      await changeRows(engine, async () => ({ 'rows.meta': Buffer.from(JSON.stringify(meta)) }));
       await engine.syncRows();
       checkpointer.meta = meta;
       for (const db of keys.databases) db.floor = 0;
