@@ -105,7 +105,8 @@ describe('an expiry at the source', { concurrency: 4 }, () => {
     });
 
     // With a long way between the write and the swap, the source answers about a swap that the tool has not seen yet.
-    for (const megabytes of [0, 8])
+    // Beyond 4 MB the tool has dropped its questions, so it keeps the keys and names them.
+    for (const megabytes of [0, 3, 8])
       longTest(`${name}: spares what was made permanent after a swap ${megabytes} MB later`, { skip }, async (t) => {
         const { source, target, tool, copied, expired } = await start(t);
         tool.signal('SIGSTOP');
@@ -120,7 +121,10 @@ describe('an expiry at the source', { concurrency: 4 }, () => {
         await copied('PING');
         await say(target, 'PERSIST gone:list; HPERSIST gone:hash FIELDS 1 a');
         await expired();
-        await interrupt(tool);
+        tool.signal('SIGINT');
+        const { code, output } = await tool.exited();
+        const isNamed = /^"gone:list": .*expired or been deleted/m.test(output);
+        assert.deepEqual([code, isNamed], megabytes > 4 ? [1, true] : [0, false], output);
         assert.equal(await target.call('EXISTS', 'gone:list', 'gone:hash'), 2);
       });
 

@@ -114,7 +114,7 @@ export class ChangeStream {
         if (expiries.isRepairDueAt(this.offset) && this.transaction === null) await expiries.repairAt(this.offset);
       }
       if (this.transaction !== null) continue;
-      await expiries.settleDoubts(() => this.connect());
+      await expiries.settleDoubts(() => this.connect(), this.offset);
       await expiries.readAgain(() => this.connect());
       await expiries.repairAt(this.offset);
       if (!targetWriter.ttlShift.isOn || !replica.isDrained) continue;

@@ -35,6 +35,8 @@ const NEAR_MS = 60_000;
 const SKEW_MS = 50;
 /** This many keys are read at once. */
 const KEYS_AT_ONCE = 16;
+/** An answered question is kept while at most this many bytes of the stream are replayed. */
+const KEPT_BYTES = 4 * 1024 * 1024;
 
 /** Matches the commands after which a key has the deadline in the command, or none, or an unknown one. */
 const SETS_DEADLINE = /^(del|unlink|persist|p?expire(at)?|restore|m?set|[mp]?setex|getset|getex)$/;
@@ -83,7 +85,10 @@ export class EarlyExpiries {
   /** The open questions, by their database and command. */
   private readonly doubts = new Map<string, Doubt>();
   /** The questions whose answers are ahead of the stream. A swap in between makes them answers about other keys. */
-  private readonly answered: { offset: number; questions: Doubt[] }[] = [];
+  private readonly answered: { offset: number; keptUntil: number; questions: Doubt[] }[] = [];
+  /** The offset of the last answer that is no longer kept. A swap before it leaves doubts that can't be settled. */
+  private forgottenOffset = 0;
+  private hasLostDoubts = false;
   /** True if the source has not answered about the last doubts. */
   private isUnasked = false;
   /** The keys of the commands since the last `readAgain`, each with the earliest deadline among that command's keys. */
@@ -114,7 +119,7 @@ export class EarlyExpiries {
     this.isValkey = isValkey;
     this.suspects.clear();
     this.hasUnread = false;
-    this.readings.length = this.answered.length = 0;
+    this.readings.length = this.answered.length = this.forgottenOffset = 0;
     this.wrong.clear();
     this.mayHaveMissedRemovals ||= ++this.snapshots > 1;
   }
@@ -182,7 +187,8 @@ export class EarlyExpiries {
    */
   noteCommand(db: number, args: string[], offset: number, mayHaveExpired: boolean): string[] {
     const name = args[0].toLowerCase();
-    while (this.answered[0]?.offset < offset) this.answered.shift();
+    while (this.answered[0]?.keptUntil < offset) this.forgottenOffset = this.answered.shift()!.offset;
+    this.hasLostDoubts ||= name === 'swapdb' && offset <= this.forgottenOffset;
     if (name === 'swapdb') this.noteSwap(Number(args[1]), Number(args[2]));
     this.mayHaveMissedRemovals ||= name.startsWith('flush');
     const places = placesOf(this.table, db, args);
@@ -210,7 +216,8 @@ export class EarlyExpiries {
     else if (this.mayHaveMissedRemovals || !KEEPS_KEY.test(name))
       for (const [i, place] of places.entries()) this.noteDeadline(place, -Math.abs(before[i]));
     const removed = isRemoval && places.length === 1 ? before : deleted;
-    const sent = removed === null || !mayHaveExpired ? args : unlessRenewed(args, removed, this.isUnasked);
+    const isUnasked = this.isUnasked || this.hasLostDoubts;
+    const sent = removed === null || !mayHaveExpired ? args : unlessRenewed(args, removed, isUnasked);
     const expired = sent === args ? 0 : (deleted?.length ?? 0);
     return this.isValkey ? this.noteLengths(name, places, offset, sent, expired) : sent;
   }
@@ -240,7 +247,7 @@ export class EarlyExpiries {
   }
 
   /** Asks the source whether the doubtful deadlines are still in force, and how long the doubtful hashes are. */
-  async settleDoubts(connect: () => Promise<ToolConnection>): Promise<void> {
+  async settleDoubts(connect: () => Promise<ToolConnection>, replayedOffset: number): Promise<void> {
     const questions = [...this.doubts.values()];
     if (questions.length === 0) return;
     try {
@@ -250,7 +257,7 @@ export class EarlyExpiries {
       const [answers, info] = await Promise.all([Promise.all(questions.map(ask)), server.call('INFO', 'replication')]);
       const offset = offsetIn(info);
       for (const [i, [, answer]] of answers.entries()) questions[i].settle(Number(answer), offset, questions[i]);
-      this.answered.push({ offset, questions });
+      this.answered.push({ offset, keptUntil: Math.min(offset, replayedOffset + KEPT_BYTES), questions });
       this.isUnasked = false;
     } catch (error) {
       this.isUnasked = true;
