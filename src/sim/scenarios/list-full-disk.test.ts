@@ -51,11 +51,12 @@ for (const nodes of cases([1], [3]))
             let calls = 0;
             let flushed: Promise<unknown> | undefined;
             engine[call] = async (...args) => {
+              const result = await original(...args);
               if (++calls === nth) {
-                flushed = s.call(at, 'FLUSHDB');
+                flushed = s.call(at, 'FLUSHDB').finally(() => at.server!.store.checkpointer.drain());
                 await s.time.sleep(200);
               }
-              return original(...args);
+              return result;
             };
             await s.ended();
             assert.equal(await flushed, 'OK');
