@@ -471,7 +471,7 @@ export class Groups {
     const groups = this.all.filter(({ log }) => !makesRoom || log.head.configuration.n > 0);
     const holds = await Promise.allSettled(groups.map((group) => this.hold(group)));
     const held = holds.flatMap((hold) => (hold.status === 'fulfilled' ? hold.value : []));
-    // A change of the list may have begun during the wait, and no flush may run while rows move.
+    // A change of the list may have begun during the wait, and allows a flush only after a full disk has held it up.
     const isStalled = makesRoom && listChanges.allowsFlush;
     const isMoving = ((store.keys.frozen ?? store.keys.lock.move) !== null && !isStalled) || store.keys.groups !== list;
     const isHeld = !isMoving && held.length === groups.length;

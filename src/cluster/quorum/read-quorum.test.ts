@@ -87,7 +87,7 @@ function checkRead(c: ReadCase, events: ReadEvent[]): ReadEvent[] {
     for (const x of list)
       if (x !== c.self && (isHome(x) || !c.unhealthy.includes(x))) assert.ok(asked.includes(x), `${x} was not asked`);
   }
-  if (q.outcome !== 'open') return [];
+  if (q['outcome'] !== 'open') return [];
   const next: ReadEvent[] = [];
   for (const node of waiting) {
     next.push({ node, kind: 'failed' });

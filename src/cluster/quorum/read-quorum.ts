@@ -69,7 +69,7 @@ export class ReadQuorum {
   private readonly sources = new Map<string, Source>();
   private readonly r: number;
   private readonly min: number;
-  outcome: 'open' | 'answered' | 'failed' = 'open';
+  private outcome: 'open' | 'answered' | 'failed' = 'open';
 
   constructor(options: ReadOptions) {
     assert(options.r >= 1, 'a read needs at least one replica');

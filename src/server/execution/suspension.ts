@@ -71,6 +71,7 @@ export class Suspension {
     this.retried = argv;
     executor.execute(client, argv);
     this.retried = null;
+    // The executor refers to these arguments until its next command, and they may be huge.
     if (client.suspension.argv !== argv) argv.buf = EMPTY;
     // The command may have been refused, forwarded or suspended before it got to its paused script.
     if (paused !== null && scripts.busy === paused) scripts.abandon(client);

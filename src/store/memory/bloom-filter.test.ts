@@ -12,5 +12,5 @@ test('the filter has no false negatives and few false positives', () => {
   let wrong = 0;
   for (let i = 0; i < 50_000; i++) if (filter.has(`other:${i}`)) wrong++;
   assert.ok(wrong < 2500, `${wrong} of 50000 absent keys were false positives`);
-  assert.ok(filter.layers.reduce((bytes, { bits }) => bytes + bits.byteLength, 0) < 300_000);
+  assert.ok(filter['layers'].reduce((bytes, { bits }) => bytes + bits.byteLength, 0) < 300_000);
 });

@@ -19,7 +19,7 @@ interface Layer {
 }
 
 export class BloomFilter {
-  readonly layers: Layer[] = [];
+  private layers: Layer[] = [];
 
   private grow(): Layer {
     FIRST_LAYER_KEYS.countIf(this.layers.length > 0);
