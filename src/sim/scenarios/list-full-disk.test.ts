@@ -6,6 +6,7 @@ import { withLimits } from '../faults/limits.ts';
 import { ListChangeScene } from './list-change-scene.ts';
 
 const KEYS = Array.from({ length: 60 }, (_, i) => `bull:${i}`);
+const DISK_FULL = 'SQLITE_FULL: database or disk is full';
 /** The calls of the engine that a move makes for each page of rows. */
 const CALLS = ['rowNames', 'load', 'beginRows', 'moveRows', 'commitRows'] as const;
 
@@ -18,7 +19,7 @@ async function stall(s: ListChangeScene): Promise<() => void> {
   const { engine, regrouper, journal } = at.server!.store;
   const moveRows = engine.moveRows.bind(engine);
   engine.moveRows = (db, moves) =>
-    regrouper.movedKeys < 16 ? moveRows(db, moves) : Promise.reject(new Error('SQLITE_FULL: database or disk is full'));
+    regrouper.movedKeys < 16 ? moveRows(db, moves) : Promise.reject(new Error(DISK_FULL));
   await s.call(at, 'DYNAMO', 'GROUPS', 'ADD', 'jobs', 'bull:');
   await s.time.sleep(3000);
   assert.equal(journal.failure, null);
@@ -68,3 +69,30 @@ for (const nodes of cases([1], [3]))
           });
         }),
       );
+
+for (const full of cases([2], [1, 3]))
+  scaledTest(`flushes at the members that the status names end a stall at ${full} of 3 nodes`, () => {
+    const s = new ListChangeScene(3);
+    return s.play(async () => {
+      const asked = s.machines[2];
+      for (const key of KEYS) await s.call(asked, 'HSET', key, 'text', 'word');
+      for (const { server } of s.machines.slice(0, full)) {
+        const { engine, keys } = server!.store;
+        const moveRows = engine.moveRows.bind(engine);
+        engine.moveRows = () => Promise.reject(new Error(DISK_FULL));
+        keys.wholeDatabases.onFlushed.push(() => void (engine.moveRows = moveRows));
+      }
+      await s.call(asked, 'DYNAMO', 'GROUPS', 'ADD', 'jobs', 'bull:');
+      await s.time.sleep(3000);
+      if (full < 3) assert.match(String(await s.call(asked, 'FLUSHALL')), /^-TRYAGAIN .* nothing was changed/);
+      for (let left = full; left > 0; left--) {
+        const [, id] = /the member (\w+) is full/.exec(String(asked.server!.listChanges.status.obstacle))!;
+        const named = s.machines.find(({ server }) => server!.nodeId.startsWith(id))!;
+        // A member that is still stalled can't confirm the flush of another.
+        assert.match(String(await s.call(named, 'FLUSHALL')), left === 1 ? /^OK$/ : /^-NOREPLICAS_INDOUBT/);
+        await s.time.sleep(3000);
+      }
+      await s.ended();
+      for (const machine of s.machines) assert.equal(await s.call(machine, 'DBSIZE'), 0);
+    });
+  });
