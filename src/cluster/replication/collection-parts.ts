@@ -44,8 +44,8 @@ const REF_BYTES = 100;
  * range from disk before the frame times out. Otherwise the transfer would begin again for ever.
  */
 const DATA_SHARE = 1 / 16;
-/** The receiver waits at most this many ms for an overloaded store, before each page of removals. */
-const OVERLOAD_MS = 2000;
+/** A page of removals, a large frame or a background frame waits at most this many ms for an overloaded store. */
+export const OVERLOAD_MS = 2000;
 
 /** What a state consists of beside its entries, at the moment of an offer. */
 export interface Outline {

@@ -41,6 +41,7 @@ import {
   decodePart,
   encodePart,
   type Outline,
+  OVERLOAD_MS,
   outlineOf,
   type Part,
   partsFor,
@@ -64,8 +65,6 @@ const DECIDING_BYTES = tunable('state-deciding-bytes', 16 * 1024 * 1024, 64);
 const RETRY_MS = 5000;
 /** The shortest interval between two equal warnings, in ms. A transfer that fails is retried much sooner. */
 const QUIET_MS = 60_000;
-/** A received frame that no client waits for, or a large one, waits at most this many ms for an overloaded store. */
-const OVERLOAD_MS = 2000;
 
 /** The flags of a frame. DURABLE requests an fsync before the response. IN_BACKGROUND means that no client waits. */
 const DURABLE = 1;
@@ -88,6 +87,8 @@ const TAKEN = 1;
 interface KeyToSend {
   readonly name: string;
   readonly place: KeyPlace;
+  /** The key waits until the REPLICATE frames up to this sequence number are acknowledged or given up. */
+  readonly afterSeq: number;
   durable: boolean;
   replace: boolean;
   task: Task | null;
@@ -142,10 +143,10 @@ function hasRoom(queue: Queue): boolean {
 }
 
 /** Takes the keys for the next frame from the queue, and marks them as in flight. */
-function nextOf(queue: Queue): KeyToSend[] {
+function nextOf(queue: Queue, { unacked }: Peer): KeyToSend[] {
   const batch = queue.ready.splice(0, FRAME_KEYS.value);
   for (const want of queue.waitingKeys.values()) {
-    if (FRAME_KEYS.isReachedBy(batch.length)) break;
+    if (FRAME_KEYS.isReachedBy(batch.length) || (want.afterSeq > 0 && unacked[0]?.seq <= want.afterSeq)) break;
     if (queue.inFlight.has(want.name)) continue;
     queue.waitingKeys.delete(want.name);
     queue.inFlight.set(want.name, want);
@@ -234,6 +235,8 @@ export class StateTransfer {
       queue.waitingKeys.set(name, {
         name,
         place,
+        // An offer that overtakes a large write finds the peer behind, so the write's data would be sent twice.
+        afterSeq: WINDOW_BYTES.isExceededBy(peer.unackedBytes) ? peer.unacked.at(-1)!.seq : 0,
         durable,
         replace,
         task,
@@ -284,7 +287,7 @@ export class StateTransfer {
           this.onLinkDown(peer);
           break;
         }
-        const next = nextOf(queue);
+        const next = nextOf(queue, peer);
         if (next.length === 0) break;
         const task = next.every((want) => want.task !== null) ? next[0].task : null;
         if (task?.mustYield()) await task.turn();
@@ -327,7 +330,6 @@ export class StateTransfer {
     const w = new ByteWriter(Math.ceil((batch.length * FRAME_BYTES.value) / FRAME_KEYS.value));
     const id = ++this.lastId;
     w.u53(id);
-    const flagAt = w.pos;
     w.u8(0);
     let flags = pace;
     const wants: KeyToSend[] = [];
@@ -374,7 +376,7 @@ export class StateTransfer {
         else encodeObject(w, o, false);
       }
     }
-    w.buf[flagAt] = flags;
+    w.buf[ID_BYTES] = flags;
     if (wants.length > 0) this.sendFrame(peer, queue, id, wants, w);
     for (const want of long) {
       if (hasRoom(queue)) await this.sendLong(peer, queue, want);
