@@ -46,7 +46,7 @@ for (const structure of STRUCTURES.filter(({ count }) => count > 0))
   longTest(`used_memory grows like the process, and the metrics cost the same: ${structure.name}`, async (t) => {
     // A large young generation would add memory that depends on the speed of the load, and not on the structure.
     // V8's compiler threads would hold up to 10 MB after the start, and return them at any moment of the measurement.
-    const command = [process.execPath, '--max-semi-space-size=2', '--single-threaded', SERVER];
+    const command = [process.execPath, '--max-semi-space-size=2', '--no-concurrent-recompilation', SERVER];
     const node = await startNode(t, { mode: 'process', command, metrics: true, directives: { engine: 'memory' } });
     const growth = await Growth.begin(t, node.port, structure);
     let [used, resident] = [0, 0];
