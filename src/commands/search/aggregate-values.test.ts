@@ -236,8 +236,9 @@ const OF_JSON: Record<string, [string, string]> = {
   'SORTBY 2 @all DESC': ['7; 1; 1', '[7,2]; [1,9]; [1]'],
   'SORTBY 1 @sorted': ['9; 10; ', '[[9,20]]; 10; '],
   'SORTBY 1 @flag': ['false; true; ', 'false; true; '],
-  'GROUPBY 1 @all REDUCE SUM 1 @all': ['1 2; 7 7', '[1,9] 2; [7,2] 7'],
-  'GROUPBY 1 @tags REDUCE COUNT 0': ['x 2; nil 1', '[["x","y"]] 2; nil 1'],
+  'GROUPBY 1 @all REDUCE SUM 1 @all': ['1 2; 7 7', '[1,9] 1; [1] 1; [7,2] 7'],
+  'GROUPBY 1 @tags REDUCE COUNT 0': ['x 2; nil 1', '[["x","y"]] 1; ["x"] 1; nil 1'],
+  'LOAD 1 @all GROUPBY 1 @all REDUCE COUNT 0': ['1 2; 7 1', '[1,9] 1; [1] 1; [7,2] 1'],
   'GROUPBY 0 REDUCE TOLIST 1 @all REDUCE FIRST_VALUE 1 @all': ['[1,7] 1', '[[1,9],[7,2]] [1,9]'],
 };
 

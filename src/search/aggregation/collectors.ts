@@ -14,6 +14,7 @@ import {
   identityOf,
   isList,
   KEY_STEP_BYTES,
+  Matches,
   NIL,
   type Row,
   STEP_BYTES,
@@ -173,7 +174,8 @@ class Groups implements Collector {
 
   private groupOf(values: readonly Value[], rank: Value): Group {
     const { reducers, output } = this.grouping;
-    const id = identityOf(values);
+    // A group shows all matches of its path, so only rows that agree in all of them belong together.
+    const id = identityOf(values.map((value) => (value instanceof Matches ? [value.text] : value)));
     let group = this.groups.get(id);
     if (group === undefined) {
       const rowBytes = bytesOf(rank) + bytesOf(values) + output.width * SLOT_BYTES;

@@ -10,7 +10,7 @@ export const NIL = Symbol('NULL');
 /** A string has one character for each byte. */
 export type Scalar = typeof NIL | number | string;
 
-/** What a JSON path loads from dialect 3 on. Steps compute with its first value, and only a reply shows all of them. */
+/** What a JSON path loads from dialect 3 on. Steps compute with its first value, and groups and replies use all. */
 export class Matches {
   readonly first: Scalar;
   /** The JSON array of all matches. */
