@@ -39,6 +39,8 @@ export interface UnackedFrame {
 export class Peer {
   readonly id: string;
   link: Link | null = null;
+  /** The protocol version of the latest link, or null if there has been none. */
+  version: number | null = null;
   state: PeerState = 'down';
   /**
    * True if the peer has been silent for so long that no request waits for it any more. The peer is still sent every
@@ -231,10 +233,17 @@ export class Peers {
     return id === this.self || (this.byId.get(id)?.isHealthy ?? false);
   }
 
+  /** Returns false if a peer that may still be running has spoken an older version of the bus protocol than this. */
+  allSpeak(version: number): boolean {
+    for (const peer of this.byId.values()) if (!peer.isGone && (peer.version ?? version) < version) return false;
+    return true;
+  }
+
   attach(link: Link): void {
     const peer = this.get(link.nodeId);
     const was = peer.isHealthy;
     peer.link = link;
+    peer.version = link.version;
     peer.clock = -1;
     peer.hasRestarted = peer.isGone;
     peer.isGone = false;

@@ -9,12 +9,13 @@ import { ReplyError, TIMEOUT_NEGATIVE } from '../../base/errors.ts';
 import { parseLongDouble } from '../../base/longdouble.ts';
 import { nameIn } from '../../crdt/core/hashed-fields.ts';
 import { LIST, ZSET } from '../../crdt/core/kinds.ts';
-import { Argv } from '../../resp/argv.ts';
+import type { Argv } from '../../resp/argv.ts';
 import { readPops } from '../core/args.ts';
 import { type Blocks, type CommandContext, type CommandSpec, FROM_TO, family } from '../core/command.ts';
 import { byLeaves } from './by-leaves.ts';
 import { lmove, lmpop, popFrom, rpoplpush } from './lists.ts';
 import { scoreText } from './score-text.ts';
+import { PUT_BACK, tellDeadline } from './undelivered-pops.ts';
 import { popScored, zmpop } from './zsets.ts';
 
 const NOT_A_FLOAT = new ReplyError('ERR timeout is not a float or out of range');
@@ -40,6 +41,7 @@ const pop = (left: boolean) => (c: CommandContext) => {
   for (let i = 1; i < argv.argc - 1; i++) {
     const list = c.change(i, LIST);
     if (list.size === 0) continue;
+    tellDeadline(c, list);
     const [value] = popFrom(c, list, left, 1);
     list.done(left ? 'lpop' : 'rpop');
     out.array(2);
@@ -53,8 +55,7 @@ const pop = (left: boolean) => (c: CommandContext) => {
 /** Builds the command that pushes back the elements that were popped for a client that has disconnected. */
 const pushBack =
   (left: boolean) =>
-  ([key, ...values]: string[]) =>
-    Argv.from([left ? 'LPUSH' : 'RPUSH', key, ...values.reverse()]);
+  ([key, ...values]: string[]) => [left ? 'LPUSH' : 'RPUSH', key, ...values.reverse()];
 
 const pushBackMany: Blocks['giveBack'] = (reply, argv) => pushBack(readPops(argv, 2, 'LEFT', 'RIGHT').end)(reply);
 
@@ -64,6 +65,7 @@ const popScore = (max: boolean) => (c: CommandContext) => {
   for (let i = 1; i < argv.argc - 1; i++) {
     const set = c.change(i, ZSET);
     if (set.size === 0) continue;
+    tellDeadline(c, set);
     const [member] = popScored(c, set, max, 1);
     out.array(3);
     out.bulk(argv.str(i));
@@ -75,7 +77,7 @@ const popScore = (max: boolean) => (c: CommandContext) => {
 };
 
 /** Reversing the popped pairs puts each score first. A member that another client has added again keeps its score. */
-const restoreScores: Blocks['giveBack'] = ([key, ...pairs]) => Argv.from(['ZADD', key, 'NX', ...pairs.reverse()]);
+const restoreScores: Blocks['giveBack'] = ([key, ...pairs]) => ['ZADD', key, 'NX', ...pairs.reverse()];
 
 const commonSpec = {
   flags: ['write', 'blocking'],
@@ -169,4 +171,5 @@ export const blockingCommands = family(commonSpec, [
     syntax: 'timeout numkeys key [key ...] <MIN | MAX> [COUNT count]',
     handler: byLeaves((c) => zmpop(c, 2, timeoutInFirstArgument)),
   },
+  PUT_BACK,
 ]);

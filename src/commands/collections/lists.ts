@@ -26,6 +26,7 @@ import { isLong, isLongRange, replyLong } from '../core/long-replies.ts';
 import { replyValue } from '../core/reply-values.ts';
 import { replyChecker } from '../core/size-limits.ts';
 import { byLeaves } from './by-leaves.ts';
+import { tellDeadline } from './undelivered-pops.ts';
 
 const OUT_OF_RANGE = new ReplyError('ERR index out of range');
 const NO_OPPOSITE = new ReplyError(`ERR value is out of range, value must between ${-INT64_MAX} and ${INT64_MAX}`);
@@ -123,25 +124,26 @@ export function rpoplpush(c: CommandContext): void {
   moveElement(c, false, true);
 }
 
-/** @param checkLast validates the remaining arguments, after the others have proved valid */
-export function lmove(c: CommandContext, checkLast?: (argv: Argv) => unknown): void {
+/** @param checkTimeout validates the timeout of the blocking form, after the other arguments have proved valid */
+export function lmove(c: CommandContext, checkTimeout?: (argv: Argv) => unknown): void {
   const fromLeft = isFirstOf(c.argv, 3, 'LEFT', 'RIGHT');
   const toLeft = isFirstOf(c.argv, 4, 'LEFT', 'RIGHT');
-  checkLast?.(c.argv);
+  checkTimeout?.(c.argv);
   moveElement(c, fromLeft, toLeft);
 }
 
 /**
  * @param at the position of the number of keys
- * @param checkLast validates the remaining arguments, after the others have proved valid
+ * @param checkTimeout validates the timeout of the blocking form, after the other arguments have proved valid
  */
-export function lmpop(c: CommandContext, at = 1, checkLast?: (argv: Argv) => unknown): void {
+export function lmpop(c: CommandContext, at = 1, checkTimeout?: (argv: Argv) => unknown): void {
   const { argv, out } = c;
   const { where, end: left, count } = readPops(argv, at, 'LEFT', 'RIGHT');
-  checkLast?.(argv);
+  checkTimeout?.(argv);
   for (let i = at + 1; i < where; i++) {
     const list = c.change(i, LIST);
     if (list.size === 0) continue;
+    if (checkTimeout !== undefined) tellDeadline(c, list);
     const values = popFrom(c, list, left, count);
     list.done(left ? 'lpop' : 'rpop');
     out.array(2);

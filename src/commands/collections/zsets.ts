@@ -34,6 +34,7 @@ import { pickRanks, readPicks } from './random-picks.ts';
 import { isOutgrown, scanItems } from './scan-items.ts';
 import { scoreText } from './score-text.ts';
 import { removeMembers } from './sets.ts';
+import { tellDeadline } from './undelivered-pops.ts';
 
 const NOT_A_NUMBER = new ReplyError('ERR resulting score is not a number (NaN)');
 const NX_AND_XX = new ReplyError('ERR XX and NX options at the same time are not compatible');
@@ -178,15 +179,16 @@ function zpop(max: boolean): Handler {
 
 /**
  * @param at the position of the number of keys
- * @param checkLast validates the remaining arguments, after the others have proved valid
+ * @param checkTimeout validates the timeout of the blocking form, after the other arguments have proved valid
  */
-export function zmpop(c: CommandContext, at = 1, checkLast?: (argv: Argv) => unknown): void {
+export function zmpop(c: CommandContext, at = 1, checkTimeout?: (argv: Argv) => unknown): void {
   const { argv, out } = c;
   const { where, end: max, count } = readPops(argv, at, 'MAX', 'MIN');
-  checkLast?.(argv);
+  checkTimeout?.(argv);
   for (let i = at + 1; i < where; i++) {
     const set = c.change(i, ZSET);
     if (set.size === 0) continue;
+    if (checkTimeout !== undefined) tellDeadline(c, set);
     const taken = popScored(c, set, max, count);
     out.array(2);
     out.bulk(argv.str(i));

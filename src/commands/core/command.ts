@@ -267,7 +267,7 @@ export interface Blocks {
    * Returns a command that puts back the items that were popped for a client that has disconnected. `reply` holds the
    * strings of the undelivered reply.
    */
-  giveBack?: (reply: string[], argv: Argv) => Argv;
+  giveBack?: (reply: string[], argv: Argv) => string[];
 }
 
 /** A key and its database, by the number that clients use for the database. */

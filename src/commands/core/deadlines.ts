@@ -1,7 +1,25 @@
 /** Shared parts of the commands that set expiry times (deadlines): their conditions, and the write itself. */
 import type { Argv } from '../../resp/argv.ts';
 import { NOT_PACKED, type RecordAddress } from '../../store/memory/slab.ts';
+import type { StoredKey } from '../../store/memory/stored-key.ts';
+import { deadlineOf } from '../../store/write/collections.ts';
 import type { CommandContext } from './command.ts';
+
+/** A live key's packed record or its object. For a missing key the address is NOT_PACKED and the object is null. */
+type FoundKey = { address: RecordAddress; o: StoredKey | null };
+
+/** Finds the key in argument 1, whose deadline may change. */
+export function findForExpire(c: CommandContext): FoundKey {
+  const { keys, db } = c;
+  const { buf, offsets } = c.argv;
+  const address = keys.peekRecord(db, buf, offsets[2], offsets[3]);
+  return { address, o: address !== NOT_PACKED ? null : keys.peekForWrite(db, c.argv.str(1), c.slot(1)) };
+}
+
+/** Returns the key's expiry time in ms since 1970, or 0 if the key is missing or has none. */
+export function deadlineOfKey({ keys }: CommandContext, { address, o }: FoundKey): number {
+  return address !== NOT_PACKED ? keys.packed.deadline(address) : o === null ? 0 : deadlineOf(o);
+}
 
 /**
  * Sets the deadline of the existing key in argument 1. A key that is stored as a packed record, without an object of

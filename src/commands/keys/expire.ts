@@ -2,13 +2,21 @@
 
 import { ReplyError } from '../../base/errors.ts';
 import type { Argv } from '../../resp/argv.ts';
-import { NOT_PACKED, type RecordAddress } from '../../store/memory/slab.ts';
-import type { StoredKey } from '../../store/memory/stored-key.ts';
-import { deadlineOf } from '../../store/write/collections.ts';
+import { NOT_PACKED } from '../../store/memory/slab.ts';
 import { byLeaves } from '../collections/by-leaves.ts';
 import { deadlineArgument, deleteKey } from '../core/args.ts';
 import { type CommandContext, family, type Handler, RO_ACCESS, RW_UPDATE } from '../core/command.ts';
-import { conditionFlag, conditionsHold, GT, LT, NX, setDeadline, XX } from '../core/deadlines.ts';
+import {
+  conditionFlag,
+  conditionsHold,
+  deadlineOfKey,
+  findForExpire,
+  GT,
+  LT,
+  NX,
+  setDeadline,
+  XX,
+} from '../core/deadlines.ts';
 
 function readConditions(argv: Argv): number {
   let flags = 0;
@@ -25,17 +33,6 @@ function readConditions(argv: Argv): number {
 }
 
 /**
- * Finds the live key whose deadline will change, and returns its packed record or its object. For a missing key the
- * address is NOT_PACKED and the object is null.
- */
-function findForExpire(c: CommandContext): { address: RecordAddress; o: StoredKey | null } {
-  const { keys, db } = c;
-  const { buf, offsets } = c.argv;
-  const address = keys.peekRecord(db, buf, offsets[2], offsets[3]);
-  return { address, o: address !== NOT_PACKED ? null : keys.peekForWrite(db, c.argv.str(1), c.slot(1)) };
-}
-
-/**
  * @param seconds true if the time is in seconds, false if it is in ms
  * @param relative true if the time counts from now
  */
@@ -44,12 +41,10 @@ function expireHandler(name: string, seconds: boolean, relative: boolean): Handl
     const { argv, keys, db } = c;
     const flags = readConditions(argv);
     const deadline = deadlineArgument(c, 2, seconds, relative, name, true);
-    const { address, o } = findForExpire(c);
+    const found = findForExpire(c);
+    const { address, o } = found;
     const isThere = address !== NOT_PACKED || o !== null;
-    if (
-      !isThere ||
-      (flags !== 0 && !conditionsHold(flags, o === null ? keys.packed.deadline(address) : deadlineOf(o), deadline))
-    ) {
+    if (!isThere || (flags !== 0 && !conditionsHold(flags, deadlineOfKey(c, found), deadline))) {
       c.out.int(0);
       return;
     }
@@ -69,7 +64,7 @@ function ttlHandler(seconds: boolean, absolute: boolean): Handler {
     const { buf, offsets } = c.argv;
     const address = keys.findRecordWithoutUse(c.db, buf, offsets[2], offsets[3]);
     const o = address !== NOT_PACKED ? null : keys.findWithoutUse(c.db, c.argv.str(1), c.slot(1));
-    const deadline = address !== NOT_PACKED ? keys.packed.deadline(address) : o === null ? 0 : deadlineOf(o);
+    const deadline = deadlineOfKey(c, { address, o });
     if (address === NOT_PACKED && o === null) c.out.int(-2);
     else if (deadline === 0) c.out.int(-1);
     else {
@@ -81,13 +76,12 @@ function ttlHandler(seconds: boolean, absolute: boolean): Handler {
 
 function persist(c: CommandContext): void {
   const { keys, db } = c;
-  const { address, o } = findForExpire(c);
-  const deadline = address !== NOT_PACKED ? keys.packed.deadline(address) : o === null ? 0 : deadlineOf(o);
-  if (deadline === 0) {
+  const found = findForExpire(c);
+  if (deadlineOfKey(c, found) === 0) {
     c.out.int(0);
     return;
   }
-  setDeadline(c, address, 0);
+  setDeadline(c, found.address, 0);
   keys.listener.notify?.(db, 'persist', c.argv.str(1), 'g');
   c.out.int(1);
 }

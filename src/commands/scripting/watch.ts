@@ -102,11 +102,8 @@ function nameOf({ server }: CommandContext, { serial }: Absence): string {
 function takeMarks(c: CommandContext): { mark: string; absence: Absence | null }[] {
   const { argv, keys, db, server } = c;
   const number = keys.databasesByNumber.indexOf(db);
-  const cluster = server.routing?.cluster;
   // An older node would find that the long form never matches, so that its client would retry for ever.
-  const hasOldPeer = cluster?.ring.members.some(
-    (id) => id !== cluster.self && (cluster.peers.get(id).link?.version ?? ABSENCE_VERSION) < ABSENCE_VERSION,
-  );
+  const hasOldPeer = server.routing?.cluster.peers.allSpeak(ABSENCE_VERSION) === false;
   // The only member keeps no tombstones, so the time must not vouch for its keys after another node has joined.
   const time = keys.isSoleMember ? 0 : keys.scope.now;
   keys.absences.makeRoom();

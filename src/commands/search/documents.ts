@@ -60,7 +60,8 @@ export async function deleteDocuments(server: Server, db: Database, id: string, 
   if (forbidden?.total) throw new ReplyError('NOPERM No permissions to access a key');
   let mayHaveDeleted = false;
   const remove = async ({ key }: { key: string }) => {
-    const words = searches.allSpeak(CHECKED_DROP_VERSION) ? [DELETE_DOCUMENT, key, definition] : ['DEL', key];
+    const isChecked = server.routing?.cluster.peers.allSpeak(CHECKED_DROP_VERSION) ?? true;
+    const words = isChecked ? [DELETE_DOCUMENT, key, definition] : ['DEL', key];
     const reply = (await server.ask(Argv.from(words), keys.databasesByNumber.indexOf(db), 2)).latin1Slice();
     mayHaveDeleted ||= !isRepeated(reply);
     return reply;

@@ -80,11 +80,6 @@ export class Searches {
     this.cursors.closeAll();
   }
 
-  /** Returns true if the links to all other nodes have at least this version of the bus protocol. */
-  allSpeak(version: number): boolean {
-    return [...(this.cluster?.peers.byId.values() ?? [])].every(({ link }) => link === null || link.version >= version);
-  }
-
   search(asked: Asked): Promise<Result> {
     return this.withIndexer(asked, async (indexer, allowance) => {
       const task = 'search';

@@ -59,7 +59,7 @@ import { NEEDS_OBJECT, NOT_PACKED, type RecordAddress } from '../memory/slab.ts'
 import { ITEM_BYTES, RAW, type StoredKey } from '../memory/stored-key.ts';
 import type { ItemIncrement } from '../memory/undo-log.ts';
 import { ArgvItems, FieldItems } from './changed-items.ts';
-import { overwriteWithItems, refOf, settleHead } from './collections.ts';
+import { deadlineOf, overwriteWithItems, refOf, settleHead } from './collections.ts';
 import { isEarlyFieldDeadline } from './early-deadlines.ts';
 import { FieldDeadlineChanges } from './field-deadline-changes.ts';
 import { checkResult, exceedsShare, GROWING_SHARE, isBoundToMemory } from './key-size-limit.ts';
@@ -193,6 +193,12 @@ export class CollectionChange implements KeyPlace {
     this.wasLarge = this.state !== null && isLarge(this.state, type);
     this.isLarge = this.wasLarge || (this.state !== null && (o!.flags & RAW) !== 0);
     if (this.state?.mayHaveFieldDeadlines && type === HASH) this.removeDueFields(this.state.deadlines);
+  }
+
+  /** The key's expiry time in ms since 1970, or 0 if it has none. It is valid until `done`. */
+  get deadline(): number {
+    if (this.record !== NOT_PACKED) return this.keys.packed.deadline(this.record);
+    return this.o === null ? 0 : deadlineOf(this.o);
   }
 
   /** The items before the command; null if there was no collection, or if it is replaced. */
