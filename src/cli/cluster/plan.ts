@@ -112,12 +112,12 @@ export async function commit(target: WaitOptions): Promise<void> {
 
 const nodesAt = async (node: ToolConnection) => listOf(pairs(await node.call('DYNAMO', 'RING'))['nodes']);
 
-export const IN_MINORITY = 'this node reaches fewer than half of the members';
+export const NO_MAJORITY = 'this node reaches no majority of the members';
 
 /** Checks a node before it is told to leave. The node refuses only the commit that follows, and 0.7.0 nothing. */
-export async function isInMinority(node: ToolConnection): Promise<boolean> {
+export async function lacksMajority(node: ToolConnection): Promise<boolean> {
   const members = (await nodesAt(node)).filter((n) => n['member'] === 1);
-  return 2 * members.filter((n) => n['state'] === 'self' || n['state'] === 'alive').length < members.length;
+  return 2 * members.filter((n) => n['state'] === 'self' || n['state'] === 'alive').length <= members.length;
 }
 
 export async function leave(target: WaitOptions): Promise<void> {
@@ -129,7 +129,7 @@ export async function leave(target: WaitOptions): Promise<void> {
     const nodes = await nodesAt(node);
     if (!nodes.some((n) => n['state'] !== 'self' && n['member'] === 1 && n['leaving'] === 0))
       throw new Error('no other member can take over the keys of this node');
-    if (await isInMinority(node)) throw new Error(IN_MINORITY);
+    if (await lacksMajority(node)) throw new Error(NO_MAJORITY);
     await node.call('DYNAMO', 'LEAVE');
     const id = String(nodes.find((n) => n['state'] === 'self')?.['id']);
     if (!target.json) printLine(`node ${shortId(id)} at ${target.host}:${target.port} is leaving`);

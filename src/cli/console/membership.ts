@@ -8,7 +8,7 @@
 import { byAddress } from '../../status/ring-svg.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { listOf, pairs } from '../client/node-options.ts';
-import { IN_MINORITY, isInMinority } from '../cluster/plan.ts';
+import { lacksMajority, NO_MAJORITY } from '../cluster/plan.ts';
 import { Refused } from './http.ts';
 import { ask, type Nodes } from './nodes.ts';
 import type { Observer } from './observer.ts';
@@ -64,7 +64,7 @@ export async function commitStep(
   const leaving = observer.status.nodes.find((n) => n.id === step.id);
   if (leaving === undefined) throw new Refused('there is no such node');
   const node = await nodes.at(observer.addressOf(leaving), 'plan');
-  if (await isInMinority(node)) throw new Refused(IN_MINORITY);
+  if (await lacksMajority(node)) throw new Refused(NO_MAJORITY);
   await ask(node, 'DYNAMO', 'LEAVE');
   if ((await ask(node, 'DYNAMO', 'PLAN')) !== null) await ask(node, 'DYNAMO', 'COMMIT');
   return null;

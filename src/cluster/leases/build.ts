@@ -7,8 +7,7 @@ import { Leases } from './leases.ts';
 import { LockTable } from './lock-table.ts';
 import type { LeasesDeps } from './protocol.ts';
 
-interface Deps extends Pick<LeasesDeps, 'store' | 'peers' | 'clock' | 'mayGrant' | 'isInSync' | 'flush' | 'wake'> {
-  self: string;
+interface Deps extends Omit<LeasesDeps, 'locks' | 'read' | 'whenDecided' | 'sendAll' | 'merge' | 'whenTaken'> {
   messages: MessageHandlers;
   options: RouteOptions;
 }

@@ -99,6 +99,7 @@ export class LeaseHolder {
 
   private askGrantors(request: LeaseRequest): void {
     const { own, grantedKeys } = request.plan;
+    this.deps.beforeRequest();
     if (own.length > 0) {
       const granted = () => this.advance(request);
       request.claim = new Claim({ age: request.age, by: this.deps.self, number: request.number }, own, granted, () =>

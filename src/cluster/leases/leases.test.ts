@@ -92,6 +92,7 @@ class Node {
     const keyCache = { load: async () => {}, pin: () => () => {} };
     const store = { keys, placeOf: (_: unknown, key: string) => place(key), keyCache, slicer: { encode } };
     this.leases = new Leases({
+      beforeRequest: () => {},
       store: store as unknown as Store,
       self: name,
       peers: { commandTime: (x: number) => x },

@@ -66,6 +66,8 @@ export interface LeasesDeps {
   mayGrant(partition: number): boolean;
   /** Returns true if this node knows that it has missed no write to the partition. */
   isInSync(partition: number): boolean;
+  /** Called before this node requests leases, whose responses bring copies of keys. */
+  beforeRequest(): void;
   /** Reads a key from R replicas. */
   read(place: KeyPlace): Promise<unknown>;
   /** Resolves when all writes so far to the slot's keys are committed or undone. Returns null if none is pending. */

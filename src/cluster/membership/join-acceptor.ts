@@ -54,8 +54,8 @@ export class JoinAcceptor {
       throw new Error(membership.clusterMerge.makeRoomFor(id));
     const isNew = request.wantsMembership && !ring.isMember(id) && !membership.isLeaving(id) && membership.isMember;
     const { replaces, delay } = isNew ? this.judgeReplacement(request) : { replaces: null, delay: '' };
-    if (isNew && replaces === null && membership.isInMinority)
-      throw new Error('the contacted node reaches fewer than half of the members');
+    if (isNew && replaces === null && membership.lacksMajority())
+      throw new Error('the contacted node reaches no majority of the members');
     if (isNew && delay === '') {
       this.joiners.set(id, request);
       this.admitSoon();

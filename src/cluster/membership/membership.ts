@@ -260,6 +260,16 @@ export class Membership {
     send(this.links(), GOSSIP, this.gossip.messageAbout(this.self)!);
   }
 
+  /**
+   * If this node is no member, tells its peers to keep tombstones for it. It must do so before it requests a copy of a
+   * key, because it may die with that copy on its disk before another message leaves.
+   */
+  announceHolding(): void {
+    const { ring, self } = this;
+    if (ring.layout !== null && !ring.isOwner(self) && !this.holdsKeys(self) && !this.isGone(self))
+      this.announce({ holdsKeys: true });
+  }
+
   // ------------------------------------------------------------------ layouts
 
   /** Installs a layout that this node has computed, and sends it to all linked nodes. */
@@ -558,12 +568,16 @@ export class Membership {
   }
 
   /**
-   * True if most members are out of reach. They may have moved partitions meanwhile, and a layout from this node would
-   * give those back to replicas that have deleted their copies.
+   * Returns true unless this node reaches a majority of the members. The others may have moved partitions meanwhile, and
+   * a layout from this node would give those back to replicas that have deleted their copies. Half is enough in a
+   * cluster of fewer than N members, where the next node takes no partition from anybody.
+   * @param lost The ids of members that an operator has declared lost, and that do not count.
    */
-  get isInMinority(): boolean {
-    const { members } = this.ring;
-    return 2 * members.filter((id) => this.deps.peers.isHealthy(id)).length < members.length;
+  lacksMajority(lost: readonly string[] = []): boolean {
+    const { members, n } = this.ring;
+    const reached = members.filter((id) => this.deps.peers.isHealthy(id));
+    const away = members.filter((id) => !reached.includes(id) && !lost.includes(id) && !this.hasExpelled(id));
+    return members.length < n ? away.length > reached.length : away.length >= reached.length;
   }
 
   /** Returns true if the node `id` has announced that it wants to leave the cluster. */

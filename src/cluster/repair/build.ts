@@ -22,6 +22,7 @@ interface Deps
     | 'random'
     | 'log'
     | 'holdsLease'
+    | 'isLeasing'
     | 'groups'
     | 'listChanges'
     | 'hasRelay'
@@ -68,7 +69,8 @@ export function buildRepair(deps: Deps, { fetcher, stateTransfer, routes, receiv
     isGone: (id) => membership.isGone(id),
     outsiders: () => membership.lastHeard.outsiders(),
     hasAnnouncedKeys: () => !ring.isOwner(peers.self) && membership.holdsKeys(peers.self),
-    announceHolding: (holdsKeys) => membership.announce({ holdsKeys }),
+    announceHolding: () => membership.announceHolding(),
+    announceEmpty: () => membership.announce({ holdsKeys: false }),
     isBusy,
     hasWork,
     onServingChange: () => membership.onServingChange(),

@@ -35,7 +35,10 @@ export interface RepairDeps extends BasicPorts {
   outsiders: () => readonly string[];
   /** Returns true if this node is outside the layout, and has announced that it has keys to hand over. */
   hasAnnouncedKeys: () => boolean;
-  announceHolding: (holdsKeys: boolean) => void;
+  announceHolding: () => void;
+  announceEmpty: () => void;
+  /** Returns true if a command of this node holds or has requested any lease. */
+  isLeasing: () => boolean;
   /** Returns true if data of any partition is in flight that may be old enough to resurrect a deleted key. */
   isBusy: () => boolean;
   /** Returns true if `isBusy` does, or if the partition is moving or has undelivered hints. */

@@ -156,9 +156,10 @@ export class StrayHandoff {
     }
   }
 
-  /** True if this node, which is no member, has a copy of a key, or a change that its Merkle trees do not show yet. */
+  /** True if this node, which is no member, has or awaits a copy of a key, even one that its Merkle trees lack. */
   private get mayHoldKeys(): boolean {
-    return this.deps.trees.pendingTerms > 0 || this.count > 0;
+    const { trees, fetcher, isLeasing } = this.deps;
+    return trees.pendingTerms > 0 || fetcher.outstanding > 0 || isLeasing() || this.count > 0;
   }
 
   /**
@@ -166,19 +167,18 @@ export class StrayHandoff {
    * called at the end of each tick, so that the peers learn of the copy together with the command's writes.
    */
   announceIfHolding(): void {
-    const { ring, peers, hasAnnouncedKeys, isGone, announceHolding } = this.deps;
-    if (ring.layout === null || ring.isOwner(peers.self) || hasAnnouncedKeys() || isGone(peers.self)) return;
-    if (this.mayHoldKeys) announceHolding(true);
+    const { ring, peers, hasAnnouncedKeys, announceHolding } = this.deps;
+    if (!ring.isOwner(peers.self) && !hasAnnouncedKeys() && this.mayHoldKeys) announceHolding();
   }
 
   /** If this node is no member and has no keys any more, even after a crash, tells its peers to stop waiting for it. */
   async announceIfEmpty(): Promise<void> {
-    const { trees, hasAnnouncedKeys, announceHolding } = this.deps;
+    const { trees, hasAnnouncedKeys, announceEmpty } = this.deps;
     const isEmpty = () =>
       hasAnnouncedKeys() && this.foreignPartitions().every((p) => trees.isReady(p)) && !this.mayHoldKeys;
     if (!isEmpty()) return;
     await this.syncToDisk();
-    if (isEmpty()) announceHolding(false);
+    if (isEmpty()) announceEmpty();
   }
 
   /**

@@ -42,6 +42,7 @@ interface Deps {
   undecidedWritesOf: UndecidedWritesOf;
   /** Returns the other sites, which are opened after the cluster. */
   otherSites: () => OtherSites;
+  beforeFetch: () => void;
   /** Returns true if this node holds a hint for the key. */
   hasHint: (place: KeyPlace) => boolean;
   /** Stores a hint that the replica `owner` has missed a write to the key. */
@@ -62,7 +63,7 @@ export function buildReplication(deps: Deps) {
   const stateTransfer = new StateTransfer({ store, clock, log, uncommitted, onNewerState });
   const isCarried = (place: KeyPlace) =>
     !ring.isHomeOrGaining(keys.partitionOf(place.slot), self) && !deps.hasHint(place);
-  const fetcher = new KeyFetcher({ store, peers, clock, stateTransfer, uncommitted, isCarried, onNewerState });
+  const fetcher = new KeyFetcher({ ...deps, stateTransfer, uncommitted, isCarried, onNewerState });
   const isLagging = (id: string) => readiness.isAvoided(id);
   const reads = new ReadCoordinator({ store, peers, ring, fetcher, stateTransfer, isLagging });
 

@@ -89,6 +89,8 @@ interface Deps {
   stateTransfer: StateTransfer;
   uncommitted: UncommittedWrites;
   isCarried?: (place: KeyPlace) => boolean;
+  /** Called before each request, whose response may bring a copy of a key. */
+  beforeFetch?: () => void;
   /** Called with each key that a fetched state has changed. */
   onNewerState?: (place: KeyPlace) => void;
 }
@@ -170,6 +172,7 @@ export class KeyFetcher {
 
   /** Sends a FETCH request. The callbacks are always called asynchronously, never within this call. */
   fetch(peer: Peer, place: KeyPlace, on: FetchOptions): void {
+    this.deps.beforeFetch?.();
     const id = ++this.lastId;
     const { w, keys } = this;
     const { db, key, slot } = place;

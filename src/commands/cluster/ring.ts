@@ -37,8 +37,8 @@ const UNREACHABLE = new ReplyError(
   'ERR the node can not be reached: remove it with DYNAMO PLAN REMOVE and DYNAMO COMMIT',
 );
 const NOTHING_PLANNED = new ReplyError('ERR nothing is planned: DYNAMO PLAN shows what would change');
-const IN_MINORITY = new ReplyError(
-  'ERR this node reaches fewer than half of the members, so its layout may be outdated: reconnect them, or plan to remove those that are lost',
+const NO_MAJORITY = new ReplyError(
+  'ERR this node reaches no majority of the members, so its layout may be outdated: reconnect them, or plan to remove all that are lost',
 );
 /** EXPLAIN shows and asks up to this many nodes of the preference list. */
 const EXPLAINED_NODES = 16;
@@ -284,7 +284,7 @@ function commit(c: CommandContext): void {
   const cluster = peersOf(c);
   const without = removals.get(cluster) ?? [];
   if (without.length > 0 || cluster.membership.planner.plansRemoval) cluster.status.mustBeMember();
-  if (without.length === 0 && cluster.membership.isInMinority) throw IN_MINORITY;
+  if (cluster.membership.lacksMajority(without)) throw NO_MAJORITY;
   const version = cluster.membership.planner.commit(without, whoIs(c.client));
   if (version === null) throw NOTHING_PLANNED;
   removals.delete(cluster);

@@ -8,8 +8,8 @@ import { Scene } from '../scene.ts';
 const KEYS = Array.from({ length: 40 }, (_, i) => `k${i}`);
 
 class Leaving extends Scene {
-  constructor(settings: string[][] = []) {
-    super({ seed: 1, nodes: 5, partitions: 16, settings });
+  constructor(settings: string[][] = [], nodes = 5) {
+    super({ seed: 1, nodes, partitions: 16, settings });
   }
 
   async call(at: Machine, ...words: string[]): Promise<string> {
@@ -128,16 +128,67 @@ for (const [how, commands] of Object.entries(ENDS))
     });
   });
 
-test('a node that is cut off does not commit a layout', () => {
-  const s = new Leaving();
-  return s.cluster.play(async () => {
-    const [lone, ...others] = s.cluster.machines;
-    for (const other of others) s.cut(lone, other);
-    await s.sleep(10_000);
-    for (const step of ['LEAVE', 'PLAN']) await s.call(lone, 'DYNAMO', step);
-    assert.match(await s.call(lone, 'DYNAMO', 'COMMIT'), /fewer than half of the members/);
+const BORROWERS = {
+  'a lease': [['MULTI'], ['SELECT', '0'], ['SETNX', KEYS[0], 'new'], ['EXEC']],
+  'a read': [['MULTI'], ['SELECT', '0'], ['GET', KEYS[0]], ['EXEC']],
+};
+for (const [how, commands] of Object.entries(BORROWERS))
+  longTest(`tombstones wait for a waiting node that got a copy by ${how}, and could send nothing afterwards`, () => {
+    const s = new Leaving();
+    return s.cluster.play(async () => {
+      const { network, members } = s.cluster;
+      const waiting = s.cluster.addMachine();
+      waiting.directives = [['cluster-auto-join', 'no']];
+      waiting.member = false;
+      await s.cluster.start(waiting);
+      await s.call(members[0], 'SET', KEYS[0], 'old');
+      await s.sleep(5000);
+      for (const { host } of members) network.clog(host, waiting.host);
+      void s.cluster.client().pipeline(waiting.address, commands, 5000);
+      await s.sleep(10);
+      for (const { host } of members) {
+        network.clog(waiting.host, host);
+        network.unclog(host, waiting.host);
+      }
+      await s.sleep(10);
+      assert.ok(s.has(waiting, KEYS[0]));
+      await waiting.server!.store.journal.flush();
+      s.cluster.kill(waiting);
+      await s.sleep(10_000);
+      assert.equal(await s.call(members[0], 'DEL', KEYS[0]), '1');
+      await s.sleep(120_000);
+      for (const { host } of members) network.unclog(waiting.host, host);
+      await s.cluster.start(waiting);
+      await s.sleep(10_000);
+      assert.equal(await s.call(members[0], 'GET', KEYS[0]), 'null');
+    });
   });
-});
+
+/** The number of members, how many of them the committing node reaches, and how many of the others its plan removes. */
+const COMMITS = [
+  [5, 1, 0, false],
+  [4, 2, 0, false],
+  [5, 2, 1, false],
+  [5, 1, 3, false],
+  [5, 3, 0, true],
+  [5, 2, 2, true],
+  [4, 2, 1, true],
+  [3, 1, 2, true],
+  [2, 1, 0, true],
+] as const;
+for (const [nodes, reached, removed, mayCommit] of COMMITS)
+  test(`a side of ${reached} in ${nodes} that removes ${removed} ${mayCommit ? 'commits' : 'refuses'} a layout`, () => {
+    const s = new Leaving([], nodes);
+    return s.cluster.play(async () => {
+      const [near, far] = [s.cluster.machines.slice(0, reached), s.cluster.machines.slice(reached)];
+      for (const one of near) for (const other of far) s.cut(one, other);
+      await s.sleep(10_000);
+      const ids = far.slice(0, removed).map((m) => m.server!.nodeId);
+      if (removed === 0) await s.call(near[0], 'DYNAMO', 'LEAVE');
+      await s.call(near[0], 'DYNAMO', 'PLAN', ...(removed === 0 ? [] : ['REMOVE', ...ids]));
+      assert.match(await s.call(near[0], 'DYNAMO', 'COMMIT'), mayCommit ? /^\d+$/ : /no majority of the members/);
+    });
+  });
 
 longTest('a forgotten node that joins again is a member like any other', () => {
   const s = new Leaving();
