@@ -571,13 +571,14 @@ export class Membership {
    * Returns true unless this node reaches a majority of the members. The others may have moved partitions meanwhile, and
    * a layout from this node would give those back to replicas that have deleted their copies. Half is enough in a
    * cluster of fewer than N members, where the next node takes no partition from anybody.
-   * @param lost The ids of members that an operator has declared lost, and that do not count.
+   * @param lost The ids of members that an operator has declared lost. Half of the others is enough, because the other
+   *   half still counts the lost ones, and so has no majority.
    */
   lacksMajority(lost: readonly string[] = []): boolean {
     const { members, n } = this.ring;
     const reached = members.filter((id) => this.deps.peers.isHealthy(id));
     const away = members.filter((id) => !reached.includes(id) && !lost.includes(id) && !this.hasExpelled(id));
-    return members.length < n ? away.length > reached.length : away.length >= reached.length;
+    return members.length < n || lost.length > 0 ? away.length > reached.length : away.length >= reached.length;
   }
 
   /** Returns true if the node `id` has announced that it wants to leave the cluster. */

@@ -168,12 +168,12 @@ for (const [how, commands] of Object.entries(BORROWERS))
 const COMMITS = [
   [5, 1, 0, false],
   [4, 2, 0, false],
-  [5, 2, 1, false],
-  [5, 1, 3, false],
+  [5, 1, 1, false],
+  [5, 1, 2, false],
   [5, 3, 0, true],
-  [5, 2, 2, true],
+  [5, 2, 1, true],
   [4, 2, 1, true],
-  [3, 1, 2, true],
+  [3, 1, 1, true],
   [2, 1, 0, true],
 ] as const;
 for (const [nodes, reached, removed, mayCommit] of COMMITS)
