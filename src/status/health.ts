@@ -4,13 +4,10 @@
  */
 
 import { maxOf, minOf } from '../base/lists.ts';
+import type { RingNode } from '../commands/cluster/ring-facts.ts';
 
 /** A node, as far as the sentence needs it. */
-export interface SeenNode {
-  readonly id: string;
-  readonly address: string;
-  readonly member: boolean;
-  readonly leaving: boolean;
+export interface SeenNode extends Pick<RingNode, 'id' | 'address' | 'member' | 'leaving'> {
   readonly up: boolean;
   /** The time of the last contact with the node, in ms since 1970, or null if unknown. */
   readonly heardAt: number | null;

@@ -6,20 +6,17 @@
  * The positions of individual partitions are not drawn. Partitions are assigned to the nodes in turn, so such a drawing
  * would be 1,024 stripes.
  */
+
 import { pushAll } from '../base/lists.ts';
+import type { RingNode } from '../commands/cluster/ring-facts.ts';
 import { count, duration } from './health.ts';
 import type { Drawn } from './markup.ts';
 
-export interface DrawnNode {
+export interface DrawnNode extends Pick<RingNode, 'address' | 'zone' | 'share' | 'replicas'> {
   /** What the list calls it. */
   readonly number: number;
-  readonly address: string;
-  readonly zone: string;
-  /** Of all copies, 0 to 1. */
-  readonly share: number;
   readonly up: boolean;
-  /** The number of partitions of which the node is a home replica. `fetching` counts those that it has yet to fetch. */
-  readonly replicas: number;
+  /** The number of partitions that the node has yet to fetch. */
   readonly fetching: number;
 }
 

@@ -1,38 +1,30 @@
 /** The types that describe a cluster's status in `gramme status` and `gramme console`. */
 
 import type { HungPart } from '../../cluster/consensus/disk-watch.ts';
-import type { GroupState, VoterState } from '../../cluster/group-status.ts';
+import type { VoterState } from '../../cluster/group-status.ts';
 import type { DiskRoom } from '../../commands/admin/vitals.ts';
+import type { RingFacts, RingNode } from '../../commands/cluster/ring-facts.ts';
 import type { Cause, Lately } from '../../services/stats/delays.ts';
+import type { SeenGroup } from '../../status/group-health.ts';
 import type { Problem } from '../../status/health.ts';
 import type { Reason } from './reachability.ts';
 
-export interface NodeStatus {
-  id: string;
-  address: string;
+export interface NodeStatus
+  extends Pick<
+    RingNode,
+    'id' | 'address' | 'member' | 'leaving' | 'zone' | 'partitions' | 'replicas' | 'share' | 'off' | 'layout'
+  > {
   up: boolean;
   /** Why the node is not up, or ''. */
   reason: Reason | '';
-  member: boolean;
-  leaving: boolean;
-  zone: string;
   weight: string;
-  /**
-   * The next three fields count the partitions whose token the node owns, of which it is a home replica, and that it
-   * coordinates now.
-   */
-  partitions: number;
-  replicas: number;
+  /** The number of partitions that the node coordinates now. */
   coordinates: number;
-  /** The node's share of all copies, and how far that differs from its fair share. */
-  share: number;
-  off: number;
   keys: number;
   memory: string;
   uptimeSeconds: number;
   opsPerSecond: number;
   version: string;
-  layout: number;
   /** The number of hints that the node holds, by their owner. */
   hints: Record<string, number>;
   /** The number of partitions that the node has yet to fetch. */
@@ -90,21 +82,16 @@ export interface OtherSite {
 }
 
 /** A key group (`linearizable-keys`). */
-export interface ListedGroup {
-  name: string;
+export interface ListedGroup extends SeenGroup {
   prefixes: string[];
   slot: number;
-  state: GroupState;
   term: number;
   voters: { id: string; address: string; state: VoterState; hangs: HungPart }[];
   /** The address of the group's coordinator, or ''. */
   coordinator: string;
   hasMajority: boolean;
-  votersAreHomes: boolean;
   /** The addresses of members that are up and know no coordinator. */
   notServedAt: string[];
-  /** The addresses of members which report that the group may have lost acknowledged writes. */
-  lossReportedAt: string[];
 }
 
 /** A suggestion to declare a key group. It does not indicate a fault. */
@@ -123,16 +110,11 @@ export interface ChangedSetting {
   at: number;
 }
 
-export interface ClusterStatus {
+export interface ClusterStatus extends Omit<RingFacts, 'size' | 'nodes'> {
   ok: boolean;
   nodes: NodeStatus[];
   members: number;
   up: number;
-  layout: number;
-  partitions: number;
-  n: number;
-  imbalance: number;
-  moving: number;
   hints: number;
   problems: Problem[];
   /** Findings that need attention soon, but must not hold up a rolling upgrade. They do not affect `ok`. */

@@ -25,12 +25,9 @@ import { gatherTop, type HotKeys, type Sizes, type Top, type TopNode, type TopOp
 /** Tables truncate key names after this many bytes. */
 const SHOWN_BYTES = 120;
 
-export interface TopCommandOptions extends Target {
+export interface TopCommandOptions extends Target, Pick<TopOptions, 'count' | 'separator' | 'depth'> {
   seconds: number;
   scan: number;
-  count: number;
-  separator: string;
-  depth: number;
 }
 
 /** Formats a name as `redis-cli` shows and reads it, but without quotes where none are needed. */

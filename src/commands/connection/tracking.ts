@@ -21,17 +21,8 @@ const otherMode = (what: string) =>
 const onlyIn = (what: string, mode: string) =>
   new ReplyError(`ERR CLIENT CACHING ${what} is only valid when tracking is enabled in ${mode} mode.`);
 
-interface Options {
-  redirect: number;
-  bcast: boolean;
-  optIn: boolean;
-  optOut: boolean;
-  noLoop: boolean;
-  prefixes: string[];
-}
-
-function readOptions({ argv, server }: CommandContext): Options {
-  const options: Options = { redirect: 0, bcast: false, optIn: false, optOut: false, noLoop: false, prefixes: [] };
+function readOptions({ argv, server }: CommandContext) {
+  const options = { redirect: 0, bcast: false, optIn: false, optOut: false, noLoop: false, prefixes: [] as string[] };
   for (let i = 3; i < argv.argc; i++) {
     const hasMore = i + 1 < argv.argc;
     if (argv.is(i, 'REDIRECT') && hasMore) {
