@@ -3,9 +3,8 @@
 import type { Cluster } from '../cluster/cluster.ts';
 import type { ListChanges } from '../cluster/consensus/list-changes.ts';
 import type { Config } from '../config/config.ts';
-import type { Clock, Random, Timers } from '../ports/clock.ts';
+import type { BasicPorts } from '../ports/clock.ts';
 import type { Host } from '../ports/host.ts';
-import type { Log } from '../ports/log.ts';
 import type { CertificateFacts } from '../ports/transport.ts';
 import type { Argv } from '../resp/argv.ts';
 import type { ReplyWriter } from '../resp/reply.ts';
@@ -85,18 +84,14 @@ export interface Election {
   readonly sentinels: ReadonlyMap<string, { readonly port: number }>;
 }
 
-export interface Server extends Meters {
+export interface Server extends Meters, BasicPorts {
   /** Null on a node without peers or without `sentinel-port`. */
   readonly election: Election | null;
   readonly config: Config;
   /** Memory budgets in bytes: `command` for one command's input or writes, and `objects` for objects on the heap. */
   readonly memory: { readonly command: number; readonly objects: number; readonly reply: number };
   readonly hotKeys: HotKeys;
-  readonly clock: Clock;
-  readonly timers: Timers;
-  readonly random: Random;
   readonly host: Host;
-  readonly log: Log;
   readonly keys: WritableKeyspace;
   readonly store: Store;
   readonly allKeys: AllKeys;

@@ -14,7 +14,6 @@ declare module 'sqlite3' {
       close(done: Done): void;
     }
     interface Statement {
-      run(params: unknown[], done: WithRows): void;
       all(params: unknown[], done: WithRows): void;
       bind(params: unknown[], done: Done): void;
       finalize(done: () => void): void;

@@ -8,7 +8,7 @@
 
 import { tunable } from '../../base/tunable.ts';
 import type { SpreadState } from '../../crdt/state/encoding.ts';
-import type { Clock, Random, Timers } from '../../ports/clock.ts';
+import type { BasicPorts } from '../../ports/clock.ts';
 import type { KeyRow } from '../../ports/engine.ts';
 import { firstPositionOfSlot } from '../../ring/position.ts';
 import { SLOTS } from '../../ring/slots.ts';
@@ -26,11 +26,8 @@ const SLICE_KEYS = tunable('key-walk-slice-keys', 128, 1);
 /** The most rows that are read at once. */
 const PAGE_ROWS = tunable('key-walk-page-rows', 128, 1);
 
-export interface WalkDeps {
+export interface WalkDeps extends Pick<BasicPorts, 'clock' | 'timers' | 'random'> {
   readonly store: Store;
-  readonly clock: Clock;
-  readonly timers: Timers;
-  readonly random: Random;
 }
 
 export abstract class KeyWalk {

@@ -16,7 +16,7 @@ import { BloomFilter } from '../memory/bloom-filter.ts';
 import { ITEM_BYTES } from '../memory/stored-key.ts';
 import type { WritableKeyspace } from '../write/writable-keyspace.ts';
 import { type Damage, DamagedKeyError, isMisplaced } from './damage.ts';
-import type { Eviction } from './eviction.ts';
+import type { KeyCache } from './key-cache.ts';
 import { readRange } from './pages.ts';
 import type { RowReads } from './row-reads.ts';
 import { highestTimestampOfRow, leafSummaryOfRow } from './rows.ts';
@@ -25,14 +25,7 @@ import { highestTimestampOfRow, leafSummaryOfRow } from './rows.ts';
 const WARM_SHARE = 0.7;
 
 /** The part of `KeyCache` that the loader uses. */
-interface Cache {
-  readonly limit: number;
-  readonly objectLimit: number;
-  readonly isStopped: boolean;
-  readonly evictions: number;
-  readonly eviction: Eviction;
-  load(places: KeyPlace[]): Promise<void>;
-}
+type Cache = Pick<KeyCache, 'limit' | 'objectLimit' | 'isStopped' | 'evictions' | 'eviction' | 'load'>;
 
 export class PartitionLoader {
   /** True while `warmUp` runs. */

@@ -10,13 +10,12 @@ import type { Timers } from '../../ports/clock.ts';
 import type { Database } from '../keyspace/database.ts';
 import { BloomFilter } from '../memory/bloom-filter.ts';
 import type { Shard } from '../memory/shard.ts';
-import type { RecordAddress } from '../memory/slab.ts';
 import { CHECKPOINTING, DIRTY, type StoredKey } from '../memory/stored-key.ts';
 import type { WritableKeyspace } from '../write/writable-keyspace.ts';
 import type { Damage } from './damage.ts';
 import type { Eviction } from './eviction.ts';
+import type { KeyCache } from './key-cache.ts';
 import type { LeafCache } from './leaf-cache.ts';
-import type { RowReads } from './row-reads.ts';
 
 /** Leaves are unloaded until this share of the limit is free, because each attempt walks all of a key's leaves. */
 const SHED_SHARE = 1 / 16;
@@ -27,16 +26,10 @@ const SHED_SHARE = 1 / 16;
 const LARGE_IDLE_SECONDS = 10;
 const BARE_IDLE_SECONDS = 2;
 /** The part of `KeyCache` that the unloader uses. */
-interface Cache {
-  readonly limit: number;
-  readonly objectLimit: number;
-  readonly isStopped: boolean;
-  readonly eviction: Eviction;
-  readonly leafCache: LeafCache;
-  readonly rows: RowReads;
-  isPinned(o: StoredKey): boolean;
-  isNeeded(db: Database, x: StoredKey | RecordAddress): boolean;
-}
+type Cache = Pick<
+  KeyCache,
+  'limit' | 'objectLimit' | 'isStopped' | 'eviction' | 'leafCache' | 'rows' | 'isPinned' | 'isNeeded'
+>;
 
 export class Unloader {
   /** The number of keys that have been unloaded from memory. */
