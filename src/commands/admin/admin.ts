@@ -185,7 +185,7 @@ const UNTOLD = { tips: ['nondeterministic_output'] };
 const SETS_MASTER = { arity: 3, flags: REPLICATION, syntax: '<host port | NO ONE>', handler: replicaof } as const;
 
 export const adminCommands: CommandSpec[] = [
-  ...family({ group: 'server' }, [
+  ...family({ group: 'server', since: '1.0.0' }, [
     {
       name: 'time',
       arity: 1,
@@ -209,7 +209,6 @@ export const adminCommands: CommandSpec[] = [
       name: 'shutdown',
       arity: -1,
       flags: ['admin', 'noscript', 'loading', 'stale', 'no_multi', 'allow_busy'],
-      since: '1.0.0',
       complexity:
         'O(N) when saving, where N is the total number of keys in all databases when saving data, otherwise O(1)',
       syntax: '[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]',
@@ -221,7 +220,6 @@ export const adminCommands: CommandSpec[] = [
       name: 'save',
       arity: 1,
       flags: ['admin', 'noscript', 'no_async_loading', 'no_multi'],
-      since: '1.0.0',
       complexity: 'O(N) where N is the total number of keys in all databases',
       summary: 'Answers once everything written so far is safe on disk.',
       handler: save,
@@ -230,7 +228,6 @@ export const adminCommands: CommandSpec[] = [
       name: 'bgsave',
       arity: -1,
       flags: SAVING,
-      since: '1.0.0',
       syntax: '[SCHEDULE]',
       summary: 'Makes everything written so far safe on disk, in the background.',
       handler: bgsave,
@@ -241,7 +238,6 @@ export const adminCommands: CommandSpec[] = [
       arity: 1,
       flags: ['loading', 'stale', 'fast'],
       categories: POWERS,
-      since: '1.0.0',
       summary: 'Gives the time of the last save: now, for every write is saved.',
       handler: lastsave,
       ...UNTOLD,
@@ -250,7 +246,6 @@ export const adminCommands: CommandSpec[] = [
       name: 'bgrewriteaof',
       arity: 1,
       flags: SAVING,
-      since: '1.0.0',
       summary: 'Does nothing: the journal is checkpointed into data.db all the time.',
       handler: bgrewriteaof,
     },
@@ -272,7 +267,6 @@ export const adminCommands: CommandSpec[] = [
     {
       ...SETS_MASTER,
       name: 'slaveof',
-      since: '1.0.0',
       summary: 'An old name of REPLICAOF.',
       deprecated: { since: '5.0.0', replacedBy: '`REPLICAOF`' },
     },

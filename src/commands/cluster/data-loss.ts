@@ -4,9 +4,10 @@
  */
 
 import { ReplyError } from '../../base/errors.ts';
-import type { CommandContext, CommandSpec } from '../core/command.ts';
+import type { CommandContext } from '../core/command.ts';
 import { deferOk } from '../core/reply-values.ts';
 import type { Command } from '../core/table.ts';
+import { dynamoCommand } from './ring.ts';
 
 /** The commands that reveal no keys, but lack the flag `loading` or do not exist in Redis. */
 const WITHOUT_KEYS =
@@ -35,15 +36,11 @@ function acceptLoss(c: CommandContext): void {
   deferOk(c, Promise.all([ended, lostWrites?.accept()]), failed);
 }
 
-export const acceptLossSubcommand: CommandSpec = {
+export const acceptLossSubcommand = dynamoCommand({
   name: 'accept-loss',
   arity: 2,
   flags: ['admin', 'noscript', 'no_multi'],
-  categories: [],
   summary: 'Lets a node that has lost data serve what is left, and ends a report of lost writes.',
   since: '0.5.0',
-  group: 'dynamo',
-  complexity: 'O(1)',
-  syntax: '',
   handler: acceptLoss,
-};
+});

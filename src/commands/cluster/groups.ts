@@ -8,10 +8,10 @@ import { ReplyError } from '../../base/errors.ts';
 import { type GroupStatus, groupStatuses } from '../../cluster/group-status.ts';
 import type { Server } from '../../services/context.ts';
 import { whoIs } from '../core/client-line.ts';
-import type { CommandContext, CommandSpec } from '../core/command.ts';
+import type { CommandContext } from '../core/command.ts';
 import { arrayOf, replyValue } from '../core/reply-values.ts';
 import { beginChange, planChange, showChange } from './group-changes.ts';
-import { mayCommit } from './ring.ts';
+import { dynamoCommand, mayCommit } from './ring.ts';
 
 const MAY_NOT_FORCE = new ReplyError("NOPERM only a user who may run 'dynamo|commit' can force a group");
 const NO_SUCH_GROUP = new ReplyError('ERR no group has that name: DYNAMO GROUPS lists them');
@@ -92,17 +92,15 @@ function groups(c: CommandContext): void {
   else beginChange(c);
 }
 
-export const groupsSubcommand: CommandSpec = {
+export const groupsSubcommand = dynamoCommand({
   name: 'groups',
   arity: -2,
   flags: ['readonly', 'noscript'],
-  categories: [],
   summary:
     'Lists the groups of keys, with their voters and coordinators. BORROWED counts the prefixes of the keys that scripts have leased from other nodes lately. FORCE resumes a group whose majority is lost for good: acknowledged writes may be missing. ADD and REMOVE begin to change the list of groups, PLAN counts the keys that this would move, and CHANGE shows the progress. FORCE, ADD, REMOVE and PLAN need the right to run DYNAMO COMMIT.',
   since: '0.5.0',
-  group: 'dynamo',
   complexity: 'O(N) where N is the number of groups, or for PLAN the number of keys.',
   syntax:
     '[BORROWED | CHANGE | FORCE name | ADD name prefix [prefix ...] | REMOVE name [prefix ...] | PLAN ADD name prefix [prefix ...] | PLAN REMOVE name [prefix ...]]',
   handler: groups,
-};
+});

@@ -306,13 +306,13 @@ function leave(c: CommandContext): void {
 
 // ---------------------------------------------------------------------- the table's part
 
-const sub = withDefaults({ group: 'dynamo', since: '0.1.0' });
+export const dynamoCommand = withDefaults({ group: 'dynamo', since: '0.1.0' });
 
 const CHANGES = ['admin', 'noscript'] as const;
 const PER_NODE = 'O(N) where N is the number of nodes.';
 
 export const ringSubcommands: CommandSpec[] = [
-  sub({
+  dynamoCommand({
     name: 'allkeys',
     since: '0.4.0',
     arity: 2,
@@ -320,7 +320,7 @@ export const ringSubcommands: CommandSpec[] = [
     summary: 'Has SCAN, KEYS, DBSIZE and RANDOMKEY of this connection cover all nodes, also with cluster-enabled.',
     handler: allKeys,
   }),
-  sub({
+  dynamoCommand({
     name: 'commit',
     arity: 2,
     flags: CHANGES,
@@ -328,7 +328,7 @@ export const ringSubcommands: CommandSpec[] = [
     summary: 'Goes over to the layout that DYNAMO PLAN has shown last; gives its version.',
     handler: commit,
   }),
-  sub({
+  dynamoCommand({
     name: 'explain',
     arity: 3,
     flags: ['readonly'],
@@ -339,7 +339,7 @@ export const ringSubcommands: CommandSpec[] = [
     summary: 'Tells where a key lives, who coordinates it, and which node holds what of it.',
     handler: explain,
   }),
-  sub({
+  dynamoCommand({
     name: 'hints',
     arity: 2,
     flags: ['readonly'],
@@ -347,7 +347,7 @@ export const ringSubcommands: CommandSpec[] = [
     summary: 'Counts the hints that this node holds, by the owner that they are for.',
     handler: hints,
   }),
-  sub({
+  dynamoCommand({
     name: 'leave',
     arity: -2,
     flags: CHANGES,
@@ -355,7 +355,7 @@ export const ringSubcommands: CommandSpec[] = [
     summary: 'Has this node, or another one, wish to leave: the next plan is made without it.',
     handler: leave,
   }),
-  sub({
+  dynamoCommand({
     name: 'links',
     arity: 4,
     flags: CHANGES,
@@ -363,7 +363,7 @@ export const ringSubcommands: CommandSpec[] = [
     summary: 'Makes a network partition between this node and another, or heals it; needs enable-debug-command.',
     handler: links,
   }),
-  sub({
+  dynamoCommand({
     name: 'plan',
     arity: -2,
     flags: CHANGES,
@@ -372,7 +372,7 @@ export const ringSubcommands: CommandSpec[] = [
     summary: 'Works out the layout with everybody who is known and stays, and tells what it would move.',
     handler: plan,
   }),
-  sub({
+  dynamoCommand({
     name: 'repair',
     arity: -2,
     flags: CHANGES,
@@ -381,7 +381,7 @@ export const ringSubcommands: CommandSpec[] = [
     summary: 'Compares with the other replicas now, and repairs; gives the number of differences.',
     handler: repair,
   }),
-  sub({
+  dynamoCommand({
     name: 'ring',
     arity: 2,
     flags: ['readonly'],

@@ -7,8 +7,9 @@ import { createHmac } from 'node:crypto';
 import { ALIKE_DIRECTIVES, CLUSTER_DIRECTIVES } from '../../config/cluster-directives.ts';
 import { DIRECTIVES } from '../../config/directives.ts';
 import type { Server } from '../../services/context.ts';
-import type { CommandContext, CommandSpec } from '../core/command.ts';
+import type { CommandContext } from '../core/command.ts';
 import { arrayOf } from '../core/reply-values.ts';
+import { dynamoCommand } from './ring.ts';
 
 const DIGEST_DIGITS = 8;
 const DEFAULTS = new Map(DIRECTIVES.map(({ name, initial }) => [name, initial]));
@@ -62,16 +63,13 @@ function settings({ out, server }: CommandContext): void {
   }))(out);
 }
 
-export const settingsSubcommand: CommandSpec = {
+export const settingsSubcommand = dynamoCommand({
   name: 'settings',
   arity: 2,
   flags: ['admin', 'noscript', 'loading', 'stale'],
-  categories: [],
   summary:
     'Lists the settings and users that belong to the cluster, the latest change first: who has set each, and when, in ms since 1970. A node without peers has none.',
   since: '0.5.0',
-  group: 'dynamo',
   complexity: 'O(N) where N is the number of users.',
-  syntax: '',
   handler: settings,
-};
+});

@@ -4,9 +4,9 @@ import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import type { Delivery, WaitLimit } from '../../sites/delivery.ts';
 import { integer, timeoutArgument } from '../core/args.ts';
 import { whoIs } from '../core/client-line.ts';
-import type { CommandContext, CommandSpec } from '../core/command.ts';
+import type { CommandContext } from '../core/command.ts';
 import { arrayOf, deferOk, replyValue } from '../core/reply-values.ts';
-import { mayCommit } from './ring.ts';
+import { dynamoCommand, mayCommit } from './ring.ts';
 
 const NO_SITES = new ReplyError('ERR this node is linked with no other site');
 const MAY_NOT_FORGET = new ReplyError("NOPERM only a user who may run 'dynamo|commit' can forget a site");
@@ -65,7 +65,7 @@ function sites(c: CommandContext): void {
   } else throw SYNTAX_ERROR;
 }
 
-export const sitesSubcommand: CommandSpec = {
+export const sitesSubcommand = dynamoCommand({
   name: 'sites',
   arity: -2,
   flags: ['noscript'],
@@ -74,8 +74,7 @@ export const sitesSubcommand: CommandSpec = {
   summary:
     'Lists the other sites. UNREACHED lists the addresses that this node dials in vain, and why. FORGET removes one for good. WAIT waits until this many sites have what this site has acknowledged, SYNC until this site has what they have.',
   since: '0.4.0',
-  group: 'dynamo',
   complexity: 'O(N) where N is the number of sites.',
   syntax: '[UNREACHED | FORGET name | WAIT sites milliseconds | SYNC milliseconds]',
   handler: sites,
-};
+});

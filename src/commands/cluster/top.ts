@@ -9,9 +9,10 @@ import type { Server } from '../../services/context.ts';
 import { SizeWalk } from '../../services/stats/key-sizes.ts';
 import { MAX_DEPTH, MAX_HOT_MS, MAX_ROWS, MAX_SIZES_MS } from '../../services/stats/top-limits.ts';
 import { integerWithin } from '../core/args.ts';
-import type { CommandContext, CommandSpec } from '../core/command.ts';
+import type { CommandContext } from '../core/command.ts';
 import { type Reply, replyValue } from '../core/reply-values.ts';
 import { measure } from './measurements.ts';
+import { dynamoCommand } from './ring.ts';
 
 const NOT_IN_TRANSACTION = new ReplyError('ERR DYNAMO TOP is not allowed in a transaction');
 
@@ -71,18 +72,16 @@ function top(c: CommandContext): void {
   c.defer(measure(server, 'DYNAMO TOP', () => run(c)).then((value) => (out) => replyValue(out, value)));
 }
 
-export const topSubcommand: CommandSpec = {
+export const topSubcommand = dynamoCommand({
   name: 'top',
   arity: -5,
   // The command reveals the names of all keys, and runs for as long as the caller requests.
   flags: ['admin', 'noscript', 'skip_slowlog'],
-  categories: [],
   tips: ['nondeterministic_output'],
   summary:
     "This node's part of `gramme top`. HOT counts the commands on each key for a while. SIZES measures its share of the keys that it holds with these other nodes.",
   since: '0.5.0',
-  group: 'dynamo',
   complexity: 'O(N) where N is the number of keys, within the given time.',
   syntax: '<HOT milliseconds count | SIZES milliseconds count separator depth:integer [node [node ...]]>',
   handler: top,
-};
+});

@@ -399,6 +399,8 @@ const keysFrom = (from: number) => (argv: Argv) => {
   return target === 0 ? [1] : [1, target];
 };
 
+const BY_RADIUS = { flags: ['write', 'denyoom'], complexity: IN_CIRCLE, history: [ANY, UPPERCASE] } as const;
+const READS_BY_RADIUS = { ...BY_RADIUS, flags: ['readonly'], keys: RO_ACCESS, since: '3.2.10' } as const;
 const READS_POSITIONS = {
   arity: -2,
   flags: ['readonly'],
@@ -443,41 +445,33 @@ export const geoCommands = family({ group: 'geo', categories: ['geo'], since: '3
     handler: geopos,
   },
   {
+    ...BY_RADIUS,
     name: 'georadius',
     arity: -6,
-    flags: ['write', 'denyoom'],
     keys: keysWithTargets(6),
     getKeys: keysFrom(6),
     summary: 'Finds the members within a distance of a place, and may store them.',
-    complexity: IN_CIRCLE,
     syntax: `key longitude latitude radius ${UNIT} ${WITH} ${COUNT} [ASC | DESC] [store:<STORE key | STOREDIST key>]`,
-    history: [ANY, UPPERCASE],
     deprecated: { since: '6.2.0', replacedBy: '`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` argument' },
     handler: geosearch({ by: 'position' }),
   },
   {
+    ...READS_BY_RADIUS,
     name: 'georadius_ro',
     arity: -6,
-    flags: ['readonly'],
-    keys: RO_ACCESS,
     summary: 'Finds the members within a distance of a place.',
-    since: '3.2.10',
-    complexity: IN_CIRCLE,
     syntax: `key longitude latitude radius ${UNIT} ${WITH} ${COUNT} [ASC | DESC]`,
-    history: [ANY, UPPERCASE],
     deprecated: { since: '6.2.0', replacedBy: '`GEOSEARCH` with the `BYRADIUS` argument' },
     handler: geosearch({ by: 'position', readOnly: true }),
   },
   {
+    ...BY_RADIUS,
     name: 'georadiusbymember',
     arity: -5,
-    flags: ['write', 'denyoom'],
     keys: keysWithTargets(5),
     getKeys: keysFrom(5),
     summary: 'Finds the members within a distance of another member, and may store them.',
-    complexity: IN_CIRCLE,
     syntax: `key member radius ${UNIT} ${WITH} ${COUNT} [ASC | DESC] [store:<STORE key | STOREDIST key>]`,
-    history: [ANY, UPPERCASE],
     deprecated: {
       since: '6.2.0',
       replacedBy: '`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` and `FROMMEMBER` arguments',
@@ -485,15 +479,11 @@ export const geoCommands = family({ group: 'geo', categories: ['geo'], since: '3
     handler: geosearch({ by: 'member' }),
   },
   {
+    ...READS_BY_RADIUS,
     name: 'georadiusbymember_ro',
     arity: -5,
-    flags: ['readonly'],
-    keys: RO_ACCESS,
     summary: 'Finds the members within a distance of another member.',
-    since: '3.2.10',
-    complexity: IN_CIRCLE,
     syntax: `key member radius ${UNIT} ${WITH} ${COUNT} [ASC | DESC]`,
-    history: [ANY, UPPERCASE],
     deprecated: { since: '6.2.0', replacedBy: '`GEOSEARCH` with the `BYRADIUS` and `FROMMEMBER` arguments' },
     handler: geosearch({ by: 'member', readOnly: true }),
   },

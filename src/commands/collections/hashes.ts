@@ -30,7 +30,7 @@ import {
 import { isLong, replyLong } from '../core/long-replies.ts';
 import { ALL_NAMES, byLeaves, FIRST_OF_PAIRS, ONE_NAME } from './by-leaves.ts';
 import { pickRanks, readPicks } from './random-picks.ts';
-import { isOutgrown, scanItems } from './scan-items.ts';
+import { isOutgrown, SCANS_ITEMS, scanItems } from './scan-items.ts';
 import { existsHandler } from './sets.ts';
 
 const NOT_AN_INTEGER = new ReplyError('ERR hash value is not an integer');
@@ -431,15 +431,9 @@ export const hashCommands = family({ group: 'hash', categories: ['hash'], since:
     handler: hrandfield,
   },
   {
+    ...SCANS_ITEMS,
     name: 'hscan',
-    arity: -3,
-    flags: ['readonly'],
-    keys: RO_ACCESS,
-    tips: ['nondeterministic_output'],
     summary: 'Walks over the fields of a hash and their values.',
-    since: '2.8.0',
-    complexity:
-      'O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to return back to 0. N is the number of elements inside the collection..',
     syntax: 'key cursor [MATCH pattern] [COUNT count] [NOVALUES]',
     handler: byLeaves(hscan),
   },

@@ -9,7 +9,7 @@ import type { Argv } from '../../resp/argv.ts';
 import { NOT_PACKED } from '../../store/memory/slab.ts';
 import { hasOutgrown } from '../../store/write/collections.ts';
 import { integer } from '../core/args.ts';
-import type { CommandContext } from '../core/command.ts';
+import { type CommandContext, RO_ACCESS } from '../core/command.ts';
 
 /** One step ends after items of this many bytes, whatever `COUNT` asks for. */
 const STEP_BYTES = 8 * 1024 * 1024;
@@ -126,3 +126,14 @@ export function scanItems(
     if (!isBare) reply!(item);
   }
 }
+
+/** The fields that the table entries of `HSCAN`, `SSCAN` and `ZSCAN` share. */
+export const SCANS_ITEMS = {
+  arity: -3,
+  flags: ['readonly'],
+  keys: RO_ACCESS,
+  tips: ['nondeterministic_output'],
+  since: '2.8.0',
+  complexity:
+    'O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to return back to 0. N is the number of elements inside the collection..',
+} as const;

@@ -37,7 +37,7 @@ import { checkRepeats, replyChecker } from '../core/size-limits.ts';
 import { ALL_NAMES, byLeaves } from './by-leaves.ts';
 import { isListpackSet } from './encodings.ts';
 import { pickCount, pickRanks } from './random-picks.ts';
-import { isOutgrown, scanItems } from './scan-items.ts';
+import { isOutgrown, SCANS_ITEMS, scanItems } from './scan-items.ts';
 
 const RO_ALL: KeySpec[] = [{ flags: ['RO', 'access'], begin: 1, range: { last: -1, step: 1 } }];
 
@@ -452,15 +452,9 @@ export const setCommands = family({ group: 'set', categories: ['set'], since: '1
     handler: byLeaves((c) => removeMembers(c, SET, 'srem'), ALL_NAMES),
   },
   {
+    ...SCANS_ITEMS,
     name: 'sscan',
-    arity: -3,
-    flags: ['readonly'],
-    keys: RO_ACCESS,
-    tips: ['nondeterministic_output'],
     summary: 'Walks over the members of a set.',
-    since: '2.8.0',
-    complexity:
-      'O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to return back to 0. N is the number of elements inside the collection..',
     syntax: 'key cursor [MATCH pattern] [COUNT count]',
     handler: byLeaves(sscan),
   },

@@ -172,12 +172,11 @@ const SUBTRACTING =
 const COMBINES = { arity: -3, flags: ['readonly'], keys: SOURCES } as const;
 const STORES_RESULT = { arity: -4, flags: ['write', 'denyoom'], keys: TARGET_AND_SOURCES } as const;
 
-export const zsetUnionCommands = family({ group: 'sorted-set', categories: ['sortedset'] }, [
+export const zsetUnionCommands = family({ group: 'sorted-set', categories: ['sortedset'], since: '6.2.0' }, [
   {
     ...COMBINES,
     name: 'zdiff',
     summary: 'Gives the members of the first sorted set that are in none of the others.',
-    since: '6.2.0',
     complexity: SUBTRACTING,
     syntax: 'numkeys key [key ...] [WITHSCORES]',
     handler: algebraHandler({ operation: difference }),
@@ -186,7 +185,6 @@ export const zsetUnionCommands = family({ group: 'sorted-set', categories: ['sor
     ...STORES_RESULT,
     name: 'zdiffstore',
     summary: 'Stores the members of the first sorted set that are in none of the others.',
-    since: '6.2.0',
     complexity: SUBTRACTING,
     syntax: 'destination numkeys key [key ...]',
     handler: algebraHandler({ operation: difference, event: 'zdiffstore' }),
@@ -195,7 +193,6 @@ export const zsetUnionCommands = family({ group: 'sorted-set', categories: ['sor
     ...COMBINES,
     name: 'zinter',
     summary: 'Gives the members that several sorted sets have in common.',
-    since: '6.2.0',
     complexity: INTERSECTING,
     syntax: `${WEIGHED} [WITHSCORES]`,
     history: COUNTS,
@@ -225,7 +222,6 @@ export const zsetUnionCommands = family({ group: 'sorted-set', categories: ['sor
     ...COMBINES,
     name: 'zunion',
     summary: 'Gives the members of all given sorted sets.',
-    since: '6.2.0',
     complexity: UNITING,
     syntax: `${WEIGHED} [WITHSCORES]`,
     history: COUNTS,

@@ -31,7 +31,7 @@ import {
 import { replyChecker } from '../core/size-limits.ts';
 import { ALL_NAMES, byLeaves, ONE_NAME, SECOND_OF_PAIRS } from './by-leaves.ts';
 import { pickRanks, readPicks } from './random-picks.ts';
-import { isOutgrown, scanItems } from './scan-items.ts';
+import { isOutgrown, SCANS_ITEMS, scanItems } from './scan-items.ts';
 import { scoreText } from './score-text.ts';
 import { removeMembers } from './sets.ts';
 import { tellDeadline } from './undelivered-pops.ts';
@@ -447,15 +447,9 @@ export const zsetCommands = family({ group: 'sorted-set', categories: ['sortedse
     handler: byLeaves(zrank(true), ONE_NAME),
   },
   {
+    ...SCANS_ITEMS,
     name: 'zscan',
-    arity: -3,
-    flags: ['readonly'],
-    keys: RO_ACCESS,
-    tips: ['nondeterministic_output'],
     summary: 'Walks over the members of a sorted set and their scores.',
-    since: '2.8.0',
-    complexity:
-      'O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to return back to 0. N is the number of elements inside the collection..',
     syntax: 'key cursor [MATCH pattern] [COUNT count] [NOSCORES]',
     handler: byLeaves(zscan),
   },

@@ -121,17 +121,15 @@ function randomkey(c: CommandContext): void {
   else c.defer(server.allKeys.random(db, server.random.next(), client).then(reply));
 }
 
-export const scanCommands = family({ group: 'generic', categories: ['keyspace'] }, [
+const LISTS_KEYS = { flags: ['readonly'], follows: true, listsKeys: true } as const;
+
+export const scanCommands = family({ group: 'generic', categories: ['keyspace'], since: '1.0.0', ...LISTS_KEYS }, [
   {
     name: 'keys',
     arity: 2,
-    flags: ['readonly'],
-    follows: true,
-    listsKeys: true,
     categories: ['keyspace', 'dangerous'],
     tips: ['request_policy:all_shards', 'nondeterministic_output_order'],
     summary: 'Gives all keys that match a pattern.',
-    since: '1.0.0',
     complexity: 'O(N) with N being the number of keys in the database.',
     syntax: 'pattern',
     handler: keysCommand,
@@ -139,20 +137,13 @@ export const scanCommands = family({ group: 'generic', categories: ['keyspace'] 
   {
     name: 'randomkey',
     arity: 1,
-    flags: ['readonly'],
-    follows: true,
-    listsKeys: true,
     tips: ['request_policy:all_shards', 'response_policy:special', 'nondeterministic_output'],
     summary: 'Gives the name of some key.',
-    since: '1.0.0',
     handler: randomkey,
   },
   {
     name: 'scan',
     arity: -2,
-    flags: ['readonly'],
-    follows: true,
-    listsKeys: true,
     tips: ['nondeterministic_output', 'request_policy:special', 'response_policy:special'],
     summary: 'Walks over the keys of the database.',
     since: '2.8.0',
