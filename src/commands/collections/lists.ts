@@ -2,14 +2,13 @@
 
 import { compareBytes } from '../../base/bytes.ts';
 import { NO_SUCH_KEY, ReplyError, SYNTAX_ERROR, wrongArity } from '../../base/errors.ts';
-import { INT64_MAX, INT64_MIN } from '../../base/integer.ts';
 import type { MemberSource } from '../../crdt/batch/set-algebra.ts';
 import { isTooDeep, placeBetween, placesAtEnd } from '../../crdt/collections/list.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { LIST } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
-import { integer, integer64, integerFrom, isFirstOf, readPops, waiterOf } from '../core/args.ts';
+import { integer, integerFrom, isFirstOf, readPops, signedCount, waiterOf } from '../core/args.ts';
 import {
   type CommandContext,
   FROM_TO,
@@ -29,19 +28,9 @@ import { byLeaves } from './by-leaves.ts';
 import { tellDeadline } from './undelivered-pops.ts';
 
 const OUT_OF_RANGE = new ReplyError('ERR index out of range');
-const NO_OPPOSITE = new ReplyError(`ERR value is out of range, value must between ${-INT64_MAX} and ${INT64_MAX}`);
 const RANK_ZERO = new ReplyError(
   "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start from the end of the list",
 );
-
-/**
- * Parses a count whose sign chooses the end of the list. The lowest 64-bit integer is refused, as it has no negation.
- */
-function directedCount(argv: Argv, i: number): number {
-  const n = integer(argv, i);
-  if (!Number.isSafeInteger(n) && integer64(argv, i) === INT64_MIN) throw NO_OPPOSITE;
-  return n;
-}
 
 // ---------------------------------------------------------------------- both ends
 
@@ -211,7 +200,7 @@ function lpos(c: CommandContext): void {
   for (let i = 3; i < argv.argc; i += 2) {
     if (i + 1 >= argv.argc) throw SYNTAX_ERROR;
     if (argv.is(i, 'RANK')) {
-      rank = directedCount(argv, i + 1);
+      rank = Number(signedCount(argv, i + 1));
       if (rank === 0) throw RANK_ZERO;
     } else if (argv.is(i, 'COUNT')) count = integerFrom(argv, i + 1, 0, "COUNT can't be negative");
     else if (argv.is(i, 'MAXLEN')) most = integerFrom(argv, i + 1, 0, "MAXLEN can't be negative");
@@ -296,7 +285,7 @@ function insertAt(c: CommandContext, list: CollectionChange, items: Items, rank:
 
 function lrem(c: CommandContext): void {
   const { argv } = c;
-  const count = directedCount(argv, 2);
+  const count = Number(signedCount(argv, 2));
   const list = c.change(1, LIST);
   const before = list.size;
   const wanted = Math.abs(count) || before;

@@ -1,21 +1,13 @@
 /** Picks random items from a collection, for HRANDFIELD and similar commands. */
 
-import { OUT_OF_RANGE, OwnError, ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
-import { INT64_MAX, INT64_MIN } from '../../base/integer.ts';
+import { OUT_OF_RANGE, OwnError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { INT64_MAX } from '../../base/integer.ts';
 import { MAX_RANDOM_PICKS } from '../../base/limits.ts';
 import type { Random } from '../../ports/clock.ts';
 import type { Argv } from '../../resp/argv.ts';
-import { integer64 } from '../core/args.ts';
+import { signedCount } from '../core/args.ts';
 
-const COUNT_RANGE = new ReplyError(`ERR value is out of range, value must between ${-INT64_MAX} and ${INT64_MAX}`);
 const TOO_MANY_PICKS = new OwnError('ERR value is out of range');
-
-/** Parses the number of picks in argument i. A negative number means that an item may be picked several times. */
-export function pickCount(argv: Argv, i: number): bigint {
-  const count = integer64(argv, i);
-  if (count === INT64_MIN) throw COUNT_RANGE;
-  return count;
-}
 
 /**
  * Returns `count` distinct random ranks below `size`, or all ranks if there are not more. For a negative count, returns
@@ -38,7 +30,7 @@ export function pickRanks(random: Random, size: number, count: number): number[]
 
 /** Reads the arguments of HRANDFIELD or ZRANDMEMBER: the count, and whether `option`, which asks for pairs, follows. */
 export function readPicks(argv: Argv, option: string): [count: bigint, isPaired: boolean] {
-  const count = pickCount(argv, 2);
+  const count = signedCount(argv, 2);
   const isPaired = argv.argc === 4 && argv.is(3, option);
   if (argv.argc > 3 && !isPaired) throw SYNTAX_ERROR;
   if (isPaired && (count > INT64_MAX / 2n || count < -INT64_MAX / 2n)) throw OUT_OF_RANGE;

@@ -18,7 +18,7 @@ import { SET } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
 import { itemsInPlace } from '../../store/write/collections.ts';
-import { integerFrom, waiterOf } from '../core/args.ts';
+import { integerFrom, signedCount, waiterOf } from '../core/args.ts';
 import {
   type CommandContext,
   FROM_TO,
@@ -36,7 +36,7 @@ import { isLong, replyLong } from '../core/long-replies.ts';
 import { checkRepeats, replyChecker } from '../core/size-limits.ts';
 import { ALL_NAMES, byLeaves } from './by-leaves.ts';
 import { isListpackSet } from './encodings.ts';
-import { pickCount, pickRanks } from './random-picks.ts';
+import { pickRanks } from './random-picks.ts';
 import { isOutgrown, SCANS_ITEMS, scanItems } from './scan-items.ts';
 
 const RO_ALL: KeySpec[] = [{ flags: ['RO', 'access'], begin: 1, range: { last: -1, step: 1 } }];
@@ -217,7 +217,7 @@ function srandmember(c: CommandContext): void {
   const { argv, out } = c;
   if (argv.argc > 3) throw SYNTAX_ERROR;
   const many = argv.argc === 3;
-  const count = many ? Number(pickCount(argv, 2)) : 1;
+  const count = many ? Number(signedCount(argv, 2)) : 1;
   const items = c.read(1, SET);
   if (items !== null && count < 0) {
     // A member may be picked any number of times, so each is written to the reply at once instead of being collected.

@@ -62,6 +62,13 @@ export function integer64(argv: Argv, i: number): bigint {
   return big;
 }
 
+/** Reads a count whose sign chooses a direction or a mode. The lowest integer is refused, as it has no opposite. */
+export function signedCount(argv: Argv, i: number): bigint {
+  const count = integer64(argv, i);
+  if (count !== INT64_MIN) return count;
+  throw new ReplyError(`ERR value is out of range, value must between ${-INT64_MAX} and ${INT64_MAX}`);
+}
+
 /** Parses argument i, which must be one of two words. Returns true for the first. */
 export function isFirstOf(argv: Argv, i: number, first: string, second: string): boolean {
   if (argv.is(i, first)) return true;
