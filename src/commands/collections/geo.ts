@@ -12,6 +12,7 @@ import { nameIn } from '../../crdt/core/hashed-fields.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
 import { ZSET } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
+import { isPlace, metersOf } from '../../search/core/distances.ts';
 import { double, integer, waiterOf } from '../core/args.ts';
 import {
   type CommandContext,
@@ -31,7 +32,6 @@ import {
   geohash,
   geoPosition,
   geoScore,
-  isOnMap,
   type Position,
   scoresAround,
 } from './geohash.ts';
@@ -52,17 +52,15 @@ const ANY_WITHOUT_COUNT = new ReplyError('ERR the ANY argument requires COUNT ar
 
 /** Returns the number of metres in the unit that argument i names. */
 function readUnit(argv: Argv, i: number): number {
-  if (argv.is(i, 'M')) return 1;
-  if (argv.is(i, 'KM')) return 1000;
-  if (argv.is(i, 'FT')) return 0.3048;
-  if (argv.is(i, 'MI')) return 1609.34;
-  throw NO_UNIT;
+  const meters = metersOf(1, argv.str(i));
+  if (meters === null) throw NO_UNIT;
+  return meters;
 }
 
 /** Parses the longitude and latitude in arguments i and i + 1. */
 function readPosition(argv: Argv, i: number): Position {
   const position: Position = [double(argv, i), double(argv, i + 1)];
-  if (isOnMap(position)) return position;
+  if (isPlace(position[0], position[1])) return position;
   const told = position.map((n) => (Number.isFinite(n) ? n.toFixed(6) : formatDouble(n)));
   throw new ReplyError(`ERR invalid longitude,latitude pair ${told.join()}`);
 }

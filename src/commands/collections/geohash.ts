@@ -4,6 +4,7 @@
  *
  * The constants and the order of operations match Redis's, so that distances agree to the last printed digit.
  */
+import { EARTH_RADIUS_METERS, MAX_LATITUDE, RADIANS } from '../../search/core/distances.ts';
 export type Position = readonly [longitude: number, latitude: number];
 
 /** A cell of the grid that results from halving the map `step` times in both directions. */
@@ -18,18 +19,10 @@ export type Area = { center: Position } & ({ radius: number } | { width: number;
 
 const STEPS = 26;
 const MAX_LONGITUDE = 180;
-/** The latitude at which a square Mercator map of the world ends. */
-const MAX_LATITUDE = 85.05112878;
-const EARTH_RADIUS = 6372797.560856;
 const HALF_MAP = 20037726.37;
-const RADIANS = Math.PI / 180;
 /** The factor that shifts a number by 13 bits, which is half of a coordinate's bits. */
 const HALF_BITS = 2 ** 13;
 const TWO_26 = 2 ** 26;
-
-export function isOnMap([longitude, latitude]: Position): boolean {
-  return Math.abs(longitude) <= MAX_LONGITUDE && Math.abs(latitude) <= MAX_LATITUDE;
-}
 
 // ---------------------------------------------------------------------- weaving
 
@@ -103,7 +96,7 @@ export function geohash(position: Position): string {
 // ---------------------------------------------------------------------- distances
 
 function latitudeDistance(a: number, b: number): number {
-  return EARTH_RADIUS * Math.abs(b * RADIANS - a * RADIANS);
+  return EARTH_RADIUS_METERS * Math.abs(b * RADIANS - a * RADIANS);
 }
 
 /** Returns the distance between two positions in metres, by the haversine formula for a spherical earth. */
@@ -113,7 +106,7 @@ export function geoDistance([longitude1, latitude1]: Position, [longitude2, lati
   const from = latitude1 * RADIANS;
   const to = latitude2 * RADIANS;
   const u = Math.sin((to - from) / 2);
-  return 2 * EARTH_RADIUS * Math.asin(Math.sqrt(u * u + Math.cos(from) * Math.cos(to) * v * v));
+  return 2 * EARTH_RADIUS_METERS * Math.asin(Math.sqrt(u * u + Math.cos(from) * Math.cos(to) * v * v));
 }
 
 /** Returns the distance of a position from the area's centre in metres, or null if it lies outside the area. */
@@ -168,10 +161,10 @@ export function scoresAround(area: Area): (readonly [from: number, to: number])[
   const isRound = 'radius' in area;
   const height = isRound ? area.radius : area.height / 2;
   const width = isRound ? area.radius : area.width / 2;
-  const up = height / EARTH_RADIUS / RADIANS;
+  const up = height / EARTH_RADIUS_METERS / RADIANS;
   // The edge of the area that is nearer to a pole spans more degrees of longitude.
   const farther = latitude < 0 ? latitude - up : latitude + up;
-  const aside = width / EARTH_RADIUS / Math.cos(farther * RADIANS) / RADIANS;
+  const aside = width / EARTH_RADIUS_METERS / Math.cos(farther * RADIANS) / RADIANS;
   const [west, east, south, north] = [longitude - aside, longitude + aside, latitude - up, latitude + up];
 
   let step = stepsFor(isRound ? area.radius : Math.sqrt(width * width + height * height), latitude);

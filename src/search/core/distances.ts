@@ -57,10 +57,11 @@ export function vectorDistance(space: VectorSpace, query: Vector, vectors: Vecto
   return space.type === 'FLOAT32' ? Math.fround(least) : least;
 }
 
-/** As for `GEODIST`. */
-const EARTH_RADIUS_METERS = 6372797.560856;
-const MAX_LATITUDE = 85.05112878;
-const RADIANS = Math.PI / 180;
+/** Redis's value, so that distances agree with those of its `GEODIST`. */
+export const EARTH_RADIUS_METERS = 6372797.560856;
+/** The latitude at which a square Mercator map of the world ends. */
+export const MAX_LATITUDE = 85.05112878;
+export const RADIANS = Math.PI / 180;
 export const METERS_PER_DEGREE = EARTH_RADIUS_METERS * RADIANS;
 
 const UNITS = new Map(Object.entries({ m: 1, km: 1000, mi: 1609.34, ft: 0.3048 }));
