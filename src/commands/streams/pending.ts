@@ -15,14 +15,14 @@ import {
   releaseTime,
   storedCount,
 } from '../../crdt/collections/stream-groups.ts';
-import { type Group, groupIn } from '../../crdt/collections/stream-index.ts';
+import { groupIn } from '../../crdt/collections/stream-index.ts';
 import type { Item } from '../../crdt/core/items.ts';
 import { STREAM } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
-import type { CollectionChange } from '../../store/write/collection-change.ts';
 import { DELIVERING_SHARE } from '../../store/write/key-size-limit.ts';
 import { integer64, integerFrom } from '../core/args.ts';
 import { type CommandContext, type CommandSpec, RW_DELETE, RW_UPDATE } from '../core/command.ts';
+import { arrayOf, replyValue } from '../core/reply-values.ts';
 import { checkReply } from '../core/size-limits.ts';
 import { entryAt, noGroup, readId, readStart, replyEntry, streamCommand } from './args.ts';
 import { touchConsumer, writeGroup } from './groups.ts';
@@ -102,38 +102,9 @@ function readIdle(c: CommandContext, command: string): number {
   return Math.max(0, integerFrom(c.argv, 4, -Infinity, `Invalid min-idle-time argument for ${command}`));
 }
 
-/** Claims entries for one consumer, and collects the reply. */
-class Claim {
-  readonly claimed: Item[] = [];
-  private readonly c: CommandContext;
-  private readonly stream: CollectionChange;
-  private readonly group: Group;
-  private readonly consumer: string;
-
-  constructor(c: CommandContext, stream: CollectionChange, group: Group) {
-    this.c = c;
-    this.stream = stream;
-    this.group = group;
-    this.consumer = c.argv.str(3);
-  }
-
-  claimEntry(entry: Item, field: string, count: number, at: number): void {
-    this.stream.put(field, encodeDelivery({ consumer: this.consumer, count }), at);
-    this.claimed.push(entry);
-  }
-
-  done(): void {
-    this.stream.done(...touchConsumer(this.c, this.stream, this.group, this.consumer, this.claimed.length > 0));
-  }
-
-  reply(idsOnly: boolean): void {
-    const { out } = this.c;
-    out.array(this.claimed.length);
-    for (const entry of this.claimed) {
-      if (idsOnly) out.bulk(idText(idIn(entry.field)));
-      else replyEntry(out, entry);
-    }
-  }
+/** Returns the reply that lists the claimed entries, or only their ids. */
+function claimedReply(claimed: readonly Item[], idsOnly: boolean) {
+  return arrayOf(claimed, (entry) => (idsOnly ? idText(idIn(entry.field)) : (out) => replyEntry(out, entry)));
 }
 
 interface ClaimOptions {
@@ -178,7 +149,8 @@ function xclaim(c: CommandContext): void {
   const { at, count, force, idsOnly, last } = readClaimOptions(c, i);
   if (last > group.last)
     writeGroup(c, stream, name, [positionAt(last, stream.context, lastIdOf(items))], group.entriesRead);
-  const claim = new Claim(c, stream, group);
+  const consumer = argv.str(3);
+  const claimed: Item[] = [];
   let bytes = 0;
   for (const id of ids) {
     const field = pendingField(name, id);
@@ -189,16 +161,13 @@ function xclaim(c: CommandContext): void {
       const before = pending === null ? 1 : decodeDelivery(pending.data).count;
       checkReply(c, bytes);
       if (!idsOnly) bytes += entry.data.length;
-      claim.claimEntry(
-        idsOnly ? { ...entry, data: '' } : entry,
-        field,
-        count >= 0 ? count : idsOnly ? before : before + 1,
-        at,
-      );
+      const deliveries = count >= 0 ? count : idsOnly ? before : before + 1;
+      stream.put(field, encodeDelivery({ consumer, count: deliveries }), at);
+      claimed.push(idsOnly ? { ...entry, data: '' } : entry);
     }
   }
-  claim.done();
-  claim.reply(idsOnly);
+  stream.done(...touchConsumer(c, stream, group, consumer, claimed.length > 0));
+  replyValue(c.out, claimedReply(claimed, idsOnly));
 }
 
 function idOrNull(text: string): StreamId | null {
@@ -228,7 +197,8 @@ function xautoclaim(c: CommandContext): void {
     else throw SYNTAX_ERROR;
   }
   const { name, stream, items, group } = changeGroup(c);
-  const claim = new Claim(c, stream, group);
+  const consumer = argv.str(3);
+  const claimed: Item[] = [];
   const gone: StreamId[] = [];
   let attempts = left * ATTEMPTS_PER_CLAIM;
   let next = FIRST_ID;
@@ -246,17 +216,14 @@ function xautoclaim(c: CommandContext): void {
       left--;
     } else if (now - num >= idle || isReleased({ field, data, num })) {
       const { count } = decodeDelivery(data);
-      claim.claimEntry(entry, field, idsOnly ? count : count + 1, now);
+      stream.put(field, encodeDelivery({ consumer, count: idsOnly ? count : count + 1 }), now);
+      claimed.push(entry);
       left--;
     }
     return true;
   });
-  claim.done();
-  out.array(3);
-  out.bulk(idText(next));
-  claim.reply(idsOnly);
-  out.array(gone.length);
-  for (const id of gone) out.bulk(idText(id));
+  stream.done(...touchConsumer(c, stream, group, consumer, claimed.length > 0));
+  replyValue(out, [idText(next), claimedReply(claimed, idsOnly), arrayOf(gone, idText)]);
 }
 
 export const streamPendingCommands: CommandSpec[] = [
