@@ -16,7 +16,7 @@
 
 import { ByteReader, TruncatedError } from '../../base/bytes.ts';
 import { GrammeError } from '../../base/errors.ts';
-import { pushAll } from '../../base/lists.ts';
+import { bisect, pushAll } from '../../base/lists.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { HybridClock } from '../../causality/clock.ts';
 import type { KeyEvent } from '../../crdt/core/event.ts';
@@ -527,14 +527,9 @@ export class Replay {
    */
   private placeOf({ batch, offset }: JournalPosition): number {
     const { spans } = this;
-    let [lo, hi] = [0, spans.length];
-    while (lo < hi) {
-      const mid = (lo + hi) >>> 1;
-      if (spans[mid].seq < batch) lo = mid + 1;
-      else hi = mid;
-    }
-    if (lo === spans.length) return Number.POSITIVE_INFINITY;
-    const { seq, start, end } = spans[lo];
+    const at = bisect(0, spans.length, (i) => spans[i].seq < batch);
+    if (at === spans.length) return Number.POSITIVE_INFINITY;
+    const { seq, start, end } = spans[at];
     return seq === batch ? Math.min(start + offset, end) : start;
   }
 
