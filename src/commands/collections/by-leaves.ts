@@ -11,7 +11,7 @@ import { HASH, SET, ZSET } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { LEAVES_ON_DEMAND, WHOLE_KEYS } from '../../store/keyspace/command-scope.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
-import type { CommandSpec, Handler } from '../core/command.ts';
+import { type CommandSpec, type Handler, RO } from '../core/command.ts';
 
 /**
  * These functions return the positions of the arguments that name items, so that the items' leaves are read together:
@@ -41,6 +41,12 @@ export function byLeaves(handler: Handler, names: Names = NO_NAMES): Handler {
   };
   NAMES.set(run, names);
   return run;
+}
+
+/** Returns the table entry of a command that gives the number of items in a collection of this type. */
+export function sizeCommand(name: string, type: number, summary: string) {
+  const handler = byLeaves((c) => c.out.int(c.look(1, type)?.size ?? 0));
+  return { name, arity: 2, flags: ['readonly', 'fast'], keys: RO, summary, syntax: 'key', handler } as const;
 }
 
 export function usesLeaves({ handler }: CommandSpec): boolean {

@@ -28,7 +28,7 @@ import {
   RW_UPDATE,
 } from '../core/command.ts';
 import { isLong, replyLong } from '../core/long-replies.ts';
-import { ALL_NAMES, byLeaves, FIRST_OF_PAIRS, ONE_NAME } from './by-leaves.ts';
+import { ALL_NAMES, byLeaves, FIRST_OF_PAIRS, ONE_NAME, sizeCommand } from './by-leaves.ts';
 import { pickRanks, readPicks } from './random-picks.ts';
 import { isOutgrown, SCANS_ITEMS, scanItems } from './scan-items.ts';
 import { existsHandler } from './sets.ts';
@@ -191,10 +191,6 @@ function hmget(c: CommandContext): void {
 
 function hstrlen(c: CommandContext): void {
   c.out.int(c.look(1, HASH)?.get(fieldNamedBy(HASH, c.argv, 2))?.data.length ?? 0);
-}
-
-function hlen(c: CommandContext): void {
-  c.out.int(c.look(1, HASH)?.size ?? 0);
 }
 
 /** Hashes of up to this many fields are always shown in the order in which the fields were added. */
@@ -388,15 +384,7 @@ export const hashCommands = family({ group: 'hash', categories: ['hash'], since:
     summary: 'Gives the names of all fields of a hash.',
     handler: hkeysOrVals(({ field }) => nameIn(field)),
   },
-  {
-    name: 'hlen',
-    arity: 2,
-    flags: ['readonly', 'fast'],
-    keys: RO,
-    summary: 'Gives the number of fields in a hash.',
-    syntax: 'key',
-    handler: byLeaves(hlen),
-  },
+  sizeCommand('hlen', HASH, 'Gives the number of fields in a hash.'),
   {
     name: 'hmget',
     arity: -3,

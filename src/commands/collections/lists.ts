@@ -14,7 +14,6 @@ import {
   FROM_TO,
   family,
   type Handler,
-  RO,
   RO_ACCESS,
   RW_ACCESS_DELETE,
   RW_DELETE,
@@ -24,7 +23,7 @@ import {
 import { isLong, isLongRange, replyLong } from '../core/long-replies.ts';
 import { replyValue } from '../core/reply-values.ts';
 import { replyChecker } from '../core/size-limits.ts';
-import { byLeaves } from './by-leaves.ts';
+import { byLeaves, sizeCommand } from './by-leaves.ts';
 import { tellDeadline } from './undelivered-pops.ts';
 
 const OUT_OF_RANGE = new ReplyError('ERR index out of range');
@@ -144,10 +143,6 @@ export function lmpop(c: CommandContext, at = 1, checkTimeout?: (argv: Argv) => 
 }
 
 // ---------------------------------------------------------------------- reading
-
-function llen(c: CommandContext): void {
-  c.out.int(c.look(1, LIST)?.size ?? 0);
-}
 
 /** Converts an index to a rank. A negative index counts from the end of the list. */
 function rankOf(items: Items, index: number): number {
@@ -383,15 +378,7 @@ export const listCommands = family({ group: 'list', categories: ['list'], since:
     syntax: 'key <BEFORE | AFTER> pivot element',
     handler: linsert,
   },
-  {
-    name: 'llen',
-    arity: 2,
-    flags: ['readonly', 'fast'],
-    keys: RO,
-    summary: 'Gives the length of a list.',
-    syntax: 'key',
-    handler: byLeaves(llen),
-  },
+  sizeCommand('llen', LIST, 'Gives the length of a list.'),
   {
     name: 'lmove',
     arity: 5,

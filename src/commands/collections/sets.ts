@@ -34,7 +34,7 @@ import {
 } from '../core/command.ts';
 import { isLong, replyLong } from '../core/long-replies.ts';
 import { checkRepeats, replyChecker } from '../core/size-limits.ts';
-import { ALL_NAMES, byLeaves } from './by-leaves.ts';
+import { ALL_NAMES, byLeaves, sizeCommand } from './by-leaves.ts';
 import { isListpackSet } from './encodings.ts';
 import { pickRanks } from './random-picks.ts';
 import { isOutgrown, SCANS_ITEMS, scanItems } from './scan-items.ts';
@@ -165,10 +165,6 @@ function pickMembers(c: CommandContext, items: Items | null, count: number): Ite
 }
 
 // ---------------------------------------------------------------------- reading
-
-function scard(c: CommandContext): void {
-  c.out.int(c.look(1, SET)?.size ?? 0);
-}
 
 /** Returns the handler of SISMEMBER or HEXISTS. */
 export function existsHandler(type: number): Handler {
@@ -328,15 +324,7 @@ export const setCommands = family({ group: 'set', categories: ['set'], since: '1
     history: SEVERAL_MEMBERS,
     handler: byLeaves(sadd, ALL_NAMES),
   },
-  {
-    name: 'scard',
-    arity: 2,
-    flags: ['readonly', 'fast'],
-    keys: RO,
-    summary: 'Gives the number of members of a set.',
-    syntax: 'key',
-    handler: byLeaves(scard),
-  },
+  sizeCommand('scard', SET, 'Gives the number of members of a set.'),
   {
     ...COMBINES,
     name: 'sdiff',

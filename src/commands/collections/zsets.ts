@@ -21,7 +21,6 @@ import {
   type CommandContext,
   family,
   type Handler,
-  RO,
   RO_ACCESS,
   RW_ACCESS_DELETE,
   RW_ACCESS_UPDATE,
@@ -29,7 +28,7 @@ import {
   RW_UPDATE,
 } from '../core/command.ts';
 import { replyChecker } from '../core/size-limits.ts';
-import { ALL_NAMES, byLeaves, ONE_NAME, SECOND_OF_PAIRS } from './by-leaves.ts';
+import { ALL_NAMES, byLeaves, ONE_NAME, SECOND_OF_PAIRS, sizeCommand } from './by-leaves.ts';
 import { pickRanks, readPicks } from './random-picks.ts';
 import { isOutgrown, SCANS_ITEMS, scanItems } from './scan-items.ts';
 import { scoreText } from './score-text.ts';
@@ -248,10 +247,6 @@ export function ranksOf(c: CommandContext, i: number, found: ItemLookup): ScoreO
   return scoreOrderOf(items);
 }
 
-function zcard(c: CommandContext): void {
-  c.out.int(c.look(1, ZSET)?.size ?? 0);
-}
-
 function replyScore(c: CommandContext, items: ItemLookup | null, i: number): void {
   const { argv, out } = c;
   const item = items?.get(fieldNamedBy(ZSET, argv, i)) ?? null;
@@ -356,15 +351,7 @@ export const zsetCommands = family({ group: 'sorted-set', categories: ['sortedse
     ],
     handler: byLeaves(zadd(0), SECOND_OF_PAIRS),
   },
-  {
-    name: 'zcard',
-    arity: 2,
-    flags: ['readonly', 'fast'],
-    keys: RO,
-    summary: 'Gives the number of members of a sorted set.',
-    syntax: 'key',
-    handler: byLeaves(zcard),
-  },
+  sizeCommand('zcard', ZSET, 'Gives the number of members of a sorted set.'),
   {
     name: 'zincrby',
     arity: 4,
