@@ -21,6 +21,16 @@ export function maxOf(numbers: Iterable<number>): number {
   return most;
 }
 
+/** Groups the items by their keys, and keeps their order. It stands in for `Map.groupBy`, which Node 20 lacks. */
+export function groupBy<K, T>(items: Iterable<T>, keyOf: (item: T) => K): Map<K, T[]> {
+  const groups = new Map<K, T[]>();
+  for (const item of items) {
+    const key = keyOf(item);
+    if (!groups.get(key)?.push(item)) groups.set(key, [item]);
+  }
+  return groups;
+}
+
 /** Returns the first index from `low` on for which `isBefore` is false, or else `high`. It is a binary search. */
 export function bisect(low: number, high: number, isBefore: (i: number) => boolean): number {
   while (low < high) {

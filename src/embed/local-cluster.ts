@@ -4,10 +4,12 @@
  * Each node uses an in-memory storage engine as its disk. The engine outlives the node, so a killed node restarts with
  * the data that a killed process would find.
  */
+
 import { randomBytes } from 'node:crypto';
 import { performance } from 'node:perf_hooks';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { GrammeError } from '../base/errors.ts';
+import { groupBy } from '../base/lists.ts';
 import { isRtt, MAX_RTT_MS } from '../cli/relay.ts';
 import type { Cluster } from '../cluster/cluster.ts';
 import { whyGroupsNotReady } from '../cluster/group-status.ts';
@@ -270,14 +272,9 @@ export class LocalCluster implements RunningCluster {
     const up = this.places.filter((p) => p.state === 'up');
     if (up.length === 0) return null;
     // Partitions with the same home replicas are compared together.
-    const groups = new Map<string, number[]>();
     const rings = up.filter((a) => up.find((b) => b.site === a.site) === a).map((a) => a.cluster.ring);
-    for (let p = 0; p < rings[0].partitions; p++) {
-      const homes = rings.flatMap((ring) => ring.homes(p)).join();
-      const group = groups.get(homes);
-      if (group === undefined) groups.set(homes, [p]);
-      else group.push(p);
-    }
+    const all = Array.from({ length: rings[0].partitions }, (_, p) => p);
+    const groups = groupBy(all, (p) => rings.flatMap((ring) => ring.homes(p)).join());
     for (const [homes, partitions] of groups) {
       const replicas = up.filter((p) => homes.includes(p.id));
       const digests = await Promise.all(

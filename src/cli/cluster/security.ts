@@ -3,8 +3,9 @@
  * got (docs/reference/OPERATING-CORNERS.md). Such a change is a warning until it is finished, so it never holds up a
  * rolling restart.
  */
+import { groupBy } from '../../base/lists.ts';
 import { duration, type Problem } from '../../status/health.ts';
-import type { MemberInfo } from './settings.ts';
+import { addressesOf, type MemberInfo } from './settings.ts';
 import type { NodeStatus } from './status-model.ts';
 
 /** A certificate that expires within this many seconds gets a warning. */
@@ -41,7 +42,6 @@ const CHANGES: readonly Change[] = [
 ];
 
 const listOf = (field = '') => field.split(',').filter(Boolean);
-const addressesOf = (reports: readonly MemberInfo[]) => reports.map(({ address }) => address).join(', ');
 
 /** Returns true if the node has a link with every node of every other site. */
 function reachesAllSites({ info }: MemberInfo): boolean {
@@ -85,10 +85,9 @@ function renewalFindings({ address, info }: MemberInfo): Problem[] {
 }
 
 function issuerFindings(reports: readonly MemberInfo[]): Problem[] {
-  const issuerOf = ({ info }: MemberInfo) => info['tls_certificate_issuer'];
-  const issuers = [...new Set(reports.map(issuerOf))].filter(Boolean);
+  const issuers = [...groupBy(reports, ({ info }) => info['tls_certificate_issuer'])].filter(([issuer]) => issuer);
   if (issuers.length < 2) return [];
-  const sides = issuers.map((issuer) => `${issuer} at ${addressesOf(reports.filter((x) => issuerOf(x) === issuer))}`);
+  const sides = issuers.map(([issuer, side]) => `${issuer} at ${addressesOf(side)}`);
   return [
     {
       what: `the certificates are from different authorities: ${sides.join('; ')}`,

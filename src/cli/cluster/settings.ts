@@ -2,6 +2,7 @@
  * Finds settings, users and releases that should be equal on all members but differ. Also finds safety settings that
  * cannot have their intended effect, called weak guards (docs/SETTINGS.md).
  */
+import { groupBy } from '../../base/lists.ts';
 import { GUARD_DIRECTIVES } from '../../config/cluster-directives.ts';
 import { quoteWord } from '../../config/config.ts';
 import { clockTime, type Problem } from '../../status/health.ts';
@@ -19,14 +20,12 @@ const SHOWN_CHANGES = 8;
 /** The version that all releases before 0.5.0 report. */
 const UNNAMED = '0.1.0';
 
+export const addressesOf = (members: readonly MemberInfo[]) => members.map(({ address }) => address).join(', ');
+
 /** Returns the addresses of the members that have each value, or null if all members have the same value. */
 function sidesOf(members: readonly MemberInfo[], of: (member: MemberInfo) => string): Map<string, string> | null {
-  const sides = new Map<string, string>();
-  for (const member of members) {
-    const others = sides.get(of(member));
-    sides.set(of(member), others === undefined ? member.address : `${others}, ${member.address}`);
-  }
-  return sides.size > 1 ? sides : null;
+  const sides = [...groupBy(members, of)];
+  return sides.length > 1 ? new Map(sides.map(([value, side]) => [value, addressesOf(side)])) : null;
 }
 
 /** Compares a field of `INFO` that has a digest for each name. */

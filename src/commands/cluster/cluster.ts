@@ -11,6 +11,7 @@
 import { formatAddress } from '../../base/address.ts';
 import { ReplyError, wrongArity } from '../../base/errors.ts';
 import { BUS_PORT_OFFSET, HIGHEST_PORT } from '../../base/limits.ts';
+import { groupBy } from '../../base/lists.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Connection } from '../../ports/transport.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
@@ -139,13 +140,8 @@ function slots(out: ReplyWriter, { server, cluster, asker, ranges }: View): void
  */
 function shards(out: ReplyWriter, { server, cluster, asker, ranges }: View): void {
   const type = server.config.get('cluster-preferred-endpoint-type');
-  const byNodes = new Map<string, { nodes: readonly string[]; pairs: number[] }>();
-  for (const { start, end, nodes } of ranges) {
-    const shard = byNodes.get(nodes.join());
-    if (shard === undefined) byNodes.set(nodes.join(), { nodes, pairs: [start, end] });
-    else shard.pairs.push(start, end);
-  }
-  const list = [...byNodes.values()];
+  const byNodes = [...groupBy(ranges, ({ nodes }) => nodes.join()).values()];
+  const list = byNodes.map((own) => ({ nodes: own[0].nodes, pairs: own.flatMap(({ start, end }) => [start, end]) }));
   const masters = new Set(list.map((s) => s.nodes[0]));
   for (const id of knownNodes(cluster)) if (!masters.has(id)) list.push({ nodes: [id], pairs: [] });
   const describe = (id: string, i: number): Reply => {

@@ -1,5 +1,7 @@
 /** Implements the JSON commands that write or remove values of any kind. */
+
 import { ReplyError, SYNTAX_ERROR, wrongArity } from '../../base/errors.ts';
+import { groupBy } from '../../base/lists.ts';
 import { DOCUMENT, eventClassOf } from '../../crdt/core/kinds.ts';
 import type { Value } from '../../crdt/documents/value.ts';
 import { isNumber } from '../../json/numbers.ts';
@@ -118,9 +120,7 @@ export function jsonDel(c: CommandContext): void {
   const editor = new Editor(c, 1);
   const matches = editor.exists ? outermost(select(editor.document, steps)) : [];
   if (steps.length > 0) {
-    const byParent = new Map<string, Value[]>();
-    for (const value of matches)
-      if (!byParent.get(value.parent!.prefix)?.push(value)) byParent.set(value.parent!.prefix, [value]);
+    const byParent = groupBy(matches, (value) => value.parent!.prefix);
     for (const members of byParent.values()) editor.remove(members);
     editor.done('json.del');
   } else if (editor.exists) {

@@ -7,6 +7,7 @@
  */
 
 import { ByteReader, type ByteWriter } from '../../base/bytes.ts';
+import { groupBy } from '../../base/lists.ts';
 import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import type { Leaf } from '../../crdt/btree/leaf.ts';
@@ -145,8 +146,8 @@ export async function readEntries(engine: Engine, row: KeyRow): Promise<SpreadSt
       else if (!insertEntry(state, e)) return read;
     }
   // In a leaf of the order by score, each record starts with its item's field, whose first byte gives the kind.
-  for (const [kind, some] of byKind(kindOfLeaf, leaves))
-    state.adoptLeaves(kind, some, byKind(firstOfRest, orders).get(kind) ?? []);
+  for (const [kind, some] of groupBy(leaves, kindOfLeaf))
+    state.adoptLeaves(kind, some, groupBy(orders, firstOfRest).get(kind) ?? []);
   return read;
 }
 
@@ -195,17 +196,6 @@ function insertEntry(state: KeyState, row: EntryRow): boolean {
   if (payload === null) return false;
   state.insert(new Entry(row.field, actorNumber(row.actor), row.hlc, payload.data, payload.num, payload.aux));
   return true;
-}
-
-function byKind(kindOf: (leaf: Leaf) => string, leaves: readonly Leaf[]): Map<string, Leaf[]> {
-  const found = new Map<string, Leaf[]>();
-  for (const leaf of leaves) {
-    const kind = kindOf(leaf);
-    const some = found.get(kind);
-    if (some === undefined) found.set(kind, [leaf]);
-    else some.push(leaf);
-  }
-  return found;
 }
 
 function kindOfLeaf(leaf: Leaf): string {
