@@ -117,7 +117,7 @@ function load(c: CommandContext): void {
 function save(c: CommandContext): void {
   const { config, log, users, sharedSettings } = c.server;
   if (config.get('aclfile') === '') throw NO_FILE;
-  const saved = users.save().then(() => sharedSettings?.settings.save());
+  const saved = users.save().then(() => sharedSettings?.settings.map.save());
   deferOk(c, saved, (error) => {
     log.warn({ error: error instanceof Error ? error.message : String(error) }, 'ACL SAVE failed');
     return NOT_SAVED;

@@ -69,7 +69,7 @@ export class Definitions {
       waitsFor: 'healthy',
       writeToDisk: writeEntries,
       writeToBus: writeEntries,
-      readFromBus: readEntries,
+      readFromBus: (r) => readEntries(r),
       merge: (theirs, own, id) => (this.isVoid(id, theirs.timestamp) ? null : lastWriterWins(theirs, own)),
       pieceBytes: PIECE_BYTES,
       saveChanges: () => this.records.saveChanges(this.live, () => this.encodeAll()),

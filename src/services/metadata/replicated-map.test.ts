@@ -21,7 +21,7 @@ function appliedAfter(changes: readonly [string, SettingEntry][]): Map<string, s
     waitsFor: 'healthy',
     writeToDisk: writeEntries,
     writeToBus: writeEntries,
-    readFromBus: readEntries,
+    readFromBus: (r) => readEntries(r),
     merge: lastWriterWins,
     apply: (key, { value }) => void applied.set(key, value),
     demote: (entry) => entry,

@@ -68,21 +68,22 @@ export function forgottenUpTo(entries: ReadonlyMap<string, SettingEntry>): numbe
   return deletionsNewestFirst(entries)[KEPT_DELETIONS - 1]?.[1].timestamp ?? 0;
 }
 
-export function writeEntries(w: ByteWriter, entries: ReadonlyMap<string, SettingEntry>): void {
+/** @param withAuthors false for the format of function libraries, which lacks `by` */
+export function writeEntries(w: ByteWriter, entries: ReadonlyMap<string, SettingEntry>, withAuthors = true): void {
   w.varint(entries.size);
   for (const [name, { value, timestamp, by }] of entries) {
     w.str(name);
     w.u53(timestamp);
-    w.str(by);
+    if (withAuthors) w.str(by);
     w.u8(value === null ? 0 : 1);
     if (value !== null) w.str(value);
   }
 }
 
-export function readEntries(r: ByteReader): SettingEntries {
+export function readEntries(r: ByteReader, withAuthors = true): SettingEntries {
   const entries: SettingEntries = new Map();
   for (let n = r.varint(); n > 0; n--) {
-    const [name, timestamp, by] = [r.str(), r.u53(), r.str()];
+    const [name, timestamp, by] = [r.str(), r.u53(), withAuthors ? r.str() : ''];
     entries.set(name, { timestamp, by, value: r.u8() === 0 ? null : r.str() });
   }
   return entries;

@@ -86,7 +86,7 @@ export class SettingsExchange {
     const [isNewToo, entries] = [r.u8() === 1, readSettings(r)];
     if (isNewToo || !this.settings.isNew) return this.settings.map.take(entries);
     this.settings.adopt(entries);
-    await this.settings.save();
+    await this.settings.map.save();
   }
 
   /**

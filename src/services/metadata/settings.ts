@@ -193,9 +193,9 @@ export class Settings {
     this.applyAndWarn();
     if (stored?.equals(this.map.encode())) return;
     // A failed save is only logged, so that a node with a full disk can still start.
-    await this.save().catch((error) =>
-      log.error({ error: String(error) }, 'the settings could not be saved. Check the disk'),
-    );
+    await this.map
+      .save()
+      .catch((error) => log.error({ error: String(error) }, 'the settings could not be saved. Check the disk'));
   }
 
   /**
@@ -254,17 +254,13 @@ export class Settings {
     writeHistories(writer, entries);
   }
 
-  save(): Promise<void> {
-    return this.map.save();
-  }
-
   /**
    * Stores the line hashes after `CONFIG REWRITE`, so that the rewritten lines do not count as changes at the next
    * start.
    */
   noteRewrite(): Promise<void> {
     this.configured = linesOf(this.deps.config.readAgain!());
-    return this.save();
+    return this.map.save();
   }
 
   // ------------------------------------------------------------------ changes

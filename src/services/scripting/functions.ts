@@ -66,24 +66,14 @@ const bytesOf = (library?: Library | null) =>
 
 /** Unlike settings, libraries are stored without the client that has changed each. */
 function writeLibraries(w: ByteWriter, entries: ReadonlyMap<string, SettingEntry>): void {
-  w.varint(entries.size);
-  for (const [name, { timestamp, value }] of entries) {
-    w.str(name);
-    w.u53(timestamp);
-    w.u8(value === null ? 0 : 1);
-    if (value !== null) w.str(value);
-  }
+  writeEntries(w, entries, false);
 }
 
 /** Reads libraries from disk or from a message. A message ends with the client that requested the latest change. */
 function readLibraries(r: ByteReader, senderId: string): SettingEntries {
-  const libraries = Array.from({ length: r.varint() }, () => ({
-    name: r.str(),
-    timestamp: r.u53(),
-    value: r.u8() === 0 ? null : r.str(),
-  }));
+  const libraries = readEntries(r, false);
   const by = (r.done ? '' : r.str()) || `a member, as node ${senderId.slice(0, 8)} tells`;
-  return new Map(libraries.map(({ name, timestamp, value }) => [name, { timestamp, value, by }]));
+  return new Map([...libraries].map(([name, entry]) => [name, { ...entry, by }]));
 }
 
 /** What a library's first line says (`#!lua name=...`), and the source behind it. */
