@@ -5,6 +5,7 @@ import { ReplyError, wrongArity } from '../../base/errors.ts';
 import { Argv } from '../../resp/argv.ts';
 import { settingOfUser } from '../../services/metadata/setting-entries.ts';
 import { BadRule, CATEGORIES, hasBlanks, type Selector } from '../../session/acl-rules.ts';
+import type { User } from '../../session/users.ts';
 import { denialOf, explained } from '../core/acl-check.ts';
 import { integer, wrongArguments } from '../core/args.ts';
 import { type CommandContext, type CommandSpec, family } from '../core/command.ts';
@@ -69,19 +70,12 @@ function rulesOf(selector: Selector) {
 }
 
 function getuser(c: CommandContext): void {
-  const { out } = c;
   const user = c.server.users.get(c.argv.str(2));
-  if (user === undefined) {
-    out.nil();
-    return;
-  }
-  const { flags, passwords, selectors } = user;
-  replyValue(out, {
-    flags: setOf(flags),
-    passwords,
-    ...rulesOf(selectors[0]),
-    selectors: selectors.slice(1).map(rulesOf),
-  });
+  replyValue(c.out, user === undefined ? null : describeUser(user));
+}
+
+function describeUser({ flags, passwords, selectors: [root, ...others] }: User) {
+  return { flags: setOf(flags), passwords, ...rulesOf(root), selectors: others.map(rulesOf) };
 }
 
 function dryrun(c: CommandContext): void {

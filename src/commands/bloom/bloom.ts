@@ -7,6 +7,7 @@ import { BLOOM } from '../../crdt/core/kinds.ts';
 import { byLeaves } from '../collections/by-leaves.ts';
 import { readIfOfType } from '../core/args.ts';
 import { type CommandContext, family, RO, RO_ACCESS, RW_INSERT } from '../core/command.ts';
+import { replyValue } from '../core/reply-values.ts';
 import { loadchunk, scandump } from './chunks.ts';
 import { Filter, FULL, NOT_FOUND } from './filter.ts';
 import { insertSettings, reserveSettings } from './settings.ts';
@@ -97,9 +98,7 @@ function info(c: CommandContext): void {
   else out.array(1);
   for (const [, name, value] of facts) {
     if (hasNames) out.simple(name);
-    const n = value(layers);
-    if (n === null) out.nil();
-    else out.int(n);
+    replyValue(out, value(layers));
   }
 }
 

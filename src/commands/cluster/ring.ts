@@ -244,19 +244,14 @@ function plan(c: CommandContext): void {
   const { planner } = cluster.membership;
   const replyOf = (planned: Planned | null) => {
     removals.set(cluster, without);
-    return (out: ReplyWriter) => replyPlan(out, planned);
+    return (out: ReplyWriter) => replyValue(out, planned && describePlan(planned));
   };
   if (c.whole === argv) c.defer(planner.planInSlices(without).then(replyOf));
   else replyOf(planner.plan(without))(out);
 }
 
-function replyPlan(out: ReplyWriter, planned: Planned | null): void {
-  if (planned === null) {
-    out.nil();
-    return;
-  }
-  const p = planned.plan;
-  replyValue(out, {
+function describePlan({ plan: p }: Planned): Reply {
+  return {
     from: p.fromVersion,
     to: p.toVersion,
     partitions: p.partitions,
@@ -277,7 +272,7 @@ function replyPlan(out: ReplyWriter, planned: Planned | null): void {
       loses: x.loses,
     })),
     text: formatPlan(p),
-  });
+  };
 }
 
 function commit(c: CommandContext): void {

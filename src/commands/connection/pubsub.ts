@@ -12,8 +12,7 @@ function tell(c: CommandContext, word: string, name: string | null, count: numbe
   c.server.push(c.client, (out) => {
     out.push(3);
     out.bulk(word);
-    if (name === null) out.nil();
-    else out.bulk(name);
+    replyValue(out, name);
     out.int(count);
   });
 }

@@ -116,7 +116,7 @@ function keysCommand(c: CommandContext): void {
 function randomkey(c: CommandContext): void {
   c.keys.requireAllKeys();
   const { client, db, server } = c;
-  const reply = (key: string | null) => (out: ReplyWriter) => (key === null ? out.nil() : out.bulk(key));
+  const reply = (key: string | null) => (out: ReplyWriter) => replyValue(out, key);
   if (isListed(c)) reply(listRandom(c, () => server.allKeys.randomPortion(client)))(c.out);
   else c.defer(server.allKeys.random(db, server.random.next(), client).then(reply));
 }
