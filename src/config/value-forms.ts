@@ -3,6 +3,7 @@
  * value, or refuses the value with Redis's error text.
  */
 
+import { parseInt64 } from '../base/integer.ts';
 import { joinGroups, KeyGroups } from '../ring/key-groups.ts';
 import { collatorOf } from './collation.ts';
 /** How a value may be written: returns the canonical text, or throws the text of the refusal as a string. */
@@ -63,12 +64,10 @@ export function readValue({ schema }: Directive, text: string): { value: string;
   }
 }
 
-const STRICT_INTEGER = /^(?:0|-?[1-9]\d*)$/;
-
 export function integer(min: bigint, max: bigint): Form {
   return (text) => {
-    const n = STRICT_INTEGER.test(text) ? BigInt(text) : null;
-    if (n === null || n > LLONG_MAX || n < -LLONG_MAX - 1n) throw "argument couldn't be parsed into an integer";
+    const n = parseInt64(text);
+    if (n === null) throw "argument couldn't be parsed into an integer";
     if (n < min || n > max) throw `argument must be between ${min} and ${max} inclusive`;
     return String(n);
   };
