@@ -27,23 +27,24 @@ const DIGEST_BYTES = 20;
 /** After about this many keys, the digest pauses between partitions so that clients can run. */
 const SLICE_KEYS = tunable('digest-slice-keys', 2000, 1);
 
-function text(parts: (string | number)[]): string {
-  return parts.map((p) => `${String(p).length}:${p}`).join('');
+function hashOf(parts: (string | number)[]): Buffer {
+  const text = parts.map((p) => `${String(p).length}:${p}`).join('');
+  return createHash('sha1').update(text, 'latin1').digest();
 }
 
-/** Serializes what clients can read of a key, in an order that is the same on every node. */
-function visibleContent(store: Store, o: StoredKey, parts: (string | number)[]): string {
+/** Hashes what clients can read of a key, in an order that is the same on every node. */
+function hashOfContent(store: Store, o: StoredKey, parts: (string | number)[]): Buffer {
   parts.push(o.type, deadlineOf(o));
   if (o.type === STRING) {
     parts.push(o.text());
     const siblings = o.state === null ? [] : liveSiblings(o.state, store.keys.scope.now);
     for (const e of siblings.slice(1)) parts.push(e.data, e.num);
-    return text(parts);
+    return hashOf(parts);
   }
   const { now } = store.keys.scope;
   itemsShown(o.state!, o.type, now)?.walk(0, 1, ({ field, data }) => parts.push(field, o.type === ZSET ? '' : data));
   o.fieldDeadlines?.walk(0, 1, ({ field, num }) => orNone(num) > now && parts.push(field, num));
-  return text(parts);
+  return hashOf(parts);
 }
 
 class Digest {
@@ -58,9 +59,7 @@ class Digest {
   add(db: number, o: StoredKey): void {
     if (!this.store.keys.isLive(o)) return;
     this.keys++;
-    const hash = createHash('sha1')
-      .update(visibleContent(this.store, o, [db, o.key]), 'latin1')
-      .digest();
+    const hash = hashOfContent(this.store, o, [db, o.key]);
     for (let i = 0; i < DIGEST_BYTES; i++) this.sum[i] ^= hash[i];
   }
 }
@@ -68,9 +67,7 @@ class Digest {
 /** Returns the hash of a key's value as 40 hex digits, or zeros if the key does not exist. The name is not hashed. */
 export function digestOfValue(store: Store, o: StoredKey | null): string {
   if (o === null) return '0'.repeat(2 * DIGEST_BYTES);
-  return createHash('sha1')
-    .update(visibleContent(store, o, []), 'latin1')
-    .digest('hex');
+  return hashOfContent(store, o, []).toString('hex');
 }
 
 /** Returns the hash of the live keys of these partitions as 40 hex digits, or zeros if there are none. */

@@ -7,6 +7,7 @@
 
 import { CATCHING_UP, type Task } from '../../background/task.ts';
 import { RANGE_PAGE_ROWS } from '../../base/limits.ts';
+import { partitionRange } from '../../merkle/tree.ts';
 import type { Engine, KeyRow } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
 import { firstPositionOfSlot, POSITIONS, slotOfPosition } from '../../ring/position.ts';
@@ -54,9 +55,8 @@ export class PartitionLoader {
   /** Resolves to true if the partition certainly has no rows on disk. */
   async hasNoRows(db: Database, partition: number): Promise<boolean> {
     if (this.damage.fileDamage !== null) return false;
-    const slots = SLOTS / this.keys.partitions;
-    const [from, to] = [partition, partition + 1].map((p) => firstPositionOfSlot(p * slots));
-    return (await this.engine.range(db.index, from, to, 1)).length === 0;
+    const { first, span } = partitionRange(partition, this.keys.partitions);
+    return (await this.engine.range(db.index, first, first + span, 1)).length === 0;
   }
 
   /** Loads a whole partition. Resolves to false if it is still incomplete, because of unloading or damage. */
@@ -146,13 +146,12 @@ export class PartitionLoader {
     if (db.shards[partition].pendingReplay !== null) await this.keys.catchUp(db, partition);
     const shard = db.shards[partition];
     if (shard.complete || shard.filter !== null) return;
-    const slots = SLOTS / this.keys.partitions;
+    const { first, span } = partitionRange(partition, this.keys.partitions);
     const filter = new BloomFilter();
     const { groups } = this.keys;
     // A key that is checkpointed and unloaded during this read may be missing from the result, so it is added too.
     await this.rows.trackRead(async (read) => {
-      const from = firstPositionOfSlot(partition * slots);
-      const names = await this.engine.keyNames(db.index, from, firstPositionOfSlot((partition + 1) * slots));
+      const names = await this.engine.keyNames(db.index, first, first + span);
       for (const name of names) filter.add(name);
       for (const name of this.rows.unloadedSince(db, read)) filter.add(name);
     });

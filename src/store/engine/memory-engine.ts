@@ -18,7 +18,6 @@ import type {
 import { Rows, type RowsChange } from './memory-rows.ts';
 
 export class MemoryEngine implements Engine {
-  private meta = new Map<string, Buffer>();
   private journal: JournalRow[] = [];
   private rows = new Rows();
   private hints = new Map<string, HintRow>();
@@ -34,7 +33,6 @@ export class MemoryEngine implements Engine {
 
   /** Copies the data that would survive a crash into another engine, and returns that engine. */
   copyAfterCrash<T extends MemoryEngine>(other: T): T {
-    other.meta = new Map(this.meta);
     other.journal = [...this.journal];
     other.rows = this.rows.clone();
     other.hints = new Map(this.hints);
@@ -43,11 +41,11 @@ export class MemoryEngine implements Engine {
   }
 
   async getMeta(name: string): Promise<Buffer | null> {
-    return this.meta.get(name) ?? null;
+    return this.rows.meta.get(name) ?? null;
   }
 
   async setMeta(name: string, value: Buffer): Promise<void> {
-    this.meta.set(name, value);
+    this.rows.meta.set(name, value);
   }
 
   async append(seq: number, bytes: Buffer, length: number): Promise<void> {
@@ -104,7 +102,7 @@ export class MemoryEngine implements Engine {
   async commitRows(meta: Record<string, Buffer>): Promise<void> {
     for (const change of this.staged) change(this.rows);
     this.staged = [];
-    for (const [name, value] of Object.entries(meta)) this.meta.set(name, value);
+    for (const [name, value] of Object.entries(meta)) this.rows.meta.set(name, value);
   }
 
   async syncRows(): Promise<void> {}

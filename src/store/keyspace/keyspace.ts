@@ -13,8 +13,7 @@
 
 import { textOf } from '../../base/bytes.ts';
 import { WRONG_TYPE } from '../../base/errors.ts';
-import type { HybridClock } from '../../causality/clock.ts';
-import { msOfHlc } from '../../causality/clock.ts';
+import { type HybridClock, msOfHlc } from '../../causality/clock.ts';
 import type { Context } from '../../causality/context.ts';
 import type { NodeTime } from '../../causality/node-time.ts';
 import { NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';

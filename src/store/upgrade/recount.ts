@@ -10,8 +10,7 @@ import { NONE } from '../../crdt/core/kinds.ts';
 import type { Engine } from '../../ports/engine.ts';
 import { POSITIONS, slotOfPosition } from '../../ring/position.ts';
 import { readRange } from '../disk/pages.ts';
-import type { RowsMeta } from '../disk/rows.ts';
-import { decodeRow, readOutline } from '../disk/rows.ts';
+import { decodeRow, type RowsMeta, readOutline } from '../disk/rows.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 
 /** The most rows that one query reads. Clients run between the queries. */
