@@ -4,7 +4,7 @@ import { integer } from '../core/args.ts';
 import type { CommandContext } from '../core/command.ts';
 import { checkReply } from '../core/size-limits.ts';
 import { inputsIn } from './input.ts';
-import { changeEach, LEGACY_ROOT, OUT_OF_BOUNDS, pathIn, replyEach } from './matches.ts';
+import { changeAndReply, LEGACY_ROOT, OUT_OF_BOUNDS, pathIn } from './matches.ts';
 import { refuseFormat } from './unsupported.ts';
 
 /**
@@ -14,14 +14,13 @@ import { refuseFormat } from './unsupported.ts';
 function insert(c: CommandContext, first: number, index: number | null): void {
   const path = first === 2 ? LEGACY_ROOT : pathIn(c, 2);
   const inputs = inputsIn(c, first, c.argv.argc);
-  const results = changeEach(c, path, 'array', (editor, array) => {
+  changeAndReply(c, path, 'array', (editor, array) => {
     const { length, at } = editor.document.elements(array);
     const i = index === null ? length : index < 0 ? length + index : index;
     if (i < 0 || i > length) throw OUT_OF_BOUNDS;
     editor.insert(array, i > 0 ? at(i - 1) : null, i < length ? at(i) : null, inputs);
     return length + inputs.length;
   });
-  replyEach(c, path, results);
 }
 
 export function jsonArrAppend(c: CommandContext): void {
@@ -37,7 +36,7 @@ export function jsonArrPop(c: CommandContext): void {
   const path = pathIn(c, 2, 4);
   const index = c.argv.argc > 3 ? integer(c.argv, 3) : -1;
   let bytes = 0;
-  const results = changeEach(c, path, 'array', (editor, array) => {
+  changeAndReply(c, path, 'array', (editor, array) => {
     const { length, at } = editor.document.elements(array);
     if (length === 0) return null;
     const element = at(index < 0 ? Math.max(0, length + index) : Math.min(index, length - 1));
@@ -46,13 +45,12 @@ export function jsonArrPop(c: CommandContext): void {
     editor.remove([element]);
     return text;
   });
-  replyEach(c, path, results);
 }
 
 export function jsonArrTrim(c: CommandContext): void {
   const path = pathIn(c, 2);
   const ends = [integer(c.argv, 3), integer(c.argv, 4)];
-  const results = changeEach(c, path, 'array', (editor, array) => {
+  changeAndReply(c, path, 'array', (editor, array) => {
     const { length, at } = editor.document.elements(array);
     const [start, stop] = ends.map((i) => (i < 0 ? Math.max(0, length + i) : i));
     const from = Math.min(start, length);
@@ -63,5 +61,4 @@ export function jsonArrTrim(c: CommandContext): void {
     editor.remove(removed);
     return to - from;
   });
-  replyEach(c, path, results);
 }

@@ -71,16 +71,13 @@ export function mismatch(path: Path, first: Value | undefined, wanted: Kind): Re
   return new ReplyError(`WRONGTYPE wrong type of path value - expected ${wanted} but found ${kindOf(first.text)}`);
 }
 
+type Change<T> = (editor: Editor, value: Value) => T | null;
+
 /**
  * Changes each match of the given kind in the document in argument 1. Returns a result for each match, which is null
  * for a match of another kind. A legacy path also changes all its matches, but returns only the last result.
  */
-export function changeEach<T>(
-  c: CommandContext,
-  path: Path,
-  kind: Kind,
-  change: (editor: Editor, value: Value) => T | null,
-): (T | null)[] {
+export function changeEach<T>(c: CommandContext, path: Path, kind: Kind, change: Change<T>): (T | null)[] {
   const editor = new Editor(c, 1);
   if (!editor.exists) throw NO_KEY;
   const matches = distinct(select(editor.document, path.steps));
@@ -91,10 +88,8 @@ export function changeEach<T>(
   return path.isLegacy ? results.slice(-1) : results;
 }
 
-export function replyEach(
-  { out }: CommandContext,
-  { isLegacy }: Path,
-  results: readonly (string | number | null)[],
-): void {
-  replyValue(out, isLegacy ? results[0] : results);
+/** Runs `changeEach`, and replies with its results. */
+export function changeAndReply(c: CommandContext, path: Path, kind: Kind, change: Change<string | number>): void {
+  const results = changeEach(c, path, kind, change);
+  replyValue(c.out, path.isLegacy ? results[0] : results);
 }

@@ -11,7 +11,7 @@ import type { CommandContext, Handler } from '../core/command.ts';
 import { checkLength } from '../core/size-limits.ts';
 import { scalarInput } from './input.ts';
 import { replyNumber } from './inspect.ts';
-import { changeEach, LEGACY_ROOT, pathIn, replyEach } from './matches.ts';
+import { changeAndReply, changeEach, LEGACY_ROOT, pathIn } from './matches.ts';
 
 const NOT_A_NUMBER = new ReplyError('ERR bad input number');
 const NOT_FINITE = new ReplyError('ERR result is not a number');
@@ -72,12 +72,11 @@ export function numberCommand(operator: Operator): Handler {
 
 export function jsonToggle(c: CommandContext): void {
   const path = pathIn(c, 2, 3);
-  const results = changeEach(c, path, 'boolean', (editor, value) => {
+  changeAndReply(c, path, 'boolean', (editor, value) => {
     const result = value.text === 'false';
     editor.replace(value, scalarInput(String(result)));
     return path.isLegacy ? String(result) : Number(result);
   });
-  replyEach(c, path, results);
 }
 
 export function jsonStrAppend(c: CommandContext): void {
@@ -86,11 +85,10 @@ export function jsonStrAppend(c: CommandContext): void {
   const tail = canonical(argv.str(argv.argc - 1));
   if (!isString(tail))
     throw new ReplyError(`WRONGTYPE wrong type of value - expected string but found ${kindOf(tail)}`);
-  const results = changeEach(c, path, 'string', (editor, string) => {
+  changeAndReply(c, path, 'string', (editor, string) => {
     checkLength(c, string.text.length, string.text.length + tail.length - 2);
     const text = string.text.slice(0, -1) + tail.slice(1);
     editor.replace(string, scalarInput(text));
     return unquote(text).length;
   });
-  replyEach(c, path, results);
 }
