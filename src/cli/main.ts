@@ -13,7 +13,7 @@ import { accessOptions, nodeCommand, type Target, tlsOptions, URL_FORM } from '.
 import { UsageError } from './client/usage-error.ts';
 import { explain } from './cluster/explain.ts';
 import { addGroupCommands } from './cluster/group-change.ts';
-import { type MayStopOptions, mayStop } from './cluster/may-stop.ts';
+import { mayStop } from './cluster/may-stop.ts';
 import { type PingOptions, ping } from './cluster/ping.ts';
 import { commit, leave, plan, repair, type WaitOptions } from './cluster/plan.ts';
 import { type StatusOptions, status } from './cluster/status.ts';
@@ -82,7 +82,7 @@ export async function main(argv: string[]): Promise<number> {
   onServer('may-stop', 'tell whether this node may be stopped or restarted now, or why not; exit with 1 for a no')
     .option('--wait', 'wait for a yes, unless waiting cannot help')
     .option('--timeout <seconds>', 'wait, and for this long at most', numberFrom(0))
-    .action(async (_, options: MayStopOptions) => {
+    .action(async (_, options: WaitOptions) => {
       if (!(await mayStop(options))) code = 1;
     });
   onServer('console', 'show the cluster and its keys in a browser on this machine, until ^C')

@@ -2,6 +2,7 @@
  * Implements `gramme may-stop`, which queries all nodes and reports whether a given node can safely be stopped now. It
  * also works with nodes of 0.4.0.
  */
+
 import {
   listOf,
   pairs,
@@ -12,6 +13,7 @@ import {
   type Target,
   withNode,
 } from '../client/node-options.ts';
+import type { WaitOptions } from './plan.ts';
 import { clusterStatus } from './status.ts';
 import { QUORUM_SETTINGS, reasonsNotToStop, type StopReason } from './stop-reasons.ts';
 
@@ -22,12 +24,6 @@ const PAUSE_MS = 500;
  * While the command waits, it prints changed reasons at most this often, in ms, because their numbers keep changing.
  */
 const PROGRESS_MS = 5000;
-
-export interface MayStopOptions extends Target {
-  wait?: boolean;
-  /** How long to wait, in seconds. */
-  timeout?: number;
-}
 
 /** Returns the reasons why the node may not stop now. Rejects if the node itself does not answer. */
 export async function whyNotStop(target: Target): Promise<StopReason[]> {
@@ -47,7 +43,7 @@ export async function whyNotStop(target: Target): Promise<StopReason[]> {
 }
 
 /** Runs the command, and resolves with true if the node may stop. */
-export async function mayStop(options: MayStopOptions): Promise<boolean> {
+export async function mayStop(options: WaitOptions): Promise<boolean> {
   const timeoutMs = (options.timeout ?? (options.wait ? Number.POSITIVE_INFINITY : 0)) * 1000;
   const until = performance.now() + timeoutMs;
   let reasons = await whyNotStop(options);

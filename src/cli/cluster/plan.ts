@@ -37,6 +37,7 @@ export async function plan(target: Target & { remove?: string[] }): Promise<void
 
 export interface WaitOptions extends Target {
   wait?: boolean;
+  /** How long to wait, in seconds. */
   timeout?: number;
 }
 
