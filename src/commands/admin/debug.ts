@@ -7,7 +7,7 @@ import { clusterOf } from '../cluster/ring-facts.ts';
 import { encodingOf } from '../collections/encodings.ts';
 import { isAllowed, notAllowed } from '../core/acl-check.ts';
 import { partitionArgument, wrongArguments } from '../core/args.ts';
-import type { CommandContext, CommandSpec } from '../core/command.ts';
+import { type CommandContext, family } from '../core/command.ts';
 import { helpLines, replyHelp } from '../core/help.ts';
 import { deferOk, pairs, type Reply, replyValue, setOf } from '../core/reply-values.ts';
 
@@ -120,17 +120,14 @@ function debugProtocol(c: CommandContext, type: string): void {
   replyValue(c.out, SAMPLES[type]);
 }
 
-export const debugCommands: CommandSpec[] = [
+export const debugCommands = family({ group: 'server' }, [
   {
     name: 'debug',
-    group: 'server',
     arity: -2,
     flags: ['admin', 'noscript', 'loading', 'stale'],
     since: '1.0.0',
-    categories: [],
     complexity: 'Depends on subcommand.',
-    syntax: '',
     summary: 'Looks inside the server and makes it misbehave, for tests.',
     handler: debug,
   },
-];
+]);

@@ -346,13 +346,13 @@ function needAll(c: CommandContext, parts: readonly [db: number, part: Argv][]):
 
 // ---------------------------------------------------------------------- the table
 
-export const transactionCommands = family({ group: 'transactions', categories: ['transaction'] }, [
+const COMMON = { since: '1.2.0', flags: ['noscript', 'loading', 'stale', 'fast', 'allow_busy'] } as const;
+
+export const transactionCommands = family({ group: 'transactions', categories: ['transaction'], ...COMMON }, [
   {
     name: 'multi',
     arity: 1,
-    flags: ['noscript', 'loading', 'stale', 'fast', 'allow_busy'],
     summary: 'Begins a transaction: commands are queued until EXEC.',
-    since: '1.2.0',
     handler: (c) => {
       if (c.client.transaction !== null) throw NESTED;
       c.client.transaction = new Transaction(c.client.db);
@@ -364,7 +364,6 @@ export const transactionCommands = family({ group: 'transactions', categories: [
     arity: 1,
     flags: ['noscript', 'loading', 'stale', 'skip_slowlog'],
     summary: 'Runs all queued commands as one.',
-    since: '1.2.0',
     complexity: 'Depends on the commands',
     becomes: takeTransaction,
     handler: () => {
@@ -374,7 +373,6 @@ export const transactionCommands = family({ group: 'transactions', categories: [
   {
     name: 'discard',
     arity: 1,
-    flags: ['noscript', 'loading', 'stale', 'fast', 'allow_busy'],
     summary: 'Forgets what has been queued, and what is watched.',
     since: '2.0.0',
     complexity: 'O(N), where N is the number of queued commands',
@@ -387,7 +385,6 @@ export const transactionCommands = family({ group: 'transactions', categories: [
   {
     name: 'watch',
     arity: -2,
-    flags: ['noscript', 'loading', 'stale', 'fast', 'allow_busy'],
     follows: true,
     own: true,
     keys: [{ flags: ['RO'], begin: 1, range: { last: -1, step: 1 } }],
@@ -400,7 +397,6 @@ export const transactionCommands = family({ group: 'transactions', categories: [
   {
     name: 'unwatch',
     arity: 1,
-    flags: ['noscript', 'loading', 'stale', 'fast', 'allow_busy'],
     summary: 'Forgets what is watched.',
     since: '2.2.0',
     handler: (c) => {
@@ -418,7 +414,6 @@ export const transactionCommands = family({ group: 'transactions', categories: [
     withKeys,
     onlyReads,
     summary: 'What EXEC becomes.',
-    since: '1.2.0',
     complexity: 'Depends on the commands',
     handler: body,
   },

@@ -14,7 +14,7 @@ const CREATES = { ...READS, flags: ['write', 'denyoom', 'noscript', 'no_multi'] 
 const OF_CURSOR = { ...READS, group: 'search', categories: ['search'], complexity: 'O(1)' } as const;
 const PER_MATCH = 'O(N), where N is the number of documents that match the narrowest part of the query.';
 
-export const searchCommands = family({ group: 'search', categories: ['search'] }, [
+export const searchCommands = family({ group: 'search', categories: ['search'], since: '8.0.0' }, [
   {
     ...CREATES,
     name: 'ft.create',
@@ -98,7 +98,6 @@ export const searchCommands = family({ group: 'search', categories: ['search'] }
     arity: 1,
     flags: ['readonly'],
     summary: 'Gives the names of the indexes of the database.',
-    since: '8.0.0',
     complexity: 'O(N), where N is the number of indexes.',
     handler: list,
   },
@@ -120,7 +119,6 @@ export const searchCommands = family({ group: 'search', categories: ['search'] }
     categories: [],
     keys: RW_DELETE,
     summary: 'Deletes a key if it belongs to an index.',
-    since: '8.0.0',
     complexity: 'O(N), where N is the size of the key.',
     syntax: 'key definition',
     handler: deleteDocument,
