@@ -49,13 +49,12 @@ const NAMELESS = '-ERR unknown error';
 
 // ---------------------------------------------------------------------- rewriting
 
-/** Returns the number of keys that the command names. Throws if that number is invalid. */
-function keyCount(argv: Argv, how: By): number {
+/** Throws if the number of keys that the command names is invalid. */
+function checkKeyCount(argv: Argv, how: By): void {
   const n = argv.int(2) || parseInt64(argv.str(2));
   if (n === null) throw how === 'function' ? new ReplyError('ERR Bad number of keys provided') : NOT_AN_INTEGER;
   if (n > argv.argc - 3) throw new ReplyError("ERR Number of keys can't be greater than number of args");
   if (n < 0) throw new ReplyError("ERR Number of keys can't be negative");
-  return Number(n);
 }
 
 /** The meaning of a command's first argument: a script, the SHA1 of one, or a function's name. */
@@ -72,7 +71,7 @@ function bodyOf(c: CommandContext, how: By): Argv {
   // An earlier command of a transaction may load the function, so only the form of its name is checked there.
   if (how === 'function' && !(client.transaction === null ? server.functions.find(sha) : FUNCTION_NAME.test(sha)))
     throw NO_FUNCTION;
-  keyCount(argv, how);
+  checkKeyCount(argv, how);
   let script: KnownScript | undefined;
   if (how === 'sha') {
     script = server.scripts.cache.get(sha) ?? server.scripts.cache.get((sha = sha.toLowerCase()));
