@@ -35,6 +35,7 @@ import { type Database, type KeyPlace, NO_LEAVES } from './keyspace/database.ts'
 import { pageOf, withLeaves } from './leaf-walks.ts';
 import { NOT_PACKED } from './memory/slab.ts';
 import type { StoredKey } from './memory/stored-key.ts';
+import type { Store } from './store.ts';
 import { expireFields } from './write/collections.ts';
 import { exceedsShare } from './write/key-size-limit.ts';
 import type { WritableKeyspace } from './write/writable-keyspace.ts';
@@ -83,20 +84,13 @@ export class Expiry {
   private readonly clock: Clock;
   private readonly log: Log;
 
-  constructor(deps: {
-    keys: WritableKeyspace;
-    engine: Engine;
-    keyCache: KeyCache;
-    task: Task;
-    clock: Clock;
-    log: Log;
-  }) {
-    this.keys = deps.keys;
-    this.engine = deps.engine;
-    this.keyCache = deps.keyCache;
-    this.clock = deps.clock;
-    this.log = deps.log;
-    this.task = deps.task;
+  constructor(store: Pick<Store, 'keys' | 'engine' | 'keyCache' | 'scheduler' | 'time'>, log: Log) {
+    this.keys = store.keys;
+    this.engine = store.engine;
+    this.keyCache = store.keyCache;
+    this.clock = store.time;
+    this.log = log;
+    this.task = store.scheduler.tasks.expiry;
     this.task.backlog = () =>
       this.slicingSince === null ? 0 : Math.min(1, (this.clock.monotonic() - this.slicingSince) / BEHIND_MS);
   }

@@ -172,7 +172,7 @@ export class Store {
       this.hlc.pass(db.floor);
     });
     this.keys.databasesByNumber = this.keys.databases.map((_, i) => this.keys.databases[meta.names[i] ?? i]);
-    const { keys, journal, hlc } = this;
+    const { keys, journal } = this;
     const damage = (this.damage = new Damage(keys, log));
     engine.listen?.({
       onDiskFull: () => journal.onDiskFull(),
@@ -181,21 +181,13 @@ export class Store {
       },
     });
     if (!options.isSalvage) keys.remoteEvents.twins.markFiles = () => this.raiseSchema();
-    const scheduler = (this.scheduler = new Scheduler(clock, timers));
-    const memory = () => this.keyCache;
-    this.checkpointer = new Checkpointer({ engine, keys, journal, damage, clock, scheduler, log, meta, memory });
+    this.scheduler = new Scheduler(clock, timers);
     this.slicer = new Slicer(journal, timers);
     this.keyCache = new KeyCache(engine, keys, damage, this.slicer, timers, log);
-    this.replay = new Replay({ engine, keys, keyCache: this.keyCache, damage, hlc, clock, timers, log });
+    this.checkpointer = new Checkpointer(this, meta, log);
+    this.replay = new Replay(this, timers, log);
     this.scrub = new Scrub(this, options);
-    this.expiry = new Expiry({
-      keys: this.keys,
-      engine,
-      keyCache: this.keyCache,
-      task: scheduler.tasks.expiry,
-      clock,
-      log,
-    });
+    this.expiry = new Expiry(this, log);
     this.scanner = new Scanner(keys, engine, this.keyCache, damage);
     this.regrouper = new Regrouper(this, timers);
     this.groupListAtStart = options.groupList;

@@ -38,6 +38,7 @@ import type { Database } from '../keyspace/database.ts';
 import type { StoredKey } from '../memory/stored-key.ts';
 import type { WritableKeyspace } from '../write/writable-keyspace.ts';
 import type { Damage } from './damage.ts';
+import type { KeyCache } from './key-cache.ts';
 import { LargeCheckpoints } from './large-checkpoints.ts';
 import { type ListedKey, ListedKeys, NOTHING_TO_WRITE } from './listed-keys.ts';
 import { RowEncoder } from './row-encoder.ts';
@@ -74,10 +75,13 @@ export interface CheckpointListener {
   onProgress(): void;
 }
 
-/** How short the memory for keys is (`KeyCache`). */
-interface MemoryState {
-  readonly isShort: boolean;
-  readonly isOverfull: boolean;
+/** The parts of the store on which checkpoints and the replay work. */
+export interface StoreParts {
+  readonly engine: Engine;
+  readonly keys: WritableKeyspace;
+  readonly keyCache: KeyCache;
+  readonly damage: Damage;
+  readonly time: Clock;
 }
 
 export class Checkpointer {
@@ -124,33 +128,23 @@ export class Checkpointer {
   private readonly scheduler: Scheduler;
   private readonly task: Task;
   private readonly log: Log;
-  private readonly memory: () => MemoryState;
+  private readonly keyCache: KeyCache;
 
-  constructor(deps: {
-    engine: Engine;
-    keys: WritableKeyspace;
-    journal: Journal;
-    damage: Damage;
-    clock: Clock;
-    scheduler: Scheduler;
-    log: Log;
-    meta: RowsMeta;
-    memory: () => MemoryState;
-  }) {
-    this.engine = deps.engine;
-    this.keys = deps.keys;
-    this.journal = deps.journal;
-    this.damage = deps.damage;
-    this.clock = deps.clock;
-    this.scheduler = deps.scheduler;
-    this.task = deps.scheduler.tasks.disk;
+  constructor(store: StoreParts & { journal: Journal; scheduler: Scheduler }, meta: RowsMeta, log: Log) {
+    this.engine = store.engine;
+    this.keys = store.keys;
+    this.journal = store.journal;
+    this.damage = store.damage;
+    this.clock = store.time;
+    this.scheduler = store.scheduler;
+    this.task = store.scheduler.tasks.disk;
     this.task.backlog = () => this.backlog;
-    this.log = deps.log;
-    this.meta = deps.meta;
-    this.encoder = new RowEncoder(deps.keys, deps.journal, deps.damage);
-    this.listedKeys = new ListedKeys(deps.keys, this.encoder, this.task, this.flushedDatabases);
-    this.large = new LargeCheckpoints(deps.keys, deps.journal, () => deps.memory().isShort);
-    this.memory = deps.memory;
+    this.log = log;
+    this.meta = meta;
+    this.encoder = new RowEncoder(store.keys, store.journal, store.damage);
+    this.listedKeys = new ListedKeys(store.keys, this.encoder, this.task, this.flushedDatabases);
+    this.large = new LargeCheckpoints(store.keys, store.journal, () => store.keyCache.isShort);
+    this.keyCache = store.keyCache;
     this.keys.wholeDatabases.onFlush = (db) => {
       this.flushedDatabases.add(db);
     };
@@ -189,7 +183,7 @@ export class Checkpointer {
   /** Returns true if the journal or the changed keys have grown too large, or if a change has waited long enough. */
   private isFullCheckpointDue(now: number): boolean {
     // A short record can change a large key, which then can't leave memory.
-    if (this.memory().isOverfull) return true;
+    if (this.keyCache.isOverfull) return true;
     // Only a checkpoint gives back the space of flushed keys.
     if (this.flushedDatabases.size > 0 && this.journal.isShortOfSpace) return true;
     const isQuiet = !this.scheduler.isAsked && now - this.lastBatchMs >= QUIET_MS;

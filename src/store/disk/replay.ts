@@ -34,6 +34,7 @@ import { replayErasure } from '../write/erase.ts';
 import { replayCompact } from '../write/replica-check.ts';
 import type { WritableKeyspace } from '../write/writable-keyspace.ts';
 import { BATCH_BYTES } from './batch-loads.ts';
+import type { StoreParts } from './checkpointer.ts';
 import { type Damage, isMisplaced } from './damage.ts';
 import type { KeyCache } from './key-cache.ts';
 import { readForReplay } from './replay-rows.ts';
@@ -119,24 +120,15 @@ export class Replay {
   private readonly timers: Timers;
   private readonly log: Log;
 
-  constructor(deps: {
-    engine: Engine;
-    keys: WritableKeyspace;
-    keyCache: KeyCache;
-    damage: Damage;
-    hlc: HybridClock;
-    clock: Clock;
-    timers: Timers;
-    log: Log;
-  }) {
-    this.engine = deps.engine;
-    this.keys = deps.keys;
-    this.keyCache = deps.keyCache;
-    this.damage = deps.damage;
-    this.hlc = deps.hlc;
-    this.clock = deps.clock;
-    this.timers = deps.timers;
-    this.log = deps.log;
+  constructor(store: StoreParts & { hlc: HybridClock }, timers: Timers, log: Log) {
+    this.engine = store.engine;
+    this.keys = store.keys;
+    this.keyCache = store.keyCache;
+    this.damage = store.damage;
+    this.hlc = store.hlc;
+    this.clock = store.time;
+    this.timers = timers;
+    this.log = log;
     this.keys.catchUp = (db, partition) => this.catchUp(db, partition);
     this.keys.catchUpAll = () => this.catchUpAll();
   }
