@@ -217,18 +217,10 @@ export class Store {
     );
     const lease = Number((await engine.getMeta('clock'))?.latin1Slice() ?? 0);
     const metaBytes = await engine.getMeta('rows.meta');
-    const zeros = () => new Array<number>(options.databases).fill(0);
+    const names = Array.from({ length: options.databases }, (_, i) => i);
     const meta: RowsMeta =
       metaBytes === null
-        ? {
-            keys: zeros(),
-            expires: zeros(),
-            byPartition: {},
-            floors: zeros(),
-            names: zeros().map((_, i) => i),
-            swapsUpTo: 0,
-            types: COUNTED_TYPES,
-          }
+        ? { keys: [], expires: [], byPartition: {}, floors: [], names, swapsUpTo: 0, types: COUNTED_TYPES }
         : parseMeta('rows.meta', metaBytes);
     // Counts that were stored with a different number of partitions are useless, so they are dropped.
     meta.byPartition = Object.fromEntries(
