@@ -58,13 +58,6 @@ export interface JournalListener {
   onSynced(ms: number): void;
 }
 
-/** The listener of a store that has no server yet. */
-const IDLE_LISTENER: JournalListener = {
-  onCommitted() {},
-  onFailure() {},
-  onSynced() {},
-};
-
 export class Journal {
   /** The buffer of the open batch, to which commands append their records. */
   w = new ByteWriter(FIRST_BYTES.value);
@@ -119,7 +112,7 @@ export class Journal {
   private syncing: Promise<void> | null = null;
   private started = false;
   private gate: JournalGate | null = null;
-  private listener = IDLE_LISTENER;
+  private listener: JournalListener | null = null;
 
   constructor(engine: Engine, clock: Clock, timers: Timers, log: Log, policy: SyncPolicy) {
     this.engine = engine;
@@ -354,7 +347,7 @@ export class Journal {
           );
         // The listener is called before `acceptsRemovals` is cleared, so that the writes of the current tick still
         // count as waiting for the journal.
-        this.listener.onFailure();
+        this.listener?.onFailure();
         this.acceptsRemovals = false;
         this.refusal = why;
         await new Promise<void>((resolve) => this.schedule.after(RETRY_MS, resolve));
@@ -378,7 +371,7 @@ export class Journal {
     MAX_KEPT_BYTES.countIf(batch.w.buf.length > MAX_KEPT_BYTES.value);
     batch.w.clear(MAX_KEPT_BYTES.value);
     this.spare = batch.w;
-    this.listener.onCommitted(batch.seq);
+    this.listener?.onCommitted(batch.seq);
     while (this.waiters.length > 0 && this.waiters[0].seq <= batch.seq) this.waiters.shift()!.resolve();
     if (this.waiters.length > 0 && this.policy !== 'always') this.flushIfIdle();
   }
@@ -430,7 +423,7 @@ export class Journal {
     try {
       await this.engine.syncJournal();
       this.syncs++;
-      this.listener.onSynced(this.clock.monotonic() - started);
+      this.listener?.onSynced(this.clock.monotonic() - started);
     } catch (error) {
       this.unsynced = true;
       this.log.error(
