@@ -9,7 +9,7 @@
  * An event covers the timestamps (`from`, `to`] of its actor. A *chain* is a series of one actor's writes to a key,
  * each of which continues the interval of the write before. A *run* is a series of one actor's increments.
  */
-import { ByteReader, type ByteWriter, TruncatedError, textOf, u32At, u53At } from '../../base/bytes.ts';
+import { ByteReader, type ByteWriter, putU32, TruncatedError, textOf, u32At, u53At } from '../../base/bytes.ts';
 import { BYTE_DATABASES } from '../../base/limits.ts';
 import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
@@ -130,11 +130,7 @@ export function dropWrites(w: ByteWriter, offset: number): void {
 }
 
 export function finishRecord(w: ByteWriter, at: number): void {
-  const length = w.pos - at - 4;
-  w.buf[at] = length;
-  w.buf[at + 1] = length >>> 8;
-  w.buf[at + 2] = length >>> 16;
-  w.buf[at + 3] = length >>> 24;
+  putU32(w.buf, at, w.pos - at - 4);
 }
 
 export function recordEvent(w: ByteWriter, db: number, key: string, event: KeyEvent): void {
