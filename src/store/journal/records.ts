@@ -55,32 +55,17 @@ const ERASURE = 8;
  */
 const WIDE_DATABASES = 128;
 
+type Interval = Pick<KeyEvent, 'actor' | 'from' | 'to'>;
+type Step = Interval & { runStart: number; sum: number };
+type Overwrite = Interval & { start: number; deadline: number; value: string };
+
 export type JournalRecord =
   | { kind: 'forget'; db: number; key: string }
   | { kind: 'erasure'; db: number; key: string; erasure: Erasure }
   | { kind: 'state'; db: number; key: string; state: KeyState }
   | { kind: 'event'; db: number; key: string; event: KeyEvent }
-  | {
-      kind: 'step';
-      db: number;
-      key: string;
-      actor: number;
-      to: number;
-      from: number;
-      runStart: number;
-      sum: number;
-    }
-  | {
-      kind: 'overwrite';
-      db: number;
-      key: string;
-      actor: number;
-      to: number;
-      from: number;
-      start: number;
-      deadline: number;
-      value: string;
-    }
+  | ({ kind: 'step'; db: number; key: string } & Step)
+  | ({ kind: 'overwrite'; db: number; key: string } & Overwrite)
   | { kind: 'flush'; db: number; floor: number }
   | { kind: 'swap'; a: number; b: number };
 
@@ -273,9 +258,7 @@ export function recordSwap(w: ByteWriter, a: number, b: number): void {
 }
 
 /** Expands an `OVERWRITE` record into the event that it stands for. */
-export function overwriteEvent(
-  r: Pick<Extract<JournalRecord, { kind: 'overwrite' }>, 'actor' | 'to' | 'from' | 'start' | 'deadline' | 'value'>,
-): KeyEvent {
+export function overwriteEvent(r: Overwrite): KeyEvent {
   return {
     actor: r.actor,
     from: r.from,
@@ -288,9 +271,7 @@ export function overwriteEvent(
 }
 
 /** Expands a `STEP` record into the event that it stands for. */
-export function stepEvent(
-  r: Pick<Extract<JournalRecord, { kind: 'step' }>, 'actor' | 'to' | 'from' | 'runStart' | 'sum'>,
-): KeyEvent {
+export function stepEvent(r: Step): KeyEvent {
   const field = runField(r.actor, r.runStart);
   return {
     actor: r.actor,
