@@ -12,7 +12,6 @@ import { BloomFilter } from '../memory/bloom-filter.ts';
 import type { Shard } from '../memory/shard.ts';
 import { CHECKPOINTING, DIRTY, type StoredKey } from '../memory/stored-key.ts';
 import type { WritableKeyspace } from '../write/writable-keyspace.ts';
-import type { Damage } from './damage.ts';
 import type { Eviction } from './eviction.ts';
 import type { KeyCache } from './key-cache.ts';
 import type { LeafCache } from './leaf-cache.ts';
@@ -28,7 +27,7 @@ const BARE_IDLE_SECONDS = 2;
 /** The part of `KeyCache` that the unloader uses. */
 type Cache = Pick<
   KeyCache,
-  'limit' | 'objectLimit' | 'isStopped' | 'eviction' | 'leafCache' | 'rows' | 'isPinned' | 'isNeeded'
+  'limit' | 'objectLimit' | 'isStopped' | 'eviction' | 'leafCache' | 'rows' | 'damage' | 'isPinned' | 'isNeeded'
 >;
 
 export class Unloader {
@@ -52,15 +51,13 @@ export class Unloader {
   private readonly eviction: Eviction;
   private readonly leafCache: LeafCache;
   private readonly keys: WritableKeyspace;
-  private readonly damage: Damage;
   private readonly timers: Timers;
 
-  constructor(cache: Cache, keys: WritableKeyspace, damage: Damage, timers: Timers) {
+  constructor(cache: Cache, keys: WritableKeyspace, timers: Timers) {
     this.cache = cache;
     this.eviction = cache.eviction;
     this.leafCache = cache.leafCache;
     this.keys = keys;
-    this.damage = damage;
     this.timers = timers;
   }
 
@@ -152,7 +149,7 @@ export class Unloader {
   /** Frees about this many bytes by unloading leaves of a large collection, or unloads the whole key if it is idle. */
   private shed(db: Database, shard: Shard, o: StoredKey, bytes: number): void {
     // A key with a damaged row must keep its leaves in memory until a checkpoint has written them again.
-    if (this.cache.isPinned(o) || this.damage.rowsReplacedBy(o).length > 0) return;
+    if (this.cache.isPinned(o) || this.cache.damage.rowsReplacedBy(o).length > 0) return;
     // Uncommitted writes to a key group may be rolled back at any moment, which needs the leaves in memory.
     if (o.changes !== null && this.keys.isLogged(o.slot)) return;
     this.saveLeaves(o);
