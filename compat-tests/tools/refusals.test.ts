@@ -162,6 +162,6 @@ test('commit and leave fail if another layout has won', async (t) => {
 
 test('leave in a minority is refused before the node begins to leave', async (t) => {
   const { seen, at } = await startStandIn(t, 'down');
-  await fails(/fewer than half of the members/, 'leave', ...at);
+  await fails(/no majority of the members/, 'leave', ...at);
   assert.ok(!seen.includes('DYNAMO LEAVE'));
 });

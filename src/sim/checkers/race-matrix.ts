@@ -106,6 +106,7 @@ export const WITHOUT_EXAMPLES: Readonly<Record<string, readonly string[]>> = {
     'bf.loadchunk',
   ],
   'writes as DEL does': ['ft.dropindex|document'],
+  'writes as LPUSH or ZADD, and then PEXPIREAT, do': ['blpop|back'],
   'keeps siblings on purpose': ['dset', 'ddel'],
   'changes no contents': ['pfdebug', 'xcfgset', 'xidmprecord'],
 };
