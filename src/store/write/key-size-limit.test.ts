@@ -60,6 +60,14 @@ test('a collection that is used by parts has no limit, but cannot then become on
   assert.deepEqual([side.run('XGROUP CREATE s g 0'), side.run('HEXPIRE h 99 FIELDS 1 f1')], [FULL, FULL]);
 });
 
+test('long members limit a collection before any checkpoint has seen them', async () => {
+  for (const add of ['SADD k', 'ZADD k 1']) {
+    const side = await limitedSide(1);
+    const replies = Array.from({ length: 10 }, (_, i) => side.run(`${add} ${i}${TEXT.repeat(50)}`));
+    assert.deepEqual([replies[0], replies[9]], [1, FULL]);
+  }
+});
+
 test('the records of removed items limit a collection only until they may be discarded', async () => {
   const [side, other] = [await limitedSide(1), await limitedSide(2)];
   other.run('HINCRBY k counter 1');
