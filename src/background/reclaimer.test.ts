@@ -14,8 +14,8 @@ class Process {
   garbage = 0;
   objects = 20;
   young = 0;
-  collections = 0;
   pauses = 0;
+  private readonly collectedAt = new Set<number>();
   private workedMs = 0;
   private readonly time = new VirtualTime();
   private readonly timers = new Metronome(this.time, this.time, { setDozing() {} });
@@ -27,16 +27,22 @@ class Process {
       youngBytes: () => this.young * MB,
       workedMs: () => this.workedMs,
       startShrinking: () => {
-        this.collections++;
+        this.collectedAt.add(this.time.monotonic());
         this.garbage = this.young = 0;
       },
       collectNow: () => {
         this.pauses++;
-        heap.startShrinking();
+        this.collectedAt.add(this.time.monotonic());
+        this.garbage = 0;
       },
     };
     const host = { residentBytes: heldBytes, totalMemoryBytes: () => 512 * MB };
     new Reclaimer({ heap, host, clock: this.time, timers: this.timers, keyBytes: () => this.keys * MB }).start();
+  }
+
+  /** The number of collections. A pause that completes a shrinking counts as one with it. */
+  get collections(): number {
+    return this.collectedAt.size;
   }
 
   /** Returns the number of collections in the next `ms`, during which the main thread works for `share` of the time. */
@@ -110,6 +116,22 @@ test('a crowded process blocks for a collection only while it has few objects', 
     Object.assign(p, { objects, garbage: 250 });
     assert.equal(await p.run(2 * BEAT_MS, 0.9), 1);
     assert.equal(p.pauses, pauses);
+  }
+});
+
+test('a huge buffer shrinks the young generation of a crowded process, and gradual garbage does not', async () => {
+  for (const [mbPerBeat, youngAfter] of [
+    [40, 0],
+    [2, 64],
+  ]) {
+    const p = new Process();
+    Object.assign(p, { keys: 240, young: 64 });
+    await p.run(2 * BEAT_MS, 0.9);
+    while (p.pauses === 0) {
+      p.garbage += mbPerBeat;
+      await p.run(BEAT_MS, 0.9);
+    }
+    assert.equal(p.young, youngAfter);
   }
 });
 

@@ -54,6 +54,8 @@ interface Deps {
 export class Reclaimer {
   /** The overhead outside of the young generation when the last collection began, in bytes. */
   private oldOverheadBefore = 0;
+  /** The memory outside of the young generation at the previous beat, in bytes. */
+  private oldBytesAtBeat = Number.POSITIVE_INFINITY;
   /** The lowest overhead since the last collection began, in bytes. */
   private lowestOverhead = Number.POSITIVE_INFINITY;
   /** The memory of the keys when the last collection began, in bytes. */
@@ -93,11 +95,16 @@ export class Reclaimer {
   }
 
   private collectIfCrowded(): void {
-    const { host } = this.deps;
-    const { overhead, surplus, objectBytes } = this.measure();
+    const { host, heap } = this.deps;
+    const { overhead, surplus } = this.measure();
     const total = host.totalMemoryBytes();
-    if (surplus >= total * CROWDED_SURPLUS_SHARE && host.residentBytes() >= total * CROWDED_SHARE)
-      this.collect(overhead, objectBytes <= FEW_OBJECTS_BYTES);
+    const oldBytes = overhead + this.deps.keyBytes() - heap.youngBytes();
+    const growth = oldBytes - this.oldBytesAtBeat;
+    this.oldBytesAtBeat = oldBytes;
+    if (surplus < total * CROWDED_SURPLUS_SHARE || host.residentBytes() < total * CROWDED_SHARE) return;
+    // A blocking collection alone leaves the young generation its 64 MB, which suits small commands but not huge ones.
+    if (growth >= total * CROWDED_SURPLUS_SHARE) heap.startShrinking();
+    this.collect(overhead, heap.sizes().objectBytes <= FEW_OBJECTS_BYTES);
   }
 
   private measure(): { overhead: number; surplus: number; objectBytes: number } {
