@@ -5,8 +5,9 @@ import { test } from 'node:test';
 import fc from 'fast-check';
 import { ByteWriter, TruncatedError } from '../../base/bytes.ts';
 import { MAX_MESSAGE_BYTES } from '../../base/limits.ts';
-import { Fragmenter, KIND_PART, Reassembler } from './fragments.ts';
+import { Fragmenter, KIND_PART, MessageWriter, Reassembler } from './fragments.ts';
 import { FrameReader, MAX_FRAME_BYTES } from './frames.ts';
+import type { Link } from './link.ts';
 import { laneOf, REPLICATE, RETURN, STATES } from './messages.ts';
 
 const PART = 16;
@@ -52,7 +53,7 @@ test('every message comes whole, and those of a lane in their order', () => {
       const sent = messages.map(({ kind, text }) => ({ kind, text: Buffer.from(text).latin1Slice() }));
       for (const { kind, text } of sent) {
         const bytes = Buffer.from(text, 'latin1');
-        outgoing.add(kind, bytes, 0, bytes.length, text.length % 2 === 0);
+        outgoing.add(kind, bytes, 0, bytes.length, text.length % 2 === 0 ? 0 : undefined);
         assert.ok(outgoing.isBusy(kind));
       }
       const got = carry(outgoing);
@@ -70,11 +71,33 @@ test('the headers of a stable message may change for its next attempt while the 
   const bytes = Buffer.alloc(3 * PART, '.');
   for (const attempt of ['1', '2']) {
     bytes.write(attempt);
-    outgoing.add(STATES, bytes, 0, bytes.length, true);
+    outgoing.add(STATES, bytes, 0, bytes.length, 0);
   }
   assert.deepEqual(
     carry(outgoing).map(({ text }) => text),
     ['1', '2'].map((attempt) => attempt.padEnd(3 * PART, '.')),
+  );
+});
+
+test('a message that refers to some of its contents arrives as one', () => {
+  const pieces = fc.array(fc.string({ minLength: 1, maxLength: 3 * PART }), { minLength: 1 });
+  fc.assert(
+    fc.property(fc.array(pieces), (messages) => {
+      const outgoing = new Fragmenter(PART);
+      const send: Link['send'] = (kind, buf, start, end, _, later) => {
+        outgoing.add(kind, buf, start, end, later);
+        return true;
+      };
+      for (const message of messages) {
+        const w = new MessageWriter();
+        for (const [i, piece] of message.entries()) w[i % 2 === 0 ? 'bytes' : 'refer'](Buffer.from(piece));
+        w.sendOn({ send } as Link, STATES, 'prompt');
+      }
+      assert.deepEqual(
+        carry(outgoing),
+        messages.map((message) => ({ kind: STATES, text: message.join('') })),
+      );
+    }),
   );
 });
 

@@ -11,6 +11,7 @@ import { MAX_MESSAGE_BYTES } from '../../base/limits.ts';
 import { takeBuffer } from '../../base/spare-buffers.ts';
 import { tunable } from '../../base/tunable.ts';
 import { FIRST_MESSAGE_KIND, FRAME_HEADER_BYTES, writeFrame } from './frames.ts';
+import type { Haste, Link } from './link.ts';
 import { laneOf } from './messages.ts';
 
 /** The kind of the control frame that carries one part of a large message. */
@@ -40,15 +41,42 @@ interface Frames {
   end: number;
 }
 
-/** The rest of a large message, payload[at, end), from which parts are yet to be cut. */
+/** A piece of a large message, payload[at, end), from which parts are yet to be cut. `later` bytes follow it. */
 interface Uncut {
   readonly kind: number;
   readonly payload: Buffer;
   at: number;
   readonly end: number;
+  readonly later: number;
 }
 
 const bytesOf = (queued: Frames | Uncut) => ('buf' in queued ? queued.end : queued.end - queued.at);
+
+/** Builds a message that refers to its large contents instead of copying them, for a gathering write to a link. */
+export class MessageWriter extends ByteWriter {
+  /** The contents that are not in `buf`, by the offset at which each belongs. */
+  readonly references = new Map<number, Buffer>();
+  private referredBytes = 0;
+
+  get size(): number {
+    return this.pos + this.referredBytes;
+  }
+
+  /** Appends bytes that never change again. They must follow written bytes, and the writer can't be reused. */
+  refer(bytes: Buffer): void {
+    this.references.set(this.pos, bytes);
+    this.referredBytes += bytes.length;
+  }
+
+  /** Sends the message, which must then stay unchanged until the peer has it. Returns false if the link is down. */
+  sendOn(link: Link, kind: number, haste: Haste): boolean {
+    if (this.referredBytes === 0) return link.send(kind, this.buf, 0, this.pos, haste, 0);
+    let [from, later] = [0, this.size];
+    const pieces = [...this.references].flatMap(([at, bytes]) => [this.buf.subarray(from, (from = at)), bytes]);
+    if (from < this.pos) pieces.push(this.buf.subarray(from, this.pos));
+    return pieces.every((piece) => link.send(kind, piece, 0, piece.length, haste, (later -= piece.length)));
+  }
+}
 
 /** A link's queue of large outgoing messages, and of the small ones that wait behind them or for a congested link. */
 export class Fragmenter {
@@ -58,6 +86,8 @@ export class Fragmenter {
   largestBytes = 0;
   /** The queued frames by lane. Lanes are served round-robin, and the first lane in the map is next. */
   private readonly lanes = new Map<number, (Frames | Uncut)[]>();
+  /** True if the next call of `add` continues a message. */
+  private isContinued = false;
   private readonly partBytes: number;
   private readonly head = new ByteWriter(HEAD_BYTES);
 
@@ -80,23 +110,24 @@ export class Fragmenter {
   }
 
   /**
-   * Queues a copy of a message, or only of its first part if it is large and stable (`Link.send`). Throws `RangeError`
+   * Queues a copy of a message, or only of its first part if `later` is given (`Link.send`). Throws `RangeError`
    * if there is no memory for it.
    */
-  add(kind: number, payload: Buffer, start: number, end: number, isStable = false): void {
+  add(kind: number, payload: Buffer, start: number, end: number, later?: number): void {
     const lane = laneOf(kind);
     const list = this.lanes.get(lane) ?? [];
-    if (end - start > this.partBytes) {
-      const message = { kind, payload, at: start, end };
+    if (end - start > this.partBytes || later || this.isContinued) {
+      const message = { kind, payload, at: start, end, later: later ?? 0 };
+      this.isContinued = message.later > 0;
       const added: (Frames | Uncut)[] = [this.cutPart(message)];
-      if (isStable) added.push(message);
-      else while (message.at < end) added.push(this.cutPart(message));
+      while (later === undefined && message.at < end) added.push(this.cutPart(message));
+      if (message.at < end) added.push(message);
       const before = this.bytes;
       for (const queued of added) {
         list.push(queued);
         this.bytes += bytesOf(queued);
       }
-      this.largestBytes = Math.max(this.largestBytes, this.bytes - before);
+      this.largestBytes = Math.max(this.largestBytes, this.bytes - before + message.later);
     } else {
       const n = FRAME_HEADER_BYTES + end - start;
       let frames = list.at(-1);
@@ -119,7 +150,7 @@ export class Fragmenter {
     message.at = stop;
     head.reset();
     head.u8(message.kind);
-    head.u32(message.end - stop);
+    head.u32(message.end - stop + message.later);
     // `writeFrame` has counted only the part's header, so the length is corrected to include the part's data.
     const at = writeFrame(buf, 0, KIND_PART, head.buf, 0, HEAD_BYTES);
     buf.writeUInt32LE(1 + HEAD_BYTES + stop - from, 0);

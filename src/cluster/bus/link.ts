@@ -42,10 +42,10 @@ export interface Link {
    * Returns false if the link is down. A link that can't queue a message at all also returns false, and then closes. A
    * caller may therefore ignore the result: both nodes learn of every lost message as the loss of their link.
    * @param haste the default is `prompt`
-   * @param isStable true if all bytes but the message's headers stay unchanged until the peer has them, so that only
-   *   the first part of a large message is copied
+   * @param later the number of the message's bytes that the very next calls add. If it is given, even as 0, only the
+   *   first part of a large piece is copied, and the other bytes must stay unchanged until the peer has them
    */
-  send(kind: number, buf: Buffer, start: number, end: number, haste?: Haste, isStable?: boolean): boolean;
+  send(kind: number, buf: Buffer, start: number, end: number, haste?: Haste, later?: number): boolean;
   /**
    * Writes the queued messages to the socket now, if any of them is prompt. While the peer is slow to read, the write
    * is put off until the socket has drained.

@@ -13,6 +13,7 @@ import { BEACON_MS, type Beacon } from '../../ports/beacon.ts';
 import { type Clock, DOZE_MS, type Timer, type Timers } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
 import { FailureDetector, type PeerState, type StateChange } from './failure-detector.ts';
+import type { MessageWriter } from './fragments.ts';
 import type { Link } from './link.ts';
 import { PING, PONG, ROLL_CALL } from './messages.ts';
 import { type Stall, SWEEP_MS, WaitingClocks } from './waiting-clocks.ts';
@@ -24,7 +25,7 @@ export const PUSH_BYTES = tunable('push-bytes', 32 * 1024, 32);
 /** A replication frame that was sent to a peer and is not acknowledged yet. */
 export interface UnackedFrame {
   seq: number;
-  w: ByteWriter;
+  w: MessageWriter;
   at: number;
   /** When the frame was sent, in ms on the listening clock, which does not count this node's own stalls. */
   listened: number;
@@ -48,7 +49,7 @@ export class Peer {
    */
   isSilent = false;
   /** The REPLICATE frame that is being built for the peer in this tick (one turn of the event loop), or null. */
-  frame: ByteWriter | null = null;
+  frame: MessageWriter | null = null;
   /** True if the peer must have this tick's frame on disk before acknowledging it. */
   frameNeedsSync = false;
   /** True if this tick's frame may be delayed briefly, to share a socket write (`cluster/quorum/lingering`). */

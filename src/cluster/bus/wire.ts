@@ -295,7 +295,7 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
 
   // ---------------------------------------------------------------- sending
 
-  send(kind: number, buf: Buffer, start: number, end: number, haste: Haste = 'prompt', isStable = false): boolean {
+  send(kind: number, buf: Buffer, start: number, end: number, haste: Haste = 'prompt', later?: number): boolean {
     if (this.phase !== UP || this.hasOverflowed) return false;
     assert(kind >= FIRST_MESSAGE_KIND && kind < 256, 'a message kind is a byte that no control frame uses');
     if (wakes(kind)) this.bus.options.timers.stir?.();
@@ -310,14 +310,14 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
       return true;
     }
     const n = end - start + FRAME_HEADER_BYTES;
-    if (n <= this.bus.partBytes && this.outgoing?.isBusy(kind) !== true && this.hasRoom(n))
+    if (n <= this.bus.partBytes && !later && this.outgoing?.isBusy(kind) !== true && this.hasRoom(n))
       this.appendFrame(kind, buf, start, end);
-    else if (!this.queueInLane(kind, buf, start, end, isStable)) {
+    else if (!this.queueInLane(kind, buf, start, end, later)) {
       this.hasOverflowed = true;
       this.bus.onOverflow(this, kind, end - start);
       return false;
     }
-    stats.framesOut++;
+    if (!later) stats.framesOut++;
     if (haste === 'prompt') this.isDue = true;
     else if (haste === 'lingering') this.isLingering = true;
     if (!this.isScheduled) this.schedule();
@@ -393,12 +393,12 @@ export class Wire implements Link, ConnectionHandler, FrameSink {
    * Queues a message that is too large for one frame, that does not fit into the send queue, or that must wait behind
    * such a message. Returns false if the lanes are full too, or memory has run out.
    */
-  private queueInLane(kind: number, buf: Buffer, start: number, end: number, isStable: boolean): boolean {
+  private queueInLane(kind: number, buf: Buffer, start: number, end: number, later?: number): boolean {
     const queued = this.outgoing?.bytes ?? 0;
-    if (queued + end - start > MAX_MESSAGE_BYTES) return false;
+    if (queued + end - start + (later ?? 0) > MAX_MESSAGE_BYTES) return false;
     try {
       const outgoing = this.outgoing ?? new Fragmenter(this.bus.partBytes);
-      outgoing.add(kind, buf, start, end, isStable);
+      outgoing.add(kind, buf, start, end, later);
       this.outgoing = outgoing;
       return true;
     } catch (error) {

@@ -421,7 +421,7 @@ export class Group implements Surroundings {
       writeDiskReport(w, { ...this.saveCounts.report, state: this.diskState });
       writeHang(w, this.diskWatch.hang);
       writeAttachments(w, entriesOf(message.body));
-      peer.link.send(GROUP, w.buf, 0, w.pos, 'prompt', true);
+      peer.link.send(GROUP, w.buf, 0, w.pos, 'prompt', 0);
     }
     const save = log.takeSave();
     if (save !== null) this.saving = this.save(save);

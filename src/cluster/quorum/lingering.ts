@@ -32,7 +32,7 @@ export function chooseLingering(
   for (const peer of receivers) {
     // Send at once if no frame has been sent promptly for `LINGER_MS`. On a quiet link no other frame would join this
     // one. On a busy link this frame flushes the lingering ones and provides a latency sample.
-    if (now - peer.promptFrameAt >= LINGER_MS || FULL_FRAME_BYTES.isReachedBy(peer.frame!.pos))
+    if (now - peer.promptFrameAt >= LINGER_MS || FULL_FRAME_BYTES.isReachedBy(peer.frame!.size))
       peer.frameLingers = false;
   }
   for (const { quotas } of replicaSets) for (const quota of quotas) hurryEnough(quota, peers, now);
@@ -44,7 +44,7 @@ export function chooseAwaited(receivers: readonly Peer[], replicaSets: readonly 
   let carriesReply = false;
   for (const peer of receivers) carriesReply ||= peer.frameAnswers;
   for (const peer of receivers)
-    peer.frameIsAwaited = !carriesReply || peer.frameAnswers || FULL_FRAME_BYTES.isReachedBy(peer.frame!.pos);
+    peer.frameIsAwaited = !carriesReply || peer.frameAnswers || FULL_FRAME_BYTES.isReachedBy(peer.frame!.size);
   if (!carriesReply) return;
   for (const { quotas } of replicaSets)
     for (const quota of quotas)

@@ -87,6 +87,7 @@ export function buildReplication(deps: Deps) {
       return [...read.targets, ...read.spares].find((x) => x !== peer && x.isHealthy) ?? null;
     },
     onReplicaBehind: (peer, db, key) => stateTransfer.send(peer, placeOf(db, key)),
+    shareRecord: (buf, bytes) => store.journal.share(buf, bytes),
     onWriteMissed: (owner, buf, start) => addHint(owner, keyOfRecord(store.keys, buf, start)),
   });
   const coldKeys = new ColdKeys({

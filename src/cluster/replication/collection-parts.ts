@@ -13,7 +13,7 @@
  * removals come first, and why the receiver refuses a part if another node has meanwhile sent it some of the same
  * events.
  */
-import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { type ByteReader, ByteWriter, readList, writeList } from '../../base/bytes.ts';
 import { tunable } from '../../base/tunable.ts';
 import { Context } from '../../causality/context.ts';
 import { decodeEntry, type Entry, encodeEntry } from '../../crdt/core/entry.ts';
@@ -27,6 +27,7 @@ import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { pagesOf, withLeaves } from '../../store/leaf-walks.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
 import type { Store } from '../../store/store.ts';
+import type { MessageWriter } from '../bus/fragments.ts';
 import type { UncommittedWrites } from './uncommitted.ts';
 
 /** A collection is sent in parts above this many bytes, or above `WHOLE_SHARE` of the default memory for keys. */
@@ -62,14 +63,14 @@ interface List {
 }
 
 /** The live entries of the unseen events with timestamps up to `upTo`, and the sender's remembered removals. */
-interface Additions {
+interface Additions<Entries = Entry[]> {
   readonly upTo: number;
-  readonly entries: Entry[];
+  readonly entries: Entries;
   readonly remembered: EntryRef[];
 }
 
-/** `unseen` holds the events of the sender that the receiver is expected to lack. */
-export type Part = { readonly unseen: Context } & (List | Additions);
+/** `unseen` holds the events that the receiver is expected to lack. The sender keeps entries encoded. */
+export type Part<Entries = Entry[]> = { readonly unseen: Context } & (List | Additions<Entries>);
 
 type Planned = EntryRef & { bytes: number };
 
@@ -89,7 +90,7 @@ export function outlineOf({ keys }: Store, { state, slot }: StoredKey): Outline 
   return { all: state.context.clone(), remembered: state.listRememberedRemovals() };
 }
 
-export function encodePart(w: ByteWriter, part: Part): void {
+export function encodePart(w: MessageWriter, part: Part<Buffer>): void {
   part.unseen.encode(w);
   w.u8('refs' in part ? 0 : 1);
   if ('refs' in part) {
@@ -101,15 +102,13 @@ export function encodePart(w: ByteWriter, part: Part): void {
   }
   w.u53(part.upTo);
   encodeRefs(w, part.remembered);
-  w.varint(part.entries.length);
-  for (const entry of part.entries) encodeEntry(w, entry);
+  w.refer(part.entries);
 }
 
 export function decodePart(r: ByteReader): Part {
   const unseen = Context.decode(r);
   if (r.u8() === 0) return { unseen, all: Context.decode(r), from: r.str(), to: r.str(), refs: decodeRefs(r) };
-  const [upTo, remembered] = [r.u53(), decodeRefs(r)];
-  return { unseen, upTo, remembered, entries: Array.from({ length: r.varint() }, () => decodeEntry(r)) };
+  return { unseen, upTo: r.u53(), remembered: decodeRefs(r), entries: readList(r, decodeEntry) };
 }
 
 // ---------------------------------------------------------------------- the sender
@@ -124,12 +123,12 @@ export async function* partsFor(
   place: KeyPlace,
   { all, remembered }: Outline,
   seen: Context,
-): AsyncGenerator<Part> {
+): AsyncGenerator<Part<Buffer>> {
   const undone = store.keys.undoCounts[place.slot];
   const expectAll = (state: KeyState) => {
     if (!state.context.covers(all)) throw new Error('the key has lost writes while it was being sent');
   };
-  const committed = async (part: Part) => {
+  const committed = async (part: Part<Buffer>) => {
     if (uncommitted.isOpen(place.slot)) await uncommitted.whenDecided(place.slot);
     if (store.keys.undoCounts[place.slot] !== undone)
       throw new Error('a write was undone while the key was being sent');
@@ -155,7 +154,11 @@ export async function* partsFor(
         expectAll(state);
         const leaves = refs.flatMap(({ field }) => state.itemsOfKind(field.charAt(0))?.leaves.leafFor(field) ?? []);
         if (leaves.some((leaf) => leaf.absentFrom !== null)) state.absent!.miss(leaves);
-        return refs.flatMap(({ field, actor, hlc }) => state.find(field, actor, hlc) ?? []);
+        // One event may have made the whole collection, so its entries are never all decoded at once.
+        const find = ({ field, actor, hlc }: EntryRef) => state.find(field, actor, hlc);
+        const w = new ByteWriter(refs.reduce((sum, { bytes }) => sum + REF_BYTES + bytes, 0));
+        writeList(w, refs.filter(find), (ref) => encodeEntry(w, find(ref)!));
+        return w.buf.subarray(0, w.pos);
       });
       yield committed({ unseen, upTo, entries, remembered });
       remembered = [];
@@ -221,6 +224,7 @@ export async function applyPart(store: Store, place: KeyPlace, part: Part): Prom
     });
   if (!('refs' in part)) {
     await change({ adds: part.entries, removes: part.remembered }, () => {
+      keys.journal.w.ensure(part.entries.reduce((sum, e) => sum + REF_BYTES + e.field.length + e.data.length, 0));
       for (const event of eventsOf(part)) {
         keys.remoteEvents.replay(db, key, event, false, false);
         recordEvent(keys.journal.w, db.index, key, event);

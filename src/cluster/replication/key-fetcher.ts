@@ -253,7 +253,7 @@ export class KeyFetcher {
     else if (theirs !== null) await this.store.slicer.encode(w, theirs);
     this.answerBytes -= bytes;
     if (theirs !== null) peer.noteKey(place.slot);
-    peer.link?.send(FETCHED, w.buf, 0, w.pos, 'prompt', true);
+    peer.link?.send(FETCHED, w.buf, 0, w.pos, 'prompt', 0);
   }
 
   onFetched(peer: Peer, r: ByteReader): void {

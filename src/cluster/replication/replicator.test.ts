@@ -31,10 +31,12 @@ interface Frame {
 class World {
   now = 1000;
   readonly told: string[] = [];
+  readonly missed: Buffer[] = [];
   readonly refused: Refusal[] = [];
   readonly sent = new Map<Peer, Frame[]>();
   readonly byId = new Map<string, Peer>();
   readonly replicaSets = new Map<number, ReplicaSet[]>();
+  shared: Buffer | null = null;
   spare: Peer | null = null;
   readonly uncommitted = new UncommittedWrites();
   readonly replicator: Replicator;
@@ -58,8 +60,12 @@ class World {
         wake() {},
         spareFor: () => this.spare,
         slotOf,
+        shareRecord: (buf) => buf === this.shared,
         onReplicaBehind: (peer, _, key) => this.told.push(`${peer.id} lacks ${key}`),
-        onWriteMissed: (owner) => this.told.push(`${owner} missed`),
+        onWriteMissed: (owner, buf, at) => {
+          this.told.push(`${owner} missed`);
+          this.missed.push(buf.subarray(at, at + 4 + buf.readUInt32LE(at)));
+        },
       },
     );
     this.replicator.owner = {
@@ -352,6 +358,28 @@ test('a replica that was not asked to compare does not answer for one that was',
   assert.deepEqual(world.told, []);
   world.ack(a, 1);
   assert.deepEqual(world.told, ['done 1']);
+});
+
+test('a large record is sent without a copy, and its frame is counted, hedged and hinted like any other', () => {
+  const world = new World();
+  const { replicator } = world;
+  const peer = world.peer('a');
+  world.spare = world.peer('b');
+  const pieces: Buffer[] = [];
+  peer.link!.send = (_, buf, start, end) => pieces.push(buf.subarray(start, end)) > 0;
+  const replicaSet = world.replicaSet([peer], 1);
+  const records = ['k', 'l'.repeat(100_000), 'm'].map(recordOf);
+  world.shared = records[1];
+  for (const record of records)
+    replicator.write(replicaSet, replicator.beginOperation(replicaSet), record, 0, record.length, SAID_BY_RECORD);
+  world.compare(replicaSet, 'n');
+  assert.ok(pieces.some(({ buffer }) => buffer === records[1].buffer));
+  const frame = Buffer.concat(pieces);
+  assert.deepEqual(parse(frame).kinds, [OP_WRITE, OP_WRITE, OP_WRITE, OP_COMPARE]);
+  assert.equal(peer.unackedBytes, frame.length);
+  replicator.onLinkDown(peer);
+  assert.deepEqual(world.sent.get(world.spare)![0].kinds, [OP_COMPARE]);
+  assert.deepEqual([world.missed, peer.unackedBytes], [records, 0]);
 });
 
 test('a durable write waits for the replicas that must fsync it, and fails without them', () => {

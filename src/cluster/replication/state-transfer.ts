@@ -32,7 +32,7 @@ import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { StoredKey } from '../../store/memory/stored-key.ts';
 import type { Store } from '../../store/store.ts';
 import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
-import { PART_BYTES, transferMs } from '../bus/fragments.ts';
+import { MessageWriter, PART_BYTES, transferMs } from '../bus/fragments.ts';
 import { KEY_PARTS_VERSION } from '../bus/handshake.ts';
 import { STATES, STATES_TAKEN } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
@@ -96,11 +96,11 @@ interface KeyToSend {
   /** The peer's causal context of the key, from its response to an offer. Null until then. */
   seen: Context | null;
   /** The delta to send, if it was computed in advance because the key is large or had undecided writes. */
-  lacking: Delta | Part | null;
+  lacking: Delta | Part<Buffer> | null;
   /** The key's outline when it was offered, if it is large enough to be sent in parts. */
   outline: Outline | null;
   /** The parts that are left. Null until the first is made. */
-  parts: AsyncGenerator<Part> | null;
+  parts: AsyncGenerator<Part<Buffer>> | null;
 }
 
 /** One key of a received frame. */
@@ -327,7 +327,7 @@ export class StateTransfer {
   private async sendBatch(peer: Peer, queue: Queue, batch: readonly KeyToSend[], pace: number): Promise<void> {
     // Size the buffer by the number of keys. Most frames have one key, and large buffers trigger full collections in
     // V8.
-    const w = new ByteWriter(Math.ceil((batch.length * FRAME_BYTES.value) / FRAME_KEYS.value));
+    const w = new MessageWriter(Math.ceil((batch.length * FRAME_BYTES.value) / FRAME_KEYS.value));
     const id = ++this.lastId;
     w.u53(id);
     w.u8(0);
@@ -340,7 +340,7 @@ export class StateTransfer {
       if (!isInFlight(queue, want)) continue;
       const { db, key } = want.place;
       const slot = this.keys.currentSlot(key, want.place.slot);
-      if (FRAME_BYTES.isExceededBy(w.pos) || (want.lacking === null && !this.keys.isKnown(db, key, slot))) {
+      if (FRAME_BYTES.isExceededBy(w.size) || (want.lacking === null && !this.keys.isKnown(db, key, slot))) {
         later.push(want);
         continue;
       }
@@ -387,7 +387,7 @@ export class StateTransfer {
 
   private async sendLong(peer: Peer, queue: Queue, want: KeyToSend): Promise<void> {
     const state = want.lacking as KeyState;
-    const w = new ByteWriter(FRAME_BYTES.value);
+    const w = new MessageWriter(FRAME_BYTES.value);
     const id = ++this.lastId;
     w.u53(id);
     w.u8(want.durable ? DURABLE : 0);
@@ -434,12 +434,12 @@ export class StateTransfer {
     if (this.queues.get(peer) === queue) void this.pump(peer, queue);
   }
 
-  private sendFrame(peer: Peer, queue: Queue, id: number, wants: KeyToSend[], w: ByteWriter): void {
+  private sendFrame(peer: Peer, queue: Queue, id: number, wants: KeyToSend[], w: MessageWriter): void {
     this.stats.sent += wants.length;
-    queue.frames.set(id, { wants, bytes: w.pos, sentAt: this.deps.clock.monotonic() });
+    queue.frames.set(id, { wants, bytes: w.size, sentAt: this.deps.clock.monotonic() });
     for (const want of wants) want.lacking = null;
     for (const { place } of wants) peer.noteKey(place.slot);
-    if (!peer.link?.send(STATES, w.buf, 0, w.pos, 'prompt', true)) this.onLinkDown(peer);
+    if (peer.link === null || !w.sendOn(peer.link, STATES, 'prompt')) this.onLinkDown(peer);
   }
 
   /** Fails all transfers to a peer whose link has closed. The callers retry when the peer is reachable again. */
@@ -630,7 +630,7 @@ function isLong(state: KeyState): boolean {
 }
 
 /** Returns true for a part that others follow. */
-function isInner(lacking: Delta | Part | null): boolean {
+function isInner(lacking: Delta | Part<unknown> | null): boolean {
   return lacking !== null && 'unseen' in lacking && !('upTo' in lacking && lacking.upTo >= lacking.unseen.highest());
 }
 
@@ -640,7 +640,7 @@ function writeName(w: ByteWriter, { place }: KeyToSend, form: number): void {
   w.str(place.key);
 }
 
-function writeLacking(w: ByteWriter, want: KeyToSend, lacking: Delta | Part): void {
+function writeLacking(w: MessageWriter, want: KeyToSend, lacking: Delta | Part<Buffer>): void {
   if ('unseen' in lacking) {
     writeName(w, want, PART);
     encodePart(w, lacking);

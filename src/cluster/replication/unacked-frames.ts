@@ -14,18 +14,18 @@
  */
 
 import { assert } from '../../base/assert.ts';
-import { ByteReader, ByteWriter, putU53 } from '../../base/bytes.ts';
+import { ByteReader, putU53 } from '../../base/bytes.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { Pool, spoilBytes } from '../../base/pool.ts';
 import { type Tunable, tunable } from '../../base/tunable.ts';
 import type { Clock } from '../../ports/clock.ts';
 import { SILENT_MS } from '../bus/failure-detector.ts';
-import { transferMs } from '../bus/fragments.ts';
-import { OP_COMPARE, OP_HINT, OP_KIND, OP_REQUEST, REPLICATE } from '../bus/messages.ts';
+import { MessageWriter, transferMs } from '../bus/fragments.ts';
+import { OP_COMPARE, OP_HINT, OP_KIND, REPLICATE } from '../bus/messages.ts';
 import type { Peer, Peers, UnackedFrame } from '../bus/peers.ts';
 import type { QuorumBatch } from '../quorum/quorum-batch.ts';
 import { dependsOnDisk } from '../quorum/write-quorum.ts';
-import { hasKey, namesKey, readBasis, skipOperation, skipRecord, skipRequest } from './replicate-frame.ts';
+import { skipRecord, skipToRecord } from './replicate-frame.ts';
 
 /**
  * The limit on unacknowledged bytes for a peer that is not healthy. Further writes for the peer become hints. With
@@ -80,7 +80,7 @@ export function isBacklogged(peer: Peer): boolean {
 }
 
 export class UnackedFrames {
-  private readonly spareWriters = new Pool<ByteWriter>(SPARE_WRITERS, (w) => spoilBytes(w.buf));
+  private readonly spareWriters = new Pool<MessageWriter>(SPARE_WRITERS, (w) => spoilBytes(w.buf));
   private readonly peers: Peers;
   private readonly clock: Clock;
   private readonly events: UnackedFrameEvents;
@@ -100,8 +100,8 @@ export class UnackedFrames {
   }
 
   /** Returns a writer that holds the header of a new frame. Reuses the buffer of an earlier frame if possible. */
-  begin(seq: number, batchNumber: number): ByteWriter {
-    const w = this.spareWriters.take() ?? new ByteWriter(WRITER_BYTES);
+  begin(seq: number, batchNumber: number): MessageWriter {
+    const w = this.spareWriters.take() ?? new MessageWriter(WRITER_BYTES);
     w.reset();
     w.u53(seq);
     w.u53(batchNumber);
@@ -124,15 +124,15 @@ export class UnackedFrames {
       if (refused) this.hintFrame(peer, sent.w);
       this.uncount(peer, sent.w);
       sent.w.clear(MAX_SPARE_WRITER_BYTES);
-      this.spareWriters.recycle(sent.w);
+      if (sent.w.references.size === 0) this.spareWriters.recycle(sent.w);
     }
     if (count === unacked.length) unacked.length = 0;
     else if (count > 0) unacked.splice(0, count);
     return latency;
   }
 
-  private uncount(peer: Peer, w: ByteWriter): void {
-    peer.unackedBytes -= w.pos;
+  private uncount(peer: Peer, w: MessageWriter): void {
+    peer.unackedBytes -= w.size;
     assert(peer.unackedBytes >= 0, 'a frame is acknowledged or given up only once');
   }
 
@@ -161,7 +161,7 @@ export class UnackedFrames {
       if (oldest === undefined) continue;
       const hedgeMs = this.peers.detector.hedgeMs(peer.id);
       for (const sent of peer.unacked) if (now - sent.at > hedgeMs) this.hedge(peer, sent);
-      if (waitedFor(peer, oldest, listened) <= this.peers.timeoutMs(peer) + transferMs(oldest.w.pos)) continue;
+      if (waitedFor(peer, oldest, listened) <= this.peers.timeoutMs(peer) + transferMs(oldest.w.size)) continue;
       this.peers.onTimeout(peer, now, oldest.at);
       const overdue = this.lastOverdueFrame(peer, oldest, listened);
       // The peer may still apply the frames that are given up. Their writes are hinted in case it does not.
@@ -180,9 +180,9 @@ export class UnackedFrames {
       assert(sent.seq > (overdue?.seq ?? 0), 'unacknowledged frames are in sequence order');
       const waitedMs = waitedFor(peer, sent, listened);
       // A large frame delays the frames behind it, so they get more time too.
-      allowedMs += transferMs(sent.w.pos);
+      allowedMs += transferMs(sent.w.size);
       // Frames are given up in order, so a frame that waits for an fsync also keeps the frames behind it.
-      if (waitedMs <= FSYNC_TIMEOUT_MS + transferMs(sent.w.pos) && this.awaitsDisk(peer, sent)) break;
+      if (waitedMs <= FSYNC_TIMEOUT_MS + transferMs(sent.w.size) && this.awaitsDisk(peer, sent)) break;
       if (sent === oldest || waitedMs > allowedMs) overdue = sent;
     }
     return overdue;
@@ -207,13 +207,13 @@ export class UnackedFrames {
     const r = new ByteReader(buf, SEQ_BYTES, pos);
     const batch = this.findBatch(r.u53());
     if (batch === null || batch.isDecided) return;
-    const frames = new Map<Peer, ByteWriter>();
+    const frames = new Map<Peer, MessageWriter>();
     while (!r.done) {
       const at = r.pos;
       const kind = r.u8();
       r.varint();
       if ((kind & OP_KIND) !== OP_COMPARE) {
-        skipOperation(kind, r);
+        if (skipToRecord(kind, r) && !sent.w.references.has(r.pos)) skipRecord(r);
         continue;
       }
       const db = r.u8();
@@ -233,7 +233,7 @@ export class UnackedFrames {
   }
 
   /** Sends an additional frame, with hedged reads, for a batch that is already sealed. */
-  private sendLate(batch: QuorumBatch, peer: Peer, w: ByteWriter): void {
+  private sendLate(batch: QuorumBatch, peer: Peer, w: MessageWriter): void {
     // Sequence numbers must follow the order on the link. If this tick has an open frame for the peer, that frame
     // leaves later, so it is renumbered.
     const openFrame = peer.frame;
@@ -256,21 +256,18 @@ export class UnackedFrames {
   }
 
   /** Stores a hint for each write in a frame that the peer has refused or not acknowledged. */
-  private hintFrame(peer: Peer, w: ByteWriter): void {
+  private hintFrame(peer: Peer, w: MessageWriter): void {
     const { buf, pos } = w;
     const r = new ByteReader(buf, 2 * SEQ_BYTES, pos);
     while (!r.done) {
       const kind = r.u8();
       r.varint();
-      if (!hasKey(kind) || namesKey(kind)) {
-        skipOperation(kind, r);
-        continue;
-      }
-      const owner = kind & OP_HINT ? r.str() : peer.id;
-      if (kind & OP_REQUEST) skipRequest(r);
-      readBasis(kind, r);
-      this.events.onWriteMissed(owner, buf, r.pos);
-      skipRecord(r);
+      const ownerAt = r.pos;
+      if (!skipToRecord(kind, r)) continue;
+      const owner = kind & OP_HINT ? new ByteReader(buf, ownerAt, pos).str() : peer.id;
+      const shared = w.references.get(r.pos);
+      this.events.onWriteMissed(owner, shared ?? buf, shared ? 0 : r.pos);
+      if (shared === undefined) skipRecord(r);
     }
   }
 }

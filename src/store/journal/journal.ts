@@ -30,6 +30,8 @@ const FULL = 'the disk is full: only commands that free memory are accepted unti
 /** The initial size of a batch's buffer, and the size above which a buffer goes back to the shared pool. */
 const FIRST_BYTES = tunable('journal-first-buffer-bytes', 16 * 1024, 16);
 const MAX_KEPT_BYTES = tunable('journal-kept-buffer-bytes', 16 * 1024 * 1024, 64);
+/** A shorter record is not shared, because copying it costs less than a new buffer for the journal. */
+const SHARED_BYTES = tunable('journal-shared-record-bytes', 8 * 1024 * 1024, 64);
 
 interface Batch {
   w: ByteWriter;
@@ -88,6 +90,7 @@ export class Journal {
   /** The reason why the disk accepts no writes, or null. */
   private refusal: string | null = null;
   private spare: ByteWriter | null = new ByteWriter(FIRST_BYTES.value);
+  private readonly sharedBuffers = new WeakSet<Buffer>();
   /** The size of the largest batch since the buffers were last checked. */
   private largestBatchBytes = 0;
   private inFlight: Batch | null = null;
@@ -264,6 +267,13 @@ export class Journal {
     w.buf = room;
   }
 
+  /** Returns true for a large record of the open batch. Its buffer is then never reused, so the caller may keep it. */
+  share(buf: Buffer, recordBytes: number): boolean {
+    const isShared = SHARED_BYTES.isReachedBy(recordBytes) && buf === this.w.buf;
+    if (isShared) this.sharedBuffers.add(buf);
+    return isShared;
+  }
+
   private flushIfIdle(): void {
     if (this.inFlight === null && this.w.pos > 0) this.seal();
   }
@@ -366,6 +376,7 @@ export class Journal {
     if (this.refusal === null && this.isLowOnSpace) this.refuseWrites();
     this.committed = batch.seq;
     this.unsynced ||= !batch.needsSync;
+    if (this.sharedBuffers.has(batch.w.buf)) batch.w = new ByteWriter(FIRST_BYTES.value);
     spoilBytes(batch.w.buf);
     FIRST_BYTES.countIf(batch.w.buf.length > FIRST_BYTES.value);
     MAX_KEPT_BYTES.countIf(batch.w.buf.length > MAX_KEPT_BYTES.value);
