@@ -577,8 +577,9 @@ export class Membership {
   lacksMajority(lost: readonly string[] = []): boolean {
     const { members, n } = this.ring;
     const reached = members.filter((id) => this.deps.peers.isHealthy(id));
-    const away = members.filter((id) => !reached.includes(id) && !lost.includes(id) && !this.hasExpelled(id));
-    return members.length < n || lost.length > 0 ? away.length > reached.length : away.length >= reached.length;
+    const away = members.filter((id) => !reached.includes(id) && !this.hasExpelled(id));
+    const awaited = away.filter((id) => !lost.includes(id)).length;
+    return members.length < n || awaited < away.length ? awaited > reached.length : awaited >= reached.length;
   }
 
   /** Returns true if the node `id` has announced that it wants to leave the cluster. */

@@ -1,4 +1,4 @@
-/** Parses vectors, and computes vector distances and geographic distances for search queries. */
+/** Parses vectors, and computes the distances for search queries. The `GEO` commands share its units and its map. */
 import type { Metric, Vector } from '../../ports/vectors.ts';
 import { numberOf } from './values.ts';
 

@@ -190,6 +190,17 @@ for (const [nodes, reached, removed, mayCommit] of COMMITS)
     });
   });
 
+test('half of the members gain no majority by removing one of their own', () => {
+  const s = new Leaving([], 4);
+  return s.cluster.play(async () => {
+    const [first, second, ...far] = s.cluster.machines;
+    for (const one of [first, second]) for (const other of far) s.cut(one, other);
+    await s.sleep(10_000);
+    await s.call(first, 'DYNAMO', 'PLAN', 'REMOVE', second.server!.nodeId);
+    assert.match(await s.call(first, 'DYNAMO', 'COMMIT'), /no majority of the members/);
+  });
+});
+
 longTest('a forgotten node that joins again is a member like any other', () => {
   const s = new Leaving();
   return s.cluster.play(async () => {
