@@ -12,51 +12,58 @@ import { tunable } from './tunable.ts';
 /** The most bytes that the pool keeps. */
 export const SPARE_BYTES = tunable('spare-buffer-bytes', 32 * 1024 * 1024, 64);
 
-/** The free buffers of one size, and whether that size was asked for since the last `trimSpareBuffers`. */
-const bySize = new Map<number, { readonly buffers: Buffer[]; isUsed: boolean }>();
-/** The buffers that have been taken and not returned. */
-const lent = new WeakSet<Buffer>();
-let spareBytes = 0;
-
 /** The most bytes by which a size is rounded up. */
 const MOST_UNUSED_BYTES = 256 * 1024;
+/** Every tick takes buffers of up to this size, so they outlast a pause in the load of `SMALL_IDLE_TRIMS` trims. */
+const SMALL_BYTES = 256 * 1024;
+export const SMALL_IDLE_TRIMS = 30;
+
+/** The free buffers of one size, and how often `trimSpareBuffers` has run since that size was last asked for. */
+const bySize = new Map<number, { readonly buffers: Buffer[]; idleTrims: number }>();
+/** All buffers that the pool has made. A buffer keeps its entry, because changing a weak map at each use is slow. */
+const made = new WeakMap<Buffer, { isLent: boolean }>();
+let spareBytes = 0;
 
 /** Rounds up to one of at least four sizes between two powers of two, so that at most a fifth of a buffer is unused. */
 function sizeFor(bytes: number): number {
-  const step = Math.min(MOST_UNUSED_BYTES, 2 ** Math.max(0, Math.floor(Math.log2(bytes)) - 2));
-  return Math.ceil(bytes / step) * step;
+  const quarter = 1 << Math.max(0, 29 - Math.clz32(Math.min(bytes, 4 * MOST_UNUSED_BYTES)));
+  return Math.ceil(bytes / quarter) * quarter;
 }
 
 /** Returns an uninitialised buffer of at least this many bytes, which covers its whole `ArrayBuffer`. */
 export function takeBuffer(bytes: number): Buffer {
   const size = sizeFor(bytes);
   const spare = bySize.get(size);
-  if (spare !== undefined) spare.isUsed = true;
+  if (spare !== undefined) spare.idleTrims = 0;
   const kept = spare?.buffers.pop();
-  if (kept !== undefined) spareBytes -= size;
-  const buf = kept ?? Buffer.allocUnsafeSlow(size);
-  lent.add(buf);
-  return buf;
+  if (kept === undefined) {
+    const buf = Buffer.allocUnsafeSlow(size);
+    made.set(buf, { isLent: true });
+    return buf;
+  }
+  spareBytes -= size;
+  made.get(kept)!.isLent = true;
+  return kept;
 }
 
 /** Returns a buffer to the pool, unless the pool is full or the buffer has not come from it. */
 export function recycleBuffer(buf: Buffer): void {
-  if (!lent.delete(buf)) return;
+  const pooled = made.get(buf);
+  if (!pooled?.isLent) return;
+  pooled.isLent = false;
   spoilBytes(buf);
   if (SPARE_BYTES.isExceededBy(spareBytes + buf.length)) return;
   spareBytes += buf.length;
   const spare = bySize.get(buf.length);
-  if (spare === undefined) bySize.set(buf.length, { buffers: [buf], isUsed: true });
+  if (spare === undefined) bySize.set(buf.length, { buffers: [buf], idleTrims: 0 });
   else spare.buffers.push(buf);
 }
 
-/** Frees the buffers of each size that nobody has asked for since the previous call. */
+/** Frees the buffers of each size that nobody has asked for since the previous call, or for longer if it is small. */
 export function trimSpareBuffers(): void {
   for (const [size, spare] of bySize) {
-    if (!spare.isUsed) {
-      spareBytes -= size * spare.buffers.length;
-      bySize.delete(size);
-    }
-    spare.isUsed = false;
+    if (spare.idleTrims++ < (size > SMALL_BYTES ? 1 : SMALL_IDLE_TRIMS)) continue;
+    spareBytes -= size * spare.buffers.length;
+    bySize.delete(size);
   }
 }

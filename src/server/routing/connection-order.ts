@@ -102,7 +102,8 @@ export class ConnectionOrder {
     }
     const runsBeside = lane === SEVERAL && mayRunBeside(client, command) && !underWay.hasUnlisted;
     if (underWay.keys !== null) {
-      const listed = this.runner.table.keysOf(command, argv).map((key) => underWay.keys!.get(key));
+      const { keys } = underWay;
+      const listed = this.runner.table.keysOf(command, argv).map((key) => keys.get(key));
       if (listed.includes(true) || (runsBeside && listed.includes(false))) return true;
     }
     return lane === SEVERAL ? compares || !(command.isKeyByKey || runsBeside) : compares && lane !== null;
@@ -126,7 +127,8 @@ export class ConnectionOrder {
     const positions = this.runner.table.keyPositions(command.spec, argv) ?? [];
     if (positions.length === 0) return null;
     const first = this.coordinator(argv, positions[0]);
-    return positions.every((i) => this.coordinator(argv, i) === first) ? first : SEVERAL;
+    for (let k = 1; k < positions.length; k++) if (this.coordinator(argv, positions[k]) !== first) return SEVERAL;
+    return first;
   }
 
   /**

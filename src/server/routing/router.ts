@@ -213,14 +213,21 @@ export class Router {
     const { uncommitted } = this.cluster;
     const { reruns } = this;
     if (reruns.isBusy(slot) && !isRerun(client)) {
-      this.runner.suspend(client, argv);
-      reruns.wait(slot, () => this.runner.retry(client));
+      reruns.wait(slot, this.suspend(client, argv));
       return true;
     }
     if (!uncommitted.isDoubtful(slot) || breaks.takesStale) return false;
-    this.runner.suspend(client, argv);
-    uncommitted.whenDecided(slot).then(() => this.runner.retry(client));
+    uncommitted.whenDecided(slot).then(this.suspend(client, argv));
     return true;
+  }
+
+  /**
+   * Suspends a command, and returns the function that retries it. The checks create no such function themselves,
+   * because V8 would then allocate its scope for every command that passes them.
+   */
+  private suspend(client: Client, argv: Argv): () => void {
+    this.runner.suspend(client, argv);
+    return () => this.runner.retry(client);
   }
 
   /** Returns the flags for `placementOf` that depend on the client and not on the command's keys. */
@@ -303,8 +310,7 @@ export class Router {
   private waitForRelease(client: Client, argv: Argv, partition: number): boolean {
     const { readiness, handover } = this.cluster;
     if (!readiness.awaitsHandover(partition)) return false;
-    this.runner.suspend(client, argv);
-    handover.whenReleased(partition, () => this.runner.retry(client));
+    handover.whenReleased(partition, this.suspend(client, argv));
     return true;
   }
 
@@ -375,16 +381,17 @@ export class Router {
   private waitForBacklog(client: Client, argv: Argv): boolean {
     const room = this.whenThereIsRoom(argv);
     if (room === null || isRerun(client) || this.multiKeyLeases.hasKeys(client)) return false;
-    this.runner.suspend(client, argv);
-    room.then(() => this.runner.retry(client));
+    room.then(this.suspend(client, argv));
     return true;
   }
 
   private whenThereIsRoom(argv: Argv): Promise<void> | null {
     const { replicator } = this.cluster;
     const { store } = this.runner;
-    if (TICK_BYTES.isExceededBy(replicator.frameBytes))
-      return new Promise((done) => this.runner.timers.endOfTick(done));
+    if (TICK_BYTES.isExceededBy(replicator.frameBytes)) {
+      const { timers } = this.runner;
+      return new Promise((done) => timers.endOfTick(done));
+    }
     return store.whenRoomFor(argv.span) ?? (replicator.isBacklogged ? replicator.whenAcknowledged() : null);
   }
 

@@ -336,7 +336,10 @@ export class PackedRecords {
   }
 
   valueStart(address: RecordAddress): number {
-    return this.keyEnd(address) + deadlineBytes(this.flags(address));
+    // Every command calls this several times, so it reads the header once and not through the other accessors.
+    const words = this.slab.words[Slab.chunk(address)];
+    const at = Slab.word(address);
+    return this.keyStart(address) + (words[at + KEY] & KEY_MASK) + deadlineBytes(words[at + FLAGS]);
   }
 
   /** Returns the key's expiry time in ms since 1970, or 0 if the key does not expire. */
