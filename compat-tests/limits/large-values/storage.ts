@@ -150,9 +150,10 @@ async function crashDuringBackup(box: Box): Promise<void> {
 async function growByLongMembers(box: Box): Promise<void> {
   const node = await box.node();
   let redis = await connect(node);
-  for (const [name, ...score] of [['SADD'], ['ZADD', '1']]) {
+  for (const [name, ...args] of ['SADD ?', 'ZADD 1 ?', 'HSET ? v'].map((line) => line.split(' '))) {
     const fillUp = async () => {
-      for (const member of KEYS) await redis.call(name, 'key', ...score, Buffer.concat([Buffer.from(member), VALUE]));
+      for (const member of KEYS)
+        await redis.call(name, 'key', ...args.map((arg) => (arg === '?' ? member + VALUE : arg)));
     };
     await assert.rejects(fillUp, /^ReplyError: OOM/);
     redis = await crash(node, redis);

@@ -85,6 +85,9 @@ export class BTree<T> {
   absent: AbsentLeaves | null = null;
   /** The memory in bytes of all leaves, if there are several. Loading or unloading a leaf does not update it. */
   private leafBytes = 0;
+  /** The number of leaves and the total length of their lower bounds. Both are valid if there are several leaves. */
+  private leafCount = 0;
+  private boundLengths = 0;
 
   /** @param cursor caches the last lookup. Trees that are read in alternation should use different cursors. */
   constructor(codec: Codec<T>, cursor: Cursor<T>, leaf = new Leaf()) {
@@ -105,10 +108,26 @@ export class BTree<T> {
     return this.root.leaf === null ? this.leafBytes - LEAF_OVERHEAD_BYTES : this.root.leaf.buffer.length;
   }
 
-  /** Computes `memoryBytes` anew, after leaves have been changed from outside the tree. */
+  /** The bytes of the fields that separate the leaves. These stay in memory even if all leaves are absent. */
+  get boundBytes(): number {
+    return this.root.leaf === null ? this.boundLengths : 0;
+  }
+
+  /** The average length of the fields that separate the leaves. */
+  get bytesPerBound(): number {
+    return this.root.leaf === null ? this.boundLengths / this.leafCount : 0;
+  }
+
+  /** Computes `memoryBytes` and `boundBytes` anew, after leaves have been changed from outside the tree. */
   measureLeaves(): void {
-    this.leafBytes = 0;
-    for (const leaf of this.leaves()) this.leafBytes += LEAF_OVERHEAD_BYTES + leaf.buffer.length;
+    this.leafBytes = this.leafCount = this.boundLengths = 0;
+    for (const leaf of this.leaves()) this.countLeaf(leaf, 1);
+  }
+
+  private countLeaf(leaf: Leaf, sign: 1 | -1): void {
+    this.leafBytes += sign * (LEAF_OVERHEAD_BYTES + leaf.buffer.length);
+    this.leafCount += sign;
+    this.boundLengths += sign * leaf.bound.length;
   }
 
   /** Returns the root leaf if the whole tree is a single leaf, and null otherwise. */
@@ -275,7 +294,8 @@ export class BTree<T> {
       node.count = leaf.count;
       right = new Node(half.field(0), half);
     }
-    this.leafBytes += LEAF_OVERHEAD_BYTES + node.leaf!.buffer.length + right.leaf!.buffer.length - before;
+    this.leafBytes += node.leaf!.buffer.length - before;
+    this.countLeaf(right.leaf!, 1);
     this.insertNode(cursor, right);
     this.find(record, start, end);
   }
@@ -330,7 +350,7 @@ export class BTree<T> {
     if (leaf.row !== 0) this.obsoleteRows.push(leaf.row);
     leaf.row = 0;
     if (this.absent !== null) return;
-    this.leafBytes -= LEAF_OVERHEAD_BYTES;
+    this.countLeaf(leaf, -1);
     for (let { depth } = cursor; depth > 0 && path[depth].count === 0; depth--)
       removeChild(path[depth - 1], childIndexes[depth]);
     while (this.root.children.length === 1) this.root = this.root.children[0];

@@ -93,8 +93,6 @@ export class KeyState {
   lastVersion = 0;
   /** The checksums of the directory rows, which list the state's leaves (`store/disk/directory`), by row number. */
   directory: Map<number, number> | null = null;
-  /** True if the last checkpoint has found the fields too long for a directory, so that they all stay in memory. */
-  hasLongFields = false;
   /** Non-null while the state is *partial*: it is one collection, and some of its leaves may be on disk only. */
   absent: AbsentLeaves | null = null;
   /** Collects the entries that the current event removes. Non-null only while applying an event that may be undone. */

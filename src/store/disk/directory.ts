@@ -25,6 +25,8 @@ export const LEAST_LISTED_LEAVES = tunable('directory-least-leaves', 8, 2);
 const PAGE_LEAVES = 128;
 /** A collection gets no directory if that would take more than this many bytes for each leaf, on average. */
 const MAX_FIELD_BYTES = 1024;
+/** Fields of up to this average length always fit into a directory, together with a leaf's numbers and a score. */
+export const LISTED_FIELD_BYTES = MAX_FIELD_BYTES - 20;
 /** Replaces the checksum of a page that is damaged or must be written again. */
 export const NO_CHECKSUM = -1;
 const CHECKSUM_BYTES = 4;
@@ -71,7 +73,6 @@ export function updateDirectory(state: KeyState, trees: readonly Leaf[][]): { ch
         if (before?.get(page.row) !== crc) changed.push(page);
       }
   }
-  state.hasLongFields = room < 0;
   state.directory = room < 0 || now.size === 0 ? null : now;
   const obsolete = [...(before?.keys() ?? [])].filter((row) => !state.directory?.has(row));
   return { changed: state.directory === null ? [] : changed, obsolete };

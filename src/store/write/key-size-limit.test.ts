@@ -60,12 +60,23 @@ test('a collection that is used by parts has no limit, but cannot then become on
   assert.deepEqual([side.run('XGROUP CREATE s g 0'), side.run('HEXPIRE h 99 FIELDS 1 f1')], [FULL, FULL]);
 });
 
-test('long members limit a collection before any checkpoint has seen them', async () => {
-  for (const add of ['SADD k', 'ZADD k 1']) {
-    const side = await limitedSide(1);
-    const replies = Array.from({ length: 10 }, (_, i) => side.run(`${add} ${i}${TEXT.repeat(50)}`));
-    assert.deepEqual([replies[0], replies[9]], [1, FULL]);
-  }
+test('long members and field names limit a collection before any checkpoint has seen them', async () => {
+  for (const add of ['SADD k ?', 'ZADD k 1 ?', 'HSET k ? v', 'GEOADD k 1 1 ?'])
+    for (const bytes of [1500, 5000]) {
+      const side = await limitedSide(1);
+      const write = (i: number) => side.run(add.replace('?', String(i).padEnd(bytes, 'x')));
+      const replies = Array.from({ length: 45_000 / bytes }, (_, i) => write(i));
+      assert.deepEqual([replies[0], replies.at(-1)], [1, FULL], `${add} with ${bytes} bytes`);
+    }
+});
+
+test('long field names limit a hash that has many short ones, until they are removed', async () => {
+  const side = await limitedSide(1);
+  for (let i = 0; i < 100; i++) assert.equal(side.run(`HSET k f${i} ${TEXT.repeat(50)}`), 1);
+  const names = Array.from({ length: 10 }, (_, i) => `long${i}${TEXT.repeat(50)}`);
+  assert.equal(names.map((name) => side.run(`HSET k ${name} v`)).at(-1), FULL);
+  for (const name of names) side.run(`HDEL k ${name}`);
+  assert.equal(side.run('HSET k short v'), 1);
 });
 
 test('the records of removed items limit a collection only until they may be discarded', async () => {
@@ -109,9 +120,9 @@ test('a collection is counted with the unused room in its leaves', async () => {
   for (let i = 0; i < 1000; i++) side.reply(`HSET k f${i} ${TEXT}`);
   for (let i = 0; i < 1000; i++) if (i % 50 !== 0) side.reply(`HDEL k f${i}`);
   const { leaves } = side.state('k').itemsOf(HASH)!;
-  const followed = leaves.memoryBytes;
+  const [followed, perBound] = [leaves.memoryBytes, leaves.bytesPerBound];
   leaves.measureLeaves();
-  assert.equal(followed, leaves.memoryBytes);
+  assert.deepEqual([followed, perBound], [leaves.memoryBytes, leaves.bytesPerBound]);
   assert.ok(side.store.keys.accounts.bytes > followed && followed > 3 * side.state('k').bytes);
 });
 

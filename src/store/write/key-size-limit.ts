@@ -9,7 +9,8 @@
 import { keyTooLarge } from '../../base/errors.ts';
 import { MAX_COMMAND_BYTES } from '../../base/limits.ts';
 import { hasGroupItems } from '../../crdt/collections/stream-groups.ts';
-import { DOCUMENT, LIST, SET, STREAM, ZSET } from '../../crdt/core/kinds.ts';
+import { DOCUMENT, LIST, STREAM } from '../../crdt/core/kinds.ts';
+import { LISTED_FIELD_BYTES } from '../disk/directory.ts';
 import { fadedRecords } from '../keyspace/item-records.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { ITEM_BYTES, type StoredKey } from '../memory/stored-key.ts';
@@ -30,8 +31,6 @@ export const UNLIMITED = Number.POSITIVE_INFINITY;
  * streams have `full` leaves, and other types have `split` ones. A node with peers also holds what it has `sent`.
  */
 const COPIES = { full: 4, split: 6.5, sent: 5 };
-/** Members of this average size count as long at once, since they could fill the memory before a checkpoint runs. */
-const LONG_MEMBER_BYTES = 2048;
 
 /**
  * Returns true if the key would take more than this share of `Keyspace.wholeKeyBytes` with all of its leaves loaded.
@@ -52,9 +51,12 @@ export function checkResult(keys: Keyspace, type: number, count: number, bytes: 
  * Faded records of removed items do not count, because refusing writes would keep them there. May throw MISS.
  */
 export function isBoundToMemory(keys: Keyspace, { type, slot, state, fieldDeadlines }: StoredKey): boolean {
-  if (type === DOCUMENT || fieldDeadlines !== null || keys.isLogged(slot) || state!.hasLongFields) return true;
-  if ((type === SET || type === ZSET) && state!.bytes > state!.count * LONG_MEMBER_BYTES) return true;
-  if (state!.absent && state!.absent.count * state!.absent.heldPerLeaf > keys.wholeKeyBytes * ABSENT_SHARE) return true;
+  if (type === DOCUMENT || fieldDeadlines !== null || keys.isLogged(slot)) return true;
+  const { absent, directory } = state!;
+  const tree = state!.itemsOf(type)?.leaves;
+  if (directory === null && tree !== undefined && tree.bytesPerBound > LISTED_FIELD_BYTES) return true;
+  const heldBytes = Math.max(tree?.boundBytes ?? 0, absent === null ? 0 : absent.count * absent.heldPerLeaf);
+  if (heldBytes > keys.wholeKeyBytes * ABSENT_SHARE) return true;
   if (state!.removedItems !== null) return fadedRecords(keys, state!, keys.clock.next()).length === 0;
   return type === STREAM && hasGroupItems(state!.itemsOf(STREAM)!);
 }
