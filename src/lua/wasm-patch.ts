@@ -140,39 +140,36 @@ const REPLACED: Record<number, [from: number[], to: number[]]> = {
   ],
 };
 
-/** Reads the encoded numbers and instructions of a module. */
-class Reader extends ByteReader {
-  skipNumber(): void {
-    while (this.u8() > 127);
-  }
+function skipNumber(r: ByteReader): void {
+  while (r.u8() > 127);
+}
 
-  /** Skips an instruction with its operands, and returns its opcode. */
-  instruction(): number {
-    const code = this.u8();
-    if (code === 0x0e) for (let n = this.varint(); n >= 0; n--) this.skipNumber();
-    else if (code === 0x11 || (code >= 0x28 && code <= 0x3e)) {
-      this.skipNumber();
-      this.skipNumber();
-    } else if (code === 0x43) this.skip(4);
-    else if (code === 0x44) this.skip(8);
-    else if (
-      (code >= 0x02 && code <= 0x04) ||
-      code === 0x0c ||
-      code === 0x0d ||
-      code === 0x10 ||
-      (code >= 0x20 && code <= 0x24) ||
-      (code >= 0x3f && code <= 0x42)
-    )
-      this.skipNumber();
-    return code;
-  }
+/** Skips an instruction with its operands, and returns its opcode. */
+function skipInstruction(r: ByteReader): number {
+  const code = r.u8();
+  if (code === 0x0e) for (let n = r.varint(); n >= 0; n--) skipNumber(r);
+  else if (code === 0x11 || (code >= 0x28 && code <= 0x3e)) {
+    skipNumber(r);
+    skipNumber(r);
+  } else if (code === 0x43) r.skip(4);
+  else if (code === 0x44) r.skip(8);
+  else if (
+    (code >= 0x02 && code <= 0x04) ||
+    code === 0x0c ||
+    code === 0x0d ||
+    code === 0x10 ||
+    (code >= 0x20 && code <= 0x24) ||
+    (code >= 0x3f && code <= 0x42)
+  )
+    skipNumber(r);
+  return code;
+}
 
-  /** Skips the declarations of locals, with which a function's body begins. */
-  skipLocals(): void {
-    for (let n = this.varint(); n > 0; n--) {
-      this.skipNumber();
-      this.skip(1);
-    }
+/** Skips the declarations of locals, with which a function's body begins. */
+function skipLocals(r: ByteReader): void {
+  for (let n = r.varint(); n > 0; n--) {
+    skipNumber(r);
+    r.skip(1);
   }
 }
 
@@ -185,13 +182,13 @@ function patchSection(number: number, original: Buffer): Uint8Array {
     const at = body.indexOf(from);
     body = Buffer.concat([body.subarray(0, at), to, body.subarray(at + from.length)]);
   }
-  const r = new Reader(body);
-  r.skipLocals();
+  const r = new ByteReader(body);
+  skipLocals(r);
   let from = r.pos;
   const pieces: Uint8Array[] = [body.subarray(0, from), Uint8Array.from(PROLOGUES[number] ?? [])];
   // The interpreter's loops are not counted, because Lua's hook counts the instructions that they run.
   while (number !== EXECUTE && !r.done) {
-    if (r.instruction() !== LOOP) continue;
+    if (skipInstruction(r) !== LOOP) continue;
     pieces.push(body.subarray(from, r.pos), Uint8Array.from(COUNT));
     from = r.pos;
   }
@@ -203,13 +200,13 @@ function section(id: number, content: Uint8Array): Uint8Array {
 }
 
 /** Appends entries to a list. */
-function appendEntries(r: Reader, end: number, entries: number[][]): Uint8Array {
+function appendEntries(r: ByteReader, end: number, entries: number[][]): Uint8Array {
   const count = unsigned(r.varint() + entries.length);
   return Buffer.concat([Uint8Array.from(count), r.buf.subarray(r.pos, end), Uint8Array.from(entries.flat())]);
 }
 
 function withChanges(file: Buffer): Uint8Array {
-  const r = new Reader(file, 8);
+  const r = new ByteReader(file, 8);
   const out: Uint8Array[] = [file.subarray(0, 8)];
   let imported = 0;
   while (!r.done) {

@@ -89,9 +89,11 @@ test('a message that refers to some of its contents arrives as one', () => {
         return true;
       };
       for (const message of messages) {
-        const w = new MessageWriter();
-        for (const [i, piece] of message.entries()) w[i % 2 === 0 ? 'bytes' : 'refer'](Buffer.from(piece));
-        w.sendOn({ send } as Link, STATES, 'prompt');
+        const out = new MessageWriter();
+        for (const [i, piece] of message.entries())
+          if (i % 2 === 0) out.w.bytes(Buffer.from(piece));
+          else out.refer(Buffer.from(piece));
+        out.sendOn({ send } as Link, STATES, 'prompt');
       }
       assert.deepEqual(
         carry(outgoing),

@@ -53,27 +53,34 @@ interface Uncut {
 const bytesOf = (queued: Frames | Uncut) => ('buf' in queued ? queued.end : queued.end - queued.at);
 
 /** Builds a message that refers to its large contents instead of copying them, for a gathering write to a link. */
-export class MessageWriter extends ByteWriter {
-  /** The contents that are not in `buf`, by the offset at which each belongs. */
+export class MessageWriter {
+  /** Holds the bytes that are copied. A subclass of `ByteWriter` would make V8 check for two classes at each write. */
+  readonly w: ByteWriter;
+  /** The contents that are not in `w`, by the offset at which each belongs. */
   readonly references = new Map<number, Buffer>();
   private referredBytes = 0;
 
+  constructor(capacity?: number) {
+    this.w = new ByteWriter(capacity);
+  }
+
   get size(): number {
-    return this.pos + this.referredBytes;
+    return this.w.pos + this.referredBytes;
   }
 
   /** Appends bytes that never change again. They must follow written bytes, and the writer can't be reused. */
   refer(bytes: Buffer): void {
-    this.references.set(this.pos, bytes);
+    this.references.set(this.w.pos, bytes);
     this.referredBytes += bytes.length;
   }
 
   /** Sends the message, which must then stay unchanged until the peer has it. Returns false if the link is down. */
   sendOn(link: Link, kind: number, haste: Haste): boolean {
-    if (this.referredBytes === 0) return link.send(kind, this.buf, 0, this.pos, haste, 0);
+    const { buf, pos } = this.w;
+    if (this.referredBytes === 0) return link.send(kind, buf, 0, pos, haste, 0);
     let [from, later] = [0, this.size];
-    const pieces = [...this.references].flatMap(([at, bytes]) => [this.buf.subarray(from, (from = at)), bytes]);
-    if (from < this.pos) pieces.push(this.buf.subarray(from, this.pos));
+    const pieces = [...this.references].flatMap(([at, bytes]) => [buf.subarray(from, (from = at)), bytes]);
+    if (from < pos) pieces.push(buf.subarray(from, pos));
     return pieces.every((piece) => link.send(kind, piece, 0, piece.length, haste, (later -= piece.length)));
   }
 }

@@ -25,7 +25,7 @@ export const PUSH_BYTES = tunable('push-bytes', 32 * 1024, 32);
 /** A replication frame that was sent to a peer and is not acknowledged yet. */
 export interface UnackedFrame {
   seq: number;
-  w: MessageWriter;
+  message: MessageWriter;
   at: number;
   /** When the frame was sent, in ms on the listening clock, which does not count this node's own stalls. */
   listened: number;

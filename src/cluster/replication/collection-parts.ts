@@ -90,7 +90,8 @@ export function outlineOf({ keys }: Store, { state, slot }: StoredKey): Outline 
   return { all: state.context.clone(), remembered: state.listRememberedRemovals() };
 }
 
-export function encodePart(w: MessageWriter, part: Part<Buffer>): void {
+export function encodePart(message: MessageWriter, part: Part<Buffer>): void {
+  const { w } = message;
   part.unseen.encode(w);
   w.u8('refs' in part ? 0 : 1);
   if ('refs' in part) {
@@ -102,7 +103,7 @@ export function encodePart(w: MessageWriter, part: Part<Buffer>): void {
   }
   w.u53(part.upTo);
   encodeRefs(w, part.remembered);
-  w.refer(part.entries);
+  message.refer(part.entries);
 }
 
 export function decodePart(r: ByteReader): Part {

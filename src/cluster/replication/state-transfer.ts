@@ -327,7 +327,8 @@ export class StateTransfer {
   private async sendBatch(peer: Peer, queue: Queue, batch: readonly KeyToSend[], pace: number): Promise<void> {
     // Size the buffer by the number of keys. Most frames have one key, and large buffers trigger full collections in
     // V8.
-    const w = new MessageWriter(Math.ceil((batch.length * FRAME_BYTES.value) / FRAME_KEYS.value));
+    const message = new MessageWriter(Math.ceil((batch.length * FRAME_BYTES.value) / FRAME_KEYS.value));
+    const { w } = message;
     const id = ++this.lastId;
     w.u53(id);
     w.u8(0);
@@ -340,7 +341,7 @@ export class StateTransfer {
       if (!isInFlight(queue, want)) continue;
       const { db, key } = want.place;
       const slot = this.keys.currentSlot(key, want.place.slot);
-      if (FRAME_BYTES.isExceededBy(w.size) || (want.lacking === null && !this.keys.isKnown(db, key, slot))) {
+      if (FRAME_BYTES.isExceededBy(message.size) || (want.lacking === null && !this.keys.isKnown(db, key, slot))) {
         later.push(want);
         continue;
       }
@@ -369,7 +370,7 @@ export class StateTransfer {
       if (isOffered) {
         writeName(w, want, OFFER);
         w.u53(o!.contextHash());
-      } else if (want.lacking !== null) writeLacking(w, want, want.lacking);
+      } else if (want.lacking !== null) writeLacking(message, want, want.lacking);
       else {
         writeName(w, want, want.replace ? REPLACE : JOINED);
         if (o === null) encodeState(w, new KeyState(), false);
@@ -377,7 +378,7 @@ export class StateTransfer {
       }
     }
     w.buf[ID_BYTES] = flags;
-    if (wants.length > 0) this.sendFrame(peer, queue, id, wants, w);
+    if (wants.length > 0) this.sendFrame(peer, queue, id, wants, message);
     for (const want of long) {
       if (hasRoom(queue)) await this.sendLong(peer, queue, want);
       else later.push(want);
@@ -387,7 +388,8 @@ export class StateTransfer {
 
   private async sendLong(peer: Peer, queue: Queue, want: KeyToSend): Promise<void> {
     const state = want.lacking as KeyState;
-    const w = new MessageWriter(FRAME_BYTES.value);
+    const message = new MessageWriter(FRAME_BYTES.value);
+    const { w } = message;
     const id = ++this.lastId;
     w.u53(id);
     w.u8(want.durable ? DURABLE : 0);
@@ -400,7 +402,7 @@ export class StateTransfer {
       finish(queue, want, false);
     }
     // The key is no longer in flight if encoding failed or the link has closed in the meantime.
-    if (isInFlight(queue, want)) this.sendFrame(peer, queue, id, [want], w);
+    if (isInFlight(queue, want)) this.sendFrame(peer, queue, id, [want], message);
   }
 
   /**
@@ -434,12 +436,12 @@ export class StateTransfer {
     if (this.queues.get(peer) === queue) void this.pump(peer, queue);
   }
 
-  private sendFrame(peer: Peer, queue: Queue, id: number, wants: KeyToSend[], w: MessageWriter): void {
+  private sendFrame(peer: Peer, queue: Queue, id: number, wants: KeyToSend[], message: MessageWriter): void {
     this.stats.sent += wants.length;
-    queue.frames.set(id, { wants, bytes: w.size, sentAt: this.deps.clock.monotonic() });
+    queue.frames.set(id, { wants, bytes: message.size, sentAt: this.deps.clock.monotonic() });
     for (const want of wants) want.lacking = null;
     for (const { place } of wants) peer.noteKey(place.slot);
-    if (peer.link === null || !w.sendOn(peer.link, STATES, 'prompt')) this.onLinkDown(peer);
+    if (peer.link === null || !message.sendOn(peer.link, STATES, 'prompt')) this.onLinkDown(peer);
   }
 
   /** Fails all transfers to a peer whose link has closed. The callers retry when the peer is reachable again. */
@@ -640,10 +642,11 @@ function writeName(w: ByteWriter, { place }: KeyToSend, form: number): void {
   w.str(place.key);
 }
 
-function writeLacking(w: MessageWriter, want: KeyToSend, lacking: Delta | Part<Buffer>): void {
+function writeLacking(message: MessageWriter, want: KeyToSend, lacking: Delta | Part<Buffer>): void {
+  const { w } = message;
   if ('unseen' in lacking) {
     writeName(w, want, PART);
-    encodePart(w, lacking);
+    encodePart(message, lacking);
   } else if (lacking instanceof MissedEvents) {
     writeName(w, want, EVENTS);
     lacking.encode(w);

@@ -80,7 +80,7 @@ export function isBacklogged(peer: Peer): boolean {
 }
 
 export class UnackedFrames {
-  private readonly spareWriters = new Pool<MessageWriter>(SPARE_WRITERS, (w) => spoilBytes(w.buf));
+  private readonly spareWriters = new Pool<MessageWriter>(SPARE_WRITERS, ({ w }) => spoilBytes(w.buf));
   private readonly peers: Peers;
   private readonly clock: Clock;
   private readonly events: UnackedFrameEvents;
@@ -99,13 +99,13 @@ export class UnackedFrames {
     this.findBatch = findBatch;
   }
 
-  /** Returns a writer that holds the header of a new frame. Reuses the buffer of an earlier frame if possible. */
+  /** Returns a message that holds the header of a new frame. Reuses the buffer of an earlier frame if possible. */
   begin(seq: number, batchNumber: number): MessageWriter {
-    const w = this.spareWriters.take() ?? new MessageWriter(WRITER_BYTES);
-    w.reset();
-    w.u53(seq);
-    w.u53(batchNumber);
-    return w;
+    const message = this.spareWriters.take() ?? new MessageWriter(WRITER_BYTES);
+    message.w.reset();
+    message.w.u53(seq);
+    message.w.u53(batchNumber);
+    return message;
   }
 
   /**
@@ -121,18 +121,18 @@ export class UnackedFrames {
     while (count < unacked.length && unacked[count].seq <= seq) {
       const sent = unacked[count++];
       if (!sent.lingers && sent.isAwaited) latency = now - sent.at;
-      if (refused) this.hintFrame(peer, sent.w);
-      this.uncount(peer, sent.w);
-      sent.w.clear(MAX_SPARE_WRITER_BYTES);
-      if (sent.w.references.size === 0) this.spareWriters.recycle(sent.w);
+      if (refused) this.hintFrame(peer, sent.message);
+      this.uncount(peer, sent.message);
+      sent.message.w.clear(MAX_SPARE_WRITER_BYTES);
+      if (sent.message.references.size === 0) this.spareWriters.recycle(sent.message);
     }
     if (count === unacked.length) unacked.length = 0;
     else if (count > 0) unacked.splice(0, count);
     return latency;
   }
 
-  private uncount(peer: Peer, w: MessageWriter): void {
-    peer.unackedBytes -= w.size;
+  private uncount(peer: Peer, message: MessageWriter): void {
+    peer.unackedBytes -= message.size;
     assert(peer.unackedBytes >= 0, 'a frame is acknowledged or given up only once');
   }
 
@@ -145,9 +145,9 @@ export class UnackedFrames {
     while (count < unacked.length && unacked[count].seq <= seq) {
       const sent = unacked[count++];
       this.hedge(peer, sent);
-      this.hintFrame(peer, sent.w);
+      this.hintFrame(peer, sent.message);
       // The link may still be sending from the frame, so its buffer is not reused.
-      this.uncount(peer, sent.w);
+      this.uncount(peer, sent.message);
     }
     unacked.splice(0, count);
     if (seq > peer.failedUpTo) peer.failedUpTo = seq;
@@ -161,7 +161,7 @@ export class UnackedFrames {
       if (oldest === undefined) continue;
       const hedgeMs = this.peers.detector.hedgeMs(peer.id);
       for (const sent of peer.unacked) if (now - sent.at > hedgeMs) this.hedge(peer, sent);
-      if (waitedFor(peer, oldest, listened) <= this.peers.timeoutMs(peer) + transferMs(oldest.w.size)) continue;
+      if (waitedFor(peer, oldest, listened) <= this.peers.timeoutMs(peer) + transferMs(oldest.message.size)) continue;
       this.peers.onTimeout(peer, now, oldest.at);
       const overdue = this.lastOverdueFrame(peer, oldest, listened);
       // The peer may still apply the frames that are given up. Their writes are hinted in case it does not.
@@ -180,17 +180,17 @@ export class UnackedFrames {
       assert(sent.seq > (overdue?.seq ?? 0), 'unacknowledged frames are in sequence order');
       const waitedMs = waitedFor(peer, sent, listened);
       // A large frame delays the frames behind it, so they get more time too.
-      allowedMs += transferMs(sent.w.size);
+      allowedMs += transferMs(sent.message.size);
       // Frames are given up in order, so a frame that waits for an fsync also keeps the frames behind it.
-      if (waitedMs <= FSYNC_TIMEOUT_MS + transferMs(sent.w.size) && this.awaitsDisk(peer, sent)) break;
+      if (waitedMs <= FSYNC_TIMEOUT_MS + transferMs(sent.message.size) && this.awaitsDisk(peer, sent)) break;
       if (sent === oldest || waitedMs > allowedMs) overdue = sent;
     }
     return overdue;
   }
 
   /** Returns true if the peer has accepted this frame and a command depends on the peer's fsync of it. */
-  private awaitsDisk(peer: Peer, { w }: UnackedFrame): boolean {
-    const batch = this.findBatch(new ByteReader(w.buf, SEQ_BYTES, w.pos).u53());
+  private awaitsDisk(peer: Peer, { message }: UnackedFrame): boolean {
+    const batch = this.findBatch(new ByteReader(message.w.buf, SEQ_BYTES, message.w.pos).u53());
     return batch !== null && peer.mayAnswer && dependsOnDisk(batch, peer);
   }
 
@@ -203,7 +203,7 @@ export class UnackedFrames {
   private hedge(peer: Peer, sent: UnackedFrame): void {
     if (sent.hedged) return;
     sent.hedged = true;
-    const { buf, pos } = sent.w;
+    const { buf, pos } = sent.message.w;
     const r = new ByteReader(buf, SEQ_BYTES, pos);
     const batch = this.findBatch(r.u53());
     if (batch === null || batch.isDecided) return;
@@ -213,7 +213,7 @@ export class UnackedFrames {
       const kind = r.u8();
       r.varint();
       if ((kind & OP_KIND) !== OP_COMPARE) {
-        if (skipToRecord(kind, r) && !sent.w.references.has(r.pos)) skipRecord(r);
+        if (skipToRecord(kind, r) && !sent.message.references.has(r.pos)) skipRecord(r);
         continue;
       }
       const db = r.u8();
@@ -221,43 +221,43 @@ export class UnackedFrames {
       r.u53();
       const spare = this.events.spareFor(peer, db, key);
       if (spare === null || !canSend(spare)) continue;
-      let w = frames.get(spare);
-      if (w === undefined) {
+      let message = frames.get(spare);
+      if (message === undefined) {
         // `sendLate` sets the sequence number.
-        w = this.begin(0, batch.n);
-        frames.set(spare, w);
+        message = this.begin(0, batch.n);
+        frames.set(spare, message);
       }
-      w.copy(buf, at, r.pos);
+      message.w.copy(buf, at, r.pos);
     }
-    for (const [spare, w] of frames) this.sendLate(batch, spare, w);
+    for (const [spare, message] of frames) this.sendLate(batch, spare, message);
   }
 
   /** Sends an additional frame, with hedged reads, for a batch that is already sealed. */
-  private sendLate(batch: QuorumBatch, peer: Peer, w: MessageWriter): void {
+  private sendLate(batch: QuorumBatch, peer: Peer, message: MessageWriter): void {
     // Sequence numbers must follow the order on the link. If this tick has an open frame for the peer, that frame
     // leaves later, so it is renumbered.
     const openFrame = peer.frame;
     const seq = peer.nextSeq++;
-    if (openFrame !== null) putU53(openFrame.buf, SEQ_AT, peer.nextSeq);
-    putU53(w.buf, SEQ_AT, seq);
+    if (openFrame !== null) putU53(openFrame.w.buf, SEQ_AT, peer.nextSeq);
+    putU53(message.w.buf, SEQ_AT, seq);
     batch.hedges ??= [];
     if (!batch.hedges.includes(peer)) batch.hedges.push(peer);
     const at = this.clock.monotonic();
     const listened = this.peers.listeningTime(at);
-    peer.unacked.push({ seq, w, at, listened, hedged: true, lingers: false, isAwaited: true });
-    peer.unackedBytes += w.pos;
+    peer.unacked.push({ seq, message, at, listened, hedged: true, lingers: false, isAwaited: true });
+    peer.unackedBytes += message.size;
     const index = batch.peers.indexOf(peer);
     if (index < 0) {
       batch.peers.push(peer);
       batch.seqs.push(seq);
     } else batch.seqs[index] = seq;
-    if (!peer.link!.send(REPLICATE, w.buf, 0, w.pos)) this.giveUp(peer, seq);
+    if (!peer.link!.send(REPLICATE, message.w.buf, 0, message.w.pos)) this.giveUp(peer, seq);
     else this.events.wake();
   }
 
   /** Stores a hint for each write in a frame that the peer has refused or not acknowledged. */
-  private hintFrame(peer: Peer, w: MessageWriter): void {
-    const { buf, pos } = w;
+  private hintFrame(peer: Peer, message: MessageWriter): void {
+    const { buf, pos } = message.w;
     const r = new ByteReader(buf, 2 * SEQ_BYTES, pos);
     while (!r.done) {
       const kind = r.u8();
@@ -265,7 +265,7 @@ export class UnackedFrames {
       const ownerAt = r.pos;
       if (!skipToRecord(kind, r)) continue;
       const owner = kind & OP_HINT ? new ByteReader(buf, ownerAt, pos).str() : peer.id;
-      const shared = w.references.get(r.pos);
+      const shared = message.references.get(r.pos);
       this.events.onWriteMissed(owner, shared ?? buf, shared ? 0 : r.pos);
       if (shared === undefined) skipRecord(r);
     }

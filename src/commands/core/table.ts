@@ -72,8 +72,12 @@ export class Command implements RuledCommand {
   readonly write: boolean;
   /** True if the command writes, or reaches the replicas in another way, as PUBLISH does. */
   readonly mayReplicate: boolean;
-  /** The same as `CommandSpec.listsKeys`. Specs have many shapes, which makes reading their fields slow. */
+  /** These five are the same as in the spec. Specs have many shapes, which makes reading their fields slow. */
   readonly listsKeys: boolean;
+  readonly looks: boolean;
+  readonly group: CommandSpec['group'];
+  readonly quorumAt: CommandSpec['quorumAt'];
+  private readonly blind: CommandSpec['blind'];
   /** True if the command may need more memory and disk space than it frees. It is refused when the disk is full. */
   readonly addsData: boolean;
   /** True if the command is fast regardless of the key's size. Only a sample of such calls is timed. */
@@ -130,6 +134,10 @@ export class Command implements RuledCommand {
     this.write = has('write') || spec.alsoWrites === true;
     this.mayReplicate = this.write || has('may_replicate');
     this.listsKeys = spec.listsKeys === true;
+    this.looks = spec.looks === true;
+    this.group = spec.group;
+    this.quorumAt = spec.quorumAt;
+    this.blind = spec.blind;
     this.addsData = has('denyoom');
     // Redis does not flag SET as fast, because SET may free a large value.
     this.brief = has('fast') || spec.name === 'set';
@@ -168,7 +176,7 @@ export class Command implements RuledCommand {
 
   /** Returns true if the command depends on the old value. It must then run again if a replica has newer state. */
   restsOnState(argv: Argv): boolean {
-    const { blind } = this.spec;
+    const { blind } = this;
     return typeof blind === 'function' ? !blind(argv) : blind !== true;
   }
 

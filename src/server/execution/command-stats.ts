@@ -196,7 +196,7 @@ export class CommandStats {
    */
   onForwarded(placeholder: ReplyPlaceholder, client: Client, command: Command, argv: Argv): void {
     const { server, table } = this.context;
-    const parts = command.spec.name === BODY ? partsOf(argv).map(([, part]) => part) : null;
+    const parts = command.name === BODY ? partsOf(argv).map(([, part]) => part) : null;
     placeholder.stat = command.stat;
     if (parts !== null) placeholder.parts = parts.map((part) => table.resolve(part)!.stat);
     if (server.monitors.size === 0) return;
@@ -213,7 +213,7 @@ export class CommandStats {
    * @param from The source to show in place of the client's address, such as `lua`.
    */
   addMonitorLine(client: Client, command: Command, argv: Argv, from?: string): void {
-    const isExec = command.spec.name === BODY;
+    const isExec = command.name === BODY;
     if (!isExec && command.skipMonitor) return;
     const shown = isExec ? execAsSent(argv) : withoutSecrets(command, argv);
     this.queueLine(formatMonitorLine(this.context.now, client, shown, from));

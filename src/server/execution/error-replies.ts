@@ -15,7 +15,7 @@ export class ErrorReplies {
 
   /** Rejects a command before it runs. If the command is EXEC, its transaction is also discarded. */
   replyRefused(client: Client, command: Command, out: ReplyWriter, why: string): void {
-    const isExec = command.spec.name === 'exec' || command.spec.name === BODY;
+    const isExec = command.name === 'exec' || command.name === BODY;
     this.replyRejected(client, command, out, isExec ? abandonTransaction({ client, server: this.server }, why) : why);
   }
 

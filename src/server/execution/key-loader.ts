@@ -52,8 +52,8 @@ function hasParts({ spec }: Command): boolean {
  * because it returns all that it loads.
  */
 function maxBytes(command: Command, reply: number, { limit, objectLimit, loadLimit }: KeyCache): number {
-  if (command.spec.name === 'mget') return reply;
-  if (command.spec.name === BODY || !command.write) return limit;
+  if (command.name === 'mget') return reply;
+  if (command.name === BODY || !command.write) return limit;
   return hasParts(command) ? Math.max(limit, objectLimit) : loadLimit;
 }
 
@@ -181,7 +181,7 @@ export class KeyLoader {
       // Clients can't send internal commands, so the arguments of such a command can't be trusted to be well-formed.
       if (command === null || command.internal) break;
       // After a command that may select another database, the database of the following keys is unknown.
-      if (command.spec.name === 'select' || command.subcommands !== null) break;
+      if (command.name === 'select' || command.subcommands !== null) break;
       this.collectKeys(command, argv, places);
       writes ||= command.write;
     }

@@ -193,7 +193,7 @@ export class NestedCommands {
   private listAhead(db: number, part: Argv): void {
     const c = this.whole;
     const command = c.table.resolve(part)!;
-    if (command.spec.listsKeys !== true) return;
+    if (!command.listsKeys) return;
     c.argv = part;
     c.db = c.keys.databasesByNumber[db];
     if (areAllAtHand(c) && c.server.allKeys.countAtOnce(c.db) !== null) return;

@@ -21,7 +21,7 @@ export class TrackedReads {
   /** Tracks the keys of a command for which `isRead` is true, just before it runs. */
   trackCommand(client: Client, command: Command, argv: Argv): void {
     const tracking = client.tracking!;
-    tracking.cachesAll = command.spec.name === 'multi' && tracking.cachingOf === client.commands;
+    tracking.cachesAll = command.name === 'multi' && tracking.cachingOf === client.commands;
     if (keeps(client, command)) this.remember(client, command, argv);
   }
 
@@ -45,7 +45,7 @@ export class TrackedReads {
       this.trackCommand(client, command, argv);
       return;
     }
-    if (command.spec.name !== BODY) {
+    if (command.name !== BODY) {
       this.uses(client, command, argv, this.mayWrite(argv));
       return;
     }

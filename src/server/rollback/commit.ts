@@ -261,7 +261,7 @@ export class Commit {
     let replicaSet: ReplicaSet | null = null;
     let hasSeenUncommitted = false;
     const hasOneKey = command.onlyKey > 0;
-    const onlyInspects = command.spec.looks === true;
+    const onlyInspects = command.looks;
     const positions = hasOneKey ? SINGLE_KEY : (runner.table.keyPositions(command.spec, argv) ?? []);
     for (let index = 0; index < positions.length; index++) {
       const position = hasOneKey ? command.onlyKey : positions[index];

@@ -67,7 +67,7 @@ export class ConnectionOrder {
     // A message is normally ordered by its position among the replies. A reply that `CLIENT REPLY` suppresses has no
     // such position, so the publishing command must wait instead.
     if (command.publishes) follows ||= routing.seesMore || routing.mustRunHere || client.isMuted || underWay.hasMuted;
-    else if (command.spec.group === 'pubsub') follows ||= client.output.turns > 0;
+    else if (command.group === 'pubsub') follows ||= client.output.turns > 0;
     if (!client.isBehind) underWay.reset(this.cluster.routes.epoch, follows);
     else if ((follows && !breaks.overtakesWrites) || this.mustWait(client, command, argv)) {
       this.timesWaited++;

@@ -271,7 +271,7 @@ export class Router {
     if (runsAsCoordinator(where)) {
       if (!this.cluster.locks.isFree(slot) && this.waitIfGranted(client, command, argv, i)) return false;
       if (this.mustWait(client, argv, slot)) return false;
-      const { quorumAt } = command.spec;
+      const { quorumAt } = command;
       if (
         quorumAt !== undefined &&
         argv.argc > quorumAt &&
@@ -523,7 +523,7 @@ export class Router {
     assert(!this.multiKeyLeases.hasKeys(client), 'a command that holds its leases does not acquire them again');
     const options = this.quorums.usualReadOptions();
     const read = (places: readonly KeyPlace[]) => this.quorums.quorumRead(command, places, options);
-    if (command.spec.group === 'scripting') {
+    if (command.group === 'scripting') {
       const names = positions.map((i) => argv.str(i));
       this.cluster.leases.prefixes.note(names, this.runner.keys.groups);
     }
