@@ -7,6 +7,8 @@ import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { ByteReader, ByteWriter, TruncatedError } from '../../base/bytes.ts';
 import { runs, scaledTest, test } from '../../sim/effort.ts';
+import { MessageWriter, PART_BYTES } from '../bus/fragments.ts';
+import type { Link } from '../bus/link.ts';
 import {
   type DiskReport,
   readDiskReport,
@@ -123,7 +125,30 @@ function testForm<T>(
   });
 }
 
-testForm('message', message, writeMessage, readMessage);
+/** Writes the bytes that a link gets for a message. */
+function writeAsSent(w: ByteWriter, value: Message): void {
+  const out = new MessageWriter();
+  writeMessage(out, value);
+  const send: Link['send'] = (_, buf, start, end) => {
+    w.copy(buf, start, end);
+    return true;
+  };
+  out.sendOn({ send } as Link, 0, 'prompt');
+}
+
+test('a message carries large entries without copying them', () => {
+  const entries = [PART_BYTES + 1, 9, 2 * PART_BYTES].map(
+    (n): Entry => ({ kind: 'records', bytes: Buffer.alloc(n, n) }),
+  );
+  const body = { kind: 'append', ballot: 1, round: 1, first: 1, start: 1, decided: 0, entries } as const;
+  const sent = { configuration: NO_CONFIGURATION, disk: 1, body };
+  assert.deepEqual(readMessage(new ByteReader(encode(writeAsSent, sent))), sent);
+  const out = new MessageWriter();
+  writeMessage(out, sent);
+  assert.ok(out.w.pos < 1000);
+});
+
+testForm('message', message, writeAsSent, readMessage);
 testForm('save', save, writeSave, readSave);
 
 const diskReport = record<DiskReport>({
@@ -144,8 +169,8 @@ test('receipts are not written to disk', () => {
 test('unknown kinds are refused, and so are counts and lengths that the bytes do not bear out', () => {
   const empty = { configuration: NO_CONFIGURATION, disk: 1 };
   const append = { kind: 'append', ballot: 1, round: 1, first: 1, start: 1, decided: 0, entries: [] } as const;
-  const beforeKind = encode(writeMessage, { ...empty, body: { kind: 'ask' } }).subarray(0, -1);
-  const beforeCount = encode(writeMessage, { ...empty, body: append }).subarray(0, -1);
+  const beforeKind = encode(writeAsSent, { ...empty, body: { kind: 'ask' } }).subarray(0, -1);
+  const beforeCount = encode(writeAsSent, { ...empty, body: append }).subarray(0, -1);
   const huge = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f];
   const wrong: [Buffer, number[]][] = [
     [beforeKind, [11, 0, 0, 0, 0, 0, 0, 0]],

@@ -3,6 +3,7 @@
  * readers throw `TruncatedError` for any malformed input.
  */
 import { type ByteReader, type ByteWriter, readList, TruncatedError, writeList } from '../../base/bytes.ts';
+import { type MessageWriter, PART_BYTES } from '../bus/fragments.ts';
 import { type Hang, HUNG_PARTS } from './disk-watch.ts';
 import type { Body, Configuration, Entry, Message, Receipt, Save } from './protocol.ts';
 import type { CountReport, SaveCount } from './save-counts.ts';
@@ -74,14 +75,16 @@ function readReceipt(r: ByteReader): Receipt {
   };
 }
 
-function writeEntry(w: ByteWriter, entry: Entry, withReceipts = false): void {
-  const receipts = withReceipts && entry.kind === 'records' ? entry.receipts : undefined;
+/** @param message the message that `w` belongs to, or null for a save, which has no receipts */
+function writeEntry(w: ByteWriter, entry: Entry, message: MessageWriter | null): void {
+  const receipts = message !== null && entry.kind === 'records' ? entry.receipts : undefined;
   w.u8(receipts === undefined ? ENTRY_KINDS.indexOf(entry.kind) : RECORDS_WITH_RECEIPTS);
   if (entry.kind === 'floors') writeFloors(w, entry.floors);
   else if (entry.kind === 'configuration') writeConfiguration(w, entry.configuration);
   else {
     w.varint(entry.bytes.length);
-    w.bytes(entry.bytes);
+    if (message !== null && entry.bytes.length > PART_BYTES) message.refer(entry.bytes);
+    else w.bytes(entry.bytes);
     if (receipts !== undefined) writeList(w, receipts, (receipt) => writeReceipt(w, receipt));
   }
 }
@@ -100,7 +103,8 @@ function readEntry(r: ByteReader, mayHaveReceipts = true): Entry {
   return hasReceipts ? { kind, bytes, receipts: readList(r, readReceipt) } : { kind, bytes };
 }
 
-export function writeMessage(w: ByteWriter, { configuration, disk, body }: Message): void {
+export function writeMessage(out: MessageWriter, { configuration, disk, body }: Message): void {
+  const { w } = out;
   writeConfiguration(w, configuration);
   w.u53(disk);
   const decided = body.kind === 'announcement' ? body.decided : undefined;
@@ -108,7 +112,7 @@ export function writeMessage(w: ByteWriter, { configuration, disk, body }: Messa
   writeNumbers(w, ...numbersOf(body));
   if (decided !== undefined) w.u53(decided);
   const entries = entriesOf(body);
-  if (entries !== null) writeList(w, entries, (entry) => writeEntry(w, entry, true));
+  if (entries !== null) writeList(w, entries, (entry) => writeEntry(w, entry, out));
 }
 
 export function entriesOf(body: Body): readonly Entry[] | null {
@@ -233,7 +237,7 @@ export function writeSave(w: ByteWriter, { head, start, entries }: Save): void {
   writeConfiguration(w, head.configuration);
   writeNumbers(w, head.disk, head.promised, head.ballot, head.first, start);
   w.u8((head.isWhole ? 1 : 0) | (head.keeps ? 2 : 0));
-  writeList(w, entries, (entry) => writeEntry(w, entry));
+  writeList(w, entries, (entry) => writeEntry(w, entry, null));
 }
 
 export function readSave(r: ByteReader): Save {

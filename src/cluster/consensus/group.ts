@@ -8,12 +8,11 @@
  */
 
 import { assert } from '../../base/assert.ts';
-import { ByteWriter } from '../../base/bytes.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import type { KeyGroup } from '../../ring/key-groups.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { UndoRecord } from '../../store/memory/undo-log.ts';
-import { transferMs } from '../bus/fragments.ts';
+import { MessageWriter, transferMs } from '../bus/fragments.ts';
 import { GROUP } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
 import { nameOf } from '../leases/lock-table.ts';
@@ -235,7 +234,8 @@ export class Group implements Surroundings {
     if (changes !== null) {
       const receipts = receipt === null ? NO_RECEIPTS : requests.receiptsFor(receipt);
       const attachment = journal.attachments.take(changes) ?? undefined;
-      log.propose({ kind: 'records', bytes: Buffer.concat(records), receipts, attachment });
+      const bytes = records.length === 1 && journal.share(buf, records[0].length) ? records[0] : Buffer.concat(records);
+      log.propose({ kind: 'records', bytes, receipts, attachment });
     } else if (receipt !== null) requests.addRider(receipt);
     journal.attachments.current = null;
     this.undecided.add({
@@ -415,13 +415,14 @@ export class Group implements Surroundings {
     for (const { to, message } of log.takeSendings()) {
       const peer = deps.peers.byId.get(to);
       if (!peer?.link) continue;
-      const w = new ByteWriter(512);
+      const out = new MessageWriter(512);
+      const { w } = out;
       w.str(this.name);
-      writeMessage(w, message);
+      writeMessage(out, message);
       writeDiskReport(w, { ...this.saveCounts.report, state: this.diskState });
       writeHang(w, this.diskWatch.hang);
       writeAttachments(w, entriesOf(message.body));
-      peer.link.send(GROUP, w.buf, 0, w.pos, 'prompt', 0);
+      out.sendOn(peer.link, GROUP, 'prompt');
     }
     const save = log.takeSave();
     if (save !== null) this.saving = this.save(save);
