@@ -80,6 +80,8 @@ export class Command implements RuledCommand {
   private readonly blind: CommandSpec['blind'];
   /** True if the command may need more memory and disk space than it frees. It is refused when the disk is full. */
   readonly addsData: boolean;
+  /** True if the command fills a key with what other keys hold, as COPY, MOVE and SUNIONSTORE do. */
+  readonly storesCopy: boolean;
   /** True if the command is fast regardless of the key's size. Only a sample of such calls is timed. */
   readonly brief: boolean;
   readonly noAuth: boolean;
@@ -139,6 +141,9 @@ export class Command implements RuledCommand {
     this.quorumAt = spec.quorumAt;
     this.blind = spec.blind;
     this.addsData = has('denyoom');
+    const overwritesOne =
+      spec.keys !== undefined && spec.keys.length > 1 && spec.keys.some((k) => k.flags.includes('OW'));
+    this.storesCopy = overwritesOne || spec.databaseAt !== undefined;
     // Redis does not flag SET as fast, because SET may free a large value.
     this.brief = has('fast') || spec.name === 'set';
     this.noAuth = has('no_auth');

@@ -41,7 +41,7 @@ type CopiedContent = (item: Item, items: Items, seen: Context) => string | null;
 export class SlicedCopy {
   /** How many times a command has been suspended to wait for this copy. */
   passes = 0;
-  /** The size in bytes of the items copied so far, as encoded in a write event. */
+  /** The size in bytes of the up-to-date copies, as encoded in a write event. */
   eventBytes = 0;
   /**
    * The finished copies, keyed by the source leaf's buffer. A copied leaf gets a new buffer when it changes
@@ -63,8 +63,11 @@ export class SlicedCopy {
   findUncopied(): number {
     let n = 0;
     this.uncopied = [];
+    this.eventBytes = 0;
     for (const leaf of this.items.leaves.leaves()) {
-      if (leaf.count === 0 || this.copiedLeaves.has(leaf.buffer)) continue;
+      const copied = this.copiedLeaves.get(leaf.buffer);
+      this.eventBytes += copied?.event.length ?? 0;
+      if (leaf.count === 0 || copied !== undefined) continue;
       this.uncopied.push(leaf);
       n += leaf.count;
     }

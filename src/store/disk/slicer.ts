@@ -76,6 +76,7 @@ export class Slicer {
 
   /** Gives the journal a buffer for this many bytes. The buffer is touched in slices first, so that no write stalls. */
   async makeRoom(bytes: number): Promise<void> {
+    if (this.journal.w.buf.length >= bytes + AHEAD_BYTES.value) return;
     const room = Buffer.allocUnsafeSlow(bytes + AHEAD_BYTES.value);
     for (let at = 0; at < room.length; at += AHEAD_BYTES.value) {
       room.fill(0, at, Math.min(at + AHEAD_BYTES.value, room.length));

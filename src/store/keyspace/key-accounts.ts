@@ -79,6 +79,13 @@ export class KeyAccounts {
     this.reservedBytes += RESERVED_COPIES * valueBytes;
   }
 
+  /** Reserves memory for the copies of a huge write, while `work` prepares that write. */
+  whileReserving(writeBytes: number, work: () => Promise<void>): Promise<void> {
+    const bytes = writeBytes > this.hugeBytes ? RESERVED_COPIES * writeBytes : 0;
+    this.reservedBytes += bytes;
+    return work().finally(() => (this.reservedBytes -= bytes));
+  }
+
   private unreserve(o: StoredKey): void {
     if (this.reservedBytes === 0) return;
     this.reservedBytes -= this.reservations.get(o) ?? 0;

@@ -1,0 +1,46 @@
+// @isolation simulated
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { GroupScene } from '../../sim/scenarios/group-scene.ts';
+
+const SOURCES = ['SET ?text v', 'SADD ?set 1', 'GEOADD ?geo 1 1 m', 'SET ?old v', 'SET ?older v'];
+/** `?` stands for the prefix of the keys, and `!` for the key that the command creates. */
+const COPIES = [
+  ...['COPY ?set !', 'RENAME ?old !', 'RENAMENX ?older !', 'SORT ?set STORE !', 'BITOP NOT ! ?text'],
+  ...['UNION', 'INTER', 'DIFF'].flatMap((name) => [`S${name}STORE ! ?set`, `Z${name}STORE ! 1 ?geo`]),
+  ...['ZRANGESTORE ! ?geo 0 -1', 'GEOSEARCHSTORE ! ?geo FROMMEMBER m BYRADIUS 1 km'],
+  ...['GEORADIUS ?geo 1 1 1 km STORE !', 'GEORADIUSBYMEMBER ?geo m 1 km STORE !'],
+];
+
+for (const [where, nodes, prefix] of [
+  ['on one node', 1, ''],
+  ['with leases', 3, ''],
+  ['when they are forwarded', 3, '{tag}'],
+  ['in a group', 3, 'balance:'],
+] as const)
+  test(`copies wait for an overloaded store, and then run once and in order, ${where}`, () => {
+    const scene = new GroupScene(nodes, prefix === 'balance:' ? {} : { settings: [] });
+    const wordsOf = (line: string, i = 0) => line.replace('!', `?made${i}`).replaceAll('?', prefix).split(' ');
+    return scene.play(async () => {
+      const { machines, time } = scene;
+      for (const line of SOURCES) await scene.call(machines[0], ...wordsOf(line));
+      let isOverloaded = true;
+      for (const { server } of machines) {
+        server!.store.isOverloaded = () => isOverloaded;
+        // The commands stand for those that have arrived before the input is paused.
+        server!['connections'].throttle = () => {};
+      }
+      let done = 0;
+      const replies = COPIES.map(async (line, i) => {
+        const commands = [wordsOf(line, i), wordsOf('EXISTS !', i)];
+        const outcomes = await scene.client().pipeline(machines[i % nodes].address, commands, 10_000);
+        done++;
+        return outcomes.map((outcome) => (outcome.kind === 'ok' ? outcome.reply : outcome.message));
+      });
+      await time.sleep(1000);
+      assert.ok(done <= nodes, `${done} copies have run, and not only the first at each node`);
+      isOverloaded = false;
+      const expected = COPIES.map((line) => [line.startsWith('RENAME ') ? 'OK' : 1, 1]);
+      assert.deepEqual(await Promise.all(replies), expected);
+    });
+  });
