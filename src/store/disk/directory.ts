@@ -7,6 +7,7 @@
  */
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { crcOf } from '../../base/hash.ts';
+import { MAX_DIRECTORY_LEAF_BYTES } from '../../base/limits.ts';
 import { tunable } from '../../base/tunable.ts';
 import { AbsentLeaves } from '../../crdt/btree/absent-leaves.ts';
 import { Leaf } from '../../crdt/btree/leaf.ts';
@@ -23,10 +24,6 @@ export const LEAST_LISTED_LEAVES = tunable('directory-least-leaves', 8, 2);
  * does not shift the contents of the other pages.
  */
 const PAGE_LEAVES = 128;
-/** A collection gets no directory if that would take more than this many bytes for each leaf, on average. */
-const MAX_FIELD_BYTES = 1024;
-/** Fields of up to this average length always fit into a directory, together with a leaf's numbers and a score. */
-export const LISTED_FIELD_BYTES = MAX_FIELD_BYTES - 20;
 /** Replaces the checksum of a page that is damaged or must be written again. */
 export const NO_CHECKSUM = -1;
 const CHECKSUM_BYTES = 4;
@@ -59,7 +56,7 @@ export function updateDirectory(state: KeyState, trees: readonly Leaf[][]): { ch
   const now = new Map<number, number>();
   const changed: Page[] = [];
   const count = trees.reduce((n, leaves) => n + leaves.length, 0);
-  let room = count * MAX_FIELD_BYTES;
+  let room = count * MAX_DIRECTORY_LEAF_BYTES;
   if ((state.isOneCollection || mayBePartial(state)) && LEAST_LISTED_LEAVES.isReachedBy(count)) {
     const { kind } = state.collections().find((items) => items.size > 0)!;
     for (const leaves of trees)

@@ -7,10 +7,9 @@
  */
 
 import { keyTooLarge } from '../../base/errors.ts';
-import { MAX_COMMAND_BYTES } from '../../base/limits.ts';
+import { MAX_COMMAND_BYTES, MAX_DIRECTORY_LEAF_BYTES } from '../../base/limits.ts';
 import { hasGroupItems } from '../../crdt/collections/stream-groups.ts';
 import { DOCUMENT, LIST, STREAM } from '../../crdt/core/kinds.ts';
-import { LISTED_FIELD_BYTES } from '../disk/directory.ts';
 import { fadedRecords } from '../keyspace/item-records.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { ITEM_BYTES, type StoredKey } from '../memory/stored-key.ts';
@@ -31,6 +30,8 @@ export const UNLIMITED = Number.POSITIVE_INFINITY;
  * streams have `full` leaves, and other types have `split` ones. A node with peers also holds what it has `sent`.
  */
 const COPIES = { full: 4, split: 6.5, sent: 5 };
+/** Fields of up to this average length always fit into a directory, together with a leaf's numbers and a score. */
+const LISTED_FIELD_BYTES = MAX_DIRECTORY_LEAF_BYTES - 20;
 
 /**
  * Returns true if the key would take more than this share of `Keyspace.wholeKeyBytes` with all of its leaves loaded.
