@@ -147,6 +147,22 @@ async function crashDuringBackup(box: Box): Promise<void> {
   assert.deepEqual([await redis.get(KEYS[0]), await redis.dbsize()], ['last', COUNT]);
 }
 
+/** A node with peers journals only the edit, so the replay of a short journal makes all these strings again. */
+async function crashAfterDeletes(box: Box): Promise<void> {
+  const cluster = await box.cluster(2, { 'cluster-n': 2, 'cluster-r': 1, 'cluster-w': 2 });
+  await cluster.settled();
+  const [node] = cluster.nodes;
+  const [first, downloading] = [await connect(node), await connect(node)];
+  await downloading.call('DYNAMO', 'DOWNLOAD', 'BEGIN');
+  const keys = keysOf('{tag}', 2 * COUNT);
+  for (const key of keys) await first.setrange(key, VALUE.length - 1, 'x');
+  for (const key of keys.slice(1)) await first.del(key);
+  await first.save();
+  const redis = await crash(node, first);
+  await cluster.settled(STEP_MS);
+  assert.deepEqual([await redis.strlen(keys[0]), await redis.dbsize()], [VALUE.length, 1]);
+}
+
 async function growByLongMembers(box: Box): Promise<void> {
   const node = await box.node();
   let redis = await connect(node);
@@ -196,6 +212,7 @@ export const STORAGE: Row[] = [
   { name: 'disk: the start, pipelines, many clients, many keys, walks, and the move into a group', run: useStrings },
   { name: 'disk: commands, the replay and an index on a hash that is larger than the memory', run: useHugeHash },
   { name: 'disk: the replay of a journal that a backup has kept', run: crashDuringBackup },
+  { name: 'disk: the replay of large keys that were made and deleted during a backup', run: crashAfterDeletes },
   { name: 'disk: the building of an index, and expiry', run: indexAndExpireHashes },
   { name: 'disk: the replay of a flush on a member of a cluster', run: flushMember },
   { name: 'disk: pipelines of short commands that make or change large values', run: enlargeByShortCommands },

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SimCluster } from '../../sim/cluster.ts';
 import { withLimits } from '../../sim/faults/limits.ts';
+import { GroupScene } from '../../sim/scenarios/group-scene.ts';
 import { Fragmenter } from '../bus/fragments.ts';
 import { REPLICATE, REPLICATE_UNAWAITED, STATES } from '../bus/messages.ts';
 
@@ -36,5 +37,21 @@ test('all replicas are sent one copy of a large write, and repair sends it from 
       const outcome = await cluster.client().call(absent.address, ['LRANGE', 'other', '0', '-1'], 8000);
       assert.deepEqual(outcome.kind === 'ok' && outcome.reply, ITEMS);
       assert.deepEqual(cluster.problems, []);
+    });
+  }));
+
+test("a group's log shares a large write with the journal, whose later batches leave it intact", (t) =>
+  withLimits({ 'journal-shared-record-bytes': BYTES }, () => {
+    const scene = new GroupScene(3);
+    return scene.play(async () => {
+      await scene.msUntilWritable(scene.machines[0]);
+      const [leader] = scene.roles();
+      const shares = t.mock.method(leader.server!.store.journal, 'share').mock;
+      const proposals = t.mock.method(scene.groupAt(leader).log, 'propose').mock;
+      assert.equal(await scene.call(leader, 'RPUSH', 'ledger:list', ...ITEMS), ITEMS.length);
+      for (let n = 1; n <= 5; n++) assert.equal(await scene.call(leader, 'INCR', 'balance:n'), n);
+      const [entry] = proposals.calls[0].arguments;
+      assert.ok(entry.kind === 'records' && entry.bytes.buffer === shares.calls[0]?.arguments[0].buffer);
+      assert.ok(['ledger:list', ...ITEMS].every((text) => entry.bytes.includes(text)));
     });
   }));

@@ -72,6 +72,19 @@ scaledTest('what has changed since it was copied is copied again', () => {
   );
 });
 
+test('a leaf that is copied again counts once towards the size of the write', () => {
+  const s = large();
+  const sizeAfterPass = (copying: SlicedCopy) => {
+    assert.ok(copying.findUncopied() > 0);
+    while (copying.step(AHEAD_ITEMS.value));
+    return copying.eventBytes;
+  };
+  const copying = new SlicedCopy(s.itemsOf(HASH)!, ME, null);
+  sizeAfterPass(copying);
+  s.apply(event(10, [item(COUNT, 'new')]));
+  assert.equal(sizeAfterPass(copying), sizeAfterPass(new SlicedCopy(s.itemsOf(HASH)!, ME, null)));
+});
+
 test('a large state is written and read a slice at a time, and is the same', () => {
   const s = large();
   const whole = new ByteWriter();

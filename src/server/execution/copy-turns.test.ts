@@ -1,6 +1,7 @@
 // @isolation simulated
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { SlicedCopy } from '../../crdt/batch/copy.ts';
 import { GroupScene } from '../../sim/scenarios/group-scene.ts';
 
 const SOURCES = ['SET ?text v', 'SADD ?set 1', 'GEOADD ?geo 1 1 m', 'SET ?old v', 'SET ?older v'];
@@ -44,3 +45,24 @@ for (const [where, nodes, prefix] of [
       assert.deepEqual(await Promise.all(replies), expected);
     });
   });
+
+for (const line of ['COPY ? ?copy', 'RENAME ? ?renamed', 'MOVE ? 1'])
+  for (const isLarge of [true, false])
+    test(`${line.split(' ')[0]} prepares ${isLarge ? 'large keys one at a time' : 'other keys side by side'}`, (t) => {
+      const scene = new GroupScene(1, { settings: [['databases', '2']] });
+      return scene.play(async () => {
+        const [machine] = scene.machines;
+        const lists = ['a', 'b', 'c'];
+        const items = Array.from({ length: 20_000 }, (_, i) => i);
+        for (const list of lists) await scene.call(machine, 'RPUSH', list, ...items);
+        const { keys, slicer } = machine.server!.store;
+        keys.spareBytes = isLarge ? 16e6 : 16e9;
+        slicer['pause'] = () => scene.time.sleep(20);
+        const { mock } = t.mock.method(SlicedCopy.prototype, 'step');
+        const replies = lists.map((list) => scene.call(machine, ...line.replaceAll('?', list).split(' ')));
+        assert.deepEqual(new Set(await Promise.all(replies)), new Set([line.startsWith('RENAME') ? 'OK' : 1]));
+        const copies = mock.calls.map((call) => call.this);
+        const turns = copies.filter((copy, i) => copy !== copies[i - 1]).length;
+        assert.ok(isLarge ? turns === lists.length : turns > lists.length, `${turns} turns`);
+      });
+    });

@@ -88,3 +88,25 @@ for (const nodes of [1, 3])
       assert.equal(await s.call(machine, 'EXISTS', ...keys), 0);
     });
   });
+
+test('a replica reserves memory while it prepares a huge copy of small items, and then releases it', () => {
+  const s = new GroupScene(3, { settings: [] });
+  return s.play(async () => {
+    const items = Array.from({ length: 20_000 }, (_, i) => String(i).padEnd(VALUE_BYTES / 20_000));
+    await s.call(s.machines[0], 'RPUSH', '{tag}list', ...items);
+    await s.time.sleep(1000);
+    const stores = s.machines.map(({ server }) => server!.store);
+    const reserving = new Set();
+    for (const { keys, slicer } of stores) {
+      keys.accounts.hugeBytes = VALUE_BYTES / 2;
+      slicer['pause'] = () => {
+        if (keys.accounts.reservedBytes > VALUE_BYTES) reserving.add(keys);
+        return s.time.sleep(1);
+      };
+    }
+    assert.equal(await s.call(s.machines[0], 'COPY', '{tag}list', '{tag}copy'), 1);
+    await s.time.sleep(1000);
+    assert.equal(reserving.size, 2);
+    for (const { keys } of stores) assert.equal(keys.accounts.reservedBytes, 0);
+  });
+});
