@@ -16,15 +16,19 @@ import { eventually } from '../harness/waiting.ts';
 import { embedOn, pipelineTo, refusalOn, startOn } from './on-disk.ts';
 
 const KEYS = 1000;
+/** A batch with this many keys fits into one page of the journal. */
+const BATCH_KEYS = 100;
 const contentOf = (i: number) => `<value of key:${i}>${String.fromCharCode(97 + (i % 26)).repeat(60)}`;
 
+/**
+ * Under `appendfsync always`, each command here becomes one batch. Concurrent writes would be batched by their timing,
+ * so a value that a test looks for could span two pages, or the middle key could be in the log's last transaction.
+ */
 async function write(server: TestNode): Promise<void> {
-  await sendAll(
-    server.port,
-    Array(KEYS).keys(),
-    (i) => ['SET', `key:${i}`, contentOf(i)],
-    (_, reply) => assert.equal(reply, 'OK'),
-  );
+  for (let first = 0; first < KEYS; first += BATCH_KEYS) {
+    const pairs = Array.from({ length: BATCH_KEYS }, (_, i) => [`key:${first + i}`, contentOf(first + i)]);
+    assert.equal(await server.call('MSET', ...pairs.flat()), 'OK');
+  }
 }
 
 /** A directory with all data in the journal: a backup from before the first fold. */
