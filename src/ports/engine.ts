@@ -105,7 +105,12 @@ export interface LogStep {
   group: string;
   seq: number;
   bytes: Buffer;
+  /** Bytes that precede `bytes`, so that large entries need not be copied. A step that has been read has none. */
+  before?: readonly Buffer[];
 }
+
+/** A longer step is written in parts of this many bytes. SQLite and its driver copy what they write four times. */
+export const LOG_PART_BYTES = 4 * 1024 * 1024;
 
 /** Disk space, in bytes. */
 export interface Room {

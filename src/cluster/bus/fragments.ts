@@ -74,14 +74,20 @@ export class MessageWriter {
     this.referredBytes += bytes.length;
   }
 
-  /** Sends the message, which must then stay unchanged until the peer has it. Returns false if the link is down. */
-  sendOn(link: Link, kind: number, haste: Haste): boolean {
+  /** Returns the message's bytes in order, without copying them. */
+  pieces(): Buffer[] {
     const { buf, pos } = this.w;
-    if (this.referredBytes === 0) return link.send(kind, buf, 0, pos, haste, 0);
-    let [from, later] = [0, this.size];
+    let from = 0;
     const pieces = [...this.references].flatMap(([at, bytes]) => [buf.subarray(from, (from = at)), bytes]);
     if (from < pos) pieces.push(buf.subarray(from, pos));
-    return pieces.every((piece) => link.send(kind, piece, 0, piece.length, haste, (later -= piece.length)));
+    return pieces;
+  }
+
+  /** Sends the message, which must then stay unchanged until the peer has it. Returns false if the link is down. */
+  sendOn(link: Link, kind: number, haste: Haste): boolean {
+    if (this.referredBytes === 0) return link.send(kind, this.w.buf, 0, this.w.pos, haste, 0);
+    let later = this.size;
+    return this.pieces().every((piece) => link.send(kind, piece, 0, piece.length, haste, (later -= piece.length)));
   }
 }
 

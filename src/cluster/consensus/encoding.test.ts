@@ -149,7 +149,13 @@ test('a message carries large entries without copying them', () => {
 });
 
 testForm('message', message, writeAsSent, readMessage);
-testForm('save', save, writeSave, readSave);
+function writeAsSaved(w: ByteWriter, value: Save): void {
+  const out = new MessageWriter();
+  writeSave(out, value);
+  for (const piece of out.pieces()) w.bytes(piece);
+}
+
+testForm('save', save, writeAsSaved, readSave);
 
 const diskReport = record<DiskReport>({
   run: n,
@@ -162,7 +168,7 @@ testForm('disk report', diskReport, writeDiskReport, readDiskReport);
 test('receipts are not written to disk', () => {
   const plain: Entry = { kind: 'records', bytes: Buffer.from('records') };
   const receipts = [{ tag: 1, sequence: 2, connection: 3, reply: '+OK\r\n', published: [] }];
-  const saveOf = (entry: Entry) => encode(writeSave, { head: newHead(1), start: 1, entries: [entry] });
+  const saveOf = (entry: Entry) => encode(writeAsSaved, { head: newHead(1), start: 1, entries: [entry] });
   assert.deepEqual(saveOf({ ...plain, receipts }), saveOf(plain));
 });
 

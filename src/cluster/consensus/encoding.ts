@@ -3,6 +3,7 @@
  * readers throw `TruncatedError` for any malformed input.
  */
 import { type ByteReader, type ByteWriter, readList, TruncatedError, writeList } from '../../base/bytes.ts';
+import { LOG_PART_BYTES } from '../../ports/engine.ts';
 import { type MessageWriter, PART_BYTES } from '../bus/fragments.ts';
 import { type Hang, HUNG_PARTS } from './disk-watch.ts';
 import type { Body, Configuration, Entry, Message, Receipt, Save } from './protocol.ts';
@@ -75,15 +76,16 @@ function readReceipt(r: ByteReader): Receipt {
   };
 }
 
-/** @param message the message that `w` belongs to, or null for a save, which has no receipts */
-function writeEntry(w: ByteWriter, entry: Entry, message: MessageWriter | null): void {
-  const receipts = message !== null && entry.kind === 'records' ? entry.receipts : undefined;
+/** @param isSave true if the entry goes to the log's file, which has no receipts */
+function writeEntry(out: MessageWriter, entry: Entry, isSave: boolean): void {
+  const { w } = out;
+  const receipts = !isSave && entry.kind === 'records' ? entry.receipts : undefined;
   w.u8(receipts === undefined ? ENTRY_KINDS.indexOf(entry.kind) : RECORDS_WITH_RECEIPTS);
   if (entry.kind === 'floors') writeFloors(w, entry.floors);
   else if (entry.kind === 'configuration') writeConfiguration(w, entry.configuration);
   else {
     w.varint(entry.bytes.length);
-    if (message !== null && entry.bytes.length > PART_BYTES) message.refer(entry.bytes);
+    if (entry.bytes.length > (isSave ? LOG_PART_BYTES : PART_BYTES)) out.refer(entry.bytes);
     else w.bytes(entry.bytes);
     if (receipts !== undefined) writeList(w, receipts, (receipt) => writeReceipt(w, receipt));
   }
@@ -112,7 +114,7 @@ export function writeMessage(out: MessageWriter, { configuration, disk, body }: 
   writeNumbers(w, ...numbersOf(body));
   if (decided !== undefined) w.u53(decided);
   const entries = entriesOf(body);
-  if (entries !== null) writeList(w, entries, (entry) => writeEntry(w, entry, out));
+  if (entries !== null) writeList(w, entries, (entry) => writeEntry(out, entry, false));
 }
 
 export function entriesOf(body: Body): readonly Entry[] | null {
@@ -233,11 +235,12 @@ export function readHang(r: ByteReader): Hang {
   return { part, isRecent: r.u8() === 1 };
 }
 
-export function writeSave(w: ByteWriter, { head, start, entries }: Save): void {
+export function writeSave(out: MessageWriter, { head, start, entries }: Save): void {
+  const { w } = out;
   writeConfiguration(w, head.configuration);
   writeNumbers(w, head.disk, head.promised, head.ballot, head.first, start);
   w.u8((head.isWhole ? 1 : 0) | (head.keeps ? 2 : 0));
-  writeList(w, entries, (entry) => writeEntry(w, entry, null));
+  writeList(w, entries, (entry) => writeEntry(out, entry, true));
 }
 
 export function readSave(r: ByteReader): Save {

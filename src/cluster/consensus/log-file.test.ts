@@ -3,7 +3,7 @@
  * Tests that a group's log is read back from disk as it was last saved, and that obsolete records (steps) are deleted.
  */
 import assert from 'node:assert/strict';
-import type { LogStep } from '../../ports/engine.ts';
+import { LOG_PART_BYTES, type LogStep } from '../../ports/engine.ts';
 import { scaledTest, seeds, test } from '../../sim/effort.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { MemoryEngine } from '../../store/engine/memory-engine.ts';
@@ -57,6 +57,16 @@ scaledTest('random saves, failures and restarts of two groups give what a list i
       assert.deepEqual((await open(engine, group)).found, logs[group] ?? null, `seed ${seed}, save ${i}`);
     }
   }
+});
+
+test('a save gives the engine its long entries without copying them', async (t) => {
+  const engine = new MemoryEngine();
+  const { mock } = t.mock.method(engine, 'appendLog');
+  const bytes = Buffer.alloc(LOG_PART_BYTES + 1, 'long');
+  const entries: Entry[] = [entryOf('a'), { kind: 'records', bytes }, entryOf('b'), { kind: 'records', bytes }];
+  await (await open(engine)).save('c', { head: newHead(1), start: 1, entries });
+  assert.equal(mock.calls[0].arguments[0].before!.filter((piece) => piece === bytes).length, 2);
+  assert.deepEqual((await open(engine)).found!.entries, entries);
 });
 
 test('only steps with entries of the log stay, also across a restart', async () => {

@@ -4,9 +4,10 @@
  * in order rebuilds the log. An old step is deleted once the log contains none of its entries.
  */
 import { assert } from '../../base/assert.ts';
-import { ByteReader, ByteWriter } from '../../base/bytes.ts';
-import type { Engine, LogStep } from '../../ports/engine.ts';
+import { ByteReader } from '../../base/bytes.ts';
+import { type Engine, LOG_PART_BYTES, type LogStep } from '../../ports/engine.ts';
 import type { Store } from '../../store/store.ts';
+import { MessageWriter } from '../bus/fragments.ts';
 import { readAttachments, readSave, readSaveCounts, writeAttachments, writeSave, writeSaveCounts } from './encoding.ts';
 import { bytesOf, type Entry, type Head, type Save } from './protocol.ts';
 import type { SaveCount } from './save-counts.ts';
@@ -60,14 +61,16 @@ export class LogFile {
    * after a failure.
    */
   async save(clusterId: string, save: Save, counts: readonly SaveCount[] = []): Promise<void> {
-    const w = new ByteWriter(512 + bytesOf(save.entries) + 8 * save.entries.length);
+    const out = new MessageWriter(512 + Math.min(bytesOf(save.entries), LOG_PART_BYTES) + 8 * save.entries.length);
+    const { w } = out;
     w.str(clusterId);
-    writeSave(w, save);
+    writeSave(out, save);
     writeSaveCounts(w, counts);
     writeAttachments(w, save.entries);
     const seq = this.lastSeq + 1;
     const keepFrom = this.neededBeside(save)[0]?.seq ?? seq;
-    await this.engine.appendLog({ group: this.group, seq, bytes: w.buf.subarray(0, w.pos) }, keepFrom);
+    const pieces = out.pieces();
+    await this.engine.appendLog({ group: this.group, seq, bytes: pieces.pop()!, before: pieces }, keepFrom);
     this.note(seq, save);
   }
 

@@ -1,9 +1,9 @@
 // @isolation simulated @quick
 /** Tests how save counts tell a rolled-back disk from a crash, and how a log stores the counts of the other voters. */
 import assert from 'node:assert/strict';
-import { ByteWriter } from '../../base/bytes.ts';
 import { test } from '../../sim/effort.ts';
 import { MemoryEngine } from '../../store/engine/memory-engine.ts';
+import { MessageWriter } from '../bus/fragments.ts';
 import { writeSave } from './encoding.ts';
 import { LogFile } from './log-file.ts';
 import { type Configuration, newHead } from './protocol.ts';
@@ -55,9 +55,10 @@ test('the count of a log goes on from a step of 0.5.0, and its steps store the c
   const engine = new MemoryEngine();
   const open = async () => new LogFile(engine, 'a', await engine.readLogs());
   const save = { head: newHead(WITNESS), start: 1, entries: [] };
-  const w = new ByteWriter(64);
+  const out = new MessageWriter(64);
+  const { w } = out;
   w.str('cluster');
-  writeSave(w, save);
+  writeSave(out, save);
   await engine.appendLog({ group: 'a', seq: 7, bytes: w.buf.subarray(0, w.pos) }, 7);
   const old = await open();
   assert.deepEqual([old.saves, old.foundCounts], [7, []]);

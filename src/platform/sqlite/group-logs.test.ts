@@ -8,12 +8,13 @@ import * as fs from 'node:fs';
 import * as os from 'node:os';
 import * as path from 'node:path';
 import { after } from 'node:test';
-import type { LogStep } from '../../ports/engine.ts';
-import { scaled, scaledTest, test } from '../../sim/effort.ts';
+import { isDeepStrictEqual } from 'node:util';
+import { LOG_PART_BYTES, type LogStep } from '../../ports/engine.ts';
+import { cases, scaled, scaledTest, test } from '../../sim/effort.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { SqliteEngine } from './engine.ts';
-import { DATA, DataFiles, GROUPS, JOURNAL } from './files.ts';
+import { DATA, DataFiles, GROUPS, Handle, JOURNAL } from './files.ts';
 import { GroupLogsFile } from './group-logs.ts';
 
 const WAL = `${GROUPS}-wal`;
@@ -83,6 +84,50 @@ test('a step takes earlier ones of its group away, and replaces one with its num
     await file.append(again, 2);
   });
   assert.deepEqual(await read(directory), [stepOf(2), again, stepOf(1, 'b')]);
+});
+
+/** A step of this many parts, whose text differs with `mark`. */
+const longStep = (seq: number, parts: number, mark = '') => ({
+  ...stepOf(seq),
+  bytes: Buffer.alloc(parts * LOG_PART_BYTES - 9, `long ${seq}${mark} `),
+});
+
+test('no statement writes more than a part of a long step, and its parts leave with it', async (t) => {
+  const directory = freshDirectory();
+  const long = longStep(2, 3);
+  const before = [long.bytes.subarray(0, 10), long.bytes.subarray(10, -10)];
+  const { mock } = t.mock.method(Handle.prototype, 'all');
+  const crashed = await withFile(directory, async (file) => {
+    await file.append(stepOf(1), 1);
+    await file.append({ ...long, before, bytes: long.bytes.subarray(-10) }, 1);
+    await file.append(longStep(3, 2), 1);
+    return copyOf(directory);
+  });
+  const blobs = mock.calls.flatMap((call) => call.arguments.filter((x) => Buffer.isBuffer(x)));
+  assert.equal(Math.max(...blobs.map(({ length }) => length)), LOG_PART_BYTES);
+  for (const from of [directory, crashed])
+    assert.ok(isDeepStrictEqual(await read(from), [stepOf(1), long, longStep(3, 2)]));
+  await expectSetAside(change(directory, GROUPS, (bytes) => flip(bytes.indexOf('long 2 long 2'))(bytes)));
+  await withFile(directory, async (file) => {
+    await file.append(stepOf(4), 3);
+    assert.deepEqual(await file['handle'].all('SELECT seq, n FROM parts'), [{ seq: 3, n: 0 }]);
+  });
+});
+
+scaledTest('a long step that is interrupted at any statement leaves the log as it was', async (t) => {
+  for (const failsAt of cases([4], [1, 2, 3]))
+    for (const next of [stepOf(2), longStep(2, 2, '!')]) {
+      const directory = freshDirectory();
+      await withFile(directory, async (file) => {
+        await file.append(stepOf(1), 1);
+        const { mock } = t.mock.method(file['handle'], 'run');
+        mock.mockImplementationOnce(() => Promise.reject(new Error('cut')), failsAt);
+        await assert.rejects(file.append(longStep(2, 4), 2), /cut/);
+      });
+      assert.deepEqual(await read(directory), [stepOf(1)]);
+      await withFile(directory, (file) => file.append(next, 1));
+      assert.ok(isDeepStrictEqual(await read(directory), [stepOf(1), next]));
+    }
 });
 
 test('the file is only created for a step, and no backup has it', async () => {

@@ -159,5 +159,6 @@ export class MemoryEngine implements Engine {
  * Returns the steps after an `Engine.appendLog`: with `step` added, and without its group's steps before `keepFrom`.
  */
 export function withLogStep(steps: readonly LogStep[], step: LogStep, keepFrom: number): LogStep[] {
-  return [...steps.filter(({ group, seq }) => group !== step.group || seq >= keepFrom), step];
+  const whole = { group: step.group, seq: step.seq, bytes: Buffer.concat([...(step.before ?? []), step.bytes]) };
+  return [...steps.filter(({ group, seq }) => group !== step.group || seq >= keepFrom), whole];
 }
