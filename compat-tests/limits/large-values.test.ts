@@ -73,3 +73,30 @@ longTest(
     t.diagnostic(box.assertRoomLeft(0));
   },
 );
+
+for (const [where, prefix, isMissed] of [
+  ['in a group', 'g:', false],
+  ['while a replica is down', '', true],
+] as const)
+  longTest(
+    `three nodes with full caches copy a list near the copy limit three times, ${where}`,
+    { skip: needs('Linux', process.platform === 'linux') },
+    async (t) => {
+      const box = new Box(t);
+      const cluster = await box.cluster(3, isMissed ? {} : { 'linearizable-keys': `g ${prefix}` });
+      const [first, , last] = cluster.nodes;
+      await cluster.settled();
+      const redis = await first.connect();
+      for (const key of keysOf('other', 130)) await redis.set(key, VALUE.subarray(0, MB));
+      const items = Array(100).fill(VALUE.subarray(0, 10_000));
+      for (let i = 0; i < 41; i++) await redis.rpush(`${prefix}list`, ...items);
+      if (isMissed) await last.terminate();
+      await cluster.settled();
+      const targets = keysOf(`${prefix}copy`, 3);
+      for (const to of targets) assert.equal(await redis.copy(`${prefix}list`, to), 1);
+      if (isMissed) await last.restart();
+      await cluster.settled(180_000);
+      for (const to of targets) assert.equal(await last.call('LLEN', to), 4100);
+      t.diagnostic(box.assertRoomLeft(0));
+    },
+  );

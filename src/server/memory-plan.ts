@@ -76,8 +76,10 @@ export interface MemoryPlan {
   table: number;
   /** The limit for each of these, in bytes: a link's queue, a replica's unacknowledged writes, and cached replies. */
   queue: number;
-  /** The size above which memory is reserved for the copies of a value, in bytes. */
+  /** The size above which a value is huge, in bytes. */
   huge: number;
+  /** True if a `maxmemory-policy` deletes keys to make room. */
+  evicts: boolean;
   isTight: boolean;
 }
 
@@ -120,7 +122,8 @@ export function planMemory(config: Config, host: Sizes): MemoryPlan {
     connections: 2 * table,
     table,
     queue: total * QUEUE_SHARE,
-    huge: evicts ? Number.POSITIVE_INFINITY : total * HUGE_SHARE,
+    huge: total * HUGE_SHARE,
+    evicts,
     isTight: Math.min(keys, room) < TIGHT_BELOW_BYTES,
   };
 }

@@ -180,6 +180,8 @@ export class StateTransfer {
   private readonly abandonedFrames = new Map<number, Peer>();
   /** For each peer, the promise of the last received frame that is being applied in slices or is queued behind one. */
   private readonly reading = new Map<Peer, Promise<void>>();
+  /** The promise of the last huge frame from any peer. Such frames are applied one at a time, to save memory. */
+  private lastHuge: Promise<void> | null = null;
   private lastId = 0;
   private readonly deps: StateTransferDeps;
   private readonly store: Store;
@@ -482,9 +484,13 @@ export class StateTransfer {
     const before = this.reading.get(peer);
     const isSliced = end - start > PART_BYTES || (buf[start + ID_BYTES] & IN_BACKGROUND) !== 0;
     if (before === undefined && !isSliced) return this.applyFrame(peer, buf, start, end);
-    const turn = before?.catch(() => {}) ?? Promise.resolve();
-    const room = isSliced ? turn.then(() => this.store.whenNotOverloaded(OVERLOAD_MS)) : turn;
-    const all = room.then(() => this.applyFrame(peer, buf, start, end));
+    const isHuge = end - start > this.keys.accounts.hugeBytes;
+    const turn = Promise.allSettled([before, isHuge && this.lastHuge]);
+    // The reservation makes other keys leave the memory before a huge frame is decoded.
+    const makeRoom = () =>
+      this.keys.accounts.whileReserving(end - start, () => this.store.whenNotOverloaded(OVERLOAD_MS));
+    const all = (isSliced ? turn.then(makeRoom) : turn).then(() => this.applyFrame(peer, buf, start, end));
+    if (isHuge) this.lastHuge = all;
     this.reading.set(peer, all);
     try {
       await all;

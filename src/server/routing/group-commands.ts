@@ -81,7 +81,6 @@ export class GroupCommands {
       const isCold = places.some(({ db, key, slot }) => !keys.isResident(db, key, slot));
       let wait = isCold ? this.load(group, places) : null;
       if (group.isFull) wait ??= group.until(() => !group.isFull || !group.isServing);
-      if (command.write) wait ??= store.whenRoomFor(argv.span);
       if (wait !== null) {
         this.retryAfter(client, argv, wait);
         return false;

@@ -374,25 +374,24 @@ export class Router {
   }
 
   /**
-   * Suspends a write and returns true if a healthy replica has too many unacknowledged writes, if this tick has written
-   * too much, or if unsaved writes have filled the memory. A rerun does not wait, because other commands wait for it.
-   * Neither does a command with leases (`multi-key-leases`).
+   * Suspends a write and returns true if a healthy replica has too many unacknowledged writes, or if this tick has
+   * written too much. A rerun does not wait, because other commands wait for it. Neither does a command with leases
+   * (`multi-key-leases`).
    */
   private waitForBacklog(client: Client, argv: Argv): boolean {
-    const room = this.whenThereIsRoom(argv);
+    const room = this.whenThereIsRoom();
     if (room === null || isRerun(client) || this.multiKeyLeases.hasKeys(client)) return false;
     room.then(this.suspend(client, argv));
     return true;
   }
 
-  private whenThereIsRoom(argv: Argv): Promise<void> | null {
+  private whenThereIsRoom(): Promise<void> | null {
     const { replicator } = this.cluster;
-    const { store } = this.runner;
     if (TICK_BYTES.isExceededBy(replicator.frameBytes)) {
       const { timers } = this.runner;
       return new Promise((done) => timers.endOfTick(done));
     }
-    return store.whenRoomFor(argv.span) ?? (replicator.isBacklogged ? replicator.whenAcknowledged() : null);
+    return replicator.isBacklogged ? replicator.whenAcknowledged() : null;
   }
 
   /** Decides whether the write is conditional, which means that replicas may reject it. If so, starts its undo log. */

@@ -36,7 +36,11 @@ for (const [kind, write, read, ...field] of [
       assert.equal(await ask('FLUSHALL'), 'OK');
       assert.equal(accounts.reservedBytes, 0);
       assert.equal(await ask('CONFIG', 'SET', 'maxmemory', '1gb', 'maxmemory-policy', 'allkeys-lru'), 'OK');
-      assert.equal(accounts.hugeBytes, Number.POSITIVE_INFINITY);
+      assert.ok(Number.isFinite(accounts.hugeBytes), 'the huge writes of a cache wait for room too');
+      accounts.hugeBytes = VALUE_BYTES / 2;
+      await ask(write, KEYS[0], ...field, textOf(KEYS[0]));
+      assert.ok(accounts.bytes > VALUE_BYTES);
+      assert.equal(accounts.reservedBytes, 0);
     };
     await cluster.time.until(scene(), 600_000);
     assert.deepEqual(cluster.problems, []);
@@ -89,7 +93,7 @@ for (const nodes of [1, 3])
     });
   });
 
-test('a replica reserves memory while it prepares a huge copy of small items, and then releases it', () => {
+test('every node reserves memory while it prepares a huge copy of small items, and then releases it', () => {
   const s = new GroupScene(3, { settings: [] });
   return s.play(async () => {
     const items = Array.from({ length: 20_000 }, (_, i) => String(i).padEnd(VALUE_BYTES / 20_000));
@@ -106,7 +110,37 @@ test('a replica reserves memory while it prepares a huge copy of small items, an
     }
     assert.equal(await s.call(s.machines[0], 'COPY', '{tag}list', '{tag}copy'), 1);
     await s.time.sleep(1000);
-    assert.equal(reserving.size, 2);
+    assert.equal(reserving.size, 3);
     for (const { keys } of stores) assert.equal(keys.accounts.reservedBytes, 0);
+  });
+});
+
+test('a replica that has missed huge copies applies one at a time, whichever nodes send them', (t) => {
+  const s = new GroupScene(3, { settings: [] });
+  return s.play(async () => {
+    const [first, , late] = s.machines;
+    const items = Array.from({ length: 20_000 }, (_, i) => String(i).padEnd(VALUE_BYTES / 20_000));
+    await s.call(first, 'RPUSH', 'list', ...items);
+    await s.time.sleep(1000);
+    const { store, routing } = late.server!;
+    store.keys.accounts.hugeBytes = VALUE_BYTES / 2;
+    store.slicer['pause'] = () => s.time.sleep(20);
+    const transfer = routing!.cluster.stateTransfer;
+    const applyFrame = transfer['applyFrame'].bind(transfer);
+    const huge = { senders: new Set(), running: 0, most: 0 };
+    t.mock.method(transfer, 'applyFrame' as never, async (...frame: Parameters<typeof applyFrame>) => {
+      const [peer, , start, end] = frame;
+      if (end - start < VALUE_BYTES) return applyFrame(...frame);
+      huge.senders.add(peer);
+      huge.most = Math.max(huge.most, ++huge.running);
+      await applyFrame(...frame).finally(() => huge.running--);
+    });
+    s.isolate(late);
+    await s.time.sleep(5000);
+    for (const key of KEYS.slice(0, 4)) assert.equal(await s.call(first, 'COPY', 'list', key), 1);
+    await s.heal();
+    await s.time.sleep(20_000);
+    assert.deepEqual([huge.senders.size, huge.most], [2, 1]);
+    assert.equal(await s.call(late, 'DEBUG', 'DIGEST'), await s.call(first, 'DEBUG', 'DIGEST'));
   });
 });

@@ -43,6 +43,8 @@ export class KeyAccounts {
   readonly expiringHashes: (number | undefined)[] = [];
   /** A value above this many bytes is *huge*. The value of a collection is its average item. */
   hugeBytes = Number.POSITIVE_INFINITY;
+  /** False in a cache that evicts keys, because it could make room for a reservation only by deleting keys. */
+  reserves = true;
   /** The memory that is reserved for copies of huge values, in bytes. */
   reservedBytes = 0;
   private readonly reservations = new Map<StoredKey, number>();
@@ -69,7 +71,7 @@ export class KeyAccounts {
     }
     this.unreserve(o);
     o.cost = cost;
-    if (cost <= this.hugeBytes) return;
+    if (cost <= this.hugeBytes || !this.reserves) return;
     const { state, value, bytes } = o;
     // A string's edits and siblings are no copies of its value. One of a collection's entries is its head.
     const entryBytes = state === null ? 0 : Math.floor(state.bytes / Math.max(1, state.count - 1));
@@ -79,9 +81,10 @@ export class KeyAccounts {
     this.reservedBytes += RESERVED_COPIES * valueBytes;
   }
 
-  /** Reserves memory for the copies of a huge write, while `work` prepares that write. */
-  whileReserving(writeBytes: number, work: () => Promise<void>): Promise<void> {
-    const bytes = writeBytes > this.hugeBytes ? RESERVED_COPIES * writeBytes : 0;
+  /** Reserves at most `most` bytes for the copies of a huge write, while `work` prepares that write. */
+  whileReserving(writeBytes: number, work: () => Promise<void>, most = Number.POSITIVE_INFINITY): Promise<void> {
+    const isHuge = this.reserves && writeBytes > this.hugeBytes;
+    const bytes = isHuge ? Math.max(0, Math.floor(Math.min(RESERVED_COPIES * writeBytes, most))) : 0;
     this.reservedBytes += bytes;
     return work().finally(() => (this.reservedBytes -= bytes));
   }

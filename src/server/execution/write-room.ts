@@ -1,0 +1,88 @@
+/**
+ * Makes every write that is about to run on this node wait until the store has room for it. Pausing the clients' input
+ * is not enough: other nodes forward writes, and many writes may continue together once their key is loaded.
+ *
+ * Most writes need about as much memory as their arguments (`Store.whenRoomFor`). A command that stores a copy or a
+ * result, such as COPY or SUNIONSTORE, is short but may write much, and so may a resumed script or transaction. Such
+ * commands *take turns* while the store is overloaded, and always if their keys are huge. In its turn a command has
+ * memory reserved, for which other keys leave. It gets only one turn, however often it then has to run again.
+ *
+ * A waiting command holds no key in memory and no lease.
+ */
+import { EVICT_OVERSHOOT } from '../../base/limits.ts';
+import type { Command } from '../../commands/core/table.ts';
+import type { Argv } from '../../resp/argv.ts';
+import type { Client } from '../../session/client.ts';
+import type { KeyPlace } from '../../store/keyspace/database.ts';
+import { isRerun } from './internal-client.ts';
+import type { Runner } from './runner.ts';
+
+/** The longest that a command waits for an overloaded store in its turn, and that it then keeps its turn, in ms. */
+const TURN_MS = 20_000;
+/** The longest that a command waits for other keys to leave the memory, in ms. */
+const UNLOAD_MS = 200;
+const POLL_MS = 5;
+
+export class WriteRoom {
+  /** Resolves when the last command that has asked for a turn has had it. */
+  private lastTurn = Promise.resolve();
+  /** For each client, the value of `Client.commands` that identifies its last command to ask for a turn. */
+  private readonly asked = new WeakMap<Client, number>();
+  private readonly runner: Runner;
+
+  constructor(runner: Runner) {
+    this.runner = runner;
+  }
+
+  /** Suspends the command and returns true if it must wait. A command that others wait for never does. */
+  holdsCommand(client: Client, command: Command, argv: Argv): boolean {
+    const { store, server, keys } = this.runner;
+    if (!command.keyed || isRerun(client) || client.progress?.keepsKeys || server.scripts.busy !== null) return false;
+    const mayCopy = command.storesCopy || (command.usesAnyKey && client.suspension.since > 0);
+    const room = store.whenRoomFor(argv.span);
+    if (room !== null) this.retryAfter(client, room);
+    else if (!mayCopy || !this.asksForTurn(client, command, argv)) return false;
+    keys.undoLog.endCommand();
+    this.runner.suspend(client, argv);
+    return true;
+  }
+
+  private retryAfter(client: Client, room: Promise<void>): void {
+    room.then(() => this.runner.retry(client));
+  }
+
+  /** Queues the command and returns true if it needs a turn. */
+  private asksForTurn(client: Client, command: Command, argv: Argv): boolean {
+    if (this.asked.get(client) === client.commands) return false;
+    const { store, table, keys } = this.runner;
+    const positions = (command.storesCopy && table.keyPositions(command.spec, argv)) || [];
+    const places = positions.map((i) => store.placeOf(this.runner.dbOf(argv, i), argv.str(i)));
+    if (store.keyCache.bytesOf(places) <= keys.accounts.hugeBytes && !store.isOverloaded()) return false;
+    this.asked.set(client, client.commands);
+    this.lastTurn = this.lastTurn.then(() => this.runInTurn(client, places));
+    return true;
+  }
+
+  private async runInTurn(client: Client, places: readonly KeyPlace[]): Promise<void> {
+    const { store } = this.runner;
+    const { keyCache } = store;
+    const { accounts } = store.keys;
+    const { commands } = client;
+    await store.whenNotOverloaded(TURN_MS);
+    const bytes = keyCache.bytesOf(places);
+    const isShort = () => accounts.bytes + accounts.reservedBytes > keyCache.limit * EVICT_OVERSHOOT;
+    const isUnfinished = () => client.commands === commands && client.suspension.isWaiting && !client.isClosed;
+    const run = async () => {
+      if (bytes > accounts.hugeBytes) await this.pollWhile(isShort, UNLOAD_MS);
+      this.runner.retry(client);
+      await this.pollWhile(isUnfinished, TURN_MS);
+    };
+    // The command's keys must fit beside the reservation, or all clients would have to wait for the command.
+    await keyCache.withPinned(places, () => accounts.whileReserving(bytes, run, keyCache.objectLimit - bytes));
+  }
+
+  private async pollWhile(isSo: () => boolean, ms: number): Promise<void> {
+    for (let waited = 0; waited < ms && isSo(); waited += POLL_MS)
+      await new Promise<void>((resolve) => this.runner.timers.after(POLL_MS, resolve));
+  }
+}
