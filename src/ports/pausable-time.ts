@@ -1,37 +1,26 @@
 /**
  * The clock and timers of one simulated or embedded (`embed`) process, which can be paused and killed although it
- * shares a real process with others. Its wall clock can be skewed. Its timers are held back while it is paused, and
- * never fire after it has been killed.
+ * shares a real process with others. Its timers are held back while it is paused, and never fire after it has been
+ * killed.
  */
 import type { Clock, Timer, Timers } from './clock.ts';
 
 export class PausableTime implements Clock, Timers {
-  /** The offset of this process's wall clock from the true time, in ms. */
-  skewMs: number;
   private readonly base: Clock & Timers;
-  private readonly startMs: number;
-  private readonly onThrow: (error: unknown) => void;
   private held: (() => void)[] = [];
   private stopped = false;
   private dead = false;
 
-  /**
-   * @param startMs the offset of the monotonic clock from that of `base`, because real processes share no origin
-   * @param onThrow receives the exceptions of timer callbacks, which would end a real process
-   */
-  constructor(base: Clock & Timers, startMs = 0, skewMs = 0, onThrow: (error: unknown) => void = rethrow) {
+  constructor(base: Clock & Timers) {
     this.base = base;
-    this.startMs = startMs;
-    this.skewMs = skewMs;
-    this.onThrow = onThrow;
   }
 
   now(): number {
-    return this.base.now() + Math.round(this.skewMs);
+    return this.base.now();
   }
 
   monotonic(): number {
-    return this.base.monotonic() + this.startMs;
+    return this.base.monotonic();
   }
 
   get isPaused(): boolean {
@@ -58,14 +47,9 @@ export class PausableTime implements Clock, Timers {
     this.base.endOfTick(fire);
   }
 
-  /** Calls `run` unless the process is dead, and passes any exception to `onThrow`. */
+  /** Calls `run` unless the process is dead. */
   guard(run: () => void): void {
-    if (this.dead) return;
-    try {
-      run();
-    } catch (error) {
-      this.onThrow(error);
-    }
+    if (!this.dead) run();
   }
 
   /** Pauses the process like SIGSTOP: no callbacks run, but the clocks continue. */
@@ -110,8 +94,4 @@ export class PausableTime implements Clock, Timers {
       },
     };
   }
-}
-
-function rethrow(error: unknown): void {
-  throw error;
 }

@@ -6,13 +6,24 @@ import type { Clock, Timer, Timers } from '../../ports/clock.ts';
 import { PausableTime } from '../../ports/pausable-time.ts';
 
 export class ProcessTime extends PausableTime {
+  /** The offset of this process's wall clock from the true time, in ms. */
+  skewMs: number;
   private readonly world: Clock;
+  private readonly startMs: number;
+  private readonly onThrow: (error: unknown) => void;
   /** When the present computation ends, on the world's monotonic clock. */
   private busyUntilMs = 0;
 
+  /**
+   * @param startMs the offset of the monotonic clock from that of `world`, because real processes share no origin
+   * @param onThrow receives the exceptions of timer callbacks, which would end a real process
+   */
   constructor(world: Clock & Timers, startMs: number, skewMs: number, onThrow: (error: unknown) => void) {
-    super(world, startMs, skewMs, onThrow);
+    super(world);
     this.world = world;
+    this.startMs = startMs;
+    this.skewMs = skewMs;
+    this.onThrow = onThrow;
   }
 
   /** How far the process is ahead of the world, in ms. */
@@ -25,14 +36,22 @@ export class ProcessTime extends PausableTime {
   }
 
   override now(): number {
-    return super.now() + Math.floor(this.aheadMs);
+    return super.now() + Math.round(this.skewMs) + Math.floor(this.aheadMs);
   }
 
   override monotonic(): number {
-    return super.monotonic() + this.aheadMs;
+    return super.monotonic() + this.startMs + this.aheadMs;
   }
 
   override after(ms: number, run: () => void): Timer {
     return super.after(ms + this.aheadMs, run);
+  }
+
+  override guard(run: () => void): void {
+    try {
+      super.guard(run);
+    } catch (error) {
+      this.onThrow(error);
+    }
   }
 }

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { PausableTime } from '../../ports/pausable-time.ts';
+import { ProcessTime } from './process-time.ts';
 import { SeededRandom } from './random.ts';
 import { VirtualTime } from './time.ts';
 
@@ -80,7 +81,7 @@ test('what a step throws stops time, and time can go on', async () => {
 
 test('a paused process does nothing; when it goes on, what is overdue runs at once and in order', async () => {
   const base = new VirtualTime();
-  const time = new PausableTime(base, 1000);
+  const time = new ProcessTime(base, 1000, 0, assert.ifError);
   const log: string[] = [];
   time.after(30, () => log.push(`b ${base.monotonic()}`));
   time.after(20, () => log.push(`a ${base.monotonic()}`));
@@ -117,7 +118,7 @@ test('the dead do nothing, whatever they had planned', async () => {
 test('a process has a wall clock of its own, and its errors are its own', async () => {
   const base = new VirtualTime();
   const errors: unknown[] = [];
-  const time = new PausableTime(base, 0, -500, (error) => errors.push(error));
+  const time = new ProcessTime(base, 0, -500, (error) => errors.push(error));
   assert.equal(base.now() - time.now(), 500);
   time.skewMs = 90_000;
   assert.equal(time.now() - base.now(), 90_000);
