@@ -7,6 +7,7 @@ import { HASH } from '../crdt/core/kinds.ts';
 import { Argv } from '../resp/argv.ts';
 import { slotOf } from '../ring/slots.ts';
 import { cases, longTest, scaled, scaledTest, test } from '../sim/effort.ts';
+import { copyAfterCrash } from '../sim/world/crashed-engine.ts';
 import { startStore } from '../sim/world/lone-store.ts';
 import { QuietLog } from '../sim/world/quiet-log.ts';
 import { SeededRandom } from '../sim/world/random.ts';
@@ -198,7 +199,7 @@ longTest('after a crash, what has fallen due meanwhile goes at once', async () =
   for (let i = 0; i < 5000; i++) node.set(`key:${i}`, 50_000);
   await time.advance(1000);
   node.store.expiry.stop();
-  node.engine = node.engine.copyAfterCrash(new MemoryEngine());
+  node.engine = copyAfterCrash(node.engine, new MemoryEngine());
   await time.advance(100_000);
   await node.start();
   await time.advance(SOON_MS);
@@ -224,7 +225,7 @@ longTest('keys that have fallen due and come again are as simple after a crash a
   await time.advance(100);
   assert.equal(node.store.keys.packed.size, 1000);
   node.store.expiry.stop();
-  node.engine = node.engine.copyAfterCrash(new MemoryEngine());
+  node.engine = copyAfterCrash(node.engine, new MemoryEngine());
   await node.start();
   await time.until(node.store.keys.catchUpAll(), 10_000);
   assert.deepEqual([node.db.keys, node.db.expires], [1000, 1000]);

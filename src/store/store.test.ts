@@ -23,6 +23,7 @@ import { slotOfPosition } from '../ring/position.ts';
 import { slotOf } from '../ring/slots.ts';
 import { fingerprint } from '../sim/checkers/fingerprint.ts';
 import { longTest, scaled, scaledTest, test } from '../sim/effort.ts';
+import { copyAfterCrash } from '../sim/world/crashed-engine.ts';
 import { startStore } from '../sim/world/lone-store.ts';
 import { QuietLog } from '../sim/world/quiet-log.ts';
 import { SeededRandom } from '../sim/world/random.ts';
@@ -314,7 +315,7 @@ async function load(store: Store, time: VirtualTime): Promise<void> {
 }
 
 /** What a killed process leaves. */
-const cloneEngine = (engine: MemoryEngine) => engine.copyAfterCrash(new MemoryEngine());
+const cloneEngine = (engine: MemoryEngine) => copyAfterCrash(engine, new MemoryEngine());
 
 scaledTest('keys that leave memory come back as they were', async () => {
   await fc.assert(

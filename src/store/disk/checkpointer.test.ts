@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { RowBatch } from '../../ports/engine.ts';
 import { slotOf } from '../../ring/slots.ts';
+import { copyAfterCrash } from '../../sim/world/crashed-engine.ts';
 import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
@@ -118,7 +119,7 @@ for (const command of ['SWAPDB', 'FLUSHDB'])
       };
       await time.during(checkpointer.drain());
       if (isJournaled) await time.during(journal.flush());
-      const next = await start(engine.copyAfterCrash(new MemoryEngine()));
+      const next = await start(copyAfterCrash(engine, new MemoryEngine()));
       await time.during(next.keys.catchUpAll());
       assert.deepEqual(counts(next.keys), isJournaled ? counts(keys) : [0, 1, 0]);
     });

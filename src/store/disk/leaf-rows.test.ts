@@ -17,6 +17,7 @@ import type { EntryRow } from '../../ports/engine.ts';
 import { Argv } from '../../resp/argv.ts';
 import { positionOf } from '../../ring/position.ts';
 import { slotOf } from '../../ring/slots.ts';
+import { copyAfterCrash } from '../../sim/world/crashed-engine.ts';
 import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
@@ -49,7 +50,7 @@ class Node {
   /** @param harm what happens to the files meanwhile */
   async restart(harm: () => void | Promise<void> = () => {}): Promise<void> {
     await this.time.during(this.store.checkpointer.drain());
-    this.engine = this.engine.copyAfterCrash(new StoppingEngine());
+    this.engine = copyAfterCrash(this.engine, new StoppingEngine());
     await harm();
     await this.open();
   }

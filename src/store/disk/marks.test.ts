@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { JournalRow, RowBatch } from '../../ports/engine.ts';
 import { Side } from '../../sim/sides.ts';
+import { copyAfterCrash } from '../../sim/world/crashed-engine.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import { MemoryEngine } from '../engine/memory-engine.ts';
 import { MISS } from '../keyspace/command-scope.ts';
@@ -38,7 +39,7 @@ class Disk extends MemoryEngine {
 
   /** What a crash leaves, with only some of the batches. */
   async left(keeps: (seq: number) => boolean): Promise<Disk> {
-    const copy = this.copyAfterCrash(new Disk());
+    const copy = copyAfterCrash(this, new Disk());
     const batches: JournalRow[] = [];
     await copy.readJournal(async (row) => void batches.push(row));
     await MemoryEngine.prototype.dropJournal.call(copy, Number.POSITIVE_INFINITY);

@@ -15,6 +15,7 @@ import { Argv } from '../../resp/argv.ts';
 import { slotOf } from '../../ring/slots.ts';
 import { runs, scaled, scaledTest, test } from '../../sim/effort.ts';
 import { withLimits } from '../../sim/faults/limits.ts';
+import { copyAfterCrash } from '../../sim/world/crashed-engine.ts';
 import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
@@ -65,7 +66,7 @@ async function open(
 }
 
 /** What a killed process leaves. */
-const left = (engine: MemoryEngine) => engine.copyAfterCrash(new MemoryEngine());
+const left = (engine: MemoryEngine) => copyAfterCrash(engine, new MemoryEngine());
 
 /** Runs as a command would: again, when what it needs is there. */
 async function command<T>(store: Store, time: VirtualTime, run: () => T): Promise<T> {

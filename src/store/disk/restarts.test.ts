@@ -9,6 +9,7 @@ import fc from 'fast-check';
 import type { RowBatch } from '../../ports/engine.ts';
 import { longTest, scaled, scaledTest, test } from '../../sim/effort.ts';
 import { Side } from '../../sim/sides.ts';
+import { copyAfterCrash } from '../../sim/world/crashed-engine.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
@@ -118,7 +119,7 @@ class Node {
   private async restart(isRestored: boolean): Promise<void> {
     const before = this.side;
     await this.during(before.store.journal.flush());
-    this.engine = this.engine.copyAfterCrash(new LateEngine());
+    this.engine = copyAfterCrash(this.engine, new LateEngine());
     if (isRestored) await this.engine.setMeta('restored', Buffer.from('yes'));
     await this.start();
     assert.deepEqual(await this.shown(this.side), await this.shown(before));

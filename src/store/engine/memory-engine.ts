@@ -31,15 +31,6 @@ export class MemoryEngine implements Engine {
 
   async close(): Promise<void> {}
 
-  /** Copies the data that would survive a crash into another engine, and returns that engine. */
-  copyAfterCrash<T extends MemoryEngine>(other: T): T {
-    other.journal = [...this.journal];
-    other.rows = this.rows.clone();
-    other.hints = new Map(this.hints);
-    other.logs = this.logs;
-    return other;
-  }
-
   async getMeta(name: string): Promise<Buffer | null> {
     return this.rows.meta.get(name) ?? null;
   }

@@ -16,6 +16,7 @@ import { slotOfPosition } from '../../ring/position.ts';
 import { slotOf } from '../../ring/slots.ts';
 import { fingerprint } from '../../sim/checkers/fingerprint.ts';
 import { longTest, scaled, scaledTest, test } from '../../sim/effort.ts';
+import { copyAfterCrash } from '../../sim/world/crashed-engine.ts';
 import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
@@ -613,7 +614,7 @@ for (const sole of [true, false]) {
         const driver = new Driver(await open(engine, time, sole), engine, time);
         await driver.run(list);
         await time.advance(30);
-        const copy = engine.copyAfterCrash(new StoppingEngine());
+        const copy = copyAfterCrash(engine, new StoppingEngine());
         const back = new Driver(await open(copy, time, sole), copy, time);
         assert.deepEqual(await back.visible(), driver.expected());
         await back.checkSettled();

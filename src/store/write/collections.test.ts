@@ -12,6 +12,7 @@ import { HASH, LIST } from '../../crdt/core/kinds.ts';
 import { Argv } from '../../resp/argv.ts';
 import { slotOf } from '../../ring/slots.ts';
 import { scaled, scaledTest } from '../../sim/effort.ts';
+import { copyAfterCrash } from '../../sim/world/crashed-engine.ts';
 import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
@@ -253,7 +254,7 @@ class World {
         return;
       case 'crash':
         await this.time.during(this.store.journal.flush());
-        this.engine = this.engine.copyAfterCrash(new StoppingEngine());
+        this.engine = copyAfterCrash(this.engine, new StoppingEngine());
         this.folding = null;
         await this.open();
     }

@@ -20,6 +20,7 @@ import { Argv } from '../../resp/argv.ts';
 import { slotOf } from '../../ring/slots.ts';
 import { fingerprint } from '../../sim/checkers/fingerprint.ts';
 import { longTest, scaled, scaledTest, test } from '../../sim/effort.ts';
+import { copyAfterCrash } from '../../sim/world/crashed-engine.ts';
 import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
@@ -562,7 +563,7 @@ scaledTest(
         assert.ok(erase(keys, changes));
         assert.equal(fingerprint(object()!.toState()), fingerprint(expected));
         await time.until(store.journal.flush(), 1000);
-        const next = await setUp(false, engine.copyAfterCrash(new MemoryEngine()));
+        const next = await setUp(false, copyAfterCrash(engine, new MemoryEngine()));
         await next.time.until(next.store.keyCache.load([{ db: next.db, key: 'k', slot: SLOT }]), 1000);
         assert.equal(fingerprint(next.object()!.toState()), fingerprint(expected));
       }),
@@ -577,7 +578,7 @@ test('a key whose write was erased is still there after two starts without a che
   assert.ok(erase(node.keys, [node.noted(() => node.write.set('erased'))!]));
   for (let start = 0; start < 2; start++) {
     await node.time.until(node.store.journal.flush(), 1000);
-    node = await nodeOn(node.engine.copyAfterCrash(new Disk()));
+    node = await nodeOn(copyAfterCrash(node.engine, new Disk()));
     assert.equal(node.text(), 'kept');
   }
 });
@@ -705,7 +706,7 @@ scaledTest(
           if (change !== null) open.unshift(change);
         };
         const restarted = async (lastKept: number) => {
-          const next = Object.assign(disk.copyAfterCrash(new Disk()), { lastKept });
+          const next = Object.assign(copyAfterCrash(disk, new Disk()), { lastKept });
           return { next, started: await nodeOn(next) };
         };
         fill(node, type);
@@ -800,7 +801,7 @@ test('if the journal has lost its end, nothing that was popped after an erasure 
   const lastKept = disk.appended;
   for (const n of [2, 2, 1]) writeTo(node, LIST, n);
   await node.time.until(node.store.checkpointer.drain(), 1000);
-  const started = await nodeOn(Object.assign(disk.copyAfterCrash(new Disk()), { lastKept }));
+  const started = await nodeOn(Object.assign(copyAfterCrash(disk, new Disk()), { lastKept }));
   started.keys.remoteEvents.joinState(started.db, 'k', SLOT, stateOf(node), true);
   assert.equal(fingerprint(stateOf(started)), fingerprint(stateOf(node)));
 });

@@ -11,6 +11,7 @@ import { copyOf } from '../../sim/copies.ts';
 import { cases, scaled, scaledTest, test } from '../../sim/effort.ts';
 import { Side } from '../../sim/sides.ts';
 import { oneOf } from '../../sim/twin-stores.ts';
+import { copyAfterCrash } from '../../sim/world/crashed-engine.ts';
 import { VirtualTime } from '../../sim/world/time.ts';
 import { MemoryEngine } from '../engine/memory-engine.ts';
 import { Outbox } from '../journal/outbox.ts';
@@ -150,7 +151,7 @@ class Node {
   /** Returns a store that has started from what a crash would leave of this one. */
   async restarted(): Promise<Node> {
     await this.wait(this.keys.journal.flush());
-    const engine = this.engine.copyAfterCrash(new MemoryEngine());
+    const engine = copyAfterCrash(this.engine, new MemoryEngine());
     const next = new Node(await this.wait(Side.open(1, this.side.time, this.keys.isSoleMember, engine)), engine);
     await this.wait(next.keys.catchUpAll());
     return next;
