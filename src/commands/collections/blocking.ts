@@ -12,6 +12,7 @@ import { LIST, ZSET } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { readPops } from '../core/args.ts';
 import { type Blocks, type CommandContext, type CommandSpec, FROM_TO, family } from '../core/command.ts';
+import { replyValue } from '../core/reply-values.ts';
 import { byLeaves } from './by-leaves.ts';
 import { lmove, lmpop, popFrom, rpoplpush } from './lists.ts';
 import { scoreText } from './score-text.ts';
@@ -44,9 +45,7 @@ const pop = (left: boolean) => (c: CommandContext) => {
     tellDeadline(c, list);
     const [value] = popFrom(c, list, left, 1);
     list.done(left ? 'lpop' : 'rpop');
-    out.array(2);
-    out.bulk(argv.str(i));
-    out.bulk(value);
+    replyValue(out, [argv.str(i), value]);
     return;
   }
   out.nilArray();

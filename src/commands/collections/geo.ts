@@ -132,8 +132,7 @@ function geodist(c: CommandContext): void {
   const items = c.read(1, ZSET);
   const from = positionOf(items, argv.str(2));
   const to = positionOf(items, argv.str(3));
-  if (from === null || to === null) out.nil();
-  else out.bulk(formatDistance(geoDistance(from, to) / unit));
+  replyValue(out, from && to && formatDistance(geoDistance(from, to) / unit));
 }
 
 // ---------------------------------------------------------------------- searching

@@ -78,11 +78,8 @@ function popHandler(left: boolean): Handler {
     const exists = list.size > 0;
     const values = popFrom(c, list, left, count);
     list.done(name);
-    if (!exists) {
-      if (many) out.nilArray();
-      else out.nil();
-    } else if (many) replyValue(out, values);
-    else out.bulk(values[0]);
+    if (many && !exists) out.nilArray();
+    else replyValue(out, many ? values : (values[0] ?? null));
   };
 }
 
@@ -134,9 +131,7 @@ export function lmpop(c: CommandContext, at = 1, checkTimeout?: (argv: Argv) => 
     if (checkTimeout !== undefined) tellDeadline(c, list);
     const values = popFrom(c, list, left, count);
     list.done(left ? 'lpop' : 'rpop');
-    out.array(2);
-    out.bulk(argv.str(i));
-    replyValue(out, values);
+    replyValue(out, [argv.str(i), values]);
     return;
   }
   out.nilArray();
@@ -151,9 +146,7 @@ function rankOf(items: Items, index: number): number {
 
 function lindex(c: CommandContext): void {
   const items = c.read(1, LIST);
-  const item = items?.at(rankOf(items, integer(c.argv, 2))) ?? null;
-  if (item === null) c.out.nil();
-  else c.out.bulk(item.data);
+  replyValue(c.out, items?.at(rankOf(items, integer(c.argv, 2)))?.data ?? null);
 }
 
 /** Converts an inclusive range of indexes to a half-open range of ranks. Both ranks are equal for an empty range. */

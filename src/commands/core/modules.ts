@@ -4,7 +4,7 @@
  */
 
 import type { ReplyWriter } from '../../resp/reply.ts';
-import { replyValue } from './reply-values.ts';
+import { arrayOf } from './reply-values.ts';
 
 /** Maps each module's name to the `group` of its commands in the command table. */
 export const MODULES = new Map([
@@ -17,6 +17,5 @@ export const MODULES = new Map([
 export const MODULE_VERSION = 80800;
 
 export function replyModules(out: ReplyWriter): void {
-  out.array(MODULES.size);
-  for (const name of MODULES.keys()) replyValue(out, { name, ver: MODULE_VERSION, path: '', args: [] });
+  arrayOf([...MODULES.keys()], (name) => ({ name, ver: MODULE_VERSION, path: '', args: [] }))(out);
 }

@@ -56,9 +56,7 @@ export function replyStep<Step extends ScanStep>(
   const [stride, isNested] = [c.isScripted ? LUA_ROUNDING : 1, c.whole !== c.argv];
   const reply = (out: ReplyWriter, made: Step) => {
     const list = pattern === null ? choose(made) : choose(made).filter((key) => globMatch(pattern, key));
-    out.array(2);
-    out.bulk(String(openCursors.advance(used, made.cursor, stride, isNested)));
-    replyValue(out, list);
+    replyValue(out, [String(openCursors.advance(used, made.cursor, stride, isNested)), list]);
   };
   if (step instanceof Promise) c.defer(step.then((made) => (out) => reply(out, made)));
   else reply(c.out, step);

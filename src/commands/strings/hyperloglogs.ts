@@ -20,6 +20,7 @@ import {
 import { NEEDS_OBJECT, type RecordAddress } from '../../store/memory/slab.ts';
 import { RAW, type StoredKey } from '../../store/memory/stored-key.ts';
 import { type CommandContext, family, type Handler, keyAt, RW_INSERT } from '../core/command.ts';
+import { replyValue } from '../core/reply-values.ts';
 import { checkRepeats } from '../core/size-limits.ts';
 
 const NOT_ONE = new ReplyError('WRONGTYPE Key is not a valid HyperLogLog string value.');
@@ -205,11 +206,8 @@ function pfdebug(c: CommandContext): void {
   const hll = hllOf(c, c.keys.findStringForWrite(c.db, argv.str(2), c.slot(2)));
   if (hll === null) throw new ReplyError('ERR The specified key does not exist');
   const wasDense = hll.isDense;
-  if (argv.is(1, 'GETREG')) {
-    const registers = hll.registers();
-    out.array(REGISTERS);
-    for (const value of registers) out.int(value);
-  } else if (argv.is(1, 'DECODE')) {
+  if (argv.is(1, 'GETREG')) replyValue(out, [...hll.registers()]);
+  else if (argv.is(1, 'DECODE')) {
     if (wasDense) throw new ReplyError('ERR HLL encoding is not sparse');
     const runs: string[] = [];
     hll.eachRun(({ value, length, bytes }) =>
