@@ -10,7 +10,7 @@
  * one cluster merges into another (`cluster/membership/cluster-merge.ts`).
  */
 
-import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { type ByteReader, ByteWriter, writeList } from '../../base/bytes.ts';
 import { FLUSH_UNCONFIRMED } from '../../base/errors.ts';
 import { COUNTS_PER_MS } from '../../causality/clock.ts';
 import { FLOORS } from '../../cluster/bus/messages.ts';
@@ -102,11 +102,10 @@ export class Flushes {
 
   private writeFloors(w: ByteWriter, databases: readonly Database[]): void {
     const list = databases.filter((db) => db.floor > 0);
-    w.varint(list.length);
-    for (const db of list) {
+    writeList(w, list, (db) => {
       w.u8(db.index);
       w.u53(db.floor);
-    }
+    });
     w.str(this.askedBy);
   }
 

@@ -127,7 +127,7 @@ export class Channels {
     this.sites = sites;
     this.remote = new RemoteSubscribers((kind, name) => this.localSubscribers[kind].has(name), deps.memory);
     this.announcer = cluster && new Announcer(cluster, this.order, () => this.commandTime);
-    if (cluster !== null) this.listenToMembers(cluster);
+    if (cluster !== null) this.listenTo(cluster);
     if (sites !== null) this.listenToSites(sites);
   }
 
@@ -382,23 +382,21 @@ export class Channels {
 
   // ------------------------------------------------------------------ other nodes
 
-  private listenToMembers(cluster: ClusterView): void {
-    cluster.messages.on(PUBLISHED, (peer, r) => this.onPublished(peer, r));
-    cluster.rpc.on(TELL_SUBSCRIBERS, (peer, r) => this.onCounts(peer, r));
+  private listenTo({ messages, rpc }: Pick<ClusterView, 'messages' | 'rpc'>): void {
+    messages.on(PUBLISHED, (peer, r) => this.onPublished(peer, r));
+    rpc.on(TELL_SUBSCRIBERS, (peer, r) => this.onCounts(peer, r));
   }
 
   /**
    * Exchanges messages with other sites as with members, except that nothing waits for them and their queue is bounded.
    */
   private listenToSites(sites: SiteLinks): void {
-    const { messages, rpc, linkDown } = sites.bus;
-    messages.on(PUBLISHED, (peer, r) => this.onPublished(peer, r));
-    rpc.on(TELL_SUBSCRIBERS, (peer, r) => this.onCounts(peer, r));
+    this.listenTo(sites.bus);
     sites.linked.add(({ peer }) => {
       this.sitePeers.add(peer);
       this.onPeerBack(peer);
     });
-    linkDown.add(({ peer }) => {
+    sites.bus.linkDown.add(({ peer }) => {
       this.sitePeers.delete(peer);
       this.remote.forget(peer);
     });
