@@ -181,6 +181,7 @@ function moduleRefused(): void {
 const SAVING = ['admin', 'noscript', 'no_async_loading'] as const;
 const REPLICATION = ['admin', 'noscript', 'stale', 'no_async_loading'] as const;
 const POWERS = ['admin', 'dangerous'];
+const LEAST_OF_SHARDS = ['request_policy:all_shards', 'response_policy:agg_min'];
 const UNTOLD = { tips: ['nondeterministic_output'] };
 const SETS_MASTER = { arity: 3, flags: REPLICATION, syntax: '<host port | NO ONE>', handler: replicaof } as const;
 
@@ -271,17 +272,15 @@ export const adminCommands: CommandSpec[] = [
       deprecated: { since: '5.0.0', replacedBy: '`REPLICAOF`' },
     },
   ]),
-  ...family({ group: 'generic', categories: ['connection'] }, [
+  ...family({ group: 'generic', categories: ['connection'], follows: true, tips: LEAST_OF_SHARDS }, [
     {
       name: 'wait',
       arity: 3,
       flags: [],
       since: '3.0.0',
       syntax: 'numreplicas timeout',
-      follows: true,
       summary: 'Waits until other nodes hold the writes of this connection, and tells how many do.',
       handler: wait,
-      tips: ['request_policy:all_shards', 'response_policy:agg_min'],
     },
     {
       name: 'waitaof',
@@ -289,10 +288,8 @@ export const adminCommands: CommandSpec[] = [
       flags: ['blocking'],
       since: '7.2.0',
       syntax: 'numlocal numreplicas timeout',
-      follows: true,
       summary: 'Waits until this node and others have on disk what the connection has written.',
       handler: waitaof,
-      tips: ['request_policy:all_shards', 'response_policy:agg_min'],
     },
   ]),
   container('module', 'server', '4.0.0', 'Modules. Three are built in, and no other can be loaded.', [

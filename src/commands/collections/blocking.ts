@@ -129,7 +129,6 @@ export const blockingCommands = family(commonSpec, [
   {
     name: 'blmpop',
     arity: -5,
-    flags: ['write', 'blocking'],
     keys: [{ flags: ['RW', 'access', 'delete'], begin: 2, keynum: { at: 0, first: 1, step: 1 } }],
     blocks: { type: LIST, timeoutMs: timeoutInFirstArgument, giveBack: pushBackMany },
     summary: 'Takes elements of the first list that has any; waits where none has.',
@@ -158,7 +157,6 @@ export const blockingCommands = family(commonSpec, [
   {
     name: 'bzmpop',
     arity: -5,
-    flags: ['write', 'blocking'],
     categories: ['sortedset'],
     group: 'sorted-set',
     keys: [{ flags: ['RW', 'access', 'delete'], begin: 2, keynum: { at: 0, first: 1, step: 1 } }],

@@ -238,7 +238,7 @@ const BEING_RETURNED =
 const REMOVED =
   'O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements removed by the operation.';
 
-const READS_RANGE = { arity: -4, flags: ['readonly'], keys: RO_ACCESS } as const;
+const READS_RANGE = { arity: -4, flags: ['readonly'], keys: RO_ACCESS, complexity: BEING_RETURNED } as const;
 const REMOVES_RANGE = { arity: 4, flags: ['write'], keys: RW_DELETE, complexity: REMOVED } as const;
 const COUNTS_RANGE = { arity: 4, flags: ['readonly', 'fast'], keys: RO_ACCESS, complexity: LOGARITHMIC } as const;
 
@@ -274,7 +274,6 @@ export const zsetRangeCommands = family({ group: 'sorted-set', categories: ['sor
     name: 'zrangebylex',
     summary: 'Gives the members with names in a range, where all have one score.',
     since: '2.8.9',
-    complexity: BEING_RETURNED,
     syntax: 'key min max [LIMIT offset count]',
     deprecated: { since: '6.2.0', replacedBy: '`ZRANGE` with the `BYLEX` argument' },
     handler: byLeaves(zrange({ by: nameRange, reverse: false })),
@@ -284,7 +283,6 @@ export const zsetRangeCommands = family({ group: 'sorted-set', categories: ['sor
     name: 'zrangebyscore',
     summary: 'Gives the members with scores in a range.',
     since: '1.0.5',
-    complexity: BEING_RETURNED,
     syntax: 'key min:double max:double [WITHSCORES] [LIMIT offset count]',
     history: [['2.0.0', 'Added the `WITHSCORES` modifier.']],
     deprecated: { since: '6.2.0', replacedBy: '`ZRANGE` with the `BYSCORE` argument' },
@@ -341,7 +339,6 @@ export const zsetRangeCommands = family({ group: 'sorted-set', categories: ['sor
     name: 'zrevrangebylex',
     summary: 'Gives the members with names in a range, the last name first, where all have one score.',
     since: '2.8.9',
-    complexity: BEING_RETURNED,
     syntax: 'key max min [LIMIT offset count]',
     deprecated: { since: '6.2.0', replacedBy: '`ZRANGE` with the `REV` and `BYLEX` arguments' },
     handler: byLeaves(zrange({ by: nameRange, reverse: true })),
@@ -351,7 +348,6 @@ export const zsetRangeCommands = family({ group: 'sorted-set', categories: ['sor
     name: 'zrevrangebyscore',
     summary: 'Gives the members with scores in a range, the highest first.',
     since: '2.2.0',
-    complexity: BEING_RETURNED,
     syntax: 'key max:double min:double [WITHSCORES] [LIMIT offset count]',
     history: [['2.1.6', '`min` and `max` can be exclusive.']],
     deprecated: { since: '6.2.0', replacedBy: '`ZRANGE` with the `REV` and `BYSCORE` arguments' },

@@ -333,16 +333,15 @@ function patternOption(argv: Argv): string | null {
   return null;
 }
 
+const SORTS = { arity: -2, follows: true, findsKeys: true, readsByPattern: patternOption } as const;
+
 export const sortCommands = family({ group: 'generic', categories: ['set', 'sortedset', 'list', 'dangerous'] }, [
   {
+    ...SORTS,
     name: 'sort',
-    arity: -2,
     flags: ['write', 'denyoom'],
-    follows: true,
-    findsKeys: true,
     keys: [SOURCE, PATTERNS, TARGET],
     getKeys: keysOfSort,
-    readsByPattern: patternOption,
     summary: 'Sorts a list, a set or a sorted set, by its elements or by what other keys say of them.',
     since: '1.0.0',
     complexity: COMPLEXITY,
@@ -350,15 +349,12 @@ export const sortCommands = family({ group: 'generic', categories: ['set', 'sort
     handler: sort(false),
   },
   {
+    ...SORTS,
     name: 'sort_ro',
-    arity: -2,
     flags: ['readonly'],
-    follows: true,
     coordinated: true,
-    findsKeys: true,
     keys: [SOURCE, PATTERNS],
     getKeys: (argv) => [1, ...argv.extraPositions()],
-    readsByPattern: patternOption,
     summary: 'Sorts as SORT does, and never writes.',
     since: '7.0.0',
     complexity: COMPLEXITY,
