@@ -25,10 +25,6 @@ const ClusterList = z.object({
 });
 export type ClusterList = z.infer<typeof ClusterList>;
 
-export function isClusterBackup(directory: string): boolean {
-  return fs.existsSync(path.join(directory, CLUSTER_LIST));
-}
-
 function readClusterList(file: string): ClusterList {
   const text = fs.readFileSync(file, 'utf8');
   try {
@@ -42,12 +38,13 @@ function readClusterList(file: string): ClusterList {
 export async function verifiedNodeBackups(directory: string): Promise<string[]> {
   expectReadable(directory);
   if (!fs.existsSync(directory)) throw new Error(`${directory} does not exist`);
-  if (!isClusterBackup(directory)) {
+  const clusterList = path.join(directory, CLUSTER_LIST);
+  if (!fs.existsSync(clusterList)) {
     await checkNode(directory);
     return [directory];
   }
   const found: string[] = [];
-  for (const { id, checksum } of readClusterList(path.join(directory, CLUSTER_LIST)).nodes) {
+  for (const { id, checksum } of readClusterList(clusterList).nodes) {
     const node = path.join(directory, id);
     expectReadable(node);
     const checksums = path.join(node, CHECKSUMS);

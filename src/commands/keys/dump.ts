@@ -61,13 +61,10 @@ interface Payload {
   eventBytes: number;
 }
 
-function payloadIn({ buf, offsets }: Argv): Buffer {
-  return buf.subarray(offsets[6], offsets[7]);
-}
-
 /** Verifies and parses a payload. For a collection with many items, it also builds the B-tree leaves. */
 function* readPayload({ keys }: CommandContext, argv: () => Argv, place: RestoreTarget): Work<Payload> {
-  const bytes = payloadIn(argv());
+  const { buf, offsets } = argv();
+  const bytes = buf.subarray(offsets[6], offsets[7]);
   if (!(yield* verifyDumpInSlices(bytes))) throw new ReplyError('ERR DUMP payload version or checksum are wrong');
   const value = yield* readValue(bytes, place);
   if (value === null) throw new ReplyError('ERR Bad data format');

@@ -60,20 +60,16 @@ export function writeStep(c: CommandContext, o: StoredKey | null, delta: string,
   keys.listener.notify?.(db, isFloat ? 'incrbyfloat' : 'incrby', key, '$');
 }
 
-function incrementInteger(c: CommandContext, delta: number | bigint): void {
-  c.out.bigint(addInteger(c, delta));
-}
-
 function incrby(c: CommandContext): void {
   const delta = c.argv.int(2);
-  incrementInteger(c, Number.isNaN(delta) ? integer64(c.argv, 2) : delta);
+  c.out.bigint(addInteger(c, Number.isNaN(delta) ? integer64(c.argv, 2) : delta));
 }
 
 function decrby(c: CommandContext): void {
   const small = c.argv.int(2);
   const delta = Number.isNaN(small) ? integer64(c.argv, 2) : small;
   if (delta === INT64_MIN) throw new ReplyError('ERR decrement would overflow');
-  incrementInteger(c, -delta);
+  c.out.bigint(addInteger(c, -delta));
 }
 
 function incrbyfloat(c: CommandContext): void {
@@ -102,14 +98,14 @@ export const counterCommands = family({ group: 'string', categories: ['string'],
     arity: 2,
     summary: 'Adds one to a counter.',
     syntax: 'key',
-    handler: (c) => incrementInteger(c, 1),
+    handler: (c) => c.out.bigint(addInteger(c, 1)),
   },
   {
     name: 'decr',
     arity: 2,
     summary: 'Takes one from a counter.',
     syntax: 'key',
-    handler: (c) => incrementInteger(c, -1),
+    handler: (c) => c.out.bigint(addInteger(c, -1)),
   },
   {
     name: 'incrby',
