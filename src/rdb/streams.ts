@@ -52,8 +52,9 @@ import {
   type MessageLimits,
   USUAL_LIMITS,
 } from '../crdt/collections/stream-producers.ts';
-import type { Item, Items } from '../crdt/core/items.ts';
-import { type RestoreTarget, readLength, readNumber, readString, writeLength, writeString } from './encoding.ts';
+import type { Items } from '../crdt/core/items.ts';
+import type { CollectionValue } from '../store/write/collections.ts';
+import { readLength, readNumber, readString, writeLength, writeString } from './encoding.ts';
 import { ID_BYTES, nodesOf, numbersIn, rawId, streamEntries, writeNode } from './stream-nodes.ts';
 
 /** The first edition that contains each fact. */
@@ -242,7 +243,7 @@ function writeGroup(w: ByteWriter, group: GroupFacts, isLatest: boolean): void {
 // ---------------------------------------------------------------------- reading
 
 /** @param edition 0 for Redis 5, 1 for 7.0, 2 for 7.2, 3 for 8.6, 4 for 8.8 */
-export function readStream(r: ByteReader, edition: number): (place: RestoreTarget) => Item[] {
+export function readStream(r: ByteReader, edition: number): Pick<CollectionValue, 'items' | 'progress'> {
   const items = [...streamEntries(r)];
   const { length, last, deleted, added, groups, producers } = readStreamEnd(r, edition);
   const [first, top] =
@@ -266,15 +267,13 @@ export function readStream(r: ByteReader, edition: number): (place: RestoreTarge
     items.push(limitsItem(producers.limits), countsItem(producers.counts));
     for (const message of producers.messages) pushAll(items, itemsOfMessage(message));
   }
-  // a group's progress can only be written at the end
-  return ({ actor, to }) => [
-    ...items,
-    ...groups.map(({ name, last: position, read }) => ({
+  const progress = (actor: number, to: number) =>
+    groups.map(({ name, last: position, read }) => ({
       field: groupField(name, actor),
       data: encodePositions([positionAt(position, Context.of(actor, to - 1, to), last)]),
       num: read ?? guess.addedUpTo(position),
-    })),
-  ];
+    }));
+  return { items, progress };
 }
 
 export function readStreamEnd(r: ByteReader, edition: number): StreamEnd {

@@ -259,7 +259,7 @@ export function* readValue(payload: Buffer, place: RestoreTarget): Work<Restored
 function* readTyped(r: ByteReader, kind: number, place: RestoreTarget): Work<RestoredValue> {
   if (kind === RDB.string) return { value: readString(r) };
   if (kind === OF_MODULE) return yield* readModuleValue(r, place);
-  if (STREAMS.includes(kind)) return collectionValue(STREAM, readStream(r, STREAMS.indexOf(kind))(place));
+  if (STREAMS.includes(kind)) return { ...collectionValue(STREAM, []), ...readStream(r, STREAMS.indexOf(kind)) };
   if (hasFieldDeadlines(kind)) return yield* timedHashOf(timedFields(r, kind));
   if (kind === COMPACT.packed || kind === COMPACT.plain) return yield* hashOf(namesAndValues(readCompactHash(r, kind)));
   const contents = openCollection(r, kind);

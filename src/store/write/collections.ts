@@ -305,6 +305,8 @@ export interface CollectionValue {
   items: readonly Item[] | BulkItems;
   /** The expiry times of a hash's fields. */
   fieldDeadlines?: readonly Item[];
+  /** Returns the positions of a stream's groups. They name the dot of the write, which is unknown until it is made. */
+  progress?(actor: number, to: number): Item[];
 }
 
 /** Replaces whatever the key holds with the collection `whole`, by an event with the timestamp `to`. */
@@ -316,8 +318,8 @@ export function replaceCollection(
   to: number,
 ): void {
   const { type, deadline, large, items, fieldDeadlines = [] } = whole;
-  const adds =
-    items instanceof BulkItems ? items : items.map(({ field, data, num }) => ({ field, data, num, aux: '' }));
+  const all = items instanceof BulkItems ? items : items.concat(whole.progress?.(keys.actor, to) ?? []);
+  const adds = all instanceof BulkItems ? all : all.map(({ field, data, num }) => ({ field, data, num, aux: '' }));
   keys.writer.noteReplaced(db, o);
   overwriteWithItems(keys, db, o, [makeHead(type, deadline, large)], adds, to);
   if (fieldDeadlines.length > 0)
