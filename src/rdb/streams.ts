@@ -1,4 +1,9 @@
-/** Streams in Redis's dump format: the entries (`stream-nodes`), then ids, counts, groups and producers. */
+/**
+ * Streams in Redis's dump format: the entries (`stream-nodes`), then ids, counts, groups and producers.
+ * That format has one id for a group's progress, so a group with late entries (`stream-groups`) gets the id before the
+ * first of them. A *trailer* behind the value then has each group's real id and the ranks of its late entries. The
+ * `RESTORE` of Redis ignores the trailer, but a snapshot must not contain it.
+ */
 
 import { type ByteReader, type ByteWriter, TruncatedError } from '../base/bytes.ts';
 import { pushAll } from '../base/lists.ts';
@@ -105,6 +110,8 @@ export interface GroupFacts {
   consumers: ConsumerFacts[];
   /** What consumers have given back, in that order. */
   released: PendingFacts[];
+  /** True if `XINFO` has shown late entries, so that `last` is the id before the first of them. */
+  isRewound?: boolean;
 }
 
 export interface ProducerFacts {
@@ -144,14 +151,20 @@ export function writeStream(w: ByteWriter, items: Items): void {
   writeLength(w, nodes.length);
   for (const node of nodes) writeNode(w, node);
   const extent = extentOf(items);
+  const groups = indexOfStream(items).all();
   writeStreamEnd(w, {
     ...extent,
     added: BigInt(extent.added),
-    groups: indexOfStream(items)
-      .all()
-      .map((group) => factsOf(items, group)),
+    groups: groups.map((group) => factsOf(items, group)),
     producers: producersOf(items),
   });
+  if (groups.every((group) => group.safeLastId() === group.last)) return;
+  for (const group of groups) {
+    const late = group.lateEntries(Infinity);
+    writeId(w, group.last);
+    writeLength(w, late.length);
+    for (const { field } of late) writeLength(w, items.rank(field) - firstRank(items));
+  }
 }
 
 export function writeStreamEnd(
@@ -200,8 +213,9 @@ function factsOf(items: Items, group: Group): GroupFacts {
     list.push({ id: pendingId(item.field), at: item.num, count });
   });
   released.sort((a, b) => a.at - b.at);
-  const { name, entriesRead: read } = group;
-  return { name, last: group.safeLastId(), read, consumers: [...consumers.values()], released };
+  const last = group.safeLastId();
+  const read = last === group.last ? group.entriesRead : UNKNOWN_READ_COUNT;
+  return { name: group.name, last, read, consumers: [...consumers.values()], released };
 }
 
 /** Before Redis 8.8 every pending entry needs a consumer. Released ones get the one without a name. */
@@ -243,12 +257,13 @@ function writeGroup(w: ByteWriter, group: GroupFacts, isLatest: boolean): void {
 // ---------------------------------------------------------------------- reading
 
 /** @param edition 0 for Redis 5, 1 for 7.0, 2 for 7.2, 3 for 8.6, 4 for 8.8 */
-export function readStream(r: ByteReader, edition: number): Pick<CollectionValue, 'items' | 'progress'> {
+export function readStream(r: ByteReader, edition: number): Pick<CollectionValue, 'items' | 'progress' | 'groups'> {
   const items = [...streamEntries(r)];
   const { length, last, deleted, added, groups, producers } = readStreamEnd(r, edition);
   const [first, top] =
     items.length === 0 ? [FIRST_ID, FIRST_ID] : [items[0], items.at(-1)!].map(({ field }) => idIn(field));
   if (length !== items.length || last < top) throw new TruncatedError();
+  const trailer = readTrailer(r, groups, (rank) => items[rank]?.field);
   // older releases do not store how much their groups have read
   const guess = new EntryCounts({ length, added: length, first, last, deleted: FIRST_ID });
   items.push({ field: LAST_ID_FIELD, data: last, num: 0 });
@@ -273,7 +288,17 @@ export function readStream(r: ByteReader, edition: number): Pick<CollectionValue
       data: encodePositions([positionAt(position, Context.of(actor, to - 1, to), last)]),
       num: read ?? guess.addedUpTo(position),
     }));
-  return { items, progress };
+  return { items, progress, groups: trailer };
+}
+
+/** Reads the trailer, if there is one. `fieldAt` returns the field of the entry with a rank. */
+export function readTrailer(r: ByteReader, groups: GroupFacts[], fieldAt: (rank: number) => string | undefined) {
+  return (r.done ? [] : groups).map(({ name }) => {
+    const last = readId(r);
+    const late = Array.from({ length: readLength(r) }, () => fieldAt(Number(readNumber(r))));
+    if (!late.every((field) => field !== undefined)) throw new TruncatedError();
+    return { name, last, late };
+  });
 }
 
 export function readStreamEnd(r: ByteReader, edition: number): StreamEnd {

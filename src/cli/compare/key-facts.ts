@@ -102,7 +102,7 @@ export async function readFacts(
     for await (const page of streamPages(call, key, String(last), await pageSize()))
       for (const [id, parts] of page) for (const word of [id, parts.length, ...parts]) add(hash, word);
     const groups = new Sum();
-    for (const { name, 'last-delivered-id': position } of listOf(await call('XINFO', 'GROUPS', key))) {
+    for (const { name, 'last-delivered-id': position, ...group } of listOf(await call('XINFO', 'GROUPS', key))) {
       const pending = createHash('sha1');
       for await (const page of pendingPages(call, key, String(name)))
         for (const [id, consumer, , deliveries] of page) {
@@ -110,7 +110,7 @@ export async function readFacts(
           const counts = deliveries === 1 || (await hasMessage(call, key, String(id)));
           add(pending, id, consumer, counts ? deliveries : 1);
         }
-      groups.add(String(name), `${position} ${pending.digest('base64')}`);
+      groups.add(String(name), `${position} ${group['rewound-id']} ${pending.digest('base64')}`);
     }
     return { 'its last id': String(last), 'its consumer groups': String(groups) };
   }

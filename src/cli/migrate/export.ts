@@ -18,6 +18,7 @@ import {
 import { SnapshotFile } from '../redis-files/rdb-writer.ts';
 import { whyPartial } from './gramme-nodes.ts';
 import { indexTitle } from './index-writer.ts';
+import { withoutTrailer } from './key-parts.ts';
 import { askForAllKeys, KeyReader } from './key-reader.ts';
 
 export interface ExportOptions extends Target {
@@ -66,10 +67,12 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
           printProgress(`${keyName(read.key)}: ${unfit}`);
           continue;
         }
+        const whole = withoutTrailer(read);
+        omissions.noteRewound(read.db, read.key, whole.rewound);
         // A stream is written in the latest format only if it has idempotent producers, which need that format.
-        const plain = withoutProducers(read);
+        const plain = withoutProducers(whole);
         const hasProducers = plain.whyNoProducers === NO_PRODUCERS;
-        const part = hasProducers ? read : plain;
+        const part = hasProducers ? whole : plain;
         if (hasProducers) idempotent++;
         if (part.value?.[0] === OF_MODULE) ofModules++;
         if (part.value !== null && hasFieldDeadlines(kindOf(part.value[0], part.version))) timed++;
@@ -120,4 +123,5 @@ export async function exportTo(path: string, options: ExportOptions): Promise<vo
   if (whyUnsure !== null) throw new Error(`the file is written, but may lack writes: ${whyUnsure}`);
   if (whyNoLibraries !== null) throw new Error(`the libraries of functions are left out: ${whyNoLibraries}`);
   if (failed > 0) throw new Error(`${failed} keys are left out`);
+  if (omissions.rewound.size > 0) throw new Error('the file is written, but some groups will get entries again');
 }

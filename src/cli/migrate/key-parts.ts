@@ -11,8 +11,9 @@ import { type Element, type Elements, readElements } from '../../rdb/elements.ts
 import { encode, readLength, readString, skipString, writeLength, writeString } from '../../rdb/encoding.ts';
 import { OF_MODULE } from '../../rdb/modules.ts';
 import { streamEntries } from '../../rdb/stream-nodes.ts';
-import { EMPTY_STREAM, readStreamEnd, withReleased, writeStreamEnd } from '../../rdb/streams.ts';
+import { EMPTY_STREAM, readStreamEnd, readTrailer, withReleased, writeStreamEnd } from '../../rdb/streams.ts';
 import { kindOf, RDB, STREAMS } from '../../rdb/values.ts';
+import type { SnapshotKey } from '../redis-files/rdb-reader.ts';
 import { partsOfModuleValue } from './module-parts.ts';
 import { groupChanges, setPosition } from './stream-groups.ts';
 import { inBatches, WORD_BYTES } from './target-limits.ts';
@@ -117,6 +118,17 @@ function* expireFields(key: string, batch: readonly Element[]): Generator<string
     byDeadline.get(deadline)!.push(name);
   }
   for (const [at, names] of byDeadline) yield ['HPEXPIREAT', key, String(at), 'FIELDS', String(names.length), ...names];
+}
+
+/** Returns a key without a stream's trailer (`rdb/streams.ts`), which only one whole `RESTORE` at Gramme passes on. */
+export function withoutTrailer(key: SnapshotKey): SnapshotKey {
+  if (key.value === null || !STREAMS.includes(kindOf(key.value[0], key.version))) return key;
+  const r = new ByteReader(key.value, 1);
+  for (let n = 2 * readLength(r); n > 0; n--) skipString(r);
+  const { groups } = readStreamEnd(r, STREAMS.indexOf(key.value[0]));
+  const value = key.value.subarray(0, r.pos);
+  const rewound = readTrailer(r, groups, String).flatMap(({ name, late }) => (late.length > 0 ? [name] : []));
+  return rewound.length === 0 ? key : { ...key, value, rewound };
 }
 
 /**

@@ -20,6 +20,7 @@ import { type ProducerFacts, unlessUnused, writeStreamEnd, writeTime } from '../
 import { RDB } from '../../rdb/values.ts';
 import { isUnknownCommand, type Reply, type ToolConnection } from '../client/connection.ts';
 import { pairs } from '../client/node-options.ts';
+import type { SnapshotKey } from '../redis-files/rdb-reader.ts';
 import { writeElement } from './key-parts.ts';
 import { PageSize } from './page-size.ts';
 import { idOf, readGroups } from './stream-groups.ts';
@@ -37,12 +38,7 @@ export const LENGTHS: Readonly<Record<string, string>> = {
 
 export type Call = ToolConnection['call'];
 
-export interface DumpedValue {
-  /** The encoded value, without the version and checksum of a `DUMP` payload. */
-  value: Buffer;
-  version: number;
-  whyNoProducers?: string;
-}
+export type DumpedValue = Pick<SnapshotKey, 'version' | 'whyNoProducers' | 'rewound'> & { value: Buffer };
 
 /**
  * Reads a collection or a Bloom filter in pages. Returns null if the key has another type, or keeps changing.
@@ -224,6 +220,7 @@ async function readStream(call: Call, key: string, total: number, size: PageSize
   return {
     value: Buffer.concat([head, ...nodes, encode((w) => writeStreamEnd(w, end))]),
     version: end.producers === null ? RDB_VERSION : PRODUCERS_RDB_VERSION,
+    rewound: groups.filter(({ isRewound }) => isRewound).map(({ name }) => name),
     ...(Number(info['iids-tracked']) > 0 && { whyNoProducers: 'it is read in pages, which lack their messages' }),
   };
 }

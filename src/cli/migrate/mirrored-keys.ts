@@ -25,7 +25,7 @@ import type { TargetWriter } from './target-writer.ts';
 const STREAMS_AT_ONCE = 100;
 
 /** Returns a number that changes with the key's value and TTL. The groups of a stream are returned apart from it. */
-function digestOf({ value, version, deadline }: SnapshotKey): { digest: number; groups: GroupFacts[] | null } {
+function digestOf({ value, version, deadline, rewound }: SnapshotKey): { digest: number; groups: GroupFacts[] | null } {
   const hash = createHash('sha1').update(`${deadline} `);
   const edition = value === null ? -1 : STREAMS.indexOf(kindOf(value[0], version));
   let groups: GroupFacts[] | null = null;
@@ -34,7 +34,9 @@ function digestOf({ value, version, deadline }: SnapshotKey): { digest: number; 
     const r = new ByteReader(value!, 1);
     for (const { field, data } of streamEntries(r)) hash.update(`${field}${data.length} ${data}`, 'latin1');
     const { last, deleted, added, producers, ...end } = readStreamEnd(r, edition);
-    hash.update(JSON.stringify([last, deleted, String(added), producers?.limits]));
+    hash.update(JSON.stringify([last, deleted, String(added), producers?.limits, rewound?.join() ?? '']));
+    // The trailer has the late entries, which only a whole copy can pass on.
+    hash.update(value!.subarray(r.pos));
     groups = end.groups;
   }
   return { digest: 1 + hash.digest().readUIntLE(0, 6), groups };

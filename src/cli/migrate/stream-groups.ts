@@ -41,8 +41,10 @@ export async function readGroups(call: Call, key: string): Promise<GroupFacts[]>
   const groups: GroupFacts[] = [];
   for (const group of listOf(await call('XINFO', 'GROUPS', key))) {
     const name = String(group['name']);
-    const read = Number(group['entries-read'] ?? UNKNOWN_READ_COUNT);
-    groups.push({ name, last: idOf(group['last-delivered-id']), read, ...(await consumersOf(call, key, name)) });
+    const isRewound = 'rewound-id' in group;
+    const last = idOf(group['rewound-id'] ?? group['last-delivered-id']);
+    const read = isRewound ? UNKNOWN_READ_COUNT : Number(group['entries-read'] ?? UNKNOWN_READ_COUNT);
+    groups.push({ name, last, read, isRewound, ...(await consumersOf(call, key, name)) });
   }
   return groups;
 }

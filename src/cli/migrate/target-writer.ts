@@ -18,7 +18,7 @@ import { keyName, Omissions } from '../redis-files/omissions.ts';
 import { type Format, fitToFormat, NO_PRODUCERS, takesProducers, whyUnfit } from '../redis-files/rdb-formats.ts';
 import type { SnapshotKey, SnapshotPart } from '../redis-files/rdb-reader.ts';
 import { IndexWriter } from './index-writer.ts';
-import { type KeyParts, type PartRules, partsOfValue } from './key-parts.ts';
+import { type KeyParts, type PartRules, partsOfValue, withoutTrailer } from './key-parts.ts';
 import { isMissing, KeyReader } from './key-reader.ts';
 import { readLibraries } from './libraries.ts';
 import { errorIn, PartsWriter, RenameLimitError, stagingKeyOf, UNFINISHED_MS } from './parts-writer.ts';
@@ -53,7 +53,7 @@ const NOT_REPLACED =
 const MAX_COMPLAINTS = 20;
 
 /** A key's database and name, and its deadline in ms since 1970, which is 0 for none. */
-export type KeyTarget = Pick<SnapshotKey, 'db' | 'key' | 'deadline' | 'whyNoProducers'>;
+export type KeyTarget = Pick<SnapshotKey, 'db' | 'key' | 'deadline' | 'whyNoProducers' | 'rewound'>;
 
 /** A command, and the callback that reports its failure. */
 type Change = [args: string[], failed: (why: string) => void];
@@ -146,19 +146,21 @@ export class TargetWriter {
     this.reportFailure(keyName(key), why);
   }
 
-  private countKey({ db, key, whyNoProducers }: KeyTarget): void {
+  private countKey({ db, key, whyNoProducers, rewound }: KeyTarget): void {
     this.keys++;
+    this.omissions.noteRewound(db, key, rewound);
     this.leftOut.delete(`${db} ${key}`);
     if (whyNoProducers !== undefined) this.omissions.noteProducers(db, key, whyNoProducers);
   }
 
-  async key(given: SnapshotKey): Promise<void> {
+  async key(read: SnapshotKey): Promise<void> {
+    const given = this.isGramme ? read : withoutTrailer(read);
     const { key, value, version } = given;
     if (value === null) return this.leaveOut(given, given.why ?? 'it has no value');
     const unfit = whyUnfit(given, this.format);
     if (unfit !== null) return this.leaveOut(given, unfit);
     const inParts = (refusal?: string) =>
-      this.keyInParts(given, value.length, (rules) => partsOfValue(value, version, rules), refusal);
+      this.keyInParts(withoutTrailer(given), value.length, (rules) => partsOfValue(value, version, rules), refusal);
     // Strings and documents are sent whole if possible. A server must hold a string in one piece anyway, and a document
     // takes less memory if it arrives whole.
     const isText = value[0] === RDB.string || moduleTypeOf(value)?.type === DOCUMENT;
@@ -354,6 +356,7 @@ export class TargetWriter {
   async remove(db: number, keys: readonly string[]): Promise<void> {
     if (keys.length === 0) return;
     await this.pipeline.select(db);
+    for (const key of keys) this.omissions.noteRewound(db, key);
     // One command for all keys would need them in the target's memory together.
     for (const key of keys) await this.pipeline.send(['UNLINK', key], this.failureReporter(['UNLINK', key]));
   }
@@ -512,7 +515,7 @@ export class TargetWriter {
       ...(changes > 0 ? { changes } : {}),
       ...(lostFieldTtls > 0 ? { 'hashes without the TTLs of their fields': lostFieldTtls } : {}),
       ...this.omissions.counts(),
-      failed,
+      failed: failed + this.omissions.rewound.size,
     };
   }
 

@@ -24,13 +24,13 @@ import type { TargetWriter } from './target-writer.ts';
 const STREAMS_AT_ONCE = 100;
 const PAGE_ENTRIES = '100';
 
-/** Returns the target's group with what only the source knows. */
+/** Returns the target's group with what only the source knows, unless it has late entries, which `SETID` drops. */
 async function completed(
   own: GroupFacts,
   source: GroupFacts | undefined,
   isThere: (id: StreamId) => Promise<boolean>,
 ): Promise<GroupFacts> {
-  if (source === undefined) return own;
+  if (source === undefined || own.isRewound) return own;
   const deliveries = deliveriesOf(source);
   for (const { id, consumer, count } of deliveriesOf(own).values()) {
     const theirs = deliveries.get(id);

@@ -4,6 +4,7 @@
  */
 
 const PRODUCERS = 'streams without their idempotent producers';
+const REWOUND = 'the copy delivers entries again to these groups, which have yet to read their late entries';
 const UNLISTED = 'sources whose search indexes are left out';
 const FULL_FILTERS = 'full Bloom filters that have refused items';
 const INDEXES = 'search indexes, aliases or their changes left out';
@@ -16,6 +17,8 @@ export const keyName = (key: string) => JSON.stringify(Buffer.from(key, 'latin1'
 export class Omissions {
   /** The ids of the omissions, by kind. They form sets, so that something that is copied again counts only once. */
   private readonly byKind = new Map<string, Set<string>>();
+  /** The streams whose latest copy has groups that begin before their late entries, by database and key. */
+  readonly rewound = new Set<string>();
   private readonly say: (line: string) => void;
 
   constructor(say: (line: string) => void) {
@@ -34,6 +37,12 @@ export class Omissions {
 
   noteProducers(db: number, key: string, why: string): void {
     this.note(PRODUCERS, `${db} ${key}`, `${keyName(key)} may not recognize a repeated XADD IDMP: ${why}`);
+  }
+
+  noteRewound(db: number, key: string, groups: readonly string[] = []): void {
+    if (groups.length === 0) return void this.rewound.delete(`${db} ${key}`);
+    if (!this.rewound.has(`${db} ${key}`)) this.say(`${keyName(key)}: ${REWOUND}: ${groups.map(keyName).join(', ')}`);
+    this.rewound.add(`${db} ${key}`);
   }
 
   /** Records that a Bloom filter has refused an item. Redis replicates an addition even if it has refused it itself. */

@@ -76,6 +76,8 @@ export interface SnapshotKey {
   why?: string;
   /** Why a stream's value lacks the messages of its idempotent producers, if it does. */
   whyNoProducers?: string;
+  /** The groups of a stream that begin before their late entries, because the value lacks its trailer (`streams`). */
+  rewound?: string[];
 }
 
 /** A library of functions. */

@@ -129,6 +129,8 @@ function infoGroups(c: CommandContext): void {
       consumers: group.consumerCount,
       pending: end - from,
       ...progressOf(counts, group),
+      // Only the tool is told, because some client libraries fail on a field that they do not know.
+      ...(c.client.isTool && group.safeLastId() < group.last && { 'rewound-id': idText(group.safeLastId()) }),
     });
   }
 }

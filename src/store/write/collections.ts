@@ -35,7 +35,7 @@ import { NOT_PACKED } from '../memory/slab.ts';
 import { RAW, type StoredKey } from '../memory/stored-key.ts';
 import { type ItemIncrement, makerLookupOf, type UndoRecord } from '../memory/undo-log.ts';
 import { checkResult } from './key-size-limit.ts';
-import { keepLate, lateSetsOf } from './late-entries.ts';
+import { type GroupProgress, keepLate, lateSetsOf, progressOf } from './late-entries.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
 /**
@@ -307,6 +307,7 @@ export interface CollectionValue {
   fieldDeadlines?: readonly Item[];
   /** Returns the positions of a stream's groups. They name the dot of the write, which is unknown until it is made. */
   progress?(actor: number, to: number): Item[];
+  groups?: readonly GroupProgress[];
 }
 
 /** Replaces whatever the key holds with the collection `whole`, by an event with the timestamp `to`. */
@@ -317,11 +318,13 @@ export function replaceCollection(
   whole: CollectionValue,
   to: number,
 ): void {
-  const { type, deadline, large, items, fieldDeadlines = [] } = whole;
+  const { type, deadline, large, items, fieldDeadlines = [], groups = [] } = whole;
+  const late = lateSetsOf(keys, groups);
   const all = items instanceof BulkItems ? items : items.concat(whole.progress?.(keys.actor, to) ?? []);
   const adds = all instanceof BulkItems ? all : all.map(({ field, data, num }) => ({ field, data, num, aux: '' }));
   keys.writer.noteReplaced(db, o);
   overwriteWithItems(keys, db, o, [makeHead(type, deadline, large)], adds, to);
+  if (late.size > 0) keepLate(keys, db, o, groups, late, to);
   if (fieldDeadlines.length > 0)
     keys.writer.commit(db, o, { adds: fieldDeadlines.map((item) => ({ ...item, aux: '' })) });
 }
@@ -373,7 +376,8 @@ export function copyCollection(
     keys.scope.miss({ db: keys.databases[source.db], key, slot, preparation: copying });
   }
   unfinishedCopies.delete(items);
-  const late = type === STREAM ? lateSetsOf(keys, items) : null;
+  const groups = type === STREAM ? progressOf(keys, items) : [];
+  const late = lateSetsOf(keys, groups);
   const to = keys.clock.next();
   const head = makeHead(type, deadline, hasOutgrown(source));
   target.flags &= ~RAW;
@@ -383,7 +387,7 @@ export function copyCollection(
   const timed = deadlines === null ? null : new SlicedCopy(deadlines, keys.actor, null).toBulk(seen);
   keys.writer.noteReplaced(db, target);
   keys.writer.overwrite(db, target, [head], to, bulk);
-  if (late?.size) keepLate(keys, db, target, items, late, to);
+  if (late.size > 0) keepLate(keys, db, target, groups, late, to);
   if (timed === null) return;
   keys.writer.commit(db, target, { bulk: timed });
   // Fields that have expired are reported for the source, and must not expire a second time in the copy.

@@ -1,5 +1,5 @@
 /**
- * Keeps the late entries of a stream (`crdt/collections/stream-groups.ts`) late in a copy of that stream.
+ * Keeps the late entries of a stream (`crdt/collections/stream-groups.ts`) late in a copied or restored stream.
  *
  * A consumer group knows its late entries by their dots, but a copy gives all entries one new dot. Its groups therefore
  * begin before their first late entry, and would get all later entries again. So the late entries are written once more
@@ -7,10 +7,11 @@
  */
 import { keyTooLarge } from '../../base/errors.ts';
 import { Context } from '../../causality/context.ts';
-import { lastIdOf } from '../../crdt/collections/stream.ts';
+import { lastIdOf, type StreamId } from '../../crdt/collections/stream.ts';
 import { encodePositions, positionAt } from '../../crdt/collections/stream-groups.ts';
-import { indexOfStream } from '../../crdt/collections/stream-index.ts';
+import { type Group, groupIn, indexOfStream } from '../../crdt/collections/stream-index.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
+import { STREAM } from '../../crdt/core/kinds.ts';
 import type { Database } from '../keyspace/database.ts';
 import type { StoredKey } from '../memory/stored-key.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
@@ -21,12 +22,21 @@ const REWRITE_BYTES = 512;
 /** The fields of the entries that are late for the same groups, by the JSON array of those groups' indexes. */
 type LateSets = Map<string, string[]>;
 
-/** Returns the stream's late entries. Throws if there is not enough memory to rewrite them. */
-export function lateSetsOf({ wholeKeyBytes }: WritableKeyspace, stream: Items): LateSets {
+/** A group's name, its highest delivered id, and the fields of its late entries. */
+export type GroupProgress = { name: string; last: StreamId; late: string[] };
+
+/** Returns the progress of a stream's groups. A list of late entries is cut only where `lateSetsOf` refuses it. */
+export function progressOf({ wholeKeyBytes }: WritableKeyspace, stream: Items): GroupProgress[] {
+  const lateOf = (group: Group) => group.lateEntries(wholeKeyBytes / REWRITE_BYTES + 1).map(({ field }) => field);
+  const groups = indexOfStream(stream).all();
+  return groups.map((group) => ({ name: group.name, last: group.last, late: lateOf(group) }));
+}
+
+/** Returns the late entries of all groups. Throws if there is not enough memory to rewrite them. */
+export function lateSetsOf({ wholeKeyBytes }: WritableKeyspace, groups: readonly GroupProgress[]): LateSets {
   const waiting = new Map<string, number[]>();
-  for (const [i, group] of indexOfStream(stream).all().entries()) {
-    for (const { field } of group.lateEntries(wholeKeyBytes / REWRITE_BYTES + 1))
-      if (!waiting.get(field)?.push(i)) waiting.set(field, [i]);
+  for (const [i, { late }] of groups.entries()) {
+    for (const field of late) if (!waiting.get(field)?.push(i)) waiting.set(field, [i]);
     if (waiting.size * REWRITE_BYTES > wholeKeyBytes) throw keyTooLarge(wholeKeyBytes);
   }
   const sets: LateSets = new Map();
@@ -37,16 +47,17 @@ export function lateSetsOf({ wholeKeyBytes }: WritableKeyspace, stream: Items): 
   return sets;
 }
 
-/** Corrects the groups of `copy`, which the write with the timestamp `copiedAt` has just made from `stream`. */
+/** Corrects the groups of `copy`, which the write with the timestamp `copiedAt` has just made. */
 export function keepLate(
   keys: WritableKeyspace,
   db: Database,
   copy: StoredKey,
-  stream: Items,
+  groups: readonly GroupProgress[],
   sets: LateSets,
   copiedAt: number,
 ): void {
   const { actor } = keys;
+  const stream = copy.state!.itemsOf(STREAM)!;
   const rewrite = (items: Item[]) => {
     const removes = items.map(({ field }) => ({ field, actor, hlc: copiedAt }));
     const adds = items.map(({ field, data, num }) => ({ field, data, num, aux: '' }));
@@ -54,7 +65,6 @@ export function keepLate(
     keys.writer.commit(db, copy, { removes, adds }, to);
     return to;
   };
-  const groups = indexOfStream(stream).all();
   const copied = Context.of(actor, copiedAt - 1, copiedAt);
   const seen = groups.map(() => copied.clone());
   let from = copiedAt;
@@ -65,10 +75,11 @@ export function keepLate(
     from = to;
   }
   const top = lastIdOf(stream);
-  const progress = groups.flatMap((group, i) => {
-    const positions = [positionAt(group.last, seen[i], top)];
+  const progress = groups.flatMap(({ name, last }, i) => {
+    const group = groupIn(stream, name)!;
+    const positions = [positionAt(last, seen[i], top)];
     // With a single position, `Group.findLateEntries` would take this node's later writes for appends, and skip them.
-    if (group.safeLastId() < group.last) positions.push(positionAt(group.safeLastId(), copied, top));
+    if (group.last < last) positions.push(positionAt(group.last, copied, top));
     return group.fields().map((field) => ({ ...stream.get(field)!, data: encodePositions(positions, group.lineage) }));
   });
   rewrite(progress);
