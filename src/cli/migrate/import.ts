@@ -86,7 +86,7 @@ export async function importFrom(from: string, options: ImportOptions): Promise<
   if (options.follow)
     printProgress(
       told['failed'] === 0
-        ? 'complete: all that the source had when you pressed ^C has been copied'
+        ? 'complete: all that the source had when you pressed ^C has been copied. Of two writes to one key at both servers, the older may have won'
         : `incomplete: ${told['failed']} keys or changes have failed`,
     );
   return told['failed'] === 0 ? 0 : 1;

@@ -4,7 +4,8 @@
  * Invariant: only what has changed at the source since then is written, so that the writes of moved programs stay. The
  * source reports a change by the key's name alone, which may stand for a key of another database, or for a change of
  * only a stream's consumer groups. An expiry is no change either, because the target's copy of a key or field expires
- * by itself, unless a moved program has renewed it.
+ * by itself, unless a moved program has renewed it. A change is written as the whole key, so it is withheld if the
+ * target's key is no longer what the tool has written.
  */
 import { createHash } from 'node:crypto';
 import { ByteReader } from '../../base/bytes.ts';
@@ -14,15 +15,21 @@ import { streamEntries } from '../../rdb/stream-nodes.ts';
 import { type GroupFacts, readStreamEnd } from '../../rdb/streams.ts';
 import { hasFieldDeadlines, kindOf, RDB, STREAMS } from '../../rdb/values.ts';
 import type { ToolConnection } from '../client/connection.ts';
+import { keyName } from '../redis-files/omissions.ts';
 import type { SnapshotKey } from '../redis-files/rdb-reader.ts';
 import { KeyNumbers } from './key-numbers.ts';
-import { isMissing } from './key-reader.ts';
+import { isMissing, type KeyReader } from './key-reader.ts';
 import { mayBeExpiry } from './renewed-keys.ts';
 import { isAboutMissingGroup, readGroups } from './stream-groups.ts';
 import type { TargetWriter } from './target-writer.ts';
 
 /** The groups of this many streams are read at once. */
 const STREAMS_AT_ONCE = 100;
+/** The mark of a key that has been written, and has not been read back yet. */
+const UNREAD = -1;
+const KEPT = 'it has changed at both servers, so the target keeps its own value from now on: compare it';
+
+const positionsOf = (groups: GroupFacts[] | null = []) => groups?.map(({ name, last }) => `${name} ${last}`).sort();
 
 /** Returns a number that changes with the key's value and TTL. The groups of a stream are returned apart from it. */
 function digestOf({ value, version, deadline, rewound }: SnapshotKey): { digest: number; groups: GroupFacts[] | null } {
@@ -56,15 +63,23 @@ function expiringParts({ value, version, deadline }: SnapshotKey): Map<number, n
 
 export class MirroredKeys {
   private readonly targetWriter: TargetWriter;
+  private readonly target: KeyReader | null;
   private readonly digests = new KeyNumbers();
   private readonly deadlines = new KeyNumbers();
-  /** The `expiringParts` of each hash whose fields have deadlines, by database and key. */
+  /** The `expiringParts` of each hash whose fields have had deadlines, by database and key. */
   private readonly hashes = new Map<string, Map<number, number>>();
   /** The groups of each stream as they were last copied, by database and key. */
   private readonly streams = new Map<number, Map<string, GroupFacts[]>>();
+  /** The digests of the target's keys as the tool has written them. */
+  private readonly marks = new KeyNumbers();
+  /** The digests of the target's keys that others have changed, by database and key. */
+  private readonly foreign = new Map<string, number>();
+  private readonly withheld = new Set<string>();
 
-  constructor(targetWriter: TargetWriter) {
+  /** @param target reads the target's keys; null if the tool may overwrite what others have written there */
+  constructor(targetWriter: TargetWriter, target: KeyReader | null) {
     this.targetWriter = targetWriter;
+    this.target = target;
   }
 
   get streamNames(): string[] {
@@ -77,25 +92,49 @@ export class MirroredKeys {
     const { digest, groups } = isMissing(read) ? { digest: 0, groups: null } : digestOf(read);
     if (digest === this.digests.get(db, key)) return groups === null ? undefined : this.copyGroups(db, key, groups);
     const hasOnlyExpired = this.noteDeadlines(read);
+    const id = `${db} ${key}`;
+    if (this.withheld.has(id)) return;
+    if (!hasOnlyExpired && (this.foreign.get(id) ?? digest) !== digest) {
+      this.withheld.add(id);
+      return this.targetWriter.reportFailure(keyName(key), KEPT);
+    }
     if (digest === 0) return hasOnlyExpired ? this.forget(db, key) : this.remove(db, key);
     this.digests.set(db, key, digest);
     if (hasOnlyExpired) return;
     if (groups === null) this.streams.get(db)?.delete(key);
     else this.streams.set(db, (this.streams.get(db) ?? new Map()).set(key, groups));
+    if (this.target !== null) this.marks.set(db, key, UNREAD);
     await this.targetWriter.key(read);
   }
 
-  /** Records the deadlines of a key that has changed. Returns true if expiries explain the whole change. */
-  private noteDeadlines(read: SnapshotKey): boolean {
+  /** Reads keys of the target: before their copy to find what others have changed, and after it to get their marks. */
+  async inspect(db: number, names: readonly string[]): Promise<void> {
+    if (this.target === null) return;
+    await this.targetWriter.pipeline.idle();
+    for await (const read of this.target.values(db, names)) {
+      const { key } = read;
+      const { digest, groups } = isMissing(read) ? { digest: 0, groups: null } : digestOf(read);
+      if (this.marks.get(db, key) === UNREAD) this.marks.set(db, key, digest);
+      const isSame = digest === this.marks.get(db, key) || this.noteDeadlines(read, false);
+      const hasMoved = groups !== null && `${positionsOf(groups)}` !== `${positionsOf(this.streams.get(db)?.get(key))}`;
+      if ((isSame && !hasMoved) || mayBeExpiry(read.deadline)) this.foreign.delete(`${db} ${key}`);
+      else this.foreign.set(`${db} ${key}`, digest);
+    }
+  }
+
+  /** Returns true if expiries explain a key's whole change. Records its deadlines if it is the source's key. */
+  private noteDeadlines(read: SnapshotKey, isOfSource = true): boolean {
     const { db, key, value } = read;
     const [id, deadline] = [`${db} ${key}`, this.deadlines.get(db, key)];
     const before = this.hashes.get(id);
     const kind = value === null ? RDB.string : kindOf(value[0], read.version);
     const isTimed = hasFieldDeadlines(kind) && this.targetWriter.format?.timed !== null;
     const parts = isTimed || (before && (kind === RDB.hash || kind === RDB.hashListpack)) ? expiringParts(read) : null;
-    this.deadlines.set(db, key, read.deadline);
-    if (isTimed) this.hashes.set(id, parts!);
-    else this.hashes.delete(id);
+    if (isOfSource) {
+      this.deadlines.set(db, key, read.deadline);
+      if (parts !== null) this.hashes.set(id, parts);
+      else this.hashes.delete(id);
+    }
     if (isMissing(read)) return [...(before?.values() ?? [deadline])].every(mayBeExpiry);
     if (before === undefined || parts === null || [...parts.keys()].some((part) => !before.has(part))) return false;
     return [...before].every(([part, at]) => parts.has(part) || mayBeExpiry(at));
@@ -108,7 +147,7 @@ export class MirroredKeys {
   }
 
   private forget(db: number, key: string): void {
-    this.digests.set(db, key, 0);
+    for (const table of [this.digests, this.marks]) table.set(db, key, 0);
     this.streams.get(db)?.delete(key);
   }
 

@@ -231,7 +231,9 @@ export class TrackingMirror {
       followers.fallBehind(source);
       beginRecopy(this.recopies, { why: this.gap!, isSameSource, isWayBack });
     }
-    const keys = (this.keys = new MirroredKeys(targetWriter));
+    // Only Gramme is sure to give the same `DUMP` of a key as long as the key does not change.
+    const isGuarded = targetWriter.isGramme && !this.recopies.replace;
+    const keys = (this.keys = new MirroredKeys(targetWriter, isGuarded ? copy : null));
     [this.gap, this.isSameSource, this.pollAt] = [null, true, 0];
     this.changed.clear();
     try {
@@ -250,6 +252,7 @@ export class TrackingMirror {
           followers.signal.throwIfAborted();
           const own = names.filter((name) => isOf(source, name));
           for (const key of await reader.findMissing(db, own)) await keys.remove(db, key);
+          await keys.inspect(db, own);
         }
     } catch (error) {
       this.gap ??= `the copy of ${nameOf(source)} was interrupted`;
@@ -270,7 +273,8 @@ export class TrackingMirror {
     try {
       for (const db of await reader.databases()) this.databases.add(db);
       // The source does not say in which database a key has changed, so the key is read in all of them.
-      for (const db of this.databases)
+      for (const db of this.databases) {
+        await this.keys!.inspect(db, names);
         for await (const read of reader.values(db, names)) {
           this.followers.signal.throwIfAborted();
           await this.keys!.copy(read);
@@ -278,8 +282,10 @@ export class TrackingMirror {
           // The copy must not expire while the key rests.
           const halfTtlMs = read.deadline === 0 ? Infinity : (read.deadline - Date.now()) / 2;
           if (bytes >= LARGE_BYTES)
-            resting.set(read.key, now + Math.min(MAX_REST_MS, halfTtlMs, bytes / REST_BYTES_PER_MS));
+            resting.set(read.key, performance.now() + Math.min(MAX_REST_MS, halfTtlMs, bytes / REST_BYTES_PER_MS));
         }
+        await this.keys!.inspect(db, names);
+      }
     } catch (error) {
       for (const name of names) changed.add(name);
       throw error;
