@@ -5,7 +5,7 @@
  */
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
-import { test } from '../../src/sim/effort.ts';
+import { longTest, test } from '../../src/sim/effort.ts';
 import type { TestNode } from '../harness/node.ts';
 import { noReference, startReference } from '../harness/releases.ts';
 import { startNode } from '../harness/start.ts';
@@ -51,10 +51,30 @@ test('an import of append-only files names the streams that may keep entries', {
   await say(
     source,
     `${TRIMS.delref}; ${TRIMS.add}; XTRIM exact MINID 8 DELREF; XTRIM length MAXLEN ~ 2 DELREF
-    XADD plain MINID ~ 8 10 DELREF ACKED`,
+    XADD plain MINID ~ 8 10 DELREF ACKED; RENAME add new`,
   );
   const { code, said } = await runHere('import', join(source.directory, 'appendonlydir'), ...target.at);
-  assert.deepEqual([code, said.match(/"\w+"(?=: .*trimmed)/g)], [1, ['"delref"', '"add"']]);
+  assert.deepEqual([code, said.match(/"\w+"(?=: .*trimmed)/g)], [1, ['"delref"', '"add"', '"new"']]);
+  assert.match(said, /^failed +3\nseconds .*\n$/m);
   const compared = await runHere('compare', source.url, target.url, '--match', '[elp]*');
   assert.equal(compared.code, 0, compared.said);
 });
+
+longTest(
+  "a following import is incomplete if it can't ask the source about a trim",
+  { skip: noReference },
+  async (t) => {
+    const directives = { ...PROMPT, 'stream-node-max-entries': 5 };
+    const [source, target] = await Promise.all([startReference(t, { directives }), startNode(t)]);
+    await say(source, 'ACL SETUSER copier on >secret +psync +replconf +ping');
+    for (let id = 1; id < 10; id++) await source.call('XADD', 'delref', id, 'f', 'v');
+    const tool = follow(t, { url: source.url.replace('//', '//copier:secret@') }, target);
+    await tool.printed('up to date');
+    await say(source, TRIMS.delref);
+    tool.signal('SIGINT');
+    const { code, output } = await tool.exited();
+    assert.notEqual(await idsOf(target, 'delref'), await idsOf(source, 'delref'));
+    assert.match(output, /^the groups and trims of streams: NOPERM.*\nincomplete: .*\n$/ms);
+    assert.equal(code, 1);
+  },
+);

@@ -99,6 +99,7 @@ async function check(
         if (/^select$/i.test(args[0])) db = Number(args[1]);
         own?.expectUnusedBy(db, args);
         if (mayBeShortTrim(args)) trimmed.add(args[1]);
+        else if (/^(rename|copy)/i.test(args[0]) && trimmed.has(args[1])) trimmed.add(args[2]);
       }
       if ('key' in part) yield `${JSON.stringify(part.key)} of database ${part.db}`;
       if (!('cutAt' in part) || (isLast && how.mayBeCut)) continue;

@@ -154,9 +154,9 @@ export class ChangeStream {
     await targetWriter.pipeline.idle();
     if (groups.isEmpty) return;
     await groups.copy(await this.connect(), this.target, targetWriter).catch((error: Error) => {
-      if (NOT_TOLD.test(error.message))
-        printProgress(`streams may have too low counts of deliveries, and trimmed entries: ${error.message}`);
-      else targetWriter.reportFailure('the groups of streams', error.message);
+      if (NOT_TOLD.test(error.message) && groups.trimmed.size === 0)
+        printProgress(`streams may have too low counts of deliveries: ${error.message}`);
+      else targetWriter.reportFailure('the groups and trims of streams', error.message);
     });
   }
 

@@ -65,7 +65,7 @@ export class UnreplicatedGroups {
   /** The names of the keys that may be streams with groups, in any database. */
   private readonly names = new Set<string>();
   /** The same for streams that may have been trimmed with `DELREF` or `ACKED`. */
-  private readonly trimmed = new Set<string>();
+  readonly trimmed = new Set<string>();
 
   noteKey({ key, value, version }: SnapshotKey): void {
     if (value !== null && STREAMS.includes(kindOf(value[0], version))) this.names.add(key);
