@@ -152,3 +152,25 @@ longTest('a following import is complete only if it ends with exact groups', { s
   for (const tool of others) await interrupt(tool);
   for (const target of [late, gramme]) await succeeds('compare', source.url, target.url);
 });
+
+longTest('entries with one id get the next ids in a dump, and groups follow the entries that make way', async (t) => {
+  const [cluster, target] = await Promise.all([startNodes(t, { count: 3 }), startNode(t)]);
+  const [a, b, c] = cluster.nodes;
+  await cluster.cut([a]);
+  await cluster.cut([b]);
+  await cluster.settled();
+  for (const node of [a, b, c]) await say(node, 'XADD three 1 f v');
+  for (const node of [a, b]) await say(node, 'XADD top 1 f v; XADD middle 1 f v; XADD taken 1 f v');
+  await say(a, 'XADD middle 2 f v; XADD taken 1-1 f third; XADD taken 1-2 f v');
+  await cluster.heal();
+  await cluster.converged();
+  await say(a, 'XGROUP CREATE taken g 0; XREADGROUP GROUP g c COUNT 3 STREAMS taken >; XACK taken g 1');
+  await succeeds('import', a.url, ...target.at);
+  const claimed = await target.call('XAUTOCLAIM', 'taken', 'g', 'd', 0, 0);
+  assert.deepEqual((claimed as unknown[])[1], [['1-2', ['f', 'third']]]);
+  assert.equal(await newIds(target, 'taken', 'g'), '1-3');
+  for (const [key, ids] of Object.entries({ three: '1-0,1-1,1-2', top: '1-0,1-1', middle: '1-0,1-1,2-0' })) {
+    await target.call('XGROUP', 'CREATE', key, 'g', 0);
+    assert.equal(await newIds(target, key, 'g'), ids);
+  }
+});

@@ -61,14 +61,18 @@ export interface StreamNode {
   bytes: number;
 }
 
-/** @param each gives the entries in their order */
-export function nodesOf(each: (add: (entry: Item) => void) => void): StreamNode[] {
+/**
+ * @param each gives the entries in their order
+ * @param moved receives the new id of the first entry with each id, where that entry had to make way for others
+ */
+export function nodesOf(each: (add: (entry: Item) => void) => void, moved?: Map<StreamId, StreamId>): StreamNode[] {
   const pieces: StreamNode[] = [];
-  let last: StreamId = '';
+  let [given, last]: StreamId[] = ['', ''];
   each(({ field, data }) => {
-    // A network partition can leave two entries with the same id. The later entry gets the next id.
-    const id = idIn(field) === last ? (idAfter(last) ?? last) : idIn(field);
-    last = id;
+    // A network partition can leave several entries with one id, but ids must increase. So such entries get the next ids.
+    const id = idIn(field) > last ? idIn(field) : (idAfter(last) ?? last);
+    if (id !== idIn(field) && idIn(field) !== given) moved?.set(idIn(field), id);
+    [given, last] = [idIn(field), id];
     const parts = decodeParts(data);
     let piece = pieces.at(-1);
     if (piece === undefined || piece.entries.length === PIECE_ENTRIES || piece.bytes + data.length > PIECE_BYTES) {

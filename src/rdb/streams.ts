@@ -147,21 +147,25 @@ export function hasProducers(items: Items): boolean {
 }
 
 export function writeStream(w: ByteWriter, items: Items): void {
-  const nodes = nodesOf((add) => items.walk(firstRank(items), 1, add));
+  const moved = new Map<StreamId, StreamId>();
+  const newId = (id: StreamId) => moved.get(id) ?? id;
+  const nodes = nodesOf((add) => items.walk(firstRank(items), 1, add), moved);
   writeLength(w, nodes.length);
   for (const node of nodes) writeNode(w, node);
   const extent = extentOf(items);
+  const top = nodes.at(-1)?.entries.at(-1)?.id ?? FIRST_ID;
+  if (top > extent.last) extent.last = top;
   const groups = indexOfStream(items).all();
   writeStreamEnd(w, {
     ...extent,
     added: BigInt(extent.added),
-    groups: groups.map((group) => factsOf(items, group)),
+    groups: groups.map((group) => factsOf(items, group, newId)),
     producers: producersOf(items),
   });
   if (groups.every((group) => group.safeLastId() === group.last)) return;
   for (const group of groups) {
     const late = group.lateEntries(Infinity);
-    writeId(w, group.last);
+    writeId(w, newId(group.last));
     writeLength(w, late.length);
     for (const { field } of late) writeLength(w, items.rank(field) - firstRank(items));
   }
@@ -203,19 +207,19 @@ function writeProducers(w: ByteWriter, { limits, counts, messages }: ProducerFac
   writeLength(w, counts.duplicates);
 }
 
-function factsOf(items: Items, group: Group): GroupFacts {
+function factsOf(items: Items, group: Group, newId: (id: StreamId) => StreamId): GroupFacts {
   const consumers = new Map<string, ConsumerFacts>();
   for (const { name, seen, active } of group.consumers()) consumers.set(name, { name, seen, active, pending: [] });
   const released: PendingFacts[] = [];
   eachInRanks(items, pendingRanks(items, group.name), (item) => {
     const { consumer, count } = decodeDelivery(item.data);
     const list = isReleased(item) ? released : consumers.get(consumer)!.pending;
-    list.push({ id: pendingId(item.field), at: item.num, count });
+    list.push({ id: newId(pendingId(item.field)), at: item.num, count });
   });
   released.sort((a, b) => a.at - b.at);
   const last = group.safeLastId();
   const read = last === group.last ? group.entriesRead : UNKNOWN_READ_COUNT;
-  return { name: group.name, last, read, consumers: [...consumers.values()], released };
+  return { name: group.name, last: newId(last), read, consumers: [...consumers.values()], released };
 }
 
 /** Before Redis 8.8 every pending entry needs a consumer. Released ones get the one without a name. */

@@ -198,6 +198,8 @@ async function readStream(call: Call, key: string, total: number, size: PageSize
   let length = 0;
   const info = pairs(await call('XINFO', 'STREAM', key));
   for await (const page of streamPages(call, key, String(info['last-generated-id']), size)) {
+    // Only `DUMP` can give other ids to the entries that share one.
+    if (page.some(([id], i) => id === page[i + 1]?.[0])) return null;
     const entries = page.map(([id, parts]) => ({ field: entryField(idOf(id)), data: encodeParts(parts), num: 0 }));
     for (const node of nodesOf((add) => entries.forEach(add))) nodes.push(encode((w) => writeNode(w, node)));
     length += page.length;
