@@ -21,14 +21,16 @@ export class LinkSorter {
   private readonly peers: Peers;
   private readonly messages: MessageHandlers;
   private readonly events: ClusterEvents;
+  private readonly outdatedFiles: Cluster['outdatedFiles'];
   private readonly log: Log;
   private isStopped = false;
 
-  constructor({ membership, peers, messages, events }: Cluster, log: Log) {
+  constructor({ membership, peers, messages, events, outdatedFiles }: Cluster, log: Log) {
     this.membership = membership;
     this.peers = peers;
     this.messages = messages;
     this.events = events;
+    this.outdatedFiles = outdatedFiles;
     this.log = log;
   }
 
@@ -50,6 +52,7 @@ export class LinkSorter {
       this.membership.onLinkUp(link);
       return;
     }
+    if (!this.outdatedFiles.admits(link)) return;
     const peer = this.peers.get(link.nodeId);
     // Replication frames on the new link must be numbered above all those that the peer has acknowledged.
     peer.nextSeq = Math.max(peer.nextSeq, peer.ackedUpTo + 1);

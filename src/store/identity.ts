@@ -39,6 +39,8 @@ export interface Identity extends Charter {
   session: number;
   /** A lower bound for the timestamps of the data on this node. */
   since: number;
+  /** The time up to which the files have all deletions, in ms since 1970 (`cluster/outdated-files`). */
+  stamp: number;
   /** The `cluster-seeds` that the node had when it was restored, or when it joined. */
   seeds: string;
   /**
@@ -94,7 +96,7 @@ export async function openIdentity(
     bytes === null
       ? { nodeId: hex(20), ...newCharter(random), actor: hex(ACTOR_BYTES), session: 0, since: hlcOfMs(nowMs) }
       : parseMeta('identity', bytes);
-  const unknown = { founded: 0, era: 0, lifted: [], origins: [], since: 0, seeds: '', ranAlone: false };
+  const unknown = { founded: 0, era: 0, lifted: [], origins: [], since: 0, stamp: 0, seeds: '', ranAlone: false };
   const identity: Identity = { tokenCluster: saved.clusterId, ...unknown, ...saved };
   const isMarked = ((await engine.getMeta('restored'))?.length ?? 0) > 0;
   // If `isRestoring` is set, an earlier start derived the new IDs and was interrupted before it cleared `restored`.

@@ -239,7 +239,7 @@ export class Bus {
     this.dialer.dialNow();
   }
 
-  /** Closes all links and makes no new ones, because another server is running with this node's id. */
+  /** Closes all links and makes no new ones, because this node has a twin or stays out of its cluster. */
   retire(): void {
     this.isRetired = true;
     for (const wire of [...this.linksByNode.values()]) this.end(wire);

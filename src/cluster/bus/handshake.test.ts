@@ -171,6 +171,7 @@ test('what a later version adds to its hello is covered and otherwise left alone
     name: 'n:1',
     groups: 9,
     listStage: 3,
+    stamp: 11,
   } as const;
   const a = end('dial', 1, { hello: { standing } });
   const b = end('accept', 2);

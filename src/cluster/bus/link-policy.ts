@@ -48,6 +48,8 @@ export interface Standing {
    * or missing if the node can't adopt another list (`ListChanges.stage`).
    */
   readonly listStage?: number;
+  /** The stamp of the node's files (`cluster/outdated-files`). A node of 0.7.0 sends none. */
+  readonly stamp?: number;
 }
 
 const MAX_SEED_HASHES = 4;
@@ -61,7 +63,8 @@ export function encodeStanding(w: ByteWriter, s: Standing): void {
   writeList(w, s.seeds, (hash) => w.u53(hash));
   w.str(s.name.slice(-MAX_MEMBER_FIELD_CHARS));
   w.u53(s.groups);
-  if (s.listStage) w.varint(s.listStage);
+  if (s.listStage || s.stamp !== undefined) w.varint(s.listStage ?? 0);
+  if (s.stamp !== undefined) w.u53(s.stamp);
 }
 
 export function decodeStanding(r: ByteReader): Standing {
@@ -82,6 +85,7 @@ export function decodeStanding(r: ByteReader): Standing {
     name: readField(r),
     groups: r.u53(),
     ...(r.done ? {} : { listStage: r.varint() }),
+    ...(r.done ? {} : { stamp: r.u53() }),
   };
 }
 

@@ -154,7 +154,7 @@ export class LinkSetup {
     const { reply, proven, refusal } = handshake.receive(kind, buf, start, end);
     if (kind === KIND_HELLO && handshake.peer !== null && this.endsAtHello(wire)) return;
     if (this.bus.isRetired && refusal === null) {
-      if (wire.want === null) this.refuse(wire, 'twin', CLOSE_TEXTS.twin);
+      if (wire.want === null) this.refuse(wire, 'retired', CLOSE_TEXTS.retired);
       else this.bus.end(wire);
       return;
     }

@@ -147,6 +147,8 @@ export const FORWARD_TO_GROUP = 61;
 export const GROUP_LIST = 62;
 /** Carries a frame like REPLICATE, for whose ACK no reply waits. That ACK may travel with a later message. */
 export const REPLICATE_UNAWAITED = 63;
+/** Lists nodes, each with the lowest stamp that its files may have (`cluster/outdated-files`). */
+export const STAMPS = 64;
 
 /**
  * Returns true if a message of this kind makes its sender depend on the receiver for a while, so that the receiver
@@ -167,6 +169,7 @@ export function wakes(kind: number): boolean {
 const IS_UPKEEP = new Uint8Array(256);
 for (const kind of [PING, PONG, ROLL_CALL, GOSSIP, RING, RING_NAME, CONFIRM, FLOORS, LAGGING, LEADS, CALL, ANSWER])
   IS_UPKEEP[kind] = 1;
+IS_UPKEEP[STAMPS] = 1;
 
 /**
  * Maps a message kind to its *lane*, a set of kinds that are delivered in order. A lane is identified by one of its

@@ -100,6 +100,7 @@ export class Membership {
   startedAt = 0;
   /** True if this node was a member as of the last layout change. Used to detect that it has been removed. */
   private wasMember = false;
+  private staysOut = false;
   /** For each link, the hash of the layout that was last received over it. */
   private readonly layoutsHeard = new WeakMap<Link, number>();
 
@@ -146,9 +147,17 @@ export class Membership {
     if (store.identity.ranAlone) await store.changeIdentity({ ranAlone: false });
   }
 
-  /** True if this node was expelled, or has stopped serving because another server runs with its node id. */
+  /** True if this node was expelled, stays out, or has stopped serving because another server runs with its node id. */
   get isExpelled(): boolean {
-    return this.duplicateNode.hasGivenWay || effectiveMark(this.gossip.self) === 'expelled';
+    return this.staysOut || this.duplicateNode.hasGivenWay || effectiveMark(this.gossip.self) === 'expelled';
+  }
+
+  /** Stops serving and closes all links until a restart. The peers keep this node as a member that is down. */
+  stayOut(why: string): void {
+    this.staysOut = true;
+    this.deps.log.error({}, `this node stays out of its cluster, because ${why}. Start it with an empty directory`);
+    this.deps.bus.retire();
+    this.listener?.onExpelled();
   }
 
   get isMember(): boolean {

@@ -42,6 +42,7 @@ export class OwnHello {
       name: ownAddress.name,
       groups: store.keys.groups.hash,
       listStage: this.deps.listStage(),
+      stamp: store.identity.stamp,
     };
     return { nodeId, clusterId, session, ...at, standing };
   }

@@ -27,6 +27,7 @@ interface Deps
     | 'listChanges'
     | 'hasRelay'
     | 'otherSites'
+    | 'onCollection'
   > {
   membership: Membership;
   messages: MessageHandlers;

@@ -49,6 +49,8 @@ export interface RepairDeps extends BasicPorts {
   listChanges: { readonly isPlacementInDoubt: boolean; readonly isHandingOver: boolean };
   /** Called when new home replicas have begun to serve some partitions. */
   onServingChange: () => void;
+  /** Called when this node has agreed to the collection of tombstones. */
+  onCollection: () => void;
   /**
    * Returns the key groups (`cluster/consensus/groups`), whose replicated logs can keep a partition on this node or
    * resurrect a deleted key. This is a function because the groups are constructed after repair.

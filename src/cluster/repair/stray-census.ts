@@ -36,6 +36,7 @@ export class StrayCensus {
         named.length > 0 ? named : [...deps.store.keys.databases[0].shards.keys()],
         absent,
       );
+      if (named.length > 0) deps.onCollection();
       writePartitions(w, report.own);
       writePartitions(w, report.absent);
     });

@@ -218,6 +218,7 @@ export class TombstoneGc {
         free.push(breaks.reapsDespiteCopies || this.tombstones.hashOf(x) === (isHome ? x.hash : 0));
     }
     await this.deps.store.syncJournal();
+    if (free.includes(true)) this.deps.onCollection();
     return free.map((isFree, i) => isFree && !isInLog[i]);
   }
 

@@ -426,19 +426,21 @@ export class Nemesis {
         for (let left = this.safe || !cluster.clustered ? 3 : 1; left > 0; left--)
           await this.endAtCheckpoint(cluster, victim);
         return;
-      case 'wipe': {
+      case 'wipe':
         if (this.up(cluster).length < cluster.members.length || cluster.members.length < 3) return;
-        const { nodeId } = victim.server!;
-        cluster.wipe(victim);
-        await time.sleep(ms);
-        await restart(cluster, victim);
-        await cluster.expel(nodeId, MOVE_LIMIT_MS);
-        // Until the wiped node holds its share again, the other nodes have the only copies.
-        await cluster.ready(MOVE_LIMIT_MS);
-        await time.sleep(MOVE_LIMIT_MS);
-        return;
-      }
+        return this.replaceDisk(cluster, victim, ms);
     }
+  }
+
+  private async replaceDisk(cluster: SimCluster, machine: Machine, ms: number): Promise<void> {
+    const { nodeId } = machine.server!;
+    cluster.wipe(machine);
+    await this.time.sleep(ms);
+    await restart(cluster, machine);
+    await cluster.expel(nodeId, MOVE_LIMIT_MS);
+    // Until the wiped node holds its share again, the other nodes have the only copies.
+    await cluster.ready(MOVE_LIMIT_MS);
+    await this.time.sleep(MOVE_LIMIT_MS);
   }
 
   /**
@@ -494,6 +496,8 @@ export class Nemesis {
       cutOff();
     }
     await cluster.ready(MOVE_LIMIT_MS);
+    // The node stays out if tombstones were collected since the snapshot.
+    if (restored.server?.routing?.cluster.status.isExpelled) return this.replaceDisk(cluster, restored, ms);
     // Until the node has caught up, some writes have a single copy, which a wipe could take.
     if (this.faults.includes('wipe')) await time.sleep(MOVE_LIMIT_MS);
   }
