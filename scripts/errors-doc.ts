@@ -198,7 +198,8 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
       title: 'The node was expelled',
       quotes: [errors.EXPELLED],
       advice: `The node was [unreachable for too long](../MEMBERS.md#a-node-that-was-away-too-long), or has started on
-        [outdated files](../MEMBERS.md#a-node-on-outdated-files). Keep its directory for
+        [outdated files](../MEMBERS.md#a-node-on-outdated-files). A member that has taken
+        [a flush of a forgotten site](CLUSTER-CORNERS.md#a-flush-in-a-forgotten-site) gives this error too. Keep its directory for
         \`gramme recover\`, and start the node with an empty one.`,
     },
     {

@@ -9,7 +9,8 @@
  * - Neither site has the other in `site-seeds`. An address may have been reassigned to an unrelated cluster.
  *
  * Each end decides for itself, and saves the other site in its list before it accepts any data from that site. A site
- * that is already in the list skips these checks, but is refused if it has been forgotten.
+ * that is already in the list skips these checks, but is refused if it has been forgotten, or has taken a flush that
+ * another site made after it was forgotten.
  */
 import { type ByteReader, type ByteWriter, readList, writeList } from '../base/bytes.ts';
 import { hash52 } from '../base/hash.ts';
@@ -160,6 +161,8 @@ export class Admission {
       )
         list.merge([{ ...own.entry, isForgotten: true }]);
       if (list.get(own.entry.id)?.isForgotten) throw new Error(whyNotAgain(list.get(own.entry.id)!, own)!);
+      const barred = list.whyBarred(entry.floors, deps.store.keys.databases);
+      if (barred !== null) throw new Error(`site ${siteNameOf(entry)} must be forgotten and emptied, since ${barred}`);
       const why =
         whyUnfit(own, theirs) ??
         (known ? whyNotAgain(known, theirs) : this.whyNotNew(own, theirs)) ??

@@ -28,11 +28,13 @@ export const TELL_SITES = 68;
  * - `ASK_CONSENT` requests the receiver's consent to link with a site for the first time.
  * - `TELL_OUT_OF_STEP` hands the dirty flags of partitions to their coordinator (`resync.ts`).
  * - `ASK_CAUGHT_UP` waits until another site has all of the receiver's writes so far.
+ * - `TELL_BARRED` tells the receiver to stay out, because it has taken a flush of a forgotten site.
  */
 export const ASK_VOIDED = 69;
 export const ASK_CONSENT = 70;
 export const TELL_OUT_OF_STEP = 71;
 export const ASK_CAUGHT_UP = 72;
+export const TELL_BARRED = 73;
 
 /**
  * The timeout of an RPC to another site, in ms. It is long because the response queues behind replicated writes, and

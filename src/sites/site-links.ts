@@ -89,8 +89,9 @@ export class SiteLinks {
     messages.on(FEED_TAKEN, (peer, r) => this.sender.onTaken(nodeOf(peer), r));
     rpc.on(TELL_SITES, (_, r) => list.merge(readEntries(r)));
     rpc.on(TELL_FLOORS, async (peer, r) => {
-      const name = siteNameOf(list.get(nodeOf(peer).site!.id)!);
-      await deps.server.adoptFloors(readFloors(r), `a client of site ${name}`);
+      const [site, floors] = [list.get(nodeOf(peer).site!.id)!, readFloors(r)];
+      if (site.isForgotten || deps.cluster.otherSites.barsFloors(floors)) throw new Error('the flush is refused');
+      await deps.server.adoptFloors(floors, `a client of site ${siteNameOf(site)}`);
       await deps.store.journal.flush();
     });
     bus.linkDown.add((node) => this.onLinkDown(node));

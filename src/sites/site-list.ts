@@ -34,7 +34,9 @@ export interface SiteEntry {
   readonly tokenCluster: string;
   readonly tokenKey: string;
   readonly isForgotten: boolean;
-  /** The site's flush floors (timestamps of the latest flush) when it was linked, by database. */
+  /** The timestamp of the site's removal. It is 0 or missing while the site is linked, or if 0.7.0 has removed it. */
+  readonly forgottenAt?: number;
+  /** By database, the timestamp of the latest flush that the site had when it was linked, or has made itself since. */
   readonly floors: readonly number[];
   /** The version of the site's ring layout. `members` holds the node ids in that layout. */
   readonly layout: number;
@@ -64,7 +66,8 @@ function mergeEntries(a: SiteEntry, b: SiteEntry): SiteEntry {
     if (node !== undefined) nodes.set(id, node);
   }
   const origins = [...new Set([...a.origins, ...b.origins])].sort().slice(0, MAX_ORIGINS);
-  return { ...later, isForgotten, origins, floors: highestFloors(a.floors, b.floors), members, nodes };
+  const forgottenAt = Math.min(a.forgottenAt || b.forgottenAt || 0, b.forgottenAt || a.forgottenAt || 0);
+  return { ...later, isForgotten, forgottenAt, origins, floors: highestFloors(a.floors, b.floors), members, nodes };
 }
 
 export function readFloors(r: ByteReader): number[] {
@@ -107,11 +110,14 @@ export function readEntry(r: ByteReader): SiteEntry {
 export function writeEntries(w: ByteWriter, entries: readonly SiteEntry[]): void {
   writeList(w, entries, (entry) => writeEntry(w, entry));
   for (const { origins } of entries) writeList(w, origins, (id) => w.str(id));
+  for (const { forgottenAt } of entries) w.u53(forgottenAt ?? 0);
 }
 
 export function readEntries(r: ByteReader): SiteEntry[] {
   const entries = readList(r, readEntry, MAX_ENTRIES);
-  return r.done ? entries : entries.map((entry) => ({ ...entry, origins: readList(r, readField, MAX_ORIGINS) }));
+  return entries
+    .map((entry) => (r.done ? entry : { ...entry, origins: readList(r, readField, MAX_ORIGINS) }))
+    .map((entry) => (r.done ? entry : { ...entry, forgottenAt: r.u53() }));
 }
 
 export class SiteList {
@@ -202,6 +208,16 @@ export class SiteList {
     for (const entry of incoming) entries.set(entry.id, mergeEntries(entries.get(entry.id) ?? entry, entry));
     if (entries.size > MAX_ENTRIES) throw new Error(`a list of sites has ${MAX_ENTRIES} entries at most`);
     this.replace([...entries.values()]);
+  }
+
+  /** Returns why these flush floors must not delete the keys of the `own` databases, or null if they may. */
+  whyBarred(floors: readonly number[], own: readonly { floor: number; keys: number }[]): string | null {
+    const hasFlushed = (site: SiteEntry, since: number) =>
+      own.some(
+        ({ floor, keys }, db) => keys > 0 && floors[db] === site.floors[db] && floors[db] > Math.max(floor, since),
+      );
+    const site = [...this.all].find((x) => x.forgottenAt && hasFlushed(x, x.forgottenAt));
+    return site ? `it has taken a flush that site ${siteNameOf(site)} made after it was forgotten` : null;
   }
 
   write(w: ByteWriter): void {

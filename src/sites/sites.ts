@@ -17,7 +17,7 @@ import { REAP_AGE_MS } from '../cluster/repair/tombstone-gc.ts';
 import type { Tombstone } from '../store/tombstones.ts';
 import { messageOf, type SiteDeps } from './deps.ts';
 import { FirstMeeting } from './first-meeting.ts';
-import { MEMBER_MS, TELL_SITES } from './messages.ts';
+import { MEMBER_MS, TELL_BARRED, TELL_SITES } from './messages.ts';
 import { ALWAYS, RemoteSite } from './remote-site.ts';
 import { SiteLinks } from './site-links.ts';
 import { readEntries, SiteList, siteNameOf } from './site-list.ts';
@@ -89,6 +89,13 @@ export class Sites implements OtherSites {
       list.follow(store.identity);
       list.merge(readEntries(r));
       return list.save();
+    });
+    cluster.rpc.on(TELL_BARRED, (peer, r) => {
+      if (cluster.membership.hasMember(peer.id)) cluster.membership.stayOut(r.str());
+    });
+    // The list shows who has made a flush, so it must arrive before the flush floors, which a later listener sends.
+    cluster.events.reminderDue.add((peer) => {
+      if (!list.isEmpty) void this.sendList(peer);
     });
   }
 
@@ -185,6 +192,18 @@ export class Sites implements OtherSites {
     this.links?.resync.onLateWrite(p);
   }
 
+  onOwnFlush(floors: readonly number[]): void {
+    const own = this.list.get(this.deps.store.identity.clusterId);
+    if (own !== undefined) this.list.merge([{ ...own, floors }]);
+  }
+
+  barsFloors(floors: readonly number[], from?: Peer): boolean {
+    const { cluster, store } = this.deps;
+    const why = this.list.whyBarred(floors, store.keys.databases);
+    if (why !== null && from) cluster.rpc.call(from, TELL_BARRED, (w) => w.str(why), MEMBER_MS).catch(() => {});
+    return why !== null;
+  }
+
   // ------------------------------------------------------------------ what operators ask
 
   /** Returns the state of each other site as this node sees it. */
@@ -220,7 +239,7 @@ export class Sites implements OtherSites {
       { site: siteNameOf(named[0]), id: named[0].id, by },
       'a site was forgotten, and can never be linked again with its present data',
     );
-    list.merge([{ ...named[0], isForgotten: true }]);
+    list.merge([{ ...named[0], isForgotten: true, forgottenAt: store.hlc.next() }]);
     await Promise.all([list.save().catch(failToKeep), ...this.unconfirmedPeers().map((peer) => this.sendList(peer))]);
   }
 

@@ -56,6 +56,10 @@ export interface OtherSites {
    * Called when a key of the partition was changed by a member's state, as in a repair, and not by a new write record.
    */
   onLateWrite(p: number): void;
+  /** Called with the flush floors that a client of this node has raised, by database. */
+  onOwnFlush(floors: readonly number[]): void;
+  /** Returns true if a site has made one of the flushes after it was forgotten. The member `from` then stays out. */
+  barsFloors(floors: readonly number[], from?: Peer): boolean;
 }
 
 export const NO_OTHER_SITES: OtherSites = {
@@ -73,4 +77,6 @@ export const NO_OTHER_SITES: OtherSites = {
   askTombstones: async (_, list) => list.map(() => true),
   dropTombstones: () => {},
   onLateWrite: () => {},
+  onOwnFlush: () => {},
+  barsFloors: () => false,
 };

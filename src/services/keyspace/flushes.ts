@@ -22,7 +22,10 @@ import type { Database } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
 import type { History } from '../stats/history.ts';
 
-type ClusterView = Pick<Cluster, 'messages' | 'status' | 'peers' | 'rpc' | 'membership' | 'ring' | 'startupGate'>;
+type ClusterView = Pick<
+  Cluster,
+  'messages' | 'status' | 'peers' | 'rpc' | 'membership' | 'ring' | 'startupGate' | 'otherSites'
+>;
 
 const FLUSH_MS = 2000;
 
@@ -60,6 +63,7 @@ export class Flushes {
     for (const db of databases) keys.wholeDatabases.flush(db);
     this.askedBy = `${by}, at node ${this.store.identity.nodeId.slice(0, 8)}`;
     this.logFlush(databases, held);
+    this.cluster?.otherSites.onOwnFlush(keys.databases.map((db) => (databases.includes(db) ? db.floor : 0)));
     if (this.cluster === null || this.cluster.status.isAlone) return null;
     const fill = (w: ByteWriter) => this.writeFloors(w, databases);
     const { peers, ring } = this.cluster;
@@ -125,11 +129,12 @@ export class Flushes {
     const floors: number[] = [];
     for (let n = r.varint(); n > 0; n--) floors[r.u8()] = r.u53();
     const by = r.str() || `a member, as node ${from.slice(0, 8)} tells`;
-    return this.adoptFloors(floors, by, waitsMs);
+    return this.adoptFloors(floors, by, waitsMs, this.cluster?.peers.get(from));
   }
 
-  /** Raises this node's flush floors to `floors`, which is indexed by database. */
-  adoptFloors(floors: readonly number[], by: string, waitsMs = 0): Promise<void> {
+  /** Raises this node's flush floors to `floors`, which is indexed by database, unless a forgotten site has set one. */
+  adoptFloors(floors: readonly number[], by: string, waitsMs = 0, from?: Peer): Promise<void> {
+    if (this.cluster?.otherSites.barsFloors(floors, from)) return Promise.resolve();
     const { clock } = this.store.keys;
     // The margin is computed first, so that it depends on this node's own clock and not on the received floors.
     const margin = waitsMs === 0 ? 0 : waitsMs * COUNTS_PER_MS + clock.countsAhead();
