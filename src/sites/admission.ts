@@ -22,14 +22,13 @@ import type { SiteDeps } from './deps.ts';
 import { FirstMeeting } from './first-meeting.ts';
 import { ASK_ADMISSION, ASK_SITE_FACTS, SITE_TIMEOUT_MS } from './messages.ts';
 import type { RemoteNode } from './remote-site.ts';
-import type { SiteBus } from './site-bus.ts';
+import type { SiteLinks } from './site-links.ts';
 import {
   highestFloors,
   MAX_SITES,
   readEntries,
   readEntry,
   type SiteEntry,
-  type SiteList,
   siteNameOf,
   writeEntries,
   writeEntry,
@@ -57,31 +56,21 @@ interface SiteFacts {
   readonly definitions: readonly { name: string; timestamp: number; hash: number }[];
 }
 
-export interface AdmissionEvents {
-  /** Returns this site's current entry, or null while this node is not a settled member of its cluster. */
-  ownEntry(): SiteEntry | null;
-  isSeed(node: RemoteNode): boolean;
-  /** Called when the node's site is in the list and the list is on disk. */
-  onAdmitted(node: RemoteNode, siteId: string): void;
-}
-
 /** Thrown if the other end of a link belongs to this site. That is normal, as all nodes may share one list of seeds. */
 export class OwnSiteError extends Error {}
 
 export class Admission {
   private readonly deps: SiteDeps;
-  private readonly list: SiteList;
   private readonly rpc: Rpc;
-  private readonly events: AdmissionEvents;
+  private readonly links: SiteLinks;
   private readonly firstMeeting: FirstMeeting;
 
-  constructor(deps: SiteDeps, list: SiteList, firstMeeting: FirstMeeting, bus: SiteBus, events: AdmissionEvents) {
+  constructor(deps: SiteDeps, firstMeeting: FirstMeeting, links: SiteLinks) {
     this.deps = deps;
-    this.list = list;
     this.firstMeeting = firstMeeting;
-    this.rpc = bus.rpc;
-    this.events = events;
-    const { nodeOf } = bus;
+    this.rpc = links.bus.rpc;
+    this.links = links;
+    const { nodeOf } = links.bus;
     this.rpc.on(ASK_SITE_FACTS, (peer, _, w) => {
       const own = this.ownFacts(nodeOf(peer));
       writeFacts(w, own);
@@ -119,18 +108,19 @@ export class Admission {
   }
 
   private ownFacts(node: RemoteNode): SiteFacts {
-    const { store, server } = this.deps;
-    const entry = this.events.ownEntry();
+    const { store, server, options, list } = this.deps;
+    const { dialer } = this.links.bus.bus;
+    const entry = this.links.ownEntry();
     if (entry === null) throw new Error('one of the two nodes is not a member of a cluster at the moment');
     return {
       entry: { ...entry, floors: this.floors() },
       nodeId: store.identity.nodeId,
       origins: store.identity.origins,
-      linked: this.list.others.length,
-      hasAsSeed: this.events.isSeed(node),
+      linked: list.others.length,
+      hasAsSeed: options.seeds.some((seed) => dialer.linkAt(seed) === node.link),
       partitions: store.keys.partitions,
       groups: store.keys.groups.hash,
-      known: [...this.list.all],
+      known: [...list.all],
       databases: store.keys.databasesByNumber.map((db) => db.index),
       definitions: server
         .definitions()
@@ -141,14 +131,14 @@ export class Admission {
   /** Returns this site's flush floors, raised to those of the sites that it has admitted. */
   private floors(): number[] {
     const own = this.deps.store.keys.databases.map((db) => db.floor);
-    return this.list.others.reduce((all, site) => highestFloors(all, site.floors), own);
+    return this.deps.list.others.reduce((all, site) => highestFloors(all, site.floors), own);
   }
 
   /**
    * Checks whether the site may be linked, and throws the reason if not. Resolves with a function that admits the site.
    */
   private async judge(node: RemoteNode, theirs: SiteFacts): Promise<() => Promise<void>> {
-    const { list, deps } = this;
+    const { list, store, log } = this.deps;
     const { entry } = theirs;
     const check = () => {
       const own = this.ownFacts(node);
@@ -161,7 +151,7 @@ export class Admission {
       )
         list.merge([{ ...own.entry, isForgotten: true }]);
       if (list.get(own.entry.id)?.isForgotten) throw new Error(whyNotAgain(list.get(own.entry.id)!, own)!);
-      const barred = list.whyBarred(entry.floors, deps.store.keys.databases);
+      const barred = list.whyBarred(entry.floors, store.keys.databases);
       if (barred !== null) throw new Error(`site ${siteNameOf(entry)} must be forgotten and emptied, since ${barred}`);
       const why =
         whyUnfit(own, theirs) ??
@@ -183,18 +173,18 @@ export class Admission {
       if (isFirst() && !hasConsent())
         throw new Error('the consent of the members expired before the sites were linked; the link is retried');
       if (list.get(entry.id) === undefined) {
-        deps.log.info({ site: siteNameOf(entry), id: entry.id }, 'a new site is linked');
+        log.info({ site: siteNameOf(entry), id: entry.id }, 'a new site is linked');
         list.merge([own.entry, { ...entry, origins: theirs.origins }]);
       }
       await list.save();
       node.nodeId = theirs.nodeId;
       node.layout = entry.layout;
-      this.events.onAdmitted(node, entry.id);
+      this.links.onAdmitted(node, entry.id);
     };
   }
 
   private whyNotNew(own: SiteFacts, theirs: SiteFacts): string | null {
-    const { list } = this;
+    const { list } = this.deps;
     const name = siteNameOf(theirs.entry);
     const original = theirs.origins.find((id) => id === own.entry.id || list.get(id) !== undefined);
     if (original !== undefined || own.origins.includes(theirs.entry.id))
