@@ -6,6 +6,7 @@
  * proportional to its weight, within two constraints of replica placement. A host holds at most one replica of a
  * partition if there are enough hosts. Each zone holds N / zones replicas of each partition, rounded down or up.
  */
+import { groupBy } from '../base/lists.ts';
 import type { Layout, Member } from './layout.ts';
 import { Preferences } from './preference.ts';
 
@@ -29,14 +30,8 @@ function splitByWeight(total: number, weights: number[], low: number[], high: nu
   return weights.map((w, i) => Math.min(high[i], Math.max(low[i], w * hi)));
 }
 
-function groupBy(members: readonly Member[], indices: number[], key: (m: Member) => string): number[][] {
-  const groups = new Map<string, number[]>();
-  for (const i of indices) {
-    const g = groups.get(key(members[i]));
-    if (g) g.push(i);
-    else groups.set(key(members[i]), [i]);
-  }
-  return [...groups.values()];
+function groupsOf(members: readonly Member[], indices: number[], field: 'host' | 'zone'): number[][] {
+  return [...groupBy(indices, (i) => members[i][field]).values()];
 }
 
 const weightOf = (members: readonly Member[], group: number[]) => group.reduce((s, i) => s + members[i].weight, 0);
@@ -47,12 +42,12 @@ export function fairShares(members: readonly Member[], partitions: number, n: nu
   const weighted = members.map((_, i) => i).filter((i) => members[i].weight > 0);
   const copies = Math.min(n, weighted.length);
   const total = copies * partitions;
-  const zones = groupBy(members, weighted, (m) => m.zone);
-  const hosts = groupBy(members, weighted, (m) => m.host).length;
+  const zones = groupsOf(members, weighted, 'zone');
+  const hosts = groupsOf(members, weighted, 'host').length;
   // With fewer hosts than replicas, some hosts hold several replicas of a partition.
   const perHost = Math.max(1, Math.ceil(copies / hosts));
   const room = zones.map((z) =>
-    groupBy(members, z, (m) => m.host).reduce((s, h) => s + Math.min(h.length, perHost) * partitions, 0),
+    groupsOf(members, z, 'host').reduce((s, h) => s + Math.min(h.length, perHost) * partitions, 0),
   );
   const low = room.map((r) => Math.min(r, Math.floor(copies / zones.length) * partitions));
   let high = room.map((r) => Math.min(r, Math.ceil(copies / zones.length) * partitions));
@@ -64,7 +59,7 @@ export function fairShares(members: readonly Member[], partitions: number, n: nu
     high,
   );
   zones.forEach((zone, z) => {
-    const byHost = groupBy(members, zone, (m) => m.host);
+    const byHost = groupsOf(members, zone, 'host');
     const hostHigh = byHost.map((h) => Math.min(h.length, perHost) * partitions);
     const hostShares = splitByWeight(
       zoneShares[z],

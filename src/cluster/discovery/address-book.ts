@@ -7,7 +7,7 @@
  * cluster. A node that has moved therefore dials only its seeds, and learns the other addresses again. It falls back on
  * the saved addresses if its seeds are unchanged and none of them responds. A node restored from a backup never does.
  */
-import { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { ByteReader, ByteWriter, readList } from '../../base/bytes.ts';
 import type { Bus } from '../bus/bus.ts';
 import { KNOWN_NODE, type MET, type Reason, SEED } from '../bus/link-policy.ts';
 import type { OwnAddress } from './own-address.ts';
@@ -145,7 +145,5 @@ export function writeTexts(w: ByteWriter, texts: ReadonlyMap<string, string>): v
 }
 
 export function readTexts(r: ByteReader): Map<string, string> {
-  const texts = new Map<string, string>();
-  for (let n = r.varint(); n > 0; n--) texts.set(r.str(), r.str());
-  return texts;
+  return new Map(readList(r, () => [r.str(), r.str()]));
 }

@@ -9,8 +9,7 @@
  * While any healthy node reports a node, other replicas coordinate that node's keys if they can
  * (`cluster/replication/routes`).
  */
-import type { ByteReader } from '../../base/bytes.ts';
-import { ByteWriter } from '../../base/bytes.ts';
+import { type ByteReader, ByteWriter, readList, writeList } from '../../base/bytes.ts';
 import { tunable } from '../../base/tunable.ts';
 import { LAGGING } from '../bus/messages.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
@@ -86,14 +85,12 @@ export class LaggingPeers {
 
   private sendReport(peer: Peer): void {
     const message = new ByteWriter(64);
-    message.varint(this.ownReport.size);
-    for (const id of this.ownReport.keys()) message.str(id);
+    writeList(message, [...this.ownReport.keys()], (id) => message.str(id));
     peer.link?.send(LAGGING, message.buf, 0, message.pos);
   }
 
   onReport(peer: Peer, message: ByteReader): void {
-    const ids = new Set<string>();
-    for (let left = message.varint(); left > 0; left--) ids.add(message.str());
+    const ids = new Set(readList(message, () => message.str()));
     if (ids.size > 0) this.peerReports.set(peer.id, ids);
     else this.peerReports.delete(peer.id);
     this.deps.readiness.invalidateRoutes();
