@@ -10,7 +10,7 @@ import { breaks } from '../base/planted-bugs.ts';
 import type { Clock } from '../ports/clock.ts';
 import type { Cluster } from './cluster.ts';
 
-type ClusterView = Pick<Cluster, 'ring' | 'peers' | 'routes' | 'readiness' | 'otherSites' | 'self'>;
+type ClusterView = Pick<Cluster, 'ring' | 'peers' | 'routes' | 'readiness' | 'otherSites' | 'self' | 'options'>;
 
 /** A member counts as lost when it has been suspected for this long, in ms. Most suspicions are over sooner. */
 const LOST_MS = 1500;
@@ -37,13 +37,11 @@ export class Contact {
   private healthEpoch = -1;
   private readonly cluster: ClusterView;
   private readonly clock: Clock;
-  private readonly expireWaitMs: () => number;
 
-  constructor(cluster: ClusterView, clock: Clock, expireWaitMs: () => number, onLost: () => void) {
+  constructor(cluster: ClusterView, clock: Clock, onLost: () => void) {
     this.onLost = onLost;
     this.cluster = cluster;
     this.clock = clock;
-    this.expireWaitMs = expireWaitMs;
     this.memberApartAt = this.anybodyApartAt = clock.monotonic();
   }
 
@@ -92,9 +90,9 @@ export class Contact {
    * that reaches a majority of the partition's replicas waits for unreachable members no longer than `expire-wait`.
    */
   expiresUpTo(p: number): number {
-    const { ring, self, otherSites } = this.cluster;
+    const { ring, self, otherSites, options } = this.cluster;
     if (ring.isSole(self) && !otherSites.mayExist) return Number.POSITIVE_INFINITY;
-    const waitedUpTo = this.clock.now() - this.expireWaitMs();
+    const waitedUpTo = this.clock.now() - options.expireWait();
     return waitedUpTo > this.membersHeardUpTo && this.reachesMost(p) ? waitedUpTo : this.membersHeardUpTo;
   }
 

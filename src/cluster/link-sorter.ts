@@ -7,30 +7,18 @@ import type { Log } from '../ports/log.ts';
 import type { Link } from './bus/link.ts';
 import { arePeers } from './bus/link-policy.ts';
 import { GOSSIP, PING, RING, RING_NAME } from './bus/messages.ts';
-import type { Peers } from './bus/peers.ts';
 import type { Cluster } from './cluster.ts';
-import type { ClusterEvents } from './events/cluster-events.ts';
-import type { MessageHandlers } from './events/message-handlers.ts';
-import type { Membership } from './membership/membership.ts';
 
 /** The only frames that are accepted from an expelled node. */
 const HEARD_FROM_EXPELLED: ReadonlySet<number> = new Set([GOSSIP, RING, RING_NAME, PING]);
 
 export class LinkSorter {
-  private readonly membership: Membership;
-  private readonly peers: Peers;
-  private readonly messages: MessageHandlers;
-  private readonly events: ClusterEvents;
-  private readonly outdatedFiles: Cluster['outdatedFiles'];
+  private readonly cluster: Cluster;
   private readonly log: Log;
   private isStopped = false;
 
-  constructor({ membership, peers, messages, events, outdatedFiles }: Cluster, log: Log) {
-    this.membership = membership;
-    this.peers = peers;
-    this.messages = messages;
-    this.events = events;
-    this.outdatedFiles = outdatedFiles;
+  constructor(cluster: Cluster, log: Log) {
+    this.cluster = cluster;
     this.log = log;
   }
 
@@ -40,45 +28,48 @@ export class LinkSorter {
   }
 
   onLinkUp(link: Link): void {
+    const { membership, outdatedFiles, peers, events } = this.cluster;
     if (this.isStopped) return;
-    this.membership.learnAddress(link);
-    if (link.own.clusterId !== this.membership.clusterId || !arePeers(link.own, link.hello)) {
-      this.membership.joining.onLinkUp(link);
+    membership.learnAddress(link);
+    if (link.own.clusterId !== membership.clusterId || !arePeers(link.own, link.hello)) {
+      membership.joining.onLinkUp(link);
       return;
     }
-    if (this.membership.hasExpelled(link.nodeId)) {
+    if (membership.hasExpelled(link.nodeId)) {
       // The node must learn that it is expelled. It does not become a peer, because a healthy peer would be chosen for
       // reads and as a coordinator.
-      this.membership.onLinkUp(link);
+      membership.onLinkUp(link);
       return;
     }
-    if (!this.outdatedFiles.admits(link)) return;
-    const peer = this.peers.get(link.nodeId);
+    if (!outdatedFiles.admits(link)) return;
+    const peer = peers.get(link.nodeId);
     // Replication frames on the new link must be numbered above all those that the peer has acknowledged.
     peer.nextSeq = Math.max(peer.nextSeq, peer.ackedUpTo + 1);
-    this.peers.attach(link);
-    this.membership.onLinkUp(link);
+    peers.attach(link);
+    membership.onLinkUp(link);
     // The first messages may have found the connection broken, and `onLinkDown` has then run already.
-    if (peer.link === link) this.events.linkUp.emit(peer);
+    if (peer.link === link) events.linkUp.emit(peer);
   }
 
   onLinkDown(link: Link): void {
-    if (this.membership.joining.onLinkDown(link)) return;
-    const peer = this.peers.get(link.nodeId);
-    this.peers.detach(link);
-    this.events.linkDown.emit(peer);
-    this.events.peerLost.emit(peer);
+    const { membership, peers, events } = this.cluster;
+    if (membership.joining.onLinkDown(link)) return;
+    const peer = peers.get(link.nodeId);
+    peers.detach(link);
+    events.linkDown.emit(peer);
+    events.peerLost.emit(peer);
   }
 
   onFrame(link: Link, kind: number, buf: Buffer, start: number, end: number): void {
-    const peer = this.peers.byId.get(link.nodeId);
+    const { membership, peers, messages } = this.cluster;
+    const peer = peers.byId.get(link.nodeId);
     try {
-      if (peer?.link === link) this.messages.dispatch(peer, link, kind, buf, start, end);
-      else if (this.membership.joining.isStranger(link))
-        this.membership.joining.onFrame(link, kind, Buffer.from(buf.subarray(start, end)));
+      if (peer?.link === link) messages.dispatch(peer, link, kind, buf, start, end);
+      else if (membership.joining.isStranger(link))
+        membership.joining.onFrame(link, kind, Buffer.from(buf.subarray(start, end)));
       // The data of an expelled node is ignored, but the node may exchange gossip to learn that it is expelled.
-      else if (this.membership.hasExpelled(link.nodeId) && HEARD_FROM_EXPELLED.has(kind))
-        this.messages.dispatch(this.peers.get(link.nodeId), link, kind, buf, start, end);
+      else if (membership.hasExpelled(link.nodeId) && HEARD_FROM_EXPELLED.has(kind))
+        messages.dispatch(peers.get(link.nodeId), link, kind, buf, start, end);
     } catch (error) {
       this.log.error(
         { peer: link.nodeId.slice(0, 8), kind, error: error instanceof Error ? error.stack : String(error) },

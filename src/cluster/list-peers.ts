@@ -7,14 +7,12 @@ import { GrammeError } from '../base/errors.ts';
 import { KeyGroups } from '../ring/key-groups.ts';
 import type { KeyMove } from '../ring/key-move.ts';
 import { SLOTS } from '../ring/slots.ts';
-import type { Store } from '../store/store.ts';
 import { GROUP_LIST } from './bus/messages.ts';
 import type { Peer } from './bus/peers.ts';
 import { ASK_SURVEY, type CallError } from './bus/rpc.ts';
 import type { Cluster, ClusterDeps } from './cluster.ts';
 import type { ListReport, Members } from './consensus/list-members.ts';
-import type { Survey } from './consensus/list-plan.ts';
-import { surveyRows } from './consensus/list-plan.ts';
+import { type Survey, surveyRows } from './consensus/list-plan.ts';
 import { groupStatuses } from './group-status.ts';
 
 /** The longest wait for the replies to earlier commands, in ms. It only spares those commands an error. */
@@ -31,13 +29,11 @@ export class ListPeers implements Members {
   watchForwarded: () => () => boolean = () => () => true;
   private readonly cluster: Cluster;
   private readonly deps: ClusterDeps;
-  private readonly store: Store;
 
   constructor(cluster: Cluster, deps: ClusterDeps) {
     const { messages, listChanges } = cluster;
     this.cluster = cluster;
     this.deps = deps;
-    this.store = deps.store;
     this.self = cluster.self;
     messages.on(GROUP_LIST, (peer, r) => {
       const report = readJson<ListReport>(r);
@@ -85,7 +81,7 @@ export class ListPeers implements Members {
     if (absence !== null) return absence;
     if (ring.movingPartitions().length > 0) return 'partitions are moving between nodes';
     if (groups.isListChanging) return 'not all members have started with the same linearizable-keys';
-    const unsettled = groupStatuses(cluster, this.store.keys.groups).find(({ votersAreHomes }) => !votersAreHomes);
+    const unsettled = groupStatuses(cluster, this.deps.store.keys.groups).find(({ votersAreHomes }) => !votersAreHomes);
     return unsettled === undefined ? null : `the group ${unsettled.name} is waiting for its voters`;
   }
 
@@ -98,8 +94,8 @@ export class ListPeers implements Members {
   }
 
   private surveyHere(to: KeyGroups, surveyors: readonly string[]): Promise<Survey> {
-    const { store, cluster } = this;
-    return surveyRows(store, to, (slot) => cluster.ring.homes(store.keys.partitionOf(slot)), surveyors);
+    const { store } = this.deps;
+    return surveyRows(store, to, (slot) => this.cluster.ring.homes(store.keys.partitionOf(slot)), surveyors);
   }
 
   async survey(to: KeyGroups, surveyors = this.ids().filter((id) => this.isUp(id))): Promise<Survey[]> {
@@ -151,7 +147,7 @@ export class ListPeers implements Members {
 
   async moveKeys(to: KeyGroups): Promise<void> {
     await this.cluster.groups.prepareFor(to);
-    await this.store.regrouper.move(to);
+    await this.deps.store.regrouper.move(to);
   }
 
   handOver(move: KeyMove): () => boolean {
@@ -169,7 +165,7 @@ export class ListPeers implements Members {
     let count = 0;
     for (let p = 0; p < ring.partitions; p++)
       if (!ring.isHomeOrGaining(p, this.self))
-        for (const db of this.store.keys.databases) count += db.keysByPartition[p];
+        for (const db of this.deps.store.keys.databases) count += db.keysByPartition[p];
     return count;
   }
 

@@ -144,8 +144,8 @@ export class Reactions {
     if (what === 'layout') {
       repair.markOutOfSync();
       for (const peer of peers.byId.values()) this.remind(peer);
+      this.cluster.clockVote.onVoter();
     }
-    if (what === 'layout') this.cluster.clockVote.onVoter();
     if (ring.layout === null) {
       status.forgetReadiness();
       this.waitForLinks();

@@ -66,7 +66,6 @@ export class Bus {
   /** The secrets and TLS settings. Only `setSecrets` and `renewTls` change them. */
   readonly credentials: Credentials;
   /** @internal */
-  /** @internal */
   readonly complaints: Complaints;
   private readonly failedHandshakes: FailedHandshakes;
   /** @internal */
@@ -96,9 +95,9 @@ export class Bus {
     this.options = o;
     this.credentials = new Credentials(o, o.tls);
     this.partBytes = o.partBytes ?? PART_BYTES;
-    this.dialer = new Dialer(this, o);
-    this.setup = new LinkSetup(this, o);
-    this.renewals = new Renewals(this, o);
+    this.dialer = new Dialer(this);
+    this.setup = new LinkSetup(this);
+    this.renewals = new Renewals(this);
     this.complaints = new Complaints(o);
     this.failedHandshakes = new FailedHandshakes(o);
     this.lastSweepAt = o.clock.monotonic();
@@ -319,7 +318,6 @@ export class Bus {
     );
   }
 
-  /** @internal Logs that a message could not be queued for lack of memory. */
   /** Closes a link that could not queue a message. Its sender may be in the middle of a command, so not at once. */
   onOverflow(wire: Wire, kind: number, bytes: number): void {
     this.options.log.error(

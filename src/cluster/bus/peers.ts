@@ -10,8 +10,7 @@
 import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { tunable } from '../../base/tunable.ts';
 import { BEACON_MS, type Beacon } from '../../ports/beacon.ts';
-import { type Clock, DOZE_MS, type Timer, type Timers } from '../../ports/clock.ts';
-import type { Log } from '../../ports/log.ts';
+import { type BasicPorts, DOZE_MS, type Timer } from '../../ports/clock.ts';
 import { FailureDetector, type PeerState, type StateChange } from './failure-detector.ts';
 import type { MessageWriter } from './fragments.ts';
 import type { Link } from './link.ts';
@@ -176,20 +175,16 @@ export class Peers {
   readonly clocks: WaitingClocks;
   epoch = 0;
   private listener: PeersListener | null = null;
-  private readonly clock: Clock;
-  private readonly timers: Timers;
-  private readonly log: Log;
+  private readonly deps: Omit<BasicPorts, 'random'>;
   private readonly w = new ByteWriter(64);
   private readonly timer: Timer;
   /** The number of bytes that were queued on links since `countAndFlush` last flushed them. */
   private unsentBytes = 0;
   private readonly busyPeers = new Set<Peer>();
 
-  constructor(deps: { self: string; clock: Clock; timers: Timers; log: Log; beacon: Beacon }) {
+  constructor(deps: Omit<BasicPorts, 'random'> & { self: string; beacon: Beacon }) {
     this.self = deps.self;
-    this.clock = deps.clock;
-    this.timers = deps.timers;
-    this.log = deps.log;
+    this.deps = deps;
     this.watchList = new WatchList(deps.self, this.byId, (peer, now) => this.detector.onRest(peer.id, now));
     this.clocks = new WaitingClocks(deps.beacon, deps.clock.monotonic());
     this.timer = deps.timers.every(SWEEP_MS, () => this.sweep());
@@ -248,7 +243,7 @@ export class Peers {
     peer.clock = -1;
     peer.hasRestarted = peer.isGone;
     peer.isGone = false;
-    const now = this.clock.monotonic();
+    const now = this.deps.clock.monotonic();
     this.detector.add(peer.id, now);
     this.detector.onSignOfLife(peer.id, now);
     peer.state = this.detector.state(peer.id);
@@ -264,7 +259,7 @@ export class Peers {
    * when what it knows about its peers may be out of date.
    */
   doubtAll(): void {
-    const now = this.clock.monotonic();
+    const now = this.deps.clock.monotonic();
     for (const peer of this.byId.values()) {
       if (peer.link === null || peer.clock < 0) continue;
       const was = peer.isHealthy;
@@ -279,10 +274,10 @@ export class Peers {
   /** Records that the peer's disk refuses writes, so that other nodes coordinate writes for the next `REFUSAL_MS`. */
   onWritesRefused(peer: Peer): void {
     const known = peer.refusesUntil > 0;
-    peer.refusesUntil = this.clock.monotonic() + REFUSAL_MS;
+    peer.refusesUntil = this.deps.clock.monotonic() + REFUSAL_MS;
     if (known) return;
     this.epoch++;
-    this.log.warn(
+    this.deps.log.warn(
       { peer: peer.id.slice(0, 8) },
       "a peer's disk refuses writes or is far behind, so other nodes coordinate writes in its place. Check that peer's log and disk",
     );
@@ -300,7 +295,7 @@ export class Peers {
     if (peer === undefined || peer.link !== link) return;
     const was = peer.isHealthy;
     peer.link = null;
-    this.detector.onDisconnect(peer.id, this.clock.monotonic());
+    this.detector.onDisconnect(peer.id, this.deps.clock.monotonic());
     peer.state = this.detector.state(peer.id);
     this.epoch++;
     if (was) this.announceRollCall(peer);
@@ -316,7 +311,7 @@ export class Peers {
       if (c.to === 'alive') peer.isSilent = false;
       else peer.hasRestarted = false;
       this.epoch++;
-      this.log.info({ peer: peer.id.slice(0, 8), from: c.from, to: c.to }, 'the opinion of a peer has changed');
+      this.deps.log.info({ peer: peer.id.slice(0, 8), from: c.from, to: c.to }, 'the opinion of a peer has changed');
       this.listener?.onChange(peer, was);
     }
   }
@@ -394,7 +389,7 @@ export class Peers {
   onBacklog(link: Link): void {
     const peer = this.byId.get(link.nodeId);
     if (peer?.link !== link) return;
-    const now = this.clock.monotonic();
+    const now = this.deps.clock.monotonic();
     if (!peer.isBusy) peer.busySince = now;
     peer.isBusy = true;
     peer.busySignalAt = now;
@@ -443,11 +438,11 @@ export class Peers {
   }
 
   private sweep(): void {
-    const now = this.clock.monotonic();
+    const now = this.deps.clock.monotonic();
     // An idle node's heartbeats are answered long before its next check. Otherwise their timeouts must be checked
     // often.
-    if (this.pings.size > 0 || this.busyPeers.size > 0) this.timers.stir?.();
-    const sleepMs = this.timers.isDozing ? DOZE_MS - SWEEP_MS : 0;
+    if (this.pings.size > 0 || this.busyPeers.size > 0) this.deps.timers.stir?.();
+    const sleepMs = this.deps.timers.isDozing ? DOZE_MS - SWEEP_MS : 0;
     const stall = this.clocks.sweep(now, this.sweepBusyPeers(now), sleepMs);
     this.applyChanges(this.detector.tick(now, this.watchedIds()));
     if (stall !== null) this.listener?.onStall(stall);
@@ -468,7 +463,7 @@ export class Peers {
     }
     for (const peer of this.watchList.watched) {
       peer.isSilent = this.detector.isSilent(peer.id, now);
-      if (peer.state === 'suspect') this.timers.stir?.();
+      if (peer.state === 'suspect') this.deps.timers.stir?.();
       if (peer.link?.isResting === false && now - peer.lastPing > CLOCK_MS) this.ping(peer, now);
       if (peer.refusesUntil === 0 || now < peer.refusesUntil) continue;
       peer.refusesUntil = 0;
@@ -478,20 +473,20 @@ export class Peers {
     for (const { link } of this.byId.values()) link?.hurry();
   }
 
-  /** Handles the frame if it is a heartbeat (PING) or a heartbeat response (PONG). Returns false for other kinds. */
-  onFrame(link: Link, kind: number, r: ByteReader): boolean {
-    if (kind === PING) {
-      this.w.reset();
-      this.w.f64(r.f64());
-      this.w.f64(this.clock.monotonic());
-      link.send(PONG, this.w.buf, 0, this.w.pos);
-      return true;
-    }
-    if (kind !== PONG) return false;
+  /** Answers a heartbeat. */
+  onPing(link: Link, r: ByteReader): void {
+    this.w.reset();
+    this.w.f64(r.f64());
+    this.w.f64(this.deps.clock.monotonic());
+    link.send(PONG, this.w.buf, 0, this.w.pos);
+  }
+
+  /** Handles the response to a heartbeat. */
+  onPong(link: Link, r: ByteReader): void {
     const peer = this.byId.get(link.nodeId);
     this.pings.delete(link.nodeId);
-    const now = this.clock.monotonic();
-    if (peer === undefined || peer.link !== link) return true;
+    const now = this.deps.clock.monotonic();
+    if (peer === undefined || peer.link !== link) return;
     const sent = r.f64();
     const theirs = r.f64();
     const first = peer.clock < 0;
@@ -504,7 +499,6 @@ export class Peers {
       this.epoch++;
       this.listener?.onChange(peer, false);
     }
-    return true;
   }
 
   /**
@@ -513,7 +507,7 @@ export class Peers {
   onConnectionRefused(id: string): void {
     const peer = this.byId.get(id);
     if (peer === undefined || peer.link !== null) return;
-    this.applyChanges(this.detector.onConnectionRefused(id, this.clock.monotonic()));
+    this.applyChanges(this.detector.onConnectionRefused(id, this.deps.clock.monotonic()));
     if (peer.isGone) return;
     peer.isGone = true;
     this.listener?.onChange(peer, false);

@@ -11,7 +11,6 @@ import type { Complaints } from './complaints.ts';
 import type { Credentials } from './credentials.ts';
 import { type Dialer, type DialerOwner, whyNotConnected } from './dialer.ts';
 import { KIND_RENEW } from './handshake.ts';
-import type { BusOptions } from './options.ts';
 import { Successor } from './successor.ts';
 import { type DialTarget, UP, type Wire, type WireOwner } from './wire.ts';
 
@@ -20,7 +19,9 @@ const RETRY_FIRST_MS = 250;
 export const RETRY_LAST_MS = 5000;
 
 /** The part of the `Bus` that renewals use. */
-interface RenewalOwner extends Pick<WireOwner, 'listener' | 'end'>, Pick<DialerOwner, 'setup' | 'linksByNode'> {
+interface RenewalOwner
+  extends Pick<WireOwner, 'options' | 'listener' | 'end'>,
+    Pick<DialerOwner, 'setup' | 'linksByNode'> {
   readonly credentials: Credentials;
   readonly complaints: Complaints;
   readonly dialer: Dialer;
@@ -56,12 +57,10 @@ export interface OutdatedLinks {
 
 export class Renewals {
   private readonly bus: RenewalOwner;
-  private readonly options: BusOptions;
   private readonly byLink = new Map<Wire, Renewal>();
 
-  constructor(bus: RenewalOwner, o: BusOptions) {
+  constructor(bus: RenewalOwner) {
     this.bus = bus;
-    this.options = o;
   }
 
   outdated(): OutdatedLinks {
@@ -151,7 +150,7 @@ export class Renewals {
   private retryLater(renewal: Renewal): void {
     const pauseMs = Math.min(RETRY_LAST_MS, RETRY_FIRST_MS * 2 ** renewal.retries++);
     renewal.timer?.cancel();
-    renewal.timer = this.options.timers.after(pauseMs, () => this.attempt(renewal, true));
+    renewal.timer = this.bus.options.timers.after(pauseMs, () => this.attempt(renewal, true));
   }
 
   /** Handles an attempt whose connection has closed before the end of its handshake. `onFailure` may follow. */
@@ -201,7 +200,7 @@ export class Renewals {
       this.bus.end(link);
       return;
     }
-    this.options.timers.endOfTick(() => {
+    this.bus.options.timers.endOfTick(() => {
       if (link.phase === UP) successor.takeInput();
       if (link.phase !== UP) return;
       this.onSettled(link);

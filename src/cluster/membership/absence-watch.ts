@@ -5,7 +5,7 @@
  */
 import { claim } from '../../ring/claim.ts';
 import { Expulsion, judgeAbsences, type Sighting, seesMajority } from './expulsion.ts';
-import type { Membership, MembershipDeps, MembershipOptions } from './membership.ts';
+import type { Membership, MembershipDeps } from './membership.ts';
 
 /** The interval at which the members' downtime counters are saved, in ms. */
 const ABSENCES_MS = 60_000;
@@ -14,7 +14,6 @@ const EXPELLED_MS = 3000;
 
 export class AbsenceWatch {
   private readonly deps: MembershipDeps;
-  private readonly options: MembershipOptions;
   private readonly membership: Membership;
   readonly expulsion = new Expulsion();
   private savedAt = 0;
@@ -23,9 +22,8 @@ export class AbsenceWatch {
   /** The hash of a layout that contains an expelled node, and when this node noticed that, in monotonic ms. */
   private staleLayout: { hash: number; at: number } | null = null;
 
-  constructor(deps: MembershipDeps, options: MembershipOptions, membership: Membership) {
+  constructor(deps: MembershipDeps, membership: Membership) {
     this.deps = deps;
-    this.options = options;
     this.membership = membership;
   }
 
@@ -91,9 +89,9 @@ export class AbsenceWatch {
       self,
       members,
       awayMs: (id) => expulsion.awayMs(id),
-      graceMs: this.options.tombstoneGrace(),
+      graceMs: this.deps.options.tombstoneGrace(),
       n: ring.n,
-      w: this.options.w,
+      w: this.deps.options.w,
       partitions: ring.partitions,
       homes: (p) => ring.homes(p),
       gaining: (p) => ring.confirmingHomes(p),
@@ -127,7 +125,7 @@ export class AbsenceWatch {
   /** Expels overdue nodes that stopped before they had handed over their keys, since they hold back tombstones too. */
   private expelDeadLeavers(): void {
     const { lastHeard, ring } = this.membership;
-    const graceMs = this.options.tombstoneGrace();
+    const graceMs = this.deps.options.tombstoneGrace();
     for (const id of lastHeard.outsiders())
       if (graceMs > 0 && this.membership.holdsKeys(id) && !ring.isOwner(id) && lastHeard.silentMs(id) >= graceMs)
         this.membership.expel(id, 'tombstone-grace');

@@ -21,7 +21,7 @@ import { Peer } from '../bus/peers.ts';
 import { ASK_JOIN, Rpc } from '../bus/rpc.ts';
 import { JoinAcceptor } from './join-acceptor.ts';
 import { type JoinAnswer, type JoinRequest, readAnswer, writeRequest } from './join-message.ts';
-import type { Membership, MembershipDeps, MembershipOptions } from './membership.ts';
+import type { Membership, MembershipDeps } from './membership.ts';
 
 /** How long nodes without a cluster wait for unreachable seeds before they found a cluster without them, in ms. */
 const FOUND_AFTER_MS = 3000;
@@ -55,7 +55,6 @@ export class Join {
   /** The last logged reason why this node is waiting to join, or '' if none has been logged. */
   waitReason = '';
   private readonly deps: MembershipDeps;
-  private readonly options: MembershipOptions;
   private readonly membership: Membership;
   private readonly joinAcceptor: JoinAcceptor;
   private readonly strangers = new Map<string, Stranger>();
@@ -69,9 +68,8 @@ export class Join {
   private nextAsk = 0;
   private waitLoggedAt = 0;
 
-  constructor(deps: MembershipDeps, options: MembershipOptions, membership: Membership) {
+  constructor(deps: MembershipDeps, membership: Membership) {
     this.deps = deps;
-    this.options = options;
     this.membership = membership;
     this.startedAt = deps.clock.monotonic();
     this.joinAcceptor = new JoinAcceptor(deps, membership);
@@ -173,7 +171,7 @@ export class Join {
   /** True if this node is not a member yet and wants to become one automatically (`cluster-auto-join yes`). */
   get awaitsMembership(): boolean {
     const { membership } = this;
-    return this.options.autoJoin && !membership.isLeaving(membership.self) && !membership.isMember;
+    return this.deps.options.autoJoin && !membership.isLeaving(membership.self) && !membership.isMember;
   }
 
   private leaveFor(link: Link): void {
@@ -211,7 +209,7 @@ export class Join {
     const reached = this.deps.seeds.list.map((seed) => addressBook.reachOf(seed));
     const waited = now - this.startedAt;
     if (waited > TELL_AFTER_MS) this.logWait(this.whyNoCluster());
-    if (!this.options.autoJoin || now - this.linksChangedAt < SETTLE_MS) return;
+    if (!this.deps.options.autoJoin || now - this.linksChangedAt < SETTLE_MS) return;
     // A seed that was refused for having different key groups may belong to a cluster already. A cluster founded here
     // could never merge with that one, and would serve clients separately.
     if (this.unreachedSeeds().some((why) => why.endsWith(CLOSE_TEXTS.groups))) return;
@@ -239,7 +237,7 @@ export class Join {
   private whyNoCluster(): string {
     const whys = this.unreachedSeeds();
     if (whys.length > 0) return `seeds can't be reached: ${whys.join('; ')}`;
-    return this.options.autoJoin
+    return this.deps.options.autoJoin
       ? 'no reachable node belongs to a cluster'
       : 'no reachable node belongs to a cluster: run gramme plan and gramme commit to create one';
   }

@@ -17,8 +17,9 @@ import type { BasicPorts, Timer } from '../../ports/clock.ts';
 import { type Layout, layoutHash, type Member } from '../../ring/layout.ts';
 import type { Store } from '../../store/store.ts';
 import type { Bus } from '../bus/bus.ts';
+import type { Hello } from '../bus/handshake.ts';
 import type { Link } from '../bus/link.ts';
-import { KNOWN_NODE, MET } from '../bus/link-policy.ts';
+import { KNOWN_NODE, type Reason } from '../bus/link-policy.ts';
 import { GOSSIP, RING, RING_NAME } from '../bus/messages.ts';
 import type { Peers } from '../bus/peers.ts';
 import type { Rpc } from '../bus/rpc.ts';
@@ -35,7 +36,7 @@ import { Join } from './join.ts';
 import { LastHeard } from './last-heard.ts';
 import { LayoutPlanner } from './layout-planner.ts';
 import { MembershipStorage } from './membership-storage.ts';
-import { OwnHello } from './own-hello.ts';
+import { ownHello } from './own-hello.ts';
 import { ReplicaCount } from './replica-count.ts';
 import { Ring, type RingState } from './ring-state.ts';
 import { SeedLookup } from './seed-lookup.ts';
@@ -85,7 +86,6 @@ export class Membership {
   readonly absences: AbsenceWatch;
   private readonly replicaCount: ReplicaCount;
   readonly storage: MembershipStorage;
-  readonly ownHello: OwnHello;
   private readonly seedLookup: SeedLookup;
   /**
    * Resolves when this node is a member. Without `cluster-auto-join` it resolves at startup, as an operator decides.
@@ -94,7 +94,6 @@ export class Membership {
   private resolveJoined: () => void = () => {};
   private listener: MembershipListener | null = null;
   private readonly deps: MembershipDeps;
-  private readonly options: MembershipOptions;
   private readonly runningTimers: Timer[] = [];
   /** When this node started, in monotonic ms. */
   startedAt = 0;
@@ -104,9 +103,8 @@ export class Membership {
   /** For each link, the hash of the layout that was last received over it. */
   private readonly layoutsHeard = new WeakMap<Link, number>();
 
-  private constructor(deps: MembershipDeps, options: MembershipOptions, ring: Ring) {
+  private constructor(deps: MembershipDeps, ring: Ring) {
     this.deps = deps;
-    this.options = options;
     this.ring = ring;
     this.joined = new Promise((resolve) => {
       this.resolveJoined = resolve;
@@ -116,20 +114,19 @@ export class Membership {
     this.gossip = new Gossip(nodeId, { ...this.factsOfSession(session), ...standing }, deps.seeds.list);
     this.addressBook = new AddressBook(deps.bus, deps.seeds, deps.ownAddress);
     this.storage = new MembershipStorage(deps, this);
-    this.ownHello = new OwnHello(deps, options, this);
     this.seedLookup = new SeedLookup(deps, this);
     this.planner = new LayoutPlanner(deps, this);
     this.lastHeard = new LastHeard(deps, this);
-    this.absences = new AbsenceWatch(deps, options, this);
-    this.replicaCount = new ReplicaCount(deps, options.n, this);
+    this.absences = new AbsenceWatch(deps, this);
+    this.replicaCount = new ReplicaCount(deps, this);
     this.clusterMerge = new ClusterMerge(deps, this);
     this.duplicateNode = new DuplicateNode(deps, () => this.listener?.onExpelled());
-    this.joining = new Join(deps, options, this);
+    this.joining = new Join(deps, this);
   }
 
-  static async open(deps: MembershipDeps, options: MembershipOptions): Promise<Membership> {
-    const m = new Membership(deps, options, await Ring.load(deps.store.engine, options.n()));
-    await m.storage.load(options.autoJoin);
+  static async open(deps: MembershipDeps): Promise<Membership> {
+    const m = new Membership(deps, await Ring.load(deps.store.engine, deps.options.n()));
+    await m.storage.load(deps.options.autoJoin);
     m.gossip.change({ bus: deps.ownAddress.bus, client: deps.ownAddress.client });
     m.gossipLayout();
     m.wasMember = m.isMember;
@@ -204,6 +201,10 @@ export class Membership {
     return this.ring.layout === null ? '' : this.deps.store.identity.clusterId;
   }
 
+  hello(local: string, reason: Reason): Omit<Hello, 'run'> {
+    return ownHello(this.deps, this, local, reason);
+  }
+
   /** Sets the listener. This is separate from `start`, because peers can connect before this node begins to dial. */
   reportTo(listener: MembershipListener): void {
     this.listener = listener;
@@ -215,7 +216,7 @@ export class Membership {
     this.joining.start();
     this.addressBook.dial();
     this.seedLookup.step();
-    if (!this.options.autoJoin || this.ring.isMember(this.self)) this.resolveJoined();
+    if (!this.deps.options.autoJoin || this.ring.isMember(this.self)) this.resolveJoined();
     if (this.ring.layout !== null) this.storage.save();
     this.runningTimers.push(timers.every(STEP_MS, () => this.step()));
     this.runningTimers.push(timers.every(GOSSIP_MS, () => this.gossipRound()));
@@ -550,7 +551,7 @@ export class Membership {
 
   /** Returns the facts that this server itself determines, with a new nonce. */
   private factsOfSession(session: number) {
-    const { host, zone, weight } = this.options;
+    const { host, zone, weight } = this.deps.options;
     const { bus, client } = this.deps.ownAddress;
     return { session, nonce: this.deps.random.bytes(4).readUInt32LE(0), bus, client, host, zone, weight };
   }
@@ -561,11 +562,6 @@ export class Membership {
    */
   leave(): void {
     this.announce({ leaving: true });
-  }
-
-  /** Contacts the node at this bus address. */
-  meet(address: string): void {
-    this.addressBook.add(address, MET);
   }
 
   /** Marks a non-member as having left, so that this node and, through gossip, all others stop dialing it. */
@@ -604,6 +600,7 @@ export interface MembershipDeps extends BasicPorts {
   rpc: Rpc;
   ownAddress: OwnAddress;
   seeds: Seeds;
+  options: MembershipOptions;
   past: ClusterPast;
   /** Returns `Standing.listStage`. */
   listStage: () => number;

@@ -5,45 +5,36 @@
 import type { Hello } from '../bus/handshake.ts';
 import type { Reason } from '../bus/link-policy.ts';
 import { seedsText } from '../discovery/seeds.ts';
-import type { Membership, MembershipDeps, MembershipOptions } from './membership.ts';
+import type { Membership, MembershipDeps } from './membership.ts';
 
-export class OwnHello {
-  private readonly deps: MembershipDeps;
-  private readonly options: MembershipOptions;
-  private readonly membership: Membership;
-
-  constructor(deps: MembershipDeps, options: MembershipOptions, membership: Membership) {
-    this.deps = deps;
-    this.options = options;
-    this.membership = membership;
-  }
-
-  /** Builds this node's HELLO for the handshake of a connection whose local address is `local`. */
-  at(local: string, reason: Reason): Omit<Hello, 'run'> {
-    const { store, ownAddress, seeds } = this.deps;
-    const { ring, isExpelled, isMember, clusterId } = this.membership;
-    const { nodeId, session, founded, era, origins } = store.identity;
-    const at = ownAddress.at(local);
-    // This node counts its own address among its seeds only if it joined at that address. Otherwise two clusters that
-    // have swapped addresses would appear to have the same seeds, and would merge.
-    const joinedAt = ring.layout?.members.find((m) => m.id === nodeId)?.bus ?? at.bus;
-    const names = [ownAddress.name, joinedAt === at.bus || seeds.list.length === 0 ? at.bus : ''].filter(
-      (x) => x !== '',
-    );
-    const seeks = !isExpelled && (seeds.list.length > 0 || (this.options.autoJoin && ring.members.length <= 1));
-    const standing = {
-      reason,
-      isMember,
-      founded,
-      era,
-      origins,
-      hasForked: origins.length > 0 && store.identity.seeds !== seedsText(seeds.list),
-      seeds: seeks ? seeds.hashes(names, store.keys.partitions) : [],
-      name: ownAddress.name,
-      groups: store.keys.groups.hash,
-      listStage: this.deps.listStage(),
-      stamp: store.identity.stamp,
-    };
-    return { nodeId, clusterId, session, ...at, standing };
-  }
+/** Builds this node's HELLO for the handshake of a connection whose local address is `local`. */
+export function ownHello(
+  deps: MembershipDeps,
+  membership: Membership,
+  local: string,
+  reason: Reason,
+): Omit<Hello, 'run'> {
+  const { store, ownAddress, seeds, options } = deps;
+  const { ring, isExpelled, isMember, clusterId } = membership;
+  const { nodeId, session, founded, era, origins } = store.identity;
+  const at = ownAddress.at(local);
+  // This node counts its own address among its seeds only if it joined at that address. Otherwise two clusters that
+  // have swapped addresses would appear to have the same seeds, and would merge.
+  const joinedAt = ring.layout?.members.find((m) => m.id === nodeId)?.bus ?? at.bus;
+  const names = [ownAddress.name, joinedAt === at.bus || seeds.list.length === 0 ? at.bus : ''].filter((x) => x !== '');
+  const seeks = !isExpelled && (seeds.list.length > 0 || (options.autoJoin && ring.members.length <= 1));
+  const standing = {
+    reason,
+    isMember,
+    founded,
+    era,
+    origins,
+    hasForked: origins.length > 0 && store.identity.seeds !== seedsText(seeds.list),
+    seeds: seeks ? seeds.hashes(names, store.keys.partitions) : [],
+    name: ownAddress.name,
+    groups: store.keys.groups.hash,
+    listStage: deps.listStage(),
+    stamp: store.identity.stamp,
+  };
+  return { nodeId, clusterId, session, ...at, standing };
 }

@@ -63,14 +63,10 @@ export class SyncState {
    */
   private allInSyncAt = -1;
   private readonly deps: Deps;
-  private readonly peers: Peers;
-  private readonly ring: Ring;
   private readonly exchanges: Exchanges;
 
   constructor(deps: Deps, exchanges: Exchanges) {
     this.deps = deps;
-    this.peers = deps.peers;
-    this.ring = deps.ring;
     this.exchanges = exchanges;
     const { partitions } = deps.store.keys;
     this.lostAt = new Float64Array(partitions);
@@ -120,8 +116,8 @@ export class SyncState {
    */
   onPeerChange(peer: Peer): void {
     this.loseProvisional();
-    for (let partition = 0; partition < this.ring.partitions; partition++) {
-      if (!this.ring.homes(partition).includes(peer.id)) continue;
+    for (let partition = 0; partition < this.deps.ring.partitions; partition++) {
+      if (!this.deps.ring.homes(partition).includes(peer.id)) continue;
       const comparedWith = this.comparedWith[partition];
       const hasOnlyRestarted = peer.isHealthy && peer.hasRestarted;
       const hasEnoughWithoutPeer = !comparedWith.has(peer.id) && comparedWith.size >= this.comparisonsNeeded(partition);
@@ -136,14 +132,14 @@ export class SyncState {
   private recordComparison(partition: number, peer: string | null, epoch: number): void {
     if (epoch < this.lostAt[partition] || this.isInSync(partition)) return;
     const comparedWith = this.comparedWith[partition];
-    if (peer !== null && this.ring.homes(partition).includes(peer)) comparedWith.add(peer);
+    if (peer !== null && this.deps.ring.homes(partition).includes(peer)) comparedWith.add(peer);
     if (comparedWith.size >= this.comparisonsNeeded(partition)) this.states[partition] = IN_SYNC;
   }
 
   /** Returns the number of other home replicas with which the partition must be compared. */
   private comparisonsNeeded(partition: number): number {
-    const homes = this.ring.homes(partition);
-    return Math.min(this.deps.r, homes.length) - (homes.includes(this.peers.self) ? 1 : 0);
+    const homes = this.deps.ring.homes(partition);
+    return Math.min(this.deps.r, homes.length) - (homes.includes(this.deps.peers.self) ? 1 : 0);
   }
 
   /**
@@ -152,9 +148,9 @@ export class SyncState {
    */
   private candidates(partition: number): Peer[] {
     const comparedWith = this.comparedWith[partition];
-    const healthy = this.ring
+    const healthy = this.deps.ring
       .homes(partition)
-      .map((id) => this.peers.byId.get(id))
+      .map((id) => this.deps.peers.byId.get(id))
       .filter((peer) => peer?.isHealthy && !comparedWith.has(peer.id)) as Peer[];
     const upToDate = healthy.filter((peer) => !this.deps.isLagging(peer.id));
     return comparedWith.size + upToDate.length >= this.comparisonsNeeded(partition) ? upToDate : healthy;
@@ -162,11 +158,12 @@ export class SyncState {
 
   /** Returns the out-of-sync partitions of which this node is a home replica and the coordinator. */
   private outOfSyncPartitions(): number[] {
+    const { peers, ring } = this.deps;
     const list: number[] = [];
-    const epochs = this.epoch + this.peers.epoch + this.ring.epoch;
+    const epochs = this.epoch + peers.epoch + ring.epoch;
     if (epochs === this.allInSyncAt) return list;
-    for (let partition = 0; partition < this.ring.partitions; partition++) {
-      if (this.isInSync(partition) || !this.ring.homes(partition).includes(this.peers.self)) continue;
+    for (let partition = 0; partition < ring.partitions; partition++) {
+      if (this.isInSync(partition) || !ring.homes(partition).includes(peers.self)) continue;
       if (this.deps.coordinates(partition)) list.push(partition);
     }
     if (list.length === 0) this.allInSyncAt = epochs;
@@ -216,7 +213,7 @@ export class SyncState {
    * nodes reach it.
    */
   private fallbacksOf(partition: number): Peer[] {
-    const { peers, ring } = this;
+    const { peers, ring } = this.deps;
     const comparedWith = this.comparedWith[partition];
     const isBeyondReach = ({ id, isSilent, state }: Peer) => (isSilent || state === 'down') && !this.deps.hasRelay(id);
     const homes = ring.homes(partition);

@@ -12,6 +12,7 @@ import { formatAddress } from '../../base/address.ts';
 import { ReplyError, wrongArity } from '../../base/errors.ts';
 import { BUS_PORT_OFFSET, HIGHEST_PORT } from '../../base/limits.ts';
 import { groupBy } from '../../base/lists.ts';
+import { MET } from '../../cluster/bus/link-policy.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Connection } from '../../ports/transport.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
@@ -287,7 +288,7 @@ function meet(c: CommandContext): void {
   const isAddress = /^(\d{1,3}\.){3}\d{1,3}$/.test(host) || /^[\da-fA-F:.]*:[\da-fA-F:.]*$/.test(host);
   if (!isAddress || port <= 0 || port > HIGHEST_PORT || bus <= 0 || bus > HIGHEST_PORT)
     throw new ReplyError(`ERR Invalid node address specified: ${host}:${argv.str(3)}`);
-  cluster.membership.meet(formatAddress(host, bus));
+  cluster.membership.addressBook.add(formatAddress(host, bus), MET);
   c.out.ok();
 }
 
