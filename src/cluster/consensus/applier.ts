@@ -8,8 +8,7 @@ import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
 import { applyRecord, keyOfRecord } from '../../store/write/replica-check.ts';
 import type { GroupDeps } from './deps.ts';
-import type { DiskWatch } from './disk-watch.ts';
-import type { GroupLog } from './log.ts';
+import type { Group } from './group.ts';
 import type { Entry } from './protocol.ts';
 
 /** How often the store's journal is fsynced while entries are being applied, in ms. This keeps the log short. */
@@ -62,22 +61,18 @@ export function applyEntry(
 
 export class Applier {
   private readonly deps: GroupDeps;
-  private readonly log: GroupLog;
-  private readonly diskWatch: DiskWatch;
-  /** Is called when a load, a flush or an fsync has finished, so that the group can continue. */
-  private readonly advance: () => void;
+  private readonly group: Group;
   private isWaiting = false;
   private nextStoreAt = 0;
 
-  constructor(deps: GroupDeps, log: GroupLog, diskWatch: DiskWatch, advance: () => void) {
-    this.diskWatch = diskWatch;
+  constructor(deps: GroupDeps, group: Group) {
     this.deps = deps;
-    this.log = log;
-    this.advance = advance;
+    this.group = group;
   }
 
   applyDecided(): void {
-    const { log, deps } = this;
+    const { deps } = this;
+    const { log, diskWatch } = this.group;
     while (log.applied < log.decided && !this.isWaiting && deps.store.journal.acceptsRemovals) {
       const index = log.applied + 1;
       const next = () =>
@@ -92,7 +87,7 @@ export class Applier {
       if (first === null) {
         log.onApplied(index);
         deps.tick.wake();
-      } else void this.waitFor(this.diskWatch.timeLoad(first));
+      } else void this.waitFor(diskWatch.timeLoad(first));
     }
   }
 
@@ -106,24 +101,24 @@ export class Applier {
       return this.deps.sleep(STORE_MS);
     });
     this.isWaiting = false;
-    this.advance();
+    this.group.advance();
   }
 
   /** Starts an fsync of the store if entries have been applied since the last one, at most once every `STORE_MS`. */
   sweep(now: number): void {
-    const { applied, stored, gaps } = this.log;
+    const { applied, stored, gaps } = this.group.log;
     if (stored === applied || now < this.nextStoreAt) return;
     this.nextStoreAt = Number.POSITIVE_INFINITY;
     // A failed fsync is ignored here, because the journal reports disk failures itself.
     void this.deps.store
       .syncJournal()
       .then(
-        () => this.log.onStored(applied, gaps),
+        () => this.group.log.onStored(applied, gaps),
         () => {},
       )
       .then(() => {
         this.nextStoreAt = now + STORE_MS;
-        this.advance();
+        this.group.advance();
       });
   }
 }

@@ -6,6 +6,7 @@
 import { breaks } from '../../base/planted-bugs.ts';
 import type { Peer } from '../bus/peers.ts';
 import type { GroupDeps } from './deps.ts';
+import type { Group } from './group.ts';
 import type { GroupLog } from './log.ts';
 import { askGroup, REPORT, type Report, readReport } from './questions.ts';
 
@@ -31,21 +32,17 @@ export function reportOf({ store, ring, repair }: GroupDeps, log: GroupLog): Rep
 
 export class Copies {
   private readonly deps: GroupDeps;
-  private readonly log: GroupLog;
-  private readonly name: string;
-  private readonly partition: number;
+  private readonly group: Pick<Group, 'log' | 'name' | 'partition'>;
 
-  constructor(deps: GroupDeps, log: GroupLog, name: string, partition: number) {
+  constructor(deps: GroupDeps, group: Copies['group']) {
     this.deps = deps;
-    this.log = log;
-    this.name = name;
-    this.partition = partition;
+    this.group = group;
   }
 
   async reportFrom(id: string, timeoutMs = REPORT_MS): Promise<Report> {
     const { rpc, peers } = this.deps;
-    if (id === peers.self) return reportOf(this.deps, this.log);
-    return readReport(await askGroup(rpc, peers.get(id), this.name, REPORT, timeoutMs));
+    if (id === peers.self) return reportOf(this.deps, this.group.log);
+    return readReport(await askGroup(rpc, peers.get(id), this.group.name, REPORT, timeoutMs));
   }
 
   /**
@@ -58,7 +55,7 @@ export class Copies {
     const { hash } = ring.name;
     if (ring.layout === null || ![...ring.owners].every((id) => peers.isHealthy(id))) return null;
     const reports = await Promise.all([...ring.owners].map((id) => this.reportFrom(id))).catch(() => null);
-    const isSettled = hash === ring.name.hash && !ring.isMoving(this.partition);
+    const isSettled = hash === ring.name.hash && !ring.isMoving(this.group.partition);
     return isSettled && reports?.every((x) => x.layout === hash && x.hasHandedOver) ? reports : null;
   }
 
@@ -70,7 +67,7 @@ export class Copies {
     const { link } = peer;
     const report = await this.reportFrom(peer.id);
     await this.deps.adoptFloors(report.floors);
-    const isAll = await this.deps.repair.compareWith(peer, this.partition);
+    const isAll = await this.deps.repair.compareWith(peer, this.group.partition);
     // A new link may mean that the peer has restarted, and has lost writes that its report included.
     if (!isAll || peer.link !== link) throw new Error('anti-entropy with the peer was interrupted');
     return report;
@@ -83,7 +80,8 @@ export class Copies {
    * @param ids the voters to merge with
    */
   async catchUp(ids: readonly string[]): Promise<void> {
-    const { log, deps } = this;
+    const { deps } = this;
+    const { log } = this.group;
     const { gaps, head } = log;
     const configurationNumber = head.configuration.n;
     const settled = head.first - 1;
