@@ -74,9 +74,9 @@ export class AntiEntropy {
     const isWithheld = () => deps.store.loss.refusal !== null;
     this.exchanges = new MerkleExchange({ ...deps, isWithheld }, this.stats);
     this.syncState = new SyncState(deps, this.exchanges);
-    this.transfers = new PartitionTransfer(deps, this.exchanges, this.stats, (p) => this.syncState.lose(p));
+    this.transfers = new PartitionTransfer(deps, this);
     this.strays = new StrayHandoff(deps, this.stats);
-    this.tombstoneGc = new TombstoneGc(deps, this.syncState, this.stats);
+    this.tombstoneGc = new TombstoneGc(deps, this);
   }
 
   start(): void {

@@ -2,7 +2,6 @@
 import { breaks } from '../../base/planted-bugs.ts';
 import { CONFIRM, EXCHANGE } from '../bus/messages.ts';
 import type { MessageHandlers } from '../events/message-handlers.ts';
-import type { Membership } from '../membership/membership.ts';
 import type { Readiness } from '../readiness/readiness.ts';
 import type { Replication } from '../replication/build.ts';
 import { AntiEntropy } from './anti-entropy.ts';
@@ -16,6 +15,7 @@ interface Deps
     RepairDeps,
     | 'store'
     | 'peers'
+    | 'membership'
     | 'rpc'
     | 'clock'
     | 'timers'
@@ -29,7 +29,6 @@ interface Deps
     | 'otherSites'
     | 'onCollection'
   > {
-  membership: Membership;
   messages: MessageHandlers;
   options: { r: number; w: number };
   readiness: Readiness;
@@ -67,14 +66,9 @@ export function buildRepair(deps: Deps, { fetcher, stateTransfer, routes, receiv
     w: options.w,
     coordinates: (p) => routes.coordinates(p),
     isLagging: (id) => deps.readiness.isAvoided(id),
-    isGone: (id) => membership.isGone(id),
-    outsiders: () => membership.lastHeard.outsiders(),
     hasAnnouncedKeys: () => !ring.isOwner(peers.self) && membership.holdsKeys(peers.self),
-    announceHolding: () => membership.announceHolding(),
-    announceEmpty: () => membership.announce({ holdsKeys: false }),
     isBusy,
     hasWork,
-    onServingChange: () => membership.onServingChange(),
   });
   messages.on(EXCHANGE, (peer, r) => repair.exchanges.onExchange(peer, r));
   messages.on(CONFIRM, (peer, r) => repair.transfers.onConfirm(peer, r));

@@ -8,6 +8,7 @@ import type { Store } from '../../store/store.ts';
 import type { Peers } from '../bus/peers.ts';
 import type { Rpc } from '../bus/rpc.ts';
 import type { OtherSites } from '../events/other-sites.ts';
+import type { Membership } from '../membership/membership.ts';
 import type { Ring } from '../membership/ring-state.ts';
 import type { KeyFetcher } from '../replication/key-fetcher.ts';
 import type { StateTransfer } from '../replication/state-transfer.ts';
@@ -18,6 +19,7 @@ export interface RepairDeps extends BasicPorts {
   trees: MerkleTrees;
   peers: Peers;
   ring: Ring;
+  membership: Membership;
   fetcher: KeyFetcher;
   otherSites: () => OtherSites;
   stateTransfer: StateTransfer;
@@ -29,14 +31,8 @@ export interface RepairDeps extends BasicPorts {
   isLagging: (id: string) => boolean;
   /** Returns true if this node's link to the node `id` is down but a third node reaches it (`readiness/dead-links`). */
   hasRelay: (id: string) => boolean;
-  /** Returns true if the node has left the cluster or was expelled, so that nothing may wait for it. */
-  isGone: (id: string) => boolean;
-  /** Returns the ids of nodes that are not members but may still hold old copies of keys. */
-  outsiders: () => readonly string[];
   /** Returns true if this node is outside the layout, and has announced that it has keys to hand over. */
   hasAnnouncedKeys: () => boolean;
-  announceHolding: () => void;
-  announceEmpty: () => void;
   /** Returns true if a command of this node holds or has requested any lease. */
   isLeasing: () => boolean;
   /** Returns true if data of any partition is in flight that may be old enough to resurrect a deleted key. */
@@ -47,8 +43,6 @@ export interface RepairDeps extends BasicPorts {
   holdsLease: (place: KeyPlace) => boolean;
   /** The state of a change of the list of key groups (`cluster/consensus/list-changes`). */
   listChanges: { readonly isPlacementInDoubt: boolean; readonly isHandingOver: boolean };
-  /** Called when new home replicas have begun to serve some partitions. */
-  onServingChange: () => void;
   /** Called when this node has agreed to the collection of tombstones. */
   onCollection: () => void;
   /**

@@ -20,8 +20,8 @@ import { CONFIRM } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
 import { ASK_TRANSFER } from '../bus/rpc.ts';
 import { fewestWithAll } from '../membership/ring-state.ts';
-import { type RepairDeps, type RepairStats, readPartitions, writePartitions } from './deps.ts';
-import type { MerkleExchange } from './merkle-exchange.ts';
+import type { AntiEntropy } from './anti-entropy.ts';
+import { type RepairDeps, readPartitions, writePartitions } from './deps.ts';
 import { writeLayoutName } from './stray-census.ts';
 
 /** The maximum number of partitions that are fetched concurrently. */
@@ -60,18 +60,13 @@ export class PartitionTransfer {
   private confirmedAt = 0;
   private readonly deps: RepairDeps;
   private readonly task: Task;
-  private readonly exchanges: MerkleExchange;
-  private readonly stats: RepairStats;
-  /** Called when the new home replicas of a partition begin to serve it. */
-  private readonly onServed: (partition: number) => void;
+  private readonly repair: AntiEntropy;
 
-  constructor(deps: RepairDeps, exchanges: MerkleExchange, stats: RepairStats, onServed: (partition: number) => void) {
-    this.onServed = onServed;
+  constructor(deps: RepairDeps, repair: AntiEntropy) {
     this.deps = deps;
+    this.repair = repair;
     this.task = deps.store.scheduler.tasks.transfers;
     this.task.backlog = () => CATCHING_UP;
-    this.exchanges = exchanges;
-    this.stats = stats;
     deps.rpc.on(ASK_TRANSFER, (peer, r, w) => this.onAskTransfer(peer, r, w));
   }
 
@@ -133,7 +128,7 @@ export class PartitionTransfer {
     const ask = async (peer: Peer): Promise<void> => {
       const list = moves.filter((m) => !m.agreedSources.has(peer.id) && this.deps.ring.homes(m.p).includes(peer.id));
       if (list.length === 0) return;
-      const differ = await this.exchanges.compareRoots(
+      const differ = await this.repair.exchanges.compareRoots(
         peer,
         list.map((m) => m.p),
       );
@@ -152,7 +147,7 @@ export class PartitionTransfer {
     await this.deps.store.syncJournal();
     const list = whole.filter((m) => this.isCurrent(m) && this.isWhole(m)).map((m) => m.p);
     if (list.length === 0) return;
-    this.stats.transferred += list.length;
+    this.repair.stats.transferred += list.length;
     this.confirm(list);
   }
 
@@ -163,7 +158,7 @@ export class PartitionTransfer {
    */
   private sourcesNeeded(p: number): number {
     const homes = this.deps.ring.homes(p);
-    const left = homes.filter((id) => !this.deps.isGone(id));
+    const left = homes.filter((id) => !this.deps.membership.isGone(id));
     return Math.min(fewestWithAll(homes.length, this.deps.w), left.length);
   }
 
@@ -224,7 +219,7 @@ export class PartitionTransfer {
       if (m.agreedSources.has(peer.id) || !this.isCurrent(m) || this.isWhole(m)) continue;
       // An exchange repairs both sides, and does not say which side still lacks keys. A bulk fetch succeeds only if
       // this node has everything, also when the peer can't accept repairs because its disk is full.
-      if (!(await this.exchanges.exchange(peer, p))) await this.fetchAll(peer, p);
+      if (!(await this.repair.exchanges.exchange(peer, p))) await this.fetchAll(peer, p);
       m.agreedSources.add(peer.id);
     }
   }
@@ -258,9 +253,9 @@ export class PartitionTransfer {
     for (const p of list) {
       if (!this.deps.ring.confirm(p, id)) continue;
       settled = true;
-      this.onServed(p);
+      this.repair.markOutOfSync(p);
     }
-    if (settled) this.deps.onServingChange();
+    if (settled) this.deps.membership.onServingChange();
   }
 
   onConfirm(peer: Peer, r: ByteReader): void {

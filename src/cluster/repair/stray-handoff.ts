@@ -167,18 +167,18 @@ export class StrayHandoff {
    * called at the end of each tick, so that the peers learn of the copy together with the command's writes.
    */
   announceIfHolding(): void {
-    const { ring, peers, hasAnnouncedKeys, announceHolding } = this.deps;
-    if (!ring.isOwner(peers.self) && !hasAnnouncedKeys() && this.mayHoldKeys) announceHolding();
+    const { ring, peers, membership, hasAnnouncedKeys } = this.deps;
+    if (!ring.isOwner(peers.self) && !hasAnnouncedKeys() && this.mayHoldKeys) membership.announceHolding();
   }
 
   /** If this node is no member and has no keys any more, even after a crash, tells its peers to stop waiting for it. */
   async announceIfEmpty(): Promise<void> {
-    const { trees, hasAnnouncedKeys, announceEmpty } = this.deps;
+    const { trees, membership, hasAnnouncedKeys } = this.deps;
     const isEmpty = () =>
       hasAnnouncedKeys() && this.foreignPartitions().every((p) => trees.isReady(p)) && !this.mayHoldKeys;
     if (!isEmpty()) return;
     await this.syncToDisk();
-    if (isEmpty()) announceEmpty();
+    if (isEmpty()) membership.announce({ holdsKeys: false });
   }
 
   /**
@@ -282,15 +282,9 @@ export class StrayHandoff {
    */
   private async askBuckets(list: readonly Stray[]): Promise<void> {
     await this.deps.trees.refreshAll();
-    const byOwner = new Map<Peer, Stray[]>();
     for (const s of list) {
       s.sums = this.deps.trees.tree(s.p).bucketSums();
       s.lacks = s.owners.map(() => null);
-      for (const peer of s.owners) {
-        const theirs = byOwner.get(peer);
-        if (theirs === undefined) byOwner.set(peer, [s]);
-        else theirs.push(s);
-      }
     }
     const fill = (w: ByteWriter, strays: readonly Stray[]) => {
       w.varint(strays.length);
@@ -300,7 +294,8 @@ export class StrayHandoff {
       }
       this.stats.bytes += w.pos;
     };
-    const ask = async (peer: Peer, strays: readonly Stray[]): Promise<void> => {
+    const ask = async (peer: Peer): Promise<void> => {
+      const strays = list.filter((s) => s.owners.includes(peer));
       try {
         const r = await this.deps.rpc.call(peer, ASK_PARTS_HELD, (w) => fill(w, strays), CALL_MS);
         for (const s of strays) if (r.u8() === 1) s.lacks[s.owners.indexOf(peer)] = readBits(r, TREE_BUCKETS);
@@ -308,7 +303,7 @@ export class StrayHandoff {
         // The replica's entry in `lacks` stays null, so the partition is skipped until a later round.
       }
     };
-    await Promise.all([...byOwner].map(([peer, strays]) => ask(peer, strays)));
+    await Promise.all([...new Set(list.flatMap((s) => s.owners))].map(ask));
   }
 
   /**

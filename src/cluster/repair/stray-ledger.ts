@@ -57,8 +57,9 @@ export class StrayLedger {
   }
 
   private checkBasis(): void {
-    const { ring, outsiders, otherSites } = this.deps;
-    const basis = [ring.epoch, otherSites().listHash, otherSites().mayExist, ...outsiders()].join();
+    const { ring, membership, otherSites } = this.deps;
+    const outsiders = membership.lastHeard.outsiders();
+    const basis = [ring.epoch, otherSites().listHash, otherSites().mayExist, ...outsiders].join();
     if (basis !== this.basis) this.accounts.clear();
     this.basis = basis;
   }

@@ -24,8 +24,8 @@ import type { Store } from '../../store/store.ts';
 import { type Tombstone, Tombstones } from '../../store/tombstones.ts';
 import { ASK_TOMBSTONES, DROP_TOMBSTONES } from '../bus/rpc.ts';
 import { SMALL_CLUSTER_NODES } from '../bus/watch-list.ts';
-import type { SyncState } from '../readiness/sync-state.ts';
-import { CALL_MS, type RepairDeps, type RepairStats } from './deps.ts';
+import type { AntiEntropy } from './anti-entropy.ts';
+import { CALL_MS, type RepairDeps } from './deps.ts';
 import { readLayoutName, StrayCensus, writeLayoutName } from './stray-census.ts';
 
 /** A full scan for tombstones divides the partitions into this many slices. */
@@ -70,16 +70,14 @@ export class TombstoneGc {
   /** The number of old tombstones in the partition that was scanned last. It sets this task's scheduling priority. */
   private lastFound = 0;
   private readonly task: Task;
-  private readonly syncState: SyncState;
+  private readonly repair: AntiEntropy;
   private readonly tombstones: Tombstones;
-  private readonly stats: RepairStats;
 
-  constructor(deps: RepairDeps, syncState: SyncState, stats: RepairStats) {
+  constructor(deps: RepairDeps, repair: AntiEntropy) {
     this.deps = deps;
     this.task = deps.store.scheduler.tasks.tombstones;
     this.task.backlog = () => Math.min(1, (this.lastFound * this.deps.store.keys.partitions) / URGENT_TOMBSTONES);
-    this.syncState = syncState;
-    this.stats = stats;
+    this.repair = repair;
     this.census = new StrayCensus(deps);
     this.tombstones = new Tombstones(deps.store);
     deps.rpc.on(ASK_TOMBSTONES, async (_, r, w) => {
@@ -120,7 +118,7 @@ export class TombstoneGc {
   }
 
   private leads(p: number): boolean {
-    return this.syncState.isFullyInSync(p) && this.deps.coordinates(p) && this.deps.otherSites().leads(p);
+    return this.repair.syncState.isFullyInSync(p) && this.deps.coordinates(p) && this.deps.otherSites().leads(p);
   }
 
   /**
@@ -129,7 +127,7 @@ export class TombstoneGc {
    * unreachable, if the unreachable node is a non-member or a replica of the partition, or if other sites may exist.
    */
   private attendance(p: number): { present: string[]; absent: string } | null {
-    const all = [...this.deps.ring.members, ...this.deps.outsiders()];
+    const all = [...this.deps.ring.members, ...this.deps.membership.lastHeard.outsiders()];
     const present = all.filter((id) => this.deps.peers.isHealthy(id));
     const absent = all.find((id) => !this.deps.peers.isHealthy(id)) ?? '';
     if (absent === '') return { present, absent };
@@ -223,7 +221,7 @@ export class TombstoneGc {
   }
 
   private drop(list: readonly Tombstone[]): void {
-    for (const x of list) if (this.tombstones.drop(x)) this.stats.reaped++;
+    for (const x of list) if (this.tombstones.drop(x)) this.repair.stats.reaped++;
   }
 
   private writeQuestion(w: ByteWriter, p: number, list: readonly Tombstone[]): void {
