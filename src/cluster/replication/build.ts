@@ -90,12 +90,7 @@ export function buildReplication(deps: Deps) {
     shareRecord: (buf, bytes) => store.journal.share(buf, bytes),
     onWriteMissed: (owner, buf, start) => addHint(owner, keyOfRecord(store.keys, buf, start)),
   });
-  const coldKeys = new ColdKeys({
-    ...deps,
-    routes,
-    timeoutMs: (peer) => peers.timeoutMs(peer),
-    wake: () => tick.wake(),
-  });
+  const coldKeys = new ColdKeys({ ...deps, routes });
   const fanOut = new FanOut({ store, log, ring, routes, replicator, uncommitted, otherSites: deps.otherSites });
   const receiver = new ReplicaReceiver({
     store,
