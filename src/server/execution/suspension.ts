@@ -8,7 +8,6 @@ import type { CommandContext } from '../../commands/core/command.ts';
 import type { Command } from '../../commands/core/table.ts';
 import { type Argv, EMPTY } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
-import type { Sla } from '../../services/stats/sla.ts';
 import type { Client } from '../../session/client.ts';
 import type { CommandStats } from './command-stats.ts';
 import type { ErrorReplies } from './error-replies.ts';
@@ -30,7 +29,6 @@ export class Suspension {
   private readonly keyLoader: KeyLoader;
   private readonly errors: ErrorReplies;
   private readonly commandStats: CommandStats;
-  private readonly sla: Sla;
   /** The arguments of the command that is being retried, which are a copy already. Otherwise null. */
   private retried: Argv | null = null;
 
@@ -46,13 +44,12 @@ export class Suspension {
     this.keyLoader = keyLoader;
     this.errors = errors;
     this.commandStats = commandStats;
-    this.sla = executor.server.sla;
   }
 
   suspend(client: Client, argv: Argv): void {
     client.suspension.isWaiting = client.suspension.hasWaited = true;
     client.suspension.beginsAnew = false;
-    if (client.suspension.since === 0) client.suspension.since = this.sla.now();
+    if (client.suspension.since === 0) client.suspension.since = this.executor.server.sla.now();
     client.suspension.argv = argv === this.retried ? argv : argv.copy();
   }
 
@@ -83,7 +80,7 @@ export class Suspension {
     client.suspension.ahead = null;
     if (client.isClosed) return;
     if (client.suspension.since > 0) {
-      this.sla.onLateReply(client.suspension.since);
+      this.executor.server.sla.onLateReply(client.suspension.since);
       client.suspension.since = 0;
     }
     this.onResume(client);

@@ -4,18 +4,16 @@
  * mode, and on a preceding `CLIENT CACHING`.
  */
 import type { CommandContext } from '../../commands/core/command.ts';
-import type { Command, CommandTable } from '../../commands/core/table.ts';
+import type { Command } from '../../commands/core/table.ts';
 import { BODY, partsOf } from '../../commands/scripting/transactions.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
 
 export class TrackedReads {
   private readonly context: CommandContext;
-  private readonly table: CommandTable;
 
   constructor(context: CommandContext) {
     this.context = context;
-    this.table = context.table;
   }
 
   /** Tracks the keys of a command for which `isRead` is true, just before it runs. */
@@ -27,7 +25,7 @@ export class TrackedReads {
 
   /** Tracks the keys of a command within a transaction or script. `whole` holds the arguments of the outer command. */
   trackNested(client: Client, part: Argv, whole: Argv): void {
-    const command = this.table.resolve(part)!;
+    const command = this.context.table.resolve(part)!;
     const tracking = client.tracking!;
     if (tracking.cachesAll && whole.lower(0) === BODY) {
       tracking.cachesAll = false;
@@ -52,10 +50,10 @@ export class TrackedReads {
     const parts = partsOf(argv).map(([, part]) => part);
     // A script may use any key of the transaction, so all of the transaction's keys are tracked once, at the last
     // script.
-    const scripts = parts.filter((part) => this.table.resolve(part)!.internal);
+    const scripts = parts.filter((part) => this.context.table.resolve(part)!.internal);
     const scriptsWrite = scripts.some((script) => this.mayWrite(script));
     for (const part of parts) {
-      const one = this.table.resolve(part)!;
+      const one = this.context.table.resolve(part)!;
       this.trackNested(client, part, argv);
       if (part === scripts.at(-1)) this.uses(client, command, argv, scriptsWrite);
       else if (!isRead(one) && !one.internal) this.uses(client, one, part, true);
@@ -64,17 +62,17 @@ export class TrackedReads {
 
   /** Returns false for a script that can only read. FCALL may write, because its function may be replaced meanwhile. */
   private mayWrite(argv: Argv): boolean {
-    const { fullName, spec } = this.table.resolve(argv)!;
+    const { fullName, spec } = this.context.table.resolve(argv)!;
     return fullName === 'fcall' || !spec.onlyReads?.(this.context, argv);
   }
 
   private uses(client: Client, command: Command, argv: Argv, mayWrite: boolean): void {
     if (command.internal && client.tracking!.prefixes === null) this.remember(client, command, argv);
-    if (mayWrite) this.context.server.tracking.writesElsewhere(client, this.table.keysOf(command, argv));
+    if (mayWrite) this.context.server.tracking.writesElsewhere(client, this.context.table.keysOf(command, argv));
   }
 
   private remember(client: Client, command: Command, argv: Argv): void {
-    this.context.server.tracking.remember(client, this.table.keysOf(command, argv));
+    this.context.server.tracking.remember(client, this.context.table.keysOf(command, argv));
   }
 }
 

@@ -107,7 +107,7 @@ export class Waiters {
     return this.waiters.size === 0;
   }
 
-  private get isAlone(): boolean {
+  get isAlone(): boolean {
     return this.cluster === null || this.cluster.status.isAlone;
   }
 

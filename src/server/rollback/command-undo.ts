@@ -8,14 +8,11 @@
 import type { QuorumBatch } from '../../cluster/quorum/quorum-batch.ts';
 import { isTaken, untakenTest } from '../../cluster/quorum/write-quorum.ts';
 import type { FanOut } from '../../cluster/replication/fan-out.ts';
-import type { Log } from '../../ports/log.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { ReplyPlaceholder } from '../../session/client.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { UndoRecord } from '../../store/memory/undo-log.ts';
-import type { Store } from '../../store/store.ts';
 import { erase } from '../../store/write/erase.ts';
-import type { Output } from '../execution/output.ts';
 import type { Runner } from '../execution/runner.ts';
 import { isWrite, type Operation, replicaSetsOf } from './operations.ts';
 import { type DoubtfulWrite, mustBeDropped, wayBack } from './way-back.ts';
@@ -36,15 +33,11 @@ export class CommandUndo {
    */
   readonly stats = { undone: 0, dropped: 0, byEvent: 0 };
   private readonly fanOut: FanOut;
-  private readonly store: Store;
-  private readonly output: Output;
-  private readonly log: Log;
+  private readonly runner: Runner;
 
-  constructor({ store, output, log }: Runner, fanOut: FanOut) {
-    this.log = log;
+  constructor(runner: Runner, fanOut: FanOut) {
+    this.runner = runner;
     this.fanOut = fanOut;
-    this.store = store;
-    this.output = output;
   }
 
   /**
@@ -52,7 +45,7 @@ export class CommandUndo {
    * erased or dropped, and `dropped` holds the commands that must not run again on this node.
    */
   undoAll(runs: readonly Retracted[]): { hasErased: boolean; dropped: Set<Retracted> } {
-    const { keys } = this.store;
+    const { keys } = this.runner.store;
     const writes = runs.filter(({ op }) => isWrite(op)).reverse();
     // Mark all changes first, so that undoing a later write does not restore a value that an earlier one of these
     // writes had created.
@@ -89,7 +82,7 @@ export class CommandUndo {
       } else {
         // If a drop fails, a compensating write is the safest fallback. No case is known in which a drop fails.
         if (way === 'drop')
-          this.log.error(
+          this.runner.log.error(
             { key },
             'assertion failed: an uncommitted write can be dropped; using a compensating write. Report this bug',
           );
@@ -104,7 +97,7 @@ export class CommandUndo {
         this.fanOut.flush();
       }
     }
-    this.output.wake();
+    this.runner.output.wake();
     for (const { op } of runs) keys.undoLog.forget(op.changes);
     return { hasErased, dropped: drops ? mayBeTaken : new Set() };
   }

@@ -51,7 +51,7 @@ import {
 } from './operations.ts';
 import type { Rollbacks } from './rollbacks.ts';
 
-type ClusterView = Pick<Cluster, 'replicator' | 'uncommitted' | 'reads' | 'fetcher' | 'stateTransfer'>;
+type ClusterView = Pick<Cluster, 'replicator' | 'uncommitted' | 'reads' | 'fetcher' | 'stateTransfer' | 'flushWrites'>;
 
 const NO_REPLICAS_TO_READ = errorBytes(NO_HOMES_TO_READ);
 const NO_REPLICAS = errorBytes(TOO_FEW_COPIES);
@@ -171,7 +171,7 @@ export class ReplicaAcks implements QuorumBatchOwner {
       return;
     }
     // Seal the current tick's quorum batch, so that its commands can be retracted with the earlier ones.
-    if (cluster.replicator.openQuorumBatch !== null) this.output.flush();
+    cluster.flushWrites();
     if (isRead && cluster.uncommitted.isOpen(place.slot)) {
       // A replica that was asked late (`Replicator.hedge`) may differ only by this node's own later writes. The read is
       // then still valid.
@@ -226,7 +226,7 @@ export class ReplicaAcks implements QuorumBatchOwner {
       this.readAgain(quorumBatch, op);
       return;
     }
-    if (replicator.openQuorumBatch !== null) this.output.flush();
+    this.cluster.flushWrites();
     replicator.decideAfterAnswers(quorumBatch, () => {
       if (op.state === WAITING && !this.isConfirmed(quorumBatch, op, place)) this.readAgain(quorumBatch, op);
     });

@@ -47,7 +47,7 @@ import { Reruns } from './reruns.ts';
 
 type ClusterView = Pick<
   Cluster,
-  'options' | 'replicator' | 'uncommitted' | 'reads' | 'fetcher' | 'stateTransfer' | 'groups' | 'sleep'
+  'options' | 'replicator' | 'uncommitted' | 'reads' | 'fetcher' | 'stateTransfer' | 'groups' | 'sleep' | 'flushWrites'
 >;
 
 /** A command is rerun at most this many times. After that its client gets `-TRYAGAIN`. */
@@ -271,13 +271,13 @@ export class Rollbacks {
   private async undoAndRun(undoBatch: UndoBatch): Promise<boolean> {
     const { cluster, store } = this;
     const { keys } = store;
-    if (cluster.replicator.openQuorumBatch !== null) this.runner.output.flush();
+    cluster.flushWrites();
     for (const { place } of undoBatch.keys.values()) await cluster.uncommitted.whenAnswered(place.slot);
     const asked = [...undoBatch.keys.values()];
     const deltas = await Promise.all(asked.map(({ peer, place }) => peer && this.fetchDelta(peer, place)));
     const places = () => [...undoBatch.keys.values()].map(({ place }) => place);
     while (places().some(({ db, key, slot }) => !keys.isResident(db, key, slot))) await store.keyCache.load(places());
-    if (cluster.replicator.openQuorumBatch !== null) this.runner.output.flush();
+    cluster.flushWrites();
     for (const [index, { peer, place }] of asked.entries()) {
       const theirs = deltas[index];
       if (theirs !== null && cluster.fetcher.merge(place, theirs).isBehind) cluster.stateTransfer.send(peer!, place);

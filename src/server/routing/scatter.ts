@@ -8,7 +8,7 @@
  */
 import { isRepeated } from '../../base/error-codes.ts';
 import { errorBytes, PARTLY_RUN } from '../../base/errors.ts';
-import type { Peer } from '../../cluster/bus/peers.ts';
+import { groupBy } from '../../base/lists.ts';
 import type { Route } from '../../cluster/replication/routes.ts';
 import type { Command } from '../../commands/core/table.ts';
 import { Argv } from '../../resp/argv.ts';
@@ -45,15 +45,12 @@ export function scatter(
   const step = stepOf(command);
   const name = argv.str(0);
   // Keys without a reachable coordinator form a separate part, so that they do not delay the other parts.
-  const byNode = new Map<Peer | Route | 'here' | 'nobody', number[]>();
-  routes.forEach((r, k) => {
+  const byNode = groupBy(routes.keys(), (k) => {
+    const r = routes[k];
     // Each key group gets its own part. The remaining keys of an MSET stay in one part, so that they are set
     // atomically.
-    const node =
-      r.logged !== null ? r : !command.isKeyByKey ? 'here' : r.isUnreachable ? 'nobody' : (r.coordinator ?? 'here');
-    const list = byNode.get(node);
-    if (list === undefined) byNode.set(node, [k]);
-    else list.push(k);
+    if (r.logged !== null) return r;
+    return !command.isKeyByKey ? 'here' : r.isUnreachable ? 'nobody' : (r.coordinator ?? 'here');
   });
   const answers = new Array<Buffer>(positions.length);
   let open = byNode.size;
