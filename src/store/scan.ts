@@ -13,11 +13,11 @@ import { tunable } from '../base/tunable.ts';
 import { REGISTER, STRING } from '../crdt/core/kinds.ts';
 import type { SpreadState } from '../crdt/state/encoding.ts';
 import { liveSiblings } from '../crdt/strings/register.ts';
-import type { Engine, EntryRow, KeyRow } from '../ports/engine.ts';
+import type { Engine, KeyRow } from '../ports/engine.ts';
 import { firstPositionOfSlot, POSITIONS, slotOfPosition } from '../ring/position.ts';
 import { SLOTS } from '../ring/slots.ts';
-import type { Damage } from './disk/damage.ts';
 import type { KeyCache } from './disk/key-cache.ts';
+import { rowBefore } from './disk/leaf-rows.ts';
 import { readRange } from './disk/pages.ts';
 import { decodeRow, readEntries, readOutline } from './disk/rows.ts';
 import type { Database } from './keyspace/database.ts';
@@ -28,9 +28,6 @@ import type { StoredKey } from './memory/stored-key.ts';
 
 /** A partition's sorted list of names is discarded after a scan if it is longer than this, to save memory. */
 const MAX_KEPT_NAMES = tunable('scan-kept-names', 2000, 1);
-
-/** A starting point for reading entry rows, which sorts directly before the rows of a string's siblings. */
-const BEFORE_VERSIONS: EntryRow = { field: REGISTER, actor: '', hlc: -1, payload: Buffer.alloc(0) };
 
 export interface ScanStep {
   keys: string[];
@@ -51,10 +48,8 @@ export class Scanner {
   private readonly keys: Keyspace;
   private readonly engine: Engine;
   private readonly keyCache: KeyCache;
-  private readonly damage: Damage;
 
-  constructor(keys: Keyspace, engine: Engine, keyCache: KeyCache, damage: Damage) {
-    this.damage = damage;
+  constructor(keys: Keyspace, engine: Engine, keyCache: KeyCache) {
     this.keys = keys;
     this.engine = engine;
     this.keyCache = keyCache;
@@ -89,7 +84,7 @@ export class Scanner {
         continue;
       }
       if (!shard.complete) {
-        if (this.damage.fileError !== null) return Promise.reject(this.damage.fileError);
+        if (this.keyCache.damage.fileError !== null) return Promise.reject(this.keyCache.damage.fileError);
         // The keys found in memory so far make a reply, so this step does not wait for the disk.
         if (progress.looked > 0) return { keys: found, cursor: at };
         if (shard.pendingReplay !== null)
@@ -154,13 +149,13 @@ export class Scanner {
     // A disk read costs more than a few extra keys, so a small `count` is raised.
     const most = Math.max(count, SCAN_DISK_ROWS.value);
     const { rows, next: upTo } = await readRange(this.engine, db.index, at, end, most);
-    if (db.shards[partition] !== shard || this.damage.fileDamage !== null)
+    if (db.shards[partition] !== shard || this.keyCache.damage.fileDamage !== null)
       return this.step(db, at, count, wanted, sought);
     SCAN_DISK_ROWS.countIf(upTo < end);
     const found = new Set<string>();
     const inMemory = (name: string) => keys.isLiveIn(shard, name) && this.isSought(shard, name, sought);
     const onDisk = (row: KeyRow) => (sought === 'live' ? this.rowLives(row) : this.rowHasSiblings(row));
-    for (const row of this.damage.withoutDeletedRows(rows)) {
+    for (const row of this.keyCache.damage.withoutDeletedRows(rows)) {
       const counts = shard.has(row.key) ? inMemory(row.key) : onDisk(row);
       if (typeof counts === 'boolean' ? counts : await counts) found.add(row.key);
     }
@@ -205,7 +200,7 @@ export class Scanner {
 
   /** Checks a large key for siblings. All its entries are read only if the first two are versions of a string. */
   private async spreadHasSiblings(row: KeyRow): Promise<boolean> {
-    const [, second] = await this.engine.entries(row.db, row.pos, row.key, BEFORE_VERSIONS, 2);
+    const [, second] = await this.engine.entries(row.db, row.pos, row.key, rowBefore(REGISTER), 2);
     return (
       second?.field === REGISTER && this.hasSiblings(decodeRow(this.keys, row, await readEntries(this.engine, row)))
     );

@@ -141,13 +141,11 @@ export class Checkpointer {
     this.task.backlog = () => this.backlog;
     this.log = log;
     this.meta = meta;
-    this.encoder = new RowEncoder(store.keys, store.journal, store.damage);
+    this.encoder = new RowEncoder(store.keys, store.damage);
     this.listedKeys = new ListedKeys(store.keys, this.encoder, this.task, this.flushedDatabases);
-    this.large = new LargeCheckpoints(store.keys, store.journal, () => store.keyCache.isShort);
+    this.large = new LargeCheckpoints(store.keys, store.keyCache);
     this.keyCache = store.keyCache;
-    this.keys.wholeDatabases.onFlush = (db) => {
-      this.flushedDatabases.add(db);
-    };
+    this.keys.wholeDatabases.onFlushed.push((db) => this.flushedDatabases.add(db));
   }
 
   listen(listener: CheckpointListener): void {
@@ -492,7 +490,7 @@ export class Checkpointer {
    */
   private get backlog(): number {
     // In these cases a caller or a client's write may be waiting for the checkpoint to end.
-    if (this.waiters > 0 || this.failure !== null || this.large.isMemoryShort()) return 1;
+    if (this.waiters > 0 || this.failure !== null || this.keyCache.isShort) return 1;
     const used = this.journal.backlogBytes / Math.min(this.politeBytes, Math.max(1, this.journal.room.free));
     return Math.min(1, Math.max(0, 4 * used - 3));
   }

@@ -93,7 +93,7 @@ export class KeyCache {
     this.rows = new RowReads(engine, keys, damage, this.eviction, this.leafCache);
     this.partitions = new PartitionLoader(this, engine, keys, log);
     this.unloader = new Unloader(this, keys, timers);
-    this.packer = new Packer(keys, (db, shard, o, isIdle) => this.unloader.unloadObject(db, shard, o, isIdle));
+    this.packer = new Packer(keys, this.unloader);
     keys.residents.beforeUnload = (o) => this.rows.onUnloadObject(o);
   }
 

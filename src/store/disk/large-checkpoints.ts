@@ -5,10 +5,10 @@
  */
 
 import { tunable } from '../../base/tunable.ts';
-import type { Journal } from '../journal/journal.ts';
 import { LARGE_KEY_BYTES } from '../keyspace/key-accounts.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { CHECKPOINTING, contentBytes, DIRTY, type StoredKey } from '../memory/stored-key.ts';
+import type { KeyCache } from './key-cache.ts';
 
 /** The journal must have grown by at least this many bytes since large collections were last checkpointed. */
 const DUE_BYTES = tunable('large-checkpoint-bytes', 8 * 1024 * 1024, 256);
@@ -18,17 +18,15 @@ const DUE_SHARE = 1 / 4;
 const FEW_KEYS = tunable('large-checkpoint-few-keys', 20_000, 1);
 
 export class LargeCheckpoints {
-  /** Returns true if memory is so short that a checkpoint must make room. */
-  readonly isMemoryShort: () => boolean;
   /** The journal's backlog in bytes after the last checkpoint of large collections. */
   private backlogBytes = 0;
   private readonly keys: Keyspace;
-  private readonly journal: Journal;
+  /** When its memory is short, a checkpoint must make room. */
+  private readonly keyCache: KeyCache;
 
-  constructor(keys: Keyspace, journal: Journal, isMemoryShort: () => boolean) {
-    this.isMemoryShort = isMemoryShort;
+  constructor(keys: Keyspace, keyCache: KeyCache) {
     this.keys = keys;
-    this.journal = journal;
+    this.keyCache = keyCache;
   }
 
   /**
@@ -45,9 +43,9 @@ export class LargeCheckpoints {
     const states = this.unwritten().map((o) => o.state!);
     if (states.length === 0) return false;
     // A key with a damaged leaf can't be healed until it has been checkpointed (`KeyCache.giveUp`).
-    if (this.isMemoryShort() || states.some((s) => s.absent?.isDamaged)) return true;
+    if (this.keyCache.isShort || states.some((s) => s.absent?.isDamaged)) return true;
     const bytes = states.reduce((sum, s) => sum + contentBytes(s), 0);
-    const grown = this.journal.backlogBytes - this.backlogBytes;
+    const grown = this.keys.journal.backlogBytes - this.backlogBytes;
     return LARGE_KEY_BYTES.isReachedBy(bytes) && grown >= bytes * DUE_SHARE && DUE_BYTES.isReachedBy(grown);
   }
 
@@ -62,6 +60,6 @@ export class LargeCheckpoints {
    * @param droppedJournal true after a full checkpoint, when all of the remaining backlog counts as new growth
    */
   noteCheckpointed(droppedJournal: boolean): void {
-    this.backlogBytes = droppedJournal ? 0 : this.journal.backlogBytes;
+    this.backlogBytes = droppedJournal ? 0 : this.keys.journal.backlogBytes;
   }
 }

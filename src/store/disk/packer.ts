@@ -4,10 +4,10 @@
  */
 
 import { tunable } from '../../base/tunable.ts';
-import type { Database } from '../keyspace/database.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import type { Shard } from '../memory/shard.ts';
 import type { StoredKey } from '../memory/stored-key.ts';
+import type { Unloader } from './unloader.ts';
 
 /** One step of packing normally examines this many objects, in at most this many partitions. */
 const PACK_STEP_OBJECTS = tunable('pack-step-keys', 500, 1);
@@ -26,9 +26,6 @@ const MANY_OBJECTS_BYTES = tunable('pack-many-bytes', 64 * 1024 * 1024, 1024);
  */
 const REST_SHARE = 1 / 2;
 
-/** Unloads an object that can't be packed, or some of its leaves. */
-type MakeRoom = (db: Database, shard: Shard, o: StoredKey, isIdle: boolean) => void;
-
 export class Packer {
   private packHand = 0;
   /** Iterates over the objects of the partition that is being packed. */
@@ -39,11 +36,11 @@ export class Packer {
   /** The second in which the walk last returned to the first partition. */
   private roundSeconds = 0;
   private readonly keys: Keyspace;
-  private readonly makeRoom: MakeRoom;
+  private readonly unloader: Unloader;
 
-  constructor(keys: Keyspace, makeRoom: MakeRoom) {
+  constructor(keys: Keyspace, unloader: Unloader) {
     this.keys = keys;
-    this.makeRoom = makeRoom;
+    this.unloader = unloader;
   }
 
   /**
@@ -96,7 +93,8 @@ export class Packer {
           // The object was packed. Copying its value took time, so each KiB counts as one more object.
           if (o.cost === 0) looked += cost >> 10;
           // Only an idle object is unloaded whole, because a command may be waiting to use a key that was just loaded.
-          else if (isTooMany && isAboveLimit()) this.makeRoom(db, shard, o, idle >= PACK_MANY_IDLE_SECONDS);
+          else if (isTooMany && isAboveLimit())
+            this.unloader.unloadObject(db, shard, o, idle >= PACK_MANY_IDLE_SECONDS);
           continue;
         }
       }

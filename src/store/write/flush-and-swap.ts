@@ -23,12 +23,9 @@ import { FlushSurvivor } from './flush-survivors.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
 export class WholeDatabases {
-  /**
-   * Callbacks that the checkpointer sets, because it must delete a flushed database's rows and store swapped database
-   * numbers.
-   */
-  onFlush: (db: Database) => void = () => {};
+  /** Called after each swap, which may unblock clients (`server/execution/blocking`). */
   onSwap: () => void = () => {};
+  /** Called after each flush. The checkpointer listens, because it must delete a flushed database's rows. */
   readonly onFlushed: ((db: Database) => void)[] = [];
   /** The number of flushes and swaps that commands have run on this node. The undo log can't roll back either. */
   flushesAndSwaps = 0;
@@ -122,7 +119,6 @@ export class WholeDatabases {
       look?.(o);
       this.keepSurvivor(db, o);
     }
-    this.onFlush(db);
     for (const hear of this.onFlushed) hear(db);
     return kept;
   }
