@@ -36,7 +36,7 @@ import { pageOf, withLeaves } from './leaf-walks.ts';
 import { NOT_PACKED } from './memory/slab.ts';
 import type { StoredKey } from './memory/stored-key.ts';
 import type { Store } from './store.ts';
-import { expireFields } from './write/collections.ts';
+import { expireFields, refOf } from './write/collections.ts';
 import { exceedsShare } from './write/key-size-limit.ts';
 import type { WritableKeyspace } from './write/writable-keyspace.ts';
 
@@ -276,7 +276,7 @@ export class Expiry {
       if (!this.isHere(o) || !this.mayGoOn || !this.mustShrink(o)) return false;
       const items = pageOf(state, '', '').entries.filter(({ field }) => isItem(field));
       if (items.length === 0) return false;
-      keys.writer.expireEntries(place.db, o, items);
+      keys.writer.commit(place.db, o, { removes: items.map(refOf) });
       keys.listener.onBackgroundWrite?.();
       return true;
     };

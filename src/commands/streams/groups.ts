@@ -160,13 +160,6 @@ function findIdle(items: Items, group: Group, until: number, count: number): Idl
 /** The memory in bytes that the delivery of one entry takes until it is written and replicated. */
 const DELIVERY_BYTES = 512;
 
-/** Begins a change for XREADGROUP, which checks the room in all of its streams before it writes to the first. */
-function changeToDeliver(c: CommandContext, key: number): CollectionChange {
-  const stream = c.change(key, STREAM);
-  stream.maxShare = UNLIMITED;
-  return stream;
-}
-
 function xreadgroup(c: CommandContext): void {
   const { argv, out, now } = c;
   const { first, keys, count: asked, group: name, consumer, noack, claim } = parseReadRequest(argv, true);
@@ -203,7 +196,9 @@ function xreadgroup(c: CommandContext): void {
   else if (out.resp3) out.map(served.size);
   else out.array(served.size);
   for (let key = first; key < first + keys; key++) {
-    const stream = changeToDeliver(c, key);
+    const stream = c.change(key, STREAM);
+    // The room in all of the streams has been checked above, before the first of them is written to.
+    stream.maxShare = UNLIMITED;
     const items = stream.items!;
     const from = groupIn(items, group)!;
     if (!served.has(key)) {

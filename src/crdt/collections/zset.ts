@@ -176,10 +176,10 @@ function nextDouble(score: number): number {
 const CURSOR = new Cursor<Item>();
 
 export class ScoreOrder implements Order {
-  private readonly sorted: BTree<Item>;
+  readonly leaves: BTree<Item>;
 
   constructor(leaf = new Leaf()) {
-    this.sorted = new BTree(RANKED, CURSOR, leaf);
+    this.leaves = new BTree(RANKED, CURSOR, leaf);
   }
 
   /** Builds the score index of a small sorted set directly from its encoded bytes. */
@@ -187,23 +187,19 @@ export class ScoreOrder implements Order {
     return new ScoreOrder(rankedLeaf(items));
   }
 
-  get leaves(): BTree<Item> {
-    return this.sorted;
-  }
-
   change(before: Item | null, after: Item | null): void {
     if (before !== null && Object.is(before.num, after?.num)) return;
-    if (before !== null) this.sorted.delete(RANKED.fieldOf(before));
-    if (after !== null) this.sorted.put(after);
+    if (before !== null) this.leaves.delete(RANKED.fieldOf(before));
+    if (after !== null) this.leaves.put(after);
   }
 
   move(member: Leaf, before: number | null, after: number | null): void {
     if (Object.is(before, after)) return;
-    if (before !== null && this.find(before, member)) this.sorted.removeAtCursor();
+    if (before !== null && this.find(before, member)) this.leaves.removeAtCursor();
     if (after === null) return;
     this.find(after, member);
     putRankedRest(scratch, after, member);
-    this.sorted.write(scratch);
+    this.leaves.write(scratch);
   }
 
   /**
@@ -213,12 +209,12 @@ export class ScoreOrder implements Order {
   private find(score: number, member: RecordView): boolean {
     scratch.clear();
     const start = putRankedField(scratch, score, member);
-    return this.sorted.find(scratch.buf, start, scratch.pos) !== null;
+    return this.leaves.find(scratch.buf, start, scratch.pos) !== null;
   }
 
   fill(items: Items): void {
     if (items.leaves.onlyLeaf !== null) {
-      this.sorted.adoptLeaves([rankedLeaf({ eachNumber: (visit) => items.eachNumber(0, visit) })], []);
+      this.leaves.adoptLeaves([rankedLeaf({ eachNumber: (visit) => items.eachNumber(0, visit) })], []);
       return;
     }
     const ordering = new ScoreOrderBuilder(items, this);
@@ -226,29 +222,29 @@ export class ScoreOrder implements Order {
   }
 
   beginRemoval(most: number): IndexRemoval {
-    const { sorted } = this;
+    const { leaves } = this;
     const ranked = new RankedRecords(most);
     return {
       add: (score, leaf) => ranked.add(score, leaf),
       *prepare() {
-        const left = yield* sorted.prepareSweep(ranked.texts, yield* ranked.texts.orderInSlices(), () => true);
-        return () => sorted.commitSweep(left);
+        const left = yield* leaves.prepareSweep(ranked.texts, yield* ranked.texts.orderInSlices(), () => true);
+        return () => leaves.commitSweep(left);
       },
     };
   }
 
   get size(): number {
-    return this.sorted.size;
+    return this.leaves.size;
   }
 
   rank({ num, field }: Item): number {
-    return this.sorted.rank(rankedField(num, field, PREFIX_BYTES));
+    return this.leaves.rank(rankedField(num, field, PREFIX_BYTES));
   }
 
   /** Returns the number of members whose score is below `score`, or at most `score` if `orEqual` is true. */
   countBelow(score: number, orEqual: boolean): number {
-    if (!orEqual) return this.sorted.rank(rankedField(score, ''));
-    return score === Number.POSITIVE_INFINITY ? this.size : this.sorted.rank(rankedField(nextDouble(score), ''));
+    if (!orEqual) return this.leaves.rank(rankedField(score, ''));
+    return score === Number.POSITIVE_INFINITY ? this.size : this.leaves.rank(rankedField(nextDouble(score), ''));
   }
 
   /**
@@ -260,19 +256,19 @@ export class ScoreOrder implements Order {
     if (first === null) return 0;
     // Appending a zero byte gives the smallest name that is greater than `name`.
     const after = orEqual ? `${name}\0` : name;
-    if (first.num === this.at(this.size - 1)!.num) return this.sorted.rank(rankedField(first.num, after));
+    if (first.num === this.at(this.size - 1)!.num) return this.leaves.rank(rankedField(first.num, after));
     return bisect(0, this.size, (i) => nameIn(this.at(i)!.field) < after);
   }
 
   at(rank: number): Item | null {
-    return this.sorted.at(rank);
+    return this.leaves.at(rank);
   }
 
   /** Visits the members at ranks [from, to), in either direction, until `visit` returns false. */
   walk(from: number, to: number, visit: (item: Item) => unknown, backwards = false): void {
     let left = to - from;
     if (left > 0)
-      this.sorted.walk(backwards ? to - 1 : from, backwards ? -1 : 1, (item) => visit(item) !== false && --left > 0);
+      this.leaves.walk(backwards ? to - 1 : from, backwards ? -1 : 1, (item) => visit(item) !== false && --left > 0);
   }
 
   /** Visits the members at ranks [from, to) without decoding them: `visit` gets each name as buf[start, end). */
@@ -284,7 +280,7 @@ export class ScoreOrder implements Order {
   ): void {
     let left = to - from;
     if (left > 0)
-      this.sorted.visit(backwards ? to - 1 : from, backwards ? -1 : 1, (leaf) => {
+      this.leaves.visit(backwards ? to - 1 : from, backwards ? -1 : 1, (leaf) => {
         visit(scoreIn(leaf), leaf.buffer, leaf.fieldAt + SCORE_BYTES, leaf.fieldEnd);
         return --left > 0;
       });
@@ -292,7 +288,7 @@ export class ScoreOrder implements Order {
 
   /** Visits a snapshot of the members at ranks [from, to), in time slices between which other commands may run. */
   each(visit: (item: Item) => void, backwards = false, from = 0, to = this.size): Work<void> {
-    return this.sorted.each(from, to, backwards, (leaf) => visit(RANKED.read(leaf, null)));
+    return this.leaves.each(from, to, backwards, (leaf) => visit(RANKED.read(leaf, null)));
   }
 
   slice(from: number, to: number, backwards = false): Item[] {

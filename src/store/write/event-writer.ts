@@ -295,11 +295,6 @@ export class EventWriter {
     if (expired.length > 0) this.commit(db, o, { removes: expired.map(refOf) });
   }
 
-  /** Removes some entries of an expired collection that is too large to be removed at once. */
-  expireEntries(db: Database, o: StoredKey, entries: readonly Entry[]): void {
-    this.commit(db, o, { removes: entries.map(refOf) });
-  }
-
   /**
    * Removes an expired key. If a command has found the key and is undone, the removal is undone with it, because the
    * command's keyspace notifications are never sent. The key then expires again.
