@@ -6,7 +6,7 @@
  */
 
 import { type ByteReader, type ByteWriter, TruncatedError } from '../base/bytes.ts';
-import { pushAll } from '../base/lists.ts';
+import { groupBy, pushAll } from '../base/lists.ts';
 import { Context } from '../causality/context.ts';
 import {
   FIRST_ID,
@@ -191,8 +191,7 @@ function producersOf(items: Items): ProducerFacts | null {
 }
 
 function writeProducers(w: ByteWriter, { limits, counts, messages }: ProducerFacts): void {
-  const byProducer = new Map<string, Message[]>(messages.map(({ producer }) => [producer, []]));
-  for (const message of messages) byProducer.get(message.producer)!.push(message);
+  const byProducer = groupBy(messages, ({ producer }) => producer);
   for (const n of [limits.seconds, limits.most, byProducer.size]) writeLength(w, n);
   for (const [producer, all] of byProducer) {
     const latest = all.slice(-limits.most);

@@ -7,6 +7,7 @@
 import { addressIn, noAddress, print, printLine, sayJson, sleep } from '../client/node-options.ts';
 import { showProgress } from '../client/progress.ts';
 import { type SourceTlsOptions, sourceTls } from '../migrate/import.ts';
+import { titleOf } from '../migrate/index-writer.ts';
 import { inBatches } from '../migrate/target-limits.ts';
 import { keyName } from '../redis-files/omissions.ts';
 import { compareDefinitions, type Difference, ONLY_AT_SOURCE, ONLY_AT_TARGET } from './definitions.ts';
@@ -180,13 +181,7 @@ class Comparison {
       await this.readAll(list);
     }
     for (const { key, how } of suspects.values())
-      this.report({
-        kind: 'key',
-        db,
-        name: key,
-        how: how!,
-        title: `${keyName(key)}${db === 0 ? '' : ` of database ${db}`}`,
-      });
+      this.report({ kind: 'key', db, name: key, how: how!, title: titleOf({ db, name: key }) });
     suspects.clear();
   }
 

@@ -22,7 +22,7 @@ export interface IndexTarget {
 class RefusalError extends Error {}
 
 const idOf = ({ db, name }: IndexName) => `${db} ${name}`;
-const titleOf = ({ db, name }: IndexName) => `${keyName(name)}${db === 0 ? '' : ` of database ${db}`}`;
+export const titleOf = ({ db, name }: IndexName) => `${keyName(name)}${db === 0 ? '' : ` of database ${db}`}`;
 export const indexTitle = (index: IndexName) => `the search index ${titleOf(index)}`;
 const isSame = (a: Definition | undefined, b: Definition) => JSON.stringify(a) === JSON.stringify(b);
 
