@@ -17,7 +17,7 @@ import { KEYS_INCOMPLETE, KEYS_MOVING, PARTS_CHANGED, WAITING_TO_JOIN } from '..
 import { minOf } from '../../base/lists.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
-import { ASK_COUNT, ASK_COUNT_OF, ASK_SCAN_OF, ASK_SIBLINGS_OF, ASK_TIME, CallError } from '../../cluster/bus/rpc.ts';
+import { ASK_COUNT, ASK_COUNT_OF, ASK_SCAN_OF, ASK_SIBLINGS_OF, CallError } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Config } from '../../config/config.ts';
 import { STRING } from '../../crdt/core/kinds.ts';
@@ -29,6 +29,7 @@ import { randomKey, type ScanStep, type Sought } from '../../store/scan.ts';
 import type { Store } from '../../store/store.ts';
 import { hostAndPort } from './endpoints.ts';
 import { OpenCursors } from './open-cursors.ts';
+import { askLeaseHolders } from './peer-barrier.ts';
 import { type Division, ScanOwners } from './scan-owners.ts';
 
 /** The RPC for each kind of scan. */
@@ -38,8 +39,6 @@ const COUNT_MS = 5000;
 /** The timeout for a node to scan its partitions before another node is tried, in ms. It grows with each attempt. */
 const SCAN_MS = 1000;
 const SCAN_TRIES = 6;
-/** How long a scanning node waits for the holders of leases on its keys, in ms. It must fit within `SCAN_MS`. */
-const LEASE_HOLDER_MS = SCAN_MS / 2;
 /** The pause before a retry when no node can serve some partition, in ms. */
 const SCAN_REST_MS = 250;
 /** If counts by partition are unavailable, a database with fewer keys than this is counted by scanning it. */
@@ -223,8 +222,7 @@ export class AllKeys {
 
   /** Runs one step on each node that is assigned partitions, and merges the results. */
   private async gather(walk: Walk, portion: Portion | null): Promise<TypedStep> {
-    const { cluster } = this;
-    if (this.isAlone || cluster === null) return together([await this.local(walk)]);
+    if (this.isAlone) return together([await this.local(walk)]);
     if (portion?.division === null) return together([await this.local(walk, portion.has)]);
     const parts = await this.askShares(walk.cursor, portion, (peer, asked, timeoutMs) =>
       peer === null ? this.local(walk, (p) => hasBit(asked, p)) : this.ask(peer, walk, asked, timeoutMs),
@@ -266,10 +264,9 @@ export class AllKeys {
 
   /** Returns true if this node is a home replica of the partition and is fit to serve its keys. */
   private mayAnswer(p: number): boolean {
-    const { ring, readiness, self } = this.cluster!;
-    const { isExpelled } = this.cluster!.status;
+    const { ring, readiness, self, status } = this.cluster!;
     if (this.store.loss.refusal !== null) return false;
-    return !readiness.isStarting && !isExpelled && ring.homes(p).includes(self);
+    return !readiness.isStarting && !status.isExpelled && ring.homes(p).includes(self);
   }
 
   /**
@@ -324,11 +321,8 @@ export class AllKeys {
    * replies to its client once W nodes have the write, and this node need not be among them. Links deliver in order, so
    * the write has arrived when the lease holder has responded to an RPC.
    */
-  private hearWriters({ leases, rpc, groups }: Cluster, wanted: (partition: number) => boolean): Promise<unknown> {
-    const leaseHolders = [...leases.grantor.leaseHolders].map((peer) =>
-      rpc.call(peer, ASK_TIME, () => {}, LEASE_HOLDER_MS),
-    );
-    return Promise.allSettled([...leaseHolders, groups.whenCurrent(wanted)]);
+  private hearWriters(cluster: Cluster, wanted: (partition: number) => boolean): Promise<unknown> {
+    return Promise.allSettled([...askLeaseHolders(cluster), cluster.groups.whenCurrent(wanted)]);
   }
 
   private async ask(

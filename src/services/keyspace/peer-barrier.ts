@@ -16,6 +16,8 @@ const ANSWER_MS = 500;
 const TRIES = 5;
 /** The interval at which a starting node checks whether its links are up, in ms. */
 const POLL_MS = 2;
+/** The timeout for a lease holder to respond, in ms. It must fit within `SCAN_MS` (`all-keys.ts`). */
+const LEASE_HOLDER_MS = 500;
 
 /** Resolves when this node has received everything that its reachable peers sent before the call. */
 export async function awaitPeerBarrier(cluster: ClusterView): Promise<void> {
@@ -31,4 +33,9 @@ export async function awaitPeerBarrier(cluster: ClusterView): Promise<void> {
     if (answers.every(({ status }) => status === 'fulfilled')) return;
   }
   throw OTHERS_SILENT;
+}
+
+/** Makes one RPC to each holder of a lease. A holder's acknowledged writes have arrived when its response does. */
+export function askLeaseHolders({ leases, rpc }: Pick<Cluster, 'leases' | 'rpc'>): Promise<unknown>[] {
+  return [...leases.grantor.leaseHolders].map((peer) => rpc.call(peer, ASK_TIME, () => {}, LEASE_HOLDER_MS));
 }

@@ -13,10 +13,9 @@ import type { Cluster } from '../../cluster/cluster.ts';
 import type { Config } from '../../config/config.ts';
 import { bytesOf } from '../../search/core/values.ts';
 import { BUILDING, type Indexer } from '../../search/index/indexer.ts';
-import type { Definitions } from '../metadata/index-definitions.ts';
+import { askLeaseHolders } from '../keyspace/peer-barrier.ts';
 import { readEntries, writeEntries } from '../metadata/setting-entries.ts';
-import type { Answers, AnswersDeps, Job } from './answers.ts';
-import type { Indexes } from './indexes.ts';
+import type { AnswersDeps, Job } from './answers.ts';
 import {
   AGGREGATION_RULES,
   type Answer,
@@ -29,6 +28,7 @@ import {
   writeOutcome,
   writeQuestion,
 } from './messages.ts';
+import type { Searches } from './searches.ts';
 import { Shares } from './shares.ts';
 
 /**
@@ -59,24 +59,14 @@ export class Scatter {
   private readonly deps: SearchesDeps;
   private readonly cluster: Cluster | null;
   private readonly shares: Shares | null;
-  private readonly definitions: Definitions;
-  private readonly indexes: Indexes;
-  private readonly answers: Answers;
+  private readonly searches: Searches;
   private isStopped = false;
 
-  constructor(
-    deps: SearchesDeps,
-    cluster: Cluster | null,
-    definitions: Definitions,
-    indexes: Indexes,
-    answers: Answers,
-  ) {
+  constructor(deps: SearchesDeps, cluster: Cluster | null, searches: Searches) {
     this.deps = deps;
     this.cluster = cluster;
     this.shares = cluster && new Shares(cluster, deps.store);
-    this.definitions = definitions;
-    this.indexes = indexes;
-    this.answers = answers;
+    this.searches = searches;
     cluster?.rpc.on(ASK_SEARCH, (peer, r, w) => this.onQuestion(peer, r, w));
   }
 
@@ -135,7 +125,7 @@ export class Scatter {
   private async ask(peer: Peer, question: Question, { timeoutMs, allowance }: Job, share: Buffer): Promise<Answer> {
     const fill = (w: ByteWriter) => {
       w.str(share.latin1Slice());
-      writeEntries(w, new Map([[question.id, this.definitions.map.entries.get(question.id)!]]));
+      writeEntries(w, new Map([[question.id, this.searches.definitions.map.entries.get(question.id)!]]));
       writeQuestion(w, question);
     };
     const call = this.cluster!.rpc.call(peer, ASK_SEARCH, fill, timeoutMs + ANSWER_MS).catch(() => {
@@ -150,22 +140,22 @@ export class Scatter {
   }
 
   private async onQuestion(peer: Peer, r: ByteReader, w: ByteWriter): Promise<void> {
-    const { definitions } = this;
+    const { definitions, indexes, answers } = this.searches;
     const [share, theirs, question] = [Buffer.from(r.str(), 'latin1'), readEntries(r), readQuestion(r)];
     const start = w.pos;
     try {
       // A node of 0.7.0 names no rules while it has a link to a node of 0.6.0, and would misread this node's rows.
       if (question.task === 'aggregate' && question.rules !== AGGREGATION_RULES) throw INCOMPLETE;
       if (this.cluster!.rpc.isMember(peer.id)) await definitions.map.take(theirs);
-      const indexer = this.indexes.get(question.id);
+      const indexer = indexes.get(question.id);
       if (indexer === undefined || definitions.map.entries.get(question.id)?.value !== theirs.get(question.id)?.value) {
         definitions.map.correctPeer(peer, question.id);
         throw INCOMPLETE;
       }
       if (!this.shares!.mayAnswer(share)) throw INCOMPLETE;
-      const answer = await withAllowance(this.answers.queryMemory, (allowance) => {
+      const answer = await withAllowance(answers.queryMemory, (allowance) => {
         allowance.take(bytesOfQuestion(question));
-        return this.answer(indexer, question, this.answers.parse(question, indexer.schema, allowance), share);
+        return this.answer(indexer, question, answers.parse(question, indexer.schema, allowance), share);
       });
       if (!this.shares!.mayAnswer(share)) throw INCOMPLETE;
       writeOutcome(w, answer);
@@ -179,9 +169,9 @@ export class Scatter {
   /** Answers for this node's share, or for all keys if `share` is null. */
   private async answer(indexer: Indexer, question: Question, job: Job, share: Buffer | null): Promise<Answer> {
     if (share?.every((byte) => byte === 0)) return NO_ANSWER;
-    if (share !== null) await this.shares!.hearLeaseHolders().catch(() => Promise.reject(INCOMPLETE));
+    if (share !== null) await Promise.all(askLeaseHolders(this.cluster!)).catch(() => Promise.reject(INCOMPLETE));
     await this.unless(indexer.catchUp(), CATCH_UP_MS, () => BUILDING);
-    return this.answers.answer(indexer, question, job, share && ((slot) => this.shares!.has(share, slot)));
+    return this.searches.answers.answer(indexer, question, job, share && ((slot) => this.shares!.has(share, slot)));
   }
 
   /** Waits for `work`, but calls `reason` every `everyMs` and rejects as soon as that returns an error. */

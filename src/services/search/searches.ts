@@ -62,7 +62,7 @@ export class Searches {
       if (value === null) for (const cursor of this.cursors.of(id)) this.cursors.close(cursor);
     });
     this.answers = new Answers(deps, this.indexes);
-    this.scatter = new Scatter(deps, cluster, this.definitions, this.indexes, this.answers);
+    this.scatter = new Scatter(deps, cluster, this);
     cluster?.singleCoordinator.agreeWhile(() => this.indexes.size > 0);
   }
 

@@ -7,13 +7,8 @@
  */
 import { emptyBitmap, hasBit, setBit } from '../../base/bitmaps.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
-import { ASK_TIME } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
-import type { Route } from '../../cluster/replication/routes.ts';
 import type { Store } from '../../store/store.ts';
-
-/** The timeout for a lease holder to respond, in ms. */
-const LEASE_HOLDER_MS = 500;
 
 export class Shares {
   private readonly cluster: Cluster;
@@ -34,7 +29,8 @@ export class Shares {
     const members = [...peers.byId.values()].filter((peer) => peer.isHealthy && ring.isMember(peer.id));
     const shares = new Map([null, ...members].map((peer) => [peer, emptyBitmap(bits)]));
     for (let i = 0; i < bits; i++) {
-      const route = i < ring.partitions ? routes.of(i) : this.routeOf(list[i - ring.partitions].slot);
+      // A key group that another site owns has no log here, and uses its partition's route.
+      const route = i < ring.partitions ? routes.of(i) : this.cluster.routeOf(list[i - ring.partitions].slot);
       if (route.isUnreachable) return null;
       if (!shares.has(route.coordinator)) shares.set(route.coordinator, emptyBitmap(bits));
       setBit(shares.get(route.coordinator)!, i);
@@ -67,23 +63,5 @@ export class Shares {
     const { keys } = this.store;
     const group = keys.groups.at(slot);
     return hasBit(share, group === null ? keys.partitionOf(slot) : keys.partitions + keys.groups.list.indexOf(group));
-  }
-
-  /**
-   * Waits until the acknowledged writes of all lease holders have arrived. Links deliver in order, so one RPC to each
-   * holder is enough.
-   */
-  hearLeaseHolders(): Promise<unknown> {
-    const { leases, rpc } = this.cluster;
-    return Promise.all(
-      [...leases.grantor.leaseHolders].map((peer) => rpc.call(peer, ASK_TIME, () => {}, LEASE_HOLDER_MS)),
-    );
-  }
-
-  /**
-   * Returns the route of a key group. A group that another site owns has no log here, and uses its partition's route.
-   */
-  private routeOf(slot: number): Route {
-    return this.cluster.groups.at(slot)?.route ?? this.cluster.routes.of(this.store.keys.partitionOf(slot));
   }
 }
