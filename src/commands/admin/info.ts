@@ -293,7 +293,7 @@ function statsSection({ server, table }: CommandContext): Fields {
     ['current_active_defrag_time', 0],
     ['tracking_total_keys', server.tracking.keyCount],
     ['tracking_total_items', server.tracking.items],
-    ['tracking_total_prefixes', server.tracking.prefixCount],
+    ['tracking_total_prefixes', server.tracking.prefixes.size],
     ['unexpected_error_replies', 0],
     ['total_error_replies', stats.totalErrorReplies],
     ['dump_payload_sanitizations', 0],

@@ -23,6 +23,7 @@ import { TELL_FOLLOWING } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Clock, Timers } from '../../ports/clock.ts';
 import type { WritableKeyspace } from '../../store/write/writable-keyspace.ts';
+import type { Tracking } from './tracking.ts';
 
 type ClusterView = Pick<Cluster, 'self' | 'messages' | 'status' | 'peers' | 'rpc' | 'ring' | 'routes' | 'routeOf'>;
 
@@ -46,10 +47,6 @@ export interface InvalidationDeps {
   timers: Timers;
   /** Schedules the server's end-of-tick work, which sends pending output. */
   wake: () => void;
-  /** A key has changed at another node. */
-  onRemoteChange: (key: string) => void;
-  /** Changes may have been missed. */
-  onMissedChanges: () => void;
 }
 
 export class Invalidation {
@@ -75,9 +72,11 @@ export class Invalidation {
   private seenRemoteChanges = 0;
   private readonly cluster: ClusterView | null;
   private readonly deps: InvalidationDeps;
+  private readonly tracking: Tracking;
 
-  constructor(deps: InvalidationDeps) {
+  constructor(deps: InvalidationDeps, tracking: Tracking) {
     this.deps = deps;
+    this.tracking = tracking;
     deps.keys.wholeDatabases.onFlushed.push(() => {
       for (const peer of this.followers.keys()) this.add(peer, null);
     });
@@ -141,7 +140,7 @@ export class Invalidation {
   /** Invalidates the clients' caches because a change may have been missed, and schedules a second invalidation. */
   private noteMissed(): void {
     this.mayHaveMissed = true;
-    this.deps.onMissedChanges();
+    this.tracking.onMissedChanges();
     if (this.againAt === 0) this.againAt = this.deps.clock.monotonic() + CALM_MS;
   }
 
@@ -170,23 +169,23 @@ export class Invalidation {
     if (this.cluster!.routes.epoch !== this.epoch) this.onTopologyChange();
     if (this.againAt > 0 && now >= this.againAt) {
       this.againAt = 0;
-      this.deps.onMissedChanges();
+      this.tracking.onMissedChanges();
     }
     if (this.calmAt === 0 || now < this.calmAt) return;
     this.calmAt = 0;
     if (!this.isCalm()) return;
     this.ownInterest = MISSED;
     void this.sendInterestToAll();
-    if (this.mayHaveMissed) this.deps.onMissedChanges();
+    if (this.mayHaveMissed) this.tracking.onMissedChanges();
     this.mayHaveMissed = false;
   }
 
   /** Another node reports changes. */
   onChanges(r: ByteReader): void {
     while (!r.done) {
-      if (r.u8() === 1) this.deps.onRemoteChange(r.str());
+      if (r.u8() === 1) this.tracking.change(r.str(), null);
       // A flush reaches this node directly too, but clients may have read from the sender after that.
-      else this.deps.onMissedChanges();
+      else this.tracking.onMissedChanges();
     }
   }
 

@@ -39,7 +39,7 @@ const DROPPED_SHARE = 1 / 1024;
 /** When a limit is lowered, the table shrinks by this many keys in each turn of the event loop. */
 const DROPPED_AT_ONCE = tunable('tracking-dropped-keys', 4096, 1);
 
-export interface TrackingDeps extends Omit<InvalidationDeps, 'onRemoteChange' | 'onMissedChanges'> {
+export interface TrackingDeps extends InvalidationDeps {
   config: Config;
   memory: ConnectionMemory;
   clients: ReadonlyMap<number, Client>;
@@ -53,7 +53,7 @@ export interface TrackingDeps extends Omit<InvalidationDeps, 'onRemoteChange' | 
 export class Tracking {
   /** The memory of the tracked keys. The table makes room by itself, so no command gets this error. */
   readonly budget = new Budget(outOfMemory('the tracked keys', 'use CLIENT TRACKING OFF'));
-  private readonly prefixes = new Prefixes();
+  readonly prefixes = new Prefixes();
   /** The clients that have read a key: a client's number, or several. */
   private readonly readers = new Map<string, number | Set<number>>();
   /** Clients that track anything. */
@@ -74,21 +74,13 @@ export class Tracking {
 
   constructor(deps: TrackingDeps) {
     this.deps = deps;
-    this.invalidation = new Invalidation({
-      ...deps,
-      onRemoteChange: (key) => this.change(key, null),
-      onMissedChanges: () => this.onMissedChanges(),
-    });
+    this.invalidation = new Invalidation(deps, this);
     deps.config.onChange('tracking-table-max-keys', () => this.scheduleInvalidation());
     deps.keys.wholeDatabases.onFlushed.push(() => this.invalidateAll());
   }
 
   get keyCount(): number {
     return this.readers.size;
-  }
-
-  get prefixCount(): number {
-    return this.prefixes.size;
   }
 
   // ------------------------------------------------------------------ clients
@@ -257,7 +249,7 @@ export class Tracking {
    * mishandles an invalidation of the whole cache: it still caches the reply to a read that is in flight, and then
    * misses that key's next change.
    */
-  private onMissedChanges(): void {
+  onMissedChanges(): void {
     if (MAX_NAMED.isExceededBy(this.items)) {
       this.invalidateAll();
       return;
