@@ -382,8 +382,8 @@ export class Users {
       seen.add(name);
       const user = new User(name, this.empty);
       try {
-        // The default user is reset first, so that only the declared rules apply.
-        for (const rule of [name === DEFAULT ? 'reset' : '', ...joined(words)]) user.set(rule);
+        // The default user begins without rights too, so that only the declared rules apply.
+        for (const rule of joined(words)) user.set(rule);
       } catch (error) {
         throw error instanceof BadRule ? problem(error.message) : error;
       }

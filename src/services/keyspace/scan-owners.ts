@@ -15,7 +15,7 @@
  * map given to each client machine is kept too, and such a client gets an error that makes it fetch a new map.
  */
 
-import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { type ByteReader, type ByteWriter, writeList } from '../../base/bytes.ts';
 import { OLD_MAP, PARTS_UNSETTLED } from '../../base/errors.ts';
 import { MAX_MAPPED_HOSTS } from '../../base/limits.ts';
 import { maxOf, minOf } from '../../base/lists.ts';
@@ -108,18 +108,16 @@ export class ScanOwners {
 
   private write(w: ByteWriter, hosts: readonly string[]): void {
     w.u53(this.firstMapAt);
-    w.varint(this.missedAt.size);
-    for (const [id, at] of this.missedAt) {
+    writeList(w, [...this.missedAt], ([id, at]) => {
       w.str(id);
       w.u53(at);
-    }
-    w.varint(hosts.length);
-    for (const host of hosts) {
+    });
+    writeList(w, hosts, (host) => {
       const { at, masters } = this.maps.get(host)!;
       w.str(host);
       w.u53(at);
       w.str(masters.join());
-    }
+    });
   }
 
   private read(r: ByteReader): void {

@@ -288,8 +288,7 @@ export class Settings {
     const changes: Entries = new Map();
     for (const name of names) {
       const change = this.changeOf(name, this.valueInUse(name), `${by}, at ${this.nodeLabel}`);
-      const needsHistory = !isDirective(name) && change.value !== null;
-      const entry = needsHistory ? withHistory(change, this.previousUser(name, change, by), words) : change;
+      const entry = isDirective(name) ? change : withHistory(change, this.previousUser(name, change, by), words);
       this.put(name, entry);
       changes.set(name, entry);
     }

@@ -16,9 +16,9 @@
  * change in the format of 0.5.0. Between two such entries, the later one wins as a whole.
  */
 
-import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { type ByteReader, type ByteWriter, writeList } from '../../base/bytes.ts';
 import { maxOf } from '../../base/lists.ts';
-import { replaces, type SettingEntry } from './setting-entries.ts';
+import { lastWriterWins, type SettingEntry } from './setting-entries.ts';
 
 /** A user's history keeps the latest revocations of this many passwords. */
 export const MAX_REVOKED_PASSWORDS = 256;
@@ -104,7 +104,7 @@ function laterRegister(theirs: Register, own: Register): Register {
 export function mergeUser(theirs: UserEntry, own: UserEntry | undefined): UserEntry | null {
   if (theirs.timestamp === 0) return null;
   if (own === undefined || own.timestamp === 0) return theirs;
-  if (theirs.history === undefined && own.history === undefined) return replaces(theirs, own) ? theirs : null;
+  if (theirs.history === undefined && own.history === undefined) return lastWriterWins(theirs, own);
   const other = historyOf(theirs);
   const mine = historyOf(own);
   const epoch = Math.max(other.epoch, mine.epoch);
@@ -164,11 +164,10 @@ export function withHistory(change: SettingEntry, old: UserEntry, words: readonl
 // ---------------------------------------------------------------------- bytes
 
 function writeRevocations(w: ByteWriter, revocations: Revocations): void {
-  w.varint(revocations.size);
-  for (const [grant, timestamp] of revocations) {
+  writeList(w, [...revocations], ([grant, timestamp]) => {
     w.str(grant);
     w.u53(timestamp);
-  }
+  });
 }
 
 function readRevocations(r: ByteReader): Revocations {
@@ -193,14 +192,13 @@ function readRegister(r: ByteReader): Register {
 export function writeHistories(w: ByteWriter, entries: ReadonlyMap<string, UserEntry>): void {
   const histories = [...entries].flatMap(([name, { history }]) => (history === undefined ? [] : { name, ...history }));
   if (histories.length === 0) return;
-  w.varint(histories.length);
-  for (const { name, epoch, rules, passwords, revoked } of histories) {
+  writeList(w, histories, ({ name, epoch, rules, passwords, revoked }) => {
     w.str(name);
     w.u53(epoch);
     writeRegister(w, rules);
     writeRegister(w, passwords);
     writeRevocations(w, revoked);
-  }
+  });
 }
 
 /** Reads the histories, adds them to `entries`, and returns `entries`. */

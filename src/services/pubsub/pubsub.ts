@@ -10,7 +10,7 @@
  * the receiving node (`message-order.ts`). As in Redis, a message is delivered at most once and is not stored.
  */
 
-import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { type ByteReader, ByteWriter, writeList } from '../../base/bytes.ts';
 import { globMatch } from '../../base/glob.ts';
 import { PUBLISHED } from '../../cluster/bus/messages.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
@@ -115,7 +115,6 @@ export class Channels {
   private readonly changedNames: readonly [Set<string>, Set<string>, Set<string>] = [new Set(), new Set(), new Set()];
   private confirmed: Promise<void> | null = null;
   private readonly cluster: ClusterView | null;
-  private readonly sites: SiteLinks | null;
   /** The linked nodes of other sites. */
   private readonly sitePeers = new Set<Peer>();
   private readonly deps: ChannelsDeps;
@@ -124,7 +123,6 @@ export class Channels {
     const { cluster, sites } = deps;
     this.deps = deps;
     this.cluster = cluster;
-    this.sites = sites;
     this.remote = new RemoteSubscribers((kind, name) => this.localSubscribers[kind].has(name), deps.memory);
     this.announcer = cluster && new Announcer(cluster, this.order, () => this.commandTime);
     if (cluster !== null) this.listenTo(cluster);
@@ -443,15 +441,13 @@ export class Channels {
   private sendCounts(peer: Peer, names: readonly (readonly string[])[], whole: boolean): Promise<unknown> {
     const fill = (w: ByteWriter) => {
       w.u8(whole ? 1 : 0);
-      for (const kind of KINDS) {
-        w.varint(names[kind].length);
-        for (const name of names[kind]) {
+      for (const kind of KINDS)
+        writeList(w, names[kind], (name) => {
           w.str(name);
           w.varint(countOf(this.localSubscribers[kind].get(name)));
-        }
-      }
+        });
     };
-    const { rpc } = this.sitePeers.has(peer) ? this.sites!.bus : this.cluster!;
+    const { rpc } = this.sitePeers.has(peer) ? this.deps.sites!.bus : this.cluster!;
     // A failure is ignored, because the peer gets all counts when it is reachable again.
     return rpc.call(peer, TELL_SUBSCRIBERS, fill, CONFIRM_MS).catch(() => {});
   }

@@ -6,7 +6,7 @@
  * and accepts writes.
  */
 
-import { maxOf } from '../../base/lists.ts';
+import { groupBy } from '../../base/lists.ts';
 import type { Clock } from '../../ports/clock.ts';
 import type { HistoryFile } from '../../ports/history-file.ts';
 import type { Log } from '../../ports/log.ts';
@@ -93,11 +93,9 @@ export class History {
   private add(event: HistoryEvent): void {
     const { events } = this;
     if (events.push(event) <= MAX_EVENTS) return;
-    const counts = new Map<string, number>();
-    for (const { kind } of events) counts.set(kind, (counts.get(kind) ?? 0) + 1);
-    const most = maxOf(counts.values());
-    const oldest = events.findIndex(({ kind }) => counts.get(kind) === most);
-    events.splice(oldest, 1);
+    const byKind = groupBy(events, ({ kind }) => kind);
+    const [oldest] = [...byKind.values()].reduce((a, b) => (b.length > a.length ? b : a));
+    events.splice(events.indexOf(oldest), 1);
   }
 
   /** Takes the events of earlier runs from the file, and saves to it from now on. */
