@@ -129,9 +129,9 @@ export class SqliteEngine extends RowReader implements Engine {
     this.dataWal = new WalSync(this.data);
     this.node = this.files.handle(NODE);
     this.hints = new HintsFile(this.files);
-    this.groupLogs = new GroupLogsFile(this.files, options.log);
+    this.groupLogs = new GroupLogsFile(this.files);
     this.room = new DiskRoom(options.directory, this.data, () => this.listener?.onDiskFull());
-    this.journal = new JournalFile(this.files, this.room, options.log);
+    this.journal = new JournalFile(this.files, this.room);
     this.upgrade = new RowMover(this.data, options.log, (error) => this.noteError(error));
   }
 

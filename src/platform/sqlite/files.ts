@@ -138,7 +138,7 @@ export class DataFiles implements Losses {
   journalReached = 0;
   /** The high-water mark of the journal: the last batch that is known to be fsynced. */
   readonly journalEnd: HighWater;
-  private readonly log: Log;
+  readonly log: Log;
 
   constructor(directory: string, log: Log) {
     this.directory = directory;

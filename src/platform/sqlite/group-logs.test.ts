@@ -29,7 +29,7 @@ const STEPS = [1, 2, 3, 4, 5, 6].map((seq) => stepOf(seq));
 
 async function withFile<T>(directory: string, use: (file: GroupLogsFile, log: QuietLog) => Promise<T>): Promise<T> {
   const log = new QuietLog();
-  const file = new GroupLogsFile(new DataFiles(directory, log), log);
+  const file = new GroupLogsFile(new DataFiles(directory, log));
   return use(file, log).finally(() => file.close());
 }
 

@@ -9,7 +9,6 @@
 import * as fs from 'node:fs';
 import { crc32 } from 'node:zlib';
 import { LOG_PART_BYTES, type LogStep } from '../../ports/engine.ts';
-import type { Log } from '../../ports/log.ts';
 import { HighWater } from '../os/high-water.ts';
 import { confirmed, type DataFiles, GROUPS, type Handle } from './files.ts';
 import { findBadFrame } from './wal-check.ts';
@@ -52,16 +51,14 @@ export class GroupLogsFile {
   walPages = MAX_WAL_PAGES;
   private readonly files: DataFiles;
   private readonly handle: Handle;
-  private readonly log: Log;
   private opening: Promise<void> | null = null;
   /** The number of each group's last step. The sum only grows, so a lower sum reveals a file that was rolled back. */
   private readonly lastSteps = new Map<string, number>();
   private readonly end: HighWater;
 
-  constructor(files: DataFiles, log: Log) {
+  constructor(files: DataFiles) {
     this.files = files;
     this.handle = files.handle(GROUPS);
-    this.log = log;
     this.end = new HighWater(this.handle.file);
   }
 
@@ -143,7 +140,10 @@ export class GroupLogsFile {
     this.files.moveAside(GROUPS);
     this.lastSteps.clear();
     await this.end.forget();
-    this.log.error({ why }, `${GROUPS} is set aside: this node has no vote until the other voters take it in again`);
+    this.files.log.error(
+      { why },
+      `${GROUPS} is set aside: this node has no vote until the other voters take it in again`,
+    );
     return [];
   }
 

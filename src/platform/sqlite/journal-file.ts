@@ -9,7 +9,6 @@
 import { crc32 } from 'node:zlib';
 import { JOURNAL_FILE_BYTES, JOURNAL_LONG_BYTES } from '../../base/limits.ts';
 import type { Backup, JournalRow, SyncPolicy } from '../../ports/engine.ts';
-import type { Log } from '../../ports/log.ts';
 import type { DiskRoom } from './disk-room.ts';
 import { confirmed, type DataFiles, type Handle, isCorrupt, JOURNAL, JOURNAL_PAGE_BYTES, unreadable } from './files.ts';
 import { type BatchLocation, formatLocation, LongBatches, parseLocation, readBatch } from './long-batches.ts';
@@ -37,7 +36,6 @@ export class JournalFile {
   readonly handle: Handle;
   private readonly files: DataFiles;
   private readonly room: DiskRoom;
-  private readonly log: Log;
   private readonly wal: WalSync;
   private readonly long: LongBatches;
   private policy: SyncPolicy = 'everysec';
@@ -51,11 +49,10 @@ export class JournalFile {
   /** The backups that have yet to copy the journal. No batch is deleted while there are any. */
   private readonly keeping = new Set<Backup>();
 
-  constructor(files: DataFiles, room: DiskRoom, log: Log) {
+  constructor(files: DataFiles, room: DiskRoom) {
     this.handle = files.handle(JOURNAL);
     this.files = files;
     this.room = room;
-    this.log = log;
     this.wal = new WalSync(this.handle);
     this.long = new LongBatches(this.handle.file);
   }
@@ -174,7 +171,7 @@ export class JournalFile {
   private async endBefore(seq: number): Promise<void> {
     const copy = await this.files.keepCopy(this.handle);
     await this.handle.run('DELETE FROM batches WHERE seq >= ?', seq);
-    this.log.error(
+    this.files.log.error(
       { batch: seq, copy },
       'the last batches of the journal are incomplete, as after a power cut: writes acknowledged right before it may be missing; a copy is kept',
     );

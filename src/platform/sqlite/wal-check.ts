@@ -90,10 +90,6 @@ async function findIn(handle: fs.promises.FileHandle, header: Buffer, sum: Check
         if (!hasSum || !hasSalts) bad = { at: start + at, commits: hasSum ? commits : 0 };
       } else if (hasSalts) bad.commits += commits;
     }
-    if (bytesRead < chunk.length) return isDamage(bad);
+    if (bytesRead < chunk.length) return bad !== null && bad.commits > 0 ? bad : null;
   }
-}
-
-function isDamage(bad: BadFrame | null): BadFrame | null {
-  return bad !== null && bad.commits > 0 ? bad : null;
 }
