@@ -14,7 +14,7 @@ import type { Store } from '../../store/store.ts';
 import { docOf } from './doc.ts';
 import { InvertedIndex, isIn, type Snapshot } from './inverted-index.ts';
 import type { KeyReader } from './key-reader.ts';
-import type { KeyWalks, Walker } from './key-walks.ts';
+import type { KeyWalks } from './key-walks.ts';
 import type { Schema } from './schema.ts';
 import type { VectorDeps } from './vector-store.ts';
 
@@ -62,7 +62,7 @@ export interface IndexerDeps extends VectorDeps {
   onSpoiled(indexer: Indexer): void;
 }
 
-export class Indexer implements Walker {
+export class Indexer {
   readonly db: Database;
   readonly schema: Schema;
   index: InvertedIndex;
@@ -148,6 +148,7 @@ export class Indexer implements Walker {
     }
   }
 
+  /** Indexes keys that a walk has found. The walk waits for that, and goes on without an indexer that fails. */
   async takeFound(keys: readonly string[]): Promise<void> {
     const { groups } = this.deps.store.keys;
     // A write or the replay of the journal may have brought a key already.

@@ -64,7 +64,7 @@ export class InvertedIndex {
   private readonly byKey: Map<string, Doc>[] = [];
   /** The postings of the fields with tags, numbers or places. */
   private readonly byField: { field: Field; postings: Postings }[] = [];
-  private readonly vectorStores: { field: Field; store: VectorStore }[] = [];
+  private readonly vectorStores: VectorStore[] = [];
   private readonly allPostings: Postings[];
   private readonly byDue = new Postings();
   private readonly freeIds: number[] = [];
@@ -75,7 +75,7 @@ export class InvertedIndex {
     this.schema = schema;
     this.text = new TextIndex(schema);
     for (const field of schema.fields)
-      if (field.type === 'VECTOR') this.vectorStores.push({ field, store: new VectorStore(field, deps) });
+      if (field.type === 'VECTOR') this.vectorStores.push(new VectorStore(field, deps));
       else if (field.type !== 'TEXT') this.byField.push({ field, postings: new Postings() });
     this.allPostings = [...this.byField.map(({ postings }) => postings), this.byDue, this.text.words, this.text.stems];
   }
@@ -89,14 +89,14 @@ export class InvertedIndex {
   /** The memory of vectors and their graphs, which is outside of the heap. */
   get vectorBytes(): number {
     let bytes = 0;
-    for (const { store } of this.vectorStores) bytes += store.bytes;
+    for (const store of this.vectorStores) bytes += store.bytes;
     return bytes;
   }
 
   /** The part of `vectorBytes` that the graphs take. */
   get graphBytes(): number {
     let bytes = 0;
-    for (const { store } of this.vectorStores) bytes += store.graphBytes;
+    for (const store of this.vectorStores) bytes += store.graphBytes;
     return bytes;
   }
 
@@ -109,7 +109,7 @@ export class InvertedIndex {
   }
 
   vectorsOf(field: Field): VectorStore {
-    return this.vectorStores.find((one) => one.field === field)!.store;
+    return this.vectorStores.find((store) => store.field === field)!;
   }
 
   /** Sorts the terms that the first pass has collected, which makes ranges and prefixes faster to find. */
@@ -119,7 +119,7 @@ export class InvertedIndex {
 
   /** Releases what the garbage collector can't. The index must not be changed afterwards. */
   close(): void {
-    for (const { store } of this.vectorStores) store.close();
+    for (const store of this.vectorStores) store.close();
   }
 
   get(key: string, slot: number): Doc | undefined {
@@ -192,7 +192,7 @@ export class InvertedIndex {
       this.text.add(doc);
       this.text.count(doc, 1);
       for (const { field, postings } of this.byField) doc.shareTerms(field, (term) => postings.add(term, doc));
-      for (const { store } of this.vectorStores) store.add(doc, old);
+      for (const store of this.vectorStores) store.add(doc, old);
       for (const field of this.schema.fields) doc.detachSortKey(field);
     }
     this.docBytes += bytesOf(doc);
@@ -209,7 +209,7 @@ export class InvertedIndex {
         const terms = doc.terms(field);
         for (const term of terms.length > 1 ? new Set(terms) : terms) postings.remove(term);
       }
-      for (const { store } of this.vectorStores) store.remove(doc);
+      for (const store of this.vectorStores) store.remove(doc);
     }
     this.docBytes -= bytesOf(doc);
     // Posting lists may refer to the doc for a while, and must not keep its content in memory.

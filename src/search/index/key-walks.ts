@@ -5,24 +5,19 @@
 import type { Database } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
 import { PrefixTree } from '../core/prefix-tree.ts';
+import type { Indexer } from './indexer.ts';
 
 /** Keys that are listed in one step. */
 const STEP_KEYS = 512;
 /** A database has at most this many walks at a time. Indexes that come meanwhile share the next one. */
 const MAX_WALKS = 4;
 
-export interface Walker {
-  readonly schema: { readonly prefixes: readonly string[] };
-  /** Indexes keys that have one of the prefixes. The walk waits for that, and goes on without a walker that fails. */
-  takeFound(keys: readonly string[]): Promise<void>;
-}
-
 interface Outcome {
   resolve(): void;
   reject(error: unknown): void;
 }
 
-type Party = Map<Walker, Outcome>;
+type Party = Map<Indexer, Outcome>;
 
 export class KeyWalks {
   private readonly store: Store;
@@ -36,19 +31,19 @@ export class KeyWalks {
     this.db = db;
   }
 
-  /** Resolves when the walker has taken all keys that existed throughout its walk. */
-  join(walker: Walker): Promise<void> {
+  /** Resolves when the indexer has taken all keys that existed throughout its walk. */
+  join(indexer: Indexer): Promise<void> {
     return new Promise((resolve, reject) => {
-      this.next.set(walker, { resolve, reject });
+      this.next.set(indexer, { resolve, reject });
       void this.beginNext();
     });
   }
 
-  /** Rejects the walker's promise, if it has one. A walk ends when it has no walker left. */
-  leave(walker: Walker, why: unknown): void {
+  /** Rejects the indexer's promise, if it has one. A walk ends when it has no indexer left. */
+  leave(indexer: Indexer, why: unknown): void {
     for (const party of [this.next, ...this.running]) {
-      party.get(walker)?.reject(why);
-      party.delete(walker);
+      party.get(indexer)?.reject(why);
+      party.delete(indexer);
     }
   }
 
@@ -73,17 +68,17 @@ export class KeyWalks {
   private async walk(party: Party): Promise<void> {
     const { scanner, scheduler } = this.store;
     const task = scheduler.tasks.search;
-    const tree = new PrefixTree<Walker>();
-    for (const walker of party.keys()) for (const prefix of walker.schema.prefixes) tree.add(prefix, walker);
+    const tree = new PrefixTree<Indexer>();
+    for (const indexer of party.keys()) for (const prefix of indexer.schema.prefixes) tree.add(prefix, indexer);
     for (let cursor = 0; party.size > 0; await task.turn()) {
       const step = await scanner.step(this.db, cursor, STEP_KEYS);
-      const found = new Map<Walker, string[]>();
+      const found = new Map<Indexer, string[]>();
       for (const key of step.keys) {
-        tree.forEachMatch(key, (walker) => found.get(walker)?.push(key) ?? found.set(walker, [key]));
+        tree.forEachMatch(key, (indexer) => found.get(indexer)?.push(key) ?? found.set(indexer, [key]));
         if (found.size > 1 && task.mustYield()) await task.turn();
       }
-      for (const [walker, keys] of found)
-        if (party.has(walker)) await walker.takeFound(keys).catch((error) => this.leave(walker, error));
+      for (const [indexer, keys] of found)
+        if (party.has(indexer)) await indexer.takeFound(keys).catch((error) => this.leave(indexer, error));
       cursor = step.cursor;
       if (cursor === 0) return;
     }

@@ -59,7 +59,7 @@ export class VectorStore {
   readonly others = new PostingList('', []);
   /** The HNSW graph, or null if there is none. */
   graph: GraphFeed | null = null;
-  private readonly field: Field;
+  readonly field: Field;
   private readonly space: VectorSpace;
   private readonly deps: VectorDeps;
   private readonly library: VectorLibrary | null;
