@@ -26,8 +26,6 @@ import { decodeObject, readEntries } from '../../store/disk/rows.ts';
 import { refreshView } from '../../store/memory/simple-forms.ts';
 import { StoredKey } from '../../store/memory/stored-key.ts';
 import { placementOfRows } from '../../store/regroup.ts';
-import type { SearchIndex } from '../redis-files/search-indexes.ts';
-import { indexesOf } from './restored-indexes.ts';
 import { openCopy } from './salvage.ts';
 
 /** The most rows in a page of one backup. Larger collections have rows of their own, and are read one at a time. */
@@ -39,7 +37,7 @@ const CACHE_BYTES = 8 * 1024 * 1024;
 const KEYS_BYTES = 16 * 1024 * 1024;
 
 /** One node's backup, whose journal has been checkpointed into its rows. */
-interface CheckpointedBackup {
+export interface CheckpointedBackup {
   engine: SqliteEngine;
   remove(): void;
   nodeId: string;
@@ -96,7 +94,7 @@ type Copies = { engine: SqliteEngine; row: KeyRow }[];
 export class JoinedBackups {
   /** The code of each library of functions, by its name. The code has one character per byte. */
   readonly libraries = new Map<string, string>();
-  private readonly nodes: CheckpointedBackup[] = [];
+  readonly nodes: CheckpointedBackup[] = [];
 
   /**
    * Opens the backups.
@@ -125,10 +123,6 @@ export class JoinedBackups {
     }
     for (const [name, { source }] of functions.libraries) all.libraries.set(name, source.latin1Slice());
     return all;
-  }
-
-  indexes(): Promise<SearchIndex[]> {
-    return indexesOf(this.nodes);
   }
 
   /** The ids of the members whose backups were not given. */

@@ -9,6 +9,7 @@
 import { globMatch } from '../../base/glob.ts';
 import { pushAll } from '../../base/lists.ts';
 import { atOnce } from '../../base/time-slices.ts';
+import { bytesOf } from '../../config/file-text.ts';
 import { nameIn } from '../../crdt/core/hashed-fields.ts';
 import { HASH, isModuleType, LIST, STREAM, ZSET } from '../../crdt/core/kinds.ts';
 import type { Element } from '../../rdb/elements.ts';
@@ -29,6 +30,7 @@ import { verifiedNodeBackups } from './backup-directory.ts';
 import { clusterViewOf } from './cluster-backup.ts';
 import { siblingCommand } from './item-kinds.ts';
 import { JoinedBackups } from './joined-backups.ts';
+import { indexesOf } from './restored-indexes.ts';
 import { type SalvagedCollection, type SalvagedString, salvageKey } from './salvage.ts';
 
 /** Sets of up to this many integers are written compactly, as by a server with the usual configuration. */
@@ -108,9 +110,7 @@ class KeyChoice {
  */
 function patternBytes(given: string): string {
   const literal = (whole: string, hex?: string) => (hex ? `\\${String.fromCharCode(Number.parseInt(hex, 16))}` : whole);
-  return Buffer.from(given)
-    .latin1Slice()
-    .replace(/\\(?:x([0-9a-fA-F]{2})|.)/gs, literal);
+  return bytesOf(given).replace(/\\(?:x([0-9a-fA-F]{2})|.)/gs, literal);
 }
 
 /** Reads all that a restore would, and writes nothing. */
@@ -162,7 +162,7 @@ export async function restoreLive(
         { ask: (db, ...args) => targetWriter.pipeline.askIn(db, ...args), say: printProgress, leaveOut: fail },
         options.replace === true,
       );
-      if (choice.isAll) await indexWriter.copy({ indexes: await backups.indexes(), unread: [] });
+      if (choice.isAll) await indexWriter.copy({ indexes: await indexesOf(backups.nodes), unread: [] });
       for (const code of libraries) await targetWriter.library(code);
       const damaged = (key: string, why: string) => fail(keyName(key), why);
       for await (const [db, o] of backups.keys(damaged, choice.wants)) {

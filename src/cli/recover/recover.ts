@@ -146,7 +146,7 @@ export function outcomeOf(
 }
 
 class ClusterConnection {
-  private readonly node: ToolConnection;
+  readonly node: ToolConnection;
   private db = 0;
 
   private constructor(node: ToolConnection) {
@@ -190,10 +190,6 @@ class ClusterConnection {
     const first = await explain();
     return first.allAnswered ? first : explain();
   };
-
-  close(): void {
-    this.node.close();
-  }
 }
 
 // ---------------------------------------------------------------------- the command
@@ -249,16 +245,16 @@ export async function recover(directory: string, options: RecoverOptions): Promi
       }
       await run.recoverBatch(batch);
       for (const line of salvage.damage) printProgress(`damage: ${line}`);
-      if (salvage.keysInDoubt > 0)
+      if (salvage.inDoubt.size > 0)
         printProgress(
-          `${salvage.keysInDoubt} keys are in doubt: their latest writes were read from the log of a group, and may not have been acknowledged (docs/reference/OPERATING-CORNERS.md#writes-to-groups)`,
+          `${salvage.inDoubt.size} keys are in doubt: their latest writes were read from the log of a group, and may not have been acknowledged (docs/reference/OPERATING-CORNERS.md#writes-to-groups)`,
         );
       return run.printTotals() && salvage.damage.length === 0 ? 0 : 1;
     } finally {
       await salvage.close();
     }
   } finally {
-    cluster?.close();
+    cluster?.node.close();
   }
 }
 

@@ -1,17 +1,12 @@
 /** Reads the definitions of search indexes and their aliases from backups. */
-import type { Engine } from '../../ports/engine.ts';
 import type { Definition } from '../../search/index/schema.ts';
 import { readDefinitions } from '../../services/metadata/definition-records.ts';
 import { databaseOfId, nameOfId } from '../../services/metadata/index-definitions.ts';
 import { replaces, type SettingEntries } from '../../services/metadata/setting-entries.ts';
 import type { SearchIndex } from '../redis-files/search-indexes.ts';
+import type { CheckpointedBackup } from './joined-backups.ts';
 
-interface Backup {
-  engine: Pick<Engine, 'getMeta'>;
-  databases: { floor: number; number: number }[];
-}
-
-export async function indexesOf(backups: readonly Backup[]): Promise<SearchIndex[]> {
+export async function indexesOf(backups: readonly CheckpointedBackup[]): Promise<SearchIndex[]> {
   const latest: SettingEntries = new Map();
   for (const { engine } of backups)
     for (const [id, entry] of await readDefinitions(engine)) if (replaces(entry, latest.get(id))) latest.set(id, entry);

@@ -268,7 +268,8 @@ export async function openCopy(directory: string, work: string = os.tmpdir()): P
 export class Salvage {
   /** Descriptions of what could not be read. */
   readonly damage: string[];
-  private readonly inDoubt: ReadonlySet<string>;
+  /** The names of the keys that the entries of the groups' logs have changed or deleted. */
+  readonly inDoubt: ReadonlySet<string>;
   private readonly store: Store;
   private readonly remove: () => void;
 
@@ -277,11 +278,6 @@ export class Salvage {
     this.store = store;
     this.damage = damage;
     this.remove = remove;
-  }
-
-  /** How many keys the entries of the groups' logs have changed or deleted. */
-  get keysInDoubt(): number {
-    return this.inDoubt.size;
   }
 
   async *keys(): AsyncGenerator<PinnedKey> {
