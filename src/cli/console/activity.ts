@@ -5,7 +5,7 @@
 import type { Reply } from '../client/connection.ts';
 import type { NodeStatus } from '../cluster/status-model.ts';
 import { gatherTop, type Top, type TopOptions } from '../top/gather.ts';
-import { ask, CLIENT_NAME, type Nodes, textOf } from './nodes.ts';
+import { ask, CLIENT_NAME, textOf } from './nodes.ts';
 import type { Observer } from './observer.ts';
 import type { SentCommands } from './own-work.ts';
 
@@ -60,8 +60,9 @@ export interface Activity {
   refused: string[];
 }
 
-export async function activity(nodes: Nodes, observer: Observer): Promise<Activity> {
-  const up = observer.status.nodes.filter((n) => n.up);
+export async function activity(observer: Observer): Promise<Activity> {
+  const { nodes, status } = observer;
+  const up = status.nodes.filter((n) => n.up);
   const refused = new Map<string, string[]>();
   const all = async <T>(command: string[], read: (reply: Reply, node: NodeStatus) => T[]): Promise<T[]> => {
     const lists = await Promise.all(
@@ -133,8 +134,8 @@ function errorCounts({ status, info, errorAt }: Observer): CountedError[] {
   );
 }
 
-export async function topKeys(nodes: Nodes, observer: Observer): Promise<Top> {
-  const { status } = observer;
+export async function topKeys(observer: Observer): Promise<Top> {
+  const { nodes, status } = observer;
   const members = status.nodes.filter((n) => n.member);
   const asked = members.map(async (node) => {
     const { id, address, up, reason } = node;

@@ -66,7 +66,7 @@ export async function startConsole(address: Address, port: number | null = null)
     ),
     create: question(z.object({ ...key, ...NEW_KEY.shape }), (q) => create(nodes, q.db, q.key, q)),
     run: question(z.object({ node: z.string(), db, line: bytes }), (q) => runLine(nodes, q.node, q.db, q.line)),
-    read: question(z.object(key), (q) => readKey(nodes, observer, q.db, q.key)),
+    read: question(z.object(key), (q) => readKey(observer, q.db, q.key)),
     page: question(z.object({ ...key, match: bytes, from: z.string() }), (q) =>
       pageOf(nodes, q.db, q.key, q.match, q.from),
     ),
@@ -75,19 +75,19 @@ export async function startConsole(address: Address, port: number | null = null)
     change: question(z.object({ ...key, change: CHANGE }), (q) => change(nodes, q.db, q.key, q.change)),
     settle: question(z.object({ ...key, value: bytes, context: z.string(), deadline: time }), async (q) => {
       await settle(nodes, q.db, q.key, q);
-      return readKey(nodes, observer, q.db, q.key);
+      return readKey(observer, q.db, q.key);
     }),
-    where: question(z.object(key), (q) => whereIs(nodes, observer, q.db, q.key)),
-    activity: question(z.object({}), () => activity(nodes, observer)),
+    where: question(z.object(key), (q) => whereIs(observer, q.db, q.key)),
+    activity: question(z.object({}), () => activity(observer)),
     top: question(z.object({}), () => {
-      measuring ??= topKeys(nodes, observer).finally(() => {
+      measuring ??= topKeys(observer).finally(() => {
         measuring = null;
       });
       return measuring;
     }),
-    preview: question(z.object({ step: STEP }), ({ step }) => previewStep(nodes, observer, step)),
+    preview: question(z.object({ step: STEP }), ({ step }) => previewStep(observer, step)),
     commit: question(z.object({ step: STEP, shown: z.unknown() }), ({ step, shown }) =>
-      commitStep(nodes, observer, step, shown),
+      commitStep(observer, step, shown),
     ),
   };
   const server = new ConsoleServer(answers);

@@ -10,7 +10,7 @@ import type { Reply, ToolConnection } from '../client/connection.ts';
 import { listOf, pairs } from '../client/node-options.ts';
 import { lacksMajority, NO_MAJORITY } from '../cluster/plan.ts';
 import { Refused } from './http.ts';
-import { ask, type Nodes } from './nodes.ts';
+import { ask } from './nodes.ts';
 import type { Observer } from './observer.ts';
 
 export interface PlannedNode {
@@ -38,8 +38,8 @@ export interface ShownPlan {
 export type Step = { kind: 'join' } | { kind: 'remove' | 'leave'; id: string };
 
 /** Returns what a step would move, or null if it would change nothing. */
-export async function previewStep(nodes: Nodes, observer: Observer, step: Step): Promise<ShownPlan | null> {
-  return previewOn(await plannerOf(nodes, observer, step), observer, step);
+export async function previewStep(observer: Observer, step: Step): Promise<ShownPlan | null> {
+  return previewOn(await plannerOf(observer, step), observer, step);
 }
 
 /**
@@ -47,13 +47,8 @@ export async function previewStep(nodes: Nodes, observer: Observer, step: Step):
  * @param shown the plan that `previewStep` returned
  * @returns null if the step was committed, or else the new plan
  */
-export async function commitStep(
-  nodes: Nodes,
-  observer: Observer,
-  step: Step,
-  shown: unknown,
-): Promise<ShownPlan | null> {
-  const planner = await plannerOf(nodes, observer, step);
+export async function commitStep(observer: Observer, step: Step, shown: unknown): Promise<ShownPlan | null> {
+  const planner = await plannerOf(observer, step);
   const now = await previewOn(planner, observer, step);
   if (now === null) throw new Refused('there is nothing to change any more');
   if (JSON.stringify(now) !== JSON.stringify(shown)) return now;
@@ -63,7 +58,7 @@ export async function commitStep(
   }
   const leaving = observer.status.nodes.find((n) => n.id === step.id);
   if (leaving === undefined) throw new Refused('there is no such node');
-  const node = await nodes.at(observer.addressOf(leaving), 'plan');
+  const node = await observer.nodes.at(observer.addressOf(leaving), 'plan');
   if (await lacksMajority(node)) throw new Refused(NO_MAJORITY);
   await ask(node, 'DYNAMO', 'LEAVE');
   if ((await ask(node, 'DYNAMO', 'PLAN')) !== null) await ask(node, 'DYNAMO', 'COMMIT');
@@ -71,12 +66,12 @@ export async function commitStep(
 }
 
 /** Connects to a node that can plan the step. A node can't make a plan that leaves itself out. */
-async function plannerOf(nodes: Nodes, observer: Observer, step: Step): Promise<ToolConnection> {
-  if (step.kind === 'join') return nodes.any('plan');
+async function plannerOf(observer: Observer, step: Step): Promise<ToolConnection> {
+  if (step.kind === 'join') return observer.nodes.any('plan');
   const other = observer.status.nodes.find((n) => n.id !== step.id && n.up && n.member);
   if (other === undefined)
     throw new Refused('no other member is up to take over the keys of this node: start one first');
-  return nodes.at(observer.addressOf(other), 'plan');
+  return observer.nodes.at(observer.addressOf(other), 'plan');
 }
 
 async function previewOn(node: ToolConnection, observer: Observer, step: Step): Promise<ShownPlan | null> {

@@ -62,7 +62,7 @@ interface Look {
 }
 
 export class Observer {
-  private readonly nodes: Nodes;
+  readonly nodes: Nodes;
   private readonly series = new Series();
   private last: Look | null = null;
   private keyGroups = NO_GROUPS;

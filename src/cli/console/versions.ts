@@ -37,8 +37,8 @@ export interface ShownKey extends FoundKey {
 /** The value that the user has chosen, with the context and the expiry time that the page showed. */
 type Choice = { value: string; context: string; deadline: number };
 
-export async function readKey(nodes: Nodes, observer: Observer, db: number, key: string): Promise<ShownKey> {
-  const node = await nodes.database(db);
+export async function readKey(observer: Observer, db: number, key: string): Promise<ShownKey> {
+  const node = await observer.nodes.database(db);
   const about = { ...(await aboutKey(node, key)), group: observer.groupOf(key) };
   const size = await sizeOf(node, about);
   if (about.type !== 'string') return { ...about, size, versions: [], context: '' };
@@ -75,8 +75,9 @@ export async function settle(
 }
 
 /** Returns the nodes that hold a key, as `gramme explain` reports them. */
-export async function whereIs(nodes: Nodes, observer: Observer, db: number, key: string): Promise<Where> {
-  const { context, hinted, ...rest } = pairs(await ask(await nodes.database(db), 'DYNAMO', 'EXPLAIN', key));
+export async function whereIs(observer: Observer, db: number, key: string): Promise<Where> {
+  const node = await observer.nodes.database(db);
+  const { context, hinted, ...rest } = pairs(await ask(node, 'DYNAMO', 'EXPLAIN', key));
   const states = new Map<string, number>();
   const holders = listOf(context).map((h) => {
     const state = stateNameOf(h, 'group' in rest);
