@@ -11,7 +11,7 @@ import { pushAll } from '../base/lists.ts';
 import { splitInline } from '../resp/parser.ts';
 import { splitGroups } from '../ring/key-groups.ts';
 import { DIRECTIVES } from './directives.ts';
-import { textOf, trimBlanks } from './file-text.ts';
+import { bytesOf, textOf, trimBlanks } from './file-text.ts';
 import { BUILT_IN_MODULE, FOREIGN, RENAMED, TIME_SERIES_MODULE, UNSUPPORTED } from './ignored-directives.ts';
 import { appendGroups, appendRepeated, type Directive, readValue } from './value-forms.ts';
 
@@ -251,7 +251,7 @@ export class Config {
     for (const [name, value] of pairs) {
       const slot = named.get(name.toLowerCase())!;
       const { directive } = slot;
-      const read = readValue(directive, directive.file ? Buffer.from(value, 'latin1').toString() : value);
+      const read = readValue(directive, directive.file ? textOf(value) : value);
       if (read.refusal !== null) {
         for (const [slot, old] of before) put(slot, old);
         return refusal(name, read.refusal);
@@ -343,7 +343,7 @@ export class Config {
   }
 
   private linesFor(directive: Directive): string[] {
-    const lines = this.textFor(directive).map((line) => Buffer.from(line).latin1Slice());
+    const lines = this.textFor(directive).map(bytesOf);
     const mustClear = addsUp(directive) && this.included.has(directive) && this.get(directive.name) !== '';
     return mustClear ? [`${directive.name} ""`, ...lines] : lines;
   }
@@ -392,7 +392,7 @@ function put(slot: DirectiveValue, text: string): void {
 
 /** A value as clients are sent it: each character is a byte. */
 function valueForClients({ directive, text }: DirectiveValue): string {
-  return directive.file || directive.name === 'linearizable-keys' ? Buffer.from(text).latin1Slice() : text;
+  return directive.file || directive.name === 'linearizable-keys' ? bytesOf(text) : text;
 }
 
 function refusal(name: string, why: string): string {
@@ -416,7 +416,7 @@ function withUnit(bytes: string): string {
 
 /** A word as a configuration file has it. */
 export function quoteWord(word: string): string {
-  if (word !== '' && /^[\x21-\x7e]+$/.test(word) && !/["'#\\]/.test(word)) return word;
+  if (/^[\x21-\x7e]+$/.test(word) && !/["'#\\]/.test(word)) return word;
   let s = '"';
   for (const c of word) {
     const code = c.charCodeAt(0);
@@ -447,7 +447,7 @@ function shown(line: string): string {
 
 /** A directive's words as `Config` takes them, for callers that have them as text. */
 export function asBytes(name: string, text: string): string {
-  return BYTES.test(name) ? Buffer.from(text, 'utf8').latin1Slice() : text;
+  return BYTES.test(name) ? bytesOf(text) : text;
 }
 
 /** The reverse of `asBytes`. */

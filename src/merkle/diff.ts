@@ -25,7 +25,7 @@
  * the round trips, and a fan-out of 64 would double the bytes.
  */
 import { assert } from '../base/assert.ts';
-import { ByteReader, ByteWriter, readList, TruncatedError } from '../base/bytes.ts';
+import { ByteReader, ByteWriter, readList, TruncatedError, writeList } from '../base/bytes.ts';
 import { addHash } from '../base/hash.ts';
 import { tunable } from '../base/tunable.ts';
 import { leafTerm, type MerkleTree, TREE_FANOUT } from './tree.ts';
@@ -305,11 +305,10 @@ function encodeItem(w: ByteWriter, item: Item): void {
     for (const s of item.sums) if (s !== 0) w.u53(s);
     return;
   }
-  w.varint(item.rows.length);
-  for (const row of item.rows) {
+  writeList(w, item.rows, (row) => {
     w.varint(row.db);
     w.str(row.key);
     w.u53(row.contextHash);
     w.u53(row.checksum);
-  }
+  });
 }
