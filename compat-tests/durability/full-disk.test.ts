@@ -144,7 +144,7 @@ longTest(
     await server.restart();
     const client = await pipelineTo(t, server);
     await allThere(server, acknowledged);
-    // How much room the start gives back depends on how far the checkpoints had got. Only with a reserve may it take writes.
+    // The room that a start gives back depends on how far the checkpoints had got. Without a reserve it takes no writes.
     if (existsSync(join(directory, 'reserve'))) assert.match(await fill(server, acknowledged), /^-MISCONF /);
     assert.match(await client.call('SET', 'one', 'more'), /^-MISCONF /);
     assert.equal(await client.call('FLUSHALL'), '+OK\r\n');

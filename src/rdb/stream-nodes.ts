@@ -69,7 +69,7 @@ export function nodesOf(each: (add: (entry: Item) => void) => void, moved?: Map<
   const pieces: StreamNode[] = [];
   let [given, last]: StreamId[] = ['', ''];
   each(({ field, data }) => {
-    // A network partition can leave several entries with one id, but ids must increase. So such entries get the next ids.
+    // A network partition can leave several entries with one id. Ids must increase, so such entries get the next ones.
     const id = idIn(field) > last ? idIn(field) : (idAfter(last) ?? last);
     if (id !== idIn(field) && idIn(field) !== given) moved?.set(idIn(field), id);
     [given, last] = [idIn(field), id];
