@@ -140,11 +140,13 @@ longTest(
     await eventually(() => assert.ok(existsSync(join(directory, 'reserve')), 'there is no reserve'));
     const acknowledged = new Set<string>();
     assert.match(await fill(server, acknowledged), /^-MISCONF /);
+    // Replies precede the journal's writes by a moment. This form of WAITAOF only reports whether they are on disk.
+    await eventually(async () => assert.deepEqual(await server.call('WAITAOF', 0, 0, 0), [1, 0]));
 
     await server.restart();
     const client = await pipelineTo(t, server);
     await allThere(server, acknowledged);
-    // The room that a start gives back depends on how far the checkpoints had got. Without a reserve it takes no writes.
+    // A start gives back more or less room, by how far the checkpoints had got. Without a reserve it takes no writes.
     if (existsSync(join(directory, 'reserve'))) assert.match(await fill(server, acknowledged), /^-MISCONF /);
     assert.match(await client.call('SET', 'one', 'more'), /^-MISCONF /);
     assert.equal(await client.call('FLUSHALL'), '+OK\r\n');
