@@ -1,5 +1,5 @@
 /**
- * Makes every write that is about to run on this node wait until the store has room for it. Pausing the clients' input
+ * Makes a write to keys wait until this node's store has room for it, before it runs here. Pausing the clients' input
  * is not enough: other nodes forward writes, and many writes may continue together once their key is loaded.
  *
  * Most writes need about as much memory as their arguments (`Store.whenRoomFor`). A command that stores a copy or a
@@ -7,7 +7,7 @@
  * commands *take turns* while the store is overloaded, and always if their keys are huge. In its turn a command has
  * memory reserved, for which other keys leave. It gets only one turn, however often it then has to run again.
  *
- * A waiting command holds no key in memory and no lease.
+ * A command holds no lease while it waits, and keeps its keys in memory only during its turn.
  */
 import { EVICT_OVERSHOOT } from '../../base/limits.ts';
 import type { Command } from '../../commands/core/table.ts';
