@@ -6,8 +6,8 @@
  * It then tells its peers which stamp its files must have from now on. A stamp never falls, and is on disk before
  * a peer demands it, so only files that were rolled back can lack it, whatever the clocks say.
  *
- * The demands are passed on over each new link, but never saved. A cluster whose nodes all start again therefore
- * accepts all their files, which may be backups of different moments.
+ * The demands are passed on over each new link, also to other sites, but never saved. A cluster whose nodes all start
+ * again therefore accepts all their files, which may be backups of different moments.
  */
 import { type ByteReader, ByteWriter } from '../base/bytes.ts';
 import type { Link } from './bus/link.ts';
@@ -18,9 +18,11 @@ import { REAP_AGE_MS } from './repair/tombstone-gc.ts';
 /** A node saves its stamp at most once in this many ms. */
 const SAVE_MS = 2000;
 
+export type Demands = Iterable<[string, number]>;
+
 export class OutdatedFiles {
   /** For each node, the lowest stamp that its files may have, in ms since 1970. */
-  private readonly demands = new Map<string, number>();
+  readonly demands = new Map<string, number>();
   private nextSave = 0;
   private readonly cluster: Cluster;
   private readonly deps: ClusterDeps;
@@ -28,13 +30,13 @@ export class OutdatedFiles {
   constructor(cluster: Cluster, deps: ClusterDeps) {
     this.cluster = cluster;
     this.deps = deps;
-    cluster.messages.on(STAMPS, (_, r, link) => this.onDemands(r, link));
+    cluster.messages.on(STAMPS, (_, r, link) => this.onDemands(readDemands(r), link));
     cluster.events.linkUp.add(({ link }) => send(link, this.demands));
   }
 
   /** Raises the stamp, because this node has confirmed that it could not bring some deleted keys back. */
   onCollection(): void {
-    const { contact, repair, hints, membership, peers, self } = this.cluster;
+    const { contact, repair, hints, membership, peers, otherSites, self } = this.cluster;
     const { store, clock } = this.deps;
     if (clock.monotonic() < this.nextSave) return;
     this.nextSave = clock.monotonic() + SAVE_MS;
@@ -46,40 +48,57 @@ export class OutdatedFiles {
       const demand = Math.min(stamp, Math.floor(clock.now() - REAP_AGE_MS));
       await store.changeIdentity({ stamp });
       this.demands.set(self, Math.max(demand, this.demands.get(self) ?? 0));
-      for (const { link } of peers.byId.values()) send(link, [[self, demand]]);
+      const all = [...peers.byId.values(), ...otherSites.voters().map(({ peer }) => peer)];
+      for (const { link } of all) send(link, [[self, demand]]);
     });
   }
 
   /** Returns false if the node at the other end of a new link must not become a peer, and then tells it why. */
   admits(link: Link): boolean {
-    const { ring } = this.cluster;
+    const { ring, otherSites } = this.cluster;
     // Where keys have a single copy, old files are the only way to restore them.
-    if (Math.min(ring.n, ring.members.length) === 1) this.demands.clear();
-    // A node of 0.7.0 has no stamp.
-    const stamp = link.hello.standing?.stamp;
-    if (stamp === undefined || stamp >= (this.demands.get(link.nodeId) ?? 0)) return true;
+    if (Math.min(ring.n, ring.members.length) === 1 && otherSites.members.length === 0) this.demands.clear();
+    if (!this.isOutdated(link.nodeId, link.hello.standing?.stamp)) return true;
     send(link, this.demands);
     return false;
   }
 
-  private onDemands(r: ByteReader, link: Link): void {
+  /** Returns true if the node's files lack the stamp that is demanded. A node of 0.7.0 has no stamp. */
+  isOutdated(id: string, stamp = Number.POSITIVE_INFINITY): boolean {
+    return stamp < (this.demands.get(id) ?? 0);
+  }
+
+  /** Adopts the demands of a peer or another site, and keeps this node out if its own files are outdated. */
+  learn(demands: Demands): void {
     const { self, membership } = this.cluster;
-    while (!r.done) {
-      const [id, demand] = [r.str(), r.u53()];
-      this.demands.set(id, Math.max(demand, this.demands.get(id) ?? 0));
-      if (id !== self || demand <= link.own.standing!.stamp!) continue;
-      // If the stamp has risen during the handshake, the peer has refused good files, and a new link mends that.
-      if (demand <= this.deps.store.identity.stamp) link.destroy();
-      else membership.stayOut('its files are an outdated copy, which could bring deleted keys back');
-    }
+    for (const [id, demand] of demands) this.demands.set(id, Math.max(demand, this.demands.get(id) ?? 0));
+    if (this.isOutdated(self, this.deps.store.identity.stamp) && !membership.isExpelled)
+      membership.stayOut('its files are an outdated copy, which could bring deleted keys back');
+  }
+
+  private onDemands(demands: Map<string, number>, link: Link): void {
+    this.learn(demands);
+    // If the stamp has risen during the handshake, the peer has refused good files, and a new link mends that.
+    if ((demands.get(this.cluster.self) ?? 0) > link.own.standing!.stamp!) link.destroy();
   }
 }
 
-function send(link: Link | null, demands: Iterable<[string, number]>): void {
-  const w = new ByteWriter(64);
+/** Reads demands up to the end of a message. */
+export function readDemands(r: ByteReader): Map<string, number> {
+  const demands = new Map<string, number>();
+  while (!r.done) demands.set(r.str(), r.u53());
+  return demands;
+}
+
+export function writeDemands(w: ByteWriter, demands: Demands): void {
   for (const [id, demand] of demands) {
     w.str(id);
     w.u53(demand);
   }
+}
+
+function send(link: Link | null, demands: Demands): void {
+  const w = new ByteWriter(64);
+  writeDemands(w, demands);
   if (w.pos > 0) link?.send(STAMPS, w.buf, 0, w.pos);
 }

@@ -9,13 +9,14 @@
  * - Neither site has the other in `site-seeds`. An address may have been reassigned to an unrelated cluster.
  *
  * Each end decides for itself, and saves the other site in its list before it accepts any data from that site. A site
- * that is already in the list skips these checks, but is refused if it has been forgotten, or has taken a flush that
- * another site made after it was forgotten.
+ * that is already in the list skips these checks, but is refused if it has been forgotten, has taken a flush that
+ * another site made after it was forgotten, or runs on outdated files (`cluster/outdated-files.ts`).
  */
 import { type ByteReader, type ByteWriter, readList, writeList } from '../base/bytes.ts';
 import { hash52 } from '../base/hash.ts';
 import { BYTE_DATABASES } from '../base/limits.ts';
 import type { Rpc } from '../cluster/bus/rpc.ts';
+import { type Demands, readDemands, writeDemands } from '../cluster/outdated-files.ts';
 import { readField } from '../ring/layout.ts';
 import { MAX_ORIGINS } from '../store/identity.ts';
 import type { SiteDeps } from './deps.ts';
@@ -48,8 +49,10 @@ interface SiteFacts {
   readonly partitions: number;
   /** The hash of the site's `linearizable-keys`, which affects the slots of keys. */
   readonly groups: number;
-  /** The site's list of sites. It comes last in a message, after `groups`. A node of 0.7.0 sends none. */
+  /** The site's list of sites, the stamp of the node's files, and the stamps that it demands. 0.7.0 sends none. */
   readonly known: readonly SiteEntry[];
+  readonly stamp?: number;
+  readonly demands: Demands;
   /** The internal index of the database for each number that clients `SELECT`. `SWAPDB` changes this mapping. */
   readonly databases: readonly number[];
   /** The latest change of each definition. `hash` is 0 if it was deleted. A node of 0.7.0 names only libraries. */
@@ -108,7 +111,7 @@ export class Admission {
   }
 
   private ownFacts(node: RemoteNode): SiteFacts {
-    const { store, server, options, list } = this.deps;
+    const { cluster, store, server, options, list } = this.deps;
     const { dialer } = this.links.bus.bus;
     const entry = this.links.ownEntry();
     if (entry === null) throw new Error('one of the two nodes is not a member of a cluster at the moment');
@@ -121,6 +124,8 @@ export class Admission {
       partitions: store.keys.partitions,
       groups: store.keys.groups.hash,
       known: [...list.all],
+      stamp: store.identity.stamp,
+      demands: cluster.outdatedFiles.demands,
       databases: store.keys.databasesByNumber.map((db) => db.index),
       definitions: server
         .definitions()
@@ -138,8 +143,9 @@ export class Admission {
    * Checks whether the site may be linked, and throws the reason if not. Resolves with a function that admits the site.
    */
   private async judge(node: RemoteNode, theirs: SiteFacts): Promise<() => Promise<void>> {
-    const { list, store, log } = this.deps;
+    const { cluster, list, store, log } = this.deps;
     const { entry } = theirs;
+    if (list.get(entry.id)?.isForgotten === false) cluster.outdatedFiles.learn(theirs.demands);
     const check = () => {
       const own = this.ownFacts(node);
       if (own.entry.id === entry.id) throw new OwnSiteError('it is a node of the same site');
@@ -153,6 +159,8 @@ export class Admission {
       if (list.get(own.entry.id)?.isForgotten) throw new Error(whyNotAgain(list.get(own.entry.id)!, own)!);
       const barred = list.whyBarred(entry.floors, store.keys.databases);
       if (barred !== null) throw new Error(`site ${siteNameOf(entry)} must be forgotten and emptied, since ${barred}`);
+      if (known && cluster.outdatedFiles.isOutdated(theirs.nodeId, theirs.stamp))
+        throw new Error(`a node of site ${siteNameOf(known)} runs on an outdated copy of its files`);
       const why =
         whyUnfit(own, theirs) ??
         (known ? whyNotAgain(known, theirs) : this.whyNotNew(own, theirs)) ??
@@ -270,16 +278,19 @@ function writeFacts(w: ByteWriter, facts: SiteFacts): void {
   });
 }
 
-function writeEnd(w: ByteWriter, { groups, known }: SiteFacts): void {
+function writeEnd(w: ByteWriter, { groups, known, stamp, demands }: SiteFacts): void {
   w.u53(groups);
   writeEntries(w, known);
+  w.u53(stamp!);
+  writeDemands(w, demands);
 }
 
-function readEnd(r: ByteReader): Pick<SiteFacts, 'groups' | 'known'> {
-  return { groups: r.u53(), known: r.done ? [] : readEntries(r) };
+function readEnd(r: ByteReader) {
+  const [groups, known] = [r.u53(), r.done ? [] : readEntries(r)];
+  return { groups, known, stamp: r.done ? undefined : r.u53(), demands: readDemands(r) };
 }
 
-function readFacts(r: ByteReader): Omit<SiteFacts, 'groups' | 'known'> {
+function readFacts(r: ByteReader): Omit<SiteFacts, keyof ReturnType<typeof readEnd>> {
   return {
     entry: readEntry(r),
     nodeId: readField(r),

@@ -18,6 +18,7 @@ import { Rpc } from '../cluster/bus/rpc.ts';
 import { OwnAddress } from '../cluster/discovery/own-address.ts';
 import { Listeners } from '../cluster/events/cluster-events.ts';
 import { MessageHandlers } from '../cluster/events/message-handlers.ts';
+import { readDemands } from '../cluster/outdated-files.ts';
 import { RepairStats } from '../cluster/repair/deps.ts';
 import { MerkleExchange } from '../cluster/repair/merkle-exchange.ts';
 import { KeyFetcher, type PeerTiming } from '../cluster/replication/key-fetcher.ts';
@@ -101,6 +102,7 @@ export class SiteBus {
     messages.onAsync(m.FETCH, (peer, r) => fetcher.onFetch(peer, r));
     messages.on(m.FETCHED, (peer, r) => fetcher.onFetched(peer, r));
     messages.onAsync(m.STATES, (peer, r) => stateTransfer.onStates(peer, r.buf, r.pos, r.end));
+    messages.on(m.STAMPS, (_, r) => cluster.outdatedFiles.learn(readDemands(r)));
     messages.on(m.STATES_TAKEN, (peer, r) => stateTransfer.onStatesTaken(peer, r));
     bus.start({
       ...IGNORE_BUS_EVENTS,

@@ -106,7 +106,7 @@ export function readEntry(r: ByteReader): SiteEntry {
   };
 }
 
-/** Writes entries, which must come last in a message or file, because 0.7.0 stops reading before their origins. */
+/** Writes entries. Nothing that 0.7.0 must read may follow them, because it stops reading before their origins. */
 export function writeEntries(w: ByteWriter, entries: readonly SiteEntry[]): void {
   writeList(w, entries, (entry) => writeEntry(w, entry));
   for (const { origins } of entries) writeList(w, origins, (id) => w.str(id));

@@ -1,0 +1,123 @@
+// @isolation simulated
+/** A whole site that is put back to snapshots brings no deleted key back into the other sites. */
+import assert from 'node:assert/strict';
+import type { SimCluster } from '../cluster.ts';
+import { longTest, test } from '../effort.ts';
+import { SiteScene } from '../site-scene.ts';
+import type { SimDisk } from '../world/disk.ts';
+
+class Rollback extends SiteScene {
+  constructor(sizes: number[]) {
+    super({ seed: 1, sizes });
+  }
+
+  async begin(): Promise<void> {
+    await this.startAll();
+    await this.call(this.sites[0], 'MSET', 'gone', 'v', 'kept', 'v');
+    await this.ready();
+    await this.time.sleep(2000);
+  }
+
+  async deleteAndCollect(): Promise<void> {
+    assert.equal(await this.call(this.sites[0], 'DEL', 'gone'), 1);
+    const isCollected = () =>
+      this.machines.every(({ server }) => {
+        const { db, slot } = server!.store.placeOf(server!.keys.databases[0], 'gone');
+        return !server!.keys.shard(db, slot).peek('gone')?.contextHash();
+      });
+    await this.until('the tombstone is collected', isCollected, 90_000);
+    await this.time.sleep(1000);
+  }
+
+  snapshot(site: SimCluster): SimDisk[] {
+    return site.machines.map((m) => m.disk.snapshot());
+  }
+
+  putBack(site: SimCluster, files: SimDisk[]): void {
+    for (const [i, m] of site.machines.entries()) {
+      site.kill(m);
+      m.disk.copy(files[i]);
+    }
+  }
+
+  async startAndWait(site: SimCluster): Promise<void> {
+    await Promise.all(site.machines.map((m) => site.start(m)));
+    await this.time.sleep(15_000);
+  }
+
+  async expectOut(outdated: SimCluster): Promise<void> {
+    for (const m of this.machines)
+      if (!outdated.machines.includes(m)) assert.deepEqual(await this.call(m, 'MGET', 'gone', 'kept'), [null, 'v']);
+    for (const m of outdated.machines) assert.match(String(await this.call(m, 'GET', 'gone')), /outdated copy/);
+  }
+}
+
+for (const sizes of [
+  [1, 1],
+  [3, 3],
+  [1, 2, 1],
+])
+  for (const which of [0, 1])
+    (sizes.join() === '1,1' && which === 1 ? test : longTest)(
+      `site ${which} of ${sizes} stays out on snapshots`,
+      () => {
+        const s = new Rollback(sizes);
+        const site = s.sites[which];
+        return s.play(async () => {
+          await s.begin();
+          const old = s.snapshot(site);
+          await s.deleteAndCollect();
+          const latest = s.snapshot(site);
+          s.putBack(site, old);
+          await s.startAndWait(site);
+          await s.expectOut(site);
+          s.putBack(site, latest);
+          await s.startAndWait(site);
+          await s.ready();
+          await s.expectEverywhere([null, 'v'], 'MGET', 'gone', 'kept');
+        });
+      },
+    );
+
+longTest('a site that has restarted since the collection still refuses the snapshots of another', () => {
+  const s = new Rollback([1, 1]);
+  const [a, b] = s.sites;
+  return s.play(async () => {
+    await s.begin();
+    const old = s.snapshot(b);
+    await s.deleteAndCollect();
+    await s.restart(a);
+    await s.ready();
+    s.putBack(b, old);
+    await s.startAndWait(b);
+    await s.expectOut(b);
+  });
+});
+
+longTest('a site catches up from snapshots if no tombstone was collected since', () => {
+  const s = new Rollback([1, 2]);
+  const [a, b] = s.sites;
+  return s.play(async () => {
+    await s.begin();
+    await s.deleteAndCollect();
+    const old = s.snapshot(b);
+    await s.call(a, 'SET', 'kept', 'new');
+    await s.time.sleep(60_000);
+    s.putBack(b, old);
+    await s.startAndWait(b);
+    await s.expectEverywhere([null, 'new'], 'MGET', 'gone', 'kept');
+  });
+});
+
+longTest('all sites may be put back to snapshots together', () => {
+  const s = new Rollback([1, 2]);
+  return s.play(async () => {
+    await s.begin();
+    const old = s.sites.map((site) => s.snapshot(site));
+    await s.deleteAndCollect();
+    for (const [i, site] of s.sites.entries()) s.putBack(site, old[i]);
+    for (const site of s.sites) await s.startAndWait(site);
+    await s.ready();
+    await s.expectEverywhere(['v', 'v'], 'MGET', 'gone', 'kept');
+  });
+});
