@@ -146,10 +146,8 @@ export class Reactions {
       for (const peer of peers.byId.values()) this.remind(peer);
       this.cluster.clockVote.onVoter();
     }
-    if (ring.layout === null) {
-      status.forgetReadiness();
-      this.waitForLinks();
-    }
+    if (ring.layout === null) status.forgetReadiness();
+    if (ring.layout === null || this.cluster.membership.regained.size > 0) this.waitForLinks();
     events.routesChanged.emit();
   }
 
@@ -233,6 +231,7 @@ export class Reactions {
     if (!startupGate.hasWaited(now)) return;
     // The clock vote has had its chance, so this node can begin to issue timestamps. It serves only after that.
     if (!store.isTimestamping) store.beginTimestamping().catch(() => {});
+    else if (this.cluster.membership.regained.size > 0) this.cluster.repair.fetchRegained();
     else {
       startupGate.open(now);
       laggingPeers.sweep();

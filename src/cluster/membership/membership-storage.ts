@@ -85,10 +85,9 @@ export class MembershipStorage {
   save(): void {
     const { engine } = this.deps.store;
     this.inTurn('the layout', async () => {
-      await engine.setMeta(
-        'ring',
-        this.membership.ring.layout === null ? Buffer.alloc(0) : this.membership.ring.bytes(),
-      );
+      const { ring, regained } = this.membership;
+      // With the former ring on disk, a node that restarts finds out again which partitions it must fetch.
+      if (regained.size === 0) await engine.setMeta('ring', ring.layout === null ? Buffer.alloc(0) : ring.bytes());
       await engine.setMeta('members', this.membership.gossip.history());
       await engine.setMeta('addresses', this.membership.addressBook.bytes(this.membership.clusterId));
     });

@@ -88,6 +88,11 @@ export class Membership {
   readonly storage: MembershipStorage;
   private readonly seedLookup: SeedLookup;
   /**
+   * The partitions that a competing layout has given this node without a transfer, each with its replicas under the
+   * layout that has lost. The node may have dropped their keys, so it serves nothing until it has fetched them.
+   */
+  readonly regained = new Map<number, readonly string[]>();
+  /**
    * Resolves when this node is a member. Without `cluster-auto-join` it resolves at startup, as an operator decides.
    */
   readonly joined: Promise<void>;
@@ -351,8 +356,12 @@ export class Membership {
     const ids = new Set(other.layout.members.map((m) => m.id));
     const onlyAdds = before.every((id) => ids.has(id)) && !this.isGone(from);
     if (!onlyAdds && !this.believes(from, other.layout.version)) return;
-    const changed = this.ring.merge(other);
+    const { ring, self } = this;
+    const holders = other.serving.map((_, p) => (ring.hasConfirmed(p, self) ? [] : ring.homes(p)));
+    const changed = ring.merge(other);
     if (changed === null) return;
+    for (const [p, ids] of changed === 'layout' ? holders.entries() : [])
+      if (ids.length > 0 && !ids.includes(self) && ring.homes(p).includes(self)) this.regained.set(p, ids);
     this.deps.log.info({ version: this.ring.name.version, what: changed }, 'the ring has changed');
     if (changed === 'layout') this.onLayoutChange(before, from);
     else this.onServingChange();

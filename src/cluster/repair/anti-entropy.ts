@@ -69,9 +69,9 @@ export class AntiEntropy {
   constructor(deps: RepairDeps) {
     this.deps = deps;
     this.task = deps.store.scheduler.tasks.repair;
-    // A node that refuses to serve because it has lost data must not be a source for repair. A new replica would
-    // otherwise take its incomplete partition for a complete one.
-    const isWithheld = () => deps.store.loss.refusal !== null;
+    // A node that does not serve because it lacks data must not be a source for repair. A new replica would otherwise
+    // take its incomplete partition for a complete one.
+    const isWithheld = () => deps.store.loss.refusal !== null || deps.membership.regained.size > 0;
     this.exchanges = new MerkleExchange({ ...deps, isWithheld }, this.stats);
     this.syncState = new SyncState(deps, this.exchanges);
     this.transfers = new PartitionTransfer(deps, this);
@@ -113,6 +113,20 @@ export class AntiEntropy {
   async compareWith(peer: Peer, p: number): Promise<boolean> {
     if (!this.deps.trees.isReady(p)) return false;
     return (await this.exchanges.compareRoots(peer, [p])).size === 0 || this.exchanges.exchange(peer, p);
+  }
+
+  /** Fetches the partitions in `Membership.regained`. A node that is down is skipped, and hands its keys off later. */
+  fetchRegained(): void {
+    const { membership, peers, store, log } = this.deps;
+    this.runOnce('regained', async () => {
+      log.warn({}, 'a competing layout has won, and commands wait until this node has fetched its partitions again');
+      const list = [...membership.regained];
+      for (const [p, ids] of list)
+        for (const id of ids) if (peers.isHealthy(id)) await this.transfers.fetchAll(peers.get(id), p).catch(() => {});
+      await store.syncJournal().catch(() => {});
+      for (const [p, ids] of list) if (membership.regained.get(p) === ids) membership.regained.delete(p);
+      membership.onServingChange();
+    });
   }
 
   // ------------------------------------------------------------------ steps
