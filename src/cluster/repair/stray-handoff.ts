@@ -89,9 +89,7 @@ export class StrayHandoff {
 
   /** The number of partitions of which this node holds keys without being one of their replicas. */
   get count(): number {
-    let n = 0;
-    for (let p = 0; p < this.deps.ring.partitions; p++) if (this.isStray(p) || this.isKept(p)) n++;
-    return n;
+    return this.foreignPartitions().filter((p) => this.isStray(p) || this.isKept(p)).length;
   }
 
   /** Returns the partitions of which this node is no replica, and is not becoming one. */
