@@ -123,34 +123,14 @@ function row(shown, type, item) {
     return el('td', { class: 'n' }, bytes);
   });
   const name = nameOf(item.name);
+  const button = (label, kind, onclick) =>
+    el('button', { type: 'button', class: kind, 'aria-label': `${label} ${name}`, onclick }, label);
   const buttons =
     !shown.rights.write || item.cut > 0
       ? []
       : [
-          type.edit
-            ? el(
-                'button',
-                {
-                  type: 'button',
-                  class: 'small',
-                  'aria-label': `Edit ${name}`,
-                  onclick: () => edit(shown, type, item),
-                },
-                'Edit',
-              )
-            : null,
-          type.remove
-            ? el(
-                'button',
-                {
-                  type: 'button',
-                  class: 'small danger',
-                  'aria-label': `Remove ${name}`,
-                  onclick: () => remove(shown, type, item),
-                },
-                'Remove',
-              )
-            : null,
+          type.edit ? button('Edit', 'small', () => edit(shown, type, item)) : null,
+          type.remove ? button('Remove', 'small danger', () => remove(shown, type, item)) : null,
         ];
   return el('tr', {}, cells, el('td', { class: 'actions' }, buttons));
 }
@@ -172,21 +152,22 @@ function box(id, bytes) {
   return { input, read, note: text === null ? ' (hex)' : '' };
 }
 
+/** Creates a dialog's action, which sends the change that `readChange` returns and then shows the key again. */
+function changeAction(shown, label, kind, readChange) {
+  const run = async () => {
+    await shown.change(readChange());
+    void shown.again();
+  };
+  return { label, kind, run };
+}
+
 function edit(shown, type, item) {
   const { input, read, note } = box('item', item.value);
+  const readChange = () => ({ do: type.edit, name: item.name, value: read(), old: item.value });
   ask(
     `Change ${nameOf(item.name)}`,
     [el('label', { for: 'item' }, `${type.head[1].replace('#', '')}${note}`), input],
-    [
-      {
-        label: 'Save',
-        kind: 'main',
-        run: async () => {
-          await shown.change({ do: type.edit, name: item.name, value: read(), old: item.value });
-          void shown.again();
-        },
-      },
-    ],
+    [changeAction(shown, 'Save', 'main', readChange)],
   );
 }
 
@@ -196,41 +177,21 @@ function add(shown, type) {
   const name = isElement ? null : box('item-name', '');
   const value = hasValue ? box('item', '') : null;
   const label = (text) => text.replace('#', '');
+  const readChange = () => {
+    const what = { do: type.add, name: name?.read(), value: value?.read() };
+    return type.add === 'set-field' ? { ...what, old: null } : what;
+  };
   ask(
     type.label.replace(' …', ''),
     [
       name === null ? null : [el('label', { for: 'item-name' }, label(type.head[0])), name.input],
       value === null ? null : [el('label', { for: 'item' }, label(type.head[1])), value.input],
-    ]
-      .flat()
-      .filter((x) => x !== null),
-    [
-      {
-        label: 'Add',
-        kind: 'main',
-        run: async () => {
-          const what = { do: type.add, name: name?.read(), value: value?.read() };
-          await shown.change(type.add === 'set-field' ? { ...what, old: null } : what);
-          void shown.again();
-        },
-      },
     ],
+    [changeAction(shown, 'Add', 'main', readChange)],
   );
 }
 
 function remove(shown, type, item) {
-  ask(
-    `Remove ${nameOf(item.name).slice(0, 200)}?`,
-    [],
-    [
-      {
-        label: 'Remove',
-        kind: 'danger',
-        run: async () => {
-          await shown.change({ do: type.remove, name: item.name });
-          void shown.again();
-        },
-      },
-    ],
-  );
+  const action = changeAction(shown, 'Remove', 'danger', () => ({ do: type.remove, name: item.name }));
+  ask(`Remove ${nameOf(item.name).slice(0, 200)}?`, [], [action]);
 }
