@@ -24,7 +24,9 @@ export function showActivity(section) {
   void lookAgain();
 }
 
-const cells = (texts) => texts.map((text) => (text instanceof Element ? text : el('td', {}, text)));
+const cell = (content) => (content instanceof Element ? content : el('td', {}, content));
+/** Creates a table row from cells and texts. */
+const row = (contents) => el('tr', {}, contents.map(cell));
 /** Creates a right-aligned table cell. */
 const n = (text) => el('td', { class: 'n' }, text);
 
@@ -46,7 +48,7 @@ async function look() {
         : table(
             'Events',
             ['When', 'Kind', 'What'],
-            events.map((e) => el('tr', {}, cells([moment(e.at), e.kind, e.text]))),
+            events.map((e) => row([moment(e.at), e.kind, e.text])),
           ),
     );
     show(parts.slow, slow, () =>
@@ -56,17 +58,13 @@ async function look() {
             'Slow commands',
             ['#Took', 'Command', 'When', 'Node', 'Client'],
             slow.map((s) =>
-              el(
-                'tr',
-                {},
-                cells([
-                  n(`${count(s.ms)} ms`),
-                  el('td', {}, el('code', { class: 'value' }, s.command)),
-                  moment(s.at),
-                  s.node,
-                  s.client,
-                ]),
-              ),
+              row([
+                n(`${count(s.ms)} ms`),
+                el('td', {}, el('code', { class: 'value' }, s.command)),
+                moment(s.at),
+                s.node,
+                s.client,
+              ]),
             ),
           ),
     );
@@ -82,20 +80,16 @@ async function look() {
             'Clients',
             ['Client', 'Name', 'User', 'Last command', '#Idle', '#Connected for', '#Memory', 'Node'],
             clients.map((c) =>
-              el(
-                'tr',
-                {},
-                cells([
-                  c.address,
-                  c.name || '–',
-                  c.user,
-                  c.command,
-                  n(span(c.idle)),
-                  n(span(c.age)),
-                  n(size(c.memory)),
-                  c.node,
-                ]),
-              ),
+              row([
+                c.address,
+                c.name || '–',
+                c.user,
+                c.command,
+                n(span(c.idle)),
+                n(span(c.age)),
+                n(size(c.memory)),
+                c.node,
+              ]),
             ),
           ),
     ]);
@@ -105,9 +99,7 @@ async function look() {
         : table(
             'Errors',
             ['Error', '#Times', 'Last', 'Node'],
-            errors.map((e) =>
-              el('tr', {}, cells([e.error, n(count(e.count)), e.at === 0 ? 'earlier' : moment(e.at), e.node])),
-            ),
+            errors.map((e) => row([e.error, n(count(e.count)), e.at === 0 ? 'earlier' : moment(e.at), e.node])),
           ),
     );
   } catch (error) {
