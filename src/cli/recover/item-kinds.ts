@@ -11,6 +11,7 @@ import type { Item } from '../../crdt/core/items.ts';
 import { BLOOM, DOCUMENT, HASH, LIST, SET, STREAM, ZSET } from '../../crdt/core/kinds.ts';
 import type { Reply, Words } from '../client/connection.ts';
 import { listOf, pairs } from '../client/node-options.ts';
+import { rankedPages } from '../migrate/large-values.ts';
 import { PageSize } from '../migrate/page-size.ts';
 import { idOf } from '../migrate/stream-groups.ts';
 
@@ -49,12 +50,9 @@ function compareValues(there: Reply, value: string): Comparison {
 async function countElements(ask: Ask, key: string): Promise<Map<number, number>> {
   const counts = new Map<number, number>();
   const size = new PageSize(Number.POSITIVE_INFINITY);
-  for (let at = 0; ; ) {
-    const [page, count] = await size.read<string[]>((n) => ask('LRANGE', key, String(at), String(at + n - 1)));
-    for (const hash of page.map(hash52)) counts.set(hash, (counts.get(hash) ?? 0) + 1);
-    if (page.length < count) return counts;
-    at += count;
-  }
+  for await (const page of rankedPages(ask, key, 'list', size))
+    for (const hash of page.map(({ name }) => hash52(name))) counts.set(hash, (counts.get(hash) ?? 0) + 1);
+  return counts;
 }
 
 /** Returns the command that adds a value as a sibling, without replacing anything. */
