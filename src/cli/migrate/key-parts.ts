@@ -5,6 +5,7 @@
 
 import { ByteReader, type ByteWriter, TruncatedError } from '../../base/bytes.ts';
 import { formatDouble } from '../../base/double.ts';
+import { groupBy } from '../../base/lists.ts';
 import { decodeParts, FIRST_ID, idIn, idText, type StreamId } from '../../crdt/collections/stream.ts';
 import { HASH, LIST, SET, ZSET } from '../../crdt/core/kinds.ts';
 import { type Element, type Elements, readElements } from '../../rdb/elements.ts';
@@ -111,13 +112,9 @@ function* addAll(type: number, key: string, batch: readonly Element[]): Generato
 }
 
 function* expireFields(key: string, batch: readonly Element[]): Generator<string[]> {
-  const byDeadline = new Map<number, string[]>();
-  for (const { name, deadline } of batch) {
-    if (!deadline) continue;
-    if (!byDeadline.has(deadline)) byDeadline.set(deadline, []);
-    byDeadline.get(deadline)!.push(name);
-  }
-  for (const [at, names] of byDeadline) yield ['HPEXPIREAT', key, String(at), 'FIELDS', String(names.length), ...names];
+  const timed = batch.filter(({ deadline }) => deadline);
+  for (const [at, fields] of groupBy(timed, ({ deadline }) => deadline))
+    yield ['HPEXPIREAT', key, String(at), 'FIELDS', String(fields.length), ...fields.map(({ name }) => name)];
 }
 
 /** Returns a key without a stream's trailer (`rdb/streams.ts`), which only one whole `RESTORE` at Gramme passes on. */
