@@ -256,8 +256,6 @@ export function table(head: readonly string[], rows: readonly (readonly (string 
   return [line(head), ...rows.map(line)].join('\n');
 }
 
-export const sleep = (ms: number) => new Promise<void>((resolve) => setTimeout(resolve, ms));
-
 export function percent(share: number): string {
   return `${(share * 100).toFixed(1)} %`;
 }

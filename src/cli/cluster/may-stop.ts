@@ -3,16 +3,8 @@
  * also works with nodes of 0.4.0.
  */
 
-import {
-  listOf,
-  pairs,
-  printLine,
-  printProgress,
-  sayJson,
-  sleep,
-  type Target,
-  withNode,
-} from '../client/node-options.ts';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { listOf, pairs, printLine, printProgress, sayJson, type Target, withNode } from '../client/node-options.ts';
 import type { WaitOptions } from './plan.ts';
 import { clusterStatus } from './status.ts';
 import { QUORUM_SETTINGS, reasonsNotToStop, type StopReason } from './stop-reasons.ts';

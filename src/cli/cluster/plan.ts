@@ -1,19 +1,10 @@
 /** `gramme plan|commit|leave|repair`: the commands that change the ring or repair its replicas. */
+import { setTimeout as sleep } from 'node:timers/promises';
 import { SingleBar } from 'cli-progress';
 import { pushAll } from '../../base/lists.ts';
 import { shortId } from '../../status/health.ts';
 import type { ToolConnection } from '../client/connection.ts';
-import {
-  infoFields,
-  listOf,
-  pairs,
-  print,
-  printLine,
-  sayJson,
-  sleep,
-  type Target,
-  withNode,
-} from '../client/node-options.ts';
+import { infoFields, listOf, pairs, print, printLine, sayJson, type Target, withNode } from '../client/node-options.ts';
 import { clusterStatus } from './status.ts';
 
 /** How often the progress of a transfer is read, in ms. */

@@ -4,7 +4,8 @@
  * An import may be following meanwhile, so the target may lag. Whatever differs is therefore read again after each of a
  * few pauses, and is reported only if it has differed every time.
  */
-import { addressIn, noAddress, print, printLine, sayJson, sleep } from '../client/node-options.ts';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { addressIn, noAddress, print, printLine, sayJson } from '../client/node-options.ts';
 import { showProgress } from '../client/progress.ts';
 import { type SourceTlsOptions, sourceTls } from '../migrate/import.ts';
 import { titleOf } from '../migrate/index-writer.ts';

@@ -3,9 +3,10 @@
  * connection that exceeds a limit, or when it evicts keys. Knowing the limits lets the tool explain why keys are
  * missing.
  */
+import { setTimeout as sleep } from 'node:timers/promises';
 import { COMMAND_SHARE, MIN_COMMAND_BYTES } from '../../base/limits.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
-import { connectTo, infoFields, listOf, pairs, sleep, type Target } from '../client/node-options.ts';
+import { connectTo, infoFields, listOf, pairs, type Target } from '../client/node-options.ts';
 
 /** The most bytes that the tool can send in one command, because it builds each command as one JavaScript string. */
 const MAX_TOOL_BYTES = 511 * 1024 * 1024;

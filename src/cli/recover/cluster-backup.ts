@@ -10,11 +10,12 @@
 import { createHash, type Hash } from 'node:crypto';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { CHECKSUMS, checksumOf, checksumsIn } from '../../platform/os/backup-checksums.ts';
 import { makePrivateDirectory, PRIVATE_FILE_MODE } from '../../platform/os/backup-permissions.ts';
 import { replaceFile, syncDirectory } from '../../platform/os/replace-file.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
-import { connectTo, infoFields, listOf, pairs, sleep, type Target } from '../client/node-options.ts';
+import { connectTo, infoFields, listOf, pairs, type Target } from '../client/node-options.ts';
 import { CLUSTER_LIST, type ClusterList, LIST_FORMAT, NODE_ID } from './backup-directory.ts';
 
 /** The timeout for a node's reply, and the pause between two polls of a step's progress, in ms. */
