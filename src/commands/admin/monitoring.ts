@@ -4,7 +4,7 @@ import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { maxOf, minOf } from '../../base/lists.ts';
 import type { LatencyEvent } from '../../services/stats/stats.ts';
 import { byLeaves } from '../collections/by-leaves.ts';
-import { integer, wrongArguments } from '../core/args.ts';
+import { integer, integerWithin, wrongArguments } from '../core/args.ts';
 import { type CommandContext, type CommandSpec, family, keyAt } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
 import { arrayOf, pairs, replyValue } from '../core/reply-values.ts';
@@ -12,17 +12,13 @@ import { humanBytes, memoryUse } from './info.ts';
 
 // ------------------------------------------------------------------ SLOWLOG
 
-const SLOWLOG_COUNT = new ReplyError('ERR count should be greater than or equal to -1');
+const SLOWLOG_COUNT = 'ERR count should be greater than or equal to -1';
 const SLOWLOG_DEFAULT = 10;
 
 function slowlogGet(c: CommandContext): void {
   const { argv, out } = c;
   if (argv.argc > 3) throw wrongArguments(c);
-  let count = SLOWLOG_DEFAULT;
-  if (argv.argc === 3) {
-    count = argv.int(2);
-    if (!(count >= -1)) throw SLOWLOG_COUNT;
-  }
+  const count = argv.argc === 3 ? integerWithin(argv, 2, -1, Infinity, SLOWLOG_COUNT) : SLOWLOG_DEFAULT;
   const { slowlog } = c.server.stats;
   const shown = slowlog.slice(count < 0 ? 0 : Math.max(0, slowlog.length - count)).reverse();
   arrayOf(shown, (e) => [e.id, e.time, e.usec, e.args, e.peer, e.name])(out);

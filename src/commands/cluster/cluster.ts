@@ -26,6 +26,7 @@ import {
   type SlotRange,
   slotRanges,
 } from '../../services/keyspace/slot-map.ts';
+import { integerWithin } from '../core/args.ts';
 import { whoIs } from '../core/client-line.ts';
 import { type CommandContext, type CommandSpec, withDefaults } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
@@ -273,9 +274,7 @@ function failureReports(c: CommandContext): void {
 // ---------------------------------------------------------------------- changes
 
 function portOf(c: CommandContext, i: number, which: string): number {
-  const port = c.argv.int(i);
-  if (Number.isNaN(port)) throw new ReplyError(`ERR Invalid TCP ${which} port specified: ${c.argv.str(i)}`);
-  return port;
+  return integerWithin(c.argv, i, -Infinity, Infinity, `ERR Invalid TCP ${which} port specified: ${c.argv.str(i)}`);
 }
 
 function meet(c: CommandContext): void {
