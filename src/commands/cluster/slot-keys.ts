@@ -13,7 +13,7 @@ import type { SlotRange } from '../../services/keyspace/slot-map.ts';
 import type { Database } from '../../store/keyspace/database.ts';
 import { integer, integerWithin, wrongArguments } from '../core/args.ts';
 import type { CommandContext } from '../core/command.ts';
-import { pairs, replyValue } from '../core/reply-values.ts';
+import { arrayOf, pairs, replyValue } from '../core/reply-values.ts';
 import { measure } from './measurements.ts';
 
 /** The number of keys that one step of a scan examines. */
@@ -131,11 +131,6 @@ export function slotStats(c: CommandContext, map: readonly SlotRange[]): void {
   const { db, client } = c;
   const count = () => server.store.regrouper.walk(() => countKeys({ server, db, client }, selection, keyCounts));
   const counted = measure(server, 'CLUSTER SLOT-STATS and the like', count);
-  c.defer(counted.then(() => (out) => replySlots(out, selection.arrange(own), metrics)));
-}
-
-function replySlots(out: ReplyWriter, slots: readonly number[], metrics: Metrics): void {
-  out.array(slots.length);
-  for (const slot of slots)
-    replyValue(out, [slot, pairs([...metrics].flatMap(([name, values]) => [name, Math.round(values[slot])]))]);
+  const valuesOf = (slot: number) => pairs([...metrics].flatMap(([name, values]) => [name, Math.round(values[slot])]));
+  c.defer(counted.then(() => (out) => arrayOf(selection.arrange(own), (slot) => [slot, valuesOf(slot)])(out)));
 }
