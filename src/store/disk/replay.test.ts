@@ -295,7 +295,7 @@ scaledTest('a compact record that is read in place says what the general reader 
       for (const [isStep, key, actor, timestamps, deadline, value, sum] of records) {
         const [start, from, last] = [...timestamps].sort((a, b) => a - b);
         const to = from === last ? last + 1 : last;
-        if (isStep) recordStep(w, 3, key, actors[actor], to, from, start, sum);
+        if (isStep) recordStep(w, 3, Buffer.from(key, 'latin1'), 0, key.length, actors[actor], to, from, start, sum);
         else recordOverwrite(w, 3, key, actors[actor], to, from, start, deadline, value);
       }
       const bytes = w.toBuffer();

@@ -170,8 +170,8 @@ export function recordOverwriteBytes(
   finishRecord(w, at);
 }
 
-/** Like `recordStep`, but takes the key as a range of `buf`. */
-export function recordStepBytes(
+/** Appends the compact record of an increment of the key buf[keyStart, keyEnd). */
+export function recordStep(
   w: ByteWriter,
   db: number,
   buf: Uint8Array,
@@ -184,23 +184,6 @@ export function recordStepBytes(
   sum: number,
 ): void {
   const at = beginKeyRecord(w, STEP, db, buf, keyStart, keyEnd);
-  putTimestamps(w, actor, to, from, runStart);
-  w.f64(sum);
-  finishRecord(w, at);
-}
-
-export function recordStep(
-  w: ByteWriter,
-  db: number,
-  key: string,
-  actor: number,
-  to: number,
-  from: number,
-  runStart: number,
-  sum: number,
-): void {
-  const at = beginRecord(w, STEP, db);
-  w.str(key);
   putTimestamps(w, actor, to, from, runStart);
   w.f64(sum);
   finishRecord(w, at);

@@ -12,6 +12,7 @@
  * *early* if it has arrived before its key's creation (`early-deadlines.ts`).
  */
 
+import { bytesOfText } from '../../base/bytes.ts';
 import { parseLongDouble } from '../../base/longdouble.ts';
 import { breaks } from '../../base/planted-bugs.ts';
 import { Context } from '../../causality/context.ts';
@@ -140,7 +141,8 @@ export class EventWriter {
     const isWhole = this.applyOwn(o, s, event);
     if (make.isStep) {
       const [{ field, num }] = event.adds;
-      recordStep(keys.journal.w, db.index, o.key, event.actor, to, event.from, runStart(field), num);
+      const key = bytesOfText(o.key);
+      recordStep(keys.journal.w, db.index, key, 0, key.length, event.actor, to, event.from, runStart(field), num);
     } else recordEvent(keys.journal.w, db.index, o.key, event);
     if (event.covers !== null) this.compactSoleContext(o, isWhole);
     if (shown !== null) o.value = shown;

@@ -24,7 +24,7 @@ import type { KeyState } from '../../crdt/state/state.ts';
 import { chunkField, hasChunks } from '../../crdt/strings/chunks.ts';
 import { isEdited } from '../../crdt/strings/edit-log.ts';
 import type { Edit } from '../../crdt/strings/edits.ts';
-import { recordEvent, recordOverwrite, recordOverwriteBytes, recordStepBytes } from '../journal/records.ts';
+import { recordEvent, recordOverwrite, recordOverwriteBytes, recordStep } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import { COLLECTION, HAS_CONTEXT, HAS_ENTRIES, isPackable } from '../memory/packed-records.ts';
 import { expandToState, setUnknown } from '../memory/simple-forms.ts';
@@ -191,7 +191,7 @@ export class StringWriter {
     if (address === NOT_PACKED) from = to - 1;
     keys.outbox?.add(slot, -1, null, keys.journal);
     const start = address === NOT_PACKED ? to : packed.from(address) + 1;
-    recordStepBytes(keys.journal.w, db.index, buf, keyStart, keyEnd, me, to, from, start, result);
+    recordStep(keys.journal.w, db.index, buf, keyStart, keyEnd, me, to, from, start, result);
     address = this.putCounter(db, address, buf, keyStart, keyEnd, slot, me, start, to, result);
     keys.scope.lastRecord = address;
     if (keys.undoLog.isRecording)
