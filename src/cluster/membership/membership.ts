@@ -332,6 +332,7 @@ export class Membership {
   /** Forgets the current cluster, so that this node can join another. Resolves when the change has been saved. */
   forgetCluster(): Promise<void> {
     this.ring.clear();
+    this.regained.clear();
     this.gossip.clear();
     this.gossipLayout();
     this.addressBook.clear();
