@@ -1,7 +1,8 @@
 /**
  * Holds back commands after a start or a stall, until this node has links to the other members. After a start, the
  * node's data is old and others may have taken over its partitions. After a stall, its links may have broken without
- * its knowledge. The wait is limited to `START_MS`, because the other members may be down.
+ * its knowledge. The wait is limited to `START_MS`, because the other members may be down. The gate
+ * stays closed for longer while the node fetches partitions again after competing layouts (`Membership.regained`).
  *
  * The gate also detects a *starved* node, which stalls again and again and never gets to serve. Such a node refuses
  * commands, so that its clients can try another node.

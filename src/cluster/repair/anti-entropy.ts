@@ -5,7 +5,8 @@
  *   (`merkle-exchange.ts`). A round runs periodically with a random peer, and promptly with a peer that has recovered.
  * - *Sync checks* (`cluster/readiness/sync-state`) prove that a coordinator has missed no write to a partition, so that
  *   it can skip the quorum read before a command.
- * - *Transfers* (`partition-transfer.ts`) fetch the partitions of which this node is becoming a replica.
+ * - *Transfers* (`partition-transfer.ts`) fetch the partitions of which this node is becoming a replica, or which a
+ *   competing layout has given back to it.
  * - *Stray handoff* (`stray-handoff.ts`) delivers keys that this node holds without being one of their replicas.
  * - *Tombstone collection* (`tombstone-gc.ts`) removes tombstones that are no longer needed.
  *

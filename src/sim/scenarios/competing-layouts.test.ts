@@ -40,7 +40,7 @@ class Rivals extends Scene {
     await this.sleep(12_000);
   }
 
-  /** Reads all keys at these nodes again and again. Returns every reply that is neither the value nor an error. */
+  /** Reads all keys at these nodes again and again. Returns every reply that is neither the value nor NOREPLICAS. */
   async falseReplies(ms: number, at: Machine[]): Promise<string[]> {
     const end = this.time.monotonic() + ms;
     const found: string[] = [];
@@ -52,8 +52,10 @@ class Rivals extends Scene {
           KEYS.map((key) => ['GET', key]),
           8000,
         );
-        for (const [i, o] of outcomes.entries())
-          if (o.kind === 'ok' && o.reply !== 'v') found.push(`${KEYS[i]} is ${o.reply} at ${m.name}`);
+        for (const [i, o] of outcomes.entries()) {
+          const reply = o.kind === 'ok' ? String(o.reply) : o.message;
+          if (!/^(v$|NOREPLICAS )/.test(reply)) found.push(`${KEYS[i]} is ${reply} at ${m.name}`);
+        }
         await this.sleep(40);
       }
     };
