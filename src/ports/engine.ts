@@ -173,8 +173,6 @@ export interface Engine {
   /** Reads and writes small named values, such as the node's identity. A write is fsynced before it resolves. */
   getMeta(name: string): Promise<Buffer | null>;
   setMeta(name: string, value: Buffer): Promise<void>;
-  /** Raises the schema version, so that 0.5.0 refuses to open the files. Absent in an engine without files. */
-  raiseSchema?(): Promise<void>;
 
   /** Appends one batch. Resolves when the operating system has the batch, or under `always` when it is fsynced. */
   append(seq: number, bytes: Buffer, length: number): Promise<void>;

@@ -180,7 +180,6 @@ export class Store {
         if (!options.isSalvage) damage.fileIsDamaged(why);
       },
     });
-    if (!options.isSalvage) keys.remoteEvents.twins.markFiles = () => this.raiseSchema();
     this.scheduler = new Scheduler(clock, timers);
     this.slicer = new Slicer(journal, timers);
     this.keyCache = new KeyCache(engine, keys, damage, this.slicer, timers, log);
@@ -255,22 +254,6 @@ export class Store {
     if (!groups.isEmpty) await store.journal.sync(true);
     if (options.sole !== false) await store.beginTimestamping();
     return store;
-  }
-
-  /**
-   * Raises the schema version so that 0.5.0 refuses the files (`store/write/twin-watch`). Resolves to false on failure.
-   */
-  private async raiseSchema(): Promise<boolean> {
-    try {
-      await this.engine.raiseSchema?.();
-      return true;
-    } catch (error) {
-      this.options.log.warn(
-        { error: String(error) },
-        'the schema of the files could not be raised; do not start 0.5.0 on them, because it would lose items of JSON documents',
-      );
-      return false;
-    }
   }
 
   // ------------------------------------------------------------------ start and stop

@@ -174,25 +174,6 @@ test('containers with the ids that 0.5.0 gave them are not joinable', async () =
   assert.equal(a.run('JSON.GET k'), '{"made":1,"items":[1]}');
 });
 
-test('a node marks its files against 0.5.0 when it gets twins, and no sooner', async () => {
-  const ways: ((to: Side, from: Side) => void)[] = [
-    (to, from) => to.join('k', from.state('k')),
-    (to, from) => to.receive(from.made[0]),
-    (to, from) => to.apply(from.made[0], 0),
-  ];
-  for (const meet of ways)
-    for (const made of [1, 2]) {
-      const time = new VirtualTime();
-      const [a, b] = [await Side.open(1, time), await Side.open(2, time)];
-      let marks = 0;
-      a.store.engine.raiseSchema = async () => void marks++;
-      a.run('JSON.SET k $ {"made":1} NX');
-      b.run(`JSON.SET k $ {"made":${made}} NX`);
-      meet(a, b);
-      assert.equal(marks, made === 1 ? 0 : 1, 'equal texts fill one container, as in 0.5.0');
-    }
-});
-
 test('a key without its root does not exist, though it has a TTL, and a new document has nothing of it', () =>
   race({
     before: commands('SET $ {}'),

@@ -43,13 +43,6 @@ function containersOf(entries: readonly Entry[]): Value[] {
   return entries.filter(({ data }) => mayJoin(data)).map(({ field, data }) => Value.ofItem(field, data, null, '', 0));
 }
 
-/** Returns true if an item's siblings include two different containers that can be merged with each other. */
-export function mayHaveTwins(head: Entry | null): boolean {
-  if (head === null || head.next === null || head.field[PREFIX_BYTES] === PART) return false;
-  const entries = listOf(head);
-  return entries.some(({ data }) => isJoinable(data)) && new Set(containersOf(entries).map(({ id }) => id)).size > 1;
-}
-
 /**
  * Sets `value.twins` to the concurrently created containers among the siblings of the value's item. At least one
  * sibling must have a joinable id, so containers written by 0.5.0 are not merged with each other.

@@ -589,17 +589,14 @@ for (const name of ['data.db', 'journal.db', 'node.db']) {
   });
 }
 
-test('node.db keeps the schema of 0.5.0 until that is raised, and opens afterwards', async () => {
+test('node.db has a schema that 0.5.0 refuses, and the other files keep theirs', async () => {
   const directory = freshDirectory();
   // SQLite keeps `user_version` at this offset of a file.
-  const schema = () => fs.readFileSync(path.join(directory, 'node.db')).readUInt32BE(60);
-  await (await open(directory)).close();
-  assert.equal(schema(), 6);
-  const engine = await open(directory);
-  await engine.raiseSchema();
-  await engine.close();
-  await (await open(directory)).close();
-  assert.equal(schema(), 7);
+  const schemaOf = (name: string) => fs.readFileSync(path.join(directory, name)).readUInt32BE(60);
+  for (let starts = 0; starts < 2; starts++) {
+    await (await open(directory)).close();
+    assert.deepEqual(['node.db', 'journal.db', 'data.db'].map(schemaOf), [7, 6, 6]);
+  }
 });
 
 test('a directory in use is refused with the pid of its server; a pid left over by a killed server does not matter', async () => {

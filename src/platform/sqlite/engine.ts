@@ -39,7 +39,6 @@ import {
   JOURNAL,
   LOCK,
   NODE,
-  RAISED_SCHEMA_VERSION,
 } from './files.ts';
 import { GroupLogsFile, MAX_WAL_PAGES } from './group-logs.ts';
 import { HintsFile } from './hints.ts';
@@ -278,16 +277,6 @@ export class SqliteEngine extends RowReader implements Engine {
 
   setMeta(name: string, value: Buffer): Promise<void> {
     return this.room.withReserve(() => putMeta(this.node, name, value));
-  }
-
-  async raiseSchema(): Promise<void> {
-    const [{ user_version: version }] = await this.node.all<{ user_version: number }>('PRAGMA user_version');
-    if (version >= RAISED_SCHEMA_VERSION) return;
-    await this.room.withReserve(() => this.node.exec(`PRAGMA user_version = ${RAISED_SCHEMA_VERSION}`));
-    this.options.log.info(
-      { schema: RAISED_SCHEMA_VERSION },
-      'a JSON document that two nodes have created concurrently was merged; 0.5.0 will refuse the files of this node',
-    );
   }
 
   // ------------------------------------------------------------------ journal

@@ -25,8 +25,8 @@ import { findBadFrame } from './wal-check.ts';
  * - 6: the same tables, with new kinds of entries.
  */
 const SCHEMA_VERSION = 6;
-/** `node.db` gets this schema only when the node holds data that 0.5.0 would misread (`store/write/twin-watch`). */
-export const RAISED_SCHEMA_VERSION = 7;
+/** The schema of `node.db`. It makes 0.5.0 refuse the files, which would lose items of merged JSON documents. */
+const NODE_SCHEMA_VERSION = 7;
 export const DATA_PAGE_BYTES = 4096;
 /** The journal's page size. A batch is one long blob, which SQLite takes 50% longer to write with pages of 4 KB. */
 export const JOURNAL_PAGE_BYTES = 16_384;
@@ -211,6 +211,8 @@ export class DataFiles implements Losses {
       // `data.db` may be large, so the scrub checks it later.
       const damage = name === DATA ? null : await handle.check();
       if (damage !== null) throw new Error(`SQLITE_CORRUPT: ${damage}`);
+      if (name === NODE && version < NODE_SCHEMA_VERSION)
+        await handle.exec(`PRAGMA user_version = ${NODE_SCHEMA_VERSION}`);
     };
     try {
       await confirmed(attempt, () => handle.close());
@@ -232,10 +234,10 @@ export class DataFiles implements Losses {
     if (name === JOURNAL) await handle.exec(`PRAGMA page_size = ${JOURNAL_PAGE_BYTES}`);
     await handle.exec(`PRAGMA locking_mode = ${locking}; PRAGMA journal_mode = WAL; PRAGMA synchronous = ${sync}`);
     const [{ user_version: version }] = await handle.all<{ user_version: number }>('PRAGMA user_version');
-    if (version > RAISED_SCHEMA_VERSION) {
+    if (version > NODE_SCHEMA_VERSION) {
       throw new GrammeError(
         'SCHEMA_NEWER',
-        `${handle.file} has schema ${version}, this version knows up to ${RAISED_SCHEMA_VERSION}; start the newer release that wrote it`,
+        `${handle.file} has schema ${version}, this version knows up to ${NODE_SCHEMA_VERSION}; start the newer release that wrote it`,
       );
     }
     return version;

@@ -24,7 +24,6 @@ import { NOT_PACKED } from '../memory/slab.ts';
 import { COUNTER, RAW, type StoredKey, TEXT } from '../memory/stored-key.ts';
 import type { UndoRecord } from '../memory/undo-log.ts';
 import { keepsBytes, showInPlace } from './string-edits.ts';
-import { TwinWatch } from './twin-watch.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
 /** The slots of this many recent changes from other nodes are remembered. That covers a few ms at peak load. */
@@ -41,7 +40,6 @@ export class RemoteEvents {
   private readonly remoteChangeSlots = new Uint16Array(RECENT_REMOTE_CHANGES.usual);
   /** Called with the key's slot just before a write from another node changes a key. */
   onRemoteChange: ((slot: number) => void) | null = null;
-  readonly twins = new TwinWatch();
   private readonly keys: WritableKeyspace;
 
   constructor(keys: WritableKeyspace) {
@@ -195,7 +193,6 @@ export class RemoteEvents {
     const isShown = showInPlace(o, s, event);
     const hasSameBytes = keepsBytes(o, s, event);
     const isWhole = s.apply(event, isOriginal && keys.outbox !== null);
-    this.twins.afterEvent(s, event);
     if (event.covers !== null) keys.writer.compactSoleContext(o, isWhole && event.actor === keys.actor);
     if (!isShown) refreshView(o, keys.scope.now, hasSameBytes);
     keys.afterChange(db, o);
@@ -262,7 +259,6 @@ export class RemoteEvents {
       );
     keys.undoLog.noteKnownElsewhere(o, (c) => state.context.has(keys.actor, c.to));
     joinInto(s, state);
-    this.twins.afterJoin(s);
     if (breaks.joinsByTimestamp) keepLatest(s);
     const newerState = s.context.hash() !== before || (breaks.joinsLosses && s.checksum() !== sum);
     if (newerState) this.noteRemoteChange(slot);
@@ -326,7 +322,6 @@ export class RemoteEvents {
     const o = keys.ensureObject(db, key, slot);
     this.noteRemoteChange(slot);
     o.state = state.clone();
-    this.twins.afterJoin(o.state);
     o.olderContext = null;
     o.flags &= ~COUNTER;
     recordState(keys.journal.w, db.index, key, state);
