@@ -116,6 +116,14 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
         'The node gets too little processor time, or its machine swaps. Use other nodes until you have fixed that.',
     },
     {
+      title: 'The node fetches its partitions again',
+      quotes: [errors.REFETCHING],
+      advice: `Both sides of a network partition have [committed a layout](../MEMBERS.md#add-nodes), and this node needs
+        keys back that it had given away. If the nodes that have them are down, its log names them. Start one of them.
+        If they are lost for good, [remove](../MEMBERS.md#remove-a-node-that-is-lost-for-good) those that are members,
+        and run \`CLUSTER FORGET\` for the others. The node then serves without those keys.`,
+    },
+    {
       title: 'A scan met a change of nodes',
       quotes: [errors.PARTS_UNSETTLED, errors.OLD_MAP, errors.PARTS_CHANGED],
       advice: `A cluster client scans each node for its part of the keys, and the nodes can tell that

@@ -6,8 +6,8 @@
  *   node --import tsx scripts/bench/nodes.ts --nodes 3,24     some sizes
  */
 import { parseArgs } from 'node:util';
+import { REAP_AGE_MS } from '../../src/cluster/repair/deps.ts';
 import { LEDGER_MS } from '../../src/cluster/repair/stray-ledger.ts';
-import { REAP_AGE_MS } from '../../src/cluster/repair/tombstone-gc.ts';
 import { SimCluster } from '../../src/sim/cluster.ts';
 import { markdown, thousands } from './table.ts';
 

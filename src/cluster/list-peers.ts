@@ -172,7 +172,7 @@ export class ListPeers implements Members {
   onListChanged(): void {
     const { repair, ring, otherSites, readiness } = this.cluster;
     // A replica that held a key before the move may lack writes that the other replicas have.
-    repair.markOutOfSync();
+    repair.syncState.lose();
     for (let p = 0; p < ring.partitions; p++) otherSites.onLateWrite(p);
     readiness.reroute();
   }

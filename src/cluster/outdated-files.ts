@@ -2,51 +2,81 @@
  * Keeps a node out of its cluster if it has started on files from before a deletion whose tombstone is collected, such
  * as a snapshot or a backup. Nothing could stop such files from bringing the deleted key back.
  *
- * A node that takes part in a collection saves a *stamp* in its files: a time up to which they have all deletions.
- * It then tells its peers which stamp its files must have from now on. A stamp never falls, and is on disk before
- * a peer demands it, so only files that were rolled back can lack it, whatever the clocks say.
+ * A node that takes part in a collection, or hands keys off, saves a *stamp* in its files: a time up to which they have
+ * all deletions. It then tells its peers which stamp its files must have from now on. A stamp never falls, and is on
+ * disk before a peer demands it, so only files that were rolled back can lack it, whatever the clocks say.
  *
- * The demands are passed on over each new link, also to other sites, but never saved. A cluster whose nodes all start
- * again therefore accepts all their files, which may be backups of different moments.
+ * The demands are saved, and are passed on over each new link, also to other sites. They hold only for the cluster id
+ * with which they were saved, so a cluster that `gramme restore` has made accepts files of different moments.
  */
 import { type ByteReader, ByteWriter } from '../base/bytes.ts';
+import type { Timer } from '../ports/clock.ts';
 import type { Link } from './bus/link.ts';
 import { STAMPS } from './bus/messages.ts';
 import type { Cluster, ClusterDeps } from './cluster.ts';
-import { REAP_AGE_MS } from './repair/tombstone-gc.ts';
 
-/** A node saves its stamp at most once in this many ms. */
+/** A node raises its stamp at most once in this many ms, and saves a new demand within that time. */
 const SAVE_MS = 2000;
 
 export type Demands = Iterable<[string, number]>;
 
 export class OutdatedFiles {
   /** For each node, the lowest stamp that its files may have, in ms since 1970. */
-  readonly demands = new Map<string, number>();
-  private nextSave = 0;
+  readonly demands: Map<string, number>;
+  /** If the next save must raise the stamp: the age in ms up to which earlier files remain acceptable. */
+  private allowedAgeMs: number | null = null;
+  /** The earliest time of the next raise, and the time of the next save, in monotonic ms. */
+  private nextRaise = 0;
+  private saveAt = Number.POSITIVE_INFINITY;
+  private timer: Timer | null = null;
   private readonly cluster: Cluster;
   private readonly deps: ClusterDeps;
 
   constructor(cluster: Cluster, deps: ClusterDeps) {
     this.cluster = cluster;
     this.deps = deps;
+    const { clusterId, demands } = deps.store.identity;
+    this.demands = new Map(demands?.clusterId === clusterId ? demands.stamps : []);
     cluster.messages.on(STAMPS, (_, r, link) => this.onDemands(readDemands(r), link));
     cluster.events.linkUp.add(({ link }) => send(link, this.demands));
   }
 
-  /** Raises the stamp, because this node has confirmed that it could not bring some deleted keys back. */
-  onCollection(): void {
+  /** Begins a save that is due, and no further one. */
+  stop(): void {
+    if (this.timer !== null) this.save();
+    this.saveAt = Number.NEGATIVE_INFINITY;
+  }
+
+  /** Raises the stamp soon. Files that are at most `allowedAgeMs` older may remain acceptable. */
+  raiseStamp(allowedAgeMs: number): void {
+    this.allowedAgeMs = Math.min(allowedAgeMs, this.allowedAgeMs ?? allowedAgeMs);
+    this.saveBy(this.nextRaise);
+  }
+
+  private saveBy(time: number): void {
+    const { timers, clock } = this.deps;
+    if (time >= this.saveAt) return;
+    this.saveAt = time;
+    this.timer?.cancel();
+    this.timer = timers.after(Math.max(0, time - clock.monotonic()), () => this.save());
+  }
+
+  private save(): void {
     const { contact, repair, hints, membership, peers, otherSites, self } = this.cluster;
     const { store, clock } = this.deps;
-    if (clock.monotonic() < this.nextSave) return;
-    this.nextSave = clock.monotonic() + SAVE_MS;
+    const { allowedAgeMs } = this;
+    this.timer?.cancel();
+    this.timer = this.allowedAgeMs = null;
+    this.saveAt = Number.POSITIVE_INFINITY;
+    if (allowedAgeMs !== null) this.nextRaise = clock.monotonic() + SAVE_MS;
     membership.storage.inTurn('the identity', async () => {
+      const demands = { clusterId: store.identity.clusterId, stamps: [...this.demands] };
+      if (allowedAgeMs === null) return store.changeIdentity({ demands });
       // A node gets no deletions for the keys that it holds for other nodes.
       const heardUpTo = repair.strayPartitions + hints.count > 0 ? 0 : contact.exchangedUpTo;
       const stamp = Math.floor(Math.max(store.identity.stamp + 1, heardUpTo));
-      // Younger tombstones are not collected, so files that are only seconds old remain acceptable.
-      const demand = Math.min(stamp, Math.floor(clock.now() - REAP_AGE_MS));
-      await store.changeIdentity({ stamp });
+      const demand = Math.min(stamp, Math.floor(clock.now() - allowedAgeMs));
+      await store.changeIdentity({ stamp, demands });
       this.demands.set(self, Math.max(demand, this.demands.get(self) ?? 0));
       const all = [...peers.byId.values(), ...otherSites.voters().map(({ peer }) => peer)];
       for (const { link } of all) send(link, [[self, demand]]);
@@ -57,7 +87,10 @@ export class OutdatedFiles {
   admits(link: Link): boolean {
     const { ring, otherSites } = this.cluster;
     // Where keys have a single copy, old files are the only way to restore them.
-    if (Math.min(ring.n, ring.members.length) === 1 && otherSites.members.length === 0) this.demands.clear();
+    if (Math.min(ring.n, ring.members.length) === 1 && otherSites.members.length === 0 && this.demands.size > 0) {
+      this.demands.clear();
+      this.saveBy(0);
+    }
     if (!this.isOutdated(link.nodeId, link.hello.standing?.stamp)) return true;
     send(link, this.demands);
     return false;
@@ -71,7 +104,11 @@ export class OutdatedFiles {
   /** Adopts the demands of a peer or another site, and keeps this node out if its own files are outdated. */
   learn(demands: Demands): void {
     const { self, membership } = this.cluster;
-    for (const [id, demand] of demands) this.demands.set(id, Math.max(demand, this.demands.get(id) ?? 0));
+    for (const [id, demand] of demands) {
+      if (demand <= (this.demands.get(id) ?? 0)) continue;
+      this.demands.set(id, demand);
+      this.saveBy(this.deps.clock.monotonic() + SAVE_MS);
+    }
     if (this.isOutdated(self, this.deps.store.identity.stamp) && !membership.isExpelled)
       membership.stayOut('its files are an outdated copy, which could bring deleted keys back');
   }

@@ -3,6 +3,7 @@
  * periodic check (`sweep`). The order of the reactions matters and they belong to several folders, so they are all
  * listed in this file.
  */
+import { REFETCHING, STARVED } from '../base/errors.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import { isPortClosed } from './bus/dialer.ts';
 import type { Peer } from './bus/peers.ts';
@@ -142,7 +143,7 @@ export class Reactions {
     keys.outbox!.clear();
     this.cluster.listChanges.step();
     if (what === 'layout') {
-      repair.markOutOfSync();
+      repair.syncState.lose();
       for (const peer of peers.byId.values()) this.remind(peer);
       this.cluster.clockVote.onVoter();
     }
@@ -179,7 +180,7 @@ export class Reactions {
       'this node was stalled: until it has caught up it reads from other replicas before it runs a command',
     );
     // The busy signals may have been lost, so this node assumes in any case that it has missed writes.
-    if (!(wasBusy && breaks.trustsBusySignals)) repair.markOutOfSync();
+    if (!(wasBusy && breaks.trustsBusySignals)) repair.syncState.lose();
     contact.onStall(now);
     stateTransfer.onStall(now);
     // Blocked clients and clients that cache register with the peers again when the epoch changes.
@@ -190,7 +191,7 @@ export class Reactions {
     startupGate.onStall(now, ms);
     // A starved node, which stalls again and again, needs the little time that it gets to refuse commands. It rejoins
     // only when it has recovered.
-    if (startupGate.isStarved) events.starved.emit();
+    if (startupGate.isStarved) events.refusing.emit(STARVED);
     else this.rejoin();
   }
 
@@ -231,8 +232,10 @@ export class Reactions {
     if (!startupGate.hasWaited(now)) return;
     // The clock vote has had its chance, so this node can begin to issue timestamps. It serves only after that.
     if (!store.isTimestamping) store.beginTimestamping().catch(() => {});
-    else if (this.cluster.membership.regained.size > 0) this.cluster.repair.fetchRegained();
-    else {
+    else if (this.cluster.membership.regained.size > 0) {
+      this.cluster.repair.fetchRegained();
+      if (startupGate.checkOverdue(now)) events.refusing.emit(REFETCHING);
+    } else {
       startupGate.open(now);
       laggingPeers.sweep();
       events.routesChanged.emit();

@@ -10,7 +10,7 @@ export function hookIntoStore(store: Store, cluster: Cluster): void {
     copiesOf: (place) => reads.copiesOf(place),
     onChange: () => {
       trees.rebuild();
-      repair.markOutOfSync();
+      repair.syncState.lose();
       groups.doubtStore();
     },
   });

@@ -4,6 +4,7 @@
  * them.
  */
 
+import { errorBytes } from '../base/errors.ts';
 import { sweepCongestion } from '../cluster/bus/congestion.ts';
 import type { Connections } from './clients/connections.ts';
 import type { Runner } from './execution/runner.ts';
@@ -38,9 +39,9 @@ export function listenToCluster(
     () => gate.onRoutesChanged(),
     () => forwardSender.onRoutesChanged(),
   );
-  events.starved.add(
-    () => gate.onStarved(),
-    () => forwardSender.onStarved(),
+  events.refusing.add(
+    () => gate.onRefusing(),
+    (error) => forwardSender.onRefusing(errorBytes(error)),
     // A starved process gets almost no processor time and may be paused again before this tick (turn of the event loop)
     // ends. So the error replies are sent at once.
     () => output.flush(),

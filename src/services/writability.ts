@@ -17,5 +17,6 @@ function whyNoWrites({ store, routing, keys }: Server): string | null {
   if (store.journal.failure !== null && !hasHelp) return 'its disk refuses writes';
   if (cluster === undefined) return null;
   if (cluster.readiness.node() === 'starved') return 'it stalls again and again';
+  if (cluster.readiness.node() === 'overdue') return 'it fetches its partitions again';
   return lacksPeersForWrites(cluster, keys.groups) ? 'it reaches too few of its peers to accept any write' : null;
 }

@@ -13,7 +13,7 @@ import { breaks } from '../base/planted-bugs.ts';
 import type { Link } from '../cluster/bus/link.ts';
 import type { Peer } from '../cluster/bus/peers.ts';
 import type { OtherSites, RecordFeed, Voter } from '../cluster/events/other-sites.ts';
-import { REAP_AGE_MS } from '../cluster/repair/tombstone-gc.ts';
+import { REAP_AGE_MS } from '../cluster/repair/deps.ts';
 import type { Tombstone } from '../store/tombstones.ts';
 import { messageOf, type SiteDeps } from './deps.ts';
 import { FirstMeeting } from './first-meeting.ts';

@@ -41,6 +41,8 @@ export interface Identity extends Charter {
   since: number;
   /** The time up to which the files have all deletions, in ms since 1970 (`cluster/outdated-files`). */
   stamp: number;
+  /** By node id, the lowest stamp that the node's files may have. */
+  demands?: { clusterId: string; stamps: [string, number][] };
   /** The `cluster-seeds` that the node had when it was restored, or when it joined. */
   seeds: string;
   /**

@@ -3,6 +3,7 @@
  * depending on it. Listeners are called in the order in which they were added, so the cluster's own listeners run
  * before the server's.
  */
+import type { ReplyError } from '../../base/errors.ts';
 import type { Peer } from '../bus/peers.ts';
 
 export class Listeners<T = void> {
@@ -31,8 +32,8 @@ export class ClusterEvents {
   readonly reminderDue = new Listeners<Peer>();
   /** Emitted when partitions may have another coordinator, or when waiting commands may be able to run. */
   readonly routesChanged = new Listeners();
-  /** Emitted when this node keeps stalling before it can serve, as on a machine that swaps. */
-  readonly starved = new Listeners();
+  /** Emitted when this node can't expect to serve soon, with the error for the commands that wait for it. */
+  readonly refusing = new Listeners<ReplyError>();
   /** Emitted every few ms for periodic checks, with the monotonic time. */
   readonly sweep = new Listeners<number>();
 }

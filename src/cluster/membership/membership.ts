@@ -363,6 +363,8 @@ export class Membership {
     if (changed === null) return;
     for (const [p, ids] of changed === 'layout' ? holders.entries() : [])
       if (ids.length > 0 && !ids.includes(self) && ring.homes(p).includes(self)) this.regained.set(p, ids);
+    if (changed === 'layout' && this.regained.size > 0)
+      this.deps.log.warn({}, 'a competing layout has won: this node serves when it has fetched its partitions again');
     this.deps.log.info({ version: this.ring.name.version, what: changed }, 'the ring has changed');
     if (changed === 'layout') this.onLayoutChange(before, from);
     else this.onServingChange();

@@ -114,7 +114,7 @@ export class ReadQuorum {
     return this.proceed();
   }
 
-  private isHome(node: string): boolean {
+  isHome(node: string): boolean {
     const { list, homes } = this.options.replicas;
     const at = list.indexOf(node);
     return at >= 0 && at < homes;

@@ -23,7 +23,7 @@ interface ClusterView {
     coordinates(partition: number): boolean;
     of(partition: number): { readonly coordinator: Peer | null };
   };
-  readonly repair: { markOutOfSync(partition: number): void };
+  readonly repair: { readonly syncState: { lose(partition: number): void } };
   readonly leases: { hasClaimOn(matches: (place: KeyPlace) => boolean): boolean };
   readonly replicator: { unfinishedQuorumBatches(): readonly { readonly n: number }[] };
   readonly takeover: { askToRelease(peer: Peer, partitions: readonly number[]): Promise<unknown> };
@@ -127,7 +127,7 @@ export class Handover {
     for (const partition of release.partitions.splice(0)) {
       if (this.awaited.get(partition) === release) this.awaited.delete(partition);
       // Nodes that held leases from the old coordinator wrote to W replicas, which may not include this node.
-      this.cluster.repair.markOutOfSync(partition);
+      this.cluster.repair.syncState.lose(partition);
     }
     for (const resume of release.waiting.splice(0)) resume();
   }

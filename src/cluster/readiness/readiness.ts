@@ -20,11 +20,12 @@ import type { Takeover } from './takeover.ts';
 
 /**
  * - `starved`: the process stalls again and again, so it refuses commands.
+ * - `overdue`: the node takes long to fetch its partitions again, so it refuses commands.
  * - `starting`: the node has started or stalled, and commands wait until it has links to its peers.
  * - `probing-link`: the node has lost a peer, and commands wait while it asks whether others still reach that peer.
  * - `serving`: the node runs commands.
  */
-export type NodeState = 'starved' | 'starting' | 'probing-link' | 'serving';
+export type NodeState = 'starved' | 'overdue' | 'starting' | 'probing-link' | 'serving';
 
 /**
  * How suitable a replica is as the coordinator of a partition.
@@ -64,7 +65,7 @@ export class Readiness {
   /** Returns whether this node runs commands, or the reason why it does not. */
   node(): NodeState {
     const { startupGate, deadLinks } = this.parts;
-    if (startupGate.isClosed) return startupGate.isStarved ? 'starved' : 'starting';
+    if (startupGate.isClosed) return startupGate.isStarved ? 'starved' : startupGate.isOverdue ? 'overdue' : 'starting';
     return deadLinks.isProbing ? 'probing-link' : 'serving';
   }
 

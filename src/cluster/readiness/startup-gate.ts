@@ -3,6 +3,7 @@
  * node's data is old and others may have taken over its partitions. After a stall, its links may have broken without
  * its knowledge. The wait is limited to `START_MS`, because the other members may be down. The gate
  * stays closed for longer while the node fetches partitions again after competing layouts (`Membership.regained`).
+ * After `OVERDUE_MS` of that, the node refuses commands.
  *
  * The gate also detects a *starved* node, which stalls again and again and never gets to serve. Such a node refuses
  * commands, so that its clients can try another node.
@@ -12,6 +13,8 @@ import type { Ring } from '../membership/ring-state.ts';
 
 /** The longest wait for the other members, in ms. Time in which this node is stalled does not count. */
 export const START_MS = 1500;
+/** Commands wait for this many ms at most while the node fetches partitions again. */
+const OVERDUE_MS = 5000;
 /** A node is starved if it keeps stalling for this many ms without serving in between. */
 const STARVED_MS = 1000;
 /**
@@ -29,6 +32,8 @@ export class StartupGate {
   isClosed = true;
   /** True if this node is starved, and refuses commands instead of holding them back. The gate is then closed. */
   isStarved = false;
+  /** True if the gate has been closed for `OVERDUE_MS`, so that this node refuses commands until it opens. */
+  isOverdue = false;
   /** Resolves when the gate opens for the first time. */
   readonly opened: Promise<void>;
   private resolveOpened: () => void = () => {};
@@ -105,9 +110,15 @@ export class StartupGate {
     return (!missing && this.unfinishedWork === 0) || listened - this.since >= START_MS;
   }
 
+  /** Updates and returns `isOverdue`. */
+  checkOverdue(now: number): boolean {
+    this.isOverdue ||= this.peers.listeningTime(now) - this.since >= OVERDUE_MS;
+    return this.isOverdue;
+  }
+
   open(now: number): void {
     if (this.starvedMs === STARVED_AT_START_MS) this.stalledAt = null;
-    this.isClosed = false;
+    this.isClosed = this.isOverdue = false;
     this.openedAt = now;
     this.starvedMs = STARVED_MS;
     this.resolveOpened();

@@ -29,6 +29,8 @@ import { partsAtOnce, REAP_PARTS, TombstoneGc } from './tombstone-gc.ts';
 export const ROUND_MS = 10_000;
 /** The interval at which this node checks whether any repair job is due, in ms. */
 const STEP_MS = 200;
+/** The pause before an interrupted fetch of regained partitions is repeated, in ms. */
+const REFETCH_MS = 1000;
 /** The maximum number of partitions that one round repairs concurrently. */
 const MAX_SESSIONS = tunable('anti-entropy-sessions', 4, 1);
 const STRAY_MS = 1000;
@@ -66,13 +68,19 @@ export class AntiEntropy {
   readonly transfers: PartitionTransfer;
   readonly strays: StrayHandoff;
   readonly tombstoneGc: TombstoneGc;
+  /** The last reason for which `fetchRegained` has failed, so that it is logged only once. */
+  private refetchFailure = '';
 
   constructor(deps: RepairDeps) {
     this.deps = deps;
     this.task = deps.store.scheduler.tasks.repair;
-    // A node that does not serve because it lacks data must not be a source for repair. A new replica would otherwise
-    // take its incomplete partition for a complete one.
-    const isWithheld = () => deps.store.loss.refusal !== null || deps.membership.regained.size > 0;
+    // A node that lacks data must not be a source for repair. A new replica would otherwise take its incomplete
+    // partition for a complete one. A peer with another layout may even ask for a partition that was handed off.
+    // Only a key group also gathers its keys from nodes that are no replicas.
+    const holds = (p: number) =>
+      deps.ring.isHomeOrGaining(p, deps.peers.self) || deps.groups().all.some(({ partition }) => partition === p);
+    const isWithheld = (p: number) =>
+      deps.store.loss.refusal !== null || deps.membership.regained.size > 0 || !holds(p);
     this.exchanges = new MerkleExchange({ ...deps, isWithheld }, this.stats);
     this.syncState = new SyncState(deps, this.exchanges);
     this.transfers = new PartitionTransfer(deps, this);
@@ -89,11 +97,6 @@ export class AntiEntropy {
   }
 
   // ------------------------------------------------------------------ calls from other components
-
-  /** Records that this node may have missed writes to partition `p`, or to any partition if `p` is omitted. */
-  markOutOfSync(p?: number): void {
-    this.syncState.lose(p);
-  }
 
   /**
    * Handles a change in a peer's health. Another node may have coordinated the partitions shared with that peer, so
@@ -116,14 +119,27 @@ export class AntiEntropy {
     return (await this.exchanges.compareRoots(peer, [p])).size === 0 || this.exchanges.exchange(peer, p);
   }
 
-  /** Fetches the partitions in `Membership.regained`. A node that is down is skipped, and hands its keys off later. */
+  /**
+   * Fetches the partitions in `Membership.regained`. Each needs one of its former replicas, unless all have gone for
+   * good. The others are skipped if they are down, and hand their keys off later.
+   */
   fetchRegained(): void {
-    const { membership, peers, store, log } = this.deps;
+    const { membership, peers, store, timers, log } = this.deps;
     this.runOnce('regained', async () => {
-      log.warn({}, 'a competing layout has won, and commands wait until this node has fetched its partitions again');
       const list = [...membership.regained];
-      for (const [p, ids] of list)
-        for (const id of ids) if (peers.isHealthy(id)) await this.transfers.fetchAll(peers.get(id), p).catch(() => {});
+      try {
+        for (const [p, ids] of list) {
+          const healthy = ids.filter((id) => peers.isHealthy(id));
+          if (healthy.length === 0 && !ids.every((id) => membership.isGone(id)))
+            throw new Error(`start one of the nodes ${ids.join(', ')}, or remove them all from the cluster`);
+          for (const id of healthy) await this.transfers.fetchAll(peers.get(id), p);
+        }
+      } catch (error) {
+        const why = (error as Error).message;
+        if (why !== this.refetchFailure) log.warn({ why }, 'this node cannot fetch its partitions again yet');
+        this.refetchFailure = why;
+        return new Promise((resolve) => timers.after(REFETCH_MS, resolve));
+      }
       await store.syncJournal().catch(() => {});
       for (const [p, ids] of list) if (membership.regained.get(p) === ids) membership.regained.delete(p);
       membership.onServingChange();

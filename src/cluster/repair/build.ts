@@ -5,10 +5,9 @@ import type { MessageHandlers } from '../events/message-handlers.ts';
 import type { Readiness } from '../readiness/readiness.ts';
 import type { Replication } from '../replication/build.ts';
 import { AntiEntropy } from './anti-entropy.ts';
-import type { RepairDeps } from './deps.ts';
+import { REAP_AGE_MS, type RepairDeps } from './deps.ts';
 import { HintedHandoff } from './hinted-handoff.ts';
 import { MerkleTrees } from './merkle-trees.ts';
-import { REAP_AGE_MS } from './tombstone-gc.ts';
 
 interface Deps
   extends Pick<
@@ -27,7 +26,7 @@ interface Deps
     | 'listChanges'
     | 'hasRelay'
     | 'otherSites'
-    | 'onCollection'
+    | 'raiseStamp'
   > {
   messages: MessageHandlers;
   options: { r: number; w: number };

@@ -43,13 +43,14 @@ export interface RepairDeps extends BasicPorts {
   holdsLease: (place: KeyPlace) => boolean;
   /** The state of a change of the list of key groups (`cluster/consensus/list-changes`). */
   listChanges: { readonly isPlacementInDoubt: boolean; readonly isHandingOver: boolean };
-  /** Called when this node has agreed to the collection of tombstones. */
-  onCollection: () => void;
+  /** Makes the peers refuse older copies of this node's files (`cluster/outdated-files`). */
+  raiseStamp: (allowedAgeMs: number) => void;
   /**
    * Returns the key groups (`cluster/consensus/groups`), whose replicated logs can keep a partition on this node or
    * resurrect a deleted key. This is a function because the groups are constructed after repair.
    */
   groups: () => {
+    readonly all: readonly { readonly partition: number }[];
     keepsKeysOf(partition: number): boolean;
     mayBringBack(places: readonly KeyPlace[]): Promise<boolean[]>;
   };
@@ -70,6 +71,8 @@ export class RepairStats {
 
 /** The timeout of a repair RPC, in ms. */
 export const CALL_MS = 5000;
+/** The minimum age of a tombstone before it is collected, in ms. */
+export const REAP_AGE_MS = 20_000;
 
 export function writePartitions(w: ByteWriter, partitions: readonly number[]): void {
   writeList(w, partitions, (p) => w.varint(p));

@@ -25,10 +25,10 @@ export interface ExchangeDeps
   /** Called for a key of which the peer had newer state. The key's repair waits for the returned promise, if any. */
   passOn?: (place: KeyPlace) => Promise<unknown> | undefined;
   /**
-   * Returns true if this node may have lost data. It then reports all roots as different and refuses peers' exchanges,
+   * Returns true if this node may lack the partition's data. It then reports another root and refuses exchanges,
    * so that no peer concludes from a comparison that its own copy is complete.
    */
-  isWithheld?: () => boolean;
+  isWithheld?: (p: number) => boolean;
   /** True if roots are reported only when the journal has their writes, because the peer takes them as a receipt. */
   showsOnlyStored?: boolean;
 }
@@ -119,7 +119,7 @@ export class MerkleExchange {
   }
 
   private mayShow(p: number): boolean {
-    return p < this.deps.store.keys.partitions && this.deps.trees.isReady(p) && !this.deps.isWithheld?.();
+    return p < this.deps.store.keys.partitions && this.deps.trees.isReady(p) && !this.deps.isWithheld?.(p);
   }
 
   private async onAskRoots(_peer: Peer, r: ByteReader, w: ByteWriter): Promise<void> {

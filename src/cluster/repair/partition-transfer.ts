@@ -253,7 +253,7 @@ export class PartitionTransfer {
     for (const p of list) {
       if (!this.deps.ring.confirm(p, id)) continue;
       settled = true;
-      this.repair.markOutOfSync(p);
+      this.repair.syncState.lose(p);
     }
     if (settled) this.deps.membership.onServingChange();
   }

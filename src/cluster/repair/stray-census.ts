@@ -11,7 +11,7 @@
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import type { Peer } from '../bus/peers.ts';
 import { ASK_STRAYS, CallError } from '../bus/rpc.ts';
-import { CALL_MS, type RepairDeps, readPartitions, writePartitions } from './deps.ts';
+import { CALL_MS, REAP_AGE_MS, type RepairDeps, readPartitions, writePartitions } from './deps.ts';
 import { StrayLedger } from './stray-ledger.ts';
 
 /** One node's response to a census of stray keys. */
@@ -36,7 +36,7 @@ export class StrayCensus {
         named.length > 0 ? named : [...deps.store.keys.databases[0].shards.keys()],
         absent,
       );
-      if (named.length > 0) deps.onCollection();
+      if (named.length > 0) deps.raiseStamp(REAP_AGE_MS);
       writePartitions(w, report.own);
       writePartitions(w, report.absent);
     });

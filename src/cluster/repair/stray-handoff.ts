@@ -271,6 +271,8 @@ export class StrayHandoff {
     s.sums[b] = subtractHash(s.sums[b], o.term);
     this.stats.strays++;
     this.keys.remoteEvents.forgetKey(place.db, o);
+    // From now on, the key's tombstone may be collected while this node is down.
+    this.deps.raiseStamp(0);
   }
 
   // ------------------------------------------------------------------ requests to the replicas

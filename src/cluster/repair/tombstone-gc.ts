@@ -25,13 +25,11 @@ import { type Tombstone, Tombstones } from '../../store/tombstones.ts';
 import { ASK_TOMBSTONES, DROP_TOMBSTONES } from '../bus/rpc.ts';
 import { SMALL_CLUSTER_NODES } from '../bus/watch-list.ts';
 import type { AntiEntropy } from './anti-entropy.ts';
-import { CALL_MS, type RepairDeps } from './deps.ts';
+import { CALL_MS, REAP_AGE_MS, type RepairDeps } from './deps.ts';
 import { readLayoutName, StrayCensus, writeLayoutName } from './stray-census.ts';
 
 /** A full scan for tombstones divides the partitions into this many slices. */
 export const REAP_PARTS = 64;
-/** The minimum age of a tombstone before it is collected, in ms. */
-export const REAP_AGE_MS = 20_000;
 /**
  * Collection gets the scheduler's highest urgency when a node seems to have this many old tombstones, judging by the
  * partition that was scanned last. They take some 100 MB of memory.
@@ -216,7 +214,7 @@ export class TombstoneGc {
         free.push(breaks.reapsDespiteCopies || this.tombstones.hashOf(x) === (isHome ? x.hash : 0));
     }
     await this.deps.store.syncJournal();
-    if (free.includes(true)) this.deps.onCollection();
+    if (free.includes(true)) this.deps.raiseStamp(REAP_AGE_MS);
     return free.map((isFree, i) => isFree && !isInLog[i]);
   }
 

@@ -43,6 +43,7 @@ interface Deps {
   /** Returns the other sites, which are opened after the cluster. */
   otherSites: () => OtherSites;
   beforeFetch: () => void;
+  isRegained: (place: KeyPlace) => boolean;
   /** Returns true if this node holds a hint for the key. */
   hasHint: (place: KeyPlace) => boolean;
   /** Stores a hint that the replica `owner` has missed a write to the key. */

@@ -89,6 +89,8 @@ interface Deps {
   stateTransfer: StateTransfer;
   uncommitted: UncommittedWrites;
   isCarried?: (place: KeyPlace) => boolean;
+  /** Returns true if this node has yet to fetch the key's partition again (`Membership.regained`). */
+  isRegained?: (place: KeyPlace) => boolean;
   /** Called before each request, whose response may bring a copy of a key. */
   beforeFetch?: () => void;
   /** Called with each key that a fetched state has changed. */
@@ -217,8 +219,8 @@ export class KeyFetcher {
     let failed = false;
     let bytes = 0;
     try {
-      if (this.store.loss.refusal !== null)
-        throw new Error('this node may have lost data, so its copy cannot be trusted');
+      if (this.store.loss.refusal !== null || this.deps.isRegained?.(place))
+        throw new Error('this node may lack data, so its copy cannot be trusted');
       if (this.keys.lock.has(key)) throw new Error('the key is moving to another slot');
       if (requestFlags & SETTLING && this.deps.uncommitted.isSettling(place.slot))
         throw new Error('this node is also undoing a write in the same slot');

@@ -130,10 +130,13 @@ export class ReadCoordinator {
       onAnswer: (status, theirs, isCarried) => {
         if (status === COMING) return;
         if (status === FAILED) act(quorum.onFailure(peer.id));
-        else if (theirs === null) act(quorum.onReply(peer.id, isHere() && !isCarried));
         else {
-          const holds = theirs instanceof MissedEvents ? theirs.hash !== 0 : theirs.context.size > 0;
-          act(quorum.onReply(peer.id, holds && !isCarried, fetcher.merge(place, theirs)));
+          const holds =
+            theirs === null ? isHere() : (theirs instanceof MissedEvents ? theirs.hash : theirs.context.size) !== 0;
+          const difference = theirs === null ? undefined : fetcher.merge(place, theirs);
+          // By its own layout, this home replica is none. So it may have handed the key off.
+          const mayLack = isCarried && !holds && quorum.isHome(peer.id);
+          act(mayLack ? quorum.onFailure(peer.id) : quorum.onReply(peer.id, holds && !isCarried, difference));
         }
       },
       onTimeout: () => act(quorum.onFailure(peer.id)),

@@ -16,7 +16,7 @@
 import { ReplyError } from '../../base/errors.ts';
 import { addHash, hash52 } from '../../base/hash.ts';
 import { ABSENCE_VERSION } from '../../cluster/bus/handshake.ts';
-import { REAP_AGE_MS } from '../../cluster/repair/tombstone-gc.ts';
+import { REAP_AGE_MS } from '../../cluster/repair/deps.ts';
 import { NONE, SET, ZSET } from '../../crdt/core/kinds.ts';
 import { Argv } from '../../resp/argv.ts';
 import { bulksOf } from '../../resp/reply.ts';

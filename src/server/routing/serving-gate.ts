@@ -9,6 +9,7 @@ import {
   DUPLICATE_NODE,
   EXPELLED,
   GROUPS_CHANGING,
+  REFETCHING,
   STARVED,
   WAITING_TO_JOIN,
 } from '../../base/errors.ts';
@@ -61,12 +62,12 @@ export class ServingGate {
     return true;
   }
 
-  /** Returns true if this node is serving. Otherwise suspends the command, or refuses it if the node is starved. */
+  /** Returns true if this node is serving. Otherwise suspends the command, or refuses it if the wait would be long. */
   isReadyFor(client: Client, argv: Argv): boolean {
     const nodeState = this.cluster.readiness.node();
     if (nodeState === 'serving') return true;
-    if (nodeState === 'starved') {
-      this.runner.refuseNow(client, STARVED);
+    if (nodeState === 'starved' || nodeState === 'overdue') {
+      this.runner.refuseNow(client, nodeState === 'starved' ? STARVED : REFETCHING);
       return false;
     }
     // A quorum read from before a stall may have missed later writes, so it must be repeated.
@@ -82,11 +83,8 @@ export class ServingGate {
       for (const client of this.waitingForStart.splice(0)) this.runner.retry(client);
   }
 
-  /**
-   * Retries the commands that wait for this node to become ready, so that they get an error. It is called when the node
-   * is starved of processor time and can't expect to serve soon.
-   */
-  onStarved(): void {
+  /** Retries the waiting commands so that they get an error, because this node can't expect to serve soon. */
+  onRefusing(): void {
     for (const client of this.waitingForStart.splice(0)) this.runner.retry(client);
   }
 }

@@ -5,7 +5,7 @@
  * their tombstones, and only then hands its keys over, joins again, or returns although it was expelled.
  */
 import { REAP_MS } from '../../cluster/repair/anti-entropy.ts';
-import { REAP_AGE_MS } from '../../cluster/repair/tombstone-gc.ts';
+import { REAP_AGE_MS } from '../../cluster/repair/deps.ts';
 import type { Machine, SimCluster } from '../cluster.ts';
 import { endProcess, restart, until } from '../processes.ts';
 import type { SeededRandom } from '../world/random.ts';

@@ -1,8 +1,8 @@
 // @isolation simulated
 /** A member that is away holds back the tombstones of which it may have a copy, and no others. */
 import assert from 'node:assert/strict';
+import { REAP_AGE_MS } from '../../cluster/repair/deps.ts';
 import { LEDGER_MS } from '../../cluster/repair/stray-ledger.ts';
-import { REAP_AGE_MS } from '../../cluster/repair/tombstone-gc.ts';
 import type { Machine } from '../cluster.ts';
 import { longTest } from '../effort.ts';
 import { Scene } from '../scene.ts';

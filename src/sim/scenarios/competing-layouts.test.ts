@@ -71,8 +71,10 @@ class Rivals extends Scene {
   }
 }
 
+// With three losers, the winning side has no replica of some keys, and asks the first one that it reaches. That
+// replica may be fetching its partitions, or may not know the winning layout yet.
 for (const losers of [2, 3])
-  for (const seed of [1, 2, 3])
+  for (const seed of losers === 2 ? [1, 2] : [1, 2, 5, 11, 13, 53])
     (losers === 3 && seed === 1 ? test : longTest)(`${losers} members get their partitions back, seed ${seed}`, () => {
       const s = new Rivals({ seed, nodes: 5, partitions: 32 });
       return s.cluster.play(async () => {
@@ -98,5 +100,92 @@ longTest('a member that is killed while it fetches its partitions begins again',
     await s.time.waitFor('the node has the winning layout again', isFetching, 10_000, 1);
     assert.deepEqual(await s.falseReplies(3000, s.old), []);
     await s.expectAllKeys();
+  });
+});
+
+longTest('a member whose fetch keeps failing refuses commands and comparisons, until it has its keys', () => {
+  const s = new Rivals({ seed: 1, nodes: 5, partitions: 32 });
+  return s.cluster.play(async () => {
+    await s.diverge(3);
+    const [node] = s.old;
+    const { repair, membership } = s.parts(node);
+    const { fetchAll } = repair.transfers;
+    repair.transfers.fetchAll = () => Promise.reject(new Error('the transfer was interrupted'));
+    s.cluster.network.healAll();
+    await s.time.waitFor('the node has the winning layout', () => membership.regained.size > 0, 10_000, 1);
+    const commands = ['GET k1', 'SET k1 other', 'MGET k1 k2', 'DBSIZE', 'KEYS *', 'SCAN 0', 'PUBSUB NUMPAT'];
+    const call = (line: string) => s.cluster.client().call(node.address, line.split(' '), 8000);
+    for (const [i, outcome] of (await Promise.all(commands.map(call))).entries())
+      assert.match(outcome.kind === 'ok' ? String(outcome.reply) : outcome.message, /^TRYAGAIN /, commands[i]);
+    const [p] = membership.regained.keys();
+    const other = s.parts(s.old[4]);
+    const differing = await other.repair.exchanges.compareRoots(other.peers.get(node.server!.nodeId), [p]);
+    assert.equal(
+      await other.repair.exchanges.exchange(other.peers.get(node.server!.nodeId), p).catch(() => false),
+      false,
+    );
+    assert.equal(differing.size, 1);
+    repair.transfers.fetchAll = fetchAll;
+    await s.until('the node serves', () => s.parts(node).readiness.node() === 'serving');
+    assert.deepEqual(await s.falseReplies(3000, s.old), []);
+    await s.expectAllKeys();
+  });
+});
+
+for (const end of ['return', 'are forgotten'])
+  longTest(`members refuse commands while the nodes that have their keys are down, until these ${end}`, () => {
+    const s = new Rivals({ seed: 1, nodes: 5, partitions: 32 });
+    return s.cluster.play(async () => {
+      await s.diverge(3);
+      const holders = s.cluster.machines.slice(7);
+      const ids = holders.map((m) => m.server!.nodeId);
+      for (const m of holders) s.cluster.kill(m);
+      s.cluster.network.healAll();
+      await s.time.waitFor('the heal', () => s.parts(s.old[0]).membership.regained.size > 0, 10_000, 1);
+      await s.sleep(8000);
+      const wrong = await s.falseReplies(1000, s.old);
+      assert.deepEqual(
+        wrong.filter((reply) => !reply.includes('TRYAGAIN this node fetches')),
+        [],
+      );
+      const call = (...words: string[]) => s.cluster.client().call(s.old[3].address, words, 8000);
+      if (end === 'return') await Promise.all(holders.map((m) => s.cluster.start(m)));
+      else for (const id of ids) assert.deepEqual(await call('CLUSTER', 'FORGET', id), { kind: 'ok', reply: 'OK' });
+      await s.until('all serve', () => s.old.every((m) => s.parts(m).readiness.node() === 'serving'), 40_000);
+      if (end === 'return') await s.expectAllKeys();
+    });
+  });
+
+longTest('a node that has handed a partition off does not vouch for it', () => {
+  const s = new Rivals({ seed: 1, nodes: 5, partitions: 32 });
+  return s.cluster.play(async () => {
+    const [asker, ...others] = s.cluster.machines;
+    const { repair, peers, ring } = s.parts(asker);
+    for (const { server } of others) {
+      const all = Array.from({ length: 32 }, (_, p) => p);
+      const differing = await repair.exchanges.compareRoots(peers.get(server!.nodeId), all);
+      assert.deepEqual(
+        [...differing],
+        all.filter((p) => !ring.homes(p).includes(server!.nodeId)),
+      );
+    }
+  });
+});
+
+longTest('a quorum read does not count replicas that may have handed the key off', () => {
+  const s = new Rivals({ seed: 1, nodes: 5, partitions: 32 });
+  return s.cluster.play(async () => {
+    const homes = s.cluster.homes('k').map((m) => s.parts(m));
+    const asker = s.cluster.machines.find((m) => !s.cluster.homes('k').includes(m))!;
+    const place = s.place(asker, 'k');
+    const read = () => s.parts(asker).reads.read(place, { r: 2, min: 1, timeoutMs: 0 });
+    await read();
+    const partition = asker.server!.keys.partitionOf(place.slot);
+    for (const { membership } of homes) membership.regained.set(partition, []);
+    await assert.rejects(read(), { message: /^NOREPLICAS / });
+    for (const { membership } of homes) membership.regained.clear();
+    await read();
+    for (const { fetcher } of homes) Object.assign(fetcher, { isCarried: () => true });
+    await assert.rejects(read(), { message: /^NOREPLICAS / });
   });
 });

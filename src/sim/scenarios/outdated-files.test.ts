@@ -189,23 +189,80 @@ longTest(
   },
 );
 
-for (const isBackup of [false, true])
-  longTest(`a whole cluster starts on ${isBackup ? 'backups' : 'snapshots'} of different moments`, () => {
-    const s = new Rollback();
-    return s.cluster.play(async () => {
-      const { machines } = s.cluster;
-      await s.write();
-      await s.deleteAndCollect();
-      const copies: SimDisk[] = [];
-      for (const m of machines) {
-        copies.push(m.disk.snapshot());
-        await s.keepDeleting(30_000);
-      }
-      for (const [i, m] of machines.entries()) s.putBack(m, copies[i], isBackup);
-      for (const m of machines.toReversed()) await s.startAndWait(m);
-      await s.expectOut();
+for (const end of ['stop', 'kill', 'powerCut'] as const)
+  for (const isFirst of [false, true])
+    longTest(`a node stays out if it starts ${isFirst ? 'before' : 'after'} peers that were all down (${end})`, () => {
+      const s = new Rollback();
+      return s.cluster.play(async () => {
+        const [node, ...peers] = await s.write();
+        const old = node.disk.snapshot();
+        await s.deleteAndCollect();
+        await s.sleep(2500);
+        s.putBack(node, old);
+        await Promise.all(peers.map((m) => s.cluster[end](m)));
+        for (const machines of isFirst ? [[node], peers] : [peers, [node]]) await s.startAndWait(...machines);
+        await s.expectOut(node);
+      });
     });
+
+longTest('a node stays out on files with a key that it has handed off, if it was down during the collection', () => {
+  const s = new Rollback({ nodes: 5 });
+  return s.cluster.play(async () => {
+    const homes = await s.write();
+    const node = s.cluster.machines.find((m) => !homes.includes(m))!;
+    for (const m of s.cluster.machines) if (m !== node) s.cut(node, m);
+    await s.sleep(8000);
+    assert.equal(await s.call(node, 'SET', 'gone', 'again'), 'OK');
+    await s.sleep(2000);
+    assert.ok(s.has(node, 'gone'));
+    const old = node.disk.snapshot();
+    s.cluster.network.healAll();
+    await s.sleep(60_000);
+    assert.ok(!s.has(node, 'gone'));
+    s.putBack(node, old);
+    await s.sleep(5000);
+    assert.equal(await s.call(homes[0], 'DEL', 'gone'), '1');
+    await s.time.waitFor('the collection', () => homes.every((m) => !s.has(m, 'gone')), COLLECTED_MS, 100);
+    await s.startAndWait(node);
+    await s.expectOut(node);
   });
+});
+
+longTest('a whole cluster starts on snapshots of one moment', () => {
+  const s = new Rollback({ nodes: 5 });
+  return s.cluster.play(async () => {
+    const { machines } = s.cluster;
+    await s.write();
+    await s.deleteAndCollect();
+    await s.keepDeleting(40_000);
+    const copies = machines.map((m) => m.disk.snapshot());
+    await s.keepDeleting(30_000);
+    for (const [i, m] of machines.entries()) s.putBack(m, copies[i]);
+    await s.startAndWait(...machines);
+    await s.expectOut();
+  });
+});
+
+for (const isBackup of [false, true])
+  longTest(
+    `of copies from different moments, ${isBackup ? 'all backups start' : 'only the last snapshot starts'}`,
+    () => {
+      const s = new Rollback();
+      return s.cluster.play(async () => {
+        const { machines } = s.cluster;
+        await s.write();
+        await s.deleteAndCollect();
+        const copies: SimDisk[] = [];
+        for (const m of machines) {
+          copies.push(m.disk.snapshot());
+          await s.keepDeleting(60_000);
+        }
+        for (const [i, m] of machines.entries()) s.putBack(m, copies[i], isBackup);
+        for (const m of machines.toReversed()) await s.startAndWait(m);
+        await s.expectOut(...(isBackup ? [] : machines.slice(0, -1)));
+      });
+    },
+  );
 
 longTest('the only replica of its keys may start on a snapshot', () => {
   const s = new Rollback({ n: 1, r: 1, w: 1 });

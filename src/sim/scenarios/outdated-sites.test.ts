@@ -1,14 +1,14 @@
 // @isolation simulated
 /** A whole site that is put back to snapshots brings no deleted key back into the other sites. */
 import assert from 'node:assert/strict';
-import type { SimCluster } from '../cluster.ts';
+import type { ClusterOptions, SimCluster } from '../cluster.ts';
 import { longTest, test } from '../effort.ts';
 import { SiteScene } from '../site-scene.ts';
 import type { SimDisk } from '../world/disk.ts';
 
 class Rollback extends SiteScene {
-  constructor(sizes: number[]) {
-    super({ seed: 1, sizes });
+  constructor(sizes: number[], options: Partial<ClusterOptions> = {}) {
+    super({ seed: 1, sizes, ...options });
   }
 
   async begin(): Promise<void> {
@@ -91,6 +91,39 @@ longTest('a site that has restarted since the collection still refuses the snaps
     s.putBack(b, old);
     await s.startAndWait(b);
     await s.expectOut(b);
+  });
+});
+
+longTest('a site refuses the snapshots of another after both have been down', () => {
+  const s = new Rollback([1, 2]);
+  const [a, b] = s.sites;
+  return s.play(async () => {
+    await s.begin();
+    const old = s.snapshot(b);
+    await s.deleteAndCollect();
+    await s.time.sleep(2000);
+    s.putBack(b, old);
+    for (const m of a.machines) a.kill(m);
+    for (const site of [b, a]) await s.startAndWait(site);
+    await s.expectOut(b);
+  });
+});
+
+longTest('the only replica of its keys stays out on a snapshot if another site has them too', () => {
+  const s = new Rollback([2, 1], { n: 1, r: 1, w: 1 });
+  const [a, b] = s.sites;
+  return s.play(async () => {
+    await s.begin();
+    const [node] = a.homes('gone');
+    const old = node.disk.snapshot();
+    await s.deleteAndCollect();
+    a.kill(node);
+    node.disk.copy(old);
+    s.network.partition([node.host], [b.machines[0].host]);
+    await a.start(node);
+    await s.time.sleep(15_000);
+    assert.match(String(await s.call(node, 'GET', 'gone')), /outdated copy/);
+    assert.equal(await s.call(b, 'GET', 'gone'), null);
   });
 });
 

@@ -248,6 +248,7 @@ const OTHER_ENTRIES: Record<string, string> = {
   'A node is failing or joining': BEFOREHAND,
   'Many commands compete for the same keys': BEFOREHAND,
   'The node keeps stalling': BEFOREHAND,
+  'The node fetches its partitions again': BEFOREHAND,
   'A node is overloaded': BEFOREHAND,
   'A key group has no coordinator': BEFOREHAND,
   'The list of key groups is changing': BEFOREHAND,

@@ -244,7 +244,7 @@ test('a replica takes a write that rests on less than it has seen', () =>
       const { network } = s.cluster;
       const { reply, resume } = await stopped(s, 'c0', [first, second, third]);
       await s.ask(second, 'incr', ['INCR', 'c0']);
-      s.parts(second).repair.markOutOfSync();
+      s.parts(second).repair.syncState.lose();
       network.clog(third.host, second.host);
       const next = s.ask(second, 'incr', ['INCR', 'c0']);
       await s.sleep(5);

@@ -95,7 +95,7 @@ test('a part of a command that was not saved because the disk is full gets an er
     for (const key of keys) await scene.call(node, 'SET', key, 1);
     await scene.time.sleep(100);
     // The part runs when its key has been read from the replicas, in a tick that has no other output for the client.
-    node.server!.routing!.cluster.repair.markOutOfSync();
+    node.server!.routing!.cluster.repair.syncState.lose();
     node.disk.failing = 'SQLITE_FULL: database or disk is full';
     assert.match(String(await scene.call(node, 'DEL', ...keys)), /^-NOREPLICAS_INDOUBT /);
     node.disk.failing = null;

@@ -1,7 +1,7 @@
 // @isolation simulated
 /** Deleted keys leave nothing behind in a cluster: whatever their type, however busy it is, and from disk too. */
 import assert from 'node:assert/strict';
-import { REAP_AGE_MS } from '../../cluster/repair/tombstone-gc.ts';
+import { REAP_AGE_MS } from '../../cluster/repair/deps.ts';
 import { longTest, scaledTest, seeds, test } from '../effort.ts';
 import { Scene } from '../scene.ts';
 import { CALM } from '../world/network.ts';
