@@ -8,6 +8,7 @@ import { noRedis, noReference, startReference } from '../harness/releases.ts';
 import type { Scope } from '../harness/scope.ts';
 import { startNode, startNodes, startRedis } from '../harness/start.ts';
 import { succeeds } from '../harness/tool-here.ts';
+import { eventually } from '../harness/waiting.ts';
 import { follow, interrupt, PROMPT, say } from './support.ts';
 
 /** By key: what the source has at first, what a moved program then writes, and what the source writes after that. */
@@ -92,19 +93,16 @@ longTest("--replace overwrites a moved program's writes", async (t) => {
   await succeeds('compare', source.url, target.url);
 });
 
-longTest(
-  'a replica repeats commands, and its last line does not vouch for their order',
-  { skip: noRedis },
-  async (t) => {
-    const [source, target] = await Promise.all([startRedis(t, { directives: PROMPT }), startNode(t)]);
-    const tool = follow(t, source, target);
-    await tool.printed('up to date');
-    tool.signal('SIGSTOP');
-    await say(source, 'SET k older; HSET h a 1; INCR n');
-    await say(target, 'SET k newer; HSET h b 2; INCR n');
-    tool.signal('SIGCONT');
-    await interrupt(tool);
-    assert.deepEqual([await target.call('MGET', 'k', 'n'), await target.call('HLEN', 'h')], [['older', '2'], 2]);
-    assert.match(tool.log, /\ncomplete: .*the older may have won\n$/);
-  },
-);
+longTest('a replica repeats commands, so that the writes at both servers count', { skip: noRedis }, async (t) => {
+  const [source, target] = await Promise.all([startRedis(t, { directives: PROMPT }), startNode(t)]);
+  const tool = follow(t, source, target);
+  await tool.printed('up to date');
+  await say(source, 'HSET h a 1; SET k older');
+  await eventually(async () => assert.equal(await target.call('GET', 'k'), 'older'));
+  await say(target, 'HSET h b 2; SET k moved; INCR n');
+  await sleep(1000);
+  await say(source, 'HSET h c 3; SET k newer; INCR n');
+  await interrupt(tool);
+  assert.deepEqual([await target.call('MGET', 'k', 'n'), await target.call('HLEN', 'h')], [['newer', '2'], 3]);
+  assert.match(tool.log, /\ncomplete: .*the older may have won\n$/);
+});

@@ -122,12 +122,16 @@ longTest('a damaged trailer is refused', async (t) => {
 });
 
 for (const { name, program, skip } of ALL_RELEASES)
-  longTest(`${name} takes a stream with late entries, and the tool names its groups`, { skip }, async (t) => {
+  longTest(`${name} refuses a dump with late entries, and gets the stream from the tool`, { skip }, async (t) => {
     const [cluster, redis] = await Promise.all([withLateEntries(t), startRedis(t, { program })]);
     const { code, said } = await runHere('import', cluster.node(0).url, ...redis.at);
     assert.match(said, NAMED);
-    await redis.call('RESTORE', 'copy', 0, await dumpOf(cluster.node(0), 'k'));
-    assert.deepEqual([code, await waitingIn(redis), await waitingIn(redis, 'copy')], [1, REWOUND, REWOUND]);
+    assert.deepEqual([code, await waitingIn(redis)], [1, REWOUND]);
+    const restore = async () => redis.call('RESTORE', 'copy', 0, await dumpOf(cluster.node(0), 'k'));
+    await assert.rejects(restore(), /DUMP payload version or checksum are wrong/);
+    await waitingIn(cluster.node(0));
+    await restore();
+    assert.deepEqual(await waitingIn(redis, 'copy'), ['', '', '']);
   });
 
 longTest('a following import is complete only if it ends with exact groups', { skip: noRedis }, async (t) => {

@@ -17,6 +17,8 @@ export const TIMED_RDB_VERSION = 12;
 export const PRODUCERS_RDB_VERSION = 14;
 /** The version that Redis 8.10 writes. It adds only compact hashes (`compact-hashes`), which Gramme never writes. */
 const LATEST_RDB_VERSION = 15;
+/** Marks a stream with late entries (`streams`). Redis and Valkey refuse this version, and could not keep them. */
+export const LATE_ENTRIES_RDB_VERSION = 79;
 /** Valkey has its own versions since release 9. From this one on, some types have another meaning than in Redis. */
 export const VALKEY_RDB_VERSION = 80;
 const LATEST_VALKEY_RDB_VERSION = 81;
@@ -143,7 +145,8 @@ export function verifyDump(payload: Buffer): boolean {
 
 export function* verifyDumpInSlices(payload: Buffer): Work<boolean> {
   if (payload.length < FRAME_BYTES) return false;
-  if (isTooNew(versionOf(payload))) return false;
+  const version = versionOf(payload);
+  if (isTooNew(version) && version !== LATE_ENTRIES_RDB_VERSION) return false;
   // Redis omits the checksum in the payloads that it writes to replicas and append-only files.
   return !hasChecksum(payload) || (yield* checksumHolds(payload));
 }

@@ -2,7 +2,7 @@
  * Streams in Redis's dump format: the entries (`stream-nodes`), then ids, counts, groups and producers.
  * That format has one id for a group's progress, so a group with late entries (`stream-groups`) gets the id before the
  * first of them. A *trailer* behind the value then has each group's real id and the ranks of its late entries. The
- * `RESTORE` of Redis ignores the trailer, but a snapshot must not contain it.
+ * `RESTORE` of Redis would ignore the trailer, so such a dump has a version of its own. A snapshot has no trailers.
  */
 
 import { type ByteReader, type ByteWriter, TruncatedError } from '../base/bytes.ts';
@@ -146,6 +146,11 @@ export function hasProducers(items: Items): boolean {
   return limitsOf(items) !== null;
 }
 
+export function hasLateEntries(items: Items): boolean {
+  const groups = indexOfStream(items).all();
+  return groups.some((group) => group.safeLastId() !== group.last);
+}
+
 export function writeStream(w: ByteWriter, items: Items): void {
   const moved = new Map<StreamId, StreamId>();
   const newId = (id: StreamId) => moved.get(id) ?? id;
@@ -162,7 +167,7 @@ export function writeStream(w: ByteWriter, items: Items): void {
     groups: groups.map((group) => factsOf(items, group, newId)),
     producers: producersOf(items),
   });
-  if (groups.every((group) => group.safeLastId() === group.last)) return;
+  if (!hasLateEntries(items)) return;
   for (const group of groups) {
     const late = group.lateEntries(Infinity);
     writeId(w, newId(group.last));

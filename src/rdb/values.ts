@@ -27,6 +27,7 @@ import { COMPACT, type CompactHash, readCompactHash } from './compact-hashes.ts'
 import { readDocument, writeDocument } from './documents.ts';
 import {
   framePayloadInSlices,
+  LATE_ENTRIES_RDB_VERSION,
   PRODUCERS_RDB_VERSION,
   payloadReaderOf,
   RDB_VERSION,
@@ -51,7 +52,7 @@ import {
   readZiplist,
 } from './listpack.ts';
 import { OF_MODULE, readModuleType } from './modules.ts';
-import { hasProducers, readStream, writeStream, writeTime } from './streams.ts';
+import { hasLateEntries, hasProducers, readStream, writeStream, writeTime } from './streams.ts';
 
 /** The format's numbers for types and their encodings. */
 export const RDB = {
@@ -119,6 +120,7 @@ export function dumpValue(o: StoredKey, maxIntegers: number, now: number): Work<
     return framePayloadInSlices((w) => writeTimedHash(w, shown, deadlines, hasOutgrown(o)), TIMED_RDB_VERSION);
   }
   const isLatest = o.type === STREAM && hasProducers(o.state!.itemsOf(STREAM)!);
+  const isLate = o.type === STREAM && hasLateEntries(o.state!.itemsOf(STREAM)!);
   return framePayloadInSlices(
     function* (w) {
       if (o.type === STRING) {
@@ -139,7 +141,7 @@ export function dumpValue(o: StoredKey, maxIntegers: number, now: number): Work<
         writeStream(w, items);
       }
     },
-    isLatest ? PRODUCERS_RDB_VERSION : RDB_VERSION,
+    isLate ? LATE_ENTRIES_RDB_VERSION : isLatest ? PRODUCERS_RDB_VERSION : RDB_VERSION,
   );
 }
 

@@ -10,6 +10,7 @@ import type { SnapshotKey } from '../redis-files/rdb-reader.ts';
 import { EarlyExpiries } from './early-expiries.ts';
 import type { Followers } from './followers.ts';
 import { login } from './key-reader.ts';
+import type { MovedWrites } from './moved-writes.ts';
 import { OwnKeyError, type OwnKeys } from './own-keys.ts';
 import type { RedisReplica } from './redis-replica.ts';
 import { NOT_TOLD, watchLag } from './source-lag.ts';
@@ -37,6 +38,8 @@ export class ChangeStream {
   /** The keys that the target had before, or null if there are none. */
   ownKeys: OwnKeys | null = null;
   hasOwnLibraries = false;
+  /** Null if the tool may overwrite what others write at the target. */
+  movedWrites: MovedWrites | null = null;
   private readonly expiries: EarlyExpiries;
   private readonly groups = new UnreplicatedGroups();
   /** Resolves when all keys have their real deadlines (`ttl-shift`). */
@@ -85,6 +88,7 @@ export class ChangeStream {
       returnReply: (args: Buffer[]) => this.commands.push(args.map((a) => a.latin1Slice())),
       returnError: () => {},
     });
+    await this.movedWrites?.begin();
     await this.targetWriter.change(['SELECT', '0']);
   }
 
@@ -97,6 +101,7 @@ export class ChangeStream {
         isComplete = true;
         replica.close();
       } else if (this.hasRealDeadlines && expiries.isSettledSince(askedAt)) followers.onCaughtUp(source, askedAt);
+      if (this.movedWrites !== null && followers.hasBeenUpToDate) this.movedWrites.confirmedAt = askedAt;
     });
     await this.repeat(replica).finally(stopWatching);
     if (!isComplete) throw new Error('it closed the connection');
@@ -104,13 +109,15 @@ export class ChangeStream {
   }
 
   private async repeat(replica: RedisReplica): Promise<void> {
-    const { targetWriter, expiries } = this;
+    const { targetWriter, expiries, movedWrites } = this;
     let timesEmpty = 0;
     for await (const bytes of replica.changes()) {
       this.followers.signal.throwIfAborted();
       this.parser.execute(bytes);
+      await movedWrites?.hearAll();
       for (const args of this.commands.splice(0)) {
-        await this.command(this.note(args));
+        this.offset += lengthOf(args);
+        if (!movedWrites?.refuses(this.db, args, expiries.mayExpire)) await this.command(this.note(args));
         if (expiries.isRepairDueAt(this.offset) && this.transaction === null) await expiries.repairAt(this.offset);
       }
       if (this.transaction !== null) continue;
@@ -124,7 +131,8 @@ export class ChangeStream {
       targetWriter.ttlShift.end();
       this.mayExpire = true;
       // Changes are replayed while the deadlines are moved back, or the replay would fall behind again.
-      this.current = this.moveBack().then(() => {
+      const movingBack = this.moveBack();
+      this.current = (movedWrites?.ignoreDuring(movingBack) ?? movingBack).then(() => {
         this.hasRealDeadlines = true;
       });
     }
@@ -134,7 +142,6 @@ export class ChangeStream {
   private note(args: string[]): string[] {
     if (this.hasOwnLibraries && !this.targetWriter.replaces && isFunction(args, 'FLUSH'))
       throw new OwnKeyError('a FUNCTION FLUSH of the source would remove libraries that the target had before');
-    this.offset += lengthOf(args);
     if (/^select$/i.test(args[0])) this.db = Number(args[1]);
     this.groups.noteCommand(args);
     return this.expiries.noteCommand(this.db, args, this.offset, this.mayExpire);

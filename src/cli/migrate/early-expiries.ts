@@ -24,7 +24,7 @@ import { keyName } from '../redis-files/omissions.ts';
 import { type SnapshotKey, safeDeadline } from '../redis-files/rdb-reader.ts';
 import { type Place, placesOf } from './command-keys.ts';
 import { KeyNumbers } from './key-numbers.ts';
-import { keepHash, unlessRenewed } from './renewed-keys.ts';
+import { keepHash, mayBeExpiry, unlessRenewed } from './renewed-keys.ts';
 import { NOT_TOLD } from './source-lag.ts';
 import type { TargetWriter } from './target-writer.ts';
 import { deadlineIn } from './ttl-shift.ts';
@@ -109,6 +109,10 @@ export class EarlyExpiries {
   isSettledSince(time: number): boolean {
     return !this.hasUnread && (this.readings[0]?.at ?? time) >= time;
   }
+
+  /** Returns true if the key's deadline has come, or if its fields have had deadlines. */
+  readonly mayExpire = (place: Place): boolean =>
+    mayBeExpiry(Math.abs(this.deadlines.get(place.db, place.key))) || this.hashOf(place) !== 0;
 
   isRepairDueAt(offset: number): boolean {
     return this.readings.length > 0 && this.readings[0].offset <= offset;

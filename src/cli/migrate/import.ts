@@ -8,6 +8,7 @@
  * masters of a Redis Cluster are copied together.
  */
 import * as fs from 'node:fs';
+import type { ToolConnection } from '../client/connection.ts';
 import type { TlsChoices } from '../client/dial.ts';
 import {
   type Address,
@@ -30,6 +31,7 @@ import { Followers } from './followers.ts';
 import { GrammeNodes, whyPartial } from './gramme-nodes.ts';
 import { askForAllKeys, KeyReader, login, withLogin } from './key-reader.ts';
 import { readLibraries } from './libraries.ts';
+import { MovedWrites } from './moved-writes.ts';
 import { OwnKeys } from './own-keys.ts';
 import { beReplica } from './replica-import.ts';
 import { areSame, identitiesOf, isGramme, isOf, nameOf, type Source, sourcesAt } from './sources.ts';
@@ -186,6 +188,7 @@ async function follow(
 ): Promise<void> {
   followers.writers.push(targetWriter);
   const copy = await open(options);
+  let listener: ToolConnection | null = null;
   try {
     const reader = new KeyReader(copy);
     // A user who may not list the target's keys can't tell whether it has any.
@@ -193,8 +196,11 @@ async function follow(
     const hadKeys = !options.replace && own !== null;
     const recopies = { replace: options.replace, recopy: options.recopy, hadKeys, followers };
     if (!options.scan) {
-      const changes = new ChangeStream(targetWriter, followers, source, copy, await loadCommands());
+      const table = await loadCommands();
+      const changes = new ChangeStream(targetWriter, followers, source, copy, table);
       changes.ownKeys = own ?? null;
+      if (targetWriter.isGramme && !options.replace) listener = await open(options);
+      changes.movedWrites = listener && new MovedWrites(listener, targetWriter, table);
       if (await beReplica(source, targetWriter, { changes, recopies }).finally(() => changes.end())) return;
     }
     if (hadKeys)
@@ -206,5 +212,6 @@ async function follow(
     await new TrackingMirror(source, targetWriter, reader, followers, recopies).run(libraries ?? new Map());
   } finally {
     copy.close();
+    listener?.drop();
   }
 }

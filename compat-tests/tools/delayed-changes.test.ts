@@ -1,0 +1,149 @@
+// @isolation shared
+/** A change that reaches a following import late does not overwrite a moved program's write, and is else copied. */
+import assert from 'node:assert/strict';
+import { describe } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { longTest } from '../../src/sim/effort.ts';
+import type { Child } from '../harness/child.ts';
+import type { TestNode } from '../harness/node.ts';
+import { noRedis, noReference, startReference } from '../harness/releases.ts';
+import type { Scope } from '../harness/scope.ts';
+import { startNode, startNodes, startRedis } from '../harness/start.ts';
+import { succeeds } from '../harness/tool-here.ts';
+import { eventually } from '../harness/waiting.ts';
+import { follow, interrupt, PROMPT, say } from './support.ts';
+
+/** This is longer than the delay from which the tool checks changes. */
+const DELAY_MS = 1500;
+
+/** By key: what the source has at first, its delayed change, and what a moved program writes after that change. */
+const OVERWRITES: Record<string, [before: string, source: string, moved: string]> = {
+  string: ['SET string 0', 'SET string older', 'SET string newer'],
+  fresh: ['PING', 'SET fresh older NX', 'SET fresh newer'],
+  float: ['SET float 1', 'INCRBYFLOAT float 0.5', 'INCRBYFLOAT float 2'],
+  deleted: ['SET deleted 0', 'DEL deleted', 'SET deleted newer'],
+  revived: ['SET revived 0 EX 900', 'SET revived older', 'DEL revived'],
+  timed: ['SET timed 0', 'EXPIRE timed 900', 'SET timed newer'],
+  hash: ['HSET hash a 0', 'HSET hash a older', 'HSET hash a newer'],
+  set: ['SADD set a', 'SPOP set 5', 'SADD set b'],
+  zset: ['ZADD zset 0 a', 'ZADD zset 1 a', 'ZADD zset 2 a'],
+  list: ['RPUSH list a b', 'LTRIM list 0 0', 'RPUSH list c'],
+  copy: ['SET original 0', 'COPY original copy', 'SET copy newer'],
+  queued: ['PING', 'MULTI; SET queued older; SET beside 1; EXEC', 'SET queued newer'],
+};
+
+const GROUP = { 'linearizable-keys': 'g s t l' };
+const TARGETS: Record<string, (scope: Scope) => Promise<readonly TestNode[]>> = {
+  'one node': async (scope) => [await startNode(scope)],
+  'three nodes': async (scope) => (await startNodes(scope, { count: 3 })).nodes,
+  'five nodes with a group': async (scope) => (await startNodes(scope, { count: 5, directives: GROUP })).nodes,
+};
+
+/** Runs `writes` while the tool is suspended. */
+async function whileSuspended(tool: Child, writes: () => Promise<void>): Promise<void> {
+  tool.signal('SIGSTOP');
+  await writes();
+  await sleep(DELAY_MS);
+  tool.signal('SIGCONT');
+}
+
+describe('delayed changes of an import as a replica', { concurrency: 3, skip: noRedis }, () => {
+  for (const [name, startTarget] of Object.entries(TARGETS)) {
+    longTest(`${name}: a delayed change that could overwrite a newer write is left out`, async (t) => {
+      const [source, nodes] = await Promise.all([startRedis(t, { directives: PROMPT }), startTarget(t)]);
+      const [target, other] = [nodes[0], nodes.at(-1)!];
+      const keys = Object.keys(OVERWRITES);
+      const step = (node: TestNode, i: number) => say(node, keys.map((key) => OVERWRITES[key][i]).join(';'));
+      const redis = await other.connect();
+      const states = () => Promise.all(keys.flatMap((key) => [redis.dumpBuffer(key), redis.pexpiretime(key)]));
+      await step(source, 0);
+      const tool = follow(t, source, target);
+      await tool.printed('up to date');
+      let moved: unknown[] = [];
+      await whileSuspended(tool, async () => {
+        await step(source, 1);
+        await step(other, 2);
+        for (const node of [source, other]) await say(node, 'INCR count; RPUSH jobs a');
+        moved = await states();
+      });
+      tool.signal('SIGINT');
+      const { code, output } = await tool.exited();
+      assert.deepEqual(await states(), moved);
+      assert.deepEqual(output.match(/\w+(?=": a \w+ is left out)/g)?.sort(), keys.toSorted());
+      assert.match(output, /\nincomplete: .*\n$/);
+      const others = await Promise.all([redis.get('beside'), redis.get('count'), redis.llen('jobs')]);
+      assert.deepEqual([code, others], [1, ['1', '2', 2]]);
+    });
+
+    longTest(
+      `${name}: expiries and the tool's own writes hold no delayed change back`,
+      { skip: noReference },
+      async (t) => {
+        const [source, [target]] = await Promise.all([startReference(t, { directives: PROMPT }), startTarget(t)]);
+        await say(source, 'SET soon 0 EX 20');
+        const tool = follow(t, source, target);
+        await tool.printed('up to date');
+        let [round, isBusy] = [0, true];
+        const writing = (async () => {
+          for (; isBusy; await sleep(10)) {
+            const i = round++;
+            await say(
+              source,
+              `SET hot ${i}; SET soon ${i} KEEPTTL; SET key${i % 50} ${i}; DEL key${i % 41}; ZADD top ${i} m${i % 5}
+            SET limit${i % 97} ${i} PX ${1 + 150 * (i % 11)}; HSET h f${i % 13} ${i}; HPEXPIRE h 90 FIELDS 1 f${i % 13}
+            MULTI; SET a ${i}; HSET b f ${i}; EXEC; MULTI; SET s1 ${i}; SET s2 ${i}; EXEC`,
+            );
+            await target.call('SET', `own${i % 10}`, i);
+          }
+        })();
+        for (let i = 0; i < 4; i++) {
+          await sleep(600);
+          await whileSuspended(tool, async () => {
+            if (i % 2 === 1) await source.call('CLIENT', 'KILL', 'TYPE', 'replica');
+          });
+        }
+        isBusy = false;
+        await writing;
+        await interrupt(tool);
+        await succeeds('compare', source.url, target.url, '--match', '[^o]*');
+      },
+    );
+  }
+
+  longTest('a key that was busy until the link broke is kept too', async (t) => {
+    const [source, { nodes }] = await Promise.all([startRedis(t, { directives: PROMPT }), startNodes(t, { count: 3 })]);
+    const tool = follow(t, source, nodes[0]);
+    await tool.printed('up to date');
+    for (let i = 0; i < 100; i++) await source.call('SET', 'k', i);
+    await eventually(async () => assert.equal(await nodes[0].call('GET', 'k'), '99'));
+    await say(source, 'ACL SETUSER default -psync -sync; CLIENT KILL TYPE replica; SET k older');
+    await sleep(2 * DELAY_MS);
+    await nodes[1].call('SET', 'k', 'newer');
+    await say(source, 'ACL SETUSER default +@all');
+    await tool.printed('"k": a SET is left out');
+    tool.signal('SIGINT');
+    assert.deepEqual([(await tool.exited()).code, await nodes[0].call('GET', 'k')], [1, 'newer']);
+  });
+
+  longTest('--replace lets a delayed change overwrite', async (t) => {
+    const [source, target] = await Promise.all([startRedis(t, { directives: PROMPT }), startNode(t)]);
+    const tool = follow(t, source, target, '--replace');
+    await tool.printed('up to date');
+    await whileSuspended(tool, () => say(source, 'SET k older').then(() => say(target, 'SET k newer')));
+    await interrupt(tool);
+    assert.equal(await target.call('GET', 'k'), 'older');
+  });
+
+  longTest('the tool says so if the target does not report writes, and fails if it has stopped to', async (t) => {
+    const [source, ...targets] = await Promise.all([startRedis(t, { directives: PROMPT }), startNode(t), startNode(t)]);
+    await say(targets[0], 'ACL SETUSER default -client|tracking');
+    const [never, stopped] = targets.map((target) => follow(t, source, target));
+    for (const tool of [never, stopped]) await tool.printed('up to date');
+    await whileSuspended(stopped, () => say(targets[1], 'CLIENT KILL TYPE pubsub').then(() => say(source, 'SET k v')));
+    await interrupt(never);
+    stopped.signal('SIGINT');
+    assert.equal((await stopped.exited()).code, 1);
+    for (const tool of [never, stopped]) assert.match(tool.log, /delayed changes may overwrite/);
+    for (const target of targets) assert.equal(await target.call('GET', 'k'), 'v');
+  });
+});
