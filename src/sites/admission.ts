@@ -163,7 +163,7 @@ export class Admission {
         throw new Error(`a node of site ${siteNameOf(known)} runs on an outdated copy of its files`);
       const why =
         whyUnfit(own, theirs) ??
-        (known ? whyNotAgain(known, theirs) : this.whyNotNew(own, theirs)) ??
+        (known ? (whyNotAgain(known, theirs) ?? this.whyUnvouched(known, theirs)) : this.whyNotNew(own, theirs)) ??
         whyTainted(own, theirs);
       if (why !== null) throw new Error(why);
       return own;
@@ -189,6 +189,16 @@ export class Admission {
       node.layout = entry.layout;
       this.links.onAdmitted(node, entry.id);
     };
+  }
+
+  /**
+   * Refuses a node that has joined its site unseen, because it may have got its keys from outdated files. A member whose
+   * files can be checked must link first, and name the node in its list of sites.
+   */
+  private whyUnvouched(known: SiteEntry, { nodeId, entry }: SiteFacts): string | null {
+    const canVouch = (id: string) => entry.members.includes(id) && this.deps.cluster.outdatedFiles.demands.has(id);
+    if (known.members.includes(nodeId) || !known.members.some(canVouch)) return null;
+    return `a new node of site ${siteNameOf(known)} is linked only after one of that site's earlier members`;
   }
 
   private whyNotNew(own: SiteFacts, theirs: SiteFacts): string | null {

@@ -1,6 +1,7 @@
 // @isolation simulated
 /** Both sides of a network partition commit a layout. When it heals, no read misses a key that is older than the cut. */
 import assert from 'node:assert/strict';
+import { whyNotWritable } from '../../services/writability.ts';
 import type { Machine } from '../cluster.ts';
 import { longTest, test } from '../effort.ts';
 import { Scene } from '../scene.ts';
@@ -117,6 +118,7 @@ longTest('a member whose fetch keeps failing refuses commands and comparisons, u
     const call = (line: string) => s.cluster.client().call(node.address, line.split(' '), 8000);
     for (const [i, outcome] of (await Promise.all(commands.map(call))).entries())
       assert.match(outcome.kind === 'ok' ? String(outcome.reply) : outcome.message, /^TRYAGAIN /, commands[i]);
+    assert.notEqual(whyNotWritable(node.server!), null);
     const [p] = membership.regained.keys();
     const other = s.parts(s.old[4]);
     const differing = await other.repair.exchanges.compareRoots(other.peers.get(node.server!.nodeId), [p]);

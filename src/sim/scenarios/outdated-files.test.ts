@@ -197,7 +197,8 @@ for (const end of ['stop', 'kill', 'powerCut'] as const)
         const [node, ...peers] = await s.write();
         const old = node.disk.snapshot();
         await s.deleteAndCollect();
-        await s.sleep(2500);
+        // A clean stop saves the demands at once.
+        await s.sleep(end === 'stop' ? 100 : 2500);
         s.putBack(node, old);
         await Promise.all(peers.map((m) => s.cluster[end](m)));
         for (const machines of isFirst ? [[node], peers] : [peers, [node]]) await s.startAndWait(...machines);

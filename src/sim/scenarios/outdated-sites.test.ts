@@ -109,6 +109,34 @@ longTest('a site refuses the snapshots of another after both have been down', ()
   });
 });
 
+for (const isRestored of [true, false])
+  longTest(
+    `a node that joins a site during a cut is ${isRestored ? 'refused if the site is on snapshots' : 'linked'}`,
+    () => {
+      const s = new Rollback([1, 2]);
+      const [a, b] = s.sites;
+      return s.play(async () => {
+        await s.begin();
+        const old = s.snapshot(b);
+        await s.deleteAndCollect();
+        const files = isRestored ? old : s.snapshot(b);
+        s.putBack(b, files);
+        await a.stop(a.machines[0]);
+        await s.startAndWait(b);
+        const node = await b.join();
+        await s.time.sleep(20_000);
+        assert.deepEqual(await s.call(node, 'DYNAMO', 'PEEK', 'kept').then((reply) => (reply as unknown[]).at(-1)), [
+          'v',
+        ]);
+        await s.call(node, 'SET', 'new', 'v');
+        await s.startAndWait(a);
+        await s.time.sleep(60_000);
+        assert.deepEqual(await s.call(a, 'MGET', 'gone', 'kept', 'new'), [null, 'v', isRestored ? null : 'v']);
+        if (!isRestored) await s.ready();
+      });
+    },
+  );
+
 longTest('the only replica of its keys stays out on a snapshot if another site has them too', () => {
   const s = new Rollback([2, 1], { n: 1, r: 1, w: 1 });
   const [a, b] = s.sites;
