@@ -15,7 +15,7 @@ import { BulkItems, type BulkReader } from '../core/bulk-items.ts';
 import type { Addition, KeyEvent } from '../core/event.ts';
 import { namedField } from '../core/hashed-fields.ts';
 import { HASH } from '../core/kinds.ts';
-import { decodeState, encodeState, itemsOfState, StateEncoder } from '../state/encoding.ts';
+import { decodeState, encodeState, encodeStateInSlices, itemsOfState } from '../state/encoding.ts';
 import { KeyState } from '../state/state.ts';
 import { SlicedCopy } from './copy.ts';
 
@@ -90,9 +90,9 @@ test('a large state is written and read a slice at a time, and is the same', () 
   const whole = new ByteWriter();
   encodeState(whole, s, false);
   const w = new ByteWriter();
-  const encoder = new StateEncoder(w, s);
+  const encoder = encodeStateInSlices(w, s);
   let slices = 1;
-  while (encoder.step(AHEAD_ITEMS.value)) slices++;
+  while (!encoder.next().done) slices++;
   assert.ok(slices >= COUNT / (AHEAD_ITEMS.value + MAX_LEAF));
   const bytes = w.toBuffer();
   assert.ok(bytes.equals(whole.toBuffer()));

@@ -7,10 +7,9 @@
  */
 
 import { type ByteReader, type ByteWriter, TruncatedError } from '../../base/bytes.ts';
-import { BULK_ITEMS } from '../../base/limits.ts';
-import { pushAll } from '../../base/lists.ts';
+import { AHEAD_ITEMS, BULK_ITEMS } from '../../base/limits.ts';
+import type { Work } from '../../base/time-slices.ts';
 import { Context } from '../../causality/context.ts';
-import type { Leaf } from '../btree/leaf.ts';
 import { BulkReader } from '../core/bulk-items.ts';
 import { compareWrites, decodeEntry, type Entry, encodeEntry, encodeRecord } from '../core/entry.ts';
 import { decodeRefs, encodeRefs } from '../core/event.ts';
@@ -44,37 +43,22 @@ export function encodeState(w: ByteWriter, s: KeyState, spread: boolean, leaves:
   if (!spread) encodeEntries(s, w);
 }
 
-/** Produces the same bytes as `encodeState` in several steps. The state must not change between the steps. */
-export class StateEncoder {
-  private readonly w: ByteWriter;
-  private readonly s: KeyState;
-  private readonly leaves: Leaf[] = [];
-
-  constructor(w: ByteWriter, s: KeyState) {
-    this.w = w;
-    this.s = s;
-    encodeHead(w, s, false, null);
-    w.ensure(s.bytes + s.count * ENTRY_ROOM);
-    for (const items of collectionsInOrder(s)) pushAll(this.leaves, items.leaves.leaves());
-    this.leaves.reverse();
-  }
-
-  /** Writes roughly `most` more entries. Returns false once all entries are written. */
-  step(most: number): boolean {
-    for (let n = 0; n < most; ) {
-      const leaf = this.leaves.pop();
-      if (leaf === undefined) {
-        encodeOthers(this.s, this.w);
-        return false;
-      }
-      for (let i = 0; i < leaf.count; i++) {
-        leaf.readRecord(i);
-        encodeRecord(this.w, leaf);
-      }
-      n += leaf.count;
+/** Produces the same bytes as `encodeState` in slices. The state must not change between the slices. */
+export function* encodeStateInSlices(w: ByteWriter, s: KeyState): Work<void> {
+  encodeHead(w, s, false, null);
+  w.ensure(s.bytes + s.count * ENTRY_ROOM);
+  let entriesInSlice = 0;
+  for (const leaf of collectionsInOrder(s).flatMap((items) => [...items.leaves.leaves()])) {
+    for (let i = 0; i < leaf.count; i++) {
+      leaf.readRecord(i);
+      encodeRecord(w, leaf);
     }
-    return true;
+    entriesInSlice += leaf.count;
+    if (entriesInSlice < AHEAD_ITEMS.value) continue;
+    entriesInSlice = 0;
+    yield;
   }
+  encodeOthers(s, w);
 }
 
 function encodeHead(w: ByteWriter, s: KeyState, spread: boolean, leaves: LeafRows | null): void {

@@ -6,7 +6,7 @@
 import { ByteReader, type ByteWriter } from '../../base/bytes.ts';
 import { AHEAD_BYTES, AHEAD_ITEMS, AHEAD_KEPT_MS } from '../../base/limits.ts';
 import { tunable } from '../../base/tunable.ts';
-import { encodeState, itemsOfState, StateEncoder } from '../../crdt/state/encoding.ts';
+import { encodeState, encodeStateInSlices, itemsOfState } from '../../crdt/state/encoding.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import type { Timers } from '../../ports/clock.ts';
 import type { Journal } from '../journal/journal.ts';
@@ -58,8 +58,9 @@ export class Slicer {
 
   /** Encodes a state, in slices if it is large. The state must not change until the promise resolves. */
   async encode(w: ByteWriter, state: KeyState): Promise<void> {
-    if (!AHEAD_ITEMS.isExceededBy(state.count)) encodeState(w, state, false);
-    else await this.inSlices(new StateEncoder(w, state));
+    if (!AHEAD_ITEMS.isExceededBy(state.count)) return encodeState(w, state, false);
+    const work = encodeStateInSlices(w, state);
+    await this.inSlices({ step: () => !work.next().done });
   }
 
   /**
