@@ -34,6 +34,7 @@ import {
   HAS_NUM,
   PLACED,
   PLAIN,
+  type RecordView,
 } from './entry.ts';
 import type { Addition, EntryRef } from './event.ts';
 import { ONLY_RECORDS } from './item-counter.ts';
@@ -172,6 +173,12 @@ export function isPlacedAt(buf: Buffer, at: number, end: number, dots: Buffer, d
   if (end - at !== PLACE_BYTES) return false;
   for (let i = 0; i < ACTOR_BYTES; i++) if (buf[at + PLACED_ACTOR + i] !== dots[dotAt + i]) return false;
   return timestampAt(buf, at) === u53At(dots, dotAt + ACTOR_BYTES);
+}
+
+/** Returns true if the record holds a single entry, and that entry has the dot at offset `at` in `buf`. */
+export function hasDot({ buffer: b, fieldAt, fieldEnd, restAt }: RecordView, buf: Buffer, at: number): boolean {
+  if (b[restAt] === PLAIN) return compareBytes(b, restAt + 1, restAt + 1 + DOT_BYTES, buf, at, at + DOT_BYTES) === 0;
+  return b[restAt] === PLACED && isPlacedAt(b, fieldAt, fieldEnd, buf, at);
 }
 
 /** The B-tree leaves that a bulk load has built, with the number, size and checksum of their items. */
@@ -346,17 +353,6 @@ export class BulkRemovals {
       w.u53(timestampAt(buffer, fieldAt));
     } else w.copy(buffer, restAt + 1, restAt + 1 + DOT_BYTES);
     return true;
-  }
-
-  /** Returns true if the leaf's current item has no siblings, and has the dot that removal number `i` names. */
-  isAt(i: number, { buffer, fieldAt, fieldEnd, restAt }: Leaf): boolean {
-    const dotAt = this.fields.ends[i];
-    const { buf } = this.fields.w;
-    if (buffer[restAt] & PLACED) return isPlacedAt(buffer, fieldAt, fieldEnd, buf, dotAt);
-    return (
-      buffer[restAt] === PLAIN &&
-      compareBytes(buffer, restAt + 1, restAt + 1 + DOT_BYTES, buf, dotAt, dotAt + DOT_BYTES) === 0
-    );
   }
 
   ref(i: number): EntryRef {

@@ -6,7 +6,7 @@ import { ByteWriter, copyBytes } from '../../base/bytes.ts';
 import { addHash, crcOf, spread52 } from '../../base/hash.ts';
 import type { Work } from '../../base/time-slices.ts';
 import type { LeafFiller } from '../btree/leaf-filler.ts';
-import type { BulkRemovals } from './bulk-items.ts';
+import { type BulkRemovals, hasDot } from './bulk-items.ts';
 import { DOT_BYTES, dataStart, encodeShown } from './entry.ts';
 import type { Items } from './items.ts';
 
@@ -33,7 +33,7 @@ export function* prepareRemoval(items: Items, removals: BulkRemovals, removed: L
   const { starts, ends, w } = removals.fields;
   const put = yield* items.prepareRemoval(removals.fields, (leaf, i) => {
     scratch.reset();
-    if (!removals.isAt(i, leaf) || !encodeShown(scratch, leaf)) return false;
+    if (!hasDot(leaf, w.buf, ends[i]) || !encodeShown(scratch, leaf)) return false;
     const crc = crcOf(w.buf, starts[i] - (leaf.fieldAt - leaf.recordAt), ends[i] + DOT_BYTES);
     const payload = leaf.fieldEnd - leaf.recordAt;
     rest.sum = addHash(rest.sum, spread52(crcOf(scratch.buf, payload, scratch.pos, crc)));

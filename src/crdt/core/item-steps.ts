@@ -5,16 +5,9 @@
  */
 import { compareBytes } from '../../base/bytes.ts';
 import { BULK_ITEMS } from '../../base/limits.ts';
-import { type ItemOffsets, isPlacedAt } from './bulk-items.ts';
-import { DOT_BYTES, PLACED, PLAIN, type RecordView } from './entry.ts';
+import { hasDot, type ItemOffsets } from './bulk-items.ts';
 import type { EventCursor } from './event.ts';
 import type { Items } from './items.ts';
-
-/** Returns true if the record holds a single entry, and that entry has the dot at offset `at` in `buf`. */
-function hasDot({ buffer: b, fieldAt, fieldEnd, restAt }: RecordView, buf: Buffer, at: number): boolean {
-  if (b[restAt] === PLAIN) return compareBytes(b, restAt + 1, restAt + 1 + DOT_BYTES, buf, at, at + DOT_BYTES) === 0;
-  return b[restAt] === PLACED && isPlacedAt(b, fieldAt, fieldEnd, buf, at);
-}
 
 /**
  * The offsets of the removals and additions (the steps) in an encoded event. Each step consists of a length-prefixed
