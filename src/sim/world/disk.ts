@@ -58,6 +58,24 @@ interface CallQueue {
   freeAtMs: number;
 }
 
+/** The rows of `data.db`. */
+export class RowsFile extends Rows {
+  static copyOf(rows: Rows): RowsFile {
+    const copy = new RowsFile();
+    for (const [name, value] of rows.meta) copy.meta.set(name, value);
+    for (const [db, from] of rows['tables']) {
+      const to = copy['table'](db);
+      for (const row of from.rows.all()) to.put(row);
+      for (const [key, entries] of from.entries) for (const [name, row] of entries.rows) to.changeEntry(key, name, row);
+    }
+    return copy;
+  }
+
+  clone(): RowsFile {
+    return RowsFile.copyOf(this);
+  }
+}
+
 class JournalFile {
   readonly rows = new Map<number, Buffer>();
 
@@ -123,7 +141,7 @@ class SimFile<T extends { clone(): T }> {
 export class SimDisk {
   /** How often `copy` has replaced the content. */
   copies = 0;
-  data = new SimFile('rows', new Rows());
+  data = new SimFile('rows', new RowsFile());
   journal = new SimFile('journal', new JournalFile());
   hints = new SimFile('hints', new HintFile());
   /** `node.db`: each write is synced. */
@@ -184,7 +202,7 @@ export class SimDisk {
   /** A new disk. */
   wipe(): void {
     this.release();
-    this.data = new SimFile('rows', new Rows());
+    this.data = new SimFile('rows', new RowsFile());
     this.journal = new SimFile('journal', new JournalFile());
     this.hints = new SimFile('hints', new HintFile());
     this.values = new Map();

@@ -229,15 +229,4 @@ export class Rows {
   entries(db: number, key: string, after: EntryRow | null = null, limit = Number.MAX_SAFE_INTEGER): EntryRow[] {
     return this.table(db).entries.get(key)?.page(after, limit) ?? [];
   }
-
-  clone(): Rows {
-    const copy = new Rows();
-    for (const [name, value] of this.meta) copy.meta.set(name, value);
-    for (const [db, from] of this.tables) {
-      const to = copy.table(db);
-      for (const row of from.rows.all()) to.put(row);
-      for (const [key, { rows }] of from.entries) for (const [name, row] of rows) to.changeEntry(key, name, row);
-    }
-    return copy;
-  }
 }
