@@ -7,7 +7,7 @@
  */
 import { actorName, compareActors } from './actors.ts';
 
-const TIMESTAMP_BYTES = 7;
+export const SORTABLE_BYTES = 7;
 
 export interface Dot {
   actor: number;
@@ -18,17 +18,28 @@ export function laterDot(actorA: number, hlcA: number, actorB: number, hlcB: num
   return hlcA > hlcB || (hlcA === hlcB && compareActors(actorA, actorB) > 0);
 }
 
-/** Encodes a dot as a latin1 string (big-endian timestamp, then actor name), so that later dots sort higher. */
-export function sortableDot(actor: number, hlc: number): string {
-  let bytes = '';
-  for (let i = 0, rest = hlc; i < TIMESTAMP_BYTES; i++, rest = Math.floor(rest / 256))
-    bytes = String.fromCharCode(rest % 256) + bytes;
-  return bytes + actorName(actor);
+/** Encodes an integer as seven big-endian bytes, so that the strings sort in numeric order. */
+export function sortableBytes(n: number): string {
+  const high = Math.floor(n / 2 ** 32);
+  return String.fromCharCode(
+    (high >>> 16) & 255,
+    (high >>> 8) & 255,
+    high & 255,
+    (n >>> 24) & 255,
+    (n >>> 16) & 255,
+    (n >>> 8) & 255,
+    n & 255,
+  );
 }
 
-/** Returns the timestamp of a dot that `sortableDot` has encoded. The encoded dot begins at offset `at` in `bytes`. */
-export function timestampOfSortable(bytes: string, at: number): number {
-  let timestamp = 0;
-  for (let i = at; i < at + TIMESTAMP_BYTES; i++) timestamp = timestamp * 256 + bytes.charCodeAt(i);
-  return timestamp;
+/** Decodes the big-endian number in bytes[from, to). By default it has the length that `sortableBytes` gives it. */
+export function numberOfSortable(bytes: string, from: number, to = from + SORTABLE_BYTES): number {
+  let n = 0;
+  for (let i = from; i < to; i++) n = n * 256 + bytes.charCodeAt(i);
+  return n;
+}
+
+/** Encodes a dot as a latin1 string (big-endian timestamp, then actor name), so that later dots sort higher. */
+export function sortableDot(actor: number, hlc: number): string {
+  return sortableBytes(hlc) + actorName(actor);
 }

@@ -13,6 +13,7 @@
 import { ByteWriter } from '../../base/bytes.ts';
 import { hash32 } from '../../base/hash.ts';
 import { actorName } from '../../causality/actors.ts';
+import { numberOfSortable } from '../../causality/dot.ts';
 import type { Items } from '../core/items.ts';
 import { STREAM_ITEMS } from '../core/kinds.ts';
 
@@ -71,14 +72,8 @@ export const LAST_ID = makeId(MAX_U64, MAX_U64);
 /** Decodes the id part at offset `at`. Returns a number if the part has at most six bytes, and otherwise a bigint. */
 function numberAt(s: string, at: number): IdPart {
   const end = at + 1 + (s.charCodeAt(at) & 15);
-  if (end - at <= 7) return numberOf(s, at + 1, end);
-  return (BigInt(numberOf(s, at + 1, end - 4)) << 32n) + BigInt(numberOf(s, end - 4, end));
-}
-
-function numberOf(s: string, from: number, to: number): number {
-  let n = 0;
-  for (let i = from; i < to; i++) n = n * 256 + s.charCodeAt(i);
-  return n;
+  if (end - at <= 7) return numberOfSortable(s, at + 1, end);
+  return (BigInt(numberOfSortable(s, at + 1, end - 4)) << 32n) + BigInt(numberOfSortable(s, end - 4, end));
 }
 
 function secondAt(s: string, at: number): number {

@@ -12,7 +12,7 @@
  */
 import { copyBytes } from '../../base/bytes.ts';
 import { CHUNK_BYTES } from '../../base/limits.ts';
-import { laterDot, sortableDot, timestampOfSortable } from '../../causality/dot.ts';
+import { laterDot, numberOfSortable, sortableDot } from '../../causality/dot.ts';
 import type { Entry } from '../core/entry.ts';
 import type { Addition } from '../core/event.ts';
 import type { Item, Items } from '../core/items.ts';
@@ -32,7 +32,7 @@ export function editEntry(actor: number, timestamp: number, data: string): Addit
 
 /** Returns the timestamp at which an edit was first made. An undo may have restored the edit under a newer dot. */
 export function timestampOfEdit({ field }: Item): number {
-  return timestampOfSortable(field, EDITS.length);
+  return numberOfSortable(field, EDITS.length);
 }
 
 export function anchorEntry(actor: number, hlc: number): Addition {

@@ -7,25 +7,10 @@
 
 import { ByteReader } from '../../base/bytes.ts';
 import { bisect } from '../../base/lists.ts';
+import { SORTABLE_BYTES, sortableBytes } from '../../causality/dot.ts';
 import { BTree, type Codec, Cursor } from '../../crdt/btree/btree.ts';
 import type { Leaf } from '../../crdt/btree/leaf.ts';
 import type { DueRow, EntryRow, KeyRow, RowBatch, RowMove } from '../../ports/engine.ts';
-
-const SORTABLE_BYTES = 7;
-
-/** Encodes an integer as seven big-endian bytes, so that the strings sort in numeric order. */
-function sortableBytes(n: number): string {
-  const high = Math.floor(n / 2 ** 32);
-  return String.fromCharCode(
-    (high >>> 16) & 255,
-    (high >>> 8) & 255,
-    high & 255,
-    (n >>> 24) & 255,
-    (n >>> 16) & 255,
-    (n >>> 8) & 255,
-    n & 255,
-  );
-}
 
 /** Splits the B-tree key of a leaf's current record into its number (see `sortableBytes`) and the key's name. */
 function readField({ buffer, fieldAt, fieldEnd }: Leaf): { n: number; key: string } {
