@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { runs, scaledTest, test } from '../../sim/effort.ts';
+import { withLimits } from '../../sim/faults/limits.ts';
 import { bytesOfReceipts, type Entry, NO_CONFIGURATION, newHead, type Receipt } from './protocol.ts';
 import { KEEP_RECEIPTS_MS, ReceiptTable } from './receipt-table.ts';
 
@@ -49,12 +50,12 @@ test('old receipts are evicted, and then only later commands can be proved absen
 
 const STEPS = ['decide', 'propose', 'resign', 'unknown', 'miss', 'wait', 'configuration', 'find'] as const;
 
-scaledTest('whatever happens to the log, the table stays within its size and tells no falsehood', () => {
+scaledTest('whatever happens to the log, the table stays within its size and tells no falsehood', async () => {
   const maxBytes = 5 * bytesOfReceipts([receiptOf(10)]);
   const property = fc.property(
     fc.array(fc.constantFrom('decide', 'propose', ...STEPS), { size: 'medium' }),
     (steps) => {
-      const [log, table] = [new History(), new ReceiptTable(maxBytes)];
+      const [log, table] = [new History(), new ReceiptTable()];
       /** The log index of each command's entry, or null if the entry was dropped. */
       const places = new Map<number, { configuration: number; index: number } | null>();
       let now = 0;
@@ -93,5 +94,5 @@ scaledTest('whatever happens to the log, the table stays within its size and tel
       }
     },
   );
-  fc.assert(property, { numRuns: runs(1500) });
+  await withLimits({ 'group-receipt-table-bytes': maxBytes }, async () => fc.assert(property, { numRuns: runs(1500) }));
 });

@@ -59,12 +59,6 @@ export class ReceiptTable {
   /** The lookup index. Only a failover needs lookups, so the first lookup builds it. */
   private index: { senders: Map<number, Sender>; builtAt: number } | null = null;
   private now = 0;
-  private readonly maxBytes: number;
-
-  /** @param maxBytes a lower limit than `MAX_TABLE_BYTES` */
-  constructor(maxBytes = Number.POSITIVE_INFINITY) {
-    this.maxBytes = maxBytes;
-  }
 
   /** Adds the receipts of the log's entries up to index `upTo`. Only a coordinator passes an undecided index. */
   follow(log: LogView, upTo: number): void {
@@ -130,7 +124,7 @@ export class ReceiptTable {
     this.rows.push(row);
     this.bytes += bytesOfReceipts(row.receipts);
     if (this.index !== null) this.addToIndex(row);
-    while (MAX_TABLE_BYTES.isExceededBy(this.bytes) || this.bytes > this.maxBytes) this.evict();
+    while (MAX_TABLE_BYTES.isExceededBy(this.bytes)) this.evict();
   }
 
   private addToIndex({ receipts }: Row): void {

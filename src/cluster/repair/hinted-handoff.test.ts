@@ -13,6 +13,7 @@ import { systemClock, systemRandom, systemTimers } from '../../platform/os/syste
 import { SqliteEngine } from '../../platform/sqlite/engine.ts';
 import type { Clock, Random, Timers } from '../../ports/clock.ts';
 import type { Engine, HintRow } from '../../ports/engine.ts';
+import { withLimits } from '../../sim/faults/limits.ts';
 import { startStore } from '../../sim/world/lone-store.ts';
 import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { SeededRandom } from '../../sim/world/random.ts';
@@ -60,7 +61,7 @@ interface Asked {
 }
 
 /** Sets up hinted handoff over an in-memory store, with deliveries that the test acknowledges by hand. */
-async function setUp(options: { engine?: MemoryEngine; limit?: number } = {}) {
+async function setUp(options: { engine?: MemoryEngine } = {}) {
   const time = new VirtualTime();
   const engine = options.engine ?? new MemoryEngine();
   const ports = { clock: time, timers: time, random: new SeededRandom(7) };
@@ -81,7 +82,6 @@ async function setUp(options: { engine?: MemoryEngine; limit?: number } = {}) {
     timers: time,
     log,
     isOwner: (id) => members.has(id),
-    limit: options.limit,
   });
   await within(time, hints.start());
   const place = (key: string, db = 0) => store.placeOf(store.keys.databases[db], key);
@@ -232,10 +232,12 @@ test('the hints for an owner that has left are discarded, and the others stay', 
 });
 
 test('the number of hints for one owner is limited', async () => {
-  const { hints, place, log } = await setUp({ limit: 3 });
-  for (let i = 0; i < 5; i++) hints.add('b', place(`k${i}`));
-  hints.add('b', place('k0'));
-  hints.add('c', place('k4'));
+  const { hints, place, log } = await setUp();
+  await withLimits({ 'hints-per-node': 3 }, async () => {
+    for (let i = 0; i < 5; i++) hints.add('b', place(`k${i}`));
+    hints.add('b', place('k0'));
+    hints.add('c', place('k4'));
+  });
   assert.deepEqual([...hints.byOwner()].sort(), [
     ['b', 3],
     ['c', 1],

@@ -45,8 +45,6 @@ interface Deps extends Omit<BasicPorts, 'random'> {
   peers: Peers;
   stateTransfer: StateTransfer;
   isOwner: (id: string) => boolean;
-  /** The maximum number of hints for one node. The default is `MAX_HINTS`. */
-  limit?: number;
 }
 
 export class HintedHandoff {
@@ -58,12 +56,10 @@ export class HintedHandoff {
   private deliveries = 0;
   private readonly deps: Deps;
   private readonly task: Task;
-  private readonly limit: number;
   stats = { added: 0, delivered: 0, overflown: 0 };
 
   constructor(deps: Deps) {
     this.deps = deps;
-    this.limit = deps.limit ?? MAX_HINTS.value;
     this.task = deps.store.scheduler.tasks.hints;
     this.task.backlog = () => CATCHING_UP;
   }
@@ -129,7 +125,7 @@ export class HintedHandoff {
     // If the key is being delivered, that delivery lacks the new write, so the key must be sent again.
     o.underWay.delete(name);
     if (o.keys.has(name)) return;
-    if (MAX_HINTS.countIf(o.keys.size >= this.limit)) {
+    if (MAX_HINTS.isReachedBy(o.keys.size)) {
       if (!o.hasOverflowed)
         this.deps.log.warn(
           { owner: owner.slice(0, 8) },
