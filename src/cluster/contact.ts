@@ -68,9 +68,9 @@ export class Contact {
 
   /** Returns true if a member or a site has become lost since the last call. */
   private noteLosses(now: number): boolean {
-    const { ring, peers, routes, otherSites, self } = this.cluster;
+    const { ring, peers, routes, otherSites } = this.cluster;
     if (this.healthEpoch !== routes.epoch) {
-      const ids = ring.members.filter((id) => id !== self && !peers.isHealthy(id));
+      const ids = ring.members.filter((id) => !peers.isHealthy(id));
       this.missing = new Map(ids.map((id) => [id, this.missing.get(id) ?? now + LOST_MS]));
       this.healthEpoch = routes.epoch;
     }
@@ -106,8 +106,8 @@ export class Contact {
   }
 
   private reachesMost(p: number): boolean {
-    const { ring, peers, self } = this.cluster;
+    const { ring, peers } = this.cluster;
     const homes = ring.homes(p);
-    return 2 * homes.filter((id) => id === self || peers.isHealthy(id)).length > homes.length;
+    return 2 * homes.filter((id) => peers.isHealthy(id)).length > homes.length;
   }
 }

@@ -35,21 +35,19 @@ export interface GroupStatus extends KeyGroup {
   readonly hasLostWrites: boolean;
 }
 
-const answers = ({ self, peers }: Cluster, id: string) => id === self || peers.isHealthy(id);
-
 function voterState(cluster: Cluster, group: Group, { id, disk }: Voter): VoterState {
-  if (!answers(cluster, id)) return 'down';
+  if (!cluster.peers.isHealthy(id)) return 'down';
   // A peer reports its disk shortly after its link is up. Until then, the disk is assumed to be the same.
   return (group.diskOf(id) || disk) === disk ? 'up' : 'replaced';
 }
 
 function hungPart(cluster: Cluster, group: Group, { id }: Voter): HungPart {
   if (id === cluster.self) return group.diskWatch.hang.part;
-  return answers(cluster, id) ? group.voterDisks.hangOf(id).part : '';
+  return cluster.peers.isHealthy(id) ? group.voterDisks.hangOf(id).part : '';
 }
 
 export function groupStatuses(cluster: Cluster, { list }: KeyGroups): GroupStatus[] {
-  const { groups, ring } = cluster;
+  const { groups, ring, peers } = cluster;
   return list.map((declared) => {
     const group = groups.named(declared.name)!;
     const { log, holderId } = group;
@@ -59,7 +57,7 @@ export function groupStatuses(cluster: Cluster, { list }: KeyGroups): GroupStatu
       state: voterState(cluster, group, voter),
       hangs: hungPart(cluster, group, voter),
     }));
-    const coordinator = holderId !== '' && answers(cluster, holderId) ? holderId : '';
+    const coordinator = holderId !== '' && peers.isHealthy(holderId) ? holderId : '';
     const hasBegun = groups.servesList(configuration.list);
     const hasMajority =
       hasBegun && (coordinator !== '' || voters.filter((x) => x.state === 'up').length >= log.majority);
@@ -72,7 +70,7 @@ export function groupStatuses(cluster: Cluster, { list }: KeyGroups): GroupStatu
     return {
       ...declared,
       ...{ state, configuration: configuration.n, voters, coordinator, hasMajority, votersAreHomes },
-      isMoving: hasMajority && !votersAreHomes && 2 * homes.filter((id) => answers(cluster, id)).length > homes.length,
+      isMoving: hasMajority && !votersAreHomes && 2 * homes.filter((id) => peers.isHealthy(id)).length > homes.length,
       isVoter: log.isVoter,
       ballots: group.ballots,
       isFed: groups.isFed(declared),
@@ -102,7 +100,7 @@ export function whyGroupsNotReady(cluster: Cluster, declared: KeyGroups): string
     return 'it waits for all members to have the new linearizable-keys: restart all other members with this list, or this node with the former one';
   for (const { name, state, isMoving } of groupStatuses(cluster, declared)) {
     if (state === 'first-term' && cluster.listChanges.isUnderWay) continue;
-    if (state === 'first-term' && [...cluster.ring.owners].every((id) => answers(cluster, id)))
+    if (state === 'first-term' && [...cluster.ring.owners].every((id) => cluster.peers.isHealthy(id)))
       return `it waits for the first configuration of the group ${name}`;
     if (state === 'electing') return `it waits for a coordinator of the group ${name}`;
     if (isMoving) return `it waits for the new voters of the group ${name}`;

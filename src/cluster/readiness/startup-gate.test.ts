@@ -2,14 +2,15 @@
 /** How long a node waits for the others before it serves. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { Peer, Peers } from '../bus/peers.ts';
+import { type Peer, Peers } from '../bus/peers.ts';
 import type { Ring } from '../membership/ring-state.ts';
 import { StartupGate } from './startup-gate.ts';
 
 /** A node that has listened for so much of the time that has gone by; its peer has not been heard of yet. */
 function start(share: number): { startupGate: StartupGate; byId: Map<string, Partial<Peer>> } {
   const byId = new Map<string, Partial<Peer>>();
-  const peers = { self: 'a', byId, listeningTime: (now: number) => now * share } as unknown as Peers;
+  const { isHealthy } = Peers.prototype;
+  const peers = { self: 'a', byId, isHealthy, listeningTime: (now: number) => now * share } as unknown as Peers;
   const ring = { layout: { members: [{ id: 'a' }, { id: 'b' }] } } as unknown as Ring;
   const startupGate = new StartupGate(ring, peers);
   startupGate.close(0);

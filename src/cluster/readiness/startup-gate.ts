@@ -102,11 +102,7 @@ export class StartupGate {
       this.since = listened;
       return false;
     }
-    const missing = layout.members.some((x) => {
-      if (x.id === this.peers.self) return false;
-      const peer = this.peers.byId.get(x.id);
-      return peer === undefined || !(peer.isHealthy || peer.isGone);
-    });
+    const missing = layout.members.some(({ id }) => !this.peers.isHealthy(id) && !this.peers.byId.get(id)?.isGone);
     return (!missing && this.unfinishedWork === 0) || listened - this.since >= START_MS;
   }
 
