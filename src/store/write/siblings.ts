@@ -10,7 +10,6 @@ import type { Addition, EntryRef } from '../../crdt/core/event.ts';
 import { DEADLINE, NONE, RECORD, REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import { liveSiblings } from '../../crdt/strings/register.ts';
 import type { Database } from '../keyspace/database.ts';
-import type { StoredKey } from '../memory/stored-key.ts';
 import { GROWING_SHARE } from './key-size-limit.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
@@ -32,7 +31,7 @@ export class SiblingWriter {
     value: string,
     deadline: number,
     seen: TokenContents | null,
-  ): StoredKey {
+  ): void {
     const { keys } = this;
     const found = keys.objectOf(db, key, slot);
     if (found !== null && keys.isLive(found) && found.type !== STRING) throw WRONG_TYPE;
@@ -53,17 +52,15 @@ export class SiblingWriter {
     const o = found ?? keys.ensureObject(db, key, slot);
     const adds: Addition[] = [{ field: REGISTER, data: value, num: deadline, aux: '' }];
     keys.writer.commit(db, o, { ...covered, adds: [...adds, ...seenRecords(seen)] }, to);
-    return o;
   }
 
   /** Removes exactly the versions of the key that the client has seen (`seen`). Concurrent versions remain. */
-  removeSeen(db: Database, key: string, slot: number, seen: TokenContents): StoredKey {
+  removeSeen(db: Database, key: string, slot: number, seen: TokenContents): void {
     const { keys } = this;
     const o = keys.objectOf(db, key, slot) ?? keys.ensureObject(db, key, slot);
     keys.writer.clearHidden(db, o);
     if (!seen.context.covers(o.context())) keys.stringEdits.makePlain(db, o);
     keys.writer.commit(db, o, { ...coverage(seen), adds: seenRecords(seen) }, keys.strings.beginWrite(0));
-    return o;
   }
 }
 
