@@ -9,7 +9,7 @@
  * have been dialled as a seed or by `CLUSTER MEET`. A node that already has a cluster and dials a seed must also have
  * the same seeds as the stranger, unless it is a restored copy that returns to its original cluster.
  */
-import { type ByteReader, type ByteWriter, TruncatedError, writeList } from '../../base/bytes.ts';
+import { type ByteReader, type ByteWriter, readList, writeList } from '../../base/bytes.ts';
 import { MAX_MEMBER_FIELD_CHARS, readField } from '../../ring/layout.ts';
 import { MAX_ORIGINS } from '../../store/identity.ts';
 import type { Hello } from './handshake.ts';
@@ -68,11 +68,6 @@ export function encodeStanding(w: ByteWriter, s: Standing): void {
 }
 
 export function decodeStanding(r: ByteReader): Standing {
-  const atMost = (most: number) => {
-    const n = r.varint();
-    if (n > most) throw new TruncatedError();
-    return n;
-  };
   const [reason, flags, founded, era] = [r.u8(), r.u8(), r.u53(), r.varint()];
   return {
     reason: reason === SEED || reason === MET ? reason : KNOWN_NODE,
@@ -80,8 +75,8 @@ export function decodeStanding(r: ByteReader): Standing {
     hasForked: (flags & 2) !== 0,
     founded,
     era,
-    origins: Array.from({ length: atMost(MAX_ORIGINS) }, () => readField(r)),
-    seeds: Array.from({ length: atMost(MAX_SEED_HASHES) }, () => r.u53()),
+    origins: readList(r, readField, MAX_ORIGINS),
+    seeds: readList(r, () => r.u53(), MAX_SEED_HASHES),
     name: readField(r),
     groups: r.u53(),
     ...(r.done ? {} : { listStage: r.varint() }),

@@ -202,14 +202,14 @@ export class Gossip {
   readonly id: string;
   private readonly entriesById = new Map<string, Entry>();
   /** The addresses of all seeds that this node has ever had. A seed is never removed. */
-  readonly seeds: string[] = [];
+  seeds: readonly string[];
   private isSuperseded = false;
 
   /** @param facts This node's facts for the current session. The session number must already be on disk. */
   constructor(id: string, facts: Omit<Facts, 'heartbeat'>, seeds: readonly string[] = []) {
     this.id = id;
     this.entriesById.set(id, { id, facts: { ...facts, heartbeat: 0 }, markedIncarnation: 0, mark: 'none' });
-    this.addSeeds(seeds);
+    this.seeds = [...new Set(seeds)];
   }
 
   get self(): Entry {
@@ -223,10 +223,6 @@ export class Gossip {
   /** Returns the entries of all known nodes, including departed ones, sorted by id. */
   entries(): Entry[] {
     return [...this.entriesById.values()].sort((a, b) => compareStrings(a.id, b.id));
-  }
-
-  private addSeeds(seeds: readonly string[]): void {
-    for (const s of seeds) if (!this.seeds.includes(s)) this.seeds.push(s);
   }
 
   // ------------------------------------------------------------------ this node's own entry
@@ -443,7 +439,7 @@ export class Gossip {
     const seeds = readList(r, () => r.str(), MAX_KNOWN_NODES);
     const entries = readList(r, decodeEntry, MAX_KNOWN_NODES);
     if (!r.done) throw new TruncatedError();
-    this.addSeeds(seeds);
+    this.seeds = [...new Set([...this.seeds, ...seeds])];
     for (const e of entries) this.merge(e);
     return entries;
   }

@@ -13,7 +13,7 @@
 import { CATCHING_UP, type Task } from '../../background/task.ts';
 import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { type Tunable, tunable } from '../../base/tunable.ts';
-import type { LayoutName } from '../../ring/layout.ts';
+import { compareLayouts, type LayoutName } from '../../ring/layout.ts';
 import { positionOf } from '../../ring/position.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { CONFIRM } from '../bus/messages.ts';
@@ -91,7 +91,7 @@ export class PartitionTransfer {
   /** Updates `moves` from the ring, and returns the incoming transfers that this node has not confirmed yet. */
   private unconfirmedMoves(): Move[] {
     const { self } = this.deps.peers;
-    if (!this.isLayout(this.layout)) {
+    if (compareLayouts(this.layout, this.deps.ring.name) !== 0) {
       this.layout = this.deps.ring.name;
       this.moves = new Map();
       this.queue = [];
@@ -111,7 +111,8 @@ export class PartitionTransfer {
 
   private isCurrent(m: Move): boolean {
     const { ring, peers } = this.deps;
-    return this.isLayout(this.layout) && this.moves.get(m.p) === m && ring.confirmingHomes(m.p).includes(peers.self);
+    if (compareLayouts(this.layout, ring.name) !== 0) return false;
+    return this.moves.get(m.p) === m && ring.confirmingHomes(m.p).includes(peers.self);
   }
 
   private isWhole(m: Move): boolean {
@@ -236,10 +237,6 @@ export class PartitionTransfer {
     await this.deps.rpc.call(peer, ASK_TRANSFER, sums, TRANSFER_MS);
   }
 
-  private isLayout(name: LayoutName): boolean {
-    return name.version === this.deps.ring.name.version && name.hash === this.deps.ring.name.hash;
-  }
-
   private confirm(list: number[]): void {
     const w = new ByteWriter(64);
     writeLayoutName(w, this.deps);
@@ -259,7 +256,7 @@ export class PartitionTransfer {
   }
 
   onConfirm(peer: Peer, r: ByteReader): void {
-    if (!this.isLayout({ version: r.varint(), hash: r.u53() })) return;
+    if (compareLayouts({ version: r.varint(), hash: r.u53() }, this.deps.ring.name) !== 0) return;
     this.recordConfirmations(readPartitions(r), peer.id);
   }
 

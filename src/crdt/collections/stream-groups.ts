@@ -16,7 +16,7 @@
  * All this state is stored as items of the stream. `stream-index.ts` keeps an in-memory index over these items.
  */
 
-import { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { ByteReader, ByteWriter, readList } from '../../base/bytes.ts';
 import { actorName } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
 import { afterPrefix } from '../btree/field-set.ts';
@@ -112,8 +112,7 @@ export function encodePositions(positions: readonly GroupPosition[], lineage?: L
 
 export function decodePositions(data: string): Lineage & { positions: GroupPosition[] } {
   const r = ByteReader.latin1(data);
-  const positions: GroupPosition[] = [];
-  for (let n = r.varint(); n > 0; n--) positions.push({ last: r.str(), seen: Context.decode(r) });
+  const positions = readList<GroupPosition>(r, () => ({ last: r.str(), seen: Context.decode(r) }));
   const [origin, setAt] = [r.done ? '' : r.str(), r.done ? '' : r.str()];
   if (!r.done) for (const position of positions) position.skipsAbove = r.str();
   return { positions, origin, setAt };

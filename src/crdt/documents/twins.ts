@@ -9,6 +9,7 @@
  * Twins are found at read time, among the live entries. So merging replicas needs no extra write, and the items of a
  * deleted container never appear in a new one.
  */
+import { bisect } from '../../base/lists.ts';
 import { isNumber } from '../../json/numbers.ts';
 import { isContainer, isObject } from '../../json/text.ts';
 import type { Entry } from '../core/entry.ts';
@@ -144,15 +145,9 @@ export function joinedAdditions({ texts, items }: Document, array: Value): Addit
   const rankOf = (k: number) => {
     for (const [i, { from, to }] of ranges.entries()) {
       // Narrow the search: an item's merged index exceeds its index in this range by at most the other ranges' size.
-      let low = Math.max(from, to - (count - k));
-      let high = Math.min(to, from + k + 1);
-      while (low < high) {
-        const middle = (low + high) >>> 1;
-        const before = countBefore(middle, i);
-        if (before === k) return middle;
-        if (before < k) low = middle + 1;
-        else high = middle;
-      }
+      const high = Math.min(to, from + k + 1);
+      const rank = bisect(Math.max(from, to - (count - k)), high, (at) => countBefore(at, i) < k);
+      if (rank < high && countBefore(rank, i) === k) return rank;
     }
     throw new RangeError(`an array with ${count} added elements has none at index ${k}`);
   };

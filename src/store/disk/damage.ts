@@ -23,7 +23,7 @@ const RESTORED_BYTES = 512;
 
 const printableKey = (key: string) => JSON.stringify(key.slice(0, SHOWN_BYTES));
 const placeOfName = (key: string, groups: KeyGroups) => positionOf(groups.slotOf(key), key);
-const nameOf = (db: number, key: string) => `${db}:${key}`;
+export const nameOf = (db: number, key: string) => `${db}:${key}`;
 
 /** Returns true if a row's ring position does not follow from its key name, so that one of the two is damaged. */
 export function isMisplaced({ pos, key }: DueRow, groups: KeyGroups): boolean {

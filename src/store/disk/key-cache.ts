@@ -22,7 +22,7 @@ import type { Shard } from '../memory/shard.ts';
 import { NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
 import { CHECKPOINTING, DIRTY, type StoredKey } from '../memory/stored-key.ts';
 import type { WritableKeyspace } from '../write/writable-keyspace.ts';
-import { type Damage, DamagedKeyError, isMisplaced } from './damage.ts';
+import { type Damage, DamagedKeyError, isMisplaced, nameOf } from './damage.ts';
 import { Eviction } from './eviction.ts';
 import { LeafCache } from './leaf-cache.ts';
 import { PACK_IDLE_SECONDS, Packer } from './packer.ts';
@@ -48,8 +48,6 @@ interface LoadRequest {
   resolve: () => void;
   reject: (error: unknown) => void;
 }
-
-const nameOf = (db: number, key: string) => `${db}:${key}`;
 
 export class KeyCache {
   /** The limits in bytes for all keys in memory, and for the keys that are objects on the JavaScript heap. */

@@ -8,13 +8,12 @@
 
 import { breaks } from '../../base/planted-bugs.ts';
 import { tunable } from '../../base/tunable.ts';
-import { Entry } from '../../crdt/core/entry.ts';
 import { type KeyEvent, removalTestOf } from '../../crdt/core/event.ts';
 import { NONE, REGISTER, STRING } from '../../crdt/core/kinds.ts';
 import type { MissedEvents } from '../../crdt/core/recent-events.ts';
 import { dropBelowFloor, eventAboveFloor } from '../../crdt/flush-floor.ts';
 import { joinInto } from '../../crdt/state/join.ts';
-import { KeyState } from '../../crdt/state/state.ts';
+import { copyEntry, KeyState } from '../../crdt/state/state.ts';
 import { STRETCHES, stretchOf } from '../../ring/slots.ts';
 import { type CompactRecord, recordEvent, recordForget, recordState, recordStateBytes } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
@@ -362,8 +361,6 @@ function keepLatest(s: KeyState): void {
   let latest = s.get(REGISTER);
   for (let e = latest; e !== null; e = e.next) if (e.hlc > latest!.hlc) latest = e;
   const kept = new KeyState(s.context.clone());
-  for (const e of s.entries())
-    if (e.field !== REGISTER || e.hlc === latest!.hlc)
-      kept.insert(new Entry(e.field, e.actor, e.hlc, e.data, e.num, e.aux));
+  for (const e of s.entries()) if (e.field !== REGISTER || e.hlc === latest!.hlc) kept.insert(copyEntry(e));
   joinInto(s, kept);
 }
