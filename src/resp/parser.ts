@@ -19,7 +19,7 @@ import {
   MAX_UNAUTHENTICATED_ARGS,
   MAX_UNAUTHENTICATED_BULK_BYTES,
 } from '../base/limits.ts';
-import type { Argv } from './argv.ts';
+import { Argv } from './argv.ts';
 
 /** `next` needs more bytes. */
 export const INCOMPLETE = -1;
@@ -224,20 +224,7 @@ export class RequestParser {
     const words = splitInline(buf.latin1Slice(start, stop));
     if (words === null) return this.invalid('unbalanced quotes in request');
     if (isHttp(words)) return HTTP;
-    argv.reserve(Math.max(1, words.length));
-    let length = 0;
-    for (const w of words) length += w.length;
-    const bytes = Buffer.allocUnsafe(length);
-    let at = 0;
-    for (let i = 0; i < words.length; i++) {
-      bytes.latin1Write(words[i], at);
-      argv.offsets[2 * i] = at;
-      at += words[i].length;
-      argv.offsets[2 * i + 1] = at;
-    }
-    argv.buf = bytes;
-    argv.argc = words.length;
-    argv.databases = null;
+    argv.replaceBy(Argv.from(words));
     return lf + 1;
   }
 }

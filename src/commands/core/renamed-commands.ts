@@ -67,7 +67,7 @@ export class CommandNames {
     const found = table.find(argv);
     if (found !== null && !this.given.has(found.name)) return argv;
     const usual = this.usual.get(argv.lower(0));
-    if (usual !== undefined) return Argv.join([usual, argv.part(1, argv.argc - 1)]);
+    if (usual !== undefined) return Argv.from([usual, argv.part(1, argv.argc - 1)]);
     return found === null ? argv : null;
   }
 }

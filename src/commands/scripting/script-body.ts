@@ -80,7 +80,7 @@ export function scriptOf(argv: Argv): Called {
 export function withRights(argv: Argv, rights: string | null): Argv {
   const at = fixedAt(argv) + SHA;
   const text = calledText({ ...scriptOf(argv), rights });
-  return Argv.join([argv.part(0, at), text, argv.part(at + 1, argv.argc - at - 1)]);
+  return Argv.from([argv.part(0, at), text, argv.part(at + 1, argv.argc - at - 1)]);
 }
 
 export function asSent({ server }: CommandContext, argv: Argv): Argv {
@@ -89,7 +89,7 @@ export function asSent({ server }: CommandContext, argv: Argv): Argv {
   const isSource = ['eval', 'eval_ro'].includes(name.toLowerCase());
   const given = isSource ? (server.scripts.cache.sourceOf(which)?.toString('latin1') ?? which) : which;
   const keys = fixedAt(argv) + KEYS;
-  return Argv.join([name, given, argv.part(keys, argv.argc - keys)]);
+  return Argv.from([name, given, argv.part(keys, argv.argc - keys)]);
 }
 
 /** The databases of a body's keys, by argument index. Routing asks for them often, and a map is slow to fill. */
@@ -131,7 +131,7 @@ export function withKeys(argv: Argv, more: readonly NeededKey[]): Argv {
   const count = argv.int(1) + more.length;
   const list: (string | Argv)[] = [argv.str(0), String(count)];
   for (const [db, key] of more) list.push(String(db), key);
-  return Argv.join([...list, argv.part(2, argv.argc - 2)]);
+  return Argv.from([...list, argv.part(2, argv.argc - 2)]);
 }
 
 /** A body with more bytes or more arguments than this gets memory of its own. */

@@ -178,7 +178,7 @@ function takeTransaction(c: CommandContext): Argv {
     if (early?.has(argv) && !part.equals(0, REFUSED)) part = failedPart(c.table.resolve(argv)!, NO_SCRIPT.message);
     list.push(String(db), String(part.argc), part);
   }
-  const body = Argv.join(list);
+  const body = Argv.from(list);
   // Only a group's coordinator can run a transaction on its keys, so INFO then reports on that node.
   const isInGroup = (i: number) => c.keys.groups.at(body.slot(i, c.keys.groups)) !== null;
   const asksHere = transaction.asksNode && !keysOfBody(body, c.table).some(isInGroup);
@@ -274,7 +274,7 @@ function onlyReads(c: CommandContext, argv: Argv): boolean {
 function withKeys(argv: Argv, more: readonly NeededKey[]): Argv {
   const list: (string | Argv)[] = [argv.str(0), String(argv.int(1) + more.length)];
   for (const [db, key] of more) list.push(String(db), key, ANY_MARK);
-  return Argv.join([...list, argv.part(2, argv.argc - 2)]);
+  return Argv.from([...list, argv.part(2, argv.argc - 2)]);
 }
 
 /**
