@@ -262,6 +262,11 @@ export function splitInline(line: string): string[] | null {
         break;
       }
       const c = line[i];
+      if (c === quote) {
+        if (i + 1 < n && !isSpace(line.charCodeAt(i + 1))) return null;
+        i++;
+        break;
+      }
       if (quote === '"') {
         if (c === '\\' && line[i + 1] === 'x' && /^[0-9a-fA-F]{2}$/.test(line.slice(i + 2, i + 4))) {
           word += String.fromCharCode(Number.parseInt(line.slice(i + 2, i + 4), 16));
@@ -273,21 +278,11 @@ export function splitInline(line: string): string[] | null {
           i += 2;
           continue;
         }
-        if (c === '"') {
-          if (i + 1 < n && !isSpace(line.charCodeAt(i + 1))) return null;
-          i++;
-          break;
-        }
       } else if (quote === "'") {
         if (c === '\\' && line[i + 1] === "'") {
           word += "'";
           i += 2;
           continue;
-        }
-        if (c === "'") {
-          if (i + 1 < n && !isSpace(line.charCodeAt(i + 1))) return null;
-          i++;
-          break;
         }
       } else {
         if (isSpace(line.charCodeAt(i)) || c === '\0') break;
@@ -301,7 +296,6 @@ export function splitInline(line: string): string[] | null {
       i++;
     }
     words.push(word);
-    if (i < n && line[i] === '\0') return words;
   }
 }
 
