@@ -164,19 +164,11 @@ function deviation(take: Take): Start {
 
 /** Builds `MIN` or `MAX`. Only numbers count. */
 function extreme(slot: number, better: (a: number, b: number) => number, ofNone: number): Start {
-  return () => {
-    let best = ofNone;
-    const note = (value: Value) => {
-      const n = numberOf(value);
-      if (n !== null && !Number.isNaN(n)) best = better(best, n);
-    };
-    return {
-      add: (row) => note(row[slot]),
-      save: () => (best === ofNone ? [] : [best]),
-      merge: note,
-      result: () => inOneStep(best),
-    };
+  const numberIn = (row: Row) => {
+    const n = numberOf(row[slot]);
+    return Number.isNaN(n) ? null : n;
   };
+  return folding<number>(numberIn, better, (best) => best ?? ofNone);
 }
 
 /** Builds `FIRST_VALUE`. Unlike `SORTBY`, it puts `NIL` last in both directions, as Redis does. */
