@@ -1,6 +1,6 @@
 /** Converts between RESP and Lua's values, in both directions, as Redis does. */
 import { textOf } from '../base/bytes.ts';
-import { formatDigits, formatDouble } from '../base/double.ts';
+import { formatDigits, formatDouble, parseDouble } from '../base/double.ts';
 import type { ScriptBytes } from '../ports/script-vm.ts';
 import type { ReplyWriter } from '../resp/reply.ts';
 import { BOOLEAN, type Machine, NUMBER, STRING, TABLE } from './machine.ts';
@@ -157,7 +157,7 @@ export class Replies {
         m.pushBoolean(L, this.line() === 't');
         return;
       case DOUBLE:
-        this.pushWrapped(L, 'double', () => m.pushNumber(L, double(this.line())));
+        this.pushWrapped(L, 'double', () => m.pushNumber(L, parseDouble(this.line())));
         return;
       case BIG_NUMBER:
         this.pushWrapped(L, 'big_number', () => m.pushString(L, this.line()));
@@ -282,8 +282,4 @@ export class Replies {
     out.array(n);
     for (let i = 1; i <= n; i++) this.write(out, m.element(table, i), resp3, depth);
   }
-}
-
-function double(text: string): number {
-  return text === 'inf' ? Infinity : text === '-inf' ? -Infinity : Number(text);
 }
