@@ -1,5 +1,6 @@
 /** Implements the commands on several strings: MGET, MSET and their variants. */
 import { keysTooLarge, ReplyError, wrongArity } from '../../base/errors.ts';
+import { STRING } from '../../crdt/core/kinds.ts';
 import { integerWithin } from '../core/args.ts';
 import { type CommandContext, family } from '../core/command.ts';
 import {
@@ -10,7 +11,7 @@ import {
   readOptions,
   replaceWithString,
   replyRecord,
-  replyValue,
+  replyValueOrNil,
   XX,
 } from './strings.ts';
 
@@ -31,13 +32,10 @@ function mget(c: CommandContext): void {
   out.array(n);
   for (let i = 1; i <= n; i++) {
     if (replyRecord(c, i)) continue;
-    const o = keys.find(db, argv.str(i), c.slot(i));
-    if (o === null || o.type !== 1) {
-      out.nil();
-      continue;
-    }
-    keys.countSiblings(o);
-    replyValue(out, o);
+    const found = keys.find(db, argv.str(i), c.slot(i));
+    const o = found?.type === STRING ? found : null;
+    if (o !== null) keys.countSiblings(o);
+    replyValueOrNil(out, o);
   }
 }
 

@@ -31,17 +31,12 @@ const OW_UPDATE: KeySpec[] = [keyAt(1, 'OW', 'update')];
 
 // ---------------------------------------------------------------------- replies
 
-/** Replies with a string's value. */
-export function replyValue(out: ReplyWriter, o: StoredKey): void {
-  const { value } = o;
-  if (typeof value === 'string') out.bulk(value);
-  else if (value !== null) out.bulk(String(value));
-  else out.bulkBytes(o.bytes!.subarray(0, o.length));
-}
-
-function replyValueOrNil(out: ReplyWriter, o: StoredKey | null): void {
+/** Replies with a string's value, or with nil if there is no key. */
+export function replyValueOrNil(out: ReplyWriter, o: StoredKey | null): void {
   if (o === null) out.nil();
-  else replyValue(out, o);
+  else if (typeof o.value === 'string') out.bulk(o.value);
+  else if (o.value !== null) out.bulk(String(o.value));
+  else out.bulkBytes(o.bytes!.subarray(0, o.length));
 }
 
 // ---------------------------------------------------------------------- GET and SET
@@ -280,7 +275,7 @@ function getex(c: CommandContext): void {
   }
   checkValueReply(c, o);
   const deadline = optionalDeadline(c, 'getex');
-  replyValue(out, o);
+  replyValueOrNil(out, o);
   if (deadline !== 0 && deadline <= c.now) deleteKey(c, o);
   else if (deadline !== 0 || (flags & PERSIST && o.deadline !== 0)) {
     keys.writer.setDeadline(db, o, deadline);
