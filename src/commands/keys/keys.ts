@@ -96,30 +96,24 @@ function isStandaloneCommand(c: CommandContext): boolean {
   return c.whole === c.argv;
 }
 
-function renameHandler(onlyNew: boolean): (c: CommandContext) => void {
-  return (c) => {
-    const { argv, keys, db } = c;
-    const from = argv.str(1);
-    const to = argv.str(2);
-    const source = keys.peekForWrite(db, from, c.slot(1));
-    const target = keys.peekForWrite(db, to, c.slot(2));
-    if (source === null) throw NO_SUCH_KEY;
-    if (from === to || (onlyNew && target !== null)) {
-      if (onlyNew) c.out.int(0);
-      else c.out.ok();
-      return;
-    }
-    const [oldType, newType] = [target?.type ?? NONE, source.type];
-    keys.writer.copyTo(source, db, to, c.slot(2), isStandaloneCommand(c));
-    keys.writer.remove(db, source);
-    // Redis deletes a destination that exists, so the key counts as new.
-    if (target !== null) keys.listener.notify?.(db, 'new', to, 'n');
-    keys.listener.notify?.(db, 'rename_from', from, 'g');
-    keys.listener.notify?.(db, 'rename_to', to, 'g');
-    keys.listener.notifyOverwrite(db, to, oldType, newType);
-    if (onlyNew) c.out.int(1);
-    else c.out.ok();
-  };
+/** Renames a key. Returns false if the names are the same, or if `onlyNew` is true and the destination exists. */
+function rename(c: CommandContext, onlyNew: boolean): boolean {
+  const { argv, keys, db } = c;
+  const from = argv.str(1);
+  const to = argv.str(2);
+  const source = keys.peekForWrite(db, from, c.slot(1));
+  const target = keys.peekForWrite(db, to, c.slot(2));
+  if (source === null) throw NO_SUCH_KEY;
+  if (from === to || (onlyNew && target !== null)) return false;
+  const [oldType, newType] = [target?.type ?? NONE, source.type];
+  keys.writer.copyTo(source, db, to, c.slot(2), isStandaloneCommand(c));
+  keys.writer.remove(db, source);
+  // Redis deletes a destination that exists, so the key counts as new.
+  if (target !== null) keys.listener.notify?.(db, 'new', to, 'n');
+  keys.listener.notify?.(db, 'rename_from', from, 'g');
+  keys.listener.notify?.(db, 'rename_to', to, 'g');
+  keys.listener.notifyOverwrite(db, to, oldType, newType);
+  return true;
 }
 
 /** Returns the database whose number is in argument i. */
@@ -432,7 +426,10 @@ export const keyCommands = family({ group: 'generic', categories: ['keyspace'], 
     summary: 'Renames a key, overwriting the one that had the name.',
     syntax: 'key newkey',
     history: [['3.2.0', 'The command no longer returns an error when source and destination names are the same.']],
-    handler: renameHandler(false),
+    handler: (c) => {
+      rename(c, false);
+      c.out.ok();
+    },
   },
   {
     name: 'renamenx',
@@ -442,7 +439,7 @@ export const keyCommands = family({ group: 'generic', categories: ['keyspace'], 
     summary: 'Renames a key, if no key has the new name.',
     syntax: 'key newkey',
     history: [['3.2.0', 'The command no longer returns an error when source and destination names are the same.']],
-    handler: renameHandler(true),
+    handler: (c) => c.out.int(rename(c, true) ? 1 : 0),
   },
   {
     name: 'swapdb',
