@@ -59,31 +59,25 @@ export function parseLongDouble(text: string): LongDouble | null {
   return magnitude > MAX_EXPONENT || magnitude < MIN_EXPONENT ? null : value;
 }
 
-function parseHex(text: string): LongDouble | null {
-  const m = HEX.exec(text);
-  if (m === null || (m[2] === '' && (m[3] ?? '') === '')) return null;
-  const fraction = m[3] ?? '';
-  const value = round(BigInt(`0x${m[2]}${fraction}`), 1n);
-  if (value.mantissa === 0n) return ZERO;
-  return {
-    mantissa: m[1] === '-' ? -value.mantissa : value.mantissa,
-    exponent: value.exponent + Number(m[4] ?? 0) - 4 * fraction.length,
-  };
-}
-
 function parse(text: string): LongDouble | null {
   if (text.length > MAX_DIGITS) return null;
-  if (/^[+-]?0[xX]/.test(text)) return parseHex(text);
-  const m = DECIMAL.exec(text);
-  if (m === null || (m[2] === '' && (m[3] ?? '') === '')) return null;
-  const fraction = m[3] ?? '';
-  const digits = BigInt(m[2] + fraction || '0');
-  const exponent = Number(m[4] ?? 0) - fraction.length;
+  const hex = HEX.exec(text);
+  const match = hex ?? DECIMAL.exec(text);
+  if (match === null) return null;
+  const [, sign, whole, fraction = '', power = '0'] = match;
+  if (whole === '' && fraction === '') return null;
+  const digits = BigInt(`${hex === null ? '' : '0x'}${whole}${fraction}`);
   if (digits === 0n) return ZERO;
-  if (Math.abs(exponent) > 6000) return null;
-  const value = exponent >= 0 ? round(digits * 10n ** BigInt(exponent), 1n) : round(digits, 10n ** BigInt(-exponent));
-  if (m[1] === '-') value.mantissa = -value.mantissa;
-  return value;
+  let value: LongDouble;
+  if (hex === null) {
+    const exponent = Number(power) - fraction.length;
+    if (Math.abs(exponent) > 6000) return null;
+    value = exponent >= 0 ? round(digits * 10n ** BigInt(exponent), 1n) : round(digits, 10n ** BigInt(-exponent));
+  } else {
+    value = round(digits, 1n);
+    value.exponent += Number(power) - 4 * fraction.length;
+  }
+  return sign === '-' ? negateLongDouble(value) : value;
 }
 
 export function addLongDouble(a: LongDouble, b: LongDouble): LongDouble {
