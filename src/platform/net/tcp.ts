@@ -365,8 +365,7 @@ export class TcpTransport implements Transport {
   async listen(options: ListenOptions, accept: (connection: Connection) => void): Promise<Listener> {
     const { path, host } = options;
     if (path !== undefined && fs.existsSync(path) && fs.statSync(path).isSocket()) fs.rmSync(path);
-    const port = () =>
-      typeof server.address() === 'object' ? ((server.address() as net.AddressInfo | null)?.port ?? 0) : 0;
+    const port = () => (server.address() as Partial<net.AddressInfo> | null)?.port ?? 0;
     const keepAlive = options.keepAliveSeconds ?? 0;
     const entrance = new TlsAcceptor(options.tls ?? null, {
       room: options.room ?? (() => Number.POSITIVE_INFINITY),
@@ -399,12 +398,8 @@ export class TcpTransport implements Transport {
           },
         });
       };
-      if (path !== undefined) server.listen({ path, backlog: options.backlog }, listening);
-      else
-        server.listen(
-          { host, port: options.port, backlog: options.backlog ?? 511, ipv6Only: host?.includes(':') ?? false },
-          listening,
-        );
+      const at = path !== undefined ? { path } : { host, port: options.port, ipv6Only: host?.includes(':') ?? false };
+      server.listen({ ...at, backlog: options.backlog }, listening);
     });
   }
 }
