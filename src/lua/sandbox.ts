@@ -38,7 +38,7 @@ export class Sandbox {
     for (const open of [ex.luaopen_base, ex.luaopen_table, ex.luaopen_string, ex.luaopen_math]) open(L);
     ex.lua_settop(L, 0);
     for (const name of REMOVED) this.set(GLOBALS, name, () => m.pushNil(L));
-    this.change('', this.base());
+    this.change('_G', this.base());
     this.change('coroutine', { running: (state) => this.runningCoroutine(state) });
     this.change('string', {
       format: this.format(this.native('string', 'format')),
@@ -130,12 +130,11 @@ export class Sandbox {
     this.m.ex.lua_setfield(this.m.L, table, this.m.text(name));
   }
 
-  /** Adds host functions to a library, or to the globals if `library` is empty. */
+  /** Adds host functions to a library. As in Lua, the globals are the library `_G`. */
   private change(library: string, functions: Record<string, HostFunction>): void {
     const { m } = this;
     const { ex, L } = m;
-    if (library === '') ex.lua_pushvalue(L, GLOBALS);
-    else ex.lua_getfield(L, GLOBALS, m.text(library));
+    ex.lua_getfield(L, GLOBALS, m.text(library));
     for (const [name, run] of Object.entries(functions)) this.set(-2, name, () => m.pushFunction(L, run));
     ex.lua_settop(L, 0);
   }
@@ -144,8 +143,7 @@ export class Sandbox {
   private native(library: string, name: string): HostFunction {
     const { m } = this;
     const { ex, L } = m;
-    if (library === '') ex.lua_pushvalue(L, GLOBALS);
-    else ex.lua_getfield(L, GLOBALS, m.text(library));
+    ex.lua_getfield(L, GLOBALS, m.text(library));
     ex.lua_getfield(L, -1, m.text(name));
     const run = ex.functionTable.get(m.libraryFunctionIndex(m.at(L, -1)));
     // The registry keeps the original function alive after a host function has taken its name.
@@ -158,10 +156,10 @@ export class Sandbox {
   private base(): Record<string, HostFunction> {
     const { m } = this;
     const { ex } = m;
-    const tonumber = this.native('', 'tonumber');
-    const collect = this.native('', 'collectgarbage');
-    const tostring = this.native('', 'tostring');
-    const unpack = this.native('', 'unpack');
+    const tonumber = this.native('_G', 'tonumber');
+    const collect = this.native('_G', 'collectgarbage');
+    const tostring = this.native('_G', 'tostring');
+    const unpack = this.native('_G', 'unpack');
     const getn = this.native('table', 'getn');
     return {
       // Lua's own `unpack` overflows when it counts the results of a huge range, so the range is checked first.
