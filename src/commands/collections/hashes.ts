@@ -31,7 +31,7 @@ import { isLong, replyLong } from '../core/long-replies.ts';
 import { ALL_NAMES, byLeaves, FIRST_OF_PAIRS, ONE_NAME, sizeCommand } from './by-leaves.ts';
 import { pickRanks, readPicks } from './random-picks.ts';
 import { isOutgrown, SCANS_ITEMS, scanItems } from './scan-items.ts';
-import { existsHandler } from './sets.ts';
+import { existsHandler, removeMembers } from './sets.ts';
 
 const NOT_AN_INTEGER = new ReplyError('ERR hash value is not an integer');
 const NOT_A_FLOAT_VALUE = new ReplyError('ERR hash value is not a float');
@@ -105,19 +105,6 @@ function hsetnx(c: CommandContext): void {
     hash.done('hset');
   }
   out.int(isNew ? 1 : 0);
-}
-
-function hdel(c: CommandContext): void {
-  const { argv, out } = c;
-  const hash = c.change(1, HASH);
-  const before = hash.size;
-  for (let i = 2; i < argv.argc; i++) {
-    if (!hash.find(i)) continue;
-    hash.removeFound();
-    hash.noteField(i);
-  }
-  hash.done('hdel');
-  out.int(before - hash.size);
 }
 
 function hincrby(c: CommandContext): void {
@@ -341,7 +328,7 @@ export const hashCommands = family({ group: 'hash', categories: ['hash'], since:
     complexity: 'O(N) where N is the number of fields to be removed.',
     syntax: 'key field [field ...]',
     history: [['2.4.0', 'Accepts multiple `field` arguments.']],
-    handler: byLeaves(hdel, ALL_NAMES),
+    handler: byLeaves((c) => removeMembers(c, HASH, 'hdel'), ALL_NAMES),
   },
   {
     ...READS_FIELD,

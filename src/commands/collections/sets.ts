@@ -14,7 +14,7 @@ import { fieldNamedBy, NO_DATA } from '../../crdt/collections/argv-fields.ts';
 import type { EncodedItems } from '../../crdt/core/encoded-items.ts';
 import { nameIn, PREFIX_BYTES } from '../../crdt/core/hashed-fields.ts';
 import type { Item, Items } from '../../crdt/core/items.ts';
-import { SET } from '../../crdt/core/kinds.ts';
+import { HASH, SET } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
 import { itemsInPlace } from '../../store/write/collections.ts';
@@ -117,12 +117,16 @@ function sadd(c: CommandContext): void {
   out.int(added);
 }
 
-/** Implements SREM and ZREM. */
+/** Implements SREM, ZREM and HDEL. */
 export function removeMembers(c: CommandContext, type: number, event: string): void {
   const { argv, out } = c;
   const set = c.change(1, type);
   const before = set.size;
-  for (let i = 2; i < argv.argc; i++) if (set.find(i)) set.removeFound();
+  for (let i = 2; i < argv.argc; i++) {
+    if (!set.find(i)) continue;
+    set.removeFound();
+    if (type === HASH) set.noteField(i);
+  }
   set.done(event);
   out.int(before - set.size);
 }
