@@ -19,6 +19,7 @@ import {
   runOperation,
 } from '../../crdt/strings/bit-fields.ts';
 import type { Edit } from '../../crdt/strings/edits.ts';
+import { EMPTY } from '../../resp/argv.ts';
 import { NEEDS_OBJECT, NOT_PACKED, type RecordAddress } from '../../store/memory/slab.ts';
 import { RAW, type StoredKey } from '../../store/memory/stored-key.ts';
 import { deleteKey, integer, integer64, isFirstOf } from '../core/args.ts';
@@ -36,11 +37,9 @@ const BITFIELD_TYPE = new ReplyError(
 const OVERFLOW_TYPE = new ReplyError('ERR Invalid OVERFLOW type specified');
 const ONLY_GET = new ReplyError('ERR BITFIELD_RO only supports the GET subcommand');
 
-const NO_BYTES = Buffer.alloc(0);
-
 /** Returns a string's bytes. The result is a copy, unless the string is stored as bytes. */
 function bytesOf(o: StoredKey | null): Buffer {
-  if (o === null) return NO_BYTES;
+  if (o === null) return EMPTY;
   return o.bytes !== null ? o.bytes.subarray(0, o.length) : Buffer.from(o.text(), 'latin1');
 }
 
@@ -125,9 +124,6 @@ function getbit(c: CommandContext): void {
 
 // ------------------------------------------------------------------ BITCOUNT, BITPOS
 
-const ONES = new Uint8Array(256);
-for (let i = 1; i < 256; i++) ONES[i] = ONES[i >> 1] + (i & 1);
-
 function popcount32(v: number): number {
   v -= (v >>> 1) & 0x55555555;
   v = (v & 0x33333333) + ((v >>> 2) & 0x33333333);
@@ -138,14 +134,14 @@ function popcount32(v: number): number {
 function countOnes(bytes: Buffer, from: number, to: number): number {
   let n = 0;
   let i = from;
-  while (i < to && ((bytes.byteOffset + i) & 3) !== 0) n += ONES[bytes[i++]];
+  while (i < to && ((bytes.byteOffset + i) & 3) !== 0) n += popcount32(bytes[i++]);
   const wordCount = (to - i) >> 2;
   if (wordCount > 0) {
     const wide = new Int32Array(bytes.buffer, bytes.byteOffset + i, wordCount);
     for (let k = 0; k < wordCount; k++) n += popcount32(wide[k]);
     i += wordCount * 4;
   }
-  while (i < to) n += ONES[bytes[i++]];
+  while (i < to) n += popcount32(bytes[i++]);
   return n;
 }
 
@@ -179,7 +175,7 @@ function bitcount(c: CommandContext): void {
   // The first and the last byte may have bits outside the range, which are subtracted from the count.
   const before = bytes[first] & ~(255 >> (from % 8)) & 255;
   const after = bytes[last] & (127 >> (to % 8));
-  out.int(countOnes(bytes, first, last + 1) - ONES[before] - ONES[after]);
+  out.int(countOnes(bytes, first, last + 1) - popcount32(before) - popcount32(after));
 }
 
 /** Returns the offset of the first bit with this value among the bits [from, to], or -1 if there is none. */
