@@ -37,25 +37,21 @@ export function isMet(condition: string, o: StoredKey | null, match: string): bo
   return (digestOf(o) === match.toLowerCase()) === isEqual;
 }
 
+/** Returns true if the key meets the condition in the arguments of DELEX. Throws if there is no valid one. */
+function meetsArguments(argv: Argv, o: StoredKey): boolean {
+  if (o.type !== STRING) throw NO_STRING;
+  const condition = conditionAt(argv, 2);
+  if (condition === null) throw NO_CONDITION;
+  return isMet(condition, o, argv.str(3));
+}
+
 function delex(c: CommandContext): void {
-  const { argv, keys, db, out } = c;
+  const { argv, keys, db } = c;
   if (argv.argc !== 2 && argv.argc !== 4) throw WRONG_COUNT;
   const o = keys.peekForWrite(db, argv.str(1), c.slot(1));
-  if (o === null) {
-    out.int(0);
-    return;
-  }
-  if (argv.argc === 4) {
-    if (o.type !== STRING) throw NO_STRING;
-    const condition = conditionAt(argv, 2);
-    if (condition === null) throw NO_CONDITION;
-    if (!isMet(condition, o, argv.str(3))) {
-      out.int(0);
-      return;
-    }
-  }
-  deleteKey(c, o);
-  out.int(1);
+  const matches = o !== null && (argv.argc === 2 || meetsArguments(argv, o));
+  if (matches) deleteKey(c, o);
+  c.out.int(Number(matches));
 }
 
 function delifeq(c: CommandContext): void {

@@ -336,14 +336,11 @@ function getrange(c: CommandContext): void {
   let end = integer(argv, 3);
   const o = c.keys.findString(c.db, argv.str(1), c.slot(1));
   const size = o?.size() ?? 0;
-  if (start < 0 && end < 0 && start > end) {
-    out.bulk('');
-    return;
-  }
+  const isReversed = start < 0 && end < 0 && start > end;
   if (start < 0) start = Math.max(0, size + start);
   if (end < 0) end = Math.max(0, size + end);
   end = Math.min(end, size - 1);
-  if (o === null || start > end || size === 0) out.bulk('');
+  if (o === null || isReversed || start > end) out.bulk('');
   else if (o.value === null) out.bulkBytes(o.bytes!.subarray(start, end + 1));
   else out.bulk(o.text().slice(start, end + 1));
 }
