@@ -106,11 +106,8 @@ export class Run implements ScriptHost {
     return this.reply;
   }
 
-  private commandOf({ buf, offsets, argc }: ScriptArguments): Command | null {
-    this.part.buf = buf;
-    this.part.offsets = offsets;
-    this.part.argc = argc;
-    this.part.databases = null;
+  private commandOf(args: ScriptArguments): Command | null {
+    this.part.replaceBy(args);
     const usual = this.names === null ? this.part : this.names.read(this.part, this.c.table);
     if (usual === null) return null;
     this.part.buf = usual.buf;
