@@ -127,11 +127,10 @@ export function keysOfBody(argv: Argv): number[] {
   return positions;
 }
 
-export function withKeys(argv: Argv, more: readonly NeededKey[]): Argv {
-  const count = argv.int(1) + more.length;
-  const list: (string | Argv)[] = [argv.str(0), String(count)];
-  for (const [db, key] of more) list.push(String(db), key);
-  return Argv.from([...list, argv.part(2, argv.argc - 2)]);
+/** Adds keys to the list at the front of the body of a script or transaction. `marks` follow each key. */
+export function withKeys(argv: Argv, more: readonly NeededKey[], marks: readonly string[] = []): Argv {
+  const list = more.flatMap(([db, key]) => [String(db), key, ...marks]);
+  return Argv.from([argv.str(0), String(argv.int(1) + more.length), ...list, argv.part(2, argv.argc - 2)]);
 }
 
 /** A body with more bytes or more arguments than this gets memory of its own. */

@@ -14,12 +14,13 @@ import { ANY_KEY, Transaction, type Watched, widerOf } from '../../session/trans
 import { MISS } from '../../store/keyspace/command-scope.ts';
 import { NO_LEAVES } from '../../store/keyspace/database.ts';
 import { usesLeaves } from '../collections/by-leaves.ts';
-import { Abort, type CommandContext, family, type NeededKey, RunAgain } from '../core/command.ts';
+import { Abort, type CommandContext, family, RunAgain } from '../core/command.ts';
 import { refusalOf, rightsOf } from '../core/permission.ts';
 import type { Command, CommandTable } from '../core/table.ts';
 import { callsBeforeTheirScript } from './later-scripts.ts';
 import { reachOf } from './reach.ts';
 import { isFlush, transactionNeedsRehearsal, WAITS_AFTER_FLUSH } from './rehearsal.ts';
+import { withKeys } from './script-body.ts';
 import { NO_SCRIPT } from './script-cache.ts';
 import { ANY_MARK, isUnchanged, MARKS, marks, watch } from './watch.ts';
 
@@ -268,16 +269,6 @@ function onlyReads(c: CommandContext, argv: Argv): boolean {
 }
 
 /**
- * Adds keys that a nested command turned out to need. They are listed like watched keys, with a version token that
- * always matches.
- */
-function withKeys(argv: Argv, more: readonly NeededKey[]): Argv {
-  const list: (string | Argv)[] = [argv.str(0), String(argv.int(1) + more.length)];
-  for (const [db, key] of more) list.push(String(db), key, ANY_MARK);
-  return Argv.from([...list, argv.part(2, argv.argc - 2)]);
-}
-
-/**
  * Adds keys that a nested command turned out to need. If a key must be fetched from another node, the whole script or
  * transaction runs again.
  */
@@ -411,7 +402,9 @@ export const transactionCommands = family({ group: 'transactions', categories: [
     flags: ['write', 'skip_monitor', 'skip_slowlog'],
     categories: [],
     getKeys: keysOfBody,
-    withKeys,
+    // Keys that a nested command turned out to need are listed like watched keys, with a version token that always
+    // matches.
+    withKeys: (argv, more) => withKeys(argv, more, [ANY_MARK]),
     onlyReads,
     summary: 'What EXEC becomes.',
     complexity: 'Depends on the commands',
