@@ -54,7 +54,7 @@ function xpending(c: CommandContext): void {
     if (argc < 8) throw SYNTAX_ERROR;
     at = 5;
   }
-  let count = argc > 3 ? Math.max(0, integer(argv, at + 2)) : 0;
+  const count = argc > 3 ? Math.max(0, integer(argv, at + 2)) : 0;
   const start = argc > 3 ? readStart(argv.str(at)) : FIRST_ID;
   const end = argc > 3 ? readEnd(argv.str(at + 1)) : FIRST_ID;
   const items = c.read(1, STREAM);
@@ -67,11 +67,8 @@ function xpending(c: CommandContext): void {
   const found: [Item, Delivery][] = [];
   const last = pendingField(name, end);
   const visit = (item: Item) => {
-    if (count === 0 || item.field > last) return false;
-    if (now - item.num >= idle || isReleased(item)) {
-      found.push([item, decodeDelivery(item.data)]);
-      count--;
-    }
+    if (found.length === count || item.field > last) return false;
+    if (now - item.num >= idle || isReleased(item)) found.push([item, decodeDelivery(item.data)]);
     return true;
   };
   if (at + 3 >= argc) items.walk(items.rank(pendingField(name, start)), 1, visit);
