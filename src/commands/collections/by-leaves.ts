@@ -11,7 +11,8 @@ import { HASH, SET, ZSET } from '../../crdt/core/kinds.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { LEAVES_ON_DEMAND, WHOLE_KEYS } from '../../store/keyspace/command-scope.ts';
 import type { StoredKey } from '../../store/memory/stored-key.ts';
-import { type CommandSpec, type Handler, RO } from '../core/command.ts';
+import type { ItemLookup } from '../../store/write/collections.ts';
+import { type CommandContext, type CommandSpec, type Handler, RO } from '../core/command.ts';
 
 /**
  * These functions return the positions of the arguments that name items, so that the items' leaves are read together:
@@ -47,6 +48,15 @@ export function byLeaves(handler: Handler, names: Names = NO_NAMES): Handler {
 export function sizeCommand(name: string, type: number, summary: string) {
   const handler = byLeaves((c) => c.out.int(c.look(1, type)?.size ?? 0));
   return { name, arity: 2, flags: ['readonly', 'fast'], keys: RO, summary, syntax: 'key', handler } as const;
+}
+
+/** Returns the handler of a command that replies with one element for each item that it names, such as HMGET. */
+export function eachNamed(type: number, reply: (c: CommandContext, items: ItemLookup | null, i: number) => void) {
+  return byLeaves((c) => {
+    const items = c.look(1, type);
+    c.out.array(c.argv.argc - 2);
+    for (let i = 2; i < c.argv.argc; i++) reply(c, items, i);
+  }, ALL_NAMES);
 }
 
 export function usesLeaves({ handler }: CommandSpec): boolean {

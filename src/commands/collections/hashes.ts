@@ -28,7 +28,7 @@ import {
   RW_UPDATE,
 } from '../core/command.ts';
 import { isLong, replyLong } from '../core/long-replies.ts';
-import { ALL_NAMES, byLeaves, FIRST_OF_PAIRS, ONE_NAME, sizeCommand } from './by-leaves.ts';
+import { ALL_NAMES, byLeaves, eachNamed, FIRST_OF_PAIRS, ONE_NAME, sizeCommand } from './by-leaves.ts';
 import { pickRanks, readPicks } from './random-picks.ts';
 import { isOutgrown, SCANS_ITEMS, scanItems } from './scan-items.ts';
 import { existsHandler, removeMembers } from './sets.ts';
@@ -167,13 +167,6 @@ function valueOrNil(c: CommandContext, items: ItemLookup | null, i: number): voi
 
 function hget(c: CommandContext): void {
   valueOrNil(c, c.look(1, HASH), 2);
-}
-
-function hmget(c: CommandContext): void {
-  const { argv, out } = c;
-  const items = c.look(1, HASH);
-  out.array(argv.argc - 2);
-  for (let i = 2; i < argv.argc; i++) valueOrNil(c, items, i);
 }
 
 function hstrlen(c: CommandContext): void {
@@ -380,7 +373,7 @@ export const hashCommands = family({ group: 'hash', categories: ['hash'], since:
     summary: 'Gives the values of several fields.',
     complexity: 'O(N) where N is the number of fields being requested.',
     syntax: 'key field [field ...]',
-    handler: byLeaves(hmget, ALL_NAMES),
+    handler: eachNamed(HASH, valueOrNil),
   },
   {
     name: 'hmset',

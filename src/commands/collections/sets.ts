@@ -34,7 +34,7 @@ import {
 } from '../core/command.ts';
 import { isLong, replyLong } from '../core/long-replies.ts';
 import { checkRepeats, replyChecker } from '../core/size-limits.ts';
-import { ALL_NAMES, byLeaves, sizeCommand } from './by-leaves.ts';
+import { ALL_NAMES, byLeaves, eachNamed, sizeCommand } from './by-leaves.ts';
 import { isListpackSet } from './encodings.ts';
 import { pickRanks } from './random-picks.ts';
 import { isOutgrown, SCANS_ITEMS, scanItems } from './scan-items.ts';
@@ -175,12 +175,7 @@ export function existsHandler(type: number): Handler {
   return (c) => c.out.int(c.look(1, type)?.get(fieldNamedBy(type, c.argv, 2)) ? 1 : 0);
 }
 
-function smismember(c: CommandContext): void {
-  const { argv, out } = c;
-  const items = c.look(1, SET);
-  out.array(argv.argc - 2);
-  for (let i = 2; i < argv.argc; i++) out.int((items?.get(fieldNamedBy(SET, argv, i)) ?? null) === null ? 0 : 1);
-}
+const smismember = eachNamed(SET, ({ argv, out }, items, i) => out.int(items?.get(fieldNamedBy(SET, argv, i)) ? 1 : 0));
 
 /** Like `replyMembers`, for all members of a small set, without copying them. */
 function replyInPlace(c: CommandContext, items: EncodedItems): void {
@@ -397,7 +392,7 @@ export const setCommands = family({ group: 'set', categories: ['set'], since: '1
     since: '6.2.0',
     complexity: 'O(N) where N is the number of elements being checked for membership',
     syntax: 'key member [member ...]',
-    handler: byLeaves(smismember, ALL_NAMES),
+    handler: smismember,
   },
   {
     name: 'smove',

@@ -28,7 +28,7 @@ import {
   RW_UPDATE,
 } from '../core/command.ts';
 import { replyChecker } from '../core/size-limits.ts';
-import { ALL_NAMES, byLeaves, ONE_NAME, SECOND_OF_PAIRS, sizeCommand } from './by-leaves.ts';
+import { ALL_NAMES, byLeaves, eachNamed, ONE_NAME, SECOND_OF_PAIRS, sizeCommand } from './by-leaves.ts';
 import { pickRanks, readPicks } from './random-picks.ts';
 import { isOutgrown, SCANS_ITEMS, scanItems } from './scan-items.ts';
 import { scoreText } from './score-text.ts';
@@ -258,13 +258,6 @@ function zscore(c: CommandContext): void {
   replyScore(c, c.look(1, ZSET), 2);
 }
 
-function zmscore(c: CommandContext): void {
-  const { argv, out } = c;
-  const items = c.look(1, ZSET);
-  out.array(argv.argc - 2);
-  for (let i = 2; i < argv.argc; i++) replyScore(c, items, i);
-}
-
 function zrank(reverse: boolean): Handler {
   return (c) => {
     const { argv, out } = c;
@@ -383,7 +376,7 @@ export const zsetCommands = family({ group: 'sorted-set', categories: ['sortedse
     since: '6.2.0',
     complexity: 'O(N) where N is the number of members being requested.',
     syntax: 'key member [member ...]',
-    handler: byLeaves(zmscore, ALL_NAMES),
+    handler: eachNamed(ZSET, replyScore),
   },
   {
     ...POPS,
