@@ -124,11 +124,8 @@ function reply(c: CommandContext): void {
 function pause(c: CommandContext): void {
   const { argv, server } = c;
   if (argv.argc > 4) throw wrongArguments(c);
-  let writesOnly = false;
-  if (argv.argc === 4) {
-    if (argv.is(3, 'WRITE')) writesOnly = true;
-    else if (!argv.is(3, 'ALL')) throw PAUSE_MODE;
-  }
+  const writesOnly = argv.argc === 4 && argv.is(3, 'WRITE');
+  if (argv.argc === 4 && !writesOnly && !argv.is(3, 'ALL')) throw PAUSE_MODE;
   const ms = timeoutArgument(argv, 2);
   server.clientPause.pause(c.now + ms, writesOnly);
   c.out.ok();
