@@ -235,12 +235,10 @@ const removals = new WeakMap<Cluster, string[]>();
 function plan(c: CommandContext): void {
   const { argv, out } = c;
   const cluster = peersOf(c);
-  const without: string[] = [];
   if (argv.argc > 2 && (!argv.is(2, 'REMOVE') || argv.argc === 3)) throw SYNTAX_ERROR;
-  for (let i = 3; i < argv.argc; i++) {
-    const { id } = named(c, cluster, i);
-    if (!without.includes(id)) without.push(id);
-  }
+  const ids = new Set<string>();
+  for (let i = 3; i < argv.argc; i++) ids.add(named(c, cluster, i).id);
+  const without = [...ids];
   const { planner } = cluster.membership;
   const replyOf = (planned: Planned | null) => {
     removals.set(cluster, without);
