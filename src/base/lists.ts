@@ -21,13 +21,15 @@ export function maxOf(numbers: Iterable<number>): number {
   return most;
 }
 
+/** Appends an item to the list of a key, and begins that list if there is none. */
+export function pushAt<K, T>(lists: Map<K, T[]>, key: K, item: T): void {
+  if (!lists.get(key)?.push(item)) lists.set(key, [item]);
+}
+
 /** Groups the items by their keys, and keeps their order. It stands in for `Map.groupBy`, which Node 20 lacks. */
 export function groupBy<K, T>(items: Iterable<T>, keyOf: (item: T) => K): Map<K, T[]> {
   const groups = new Map<K, T[]>();
-  for (const item of items) {
-    const key = keyOf(item);
-    if (!groups.get(key)?.push(item)) groups.set(key, [item]);
-  }
+  for (const item of items) pushAt(groups, keyOf(item), item);
   return groups;
 }
 

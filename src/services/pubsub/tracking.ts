@@ -13,6 +13,7 @@
 
 import { Budget } from '../../base/budget.ts';
 import { outOfMemory } from '../../base/errors.ts';
+import { pushAt } from '../../base/lists.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Config } from '../../config/config.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
@@ -295,11 +296,7 @@ export class Tracking {
     this.isInDoubt = false;
     const read = new Map<number, string[]>();
     for (const [key, readers] of this.readers)
-      for (const id of readers instanceof Set ? readers : [readers]) {
-        const keys = read.get(id);
-        if (keys === undefined) read.set(id, [key]);
-        else keys.push(key);
-      }
+      for (const id of readers instanceof Set ? readers : [readers]) pushAt(read, id, key);
     for (const client of this.trackingClients) {
       const keys = client.tracking!.prefixes === null ? read.get(client.id) : null;
       if (keys !== undefined) this.give(client, keys);
@@ -328,11 +325,7 @@ export class Tracking {
     const all = [...this.spread].sort(([a], [b]) => (a < b ? -1 : 1));
     this.spread = new Map();
     const byPrefix = new Map<string, typeof all>();
-    for (const change of all)
-      for (const prefix of this.prefixes.of(change[0])) {
-        if (!byPrefix.has(prefix)) byPrefix.set(prefix, []);
-        byPrefix.get(prefix)!.push(change);
-      }
+    for (const change of all) for (const prefix of this.prefixes.of(change[0])) pushAt(byPrefix, prefix, change);
     for (const prefix of [...byPrefix.keys()].sort()) {
       const changed = byPrefix.get(prefix)!;
       for (const client of this.prefixes.clientsOf(prefix)) {
