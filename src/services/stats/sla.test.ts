@@ -197,3 +197,16 @@ test('RESETSTAT forgets all', () => {
   tick(1, 3);
   near(sla.percentile(99), 1);
 });
+
+test('a late reply finds its tick after billions of ticks', () => {
+  for (const ticks of [0, 2 ** 31, 2 ** 40]) {
+    let now = 0;
+    const sla = new Sla(
+      () => now,
+      () => 0,
+    );
+    sla['ticks'] = ticks;
+    for (; now < 20_000; now++) sla.beginTick();
+    for (let at = 19_950; at < 20_000; at++) assert.equal(sla['tickAt'](at), ticks + at);
+  }
+});

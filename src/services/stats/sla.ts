@@ -124,7 +124,7 @@ export class Sla {
     if (high > 0 && this.tickBegun[(high - 1) % TICKS] <= at) return high - 1;
     const oldest = low;
     while (low < high) {
-      const middle = (low + high) >>> 1;
+      const middle = Math.floor((low + high) / 2);
       if (this.tickBegun[middle % TICKS] <= at) low = middle + 1;
       else high = middle;
     }
