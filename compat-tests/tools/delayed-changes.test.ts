@@ -125,6 +125,30 @@ describe('delayed changes of an import as a replica', { concurrency: 3, skip: no
     assert.deepEqual([(await tool.exited()).code, await nodes[0].call('GET', 'k')], [1, 'newer']);
   });
 
+  for (const fault of ['pause', 'kill'] as const)
+    longTest(`the repair of a node after a ${fault} holds no delayed change back`, async (t) => {
+      const [source, cluster] = await Promise.all([
+        startRedis(t, { directives: PROMPT }),
+        startNodes(t, { count: 3, mode: 'process' }),
+      ]);
+      const [target, , node] = cluster.nodes;
+      const keys = Array.from({ length: 100 }, (_, i) => `k${i}`);
+      const write = (value: string) => say(source, keys.map((key) => `SET ${key} ${value}`).join(';'));
+      const tool = follow(t, source, target);
+      await tool.printed('up to date');
+      await node[fault]();
+      await write('missed');
+      await eventually(async () => assert.equal(await target.call('GET', keys.at(-1)!), 'missed'));
+      await sleep(DELAY_MS);
+      await whileSuspended(tool, async () => {
+        await (fault === 'pause' ? node.resume() : node.restart());
+        await cluster.settled();
+        await write('delayed');
+      });
+      await interrupt(tool);
+      await succeeds('compare', source.url, target.url);
+    });
+
   longTest('--replace lets a delayed change overwrite', async (t) => {
     const [source, target] = await Promise.all([startRedis(t, { directives: PROMPT }), startNode(t)]);
     const tool = follow(t, source, target, '--replace');

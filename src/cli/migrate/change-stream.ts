@@ -117,7 +117,8 @@ export class ChangeStream {
       await movedWrites?.hearAll();
       for (const args of this.commands.splice(0)) {
         this.offset += lengthOf(args);
-        if (!movedWrites?.refuses(this.db, args, expiries.mayExpire)) await this.command(this.note(args));
+        const isRefused = await movedWrites?.refuses(this.db, args, expiries.mayExpire);
+        if (!isRefused) await this.command(this.note(args));
         if (expiries.isRepairDueAt(this.offset) && this.transaction === null) await expiries.repairAt(this.offset);
       }
       if (this.transaction !== null) continue;

@@ -4,13 +4,18 @@
  * The replication stream has no times. The tool knows only that a change is newer than the source's last confirmation
  * (`followers`). If another client has written the key at the target since then, that write may be the newer one.
  *
- * The target reports the names of changed keys (`CLIENT TRACKING ... BCAST`). It also reports expiries, and a cluster
- * may report the tool's own writes despite `NOLOOP`. Reports are ignored for as long as they may be such *echoes*.
+ * The target reports the names of changed keys (`CLIENT TRACKING ... BCAST`), but not every report is such a write:
+ *
+ * - An expiry is reported too. The caller knows which keys may expire.
+ * - A cluster may report the tool's own writes despite `NOLOOP`. Reports are ignored while they may be such *echoes*.
+ * - A cluster reports old writes that a repair brings to a node. So the tool asks it when the key was last written.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
+import { msOfHlc } from '../../causality/clock.ts';
+import { latestWriteOf } from '../../commands/cluster/agreement.ts';
 import type { CommandTable } from '../../commands/core/table.ts';
 import type { ToolConnection } from '../client/connection.ts';
-import { infoFields } from '../client/node-options.ts';
+import { infoFields, listOf, pairs } from '../client/node-options.ts';
 import { keyName } from '../redis-files/omissions.ts';
 import { type Place, placesOf } from './command-keys.ts';
 import { KeyNumbers } from './key-numbers.ts';
@@ -30,18 +35,24 @@ const KEPT =
   'it was delayed, and a moved program has written the key meanwhile. The target keeps its value: compare it';
 const UNCHECKED = 'delayed changes may overwrite what moved programs write, because the target does not report that';
 
-/** The two times that are kept for a key: its latest report, and the latest cause of an echo. */
+/** The times that are kept for a key: a report that has not been examined, and one that stands for a moved write. */
 const REPORTED = 0;
-const ECHOED = 1;
+const MOVED = 1;
+/** The third time is that up to which the key's changes count as the tool's own, or as an expiry. */
+const EXPLAINED = 2;
+/** Replaces a time that no longer matters. A 0 would uncover the time in the older generation. */
+const NEVER = -1;
 
 export class MovedWrites {
   /** The last confirmation since programs may move. All times are those of `performance.now`. */
   confirmedAt = Number.POSITIVE_INFINITY;
-  /** The echoes of all causes before this time have arrived. */
-  private heardUpTo = 0;
   /** The keys' times, in two generations. The older one is dropped when none of its times matters any more. */
   private times = [new KeyNumbers(), new KeyNumbers()];
-  private isIgnoring = false;
+  /** The keys whose echoes may still come, by the round of `listen` in which they were written, the latest first. */
+  private readonly echoing = [new Set<string>(), new Set<string>()];
+  /** The time up to which the changes of all keys count as the tool's own. */
+  private allExplainedUpTo = 0;
+  private isCluster = false;
   private state: 'new' | 'listening' | 'deaf' = 'new';
   private readonly listener: ToolConnection;
   private readonly targetWriter: TargetWriter;
@@ -62,18 +73,17 @@ export class MovedWrites {
     if (this.state !== 'new') return;
     this.state = 'listening';
     listener.onMessage = ([, , keys]) => {
-      if (keys === null || this.isIgnoring) return;
-      for (const key of keys as string[])
-        if (this.timeOf(ECHOED, key) <= this.heardUpTo) this.times[0].set(REPORTED, key, performance.now());
+      for (const key of (keys ?? []) as string[])
+        if (this.explainedUpTo(key) < performance.now()) this.times[0].set(REPORTED, key, performance.now());
     };
     try {
-      const { members } = infoFields(String(await listener.call('INFO', 'dynamo')));
+      this.isCluster = infoFields(String(await listener.call('INFO', 'dynamo')))['members'] !== '1';
       const id = String(await listener.call('CLIENT', 'ID'));
       await listener.call('SUBSCRIBE', '__redis__:invalidate');
       await pipeline.node.call('CLIENT', 'TRACKING', 'ON', 'REDIRECT', id, 'BCAST', 'NOLOOP');
-      if (members !== '1')
+      if (this.isCluster)
         pipeline.onSend = (args) => {
-          for (const { key } of placesOf(this.table, pipeline.db, args)) this.expectEcho(key);
+          for (const { key } of placesOf(this.table, pipeline.db, args)) this.echoing[0].add(key);
         };
       void this.listen();
     } catch (error) {
@@ -84,17 +94,17 @@ export class MovedWrites {
 
   private async listen(): Promise<void> {
     const { pipeline } = this.targetWriter;
-    let generationBegan = performance.now();
-    // A round vouches only for the writes before the previous round, because their `EXEC` may have been sent later.
-    for (let previousRound = 0; this.listener.failure === null; ) {
-      const now = performance.now();
+    for (let generationBegan = performance.now(); this.listener.failure === null; ) {
+      this.echoing.unshift(new Set());
       await pipeline.answered;
       await this.hearEchoes();
-      [this.heardUpTo, previousRound] = [previousRound, now];
-      if (generationBegan + REMOVAL_MS > Math.min(this.heardUpTo, this.confirmedAt)) continue;
+      // The keys of the last round wait for one more, because their `EXEC` may have been sent in this one.
+      for (const key of this.echoing.pop()!) this.explain(key, performance.now());
+      if (generationBegan + REMOVAL_MS > Math.min(performance.now(), this.confirmedAt)) continue;
       this.times = [new KeyNumbers(), this.times[0]];
       generationBegan = performance.now();
     }
+    pipeline.onSend = null;
   }
 
   private async hearEchoes(): Promise<void> {
@@ -106,21 +116,25 @@ export class MovedWrites {
     return this.times[0].get(kind, key) || this.times[1].get(kind, key);
   }
 
+  private explain(key: string, upTo: number): void {
+    this.times[0].set(EXPLAINED, key, Math.max(this.timeOf(EXPLAINED, key), upTo));
+  }
+
+  private explainedUpTo(key: string): number {
+    if (this.echoing.some((keys) => keys.has(key))) return Number.POSITIVE_INFINITY;
+    return Math.max(this.timeOf(EXPLAINED, key), this.allExplainedUpTo);
+  }
+
   private get isDelayed(): boolean {
     return performance.now() - this.confirmedAt > DELAYED_MS;
   }
 
-  /** Records that the tool itself causes a change of the key, now or within `ms`. */
-  private expectEcho(key: string, ms = 0): void {
-    this.times[0].set(ECHOED, key, Math.max(this.timeOf(ECHOED, key), performance.now() + ms));
-  }
-
   /** Ignores the reports of the writes that the tool makes over another connection, and so all others meanwhile. */
   async ignoreDuring(writing: Promise<void>): Promise<void> {
-    this.isIgnoring = true;
+    this.allExplainedUpTo = Number.POSITIVE_INFINITY;
     await writing;
     await this.hearEchoes();
-    this.isIgnoring = false;
+    this.allExplainedUpTo = performance.now();
   }
 
   /** Waits for the target's reports if the next changes are delayed. The tool itself may have been suspended. */
@@ -133,18 +147,31 @@ export class MovedWrites {
     });
   }
 
-  /** Returns true, and reports the failure, if a command of the source must be left out. */
-  refuses(db: number, args: string[], mayExpire: (place: Place) => boolean): boolean {
+  /** Resolves with true, and reports the failure, if a command of the source must be left out. */
+  async refuses(db: number, args: string[], mayExpire: (place: Place) => boolean): Promise<boolean> {
     const places = placesOf(this.table, db, args);
-    for (const { key } of places.filter(mayExpire)) {
-      this.expectEcho(key, REMOVAL_MS);
-      // A 0 would uncover the time in the older generation.
-      this.times[0].set(REPORTED, key, -1);
+    for (const place of places) {
+      const reportedAt = this.timeOf(REPORTED, place.key);
+      if (reportedAt > 0) this.times[0].set(REPORTED, place.key, NEVER);
+      if (mayExpire(place)) this.explain(place.key, performance.now() + REMOVAL_MS);
+      else if (reportedAt > this.confirmedAt && this.isDelayed && !(await this.wasRepaired(place)))
+        this.times[0].set(MOVED, place.key, reportedAt);
     }
     if (!this.isDelayed || OVERWRITES_NOTHING.test(args[0])) return false;
-    const written = places.find(({ key }) => this.timeOf(REPORTED, key) > this.confirmedAt);
+    const written = places.find((place) => this.timeOf(MOVED, place.key) > this.confirmedAt);
     if (written !== undefined)
       this.targetWriter.reportFailure(`${keyName(written.key)}: a ${args[0].toUpperCase()} is left out`, KEPT);
     return written !== undefined;
+  }
+
+  /** Resolves with true if a cluster says that the key's last write is too old to be a moved program's. */
+  private async wasRepaired({ db, key }: Place): Promise<boolean> {
+    if (!this.isCluster) return false;
+    const oldUpTo = Math.max(this.confirmedAt, this.explainedUpTo(key));
+    const reply = await this.targetWriter.pipeline.askIn(db, 'DYNAMO', 'EXPLAIN', key);
+    const copies = reply instanceof Error ? [] : listOf(pairs(reply)['context']).filter(({ context }) => context);
+    const latest = msOfHlc(latestWriteOf(copies.map(({ context }) => context).join(' ')));
+    const age = Date.now() - latest;
+    return copies.length > 0 && performance.now() - age <= oldUpTo;
   }
 }
