@@ -18,7 +18,7 @@ export const DIFFERENCES: Topics = {
     'All other hashes and sets, including small sets of words, are ordered by a hash of the names. That order is the same on all nodes.',
     'A field of a hash is gone for every command as soon as its TTL ends. Redis shows such a field to `HEXPIRE`, `HDEL`, `HSET` and `HLEN` until it has removed it, and its `EXISTS` still finds a hash that has no other field.',
     '`RANDOMKEY` picks a key near a random place on the ring, so its choice is nearly uniform, but not exactly.',
-    '`DUMP` writes the oldest format that can hold the value, starting with that of Redis 7.0.',
+    '`DUMP` writes the oldest format that can hold the value, starting with that of Redis 7.0. Redis refuses the dump of a stream with [late entries](COMPATIBILITY.md#late-entries-of-streams).',
   ],
   Streams: [
     'An `XREADGROUP` that finds nothing new renews the `seen-time` of its consumer at most every 100 ms.',
