@@ -94,7 +94,12 @@ function fillTo(disk: string, share: number): void {
   const file = join(disk, 'ballast');
   rmSync(file, { force: true });
   const { blocks, bavail, bsize } = statfsSync(disk);
-  writeFileSync(file, Buffer.alloc(Math.max(0, Math.floor(bavail - blocks * (1 - share)) * bsize)));
+  try {
+    writeFileSync(file, Buffer.alloc(Math.max(0, Math.floor(bavail - blocks * (1 - share)) * bsize)));
+  } catch (error) {
+    // The server may have taken some of the free space meanwhile, as for its reserve. The disk is then full too.
+    if (share < 1 || (error as NodeJS.ErrnoException).code !== 'ENOSPC') throw error;
+  }
 }
 
 function spoil(directory: string, text: string): void {
