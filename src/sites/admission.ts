@@ -10,7 +10,8 @@
  *
  * Each end decides for itself, and saves the other site in its list before it accepts any data from that site. A site
  * that is already in the list skips these checks, but is refused if it has been forgotten, has taken a flush that
- * another site made after it was forgotten, or runs on outdated files (`cluster/outdated-files.ts`).
+ * another site made after it was forgotten, or runs on outdated files (`cluster/outdated-files.ts`). A new node of such a
+ * site is linked only after an earlier member has named it.
  */
 import { type ByteReader, type ByteWriter, readList, writeList } from '../base/bytes.ts';
 import { hash52 } from '../base/hash.ts';

@@ -118,7 +118,7 @@ longTest('a member whose fetch keeps failing refuses commands and comparisons, u
     const call = (line: string) => s.cluster.client().call(node.address, line.split(' '), 8000);
     for (const [i, outcome] of (await Promise.all(commands.map(call))).entries())
       assert.match(outcome.kind === 'ok' ? String(outcome.reply) : outcome.message, /^TRYAGAIN /, commands[i]);
-    assert.notEqual(whyNotWritable(node.server!), null);
+    assert.equal(whyNotWritable(node.server!), 'it waits for its links');
     const [p] = membership.regained.keys();
     const other = s.parts(s.old[4]);
     const differing = await other.repair.exchanges.compareRoots(other.peers.get(node.server!.nodeId), [p]);
