@@ -107,6 +107,7 @@ longTest('a member that is killed while it fetches its partitions begins again',
 longTest('a member whose fetch keeps failing refuses commands and comparisons, until it has its keys', () => {
   const s = new Rivals({ seed: 1, nodes: 5, partitions: 32 });
   return s.cluster.play(async () => {
+    assert.equal(whyNotWritable(s.cluster.machines[0].server!), null);
     await s.diverge(3);
     const [node] = s.old;
     const { repair, membership } = s.parts(node);
@@ -118,7 +119,7 @@ longTest('a member whose fetch keeps failing refuses commands and comparisons, u
     const call = (line: string) => s.cluster.client().call(node.address, line.split(' '), 8000);
     for (const [i, outcome] of (await Promise.all(commands.map(call))).entries())
       assert.match(outcome.kind === 'ok' ? String(outcome.reply) : outcome.message, /^TRYAGAIN /, commands[i]);
-    assert.equal(whyNotWritable(node.server!), 'it waits for its links');
+    assert.equal(whyNotWritable(node.server!), 'it fetches its partitions again');
     const [p] = membership.regained.keys();
     const other = s.parts(s.old[4]);
     const differing = await other.repair.exchanges.compareRoots(other.peers.get(node.server!.nodeId), [p]);
