@@ -4,7 +4,8 @@
  *
  * A node that takes part in a collection, or hands keys off, saves a *stamp* in its files: a time up to which they have
  * all deletions. It then tells its peers which stamp its files must have from now on. A stamp never falls, and is on
- * disk before a peer demands it, so only files that were rolled back can lack it, whatever the clocks say.
+ * disk before a peer demands it, so only files that were rolled back can lack it, whatever the clocks say. No tombstone
+ * is removed before the demand is on the disk of a second node (`repair/tombstone-gc.ts`).
  *
  * The demands are saved, and are passed on over each new link, also to other sites. They hold only for the cluster id
  * with which they were saved, so a cluster that `gramme restore` has made accepts files of different moments.
@@ -15,7 +16,7 @@ import type { Link } from './bus/link.ts';
 import { STAMPS } from './bus/messages.ts';
 import type { Cluster, ClusterDeps } from './cluster.ts';
 
-/** A node raises its stamp at most once in this many ms, and saves a new demand within that time. */
+/** A save that nobody waits for may be put off by this many ms. A raise also covers the collections of that period. */
 const SAVE_MS = 2000;
 
 export type Demands = Iterable<[string, number]>;
@@ -43,12 +44,19 @@ export class OutdatedFiles {
 
   /** Begins a save that is due, and no further one. */
   stop(): void {
-    if (this.timer !== null) this.save();
+    void this.saveNow();
     this.saveAt = Number.NEGATIVE_INFINITY;
+  }
+
+  /** Resolves when a requested stamp is saved and announced, and the demands that this node has heard are saved. */
+  saveNow(): Promise<void> {
+    if (this.timer !== null) this.save();
+    return this.cluster.membership.storage.saved();
   }
 
   /** Raises the stamp soon. Files that are at most `allowedAgeMs` older may remain acceptable. */
   raiseStamp(allowedAgeMs: number): void {
+    if (allowedAgeMs > 0 && this.demands.get(this.cluster.self)! > this.deps.clock.now() - allowedAgeMs) return;
     this.allowedAgeMs = Math.min(allowedAgeMs, this.allowedAgeMs ?? allowedAgeMs);
     this.saveBy(this.nextRaise);
   }
@@ -75,7 +83,7 @@ export class OutdatedFiles {
       // A node gets no deletions for the keys that it holds for other nodes.
       const heardUpTo = repair.strayPartitions + hints.count > 0 ? 0 : contact.exchangedUpTo;
       const stamp = Math.floor(Math.max(store.identity.stamp + 1, heardUpTo));
-      const demand = Math.min(stamp, Math.floor(clock.now() - allowedAgeMs));
+      const demand = Math.min(stamp, Math.floor(clock.now() - allowedAgeMs + SAVE_MS));
       await store.changeIdentity({ stamp, demands });
       this.demands.set(self, Math.max(demand, this.demands.get(self) ?? 0));
       const all = [...peers.byId.values(), ...otherSites.voters().map(({ peer }) => peer)];

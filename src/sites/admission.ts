@@ -196,10 +196,10 @@ export class Admission {
    * Refuses a node that has joined its site unseen, because it may have got its keys from outdated files. A member whose
    * files can be checked must link first, and name the node in its list of sites.
    */
-  private whyUnvouched(known: SiteEntry, { nodeId, entry }: SiteFacts): string | null {
-    const canVouch = (id: string) => entry.members.includes(id) && this.deps.cluster.outdatedFiles.demands.has(id);
-    if (known.members.includes(nodeId) || !known.members.some(canVouch)) return null;
-    return `a new node of site ${siteNameOf(known)} is linked only after one of that site's earlier members`;
+  private whyUnvouched(known: SiteEntry, { nodeId }: SiteFacts): string | null {
+    const { demands } = this.deps.cluster.outdatedFiles;
+    if (known.members.includes(nodeId) || !known.members.some((id) => demands.has(id))) return null;
+    return `a new node of site ${siteNameOf(known)} is linked only after one of that site's earlier members. If none is left, forget the site and add it again`;
   }
 
   private whyNotNew(own: SiteFacts, theirs: SiteFacts): string | null {

@@ -26,7 +26,7 @@ interface Deps
     | 'listChanges'
     | 'hasRelay'
     | 'otherSites'
-    | 'raiseStamp'
+    | 'outdatedFiles'
   > {
   messages: MessageHandlers;
   options: { r: number; w: number };

@@ -36,7 +36,8 @@ export class StrayCensus {
         named.length > 0 ? named : [...deps.store.keys.databases[0].shards.keys()],
         absent,
       );
-      if (named.length > 0) deps.raiseStamp(REAP_AGE_MS);
+      if (named.length > 0) deps.outdatedFiles().raiseStamp(REAP_AGE_MS);
+      await deps.outdatedFiles().saveNow();
       writePartitions(w, report.own);
       writePartitions(w, report.absent);
     });

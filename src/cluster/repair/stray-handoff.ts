@@ -272,7 +272,7 @@ export class StrayHandoff {
     this.stats.strays++;
     this.keys.remoteEvents.forgetKey(place.db, o);
     // From now on, the key's tombstone may be collected while this node is down.
-    this.deps.raiseStamp(0);
+    this.deps.outdatedFiles().raiseStamp(0);
   }
 
   // ------------------------------------------------------------------ requests to the replicas

@@ -140,7 +140,8 @@ export class TombstoneGc {
     const [{ epoch }, { listHash }] = [this.deps.ring, sites];
     const homes = this.deps.ring.homes(p);
     assert(homes.length > 0, 'some replica is asked before a tombstone is collected');
-    const [here, elsewhere] = await Promise.all([this.askAll(homes, p, all), sites.askTombstones(p, all)]);
+    const here = await this.askAll(homes, p, all);
+    const elsewhere = await sites.askTombstones(p, all);
     const list = all.filter((_, i) => here[i] && elsewhere[i]);
     return list.length === 0 ? null : { p, list, epoch, listHash };
   }
@@ -154,6 +155,7 @@ export class TombstoneGc {
       const ids = holders.get(p);
       if (ids === undefined) continue;
       const promised = await this.askAll(ids, p, list);
+      await this.deps.outdatedFiles().saveNow();
       const free = list.filter((x, i) => promised[i] && this.tombstones.hashOf(x) === x.hash);
       if (free.length === 0 || epoch !== this.deps.ring.epoch || listHash !== sites.listHash || !this.leads(p))
         continue;
@@ -184,7 +186,9 @@ export class TombstoneGc {
   private async askAll(ids: readonly string[], p: number, list: readonly Tombstone[]): Promise<boolean[]> {
     const ask = (id: string) => this.ask(id, ASK_TOMBSTONES, p, list).then((r) => list.map(() => r.u8() === 1));
     const { self } = this.deps.peers;
-    const answers = await Promise.all(ids.map((id) => (id === self ? this.vouchFor(p, list) : ask(id))));
+    // This node's demand then reaches the others before the question, and they save it before they respond.
+    const own = ids.includes(self) ? await this.vouchFor(p, list) : null;
+    const answers = await Promise.all(ids.map((id) => (id === self ? own! : ask(id))));
     return list.map((_, i) => answers.every((answer) => answer[i]));
   }
 
@@ -214,7 +218,8 @@ export class TombstoneGc {
         free.push(breaks.reapsDespiteCopies || this.tombstones.hashOf(x) === (isHome ? x.hash : 0));
     }
     await this.deps.store.syncJournal();
-    if (free.includes(true)) this.deps.raiseStamp(REAP_AGE_MS);
+    if (free.includes(true)) this.deps.outdatedFiles().raiseStamp(REAP_AGE_MS);
+    await this.deps.outdatedFiles().saveNow();
     return free.map((isFree, i) => isFree && !isInLog[i]);
   }
 

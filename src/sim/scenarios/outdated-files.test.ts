@@ -30,7 +30,7 @@ class Rollback extends Scene {
   async deleteAndCollect(): Promise<void> {
     assert.equal(await this.call(this.cluster.members[0], 'DEL', 'gone'), '1');
     const isCollected = () => this.cluster.members.every((m) => !this.has(m, 'gone'));
-    await this.time.waitFor('the tombstone is collected', isCollected, COLLECTED_MS, 100);
+    await this.time.waitFor('the tombstone is collected', isCollected, COLLECTED_MS, 5);
   }
 
   /** Ends the machine's process, and replaces its files. With `isBackup`, they are marked as by `gramme restore`. */
@@ -197,12 +197,27 @@ for (const end of ['stop', 'kill', 'powerCut'] as const)
         const [node, ...peers] = await s.write();
         const old = node.disk.snapshot();
         await s.deleteAndCollect();
-        // A clean stop saves the demands at once.
-        await s.sleep(end === 'stop' ? 100 : 2500);
         s.putBack(node, old);
         await Promise.all(peers.map((m) => s.cluster[end](m)));
         for (const machines of isFirst ? [[node], peers] : [peers, [node]]) await s.startAndWait(...machines);
         await s.expectOut(node);
+      });
+    });
+
+for (const isBusy of [false, true])
+  for (const which of [0, 1, 2])
+    longTest(`node ${which} stays out if all crash at the collection${isBusy ? ' of one of many keys' : ''}`, () => {
+      const s = new Rollback();
+      return s.cluster.play(async () => {
+        const nodes = await s.write();
+        const deleting = s.keepDeleting(isBusy ? 30_000 : 0);
+        await s.sleep(isBusy ? 22_000 : 0);
+        const old = nodes[which].disk.snapshot();
+        await Promise.all([deleting, s.deleteAndCollect()]);
+        for (const m of nodes) s.cluster.kill(m);
+        s.putBack(nodes[which], old);
+        await s.startAndWait(...nodes);
+        await s.expectOut(nodes[which]);
       });
     });
 

@@ -18,7 +18,7 @@ class Rollback extends SiteScene {
     await this.time.sleep(2000);
   }
 
-  async deleteAndCollect(): Promise<void> {
+  async deleteAndCollect(pauseMs = 1000): Promise<void> {
     assert.equal(await this.call(this.sites[0], 'DEL', 'gone'), 1);
     const isCollected = () =>
       this.machines.every(({ server }) => {
@@ -26,7 +26,7 @@ class Rollback extends SiteScene {
         return !server!.keys.shard(db, slot).peek('gone')?.contextHash();
       });
     await this.until('the tombstone is collected', isCollected, 90_000);
-    await this.time.sleep(1000);
+    await this.time.sleep(pauseMs);
   }
 
   snapshot(site: SimCluster): SimDisk[] {
@@ -94,20 +94,24 @@ longTest('a site that has restarted since the collection still refuses the snaps
   });
 });
 
-longTest('a site refuses the snapshots of another after both have been down', () => {
-  const s = new Rollback([1, 2]);
-  const [a, b] = s.sites;
-  return s.play(async () => {
-    await s.begin();
-    const old = s.snapshot(b);
-    await s.deleteAndCollect();
-    await s.time.sleep(2000);
-    s.putBack(b, old);
-    for (const m of a.machines) a.kill(m);
-    for (const site of [b, a]) await s.startAndWait(site);
-    await s.expectOut(b);
-  });
-});
+for (const sizes of [
+  [1, 2],
+  [3, 3],
+])
+  for (const which of [0, 1])
+    longTest(`site ${which} of ${sizes} stays out on snapshots if both sites crash at the collection`, () => {
+      const s = new Rollback(sizes);
+      const [a, b] = [s.sites[1 - which], s.sites[which]];
+      return s.play(async () => {
+        await s.begin();
+        const old = s.snapshot(b);
+        await s.deleteAndCollect(0);
+        s.putBack(b, old);
+        for (const m of a.machines) a.kill(m);
+        for (const site of [b, a]) await s.startAndWait(site);
+        await s.expectOut(b);
+      });
+    });
 
 for (const isRestored of [true, false])
   longTest(
@@ -136,6 +140,27 @@ for (const isRestored of [true, false])
       });
     },
   );
+
+longTest('a node that has joined a site on snapshots is refused after all earlier members have left too', () => {
+  const s = new Rollback([1, 2]);
+  const [a, b] = s.sites;
+  return s.play(async () => {
+    await s.begin();
+    const old = s.snapshot(b);
+    await s.deleteAndCollect();
+    s.putBack(b, old);
+    await a.stop(a.machines[0]);
+    await s.startAndWait(b);
+    const earlier = [...b.machines];
+    const node = await b.join();
+    await s.time.sleep(20_000);
+    for (const m of earlier) assert.ok(await b.leave(m, 120_000));
+    assert.equal(await s.call(node, 'GET', 'gone'), 'v');
+    await s.startAndWait(a);
+    await s.time.sleep(60_000);
+    assert.deepEqual(await s.call(a, 'MGET', 'gone', 'kept'), [null, 'v']);
+  });
+});
 
 longTest('the only replica of its keys stays out on a snapshot if another site has them too', () => {
   const s = new Rollback([2, 1], { n: 1, r: 1, w: 1 });
