@@ -37,6 +37,7 @@ const TARGETS: Record<string, (scope: Scope) => Promise<readonly TestNode[]>> = 
   'one node': async (scope) => [await startNode(scope)],
   'three nodes': async (scope) => (await startNodes(scope, { count: 3 })).nodes,
   'five nodes with a group': async (scope) => (await startNodes(scope, { count: 5, directives: GROUP })).nodes,
+  'two sites': async (scope) => (await startNodes(scope, { count: 1, sites: ['a', 'b'] })).nodes,
 };
 
 /** Runs `writes` while the tool is suspended. */
@@ -73,6 +74,34 @@ describe('delayed changes of an import as a replica', { concurrency: 3, skip: no
       assert.match(output, /\nincomplete: .*\n$/);
       const others = await Promise.all([redis.get('beside'), redis.get('count'), redis.llen('jobs')]);
       assert.deepEqual([code, others], [1, ['1', '2', 2]]);
+    });
+
+    longTest(`${name}: a busy key, an expired key and a flush are checked too`, { skip: noReference }, async (t) => {
+      const [source, nodes] = await Promise.all([startReference(t, { directives: PROMPT }), startTarget(t)]);
+      const [target, other] = [nodes[0], nodes.at(-1)!];
+      const tool = follow(t, source, target);
+      await tool.printed('up to date');
+      const deadline = Date.now() + 2 * DELAY_MS;
+      await say(
+        source,
+        `SET lapsed 0 PXAT ${deadline}; RPUSH list a; PEXPIREAT list ${deadline}
+        HSET fields a 0 b 0; HPEXPIREAT fields ${deadline} FIELDS 1 a; SET busy 0`,
+      );
+      await eventually(async () => assert.equal(await other.call('GET', 'busy'), '0'));
+      await whileSuspended(tool, async () => {
+        await say(source, 'SET busy older; RPUSH list older');
+        await say(other, 'SET busy newer');
+        await sleep(deadline + 100 - Date.now());
+        await say(source, 'SET lapsed older; HSET fields b older; FLUSHDB');
+        await say(other, 'SET lapsed newer; HSET fields b newer; RPUSH list newer');
+      });
+      tool.signal('SIGINT');
+      const { code, output } = await tool.exited();
+      const redis = await other.connect();
+      const kept = [redis.get('busy'), redis.get('lapsed'), redis.hget('fields', 'b'), redis.lindex('list', 0)];
+      assert.deepEqual([code, ...(await Promise.all(kept))], [1, 'newer', 'newer', 'newer', 'newer']);
+      const named = output.match(/[\w ]+(?="?: a \w+ is left out)/g)?.sort();
+      assert.deepEqual(named, ['all keys', 'busy', 'fields', 'lapsed', 'list'], output);
     });
 
     longTest(
@@ -125,6 +154,40 @@ describe('delayed changes of an import as a replica', { concurrency: 3, skip: no
     assert.deepEqual([(await tool.exited()).code, await nodes[0].call('GET', 'k')], [1, 'newer']);
   });
 
+  longTest('a change that is delayed at the target is named if a program has written its key meanwhile', async (t) => {
+    const [source, target] = await Promise.all([
+      startRedis(t, { directives: PROMPT }),
+      startNode(t, { mode: 'process' }),
+    ]);
+    const [tool, program] = [follow(t, source, target), await target.connect()];
+    await tool.printed('up to date');
+    await target.pause();
+    await say(source, 'SET k older; SET alone 1');
+    await sleep(DELAY_MS);
+    const written = program.set('k', 'newer');
+    await target.resume();
+    await written;
+    tool.signal('SIGINT');
+    const { code, output } = await tool.exited();
+    assert.deepEqual([code, output.match(/"\w+": a SET/g)], [1, ['"k": a SET']]);
+  });
+
+  longTest('only the tool hears which keys are written', async (t) => {
+    const node = await startNode(t);
+    const [ordinary, tool] = await Promise.all([node.connect(), node.connect()]);
+    const heard = [ordinary, tool].map((redis) => {
+      const messages: string[] = [];
+      redis.on('smessage', (channel) => messages.push(channel));
+      return messages;
+    });
+    await tool.call('DYNAMO', 'ALLKEYS');
+    for (const redis of [ordinary, tool]) await redis.ssubscribe('__gramme__:writes');
+    await node.call('SET', 'k', 'v');
+    await eventually(async () => assert.equal(heard[1].length, 1));
+    await ordinary.ping();
+    assert.deepEqual(heard[0], []);
+  });
+
   for (const fault of ['pause', 'kill'] as const)
     longTest(`the repair of a node after a ${fault} holds no delayed change back`, async (t) => {
       const [source, cluster] = await Promise.all([
@@ -160,7 +223,7 @@ describe('delayed changes of an import as a replica', { concurrency: 3, skip: no
 
   longTest('the tool says so if the target does not report writes, and fails if it has stopped to', async (t) => {
     const [source, ...targets] = await Promise.all([startRedis(t, { directives: PROMPT }), startNode(t), startNode(t)]);
-    await say(targets[0], 'ACL SETUSER default -client|tracking');
+    await say(targets[0], 'ACL SETUSER default -ssubscribe');
     const [never, stopped] = targets.map((target) => follow(t, source, target));
     for (const tool of [never, stopped]) await tool.printed('up to date');
     await whileSuspended(stopped, () => say(targets[1], 'CLIENT KILL TYPE pubsub').then(() => say(source, 'SET k v')));

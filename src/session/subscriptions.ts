@@ -7,6 +7,9 @@ export const SHARD = 2;
 export type Kind = typeof CHANNEL | typeof PATTERN | typeof SHARD;
 export const KINDS: readonly Kind[] = [CHANNEL, PATTERN, SHARD];
 
+/** The sharded channel of `services/pubsub/program-writes.ts`. Only the `gramme` tool gets its messages. */
+export const PROGRAM_WRITES = '__gramme__:writes';
+
 /** What one client is subscribed to, by kind. */
 export class Subscriptions {
   readonly names: readonly [Set<string>, Set<string>, Set<string>] = [new Set(), new Set(), new Set()];

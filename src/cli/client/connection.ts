@@ -60,7 +60,7 @@ export class ToolConnection {
   private readonly waiting: { resolve: (reply: Reply) => void; reject: (error: Error) => void }[] = [];
 
   private readonly bytes: boolean;
-  /** The listener for messages after a `SUBSCRIBE`. A message may arrive between a command and its reply. */
+  /** The listener for messages after a subscription. A message may arrive between a command and its reply. */
   onMessage: ((message: Reply[]) => void) | null = null;
   /** Why the connection can't be used any more. */
   failure: Error | null = null;
@@ -102,7 +102,8 @@ export class ToolConnection {
 
   private onReply(reply: Reply): void {
     const { onMessage } = this;
-    if (onMessage !== null && Array.isArray(reply) && reply[0] === 'message') onMessage(reply);
+    if (onMessage !== null && Array.isArray(reply) && (reply[0] === 'message' || reply[0] === 'smessage'))
+      onMessage(reply);
     else this.waiting.shift()?.resolve(reply);
   }
 

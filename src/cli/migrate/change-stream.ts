@@ -66,7 +66,11 @@ export class ChangeStream {
     this.followers = followers;
     this.source = source;
     this.target = target;
-    this.expiries = new EarlyExpiries(targetWriter, table);
+    this.expiries = new EarlyExpiries(targetWriter, table, ({ db, key }) => this.admits(db, ['RESTORE', key]));
+  }
+
+  private admits(db: number, args: string[]): boolean {
+    return this.movedWrites?.admits(db, args) ?? true;
   }
 
   /** Records a key of a snapshot. */
@@ -101,7 +105,7 @@ export class ChangeStream {
         isComplete = true;
         replica.close();
       } else if (this.hasRealDeadlines && expiries.isSettledSince(askedAt)) followers.onCaughtUp(source, askedAt);
-      if (this.movedWrites !== null && followers.hasBeenUpToDate) this.movedWrites.confirmedAt = askedAt;
+      if (expiries.isSettledSince(askedAt)) this.movedWrites?.confirm(askedAt);
     });
     await this.repeat(replica).finally(stopWatching);
     if (!isComplete) throw new Error('it closed the connection');
@@ -117,14 +121,15 @@ export class ChangeStream {
       await movedWrites?.hearAll();
       for (const args of this.commands.splice(0)) {
         this.offset += lengthOf(args);
-        const isRefused = await movedWrites?.refuses(this.db, args, expiries.mayExpire);
-        if (!isRefused) await this.command(this.note(args));
+        const replayed = this.note(args);
+        if (this.admits(this.db, replayed)) await this.command(replayed);
         if (expiries.isRepairDueAt(this.offset) && this.transaction === null) await expiries.repairAt(this.offset);
       }
       if (this.transaction !== null) continue;
       await expiries.settleDoubts(() => this.connect(), this.offset);
       await expiries.readAgain(() => this.connect());
       await expiries.repairAt(this.offset);
+      movedWrites?.checkSent();
       if (!targetWriter.ttlShift.isOn || !replica.isDrained) continue;
       await targetWriter.pipeline.idle();
       // When the stream is drained for the first time, a large backlog may only just have begun to arrive.
@@ -132,8 +137,7 @@ export class ChangeStream {
       targetWriter.ttlShift.end();
       this.mayExpire = true;
       // Changes are replayed while the deadlines are moved back, or the replay would fall behind again.
-      const movingBack = this.moveBack();
-      this.current = (movedWrites?.ignoreDuring(movingBack) ?? movingBack).then(() => {
+      this.current = this.moveBack().then(() => {
         this.hasRealDeadlines = true;
       });
     }
@@ -158,6 +162,7 @@ export class ChangeStream {
     const { targetWriter, expiries, groups } = this;
     await expiries.readAgain(() => this.connect());
     await expiries.finish();
+    await this.movedWrites?.finish();
     await this.current;
     await targetWriter.pipeline.idle();
     if (groups.isEmpty) return;

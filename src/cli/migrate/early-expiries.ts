@@ -24,7 +24,7 @@ import { keyName } from '../redis-files/omissions.ts';
 import { type SnapshotKey, safeDeadline } from '../redis-files/rdb-reader.ts';
 import { type Place, placesOf } from './command-keys.ts';
 import { KeyNumbers } from './key-numbers.ts';
-import { keepHash, mayBeExpiry, unlessRenewed } from './renewed-keys.ts';
+import { keepHash, unlessRenewed } from './renewed-keys.ts';
 import { NOT_TOLD } from './source-lag.ts';
 import type { TargetWriter } from './target-writer.ts';
 import { deadlineIn } from './ttl-shift.ts';
@@ -66,6 +66,8 @@ function fieldsIn(name: string, args: readonly string[]): string[] {
 export class EarlyExpiries {
   private readonly targetWriter: TargetWriter;
   private readonly table: CommandTable;
+  /** Protects the writes of moved programs. It is asked before a key is read, and again before it is written. */
+  private readonly mayReplace: (place: Place) => boolean;
   /** A key's deadline is negated after a write that may have removed it, unless the source has confirmed it since. */
   private readonly deadlines = new KeyNumbers();
   /** The same for fields, by the number of their hash and their name. */
@@ -100,19 +102,16 @@ export class EarlyExpiries {
   /** The readings that wait for the stream, in the order of their offsets. */
   private readonly readings: { offset: number; at: number; read: SnapshotKey }[] = [];
 
-  constructor(targetWriter: TargetWriter, table: CommandTable) {
+  constructor(targetWriter: TargetWriter, table: CommandTable, mayReplace: (place: Place) => boolean) {
     this.targetWriter = targetWriter;
     this.table = table;
+    this.mayReplace = mayReplace;
   }
 
   /** Returns true if no key has been waiting for its repair since before this time of `performance.now`. */
   isSettledSince(time: number): boolean {
     return !this.hasUnread && (this.readings[0]?.at ?? time) >= time;
   }
-
-  /** Returns true if the key's deadline has come, or if its fields have had deadlines. */
-  readonly mayExpire = (place: Place): boolean =>
-    mayBeExpiry(Math.abs(this.deadlines.get(place.db, place.key))) || this.hashOf(place) !== 0;
 
   isRepairDueAt(offset: number): boolean {
     return this.readings.length > 0 && this.readings[0].offset <= offset;
@@ -308,7 +307,8 @@ export class EarlyExpiries {
   async readAgain(connect: () => Promise<ToolConnection>): Promise<void> {
     if (this.suspects.size === 0) return;
     await this.targetWriter.pipeline.idle();
-    for (const [id, { deadline }] of this.suspects) if (deadline > Date.now() + SKEW_MS) this.suspects.delete(id);
+    for (const [id, suspect] of this.suspects)
+      if (suspect.deadline > Date.now() + SKEW_MS || !this.mayReplace(suspect)) this.suspects.delete(id);
     try {
       for (const rest = [...this.suspects.values()]; rest.length > 0; ) {
         const [server, some] = [await connect(), rest.splice(-KEYS_AT_ONCE)];
@@ -345,7 +345,7 @@ export class EarlyExpiries {
     while (this.isRepairDueAt(offset)) {
       const { read } = this.readings[0];
       this.noteKey(read);
-      await this.targetWriter.overwrite(read);
+      if (this.mayReplace(read)) await this.targetWriter.overwrite(read);
       this.readings.shift();
       if (this.wrong.get(idOf(read)) === read) this.wrong.delete(idOf(read));
     }

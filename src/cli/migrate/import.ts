@@ -200,7 +200,7 @@ async function follow(
       const changes = new ChangeStream(targetWriter, followers, source, copy, table);
       changes.ownKeys = own ?? null;
       if (targetWriter.isGramme && !options.replace) listener = await open(options);
-      changes.movedWrites = listener && new MovedWrites(listener, targetWriter, table);
+      changes.movedWrites = listener && new MovedWrites(listener, targetWriter, table, followers);
       if (await beReplica(source, targetWriter, { changes, recopies }).finally(() => changes.end())) return;
     }
     if (hadKeys)

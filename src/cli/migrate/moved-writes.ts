@@ -2,144 +2,95 @@
  * Keeps a delayed change of the source from overwriting what a moved program has written at the target.
  *
  * The replication stream has no times. The tool knows only that a change is newer than the source's last confirmation
- * (`followers`). If another client has written the key at the target since then, that write may be the newer one.
+ * (`followers`). If a program has written the key at the target since then, that write may be the newer one. The target
+ * reports such writes (`services/pubsub/program-writes.ts`).
  *
- * The target reports the names of changed keys (`CLIENT TRACKING ... BCAST`), but not every report is such a write:
- *
- * - An expiry is reported too. The caller knows which keys may expire.
- * - A cluster may report the tool's own writes despite `NOLOOP`. Reports are ignored while they may be such *echoes*.
- * - A cluster reports old writes that a repair brings to a node. So the tool asks it when the key was last written.
+ * A change is checked before it is sent, and is then left out. The check is repeated after the target has replied,
+ * because the program's write may have come in between. The tool can then only name the key.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { msOfHlc } from '../../causality/clock.ts';
-import { latestWriteOf } from '../../commands/cluster/agreement.ts';
+import { hash52 } from '../../base/hash.ts';
 import type { CommandTable } from '../../commands/core/table.ts';
+import { PROGRAM_WRITES } from '../../session/subscriptions.ts';
 import type { ToolConnection } from '../client/connection.ts';
-import { infoFields, listOf, pairs } from '../client/node-options.ts';
+import { infoFields } from '../client/node-options.ts';
 import { keyName } from '../redis-files/omissions.ts';
-import { type Place, placesOf } from './command-keys.ts';
+import { placesOf } from './command-keys.ts';
+import type { Followers } from './followers.ts';
 import { KeyNumbers } from './key-numbers.ts';
+import { isRemovalOfExpired } from './renewed-keys.ts';
 import type { TargetWriter } from './target-writer.ts';
 
 /** A change is delayed if the last confirmation is older than this, in ms. Closer writes count as concurrent. */
 const DELAYED_MS = 1000;
-/** A cluster reports a write within this many ms of its reply. */
-const ECHO_MS = 250;
-/** A cluster reports an expiry a second time when it removes the key, usually within this many ms. */
-const REMOVAL_MS = 10_000;
-/** The longest timeout that Node.js accepts, in ms. `Followers` decides when to give up on the target. */
-const NO_TIMEOUT = 2 ** 31 - 1;
+/** The report of a write at another node or site is expected within this many ms. */
+const REPORT_MS = 500;
 /** Matches the commands that add to a key or take from a queue, so that the writes at both servers count. */
 const OVERWRITES_NOTHING = /^([hz]?(in|de)cr(by)?|append|[lr](push|pop)x?|pfadd|bf\..*|x.*)$/i;
-const KEPT =
-  'it was delayed, and a moved program has written the key meanwhile. The target keeps its value: compare it';
+const DELAYED = 'it was delayed, and a moved program has written there meanwhile';
 const UNCHECKED = 'delayed changes may overwrite what moved programs write, because the target does not report that';
 
-/** The times that are kept for a key: a report that has not been examined, and one that stands for a moved write. */
-const REPORTED = 0;
-const MOVED = 1;
-/** The third time is that up to which the key's changes count as the tool's own, or as an expiry. */
-const EXPLAINED = 2;
-/** Replaces a time that no longer matters. A 0 would uncover the time in the older generation. */
-const NEVER = -1;
+/** A change that replaces something in a key. The key of a flush is null. */
+type Overwrite = { command: string; key: string | null };
+
+const nameOf = ({ command, key }: Overwrite) => `${key === null ? 'all keys' : keyName(key)}: a ${command}`;
 
 export class MovedWrites {
-  /** The last confirmation since programs may move. All times are those of `performance.now`. */
-  confirmedAt = Number.POSITIVE_INFINITY;
-  /** The keys' times, in two generations. The older one is dropped when none of its times matters any more. */
-  private times = [new KeyNumbers(), new KeyNumbers()];
-  /** The keys whose echoes may still come, by the round of `listen` in which they were written, the latest first. */
-  private readonly echoing = [new Set<string>(), new Set<string>()];
-  /** The time up to which the changes of all keys count as the tool's own. */
-  private allExplainedUpTo = 0;
-  private isCluster = false;
+  /** The source's last confirmation. All times are those of `performance.now`. */
+  private confirmedAt = Number.POSITIVE_INFINITY;
+  /** When each hash of a name was last reported, since `renewedAt` and in the period before. */
+  private reports = [new KeyNumbers(), new KeyNumbers()];
+  private renewedAt = 0;
+  private lastReportAt = 0;
+  /** The changes that were admitted since the last call of `checkSent`. */
+  private sent: Overwrite[] = [];
+  /** The second checks that are under way. */
+  private readonly checks = new Set<Promise<void>>();
   private state: 'new' | 'listening' | 'deaf' = 'new';
   private readonly listener: ToolConnection;
   private readonly targetWriter: TargetWriter;
   private readonly table: CommandTable;
 
   /** @param listener a connection to the target that nobody else uses */
-  constructor(listener: ToolConnection, targetWriter: TargetWriter, table: CommandTable) {
+  constructor(listener: ToolConnection, targetWriter: TargetWriter, table: CommandTable, followers: Followers) {
     this.listener = listener;
     this.targetWriter = targetWriter;
     this.table = table;
+    listener.onMessage = ([, , hashes]) => {
+      if (!followers.hasBeenUpToDate) return;
+      this.lastReportAt = performance.now();
+      for (const hash of String(hashes).split(' ')) this.reports[0].set(0, hash, this.lastReportAt);
+    };
   }
 
   /** Starts listening after a snapshot, which has overwritten all earlier writes. */
   async begin(): Promise<void> {
-    const { listener, targetWriter } = this;
-    const { pipeline } = targetWriter;
+    const { listener } = this;
     this.confirmedAt = Number.POSITIVE_INFINITY;
     if (this.state !== 'new') return;
-    this.state = 'listening';
-    listener.onMessage = ([, , keys]) => {
-      for (const key of (keys ?? []) as string[])
-        if (this.explainedUpTo(key) < performance.now()) this.times[0].set(REPORTED, key, performance.now());
-    };
     try {
-      this.isCluster = infoFields(String(await listener.call('INFO', 'dynamo')))['members'] !== '1';
-      const id = String(await listener.call('CLIENT', 'ID'));
-      await listener.call('SUBSCRIBE', '__redis__:invalidate');
-      await pipeline.node.call('CLIENT', 'TRACKING', 'ON', 'REDIRECT', id, 'BCAST', 'NOLOOP');
-      if (this.isCluster)
-        pipeline.onSend = (args) => {
-          for (const { key } of placesOf(this.table, pipeline.db, args)) this.echoing[0].add(key);
-        };
-      void this.listen();
+      const version = infoFields(String(await listener.call('INFO', 'server')))['gramme_version'];
+      if (/^0\.[0-7]\./.test(version)) throw new Error(`it runs ${version}`);
+      await listener.call('DYNAMO', 'ALLKEYS');
+      await listener.call('SSUBSCRIBE', PROGRAM_WRITES);
+      this.state = 'listening';
     } catch (error) {
       this.state = 'deaf';
-      targetWriter.say(`${UNCHECKED}: ${(error as Error).message}`);
+      this.targetWriter.say(`${UNCHECKED}: ${(error as Error).message}`);
     }
   }
 
-  private async listen(): Promise<void> {
-    const { pipeline } = this.targetWriter;
-    for (let generationBegan = performance.now(); this.listener.failure === null; ) {
-      this.echoing.unshift(new Set());
-      await pipeline.answered;
-      await this.hearEchoes();
-      // The keys of the last round wait for one more, because their `EXEC` may have been sent in this one.
-      for (const key of this.echoing.pop()!) this.explain(key, performance.now());
-      if (generationBegan + REMOVAL_MS > Math.min(performance.now(), this.confirmedAt)) continue;
-      this.times = [new KeyNumbers(), this.times[0]];
-      generationBegan = performance.now();
-    }
-    pipeline.onSend = null;
-  }
-
-  private async hearEchoes(): Promise<void> {
-    await sleep(ECHO_MS);
-    await this.listener.ask(NO_TIMEOUT, 'PING').catch(() => {});
-  }
-
-  private timeOf(kind: number, key: string): number {
-    return this.times[0].get(kind, key) || this.times[1].get(kind, key);
-  }
-
-  private explain(key: string, upTo: number): void {
-    this.times[0].set(EXPLAINED, key, Math.max(this.timeOf(EXPLAINED, key), upTo));
-  }
-
-  private explainedUpTo(key: string): number {
-    if (this.echoing.some((keys) => keys.has(key))) return Number.POSITIVE_INFINITY;
-    return Math.max(this.timeOf(EXPLAINED, key), this.allExplainedUpTo);
-  }
-
-  private get isDelayed(): boolean {
-    return performance.now() - this.confirmedAt > DELAYED_MS;
-  }
-
-  /** Ignores the reports of the writes that the tool makes over another connection, and so all others meanwhile. */
-  async ignoreDuring(writing: Promise<void>): Promise<void> {
-    this.allExplainedUpTo = Number.POSITIVE_INFINITY;
-    await writing;
-    await this.hearEchoes();
-    this.allExplainedUpTo = performance.now();
+  /** Records that all later changes are newer than `askedAt`, and forgets the reports that no longer matter. */
+  confirm(askedAt: number): void {
+    this.confirmedAt = askedAt;
+    if (this.checks.size > 0 || this.renewedAt > askedAt) return;
+    this.reports = [new KeyNumbers(), this.reports[0]];
+    this.renewedAt = performance.now();
   }
 
   /** Waits for the target's reports if the next changes are delayed. The tool itself may have been suspended. */
-  async hearAll(): Promise<void> {
-    if (!this.isDelayed || this.state !== 'listening') return;
+  async hearAll(confirmedAt = this.confirmedAt): Promise<void> {
+    if (!isDelayedSince(confirmedAt) || this.state !== 'listening') return;
     await this.listener.call('PING').catch((error: Error) => {
       if (this.listener.failure === null) return;
       this.state = 'deaf';
@@ -147,31 +98,45 @@ export class MovedWrites {
     });
   }
 
-  /** Resolves with true, and reports the failure, if a command of the source must be left out. */
-  async refuses(db: number, args: string[], mayExpire: (place: Place) => boolean): Promise<boolean> {
-    const places = placesOf(this.table, db, args);
-    for (const place of places) {
-      const reportedAt = this.timeOf(REPORTED, place.key);
-      if (reportedAt > 0) this.times[0].set(REPORTED, place.key, NEVER);
-      if (mayExpire(place)) this.explain(place.key, performance.now() + REMOVAL_MS);
-      else if (reportedAt > this.confirmedAt && this.isDelayed && !(await this.wasRepaired(place)))
-        this.times[0].set(MOVED, place.key, reportedAt);
-    }
-    if (!this.isDelayed || OVERWRITES_NOTHING.test(args[0])) return false;
-    const written = places.find((place) => this.timeOf(MOVED, place.key) > this.confirmedAt);
-    if (written !== undefined)
-      this.targetWriter.reportFailure(`${keyName(written.key)}: a ${args[0].toUpperCase()} is left out`, KEPT);
-    return written !== undefined;
+  /** Returns false, and reports the failure, if a command must be left out. */
+  admits(db: number, args: string[]): boolean {
+    if (OVERWRITES_NOTHING.test(args[0]) || isRemovalOfExpired(args)) return true;
+    const command = args[0].toUpperCase();
+    const keys = command.startsWith('FLUSH') ? [null] : placesOf(this.table, db, args).map(({ key }) => key);
+    const overwrites = keys.map((key) => ({ command, key }));
+    const conflict = isDelayedSince(this.confirmedAt) && overwrites.find((x) => this.isWritten(x, this.confirmedAt));
+    if (!conflict) for (const overwrite of overwrites) this.sent.push(overwrite);
+    else this.targetWriter.reportFailure(`${nameOf(conflict)} is left out`, `${DELAYED}. Compare the two servers`);
+    return !conflict;
   }
 
-  /** Resolves with true if a cluster says that the key's last write is too old to be a moved program's. */
-  private async wasRepaired({ db, key }: Place): Promise<boolean> {
-    if (!this.isCluster) return false;
-    const oldUpTo = Math.max(this.confirmedAt, this.explainedUpTo(key));
-    const reply = await this.targetWriter.pipeline.askIn(db, 'DYNAMO', 'EXPLAIN', key);
-    const copies = reply instanceof Error ? [] : listOf(pairs(reply)['context']).filter(({ context }) => context);
-    const latest = msOfHlc(latestWriteOf(copies.map(({ context }) => context).join(' ')));
-    const age = Date.now() - latest;
-    return copies.length > 0 && performance.now() - age <= oldUpTo;
+  /** Checks the changes that have just been sent again, if they turn out to have reached the target late. */
+  checkSent(): void {
+    const { sent, confirmedAt, targetWriter } = this;
+    this.sent = [];
+    void targetWriter.pipeline.answered.then(() => {
+      if (sent.length === 0 || !isDelayedSince(confirmedAt)) return;
+      const check = sleep(REPORT_MS).then(async () => {
+        await this.hearAll(confirmedAt);
+        for (const overwrite of sent.filter((x) => this.isWritten(x, confirmedAt)))
+          targetWriter.reportFailure(`${nameOf(overwrite)} may have overwritten a newer write`, DELAYED);
+        this.checks.delete(check);
+      });
+      this.checks.add(check);
+    });
+  }
+
+  /** Resolves when all changes have had their second check. */
+  async finish(): Promise<void> {
+    this.checkSent();
+    await this.targetWriter.pipeline.answered;
+    await Promise.all(this.checks);
+  }
+
+  private isWritten({ key }: Overwrite, since: number): boolean {
+    if (key === null || this.lastReportAt <= since) return this.lastReportAt > since;
+    return this.reports.some((reports) => reports.get(0, String(hash52(key))) > since);
   }
 }
+
+const isDelayedSince = (confirmedAt: number) => performance.now() - confirmedAt > DELAYED_MS;

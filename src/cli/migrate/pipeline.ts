@@ -27,8 +27,6 @@ export class Pipeline {
   private readonly databases = new Set([0]);
   /** Resolves when all commands that were sent so far have their replies. */
   answered: Promise<void> = Promise.resolve();
-  /** Is called with each command just before it is sent. */
-  onSend: ((args: string[]) => void) | null = null;
   private underWay = 0;
   private bytes = 0;
   private waiting: (() => void)[] = [];
@@ -54,7 +52,6 @@ export class Pipeline {
       this.bytes -= bytes;
       for (const look of this.waiting.splice(0)) look();
     };
-    this.onSend?.(args);
     this.answered = this.node
       .call(args)
       .then(done, (error: Error) => this.isGone || failed(error.message))

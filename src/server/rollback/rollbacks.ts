@@ -390,6 +390,7 @@ export class Rollbacks {
     const client = this.runner.internalClients.acquire(op.db, op.resp, op.kind !== REPLICA_READ);
     const fill: Sink = (buf, start, end) => this.runner.output.fill(placeholder, Buffer.from(buf.subarray(start, end)));
     client.sink = fill;
+    client.isTool = op.client.isTool;
     client.routing.readsAtCoordinator = op.kind === REPLICA_READ;
     client.routing.needsQuorumRead = mustRead;
     client.setName(op.tag, op.number);

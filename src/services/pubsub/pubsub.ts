@@ -17,17 +17,25 @@ import type { Peer } from '../../cluster/bus/peers.ts';
 import { TELL_SUBSCRIBERS } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Config } from '../../config/config.ts';
-import type { Timers } from '../../ports/clock.ts';
 import type { Log } from '../../ports/log.ts';
 import { ReplyWriter } from '../../resp/reply.ts';
 import type { Client } from '../../session/client.ts';
 import type { ConnectionMemory } from '../../session/connection-memory.ts';
 import { isTooSlow } from '../../session/output-limit.ts';
-import { CHANNEL, KINDS, type Kind, PATTERN, SHARD, Subscriptions } from '../../session/subscriptions.ts';
+import {
+  CHANNEL,
+  KINDS,
+  type Kind,
+  PATTERN,
+  PROGRAM_WRITES,
+  SHARD,
+  Subscriptions,
+} from '../../session/subscriptions.ts';
 import { WINDOW_BYTES } from '../../sites/feed-sender.ts';
 import type { SiteLinks } from '../../sites/site-links.ts';
 import { Announcer } from './announcer.ts';
 import { MessageOrder } from './message-order.ts';
+import { ProgramWrites, type ProgramWritesDeps } from './program-writes.ts';
 import { type Counts, RemoteSubscribers } from './remote-subscribers.ts';
 
 type ClusterView = Pick<Cluster, 'messages' | 'status' | 'peers' | 'rpc' | 'ring' | 'self' | 'leases'>;
@@ -88,13 +96,12 @@ class Message {
   }
 }
 
-export interface ChannelsDeps {
+export interface ChannelsDeps extends ProgramWritesDeps {
   cluster: ClusterView | null;
   sites: SiteLinks | null;
   config: Config;
   memory: ConnectionMemory;
   log: Log;
-  timers: Timers;
   now: () => number;
   monotonic: () => number;
   give: (client: Client, bytes: Buffer) => void;
@@ -111,6 +118,7 @@ export class Channels {
   /** The subscribers at `sentinel-port`. They hear no published message, and no other node knows of them. */
   private readonly sentinelListeners = new Set<Client>();
   private readonly remote: RemoteSubscribers;
+  private readonly programWrites: ProgramWrites;
   /** The channels and patterns whose new subscriber counts have not been sent to the other nodes yet. */
   private readonly changedNames: readonly [Set<string>, Set<string>, Set<string>] = [new Set(), new Set(), new Set()];
   private confirmed: Promise<void> | null = null;
@@ -124,6 +132,7 @@ export class Channels {
     this.deps = deps;
     this.cluster = cluster;
     this.remote = new RemoteSubscribers((kind, name) => this.localSubscribers[kind].has(name), deps.memory);
+    this.programWrites = new ProgramWrites(this, deps);
     this.announcer = cluster && new Announcer(cluster, this.order, () => this.commandTime);
     if (cluster !== null) this.listenTo(cluster);
     if (sites !== null) this.listenToSites(sites);
@@ -159,6 +168,7 @@ export class Channels {
       this.localSubscribers[kind].set(name, client);
       this.remote.onChangeHere(kind, name);
     } else this.localSubscribers[kind].set(name, (clients instanceof Set ? clients : new Set([clients])).add(client));
+    if (name === PROGRAM_WRITES) this.programWrites.updateListening();
     const told = this.announceCount(kind, name);
     if (told !== null) client.subscriptions.unanswered.add(`${kind}${name}`);
     return told;
@@ -186,7 +196,7 @@ export class Channels {
   /** Ends the sharded subscriptions of the channels that pass a test, and tells their clients. */
   endShardSubscriptions(isLost: (channel: string) => boolean): void {
     for (const [channel, clients] of this.localSubscribers[SHARD])
-      for (const client of isLost(channel) ? [...eachOf(clients)] : []) {
+      for (const client of isLost(channel) && channel !== PROGRAM_WRITES ? [...eachOf(clients)] : []) {
         this.unsubscribe(client, SHARD, channel);
         const left = client.subscriptions?.names[SHARD].size ?? 0;
         this.deps.give(client, new Message(['sunsubscribe', channel], left).for(client));
@@ -318,7 +328,7 @@ export class Channels {
     const message = new Message(words);
     const { close, config, give, log, now } = this.deps;
     for (const client of eachOf(clients)) {
-      if (client.id === except) continue;
+      if (client.id === except || (kind === SHARD && words[1] === PROGRAM_WRITES && !client.isTool)) continue;
       const { unanswered } = client.subscriptions!;
       if (unanswered.size > 0 && unanswered.has(`${kind}${words[1]}`)) continue;
       if (isTooSlow(client, config, now())) {
@@ -455,6 +465,7 @@ export class Channels {
   private onCounts(peer: Peer, r: ByteReader): void {
     if (r.u8() === 1) this.remote.forget(peer);
     for (const kind of KINDS) for (let n = r.varint(); n > 0; n--) this.remote.set(peer, kind, r.str(), r.varint());
+    this.programWrites.updateListening();
   }
 }
 
