@@ -453,6 +453,13 @@ export class ByteReader {
   }
 }
 
+/** Returns the output of `write`. */
+export function encode(write: (w: ByteWriter) => void): Buffer {
+  const w = new ByteWriter(1024);
+  write(w);
+  return w.toBuffer();
+}
+
 /** Writes the number of items as a varint, and then each item. */
 export function writeList<T>(w: ByteWriter, list: readonly T[], write: (item: T) => void): void {
   w.varint(list.length);

@@ -21,6 +21,23 @@ export function maxOf(numbers: Iterable<number>): number {
   return most;
 }
 
+/** Returns the sum of the numbers that `numberOf` gives for the items. */
+export function sumOf<T>(items: Iterable<T>, numberOf: (item: T) => number): number {
+  let sum = 0;
+  for (const item of items) sum += numberOf(item);
+  return sum;
+}
+
+/** A `Map` or a `WeakMap`. */
+type AnyMap<K, V> = { get(key: K): V | undefined; set(key: K, value: V): unknown };
+
+/** Returns the value of a key. If the map has none, it first adds the one that `make` returns. */
+export function getOrAdd<K, V>(map: AnyMap<K, V>, key: K, make: () => NoInfer<V>): V {
+  let value = map.get(key);
+  if (value === undefined) map.set(key, (value = make()));
+  return value;
+}
+
 /** Appends an item to the list of a key, and begins that list if there is none. */
 export function pushAt<K, T>(lists: Map<K, T[]>, key: K, item: T): void {
   if (!lists.get(key)?.push(item)) lists.set(key, [item]);

@@ -3,6 +3,7 @@
  * block the event loop. A caller that can't wait runs the generator to its end with `atOnce`.
  */
 import { AHEAD_BYTES, AHEAD_ITEMS } from './limits.ts';
+import { sumOf } from './lists.ts';
 
 export type Work<T> = Generator<undefined, T, unknown>;
 
@@ -45,9 +46,7 @@ export function* writeInParts(w: Writer, work: Work<void>, part: (bytes: Buffer)
 }
 
 export function* concatInSlices(parts: readonly Buffer[]): Work<Buffer> {
-  let length = 0;
-  for (const part of parts) length += part.length;
-  const all = Buffer.allocUnsafe(length);
+  const all = Buffer.allocUnsafe(sumOf(parts, (part) => part.length));
   let at = 0;
   let rested = 0;
   for (const part of parts) {
