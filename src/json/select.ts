@@ -3,7 +3,8 @@
  * matches.
  */
 import { RE2JS } from 're2js';
-import { OwnError } from '../base/errors.ts';
+import { OwnError, tryOr } from '../base/errors.ts';
+import { getOrAdd } from '../base/lists.ts';
 import { atOnce, type Work } from '../base/time-slices.ts';
 import { type Comparison, isStatic, type Operand, type Selector, type Step, type Test } from './path.ts';
 import { compare, isArray, isContainer, isEqual, isObject, isString, unquote } from './text.ts';
@@ -180,8 +181,7 @@ export class Selection<N extends Node> {
     if (typeof operand === 'string') return [{ text: operand } as N];
     if (!operand.isFromRoot) return this.all(operand.steps, node);
     this.fromRoot ??= new Map();
-    if (!this.fromRoot.has(operand)) this.fromRoot.set(operand, this.all(operand.steps));
-    return this.fromRoot.get(operand)!;
+    return getOrAdd(this.fromRoot, operand, () => this.all(operand.steps));
   }
 
   private compares(a: N, by: Exclude<Comparison, '!='>, b: N): boolean {
@@ -202,8 +202,7 @@ export class Selection<N extends Node> {
   /** Returns true if the regular expression matches. An invalid one (it may come from the document) never matches. */
   private matches(string: string, source: string): boolean {
     this.patterns ??= new Map();
-    if (!this.patterns.has(source)) this.patterns.set(source, this.compile(source));
-    const pattern = this.patterns.get(source)!;
+    const pattern = getOrAdd(this.patterns, source, () => this.compile(source));
     if (pattern === null) return false;
     this.spend((string.length * pattern.programSize()) / VISIT_BYTES);
     return pattern.test(decoded(string));
@@ -212,12 +211,8 @@ export class Selection<N extends Node> {
   private compile(source: string): RE2JS | null {
     if (source.length > MAX_PATTERN_BYTES) throw LONG_PATTERN;
     this.spend(PATTERN_VISITS + source.length);
-    let pattern: RE2JS;
-    try {
-      pattern = RE2JS.compile(decoded(source));
-    } catch {
-      return null;
-    }
+    const pattern = tryOr(() => RE2JS.compile(decoded(source)), null);
+    if (pattern === null) return null;
     if (pattern.programSize() > MAX_PATTERN_INSTRUCTIONS) throw LONG_PATTERN;
     this.spend(pattern.programSize());
     return pattern;

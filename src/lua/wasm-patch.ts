@@ -15,7 +15,7 @@
 import { createHash } from 'node:crypto';
 import * as fs from 'node:fs';
 import { createRequire } from 'node:module';
-import { ByteReader, ByteWriter } from '../base/bytes.ts';
+import { ByteReader, encode } from '../base/bytes.ts';
 import { LUA_LOOP_TURNS } from '../base/limits.ts';
 import { ADDED_FUNCTIONS, IMPORTS } from './symbols.ts';
 
@@ -63,9 +63,7 @@ const GE_DOUBLE = 0x66;
 const IF_VOID = [0x04, 0x40];
 
 function unsigned(n: number): number[] {
-  const w = new ByteWriter(8);
-  w.varint(n);
-  return [...w.toBuffer()];
+  return [...encode((w) => w.varint(n))];
 }
 
 /** Encodes a constant as signed LEB128, in which bit 6 of the last byte is the sign. */

@@ -6,7 +6,7 @@
  * compute the same preference lists without communicating. A layout does not record which nodes are up, because each
  * node's failure detector decides that locally (paper 4.8.3).
  */
-import { type ByteReader, ByteWriter, TruncatedError } from '../base/bytes.ts';
+import { type ByteReader, type ByteWriter, encode, TruncatedError, writeList } from '../base/bytes.ts';
 import { hash52 } from '../base/hash.ts';
 import { SLOTS } from './slots.ts';
 
@@ -98,15 +98,14 @@ export function encodeLayout(w: ByteWriter, layout: Layout): void {
   w.u8(LAYOUT_FORMAT);
   w.varint(layout.version);
   w.u8(Math.log2(layout.partitions));
-  w.varint(layout.members.length);
-  for (const m of layout.members) {
+  writeList(w, layout.members, (m) => {
     w.bytes(Buffer.from(m.id, 'hex'));
     w.str(m.host);
     w.str(m.zone);
     w.varint(m.weight);
     w.str(m.bus);
     w.str(m.client);
-  }
+  });
   for (const owner of layout.owners) w.varint(owner);
 }
 
@@ -146,9 +145,7 @@ export function readField(r: ByteReader): string {
 }
 
 export function layoutBytes(layout: Layout): Buffer {
-  const w = new ByteWriter(4096);
-  encodeLayout(w, layout);
-  return w.toBuffer();
+  return encode((w) => encodeLayout(w, layout));
 }
 
 /** Returns a 52-bit hash of the canonical encoding. Together with the version, it identifies the layout. */

@@ -2,6 +2,7 @@
  * Computes which tokens and replicas a new layout would move, so that an operator can review the change before
  * committing it (Dynamo paper, 4.8.1).
  */
+import { getOrAdd } from '../base/lists.ts';
 import { balance, IMBALANCE_LIMIT } from './balance.ts';
 import { type Layout, LayoutError } from './layout.ts';
 import { Preferences } from './preference.ts';
@@ -40,17 +41,13 @@ export function plan(old: Layout | null, next: Layout, n: number): Plan {
   const before = old && new Preferences(old);
   const after = new Preferences(next);
   const nodes = new Map<string, { -readonly [K in keyof NodePlan]: NodePlan[K] }>();
-  const node = (id: string) => {
-    let x = nodes.get(id);
-    if (x === undefined) {
+  const node = (id: string) =>
+    getOrAdd(nodes, id, () => {
       const was = old?.members.some((m) => m.id === id) ?? false;
       const is = next.members.some((m) => m.id === id);
-      const change = was && is ? 'stays' : is ? 'joins' : 'leaves';
-      x = { id, change, tokensBefore: 0, tokensAfter: 0, replicasBefore: 0, replicasAfter: 0, gains: 0, loses: 0 };
-      nodes.set(id, x);
-    }
-    return x;
-  };
+      const change: NodePlan['change'] = was && is ? 'stays' : is ? 'joins' : 'leaves';
+      return { id, change, tokensBefore: 0, tokensAfter: 0, replicasBefore: 0, replicasAfter: 0, gains: 0, loses: 0 };
+    });
   for (const m of [...(old?.members ?? []), ...next.members]) node(m.id);
   let partitionsMoved = 0;
   let tokensMoved = 0;
@@ -86,7 +83,7 @@ export function plan(old: Layout | null, next: Layout, n: number): Plan {
   };
 }
 
-const percent = (share: number) => `${(share * 100).toFixed(1)} %`;
+export const percent = (share: number) => `${(share * 100).toFixed(1)} %`;
 
 /** Formats the plan as a table for an operator. */
 export function formatPlan(p: Plan): string {

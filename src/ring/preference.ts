@@ -10,6 +10,7 @@
  * token, starting at a different one for each partition. Members of weight 0 come last and are never home replicas.
  */
 import { assert } from '../base/assert.ts';
+import { getOrAdd } from '../base/lists.ts';
 import type { Layout, Member } from './layout.ts';
 
 /** The members' hosts and zones as small integers, which keeps the many thousands of ring walks fast. */
@@ -55,12 +56,7 @@ export function ringShape(members: readonly Member[], ownsTokens: readonly boole
 }
 
 function numberOf(numbers: Map<string, number>, name: string): number {
-  let n = numbers.get(name);
-  if (n === undefined) {
-    n = numbers.size;
-    numbers.set(name, n);
-  }
-  return n;
+  return getOrAdd(numbers, name, () => numbers.size);
 }
 
 /**
@@ -194,11 +190,7 @@ export class Preferences {
 
   /** Returns the home replicas: the first `n` members of the list, or fewer if fewer members have a weight. */
   homes(partition: number, n: number): readonly number[] {
-    let lists = this.homeLists.get(n);
-    if (lists === undefined) {
-      lists = new Array(this.layout.partitions);
-      this.homeLists.set(n, lists);
-    }
+    const lists = getOrAdd(this.homeLists, n, () => new Array(this.layout.partitions));
     return (lists[partition] ??= this.walkFor(partition, this.replicas(n)));
   }
 

@@ -16,6 +16,7 @@
  */
 import { assert } from '../base/assert.ts';
 import type { ByteReader, ByteWriter } from '../base/bytes.ts';
+import { getOrAdd, pushAt } from '../base/lists.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import { tunable } from '../base/tunable.ts';
 import type { Peer } from '../cluster/bus/peers.ts';
@@ -89,8 +90,7 @@ export class Resync {
     for (const site of this.deps.sites.values()) {
       if (!this.handingOver.has(site)) void this.handOver(site);
       for (const node of site.nodes) {
-        const turn = this.turns.get(node) ?? { next: 0, nextRound: now + ROUND_MS };
-        this.turns.set(node, turn);
+        const turn = getOrAdd(this.turns, node, () => ({ next: 0, nextRound: now + ROUND_MS }));
         if (now < turn.next) continue;
         const isRound = now >= turn.nextRound;
         if (isRound) turn.nextRound = now + ROUND_MS;
@@ -109,8 +109,7 @@ export class Resync {
     for (let p = 0; p < site.coordinators.length; p++) {
       const peer = site.isDirty(p) ? routes.of(p).coordinator : null;
       if (peer === null) continue;
-      if (!lists.has(peer)) lists.set(peer, []);
-      lists.get(peer)!.push(p);
+      pushAt(lists, peer, p);
       site.beginRepair(p);
     }
     if (lists.size === 0) return;

@@ -5,7 +5,7 @@
  * can merge in any order. A removed site keeps its entry, flagged as forgotten, so that it cannot return with keys that
  * were deleted in the meantime.
  */
-import { ByteReader, ByteWriter, readList, writeList } from '../base/bytes.ts';
+import { ByteReader, ByteWriter, encode, readList, writeList } from '../base/bytes.ts';
 import { hash52 } from '../base/hash.ts';
 import { BYTE_DATABASES } from '../base/limits.ts';
 import { writeFloors } from '../cluster/consensus/encoding.ts';
@@ -80,11 +80,10 @@ export function writeEntry(w: ByteWriter, entry: SiteEntry): void {
   writeFloors(w, entry.floors);
   w.varint(entry.layout);
   writeList(w, entry.members, (id) => w.str(id));
-  w.varint(entry.nodes.size);
-  for (const [id, { address, siteName, timestamp }] of entry.nodes) {
+  writeList(w, [...entry.nodes], ([id, { address, siteName, timestamp }]) => {
     for (const text of [id, address, siteName]) w.str(text);
     w.u53(timestamp);
-  }
+  });
 }
 
 export function readEntry(r: ByteReader): SiteEntry {
@@ -247,9 +246,7 @@ export class SiteList {
     const sorted = entries.toSorted((a, b) => (a.id < b.id ? -1 : 1));
     this.entries = new Map(sorted.map((x) => [x.id, x]));
     this.others = sorted.filter((x) => !x.isForgotten && x.id !== this.owner);
-    const w = new ByteWriter();
-    if (!this.isEmpty) this.write(w);
-    const bytes = w.toBuffer().latin1Slice();
+    const bytes = this.isEmpty ? '' : encode((w) => this.write(w)).latin1Slice();
     if (bytes === this.bytes) return;
     this.bytes = bytes;
     this.version++;

@@ -8,7 +8,7 @@
  */
 
 import { failToKeep, ReplyError } from '../base/errors.ts';
-import { minOf } from '../base/lists.ts';
+import { getOrAdd, minOf } from '../base/lists.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import type { Link } from '../cluster/bus/link.ts';
 import type { Peer } from '../cluster/bus/peers.ts';
@@ -303,8 +303,7 @@ export class Sites implements OtherSites {
   private async sendList(peer: Peer): Promise<void> {
     const { cluster, clock } = this.deps;
     const { version } = this.list;
-    const state = this.listDeliveries.get(peer.link!) ?? { version: -1, next: 0 };
-    this.listDeliveries.set(peer.link!, state);
+    const state = getOrAdd(this.listDeliveries, peer.link!, () => ({ version: -1, next: 0 }));
     state.next = Number.POSITIVE_INFINITY;
     try {
       await cluster.rpc.call(peer, TELL_SITES, (w) => this.list.write(w), MEMBER_MS);

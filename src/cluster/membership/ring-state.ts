@@ -8,7 +8,7 @@
  *
  * N changes only together with the layout (`replica-count.ts`), so such a change moves partitions like any other.
  */
-import { ByteReader, ByteWriter, readList, writeList } from '../../base/bytes.ts';
+import { ByteReader, ByteWriter, encode, readList, writeList } from '../../base/bytes.ts';
 import { hash52 } from '../../base/hash.ts';
 import type { Engine } from '../../ports/engine.ts';
 import {
@@ -326,11 +326,7 @@ export class Ring {
   /** Returns a hash of the layout and the serving replicas, which is equal on nodes with the same ring state. */
   digest(): number {
     if (this.layout === null) return 0;
-    if (this.cachedDigest === null) {
-      const w = new ByteWriter(4096);
-      this.encode(w);
-      this.cachedDigest = hash52(w.latin1());
-    }
+    this.cachedDigest ??= hash52(encode((w) => this.encode(w)).latin1Slice());
     return this.cachedDigest;
   }
 }

@@ -14,6 +14,7 @@
  */
 
 import { assert } from '../../base/assert.ts';
+import { pushAt } from '../../base/lists.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Store } from '../../store/store.ts';
 import type { Peer, Peers } from '../bus/peers.ts';
@@ -179,11 +180,7 @@ export class SyncState {
     for (const partition of outOfSync) {
       this.recordComparison(partition, null, epoch);
       if (this.isInSync(partition) || !this.deps.trees.isReady(partition)) continue;
-      for (const peer of this.candidates(partition)) {
-        const list = byPeer.get(peer);
-        if (list === undefined) byPeer.set(peer, [partition]);
-        else list.push(partition);
-      }
+      for (const peer of this.candidates(partition)) pushAt(byPeer, peer, partition);
     }
     await Promise.all([...byPeer].map(([peer, list]) => this.catchUp(peer, list, epoch, fetch)));
   }

@@ -8,7 +8,7 @@
  */
 
 import { type ByteReader, type ByteWriter, TruncatedError } from '../../base/bytes.ts';
-import { maxOf } from '../../base/lists.ts';
+import { maxOf, pushAt } from '../../base/lists.ts';
 import type { Clock, Timers } from '../../ports/clock.ts';
 import { type KeyPlace, NO_LEAVES } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
@@ -79,8 +79,7 @@ export class ColdKeys {
       const route = routes.of(store.keys.partitionOf(place.slot));
       for (const peer of (writes ? route.write : route.read).targets) {
         if (!peer.isHealthy) continue;
-        if (byPeer.has(peer)) byPeer.get(peer)!.push(asked);
-        else byPeer.set(peer, [asked]);
+        pushAt(byPeer, peer, asked);
       }
     }
     const asked = new Map<Peer, Promise<unknown>>();

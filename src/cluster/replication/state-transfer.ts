@@ -19,6 +19,7 @@
 import type { Task } from '../../background/task.ts';
 import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { AHEAD_ITEMS } from '../../base/limits.ts';
+import { getOrAdd, sumOf } from '../../base/lists.ts';
 import { tunable } from '../../base/tunable.ts';
 import { Context } from '../../causality/context.ts';
 import { MissedEvents } from '../../crdt/core/recent-events.ts';
@@ -137,8 +138,7 @@ class Queue {
 
 function hasRoom(queue: Queue): boolean {
   if (DECIDING_BYTES.isReachedBy(queue.decidingBytes)) return false;
-  let bytes = 0;
-  for (const f of queue.frames.values()) bytes += f.bytes;
+  const bytes = sumOf(queue.frames.values(), (frame) => frame.bytes);
   return !WINDOW_FRAMES.isReachedBy(queue.frames.size) && !WINDOW_BYTES.isReachedBy(bytes);
 }
 
@@ -223,11 +223,7 @@ export class StateTransfer {
     place: KeyPlace,
     options: { durable?: boolean; replace?: boolean; task?: Task; done?: (ok: boolean) => void } = {},
   ): void {
-    let queue = this.queues.get(peer);
-    if (queue === undefined) {
-      queue = new Queue();
-      this.queues.set(peer, queue);
-    }
+    const queue = getOrAdd(this.queues, peer, () => new Queue());
     const { durable = false, replace = false, task = null, done = null } = options;
     const name = `${place.db.index}:${place.key}`;
     const known = queue.waitingKeys.get(name);

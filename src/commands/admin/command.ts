@@ -4,6 +4,7 @@
 
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
 import { globMatch } from '../../base/glob.ts';
+import { getOrAdd } from '../../base/lists.ts';
 import { Argv } from '../../resp/argv.ts';
 import { CATEGORIES } from '../../session/acl-rules.ts';
 import { type CommandContext, type CommandSpec, type KeySpec, withDefaults } from '../core/command.ts';
@@ -93,9 +94,7 @@ function count(c: CommandContext): void {
 const parsed = new WeakMap<CommandSpec, Argument[]>();
 
 function argumentsOf(spec: CommandSpec): Argument[] {
-  let list = parsed.get(spec);
-  if (list === undefined) parsed.set(spec, (list = parseSyntax(spec.syntax, spec.keys?.length ?? 0)));
-  return list;
+  return getOrAdd(parsed, spec, () => parseSyntax(spec.syntax, spec.keys?.length ?? 0));
 }
 
 function describeArgument(a: Argument): Reply {

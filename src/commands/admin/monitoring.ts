@@ -1,7 +1,7 @@
 /** Implements the commands that observe a running server: SLOWLOG, LATENCY, MEMORY and MONITOR. */
 
 import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
-import { maxOf, minOf } from '../../base/lists.ts';
+import { maxOf, minOf, sumOf } from '../../base/lists.ts';
 import type { LatencyEvent } from '../../services/stats/stats.ts';
 import { byLeaves } from '../collections/by-leaves.ts';
 import { integer, integerWithin, wrongArguments } from '../core/args.ts';
@@ -222,8 +222,7 @@ function memoryDoctor(c: CommandContext): void {
       'Writes arrive faster than checkpoints move them into the data file, and they stay in memory until then. Write less, or use a faster disk.',
     );
   }
-  let unsent = 0;
-  for (const client of server.clients.values()) unsent += client.connection.pending();
+  const unsent = sumOf(server.clients.values(), (client) => client.connection.pending());
   if (unsent > limit / 10)
     findings.push(`Clients have not read ${humanBytes(unsent)} of replies; see omem in CLIENT LIST.`);
   c.out.verbatim(findings.length === 0 ? 'No memory problem was found.\n' : `${findings.join('\n')}\n`);

@@ -7,6 +7,7 @@
  * analysis counts as using any key: an alias of `redis` or its functions, a change of `KEYS`, access to the table of
  * globals, or dynamically loaded code.
  */
+import { getOrAdd } from '../../base/lists.ts';
 import { Argv } from '../../resp/argv.ts';
 import type { KnownScript } from '../../services/scripting/script-store.ts';
 import { ANY_KEY, NAMED_KEYS, type Reach, SIGNALS, widerOf } from '../../session/transaction.ts';
@@ -36,9 +37,7 @@ export function reachOf({ follows, publishes, signal, spec }: Command): Reach {
 }
 
 export function reachOfScript(script: KnownScript, table: CommandTable): Reach {
-  const reach = known.get(script) ?? reachOfSource(script.source.latin1Slice(), table);
-  known.set(script, reach);
-  return reach;
+  return getOrAdd(known, script, () => reachOfSource(script.source.latin1Slice(), table));
 }
 
 export function reachOfSource(source: string, table: CommandTable): Reach {

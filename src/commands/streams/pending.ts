@@ -1,6 +1,6 @@
 /** Implements the commands on pending (delivered but unacknowledged) entries: XACK, XNACK, XCLAIM and XAUTOCLAIM. */
 
-import { ReplyError, SYNTAX_ERROR } from '../../base/errors.ts';
+import { ReplyError, SYNTAX_ERROR, tryOr } from '../../base/errors.ts';
 import { FIRST_ID, idIn, idText, lastIdOf, type StreamId } from '../../crdt/collections/stream.ts';
 import {
   decodeDelivery,
@@ -171,11 +171,7 @@ function xclaim(c: CommandContext): void {
 }
 
 function idOrNull(text: string): StreamId | null {
-  try {
-    return readId(text);
-  } catch {
-    return null;
-  }
+  return tryOr(() => readId(text), null);
 }
 
 /** The most entries that XAUTOCLAIM takes, as in Redis. */

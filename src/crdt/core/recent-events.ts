@@ -7,7 +7,7 @@
  * contexts alone decide whether the buffered events suffice, so a missing event can cause a full transfer but can never
  * lose a write.
  */
-import { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { ByteReader, ByteWriter, encode } from '../../base/bytes.ts';
 import type { Context } from '../../causality/context.ts';
 import { beginEvent, decodeEvent, EventCursor, encodeEvent, type KeyEvent } from './event.ts';
 
@@ -101,11 +101,7 @@ export class RecentEvents {
         const { actor: by, to, from } = cursor.open(buf, start, end);
         w.pos = start;
         if (by !== actor || !timestamps.delete(to)) kept.push(Buffer.from(buf.subarray(start, end)));
-        else if (!drops) {
-          const empty = new ByteWriter(end - start);
-          beginEvent(empty, actor, to, from);
-          kept.push(empty.toBuffer());
-        }
+        else if (!drops) kept.push(encode((empty) => beginEvent(empty, actor, to, from)));
       }
       for (const event of kept.reverse()) {
         w.copy(event, 0, event.length);

@@ -3,7 +3,7 @@
  * `PFADD`. It is replicated as an operation with its arguments and not as a result, so concurrent edits all take
  * effect. `edit-log` stores the edits in a key's state.
  */
-import { ByteReader, ByteWriter, TruncatedError } from '../../base/bytes.ts';
+import { ByteReader, ByteWriter, TruncatedError, writeList } from '../../base/bytes.ts';
 import { ByteWindow, endByteOf, type FieldOperation, firstByteOf, OVERFLOWS, runOperation } from './bit-fields.ts';
 import { DamagedHllError, HyperLogLog, MAX_HLL_BYTES } from './hyperloglog.ts';
 
@@ -107,11 +107,10 @@ export function encodeEdits(edits: readonly Edit[]): string {
     } else {
       w.u8(edit.makesDense ? 1 : 0);
       w.varint(edit.sparseBytes);
-      w.varint(edit.registers.size);
-      for (const [index, value] of edit.registers) {
+      writeList(w, [...edit.registers], ([index, value]) => {
         w.varint(index);
         w.u8(value);
-      }
+      });
     }
   }
   return w.latin1();

@@ -4,6 +4,7 @@
  */
 import { readFileSync, statSync } from 'node:fs';
 import { resolve } from 'node:path';
+import { tryOr } from '../../base/errors.ts';
 import { parseArguments, SECRET } from '../../config/config.ts';
 
 /** Further directives to hide, beside those of `SECRET`. The new name of a renamed command is as good as a password. */
@@ -23,11 +24,8 @@ function secretFileOf(directory: string, args: readonly string[]): string | null
   const { settings } = parseArguments(args);
   const given = (name: string) => settings.findLast((setting) => setting.name === name)?.values[0];
   const file = resolve(directory, given('dir') ?? '.', '..', 'secret');
-  try {
-    return statSync(file).isFile() && readFileSync(file, 'utf8').trim() === given('cluster-secret') ? file : null;
-  } catch {
-    return null;
-  }
+  const holdsSecret = () => statSync(file).isFile() && readFileSync(file, 'utf8').trim() === given('cluster-secret');
+  return tryOr(holdsSecret, false) ? file : null;
 }
 
 /**

@@ -5,6 +5,7 @@ import * as os from 'node:os';
 import { performance } from 'node:perf_hooks';
 import { clearInterval, clearTimeout, setImmediate, setInterval, setTimeout } from 'node:timers';
 import * as v8 from 'node:v8';
+import { tryOr } from '../../base/errors.ts';
 import type { Clock, Random, Timer, Timers } from '../../ports/clock.ts';
 import type { Host } from '../../ports/host.ts';
 
@@ -160,11 +161,7 @@ export function coreLimit(allowed = os.availableParallelism(), groups = GROUPS, 
 }
 
 function textOf(file: string): string {
-  try {
-    return fs.readFileSync(file, 'latin1');
-  } catch {
-    return '';
-  }
+  return tryOr(() => fs.readFileSync(file, 'latin1'), '');
 }
 
 /** Linux: the line `Max open files` has the present limit, then the highest one that the process may set. */

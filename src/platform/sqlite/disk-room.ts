@@ -4,6 +4,7 @@
  */
 
 import * as fs from 'node:fs';
+import { tryOr } from '../../base/errors.ts';
 import { CHECKPOINT_TRANSACTION_ROWS } from '../../base/limits.ts';
 import { isDiskFull, type Room } from '../../ports/engine.ts';
 import { DiskReserve } from '../os/disk-reserve.ts';
@@ -24,11 +25,7 @@ const FREE_SHARE = 1 / 4;
 
 /** Returns a file's size, or 0 if it is missing or unreadable. Whoever reads the file reports that. */
 export function sizeOf(file: string): number {
-  try {
-    return fs.statSync(file).size;
-  } catch {
-    return 0;
-  }
+  return tryOr(() => fs.statSync(file).size, 0);
 }
 
 export class DiskRoom {

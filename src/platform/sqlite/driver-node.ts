@@ -9,6 +9,7 @@
 import * as path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { Worker } from 'node:worker_threads';
+import { getOrAdd } from '../../base/lists.ts';
 import type { Connection, Mode } from './connection.ts';
 import { type Answer, HANDED_OVER_BYTES, type Question, type Row, SQLITE_THREAD } from './thread.ts';
 
@@ -22,9 +23,7 @@ class Thread {
   private failure: Error | null = null;
 
   static named(name: string): Thread {
-    let thread = Thread.threads.get(name);
-    if (thread === undefined) Thread.threads.set(name, (thread = new Thread(name)));
-    return thread;
+    return getOrAdd(Thread.threads, name, () => new Thread(name));
   }
 
   private constructor(name: string) {

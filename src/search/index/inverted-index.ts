@@ -5,6 +5,7 @@
  * the posting lists until all queries that may see it have ended.
  */
 
+import { sumOf } from '../../base/lists.ts';
 import type { Work } from '../../base/time-slices.ts';
 import type { Doc, Failure } from './doc.ts';
 import { PostingList, Postings } from './postings.ts';
@@ -88,16 +89,12 @@ export class InvertedIndex {
 
   /** The memory of vectors and their graphs, which is outside of the heap. */
   get vectorBytes(): number {
-    let bytes = 0;
-    for (const store of this.vectorStores) bytes += store.bytes;
-    return bytes;
+    return sumOf(this.vectorStores, (store) => store.bytes);
   }
 
   /** The part of `vectorBytes` that the graphs take. */
   get graphBytes(): number {
-    let bytes = 0;
-    for (const store of this.vectorStores) bytes += store.graphBytes;
-    return bytes;
+    return sumOf(this.vectorStores, (store) => store.graphBytes);
   }
 
   get termCount(): number {

@@ -9,6 +9,7 @@
  * and do not count as work in flight, so that a slow reader holds up no other client.
  */
 import { OUTPUT_PAUSE_BYTES } from '../../base/limits.ts';
+import { pushAt } from '../../base/lists.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Readiness } from '../../cluster/readiness/readiness.ts';
 import type { Client } from '../../session/client.ts';
@@ -56,9 +57,7 @@ export class RetryQueue<C extends Command> {
 
   add(command: C, connection: Client): void {
     connection.underWay.hasBarrier = true;
-    const list = this.byConnection.get(connection);
-    if (list === undefined) this.byConnection.set(connection, [command]);
-    else list.push(command);
+    pushAt(this.byConnection, connection, command);
     this.resend(connection);
   }
 

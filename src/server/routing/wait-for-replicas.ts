@@ -14,7 +14,7 @@
  */
 
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
-import { pushAll } from '../../base/lists.ts';
+import { getOrAdd, pushAll } from '../../base/lists.ts';
 import { tunable } from '../../base/tunable.ts';
 import { ASK_COPIES } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
@@ -159,8 +159,7 @@ export class WaitForReplicas {
 
   /** Returns the connection's ledger, after adding the writes since its last WAIT as a new round. */
   private ledgerOf(client: Client): Ledger {
-    const ledger = this.ledgers.get(client) ?? new Ledger();
-    this.ledgers.set(client, ledger);
+    const ledger = getOrAdd(this.ledgers, client, () => new Ledger());
     if (this.tally(ledger, false).isEverywhere) [ledger.settled, ledger.open] = [ledger.round, new WrittenPartitions()];
     const written = client.routing.written!;
     if (written.since === Number.POSITIVE_INFINITY) return ledger;

@@ -14,7 +14,7 @@
 import { emptyBitmap, hasBit, setBit } from '../../base/bitmaps.ts';
 import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { KEYS_INCOMPLETE, KEYS_MOVING, PARTS_CHANGED, WAITING_TO_JOIN } from '../../base/errors.ts';
-import { minOf } from '../../base/lists.ts';
+import { getOrAdd, minOf } from '../../base/lists.ts';
 import { tunable } from '../../base/tunable.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import { ASK_COUNT, ASK_COUNT_OF, ASK_SCAN_OF, ASK_SIBLINGS_OF, CallError } from '../../cluster/bus/rpc.ts';
@@ -294,8 +294,7 @@ export class AllKeys {
       const id = !isUnreachable && able.includes(lead) ? lead : (able.find((x) => !readiness.isAvoided(x)) ?? able[0]);
       if (id === undefined) return null;
       const who = id === self ? null : peers.get(id);
-      let asked = shares.get(who);
-      if (asked === undefined) shares.set(who, (asked = emptyBitmap(ring.partitions)));
+      const asked = getOrAdd(shares, who, () => emptyBitmap(ring.partitions));
       setBit(asked, p);
     }
     return shares;

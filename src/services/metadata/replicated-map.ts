@@ -7,7 +7,7 @@
  * merge by the rule of its `MapSpec`, in any order and any number of times, so all nodes converge. A deleted key keeps
  * a tombstone, which is an entry whose value is null.
  */
-import { type ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { type ByteReader, type ByteWriter, encode } from '../../base/bytes.ts';
 import { failToKeep } from '../../base/errors.ts';
 import { NameTally } from '../../base/name-tally.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
@@ -103,9 +103,7 @@ export class ReplicatedMap<E extends SettingEntry> {
   }
 
   encode(): Buffer {
-    const w = new ByteWriter();
-    this.spec.writeToDisk(w, this.current);
-    return w.toBuffer();
+    return encode((w) => this.spec.writeToDisk(w, this.current));
   }
 
   forgetOldTombstones(): void {

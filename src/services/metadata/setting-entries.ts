@@ -3,7 +3,7 @@
  * to a key the later one wins, in whatever order they arrive. An initial value that nobody has changed has timestamp 0,
  * and replaces nothing.
  */
-import type { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { type ByteReader, type ByteWriter, writeList } from '../../base/bytes.ts';
 
 /** A map keeps this many of its newest tombstones, however old they are. */
 const KEPT_DELETIONS = 1000;
@@ -70,14 +70,13 @@ export function forgottenUpTo(entries: ReadonlyMap<string, SettingEntry>): numbe
 
 /** @param withAuthors false for the format of function libraries, which lacks `by` */
 export function writeEntries(w: ByteWriter, entries: ReadonlyMap<string, SettingEntry>, withAuthors = true): void {
-  w.varint(entries.size);
-  for (const [name, { value, timestamp, by }] of entries) {
+  writeList(w, [...entries], ([name, { value, timestamp, by }]) => {
     w.str(name);
     w.u53(timestamp);
     if (withAuthors) w.str(by);
     w.u8(value === null ? 0 : 1);
     if (value !== null) w.str(value);
-  }
+  });
 }
 
 export function readEntries(r: ByteReader, withAuthors = true): SettingEntries {

@@ -6,7 +6,7 @@
  */
 
 import { Budget } from '../../base/budget.ts';
-import { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { ByteReader, type ByteWriter, encode } from '../../base/bytes.ts';
 import { outOfMemory, ReplyError } from '../../base/errors.ts';
 import { hash52 } from '../../base/hash.ts';
 import { TELL_FUNCTIONS } from '../../cluster/bus/rpc.ts';
@@ -220,9 +220,7 @@ export class Functions {
     const changes = this.entriesOf(after, trial.by);
     let kept: Promise<unknown> | undefined;
     trial.keep = () => (kept ??= this.make(changes, after));
-    const w = new ByteWriter();
-    writeEntries(w, changes);
-    return w.toBuffer();
+    return encode((w) => writeEntries(w, changes));
   }
 
   /**

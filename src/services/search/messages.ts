@@ -1,6 +1,7 @@
 /** The request and response by which one node searches another node's share of an index. */
 import { type ByteReader, type ByteWriter, readList, writeList } from '../../base/bytes.ts';
 import { ReplyError } from '../../base/errors.ts';
+import { sumOf } from '../../base/lists.ts';
 import { bytesOf, isList, Matches, NIL, type Scalar, type Value } from '../../search/core/values.ts';
 import { HIT_BYTES, type Hit } from '../../search/query/hits.ts';
 import type { Found } from '../../search/query/local-search.ts';
@@ -63,10 +64,7 @@ export const bytesOfQuestion = ({ id, args, access }: Asked) =>
 
 /** Estimates what the hits of another node take on the heap, in bytes. */
 export const bytesOfHits = (hits: readonly Hit[]) =>
-  hits.reduce(
-    (sum, { key, sortKey, content }) => sum + HIT_BYTES + bytesOf(key) + bytesOf(sortKey) + bytesOf(content),
-    0,
-  );
+  sumOf(hits, ({ key, sortKey, content }) => HIT_BYTES + bytesOf(key) + bytesOf(sortKey) + bytesOf(content));
 
 type Outcome = Answer | ReplyError;
 

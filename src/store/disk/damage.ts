@@ -7,6 +7,7 @@
  */
 
 import { ReplyError } from '../../base/errors.ts';
+import { getOrAdd } from '../../base/lists.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import type { DueRow } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
@@ -233,9 +234,7 @@ export class Damage {
    */
   heal(place: KeyPlace): Promise<void> {
     const name = nameOf(place.db.index, place.key);
-    const healing = this.healing.get(name) ?? this.fetch(place).finally(() => this.healing.delete(name));
-    this.healing.set(name, healing);
-    return healing;
+    return getOrAdd(this.healing, name, () => this.fetch(place).finally(() => this.healing.delete(name)));
   }
 
   private async fetch(place: KeyPlace): Promise<void> {

@@ -6,6 +6,7 @@
  * of an absent leaf, and a row whose version differs from the leaf's is damaged.
  */
 import { ByteWriter } from '../../base/bytes.ts';
+import { getOrAdd } from '../../base/lists.ts';
 import { tunable } from '../../base/tunable.ts';
 import { AbsentLeaves } from '../../crdt/btree/absent-leaves.ts';
 import type { Leaf } from '../../crdt/btree/leaf.ts';
@@ -104,9 +105,7 @@ export class LeafCache {
   }
 
   private share(x: Leaf | AbsentLeaves, begin: () => Promise<void>): Promise<void> {
-    const read = this.reads.get(x) ?? begin().finally(() => this.reads.delete(x));
-    this.reads.set(x, read);
-    return read;
+    return getOrAdd(this.reads, x, () => begin().finally(() => this.reads.delete(x)));
   }
 
   private async readAll(o: StoredKey, absent: AbsentLeaves): Promise<void> {

@@ -3,6 +3,7 @@
  * "Formats"). They are entry rows whose field is a prefix and a row number, and whose actor and timestamp are zero.
  */
 import { ByteReader, type ByteWriter } from '../../base/bytes.ts';
+import { tryOr } from '../../base/errors.ts';
 import { crcOf } from '../../base/hash.ts';
 import { ACTOR_BYTES } from '../../causality/actors.ts';
 import { Leaf, type LeafSnapshot } from '../../crdt/btree/leaf.ts';
@@ -28,11 +29,7 @@ export function isLeafRow({ field }: EntryRow): boolean {
 
 /** Returns the row number in the field of a leaf or directory row, or 0 if the field is damaged. */
 export function numberOfRow({ field }: EntryRow): number {
-  try {
-    return field.length === 1 + NUMBER_BYTES ? ByteReader.latin1(field.slice(1)).u53() : 0;
-  } catch {
-    return 0;
-  }
+  return field.length === 1 + NUMBER_BYTES ? tryOr(() => ByteReader.latin1(field.slice(1)).u53(), 0) : 0;
 }
 
 /** Returns a starting point for `Engine.entries` that sorts directly before the rows with this field. */

@@ -7,6 +7,7 @@
  */
 
 import { ByteReader, type ByteWriter } from '../../base/bytes.ts';
+import { tryOr } from '../../base/errors.ts';
 import { groupBy } from '../../base/lists.ts';
 import { ACTOR_BYTES, actorName, actorNumber } from '../../causality/actors.ts';
 import { Context } from '../../causality/context.ts';
@@ -174,20 +175,12 @@ export async function readOutline(engine: Engine, row: KeyRow): Promise<SpreadSt
 
 /** Returns the summary of the leaves in a key's row. Returns null if the key has no leaves or the row is damaged. */
 export function leafSummaryOfRow(row: KeyRow): ReturnType<typeof leafSummaryOf> {
-  try {
-    return row.spread ? leafSummaryOf(new ByteReader(row.state)) : null;
-  } catch {
-    return null;
-  }
+  return row.spread ? tryOr(() => leafSummaryOf(new ByteReader(row.state)), null) : null;
 }
 
 /** Returns the timestamp of the latest write that a key's row includes, or 0 if the row is damaged. */
 export function highestTimestampOfRow({ state }: KeyRow): number {
-  try {
-    return Context.decode(new ByteReader(state, 2)).highest();
-  } catch {
-    return 0;
-  }
+  return tryOr(() => Context.decode(new ByteReader(state, 2)).highest(), 0);
 }
 
 /** Adds the entry of a row to a state. Returns false if the row is damaged. */
@@ -211,11 +204,7 @@ function firstOfRest(leaf: Leaf): string {
 }
 
 function payloadOf(row: EntryRow): ReturnType<typeof decodePayload> | null {
-  try {
-    return decodePayload(new ByteReader(row.payload));
-  } catch {
-    return null;
-  }
+  return tryOr(() => decodePayload(new ByteReader(row.payload)), null);
 }
 
 /**

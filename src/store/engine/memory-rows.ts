@@ -6,7 +6,7 @@
  */
 
 import { ByteReader } from '../../base/bytes.ts';
-import { bisect } from '../../base/lists.ts';
+import { bisect, getOrAdd, sumOf } from '../../base/lists.ts';
 import { SORTABLE_BYTES, sortableBytes } from '../../causality/dot.ts';
 import { BTree, type Codec, Cursor } from '../../crdt/btree/btree.ts';
 import type { Leaf } from '../../crdt/btree/leaf.ts';
@@ -118,9 +118,7 @@ export class Rows {
   private readonly tables = new Map<number, Table>();
 
   private table(db: number): Table {
-    let table = this.tables.get(db);
-    if (table === undefined) this.tables.set(db, (table = new Table()));
-    return table;
+    return getOrAdd(this.tables, db, () => new Table());
   }
 
   /**
@@ -157,9 +155,7 @@ export class Rows {
   }
 
   get size(): number {
-    let n = 0;
-    for (const { rows } of this.tables.values()) n += rows.size;
-    return n;
+    return sumOf(this.tables.values(), ({ rows }) => rows.size);
   }
 
   move(db: number, moves: readonly RowMove[]): void {
