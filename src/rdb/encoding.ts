@@ -97,13 +97,6 @@ export function writeString(w: ByteWriter, s: string): void {
   w.rawStr(s);
 }
 
-/** Returns the output of `write`. */
-export function encode(write: (w: ByteWriter) => void): Buffer {
-  const w = new ByteWriter(1024);
-  write(w);
-  return w.toBuffer();
-}
-
 /** The payload of `DUMP`: the output of `write` in its frame. */
 export function framePayload(write: (w: ByteWriter) => void, version = RDB_VERSION): Buffer {
   const w = new ByteWriter(1024);

@@ -3,7 +3,8 @@
  * has its own view of the others.
  */
 
-import { pushAll } from '../../base/lists.ts';
+import { pushAll, sumOf } from '../../base/lists.ts';
+import { percent } from '../../ring/plan.ts';
 import { shortId, stateWords, warningCount } from '../../status/health.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import {
@@ -12,7 +13,6 @@ import {
   infoFields,
   listOf,
   pairs,
-  percent,
   printLine,
   sayJson,
   splitAddress,
@@ -75,10 +75,8 @@ export async function askNode(node: Pick<ToolConnection, 'ask'>, watcher?: Watch
 
 /** Returns the number of keys in all databases. */
 function keysOf(info: Record<string, string>): number {
-  let n = 0;
-  for (const [name, value] of Object.entries(info))
-    if (/^db\d+$/.test(name)) n += Number(/keys=(\d+)/.exec(value)?.[1] ?? 0);
-  return n;
+  const databases = Object.entries(info).filter(([name]) => /^db\d+$/.test(name));
+  return sumOf(databases, ([, value]) => Number(/keys=(\d+)/.exec(value)?.[1] ?? 0));
 }
 
 const num = (v: Reply | undefined) => Number(v ?? 0);

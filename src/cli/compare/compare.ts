@@ -5,6 +5,7 @@
  * few pauses, and is reported only if it has differed every time.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
+import { textOf } from '../../config/file-text.ts';
 import { addressIn, noAddress, print, printLine, sayJson } from '../client/node-options.ts';
 import { showProgress } from '../client/progress.ts';
 import { type SourceTlsOptions, sourceTls } from '../migrate/import.ts';
@@ -212,10 +213,7 @@ export async function compare(from: string, to: string, options: CompareOptions)
     endProgress();
     const { keys, differences, listed } = comparison;
     const seconds = ((performance.now() - began) / 1000).toFixed(1);
-    const list = listed.map(({ title: _, name, ...rest }) => ({
-      ...rest,
-      name: Buffer.from(name, 'latin1').toString(),
-    }));
+    const list = listed.map(({ title: _, name, ...rest }) => ({ ...rest, name: textOf(name) }));
     if (options.json) sayJson({ keys, differences, seconds, list });
     else print({}, { keys, differences, seconds });
     return differences === 0 ? 0 : 1;

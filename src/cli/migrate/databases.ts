@@ -3,7 +3,7 @@
  */
 import type { Reply, ToolConnection } from '../client/connection.ts';
 
-type Server = Pick<ToolConnection, 'call'>;
+export type Server = Pick<ToolConnection, 'call'>;
 
 const counts = new WeakMap<Server, number>();
 

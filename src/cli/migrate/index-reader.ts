@@ -1,11 +1,9 @@
 /** Reads the search indexes of a running server with `FT._LIST`, `FT.INFO` and `FT.ALIASLIST`. */
-import { isUnknownCommand, type ToolConnection } from '../client/connection.ts';
+import { isUnknownCommand } from '../client/connection.ts';
 import { infoFields } from '../client/node-options.ts';
 import type { SourceIndexes, UnlistedIndexes } from '../redis-files/search-indexes.ts';
-import { countDatabases, maySelect } from './databases.ts';
+import { countDatabases, maySelect, type Server } from './databases.ts';
 import { definitionIn } from './index-info.ts';
-
-type Server = Pick<ToolConnection, 'call'>;
 
 /** Selects each database that may have indexes, and yields its number. */
 async function* selectDatabases(server: Server): AsyncGenerator<number> {

@@ -3,13 +3,13 @@
  * `target-writer` sends these parts. The parts are generated one at a time, so a large key is never decoded as a whole.
  */
 
-import { ByteReader, type ByteWriter, TruncatedError } from '../../base/bytes.ts';
+import { ByteReader, type ByteWriter, encode, TruncatedError } from '../../base/bytes.ts';
 import { formatDouble } from '../../base/double.ts';
 import { groupBy } from '../../base/lists.ts';
 import { decodeParts, FIRST_ID, idIn, idText, type StreamId } from '../../crdt/collections/stream.ts';
 import { HASH, LIST, SET, ZSET } from '../../crdt/core/kinds.ts';
 import { type Element, type Elements, readElements } from '../../rdb/elements.ts';
-import { encode, readLength, readString, skipString, writeLength, writeString } from '../../rdb/encoding.ts';
+import { readLength, readString, skipString, writeLength, writeString } from '../../rdb/encoding.ts';
 import { OF_MODULE } from '../../rdb/modules.ts';
 import { streamEntries } from '../../rdb/stream-nodes.ts';
 import { EMPTY_STREAM, readStreamEnd, readTrailer, withReleased, writeStreamEnd } from '../../rdb/streams.ts';

@@ -6,14 +6,14 @@
  * `WATCH` verifies that the key did not change between the pages.
  */
 
-import { ByteReader } from '../../base/bytes.ts';
+import { ByteReader, encode } from '../../base/bytes.ts';
 import { parseDouble } from '../../base/double.ts';
 import { atOnce } from '../../base/time-slices.ts';
 import { bytesOf } from '../../crdt/collections/bloom.ts';
 import { encodeParts, entryField } from '../../crdt/collections/stream.ts';
 import { BLOOM, TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import type { Element } from '../../rdb/elements.ts';
-import { encode, PRODUCERS_RDB_VERSION, RDB_VERSION, TIMED_RDB_VERSION, writeLength } from '../../rdb/encoding.ts';
+import { PRODUCERS_RDB_VERSION, RDB_VERSION, TIMED_RDB_VERSION, writeLength } from '../../rdb/encoding.ts';
 import { readHeader, writeLayers } from '../../rdb/filters.ts';
 import { nodesOf, writeNode } from '../../rdb/stream-nodes.ts';
 import { type ProducerFacts, unlessUnused, writeStreamEnd, writeTime } from '../../rdb/streams.ts';

@@ -1,10 +1,9 @@
 /** Splits a JSON document or Bloom filter that is too large for one command into parts (see `key-parts`). */
-import { ByteReader, TruncatedError } from '../../base/bytes.ts';
+import { ByteReader, encode, TruncatedError } from '../../base/bytes.ts';
 import { atOnce } from '../../base/time-slices.ts';
 import { BLOOM, DOCUMENT } from '../../crdt/core/kinds.ts';
 import { isArray, isContainer, membersOf } from '../../json/text.ts';
 import { readDocument, writeDocument } from '../../rdb/documents.ts';
-import { encode } from '../../rdb/encoding.ts';
 import { type DumpedFilter, headerOf, readFilter } from '../../rdb/filters.ts';
 import { readModuleType } from '../../rdb/modules.ts';
 import { RDB } from '../../rdb/values.ts';

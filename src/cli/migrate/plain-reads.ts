@@ -4,10 +4,11 @@
  * Streams and Bloom filters need several commands, and are left to `large-values`.
  */
 
+import { encode } from '../../base/bytes.ts';
 import { atOnce } from '../../base/time-slices.ts';
 import { DOCUMENT, TYPE_NAMES } from '../../crdt/core/kinds.ts';
 import { writeDocument } from '../../rdb/documents.ts';
-import { encode, RDB_VERSION, writeString } from '../../rdb/encoding.ts';
+import { RDB_VERSION, writeString } from '../../rdb/encoding.ts';
 import { RDB } from '../../rdb/values.ts';
 import type { SnapshotKey } from '../redis-files/rdb-reader.ts';
 import { type Call, deadlinesOf, elementsIn, encodePage, joinPages } from './large-values.ts';

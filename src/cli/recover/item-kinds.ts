@@ -9,9 +9,9 @@ import { decodeParts, idIn, idText } from '../../crdt/collections/stream.ts';
 import { nameIn } from '../../crdt/core/hashed-fields.ts';
 import type { Item } from '../../crdt/core/items.ts';
 import { BLOOM, DOCUMENT, HASH, LIST, SET, STREAM, ZSET } from '../../crdt/core/kinds.ts';
-import type { Reply, Words } from '../client/connection.ts';
+import type { Reply } from '../client/connection.ts';
 import { listOf, pairs } from '../client/node-options.ts';
-import { rankedPages } from '../migrate/large-values.ts';
+import { type Call, rankedPages } from '../migrate/large-values.ts';
 import { PageSize } from '../migrate/page-size.ts';
 import { idOf } from '../migrate/stream-groups.ts';
 
@@ -22,7 +22,6 @@ import { idOf } from '../migrate/stream-groups.ts';
 export type Comparison = 'same' | 'nothing' | 'beside' | 'instead';
 
 export type Described = Record<string, string | number | string[]>;
-export type Ask = (...args: Words[]) => Promise<Reply>;
 
 interface ItemKind {
   /** Returns the item's fields for printing. Their strings have one character per byte. */
@@ -31,7 +30,7 @@ interface ItemKind {
    * Reads what is needed of the cluster's collection, and returns a function that compares batches of items with it.
    * That function must be given the batches in order.
    */
-  readFromCluster(ask: Ask, key: string): Promise<(items: readonly Item[]) => Promise<Comparison[]>>;
+  readFromCluster(ask: Call, key: string): Promise<(items: readonly Item[]) => Promise<Comparison[]>>;
   /**
    * Returns the command that adds the item.
    * @param deadline the item's own deadline, which only fields of hashes have; 0 for none
@@ -47,7 +46,7 @@ function compareValues(there: Reply, value: string): Comparison {
 }
 
 /** Counts how often each element occurs in a list. The elements may be large, so the map's keys are their hashes. */
-async function countElements(ask: Ask, key: string): Promise<Map<number, number>> {
+async function countElements(ask: Call, key: string): Promise<Map<number, number>> {
   const counts = new Map<number, number>();
   const size = new PageSize(Number.POSITIVE_INFINITY);
   for await (const page of rankedPages(ask, key, 'list', size))

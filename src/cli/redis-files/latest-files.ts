@@ -5,6 +5,7 @@
  */
 import * as fs from 'node:fs';
 import { ByteReader } from '../../base/bytes.ts';
+import { tryOr } from '../../base/errors.ts';
 import { readString } from '../../rdb/encoding.ts';
 import type { RedisFile } from './manifest.ts';
 
@@ -22,11 +23,8 @@ function madeAt(file: string): number | null {
   fs.readSync(handle, head, 0, HEAD_BYTES, 0);
   fs.closeSync(handle);
   const at = head.indexOf(MADE_AT, 0, 'latin1');
-  try {
-    return at < 0 ? null : Number(readString(new ByteReader(head, at + MADE_AT.length))) * 1000 || null;
-  } catch {
-    return null;
-  }
+  if (at < 0) return null;
+  return tryOr(() => Number(readString(new ByteReader(head, at + MADE_AT.length))), 0) * 1000 || null;
 }
 
 function hasOwnTime(snapshot: string): boolean {

@@ -4,7 +4,7 @@
  * (`hasAmbiguousLength`). All other values are written as in Redis 7.0, which later releases and Valkey can read.
  */
 
-import { ByteReader, ByteWriter } from '../../base/bytes.ts';
+import { ByteReader, ByteWriter, encode } from '../../base/bytes.ts';
 import { BLOOM } from '../../crdt/core/kinds.ts';
 import {
   PRODUCERS_RDB_VERSION,
@@ -95,9 +95,8 @@ export function repackValue(value: Buffer, isPadded: boolean): Buffer | null {
     const bytes = readString(r);
     const elements = bytes.length < DISPUTED_BYTES ? [] : readListpack(bytes);
     if (!elements.some(hasAmbiguousLength)) return;
-    const w = new ByteWriter(bytes.length + 16);
-    writeString(w, listpackOf(elements, isPadded));
-    parts.push(value.subarray(copied, from), w.buf.subarray(0, w.pos));
+    const repacked = encode((w) => writeString(w, listpackOf(elements, isPadded)));
+    parts.push(value.subarray(copied, from), repacked);
     copied = r.pos;
   };
   if (ONE_LISTPACK.includes(value[0])) listpack();
@@ -121,13 +120,12 @@ export function withoutProducers(key: SnapshotKey): SnapshotKey {
   const r = new ByteReader(value, 1);
   for (let n = 2 * readLength(r); n > 0; n--) skipString(r);
   const entries = value.subarray(1, r.pos);
-  const w = new ByteWriter(value.length - r.pos);
   const end = readStreamEnd(r, STREAMS.indexOf(value[0]));
-  writeStreamEnd(w, { ...end, producers: null });
+  const plainEnd = encode((w) => writeStreamEnd(w, { ...end, producers: null }));
   return {
     ...key,
     ...(end.producers !== null && { whyNoProducers: NO_PRODUCERS }),
-    value: Buffer.concat([Buffer.of(RDB.stream2), entries, w.buf.subarray(0, w.pos)]),
+    value: Buffer.concat([Buffer.of(RDB.stream2), entries, plainEnd]),
     version: RDB_VERSION,
   };
 }

@@ -4,6 +4,7 @@
  */
 
 import { bytesOf } from '../../config/file-text.ts';
+import { percent } from '../../ring/plan.ts';
 import { quote } from '../../session/monitor.ts';
 import { ToolConnection } from '../client/connection.ts';
 import {
@@ -11,7 +12,6 @@ import {
   connectTo,
   listOf,
   pairs,
-  percent,
   printable,
   printLine,
   printProgress,

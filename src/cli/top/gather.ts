@@ -4,7 +4,7 @@
  * Each node measures its own keys (`DYNAMO TOP`), and this file adds up the results. `notes` lists what is missing or
  * estimated.
  */
-import { maxOf, pushAll } from '../../base/lists.ts';
+import { getOrAdd, maxOf, pushAll, sumOf } from '../../base/lists.ts';
 import { MAX_ROWS } from '../../services/stats/top-limits.ts';
 import type { Reply, ToolConnection } from '../client/connection.ts';
 import { type Fields, pairs } from '../client/node-options.ts';
@@ -87,7 +87,6 @@ interface Part {
 }
 
 const rowsOf = (reply: Reply) => reply as (string | number)[][];
-const sum = (numbers: readonly number[]) => numbers.reduce((a, b) => a + b, 0);
 
 /**
  * Measures all nodes and combines their results. Rejects if no node answers.
@@ -106,7 +105,7 @@ export async function gatherTop(nodes: readonly TopNode[], partitions: number, o
   const ids = able.map(({ id }) => id);
   const measured = await askAll(able, notes, sizesMs, ['SIZES', `${sizesMs}`, rows, separator, `${depth}`, ...ids]);
   const sizes = sizesOf(measured, count);
-  const covered = sum(measured.map(({ fields }) => Number(fields['partitions'])));
+  const covered = sumOf(measured, ({ fields }) => Number(fields['partitions']));
   if (covered < partitions) notes.push(`sizes lack the keys of ${partitions - covered} of ${partitions} partitions`);
   if (covered > partitions) notes.push('sizes count some keys twice: partitions are in transfer');
   if (sizes.measuredKeys < sizes.keys)
@@ -135,28 +134,21 @@ async function askAll(nodes: readonly TopNode[], notes: string[], ms: number, ar
 }
 
 function hotKeysOf(parts: readonly Part[], count: number): HotKeys {
-  const totals = [0, 1, 2].map((i) => sum(parts.map(({ fields }) => (fields['totals'] as number[])[i])));
+  const totals = [0, 1, 2].map((i) => sumOf(parts, ({ fields }) => (fields['totals'] as number[])[i]));
   const keys = new Map<string, HotKey>();
   const told = parts.flatMap(({ node, fields }) => rowsOf(fields['keys']).map((row) => ({ node, row })));
   // The row with the most calls comes first, so that its node becomes the key's `address`.
   for (const { node, row } of told.sort((a, b) => Number(b.row[2]) - Number(a.row[2]))) {
     const [db, key, calls, us, bytes] = row as [number, string, number, number, number];
-    const hot = keys.get(`${db}:${key}`) ?? {
-      db,
-      key,
-      calls: 0,
-      cpuMicroseconds: 0,
-      netBytes: 0,
-      address: node.address,
-    };
-    keys.set(`${db}:${key}`, hot);
+    const uncounted = { db, key, calls: 0, cpuMicroseconds: 0, netBytes: 0, address: node.address };
+    const hot = getOrAdd(keys, `${db}:${key}`, () => uncounted);
     hot.calls += calls;
     hot.cpuMicroseconds += us;
     hot.netBytes += bytes;
   }
   const share = (x: HotKey) => maxOf([x.calls, x.cpuMicroseconds, x.netBytes].map((n, i) => n / (totals[i] || 1)));
   return {
-    seconds: sum(parts.map(({ fields }) => Number(fields['ms']))) / parts.length / 1000,
+    seconds: sumOf(parts, ({ fields }) => Number(fields['ms'])) / parts.length / 1000,
     calls: totals[0],
     cpuMicroseconds: totals[1],
     netBytes: totals[2],
@@ -181,8 +173,8 @@ function sizesOf(parts: readonly Part[], count: number): Sizes {
     add(all, totals);
     if (scale === 0) all.keys += unmeasured;
     for (const [prefix, ...sums] of fields['prefixes'] as [string, ...number[]][]) {
-      if (!prefixes.has(prefix)) prefixes.set(prefix, { prefix, keys: 0, bytes: 0, memoryBytes: 0 });
-      add(prefixes.get(prefix)!, sums);
+      const total = getOrAdd(prefixes, prefix, () => ({ prefix, keys: 0, bytes: 0, memoryBytes: 0 }));
+      add(total, sums);
     }
   }
   const largest = parts
