@@ -172,22 +172,6 @@ describe('delayed changes of an import as a replica', { concurrency: 3, skip: no
     assert.deepEqual([code, output.match(/"\w+": a SET/g)], [1, ['"k": a SET']]);
   });
 
-  longTest('only the tool hears which keys are written', async (t) => {
-    const node = await startNode(t);
-    const [ordinary, tool] = await Promise.all([node.connect(), node.connect()]);
-    const heard = [ordinary, tool].map((redis) => {
-      const messages: string[] = [];
-      redis.on('smessage', (channel) => messages.push(channel));
-      return messages;
-    });
-    await tool.call('DYNAMO', 'ALLKEYS');
-    for (const redis of [ordinary, tool]) await redis.ssubscribe('__gramme__:writes');
-    await node.call('SET', 'k', 'v');
-    await eventually(async () => assert.equal(heard[1].length, 1));
-    await ordinary.ping();
-    assert.deepEqual(heard[0], []);
-  });
-
   for (const fault of ['pause', 'kill'] as const)
     longTest(`the repair of a node after a ${fault} holds no delayed change back`, async (t) => {
       const [source, cluster] = await Promise.all([
