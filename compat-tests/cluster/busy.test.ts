@@ -14,21 +14,26 @@ const WORK = "local x = 0 for i = 1, tonumber(ARGV[1]) do x = x + i % 7 end retu
 /** This many steps take about a millisecond on a fast machine. The whole pipeline fits into one read of a socket. */
 const SHORT_STEPS = 100_000;
 const SCRIPTS = 150;
+/**
+ * A read that asks the forwarding node waits behind that node's pipeline until it is hedged. After a stall that may take
+ * a second, so a forwarded pipeline must last longer.
+ */
+const FORWARDED_SCRIPTS = 600;
 
 /** Sends a pipeline of short scripts to one node, and returns which counts a client of another sees meanwhile. */
-async function countsSeen(sender: TestNode, reader: TestNode): Promise<number[]> {
+async function countsSeen(sender: TestNode, reader: TestNode, scripts = SCRIPTS): Promise<number[]> {
   const [writer, watcher] = [await sender.connect(), await reader.connect()];
   const sha = String(await writer.script('LOAD', WORK));
   const pipeline = writer.pipeline();
-  for (let i = 0; i < SCRIPTS; i++) pipeline.evalsha(sha, 1, 'count', SHORT_STEPS);
+  for (let i = 0; i < scripts; i++) pipeline.evalsha(sha, 1, 'count', SHORT_STEPS);
   const replies = pipeline.exec();
   const seen = [0];
-  while (seen.at(-1)! < SCRIPTS) seen.push(Number(await watcher.get('count')));
+  while (seen.at(-1)! < scripts) seen.push(Number(await watcher.get('count')));
   assert.deepEqual(
     await replies,
-    Array.from({ length: SCRIPTS }, (_, i) => [null, i + 1]),
+    Array.from({ length: scripts }, (_, i) => [null, i + 1]),
   );
-  return [...new Set(seen)].filter((count) => count > 0 && count < SCRIPTS);
+  return [...new Set(seen)].filter((count) => count > 0 && count < scripts);
 }
 
 test('other clients are served in the middle of a long pipeline', async (t) => {
@@ -50,7 +55,7 @@ longTest('a node serves its clients in the middle of a long pipeline that a peer
   for (const sender of nodes) {
     await sender.call('DEL', 'count');
     const reader = nodes.find((node) => node !== sender)!;
-    assert.notDeepEqual(await countsSeen(sender, reader), []);
+    assert.notDeepEqual(await countsSeen(sender, reader, FORWARDED_SCRIPTS), []);
   }
 });
 
