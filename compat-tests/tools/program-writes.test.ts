@@ -5,6 +5,7 @@ import type { Redis } from 'ioredis';
 import { hash52 } from '../../src/base/hash.ts';
 import { PROGRAM_WRITES } from '../../src/session/subscriptions.ts';
 import { longTest, test } from '../../src/sim/effort.ts';
+import { varied } from '../../src/sim/world/random.ts';
 import type { TestNode } from '../harness/node.ts';
 import { Prng } from '../harness/prng.ts';
 import type { Scope } from '../harness/scope.ts';
@@ -58,8 +59,8 @@ for (const [name, startTarget] of Object.entries(TARGETS))
     const nodes = await startTarget(t);
     const heard = await listen(await connectAsTool(nodes[0]));
     const [tool, program] = [await connectAsTool(nodes[0]), await nodes.at(-1)!.connect()];
-    const random = new Prng(1);
-    await Promise.all([write(tool, random, 300), write(await connectAsTool(nodes.at(-1)!), new Prng(2), 300)]);
+    const random = new Prng(varied(1));
+    await Promise.all([write(tool, random, 300), write(await connectAsTool(nodes.at(-1)!), new Prng(varied(2)), 300)]);
     await program.set('first', 'v');
     await eventually(async () => assert.deepEqual([...heard], [reportOf('first')]));
 
