@@ -10,10 +10,32 @@ import { type Effort, hasProperties, type Isolation, type TestFile } from './fil
 import { END_OF_FILE } from './reports.ts';
 import { hasFailed, type Result, TestProcess } from './test-process.ts';
 
+const MB = 2 ** 20;
 /** A file that takes more minutes than this hangs. A file in a shared process has twice as long. */
 const MAX_MINUTES = { usual: 10, long: 15, search: 120 };
+/**
+ * A shared process makes much garbage, and memory is cheaper than collecting it often. The process also keeps the
+ * bytecode of idle functions, because a later file calls them again.
+ */
+const SHARED_FLAGS = ['--min-semi-space-size=32', '--initial-old-space-size=512', '--no-flush-bytecode'];
 /** Simulated clusters make much garbage that dies young, and other files need the second core. */
-const SIMULATOR_FLAGS = ['--min-semi-space-size=32', '--max-semi-space-size=64', '--single-threaded-gc'];
+const SIMULATOR_FLAGS = [...SHARED_FLAGS, '--max-semi-space-size=64', '--single-threaded-gc'];
+const REAL_TIME_FLAGS = [...SHARED_FLAGS, '--max-semi-space-size=32', '--no-parallel-scavenge'];
+/** An exclusive file's servers need all cores, and V8 collects garbage more cheaply on one thread than on several. */
+const EXCLUSIVE_FLAGS = ['--single-threaded-gc'];
+/**
+ * Makes glibc's `malloc` keep freed memory, in huge pages, which spares the simulator many page faults. Files in real
+ * time must not get these settings, because their servers would inherit them.
+ */
+const SIMULATOR_ENVIRONMENT = {
+  GLIBC_TUNABLES: [
+    'glibc.malloc.hugetlb=1',
+    'glibc.malloc.tcache_count=1000',
+    `glibc.malloc.mmap_threshold=${32 * MB}`,
+    `glibc.malloc.top_pad=${64 * MB}`,
+    `glibc.malloc.trim_threshold=${512 * MB}`,
+  ].join(':'),
+};
 /** In short tests, optimising large functions costs more processor time than it saves. */
 const BRIEF_FLAGS = ['--no-turbo-inlining'];
 
@@ -66,7 +88,8 @@ class Lanes {
   /** Takes files from the queue, and runs each in a process of its own. */
   async apart(queue: TestFile[]): Promise<void> {
     for (let file = queue.shift(); file !== undefined; file = queue.shift()) {
-      const args = this.argsOf(file.path, hasProperties(file) ? ['left-open', 'fixed-seed'] : ['left-open']);
+      const common = this.argsOf(file.path, hasProperties(file) ? ['left-open', 'fixed-seed'] : ['left-open']);
+      const args = file.isolation === 'exclusive' ? [...EXCLUSIVE_FLAGS, ...common] : common;
       await this.report(file, () => new TestProcess(args, { hasLowPriority: false, timeoutMs: this.timeoutMs }).end());
     }
   }
@@ -74,10 +97,11 @@ class Lanes {
   /** Takes files from the queue, and runs them in one process. After a failure the next file gets a new process. */
   async together(queue: TestFile[], isSimulated: boolean, hasLowPriority = false): Promise<void> {
     const common = this.argsOf('scripts/test/shared-process.ts', ['untracked', 'fixed-seed']);
-    const args = isSimulated ? [...SIMULATOR_FLAGS, ...common] : ['--max-semi-space-size=32', ...common, '--suites'];
+    const args = isSimulated ? [...SIMULATOR_FLAGS, ...common] : [...REAL_TIME_FLAGS, ...common, '--suites'];
     const node = (isSimulated && process.env['SIMULATOR_NODE']) || undefined;
+    const env = isSimulated ? SIMULATOR_ENVIRONMENT : {};
     while (queue.length > 0) {
-      const shared = new TestProcess(args, { hasLowPriority, timeoutMs: 2 * this.timeoutMs, node });
+      const shared = new TestProcess(args, { hasLowPriority, timeoutMs: 2 * this.timeoutMs, node, env });
       let file: TestFile;
       let result: Result;
       do {
