@@ -7,6 +7,7 @@ import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
+import { THRIFTY_FLAGS } from '../harness/child.ts';
 import { ROOT } from '../harness/project.ts';
 import { scratchDirectory } from './isolation.ts';
 import { read } from './project.ts';
@@ -23,17 +24,25 @@ export interface Image {
   volume: [uid: number, gid: number, mode: number];
 }
 
-const SYSTEM_PATH = '/node/bin:/usr/sbin:/usr/bin:/sbin:/bin';
+const SYSTEM_PATH = '/thrifty:/node/bin:/usr/sbin:/usr/bin:/sbin:/bin';
 
 function share(from: string, to: string): void {
   fs.mkdirSync(to, { recursive: true });
   execFileSync('mount', ['--bind', '-o', 'ro', from, to]);
 }
 
+/** Adds a `node` that comes first on the PATH, and passes the options that other servers of the tests get too. */
+function addThriftyNode(root: string): void {
+  const script = `#!/bin/sh\nexec /node/bin/node ${THRIFTY_FLAGS.join(' ')} "$@"\n`;
+  fs.mkdirSync(`${root}/thrifty`);
+  fs.writeFileSync(`${root}/thrifty/node`, script, { mode: 0o755 });
+}
+
 function baseImage(): string {
   const root = scratchDirectory('image');
   for (const name of ['/usr', '/bin', '/sbin', '/lib', '/lib64']) if (fs.existsSync(name)) share(name, root + name);
   share(path.join(process.execPath, '..', '..'), `${root}/node`);
+  addThriftyNode(root);
   for (const name of ['dev', 'etc', 'proc', 'tmp']) fs.mkdirSync(path.join(root, name));
   execFileSync('mount', ['--bind', '/dev', `${root}/dev`]);
   return root;

@@ -18,14 +18,16 @@ const PAGE_BYTES = 4096;
 export const IS_THRIFTY = ['usual', 'long'].includes(process.env['TEST_EFFORT'] ?? '');
 
 /**
- * Options of Node.js for a server or the tool. A process that lives for seconds spends a quarter of its time on
+ * The options of Node.js that save processor time. A process that lives for seconds spends a quarter of its time on
  * optimising code that it hardly runs again, so only the hottest code is optimised. Node.js 22 lacks that option.
  */
-export const NODE_FLAGS = [
-  '--max-semi-space-size=32',
+export const THRIFTY_FLAGS = [
   ...(IS_THRIFTY ? ['--no-parallel-scavenge', '--no-turbo-inlining'] : []),
   ...(IS_THRIFTY && process.version.startsWith('v20.') ? ['--interrupt-budget=1000000'] : []),
 ];
+
+/** Options of Node.js for a server or the tool. */
+export const NODE_FLAGS = ['--max-semi-space-size=32', ...THRIFTY_FLAGS];
 
 const running = new Set<ChildProcess>();
 // This listener comes first, so that processes end before their directories are removed.
