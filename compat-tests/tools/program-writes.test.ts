@@ -47,6 +47,19 @@ test('only the tool hears which keys are written', async (t) => {
   assert.equal(heard[0].size, 0);
 });
 
+test("an expiry that a program's read finds is no write of that program", async (t) => {
+  const node = await startNode(t);
+  const [tool, program] = [await connectAsTool(node), await node.connect()];
+  const heard = await listen(await connectAsTool(node));
+  for (let i = 0; i < 10; i++) {
+    await tool.set('brief', 'v', 'PX', 5);
+    while ((await program.get('brief')) !== null);
+  }
+  await program.set('k', 'v');
+  await eventually(async () => assert.ok(heard.has(reportOf('k'))));
+  assert.deepEqual([...heard], [reportOf('k')]);
+});
+
 const GROUP = { 'linearizable-keys': 'g h z' };
 const TARGETS: Record<string, (scope: Scope) => Promise<readonly TestNode[]>> = {
   'one node': async (scope) => [await startNode(scope)],
