@@ -249,6 +249,11 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
   ],
   'The command must change': [
     {
+      title: 'The channel is reserved',
+      quotes: [errors.RESERVED_CHANNEL],
+      advice: 'The nodes use `__gramme__:writes` to tell a following import which keys your programs write.',
+    },
+    {
       title: "The command crosses a key group's border",
       quotes: [
         'CROSSSLOT the command mixes keys of a group with other keys: <one key>, and <another>. Split the command, or put both keys in one group (linearizable-keys); nothing was changed',

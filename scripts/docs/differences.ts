@@ -39,7 +39,7 @@ export const DIFFERENCES: Topics = {
     '`TIME` gives the time of the node that runs the script, [with one exception](CLUSTER-CORNERS.md#the-time-in-a-script).',
     '`math.randomseed` and the settings of `cjson` affect only the script that calls them.',
     "A library's local variables are only a cache. Each node has its own, and loads the library anew after a run that is undone, and after a script that has used much memory. Keep counters and other state in keys.",
-    "A transaction's keyspace events go to those who are subscribed when it has ended. In a cluster its own `SUBSCRIBE` counts for them only from the reply.",
+    "A transaction's keyspace events go to those who are subscribed when it has ended.",
     'The script of an `EVAL` is cached when the command is queued, so `SCRIPT EXISTS` finds it before `EXEC`, and after `DISCARD`.',
     'If a watched key is missing and parts of the data are only on disk, a flush or `SWAPDB` may make `EXEC` return nil although the key has never existed. So may a flood of other `WATCH` commands while `EXEC` waits for the disk.',
     '`os.clock` measures elapsed time, and not processor time.',

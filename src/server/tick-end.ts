@@ -74,6 +74,7 @@ export class TickEnd implements OutputListener {
     this.dispatch.outputWaits.resume();
     if (this.routing !== null) {
       this.routing.order.resumeWaiting();
+      this.server.channels.deliveryAcks!.sendRequests();
       this.routing.cluster.bus.flush();
     }
     this.connections.releaseHeldInput();

@@ -12,7 +12,7 @@ const PUBSUB = 8;
 
 /** Returns true if the client's unsent output exceeds the limits of its class. Call it whenever that output grows. */
 export function isTooSlow(client: Client, config: Config, now: number): boolean {
-  const unsent = client.connection.pending();
+  const unsent = client.unsentBytes;
   if (unsent === 0) {
     client.output.slowSince = 0;
     return false;

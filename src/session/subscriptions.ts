@@ -13,8 +13,6 @@ export const PROGRAM_WRITES = '__gramme__:writes';
 /** What one client is subscribed to, by kind. */
 export class Subscriptions {
   readonly names: readonly [Set<string>, Set<string>, Set<string>] = [new Set(), new Set(), new Set()];
-  /** Subscriptions whose confirmation has not been sent yet. The client gets no messages for them until it is. */
-  readonly unanswered = new Set<string>();
 
   /** Returns the count for a reply to (un)subscribing. Sharded channels count separately from the other two kinds. */
   count(kind: Kind): number {

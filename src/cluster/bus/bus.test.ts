@@ -530,8 +530,8 @@ test('a node of 0.6.0 is refused whoever dials, and both logs say once how to up
     else now.bus.dialer.want(old.address);
     await soon('repeated refusals', () => now.refusals.length > 2 && old.refusals.length > 2);
     for (const [end, why] of [
-      [now, /versions 6 to 8, this node versions 9 to 10\. It runs a release older than 0\.7\.0\. Stop all such nodes/],
-      [old, /versions 9 to 10, this node versions 6 to 8\. Upgrade all nodes from one release to the next/],
+      [now, /versions 6 to 8, this node versions 9 to 11\. It runs a release older than 0\.7\.0\. Stop all such nodes/],
+      [old, /versions 9 to 11, this node versions 6 to 8\. Upgrade all nodes from one release to the next/],
     ] as const) {
       assert.match(end.refusals[0], why);
       const warnings = end.log.lines.filter((l) => l.level === 'warn');

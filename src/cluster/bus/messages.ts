@@ -149,6 +149,12 @@ export const GROUP_LIST = 62;
 export const REPLICATE_UNAWAITED = 63;
 /** Lists nodes, each with the lowest stamp that its files may have (`cluster/outdated-files`). */
 export const STAMPS = 64;
+/**
+ * Asks the receiver to respond with DELIVERED when its subscribers have the messages that the listed connections have
+ * published so far (`services/pubsub/delivery-acks`).
+ */
+export const ASK_DELIVERED = 65;
+export const DELIVERED = 66;
 
 /**
  * Returns true if a message of this kind makes its sender depend on the receiver for a while, so that the receiver
@@ -186,6 +192,7 @@ const LANES: ReadonlyMap<number, number> = new Map([
   [RECALL, LEASE_GRANTED],
   // A subscriber that is notified of a write must be able to read that write.
   [PUBLISHED, REPLICATE],
+  [ASK_DELIVERED, REPLICATE],
   // A vote for moving keys must arrive after the voter's writes to these keys.
   [GROUP_LIST, REPLICATE],
   // The commands of a client connection must start in order, whichever kind of message forwards them.

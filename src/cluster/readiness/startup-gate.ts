@@ -34,6 +34,8 @@ export class StartupGate {
   isStarved = false;
   /** True if the gate has been closed for `OVERDUE_MS`, so that this node refuses commands until it opens. */
   isOverdue = false;
+  /** True once the gate has been open. */
+  private hasOpened = false;
   /** Resolves when the gate opens for the first time. */
   readonly opened: Promise<void>;
   private resolveOpened: () => void = () => {};
@@ -93,6 +95,11 @@ export class StartupGate {
     work.finally(() => this.unfinishedWork--);
   }
 
+  /** True while a member that has just started waits for its first links to the other members. */
+  get awaitsFirstLinks(): boolean {
+    return !this.hasOpened && !this.isStarved && !this.isOverdue && this.ring.layout !== null;
+  }
+
   /** Returns true if the gate is closed and may open now. */
   hasWaited(now: number): boolean {
     if (!this.isClosed || this.isStarved) return false;
@@ -113,7 +120,8 @@ export class StartupGate {
   }
 
   open(now: number): void {
-    if (this.starvedMs === STARVED_AT_START_MS) this.stalledAt = null;
+    if (!this.hasOpened) this.stalledAt = null;
+    this.hasOpened = true;
     this.isClosed = this.isOverdue = false;
     this.openedAt = now;
     this.starvedMs = STARVED_MS;

@@ -222,7 +222,7 @@ function memoryDoctor(c: CommandContext): void {
       'Writes arrive faster than checkpoints move them into the data file, and they stay in memory until then. Write less, or use a faster disk.',
     );
   }
-  const unsent = sumOf(server.clients.values(), (client) => client.connection.pending());
+  const unsent = sumOf(server.clients.values(), (client) => client.unsentBytes);
   if (unsent > limit / 10)
     findings.push(`Clients have not read ${humanBytes(unsent)} of replies; see omem in CLIENT LIST.`);
   c.out.verbatim(findings.length === 0 ? 'No memory problem was found.\n' : `${findings.join('\n')}\n`);

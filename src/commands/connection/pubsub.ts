@@ -1,7 +1,8 @@
 /** Implements the pub/sub commands (https://redis.io/docs/latest/develop/interact/pubsub/). */
 
+import { RESERVED_CHANNEL } from '../../base/errors.ts';
 import { globMatch } from '../../base/glob.ts';
-import { CHANNEL, type Kind, PATTERN, SHARD } from '../../session/subscriptions.ts';
+import { CHANNEL, type Kind, PATTERN, PROGRAM_WRITES, SHARD } from '../../session/subscriptions.ts';
 import { replyInformed } from '../core/barrier-replies.ts';
 import { type CommandContext, family } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
@@ -20,21 +21,18 @@ function tell(c: CommandContext, word: string, name: string | null, count: numbe
 const subscribe = (kind: Kind) => (c: CommandContext) => {
   const { argv, client, server } = c;
   const word = argv.lower(0);
-  const told: Promise<void>[] = [];
   const names = argv.strings(1);
   server.channels.mustFit(client, kind, names);
-  const replies = names.map((name) => {
-    const confirmed = server.channels.subscribe(client, kind, name);
-    if (confirmed !== null) told.push(confirmed);
-    return { name, count: client.subscriptions!.count(kind) };
-  });
-  const reply = () => {
-    for (const { name, count } of replies) tell(c, word, name, count);
-    client.subscriptions?.unanswered.clear();
-  };
-  if (told.length === 0) reply();
-  // After this reply, the client receives the messages that are published on any node.
-  else c.defer(Promise.all(told).then(() => reply));
+  if (c.whole !== argv) client.keepProgress().hasSubscribed = true;
+  for (const name of names) {
+    const known = server.channels.subscribe(client, kind, name);
+    // After its confirmation, a subscriber must hear what is published at any node.
+    if (known !== null && known !== client.underWay.subscription) {
+      client.underWay.subscription = known;
+      c.holdReply(known);
+    }
+    tell(c, word, name, client.subscriptions!.count(kind));
+  }
 };
 
 const unsubscribe = (kind: Kind) => (c: CommandContext) => {
@@ -50,6 +48,7 @@ const unsubscribe = (kind: Kind) => (c: CommandContext) => {
 
 const publish = (kind: Kind) => (c: CommandContext) => {
   const channel = c.argv.str(1);
+  if (channel === PROGRAM_WRITES) throw RESERVED_CHANNEL;
   c.out.int(c.server.channels.audience(kind, channel));
   c.publish(kind, channel, c.argv.str(2));
 };

@@ -34,7 +34,7 @@ export function bytesOnWire(argv: Argv): number {
 export function describeClient(c: CommandContext, client: Client): string {
   const { connection } = client;
   const names = client.subscriptions?.names;
-  const unsent = connection.pending();
+  const unsent = client.unsentBytes;
   const isSelf = client === c.client;
   // Redis counts the current command as part of the input buffer.
   const input = client.input.unreadBytes + (isSelf ? bytesOnWire(c.argv) : 0);

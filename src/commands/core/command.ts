@@ -14,6 +14,7 @@ import type { Argv } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import type { Server } from '../../services/context.ts';
 import type { Client } from '../../session/client.ts';
+import type { OutputGate } from '../../session/output-gate.ts';
 import type { Kind } from '../../session/subscriptions.ts';
 import type { Database } from '../../store/keyspace/database.ts';
 import type { CollectionChange } from '../../store/write/collection-change.ts';
@@ -380,6 +381,11 @@ export interface CommandContext {
    * earlier messages of the same connection.
    */
   publish(kind: Kind, channel: string, message: string): void;
+  /**
+   * Holds the reply that the handler is about to write, and the connection's later output, until the gate opens. Unlike
+   * `defer`, it lets the connection's next commands run.
+   */
+  holdReply(gate: OutputGate): void;
   /**
    * Makes the reply asynchronous. The client receives nothing else until `work` settles. `work` resolves to a function
    * that writes the reply, or rejects with a ReplyError that is sent as the reply.

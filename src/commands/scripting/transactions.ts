@@ -75,8 +75,8 @@ export function queue({ client, keys, server }: CommandContext, command: Command
   transaction.heapBytes += heapBytes;
   transaction.commands.push({ db: transaction.db, argv: own });
   const { group, name, flags } = command.spec;
-  // Commands about the connection, its subscriptions, users or settings must run on this node. PUBLISH need not.
-  const isOwn = group === 'pubsub' ? name !== 'publish' : group === 'connection' && !ANYWHERE.has(name);
+  // Commands about the connection, its subscriptions, users or settings must run on this node. Publishing need not.
+  const isOwn = group === 'pubsub' ? !command.publishes : group === 'connection' && !ANYWHERE.has(name);
   const needsUser = command.fullName.startsWith('acl|') || command.fullName === 'dynamo|sites';
   if (isOwn || needsUser || flags.includes('admin')) transaction.concernsConnection = true;
   if (isAboutNode(command)) transaction.asksNode = true;

@@ -39,7 +39,7 @@ export class ClientLimits implements ClientCensus {
     this.checkedTraffic = stats.netIn + stats.netOut;
     this.bytes = this.active = this.largestInput = this.largestOutput = 0;
     for (const client of server.clients.values()) {
-      const unsent = client.connection.pending();
+      const unsent = client.unsentBytes;
       if (isTooSlow(client, config, now)) {
         stats.outputLimitDisconnections++;
         log.warn({ client: client.id, bytes: unsent }, 'closing a client that reached client-output-buffer-limit');

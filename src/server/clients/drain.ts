@@ -157,6 +157,7 @@ export class Drain {
         isSilent && (suspension.isBlocked || clientPause.waiting.has(client) || scripts.busy?.client === client);
       input.isStopped ||= stopsPipelines || isParked || client.isBetweenRequests;
       if (!input.isStopped || (suspension.isWaiting && !isParked) || client.isBehind) return true;
+      if (output.gated !== null) return true;
       // A subscriber's messages never stop coming, and may be lost. Only after recent input can replies be among them.
       const isListening = client.subscriptions !== null || client.isMonitor;
       if (isListening && isSilent) return false;

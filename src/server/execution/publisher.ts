@@ -7,19 +7,20 @@
  * (`services/pubsub/message-order`).
  */
 import { breaks } from '../../base/planted-bugs.ts';
+import { BACKUP_MESSAGES_VERSION } from '../../cluster/bus/handshake.ts';
 import type { Published } from '../../cluster/consensus/protocol.ts';
 import type { Server } from '../../services/context.ts';
 import { BEGIN, END, type Mark, NO_CONNECTION } from '../../services/pubsub/pubsub.ts';
 import type { Client } from '../../session/client.ts';
 import type { Kind } from '../../session/subscriptions.ts';
 import type { UndoRecord } from '../../store/memory/undo-log.ts';
-import { isInternal } from './internal-client.ts';
-import type { CommandRouting } from './runner.ts';
+import { type InternalClient, isInternal } from './internal-client.ts';
+
+const NO_MESSAGES: readonly Published[] = [];
 
 interface PublishingCommand {
   readonly client: Client;
   readonly server: Server;
-  readonly routing: CommandRouting | null;
   readonly effects: (() => void)[] | null;
   effect(run: () => void): void;
 }
@@ -27,8 +28,8 @@ interface PublishingCommand {
 export class Publisher {
   hasPublished = false;
   /**
-   * The messages of the last command that has published, if that was a repeatable command on a key group (`Request`).
-   * They are stored with its reply in the group's log, so that a repeat can publish them.
+   * The messages of the last command that has published, if that command was forwarded or may be repeated (`Request`).
+   * They are stored with its reply, in a group's log or in a backup reply, so that they outlive this node.
    */
   published: Published[] = [];
   /**
@@ -38,6 +39,8 @@ export class Publisher {
   ownMessages: Buffer[] | null = null;
   /** The IDs of this cluster's nodes that have subscribers for the current command's messages. */
   private readonly listeners = new Set<string>();
+  /** The marker that ends the announcement of the last command that has published, or null if there was none. */
+  private endMarker: Published | null = null;
   private readonly command: PublishingCommand;
 
   constructor(command: PublishingCommand) {
@@ -52,8 +55,11 @@ export class Publisher {
     const { command, listeners } = this;
     if (!this.hasPublished && listeners.size > 0) listeners.clear();
     if (!this.hasPublished && this.published.length > 0) this.published = [];
+    if (!this.hasPublished) this.endMarker = null;
     this.hasPublished = true;
-    if (isInternal(command.client) && command.client.request !== null) this.published.push({ kind, channel, message });
+    const { client } = command;
+    if (isInternal(client) && (client.request !== null || client.originPeer !== null))
+      this.published.push({ kind, channel, message });
     if (isPart) command.server.channels.addListeners(kind, channel, listeners);
     const { ownMessages } = this;
     if (ownMessages !== null)
@@ -80,20 +86,30 @@ export class Publisher {
     const nodes = [...this.listeners].join(' ');
     effects.unshift(this.sending(BEGIN, name, nodes));
     effects.push(this.sending(END, name, nodes));
+    this.endMarker = { kind: END, channel: name, message: nodes };
     return () => server.channels.publish(END, name, nodes);
   }
 
+  /**
+   * Returns what the forwarding node must publish if this node fails before it has replied to the current command.
+   * There is no begin marker, because the announcement that it would wait for may be lost with this node.
+   */
+  backupMessages({ originPeer }: InternalClient): readonly Published[] {
+    if (!this.hasPublished || (originPeer?.version ?? 0) < BACKUP_MESSAGES_VERSION) return NO_MESSAGES;
+    return this.endMarker === null ? this.published : [...this.published, this.endMarker];
+  }
+
   private sending(kind: Kind | Mark, channel: string, message: string): () => void {
-    const { client, routing, server } = this.command;
+    const { client, server } = this.command;
     if (!isInternal(client) || client.originPeer === null || breaks.publishesWhereRun) {
       const connection = connectionOf(client);
       const skipsOwn = this.ownMessages !== null;
       return () => server.channels.publish(kind, channel, message, connection, skipsOwn);
     }
-    const { originPeer, number } = client;
+    const replier = client.firstRun ?? client;
     // The reply must reach the forwarding node after the message, so it can't be piggybacked on the replicated write.
     client.mayPiggyback = false;
-    return () => routing!.forwardReceiver.publishAt(originPeer, number, kind, channel, message);
+    return () => (replier.messages ??= []).push({ kind, channel, message });
   }
 }
 

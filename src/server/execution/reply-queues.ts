@@ -2,11 +2,15 @@
  * Queues the replies of a client behind a *reply placeholder*, which represents a reply that arrives later
  * (`output.ts`). A client's replies leave in order, up to the first placeholder that is not filled yet. Short replies
  * are joined, so that they share one write to the socket.
+ *
+ * Output that leaves the queue is final, but an `OutputGate` may still hold it. It then waits in a second list, so that
+ * the gate does not delay the messages that the client's later commands publish in turn.
  */
 
 import { copyBytes, workBuffer } from '../../base/bytes.ts';
 import { tunable } from '../../base/tunable.ts';
 import { type Client, ReplyPlaceholder } from '../../session/client.ts';
+import { OutputGate } from '../../session/output-gate.ts';
 import { isInternal } from './internal-client.ts';
 
 /** Queued replies are joined into writes of this many bytes. A longer one is not copied, as clients may share it. */
@@ -32,6 +36,8 @@ const bytesOf = (item: Buffer | ReplyPlaceholder) => (item instanceof ReplyPlace
 export class ReplyQueues {
   /** The bytes of complete replies that wait behind a placeholder. */
   queuedBytes = 0;
+  /** The sum of all clients' `withheldBytes`. */
+  withheldBytes = 0;
   /** The clients whose reply queues may have something to send at the end of this tick. */
   private readyClients: Client[] = [];
   private readonly delayedClients = new Set<Client>();
@@ -64,10 +70,24 @@ export class ReplyQueues {
     this.queuedBytes += bytes;
   }
 
+  countWithheld(client: Client, bytes: number): void {
+    client.output.withheldBytes += bytes;
+    this.withheldBytes += bytes;
+  }
+
+  /** Holds all output that the client has not been sent yet, and all later output, until the gate opens. */
+  hold(client: Client, gate: OutputGate): void {
+    if (client.isClosed || isInternal(client)) return;
+    (client.output.gated ??= []).push(gate);
+    gate.whenOpen(() => this.markReady(client));
+  }
+
   /** Stops counting the queued replies of a client that has been closed. */
   onClientGone(client: Client): void {
     this.queuedBytes -= client.output.queuedBytes;
     client.output.queuedBytes = 0;
+    this.countWithheld(client, -client.output.withheldBytes);
+    client.output.gated = client.output.afterReply = null;
   }
 
   /** Schedules a check of the client's reply queue for the end of the tick, because its first entries may be ready. */
@@ -90,18 +110,29 @@ export class ReplyQueues {
   }
 
   private drainOne(client: Client, late: boolean): void {
+    const { output } = client;
+    if (!output.isWaiting) return;
+    this.drainQueue(client, late);
+    if (output.gated !== null) this.drainGated(client, output.gated);
+    if (output.endsWithQueue && !output.isWaiting && !client.isClosed) this.sender.end(client);
+  }
+
+  private drainQueue(client: Client, late: boolean): void {
     const { queue } = client.output;
     if (queue === null) return;
     let n = 0;
     let length = 0;
     let own = 0;
+    let hasGate = false;
     for (; n < queue.length; n++) {
       const item = queue[n];
       const bytes = item instanceof ReplyPlaceholder ? item.bytes : item;
       if (bytes === null) break;
       length += bytes.length;
       if (!(item instanceof ReplyPlaceholder && item.isShared)) own += bytes.length;
-      if (item instanceof ReplyPlaceholder && item.inTurn !== null) this.takeTurn(item);
+      if (!(item instanceof ReplyPlaceholder)) continue;
+      if (item.inTurn !== null) this.takeTurn(item);
+      if (item.gate !== null) hasGate = true;
     }
     if (n === 0) return;
     // More replies are pending, so wait for them to save writes. `drainDelayed` limits the wait to a few ms.
@@ -111,12 +142,41 @@ export class ReplyQueues {
     }
     this.delayedClients.delete(client);
     this.countQueued(client, -own);
-    if (!client.isClosed && length > 0) this.writeQueued(client, queue, n, length);
-    if (n < queue.length) queue.splice(0, n);
-    else {
-      client.output.queue = null;
-      if (client.output.endsWithQueue && !client.isClosed) this.sender.end(client);
+    if (!client.isClosed) {
+      if (hasGate || client.output.gated !== null) this.moveBehindGates(client, queue, n);
+      else if (length > 0) this.writeQueued(client, queue, n, length);
     }
+    if (n < queue.length) queue.splice(0, n);
+    else client.output.queue = null;
+  }
+
+  private moveBehindGates(client: Client, queue: (Buffer | ReplyPlaceholder)[], count: number): void {
+    client.output.gated ??= [];
+    for (let i = 0; i < count; i++) {
+      const item = queue[i];
+      if (item instanceof ReplyPlaceholder && item.gate !== null) this.hold(client, item.gate);
+      const bytes = bytesOf(item);
+      if (bytes.length > 0) client.output.gated.push(bytes);
+      this.countWithheld(client, bytes.length);
+    }
+  }
+
+  /** Sends the client's output up to the first closed gate. */
+  private drainGated(client: Client, gated: (Buffer | OutputGate)[]): void {
+    const ready: Buffer[] = [];
+    let length = 0;
+    let n = 0;
+    for (; n < gated.length; n++) {
+      const item = gated[n];
+      if (!(item instanceof OutputGate)) {
+        ready.push(item);
+        length += item.length;
+      } else if (!item.isOpen) break;
+    }
+    if (n === gated.length) client.output.gated = null;
+    else if (n > 0) gated.splice(0, n);
+    this.countWithheld(client, -length);
+    if (length > 0) this.writeQueued(client, ready, ready.length, length);
   }
 
   /** Writes the first `count` entries of a queue, which have `length` bytes. Short neighbours share one write. */

@@ -83,6 +83,7 @@ export class Suspension {
       this.executor.server.sla.onLateReply(client.suspension.since);
       client.suspension.since = 0;
     }
+    this.executor.output.onResumed(client);
     this.onResume(client);
   }
 

@@ -24,6 +24,7 @@ import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { UndoRecord } from '../../store/memory/undo-log.ts';
 import { type InternalClient, isForwarded, isInternal } from '../execution/internal-client.ts';
 import type { Runner } from '../execution/runner.ts';
+import { encodeBackupReply } from '../forwarding/backup-reply.ts';
 import type { ForwardReceiver } from '../forwarding/receiver.ts';
 import type { CurrentCommand } from './current-command.ts';
 import { LateReply } from './late-reply.ts';
@@ -236,7 +237,8 @@ export class Commit {
       this.current.replicaSet === null &&
       this.runner.keys.outbox!.count === 1 &&
       this.runner.store.journal.policy !== 'always';
-    return { tag: client.tag, id: client.number, reply, piggyback: mayPiggyback ? client : null };
+    const backup = encodeBackupReply(reply, this.runner.publisher.backupMessages(client));
+    return { tag: client.tag, id: client.number, reply: backup, piggyback: mayPiggyback ? client : null };
   }
 
   /**

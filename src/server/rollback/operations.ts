@@ -26,7 +26,7 @@ import { tunable } from '../../base/tunable.ts';
 import type { QuorumBatch, ReplicaSet } from '../../cluster/quorum/quorum-batch.ts';
 import type { CommandTable } from '../../commands/core/table.ts';
 import { Argv } from '../../resp/argv.ts';
-import type { Client } from '../../session/client.ts';
+import type { Client, Progress } from '../../session/client.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { UndoRecord } from '../../store/memory/undo-log.ts';
 import type { Store } from '../../store/store.ts';
@@ -102,6 +102,8 @@ export interface Operation {
   hasAttachment: boolean;
   /** The pub/sub messages and notifications to send just before the reply. */
   effects: Effects | null;
+  /** The state of a transaction that has subscribed, which a rerun must not do again. Null for any other command. */
+  subscribed: Progress | null;
   /** The partition of the command's only key. Negative if the command has several keys. */
   partition: number;
   /** The value of `RemoteEvents.remoteChangeCount` when the command ran, to detect later changes by other nodes. */
@@ -234,6 +236,7 @@ export class Operations {
       quorumBatch.hasEffects = true;
       current.effects = null;
     }
+    op.subscribed = client.progress?.hasSubscribed ? client.progress : null;
     op.partition = current.partition;
     op.remoteChangesSeen = store.keys.remoteEvents.remoteChangeCount;
     if (holdsJournal(op)) quorumBatch.mayDrop = true;
@@ -293,6 +296,7 @@ function blankOperation(): Operation {
     changes: null,
     hasAttachment: false,
     effects: null,
+    subscribed: null,
     partition: NO_PARTITION,
     remoteChangesSeen: 0,
     reruns: 0,

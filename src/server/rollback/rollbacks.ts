@@ -398,6 +398,7 @@ export class Rollbacks {
     if (isInternal(op.client)) client.inheritFrom(op.client);
     else if (op.kind === REPLICA_READ) client.inOrderOf = op.client;
     client.replyPlaceholder = isInternal(op.client) ? op.client.replyPlaceholder : placeholder;
+    if (op.subscribed !== null) client.keepProgress().inheritSubscriptions(op.subscribed);
     client.order = op.order;
     client.reruns = op.reruns + 1;
     // Two cases skip the queue of reruns. A command that was rerun before already has its turn, and a replica read is

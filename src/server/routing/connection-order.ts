@@ -21,6 +21,9 @@
  * have several coordinators. No single link orders them, so they wait for earlier commands that name one of their keys,
  * and later commands on these keys wait for them.
  *
+ * A command that uses keys or publishes also waits until the other nodes know of its connection's subscriptions. A
+ * program may subscribe and then ask for the message in one pipeline.
+ *
  * A replica serves reads only while none of the connection's commands is at another node. Pub/Sub messages delay no
  * command: each message is sent when the replies before it are final (`Output.runInTurn`).
  */
@@ -68,8 +71,10 @@ export class ConnectionOrder {
     // such position, so the publishing command must wait instead.
     if (command.publishes) follows ||= routing.seesMore || routing.mustRunHere || client.isMuted || underWay.hasMuted;
     else if (command.group === 'pubsub') follows ||= client.output.turns > 0;
-    if (!client.isBehind) underWay.reset(this.cluster.routes.epoch, follows);
-    else if ((follows && !breaks.overtakesWrites) || this.mustWait(client, command, argv)) {
+    const { isBehind } = client;
+    if (!isBehind) underWay.reset(this.cluster.routes.epoch, follows);
+    const awaitsCommands = isBehind && ((follows && !breaks.overtakesWrites) || this.mustWait(client, command, argv));
+    if (awaitsCommands || awaitsSubscription(client, command)) {
       this.timesWaited++;
       // A quorum read that was made for this command may be stale by the time the command is retried.
       routing.hasQuorumRead = false;
@@ -162,7 +167,7 @@ export class ConnectionOrder {
     const clients = this.waitingClients;
     this.waitingClients = [];
     for (const client of clients) {
-      if (client.isBehind && !client.isClosed) {
+      if ((client.isBehind || client.underWay.subscription?.isOpen === false) && !client.isClosed) {
         this.waitingClients.push(client);
         continue;
       }
@@ -175,6 +180,11 @@ export class ConnectionOrder {
       this.runner.retry(client);
     }
   }
+}
+
+function awaitsSubscription({ underWay }: Client, command: Command): boolean {
+  if (underWay.subscription === null || underWay.subscription.isOpen) return false;
+  return command.publishes || command.write || command.follows || (command.keyed && !command.local);
 }
 
 function usesAnyKey({ routing }: Client, command: Command): boolean {

@@ -116,7 +116,7 @@ export class Router {
     const { cluster } = this;
     if (!cluster.status.isAlone && !isInternal(client) && !this.order.mayBegin(client, command, argv)) return false;
     if (command.write && (cluster.status.isAlone || !command.keyed)) this.noteWrite(client, command, ANYWHERE);
-    if (!command.keyed || command.local) return true;
+    if (!command.keyed || command.local) return !command.publishes || this.gate.mayPublish(client, argv);
     if (!this.gate.mayUseKeys(client, argv)) return false;
     const declared = this.runner.groupGuard.group;
     if (declared !== null) {

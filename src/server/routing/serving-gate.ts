@@ -77,6 +77,11 @@ export class ServingGate {
     return false;
   }
 
+  /** Returns true unless this node has just started and does not know all subscribers. The command is then suspended. */
+  mayPublish(client: Client, argv: Argv): boolean {
+    return !this.cluster.startupGate.awaitsFirstLinks || this.isReadyFor(client, argv);
+  }
+
   /** Retries the commands that wait for this node to become ready, if the node is serving now. */
   onRoutesChanged(): void {
     if (this.cluster.readiness.node() === 'serving' && this.waitingForStart.length > 0)

@@ -18,6 +18,11 @@ export const MAX_HELD_BYTES = tunable('held-message-bytes', 32 * 1024 * 1024, 25
 /** What a waiting message takes beside its text, in bytes. */
 const HELD_BYTES = 128;
 
+/** In place of a node's id, for a publisher that is connected to this node. */
+export const THIS_NODE = '';
+/** Returns the name by which `MessageOrder` knows a connection of any node. */
+export const publisherName = (node: string, connection: number) => `${node}/${connection}`;
+
 /** A command that has written, and whose messages will come. */
 export interface Announcement {
   readonly name: string;
@@ -51,6 +56,11 @@ export class MessageOrder {
 
   get isHolding(): boolean {
     return this.held.size > 0;
+  }
+
+  /** Returns true if messages of this connection wait. */
+  holds(connection: string): boolean {
+    return this.held.has(connection);
   }
 
   announce(one: Announcement): void {

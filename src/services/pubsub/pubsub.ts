@@ -2,8 +2,11 @@
  * Cluster-wide pub/sub: tracks the subscriptions on this node and on other nodes, and routes messages to them.
  *
  * Every node knows how many subscribers each other node has for each channel and pattern. So a message is sent once to
- * every node with subscribers, and `PUBLISH` can reply with their number at once. A message is sent only after the
- * publisher's earlier writes are committed, so a subscriber can read a write that it is notified of.
+ * every node with subscribers, and `PUBLISH` knows their number. Its reply waits for the delivery (`delivery-acks.ts`).
+ * A message is sent only after the publisher's earlier writes are committed, so a subscriber can read a write that it
+ * is notified of.
+ *
+ * A subscription begins at once at its own node. Its confirmation waits until the other nodes know of it.
  *
  * All messages of a connection are sent from the node that it is connected to, wherever its commands have run
  * (`server/forwarding/sender.ts`), so they arrive in order. Messages of commands that wrote the same key are ordered at
@@ -16,11 +19,12 @@ import { PUBLISHED } from '../../cluster/bus/messages.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import { TELL_SUBSCRIBERS } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
+import type { Published } from '../../cluster/consensus/protocol.ts';
 import type { Config } from '../../config/config.ts';
 import type { Log } from '../../ports/log.ts';
-import { ReplyWriter } from '../../resp/reply.ts';
 import type { Client } from '../../session/client.ts';
 import type { ConnectionMemory } from '../../session/connection-memory.ts';
+import { OutputGate } from '../../session/output-gate.ts';
 import { isTooSlow } from '../../session/output-limit.ts';
 import {
   CHANNEL,
@@ -34,11 +38,16 @@ import {
 import { WINDOW_BYTES } from '../../sites/feed-sender.ts';
 import type { SiteLinks } from '../../sites/site-links.ts';
 import { Announcer } from './announcer.ts';
-import { MessageOrder } from './message-order.ts';
+import { DeliveryAcks } from './delivery-acks.ts';
+import { Message, writeMessage } from './message-forms.ts';
+import { MessageOrder, publisherName, THIS_NODE } from './message-order.ts';
 import { ProgramWrites, type ProgramWritesDeps } from './program-writes.ts';
 import { type Counts, RemoteSubscribers } from './remote-subscribers.ts';
 
-type ClusterView = Pick<Cluster, 'messages' | 'status' | 'peers' | 'rpc' | 'ring' | 'self' | 'leases'>;
+type ClusterView = Pick<
+  Cluster,
+  'messages' | 'status' | 'peers' | 'rpc' | 'ring' | 'self' | 'leases' | 'startupGate' | 'sleep'
+>;
 
 /**
  * The begin and end markers around the messages of an announced command (`message-order.ts`). A marker is published
@@ -69,33 +78,6 @@ const eachOf = (all?: Subscribers): Iterable<Client> => (all instanceof Set ? al
 
 const wordFor = (kind: Kind) => (kind === SHARD ? 'smessage' : 'message');
 
-/** A message in the form of each protocol, made once for all subscribers. */
-class Message {
-  private readonly words: readonly string[];
-  /** The number that follows the words, or null. */
-  private readonly count: number | null;
-  private readonly bytes: [Buffer | null, Buffer | null] = [null, null];
-
-  constructor(words: readonly string[], count: number | null = null) {
-    this.words = words;
-    this.count = count;
-  }
-
-  for(client: Client): Buffer {
-    const i = client.resp - 2;
-    return (this.bytes[i] ??= this.encode(client.resp === 3));
-  }
-
-  private encode(resp3: boolean): Buffer {
-    const out = new ReplyWriter(64 + this.words.reduce((sum, word) => sum + word.length + 16, 0));
-    out.resp3 = resp3;
-    out.push(this.words.length + Number(this.count !== null));
-    for (const word of this.words) out.bulk(word);
-    if (this.count !== null) out.int(this.count);
-    return out.buf.subarray(0, out.pos);
-  }
-}
-
 export interface ChannelsDeps extends ProgramWritesDeps {
   cluster: ClusterView | null;
   sites: SiteLinks | null;
@@ -105,12 +87,15 @@ export interface ChannelsDeps extends ProgramWritesDeps {
   now: () => number;
   monotonic: () => number;
   give: (client: Client, bytes: Buffer) => void;
+  /** Holds the unsent output of the connection with this id, if it is still open. */
+  hold: (connection: number, gate: OutputGate) => void;
   close: (client: Client) => void;
 }
 
 export class Channels {
-  /** Null on a node without peers. */
+  /** This and the next field are null on a node without peers. */
   readonly announcer: Announcer | null;
+  readonly deliveryAcks: DeliveryAcks | null;
   /** The number of this node's clients that have a subscription. */
   clientCount = 0;
   private readonly order = new MessageOrder();
@@ -121,7 +106,9 @@ export class Channels {
   private readonly programWrites: ProgramWrites;
   /** The channels and patterns whose new subscriber counts have not been sent to the other nodes yet. */
   private readonly changedNames: readonly [Set<string>, Set<string>, Set<string>] = [new Set(), new Set(), new Set()];
-  private confirmed: Promise<void> | null = null;
+  /** The gate that opens when the other nodes know the counts of `changedNames`. Null if there are none. */
+  private countsKnown: OutputGate | null = null;
+  private readonly w = ByteWriter.scratch(1024);
   private readonly cluster: ClusterView | null;
   /** The linked nodes of other sites. */
   private readonly sitePeers = new Set<Peer>();
@@ -134,6 +121,15 @@ export class Channels {
     this.remote = new RemoteSubscribers((kind, name) => this.localSubscribers[kind].has(name), deps.memory);
     this.programWrites = new ProgramWrites(this, deps);
     this.announcer = cluster && new Announcer(cluster, this.order, () => this.commandTime);
+    this.deliveryAcks =
+      cluster &&
+      new DeliveryAcks({
+        messages: cluster.messages,
+        order: this.order,
+        now: () => cluster.peers.listeningTime(deps.monotonic()),
+        hold: deps.hold,
+        wake: deps.wake,
+      });
     if (cluster !== null) this.listenTo(cluster);
     if (sites !== null) this.listenToSites(sites);
   }
@@ -149,10 +145,10 @@ export class Channels {
   }
 
   /**
-   * Subscribes a client. Returns a promise that resolves when all reachable nodes know of the subscription, or null if
+   * Subscribes a client. Returns a gate that opens when all reachable nodes know of the subscription, or null if
    * there is nothing to wait for.
    */
-  subscribe(client: Client, kind: Kind, name: string): Promise<void> | null {
+  subscribe(client: Client, kind: Kind, name: string): OutputGate | null {
     if (client.subscriptions === null) this.clientCount++;
     client.subscriptions ??= new Subscriptions();
     const { names } = client.subscriptions;
@@ -169,9 +165,7 @@ export class Channels {
       this.remote.onChangeHere(kind, name);
     } else this.localSubscribers[kind].set(name, (clients instanceof Set ? clients : new Set([clients])).add(client));
     if (name === PROGRAM_WRITES) this.programWrites.updateListening();
-    const told = this.announceCount(kind, name);
-    if (told !== null) client.subscriptions.unanswered.add(`${kind}${name}`);
-    return told;
+    return this.announceCount(kind, name);
   }
 
   unsubscribe(client: Client, kind: Kind, name: string): void {
@@ -190,7 +184,7 @@ export class Channels {
       this.localSubscribers[kind].delete(name);
       this.remote.onChangeHere(kind, name);
     }
-    void this.announceCount(kind, name);
+    this.announceCount(kind, name);
   }
 
   /** Ends the sharded subscriptions of the channels that pass a test, and tells their clients. */
@@ -230,30 +224,36 @@ export class Channels {
   publish(kind: Kind | Mark, channel: string, message: string, connection = NO_CONNECTION, skipsOwn = false): void {
     const isMarker = kind === BEGIN || kind === END;
     if (!isMarker || message.includes(this.cluster!.self))
-      this.receive('', connection, kind, channel, message, skipsOwn);
+      this.receive(THIS_NODE, connection, kind, channel, message, skipsOwn);
+    const acks = isMarker || connection === NO_CONNECTION ? null : this.deliveryAcks;
+    if (this.order.isHolding && this.order.holds(publisherName(THIS_NODE, connection))) acks?.expect(null, connection);
     let w: ByteWriter | null = null;
     for (const [peer, counts] of this.remote.byPeer) {
       // An unresponsive peer that still has a link is sent the message too, and receives it when it resumes.
       if (peer.link === null || (isMarker ? !message.includes(peer.id) : heardBy(counts, kind, channel) === 0))
         continue;
-      if (this.sitePeers.has(peer) && WINDOW_BYTES.isExceededBy(peer.link.pending())) continue;
+      const isOtherSite = this.sitePeers.has(peer);
+      if (isOtherSite && WINDOW_BYTES.isExceededBy(peer.link.pending())) continue;
       if (w === null) {
-        w = new ByteWriter(channel.length + message.length + 16);
+        w = this.w;
+        w.reset();
         writeMessage(w, kind, channel, isMarker ? '' : message);
         w.varint(connection);
       }
       peer.link.send(PUBLISHED, w.buf, 0, w.pos);
+      if (!isOtherSite) acks?.expect(peer, connection);
     }
+    if (w !== null) this.cluster!.peers.countAndFlush(w.pos);
   }
 
   /** Publishes a message to the subscribers of this node only. */
   publishLocally(channel: string, message: string): void {
-    this.receive('', NO_CONNECTION, CHANNEL, channel, message);
+    this.receive(THIS_NODE, NO_CONNECTION, CHANNEL, channel, message);
   }
 
   /**
    * Delivers a message or marker to this node's subscribers, in order.
-   * @param node the id of the node that the publisher is connected to; empty for this node
+   * @param node the id of the node that the publisher is connected to, or `THIS_NODE`
    */
   private receive(
     node: string,
@@ -265,11 +265,11 @@ export class Channels {
   ): void {
     const { order } = this;
     const except = skipsOwn ? connection : NO_CONNECTION;
-    if (kind === BEGIN) order.begin(`${node}/${connection}`, channel, this.commandTime);
-    else if (kind === END) order.inTurn(`${node}/${connection}`, 0, () => order.end(channel));
+    if (kind === BEGIN) order.begin(publisherName(node, connection), channel, this.commandTime);
+    else if (kind === END) order.inTurn(publisherName(node, connection), 0, () => order.end(channel));
     else if (!order.isHolding) this.deliver(kind, channel, message, except);
     else
-      order.inTurn(`${node}/${connection}`, channel.length + message.length, () =>
+      order.inTurn(publisherName(node, connection), channel.length + message.length, () =>
         this.deliver(kind, channel, message, except),
       );
   }
@@ -281,6 +281,7 @@ export class Channels {
   /** Called every few ms in a cluster. */
   sweep(): void {
     this.order.sweep(this.commandTime);
+    this.deliveryAcks!.sweep();
   }
 
   /** Returns the messages that a client's present subscriptions give it for one `PUBLISH`. */
@@ -329,10 +330,8 @@ export class Channels {
     const { close, config, give, log, now } = this.deps;
     for (const client of eachOf(clients)) {
       if (client.id === except || (kind === SHARD && words[1] === PROGRAM_WRITES && !client.isTool)) continue;
-      const { unanswered } = client.subscriptions!;
-      if (unanswered.size > 0 && unanswered.has(`${kind}${words[1]}`)) continue;
       if (isTooSlow(client, config, now())) {
-        const bytes = client.connection.pending();
+        const bytes = client.unsentBytes;
         log.warn({ client: client.id, bytes }, 'closing a subscriber that reached client-output-buffer-limit');
         close(client);
       } else give(client, message.for(client));
@@ -420,26 +419,39 @@ export class Channels {
   }
 
   /** Publishes a message that a command of a local connection produced while it ran on another node. */
-  publishFrom(r: ByteReader, connection?: number): void {
-    const kind = r.u8() as Kind | Mark;
-    if (kind <= END) this.publish(kind, r.str(), r.str(), connection);
+  publishFrom({ kind, channel, message }: Published, connection?: number): void {
+    if (kind <= END) this.publish(kind as Kind | Mark, channel, message, connection);
   }
 
   /** Sends a name's subscriber count to all nodes at the end of the tick, together with the other changed counts. */
-  private announceCount(kind: Kind, name: string): Promise<void> | null {
+  private announceCount(kind: Kind, name: string): OutputGate | null {
     if (this.cluster === null || (this.cluster.status.isAlone && this.sitePeers.size === 0)) return null;
     this.changedNames[kind].add(name);
-    this.confirmed ??= new Promise((resolve) => {
-      this.deps.timers.endOfTick(() => {
-        this.confirmed = null;
-        const names = this.changedNames.map((set) => [...set]);
-        for (const set of this.changedNames) set.clear();
-        const peers = [...this.cluster!.peers.byId.values()].filter((peer) => peer.isHealthy);
-        for (const peer of this.sitePeers) void this.sendCounts(peer, names, false);
-        Promise.all(peers.map((peer) => this.sendCounts(peer, names, false))).then(() => resolve());
-      });
-    });
-    return this.cluster.status.isAlone ? null : this.confirmed;
+    if (this.countsKnown === null) {
+      this.countsKnown = new OutputGate();
+      this.deps.timers.endOfTick(() => this.sendChangedCounts());
+    }
+    return this.cluster.status.isAlone ? null : this.countsKnown;
+  }
+
+  /** A suspected peer is sent the counts too, because it may still be publishing. Nothing waits for its response. */
+  private sendChangedCounts(): void {
+    const gate = this.countsKnown!;
+    this.countsKnown = null;
+    const names = this.changedNames.map((set) => [...set]);
+    for (const set of this.changedNames) set.clear();
+    for (const peer of this.sitePeers) void this.sendCounts(peer, names, false);
+    const responses: Promise<unknown>[] = [];
+    for (const peer of this.cluster!.peers.byId.values()) {
+      if (!peer.mayAnswer) continue;
+      const response = this.sendCounts(peer, names, false);
+      if (peer.state === 'alive') responses.push(response);
+    }
+    // Each new link carries all counts (`onPeerBack`), ahead of the requests that the startup gate waits for.
+    const { startupGate } = this.cluster!;
+    if (startupGate.awaitsFirstLinks)
+      responses.push(Promise.race([startupGate.opened, this.cluster!.sleep(CONFIRM_MS)]));
+    void Promise.all(responses).then(() => gate.open());
   }
 
   /** Sends all subscriber counts, even if there are none, to a peer that has a new link or is reachable again. */
@@ -467,12 +479,6 @@ export class Channels {
     for (const kind of KINDS) for (let n = r.varint(); n > 0; n--) this.remote.set(peer, kind, r.str(), r.varint());
     this.programWrites.updateListening();
   }
-}
-
-export function writeMessage(w: ByteWriter, kind: Kind | Mark, channel: string, message: string): void {
-  w.u8(kind);
-  w.str(channel);
-  w.str(message);
 }
 
 /** How many of a node's subscribers receive a message. */

@@ -10,6 +10,7 @@ import type { Heard, Listening, Told } from '../checkers/history.ts';
 import { type Machine, mix, type SimCluster } from '../cluster.ts';
 import type { Outcome, SimClient } from '../world/client.ts';
 import { SeededRandom } from '../world/random.ts';
+import { greetWithoutWaiting } from './hasty-subscriber.ts';
 
 const CHANNEL = 'news';
 const TIMEOUT_MS = 4000;
@@ -17,6 +18,8 @@ const TIMEOUT_MS = 4000;
 const AGAIN_MS = 50;
 /** Share of a subscriber's reads that go to its own node. */
 const OWN_SHARE = 0.7;
+/** Share of a publisher's turns in which it also subscribes without waiting. */
+const HASTY_SHARE = 0.1;
 /** Messages that are sent at once, at most. */
 const MAX_AT_ONCE = 3;
 
@@ -48,6 +51,7 @@ export class Messages {
   private readonly cluster: SimCluster;
   private readonly counters = new Map<string, Counter>();
   private keys = 0;
+  private rooms = 0;
   private readonly seed: number;
 
   constructor(cluster: SimCluster, seed: number) {
@@ -67,6 +71,7 @@ export class Messages {
 
   /** Has a client write and announce one or more numbers, in a pipeline or one after the other. */
   async tell(client: number, sim: SimClient, machine: Machine, random: SeededRandom): Promise<void> {
+    if (random.next() < HASTY_SHARE) await greetWithoutWaiting(this.cluster, machine, `room${++this.rooms}`, random);
     const messages = Array.from({ length: 1 + random.int(MAX_AT_ONCE) }, () => this.next(client, machine, random));
     const isPiped = random.next() < 0.5;
     const steps = messages.flatMap(({ commands, told }) => commands.map((command) => ({ command, told })));

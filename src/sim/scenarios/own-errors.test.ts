@@ -56,6 +56,7 @@ const listingFails = (entry: string, error: { message: string }): Case => ({
 });
 
 const CASES: Case[] = [
+  { entry: 'The channel is reserved', error: /only the server publishes/, fails: 'SPUBLISH __gramme__:writes 1' },
   ...[
     [`XADD k:x * f ${LONG}`, 'XGROUP CREATE k:x g $', 'XADD k:x * f v'],
     [`HSET k:x f ${LONG}`, 'HEXPIRE k:x 1000 FIELDS 1 f', 'HSET k:x g v'],
