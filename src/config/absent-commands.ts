@@ -43,8 +43,17 @@ export const isMistyped = (name: string): boolean =>
   /^(bf|ft|json)\./.test(name) && !SEARCH.test(name.split('|')[0]) && !REST_OF_MODULES.test(name);
 
 /** The type of Redis 8 that a command belongs to, if Gramme lacks it. @param name in lower case */
-export function absentTypeOf(name: string): string | null {
+function absentTypeOf(name: string): string | null {
   if (ARRAYS.includes(name)) return 'arrays';
   if (SEARCH.test(name)) return 'these parts of search';
   return VECTOR_SETS.includes(name) ? 'vector sets' : null;
+}
+
+/** Returns what the error for an unknown command says about it, or null. @param name in lower case */
+export function adviceOnAbsent(name: string): string | null {
+  // `redis-cli --rdb` sends these commands, and prints their errors.
+  if (name === 'sync' || name === 'replconf')
+    return "use 'gramme export' to write an RDB file, or 'gramme backup' to make a backup";
+  const type = absentTypeOf(name);
+  return type && `${type} are not built into Gramme yet`;
 }
