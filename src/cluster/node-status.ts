@@ -12,6 +12,8 @@ export class NodeStatus {
   private readonly store: Store;
   /** True if this node has been ready in its current cluster. It then stays ready for as long as it is a member. */
   private wasReady = false;
+  /** The server's conditions for becoming ready. Each returns why the node is not ready, or null. */
+  readonly conditions: (() => string | null)[] = [];
 
   constructor(cluster: Cluster, store: Store) {
     this.cluster = cluster;
@@ -75,7 +77,8 @@ export class NodeStatus {
     if (joining.replacesFormerSelf && this.cluster.ring.movingPartitions().length > 0)
       return 'partitions of its former self are still on their way';
     if (this.cluster.readiness.isAvoided(this.cluster.self)) return 'it is given the writes that it has missed';
-    const why = whyGroupsNotReady(this.cluster, this.store.keys.groups);
+    let why = whyGroupsNotReady(this.cluster, this.store.keys.groups);
+    for (const condition of this.conditions) why ??= condition();
     this.wasReady = why === null;
     return why;
   }

@@ -16,8 +16,12 @@ export function listenToCluster(
   connections: Connections,
 ): void {
   const { gate, forwardSender, backpressure } = routing;
-  const { events } = routing.cluster;
+  const { events, status } = routing.cluster;
   const { invalidation } = server.tracking;
+  const scripts = server.scripts.exchange!;
+  status.conditions.push(() => (scripts.isCatchingUp ? 'it fetches the loaded scripts' : null));
+  events.linkUp.add((peer) => scripts.offers.onLinkUp(peer));
+  events.linkDown.add((peer) => scripts.offers.onLinkDown(peer));
   events.reminderDue.add(
     (peer) => server.searches.definitions.map.remindPeer(peer),
     (peer) => server.flushes.sendFloors(peer),
@@ -55,5 +59,6 @@ export function listenToCluster(
     () => server.channels.sweep(),
     () => connections.releaseHeldInput(),
     (now) => server.sites?.sweep(now),
+    (now) => scripts.sweep(now),
   );
 }

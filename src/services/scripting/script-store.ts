@@ -7,19 +7,19 @@
  * A waiting `EVAL` names its script only by the SHA1, but must never get `NOSCRIPT`. An evicted or flushed script is
  * therefore *retired* first: only `EVAL` still finds it, until no command from before its eviction can be waiting.
  */
-import { hash } from 'node:crypto';
 import { Budget } from '../../base/budget.ts';
 import { outOfMemory, ReplyError } from '../../base/errors.ts';
 import { MAX_EVAL_SCRIPTS } from '../../base/limits.ts';
 import type { Clock } from '../../ports/clock.ts';
 import { type Script, ScriptError, type ScriptVM } from '../../ports/script-vm.ts';
+import type { LoadHistory, Stamps } from './load-history.ts';
 
 /**
  * The memory of a script beside its source and its compiled form, in bytes. That form is about as long as the source.
  */
 const SCRIPT_BYTES = 800;
 
-const bytesOf = (source: Buffer) => SCRIPT_BYTES + 2 * source.length;
+export const bytesOf = (source: Buffer) => SCRIPT_BYTES + 2 * source.length;
 
 /** What a script says about itself in its first line (`#!lua flags=...`). */
 export interface ScriptFlags {
@@ -35,6 +35,8 @@ export interface KnownScript {
   readonly script: Script;
   readonly flags: ScriptFlags;
   readonly seesAllKeys: boolean;
+  /** The loads that keep the script cached (`load-history.ts`). The `EVAL` that brings a script counts as one. */
+  stamps: Stamps;
 }
 
 const FLAGS = ['no-writes', 'allow-oom', 'allow-stale', 'no-cluster', 'allow-cross-slot-keys'];
@@ -91,6 +93,7 @@ class ScriptList<T extends { readonly source: Buffer }> {
 export class ScriptStore {
   /** The number of scripts that were evicted to make room for others. */
   evicted = 0;
+  readonly history: LoadHistory;
   private readonly loaded = new ScriptList<KnownScript>();
   /** The memory of the loaded scripts. The retired scripts may take as much, and the evaluated ones half as much. */
   readonly budget = this.loaded.budget;
@@ -100,7 +103,8 @@ export class ScriptStore {
   private readonly vm: Pick<ScriptVM, 'compile' | 'drop'>;
   private readonly clock: Clock;
 
-  constructor(vm: Pick<ScriptVM, 'compile' | 'drop'>, clock: Clock) {
+  constructor(vm: Pick<ScriptVM, 'compile' | 'drop'>, clock: Clock, history: LoadHistory) {
+    this.history = history;
     this.vm = vm;
     this.clock = clock;
   }
@@ -125,6 +129,10 @@ export class ScriptStore {
     return this.loaded.bySha.has(sha);
   }
 
+  loadedShas(): Iterable<string> {
+    return this.loaded.bySha.keys();
+  }
+
   /** Returns the source of a script that is cached or retired. */
   sourceOf(sha: string): Buffer | undefined {
     return (this.get(sha) ?? this.retired.bySha.get(sha))?.source;
@@ -143,9 +151,14 @@ export class ScriptStore {
     this.budget.mustFit(bytesOf(source));
   }
 
-  /** Caches a script, and compiles it if it is new. Throws an error reply if it is invalid. */
-  put(source: Buffer, isLoaded: boolean, sha = hash('sha1', source)): KnownScript {
+  /**
+   * Caches a script, and compiles it if it is new. Throws an error reply if it is invalid.
+   * @param stamps the loads that a peer has reported. Without them, a new or loaded script gets a stamp of this node.
+   */
+  put(source: Buffer, isLoaded: boolean, sha: string, stamps?: Stamps): KnownScript {
     const known = this.get(sha) ?? this.compile(sha, source);
+    if (stamps !== undefined || isLoaded || known.stamps.length === 0)
+      known.stamps = this.history.merge(known.stamps, stamps ?? [this.history.next()]);
     if (this.isLoaded(sha)) return known;
     this.retired.remove(sha);
     this.evaluated.remove(sha);
@@ -160,7 +173,8 @@ export class ScriptStore {
     const own = Buffer.allocUnsafeSlow(source.length);
     source.copy(own);
     try {
-      return { sha, source: own, script: this.vm.compile(own.subarray(length)), flags, seesAllKeys: seesAllKeys(own) };
+      const script = this.vm.compile(own.subarray(length));
+      return { sha, source: own, script, flags, seesAllKeys: seesAllKeys(own), stamps: [] };
     } catch (error) {
       if (!(error instanceof ScriptError)) throw error;
       throw new ReplyError(`ERR Error compiling script (new function): ${error.message}`);
@@ -193,6 +207,17 @@ export class ScriptStore {
       if (!isDue(at)) return;
       this.retired.remove(sha);
     }
+  }
+
+  /** Retires the scripts that have no stamp above these floors. Returns true if this node's floors have changed. */
+  flush(floors: Stamps): boolean {
+    return this.history.raise(floors, () => {
+      for (const list of [this.loaded, this.evaluated])
+        for (const known of list.bySha.values()) {
+          known.stamps = this.history.unflushed(known.stamps);
+          if (known.stamps.length === 0) this.retire(list, known);
+        }
+    });
   }
 
   clear(): void {

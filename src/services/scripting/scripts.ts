@@ -1,8 +1,6 @@
 /**
- * Shares Lua scripts (`script-store.ts`) between the nodes, and pauses a script that runs for long.
- *
- * The node that loads a script sends it to all members, and a node that lacks a script requests it from them. So a
- * script is available everywhere, even on a node that was down, and is lost only if all nodes lose it.
+ * Gives commands the Lua scripts of this node (`script-store.ts`) and of its peers (`script-exchange.ts`), and pauses a
+ * script that runs for long.
  *
  * A script that runs for longer than `busy-reply-threshold` is paused periodically, as long as it has neither written
  * nor published. During a pause other clients get `-BUSY`, and may kill the script. A script that has read something
@@ -10,17 +8,15 @@
  * longer paused.
  */
 import { hash } from 'node:crypto';
-import type { ByteWriter } from '../../base/bytes.ts';
 import { ReplyError } from '../../base/errors.ts';
 import { SCRIPT_OVERRUN_MS } from '../../base/limits.ts';
-import { ASK_KILL, ASK_SCRIPT, FORGET_SCRIPTS, TELL_SCRIPT } from '../../cluster/bus/rpc.ts';
-import type { Cluster } from '../../cluster/cluster.ts';
+import { ASK_KILL } from '../../cluster/bus/rpc.ts';
 import type { Clock, Random } from '../../ports/clock.ts';
 import type { Script, ScriptHost, ScriptVM } from '../../ports/script-vm.ts';
 import type { Client, Progress } from '../../session/client.ts';
+import { LoadHistory } from './load-history.ts';
+import { type ClusterView, ScriptExchange } from './script-exchange.ts';
 import { type KnownScript, ScriptStore } from './script-store.ts';
-
-type ClusterView = Pick<Cluster, 'status' | 'peers' | 'rpc'>;
 
 /** The reply to other clients while a script or function is paused. */
 const BUSY = new ReplyError('BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.');
@@ -30,8 +26,6 @@ const BUSY_FUNCTION = new ReplyError(
 
 const NOT_BUSY = new ReplyError('NOTBUSY No scripts in execution right now.');
 
-/** Time for a peer to answer, in ms. */
-const ANSWER_MS = 1000;
 /** A command that is forwarded, or that runs again after a rollback, has begun within this many ms. */
 const IN_FLIGHT_MS = 20_000;
 
@@ -61,6 +55,7 @@ const isUnfinished = ({ client, progress }: PausedScript) => client.progress ===
 
 export class Scripts {
   readonly cache: ScriptStore;
+  readonly exchange: ScriptExchange | null;
   readonly vm: ScriptVM;
   /** The paused script; other clients are refused meanwhile. */
   busy: PausedScript | null = null;
@@ -82,7 +77,8 @@ export class Scripts {
     // The first seed has 52 bits, which leaves as many again for counting.
     const bytes = random.bytes(7);
     this.lastSeed = bytes.readUIntBE(0, 6) * 16 + (bytes[6] & 15);
-    this.cache = new ScriptStore(vm, clock);
+    this.cache = new ScriptStore(vm, clock, new LoadHistory(this.lastSeed, clock));
+    this.exchange = cluster && new ScriptExchange(this.cache, clock, cluster);
     this.clock = clock;
     this.vm = vm;
     this.cluster = cluster;
@@ -107,9 +103,10 @@ export class Scripts {
     const isNew = isLoaded ? !cache.isLoaded(sha) : cache.get(sha) === undefined;
     if (isNew && isLoaded) cache.mustFit(source);
     const known = cache.put(source, isLoaded, sha);
-    if (!isNew) return known;
-    this.addedCount++;
-    this.broadcastScript(source, isLoaded);
+    if (isNew) {
+      this.addedCount++;
+      this.exchange?.broadcast(known, isLoaded);
+    } else if (isLoaded) this.exchange?.offers.offer(sha);
     return known;
   }
 
@@ -192,7 +189,7 @@ export class Scripts {
   async killAtPeers(isFunction: boolean, busyAfterMs: number): Promise<void> {
     let refusal = NOT_BUSY;
     const timeoutMs = busyAfterMs + SCRIPT_OVERRUN_MS;
-    const asked = this.peers().map(async (peer) => {
+    const asked = this.exchange!.peers().map(async (peer) => {
       const r = await this.cluster!.rpc.call(peer, ASK_KILL, (w) => w.u8(Number(isFunction)), timeoutMs);
       if (r.done) return;
       const why = r.str();
@@ -221,17 +218,6 @@ export class Scripts {
   // ------------------------------------------------------------------ other nodes
 
   private answerPeers({ rpc }: ClusterView): void {
-    rpc.on(TELL_SCRIPT, (_, r) => {
-      const loaded = r.u8() === 1;
-      this.onScript(r.str(), loaded);
-    });
-    rpc.on(ASK_SCRIPT, (_, r, w) => {
-      const sha = r.str();
-      const isEval = !r.done && r.u8() === 1;
-      const source = isEval ? this.cache.sourceOf(sha) : this.cache.get(sha)?.source;
-      w.u8(source === undefined ? 0 : this.cache.isLoaded(sha) ? 2 : 1);
-      if (source !== undefined) w.str(source.latin1Slice());
-    });
     rpc.on(ASK_KILL, (_, r, w) => {
       try {
         this.kill(r.u8() === 1);
@@ -240,56 +226,22 @@ export class Scripts {
         w.str(error.message);
       }
     });
-    rpc.on(FORGET_SCRIPTS, () => this.cache.clear());
   }
 
-  /** Adds a script that another node has sent. */
-  private onScript(text: string, loaded: boolean): void {
-    this.cache.put(Buffer.from(text, 'latin1'), loaded);
-  }
-
-  private peers() {
-    if (this.cluster === null || this.cluster.status.isAlone) return [];
-    // Peers of unknown health are included, because a node that has just returned may be sent scripts to run at once.
-    return [...this.cluster.peers.byId.values()].filter((peer) => peer.link !== null);
-  }
-
-  private broadcastScript(source: Buffer, loaded: boolean): void {
-    const fill = (w: ByteWriter) => {
-      w.u8(loaded ? 1 : 0);
-      w.str(source.latin1Slice());
-    };
-    // A failure is ignored, because the peer requests the script when it needs it.
-    for (const peer of this.peers()) this.cluster!.rpc.call(peer, TELL_SCRIPT, fill, ANSWER_MS).catch(() => {});
-  }
-
-  /** True if there is no peer from which a script could be requested. */
+  /** True if there is no peer from which a script could be requested, and none is about to be linked. */
   get isAlone(): boolean {
-    return this.peers().length === 0;
+    const { exchange } = this;
+    return exchange === null || (!exchange.awaitsLinks && exchange.peers().length === 0);
   }
 
   /** Requests a script from the peers, and adds it to the cache if any peer has it. Resolves with true if so. */
   async fetchFromPeers(sha: string, isEval = false): Promise<boolean> {
-    const { cluster } = this;
-    const ask = (w: ByteWriter) => {
-      w.str(sha);
-      if (isEval) w.u8(1);
-    };
-    const asked = this.peers().map(async (peer) => {
-      const r = await cluster!.rpc.call(peer, ASK_SCRIPT, ask, ANSWER_MS);
-      const how = r.u8();
-      if (how === 0) throw new Error('the peer does not have the script');
-      this.onScript(r.str(), how === 2);
-      return true;
-    });
-    return Promise.any(asked).catch(() => false);
+    return this.exchange?.fetch(sha, isEval) ?? false;
   }
 
-  /** Implements SCRIPT FLUSH: empties the cache on this node and on all linked peers. */
+  /** Implements SCRIPT FLUSH. This node's cache is empty at once, and those of its peers when the promise resolves. */
   async forgetAll(): Promise<void> {
-    this.cache.clear();
-    await Promise.all(
-      this.peers().map((peer) => this.cluster!.rpc.call(peer, FORGET_SCRIPTS, () => {}, ANSWER_MS).catch(() => {})),
-    );
+    if (this.exchange === null) this.cache.clear();
+    else await this.exchange.flush();
   }
 }

@@ -1,0 +1,252 @@
+/**
+ * Shares the cached scripts (`script-store.ts`) and their flushes between the nodes of a site.
+ *
+ * A node sends a new script to its peers, and requests a script that a command needs from them. Scripts from
+ * `SCRIPT LOAD` are also offered over every new link (`script-offers.ts`), and a node is not ready before it has taken
+ * those offers. So a loaded script survives as long as one node that has it keeps running.
+ *
+ * Scripts are only in memory. The floors of flushes (`load-history.ts`) are stored too, because the nodes that know a
+ * flush may all restart while another node, which has missed it, keeps running.
+ *
+ * Stamps stand at the end of `TELL_SCRIPT` and of the response to `ASK_SCRIPT`, where a node of 0.8.0 ignores them. A
+ * script that comes without stamps counts as loaded at this node.
+ */
+import { hash } from 'node:crypto';
+import { ByteReader, type ByteWriter, encode } from '../../base/bytes.ts';
+import { ReplyError } from '../../base/errors.ts';
+import type { Peer } from '../../cluster/bus/peers.ts';
+import { ASK_SCRIPT, FORGET_SCRIPTS, OFFER_SCRIPTS, TELL_SCRIPT } from '../../cluster/bus/rpc.ts';
+import type { Cluster } from '../../cluster/cluster.ts';
+import { START_MS } from '../../cluster/readiness/startup-gate.ts';
+import type { Clock } from '../../ports/clock.ts';
+import type { Engine } from '../../ports/engine.ts';
+import { latestOf, readStamps, type Stamps, writeStamps } from './load-history.ts';
+import { type Offer, readOffer, ScriptOffers, writeOffer } from './script-offers.ts';
+import type { KnownScript, ScriptStore } from './script-store.ts';
+
+export type ClusterView = Pick<Cluster, 'status' | 'peers' | 'rpc' | 'readiness'>;
+
+/** Time for a peer to answer, in ms. */
+const ANSWER_MS = 1000;
+/** The longest time for which a command waits for the links of a starting node, in ms. */
+const LINKS_MS = 2 * START_MS;
+const FLOORS_KEY = 'script-floors';
+
+/** The first byte of the response to `ASK_SCRIPT`. */
+const MISSING = 0;
+const EVALUATED = 1;
+const LOADED = 2;
+
+export class ScriptExchange {
+  readonly offers: ScriptOffers;
+  /** The peers whose scripts this node has taken completely at some time. */
+  private readonly takenFrom = new WeakSet<Peer>();
+  /** True if this node has had the scripts of all reachable peers since it last waited for its links. */
+  private hasCaughtUp = false;
+  /** The requests for sources that no command waits for, by SHA1. They never reject. */
+  private readonly requests = new Map<string, Promise<unknown>>();
+  /** The commands that wait for this node's links, oldest first, each with its deadline in monotonic ms. */
+  private readonly waiters = new Set<{ until: number; resolve: () => void }>();
+  private engine: Pick<Engine, 'setMeta'> | null = null;
+  private readonly cache: ScriptStore;
+  private readonly clock: Clock;
+  private readonly cluster: ClusterView;
+
+  constructor(cache: ScriptStore, clock: Clock, cluster: ClusterView) {
+    const { rpc } = cluster;
+    this.cache = cache;
+    this.clock = clock;
+    this.cluster = cluster;
+    this.offers = new ScriptOffers(cache, rpc);
+    rpc.on(TELL_SCRIPT, (peer, r) => void this.readScript(peer, r, r.u8() === 1, false));
+    rpc.on(ASK_SCRIPT, (_, r, w) => this.answerRequest(r, w));
+    rpc.on(OFFER_SCRIPTS, (peer, r) => this.takeOffer(peer, readOffer(r)));
+    // The empty request of 0.8.0 does not say which loads it follows. It raises no floor, since it may arrive late.
+    rpc.on(FORGET_SCRIPTS, (_, r, w) => (r.done ? cache.clear() : writeStamps(w, this.report())));
+  }
+
+  async open(engine: Pick<Engine, 'getMeta' | 'setMeta'>): Promise<void> {
+    const stored = await engine.getMeta(FLOORS_KEY);
+    if (stored !== null) this.cache.flush(readStamps(new ByteReader(stored)));
+    this.engine = engine;
+  }
+
+  // ------------------------------------------------------------------ links and readiness
+
+  peers(): Peer[] {
+    if (this.cluster.status.isAlone) return [];
+    // Peers of unknown health are included, because a node that has just returned may be sent scripts to run at once.
+    return [...this.cluster.peers.byId.values()].filter((peer) => peer.link !== null);
+  }
+
+  /** True if this node is starting, so that the peers which have a script may not be linked yet. */
+  get awaitsLinks(): boolean {
+    return this.cluster.readiness.isStarting && !this.cluster.status.isAlone;
+  }
+
+  /** True if this node has started, and a reachable peer has yet to offer some of its scripts. */
+  get isCatchingUp(): boolean {
+    const isAwaited = (peer: Peer) => peer.mayAnswer && !this.takenFrom.has(peer) && !this.offers.oldPeers.has(peer);
+    return !this.hasCaughtUp && this.peers().some(isAwaited);
+  }
+
+  sweep(now: number): void {
+    this.offers.sweep(now);
+    this.hasCaughtUp = !this.cluster.readiness.isStarting && !this.isCatchingUp;
+    for (const waiter of this.waiters) {
+      if (this.awaitsLinks && now < waiter.until) return;
+      this.waiters.delete(waiter);
+      waiter.resolve();
+    }
+  }
+
+  private waitForLinks(): Promise<void> {
+    return new Promise((resolve) => this.waiters.add({ until: this.clock.monotonic() + LINKS_MS, resolve }));
+  }
+
+  // ------------------------------------------------------------------ scripts
+
+  /** Sends a script that is new at this node to the peers. */
+  broadcast({ sha, source, stamps }: KnownScript, isLoaded: boolean): void {
+    const fill = (w: ByteWriter) => {
+      w.u8(Number(isLoaded));
+      w.str(source.latin1Slice());
+      writeStamps(w, stamps);
+    };
+    // A peer that misses the script of an `EVAL` requests it when it needs it.
+    const onFailure = () => isLoaded && this.offers.offer(sha);
+    for (const peer of this.peers()) this.cluster.rpc.call(peer, TELL_SCRIPT, fill, ANSWER_MS).catch(onFailure);
+  }
+
+  /** Requests a script from the peers, and caches it if any peer has it. Resolves with true if so. */
+  async fetch(sha: string, isEval: boolean): Promise<boolean> {
+    if (this.awaitsLinks) await this.waitForLinks();
+    const asked = this.peers().map(async (peer) => {
+      if (!(await this.request(peer, sha, isEval))) throw new Error('the peer does not have the script');
+      // The other nodes get no offer of this script from a node of 0.8.0.
+      if (this.offers.oldPeers.has(peer) && this.cache.isLoaded(sha)) this.offers.offer(sha);
+      return true;
+    });
+    return Promise.any(asked).catch(() => false);
+  }
+
+  /** Fetches a script that a client has named, even if it runs elsewhere, because nodes of 0.8.0 offer no scripts. */
+  copyFromOldPeers(sha: string): void {
+    if (this.offers.oldPeers.size > 0 && !this.requests.has(sha)) this.noteRequest(sha, this.fetch(sha, false));
+  }
+
+  private noteRequest(sha: string, request: Promise<unknown>): void {
+    const forget = () => this.requests.delete(sha);
+    this.requests.set(sha, request.then(forget, forget));
+  }
+
+  private async request(peer: Peer, sha: string, isEval: boolean): Promise<boolean> {
+    const ask = (w: ByteWriter) => {
+      w.str(sha);
+      if (isEval) w.u8(1);
+    };
+    const r = await this.cluster.rpc.call(peer, ASK_SCRIPT, ask, ANSWER_MS);
+    const how = r.u8();
+    return how !== MISSING && this.readScript(peer, r, how === LOADED, isEval);
+  }
+
+  private answerRequest(r: ByteReader, w: ByteWriter): void {
+    const { cache } = this;
+    const sha = r.str();
+    const isEval = !r.done && r.u8() === 1;
+    const source = isEval ? cache.sourceOf(sha) : cache.get(sha)?.source;
+    w.u8(source === undefined ? MISSING : cache.isLoaded(sha) ? LOADED : EVALUATED);
+    if (source === undefined) return;
+    w.str(source.latin1Slice());
+    writeStamps(w, cache.get(sha)?.stamps ?? []);
+  }
+
+  /** Caches the script that a peer has sent, and returns true, unless it is flushed and no `EVAL` waits for it. */
+  private readScript(peer: Peer, r: ByteReader, isLoaded: boolean, isEval: boolean): boolean {
+    const { cache } = this;
+    const source = Buffer.from(r.str(), 'latin1');
+    const sha = hash('sha1', source);
+    // A load at a node of 0.8.0 is not passed on, because the offer could arrive behind that node's next flush.
+    if (r.done) {
+      cache.put(source, isLoaded, sha);
+      return true;
+    }
+    if (isEval) cache.put(source, false, sha, []);
+    return this.adopt(peer, { sha, source }, isLoaded, readStamps(r)) || isEval;
+  }
+
+  /** Caches a script with a peer's stamps. Returns false if all of them are flushed. */
+  private adopt(peer: Peer, { sha, source }: Pick<KnownScript, 'sha' | 'source'>, isLoaded: boolean, stamps: Stamps) {
+    const { cache } = this;
+    const unflushed = cache.history.unflushed(stamps);
+    if (unflushed.length === 0) return false;
+    const isNew = isLoaded && !cache.isLoaded(sha);
+    cache.put(source, isLoaded, sha, unflushed);
+    // The peer may not reach every other node.
+    if (isNew) this.offers.offer(sha, peer);
+    return true;
+  }
+
+  private async takeOffer(peer: Peer, { floors, scripts, isComplete }: Offer): Promise<void> {
+    if (this.cache.flush(floors)) this.spreadFloors();
+    await Promise.all(scripts.map(({ sha, stamps }) => this.takeOffered(peer, sha, stamps)));
+    if (isComplete) this.takenFrom.add(peer);
+  }
+
+  private async takeOffered(peer: Peer, sha: string, stamps: Stamps): Promise<void> {
+    // All peers offer the same scripts to a node that has started, which fetches each source only once.
+    while (this.requests.has(sha)) await this.requests.get(sha);
+    const known = this.cache.get(sha);
+    if (known !== undefined) return void this.adopt(peer, known, true, stamps);
+    if (this.cache.history.unflushed(stamps).length === 0) return;
+    const request = this.request(peer, sha, false);
+    this.noteRequest(sha, request);
+    await request.catch((error) => {
+      // A script that this node has too little memory to compile must not hold up the others.
+      if (!(error instanceof ReplyError)) throw error;
+    });
+  }
+
+  // ------------------------------------------------------------------ flushes
+
+  /**
+   * Flushes the loads that this node or a responding peer has seen. The peers first report those loads, and then get
+   * the floors, so a message that arrives after the flush has ended removes no later load.
+   */
+  async flush(): Promise<void> {
+    const { history } = this.cache;
+    const { rpc } = this.cluster;
+    const own = this.report();
+    // The peers get the floors only after their reports, which must not include loads that react to this flush.
+    this.cache.flush(own);
+    if (this.awaitsLinks) await this.waitForLinks();
+    const reports = new Map<Peer, Stamps>();
+    const ask = async (peer: Peer) => {
+      const r = await rpc.call(peer, FORGET_SCRIPTS, (w) => w.u8(1), ANSWER_MS);
+      // A node of 0.8.0 has emptied its cache, and reports nothing.
+      if (!r.done) reports.set(peer, readStamps(r));
+    };
+    await Promise.allSettled(this.peers().map(ask));
+    // A loader's own report counts. Its further loads have followed the flush, for example in the same transaction.
+    const all = [own, ...reports.values()];
+    const reported = new Map([...latestOf(all.flat()), ...all.map(([first]) => first)]);
+    const floors = latestOf([...history.floors, ...reported]);
+    this.cache.flush(floors);
+    this.spreadFloors();
+    const fill = (w: ByteWriter) => writeOffer(w, { floors, scripts: [], isComplete: false });
+    await Promise.allSettled([...reports.keys()].map((peer) => rpc.call(peer, OFFER_SCRIPTS, fill, ANSWER_MS)));
+  }
+
+  /** Returns the loads that this node has seen, beginning with its own. */
+  private report(): Stamps {
+    const { latest, seen } = this.cache.history;
+    return [latest, ...seen];
+  }
+
+  private spreadFloors(): void {
+    this.offers.offerAll();
+    const stored = encode((w) => writeStamps(w, this.cache.history.floors));
+    // A flush works without a disk too. After a restart, this node then has the floors only from its peers.
+    this.engine?.setMeta(FLOORS_KEY, stored).catch(() => {});
+  }
+}
