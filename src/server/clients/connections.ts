@@ -100,7 +100,7 @@ export class Connections {
     this.dispatch = dispatch;
     this.routing = dispatch.routing;
     this.onGone = onGone;
-    this.thaw = this.routing && new Thaw(this.server, this.routing.cluster, () => this.holdNewInput());
+    this.thaw = this.routing && new Thaw(this.server, this.routing.cluster, () => this.resumeStoppedInput());
   }
 
   /** The number of further clients that `maxclients` allows. */
@@ -184,14 +184,20 @@ export class Connections {
   holdNewInput(): () => void {
     this.holds++;
     return () => {
-      if (--this.holds > 0) return;
-      this.dispatch.beginTick();
-      for (const client of [...this.clients.values()]) {
-        if (!client.input.isStopped || client.input.isDismissed) continue;
-        client.input.isStopped = false;
-        if (!client.suspension.isWaiting) this.onClientResumed(client);
-      }
+      this.holds--;
+      this.resumeStoppedInput();
     };
+  }
+
+  /** Lets stopped input run, unless a hold or the wait after a freeze still stops it. */
+  private resumeStoppedInput(): void {
+    if (this.holds > 0 || this.thaw?.isWaiting) return;
+    this.dispatch.beginTick();
+    for (const client of [...this.clients.values()]) {
+      if (!client.input.isStopped || client.input.isDismissed) continue;
+      client.input.isStopped = false;
+      if (!client.suspension.isWaiting) this.onClientResumed(client);
+    }
   }
 
   /**
@@ -400,7 +406,7 @@ export class Connections {
     client.lastMs = input.lastMs = this.dispatch.now;
     if (this.limits.isDue) this.limits.enforce(this.dispatch.now);
     if (client.isClosing || client.isClosed) return;
-    if (this.thaw?.isWaiting()) input.isStopped ||= !this.thaw.isExempt(client, buf, start, end);
+    if (this.thaw?.stops(client, buf, start, end)) input.isStopped = true;
     else if (this.holds > 0 || input.isDismissed) input.isStopped ||= client.isBetweenRequests;
     if (!input.isHeld && this.output.holdsTooMuchFor(client)) this.holdInput(client);
     const mustWait = client.suspension.isWaiting || input.isHeld || input.isStopped || input.awaitsOutput;

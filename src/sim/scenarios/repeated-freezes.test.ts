@@ -1,10 +1,37 @@
 // @isolation simulated
-/** A node that freezes again while it waits after a freeze runs no abandoned command, and still answers. */
+/**
+ * A node that waits after a freeze serves the clients that come afterwards. If it freezes again meanwhile, it runs no
+ * abandoned command, and still answers.
+ */
 import assert from 'node:assert/strict';
 import { cases, scaledTest, test } from '../effort.ts';
 import { FailoverScene } from './failover-scene.ts';
 
 const FREEZE_MS = 1200;
+
+test('clients that come after a freeze lose no command, and do not prolong the wait of the others', () => {
+  const s = new FailoverScene(3);
+  return s.play(async () => {
+    const [node, other] = s.machines;
+    const patient = await s.session(node, 'PING');
+    s.pause(node);
+    let reply: unknown;
+    void patient.send('PING').then((value) => (reply = value));
+    await s.time.sleep(FREEZE_MS);
+    s.resume(node);
+    for (let i = 0; i < 10; i++) {
+      await s.time.sleep(30);
+      const { stats } = node.server!;
+      const [client, before] = [s.client(), stats.netIn];
+      void client.call(node.address, ['INCR', 'n'], 60_000);
+      await s.time.waitFor('the command', () => stats.netIn > before, 1000, 0.1);
+      client.drop();
+    }
+    assert.equal(reply, 'PONG');
+    await s.time.sleep(3000);
+    assert.equal(await s.call(other, 'GET', 'n'), '10');
+  });
+});
 
 for (const runsMs of cases([80], [10, 60, 95, 150]))
   scaledTest(`a second freeze after ${runsMs} ms runs no command of a client that has left`, () => {
@@ -16,12 +43,8 @@ for (const runsMs of cases([80], [10, 60, 95, 150]))
       await s.time.sleep(FREEZE_MS);
       s.resume(node);
       await s.time.sleep(runsMs);
-      // A new connection makes the first wait outlast the second freeze.
-      const { stats } = node.server!;
-      const before = stats.connectionsReceived;
-      void s.session(node, 'PING');
-      await s.time.waitFor('the connection', () => stats.connectionsReceived > before, 1000, 0.1);
-      await s.time.sleep(1.5);
+      // This client has not met the first freeze, but meets the second.
+      sessions.push(await s.session(node, 'PING'));
       s.pause(node);
       for (const session of sessions) void session.send('INCR', 'n');
       await s.time.sleep(FREEZE_MS);
