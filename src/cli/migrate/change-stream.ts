@@ -4,9 +4,11 @@
  */
 import RedisParser from 'redis-parser';
 import type { CommandTable } from '../../commands/core/table.ts';
+import type { KeyGroups } from '../../ring/key-groups.ts';
 import type { ToolConnection } from '../client/connection.ts';
 import { printProgress } from '../client/node-options.ts';
 import type { SnapshotKey } from '../redis-files/rdb-reader.ts';
+import { BatchOrder } from './batch-order.ts';
 import { EarlyExpiries } from './early-expiries.ts';
 import type { Followers } from './followers.ts';
 import { login } from './key-reader.ts';
@@ -40,6 +42,7 @@ export class ChangeStream {
   hasOwnLibraries = false;
   /** Null if the tool may overwrite what others write at the target. */
   movedWrites: MovedWrites | null = null;
+  private readonly order: BatchOrder;
   private readonly expiries: EarlyExpiries;
   private readonly groups = new UnreplicatedGroups();
   /** Resolves when all keys have their real deadlines (`ttl-shift`). */
@@ -61,11 +64,13 @@ export class ChangeStream {
     source: Source,
     target: ToolConnection,
     table: CommandTable,
+    keyGroups: KeyGroups,
   ) {
     this.targetWriter = targetWriter;
     this.followers = followers;
     this.source = source;
     this.target = target;
+    this.order = new BatchOrder(targetWriter, table, keyGroups);
     this.expiries = new EarlyExpiries(targetWriter, table, ({ db, key }) => this.admits(db, ['RESTORE', key]));
   }
 
@@ -119,12 +124,8 @@ export class ChangeStream {
       this.followers.signal.throwIfAborted();
       this.parser.execute(bytes);
       await movedWrites?.hearAll();
-      for (const args of this.commands.splice(0)) {
-        this.offset += lengthOf(args);
-        const replayed = this.note(args);
-        if (this.admits(this.db, replayed)) await this.command(replayed);
-        if (expiries.isRepairDueAt(this.offset) && this.transaction === null) await expiries.repairAt(this.offset);
-      }
+      // The replica's offset passes these bytes only afterwards, so a confirmation covers the writes to key groups too.
+      await this.replayBatch().finally(() => this.order.endBatch());
       if (this.transaction !== null) continue;
       await expiries.settleDoubts(() => this.connect(), this.offset);
       await expiries.readAgain(() => this.connect());
@@ -140,6 +141,16 @@ export class ChangeStream {
       this.current = this.moveBack().then(() => {
         this.hasRealDeadlines = true;
       });
+    }
+  }
+
+  private async replayBatch(): Promise<void> {
+    for (const args of this.commands.splice(0)) {
+      this.offset += lengthOf(args);
+      const replayed = this.note(args);
+      if (this.admits(this.db, replayed)) await this.command(replayed);
+      if (this.transaction !== null || !this.expiries.isRepairDueAt(this.offset)) continue;
+      await this.order.barrier(() => this.expiries.repairAt(this.offset));
     }
   }
 
@@ -174,19 +185,19 @@ export class ChangeStream {
   }
 
   private async command(args: string[]): Promise<void> {
-    const { targetWriter, source, transaction } = this;
+    const { targetWriter, source, transaction, order } = this;
     const name = args[0].toLowerCase();
     if (THEIRS.has(name)) return;
     if (transaction === null || name === 'exec') await this.ownKeys?.makeWayFor(transaction ?? [args], targetWriter);
     if (name === 'multi') this.transaction = [];
     else if (transaction === null)
       await (this.isPartialFlush(args)
-        ? targetWriter.flush(name === 'flushall', (key) => isOf(source, key))
-        : targetWriter.change(args));
+        ? order.barrier(() => targetWriter.flush(name === 'flushall', (key) => isOf(source, key)))
+        : order.change(args));
     else if (name !== 'exec') transaction.push(args);
     else {
       this.transaction = null;
-      if (!transaction.some((one) => this.isPartialFlush(one))) await targetWriter.transaction(transaction);
+      if (!transaction.some((one) => this.isPartialFlush(one))) await order.transaction(transaction);
       else for (const one of transaction) await this.command(one);
     }
   }

@@ -25,6 +25,7 @@ import { UsageError } from '../client/usage-error.ts';
 import { filesIn } from '../redis-files/manifest.ts';
 import { formatOf } from '../redis-files/rdb-formats.ts';
 import { AS_USUAL, importFiles } from './aof-reader.ts';
+import { keyGroupsOf } from './batch-order.ts';
 import { ChangeStream } from './change-stream.ts';
 import { loadCommands } from './command-keys.ts';
 import { Followers } from './followers.ts';
@@ -197,7 +198,7 @@ async function follow(
     const recopies = { replace: options.replace, recopy: options.recopy, hadKeys, followers };
     if (!options.scan) {
       const table = await loadCommands();
-      const changes = new ChangeStream(targetWriter, followers, source, copy, table);
+      const changes = new ChangeStream(targetWriter, followers, source, copy, table, await keyGroupsOf(targetWriter));
       changes.ownKeys = own ?? null;
       if (targetWriter.isGramme && !options.replace) listener = await open(options);
       changes.movedWrites = listener && new MovedWrites(listener, targetWriter, table, followers);

@@ -541,7 +541,7 @@ function isAboutExpiry(commands: readonly string[][]): boolean {
 export const isFunction = ([name, sub]: readonly string[], subcommand: string): boolean =>
   /^function$/i.test(name) && sub?.toUpperCase() === subcommand;
 
-const isSelect = (args: readonly string[]) => args[0].toLowerCase() === 'select';
+export const isSelect = (args: readonly string[]) => args[0].toLowerCase() === 'select';
 
 /** @param ttl an expiry time, or the TTL in ms from now if `how` is empty */
 function restoreCommand(key: string, value: Buffer, version: number, ttl: number, replaces: boolean, how = ['ABSTTL']) {
