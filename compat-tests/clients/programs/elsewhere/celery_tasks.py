@@ -2,6 +2,7 @@
 
 import json
 import os
+import time
 
 from celery import Celery, chain, chord
 
@@ -19,6 +20,13 @@ def add(a, b):
 @app.task
 def total(numbers):
     return sum(numbers)
+
+
+@app.task
+def slow_echo(value):
+    """Ends after its caller has looked for a stored result, so that the caller depends on the published one."""
+    time.sleep(0.05)
+    return value
 
 
 @app.task(bind=True, max_retries=3)
