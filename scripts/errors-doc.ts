@@ -203,6 +203,12 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
         'The node serves once it has [fetched the data](../MEMBERS.md#replace-a-disk). Use other nodes meanwhile.',
     },
     {
+      title: 'The node knows no master',
+      quotes: [errors.MASTER_UNKNOWN],
+      advice: `[The Sentinel port](COMPATIBILITY.md#the-sentinel-port) replies so while its node starts, or reaches no
+        majority of the members. Give the client the Sentinel ports of all nodes.`,
+    },
+    {
       title: 'The node was expelled',
       quotes: [errors.EXPELLED],
       advice: `The node was [unreachable for too long](../MEMBERS.md#a-node-that-was-away-too-long), or has started on

@@ -7,7 +7,7 @@
  * tools treat any server that answers `SENTINEL` as a Sentinel, and expect no data there.
  */
 
-import { ReplyError } from '../../base/errors.ts';
+import { MASTER_UNKNOWN, ReplyError } from '../../base/errors.ts';
 import type { Endpoint } from '../../services/keyspace/endpoints.ts';
 import type { CommandContext, CommandSpec } from '../core/command.ts';
 import { container, helpCommand } from '../core/help.ts';
@@ -101,6 +101,24 @@ function replyMaster(c: CommandContext): void {
   ]);
 }
 
+/**
+ * Returns true if the client may be redis-rb 4, which asks the next Sentinel after nil but not after an error. That
+ * library gives no name, and sends the command in lower case.
+ */
+function mayBeOldRuby({ client, argv }: CommandContext): boolean {
+  return client.libName === '' && argv.str(0) === 'sentinel' && argv.str(1) === 'get-master-addr-by-name';
+}
+
+/** Replies with the master's address. To Redisson, nil means that the name is wrong, and it asks no other Sentinel. */
+function masterAddress(c: CommandContext): void {
+  const isKnownName = c.argv.str(2) === nameOf(c);
+  if (isKnownName && namesMaster(c)) {
+    const { host, port } = masterPlace(c);
+    replyValue(c.out, [host, String(port)]);
+  } else if (isKnownName && c.client.isSentinel && !mayBeOldRuby(c)) throw MASTER_UNKNOWN;
+  else c.out.nilArray();
+}
+
 function sentinels(c: CommandContext): void {
   checkName(c);
   const ids = others(c);
@@ -180,14 +198,7 @@ export const sentinelCommands: CommandSpec[] = [
         name: 'get-master-addr-by-name',
         arity: 3,
         summary: 'Names the node that the client is to use.',
-        handler: (c) => {
-          if (c.argv.str(2) !== nameOf(c) || !namesMaster(c)) {
-            c.out.nilArray();
-            return;
-          }
-          const { host, port } = masterPlace(c);
-          replyValue(c.out, [host, String(port)]);
-        },
+        handler: masterAddress,
       }),
       helpCommand('sentinel', '6.2.0'),
       sub({

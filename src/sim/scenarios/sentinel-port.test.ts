@@ -2,47 +2,9 @@
 /** All Sentinel ports name one master, keep it for as long as it is well, and tell of each change once. */
 import assert from 'node:assert/strict';
 import { OVERDUE_MS, UNFIT_MS } from '../../server/failover/master-election.ts';
-import type { Machine } from '../cluster.ts';
 import { cases, longTest, scaledTest, test } from '../effort.ts';
-import { DURABLE, FailoverScene, switchMessage } from './failover-scene.ts';
-
-const PORT = 26379;
-const sentinelOf = ({ host }: Machine) => ({ address: `${host}:${PORT}` }) as Machine;
-
-class Scene extends FailoverScene {
-  constructor(nodes: number, settings: string[][] = []) {
-    super(nodes, [['sentinel-port', String(PORT)], ...settings]);
-  }
-
-  /** A node that has become ready names the master after its next periodic check. */
-  override async heal(): Promise<void> {
-    await super.heal();
-    await this.time.sleep(200);
-  }
-
-  async namedAt(at: Machine): Promise<Machine | undefined> {
-    const session = await this.session(sentinelOf(at), 'PING');
-    const reply = (await session.send('SENTINEL', 'GET-MASTER-ADDR-BY-NAME', 'm')) as string[] | null;
-    session.client.drop();
-    return this.machines.find(({ address }) => address === reply?.join(':'));
-  }
-
-  /** Asserts that these nodes name one master, and returns it. */
-  async agreed(machines = this.machines): Promise<Machine> {
-    const named = new Set(await Promise.all(machines.map((machine) => this.namedAt(machine))));
-    assert.ok(named.size === 1 && !named.has(undefined), `${[...named].map((machine) => machine?.name)} are named`);
-    return [...named][0]!;
-  }
-
-  /** Resolves with the master, the other nodes, and a listener at each of those. */
-  async begin() {
-    await this.time.sleep(2000);
-    const master = await this.agreed();
-    const others = this.machines.filter((machine) => machine !== master);
-    const listeners = await Promise.all(others.map((m) => this.session(sentinelOf(m), 'SUBSCRIBE', '+switch-master')));
-    return { master, others, listeners };
-  }
-}
+import { DURABLE, switchMessage } from './failover-scene.ts';
+import { SentinelScene, sentinelOf } from './sentinel-scene.ts';
 
 type Fault = 'stop' | 'kill' | 'pause' | 'isolate' | 'powerCut';
 const NOTICE_MS = { stop: 500, kill: 500, pause: 1400, isolate: 1400, powerCut: 1400 };
@@ -60,7 +22,7 @@ for (const [nodes, fault] of cases<[number, Fault]>(
   ],
 ))
   scaledTest(`${nodes} nodes switch once after a ${fault} of the master, and not back`, () => {
-    const s = new Scene(nodes);
+    const s = new SentinelScene(nodes);
     return s.play(async () => {
       const { master, others, listeners } = await s.begin();
       const ofDowns = await s.session(sentinelOf(others[0]), 'SUBSCRIBE', '+sdown');
@@ -84,7 +46,7 @@ for (const [nodes, fault] of cases<[number, Fault]>(
   });
 
 test('the loss of another node, a short pause, a dead link and a busy master change nothing', () => {
-  const s = new Scene(3);
+  const s = new SentinelScene(3);
   return s.play(async () => {
     const { master, others, listeners } = await s.begin();
     s.pause(master);
@@ -107,7 +69,7 @@ test('the loss of another node, a short pause, a dead link and a busy master cha
 });
 
 longTest('the last living node names itself, and publishes that only when the others have returned', () => {
-  const s = new Scene(3);
+  const s = new SentinelScene(3);
   return s.play(async () => {
     const { master, others, listeners } = await s.begin();
     s.kill(master);
@@ -123,7 +85,7 @@ longTest('the last living node names itself, and publishes that only when the ot
 });
 
 longTest('the first node that returns after an outage of all stays the master', () => {
-  const s = new Scene(3);
+  const s = new SentinelScene(3);
   return s.play(async () => {
     await s.begin();
     const [first] = s.machines.toSorted((a, b) => (a.server!.nodeId < b.server!.nodeId ? 1 : -1));
@@ -138,7 +100,7 @@ longTest('the first node that returns after an outage of all stays the master', 
 });
 
 longTest('a master that stops has answered every command that it has run before any node names another', () => {
-  const s = new Scene(3, DURABLE);
+  const s = new SentinelScene(3, DURABLE);
   return s.play(async () => {
     const { master, others, listeners } = await s.begin();
     const writer = await s.session(master, 'PING');
@@ -154,7 +116,7 @@ longTest('a master that stops has answered every command that it has run before 
 for (const nodes of cases([4], [2, 3]))
   for (const askedAt of ['itself', 'a peer'])
     scaledTest(`a master of ${nodes} that is told to leave by ${askedAt} has answered all that it has run`, () => {
-      const s = new Scene(nodes, DURABLE);
+      const s = new SentinelScene(nodes, DURABLE);
       return s.play(async () => {
         const { master, others, listeners } = await s.begin();
         const writers = await Promise.all(Array.from({ length: 8 }, () => s.session(master, 'PING')));
@@ -183,7 +145,7 @@ for (const nodes of cases([4], [2, 3]))
     });
 
 longTest('a master that is expelled while it runs is replaced at once', () => {
-  const s = new Scene(3);
+  const s = new SentinelScene(3);
   return s.play(async () => {
     const { master, others } = await s.begin();
     const { planner } = others[0].server!.routing!.cluster.membership;
@@ -195,7 +157,7 @@ longTest('a master that is expelled while it runs is replaced at once', () => {
 });
 
 longTest('a master that can not write resigns', () => {
-  const s = new Scene(3);
+  const s = new SentinelScene(3);
   return s.play(async () => {
     const { master } = await s.begin();
     master.server!.routing!.cluster.status.whyNotReady = () => 'it fetches its partitions';
@@ -205,7 +167,7 @@ longTest('a master that can not write resigns', () => {
 });
 
 longTest('a master that can neither write nor resign is replaced by its peers', () => {
-  const s = new Scene(5, [['write-min-nodes', '3']]);
+  const s = new SentinelScene(5, [['write-min-nodes', '3']]);
   return s.play(async () => {
     const { master, others, listeners } = await s.begin();
     s.network.partition(
@@ -220,7 +182,7 @@ longTest('a master that can neither write nor resign is replaced by its peers', 
 });
 
 test('invalidations can not be redirected to the port', () => {
-  const s = new Scene(3);
+  const s = new SentinelScene(3);
   return s.play(async () => {
     const [at] = s.machines;
     const id = await (await s.session(sentinelOf(at), 'PING')).send('CLIENT', 'ID');
@@ -229,7 +191,7 @@ test('invalidations can not be redirected to the port', () => {
 });
 
 test('the port serves no data, and hears no message of a client', () => {
-  const s = new Scene(3, [['sentinel-login', 'no']]);
+  const s = new SentinelScene(3, [['sentinel-login', 'no']]);
   return s.play(async () => {
     const [at] = s.machines;
     const listener = await s.session(sentinelOf(at), 'PSUBSCRIBE', '*');
@@ -254,5 +216,23 @@ test('the port serves no data, and hears no message of a client', () => {
     at.server!.config.reflect('sentinel-login', 'yes');
     assert.match(String(await (await s.session(sentinelOf(at), 'PING')).send('ROLE')), /^-NOAUTH/);
     assert.deepEqual(listener.heard, []);
+  });
+});
+
+test('a node that knows no master replies with an error only where a client then asks the next Sentinel', () => {
+  const s = new SentinelScene(3);
+  return s.play(async () => {
+    const { master } = await s.begin();
+    s.isolate(master);
+    await s.time.sleep(NOTICE_MS.isolate);
+    const { send } = await s.session(sentinelOf(master), 'PING');
+    assert.match(String(await send('SENTINEL', 'GET-MASTER-ADDR-BY-NAME', 'm')), /^-MASTERDOWN /);
+    assert.equal(await send('SENTINEL', 'GET-MASTER-ADDR-BY-NAME', 'another'), null);
+    assert.deepEqual(await send('SENTINEL', 'MASTERS'), []);
+    assert.equal(await send('SENTINEL', 'MASTER', 'm'), '-ERR No such master with that name');
+    assert.equal(await s.masterAt(master), master);
+    assert.equal(await send('sentinel', 'get-master-addr-by-name', 'm'), null, 'as redis-rb 4 asks');
+    await send('CLIENT', 'SETINFO', 'lib-name', 'ioredis');
+    assert.match(String(await send('sentinel', 'get-master-addr-by-name', 'm')), /^-MASTERDOWN /);
   });
 });
