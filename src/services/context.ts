@@ -84,9 +84,23 @@ export interface Election {
   readonly sentinels: ReadonlyMap<string, { readonly port: number }>;
 }
 
+/** The roles that this node reports to StackExchange.Redis (`server/failover/multiplexer-roles`). */
+export interface Roles {
+  /** Returns true if `assign` must finish before the client is told a role. */
+  lacksRole(client: Client): boolean;
+  assign(client: Client): Promise<void>;
+  isReplicaFor(client: Client): boolean;
+  /** Returns true if only the elected master calls itself a master to the client's program. */
+  followsMaster(client: Client): boolean;
+  /** Notes that the client has sent `ECHO`. Returns a promise if the reply must wait. */
+  onEcho(client: Client, text: string): Promise<void> | null;
+}
+
 export interface Server extends Meters, BasicPorts {
   /** Null on a node without peers or without `sentinel-port`. */
   readonly election: Election | null;
+  /** Null if `election` is null. */
+  readonly roles: Roles | null;
   readonly config: Config;
   /** Memory budgets in bytes: `command` for one command's input or writes, and `objects` for objects on the heap. */
   readonly memory: { readonly command: number; readonly objects: number; readonly reply: number };

@@ -10,7 +10,9 @@ import { deferOk, pairs, replyValue } from '../core/reply-values.ts';
 import { replyShared } from '../core/shared-settings.ts';
 
 function get(c: CommandContext): void {
-  replyValue(c.out, pairs(c.server.config.match(c.argv.strings(2)).flat()));
+  const found = c.server.config.match(c.argv.strings(2));
+  c.client.hasReadDatabases ||= found.some(([name]) => name === 'databases');
+  replyValue(c.out, pairs(found.flat()));
 }
 
 function set(c: CommandContext): void {

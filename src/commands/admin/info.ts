@@ -321,10 +321,10 @@ function statsSection({ server, table }: CommandContext): Fields {
   ];
 }
 
-/** Describes the node as a master without replicas, because tools expect this section of every Redis server. */
-function replicationSection({ server }: CommandContext): Fields {
+/** Describes the node as a server without replicas, because tools expect this section of every Redis server. */
+function replicationSection({ server, client }: Pick<CommandContext, 'server' | 'client'>): Fields {
   return [
-    ['role', 'master'],
+    ['role', server.roles?.isReplicaFor(client) ? 'slave' : 'master'],
     ['connected_slaves', 0],
     ['master_failover_state', 'no-failover'],
     ['master_replid', server.runId],
@@ -477,6 +477,12 @@ function sectionText(title: string, fields: Fields): string {
 
 function info(c: CommandContext): void {
   const names = c.argv.strings(1).map((name) => name.toLowerCase());
+  const { server, client } = c;
+  if (names.join() === 'replication' && c.whole === c.argv && server.roles?.lacksRole(client)) {
+    const text = () => sectionText(SECTIONS['replication'].title, replicationSection({ server, client }));
+    c.defer(server.roles.assign(client).then(() => (out) => out.verbatim(text())));
+    return;
+  }
   const texts = sectionTexts(c, names);
   // `keysizes` walks all keys, so it is given only if it is named, and the reply is deferred.
   if (names.includes('keysizes') && !c.client.isSentinel)

@@ -18,6 +18,7 @@ import type { Connection } from '../../ports/transport.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import { SLOTS } from '../../ring/slots.ts';
 import type { Server } from '../../services/context.ts';
+import { usesMastersInTurn } from '../../services/failover/stackexchange.ts';
 import { hostAndPort, preferredHost } from '../../services/keyspace/endpoints.ts';
 import {
   addRange,
@@ -67,13 +68,23 @@ function withPeers(handler: CommandSpec['handler']): CommandSpec['handler'] {
   };
 }
 
-/** Wraps a command so that `cluster-commands no` refuses it, with the error of a standalone Redis. */
+/**
+ * Wraps a command so that it is refused with the error of a standalone Redis: under `cluster-commands no`, and to a
+ * client that would spread its commands over the nodes of the map without regard to their keys.
+ */
 function unlessTurnedOff(spec: CommandSpec): CommandSpec {
   const handler = (c: CommandContext) => {
-    if (!c.server.config.bool('cluster-commands')) throw DISABLED;
+    const { config, roles } = c.server;
+    const wouldSpread = usesMastersInTurn(config, c.client) && !roles?.followsMaster(c.client);
+    if (!config.bool('cluster-commands') || wouldSpread) throw DISABLED;
     spec.handler(c);
   };
   return { ...spec, handler };
+}
+
+/** Returns a map of the members that can be elected, for StackExchange.Redis. It connects to each node with a slot. */
+function mapOfCandidates({ election }: Server, cluster: Cluster): readonly SlotRange[] {
+  return masterRanges(cluster).filter(({ nodes: [id] }) => id === cluster.self || election!.sentinels.has(id));
 }
 
 function mapOf(server: Server, cluster: Cluster): readonly SlotRange[] {
@@ -106,8 +117,9 @@ function givingMap(reply: (out: ReplyWriter, view: View) => void): (c: CommandCo
     const { server } = c;
     const asker = c.client.connection;
     const { scanOwners } = server.allKeys;
+    const followsMaster = server.roles?.followsMaster(c.client) ?? false;
     const give = (out: ReplyWriter) => {
-      const ranges = mapOf(server, cluster);
+      const ranges = followsMaster ? mapOfCandidates(server, cluster) : mapOf(server, cluster);
       if (ranges.length > 0)
         scanOwners?.give(hostAndPort(asker.remote).host, [...new Set(ranges.map((r) => r.nodes[0]))]);
       reply(out, { server, cluster, asker, ranges });

@@ -99,7 +99,10 @@ function ping(c: CommandContext): void {
 }
 
 function echo(c: CommandContext): void {
-  c.out.bulk(c.argv.str(1));
+  const text = c.argv.str(1);
+  const ready = c.whole === c.argv ? c.server.roles?.onEcho(c.client, text) : null;
+  if (ready) c.defer(ready.then(() => (out) => out.bulk(text)));
+  else c.out.bulk(text);
 }
 
 function select(c: CommandContext): void {

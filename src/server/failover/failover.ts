@@ -11,6 +11,7 @@ import type { Client } from '../../session/client.ts';
 import { CHANNEL } from '../../session/subscriptions.ts';
 import type { Drain } from '../clients/drain.ts';
 import { MasterElection } from './master-election.ts';
+import { MultiplexerRoles } from './multiplexer-roles.ts';
 import { ShardSubscriptions } from './shard-subscriptions.ts';
 import { SWITCH_MASTER, SwitchMaster } from './switch-master.ts';
 
@@ -20,6 +21,7 @@ export const SERVE_MS = 1000;
 export class Failover {
   /** Null on a node without `sentinel-port`. */
   readonly election: MasterElection | null;
+  readonly roles: MultiplexerRoles | null;
   private readonly shardSubscriptions = new ShardSubscriptions();
   private readonly server: Server;
   private readonly cluster: Cluster;
@@ -35,12 +37,14 @@ export class Failover {
     this.switchMaster = new SwitchMaster(server, cluster, drain);
     const hasPort = server.config.num('sentinel-port') > 0;
     this.election = hasPort ? new MasterElection(server, cluster, this.switchMaster) : null;
+    this.roles = this.election && new MultiplexerRoles(server, cluster, this.election, drain);
   }
 
   /** The server calls this every `CRON_MS`, with the monotonic time. */
   cron(now: number): void {
     this.switchMaster.check(now);
     this.election?.check(now);
+    this.roles?.check(now);
     this.shardSubscriptions.check(this.server, this.cluster);
     if (this.referral.update(now)) this.onCutOff();
   }

@@ -23,6 +23,14 @@ export function hasLostMajority(cluster: ClusterView): boolean {
   return areMajority(cluster, (id) => !cluster.peers.isHealthy(id) && !cluster.stopping.has(id));
 }
 
+/** Returns true if the members that this node has lost, and that may still run, are enough to elect a master. */
+export function mayBeOutvoted(cluster: Cluster): boolean {
+  const { peers, deadLinks, readiness } = cluster;
+  const isBeyondReach = (id: string) => !peers.isHealthy(id) && deadLinks.relayTo(id) === undefined;
+  // After a start or a stall, a node knows nothing about its peers.
+  return !readiness.isStarting && areMajority(cluster, (id) => isBeyondReach(id) && !peers.byId.get(id)?.isGone);
+}
+
 /**
  * Returns the node that takes over the clients of node `id`: the next member in the cyclic order of ids that is fit and
  * is not stopping. Nodes that agree about the members' health therefore name the same successor.
