@@ -29,7 +29,7 @@ const POLL_MS = 5;
 const READ_ROLE_MS = 50;
 /** A multiplexer gets this many ms to find its master, before this node closes a connection to make it look again. */
 export const SEARCH_MS = 1000;
-/** Subscriptions are moved to a new master after this many ms, when the library has connected to it. */
+/** Subscriptions move to the master this many ms after a switch, and after their multiplexer has connected to it. */
 const GATHER_MS = 1500;
 
 interface Entry extends Multiplexer {
@@ -50,7 +50,8 @@ export class MultiplexerRoles implements Roles {
   /** The master that this node has named last, or null if the other members may have chosen another without it. */
   private master: string | null = null;
   private comparesAt = 0;
-  private gathersAt = Number.POSITIVE_INFINITY;
+  /** The multiplexers whose subscriptions are to move to the master, each with the monotonic time for that. */
+  private readonly gathersAt = new Map<string, number>();
   private readonly server: Server;
   private readonly cluster: Cluster;
   private readonly election: Election;
@@ -62,6 +63,9 @@ export class MultiplexerRoles implements Roles {
     this.election = election;
     this.drain = drain;
     this.inSentinelMode = new SentinelMultiplexers(server, cluster, this.multiplexers);
+    this.inSentinelMode.onArrival = (id) => {
+      if (this.multiplexers.has(id)) this.gatherSoon(id);
+    };
   }
 
   isReplicaFor(client: Client): boolean {
@@ -124,15 +128,20 @@ export class MultiplexerRoles implements Roles {
 
   /**
    * Returns the connections whose subscriptions are to move to the master now. A multiplexer without a master
-   * subscribes at any replica, and sometimes at two. The subscriptions move only once for each switch, because a
+   * subscribes at any replica, and sometimes at two. The subscriptions do not move at other times, because a
    * program may prefer a replica.
    */
   private straySubscribers(now: number): Client[] {
-    if (now < this.gathersAt || this.master === this.cluster.self) return [];
-    this.gathersAt = this.master === null ? now + GATHER_MS : Number.POSITIVE_INFINITY;
-    const follows = (client: Client) =>
-      this.isReplicaFor(client) || this.inSentinelMode.has(this.subscribers.get(client) ?? '');
-    return [...this.server.clients.values()].filter((client) => follows(client) && hasOwnSubscriptions(client));
+    const due = new Set([...this.gathersAt].filter(([, at]) => at <= now).map(([id]) => id));
+    for (const id of due) this.gathersAt.delete(id);
+    if (due.size === 0 || this.master === this.cluster.self) return [];
+    const idOf = (client: Client) => this.entries.get(client)?.id ?? this.subscribers.get(client) ?? '';
+    if (this.master === null) for (const id of due) this.gatherSoon(id);
+    return [...this.server.clients.values()].filter((client) => due.has(idOf(client)) && hasOwnSubscriptions(client));
+  }
+
+  private gatherSoon(id: string): void {
+    if (this.inSentinelMode.has(id)) this.gathersAt.set(id, this.server.clock.monotonic() + GATHER_MS);
   }
 
   /** Returns the connections of a multiplexer in Sentinel mode that are to be closed now. */
@@ -165,7 +174,7 @@ export class MultiplexerRoles implements Roles {
     if (master === this.master) return;
     this.master = master;
     this.comparesAt = 0;
-    this.gathersAt = this.server.clock.monotonic() + GATHER_MS;
+    for (const id of [...this.multiplexers.keys(), ...this.subscribers.values()]) this.gatherSoon(id);
   }
 
   /** Resolves when the condition holds or the client has gone, and at the latest after `HANDSHAKE_MS`. */

@@ -30,6 +30,7 @@ const NEW_SENTINEL = '+sentinel';
 const IN_SENTINEL_MODE = 1;
 const HOST_LISTENS = 2;
 const CONNECTED = 4;
+const ARRIVES_AT_MASTER = 8;
 
 /** A multiplexer that is connected to this node. */
 export interface Multiplexer {
@@ -42,6 +43,8 @@ export interface Multiplexer {
 export const hostOf = (client: Client): string => hostAndPort(client.connection.remote).host;
 
 export class SentinelMultiplexers {
+  /** Is called when a multiplexer connects to a peer that is the elected master. */
+  onArrival: (id: string) => void = () => {};
   /** The ids of the multiplexers in Sentinel mode, in the order of their last mention, with its monotonic time. */
   private readonly mentionedAt = new Map<string, number>();
   private knownHosts = new Set<string>();
@@ -67,7 +70,7 @@ export class SentinelMultiplexers {
   async compare(multiplexers: readonly Multiplexer[], isArrival: boolean): Promise<void> {
     if (multiplexers.length === 0) return;
     for (const { id } of multiplexers) if (this.has(id)) this.remember(id);
-    const flags = await this.askPeers(multiplexers);
+    const flags = await this.askPeers(multiplexers, isArrival);
     const hosts = this.listeningHosts();
     const found = multiplexers.filter(({ id, host, connections }, i) => {
       const listens = hosts.has(host) || (flags[i] & HOST_LISTENS) !== 0;
@@ -75,7 +78,7 @@ export class SentinelMultiplexers {
       return !this.has(id) && ((flags[i] & IN_SENTINEL_MODE) !== 0 || (listens && (isArrival || hasSeveral)));
     });
     for (const { id } of found) this.remember(id);
-    if (found.length > 0) await this.askPeers(found);
+    if (found.length > 0) await this.askPeers(found, isArrival);
   }
 
   /** Returns true if a host has begun to listen here since the last call, so that `compare` may find more. */
@@ -104,7 +107,7 @@ export class SentinelMultiplexers {
   }
 
   /** Resolves with the union of the peers' flags for each multiplexer. A peer that does not respond adds none. */
-  private async askPeers(multiplexers: readonly Multiplexer[]): Promise<Uint8Array> {
+  private async askPeers(multiplexers: readonly Multiplexer[], isArrival: boolean): Promise<Uint8Array> {
     const { peers, rpc } = this.cluster;
     const flags = new Uint8Array(multiplexers.length);
     const write = (w: ByteWriter) => {
@@ -112,7 +115,7 @@ export class SentinelMultiplexers {
       for (const { id, host } of multiplexers) {
         w.str(id);
         w.str(host);
-        w.u8(this.has(id) ? IN_SENTINEL_MODE : 0);
+        w.u8((this.has(id) ? IN_SENTINEL_MODE : 0) | (isArrival ? ARRIVES_AT_MASTER : 0));
       }
     };
     const read = (r: ByteReader) => {
@@ -126,8 +129,9 @@ export class SentinelMultiplexers {
   private respond(r: ByteReader, w: ByteWriter): void {
     const hosts = this.listeningHosts();
     for (let n = r.varint(); n > 0; n--) {
-      const [id, host] = [r.str(), r.str()];
-      if (r.u8() & IN_SENTINEL_MODE) this.remember(id);
+      const [id, host, flags] = [r.str(), r.str(), r.u8()];
+      if (flags & IN_SENTINEL_MODE) this.remember(id);
+      if (flags & ARRIVES_AT_MASTER) this.onArrival(id);
       const isConnected = [...(this.local.get(id)?.connections ?? [])].some((client) => !client.isClosed);
       w.u8(
         (this.has(id) ? IN_SENTINEL_MODE : 0) | (hosts.has(host) ? HOST_LISTENS : 0) | (isConnected ? CONNECTED : 0),

@@ -186,7 +186,7 @@ longTest('a master keeps a multiplexer while it is well, and ends its subscripti
   });
 });
 
-longTest("a switch ends a program's subscriptions at replicas, once", () => {
+longTest("a switch ends a program's subscriptions at replicas, and so does its arrival at the master", () => {
   const s = new Scene(3);
   return s.play(async () => {
     const { master, others } = await s.follow();
@@ -205,6 +205,12 @@ longTest("a switch ends a program's subscriptions at replicas, once", () => {
     kept.push(await s.subscriber(replica, 'news'));
     await s.pass(SWITCH_MS);
     for (const { endedAt } of kept) assert.equal(endedAt, null);
+    await s.link(successor);
+    await s.pass(SWITCH_MS);
+    assert.deepEqual(
+      kept.map(({ endedAt }) => endedAt !== null),
+      [false, false, false, true],
+    );
   });
 });
 
