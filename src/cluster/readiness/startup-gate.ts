@@ -95,9 +95,9 @@ export class StartupGate {
     work.finally(() => this.unfinishedWork--);
   }
 
-  /** True while a member that has just started waits for its first links to the other members. */
+  /** True while a node that has just started waits for its cluster, or for its first links to the members. */
   get awaitsFirstLinks(): boolean {
-    return !this.hasOpened && !this.isStarved && !this.isOverdue && this.ring.layout !== null;
+    return !this.hasOpened && !this.isStarved && !this.isOverdue;
   }
 
   /** Returns true if the gate is closed and may open now. */

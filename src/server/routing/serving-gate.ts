@@ -41,25 +41,27 @@ export class ServingGate {
    */
   mayUseKeys(client: Client, argv: Argv): boolean {
     const { cluster } = this;
-    if (cluster.ring.layout === null) {
-      this.runner.refuseNow(client, WAITING_TO_JOIN);
-      return false;
-    }
+    if (cluster.ring.layout === null) return this.refuseAsOutsider(client);
     if (isForwarded(client) && !this.forwardReceiver.mayBegin(client)) return false;
     if (this.hasStopped) {
       if (isForwarded(client) && client.peer !== null) this.forwardReceiver.sendBack(client);
       else this.runner.suspend(client, argv);
       return false;
     }
-    if (cluster.status.isExpelled) {
-      this.runner.refuseNow(client, cluster.membership.duplicateNode.hasGivenWay ? DUPLICATE_NODE : EXPELLED);
-      return false;
-    }
+    if (cluster.status.isExpelled) return this.refuseAsOutsider(client);
     if (cluster.groups.isListChanging) {
       this.runner.refuseNow(client, cluster.listChanges.isOwnRequest ? GROUPS_CHANGING : ADOPTING_GROUPS);
       return false;
     }
     return true;
+  }
+
+  /** Refuses a command because this node has not joined its cluster, or was expelled from it. */
+  private refuseAsOutsider(client: Client): false {
+    const { ring, membership } = this.cluster;
+    const expulsion = membership.duplicateNode.hasGivenWay ? DUPLICATE_NODE : EXPELLED;
+    this.runner.refuseNow(client, ring.layout === null ? WAITING_TO_JOIN : expulsion);
+    return false;
   }
 
   /** Returns true if this node is serving. Otherwise suspends the command, or refuses it if the wait would be long. */
@@ -77,9 +79,11 @@ export class ServingGate {
     return false;
   }
 
-  /** Returns true unless this node has just started and does not know all subscribers. The command is then suspended. */
+  /** Returns true if this node knows its cluster's subscribers. Otherwise the command has been refused or suspended. */
   mayPublish(client: Client, argv: Argv): boolean {
-    return !this.cluster.startupGate.awaitsFirstLinks || this.isReadyFor(client, argv);
+    const { ring, status, startupGate } = this.cluster;
+    if (ring.layout === null || status.isExpelled) return this.refuseAsOutsider(client);
+    return !startupGate.awaitsFirstLinks || this.isReadyFor(client, argv);
   }
 
   /** Retries the commands that wait for this node to become ready, if the node is serving now. */

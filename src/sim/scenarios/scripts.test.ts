@@ -205,11 +205,12 @@ for (const [fault, limitMs] of [
       cluster.network.clog(coordinator.host, origin.host);
       void cluster.ask(origin, script(DRAW, 'bus:n'));
       await cluster.time.sleep(30);
-      assert.equal(await connect(cluster, third.index)(script(DRAW, 'bus:n')), 2);
+      const replies: unknown[] = [];
+      void connect(cluster, third.index)(script(DRAW, 'bus:n')).then((reply) => replies.push(reply));
       await cluster.time.sleep(30);
-      assert.deepEqual(heard[third.index], []);
+      assert.deepEqual([heard[third.index], replies], [[], []]);
       cluster[fault](origin);
       await cluster.time.sleep(limitMs);
-      assert.deepEqual(heard[third.index], ['2']);
+      assert.deepEqual([heard[third.index], replies], [['2'], [2]]);
     }),
   );

@@ -138,6 +138,21 @@ test('a node that has just started publishes and confirms only when it is linked
   });
 });
 
+test('a node that has not found its cluster refuses to publish, and delays its confirmations', () => {
+  const scene = new PubSubScene(3, { settings: [] });
+  return scene.play(async () => {
+    const far = await scene.wire(scene.machines[0]);
+    const joiner = scene.addMachine();
+    for (const member of scene.machines) scene.delay(member, joiner, SLOW_MS);
+    await scene.start(joiner);
+    const near = await scene.wire(joiner);
+    for (const lines of [['PUBLISH c m'], ['SPUBLISH c m'], ['MULTI', 'PUBLISH c m', 'EXEC']])
+      assert.match(await near.ask(...lines), /^-LOADING/);
+    await near.ask('SUBSCRIBE c');
+    assert.equal(await far.ask('PUBLISH c m'), '1');
+  });
+});
+
 test('no client publishes on the channel that reports writes to an import', () => {
   const scene = new PubSubScene(1, { settings: [] });
   return scene.play(async () => {
