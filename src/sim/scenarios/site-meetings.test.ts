@@ -176,7 +176,8 @@ longStory('a restored copy does not get in through a new site', async (s, produc
   }
   const newcomer = s.addSite(1);
   for (const site of [copy, newcomer]) s.setSeeds(site, s.sites);
-  s.cut(newcomer, [production, other]);
+  // A site meets one other site at a time, so attempts at the originals could keep the copy from the newcomer.
+  for (const site of [copy, newcomer]) s.cut(site, [production, other]);
   for (const site of [copy, newcomer]) assert.ok(await site.startAll());
   await s.time.sleep(10_000);
   assert.equal(await s.call(copy, 'DEL', 'precious'), 1);
