@@ -13,7 +13,7 @@
  * the receiving node (`message-order.ts`). As in Redis, a message is delivered at most once and is not stored.
  */
 
-import { type ByteReader, ByteWriter, writeList } from '../../base/bytes.ts';
+import { ByteReader, ByteWriter, writeList } from '../../base/bytes.ts';
 import { globMatch } from '../../base/glob.ts';
 import { PUBLISHED } from '../../cluster/bus/messages.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
@@ -390,7 +390,7 @@ export class Channels {
   // ------------------------------------------------------------------ other nodes
 
   private listenTo({ messages, rpc }: Pick<ClusterView, 'messages' | 'rpc'>): void {
-    messages.on(PUBLISHED, (peer, r) => this.onPublished(peer, r));
+    messages.onInPlace(PUBLISHED, (peer, buf, start, end) => this.onPublished(peer, new ByteReader(buf, start, end)));
     rpc.on(TELL_SUBSCRIBERS, (peer, r) => this.onCounts(peer, r));
   }
 
