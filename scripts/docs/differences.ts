@@ -105,7 +105,7 @@ export const CORNERS: Topics = {
   ],
   'Pub/sub': [
     'In a healthy cluster, `PUBLISH` reaches the subscribers of all nodes, and the messages of one connection keep their order. A subscriber that is notified of a write can read that write.',
-    '`PUBSUB` and `FUNCTION` answer for all nodes. The subscribers of a node that has stopped answering are listed for five more minutes, because the node may only be paused.',
+    '`PUBSUB` and `FUNCTION` answer for all nodes. The subscribers of a node that has stopped answering are listed for five more minutes, because the node may only be paused. Once its link has ended, `NUMSUB` and `SHARDNUMSUB` count them only for a channel without other subscribers, because they may have moved.',
   ],
   'Client-side caching': [
     'A client with `CLIENT TRACKING` gets an invalidation one network delay after a change. Its next read returns the new value or a later one. If the client has read the new value during that delay, the invalidation costs it one more read.',

@@ -11,6 +11,7 @@
  * - A script or transaction that may use undeclared keys (`commands/scripting/reach`), and the commands after it,
  *   unless all commands in flight are at the same node.
  * - A command that notifies others of earlier writes (`CommandSpec.signal`), unless these writes are at the same node.
+ * - A command that begins or ends subscriptions, while an earlier command may still publish.
  * - A blocking command (`BLPOP`, `XREAD BLOCK`), because it reaches its keys by another path.
  * - A write, while a read that this node has served as a replica is still being compared with other replicas, because
  *   that read may have to be repeated.
@@ -70,7 +71,8 @@ export class ConnectionOrder {
     // A message is normally ordered by its position among the replies. A reply that `CLIENT REPLY` suppresses has no
     // such position, so the publishing command must wait instead.
     if (command.publishes) follows ||= routing.seesMore || routing.mustRunHere || client.isMuted || underWay.hasMuted;
-    else if (command.group === 'pubsub') follows ||= client.output.turns > 0;
+    else if (concernsSubscriptions(client, command))
+      follows ||= client.output.turns > 0 || (underWay.hasScript && client.isBehind);
     const { isBehind } = client;
     if (!isBehind) underWay.reset(this.cluster.routes.epoch, follows);
     const awaitsCommands = isBehind && ((follows && !breaks.overtakesWrites) || this.mustWait(client, command, argv));
@@ -180,6 +182,10 @@ export class ConnectionOrder {
       this.runner.retry(client);
     }
   }
+}
+
+function concernsSubscriptions({ subscriptions }: Client, { group, name }: Command): boolean {
+  return group === 'pubsub' || (subscriptions !== null && (name === 'quit' || name === 'reset'));
 }
 
 function awaitsSubscription({ underWay }: Client, command: Command): boolean {

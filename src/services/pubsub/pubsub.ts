@@ -15,6 +15,7 @@
 
 import { ByteReader, ByteWriter, writeList } from '../../base/bytes.ts';
 import { globMatch } from '../../base/glob.ts';
+import { sumOf } from '../../base/lists.ts';
 import { PUBLISHED } from '../../cluster/bus/messages.ts';
 import type { Peer } from '../../cluster/bus/peers.ts';
 import { TELL_SUBSCRIBERS } from '../../cluster/bus/rpc.ts';
@@ -359,10 +360,19 @@ export class Channels {
     return this.localSubscribers[kind].size + (this.countsOthers() ? this.remote.onlyThere[kind] : 0);
   }
 
-  /** Returns the number of subscribers of each name. */
+  /**
+   * Returns the number of subscribers of each name. Those of a node without a link may have moved to other nodes, so
+   * they count only for a name that has no others.
+   */
   subscriberCounts(kind: Kind, names: readonly string[]): number[] {
-    const there = this.countsOthers() ? this.remote.sums[kind] : null;
-    return names.map((name) => countOf(this.localSubscribers[kind].get(name)) + (there?.get(name) ?? 0));
+    const here = (name: string) => countOf(this.localSubscribers[kind].get(name));
+    if (!this.countsOthers()) return names.map(here);
+    const unlinked = [...this.remote.byPeer].filter(([peer]) => peer.link === null);
+    return names.map((name) => {
+      const all = here(name) + this.remote.sums[kind].get(name);
+      const reachable = all - sumOf(unlinked, ([, counts]) => counts[kind].get(name) ?? 0);
+      return reachable > 0 ? reachable : all;
+    });
   }
 
   /**

@@ -153,6 +153,44 @@ test('a node that has not found its cluster refuses to publish, and delays its c
   });
 });
 
+test('a change of subscriptions follows the messages of earlier commands in its pipeline', () => {
+  const scene = new PubSubScene(3);
+  return scene.play(async () => {
+    const [here, other] = scene.machines;
+    for (const key of [scene.keyAt(here), scene.keyAt(other), 'balance:n'])
+      for (const { sub, unsub, pub, head } of KINDS)
+        for (const lines of [
+          [`INCR ${key}`, `${pub} c m`],
+          ['MULTI', `INCR ${key}`, `${pub} c m`, 'EXEC'],
+          [['EVAL', `redis.call('incr', KEYS[1]); redis.call('${pub}', 'c', 'm')`, '1', key]],
+        ])
+          for (const change of [`${sub} c`, unsub, 'RESET', 'QUIT']) {
+            const wire = await scene.wire(here, 3);
+            const wasSubscribed = change !== `${sub} c`;
+            if (wasSubscribed) await wire.ask(`${sub} c`);
+            wire.send(...lines, change);
+            await scene.time.sleep(50);
+            assert.equal(wire.received.includes(`${head('c')} m`), wasSubscribed, `${lines}, ${change}`);
+            if (!wasSubscribed) wire.send('QUIT');
+          }
+  });
+});
+
+test('subscribers that have left a vanished node count once', () => {
+  const scene = new PubSubScene(3);
+  return scene.play(async () => {
+    const [lost, ...others] = scene.machines;
+    await (await scene.wire(lost)).ask('SUBSCRIBE moved', 'SSUBSCRIBE moved', 'SUBSCRIBE stayed', 'SSUBSCRIBE stayed');
+    scene.pause(lost);
+    await scene.time.sleep(15_000);
+    await (await scene.wire(others[0])).ask('SUBSCRIBE moved', 'SSUBSCRIBE moved');
+    for (const at of others)
+      for (const count of ['NUMSUB', 'SHARDNUMSUB'])
+        assert.deepEqual(await scene.call(at, 'PUBSUB', count, 'moved', 'stayed'), ['moved', 1, 'stayed', 1]);
+    scene.resume(lost);
+  });
+});
+
 test('no client publishes on the channel that reports writes to an import', () => {
   const scene = new PubSubScene(1, { settings: [] });
   return scene.play(async () => {
