@@ -68,6 +68,12 @@ const CONFIRM_MS = 1000;
  */
 const SILENT_MS = 300_000;
 
+/**
+ * A message counts as this many bytes more when the links are flushed within a tick. A peer then delivers the first
+ * short messages of a pipeline while this node publishes the rest.
+ */
+const MESSAGE_WEIGHT_BYTES = 128;
+
 /** The memory that a subscription takes beside its name, in bytes. */
 const SUBSCRIPTION_BYTES = 130;
 const bytesOf = (name: string) => SUBSCRIPTION_BYTES + name.length;
@@ -244,7 +250,7 @@ export class Channels {
       peer.link.send(PUBLISHED, w.buf, 0, w.pos);
       if (!isOtherSite) acks?.expect(peer, connection);
     }
-    if (w !== null) this.cluster!.peers.countAndFlush(w.pos);
+    if (w !== null) this.cluster!.peers.countAndFlush(w.pos + MESSAGE_WEIGHT_BYTES);
   }
 
   /** Publishes a message to the subscribers of this node only. */
