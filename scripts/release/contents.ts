@@ -3,7 +3,15 @@ import assert from 'node:assert/strict';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 
-const NEEDED = ['bin/gramme', 'bin/gramme-server', 'conf/gramme.conf', 'dist/index.js', 'docs/README.md', 'LICENSE'];
+const NEEDED = [
+  'bin/gramme',
+  'bin/gramme-server',
+  'bin/postinstall.js',
+  'conf/gramme.conf',
+  'dist/index.js',
+  'docs/README.md',
+  'LICENSE',
+];
 const UNWANTED = /(^|\/)(sim|src|compat-tests|scripts|internals)\/|\.test\.|\.map$|(^|\/)\.env$/;
 
 /** Throws if the unpacked package lacks a file that users need, or has one that only contributors need. */

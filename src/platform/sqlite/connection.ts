@@ -4,7 +4,8 @@
  * A process uses only one of the two. Each library keeps its own list of the process's locks, so closing a file in one
  * would drop the locks of the other.
  */
-import { isBuiltin } from 'node:module';
+import { createRequire, isBuiltin } from 'node:module';
+import * as path from 'node:path';
 import { GrammeError } from '../../base/errors.ts';
 
 /**
@@ -46,6 +47,16 @@ const LIBRARIES: Record<string, () => Promise<new () => Connection>> = {
   },
 };
 
+/** Returns how to get a working `sqlite3`. `npm rebuild` would only download the same binary again. */
+function adviceOnPackage(): string {
+  try {
+    const folder = path.dirname(createRequire(import.meta.url).resolve(`${PACKAGE}/package.json`));
+    return `compile sqlite3 with 'npm run rebuild --prefix "${folder.replace(/["$`\\]/g, '\\$&')}"'`;
+  } catch {
+    return "install Python, make and a C++ compiler, and run 'npm install --include=optional'";
+  }
+}
+
 async function load(): Promise<Driver> {
   const choice = process.env[CHOICE];
   if (choice && choice !== PACKAGE && choice !== BUILT_IN)
@@ -62,7 +73,7 @@ async function load(): Promise<Driver> {
   }
   throw new GrammeError(
     'CONFIG',
-    `no SQLite was found: use Node.js 22.13 or newer, which has it built in, or run 'npm rebuild sqlite3' (${failures.join('; ')})`,
+    `no SQLite was found: use Node.js 22.13 or newer, which has it built in, or ${adviceOnPackage()} (${failures.join('; ')})`,
   );
 }
 
