@@ -4,7 +4,8 @@ import { execFileSync, spawnSync } from 'node:child_process';
 import { join } from 'node:path';
 import { needs } from './programs.ts';
 
-const NEW_KEY = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256'];
+/** The `openssl` of macOS must be told to name the curve, or Node.js refuses the certificate. */
+const NEW_KEY = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', '-pkeyopt', 'ec_param_enc:named_curve'];
 /** A certificate that expires within a month makes `gramme status` warn. */
 const YEAR_DAYS = 365;
 

@@ -22,6 +22,9 @@ import { QuietLog } from '../../sim/world/quiet-log.ts';
 import { systemClock, systemRandom, systemTimers } from '../os/system.ts';
 import { TcpTransport } from './tcp.ts';
 
+/** The `openssl` of macOS must be told to name the curve, or Node.js refuses the certificate. */
+const NEW_KEY = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', '-pkeyopt', 'ec_param_enc:named_curve'];
+
 const skip = needs('openssl');
 const dir = fs.mkdtempSync(path.join(os.tmpdir(), 'gramme-tls-'));
 after(() => fs.rmSync(dir, { recursive: true, force: true }));
@@ -29,13 +32,13 @@ const file = (name: string) => path.join(dir, name);
 const openssl = (...args: string[]) => execFileSync('openssl', args, { cwd: dir, stdio: ['ignore', 'ignore', 'pipe'] });
 
 function authority(name: string): void {
-  const key = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', '-nodes', '-keyout', `${name}.key`];
+  const key = [...NEW_KEY, '-nodes', '-keyout', `${name}.key`];
   openssl('req', '-x509', ...key, '-out', `${name}.crt`, '-days', '2', '-subj', `/CN=${name}`);
 }
 
 function certificate(name: string, ca: string, pass?: string): void {
   const protect = pass === undefined ? ['-nodes'] : ['-passout', `pass:${pass}`];
-  const key = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', ...protect, '-keyout', `${name}.key`];
+  const key = [...NEW_KEY, ...protect, '-keyout', `${name}.key`];
   openssl('req', '-new', ...key, '-out', `${name}.csr`, '-subj', `/CN=${name}`);
   const sign = ['-CA', `${ca}.crt`, '-CAkey', `${ca}.key`, '-CAcreateserial', '-days', '2'];
   openssl('x509', '-req', '-in', `${name}.csr`, ...sign, '-out', `${name}.crt`);
