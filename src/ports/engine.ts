@@ -45,9 +45,12 @@ export interface EntryRow {
   payload: Buffer;
 }
 
-/** Returns true if the error means that the disk is full. */
+/**
+ * Returns true if the error means that the disk is full, or that a quota is exceeded. Node.js may have no name for
+ * EDQUOT, and then gives its number, which is 122 on Linux and 69 on macOS.
+ */
 export function isDiskFull(error: unknown): boolean {
-  return /SQLITE_FULL|ENOSPC|EDQUOT/.test(String((error as Error).message));
+  return /SQLITE_FULL|ENOSPC|EDQUOT|Unknown system error -(122|69)\b/.test(String((error as Error).message));
 }
 
 /** The error of a read whose rows have more than its `maxBytes`. An engine whose rows are in memory never throws it. */

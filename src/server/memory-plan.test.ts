@@ -48,6 +48,9 @@ test('the memory of a container is the least of what its groups may have', () =>
     assert.equal(limit(), 8192 * MB);
     put('system.slice/gramme.service/memory.max', `${700 * MB}\n`);
     assert.equal(limit(), 700 * MB);
+    put('system.slice/gramme.service/memory.high', 'max\n');
+    put('system.slice/memory.high', `${600 * MB}\n`);
+    assert.equal(limit(), 600 * MB);
     // Inside a container, the container's cgroup appears as the root of the hierarchy.
     put('memory.max', `${512 * MB}\n`);
     assert.equal(limit(), 512 * MB);

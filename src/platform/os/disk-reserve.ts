@@ -7,6 +7,7 @@ import { randomBytes } from 'node:crypto';
 import * as fs from 'node:fs';
 import * as path from 'node:path';
 import type { Room } from '../../ports/engine.ts';
+import { diskSpace, diskSpaceSync } from './disk-space.ts';
 
 const FILE = 'reserve';
 const MAX_BYTES = 16 * 1024 * 1024;
@@ -33,11 +34,10 @@ export class DiskReserve {
 
   /** Makes the reserve if there is enough room. */
   async keep(): Promise<Room> {
-    const { bsize, blocks, bfree, bavail } = await fs.promises.statfs(this.directory);
-    const free = bavail * bsize;
-    const disk = { size: blocks * bsize, used: (blocks - bfree) * bsize, free };
+    const disk = await diskSpace(this.directory);
+    const { free } = disk;
     if (this.held > 0) return { reserved: this.held, free, disk };
-    const wanted = Math.floor(Math.min(MAX_BYTES, blocks * bsize * SHARE));
+    const wanted = Math.floor(Math.min(MAX_BYTES, disk.size * SHARE));
     const there = (await fs.promises.stat(this.file).catch(() => null))?.size ?? 0;
     if (there < wanted) {
       if (free < SPARE * wanted) return { reserved: 0, free, disk };
@@ -56,8 +56,7 @@ export class DiskReserve {
   /** True if no reserve is held, and the disk has too little space for the few writes of a start. */
   get isUsedUp(): boolean {
     if (this.held > 0) return false;
-    const { bsize, bavail } = fs.statfsSync(this.directory);
-    return bavail * bsize < START_BYTES;
+    return diskSpaceSync(this.directory).free < START_BYTES;
   }
 
   private fill(bytes: number): Promise<void> {

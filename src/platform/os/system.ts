@@ -143,8 +143,10 @@ function lowest(machine: number, limits: number[]): number {
 
 /** Returns the memory that this process may use, in bytes. A container or a service manager may have set a limit. */
 export function memoryLimit(machine: number, groups = GROUPS, ownGroups = OWN_GROUPS): number {
-  const limitOf = (at: string) => Number(textOf(`${at}/memory.max`) || textOf(`${at}/memory.limit_in_bytes`));
-  return lowest(machine, groupDirectories('memory', groups, ownGroups).map(limitOf));
+  // Above `memory.high` the kernel does not end a process, but slows it down until it is of no use.
+  const files = ['memory.max', 'memory.high', 'memory.limit_in_bytes'];
+  const limitsOf = (at: string) => files.map((file) => Number(textOf(`${at}/${file}`)));
+  return lowest(machine, groupDirectories('memory', groups, ownGroups).flatMap(limitsOf));
 }
 
 /**

@@ -12,6 +12,7 @@ import { GrammeError } from '../../base/errors.ts';
 import type { Backup } from '../../ports/engine.ts';
 import { CHECKSUMS, checksumLine, checksumOf } from '../os/backup-checksums.ts';
 import { makePrivateDirectory, PRIVATE_FILE_MODE } from '../os/backup-permissions.ts';
+import { diskSpace } from '../os/disk-space.ts';
 import { replaceFile } from '../os/replace-file.ts';
 import { DATA, Handle, JOURNAL, JOURNAL_PAGE_BYTES, NODE } from './files.ts';
 import type { JournalFile } from './journal-file.ts';
@@ -135,11 +136,11 @@ export class SqliteBackup implements Backup {
   /** Throws if the backup would fill the disk that the server writes to. */
   private async expectRoom(): Promise<void> {
     if (fs.statSync(this.directory).dev !== fs.statSync(this.original.directory).dev) return;
-    const { bavail, blocks, bsize } = await fs.promises.statfs(this.directory);
-    const needed = (await this.original.bytes()) + Math.min(LEAVES_BYTES, blocks * bsize * LEAVES_SHARE);
+    const { size, free } = await diskSpace(this.directory);
+    const needed = (await this.original.bytes()) + Math.min(LEAVES_BYTES, size * LEAVES_SHARE);
     const mb = (bytes: number) => `${Math.ceil(bytes / 1024 / 1024)} MB`;
-    if (bavail * bsize < needed)
-      throw new GrammeError('IO', `the disk of the data has ${mb(bavail * bsize)} free, and ${mb(needed)} are needed`);
+    if (free < needed)
+      throw new GrammeError('IO', `the disk of the data has ${mb(free)} free, and ${mb(needed)} are needed`);
   }
 
   seal(): Promise<void> {

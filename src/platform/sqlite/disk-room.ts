@@ -8,6 +8,7 @@ import { tryOr } from '../../base/errors.ts';
 import { CHECKPOINT_TRANSACTION_ROWS } from '../../base/limits.ts';
 import { isDiskFull, type Room } from '../../ports/engine.ts';
 import { DiskReserve } from '../os/disk-reserve.ts';
+import { diskSpace, diskSpaceSync } from '../os/disk-space.ts';
 import { DATA_PAGE_BYTES, type Handle } from './files.ts';
 
 /** The largest share of the disk that one log may take, and the lowest limit for a write-ahead log, in pages. */
@@ -56,8 +57,8 @@ export class DiskRoom {
 
   /** Reads the size of the disk, and sets `maxLogBytes`. */
   async measure(): Promise<void> {
-    const { blocks, bsize } = await fs.promises.statfs(this.directory);
-    this.maxLogBytes = blocks * bsize * LOG_SHARE;
+    const { size } = await diskSpace(this.directory);
+    this.maxLogBytes = size * LOG_SHARE;
   }
 
   /** Returns the length in pages at which a write-ahead log gets a WAL checkpoint. It is less on a small disk. */
@@ -75,8 +76,7 @@ export class DiskRoom {
   }
 
   get free(): number {
-    const { bsize, bavail } = fs.statfsSync(this.directory);
-    return bavail * bsize;
+    return diskSpaceSync(this.directory).free;
   }
 
   /** True if one transaction may lack the room to delete many rows, since all their pages pass through the log. */

@@ -67,6 +67,8 @@ export class Handle {
   async open(mode: Mode): Promise<void> {
     this.connection = (await sqliteDriver()).connection();
     await this.connection.open(this.file, mode);
+    // On macOS a plain fsync leaves the data in the drive's cache. Other systems ignore this setting.
+    await this.exec('PRAGMA fullfsync = ON');
   }
 
   exec(sql: string): Promise<void> {

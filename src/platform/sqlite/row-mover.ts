@@ -6,12 +6,13 @@
  * transactions, and records its progress in the table `moving`. It copies bytes and checksums without decoding them, so
  * a damaged row is still recognized as damaged afterwards.
  */
-import * as fs from 'node:fs';
+
 import * as path from 'node:path';
 import { clearTimeout, setTimeout } from 'node:timers';
 import { MAX_DATABASES } from '../../base/limits.ts';
 import type { RowUpgrade } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
+import { diskSpace } from '../os/disk-space.ts';
 import { DATA_PAGE_BYTES, Handle } from './files.ts';
 import { addValues, firstId, isLong, type LongValue } from './pieces.ts';
 import { ENTRY_NAME, KEY_NAME } from './rows.ts';
@@ -147,16 +148,13 @@ export class RowMover implements RowUpgrade {
       const began = performance.now();
       const [log] = await this.file.all<{ log: number; checkpointed: number }>('PRAGMA wal_checkpoint(PASSIVE)');
       if (log.log - log.checkpointed > MAX_LOG_PAGES) return null;
-      const { bavail, bsize } = await fs.promises.statfs(path.dirname(this.file.file));
-      const maxBytes = (bavail * bsize - LEAVES_BYTES) / ROOM_TIMES;
+      const { free } = await diskSpace(path.dirname(this.file.file));
+      const maxBytes = (free - LEAVES_BYTES) / ROOM_TIMES;
       const left = await this.file.all<{ name: string }>('SELECT name FROM moving');
       const table = TABLES.find(({ name }) => left.some((row) => row.name === name));
       const hadRoom = maxBytes > 0 && (await (table ? this.move(table, maxBytes) : this.shrink(maxBytes)));
       if (!hadRoom && this.state !== 'waiting for room')
-        this.log.warn(
-          { freeBytes: bavail * bsize },
-          'the upgrade of data.db waits for room on the disk; free some space',
-        );
+        this.log.warn({ freeBytes: free }, 'the upgrade of data.db waits for room on the disk; free some space');
       if (!hadRoom) this.state = 'waiting for room';
       else if (!this.isStopped) this.state = 'running';
       return hadRoom ? performance.now() - began : null;
