@@ -30,6 +30,7 @@ export class OutdatedFiles {
   private nextRaise = 0;
   private saveAt = Number.POSITIVE_INFINITY;
   private timer: Timer | null = null;
+  private failedSaves = 0;
   private readonly cluster: Cluster;
   private readonly deps: ClusterDeps;
 
@@ -44,14 +45,20 @@ export class OutdatedFiles {
 
   /** Begins a save that is due, and no further one. */
   stop(): void {
-    void this.saveNow();
+    if (this.timer !== null) this.save();
     this.saveAt = Number.NEGATIVE_INFINITY;
   }
 
-  /** Resolves when a requested stamp is saved and announced, and the demands that this node has heard are saved. */
-  saveNow(): Promise<void> {
+  /**
+   * Resolves when a requested stamp is saved and announced, and the demands that this node has heard are saved. Rejects
+   * if they may not be on disk, so that the caller refuses its round of collection.
+   */
+  async saveNow(): Promise<void> {
+    if (this.saveAt === Number.NEGATIVE_INFINITY) throw new Error('this node is stopping, and saves no more stamps');
+    const { failedSaves } = this;
     if (this.timer !== null) this.save();
-    return this.cluster.membership.storage.saved();
+    await this.cluster.membership.storage.saved();
+    if (this.failedSaves > failedSaves) throw new Error('this node could not save the stamps, so the tombstones stay');
   }
 
   /** Raises the stamp soon. Files that are at most `allowedAgeMs` older may remain acceptable. */
@@ -77,7 +84,7 @@ export class OutdatedFiles {
     this.timer = this.allowedAgeMs = null;
     this.saveAt = Number.POSITIVE_INFINITY;
     if (allowedAgeMs !== null) this.nextRaise = clock.monotonic() + SAVE_MS;
-    membership.storage.inTurn('the identity', async () => {
+    const write = async () => {
       const demands = { clusterId: store.identity.clusterId, stamps: [...this.demands] };
       if (allowedAgeMs === null) return store.changeIdentity({ demands });
       // A node gets no deletions for the keys that it holds for other nodes.
@@ -88,7 +95,16 @@ export class OutdatedFiles {
       this.demands.set(self, Math.max(demand, this.demands.get(self) ?? 0));
       const all = [...peers.byId.values(), ...otherSites.voters().map(({ peer }) => peer)];
       for (const { link } of all) send(link, [[self, demand]]);
-    });
+    };
+    membership.storage.inTurn('the identity', () =>
+      write().catch((error) => {
+        // The save stays due, together with its raise of the stamp.
+        this.failedSaves++;
+        if (allowedAgeMs !== null) this.allowedAgeMs = Math.min(allowedAgeMs, this.allowedAgeMs ?? allowedAgeMs);
+        this.saveBy(clock.monotonic() + SAVE_MS);
+        throw error;
+      }),
+    );
   }
 
   /** Returns false if the node at the other end of a new link must not become a peer, and then tells it why. */

@@ -291,3 +291,21 @@ longTest('the only replica of its keys may start on a snapshot', () => {
     for (const m of s.cluster.machines) assert.equal(await s.call(m, 'MGET', 'gone', 'kept'), 'v,v');
   });
 });
+
+for (const [i, role] of ['the coordinator', 'another replica'].entries())
+  test(`a tombstone stays for as long as ${role} fails to save its stamp`, () => {
+    const s = new Rollback();
+    return s.cluster.play(async () => {
+      const homes = await s.write();
+      const { engine } = homes[i].server!.store;
+      const setMeta = engine.setMeta.bind(engine);
+      engine.setMeta = (name, value) => (name === 'identity' ? Promise.reject(new Error('EIO')) : setMeta(name, value));
+      await s.call(homes[0], 'DEL', 'gone');
+      await s.sleep(COLLECTED_MS);
+      assert.ok(homes.every((m) => s.has(m, 'gone')));
+      await assert.rejects(s.parts(homes[i]).outdatedFiles.saveNow(), /could not save/);
+      engine.setMeta = setMeta;
+      await s.until('the tombstone is collected', () => homes.every((m) => !s.has(m, 'gone')), COLLECTED_MS);
+      assert.ok(s.parts(homes[2]).outdatedFiles.demands.has(homes[i].server!.nodeId));
+    });
+  });
