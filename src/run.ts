@@ -6,6 +6,7 @@ import { Reclaimer } from './background/reclaimer.ts';
 import { GrammeError } from './base/errors.ts';
 import { VERSION } from './base/version.ts';
 import { type Arguments, Config, parseArguments, parseConfigText, type Setting } from './config/config.ts';
+import { contradictions } from './config/contradictions.ts';
 import { fileBytes } from './config/file-text.ts';
 import { LuaVM } from './lua/vm.ts';
 import { ThreadBeacon } from './platform/net/beacon.ts';
@@ -75,7 +76,7 @@ export async function run(argv: string[], defaults: string[], signals: Signals):
     log.error({ error: String(error.stack ?? error) }, 'the server has crashed'),
   );
   config.onChange('loglevel', () => log.setLevel(config.get('loglevel')));
-  for (const warning of config.warnings) log.warn({}, warning);
+  for (const warning of [...config.warnings, ...contradictions(config)]) log.warn({}, warning);
   if (config.idle.size > 0) log.info({}, `these directives have no effect here: ${[...config.idle].sort().join(', ')}`);
   try {
     return await untilStopped(config, log, signals);

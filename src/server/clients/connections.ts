@@ -56,7 +56,9 @@ const ATTACK =
   'possible SECURITY ATTACK: an HTTP request arrived at the client port, perhaps sent by a web page through a browser. ' +
   'The connection was closed, and no command was run. Point HTTP health checks at metrics-port';
 const WRONG_PORT = 'a client speaks TLS at a port without it, and was disconnected. Point TLS clients at tls-port';
-/** The minimum interval between two warnings of the same kind (`ATTACK` or `WRONG_PORT`), in ms. */
+const PLAIN_SENTINEL =
+  'a client speaks TLS at sentinel-port, and was disconnected. Set sentinel-tls yes for such clients';
+/** The minimum interval between two of these warnings with the same text, in ms. */
 const WARNING_MS = 60_000;
 
 export class Connections {
@@ -581,7 +583,7 @@ export class Connections {
       return;
     }
     // HTTP and TLS get no reply. HTTP may come from a browser that a malicious web page has pointed at this port.
-    const why = kind === HTTP ? ATTACK : WRONG_PORT;
+    const why = kind === HTTP ? ATTACK : client.isSentinel ? PLAIN_SENTINEL : WRONG_PORT;
     const now = this.server.clock.monotonic();
     if (now - (this.warnedAt.get(why) ?? Number.NEGATIVE_INFINITY) > WARNING_MS) {
       this.warnedAt.set(why, now);
