@@ -29,6 +29,7 @@ export interface ShownPlan {
   moved: number;
   copies: number;
   nodes: PlannedNode[];
+  warning?: string;
 }
 
 /**
@@ -84,6 +85,7 @@ async function previewOn(node: ToolConnection, observer: Observer, step: Step): 
   return {
     ...{ from: num(p['from']), to: num(p['to']), partitions: num(p['partitions']) },
     ...{ moved: num(p['partitions-moved']), copies: num(p['replicas-moved']) },
+    ...(step.kind === 'remove' && p['warning'] !== undefined && { warning: String(p['warning']) }),
     nodes: listOf(p['nodes'])
       .map((n) => ({
         node: observer.nameOf(n['id']),

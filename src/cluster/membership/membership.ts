@@ -588,15 +588,25 @@ export class Membership {
    * Returns true unless this node reaches a majority of the members. The others may have moved partitions meanwhile, and
    * a layout from this node would give those back to replicas that have deleted their copies. Half is enough in a
    * cluster of fewer than N members, where the next node takes no partition from anybody.
-   * @param lost The ids of members that an operator has declared lost. Half of the others is enough, because the other
-   *   half still counts the lost ones, and so has no majority.
+   * @param lost The ids of nodes that an operator removes. A removal needs more than half of the members, unless it
+   *   names all unreachable ones, which is how the last survivors go on.
    */
   lacksMajority(lost: readonly string[] = []): boolean {
-    const { members, n } = this.ring;
+    if (lost.length > 0) return this.missedByMinority().some((id) => !lost.includes(id));
+    const { reached, away } = this.attendance();
+    return this.ring.members.length < this.ring.n ? away.length > reached.length : away.length >= reached.length;
+  }
+
+  /** Returns the ids of the unreachable members, or none if this node reaches more than half of the members. */
+  missedByMinority(): string[] {
+    const { reached, away } = this.attendance();
+    return away.length >= reached.length ? away : [];
+  }
+
+  private attendance(): { reached: string[]; away: string[] } {
+    const { members } = this.ring;
     const reached = members.filter((id) => this.deps.peers.isHealthy(id));
-    const away = members.filter((id) => !reached.includes(id) && !this.hasExpelled(id));
-    const awaited = away.filter((id) => !lost.includes(id)).length;
-    return members.length < n || awaited < away.length ? awaited > reached.length : awaited >= reached.length;
+    return { reached, away: members.filter((id) => !reached.includes(id) && !this.hasExpelled(id)) };
   }
 
   /** Returns true if the node `id` has announced that it wants to leave the cluster. */

@@ -242,13 +242,23 @@ function plan(c: CommandContext): void {
   const { planner } = cluster.membership;
   const replyOf = (planned: Planned | null) => {
     removals.set(cluster, without);
-    return (out: ReplyWriter) => replyValue(out, planned && describePlan(planned));
+    return (out: ReplyWriter) => replyValue(out, planned && describePlan(planned, removalWarning(cluster, without)));
   };
   if (c.whole === argv) c.defer(planner.planInSlices(without).then(replyOf));
   else replyOf(planner.plan(without))(out);
 }
 
-function describePlan({ plan: p }: Planned): Reply {
+/** Returns the warning for a plan that removes nodes without a majority, or null for any other plan. */
+function removalWarning({ membership }: Cluster, without: readonly string[]): string | null {
+  const missed = membership.missedByMinority().map((id) => id.slice(0, 8));
+  if (without.length === 0 || missed.length === 0) return null;
+  const advice = membership.lacksMajority(without)
+    ? "The commit is refused, unless one 'gramme plan --remove' names all of them"
+    : 'Commit only if they are lost for good, because the commit expels them';
+  return `This node reaches no majority, and the members that it cannot reach may still be alive: ${missed.join(', ')}. ${advice}.`;
+}
+
+function describePlan({ plan: p }: Planned, warning: string | null): Reply {
   return {
     from: p.fromVersion,
     to: p.toVersion,
@@ -269,7 +279,8 @@ function describePlan({ plan: p }: Planned): Reply {
       gains: x.gains,
       loses: x.loses,
     })),
-    text: formatPlan(p),
+    text: warning === null ? formatPlan(p) : `${formatPlan(p)}\n\nwarning: ${warning}`,
+    ...(warning !== null && { warning }),
   };
 }
 

@@ -171,9 +171,13 @@ const COMMITS = [
   [5, 1, 1, false],
   [5, 1, 2, false],
   [5, 3, 0, true],
-  [5, 2, 1, true],
-  [4, 2, 1, true],
-  [3, 1, 1, true],
+  [5, 2, 1, false],
+  [4, 2, 1, false],
+  [3, 1, 1, false],
+  [5, 3, 1, true],
+  [4, 2, 2, true],
+  [3, 1, 2, true],
+  [2, 1, 1, true],
   [2, 1, 0, true],
 ] as const;
 for (const [nodes, reached, removed, mayCommit] of COMMITS)
@@ -185,7 +189,8 @@ for (const [nodes, reached, removed, mayCommit] of COMMITS)
       await s.sleep(10_000);
       const ids = far.slice(0, removed).map((m) => m.server!.nodeId);
       if (removed === 0) await s.call(near[0], 'DYNAMO', 'LEAVE');
-      await s.call(near[0], 'DYNAMO', 'PLAN', ...(removed === 0 ? [] : ['REMOVE', ...ids]));
+      const plan = await s.call(near[0], 'DYNAMO', 'PLAN', ...(removed === 0 ? [] : ['REMOVE', ...ids]));
+      assert.equal(plan.includes('may still be alive'), removed > 0 && 2 * reached <= nodes);
       assert.match(await s.call(near[0], 'DYNAMO', 'COMMIT'), mayCommit ? /^\d+$/ : /no majority of the members/);
     });
   });

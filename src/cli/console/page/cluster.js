@@ -286,6 +286,7 @@ async function preview(step, title, changed = false) {
           : `${count(plan.copies)} copies of partitions would be fetched by their new replicas. ${EXPLAINED[step.kind]}`,
       ),
       step.kind === 'remove' && !isReplacement ? el('p', { class: 'problem' }, FEWER_COPIES) : null,
+      plan.warning ? el('p', { class: 'problem' }, plan.warning) : null,
       table('What would move', ['Node', 'Change', '#Partitions', '#Fetches', '#Hands off'], rows),
     ],
     [
