@@ -195,11 +195,16 @@ export class Admission {
   /**
    * Refuses a node that has joined its site unseen, because it may have got its keys from outdated files. A member whose
    * files can be checked must link first, and name the node in its list of sites.
+   *
+   * A leaving node is missing from that list, but asks for a link only while it still serves partitions. It is accepted
+   * if it serves them under the layout that a checked member has reported.
    */
-  private whyUnvouched(known: SiteEntry, { nodeId }: SiteFacts): string | null {
+  private whyUnvouched(known: SiteEntry, { nodeId, entry }: SiteFacts): string | null {
     const { demands } = this.deps.cluster.outdatedFiles;
     if (known.members.includes(nodeId) || !known.members.some((id) => demands.has(id))) return null;
-    return `a new node of site ${siteNameOf(known)} is linked only after one of that site's earlier members. If none is left, forget the site and add it again`;
+    if (entry.layout === known.layout && entry.members.toSorted().join() === known.members.toSorted().join())
+      return null;
+    return `a new node of site ${siteNameOf(known)} is linked only after one of that site's earlier members. Start one of them, and check that it reaches the other sites`;
   }
 
   private whyNotNew(own: SiteFacts, theirs: SiteFacts): string | null {

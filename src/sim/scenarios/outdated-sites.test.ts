@@ -207,3 +207,31 @@ longTest('all sites may be put back to snapshots together', () => {
     await s.expectEverywhere(['v', 'v'], 'MGET', 'gone', 'kept');
   });
 });
+
+test('a leaving node that still serves is linked again after a restart of the other site, and after a cut', () => {
+  const s = new Rollback([4, 1]);
+  const [a, b] = s.sites;
+  return s.play(async () => {
+    await s.begin();
+    await s.deleteAndCollect();
+    const [first, , down, leaver] = a.machines;
+    await a.stop(down);
+    for (const step of ['LEAVE', 'PLAN', 'COMMIT']) await s.call(leaver, 'DYNAMO', step);
+    await s.time.sleep(3000);
+    for (const fault of ['restart', 'cut']) {
+      if (fault === 'restart') await s.restart(b);
+      else s.cut(b);
+      await s.time.sleep(20_000);
+      s.network.healAll();
+      const keys = Array.from({ length: 64 }, (_, i) => `${fault}${i}`);
+      for (const key of keys) await s.call(first, 'SET', key, 'v');
+      await s.until(
+        'all writes have crossed',
+        async () => (await s.call(b, 'EXISTS', ...keys)) === keys.length,
+        30_000,
+      );
+      const { ring, self } = leaver.server!.routing!.cluster;
+      assert.ok(ring.isOwner(self) && !ring.isMember(self));
+    }
+  });
+});
