@@ -27,6 +27,7 @@ const FIT = 2500;
 class Cache {
   readonly time = new VirtualTime();
   readonly engine = new MemoryEngine();
+  selected = 0;
   store!: Store;
 
   static async open(policy: string, samples = 5): Promise<Cache> {
@@ -59,7 +60,7 @@ class Cache {
   }
 
   get db() {
-    return this.store.keys.databases[0];
+    return this.store.keys.databases[this.selected];
   }
 
   /** Does what a command does: again, when it needs a key from disk. */
@@ -135,6 +136,32 @@ test('allkeys-lru: memory and disk are bounded, what is used stays, what went do
   assert.equal(await cache.count(names('cold', 1000)), 0, 'it has come back');
   assert.equal(await cache.count(hot), hot.length);
 });
+
+for (const policy of cases(
+  ['allkeys-lru', 'allkeys-random', 'noeviction'],
+  ['allkeys-lfu', 'allkeys-lrm', 'volatile-lru', 'volatile-lfu', 'volatile-lrm', 'volatile-ttl', 'volatile-random'],
+))
+  scaledTest(`${policy}: keys of one database or hash tag are compared with all keys`, async () => {
+    for (const [db, prefix] of ['{shop}', 'session'].entries()) {
+      const cache = await Cache.open(policy);
+      const hot = names(prefix, 1100);
+      for (const name of names('old', 2000)) await cache.set(name, 1_000_000);
+      await cache.time.advance(5000);
+      for (let round = 0; round < 8; round++) {
+        cache.selected = db;
+        for (const name of hot)
+          if (round === 0 || ((await cache.get(name)) && policy.endsWith('lrm'))) await cache.set(name, 9_000_000, 's');
+        cache.selected = 0;
+        for (const name of names(`new${round}`, 200)) await cache.set(name, 1_000_000);
+        await cache.time.advance(1000);
+      }
+      const { keys, keyCache } = cache.store;
+      assert.ok(keys.stats.evicted + keyCache.evictions > 1000);
+      const left = hot.filter((name) => keys.shard(keys.databases[db], slotOf(name)).has(name)).length;
+      if (policy.endsWith('random')) assert.ok(left > 400 && left < 900, `${prefix}: ${left} are left`);
+      else assert.deepEqual([left, keyCache.loads], [hot.length, 0], prefix);
+    }
+  });
 
 for (const policy of cases(['allkeys-lrm'], ['volatile-lrm']))
   scaledTest(`${policy}: what is written stays, and what is only read goes`, async () => {

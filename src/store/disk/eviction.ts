@@ -2,9 +2,9 @@
  * Implements `maxmemory-policy`: chooses the keys to delete when memory is short. They are deleted as if by a command.
  * Keys that the policy protects are only unloaded from memory, and stay on disk.
  *
- * Redis samples a few random keys and deletes the coldest. Here `unloader` visits all keys in turn, and deletes a key
- * if it is as cold as the coldest in a large sample of recently visited keys. So an unlucky small sample can't evict a
- * hot key. A key's *warmth* is its rank under the policy, and the lowest goes first.
+ * Redis samples a few random keys and deletes the coldest. Here `unloader` visits all keys in a scattered order
+ * (`key-hand`), and deletes a key if it is as cold as the coldest in a large sample of recently visited keys. So an
+ * unlucky small sample can't evict a hot key. A key's *warmth* is its rank under the policy, and the lowest goes first.
  */
 
 import { tunable } from '../../base/tunable.ts';
@@ -51,12 +51,6 @@ export class Eviction {
   private sampled = 0;
   /** True if no sample has been completed during the current round over all keys. */
   private needsFirstSample = true;
-  /**
-   * One key in this many is sampled. A sample thus spans a whole partition, and not just its oldest keys, which come
-   * first.
-   */
-  private stride = 1;
-  private passed = 0;
   private dice = 1;
 
   constructor(keys: Keyspace) {
@@ -100,11 +94,8 @@ export class Eviction {
     const { keys } = this;
     if (typeof x === 'number' ? !keys.isLiveRecord(x) : !keys.isLive(x)) return true;
     const warmth = this.warmth(x);
-    if (++this.passed >= this.stride) {
-      this.passed = 0;
-      this.sample[this.sampled++] = warmth;
-      if (SAMPLE_KEYS.isReachedBy(this.sampled)) this.setBound();
-    }
+    this.sample[this.sampled++] = warmth;
+    if (SAMPLE_KEYS.isReachedBy(this.sampled)) this.setBound();
     return warmth <= this.warmthBound;
   }
 
@@ -119,7 +110,6 @@ export class Eviction {
     const seen = this.sample.subarray(0, this.sampled).sort();
     this.warmthBound = seen[Math.min(seen.length - 1, Math.floor(seen.length / this.coldestOneIn))];
     this.sampled = 0;
-    this.stride = Math.ceil(this.keys.packed.size / this.keys.partitions / SAMPLE_KEYS.value);
   }
 
   private warmth(x: StoredKey | number): number {

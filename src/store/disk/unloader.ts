@@ -5,6 +5,7 @@
  */
 
 import { EVICT_OVERSHOOT, EVICT_STEP_OBJECTS } from '../../base/limits.ts';
+import { tunable } from '../../base/tunable.ts';
 import { NONE } from '../../crdt/core/kinds.ts';
 import type { Timers } from '../../ports/clock.ts';
 import type { Database } from '../keyspace/database.ts';
@@ -14,6 +15,7 @@ import { CHECKPOINTING, DIRTY, type StoredKey } from '../memory/stored-key.ts';
 import type { WritableKeyspace } from '../write/writable-keyspace.ts';
 import type { Eviction } from './eviction.ts';
 import type { KeyCache } from './key-cache.ts';
+import { KeyHand } from './key-hand.ts';
 import type { LeafCache } from './leaf-cache.ts';
 
 /** Leaves are unloaded until this share of the limit is free, because each attempt walks all of a key's leaves. */
@@ -24,6 +26,12 @@ const SHED_SHARE = 1 / 16;
  */
 const LARGE_IDLE_SECONDS = 10;
 const BARE_IDLE_SECONDS = 2;
+/** A key that has been idle for this many seconds is always cold. */
+const MAX_IDLE_SECONDS = 64;
+/** The number of keys in a sample of idle times, and the share of them that counts as cold. */
+const IDLE_SAMPLE_KEYS = tunable('unload-sample-keys', 256, 2);
+const COLD_SHARE = 1 / 4;
+
 /** The part of `KeyCache` that the unloader uses. */
 type Cache = Pick<
   KeyCache,
@@ -37,16 +45,16 @@ export class Unloader {
   private isEvictionScheduled = false;
   /** The number of `keepAll` calls whose time has not run out. */
   private keepers = 0;
-  private hand = 0;
-  /** Iterates over the objects and packed records of the partition at which the hand stands. */
-  private handIterator: IterableIterator<StoredKey | number> | null = null;
-  /** The shard that `handIterator` belongs to. It is compared because a flush replaces the partition's shard. */
-  private handShard: Shard | null = null;
+  private readonly hand: KeyHand;
   /**
-   * A key is cold after this many idle seconds. Each round of the hand halves the value, and it recovers when memory is
-   * below the limit.
+   * A key is cold after this many idle seconds. The value falls to that of the coldest keys in a sample, is halved by a
+   * round of the hand that does not free enough, and recovers when memory is within the limit.
    */
-  idleSeconds = 64;
+  idleSeconds = MAX_IDLE_SECONDS;
+  private readonly idleSample = new Float64Array(IDLE_SAMPLE_KEYS.value);
+  private sampled = 0;
+  /** True if memory has been within the limit during the current round of the hand. */
+  private hadRoom = false;
   private readonly cache: Cache;
   private readonly eviction: Eviction;
   private readonly leafCache: LeafCache;
@@ -58,6 +66,7 @@ export class Unloader {
     this.eviction = cache.eviction;
     this.leafCache = cache.leafCache;
     this.keys = keys;
+    this.hand = new KeyHand(keys);
     this.timers = timers;
   }
 
@@ -74,51 +83,36 @@ export class Unloader {
    * Unloads or deletes cold keys until memory is within the limit, or until this step has examined its quota of keys.
    */
   evict(): void {
-    const { keys, eviction } = this;
+    const { keys, eviction, hand } = this;
     // New records are added to their partitions' lists at every step, because adding them all at once would take long.
     if (eviction.isOn) keys.packed.listNewRecords();
     const takenBytes = () => keys.accounts.bytes + keys.accounts.reservedBytes;
     const isAboveLimit = () => takenBytes() > this.cache.limit;
     if (!isAboveLimit()) {
-      if (this.idleSeconds < 64) this.idleSeconds *= 2;
+      this.noteRoom();
       return;
     }
     if (this.keepers > 0 && keys.accounts.bytes <= this.cache.objectLimit) return;
-    const { databases } = keys;
     const { evicted } = keys.stats;
-    const shards = keys.partitions;
-    const total = databases.length * shards;
     // If only deleted keys keep memory above the limit, little can be freed before the next checkpoint, so the step is
     // shortened.
     let looked = eviction.appliesToAllKeys && !this.isFull ? EVICT_STEP_OBJECTS.value * 0.9 : 0;
-    let visited = 0;
-    while (!EVICT_STEP_OBJECTS.isReachedBy(looked) && visited <= total && isAboveLimit()) {
-      const db = databases[Math.floor(this.hand / shards) % databases.length];
-      const shard: Shard = db.shards[this.hand % shards];
-      if (this.handIterator === null || this.handShard !== shard) {
-        this.handIterator = shard.size === 0 ? null : residents(shard);
-        this.handShard = shard;
-      }
-      const next = this.handIterator?.next();
-      if (next === undefined || next.done) {
-        this.handIterator = null;
-        this.handShard = null;
-        this.hand = (this.hand + 1) % total;
-        visited++;
-        if (this.hand === 0) {
-          this.idleSeconds = Math.max(0, Math.floor(this.idleSeconds / 2));
-          eviction.endRound();
-        }
-        continue;
-      }
+    hand.refresh();
+    for (let visited = 0; !EVICT_STEP_OBJECTS.isReachedBy(looked) && isAboveLimit(); visited++) {
+      if (hand.turnsRound()) this.endRound();
+      if (visited >= hand.positions) break;
+      const x = hand.next();
+      if (x === null) continue;
       looked++;
-      const x = next.value;
+      const { db, shard } = hand;
+      this.sampleIdleTime(x);
       if (eviction.appliesTo(x)) this.deleteIfColdest(db, shard, x);
       else if (typeof x !== 'number' && this.leafCache.hasLeavesToShed(x)) {
         if (keys.scope.seconds - x.used >= this.idleSeconds)
           this.shed(db, shard, x, takenBytes() - this.cache.limit * (1 - SHED_SHARE));
       } else if (this.isCold(x)) this.unloadKey(db, shard, x);
     }
+    if (!isAboveLimit()) this.noteRoom();
     // Clients may write faster than the timer's steps evict, so another step follows at the end of the tick.
     if (keys.stats.evicted === evicted || !this.isFull || this.isEvictionScheduled || this.cache.isStopped) return;
     this.isEvictionScheduled = true;
@@ -126,6 +120,30 @@ export class Unloader {
       this.isEvictionScheduled = false;
       this.evict();
     });
+  }
+
+  private noteRoom(): void {
+    this.hadRoom = true;
+    this.idleSeconds = Math.min(MAX_IDLE_SECONDS, Math.max(1, 2 * this.idleSeconds));
+  }
+
+  private endRound(): void {
+    if (!this.hadRoom) this.idleSeconds = Math.floor(this.idleSeconds / 2);
+    this.hadRoom = false;
+    this.eviction.endRound();
+  }
+
+  /** Samples a key that could leave memory now. A full sample lowers `idleSeconds` to that of its coldest keys. */
+  private sampleIdleTime(x: StoredKey | number): void {
+    const { packed, scope } = this.keys;
+    const isPacked = typeof x === 'number';
+    if (!isPacked && x.type === NONE) return;
+    if ((isPacked ? packed.flags(x) : x.flags) & (DIRTY | CHECKPOINTING) && !this.eviction.appliesTo(x)) return;
+    this.idleSample[this.sampled++] = Math.max(0, scope.seconds - (isPacked ? packed.used(x) : x.used));
+    if (!IDLE_SAMPLE_KEYS.isReachedBy(this.sampled)) return;
+    const seen = this.idleSample.subarray(0, this.sampled).sort();
+    this.idleSeconds = Math.min(this.idleSeconds, seen[Math.floor(seen.length * (1 - COLD_SHARE))]);
+    this.sampled = 0;
   }
 
   /** Unloads an object or some of its leaves, because the objects exceed their limit on the JavaScript heap. */

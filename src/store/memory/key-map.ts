@@ -92,6 +92,16 @@ export class KeyMap<T extends { readonly key: string }> {
     }
   }
 
+  /** The length of the list, including its gaps. */
+  get positions(): number {
+    return this.list.length;
+  }
+
+  /** Returns the object at a position of the list, or null if there is none. */
+  at(position: number): T | null {
+    return this.list[position] ?? null;
+  }
+
   has(key: string): boolean {
     return this.get(key) !== undefined;
   }
@@ -99,7 +109,7 @@ export class KeyMap<T extends { readonly key: string }> {
   /** Inserts an object, or replaces the one with the same key. */
   set(o: T): void {
     // Keep half of the table free, so that probe sequences stay short.
-    if (2 * (this.usedPairs + 1) > this.mask) this.grow();
+    if (2 * (this.usedPairs + 1) > this.mask) this.rebuild();
     const { table, mask, list } = this;
     const h = o.key === missedKey ? missedHash : secretHash(o.key);
     let i = h & mask;
@@ -138,7 +148,7 @@ export class KeyMap<T extends { readonly key: string }> {
   }
 
   /** Rebuilds the table at a size that suits the number of objects, and closes the gaps left by removals. */
-  private grow(): void {
+  rebuild(): void {
     const old = this.table;
     if (old === NO_TABLE) {
       // Take a shortcut for the first insertion. This case is frequent, because most maps are empty most of the time.
@@ -176,7 +186,7 @@ export class KeyMap<T extends { readonly key: string }> {
   }
 
   /**
-   * Yields the objects in insertion order, including objects inserted during the iteration. An insertion may compact
+   * Yields the objects in insertion order, including objects inserted during the iteration. A `rebuild` compacts
    * the list, and the iteration then skips objects. A caller that needs all objects must therefore not await between
    * steps.
    */

@@ -21,6 +21,16 @@ export class RecordList {
     this.keys = keys;
   }
 
+  /** The length of the list, including its gaps. */
+  get positions(): number {
+    return this.listed;
+  }
+
+  /** Returns the record at a position of the list, or null if there is none. */
+  at(position: number): RecordAddress | null {
+    return position < this.listed ? this.list[position] || null : null;
+  }
+
   /** Adds a record, and returns its index. */
   push(address: RecordAddress): number {
     if (this.listed === this.list.length) this.makeRoom();
@@ -44,7 +54,7 @@ export class RecordList {
   }
 
   /** Makes room for more records by closing the gaps, and doubles the array if it is more than three quarters full. */
-  private makeRoom(): void {
+  makeRoom(): void {
     const old = this.list;
     const next = this.size > old.length * 0.75 ? new Int32Array(2 * old.length) : old;
     let n = 0;
@@ -59,7 +69,7 @@ export class RecordList {
   }
 
   /**
-   * Yields the record addresses in insertion order. An insertion may close gaps, and the iteration then skips records.
+   * Yields the record addresses in insertion order. `makeRoom` closes gaps, and the iteration then skips records.
    * A caller that needs all records must therefore not await between steps.
    */
   *values(): IterableIterator<number> {
