@@ -48,6 +48,7 @@ export class EvictionLoader {
       }
       // A flush has replaced the shard during the load.
       if (db.shards[p] !== shard) return;
+      unloader.repack();
       for (const name of [...shard.names()]) {
         if (!unloader.isFull) return;
         const o = here.has(name) ? undefined : shard.get(name);

@@ -16,6 +16,7 @@ import { VirtualTime } from '../../sim/world/time.ts';
 import { MemoryEngine } from '../engine/memory-engine.ts';
 import { MISS } from '../keyspace/command-scope.ts';
 import { REMOVES_NOTHING } from '../keyspace/removal-rules.ts';
+import { CHECKPOINTING } from '../memory/stored-key.ts';
 import type { Store } from '../store.ts';
 
 const MB = 1024 * 1024;
@@ -180,6 +181,26 @@ for (const policy of cases(['allkeys-lrm'], ['volatile-lrm']))
     assert.equal(await cache.get('lasting'), ttl > 0);
     assert.ok(cache.db.keys > 0.8 * FIT && cache.db.keys < 1.3 * FIT, `${cache.db.keys} keys`);
   });
+
+test('unpacking evicts nothing, whether the keys are clean, dirty or in a checkpoint', async () => {
+  for (const state of ['clean', 'dirty', 'checkpointing']) {
+    const cache = await Cache.open('allkeys-random');
+    const { keys, keyCache } = cache.store;
+    const all = names('k', 0.9 * FIT);
+    for (const name of all) await cache.set(name);
+    if (state === 'clean') await cache.time.advance(5000);
+    const objects = all.map((name) => keys.find(cache.db, name, slotOf(name))!);
+    assert.ok(keys.accounts.bytes > LIMIT, state);
+    if (state === 'checkpointing') {
+      for (const o of objects) o.flags |= CHECKPOINTING;
+      for (let step = 0; step < 3; step++) keyCache.evict();
+      for (const o of objects) o.flags &= ~CHECKPOINTING;
+    }
+    await cache.time.advance(500);
+    assert.equal(keys.stats.evicted, 0, state);
+    assert.ok(keys.accounts.bytes <= LIMIT, state);
+  }
+});
 
 longTest('what has been deleted pushes out nothing else before it is checkpointed', async () => {
   const cache = await Cache.open('allkeys-lru');

@@ -61,6 +61,8 @@ export class Eviction {
     const [which, by = ''] = rules.policy.split('-');
     this.criterion = by;
     this.isOn = by !== '' && rules.isLimited;
+    const { accounts } = this.keys;
+    accounts.unpacked = this.isOn ? (accounts.unpacked ?? new Map()) : null;
     this.isVolatile = which === 'volatile';
     this.coldestOneIn = rules.samples;
     this.logFactor = rules.logFactor;

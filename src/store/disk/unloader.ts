@@ -55,6 +55,8 @@ export class Unloader {
   private sampled = 0;
   /** True if memory has been within the limit during the current round of the hand. */
   private hadRoom = false;
+  /** The bytes that packing will free after the running checkpoint, as of the last `repack`. */
+  private pendingBytes = 0;
   private readonly cache: Cache;
   private readonly eviction: Eviction;
   private readonly leafCache: LeafCache;
@@ -84,6 +86,7 @@ export class Unloader {
    */
   evict(): void {
     const { keys, eviction, hand } = this;
+    this.repack();
     // New records are added to their partitions' lists at every step, because adding them all at once would take long.
     if (eviction.isOn) keys.packed.listNewRecords();
     const takenBytes = () => keys.accounts.bytes + keys.accounts.reservedBytes;
@@ -120,6 +123,11 @@ export class Unloader {
       this.isEvictionScheduled = false;
       this.evict();
     });
+  }
+
+  /** Takes back the memory that unpacking has cost, as far as the limit requires, so that no key is deleted for it. */
+  repack(): void {
+    this.pendingBytes = this.keys.residents.repackDownTo(this.cache.limit);
   }
 
   private noteRoom(): void {
@@ -178,9 +186,9 @@ export class Unloader {
       this.unloadKey(db, shard, o);
   }
 
-  /** True if memory is above the limit even without the deleted keys, which take memory until the next checkpoint. */
+  /** True if memory is above the limit even without what deleted and unpacked keys take until a checkpoint ends. */
   get isFull(): boolean {
-    return this.keys.accounts.bytes - this.keys.accounts.goneBytes > this.cache.limit;
+    return this.keys.accounts.bytes - this.keys.accounts.goneBytes - this.pendingBytes > this.cache.limit;
   }
 
   /** Deletes a key if it is among the coldest, this node may remove it, and memory is still full. */

@@ -47,6 +47,8 @@ export class KeyAccounts {
   reserves = true;
   /** The memory that is reserved for copies of huge values, in bytes. */
   reservedBytes = 0;
+  /** The objects that were unpacked, each with the bytes that its record took. Null unless a policy evicts keys. */
+  unpacked: Map<StoredKey, number> | null = null;
   private readonly reservations = new Map<StoredKey, number>();
   private readonly packed: PackedKeys;
   private readonly listener: KeyspaceListener;
@@ -106,6 +108,7 @@ export class KeyAccounts {
 
   /** Subtracts an object from the memory totals, when the object leaves memory or is packed. */
   releaseBytes(o: StoredKey): void {
+    this.unpacked?.delete(o);
     this.objectBytes -= o.cost;
     this.unreserve(o);
     if (o.flags & COUNTED_FIELDS) this.toggleExpiringHash(o);

@@ -209,6 +209,28 @@ export class ResidentKeys {
   }
 
   /**
+   * Packs unpacked keys again, oldest first, until the live keys take at most `limit` bytes. A key that a checkpoint is
+   * writing can't be packed yet, and counts with the size of its record. Returns the bytes that were left out thus.
+   */
+  repackDownTo(limit: number): number {
+    const { accounts, databases } = this.keys;
+    const { unpacked } = accounts;
+    if (unpacked === null) return 0;
+    let pendingBytes = 0;
+    for (const [o, recordBytes] of unpacked) {
+      if (accounts.bytes - accounts.goneBytes - pendingBytes <= limit) break;
+      if (o.flags & CHECKPOINTING && o.flags & COUNTED) {
+        pendingBytes += Math.max(0, o.cost - recordBytes);
+        continue;
+      }
+      unpacked.delete(o);
+      const shard = this.keys.shard(databases[o.db], o.slot);
+      if (shard.objects.get(o.key) === o) this.repack(shard, o);
+    }
+    return pendingBytes;
+  }
+
+  /**
    * Lets a record from `newRecord` take the place of its key's tombstone. The record inherits what the tombstone knows
    * about the key's row, its Merkle hash and its undo records. No checkpoint may be writing the tombstone.
    */
@@ -241,6 +263,7 @@ export class ResidentKeys {
   private readonly unpack = (shard: Shard, address: RecordAddress): StoredKey => {
     const { packed, lock, databases } = this.keys;
     const o = packed.toObject(address);
+    this.keys.accounts.unpacked?.set(o, packed.cost(address));
     // Records are found by name alone, so after a move the caller may have come through the key's former shard.
     return this.replaceRecord(lock.recent === null ? shard : this.keys.shard(databases[o.db], o.slot), address, o);
   };
