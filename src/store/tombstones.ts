@@ -2,8 +2,8 @@
  * Finds the tombstones of a partition, in memory and on disk, and deletes them. `cluster/repair/tombstone-gc` decides
  * when a tombstone may be deleted.
  *
- * No index lists the rows that are tombstones. So each call reads the next few rows of the partition, and reads larger
- * pages for as long as it keeps finding tombstones.
+ * No index lists the rows that are tombstones. So each search reads the next few rows of the partition, and reads larger
+ * pages for as long as it keeps finding tombstones, up to once round the partition.
  */
 
 import { tunable } from '../base/tunable.ts';
@@ -16,7 +16,7 @@ import type { Database, KeyPlace } from './keyspace/database.ts';
 import type { StoredKey } from './memory/stored-key.ts';
 import type { Store } from './store.ts';
 
-/** The sizes of the first and of the largest page of rows that one call reads. */
+/** The sizes of the first and of the largest page of rows that a search reads. */
 const FEW_ROWS = tunable('tombstone-first-page-rows', 32, 1);
 const MAX_ROWS = tunable('tombstone-page-rows', 2048, 1);
 
@@ -39,10 +39,22 @@ export class Tombstones {
     this.store = store;
   }
 
-  /** Lists the partition's tombstones with no timestamp above `horizon`: all in memory, and the next few on disk. */
-  async listUpTo(p: number, horizon: number): Promise<Tombstone[]> {
-    const found = this.inMemory(p, horizon);
-    for (const db of this.store.keys.databases) if (!db.shards[p].complete) await this.addRows(db, p, horizon, found);
+  /**
+   * Yields the partition's tombstones with no timestamp above `horizon`: all in memory, and those on disk for as long as
+   * the search keeps finding some. The caller should deal with each list before it takes the next. The last list, which
+   * may be empty, is the generator's result.
+   */
+  async *find(p: number, horizon: number): AsyncGenerator<Tombstone[], Tombstone[]> {
+    let found = this.inMemory(p, horizon);
+    for (const db of this.store.keys.databases) {
+      if (db.shards[p].complete) continue;
+      for await (const page of this.onDisk(db, p, horizon)) {
+        found = found.concat(page);
+        if (!MAX_ROWS.isReachedBy(found.length)) continue;
+        yield found;
+        found = [];
+      }
+    }
     return found;
   }
 
@@ -55,28 +67,32 @@ export class Tombstones {
     return found;
   }
 
-  private async addRows(db: Database, p: number, horizon: number, found: Tombstone[]): Promise<void> {
+  /** Yields the tombstones of each page of rows, until a page has none or the search is back where it began. */
+  private async *onDisk(db: Database, p: number, horizon: number): AsyncGenerator<Tombstone[]> {
     const { engine, keys } = this.store;
     const { first, span } = partitionRange(p, keys.partitions);
     const hand = `${db.index}:${p}`;
-    for (let most = Math.min(FEW_ROWS.value, MAX_ROWS.value); !MAX_ROWS.isExceededBy(most); most *= 2) {
-      const { rows, next } = await readRange(
-        engine,
-        db.index,
-        this.scanPositions.get(hand) ?? first,
-        first + span,
-        most,
-      );
-      const isLast = !FEW_ROWS.countIf(next < first + span);
-      this.scanPositions.set(hand, isLast ? first : next);
-      const before = found.length;
-      for (const row of rows) {
-        // A damaged row is left to other readers to report.
-        const o = row.spread || db.shards[p].has(row.key) ? null : decodeRow(keys, row, null);
-        if (o !== null && isOld(o, horizon)) found.push({ ...this.store.placeOf(db, o.key), hash: o.contextHash() });
+    const start = this.scanPositions.get(hand) ?? first;
+    let most = Math.min(FEW_ROWS.value, MAX_ROWS.value);
+    for (let [at, end] of [
+      [start, first + span],
+      [first, start],
+    ])
+      while (at < end) {
+        const { rows, next } = await readRange(engine, db.index, at, end, most);
+        const isCutShort = FEW_ROWS.countIf(next < end);
+        at = isCutShort ? next : end;
+        this.scanPositions.set(hand, at);
+        const found: Tombstone[] = [];
+        for (const row of rows) {
+          // A damaged row is left to other readers to report.
+          const o = row.spread || db.shards[p].has(row.key) ? null : decodeRow(keys, row, null);
+          if (o !== null && isOld(o, horizon)) found.push({ ...this.store.placeOf(db, o.key), hash: o.contextHash() });
+        }
+        if (found.length > 0) yield found;
+        else if (isCutShort) return;
+        most = MAX_ROWS.cap(2 * most);
       }
-      if (isLast || found.length === before) return;
-    }
   }
 
   /** Returns the hash of a key's context, 0 if this node knows nothing of the key, or -1 if it may be on disk only. */

@@ -43,6 +43,8 @@ const BUSY_ROUNDS = 30;
 const CONFIRM_MS = 2000;
 /** All partitions are searched for tombstones within this time, in ms. */
 export const REAP_MS = 30_000;
+/** Later rounds of collection make up for a delay of at most this many ms. */
+const REAP_LAG_MS = 2000;
 
 /** Runs one unit of a round's work, either under the background scheduler or at once. */
 type Piece = <T>(work: () => Promise<T>) => Promise<T>;
@@ -174,7 +176,7 @@ export class AntiEntropy {
     if (now >= this.nextReap)
       this.runOnce('reaping', () => {
         const parts = partsAtOnce(this.deps.ring.members.length);
-        this.nextReap = now + (REAP_MS * parts) / REAP_PARTS;
+        this.nextReap = Math.max(this.nextReap, now - REAP_LAG_MS) + (REAP_MS * parts) / REAP_PARTS;
         return this.tombstoneGc.collectNext(parts);
       });
   }

@@ -52,7 +52,7 @@ export function buildRepair(deps: Deps, { fetcher, stateTransfer, routes, receiv
     // A replication frame holds writes from the time it was sent, so only an old frame can predate an old tombstone.
     const old = clock.monotonic() - REAP_AGE_MS / 4;
     for (const peer of peers.byId.values()) if (peer.unacked.length > 0 && peer.unacked[0].at < old) return true;
-    return stateTransfer.outstanding > 0 || receiver.hasWaitingFrames;
+    return stateTransfer.outstanding > 0 || receiver.hasFrameWaitingSince(old);
   }
 
   const repair = new AntiEntropy({

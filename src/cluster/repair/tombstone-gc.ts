@@ -10,7 +10,8 @@
  * 3. The replicas delete the tombstones. A replica that misses this step spreads its tombstone again by anti-entropy,
  *    and a later round removes it.
  *
- * Each key is decided separately, so writes to other keys do not delay the collection.
+ * Each key is decided separately, so writes to other keys do not delay the collection. A node whose memory is full
+ * unloads tombstones first, so every step loads the tombstones that it needs.
  */
 
 import type { Task } from '../../background/task.ts';
@@ -96,23 +97,36 @@ export class TombstoneGc {
       for (let i = 0; !REAP_ASKS.isReachedBy(asks) && i < count; i++) {
         const p = this.cursor++ % q;
         if (!this.leads(p) || this.attendance(p) === null) continue;
-        await this.task.runPiece(async () => {
-          const found = await this.tombstones.listUpTo(p, horizon);
-          this.lastFound = found.length;
-          if (found.length > 0) asks++;
-          for (let at = 0; at < found.length; at += ROUND_KEYS.value) {
-            const candidates = await this.begin(p, found.slice(at, at + ROUND_KEYS.cap(found.length - at)));
-            if (candidates !== null) round.push(candidates);
-            // Batching partitions saves only census requests, and few are needed if every member is a replica of every
-            // key.
-            const isFull = CENSUS_KEYS.isReachedBy(round.reduce((n, x) => n + x.list.length, 0));
-            if (isFull || this.deps.ring.members.length <= this.deps.ring.n) await this.finish(round.splice(0));
-          }
-        });
+        const search = this.tombstones.find(p, horizon);
+        let total = 0;
+        for (let goesOn = true; goesOn; )
+          goesOn = await this.task.runPiece(async () => {
+            const { done, value: found } = await search.next();
+            total += found.length;
+            this.lastFound = Math.max(this.lastFound, total);
+            return (await this.addToRound(round, p, found)) && !done;
+          });
+        this.lastFound = total;
+        if (total > 0) asks++;
       }
     } finally {
       if (round.length > 0) await this.task.runPiece(() => this.finish(round));
     }
+  }
+
+  /** Has the tombstones confirmed, and finishes the round when it is full. Returns true if any were confirmed. */
+  private async addToRound(round: Candidates[], p: number, found: readonly Tombstone[]): Promise<boolean> {
+    let isAnyConfirmed = false;
+    for (let at = 0; at < found.length; at += ROUND_KEYS.value) {
+      const candidates = await this.begin(p, found.slice(at, at + ROUND_KEYS.cap(found.length - at)));
+      if (candidates === null) continue;
+      round.push(candidates);
+      isAnyConfirmed = true;
+      // Batching partitions saves only census requests, and few are needed if every member is a replica of every key.
+      const isFull = CENSUS_KEYS.isReachedBy(round.reduce((n, x) => n + x.list.length, 0));
+      if (isFull || this.deps.ring.members.length <= this.deps.ring.n) await this.finish(round.splice(0));
+    }
+    return isAnyConfirmed;
   }
 
   private leads(p: number): boolean {
@@ -156,11 +170,14 @@ export class TombstoneGc {
       if (ids === undefined) continue;
       const promised = await this.askAll(ids, p, list);
       await this.deps.outdatedFiles().saveNow();
-      const free = list.filter((x, i) => promised[i] && this.tombstones.hashOf(x) === x.hash);
-      if (free.length === 0 || epoch !== this.deps.ring.epoch || listHash !== sites.listHash || !this.leads(p))
-        continue;
-      sites.dropTombstones(p, free);
-      await this.dropAtHomes(p, free);
+      const confirmed = list.filter((_, i) => promised[i]);
+      for await (const batch of withHeads(this.deps.store, confirmed)) {
+        const free = batch.filter((x) => this.tombstones.hashOf(x) === x.hash);
+        if (epoch !== this.deps.ring.epoch || listHash !== sites.listHash || !this.leads(p)) break;
+        if (free.length === 0) continue;
+        sites.dropTombstones(p, free);
+        await this.dropAtHomes(p, free);
+      }
     }
   }
 
@@ -199,8 +216,7 @@ export class TombstoneGc {
   async dropAtHomes(p: number, list: readonly Tombstone[]): Promise<void> {
     const others = this.deps.ring.homes(p).filter((id) => id !== this.deps.peers.self);
     const told = others.map((id) => this.ask(id, DROP_TOMBSTONES, p, list));
-    this.drop(list);
-    await Promise.allSettled(told);
+    await Promise.allSettled([this.drop(list), ...told]);
   }
 
   private ask(id: string, what: number, p: number, list: readonly Tombstone[]): Promise<ByteReader> {
@@ -223,7 +239,18 @@ export class TombstoneGc {
     return free.map((isFree, i) => isFree && !isInLog[i]);
   }
 
-  private drop(list: readonly Tombstone[]): void {
+  /** Deletes the tombstones that are in memory at once, and the others as soon as they are loaded. */
+  private async drop(list: readonly Tombstone[]): Promise<void> {
+    const { epoch } = this.deps.ring;
+    const onDisk = list.filter((x) => this.tombstones.hashOf(x) === -1);
+    this.dropFromMemory(list);
+    for await (const batch of withHeads(this.deps.store, onDisk)) {
+      if (epoch !== this.deps.ring.epoch) return;
+      this.dropFromMemory(batch);
+    }
+  }
+
+  private dropFromMemory(list: readonly Tombstone[]): void {
     for (const x of list) if (this.tombstones.drop(x)) this.repair.stats.reaped++;
   }
 

@@ -2,7 +2,7 @@
 /** Deleted keys leave nothing behind in a cluster: whatever their type, however busy it is, and from disk too. */
 import assert from 'node:assert/strict';
 import { REAP_AGE_MS } from '../../cluster/repair/deps.ts';
-import { longTest, scaledTest, seeds, test } from '../effort.ts';
+import { cases, longTest, scaledTest, seeds, test } from '../effort.ts';
 import { Scene } from '../scene.ts';
 import { CALM } from '../world/network.ts';
 
@@ -139,3 +139,38 @@ for (const seed of seeds(0, 4, 20))
       for (const m of machines) assert.equal(s.parts(m).repair.stats.damaged, 0);
     });
   });
+
+for (const [nodes, partitions, count] of cases([[3, 1, 600]], [[5, 4, 3000]]))
+  scaledTest(
+    `a full cache of ${nodes} nodes collects tombstones that are on disk, while writes wait for it`,
+    async () => {
+      const settings = [
+        ['maxmemory', '32kb'],
+        ['maxmemory-policy', 'allkeys-lru'],
+      ];
+      const s = new Scene({ seed: 3, nodes, partitions, settings, appendfsync: 'everysec' });
+      await s.play(async () => {
+        const { machines } = s.cluster;
+        const client = s.cluster.client();
+        const call = (...args: string[]) => client.call(machines[0].address, args, 8000);
+        for (const { server } of machines) {
+          // On a slow disk some replicated write is always waiting for its key, and loaded tombstones do not stay.
+          const { keyCache } = server!.store;
+          const [load, sync] = [keyCache.load.bind(keyCache), server!.store.syncJournal.bind(server!.store)];
+          keyCache.load = (...args) => s.sleep(40).then(() => load(...args));
+          server!.store.syncJournal = () => sync().then(() => keyCache.clear());
+        }
+        for (let i = 0; i < count; i += 100)
+          await Promise.all(Array.from({ length: 100 }, (_, n) => call('SET', `old:${i + n}`, 'x'.repeat(500))));
+        for (let i = 0; i < count; i += 100)
+          await call('DEL', ...Array.from({ length: 100 }, (_, n) => `old:${i + n}`));
+        for (let i = 0, until = s.time.monotonic() + REAP_AGE_MS + 10_000; s.time.monotonic() < until; i++)
+          await call('SET', `new:${i}`, 'x'.repeat(500));
+        for (const names of await rows(s))
+          assert.deepEqual(
+            names.filter((name) => name.startsWith('old:')),
+            [],
+          );
+      });
+    },
+  );
