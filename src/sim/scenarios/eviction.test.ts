@@ -5,7 +5,7 @@
  */
 import assert from 'node:assert/strict';
 import { type Machine, SimCluster } from '../cluster.ts';
-import { cases, longTest, scaledTest } from '../effort.ts';
+import { cases, longTest, scaledTest, test } from '../effort.ts';
 import { SeededRandom } from '../world/random.ts';
 
 const LIMIT = 512 * 1024;
@@ -159,3 +159,32 @@ longTest(
     });
   },
 );
+
+test('a sliding expiry time makes a string in a cluster at most one size class larger', async () => {
+  const cluster = new SimCluster({ seed: 6, nodes: 3, partitions: 1 });
+  await cluster.play(async () => {
+    const client = cluster.client();
+    const ask = async (...args: string[]) => {
+      const outcome = await client.call(cluster.machines[0].address, args, 10_000);
+      assert.ok(outcome.kind === 'ok', args.join(' '));
+      return outcome.reply;
+    };
+    const rooms = () =>
+      cluster.machines.map(({ server }) => server!.keys.packed.cost(server!.keys.packed.findKey(0, 'k')));
+    for (const value of ['short', 'x'.repeat(100)]) {
+      await ask('SET', 'k', value, 'EX', '100');
+      await cluster.time.sleep(500);
+      const before = rooms();
+      for (const [ttl, ...command] of [
+        ['200', 'GETEX', 'k', 'EX', '200'],
+        ['300', 'EXPIRE', 'k', '300'],
+        ['-1', 'PERSIST', 'k'],
+      ]) {
+        await ask(...command);
+        assert.deepEqual([await ask('GET', 'k'), await ask('TTL', 'k')], [value, Number(ttl)]);
+        await cluster.time.sleep(500);
+        for (const [i, room] of rooms().entries()) assert.ok(room <= before[i] + 16, `${command}: ${room} bytes`);
+      }
+    }
+  });
+});

@@ -36,6 +36,19 @@ export function packContext(w: ByteWriter, context: Context): void {
   putU16(w.buf, at, w.pos - at);
 }
 
+/** Packs a context that consists of one interval, like `packContext`. */
+export function packInterval(w: ByteWriter, actor: number, from: number, to: number): void {
+  const at = w.pos;
+  w.ensure(HASH_AT);
+  w.pos += HASH_AT;
+  w.u53(intervalHash(actor, from, to));
+  w.varint(1);
+  w.rawStr(actorName(actor));
+  w.u53(from);
+  w.varint(to - from);
+  putU16(w.buf, at, w.pos - at);
+}
+
 /** Returns the length in bytes of the packed context at offset `at`. */
 export function packedContextBytes(buf: Buffer, at: number): number {
   return u16At(buf, at);

@@ -57,7 +57,7 @@ const FIRST_ENTRY_AT = 3;
  * A flag in the byte that counts the registers: the only register is stored without data, because its data is the key's
  * value.
  */
-const HAS_THE_VALUE = 128;
+export const HAS_THE_VALUE = 128;
 /** The maximum length in bytes of a packed counter's value as text. */
 export const MAX_VALUE_BYTES = 24;
 
@@ -132,13 +132,13 @@ function withData({ field, actor, hlc, num, aux }: Entry, data: string): Entry {
   return new Entry(field, actor, hlc, data, num, aux);
 }
 
-function beginEntries(w: ByteWriter): number {
+export function beginEntries(w: ByteWriter): number {
   w.ensure(FIRST_ENTRY_AT);
   w.pos += FIRST_ENTRY_AT;
   return w.pos - FIRST_ENTRY_AT;
 }
 
-function finishEntries(w: ByteWriter, at: number, registers: number): void {
+export function finishEntries(w: ByteWriter, at: number, registers: number): void {
   putU16(w.buf, at, w.pos - at);
   w.buf[at + REGISTERS_AT] = registers;
 }

@@ -24,6 +24,7 @@ import { type Entry, HLC_BYTES, hashEntry } from '../../crdt/core/entry.ts';
 import type { Items } from '../../crdt/core/items.ts';
 import { STRING } from '../../crdt/core/kinds.ts';
 import { isEdited } from '../../crdt/strings/edit-log.ts';
+import { ABRIDGED_TAIL_BYTES, abridgeTail, type Interval, restoreTail } from './abridged-tail.ts';
 import {
   addOlderIntervals,
   canPackCollection,
@@ -84,7 +85,7 @@ export const COLLECTION = 1 << 18;
 export const HAS_CONTEXT = 1 << 27;
 /**
  * Flag: the string's CRDT entries are stored after its value and context (`packed-entries`). The actor and interval in
- * the record's header are then unused.
+ * the record's header are then zero, unless the context and the entries are abridged (`abridged-tail`).
  */
 export const HAS_ENTRIES = 1 << 28;
 /** Flag: the key may have writes that can still be rolled back, whose undo records are in `packed-undo`. */
@@ -178,11 +179,25 @@ function withContext(o: StoredKey, value: string): ByteWriter | null {
   return scratch;
 }
 
+/** The place of a packed string's context, which its entries follow. */
+export interface Tail {
+  buf: Buffer;
+  at: number;
+}
+
+/** Returns the offset just after a string's packed context, which is where its packed entries begin. */
+export function entriesAt({ buf, at }: Tail): number {
+  return at + packedContextBytes(buf, at);
+}
+
 /** Creates, reads and changes the packed records of all partitions. A record is identified by its slab address. */
 export class PackedRecords {
   readonly slab = new Slab();
   private readonly itemsView = new EncodedItems();
   private readonly entriesView = new PackedEntries();
+  private readonly restoredTail = new ByteWriter();
+  private readonly tailView: Tail = { buf: this.restoredTail.buf, at: 0 };
+  private readonly intervalView: Interval = { actor: 0, from: 0, to: 0 };
 
   // ------------------------------------------------------------------ a record's fields
 
@@ -267,7 +282,41 @@ export class PackedRecords {
     this.setNumber(address, TERM, term);
   }
 
-  /** Returns true if the key's causal context has intervals that are stored outside the record's header. */
+  private isAbridged(address: RecordAddress): boolean {
+    return (this.flags(address) & HAS_ENTRIES) !== 0 && this.to(address) !== 0;
+  }
+
+  /**
+   * Returns the place of the context and entries of a string with HAS_CONTEXT. The result and its bytes are shared, and
+   * are valid only until the next write or the next call for another key.
+   */
+  tail(address: RecordAddress): Readonly<Tail> {
+    const { tailView: tail, intervalView: interval, restoredTail: w } = this;
+    tail.buf = this.bytes(address);
+    tail.at = this.valueEnd(address);
+    if (!this.isAbridged(address)) return tail;
+    interval.actor = this.actor(address);
+    interval.from = this.from(address);
+    interval.to = this.to(address);
+    w.reset();
+    restoreTail(w, interval, this.deadline(address), tail.buf, this.valueStart(address), tail.at);
+    tail.buf = w.buf;
+    tail.at = 0;
+    return tail;
+  }
+
+  /**
+   * Marks a string whose value, context and entries `setValue` has stored in one piece.
+   * @param abridged the result of `abridgeTail`
+   */
+  splitOffEntries(address: RecordAddress, valueBytes: number, abridged: Interval | null): void {
+    this.splitOffContext(address, valueBytes);
+    this.setFlags(address, (this.flags(address) & ~COUNTER) | HAS_ENTRIES);
+    if (abridged === null) this.setTimestamps(address, 0, 0, 0);
+    else this.setTimestamps(address, abridged.actor, abridged.from, abridged.to);
+  }
+
+  /** Returns true if the key's causal context may have intervals that are stored outside the record's header. */
   hasOlderIntervals(address: RecordAddress): boolean {
     const flags = this.flags(address);
     if ((flags & COLLECTION) === 0) return (flags & HAS_CONTEXT) !== 0;
@@ -300,6 +349,7 @@ export class PackedRecords {
   }
 
   context(address: RecordAddress): Context {
+    if (this.isAbridged(address)) return Context.of(this.actor(address), this.from(address), this.to(address));
     if (this.flags(address) & HAS_CONTEXT) return unpackContext(this.bytes(address), this.valueEnd(address));
     const context = Context.of(this.actor(address), this.from(address), this.to(address));
     if (this.hasOlderIntervals(address)) addOlderIntervals(context, this.bytes(address), this.valueStart(address));
@@ -307,6 +357,7 @@ export class PackedRecords {
   }
 
   contextHash(address: RecordAddress): number {
+    if (this.isAbridged(address)) return intervalHash(this.actor(address), this.from(address), this.to(address));
     if (this.flags(address) & HAS_CONTEXT) return packedContextHash(this.bytes(address), this.valueEnd(address));
     const own = intervalHash(this.actor(address), this.from(address), this.to(address));
     return this.hasOlderIntervals(address)
@@ -445,6 +496,7 @@ export class PackedRecords {
     // A counter is stored as decimal text, so that reads can treat it like any other string.
     const value = context === null ? o.text() : '';
     const bytes = context === null ? withContext(o, value) : packCollection(o, latest);
+    const abridged = needsEntries(o) ? abridgeTail(bytes!, value.length, o.deadline) : null;
     const length = bytes?.pos ?? value.length;
     const address = this.blank(o.db, o.slot, o.key.length, length, flags);
     const memory = this.bytes(address);
@@ -456,10 +508,8 @@ export class PackedRecords {
       this.slab.words[Slab.chunk(address)][Slab.word(address) + VALUE] = length;
     }
     if (context === null && bytes !== null) this.splitOffContext(address, value.length);
-    if (needsEntries(o)) {
-      this.setFlags(address, (this.flags(address) & ~COUNTER) | HAS_ENTRIES);
-      this.setTimestamps(address, 0, 0, 0);
-    } else if (context === null) this.setTimestamps(address, o.actor, o.from, o.to);
+    if (needsEntries(o)) this.splitOffEntries(address, value.length, abridged);
+    else if (context === null) this.setTimestamps(address, o.actor, o.from, o.to);
     else this.setTimestamps(address, context.actors[latest], context.froms[latest], context.tos[latest]);
     this.setTerm(address, o.term);
     this.setUsed(address, o.used);
@@ -505,7 +555,8 @@ export class PackedRecords {
     } else if (flags & HAS_ENTRIES) {
       o.type = STRING;
       o.value = textOf(this.bytes(address), start, end);
-      o.state = unpackEntries(this.bytes(address), this.entriesAt(address), this.context(address), o.value);
+      const tail = this.tail(address);
+      o.state = unpackEntries(tail.buf, entriesAt(tail), this.context(address), o.value);
       // The object of an edited string holds its value in `bytes`, as after `refreshView`.
       if (isEdited(o.state)) {
         o.bytes = Buffer.alloc(end - start);
@@ -533,24 +584,18 @@ export class PackedRecords {
     const end = start + this.valueBytes(address);
     if (flags & COLLECTION)
       return new RemovedCollection(copyOf(this.bytes(address), start, end), this.deadline(address));
-    const entriesAt = this.entriesAt(address);
-    const copy = copyOf(this.bytes(address), start, entriesAt + packedEntriesBytes(this.bytes(address), entriesAt));
-    const entries = () => [
-      ...unpackEntries(copy, entriesAt - start, new Context(), textOf(copy, 0, end - start)).entries(),
-    ];
-    return { isEmpty: false, entries };
-  }
-
-  /** Returns the offset just after a string's packed context, which is where its packed entries begin. */
-  private entriesAt(address: RecordAddress): number {
-    const contextAt = this.valueEnd(address);
-    return contextAt + packedContextBytes(this.bytes(address), contextAt);
+    const tail = this.tail(address);
+    const at = entriesAt(tail);
+    const copy = copyOf(tail.buf, at, at + packedEntriesBytes(tail.buf, at));
+    const value = omitsValue(copy, 0) ? textOf(this.bytes(address), start, end) : '';
+    return { isEmpty: false, entries: () => [...unpackEntries(copy, 0, new Context(), value).entries()] };
   }
 
   /** Returns the number of concurrent versions (siblings) of a packed string, which is at least 1. */
   siblingCount(address: RecordAddress): number {
-    if ((this.flags(address) & HAS_ENTRIES) === 0) return 1;
-    return Math.max(1, countRegisters(this.bytes(address), this.entriesAt(address)));
+    if ((this.flags(address) & HAS_ENTRIES) === 0 || this.isAbridged(address)) return 1;
+    const tail = this.tail(address);
+    return Math.max(1, countRegisters(tail.buf, entriesAt(tail)));
   }
 
   /** Returns the data type of the key, as a constant of `crdt/core/kinds`. */
@@ -568,8 +613,9 @@ export class PackedRecords {
     const bytes = this.bytes(address);
     if (flags & COLLECTION) return u53At(bytes, this.valueStart(address) + SUM_AT);
     if ((flags & HAS_ENTRIES) === 0) return hashEntry(plainEntryAt(this, address));
-    if (omitsValue(bytes, this.entriesAt(address))) return this.toObject(address).toState().checksum();
-    this.entriesView.read(bytes, this.entriesAt(address));
+    const tail = this.tail(address);
+    if (omitsValue(tail.buf, entriesAt(tail))) return this.toObject(address).toState().checksum();
+    this.entriesView.read(tail.buf, entriesAt(tail));
     return this.entriesView.checksum();
   }
 
@@ -622,8 +668,12 @@ export class PackedRecords {
   protected copy(address: RecordAddress): RecordAddress {
     const flags = this.flags(address);
     const valueBytes = this.valueBytes(address);
-    let end = flags & HAS_CONTEXT ? this.entriesAt(address) : this.valueEnd(address);
-    if (flags & HAS_ENTRIES) end += packedEntriesBytes(this.bytes(address), end);
+    let end = this.valueEnd(address);
+    if (this.isAbridged(address)) end += ABRIDGED_TAIL_BYTES;
+    else {
+      if (flags & HAS_CONTEXT) end += packedContextBytes(this.bytes(address), end);
+      if (flags & HAS_ENTRIES) end += packedEntriesBytes(this.bytes(address), end);
+    }
     const start = this.valueStart(address);
     const deadline = this.deadline(address);
     const b = this.copyResized(address, deadline, end - start);

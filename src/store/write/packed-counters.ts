@@ -18,6 +18,7 @@ import { beginAdditions, beginEvent, beginRemovals, EventCursor } from '../../cr
 import { DEADLINE } from '../../crdt/core/kinds.ts';
 import { beginKeyRecord, type CompactRecord, finishRecord, KEY_EVENT } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
+import { abridgeTail } from '../memory/abridged-tail.ts';
 import {
   ENCODING_AT,
   isActorAt,
@@ -45,7 +46,7 @@ import {
 import { COLLECTION, HAS_ENTRIES, isPackable } from '../memory/packed-records.ts';
 import { plainEntryAt } from '../memory/plain-entry.ts';
 import { NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
-import { COUNTER, RAW, TEXT } from '../memory/stored-key.ts';
+import { RAW, TEXT } from '../memory/stored-key.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
 /**
@@ -332,14 +333,14 @@ export class PackedCounters {
     const flags = packed.flags(address);
     const most = packed.valueBytes(address) + MAX_VALUE_BYTES + MAX_CONTEXT_BYTES + MAX_ENTRIES_BYTES.usual;
     if (flags & COLLECTION || !isPackable(packed.keyLength(address), most)) return false;
-    let buf = packed.bytes(address);
-    let at = packed.valueEnd(address);
-    if ((flags & HAS_ENTRIES) === 0) {
+    let buf: Buffer;
+    let at = 0;
+    if (flags & HAS_ENTRIES) ({ buf, at } = packed.tail(address));
+    else {
       simple.reset();
       packContext(simple, packed.context(address));
       packEntries(simple, [plainEntryAt(packed, address)]);
       buf = simple.buf;
-      at = 0;
     }
     this.contextAt = at;
     entries.read(buf, at + packedContextBytes(buf, at));
@@ -409,11 +410,11 @@ export class PackedCounters {
     const { packed } = keys;
     const valueBytes = value.pos;
     value.copy(next.buf, 0, next.pos);
+    const abridged = abridgeTail(value, valueBytes, deadline);
     const written = keys.residents.setRecordValue(db, address, deadline, value.buf, 0, value.pos);
-    packed.splitOffContext(written, valueBytes);
-    packed.setTimestamps(written, 0, 0, 0);
+    packed.splitOffEntries(written, valueBytes, abridged);
     keys.stats.countIntervals(next.buf[ENCODING_AT]);
-    keys.afterRecordChange(written, (packed.flags(written) & ~(COUNTER | cleared)) | HAS_ENTRIES);
+    keys.afterRecordChange(written, packed.flags(written) & ~cleared);
     return written;
   }
 }

@@ -156,8 +156,9 @@ export class PackedStringEdits {
     const { packed } = this.keys;
     const isNew = address === NOT_PACKED;
     if (isNew ? packed.slab.isFull : (packed.flags(address) & HAS_ENTRIES) === 0) return false;
-    const buf = isNew ? UNKNOWN_KEY.buf : packed.bytes(address);
-    const at = (this.contextAt = isNew ? 0 : packed.valueEnd(address));
+    const tail = isNew ? null : packed.tail(address);
+    const buf = tail?.buf ?? UNKNOWN_KEY.buf;
+    const at = (this.contextAt = tail?.at ?? 0);
     entries.read(buf, at + packedContextBytes(buf, at));
     if (!(isNew || entries.hasAnchor) || entries.latestEdit() >= to || !isPackable(keyBytes, MAX_BYTES)) return false;
     if (MAX_ENTRIES.isExceededBy(entries.count + (isNew ? FIRST_ENTRIES : 1))) return false;

@@ -15,9 +15,9 @@ import { beginAdditions, beginEvent, EventCursor, putCovers } from '../../crdt/c
 import { REGISTER } from '../../crdt/core/kinds.ts';
 import { beginKeyRecord, type CompactRecord, finishRecord, KEY_EVENT } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
-import { ENCODING_AT, LatestInterval, MAX_CONTEXT_BYTES, packedContextBytes } from '../memory/packed-context.ts';
+import { ENCODING_AT, LatestInterval, MAX_CONTEXT_BYTES } from '../memory/packed-context.ts';
 import { DEADLINE_CODE, PackedEntries, REGISTER_CODE } from '../memory/packed-entries.ts';
-import { HAS_CONTEXT, HAS_ENTRIES, isPackable } from '../memory/packed-records.ts';
+import { entriesAt, HAS_CONTEXT, HAS_ENTRIES, isPackable, type Tail } from '../memory/packed-records.ts';
 import { NOT_PACKED, type RecordAddress } from '../memory/slab.ts';
 import { RAW, TEXT } from '../memory/stored-key.ts';
 import { REGISTER_ONLY } from '../memory/undo-log.ts';
@@ -60,11 +60,11 @@ export class SharedStrings {
     keys.writer.noteRecordBasis(address);
     const { w } = journal;
     const memory = packed.bytes(address);
-    const contextAt = packed.valueEnd(address);
     const at = beginKeyRecord(w, KEY_EVENT, db.index, memory, packed.keyStart(address), packed.keyEnd(address));
     const from = this.interval.to;
     const event = beginEvent(w, keys.actor, to, from);
-    putCovers(w, event, memory, contextAt + ENCODING_AT, contextAt + packedContextBytes(memory, contextAt));
+    const tail = packed.tail(address);
+    putCovers(w, event, tail.buf, tail.at + ENCODING_AT, entriesAt(tail));
     beginAdditions(w, event, 1);
     w.str(REGISTER);
     beginPayload(w, deadline, false);
@@ -95,10 +95,8 @@ export class SharedStrings {
     // A key with undo records takes the general path, which updates them with what the event removes.
     if (keys.packedUndo.proxyOf(address) !== null) return false;
 
-    const memory = packed.bytes(address);
-    const contextAt = packed.valueEnd(address);
-    if (!event.coversExactly(memory, contextAt + ENCODING_AT, contextAt + packedContextBytes(memory, contextAt)))
-      return false;
+    const tail = packed.tail(address);
+    if (!event.coversExactly(tail.buf, tail.at + ENCODING_AT, entriesAt(tail))) return false;
     if (event.readAdditionCount() !== 1) return false;
     const added = event.readAddition();
     const isRegister = added.fieldEnd - added.fieldAt === 1 && buf[added.fieldAt] === REGISTER_CODE;
@@ -119,20 +117,20 @@ export class SharedStrings {
    */
   private canContinue(address: RecordAddress, actor: number, valueBytes: number): boolean {
     const { packed, isSoleMember } = this.keys;
-    if (isSoleMember || (packed.flags(address) & HAS_ENTRIES && !this.hasOnlyValues(address))) return false;
+    if (isSoleMember) return false;
+    const tail = packed.tail(address);
+    if (packed.flags(address) & HAS_ENTRIES && !this.hasOnlyValues(tail)) return false;
     if (!isPackable(packed.keyLength(address), valueBytes + MAX_CONTEXT_BYTES)) return false;
-    return this.interval.find(packed.bytes(address), packed.valueEnd(address), actor);
+    return this.interval.find(tail.buf, tail.at, actor);
   }
 
   /**
    * Returns true if the string's entries are only values and expiry times. Overwriting any other entry, such as an
    * increment, may have to leave a record of it, which only the general path does.
    */
-  private hasOnlyValues(address: RecordAddress): boolean {
+  private hasOnlyValues(tail: Tail): boolean {
     const { entries } = this;
-    const memory = this.keys.packed.bytes(address);
-    const contextAt = this.keys.packed.valueEnd(address);
-    entries.read(memory, contextAt + packedContextBytes(memory, contextAt));
+    entries.read(tail.buf, entriesAt(tail));
     for (let i = 0; i < entries.count; i++)
       if (entries.kind(i) !== REGISTER_CODE && entries.kind(i) !== DEADLINE_CODE) return false;
     return true;
@@ -156,7 +154,8 @@ export class SharedStrings {
     const { packed } = keys;
     scratch.clear();
     scratch.copy(buf, start, end);
-    interval.writeExtended(scratch, packed.bytes(address), packed.valueEnd(address), to);
+    const tail = packed.tail(address);
+    interval.writeExtended(scratch, tail.buf, tail.at, to);
     const intervals = scratch.buf[end - start + ENCODING_AT];
     // A context of one interval fits into the record's header, so it is not stored after the value.
     const bytes = intervals > 1 ? scratch.pos : end - start;
