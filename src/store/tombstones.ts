@@ -41,8 +41,7 @@ export class Tombstones {
 
   /**
    * Yields the partition's tombstones with no timestamp above `horizon`: all in memory, and those on disk for as long as
-   * the search keeps finding some. The caller should deal with each list before it takes the next. The last list, which
-   * may be empty, is the generator's result.
+   * the search keeps finding some. The last list, which may be empty, is the generator's result.
    */
   async *find(p: number, horizon: number): AsyncGenerator<Tombstone[], Tombstone[]> {
     let found = this.inMemory(p, horizon);

@@ -36,7 +36,7 @@ export const REAP_PARTS = 64;
  * partition that was scanned last. They take some 100 MB of memory.
  */
 const URGENT_TOMBSTONES = 262_144;
-/** The maximum number of partitions with tombstones that one round handles. */
+/** The maximum number of partitions with tombstones that one call of `collectNext` handles. */
 const REAP_ASKS = tunable('tombstone-round-partitions', 32, 1);
 /** The maximum number of tombstones in one request. */
 const ROUND_KEYS = tunable('tombstone-request-keys', 2048, 1);
@@ -51,13 +51,23 @@ export function partsAtOnce(members: number): number {
   return Math.min(REAP_PARTS, Math.ceil(members / SMALL_CLUSTER_NODES));
 }
 
+/** The search of a partition for tombstones, and the number that it has found so far. */
+interface Search {
+  readonly p: number;
+  readonly lists: ReturnType<Tombstones['find']>;
+  found: number;
+}
+
+interface PartitionList {
+  readonly p: number;
+  readonly list: readonly Tombstone[];
+}
+
 /**
  * A partition's tombstones that all replicas have confirmed, with the ring epoch and the hash of the site list at that
  * time. The confirmation is invalid if either changes.
  */
-interface Candidates {
-  readonly p: number;
-  readonly list: readonly Tombstone[];
+interface Candidates extends PartitionList {
   readonly epoch: number;
   readonly listHash: number;
 }
@@ -86,47 +96,53 @@ export class TombstoneGc {
     deps.rpc.on(DROP_TOMBSTONES, (_, r) => this.drop(this.readQuestion(r).list));
   }
 
-  /** Runs one round of tombstone collection over the next `parts` slices of the partitions. */
+  /** Collects the tombstones of the next `parts` slices of the partitions. */
   async collectNext(parts: number): Promise<void> {
     const q = this.deps.ring.partitions;
-    const count = Math.min(q, Math.ceil(q / REAP_PARTS) * parts);
     const horizon = hlcOfMs(this.deps.clock.now() - REAP_AGE_MS);
-    const round: Candidates[] = [];
+    const end = this.cursor + Math.min(q, Math.ceil(q / REAP_PARTS) * parts);
     let asks = 0;
-    try {
-      for (let i = 0; !REAP_ASKS.isReachedBy(asks) && i < count; i++) {
+    const nextSearch = (): Search | undefined => {
+      while (this.cursor < end && !REAP_ASKS.isReachedBy(asks)) {
         const p = this.cursor++ % q;
-        if (!this.leads(p) || this.attendance(p) === null) continue;
-        const search = this.tombstones.find(p, horizon);
-        let total = 0;
-        for (let goesOn = true; goesOn; )
-          goesOn = await this.task.runPiece(async () => {
-            const { done, value: found } = await search.next();
-            total += found.length;
-            this.lastFound = Math.max(this.lastFound, total);
-            return (await this.addToRound(round, p, found)) && !done;
-          });
-        this.lastFound = total;
-        if (total > 0) asks++;
+        if (this.leads(p) && this.attendance(p) !== null)
+          return { p, lists: this.tombstones.find(p, horizon), found: 0 };
       }
-    } finally {
-      if (round.length > 0) await this.task.runPiece(() => this.finish(round));
-    }
+      return undefined;
+    };
+    for (let search = nextSearch(); search !== undefined; search ??= nextSearch())
+      await this.task.runPiece(async () => {
+        const round: PartitionList[] = [];
+        for (let keys = 0; search !== undefined && !CENSUS_KEYS.isReachedBy(keys); ) {
+          const { done, value: found } = await search.lists.next();
+          for (let at = 0; at < found.length; at += ROUND_KEYS.value)
+            round.push({ p: search.p, list: found.slice(at, at + ROUND_KEYS.cap(found.length - at)) });
+          keys += found.length;
+          this.lastFound = search.found += found.length;
+          if (done && search.found > 0) asks++;
+          if (done) search = nextSearch();
+        }
+        // The rest of a partition is not searched while its tombstones have to stay.
+        if (!(await this.runRound(round)).includes(search?.p ?? -1) && search?.found) search = undefined;
+      });
   }
 
-  /** Has the tombstones confirmed, and finishes the round when it is full. Returns true if any were confirmed. */
-  private async addToRound(round: Candidates[], p: number, found: readonly Tombstone[]): Promise<boolean> {
-    let isAnyConfirmed = false;
-    for (let at = 0; at < found.length; at += ROUND_KEYS.value) {
-      const candidates = await this.begin(p, found.slice(at, at + ROUND_KEYS.cap(found.length - at)));
-      if (candidates === null) continue;
-      round.push(candidates);
-      isAnyConfirmed = true;
-      // Batching partitions saves only census requests, and few are needed if every member is a replica of every key.
-      const isFull = CENSUS_KEYS.isReachedBy(round.reduce((n, x) => n + x.list.length, 0));
-      if (isFull || this.deps.ring.members.length <= this.deps.ring.n) await this.finish(round.splice(0));
-    }
-    return isAnyConfirmed;
+  /**
+   * Runs the three steps for all lists at once, so that they share round trips and fsyncs. Returns the partitions of
+   * which the replicas have confirmed any tombstones.
+   */
+  private async runRound(round: readonly PartitionList[]): Promise<number[]> {
+    const skip = (error: unknown) => {
+      this.deps.log.debug({ error: String(error) }, 'some tombstones stay until a later round');
+      return null;
+    };
+    const answers = await Promise.all(round.map(({ p, list }) => this.begin(p, list).catch(skip)));
+    const confirmed = answers.filter((x) => x !== null);
+    const partitions = confirmed.map((x) => x.p);
+    if (partitions.length === 0) return [];
+    const holders = await this.strayHolders(partitions);
+    await Promise.all(confirmed.map((x) => this.finish(x, holders.get(x.p)).catch(skip)));
+    return partitions;
   }
 
   private leads(p: number): boolean {
@@ -160,24 +176,22 @@ export class TombstoneGc {
     return list.length === 0 ? null : { p, list, epoch, listHash };
   }
 
-  /** Checks the candidates with the nodes that hold stray keys, and deletes the tombstones that no node needs. */
-  private async finish(round: readonly Candidates[]): Promise<void> {
-    if (round.length === 0) return;
-    const holders = await this.strayHolders(round.map((x) => x.p));
+  /**
+   * Checks the candidates with the nodes that hold stray keys, and deletes the tombstones that no node needs.
+   * @param holders undefined if it is not known which nodes hold stray keys of the partition
+   */
+  private async finish({ p, list, epoch, listHash }: Candidates, holders: string[] | undefined): Promise<void> {
+    if (holders === undefined) return;
     const sites = this.deps.otherSites();
-    for (const { p, list, epoch, listHash } of round) {
-      const ids = holders.get(p);
-      if (ids === undefined) continue;
-      const promised = await this.askAll(ids, p, list);
-      await this.deps.outdatedFiles().saveNow();
-      const confirmed = list.filter((_, i) => promised[i]);
-      for await (const batch of withHeads(this.deps.store, confirmed)) {
-        const free = batch.filter((x) => this.tombstones.hashOf(x) === x.hash);
-        if (epoch !== this.deps.ring.epoch || listHash !== sites.listHash || !this.leads(p)) break;
-        if (free.length === 0) continue;
-        sites.dropTombstones(p, free);
-        await this.dropAtHomes(p, free);
-      }
+    const promised = await this.askAll(holders, p, list);
+    await this.deps.outdatedFiles().saveNow();
+    const confirmed = list.filter((_, i) => promised[i]);
+    for await (const batch of withHeads(this.deps.store, confirmed)) {
+      if (epoch !== this.deps.ring.epoch || listHash !== sites.listHash || !this.leads(p)) return;
+      const free = batch.filter((x) => this.tombstones.hashOf(x) === x.hash);
+      if (free.length === 0) continue;
+      sites.dropTombstones(p, free);
+      await this.dropAtHomes(p, free);
     }
   }
 
