@@ -2,10 +2,10 @@
  * Compares Gramme with a real redis-server on this machine. They take turns for several rounds, and the result is the
  * round with the median ratio, as absolute figures say more about the machine than about the server.
  *
- *   npm run bench                       everything (about 20 minutes); `npm run build` comes first
- *   npm run bench -- --quick            about a minute: fewer requests, one round, no long runs
+ *   npm run bench                       everything (about 30 minutes); `npm run build` comes first
+ *   npm run bench -- --quick            a few minutes: fewer requests, one round, no long runs
  *   npm run bench -- --only set,get     some of: set get incr mix costs sizes always programs collections cold
- *                                       sustained restart idle cluster-costs cold-costs room sites json search
+ *                                       sustained restart idle cluster-costs cold-costs room hit-rate sites json search
  *   npm run bench -- --only main        the parts that make up the page's table "One node"
  *   npm run bench -- --rounds 5         rounds of the rate rows (default 3)
  *   npm run bench -- --sustained 60     seconds of the sustained run
@@ -21,6 +21,7 @@ import { sleep } from '../compat-tests/harness/waiting.ts';
 import { clusterCostTable } from './bench/cluster-costs.ts';
 import { coldTable } from './bench/cold.ts';
 import { costTable } from './bench/costs.ts';
+import { hitRateTable } from './bench/hit-rate.ts';
 import { waitBesideIdle } from './bench/idle.ts';
 import { jsonTable } from './bench/json.ts';
 import { fill, filled, type LoadOptions, type Measured, OWN_TESTS, run, runOwn, type Workload } from './bench/load.ts';
@@ -437,6 +438,7 @@ if (wants('idle')) await idleRow();
 await ownTable('cluster-costs', () => clusterCostTable(quick ? 2000 : undefined));
 await ownTable('cold-costs', () => coldTable(quick ? 10_000 : undefined));
 await ownTable('room', () => roomTable(quick ? 10_000 : undefined));
+await ownTable('hit-rate', () => hitRateTable(missed, quick ? 8 : undefined));
 await ownTable('sites', () => sitesTable(quick));
 await ownTable('json', () => jsonTable(quick ? 5000 : undefined));
 await ownTable('search', () => searchTable(quick ? 20_000 : undefined));
