@@ -179,6 +179,7 @@ export interface Engine {
 
   /** Appends one batch. Resolves when the operating system has the batch, or under `always` when it is fsynced. */
   append(seq: number, bytes: Buffer, length: number): Promise<void>;
+  /** Sets the policy of all appends that are called after this. */
   setSync(policy: SyncPolicy): Promise<void>;
   /** Makes everything appended so far survive a power cut. */
   syncJournal(): Promise<void>;

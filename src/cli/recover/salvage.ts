@@ -33,6 +33,7 @@ import { systemClock, systemHost, systemRandom, systemTimers } from '../../platf
 import { isInUse, SqliteEngine } from '../../platform/sqlite/engine.ts';
 import { GROUPS } from '../../platform/sqlite/files.ts';
 import { longSuffixes } from '../../platform/sqlite/long-batches.ts';
+import { SYNC_MARK_SUFFIX } from '../../platform/sqlite/sync-mark.ts';
 import type { Log } from '../../ports/log.ts';
 import { framePayload } from '../../rdb/encoding.ts';
 import { writeFilter } from '../../rdb/filters.ts';
@@ -49,7 +50,7 @@ import { deadlineOf } from '../../store/write/collections.ts';
 import { applyGroupEntries } from './group-entries.ts';
 
 const FILES = ['data.db', 'journal.db', 'node.db'];
-const SUFFIXES = ['', '-wal', HIGH_WATER_SUFFIX];
+const SUFFIXES = ['', '-wal', HIGH_WATER_SUFFIX, SYNC_MARK_SUFFIX];
 const PARTITIONS = 1024;
 const DATABASES = 16;
 const LOAD_KEYS = 256;

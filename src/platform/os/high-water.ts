@@ -6,66 +6,45 @@
  * never too high. It is not fsynced itself, so after a power cut it may be too low or unreadable, and a loss may then
  * go unnoticed.
  */
-import * as fs from 'node:fs';
-import { crc32 } from 'node:zlib';
-import { nullIfMissing } from './loss-file.ts';
+import { SideFile } from './side-file.ts';
 
 export const HIGH_WATER_SUFFIX = '-end';
 
-/**
- * Formats a number with its checksum. All lines have the same length, so each overwrites the previous one completely.
- */
-function lineOf(n: number): string {
-  const digits = String(n).padStart(16, '0');
-  return `${digits} ${crc32(digits).toString(16).padStart(8, '0')}\n`;
-}
-
 export class HighWater {
-  private readonly file: string;
-  private handle: fs.promises.FileHandle | null = null;
-  private written = 0;
-  private latest: Promise<unknown> = Promise.resolve();
+  private readonly file: SideFile;
+  /** The highest number that is written, or is being written. */
+  private highest = 0;
+  private writing: Promise<void> = Promise.resolve();
 
   /** @param of the path of the SQLite file whose high-water mark this is */
   constructor(of: string) {
-    this.file = of + HIGH_WATER_SUFFIX;
+    this.file = new SideFile(of + HIGH_WATER_SUFFIX);
   }
 
   /** Returns the stored high-water mark, or 0 if it is missing or damaged. */
   async read(): Promise<number> {
-    const line = (await fs.promises.readFile(this.file, 'latin1').catch(nullIfMissing)) ?? '';
-    const n = Number(line.slice(0, 16));
-    return Number.isSafeInteger(n) && line === lineOf(n) ? n : 0;
+    const n = Number(await this.file.read());
+    return Number.isSafeInteger(n) ? n : 0;
   }
 
   /** Records that everything up to `n` is fsynced. Errors are ignored, because the previous value is still true. */
   raise(n: number): Promise<void> {
-    return this.inTurn(async () => {
-      if (n <= this.written) return;
-      this.handle ??= await fs.promises.open(this.file, fs.constants.O_WRONLY | fs.constants.O_CREAT);
-      await this.handle.write(lineOf(n), 0);
-      this.written = n;
-    }).catch(() => {});
+    if (n <= this.highest) return this.writing;
+    this.highest = n;
+    this.writing = this.file.write(String(n).padStart(16, '0')).then((isWritten) => {
+      if (!isWritten && this.highest === n) this.highest = n - 1;
+    });
+    return this.writing;
   }
 
   /** Deletes the high-water mark. Call this when the SQLite file's numbering starts again. */
-  async forget(): Promise<void> {
-    await this.close();
-    await fs.promises.rm(this.file, { force: true });
+  forget(): Promise<void> {
+    this.highest = 0;
+    return this.file.remove();
   }
 
   close(): Promise<void> {
-    return this.inTurn(async () => {
-      const { handle } = this;
-      this.handle = null;
-      this.written = 0;
-      await handle?.close();
-    });
-  }
-
-  private inTurn(work: () => Promise<void>): Promise<void> {
-    const done = this.latest.then(work);
-    this.latest = done.catch(() => {});
-    return done;
+    this.highest = 0;
+    return this.file.close();
   }
 }

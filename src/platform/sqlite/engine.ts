@@ -3,7 +3,8 @@
  *
  * `data.db` holds the rows, `journal.db` the journal, and `node.db` small named values. Each is in WAL mode and has one
  * writer. This file opens and closes them, and runs the transactions of checkpoints. It delegates the journal to
- * `journal-file` and disk space to `disk-room`, and inherits the reads of rows from `row-reader`.
+ * `journal-file`, `node.db` to `node-file` and disk space to `disk-room`, and inherits the reads of rows from
+ * `row-reader`.
  */
 
 import * as fs from 'node:fs';
@@ -33,6 +34,7 @@ import {
   DATA,
   DATA_PAGE_BYTES,
   DataFiles,
+  GROUPS,
   Handle,
   hasStoreFiles,
   isCorrupt,
@@ -44,10 +46,12 @@ import { GroupLogsFile, MAX_WAL_PAGES } from './group-logs.ts';
 import { HintsFile } from './hints.ts';
 import { JournalFile } from './journal-file.ts';
 import { longSuffixes } from './long-batches.ts';
-import { isSound, META_SCHEMA, putMeta, readMeta } from './meta.ts';
+import { isSound, putMeta, readMeta } from './meta.ts';
+import { IDENTITY, NodeFile } from './node-file.ts';
 import { prepareMove, RowMover } from './row-mover.ts';
 import { RowReader } from './row-reader.ts';
 import { clearDatabase, DATA_SCHEMA, deleteOrphans, moveRows, type Orphan, writeRows } from './rows.ts';
+import { WalRecovery } from './wal-recovery.ts';
 import { WalSync } from './wal-sync.ts';
 
 /**
@@ -97,7 +101,7 @@ export class SqliteEngine extends RowReader implements Engine {
   private readonly data: Handle;
   protected readonly reader: Handle;
   private readonly journal: JournalFile;
-  private readonly node: Handle;
+  private readonly node: NodeFile;
   private readonly hints: HintsFile;
   private readonly groupLogs: GroupLogsFile;
   private readonly files: DataFiles;
@@ -126,11 +130,11 @@ export class SqliteEngine extends RowReader implements Engine {
     this.data = this.files.handle(DATA);
     this.reader = this.files.handle(DATA);
     this.dataWal = new WalSync(this.data);
-    this.node = this.files.handle(NODE);
+    this.node = new NodeFile(this.files);
     this.hints = new HintsFile(this.files);
     this.groupLogs = new GroupLogsFile(this.files);
     this.room = new DiskRoom(options.directory, this.data, () => this.listener?.onDiskFull());
-    this.journal = new JournalFile(this.files, this.room);
+    this.journal = new JournalFile(this.files, this.room, this.node);
     this.upgrade = new RowMover(this.data, options.log, (error) => this.noteError(error));
   }
 
@@ -149,18 +153,18 @@ export class SqliteEngine extends RowReader implements Engine {
     expectFinished(directory);
     this.room.makeWayForStart();
     const isNew = !hasStoreFiles(directory);
-    await this.openNodeFile();
+    await this.node.open();
     fs.writeFileSync(path.join(directory, LOCK), String(process.pid));
     this.owner = true;
     clearBackups(directory);
-    const [{ version }] = await this.node.all<{ version: string }>('SELECT sqlite_version() AS version');
+    const [{ version }] = await this.node.handle.all<{ version: string }>('SELECT sqlite_version() AS version');
     this.options.log.info({ sqlite: version, driver: (await sqliteDriver()).name }, 'the data directory is open');
     await this.files.readLosses(isNew);
     // A node's identity is stored only after all files have been created. So if it exists, a missing file was lost.
-    if ((await this.metaOf(this.node)).has('identity'))
+    if ((await this.metaOf(this.node.handle)).has(IDENTITY))
       for (const name of [JOURNAL, DATA]) if (await this.files.isGone(name)) await this.files.noteGone(name);
     await this.groupLogs.giveUpWithout([JOURNAL, DATA]);
-    for (const name of [JOURNAL, DATA]) await this.files.inspectLog(name);
+    for (const name of [JOURNAL, DATA]) await new WalRecovery(this.files, name).recover(this.node.syncingOf(name));
     await this.journal.open();
     await this.files.open(this.data, DATA, DATA_SCHEMA, 'NORMAL', 'NORMAL', prepareMove);
     await this.room.giveUpLog();
@@ -176,19 +180,6 @@ export class SqliteEngine extends RowReader implements Engine {
     this.groupLogs.walPages = this.room.walPages(MAX_WAL_PAGES, GROUP_LOG_DIVISOR * 4096);
     await this.openReader(this.options.cacheBytes);
     await this.upgrade.open();
-  }
-
-  /** Opens `node.db`. It is created and fsynced before the other files, so if only they exist, it has been lost. */
-  private async openNodeFile(): Promise<void> {
-    const { files } = this;
-    const hasOthers = !(await files.isGone(JOURNAL)) || !(await files.isGone(DATA));
-    if (hasOthers && (await files.isGone(NODE))) await files.noteGone(NODE);
-    await files.open(this.node, NODE, META_SCHEMA, 'FULL', 'EXCLUSIVE', async (_, version) => {
-      await files.inspectLog(NODE);
-      if (hasOthers && version === 0) await files.noteGone(NODE);
-    });
-    // The log is inspected before the first write, but only under the lock, because another server may be writing it.
-    await files.inspectLog(NODE);
   }
 
   async keepRoom(): Promise<Room> {
@@ -220,9 +211,9 @@ export class SqliteEngine extends RowReader implements Engine {
   async close(): Promise<void> {
     await Promise.all([this.upgrade.stop(), this.rollbackRows()]);
     await Promise.allSettled([...this.backups].map((backup) => backup.end()));
-    this.dataWal.close();
     await this.reader.close();
     await this.data.inTurn(() => this.data.close());
+    await this.dataWal.close();
     await this.journal.close();
     await this.hints.close();
     await this.groupLogs.close();
@@ -248,7 +239,7 @@ export class SqliteEngine extends RowReader implements Engine {
   }
 
   readLogs(): Promise<LogStep[]> {
-    return this.groupLogs.read();
+    return this.groupLogs.read(this.node.syncingOf(GROUPS));
   }
 
   get losses(): Losses {
@@ -256,7 +247,7 @@ export class SqliteEngine extends RowReader implements Engine {
   }
 
   async getMeta(name: string): Promise<Buffer | null> {
-    return (await this.metaOf(name.startsWith('rows.') ? this.data : this.node)).get(name) ?? null;
+    return (await this.metaOf(name.startsWith('rows.') ? this.data : this.node.handle)).get(name) ?? null;
   }
 
   /** Reads all named values of a file. All are verified, because a value with a damaged name would look missing. */
@@ -276,7 +267,7 @@ export class SqliteEngine extends RowReader implements Engine {
   }
 
   setMeta(name: string, value: Buffer): Promise<void> {
-    return this.room.withReserve(() => putMeta(this.node, name, value));
+    return this.room.withReserve(() => this.node.put(name, value));
   }
 
   // ------------------------------------------------------------------ journal
@@ -400,7 +391,7 @@ export class SqliteEngine extends RowReader implements Engine {
     const original: BackupSource = {
       directory: this.options.directory,
       journal: this.journal,
-      node: this.node,
+      node: this.node.handle,
       bytes: async () => {
         const { pages, empty } = await this.data.pages();
         return (pages - empty) * DATA_PAGE_BYTES + (await this.size()).journal;

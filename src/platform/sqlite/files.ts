@@ -14,7 +14,6 @@ import { addLoss, clearLosses, nullIfMissing, readLosses } from '../os/loss-file
 import { type Connection, type Mode, sqliteDriver } from './connection.ts';
 import { longSuffixes } from './long-batches.ts';
 import { addChecksums } from './meta.ts';
-import { findBadFrame } from './wal-check.ts';
 
 /**
  * The schema that this release writes. Data of older schemas is read as it is (see docs/reference/OLD-RELEASES.md).
@@ -294,26 +293,6 @@ export class DataFiles implements Losses {
     const owner = fs.existsSync(file) ? ` (pid ${fs.readFileSync(file, 'latin1')})` : '';
     return `${directory} is in use by another server${owner}`;
   }
-
-  /**
-   * Checks a file's write-ahead log. If the log is damaged in the middle, this keeps a copy, reports the damage, and
-   * truncates the log there. SQLite then uses the earlier part, and the next start does not find the same damage again.
-   * For `data.db` no loss is recorded here, because the journal may still hold the lost changes. The store checks that.
-   */
-  async inspectLog(name: string): Promise<void> {
-    const file = path.join(this.directory, `${name}-wal`);
-    const bad = await findBadFrame(file);
-    if (bad === null) return;
-    const aside = asideName(`${name}-wal`);
-    if (name !== DATA) await this.note(`${name}-wal was damaged, and a copy is kept as ${aside}`);
-    await fs.promises.copyFile(file, path.join(this.directory, aside), fs.constants.COPYFILE_FICLONE);
-    await fs.promises.truncate(file, bad.at);
-    this.setAside.push(aside);
-    this.log.error(
-      { file: `${name}-wal`, copy: aside, at: bad.at, transactions: bad.commits },
-      "a write-ahead log is damaged: what follows the damage can't be read, and acknowledged writes may be missing; a copy is kept",
-    );
-  }
 }
 
 /** Returns true if the error means that the structure of a file is damaged. */
@@ -334,6 +313,7 @@ export function unreadable(file: string, error: unknown): GrammeError {
   return new GrammeError('IO', `can't read ${file}: ${(error as Error).message}; the file is left as it is`);
 }
 
-function asideName(name: string): string {
-  return `${name}.damaged-${new Date().toISOString().replace(/[:.]/g, '-')}`;
+/** Returns the name under which a file, or a copy of it, is kept for the operator. */
+export function asideName(name: string, why: 'damaged' | 'unsynced' = 'damaged'): string {
+  return `${name}.${why}-${new Date().toISOString().replace(/[:.]/g, '-')}`;
 }

@@ -11,7 +11,8 @@ import { crc32 } from 'node:zlib';
 import { LOG_PART_BYTES, type LogStep } from '../../ports/engine.ts';
 import { HighWater } from '../os/high-water.ts';
 import { confirmed, type DataFiles, GROUPS, type Handle } from './files.ts';
-import { findBadFrame } from './wal-check.ts';
+import type { Syncing } from './wal-check.ts';
+import { WalRecovery } from './wal-recovery.ts';
 
 /** The trigger deletes obsolete steps, so that appending and deleting take one statement and one fsync. */
 const SCHEMA = `CREATE TABLE IF NOT EXISTS steps (
@@ -107,14 +108,18 @@ export class GroupLogsFile {
     return [...this.lastSteps.values()].reduce((sum, seq) => sum + seq, 0);
   }
 
-  /** Reads all steps. A damaged file is set aside whole, because any lost part may have held a Paxos promise. */
-  async read(): Promise<LogStep[]> {
+  /**
+   * Reads all steps. A damaged file is set aside whole, because any lost part may have held a Paxos promise. The
+   * high-water mark tells whether an incomplete last save had been fsynced, so saves do not move a sync mark.
+   */
+  async read(syncing: Syncing = 'each-commit'): Promise<LogStep[]> {
     if (!fs.existsSync(this.handle.file)) {
       await this.end.forget();
       return [];
     }
     if (this.files.findings.length > 0) return this.giveUp('the node has lost data');
-    if ((await findBadFrame(`${this.handle.file}-wal`)) !== null) return this.giveUp('its write-ahead log is damaged');
+    if (this.opening === null && !(await new WalRecovery(this.files, GROUPS).recoverIfSound(syncing)))
+      return this.giveUp('its write-ahead log is damaged');
     try {
       await this.open();
     } catch (error) {

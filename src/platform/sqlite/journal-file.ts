@@ -4,6 +4,9 @@
  *
  * A batch that fails its checksum is damage, and the journal is set aside. The exception is a long batch that was never
  * fsynced: a power cut may leave its row without its bytes, and the journal then ends before that batch.
+ *
+ * Writes take turns, so that under `appendfsync always` no transaction begins before the log's sync mark has been moved
+ * behind the previous one.
  */
 
 import { crc32 } from 'node:zlib';
@@ -12,6 +15,7 @@ import type { Backup, JournalRow, SyncPolicy } from '../../ports/engine.ts';
 import type { DiskRoom } from './disk-room.ts';
 import { confirmed, type DataFiles, type Handle, isCorrupt, JOURNAL, JOURNAL_PAGE_BYTES, unreadable } from './files.ts';
 import { type BatchLocation, formatLocation, LongBatches, parseLocation, readBatch } from './long-batches.ts';
+import type { NodeFile } from './node-file.ts';
 import { WalSync } from './wal-sync.ts';
 
 /** The length in pages at which the journal's write-ahead log gets a WAL checkpoint, unless the disk is small. */
@@ -36,9 +40,12 @@ export class JournalFile {
   readonly handle: Handle;
   private readonly files: DataFiles;
   private readonly room: DiskRoom;
+  private readonly node: NodeFile;
   private readonly wal: WalSync;
   private readonly long: LongBatches;
   private policy: SyncPolicy = 'everysec';
+  /** True if the policy is `always`, and batches from before that may still be unsynced. */
+  private isSyncOwed = false;
   /** The last long batch, until its row records that the bytes are fsynced. */
   private unsynced: { seq: number; location: BatchLocation } | null = null;
   /** The numbers of the last batch that was appended since the start, and of the last batch that is fsynced. */
@@ -49,10 +56,11 @@ export class JournalFile {
   /** The backups that have yet to copy the journal. No batch is deleted while there are any. */
   private readonly keeping = new Set<Backup>();
 
-  constructor(files: DataFiles, room: DiskRoom) {
+  constructor(files: DataFiles, room: DiskRoom, node: NodeFile) {
     this.handle = files.handle(JOURNAL);
     this.files = files;
     this.room = room;
+    this.node = node;
     this.wal = new WalSync(this.handle);
     this.long = new LongBatches(this.handle.file);
   }
@@ -74,42 +82,93 @@ export class JournalFile {
   }
 
   async close(): Promise<void> {
-    this.wal.close();
-    await this.handle.close();
+    await this.handle.inTurn(() => this.handle.close());
+    await this.wal.close();
     await this.long.close();
     await this.saveHighWater();
     await this.files.journalEnd.close();
   }
 
   async append(seq: number, bytes: Buffer, length: number): Promise<void> {
-    const blob = bytes.subarray(0, length);
+    const isLong = length > JOURNAL_LONG_BYTES;
+    // A short batch is copied, because the caller may change its buffer while the batch waits for its turn.
+    const blob = isLong ? bytes.subarray(0, length) : Buffer.copyBytesFrom(bytes, 0, length);
     const crc = crc32(blob, seq >>> 0);
-    const location = length > JOURNAL_LONG_BYTES ? await this.long.write(seq, blob, this.policy === 'always') : null;
-    await this.handle.run(
-      'INSERT INTO batches (seq, crc, bytes) VALUES (?, ?, ?)',
-      seq,
-      crc,
-      location === null ? blob : formatLocation(location),
-    );
-    if (location !== null && location.synced < seq) this.unsynced = { seq, location };
-    this.appended = seq;
-    if (this.policy === 'always') this.synced = seq;
+    await this.write(async () => {
+      const location = isLong ? await this.long.write(seq, blob, this.policy === 'always') : null;
+      await this.handle.run(
+        'INSERT INTO batches (seq, crc, bytes) VALUES (?, ?, ?)',
+        seq,
+        crc,
+        location === null ? blob : formatLocation(location),
+      );
+      if (location !== null && location.synced < seq) this.unsynced = { seq, location };
+      this.appended = seq;
+      if (this.policy === 'always') this.synced = seq;
+    });
   }
 
-  async setSync(policy: SyncPolicy): Promise<void> {
-    this.policy = policy;
+  /** Runs a transaction in its turn. Under `always`, the whole journal is fsynced when this resolves. */
+  private write(transaction: () => Promise<void>): Promise<void> {
+    return this.handle.inTurn(async () => {
+      await this.payOwedSync();
+      await transaction();
+      if (this.policy === 'always') await this.wal.noteSynced();
+    });
+  }
+
+  /** Changes the policy for all later appends. If the disk refuses the change, each of them is fsynced. */
+  setSync(policy: SyncPolicy): Promise<void> {
+    return this.handle
+      .inTurn(() => this.changePolicy(policy))
+      .catch((error) =>
+        this.files.log.error(
+          { appendfsync: policy, error: String(error) },
+          'a change of appendfsync could not be recorded, so each batch is fsynced; check the disk, and set it again',
+        ),
+      );
+  }
+
+  /** Changes the policy in such an order that `node.db` never claims more fsyncs than the log has had. */
+  private async changePolicy(policy: SyncPolicy): Promise<void> {
+    const syncing = policy === 'always' ? 'each-commit' : 'sometimes';
+    if (syncing === this.node.journalSyncing) return this.usePolicy(policy);
+    await this.usePolicy('always');
+    if (policy === 'always') {
+      this.isSyncOwed = true;
+      await this.payOwedSync();
+    }
+    await this.room.withReserve(() => this.node.setJournalSyncing(syncing));
+    await this.usePolicy(policy);
+  }
+
+  private async usePolicy(policy: SyncPolicy): Promise<void> {
     await this.handle.exec(`PRAGMA synchronous = ${policy === 'always' ? 'FULL' : 'NORMAL'}`);
+    this.policy = policy;
+  }
+
+  /** Fsyncs what an earlier policy has left unsynced. Call it in a turn. */
+  private async payOwedSync(): Promise<void> {
+    if (!this.isSyncOwed) return;
+    await this.syncAll((update) => update());
+    this.isSyncOwed = false;
   }
 
   async sync(): Promise<void> {
-    if (this.policy === 'always') return;
+    if (this.isSyncOwed) await this.handle.inTurn(() => this.payOwedSync());
+    else if (this.policy !== 'always') await this.syncAll((update) => this.handle.inTurn(update));
+  }
+
+  /** @param inTurn runs a write in a turn of the connection */
+  private async syncAll(inTurn: (write: () => Promise<void>) => Promise<void>): Promise<void> {
     const { unsynced, appended } = this;
     await this.long.sync();
     if (unsynced !== null) {
       // The row now records the fsync. From here on, a bad checksum means damage and not an interrupted write.
       const { seq, location } = unsynced;
       const cell = formatLocation({ ...location, synced: seq });
-      await this.room.withReserve(() => this.handle.run('UPDATE batches SET bytes = ? WHERE seq = ?', cell, seq));
+      const update = () => this.handle.run('UPDATE batches SET bytes = ? WHERE seq = ?', cell, seq);
+      await inTurn(() => this.room.withReserve(update));
       if (this.unsynced === unsynced) this.unsynced = null;
     }
     await this.wal.sync();
@@ -144,8 +203,7 @@ export class JournalFile {
           await next.catch(() => {});
           if (location !== null && !(await this.wasSynced(seq))) {
             await this.endBefore(seq);
-            this.long.onJournalRead();
-            return;
+            return this.onRead();
           }
           await this.handle.close();
           throw await this.files.setAsideDamaged(JOURNAL, `batch ${seq} fails its checksum`);
@@ -155,7 +213,13 @@ export class JournalFile {
         await each({ seq, bytes });
       }
     }
+    this.onRead();
+  }
+
+  private onRead(): void {
     this.long.onJournalRead();
+    // A process that was killed under another policy may have left long batches unsynced.
+    this.isSyncOwed ||= this.policy === 'always' && this.unsynced !== null;
   }
 
   /** Returns true if a long batch was fsynced according to its own row or a later one, or if such a row is damaged. */
@@ -180,7 +244,7 @@ export class JournalFile {
   async drop(upTo: number): Promise<void> {
     this.checkpointed = upTo;
     if (this.keeping.size > 0) return;
-    await this.handle.run('DELETE FROM batches WHERE seq <= ?', upTo);
+    await this.write(() => this.handle.run('DELETE FROM batches WHERE seq <= ?', upTo));
     if (!this.long.mayDrop(upTo)) return;
     // The deletion of the rows must be durable before the files that they point to are removed.
     await this.wal.sync();

@@ -90,6 +90,8 @@ export class LongBatches {
   private written = 0;
   private synced = 0;
   private isNew = false;
+  /** The last call of `sync`. The calls run one after another, so that none relies on an unfinished fsync. */
+  private syncing: Promise<void> = Promise.resolve();
   /** Size from which a file gets no more batches, in bytes; less on a small disk. Files are only removed as a whole. */
   fileBytes = JOURNAL_FILE_BYTES;
   private readonly journal: string;
@@ -143,7 +145,12 @@ export class LongBatches {
   }
 
   /** Makes all written batches safe from a power cut. */
-  async sync(): Promise<void> {
+  sync(): Promise<void> {
+    this.syncing = this.syncing.catch(() => {}).then(() => this.syncWritten());
+    return this.syncing;
+  }
+
+  private async syncWritten(): Promise<void> {
     const upTo = this.written;
     if (upTo === this.synced) return;
     for (const file of [...this.files]) {

@@ -1,21 +1,51 @@
 /**
- * Checks a SQLite write-ahead log for damage before SQLite opens it.
+ * Tells damage to a SQLite write-ahead log from the traces of a power cut (docs/internals/STORAGE.md).
  *
- * SQLite stops at the first frame with a wrong checksum. After a power cut that is the log's end. But a frame that was
- * damaged in the middle looks the same, and all transactions behind it would be lost silently. So we look for commits
- * behind the bad frame that belong to the same generation of the log, which their salts show. Frames without a commit
- * are no damage: an interrupted transaction leaves them, and the next one overwrites only some. File format:
- * https://www.sqlite.org/walformat.html
+ * SQLite stops at the first frame with a wrong checksum, and silently drops all transactions behind it. That is right
+ * after a power cut, because a disk stores unsynced blocks in any order. So a log is damaged only if a part of it can't
+ * be read that is known to have been fsynced.
  */
 import * as fs from 'node:fs';
-import { nullIfMissing } from '../os/loss-file.ts';
+import {
+  findLastCommit,
+  HEADER_BYTES,
+  type Header,
+  type LogPosition,
+  type Reader,
+  readFrames,
+  readHeader,
+  withLog,
+} from './wal-format.ts';
 
-const HEADER_BYTES = 32;
-const FRAME_HEADER_BYTES = 24;
-const MAGIC_LITTLE = 0x377f0682;
-const MAGIC_BIG = 0x377f0683;
-/** Bytes that are read at once: a log may be larger than memory. */
-const READ_BYTES = 4 * 1024 * 1024;
+/** Salts count as those of a later generation if the first is ahead by at most this much. */
+const MAX_GENERATIONS_AHEAD = 16;
+const PAGE_SIZES = [512, 1024, 2048, 4096, 8192, 16_384, 32_768, 65_536];
+
+/**
+ * Says when a log was fsynced.
+ * - `each-commit`: each transaction was fsynced before the next one began.
+ * - `sometimes`: only the log's sync mark says how much was fsynced.
+ * - `unknown`: a release up to 0.8.0 wrote the log, and kept no sync mark.
+ */
+export type Syncing = 'each-commit' | 'sometimes' | 'unknown';
+
+export interface LogHistory {
+  readonly syncing: Syncing;
+  /** The log's sync mark (`sync-mark`), which may be of an earlier generation. */
+  readonly mark: LogPosition | null;
+  /** The size of the file's pages, which is needed if the header is damaged. */
+  readonly pageBytes: number;
+}
+
+/** The log's latest generation, and the end of its last transaction that can be used. That is 0 without a header. */
+export interface LogState extends LogPosition {
+  /** The offset up to which SQLite reads the log. It exceeds `end` if the header is of an earlier generation. */
+  readonly readable: number;
+  readonly fileBytes: number;
+  /** The number of committed transactions behind `end`. */
+  readonly lostCommits: number;
+  readonly isDamaged: boolean;
+}
 
 export interface BadFrame {
   /** Its offset in the file. SQLite reads everything before it. */
@@ -24,72 +54,83 @@ export interface BadFrame {
   commits: number;
 }
 
-/** The running checksum of SQLite's logs: each frame continues that of the frame before. */
-class Checksum {
-  a = 0;
-  b = 0;
-  private readonly littleEndian: boolean;
+/** How often some salts occur, in all and in commit frames. */
+type Tallies = Map<string, { all: number; commits: number }>;
 
-  constructor(littleEndian: boolean) {
-    this.littleEndian = littleEndian;
-  }
-
-  add(bytes: DataView, from: number, to: number): void {
-    let { a, b } = this;
-    for (let at = from; at < to; at += 8) {
-      a = (a + bytes.getUint32(at, this.littleEndian) + b) >>> 0;
-      b = (b + bytes.getUint32(at + 4, this.littleEndian) + a) >>> 0;
-    }
-    this.a = a;
-    this.b = b;
-  }
-
-  isAt(bytes: DataView, at: number): boolean {
-    return bytes.getUint32(at) === this.a && bytes.getUint32(at + 4) === this.b;
-  }
+/** Examines a log. Returns null if it is missing or has no header yet. */
+export function checkLog(file: string, { syncing, mark, pageBytes }: LogHistory): Promise<LogState | null> {
+  return withLog(file, async (read) => {
+    const header = await readHeader(read);
+    if (header.isBlank) return null;
+    const readable = header.isSound ? (await findLastCommit(read, header)).end : 0;
+    const pages = PAGE_SIZES.includes(header.pageBytes) ? header.pageBytes : pageBytes;
+    const rest = await tallySalts(read, header, pages, Math.max(readable, HEADER_BYTES));
+    const salts = latestGeneration(header, rest, mark);
+    // The database has all of an earlier generation. Reading only its first frames would bring old pages back.
+    const end = salts === header.salts ? readable : 0;
+    const lostCommits = rest.get(salts)?.commits ?? 0;
+    const isDamaged =
+      syncing === 'unknown'
+        ? (await findBadFrameIn(read)) !== null
+        : (mark?.salts === salts && end < mark.end) || (syncing === 'each-commit' && lostCommits > 1);
+    return { salts, end, readable, fileBytes: fs.statSync(file).size, lostCommits, isDamaged };
+  });
 }
 
-/** Null for a log without damage. A damaged header gives a bad frame at 0, and 0 commits, as none can be counted. */
-export async function findBadFrame(file: string): Promise<BadFrame | null> {
-  const handle = await fs.promises.open(file).catch(nullIfMissing);
-  if (handle === null) return null;
-  try {
-    const header = Buffer.alloc(HEADER_BYTES);
-    const { bytesRead } = await handle.read(header, 0, HEADER_BYTES, 0);
-    // No part of the log has reached the disk.
-    if (bytesRead < HEADER_BYTES || header.every((byte) => byte === 0)) return null;
-    const magic = header.readUInt32BE(0);
-    const sum = new Checksum(magic === MAGIC_LITTLE);
-    const view = new DataView(header.buffer, header.byteOffset, HEADER_BYTES);
-    sum.add(view, 0, 24);
-    if ((magic !== MAGIC_LITTLE && magic !== MAGIC_BIG) || !sum.isAt(view, 24)) return { at: 0, commits: 0 };
-    return await findIn(handle, header, sum);
-  } finally {
-    await handle.close();
+/** Counts the salts of the header, and of the frames from the offset `from` on. */
+async function tallySalts(read: Reader, header: Header, pageBytes: number, from: number): Promise<Tallies> {
+  const tallies: Tallies = new Map([[header.salts, { all: 1, commits: 0 }]]);
+  for await (const { salts, isCommit } of readFrames(read, pageBytes, from)) {
+    // Equal salts are those of a stretch that was filled with zeros or another pattern.
+    if (salts.slice(0, 8) === salts.slice(8)) continue;
+    const { all, commits } = tallies.get(salts) ?? { all: 0, commits: 0 };
+    tallies.set(salts, { all: all + 1, commits: commits + Number(isCommit) });
   }
+  return tallies;
 }
 
-async function findIn(handle: fs.promises.FileHandle, header: Buffer, sum: Checksum): Promise<BadFrame | null> {
-  const frameBytes = header.readUInt32BE(8) + FRAME_HEADER_BYTES;
-  const salts = header.subarray(16, 24);
-  const chunk = Buffer.allocUnsafeSlow(Math.max(1, Math.floor(READ_BYTES / frameBytes)) * frameBytes);
-  const view = new DataView(chunk.buffer);
+/** Returns the salts of the latest generation that has left a trace in the log. */
+function latestGeneration(header: Header, tallies: Tallies, mark: LogPosition | null): string {
+  const found = [...tallies.keys()];
+  // Without a sound header, salts are believed only if they stand in two places.
+  const isConfirmed = (salts: string) => tallies.get(salts)!.all > 1 || salts === mark?.salts;
+  const first = header.isSound ? header.salts : (found.find(isConfirmed) ?? header.salts);
+  return found.reduce((latest, salts) => (isLater(salts, latest) ? salts : latest), first);
+}
+
+/** Returns true if `salts` are of a later generation. Both salts must differ, so that a flipped bit does not count. */
+function isLater(salts: string, than: string): boolean {
+  const ahead = (Number.parseInt(salts.slice(0, 8), 16) - Number.parseInt(than.slice(0, 8), 16)) >>> 0;
+  return ahead > 0 && ahead <= MAX_GENERATIONS_AHEAD && salts.slice(8) !== than.slice(8);
+}
+
+/**
+ * Checks a log on the assumption that all of it was fsynced, as is done for the logs of releases up to 0.8.0. A bad
+ * frame is then damage if a commit of the same generation follows. Frames without a commit are no damage: an
+ * interrupted transaction leaves them, and the next one overwrites only some.
+ *
+ * Returns null for a log without damage. A damaged header gives a bad frame at 0, and 0 commits.
+ */
+export function findBadFrame(file: string): Promise<BadFrame | null> {
+  return withLog(file, findBadFrameIn);
+}
+
+async function findBadFrameIn(read: Reader): Promise<BadFrame | null> {
+  const header = await readHeader(read);
+  if (header.isBlank) return null;
+  if (!header.isSound) return { at: 0, commits: 0 };
+  let before = header.sum;
   let bad: BadFrame | null = null;
-  for (let start = HEADER_BYTES; ; start += chunk.length) {
-    const { bytesRead } = await handle.read(chunk, 0, chunk.length, start);
-    for (let at = 0; at + frameBytes <= bytesRead; at += frameBytes) {
-      const hasSalts = salts.equals(chunk.subarray(at + 8, at + 16));
-      // Only the last frame of a transaction says how many pages the database has.
-      const commits = view.getUint32(at + 4) === 0 ? 0 : 1;
-      if (bad === null) {
-        sum.add(view, at, at + 8);
-        sum.add(view, at + FRAME_HEADER_BYTES, at + frameBytes);
-        const hasSum = sum.isAt(view, at + 16);
-        // The checksum leaves out the salts. A frame that has neither is from an earlier generation, and ends the log.
-        if (!hasSum && !hasSalts) return null;
-        if (!hasSum || !hasSalts) bad = { at: start + at, commits: hasSum ? commits : 0 };
-      } else if (hasSalts) bad.commits += commits;
-    }
-    if (bytesRead < chunk.length) return bad !== null && bad.commits > 0 ? bad : null;
+  for await (const frame of readFrames(read, header.pageBytes, HEADER_BYTES)) {
+    const hasSalts = frame.salts === header.salts;
+    const commits = Number(frame.isCommit);
+    if (bad === null) {
+      const sum = frame.sumAfter(before, header);
+      // A frame with neither the checksum nor the salts is from an earlier generation, and ends the log.
+      if (sum === null && !hasSalts) return null;
+      if (sum === null || !hasSalts) bad = { at: frame.at, commits: sum === null ? 0 : commits };
+      else before = sum;
+    } else if (hasSalts) bad.commits += commits;
   }
+  return bad !== null && bad.commits > 0 ? bad : null;
 }

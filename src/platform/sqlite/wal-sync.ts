@@ -1,8 +1,10 @@
 /**
- * Fsyncs the write-ahead log of one SQLite file directly, so that the engine decides when commits become durable.
+ * Fsyncs the write-ahead log of one SQLite file directly, so that the engine decides when commits become durable, and
+ * keeps the log's sync mark (`sync-mark`) up to date.
  *
  * SQLite holds no locks on the log, so a descriptor of our own is safe. The descriptor stays open, because SQLite does
- * not replace the log while a connection is open.
+ * not replace the log while a connection is open. SQLite does not tell how long the log is, and the file's size says
+ * nothing once the file is reused. So the new frames are read back from the system's cache.
  *
  * After a failed fsync the system may have dropped the unwritten bytes, and the next fsync would succeed without them.
  * So the log is no longer trusted: a WAL checkpoint first copies all of it into the database, and a new log begins.
@@ -12,37 +14,100 @@ import * as fs from 'node:fs';
 import * as path from 'node:path';
 import { GrammeError } from '../../base/errors.ts';
 import type { Handle } from './files.ts';
+import { SyncMark } from './sync-mark.ts';
+import {
+  backgroundReader,
+  blockingReader,
+  type Cursor,
+  findLastCommit,
+  type Reader,
+  readHeader,
+} from './wal-format.ts';
 
 export class WalSync {
   private readonly handle: Handle;
+  private readonly mark: SyncMark;
   private descriptor: number | null = null;
   /** True from a failed fsync until the log has been copied into the database. */
   private hasFailed = false;
+  /** The position that the sync mark was last given. */
+  private marked: Cursor | null = null;
+  /** The last of the calls, which run one after another. */
+  private latest: Promise<unknown> = Promise.resolve();
 
   constructor(handle: Handle) {
     this.handle = handle;
+    this.mark = new SyncMark(handle.file);
   }
 
-  async sync(): Promise<void> {
+  sync(): Promise<void> {
+    return this.inTurn(async () => {
+      if (this.hasFailed) await this.beginNewLog();
+      const descriptor = this.open();
+      // The end is found first, because the fsync need not cover a transaction that commits while it runs.
+      const end = await this.findEnd(backgroundReader);
+      try {
+        await new Promise<void>((resolve, reject) => fs.fdatasync(descriptor, (e) => (e ? reject(e) : resolve())));
+      } catch (error) {
+        this.hasFailed = true;
+        throw error;
+      }
+      await this.moveMark(end);
+    });
+  }
+
+  /** Records that SQLite itself has fsynced the whole log. No transaction may begin until this has resolved. */
+  noteSynced(): Promise<void> {
+    return this.inTurn(async () => {
+      // Clients wait for this, and a trip to the thread pool would take longer than reading one transaction.
+      if (!this.hasFailed) await this.moveMark(await this.findEnd(blockingReader));
+    });
+  }
+
+  private async beginNewLog(): Promise<void> {
     const { handle } = this;
-    if (this.hasFailed) {
-      const [{ busy }] = await handle.all<{ busy: number }>('PRAGMA wal_checkpoint(TRUNCATE)');
-      if (busy !== 0)
-        throw new GrammeError('IO', `${path.basename(handle.file)} is being read, and can't be written again yet`);
-      this.hasFailed = false;
-    }
-    this.descriptor ??= fs.openSync(`${handle.file}-wal`, 'r+');
-    const { descriptor } = this;
+    const [{ busy }] = await handle.all<{ busy: number }>('PRAGMA wal_checkpoint(TRUNCATE)');
+    if (busy !== 0)
+      throw new GrammeError('IO', `${path.basename(handle.file)} is being read, and can't be written again yet`);
+    this.hasFailed = false;
+  }
+
+  private open(): number {
+    this.descriptor ??= fs.openSync(`${this.handle.file}-wal`, 'r+');
+    return this.descriptor;
+  }
+
+  /** Returns the end of the log's last transaction. If the log can't be read, the mark stays, which is still true. */
+  private async findEnd(readerOf: (descriptor: number) => Reader): Promise<Cursor | null> {
     try {
-      await new Promise<void>((resolve, reject) => fs.fdatasync(descriptor, (e) => (e ? reject(e) : resolve())));
-    } catch (error) {
-      this.hasFailed = true;
-      throw error;
+      const read = readerOf(this.open());
+      const header = await readHeader(read);
+      return header.isSound ? await findLastCommit(read, header, this.marked) : this.marked;
+    } catch {
+      return this.marked;
     }
   }
 
-  close(): void {
-    if (this.descriptor !== null) fs.closeSync(this.descriptor);
-    this.descriptor = null;
+  private async moveMark(end: Cursor | null): Promise<void> {
+    if (end === null || end === this.marked) return;
+    this.marked = end;
+    await this.mark.write(end);
+  }
+
+  private inTurn(work: () => Promise<void>): Promise<void> {
+    const done = this.latest.then(work);
+    this.latest = done.catch(() => {});
+    return done;
+  }
+
+  /** Releases the files. Call it after the last connection has closed, which usually removes the log. */
+  close(): Promise<void> {
+    return this.inTurn(async () => {
+      if (this.descriptor !== null) fs.closeSync(this.descriptor);
+      this.descriptor = this.marked = null;
+      await this.mark.close();
+      // A mark that stays behind is harmless, because the next log has other salts.
+      if (!fs.existsSync(`${this.handle.file}-wal`)) await this.mark.remove().catch(() => {});
+    });
   }
 }

@@ -104,6 +104,8 @@ export class Journal {
   /** The sizes of the batches that `backlogBytes` counts, oldest first. */
   private sizes: { seq: number; bytes: number }[] = [];
   private unsynced = false;
+  /** The number of changes of the policy that the engine has yet to finish. */
+  private policyChanges = 0;
   /** True if the data files were deleted or moved while the server runs. Only a restart ends this state. */
   private areFilesDeleted = false;
   private timers: Timer[] = [];
@@ -314,7 +316,7 @@ export class Journal {
 
   /** True if every record so far would survive a power cut. */
   get isSynced(): boolean {
-    if (this.unwrittenBytes > 0) return false;
+    if (this.unwrittenBytes > 0 || this.policyChanges > 0) return false;
     return this.policy === 'always' || (!this.unsynced && this.syncing === null);
   }
 
@@ -445,9 +447,11 @@ export class Journal {
     }
   }
 
+  /** Changes the policy at once. The engine applies the change before it stores the next batch. */
   async setPolicy(policy: SyncPolicy): Promise<void> {
-    await this.engine.setSync(policy);
     this.policy = policy;
+    this.policyChanges++;
+    await this.engine.setSync(policy).finally(() => this.policyChanges--);
   }
 
   /** Deletes the batches up to the number `seq`. Their changes must be in fsynced rows. */
