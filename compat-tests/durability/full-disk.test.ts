@@ -239,3 +239,39 @@ longTest('the last bytes of a disk are kept for a flush', { skip }, async (t) =>
   await assert.rejects(server.call('DEL', 'key'), { message: /^MISCONF/ });
   assert.equal(await server.call('FLUSHALL'), 'OK');
 });
+
+const HUNDRED = Array.from({ length: 100 }, (_, i) => i);
+/** A hundred members, fields or elements of the key, of which `n` counts the hundreds. */
+const named = (n: number) => HUNDRED.map((i) => `${n}:${i}`.padEnd(1000, '.'));
+const HUNDREDS = Array.from({ length: 80 }, (_, n) => n);
+
+/** Checks that commands which leave a hundred items of a key end a full disk. `pruner.test.ts` has all types. */
+async function expectRoomFrom(scope: Scope, add: (n: number) => string[], shrinks: string[][], count: string) {
+  const disk = smallDisk(scope, DISK_MB);
+  const directory = join(disk, 'data');
+  const roomy = await embedOn(scope, directory);
+  for (const n of HUNDREDS) await roomy.call(add(n)[0], ...add(n).slice(1));
+  await roomy.call('DEBUG', 'RELOAD');
+  await roomy.terminate();
+  leaveFree(disk, 2 * 1024 * 1024);
+  const full = await embedOn(scope, directory);
+  await eventually(() => assert.rejects(full.call('SET', 'one', 'more'), { message: /^MISCONF/ }));
+  for (const [name, ...args] of shrinks) await full.call(name, ...args);
+  await writesAgain(full);
+  await full.terminate();
+  assert.equal(await (await embedOn(scope, directory)).call(count, 'key'), 100);
+}
+
+test('trimming a list that is larger than the free space ends a full disk', { skip }, (t) =>
+  expectRoomFrom(t, (n) => ['RPUSH', 'key', ...named(n)], [['LTRIM', 'key', '-100', '-1']], 'LLEN'),
+);
+
+longTest('so does a removal whose items are scattered, and too many for the journal to name', { skip }, (t) => {
+  const add = (n: number) => ['ZADD', 'key', ...named(n).flatMap((member) => [`${n}`, member])];
+  return expectRoomFrom(t, add, [['ZREMRANGEBYRANK', 'key', '0', '-101']], 'ZCARD');
+});
+
+longTest('so do many small removals, which together are larger than the free space', { skip }, (t) => {
+  const shrinks = HUNDREDS.slice(1).map((n) => ['SREM', 'key', ...named(n)]);
+  return expectRoomFrom(t, (n) => ['SADD', 'key', ...named(n)], shrinks, 'SCARD');
+});

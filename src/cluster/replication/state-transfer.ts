@@ -50,6 +50,7 @@ import {
 } from './collection-parts.ts';
 import { whenDecided } from './committed-state.ts';
 import { applyAhead, bytesOf, type Delta, deltaSince, isLarge, loadForMerge, wholeDelta } from './delta.ts';
+import { freesRoom } from './full-replica.ts';
 import type { UncommittedWrites } from './uncommitted.ts';
 
 /**
@@ -511,7 +512,13 @@ export class StateTransfer {
       items.push(this.read(r));
     }
     const cold = items.flatMap((x) => (x === null || this.keys.isAtHand(x.place) ? [] : x.place));
-    let ok = this.store.journal.failure === null && !cold.some(({ key }) => this.keys.lock.has(key));
+    const { journal } = this.store;
+    const isFull = journal.failure !== null;
+    let ok =
+      journal.acceptsRemovals &&
+      this.store.damage.fileDamage === null &&
+      !cold.some(({ key }) => this.keys.lock.has(key));
+    let hasRefused = false;
     const w = new ByteWriter(64);
     w.u53(id);
     w.u8(TAKEN);
@@ -525,6 +532,10 @@ export class StateTransfer {
         while (!this.keys.isAtHand(place)) {
           const rest = cold.slice(cold.indexOf(place) + 1).filter((x) => !this.keys.isAtHand(x));
           await this.store.keyCache.load(await firstBatch(this.store, [place, ...rest]));
+        }
+        if (isFull && !this.takesDespiteFullDisk(item)) {
+          hasRefused = true;
+          continue;
         }
         if (what instanceof MissedEvents) await applyAhead(this.store, place, what);
         if (typeof what === 'number') {
@@ -552,7 +563,7 @@ export class StateTransfer {
         if (passed !== undefined) passedOn.push(passed);
       }
       if (passedOn.length > 0) await Promise.all(passedOn);
-      if (flags & DURABLE && ok) {
+      if (flags & DURABLE && ok && !hasRefused) {
         await this.store.journal.flush();
         await this.store.journal.sync(true);
       }
@@ -560,12 +571,17 @@ export class StateTransfer {
       ok = false;
       this.warn(error, 'keys from another replica could not be merged or stored, and are not acknowledged');
     }
-    if (!ok) {
-      w.reset();
-      w.u53(id);
-      w.u8(0);
-    }
+    if (!ok) w.pos = ID_BYTES + 1;
+    // The contexts of offered keys are sent even if another key was refused, so that those keys can still follow.
+    if (!ok || hasRefused) w.buf[ID_BYTES] = 0;
     peer.link?.send(STATES_TAKEN, w.buf, 0, w.pos);
+  }
+
+  /** Returns true for a key that gives room back to a full disk, and for the offer of one that may do so. */
+  private takesDespiteFullDisk({ place, what, replace, start, end }: Item): boolean {
+    const own = headOf(this.keys, place);
+    if (typeof what === 'number') return isLarge(own);
+    return !replace && !('unseen' in what) && freesRoom(this.store.journal, own, what, end - start);
   }
 
   /** Decodes one key of a frame. Returns null if the key's database does not exist on this node. */

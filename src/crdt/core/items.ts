@@ -215,7 +215,7 @@ export class Items {
   private tellIndex(before: ShownItem | null, after: ShownItem | null): void {
     const order = this.tree.absent === null ? null : this.order;
     if (order !== null && [before, after].some((item) => item !== null && order.leafOf(item).absentFrom !== null))
-      this.dropOrder(order);
+      this.discardOrder(order);
     this.index?.change(before, after);
   }
 
@@ -224,7 +224,7 @@ export class Items {
    * the order that is not in memory. A write's leaves are normally loaded in advance (`crdt/state/needed-leaves`), but
    * the score that results from concurrent increments is known only when the write is applied.
    */
-  private dropOrder(order: BTree<Item>): void {
+  discardOrder(order: BTree<Item>): void {
     for (const row of order.obsoleteRows) this.obsoleteOrderRows.push(row);
     for (const leaf of order.leaves()) {
       if (leaf.row !== 0) this.obsoleteOrderRows.push(leaf.row);

@@ -177,6 +177,17 @@ export class MissedEvents {
     return this.events.end - this.events.pos;
   }
 
+  /** True if the events that have not been read yet remove more entries than they add. */
+  get removesMoreThanItAdds(): boolean {
+    const { buf, pos, end } = this.events;
+    let removed = 0;
+    for (const r = new ByteReader(buf, pos, end); !r.done; ) {
+      const { removes, removals, adds, bulk } = decodeEvent(r);
+      removed += removes.length + (removals?.count ?? 0) - adds.length - (bulk?.count ?? 0);
+    }
+    return removed > 0;
+  }
+
   /** Returns the event that `next` will return. */
   peek(): KeyEvent | null {
     const { buf, pos, end, done } = this.events;

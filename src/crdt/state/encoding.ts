@@ -6,7 +6,8 @@
  * their own.
  */
 
-import { type ByteReader, type ByteWriter, TruncatedError } from '../../base/bytes.ts';
+import { ByteReader, type ByteWriter, TruncatedError } from '../../base/bytes.ts';
+import { subtractHash } from '../../base/hash.ts';
 import { AHEAD_ITEMS, BULK_ITEMS } from '../../base/limits.ts';
 import type { Work } from '../../base/time-slices.ts';
 import { Context } from '../../causality/context.ts';
@@ -144,6 +145,23 @@ export function leafSummaryOf(r: ByteReader): (LeafRows & { entries: number; byt
   decodeRefs(r);
   r.u53();
   return { entries: r.varint(), bytes: r.varint(), count: r.varint(), sum: r.varint() };
+}
+
+/** The amounts by which the totals of a spread state fall when items are taken out of its leaf rows. */
+export interface Reduction extends LeafRows {
+  entries: number;
+  bytes: number;
+  checksum: number;
+}
+
+/** Writes the header of a state that has leaf rows again, with its totals reduced. */
+export function encodeReducedHead(w: ByteWriter, head: Buffer, by: Reduction): void {
+  const r = new ByteReader(head, 2);
+  Context.decode(r);
+  decodeRefs(r);
+  w.copy(head, 0, r.pos);
+  w.u53(subtractHash(r.u53(), by.checksum));
+  for (const amount of [by.entries, by.bytes, by.count, by.sum]) w.varint(r.varint() - amount);
 }
 
 /** The entries and leaves that were loaded from the separate rows of a large state. */

@@ -233,6 +233,7 @@ export class KeyState {
   /**
    * Installs ready-made B-tree leaves as the items of one kind. The caller must then call `adoptSums`.
    * @param order The leaves of the items' secondary order (such as by score), or an empty array if there are none.
+   *   An incomplete order, as an interrupted `store/disk/pruner` leaves it, is discarded.
    */
   adoptLeaves(kind: string, leaves: Leaf[], order: Leaf[]): void {
     const items = this.ensureItems(kind);
@@ -241,6 +242,7 @@ export class KeyState {
     if (other === null) return;
     other.leaves.adoptLeaves(order);
     if (other.leaves.size === items.size) items.adoptOrder(other);
+    else items.discardOrder(other.leaves);
   }
 
   /** Makes the state partial (leaves may be on disk only), or complete if given null. Do not call during a command. */

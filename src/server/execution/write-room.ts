@@ -7,6 +7,8 @@
  * commands *take turns* while the store is overloaded, and always if their keys are huge. In its turn a command has
  * memory reserved, for which other keys leave. It gets only one turn, however often it then has to run again.
  *
+ * On a full disk, a command that frees memory waits for a checkpoint if earlier such commands have used up the room.
+ *
  * A command holds no lease while it waits, and keeps its keys in memory only during its turn.
  */
 import { EVICT_OVERSHOOT } from '../../base/limits.ts';
@@ -36,8 +38,8 @@ export class WriteRoom {
 
   /** Suspends the command and returns true if it must wait. A command that others wait for never does. */
   holdsCommand(client: Client, command: Command, argv: Argv): boolean {
-    const { store, server, keys } = this.runner;
-    if (!command.keyed || isRerun(client) || client.progress?.keepsKeys || server.scripts.busy !== null) return false;
+    const { store, keys } = this.runner;
+    if (!this.mayWait(client, command)) return false;
     const mayCopy = command.storesCopy || (command.usesAnyKey && client.suspension.since > 0);
     const room = store.whenRoomFor(argv.span);
     if (room !== null) this.retryAfter(client, room);
@@ -45,6 +47,22 @@ export class WriteRoom {
     keys.undoLog.endCommand();
     this.runner.suspend(client, argv);
     return true;
+  }
+
+  /** Suspends a command that frees memory and returns true if a checkpoint may first make room for its record. */
+  holdsRemoval(client: Client, command: Command, argv: Argv): boolean {
+    const { store, keys } = this.runner;
+    if (!this.mayWait(client, command)) return false;
+    const room = store.checkpointer.whenRoomForRemovals(argv.span);
+    if (room === null) return false;
+    this.retryAfter(client, room);
+    keys.undoLog.endCommand();
+    this.runner.suspend(client, argv);
+    return true;
+  }
+
+  private mayWait(client: Client, command: Command): boolean {
+    return command.keyed && !isRerun(client) && !client.progress?.keepsKeys && this.runner.server.scripts.busy === null;
   }
 
   private retryAfter(client: Client, room: Promise<void>): void {

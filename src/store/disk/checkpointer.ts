@@ -14,7 +14,7 @@
  * still serves reads.
  *
  * This file decides when a checkpoint runs, and drives its transactions. `listed-keys` keeps the flags of its keys, and
- * `row-encoder` makes their rows.
+ * `row-encoder` makes their rows. On a tight disk, `pruner` first frees the room of their removed items.
  */
 
 import type { Scheduler } from '../../background/scheduler.ts';
@@ -30,6 +30,7 @@ import {
   CHECKPOINT_TRANSACTION_ROWS,
   CHECKPOINT_WRITE_ROWS,
 } from '../../base/limits.ts';
+import { sumOf } from '../../base/lists.ts';
 import type { Clock } from '../../ports/clock.ts';
 import type { Engine, RowBatch } from '../../ports/engine.ts';
 import type { Log } from '../../ports/log.ts';
@@ -41,6 +42,7 @@ import type { Damage } from './damage.ts';
 import type { KeyCache } from './key-cache.ts';
 import { LargeCheckpoints } from './large-checkpoints.ts';
 import { type ListedKey, ListedKeys, NOTHING_TO_WRITE } from './listed-keys.ts';
+import { Pruner } from './pruner.ts';
 import { RowEncoder } from './row-encoder.ts';
 import type { RowsMeta } from './rows.ts';
 
@@ -57,6 +59,8 @@ const LAST_ROOM_BYTES = 4 * 1024 * 1024;
  * The most disk space that SQLite may need for a row beyond the row's bytes: one page in its log and one in its file.
  */
 const ROW_ROOM_BYTES = 2 * 4096;
+/** The room in the journal that a command is expected to need for the items that it removes without naming them. */
+const REMOVAL_BYTES = 256 * 1024;
 /** The interval in ms between checks whether large collections are due for a checkpoint. */
 const LARGE_CHECK_MS = 250;
 /**
@@ -103,6 +107,7 @@ export class Checkpointer {
   private listener: CheckpointListener | null = null;
   private readonly encoder: RowEncoder;
   private readonly listedKeys: ListedKeys;
+  private readonly pruner: Pruner;
   /** The databases flushed since the last checkpoint began. The next checkpoint deletes all their rows. */
   private readonly flushedDatabases = new Set<Database>();
   private pauses = 0;
@@ -120,6 +125,9 @@ export class Checkpointer {
   private lastCheckMs = 0;
   /** The number of callers that are waiting for a checkpoint to end. */
   private waiters = 0;
+  /** The checkpoint that commands on a full disk wait for, and the journal's latest batch when the last one began. */
+  private makingRoom: Promise<void> | null = null;
+  private madeRoomAfter = -1;
   private readonly engine: Engine;
   private readonly keys: WritableKeyspace;
   private readonly journal: Journal;
@@ -143,6 +151,12 @@ export class Checkpointer {
     this.meta = meta;
     this.encoder = new RowEncoder(store.keys, store.damage);
     this.listedKeys = new ListedKeys(store.keys, this.encoder, this.task, this.flushedDatabases);
+    this.pruner = new Pruner(
+      store.engine,
+      store.journal,
+      this.task,
+      async () => (await this.measureRoom()) * FREE_SPACE_SHARE,
+    );
     this.large = new LargeCheckpoints(store.keys, store.keyCache);
     this.keyCache = store.keyCache;
     this.keys.wholeDatabases.onFlushed.push((db) => this.flushedDatabases.add(db));
@@ -185,7 +199,9 @@ export class Checkpointer {
     // Only a checkpoint gives back the space of flushed keys.
     if (this.flushedDatabases.size > 0 && this.journal.isShortOfSpace) return true;
     const isQuiet = !this.scheduler.isAsked && now - this.lastBatchMs >= QUIET_MS;
-    const maxWaitMs = this.scheduler.isBusy && !isQuiet ? CHECKPOINT_START_BUSY_MS : CHECKPOINT_START_MS;
+    // Removed keys and items give their room back only at a checkpoint, so a full disk does not wait for quiet times.
+    const mayWait = this.scheduler.isBusy && !isQuiet && !this.journal.isShortOfSpace;
+    const maxWaitMs = mayWait ? CHECKPOINT_START_BUSY_MS : CHECKPOINT_START_MS;
     // On a small disk the journal must leave room for the rows.
     const maxBytes = Math.min(this.startBytes, this.journal.room.free * FREE_SPACE_SHARE);
     return (
@@ -208,6 +224,25 @@ export class Checkpointer {
       await this.run();
     });
     if (this.failure !== null) throw new GrammeError('IO', this.failure);
+  }
+
+  /**
+   * Returns null if a command that frees memory need not wait on a full disk: its record has room, or no write has come
+   * since a checkpoint last tried to make some. Otherwise the promise resolves when the command should ask again.
+   * @param bytes the size of the command's arguments
+   */
+  whenRoomForRemovals(bytes: number): Promise<void> | null {
+    const { journal } = this;
+    if (journal.roomForRemovals > bytes + REMOVAL_BYTES) return null;
+    if (this.makingRoom !== null || journal.latestBatch === this.madeRoomAfter) return this.makingRoom;
+    this.madeRoomAfter = journal.latestBatch;
+    this.makingRoom = this.drain()
+      .catch(() => {})
+      .then(() => journal.checkFreeSpace())
+      .finally(() => {
+        this.makingRoom = null;
+      });
+    return this.makingRoom;
   }
 
   /** Checkpoints all changes while the start is still reading the journal, so no batch is deleted. Does not reject. */
@@ -373,12 +408,12 @@ export class Checkpointer {
     try {
       if (clears.length > 0 && this.engine.clearAhead) await this.journal.flush().then(() => this.journal.sync(true));
       for (const db of clears) await this.engine.clearAhead?.(db.index);
+      if (clears.length === 0) await this.pruneIfTight(list);
       do {
-        if (this.stopped) throw new Error('the server is shutting down');
-        if (this.journal.room.free < Number.POSITIVE_INFINITY) await this.journal.checkFreeSpace();
-        const { free, reserved } = this.journal.room;
+        const free = await this.measureRoom();
         // Deleting rows needs hardly any disk space, and frees some. So a full disk still takes flushes and deletions.
-        const isShort = free < (reserved > 0 ? CHECKPOINT_LEAVES_BYTES : LAST_ROOM_BYTES);
+        // It also takes the end of a checkpoint if that is small, because the journal can then be truncated.
+        const isShort = this.isShort && !this.fitsAtOnce(list, done, free);
         // After a failure they go first too, because a large key that does not fit would hold them up for good.
         if ((isShort && done >= deletedEnd) || (this.failure !== null && done === 0))
           [list, deletedEnd] = this.listedKeys.withDeletedFirst(list, done);
@@ -396,6 +431,37 @@ export class Checkpointer {
       for (const db of clears) this.flushedDatabases.add(db);
       throw error;
     }
+  }
+
+  /** Returns the free disk space in bytes before a transaction, or rejects if no transaction may begin any more. */
+  private async measureRoom(): Promise<number> {
+    if (this.stopped) throw new Error('the server is shutting down');
+    if (this.journal.room.free < Number.POSITIVE_INFINITY) await this.journal.checkFreeSpace();
+    return this.journal.room.free;
+  }
+
+  /** True if the disk has only the space left that is kept for the journal and for the next start. */
+  private get isShort(): boolean {
+    const { free, reserved } = this.journal.room;
+    return free < (reserved > 0 ? CHECKPOINT_LEAVES_BYTES : LAST_ROOM_BYTES);
+  }
+
+  /** Returns true if all keys from list[from] on fit into the share of the free space that one transaction may take. */
+  private fitsAtOnce(list: readonly ListedKey[], from: number, freeBytes: number): boolean {
+    let room = freeBytes * FREE_SPACE_SHARE;
+    for (let i = from; i < list.length && room >= 0; i++)
+      room -= ROW_ROOM_BYTES + 2 * this.listedKeys.bytesToWrite(list[i]);
+    return room >= 0;
+  }
+
+  /** Prunes the rows of the listed collections, unless the checkpoint's own transactions have room to change them. */
+  private async pruneIfTight(list: readonly ListedKey[]): Promise<void> {
+    if (this.journal.room.free === Number.POSITIVE_INFINITY) return;
+    const spread = this.listedKeys.spreadKeys(list);
+    if (spread.length === 0) return;
+    const room = (await this.measureRoom()) * FREE_SPACE_SHARE;
+    if (this.failure === null && !this.isShort && sumOf(spread, (o) => this.pruner.roomFor(o)) <= room) return;
+    for (const object of spread) if (this.flushedDatabases.size === 0) await this.pruner.prune(object);
   }
 
   private rowsOfNextTransaction(freeBytes: number): number {
@@ -490,7 +556,7 @@ export class Checkpointer {
    */
   private get backlog(): number {
     // In these cases a caller or a client's write may be waiting for the checkpoint to end.
-    if (this.waiters > 0 || this.failure !== null || this.keyCache.isShort) return 1;
+    if (this.waiters > 0 || this.failure !== null || this.keyCache.isShort || this.journal.isShortOfSpace) return 1;
     const used = this.journal.backlogBytes / Math.min(this.politeBytes, Math.max(1, this.journal.room.free));
     return Math.min(1, Math.max(0, 4 * used - 3));
   }

@@ -33,9 +33,9 @@ export interface Page {
   readonly row: number;
   readonly kind: string;
   readonly isOrder: boolean;
-  readonly firsts: readonly string[];
+  readonly firsts: string[];
   /** The row number, version and count of items of each leaf. */
-  readonly numbers: readonly number[];
+  readonly numbers: number[];
 }
 
 const scratch = ByteWriter.scratch();
@@ -102,6 +102,63 @@ export function encodePage(w: ByteWriter, { kind, isOrder, firsts, numbers }: Pa
   return crc;
 }
 
+/** Decodes a page whose checksum is right. */
+function decodePage(row: EntryRow): Page {
+  const r = new ByteReader(row.payload, CHECKSUM_BYTES);
+  const kind = r.rawStr(1);
+  const isOrder = r.u8() === 1;
+  const firsts: string[] = [];
+  const numbers: number[] = [];
+  for (scratch.reset(); !r.done; ) {
+    scratch.pos = r.varint();
+    scratch.rawStr(r.str());
+    firsts.push(scratch.latin1());
+    numbers.push(r.varint(), r.varint(), r.varint());
+  }
+  return { row: numberOfRow(row), kind, isOrder, firsts, numbers };
+}
+
+/** Keeps the stored pages of a directory up to date while the `pruner` changes stored leaves. */
+export class StoredDirectory {
+  /** The page that lists each leaf, by the leaf's row number. */
+  private readonly pages = new Map<number, { page: Page; bytes: number }>();
+  private readonly changed = new Set<Page>();
+
+  /** @param rows the directory's rows. A damaged one is left out, and so stays damaged */
+  constructor(rows: readonly EntryRow[]) {
+    for (const row of rows) {
+      if (checksumOfPage(row.payload) === NO_CHECKSUM) continue;
+      const listed = { page: decodePage(row), bytes: row.payload.length };
+      for (let at = 0; at < listed.page.numbers.length; at += 3) this.pages.set(listed.page.numbers[at], listed);
+    }
+  }
+
+  /** Lists `leaf` as a row's content, or unlists the row if the leaf is empty. Returns the further bytes to write. */
+  replace(row: number, leaf: Leaf): number {
+    const listed = this.pages.get(row);
+    if (listed === undefined) return 0;
+    const { page } = listed;
+    const i = page.firsts.findIndex((_, n) => page.numbers[3 * n] === row);
+    if (leaf.count === 0) {
+      page.firsts.splice(i, 1);
+      page.numbers.splice(3 * i, 3);
+    } else {
+      page.firsts[i] = leaf.firstField();
+      page.numbers.splice(3 * i, 3, row, leaf.version, leaf.count);
+    }
+    if (this.changed.has(page)) return 0;
+    this.changed.add(page);
+    return listed.bytes;
+  }
+
+  /** Returns the pages that have changed since the last call. */
+  takeChanged(): Page[] {
+    const pages = [...this.changed];
+    this.changed.clear();
+    return pages;
+  }
+}
+
 /** Builds a new state's B-trees from the pages of its directory. All leaves start out absent, that is, on disk only. */
 export class DirectoryReader {
   private readonly state: KeyState;
@@ -121,18 +178,15 @@ export class DirectoryReader {
     const crc = checksumOfPage(page.payload);
     if (crc === NO_CHECKSUM) return false;
     (state.directory ??= new Map()).set(numberOfRow(page), crc);
-    const r = new ByteReader(page.payload, CHECKSUM_BYTES);
-    this.kind = r.rawStr(1);
-    const isOfOrder = r.u8() === 1;
-    for (scratch.reset(); !r.done; ) {
-      scratch.pos = r.varint();
-      scratch.rawStr(r.str());
+    const { kind, isOrder: isOfOrder, firsts, numbers } = decodePage(page);
+    this.kind = kind;
+    for (let i = 0; i < firsts.length; i++) {
       const leaf = new Leaf();
-      leaf.row = r.varint();
-      leaf.version = r.varint();
-      leaf.count = r.varint();
+      leaf.row = numbers[3 * i];
+      leaf.version = numbers[3 * i + 1];
+      leaf.count = numbers[3 * i + 2];
       leaf.isOfOrder = isOfOrder;
-      leaf.unload(this.absent, scratch.latin1());
+      leaf.unload(this.absent, firsts[i]);
       (isOfOrder ? this.order : this.items).push(leaf);
       rows.count++;
       rows.sum += leaf.version;
@@ -150,7 +204,7 @@ export class DirectoryReader {
     const { state, items, order } = this;
     if (items.length === 0) return null;
     state.adoptLeaves(this.kind, items, order);
-    if (!mayBePartial(state) || (order.length > 0 && state.collections()[0].order === null)) return null;
+    if (!mayBePartial(state)) return null;
     state.setAbsent(this.absent);
     return this.rows;
   }

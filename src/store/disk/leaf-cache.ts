@@ -5,7 +5,6 @@
  * A leaf is unloaded only after its row is committed, and an absent leaf can't change. So no checkpoint touches the row
  * of an absent leaf, and a row whose version differs from the leaf's is damaged.
  */
-import { ByteWriter } from '../../base/bytes.ts';
 import { getOrAdd } from '../../base/lists.ts';
 import { tunable } from '../../base/tunable.ts';
 import { AbsentLeaves } from '../../crdt/btree/absent-leaves.ts';
@@ -18,7 +17,7 @@ import { positionOf } from '../../ring/position.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { CHECKPOINTING, indexedBytes, type StoredKey } from '../memory/stored-key.ts';
 import { LEAST_LISTED_LEAVES } from './directory.ts';
-import { decodeLeaf, ITEMS, isLeafRow, numberOfRow, ORDER, rowBefore } from './leaf-rows.ts';
+import { decodeLeaf, ITEMS, isLeafRow, numberOfRow, ORDER, readLeafRow } from './leaf-rows.ts';
 import { entryPages } from './pages.ts';
 
 /** The estimated memory in bytes that a leaf takes apart from its items and its first field: its object and node. */
@@ -27,8 +26,6 @@ const LEAF_OBJECT_BYTES = 320;
 const FEW_ABSENT = 8;
 /** The most reads of single leaves that one load has in flight. */
 const READ_LEAVES = tunable('leaf-reads', 64, 1);
-
-const scratch = ByteWriter.scratch();
 
 function leavesOf(o: StoredKey): Leaf[] {
   return o.state!.collections()[0].trees.flatMap((tree): Leaf[] => [...tree.leaves()]);
@@ -137,12 +134,10 @@ export class LeafCache {
 
   private async readLeaf(o: StoredKey, absent: AbsentLeaves, leaf: Leaf): Promise<void> {
     const { version } = leaf;
-    scratch.reset();
-    scratch.rawStr(leaf.isOfOrder ? ORDER : ITEMS);
-    scratch.u53(leaf.row);
-    const [row] = await this.engine.entries(o.db, positionOf(o.slot, o.key), o.key, rowBefore(scratch.latin1()), 1);
+    const key = { db: o.db, pos: positionOf(o.slot, o.key), key: o.key };
+    const row = await readLeafRow(this.engine, key, { prefix: leaf.isOfOrder ? ORDER : ITEMS, row: leaf.row });
     if (leaf.absentFrom !== absent || leaf.version !== version || !this.isCurrent(o, absent)) return;
-    if (row === undefined || !this.restore(leaf, row)) absent.isDamaged = true;
+    if (row === null || !this.restore(leaf, row)) absent.isDamaged = true;
     else this.afterRead(o, absent);
   }
 

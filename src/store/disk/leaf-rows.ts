@@ -2,12 +2,12 @@
  * Encodes and decodes the rows that hold the B-tree leaves of a large collection (docs/internals/STORAGE.md,
  * "Formats"). They are entry rows whose field is a prefix and a row number, and whose actor and timestamp are zero.
  */
-import { ByteReader, type ByteWriter } from '../../base/bytes.ts';
+import { ByteReader, ByteWriter } from '../../base/bytes.ts';
 import { tryOr } from '../../base/errors.ts';
 import { crcOf } from '../../base/hash.ts';
 import { ACTOR_BYTES } from '../../causality/actors.ts';
 import { Leaf, type LeafSnapshot } from '../../crdt/btree/leaf.ts';
-import type { EntryRow } from '../../ports/engine.ts';
+import type { Engine, EntryRow, KeyRow } from '../../ports/engine.ts';
 
 /** The field prefixes of a leaf of items, of a leaf in a sorted set's order by score, and of a `directory` page. */
 export const ITEMS = '\0';
@@ -17,6 +17,8 @@ export const DIRECTORY = '\x02';
 const NUMBER_BYTES = 7;
 const NOBODY = '\0'.repeat(ACTOR_BYTES);
 const NO_PAYLOAD = Buffer.alloc(0);
+
+const scratch = ByteWriter.scratch();
 
 export interface RowName {
   readonly prefix: string;
@@ -35,6 +37,20 @@ export function numberOfRow({ field }: EntryRow): number {
 /** Returns a starting point for `Engine.entries` that sorts directly before the rows with this field. */
 export function rowBefore(field: string): EntryRow {
   return { field, actor: '', hlc: -1, payload: NO_PAYLOAD };
+}
+
+/** Reads the row of one leaf of a key. Returns null if there is no such row. */
+export async function readLeafRow(
+  engine: Engine,
+  { db, pos, key }: Pick<KeyRow, 'db' | 'pos' | 'key'>,
+  { prefix, row }: RowName,
+): Promise<EntryRow | null> {
+  scratch.reset();
+  scratch.rawStr(prefix);
+  scratch.u53(row);
+  const field = scratch.latin1();
+  const [found] = await engine.entries(db, pos, key, rowBefore(field), 1);
+  return found?.field === field ? found : null;
 }
 
 /** Writes a row's field and actor. Returns [fieldStart, fieldLength, actorStart, hlc], as a `RowBatch` needs them. */

@@ -18,7 +18,7 @@ import { CHECKPOINTING, DIRTY, ROW_EXISTS, ROW_EXPIRES, ROW_LIVE, type StoredKey
 import type { WritableKeyspace } from '../write/writable-keyspace.ts';
 import { NO_ROW, type RowEncoder } from './row-encoder.ts';
 import type { RowsMeta } from './rows.ts';
-import { distrustRows } from './spread-rows.ts';
+import { unwrittenBytesOf } from './spread-rows.ts';
 
 /** The flags that describe a key's row on disk. */
 const ROW_FLAGS = ROW_EXISTS | ROW_LIVE | ROW_EXPIRES;
@@ -77,6 +77,23 @@ export class ListedKeys {
       (current === null || (typeof current !== 'number' && current.type === NONE) ? first : rest).push(listed);
     }
     return [first.concat(rest), first.length];
+  }
+
+  /** Returns the listed keys that have changed and have entry rows, each of them once. */
+  spreadKeys(list: readonly ListedKey[]): StoredKey[] {
+    const found = new Set<StoredKey>();
+    for (const listed of list)
+      if (typeof listed !== 'number' && listed.state?.rowChanges && listed.flags & DIRTY && listed.flags & ROW_EXISTS)
+        found.add(listed);
+    return [...found];
+  }
+
+  /** Estimates the bytes that a checkpoint writes for a listed key. */
+  bytesToWrite(listed: ListedKey): number {
+    const current = this.currentFormOf(listed);
+    if (current === null) return 0;
+    const object = typeof current === 'number' ? this.keys.packed.toObject(current) : current;
+    return object.key.length + unwrittenBytesOf(object.state ?? object.toState());
   }
 
   /**
@@ -219,7 +236,6 @@ export class ListedKeys {
 
   private relistObject(object: StoredKey): void {
     object.flags = (object.flags & ~CHECKPOINTING) | DIRTY;
-    if (object.state !== null) distrustRows(object.state);
     // A key that was written again meanwhile is now on the list twice, but it will be encoded only once.
     this.keys.dirtyLists.dirty.push(object);
   }

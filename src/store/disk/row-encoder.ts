@@ -27,11 +27,18 @@ export const NO_ROW = 0;
 export class RowEncoder {
   private readonly writer = new ByteWriter();
   /**
-   * The entry rows that the open transaction has yet to write. `partialRows` holds all its entry rows of partial keys
-   * (large collections that are only partly in memory), which must be put back if the transaction fails.
+   * The entry rows that the open transaction has yet to write. `takenRows` holds all its entry rows, which must be put
+   * back if the transaction fails.
    */
   private pendingEntries: { object: StoredKey; rows: SpreadRows }[] = [];
-  private partialRows: SpreadRows[] = [];
+  private takenRows: SpreadRows[] = [];
+  /**
+   * The keys, as `db:key`, that have become too small to be spread, and whose entry rows no committed transaction has
+   * deleted yet. Such a key may be packed meanwhile, and so can't remember that itself. `clearedKeys` holds those whose
+   * entry rows the open transaction deletes.
+   */
+  private readonly formerlySpread = new Set<string>();
+  private clearedKeys: string[] = [];
   /** The damaged rows that the open transaction deletes. */
   private replacedRows: DamagedRow[] = [];
   private readonly keys: WritableKeyspace;
@@ -78,15 +85,19 @@ export class RowEncoder {
     const wasSpread = state !== null && state.rowChanges !== null;
     const isSpread = isPartial || (state !== null && state.count > 1 && INLINE_STATE_BYTES.isExceededBy(state.bytes));
     if (wasSpread && !isSpread) {
-      batch.entryClears.push(rowName);
+      this.formerlySpread.add(`${object.db}:${object.key}`);
       state.rowChanges = null;
       refreshView(object, this.keys.scope.now);
+    }
+    if (this.formerlySpread.size > 0 && this.formerlySpread.has(`${object.db}:${object.key}`)) {
+      this.clearedKeys.push(`${object.db}:${object.key}`);
+      if (!isSpread) batch.entryClears.push(rowName);
     }
     if (this.needsNoRow(object)) {
       if (object.flags & ROW_EXISTS) batch.deletes.push(rowName);
       return NO_ROW;
     }
-    // After a failed checkpoint, a deleted key no longer knows whether it was spread.
+    // A key that was deleted without being read does not know whether it was spread.
     if (!wasSpread && !isSpread && object.type === NONE && object.flags & ROW_LIVE) batch.entryClears.push(rowName);
     let entryRows: SpreadRows | null = null;
     if (isSpread) {
@@ -94,7 +105,7 @@ export class RowEncoder {
       if (!wasSpread || state.rowChanges!.cleared) batch.entryClears.push(rowName);
       entryRows = new SpreadRows(state);
       this.pendingEntries.push({ object, rows: entryRows });
-      if (isPartial) this.partialRows.push(entryRows);
+      this.takenRows.push(entryRows);
     }
     const start = writer.pos;
     encodeObject(writer, object, isSpread, entryRows?.leafRows);
@@ -141,13 +152,15 @@ export class RowEncoder {
   }
 
   onCommit(): void {
-    this.partialRows = [];
+    this.takenRows = [];
+    for (const name of this.clearedKeys.splice(0)) this.formerlySpread.delete(name);
     this.damage.forgetRows(this.replacedRows.splice(0));
   }
 
   onRollback(): void {
     this.pendingEntries = [];
-    for (const rows of this.partialRows.splice(0)) rows.putBack();
+    for (const rows of this.takenRows.splice(0)) rows.putBack();
+    this.clearedKeys = [];
     this.replacedRows = [];
   }
 

@@ -6,13 +6,15 @@
  * even if they are written later.
  */
 import type { ByteWriter } from '../../base/bytes.ts';
+import { sumOf } from '../../base/lists.ts';
 import { actorName } from '../../causality/actors.ts';
 import type { Leaf, LeafSnapshot } from '../../crdt/btree/leaf.ts';
+import { LEAF_BYTES } from '../../crdt/btree/leaf-buffers.ts';
 import { type Entry, encodePayload } from '../../crdt/core/entry.ts';
 import type { EntryRef } from '../../crdt/core/event.ts';
 import type { Items } from '../../crdt/core/items.ts';
 import type { LeafRows } from '../../crdt/state/encoding.ts';
-import type { KeyState } from '../../crdt/state/state.ts';
+import { ENTRY_ROOM, type KeyState, type RowChanges } from '../../crdt/state/state.ts';
 import type { RowBatch } from '../../ports/engine.ts';
 import { encodePage, NO_CHECKSUM, type Page, updateDirectory } from './directory.ts';
 import { DIRECTORY, encodeLeaf, encodeRowName, ITEMS, ORDER, type RowName } from './leaf-rows.ts';
@@ -21,7 +23,10 @@ export class SpreadRows {
   /** The number of leaves and the sum of their versions, for the key's own row. Null if the key has no items. */
   readonly leafRows: LeafRows | null = null;
   private readonly state: KeyState;
+  /** The changes that were taken from the state, or null if the state had no entry rows. */
+  private readonly taken: RowChanges | null;
   private readonly removed: EntryRef[];
+  private readonly changedLeaves: Leaf[] = [];
   private readonly obsolete: RowName[] = [];
   private readonly puts: (Entry | LeafSnapshot | Page)[];
 
@@ -29,6 +34,7 @@ export class SpreadRows {
   constructor(s: KeyState) {
     const all = s.rowChanges?.cleared ?? true;
     this.state = s;
+    this.taken = s.rowChanges;
     this.removed = s.rowChanges?.removed ?? [];
     this.puts = s.rowChanges?.added.filter((e) => s.find(e.field, e.actor, e.hlc) === e) ?? [...s.nonItemEntries()];
     if (all) {
@@ -57,6 +63,7 @@ export class SpreadRows {
         if (all || leaf.row === 0) leaf.row = ++s.lastRow;
         if (all || leaf.isDirty) {
           leaf.version = ++s.lastVersion;
+          this.changedLeaves.push(leaf);
           this.puts.push(leaf.snapshotForCheckpoint());
         }
         this.leafRows!.count++;
@@ -95,20 +102,36 @@ export class SpreadRows {
   }
 
   /**
-   * Returns the collected deletions to the state after a failed transaction. Only a partly loaded key needs this,
-   * because any other key is simply written again from scratch.
+   * Returns the collected changes to the state after a failed transaction. The next checkpoint then writes no more than
+   * this one would have, since a disk that has refused the changes has no room for the whole key.
    */
   putBack(): void {
-    const { state: s } = this;
-    if (s.absent === null) return;
+    const { state: s, taken } = this;
+    const later = s.rowChanges;
+    if (later === null || later.cleared) return;
+    if (taken === null || taken.cleared) {
+      s.rowChanges = { cleared: true, added: [...s.nonItemEntries()], removed: [] };
+      return;
+    }
+    later.added = taken.added.concat(later.added);
+    later.removed = taken.removed.concat(later.removed);
+    for (const leaf of this.changedLeaves) leaf.isDirty = true;
+    for (const x of this.puts) if ('firsts' in x) s.directory?.set(x.row, NO_CHECKSUM);
     const [items] = s.collections();
-    const { removed } = s.rowChanges!;
-    for (const row of this.removed.concat(removed.splice(0))) removed.push(row);
     for (const { prefix, row } of this.obsolete) {
       if (prefix === DIRECTORY) (s.directory ??= new Map()).set(row, NO_CHECKSUM);
       else (prefix === ORDER ? items.obsoleteOrderRows : items.leaves.obsoleteRows).push(row);
     }
   }
+}
+
+/** Estimates the bytes that a checkpoint writes for a state. Even a short leaf changes a whole page. */
+export function unwrittenBytesOf(s: KeyState): number {
+  if (s.rowChanges?.cleared ?? true) return s.bytes + s.count * ENTRY_ROOM;
+  let bytes = sumOf(s.rowChanges!.added, ({ data }) => data.length + ENTRY_ROOM);
+  for (const tree of s.collections().flatMap((items) => items.trees))
+    for (const leaf of tree.leaves()) if (leaf.isDirty) bytes += Math.max(leaf.size, LEAF_BYTES);
+  return bytes;
 }
 
 /** Makes the next checkpoint write everything of a state that is in memory. The rows of unloaded leaves are kept. */

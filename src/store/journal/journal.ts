@@ -27,6 +27,8 @@ const SLOW_FOR_MS = 10_000;
 /** A batch is allowed one more ms for each of this many bytes before the disk counts as slow. */
 const SLOW_BYTES_PER_MS = 20_000;
 const FULL = 'the disk is full: only commands that free memory are accepted until there is room';
+/** The last bytes of a disk are kept for a flush, a checkpoint of deleted keys and a start. Even `DEL` is refused. */
+const LAST_DISK_BYTES = 512 * 1024;
 /** The initial size of a batch's buffer, and the size above which a buffer goes back to the shared pool. */
 const FIRST_BYTES = tunable('journal-first-buffer-bytes', 16 * 1024, 16);
 const MAX_KEPT_BYTES = tunable('journal-kept-buffer-bytes', 16 * 1024 * 1024, 64);
@@ -200,6 +202,12 @@ export class Journal {
     this.areFilesDeleted = true;
     this.acceptsRemovals = false;
     this.refusal = error.message;
+  }
+
+  /** The disk space in bytes that the records of commands that free memory may take. It includes the reserve. */
+  get roomForRemovals(): number {
+    if (!this.acceptsRemovals) return 0;
+    return this.room.free + this.room.reserved - 2 * this.unwrittenBytes - LAST_DISK_BYTES;
   }
 
   /** True if writes are refused for lack of disk space, or soon will be. */

@@ -108,7 +108,7 @@ export class PartialKeys {
   requireLeaves(o: StoredKey, event: KeyEvent): void {
     const leaves = leavesNeededBy(o.state!, event);
     // Code that cannot be restarted does not wait for leaves of the secondary index, such as the order by score. It
-    // drops that index instead (`Items.dropOrder`).
+    // drops that index instead (`Items.discardOrder`).
     const mayStop = this.keys.scope.leafUse !== LEAVES_AT_HAND;
     if (leaves === null || leaves.some((leaf) => leaf.absentFrom !== null && (mayStop || !leaf.isOfOrder)))
       this.miss(o, leaves);

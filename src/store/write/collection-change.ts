@@ -64,6 +64,7 @@ import { isEarlyFieldDeadline } from './early-deadlines.ts';
 import { FieldDeadlineChanges } from './field-deadline-changes.ts';
 import { checkResult, exceedsShare, GROWING_SHARE, isBoundToMemory } from './key-size-limit.ts';
 import { entriesBesideOrphans } from './orphans.ts';
+import { mustRecordState } from './removal-room.ts';
 import type { WritableKeyspace } from './writable-keyspace.ts';
 
 const EMPTY_CONTEXT = new Context();
@@ -814,7 +815,8 @@ export class CollectionChange implements KeyPlace {
       const changed = { type, size, isLarge, wasLarge: this.wasLarge };
       const shows = settleHead(keys, state, changed, this.removes, adds) && fieldDeadlines === null;
       if (fieldDeadlines !== null) pushAll(adds, fieldDeadlines.entries(this.removes));
-      keys.writer.commit(db, o, { removes: this.removes, removals: this.removals, adds, shows }, to);
+      const removal = { removes: this.removes, removals: this.removals };
+      keys.writer.commit(db, o, { ...removal, adds, shows, recordsState: mustRecordState(keys, state, removal) }, to);
     }
     return true;
   }

@@ -26,7 +26,7 @@ import { DisplacedEntries } from '../../crdt/state/displaced.ts';
 import { askedDeadline, foundDeadline, valueName } from '../../crdt/state/key-deadline.ts';
 import type { KeyState } from '../../crdt/state/state.ts';
 import { endsOf, isSiblingLive, liveSiblings, shownSibling } from '../../crdt/strings/register.ts';
-import { recordEvent, recordStep } from '../journal/records.ts';
+import { recordEvent, recordState, recordStep } from '../journal/records.ts';
 import type { Database } from '../keyspace/database.ts';
 import { recordsOfAllItems } from '../keyspace/item-records.ts';
 import { COLLECTION, HAS_UNDO_RECORDS } from '../memory/packed-records.ts';
@@ -95,7 +95,8 @@ export class EventWriter {
    * memory, this may throw MISS before anything has changed.
    * @param make What the event removes and adds. `shows` is true if the key's cached type, value and deadline need no
    *   refresh. `isStep` is true if the event is an integer increment and the key has seen only this node's current
-   *   series of increments, so that a compact journal record is enough.
+   *   series of increments, so that a compact journal record is enough. `recordsState` is true if the journal gets
+   *   the resulting state in place of the event (`removal-room.ts`).
    * @param shown The string's new value, if the caller knows it.
    */
   commit(
@@ -110,6 +111,7 @@ export class EventWriter {
       bulk?: BulkItems;
       shows?: boolean;
       isStep?: boolean;
+      recordsState?: boolean;
     },
     to = this.keys.clock.next(),
     shown: string | null = null,
@@ -143,7 +145,8 @@ export class EventWriter {
       const [{ field, num }] = event.adds;
       const key = bytesOfText(o.key);
       recordStep(keys.journal.w, db.index, key, 0, key.length, event.actor, to, event.from, runStart(field), num);
-    } else recordEvent(keys.journal.w, db.index, o.key, event);
+    } else if (make.recordsState) recordState(keys.journal.w, db.index, o.key, s);
+    else recordEvent(keys.journal.w, db.index, o.key, event);
     if (event.covers !== null) this.compactSoleContext(o, isWhole);
     if (shown !== null) o.value = shown;
     else if (!make.shows) refreshView(o, keys.scope.now, hasSameBytes);
