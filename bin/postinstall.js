@@ -4,14 +4,14 @@
  *
  * This is plain JavaScript, because a clone is built only afterwards. It never fails the install.
  */
-import { spawnSync } from 'node:child_process';
-import { createRequire, isBuiltin } from 'node:module';
-import path from 'node:path';
+const { spawnSync } = require('node:child_process');
+const { isBuiltin } = require('node:module');
+const path = require('node:path');
 
 /** Returns the folder of `sqlite3`, or null if npm has left that optional package out. */
 function findPackage() {
   try {
-    return path.dirname(createRequire(import.meta.url).resolve('sqlite3/package.json'));
+    return path.dirname(require.resolve('sqlite3/package.json'));
   } catch {
     return null;
   }

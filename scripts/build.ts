@@ -7,11 +7,31 @@
  * type of a field that began as undefined.
  */
 import { execSync } from 'node:child_process';
-import { cpSync, rmSync } from 'node:fs';
+import { appendFileSync, cpSync, readFileSync, rmSync } from 'node:fs';
+import { build } from 'esbuild';
 import { rollup } from 'rollup';
 import { constantNames } from './constant-names.ts';
 
 const MODULES = 'dist/modules';
+
+/**
+ * Builds a program that health checks start every few seconds, as one CommonJS file that includes its packages. Loading
+ * ES modules and finding packages would cost more than the check itself. Rollup removes the code that the program does
+ * not use, and esbuild adds the packages, whose licences end the file.
+ */
+async function buildProbe(entry: string, name: string): Promise<void> {
+  const [folder, outfile] = [`${MODULES}/probes/${name}`, `dist/probes/${name}.cjs`];
+  const input = { main: `${MODULES}/${entry}.js` };
+  const own = await rollup({ input, external: /^[^./]/, treeshake: { moduleSideEffects: false } });
+  await own.write({ dir: folder, hoistTransitiveImports: false });
+  await own.close();
+  const entryPoints = [`${folder}/main.js`];
+  const options = { bundle: true, minify: true, platform: 'node', metafile: true } as const;
+  const { metafile } = await build({ entryPoints, outfile, ...options });
+  const packages = Object.keys(metafile.inputs).flatMap((file) => /.*node_modules\/[^/]+/.exec(file) ?? []);
+  for (const used of new Set(packages))
+    appendFileSync(outfile, `/*! ${used.split('/').at(-1)}\n${readFileSync(`${used}/LICENSE`, 'utf8')}*/\n`);
+}
 
 rmSync('dist', { recursive: true, force: true });
 // The build checks no types, because `npm run types` does. The types of the package's interface keep their comments and
@@ -20,7 +40,7 @@ const tsc = (options: string) => execSync(`tsc ${options} --outDir ${MODULES} --
 tsc('src/index.ts --ignoreConfig --module nodenext --noResolve --declaration --emitDeclarationOnly');
 tsc('-p tsconfig.build.json --removeComments --declaration false');
 const threads = ['platform/sqlite/thread', 'platform/net/beacon-thread', 'platform/vectors/graph-thread'];
-const entries = ['main', 'private-files', 'index', 'cli/main', 'cli/parent-guard', 'cli/redis-cli/main', ...threads];
+const entries = ['main', 'private-files', 'index', 'cli/main', 'cli/parent-guard', ...threads];
 const bundle = await rollup({
   input: Object.fromEntries(entries.map((name) => [name.replace('platform/', ''), `${MODULES}/${name}.js`])),
   external: /^[^./]/,
@@ -28,6 +48,8 @@ const bundle = await rollup({
 });
 await bundle.write({ dir: 'dist', format: 'es', chunkFileNames: 'parts/[name]-[hash].js' });
 await bundle.close();
+await buildProbe('cli/ping-main', 'ping');
+await buildProbe('cli/redis-cli/main', 'redis-cli');
 // the package's interface, and the console's page
 cpSync(`${MODULES}/index.cjs`, 'dist/index.cjs');
 for (const file of ['index.d.ts', 'index.d.cts']) cpSync(`${MODULES}/index.d.ts`, `dist/${file}`);

@@ -27,7 +27,7 @@ for (const [name, source, rebuild] of cases<[string, string | null, string]>(
     const project = fs.mkdtempSync(path.join(os.tmpdir(), 'my project '));
     t.after(() => fs.rmSync(project, { recursive: true }));
     const [gramme, sqlite3] = ['gramme', 'sqlite3'].map((name) => path.join(project, 'node_modules', name));
-    for (const file of ['package.json', 'bin/postinstall.js'])
+    for (const file of ['package.json', 'bin/package.json', 'bin/postinstall.js'])
       fs.cpSync(path.join(ROOT, file), path.join(gramme, file), { dereference: true });
     if (source !== null) {
       fs.mkdirSync(sqlite3);

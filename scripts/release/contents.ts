@@ -6,9 +6,12 @@ import * as path from 'node:path';
 const NEEDED = [
   'bin/gramme',
   'bin/gramme-server',
+  'bin/launch.js',
+  'bin/package.json',
   'bin/postinstall.js',
   'conf/gramme.conf',
   'dist/index.js',
+  'dist/probes/ping.cjs',
   'docs/README.md',
   'LICENSE',
 ];

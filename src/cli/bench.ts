@@ -5,7 +5,7 @@
 import { setDefaultAutoSelectFamilyAttemptTimeout } from 'node:net';
 import { Cluster, Redis } from 'ioredis';
 import { FROZEN_MS } from './client/connection.ts';
-import { connectionOptions } from './client/dial.ts';
+import { connectionOptions } from './client/dial-tls.ts';
 import {
   CONNECT_MS,
   databaseIn,

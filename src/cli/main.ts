@@ -3,18 +3,15 @@
  * usage. `status --check` also exits with 1 if the cluster is not healthy, and `may-stop` if the node must not be
  * stopped.
  */
-import { constants } from 'node:os';
-import { Command, CommanderError, InvalidArgumentError } from 'commander';
-import { VERSION } from '../base/version.ts';
+import { type Command, InvalidArgumentError } from 'commander';
 import { MAX_DEPTH, MAX_HOT_MS, MAX_ROWS, MAX_SIZES_MS } from '../services/stats/top-limits.ts';
 import { type BenchOptions, bench } from './bench.ts';
 import { unlessSilent } from './client/connection.ts';
-import { accessOptions, nodeCommand, type Target, tlsOptions, URL_FORM } from './client/node-options.ts';
-import { UsageError } from './client/usage-error.ts';
+import { accessOptions, nodeCommand, serverCommand, type Target, tlsOptions, URL_FORM } from './client/node-options.ts';
 import { explain } from './cluster/explain.ts';
 import { addGroupCommands } from './cluster/group-change.ts';
 import { mayStop } from './cluster/may-stop.ts';
-import { type PingOptions, ping } from './cluster/ping.ts';
+import { addPingCommand } from './cluster/ping.ts';
 import { commit, leave, plan, repair, type WaitOptions } from './cluster/plan.ts';
 import { type StatusOptions, status } from './cluster/status.ts';
 import { type CompareOptions, compare } from './compare/compare.ts';
@@ -22,6 +19,7 @@ import { type ConsoleOptions, openConsole } from './console/command.ts';
 import { type LocalOptions, local } from './local.ts';
 import { type ExportOptions, exportTo } from './migrate/export.ts';
 import { type ImportOptions, importFrom } from './migrate/import.ts';
+import { emptyProgram, runProgram } from './program.ts';
 import { addBackupCommands } from './recover/backup.ts';
 import { type RecoverOptions, recover } from './recover/recover.ts';
 import { type TopCommandOptions, top } from './top/command.ts';
@@ -53,18 +51,9 @@ const sourceOptions = (command: Command) =>
 
 export async function main(argv: string[]): Promise<number> {
   let code = 0;
-  const program = new Command('gramme')
-    .description('Looks after Gramme servers.')
-    .version(VERSION, '-v, --version')
-    .exitOverride()
-    .showHelpAfterError()
-    .helpOption('--help', 'show this help');
+  const program = emptyProgram();
   const onNode = (name: string, description: string) => nodeCommand(program, name, description);
-  /**
-   * Adds a command whose only argument is the node's URL. The command's action finds the URL merged into the options.
-   */
-  const onServer = (name: string, description: string) =>
-    onNode(name, description).argument('[server]', 'the same as --url');
+  const onServer = (name: string, description: string) => serverCommand(program, name, description);
   const waiting = (command: Command) =>
     command
       .option(
@@ -93,9 +82,7 @@ export async function main(argv: string[]): Promise<number> {
     )
     .option('--open', 'open it in your browser')
     .action((_, options: ConsoleOptions) => openConsole(options));
-  onServer('ping', 'tell whether the node answers at all: for health checks')
-    .option('--ready', 'exit with 1 unless it also serves its keys')
-    .action((_, options: PingOptions) => ping(options));
+  addPingCommand(program);
   onNode('explain', 'tell where a key lives and which node holds what of it')
     .argument('<key>')
     .action((key: string, target: Target) => explain(key, target));
@@ -191,24 +178,5 @@ export async function main(argv: string[]): Promise<number> {
     .action(async (directory: string, options: RecoverOptions) => {
       code = await unlessSilent(() => recover(directory, options));
     });
-  // A reader that closes the pipe early, as in `gramme status | head`, is no failure once the command has its result.
-  // Before that, the tool ends as SIGPIPE would end it.
-  let isDone = false;
-  process.stdout.on('error', (error: NodeJS.ErrnoException) => {
-    if (error.code === 'EPIPE') process.exit(isDone ? code : 128 + constants.signals.SIGPIPE);
-    throw error;
-  });
-  if (argv.length === 0) {
-    program.outputHelp();
-    return 0;
-  }
-  try {
-    await program.parseAsync(argv, { from: 'user' });
-    isDone = true;
-    return code;
-  } catch (error) {
-    if (error instanceof CommanderError) return error.exitCode === 0 ? 0 : 2;
-    process.stderr.write(`gramme: ${error instanceof Error ? error.message : String(error)}\n`);
-    return error instanceof UsageError ? 2 : 1;
-  }
+  return runProgram(program, argv, () => code);
 }

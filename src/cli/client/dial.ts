@@ -1,30 +1,11 @@
-/**
- * Opens the tool's sockets, with or without TLS.
- *
- * If the operator supplies certificate authorities, a certificate is checked against them but not against the host
- * name, because the addresses of nodes change. `redis-cli` and the cluster bus do the same. The system's authorities
- * sign certificates for anybody, so with them the host name must match too.
- */
+/** Opens the tool's sockets, with or without TLS. TLS is loaded only if it is used, which keeps health checks cheap. */
 import * as net from 'node:net';
-import * as tls from 'node:tls';
+import { formatAddress } from '../../base/address.ts';
 import { connectToAny, handshakeOf, type OneAddress } from '../../platform/net/any-address.ts';
-import { authorities, cipherList, readTlsFile } from '../../platform/net/tls.ts';
-import { addressOf } from '../../services/keyspace/endpoints.ts';
+import type { TlsChoices } from './dial-tls.ts';
 
 /** After this many ms without traffic, the system begins to check whether the server's machine is still there. */
 const KEEP_ALIVE_MS = 10_000;
-
-/** The options of `redis-cli` for TLS. */
-export interface TlsChoices {
-  cacert?: string;
-  cacertdir?: string;
-  cert?: string;
-  key?: string;
-  sni?: string;
-  insecure?: boolean;
-  tlsCiphers?: string;
-  tlsCiphersuites?: string;
-}
 
 export interface DialTarget {
   host: string;
@@ -36,22 +17,6 @@ export interface DialTarget {
    * The host that the user has named. A node that was found by its IP address may present a certificate for this name.
    */
   named?: string;
-}
-
-/** Converts the choices into the options of Node's `tls.connect`. Throws if the files can't be read. */
-export function connectionOptions(choices: TlsChoices = {}): tls.ConnectionOptions {
-  const { cacert, cacertdir, cert, key, sni } = choices;
-  if (key && !cert) throw new Error('--key needs --cert');
-  const ca = authorities({ caFile: cacert, caDir: cacertdir }, '--cacert', '--cacertdir');
-  if (cacertdir && ca === undefined) throw new Error(`--cacertdir ${cacertdir} holds no certificate`);
-  return {
-    ca,
-    ...(cert ? { cert: readTlsFile(cert, '--cert'), key: readTlsFile(key || cert, '--key') } : {}),
-    ...(sni ? { servername: sni } : {}),
-    ...(ca === undefined ? {} : { checkServerIdentity: () => undefined }),
-    ciphers: cipherList(choices.tlsCiphers, choices.tlsCiphersuites),
-    rejectUnauthorized: !choices.insecure,
-  };
 }
 
 /** The advice for errors of TLS, by their codes. */
@@ -77,9 +42,10 @@ export async function dial(
   timeoutMs: number,
 ): Promise<net.Socket> {
   const servername = [host, named].find((name) => !net.isIP(name)) ?? '';
-  const secure = isSecure ? { servername, ...connectionOptions(choices) } : null;
-  const open = (at: OneAddress) =>
-    secure === null ? net.connect({ host, port, ...at }) : tls.connect({ host, port, ...at, ...secure });
+  const connect: (to: net.TcpNetConnectOpts) => net.Socket = isSecure
+    ? (await import('./dial-tls.ts')).secureConnector(servername, choices)
+    : net.connect;
+  const open = (at: OneAddress) => connect({ host, port, ...at });
   const late = new AbortController();
   const timer = timeoutMs > 0 ? setTimeout(() => late.abort(new Error('no answer in time')), timeoutMs) : undefined;
   try {
@@ -88,7 +54,7 @@ export async function dial(
     if (isSecure) await handshakeOf(socket, late.signal);
     return socket;
   } catch (error) {
-    throw new Error(`can't connect to ${addressOf({ host, port })}: ${inWords(error as Error)}`);
+    throw new Error(`can't connect to ${formatAddress(host, port)}: ${inWords(error as Error)}`);
   } finally {
     clearTimeout(timer);
   }

@@ -8,7 +8,8 @@ import { type Command, Option } from 'commander';
 import { maxOf } from '../../base/lists.ts';
 import { hostAndPort } from '../../services/keyspace/endpoints.ts';
 import { type Reply, ToolConnection } from './connection.ts';
-import type { DialTarget, TlsChoices } from './dial.ts';
+import type { DialTarget } from './dial.ts';
+import type { TlsChoices } from './dial-tls.ts';
 import { UsageError } from './usage-error.ts';
 
 /** The options that say how to reach the node. A URL is merged into these fields before a command runs. */
@@ -137,6 +138,11 @@ export function nodeCommand(program: Command, name: string, description: string)
     .option('-p, --port <port>', "the node's client port", '6379')
     .addOption(new Option('-u, --url <url>', URL_FORM).env('GRAMME_URL'));
   return accessOptions(command).option('--json', 'print JSON for scripts').hook('preAction', applyUrl);
+}
+
+/** Adds a command whose only argument is the node's URL. The command's action finds the URL merged into the options. */
+export function serverCommand(program: Command, name: string, description: string): Command {
+  return nodeCommand(program, name, description).argument('[server]', 'the same as --url');
 }
 
 /** How long connecting to a node may take, in ms. */

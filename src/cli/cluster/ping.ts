@@ -1,8 +1,17 @@
 /**
  * Implements `gramme ping`, for health checks. A node is alive if it answers at all, and ready if it serves its keys.
  */
+import type { Command } from 'commander';
 import { ToolConnection } from '../client/connection.ts';
-import { CONNECT_MS, infoFields, placeOf, print, type Target, withNode } from '../client/node-options.ts';
+import {
+  CONNECT_MS,
+  infoFields,
+  placeOf,
+  print,
+  serverCommand,
+  type Target,
+  withNode,
+} from '../client/node-options.ts';
 
 export interface PingOptions extends Target {
   ready?: boolean;
@@ -39,4 +48,10 @@ async function checkReady(target: Target): Promise<void> {
 export async function ping(options: PingOptions): Promise<void> {
   await (options.ready ? checkReady(options) : checkAlive(options));
   print(options, { answer: options.ready ? 'READY' : 'PONG' });
+}
+
+export function addPingCommand(program: Command): void {
+  serverCommand(program, 'ping', 'tell whether the node answers at all: for health checks')
+    .option('--ready', 'exit with 1 unless it also serves its keys')
+    .action((_, options: PingOptions) => ping(options));
 }

@@ -9,7 +9,7 @@
  */
 import * as fs from 'node:fs';
 import type { ToolConnection } from '../client/connection.ts';
-import type { TlsChoices } from '../client/dial.ts';
+import type { TlsChoices } from '../client/dial-tls.ts';
 import {
   type Address,
   addressIn,

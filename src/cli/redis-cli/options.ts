@@ -2,7 +2,7 @@
  * Parses the command line of `redis-cli`. The options end at the first argument that is not an option, which begins the
  * command.
  */
-import type { TlsChoices } from '../client/dial.ts';
+import type { TlsChoices } from '../client/dial-tls.ts';
 
 export const USAGE = `Usage: redis-cli [options] [command [argument ...]]
 Gramme's stand-in for redis-cli. Without a command it reads commands, one a line.
