@@ -12,7 +12,7 @@ import { ROOT } from '../compat-tests/harness/project.ts';
 import { Project, pack } from './release/installation.ts';
 import { CHANGELOG, PLACES, versionsIn, withRelease, withVersion } from './release/versions.ts';
 
-const TESTS = ['check', 'test:long'];
+const TESTS = ['test:image', 'check', 'test:long'];
 
 process.chdir(ROOT);
 const read = (file: string) => fs.readFileSync(file, 'utf8');
