@@ -19,13 +19,13 @@ function warningWith(t: TestContext, files: Record<string, string>): string {
   try {
     createRequire(path.join(project, 'main.js'))('usearch');
   } catch (error) {
-    return warningAbout(error);
+    return warningAbout(error, path.join(project, 'main.js'));
   }
   return assert.fail('the package has loaded');
 }
 
 test('the warning advises to install usearch if it is missing', (t) => {
-  assert.match(warningWith(t, {}), /Install it/);
+  assert.match(warningWith(t, {}), /Install it with 'npm install --include=optional'/);
 });
 
 const BROKEN: Record<string, Record<string, string>> = {
@@ -38,5 +38,6 @@ for (const [reason, files] of Object.entries(BROKEN))
   test(`the warning does not advise to install usearch if ${reason}`, (t) => {
     const warning = warningWith(t, files);
     assert.match(warning, /It is installed, but does not run on this machine/);
+    assert.match(warning, /'npm run install --prefix ".*gramme-test-\w+\/node_modules\/usearch"'/);
     assert.doesNotMatch(warning, /Install it/);
   });

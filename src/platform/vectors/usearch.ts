@@ -1,5 +1,7 @@
 /** Loads the optional package `usearch`, and converts between its terms and those of `ports/vectors`. */
+import { existsSync } from 'node:fs';
 import { createRequire } from 'node:module';
+import * as path from 'node:path';
 import type { Metric, Neighbours, Vector } from '../../ports/vectors.ts';
 
 interface Matches {
@@ -25,12 +27,25 @@ export const ONE_THREAD = 1;
 
 export const requireUsearch = (): Usearch => createRequire(import.meta.url)('usearch');
 
-/** Returns the warning for an error of `requireUsearch`. Installing the package helps only if it is missing. */
-export function warningAbout(error: unknown): string {
-  const advice = String(error).includes("Cannot find module 'usearch'")
-    ? 'Install it for speed'
-    : 'It is installed, but does not run on this machine; docs/INSTALLING.md#supported-platforms says what it needs';
-  return `the optional package usearch cannot be loaded, so searches of vectors are exact and slower. ${advice}`;
+/** Returns the folder of the package, or null if it is not installed. Its `package.json` is not exported. */
+function folderOf(from: string): string | null {
+  const folders = createRequire(from).resolve.paths('usearch') ?? [];
+  return folders.map((modules) => path.join(modules, 'usearch')).find((folder) => existsSync(folder)) ?? null;
+}
+
+/**
+ * Returns the warning for an error of `requireUsearch`. The package's install script compiles it if its binary does
+ * not load. The advice runs that script directly, because `npm rebuild` skips it where a project does not allow it.
+ * @param from the module that needs the package
+ */
+export function warningAbout(error: unknown, from = import.meta.url): string {
+  const isMissing = String(error).includes("Cannot find module 'usearch'");
+  const folder = isMissing ? undefined : folderOf(from)?.replace(/["$`\\]/g, '\\$&');
+  const advice =
+    folder === undefined
+      ? "Install it with 'npm install --include=optional'"
+      : `It is installed, but does not run on this machine. Compile it with 'npm run install --prefix "${folder}"'`;
+  return `the optional package usearch cannot be loaded, so searches of vectors are exact and slower. ${advice}. docs/INSTALLING.md#what-is-compiled says what that needs`;
 }
 
 export function neighboursOf({ keys, distances }: Matches): Neighbours {
