@@ -14,12 +14,12 @@ import { TargetWriter } from './cli/migrate/target-writer.ts';
 import { isSnapshotLater } from './cli/redis-files/latest-files.ts';
 import { filesIn, MANIFEST } from './cli/redis-files/manifest.ts';
 import { isAbsent } from './config/absent-commands.ts';
+import { hasPeers } from './config/cluster-directives.ts';
 import type { Config } from './config/config.ts';
 import { replaceFile, syncDirectory } from './platform/os/replace-file.ts';
 import { hasStoreFiles } from './platform/sqlite/files.ts';
 import type { Log } from './ports/log.ts';
 import { Argv } from './resp/argv.ts';
-import { hasPeers } from './server/node.ts';
 import type { GrammeServer } from './server/server.ts';
 
 /** The name of a marker file that exists during the import. A start that finds the marker restarts the import. */

@@ -11,6 +11,7 @@ import { ERROR_TOPICS } from '../../scripts/errors-doc.ts';
 import { metricsOf } from '../../scripts/metrics-doc.ts';
 import * as errors from '../../src/base/errors.ts';
 import { Config, parseConfigText } from '../../src/config/config.ts';
+import { contradictions } from '../../src/config/contradictions.ts';
 import { weakGuards } from '../../src/config/weak-guards.ts';
 import { ROOT } from '../harness/project.ts';
 
@@ -207,9 +208,14 @@ test('docs/reference/ERRORS.md quotes the errors of other files as they are, and
   );
 });
 
+test('the configuration files of the package have no contradictions', () => {
+  for (const file of ['conf/gramme.conf', 'conf/container.conf'])
+    assert.deepEqual(contradictions(new Config(parseConfigText(read(file), () => []))), [], file);
+});
+
 test('the configuration in docs/CLUSTER.md is taken, and all its guards hold on three machines', () => {
   const [, text] = /```conf\n(.*?)```/s.exec(read('docs/CLUSTER.md'))!;
   const config = new Config(parseConfigText(text, () => []));
-  assert.deepEqual([...config.warnings, ...config.idle], []);
+  assert.deepEqual([...config.warnings, ...config.idle, ...contradictions(config)], []);
   assert.deepEqual(weakGuards(config, { hasPeers: true, copies: 3, hosts: 3, isDefaultOpen: false, sites: [] }), []);
 });

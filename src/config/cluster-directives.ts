@@ -1,7 +1,8 @@
 /**
  * Lists the directives that are shared by the whole cluster, and those that each node sets for itself but that should
- * be the same on all nodes (docs/SETTINGS.md).
+ * be the same on all nodes (docs/SETTINGS.md). It also says which directives make a server part of a cluster.
  */
+import type { Config } from './config.ts';
 import { DIRECTIVES } from './directives.ts';
 
 /** Directives that restrict access to keys. A node that lacks one lets clients do what the other nodes forbid. */
@@ -25,3 +26,21 @@ export const ALIKE_DIRECTIVES: readonly string[] = [
   ...['proto-max-bulk-len', 'site-name', 'sentinel-master-name', 'cluster-commands', 'cluster-redirects'],
   'notify-keyspace-scope',
 ];
+
+/** Returns true if the configuration mentions a cluster. */
+export function isInCluster(config: Config): boolean {
+  return (
+    config.list('cluster-seeds').length > 0 ||
+    config.num('cluster-port') > 0 ||
+    config.bool('cluster-auto-join') ||
+    config.bool('cluster-enabled')
+  );
+}
+
+/**
+ * Returns true if the configuration mentions a cluster or other sites. Only then does the node open its cluster bus.
+ * Otherwise the node runs standalone, without any overhead for clustering.
+ */
+export function hasPeers(config: Config): boolean {
+  return isInCluster(config) || config.list('site-seeds').length > 0;
+}

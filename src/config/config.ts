@@ -209,6 +209,12 @@ export class Config {
     return this.given.has(this.slot(name).directive);
   }
 
+  /** Returns true if the directive has its default value, whether or not the configuration sets it. */
+  isDefault(name: string): boolean {
+    const { text, directive } = this.slot(name);
+    return text === directive.initial;
+  }
+
   /** The name of the directive that clients mean by this one; null if there is none. */
   nameOf(alias: string): string | null {
     return this.slots.get(alias.toLowerCase())?.directive.name ?? null;

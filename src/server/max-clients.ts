@@ -3,9 +3,9 @@
  * value. Otherwise client connections could use up the file descriptors that the data files need.
  */
 
+import { hasPeers } from '../config/cluster-directives.ts';
 import type { Config } from '../config/config.ts';
 import type { Log } from '../ports/log.ts';
-import { hasPeers } from './node.ts';
 
 /**
  * File descriptors reserved for uses other than client connections. An idle server needs about 35, and the rest is for

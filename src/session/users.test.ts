@@ -141,6 +141,29 @@ test('a password of the default user that only requirepass has given is not writ
   assert.ok(!may(usersOf(written), 'default', 'flushall'));
 });
 
+test('rules that defeat their purpose get a warning, in the configuration and in aclfile', () => {
+  const CLOSED = 'user default off\n';
+  for (const [lines, warning] of [
+    ['user app on >secret', /^user app needs a password, but .* clients that do not log in/],
+    [`${CLOSED}user app on >secret nopass`, /^user app accepts any password/],
+    [`${CLOSED}user app on ~* +@all`, /^user app can't log in/],
+    [`${CLOSED}user app on >secret -FLUSHALL +@all`, /^user app has the rule -flushall before \+@all/],
+  ] as const)
+    for (const said of [warningsOf(lines), warningsOf('aclfile users.acl', lines)]) {
+      assert.match(said, warning);
+      assert.doesNotMatch(said, /secret|\n/);
+    }
+  for (const lines of [
+    'requirepass other\nuser app on >secret',
+    'user default on nopass ~* +@all\nuser app on nopass >secret -@all +@all -flushall',
+    'user app on nopass (-get +@all ~a:*)',
+    `${CLOSED}user app off >secret nopass`,
+    `${CLOSED}user app on resetpass`,
+    `${CLOSED}user app on ~* +@all\ntls-auth-clients-user CN`,
+  ])
+    assert.equal(warningsOf(lines), '', lines);
+});
+
 test('what is wrong with declared users keeps the server from starting', () => {
   for (const [text, why] of [
     ['user a +nosuch', /Unknown command or category name in ACL/],
@@ -234,5 +257,5 @@ test('a mistyped command of JSON, Bloom or search is refused, but a file with it
   assert.equal(users.get('app'), undefined);
   const known = '-json.del -json.debug -bf.debug -ft.sugadd -ft._createifnx -ft.cursor|gc -_ft.debug -ts.add +psync';
   users.change('app', known.split(' '));
-  assert.equal(warningsOf(`user app on ${known}`), '');
+  assert.equal(warningsOf(`user app on nopass ${known}`), '');
 });

@@ -14,6 +14,7 @@ import type { Log } from '../ports/log.ts';
 import { BadRule, type Catalogue, hasBlanks, Selector, UNKNOWN } from './acl-rules.ts';
 import type { Client } from './client.ts';
 import { PATTERN } from './subscriptions.ts';
+import { userContradictions } from './user-contradictions.ts';
 
 /** A user's permissions. An action is allowed if at least one selector allows it. */
 export interface Rights {
@@ -204,6 +205,7 @@ export class Users {
     this.default = this.usualDefault();
     this.byName.set(DEFAULT, this.default);
     this.loadConfigured();
+    this.warnOfContradictions();
     if (config.get('requirepass') !== '' && !this.default.isPassword(config.get('requirepass')))
       log.warn({}, OVERRIDDEN);
     config.onChange('requirepass', () => {
@@ -392,6 +394,13 @@ export class Users {
         this.log.warn({ user: name }, "a user is disabled: there is no 'on' in its description");
       this.put(user);
     }
+  }
+
+  private warnOfContradictions(): void {
+    const inFile = this.inFile.map((words) => words.map(trimBlanks));
+    const lines = [...inFile, ...this.config.users.map(({ values }) => values)];
+    const declarations = lines.map(([name, ...words]) => ({ user: this.byName.get(name)!, rules: joined(words) }));
+    for (const warning of userContradictions(declarations, this.config)) this.log.warn({}, warning);
   }
 
   /**

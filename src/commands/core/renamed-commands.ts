@@ -4,7 +4,7 @@
  * differently.
  */
 import { GrammeError } from '../../base/errors.ts';
-import { isAbsent } from '../../config/absent-commands.ts';
+import { isAbsent, isMistyped } from '../../config/absent-commands.ts';
 import type { Setting } from '../../config/config.ts';
 import { Argv } from '../../resp/argv.ts';
 import type { CommandTable } from './table.ts';
@@ -26,14 +26,17 @@ export class CommandNames {
   /**
    * Builds the renamings, or returns null if there are none. Throws a CONFIG error for an invalid renaming.
    * @param settings the `rename-command` lines, each with a command's name and its new name
+   * @param warn receives a warning about a line that names no command, but is accepted
    */
-  static of(settings: readonly Setting[], table: CommandTable): CommandNames | null {
+  static of(settings: readonly Setting[], table: CommandTable, warn: (warning: string) => void): CommandNames | null {
     let names: CommandNames | null = null;
     for (const { values, where } of settings) {
       const [from, to] = values.map((word) => Buffer.from(word).latin1Slice().toLowerCase());
       const usual: string | null = names === null ? from : names.usualOf(from);
       if (usual === null || (table.command(usual) === undefined && !isAbsent(usual)))
         throw new GrammeError('CONFIG', `${where}: No such command in rename-command`);
+      if (table.command(usual) === undefined && isMistyped(usual))
+        warn(`rename-command names ${usual}, which is no command. Correct the name`);
       const given: Map<string, string> = new Map(names?.given).set(usual, '');
       const other = new CommandNames(given).usualOf(to);
       if (to !== '' && other !== null && (other !== to || table.find(Argv.from([to])) !== null))
