@@ -232,6 +232,12 @@ export const ERROR_TOPICS: Readonly<Record<string, readonly ErrorEntry[]>> = {
         A write to a key group gets this error if no majority of the voters has room for it.`,
     },
     {
+      title: 'A removal is too large for the disk',
+      quotes: [errors.REMOVAL_TOO_LARGE],
+      advice: `**Nothing has changed.** The journal names each removed item, and the disk is too full for that list. Remove
+        fewer items with each command ([Shrinking a key on a full disk](OPERATING-CORNERS.md#shrinking-a-key-on-a-full-disk)).`,
+    },
+    {
       title: 'Data is damaged',
       quotes: [
         'IOERR the key <key> is damaged on disk<reason>',
