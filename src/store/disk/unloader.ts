@@ -31,6 +31,11 @@ const MAX_IDLE_SECONDS = 64;
 /** The number of keys in a sample of idle times, and the share of them that counts as cold. */
 const IDLE_SAMPLE_KEYS = tunable('unload-sample-keys', 256, 2);
 const COLD_SHARE = 1 / 4;
+/**
+ * While only deleted keys keep a cache above its limit, little can be freed before the next checkpoint. A visit then
+ * counts as this many, which shortens the step.
+ */
+const IDLE_VISIT_WEIGHT = 10;
 
 /** The part of `KeyCache` that the unloader uses. */
 type Cache = Pick<
@@ -97,16 +102,14 @@ export class Unloader {
     }
     if (this.keepers > 0 && keys.accounts.bytes <= this.cache.objectLimit) return;
     const { evicted } = keys.stats;
-    // If only deleted keys keep memory above the limit, little can be freed before the next checkpoint, so the step is
-    // shortened.
-    let looked = eviction.appliesToAllKeys && !this.isFull ? EVICT_STEP_OBJECTS.value * 0.9 : 0;
+    let looked = 0;
     hand.refresh();
     for (let visited = 0; !EVICT_STEP_OBJECTS.isReachedBy(looked) && isAboveLimit(); visited++) {
       if (hand.turnsRound()) this.endRound();
       if (visited >= hand.positions) break;
       const x = hand.next();
       if (x === null) continue;
-      looked++;
+      looked += eviction.appliesToAllKeys && !this.isFull ? IDLE_VISIT_WEIGHT : 1;
       const { db, shard } = hand;
       this.sampleIdleTime(x);
       if (eviction.appliesTo(x)) this.deleteIfColdest(db, shard, x);
