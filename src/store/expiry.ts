@@ -23,7 +23,7 @@ import { assert } from '../base/assert.ts';
 import { EXPIRE_LOOK_MS, EXPIRE_STEP_KEYS } from '../base/limits.ts';
 import { breaks } from '../base/planted-bugs.ts';
 import { tunable } from '../base/tunable.ts';
-import { isItem, NONE } from '../crdt/core/kinds.ts';
+import { isItem } from '../crdt/core/kinds.ts';
 import type { KeyState } from '../crdt/state/state.ts';
 import type { Clock, Timer, Timers } from '../ports/clock.ts';
 import type { DueRow, Engine } from '../ports/engine.ts';
@@ -150,24 +150,14 @@ export class Expiry {
         continue;
       }
       if (!timingWheel.next(keys.scope.now)) return false;
-      const x = this.findMarked(timingWheel.hash, timingWheel.db, timingWheel.slot, timingWheel.mark);
+      this.keyCache.eviction.hidden.onCheck(timingWheel.mark);
+      const x = keys.residents.findMarked(timingWheel.hash, timingWheel.db, timingWheel.slot, timingWheel.mark);
       if (x === null) continue;
       if (typeof x === 'number') packed.setMark(x, 0);
       else x.wheelMark = 0;
       this.unreplicatedRemovals += this.checkKey(x);
     } while (!AHEAD_KEYS.isReachedBy(this.unreplicatedRemovals) && !this.task.mustYield());
     return true;
-  }
-
-  /**
-   * Returns the key in memory to which an entry of the timing wheel refers. Returns null if the key has left memory, or
-   * has been rescheduled to a bucket other than `mark`.
-   */
-  private findMarked(hash: number, db: number, slot: number, mark: number): StoredKey | number | null {
-    const { keys } = this;
-    const address = keys.packed.findMarked(hash, db, slot, mark);
-    if (address !== NOT_PACKED) return address;
-    return keys.shard(keys.databases[db], slot).objects.find(hash, (o) => o.wheelMark === mark) ?? null;
   }
 
   private isHere(o: StoredKey): boolean {
@@ -220,6 +210,8 @@ export class Expiry {
       if (later !== 0 && later < next) next = later;
     }
     keys.residents.scheduleExpiryCheck(x, next);
+    const { eviction } = this.keyCache;
+    if (due <= now && keys.isHidden(x) && eviction.appliesTo(x)) eviction.hidden.add(x);
     return 0;
   }
 
@@ -403,7 +395,7 @@ export class Expiry {
     let sum = 0;
     let n = 0;
     keys.timingWheel.sample(TTL_SAMPLES, (hash, index, slot, mark) => {
-      const x = index === db.index ? this.findMarked(hash, index, slot, mark) : null;
+      const x = index === db.index ? keys.residents.findMarked(hash, index, slot, mark) : null;
       const deadline = x === null ? 0 : typeof x === 'number' ? keys.packed.deadline(x) : x.deadline;
       if (deadline <= keys.scope.now) return;
       sum += deadline - keys.scope.now;
@@ -427,10 +419,8 @@ export class Expiry {
     const now = this.clock.now();
     const lastCheckAt = Math.max(this.lastCheckAt, now + Math.max(keys.removalRules.settleMs(), AGAIN_MS));
     keys.timingWheel.eachUpTo(lastCheckAt, (hash, index, slot, mark) => {
-      const x = isAsked(index, slot) ? this.findMarked(hash, index, slot, mark) : null;
-      if (x === null) return;
-      const isHidden = typeof x === 'number' ? !keys.isLiveRecord(x, now) : x.type !== NONE && !keys.isLive(x, now);
-      if (isHidden) n++;
+      const x = isAsked(index, slot) ? keys.residents.findMarked(hash, index, slot, mark) : null;
+      if (x !== null && keys.isHidden(x, now)) n++;
     });
     return n;
   }

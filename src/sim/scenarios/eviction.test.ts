@@ -188,3 +188,37 @@ test('a sliding expiry time makes a string in a cluster at most one size class l
     }
   });
 });
+
+for (const [policy, write, isOneDown] of cases<[string, string, boolean]>(
+  [['allkeys-lru', 'SET % V PX 300', false]],
+  [
+    ['allkeys-lru', 'SET % V PX 300', true],
+    ['volatile-lfu', 'SET % VVVVVVVV PX 50', false],
+    ['allkeys-random', 'HSET % f V; PEXPIRE % 300', true],
+  ],
+))
+  scaledTest(`${policy}: ${write} evicts no live key${isOneDown ? ' while a member is down' : ''}`, async () => {
+    const settings = [
+      ['maxmemory', '128kb'],
+      ['maxmemory-policy', policy],
+    ];
+    const cluster = new SimCluster({ seed: 6, nodes: 3, partitions: 16, settings });
+    const { machines, time } = cluster;
+    await cluster.play(async () => {
+      const client = cluster.client();
+      const ask = (...args: string[]) => client.call(machines[0].address, args, 10_000);
+      const sessions = Array.from({ length: 200 }, (_, i) => `session:${i}`);
+      for (const key of sessions) await ask('SET', key, 'x', 'EX', '3600');
+      if (isOneDown) cluster.kill(machines[2]);
+      for (let i = 0; i < 300; i++, await time.sleep(write.includes('VV') ? 100 : 20))
+        for (const line of write.split('; '))
+          await ask(
+            ...line
+              .split(' ')
+              .map((word) => word.replace('%', `page:${i}`).replace(/^V+$/, (v) => 'x'.repeat(1000 * v.length))),
+          );
+      assert.deepEqual(await ask('EXISTS', ...sessions).then((x) => x.kind === 'ok' && x.reply), sessions.length);
+      const { accounts } = machines[0].server!.keys;
+      assert.ok(accounts.bytes - accounts.goneBytes < 1.25 * 128 * 1024, `${accounts.bytes} bytes`);
+    });
+  });

@@ -12,6 +12,7 @@ import { msOfHlc } from '../../causality/clock.ts';
 import { NONE } from '../../crdt/core/kinds.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { type StoredKey, USES, USES_SHIFT } from '../memory/stored-key.ts';
+import { HiddenKeys } from './hidden-keys.ts';
 
 /** The number of keys in the sample from which `warmthBound` is computed. */
 const SAMPLE_KEYS = tunable('eviction-sample-keys', 512, 2);
@@ -34,6 +35,7 @@ export interface EvictionRules {
 }
 
 export class Eviction {
+  readonly hidden: HiddenKeys;
   private readonly keys: Keyspace;
   /** True if `maxmemory` is set and the policy is not `noeviction`. */
   isOn = false;
@@ -55,6 +57,7 @@ export class Eviction {
 
   constructor(keys: Keyspace) {
     this.keys = keys;
+    this.hidden = new HiddenKeys(keys);
   }
 
   setRules(rules: EvictionRules): void {

@@ -101,8 +101,8 @@ export class Unloader {
       return;
     }
     if (this.keepers > 0 && keys.accounts.bytes <= this.cache.objectLimit) return;
-    const { evicted } = keys.stats;
-    let looked = 0;
+    const { events } = keys.stats;
+    let looked = this.deleteHidden();
     hand.refresh();
     for (let visited = 0; !EVICT_STEP_OBJECTS.isReachedBy(looked) && isAboveLimit(); visited++) {
       if (hand.turnsRound()) this.endRound();
@@ -120,12 +120,28 @@ export class Unloader {
     }
     if (!isAboveLimit()) this.noteRoom();
     // Clients may write faster than the timer's steps evict, so another step follows at the end of the tick.
-    if (keys.stats.evicted === evicted || !this.isFull || this.isEvictionScheduled || this.cache.isStopped) return;
+    if (keys.stats.events === events || !this.isFull || this.isEvictionScheduled || this.cache.isStopped) return;
     this.isEvictionScheduled = true;
     this.timers.endOfTick(() => {
       this.isEvictionScheduled = false;
       this.evict();
     });
+  }
+
+  /** Deletes expired keys while memory is full, as far as one step may. Returns their number. */
+  private deleteHidden(): number {
+    const { keys, eviction } = this;
+    let count = 0;
+    for (; this.isFull && !EVICT_STEP_OBJECTS.isReachedBy(count); count++) {
+      const x = eviction.hidden.take();
+      if (x === null) break;
+      if (!eviction.appliesTo(x)) continue;
+      const db = keys.databases[typeof x === 'number' ? keys.packed.db(x) : x.db];
+      const o = typeof x === 'number' ? keys.shard(db, keys.packed.slot(x)).get(keys.packed.key(x))! : x;
+      // Expiry removes a collection that is partly on disk by itself.
+      if (!o.state?.absent) this.deleteKey(db, o);
+    }
+    return count;
   }
 
   /** Takes back the memory that unpacking has cost, as far as the limit requires, so that no key is deleted for it. */
@@ -191,7 +207,11 @@ export class Unloader {
 
   /** True if memory is above the limit even without what deleted and unpacked keys take until a checkpoint ends. */
   get isFull(): boolean {
-    return this.keys.accounts.bytes - this.keys.accounts.goneBytes - this.pendingBytes > this.cache.limit;
+    return this.liveBytes > this.cache.limit;
+  }
+
+  private get liveBytes(): number {
+    return this.keys.accounts.bytes - this.keys.accounts.goneBytes - this.pendingBytes;
   }
 
   /** Deletes a key if it is among the coldest, this node may remove it, and memory is still full. */
@@ -207,6 +227,8 @@ export class Unloader {
       return;
     }
     if (!this.isFull) return;
+    // The other nodes are about as full, and delete their expired keys as soon as they notice.
+    if (this.liveBytes <= limit * EVICT_OVERSHOOT && eviction.hidden.hasForeign) return;
     this.deleteKey(db, isPacked ? shard.get(keys.packed.key(x))! : x);
   }
 

@@ -597,6 +597,11 @@ export class Keyspace {
     return this.journal.isShortOfSpace ? expired : Math.min(expired, this.removalRules.membersHeardUpTo(slot));
   }
 
+  /** Returns true if the key has expired, but has not been removed yet. */
+  isHidden(x: StoredKey | RecordAddress, now = this.scope.now): boolean {
+    return typeof x === 'number' ? !this.isLiveRecord(x, now) : x.type !== NONE && !this.isLive(x, now);
+  }
+
   /** Returns true if this node may now remove keys of the slot on its own initiative, by expiry or eviction. */
   mayRemove(slot: number): boolean {
     return !this.keepsExpired && this.journal.acceptsRemovals && this.removalRules.mayRemove(slot);

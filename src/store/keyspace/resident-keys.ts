@@ -298,6 +298,17 @@ export class ResidentKeys {
       x.wheelMark = timingWheel.schedule(at, secretHash(x.key), x.db, x.slot);
   }
 
+  /**
+   * Returns the key in memory to which an entry of the timing wheel refers. Returns null if the key has left memory, or
+   * has been rescheduled to a bucket other than `mark`.
+   */
+  findMarked(hash: number, db: number, slot: number, mark: number): StoredKey | RecordAddress | null {
+    const { keys } = this;
+    const address = keys.packed.findMarked(hash, db, slot, mark);
+    if (address !== NOT_PACKED) return address;
+    return keys.shard(keys.databases[db], slot).objects.find(hash, (o) => o.wheelMark === mark) ?? null;
+  }
+
   noteDeadline(o: StoredKey): void {
     this.keys.accounts.updateExpiringHashes(o);
     if (o.deadline === 0 && o.state === null) return;
