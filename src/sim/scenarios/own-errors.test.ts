@@ -265,6 +265,7 @@ const OTHER_ENTRIES: Record<string, string> = {
   'A search index is too large': NOT_NESTED,
   'Searches, aggregations or cursors take too much': NOT_NESTED,
   'The disk refuses writes': 'A script that has written may finish, and a transaction is refused beforehand.',
+  'A removal is too large for the disk': 'The simulated disk reports no free space, so only pruner.test.ts has it.',
   'A string has too many pending edits': 'That takes millions of edits, so only its code is tested.',
   'Too few replicas answer': 'repeated-errors.test.ts has it.',
   'Another site owns the key': 'A test of its own follows.',
