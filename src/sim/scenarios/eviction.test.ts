@@ -222,3 +222,21 @@ for (const [policy, write, isOneDown] of cases<[string, string, boolean]>(
       assert.ok(accounts.bytes - accounts.goneBytes < 1.25 * 128 * 1024, `${accounts.bytes} bytes`);
     });
   });
+
+for (const policy of cases(['lru'], ['lfu', 'lrm', 'ttl', 'random']))
+  scaledTest(`volatile-${policy} spares a hash whose fields all have TTLs, since the key has none`, async () => {
+    const settings = [
+      ['maxmemory', '32kb'],
+      ['maxmemory-policy', `volatile-${policy}`],
+    ];
+    const cluster = new SimCluster({ seed: 6, nodes: 1, partitions: 4, settings });
+    await cluster.play(async () => {
+      const client = cluster.client();
+      const ask = (...args: string[]) => client.call(cluster.machines[0].address, args, 10_000);
+      const hashes = Array.from({ length: 10 }, (_, i) => `hash:${i}`);
+      for (const key of hashes) await ask('HSETEX', key, 'EX', '600', 'FIELDS', '1', 'f', 'v');
+      for (let i = 0; i < 200; i++, await cluster.time.sleep(10)) await ask('SET', `page:${i}`, VALUE, 'EX', '3600');
+      assert.ok(cluster.machines[0].server!.keys.stats.evicted > 100);
+      assert.deepEqual(await ask('EXISTS', ...hashes).then((x) => x.kind === 'ok' && x.reply), hashes.length);
+    });
+  });

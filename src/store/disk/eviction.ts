@@ -12,6 +12,7 @@ import { msOfHlc } from '../../causality/clock.ts';
 import { NONE } from '../../crdt/core/kinds.ts';
 import type { Keyspace } from '../keyspace/keyspace.ts';
 import { type StoredKey, USES, USES_SHIFT } from '../memory/stored-key.ts';
+import { deadlineOf } from '../write/collections.ts';
 import { HiddenKeys } from './hidden-keys.ts';
 
 /** The number of keys in the sample from which `warmthBound` is computed. */
@@ -91,7 +92,7 @@ export class Eviction {
     if (this.keys.groups.at(typeof x === 'number' ? this.keys.packed.slot(x) : x.slot) !== null) return false;
     if (this.keys.frozen?.moves(typeof x === 'number' ? this.keys.packed.key(x) : x.key)) return false;
     if (typeof x === 'number') return !this.isVolatile || this.keys.packed.deadline(x) !== 0;
-    return x.type !== NONE && (!this.isVolatile || x.deadline !== 0);
+    return x.type !== NONE && (!this.isVolatile || deadlineOf(x) !== 0);
   }
 
   /** Returns true if the key is cold enough to be evicted, as an expired key always is. It also samples the key. */
@@ -121,7 +122,7 @@ export class Eviction {
     if (this.criterion === 'random') return 0;
     const { packed } = this.keys;
     const isPacked = typeof x === 'number';
-    if (this.criterion === 'ttl') return isPacked ? packed.deadline(x) : x.deadline;
+    if (this.criterion === 'ttl') return isPacked ? packed.deadline(x) : deadlineOf(x);
     const written = isPacked ? packed.highestTimestamp(x) : x.highestTimestamp();
     // Every replica knows the time of a key's last write, also after a restart, so LRM needs no record of its own.
     if (this.criterion === 'lrm') return written;
