@@ -16,6 +16,7 @@ import type { WatchedKeys } from '../session/watched-keys.ts';
 import type { Sites } from '../sites/sites.ts';
 import type { Store } from '../store/store.ts';
 import type { WritableKeyspace } from '../store/write/writable-keyspace.ts';
+import type { PreferredNode } from './failover/preferred-node.ts';
 import type { Referral } from './failover/referral.ts';
 import type { AllKeys } from './keyspace/all-keys.ts';
 import type { Endpoints } from './keyspace/endpoints.ts';
@@ -154,6 +155,8 @@ export interface Server extends Meters, BasicPorts {
   readonly routing: Routing | null;
   /** Says whether clients should use another node; null for a node without peers. */
   readonly referral: Referral | null;
+  /** Null on a node without peers. */
+  readonly preferredNode: Pick<PreferredNode, 'id'> | null;
   /** Null unless `cluster-enabled` is set. */
   readonly repeatedChanges: RepeatedChanges | null;
   /** Replication with other sites; null for a node without peers. */

@@ -32,7 +32,18 @@ function node(i: number, about: Partial<RingNode> = {}): RingNode {
 }
 
 function view(nodes: RingNode[], more: Partial<RingView> = {}): RingView {
-  const ring = { partitions: 4, layout: 3, n: 2, moving: 0, imbalance: 0.0312, size: 2, nodes };
+  const ring = {
+    partitions: 4,
+    layout: 3,
+    n: 2,
+    moving: 0,
+    imbalance: 0.0312,
+    size: 2,
+    nodes,
+    lead: '',
+    preferred: '',
+    master: '',
+  };
   return { ring, owners: [0, 1, 0, 1], hints: new Map(), plan: null, now: Date.UTC(2026, 0, 2, 12), ...more };
 }
 

@@ -110,7 +110,7 @@ export interface ChangedSetting {
   at: number;
 }
 
-export interface ClusterStatus extends Omit<RingFacts, 'size' | 'nodes'> {
+export interface ClusterStatus extends Omit<RingFacts, 'size' | 'nodes' | 'lead' | 'preferred' | 'master'> {
   ok: boolean;
   nodes: NodeStatus[];
   members: number;
@@ -129,6 +129,8 @@ export interface ClusterStatus extends Omit<RingFacts, 'size' | 'nodes'> {
   events: ClusterEvent[];
   /** The address of the node that coordinates all keys. It is absent while each node coordinates its share. */
   singleCoordinator?: string;
+  /** The address of the master that the Sentinel ports name. It is absent if the asked node names none. */
+  sentinelMaster?: string;
   /** The key groups. The field is absent if the cluster has none. */
   groups?: ListedGroup[];
   /**

@@ -184,6 +184,8 @@ export async function statusOf(
   const heard = members.filter((n) => n.up).map(({ id, address }) => ({ address, ...answered.get(id)! }));
   if (heard.some(({ info }) => info['single_coordinator'] === '1'))
     status.singleCoordinator = [...members].sort((a, b) => b.coordinates - a.coordinates)[0].address;
+  const master = nodes.find(({ id }) => id === ring['master']);
+  if (master !== undefined) status.sentinelMaster = master.address;
   const views = heard.map(({ address, sites }) => ({ address, view: sites }));
   if (views.some(({ view }) => view !== null)) {
     status.site = views.map(({ view }) => view?.name).find(Boolean) ?? '';
@@ -292,7 +294,8 @@ export async function status(target: StatusOptions): Promise<boolean> {
   }
   printLines('fullest disk', fullestDisks(s.nodes));
   if (s.singleCoordinator !== undefined)
-    printLine(`coordinator    ${s.singleCoordinator} coordinates all keys (cluster-coordinators)`);
+    printLine(`coordinator    ${s.singleCoordinator} coordinates all keys (cluster-coordinators), as the lead`);
+  if (s.sentinelMaster !== undefined) printLine(`master         ${s.sentinelMaster} is named to Sentinel clients`);
   if (s.site) printLine(`this site      ${s.site}`);
   for (const { name, nodes, state, lagMs } of s.sites ?? [])
     printLine(`other site     ${name}: ${nodes} ${nodes === 1 ? 'node' : 'nodes'}, ${state}, lag ${lagWords(lagMs)}`);

@@ -41,7 +41,10 @@ export interface ListedNode extends Omit<NodeStatus, 'hints' | 'sees' | 'trouble
 }
 
 export interface Overview
-  extends Pick<ClusterStatus, 'moving' | 'partitions' | 'layout' | 'waits' | 'singleCoordinator' | 'site' | 'sites'> {
+  extends Pick<
+    ClusterStatus,
+    'moving' | 'partitions' | 'layout' | 'waits' | 'singleCoordinator' | 'sentinelMaster' | 'site' | 'sites'
+  > {
   now: number;
   entry: string;
   allWell: AllWell;
@@ -191,6 +194,7 @@ export class Observer {
       advice: [],
       waits: [],
       singleCoordinator: undefined,
+      sentinelMaster: undefined,
       groups: undefined,
       sites: undefined,
     };
@@ -238,7 +242,7 @@ export class Observer {
       tips: status.advice.map(({ what, advice, line }) => ({ what: `${what}: ${advice}`, command: line })),
       target: targetOf(this.nodes.entry, this.nodes.address),
     };
-    const { moving, partitions, layout, site, sites, waits, singleCoordinator } = status;
+    const { moving, partitions, layout, site, sites, waits, singleCoordinator, sentinelMaster } = status;
     return {
       now: Date.now(),
       entry: this.nodes.entry,
@@ -246,7 +250,7 @@ export class Observer {
       ring: drawRing({ nodes, partitions, moving, secondsLeft }),
       nodes,
       keys: this.series.keys,
-      ...{ moving, partitions, layout, site, sites, waits, singleCoordinator },
+      ...{ moving, partitions, layout, site, sites, waits, singleCoordinator, sentinelMaster },
       groups: status.groups?.map((group) => ({ ...group, prefixes: group.prefixes.map(prefixWord) })),
       groupChange: status.groupChange && groupChangeWords(status.groupChange),
       samples: this.series.since(after),

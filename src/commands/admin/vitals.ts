@@ -3,6 +3,7 @@
  */
 import { TASK_NAMES } from '../../background/scheduler.ts';
 import type { Server } from '../../services/context.ts';
+import { hasLead } from '../../services/failover/preferred-node.ts';
 import { CAUSES } from '../../services/stats/delays.ts';
 import { eventLine } from '../../services/stats/history.ts';
 
@@ -71,7 +72,5 @@ export function eventFields({ history }: Server): Fields {
 
 /** Returns true if one node coordinates the keys of all members (`cluster/replication/single-coordinator`). */
 export function hasSingleCoordinator({ routing }: Server): boolean {
-  if (routing === null) return false;
-  const { hasLead, members, n } = routing.cluster.ring;
-  return hasLead && members.length > 1 && members.length <= n;
+  return routing !== null && hasLead(routing.cluster);
 }

@@ -8,6 +8,7 @@ import type { Connection } from '../../ports/transport.ts';
 import { type Balance, balance } from '../../ring/balance.ts';
 import { type Layout, WEIGHT_UNIT } from '../../ring/layout.ts';
 import type { Server } from '../../services/context.ts';
+import { leadOf } from '../../services/failover/preferred-node.ts';
 import { addressOf } from '../../services/keyspace/endpoints.ts';
 import { clusterSize, knownNodes } from './cluster.ts';
 
@@ -54,6 +55,10 @@ export interface RingFacts {
   readonly imbalance: number;
   /** The number of members that own slots. */
   readonly size: number;
+  /** The ids of the lead, of the preferred node, and of the master that the Sentinel ports name. Each may be ''. */
+  readonly lead: string;
+  readonly preferred: string;
+  readonly master: string;
   readonly nodes: readonly RingNode[];
 }
 
@@ -99,6 +104,9 @@ function alone(server: Server, asker: Connection | null): RingFacts {
     moving: 0,
     imbalance: 0,
     size: waiting ? 0 : 1,
+    lead: '',
+    preferred: '',
+    master: '',
     nodes: [
       {
         id: server.nodeId,
@@ -145,6 +153,9 @@ function together(server: Server, cluster: Cluster, asker: Connection | null): R
     moving: moving.length,
     imbalance,
     size: clusterSize(cluster),
+    lead: leadOf(cluster) ?? '',
+    preferred: server.preferredNode?.id ?? '',
+    master: server.election?.master ?? '',
     nodes: knownNodes(cluster).map((id) => {
       const i = layout.members.findIndex((m) => m.id === id);
       const facts = membership.gossip.entry(id)?.facts;

@@ -173,7 +173,7 @@ function allKeys(c: CommandContext): void {
 }
 
 function ring(c: CommandContext): void {
-  const { nodes, ...facts } = ringFacts(c.server, c.client.connection);
+  const { nodes, lead, preferred, master, ...facts } = ringFacts(c.server, c.client.connection);
   replyValue(c.out, {
     ...facts,
     imbalance: facts.imbalance.toFixed(4),
@@ -185,6 +185,9 @@ function ring(c: CommandContext): void {
       member: x.member ? 1 : 0,
       leaving: x.leaving ? 1 : 0,
     })),
+    lead,
+    preferred,
+    master,
   });
 }
 

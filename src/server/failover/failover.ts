@@ -5,6 +5,7 @@
  */
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Server } from '../../services/context.ts';
+import { PreferredNode } from '../../services/failover/preferred-node.ts';
 import type { Referral } from '../../services/failover/referral.ts';
 import { successorOf } from '../../services/failover/standing.ts';
 import type { Client } from '../../session/client.ts';
@@ -21,6 +22,7 @@ export const SERVE_MS = 1000;
 export class Failover {
   /** Null on a node without `sentinel-port`. */
   readonly election: MasterElection | null;
+  readonly preferredNode: PreferredNode;
   readonly roles: MultiplexerRoles | null;
   private readonly shardSubscriptions = new ShardSubscriptions();
   private readonly server: Server;
@@ -34,6 +36,7 @@ export class Failover {
     this.cluster = cluster;
     this.referral = referral;
     this.drain = drain;
+    this.preferredNode = new PreferredNode(cluster);
     this.switchMaster = new SwitchMaster(server, cluster, drain);
     const hasPort = server.config.num('sentinel-port') > 0;
     this.election = hasPort ? new MasterElection(server, cluster, this.switchMaster) : null;
@@ -42,6 +45,7 @@ export class Failover {
 
   /** The server calls this every `CRON_MS`, with the monotonic time. */
   cron(now: number): void {
+    this.preferredNode.update(now);
     this.switchMaster.check(now);
     this.election?.check(now);
     this.roles?.check(now);

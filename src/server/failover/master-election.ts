@@ -8,6 +8,7 @@
  *
  * - by the master itself, when it stops, leaves the cluster or can't write. It first holds back its clients' new
  *   commands and finishes the others, because clients drop and repeat their commands in flight when the answer changes;
+ * - by the master in the same way, when `cluster-coordinators` is `one` and another node is the preferred one;
  * - by each node that reaches a majority, when the master is lost or expelled, or should resign and fails to. They all
  *   choose the same successor;
  * - by the last living node, with an epoch that loses against the choice of any majority.
@@ -17,6 +18,7 @@ import type { Peer } from '../../cluster/bus/peers.ts';
 import { type CallError, TELL_MASTER } from '../../cluster/bus/rpc.ts';
 import type { Cluster } from '../../cluster/cluster.ts';
 import type { Election, Server } from '../../services/context.ts';
+import { leadOf } from '../../services/failover/preferred-node.ts';
 import { reachesMajority, successorOf } from '../../services/failover/standing.ts';
 import { whyNotWritable } from '../../services/writability.ts';
 import type { SwitchMaster } from './switch-master.ts';
@@ -113,9 +115,10 @@ export class MasterElection implements Election {
   private review(now: number): void {
     const { ring, self } = this.cluster;
     const { master } = this.choice;
-    if (master === '') this.choose(ring.members.filter((id) => this.mayLead(id)).sort()[0] ?? null);
+    if (master === '') this.choose(this.preferred ?? ring.members.filter((id) => this.mayLead(id)).sort()[0] ?? null);
     else if (master === self) {
-      if (this.isLeaving || now - (this.unfitSince ?? now) >= UNFIT_MS) void this.resign();
+      if (this.isLeaving || now - (this.unfitSince ?? now) >= UNFIT_MS || (this.preferred ?? self) !== self)
+        void this.resign();
     } else if ((!ring.isMember(master) && !this.mayLead(master)) || this.switchMaster.isLost(master, now))
       this.choose(this.fitSuccessor ?? successorOf(this.cluster, master, (id) => this.mayLead(id)));
     else if (now - (this.sentinels.get(master)?.unfitSince ?? now) >= OVERDUE_MS) this.choose(this.fitSuccessor);
@@ -127,10 +130,26 @@ export class MasterElection implements Election {
     return id === self || (this.sentinels.has(id) && peers.isHealthy(id));
   }
 
+  private isFit(id: string): boolean {
+    return (
+      this.mayLead(id) && (id === this.cluster.self ? this.unfitSince : this.sentinels.get(id)!.unfitSince) === null
+    );
+  }
+
+  /**
+   * The preferred node, if it should be the master. It must coordinate too, or two nodes whose delays differ would hand
+   * the role back and forth (`services/failover/preferred-node`).
+   */
+  private get preferred(): string | null {
+    const id = this.server.preferredNode?.id ?? null;
+    if (id === null || this.server.config.get('cluster-coordinators') !== 'one') return null;
+    return id === leadOf(this.cluster) && this.isFit(id) ? id : null;
+  }
+
   private get fitSuccessor(): string | null {
-    const isFit = (id: string) =>
-      (id === this.cluster.self ? this.unfitSince : this.sentinels.get(id)!.unfitSince) === null;
-    return successorOf(this.cluster, this.choice.master, (id) => this.mayLead(id) && isFit(id));
+    const { preferred, choice } = this;
+    if (preferred !== null && preferred !== choice.master) return preferred;
+    return successorOf(this.cluster, choice.master, (id) => this.isFit(id));
   }
 
   /** Names a successor if this node is the master. Resolves when its clients' commands run again. */

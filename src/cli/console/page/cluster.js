@@ -57,7 +57,9 @@ export function showCluster(section, state) {
   parts.sitesTitle.textContent = site ? `Other sites (this is site ${site})` : 'Other sites';
   show(parts.sitesBody, sites, () => sites.map(siteRow));
   parts.coordinator.hidden = overview.singleCoordinator === undefined;
-  parts.coordinator.textContent = `${overview.singleCoordinator ?? ''} coordinates all keys (cluster-coordinators).`;
+  parts.coordinator.textContent = `${overview.singleCoordinator ?? ''} coordinates all keys (cluster-coordinators), as the lead.`;
+  parts.master.hidden = overview.sentinelMaster === undefined;
+  parts.master.textContent = `${overview.sentinelMaster ?? ''} is the master that is named to Sentinel clients.`;
   parts.waits.hidden = overview.waits.length === 0;
   show(parts.waitsList, overview.waits, (waits) =>
     waits.map(({ what, advice }) => el('li', {}, what, el('div', { class: 'muted' }, advice))),
@@ -114,6 +116,7 @@ function build(section, rights) {
   const groupChange = el('p', { class: 'muted', role: 'status' });
   const groups = el('section', { class: 'card groups' }, el('h2', {}, 'Groups of keys'), groupsList, groupChange);
   const coordinator = el('p', { class: 'muted' });
+  const master = el('p', { class: 'muted' });
   const waitsList = el('ol', {});
   const waits = el('section', { class: 'card waits' }, el('h2', {}, 'What commands have waited for'), waitsList);
   const charts = el('div', {});
@@ -122,7 +125,7 @@ function build(section, rights) {
       'div',
       { class: 'split' },
       el('section', { class: 'card', 'aria-label': 'The ring' }, ring, facts),
-      el('section', { class: 'card' }, el('h2', {}, 'Nodes'), list, coordinator, join, sites),
+      el('section', { class: 'card' }, el('h2', {}, 'Nodes'), list, coordinator, master, join, sites),
     ),
     groups,
     waits,
@@ -143,6 +146,7 @@ function build(section, rights) {
     sitesTitle,
     sitesBody,
     coordinator,
+    master,
     waits,
     waitsList,
     charts,
