@@ -7,12 +7,13 @@
  * type of a field that began as undefined.
  */
 import { execSync } from 'node:child_process';
-import { appendFileSync, cpSync, readFileSync, rmSync } from 'node:fs';
+import { appendFileSync, cpSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { build } from 'esbuild';
 import { rollup } from 'rollup';
 import { constantNames } from './constant-names.ts';
 
 const MODULES = 'dist/modules';
+const isPackage = (id: string) => /^[^./]/.test(id);
 
 /**
  * Builds a program that health checks start every few seconds, as one CommonJS file that includes its packages. Loading
@@ -22,7 +23,7 @@ const MODULES = 'dist/modules';
 async function buildProbe(entry: string, name: string): Promise<void> {
   const [folder, outfile] = [`${MODULES}/probes/${name}`, `dist/probes/${name}.cjs`];
   const input = { main: `${MODULES}/${entry}.js` };
-  const own = await rollup({ input, external: /^[^./]/, treeshake: { moduleSideEffects: false } });
+  const own = await rollup({ input, external: isPackage, treeshake: { moduleSideEffects: false } });
   await own.write({ dir: folder, hoistTransitiveImports: false });
   await own.close();
   const entryPoints = [`${folder}/main.js`];
@@ -37,21 +38,30 @@ rmSync('dist', { recursive: true, force: true });
 // The build checks no types, because `npm run types` does. The types of the package's interface keep their comments and
 // refer to no other file, and the code has no comments.
 const tsc = (options: string) => execSync(`tsc ${options} --outDir ${MODULES} --noCheck`, { stdio: 'inherit' });
-tsc('src/index.ts --ignoreConfig --module nodenext --noResolve --declaration --emitDeclarationOnly');
+tsc('src/index.ts src/client.ts --ignoreConfig --module nodenext --noResolve --declaration --emitDeclarationOnly');
 tsc('-p tsconfig.build.json --removeComments --declaration false');
 const threads = ['platform/sqlite/thread', 'platform/net/beacon-thread', 'platform/vectors/graph-thread'];
 const entries = ['main', 'private-files', 'index', 'cli/main', 'cli/parent-guard', ...threads];
 const bundle = await rollup({
   input: Object.fromEntries(entries.map((name) => [name.replace('platform/', ''), `${MODULES}/${name}.js`])),
-  external: /^[^./]/,
+  external: (id) => isPackage(id) || id === './client.js',
   plugins: [constantNames],
 });
 await bundle.write({ dir: 'dist', format: 'es', chunkFileNames: 'parts/[name]-[hash].js' });
 await bundle.close();
 await buildProbe('cli/ping-main', 'ping');
 await buildProbe('cli/redis-cli/main', 'redis-cli');
+// The client shares no file with the server. Node.js 20.17 can't `require` a module, so it is built for CommonJS too.
+const client = await rollup({ input: `${MODULES}/client.js`, external: isPackage });
+await client.write({ file: 'dist/client.js', format: 'es' });
+await client.write({ file: 'dist/client.cjs', format: 'cjs' });
+await client.close();
 // the package's interface, and the console's page
 cpSync(`${MODULES}/index.cjs`, 'dist/index.cjs');
-for (const file of ['index.d.ts', 'index.d.cts']) cpSync(`${MODULES}/index.d.ts`, `dist/${file}`);
+for (const name of ['index', 'client']) {
+  const types = readFileSync(`${MODULES}/${name}.d.ts`, 'utf8');
+  writeFileSync(`dist/${name}.d.ts`, types.replace('./client.ts', './client.js'));
+  writeFileSync(`dist/${name}.d.cts`, types.replace('./client.ts', './client.cjs'));
+}
 cpSync('src/cli/console/page', 'dist/console/page', { recursive: true });
 rmSync(MODULES, { recursive: true });

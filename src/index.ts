@@ -1,10 +1,13 @@
 /**
- * The package's public interface, which runs a server or a whole cluster inside a program (docs/EMBEDDING.md).
+ * The package's public interface, which runs a server or a whole cluster inside a program (docs/EMBEDDING.md). It also
+ * has the client.
  *
- * Only what this file declares is a stable API. Its types therefore depend on no other file.
+ * Only what this file and `client.ts` declare is a stable API. Their types therefore depend on no other file.
  */
 import { launch } from './embed/launch.ts';
 import { LocalCluster } from './embed/local-cluster.ts';
+
+export * from './client.ts';
 
 /** `true` and `false` are `yes` and `no`; a list is for directives that take several words. */
 export type DirectiveValue = string | number | boolean | readonly (string | number)[];

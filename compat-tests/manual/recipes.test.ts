@@ -5,10 +5,10 @@ import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { startCluster } from '../../src/index.ts';
+import { connect, startCluster } from '../../src/index.ts';
 import { joinGroups } from '../../src/ring/key-groups.ts';
 import { longTest } from '../../src/sim/effort.ts';
-import { connected, connectTo, HOST } from '../harness/clients.ts';
+import { HOST } from '../harness/clients.ts';
 import { atEnd, type Scope, shared } from '../harness/scope.ts';
 import { eventually } from '../harness/waiting.ts';
 import { blocksOf, scratchProject } from './pages.ts';
@@ -32,9 +32,14 @@ const threeNodes = shared(async (scope) => {
   const groups = [...blocksOf(PAGE, 'conf')[0].matchAll(/^linearizable-keys (.*)$/gm)].map(([, group]) => group);
   const cluster = await startCluster(3, { 'linearizable-keys': joinGroups(groups) });
   atEnd(scope, () => cluster.stop());
-  const [minority, majority] = cluster.nodes.slice(0, 2).map(({ port }) => connectTo(port));
+  /** Each client has only the hosts of its side. */
+  const [minority, majority] = [cluster.nodes.slice(0, 1), cluster.nodes.slice(1)].map((side) =>
+    connect(
+      side.map(({ port }) => `${HOST}:${port}`),
+      { maxRetriesPerRequest: null },
+    ),
+  );
   for (const client of [minority, majority]) atEnd(scope, () => client.disconnect());
-  await Promise.all([minority, majority].map(connected));
 
   async function split(): Promise<void> {
     await cluster.settled();
@@ -53,7 +58,7 @@ const threeNodes = shared(async (scope) => {
     await eventually(() => majority.exists(key));
   }
 
-  return { nodes: cluster.nodes, minority, majority, split, heal, elected };
+  return { minority, majority, split, heal, elected };
 });
 
 longTest('sessions work on both sides, and a logout wins after healing', async (t) => {
@@ -96,8 +101,8 @@ longTest('each side allows the rest of a rate limit, and the counts add up', asy
 
 longTest('only the majority adds and processes jobs', async (t) => {
   const { openQueue, queueReceipt, startWorker } = await recipe(t, 'mail.mjs');
-  const { nodes, minority, split, heal, elected } = await threeNodes();
-  const [cutOff, reachable] = nodes.map(({ port }) => ({ host: HOST, port }));
+  const { minority, majority, split, heal, elected } = await threeNodes();
+  const [cutOff, reachable] = [minority, majority];
   const [cutOffQueue, queue] = [openQueue(cutOff), openQueue(reachable)];
   for (const each of [cutOffQueue, queue]) atEnd(t, () => each.close());
   await eventually(() => minority.exists('bull:mail:meta'));

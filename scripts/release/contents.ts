@@ -10,6 +10,8 @@ const NEEDED = [
   'bin/package.json',
   'bin/postinstall.js',
   'conf/gramme.conf',
+  'dist/client.cjs',
+  'dist/client.js',
   'dist/index.js',
   'dist/probes/ping.cjs',
   'docs/README.md',
@@ -31,7 +33,12 @@ export function assertContents(folder: string): void {
     files.filter((file) => UNWANTED.test(file)),
     'the package has files for contributors',
   );
-  assert.deepEqual(files.filter((file) => /\.d\.[cm]?ts$/.test(file)).sort(), ['dist/index.d.cts', 'dist/index.d.ts']);
+  assert.deepEqual(files.filter((file) => /\.d\.[cm]?ts$/.test(file)).sort(), [
+    'dist/client.d.cts',
+    'dist/client.d.ts',
+    'dist/index.d.cts',
+    'dist/index.d.ts',
+  ]);
 
   // A message or a configuration file may cite only pages of the package. `docs.test.ts` checks the pages' own links.
   const isShipped = (page: string) => files.some((file) => `/${file}`.endsWith(`/${page}`));

@@ -61,6 +61,8 @@ export class Project {
     console.log(`${this.name}: the server has kept what was written`);
     this.checkExample();
     console.log(`${this.name}: the example with a cluster passes`);
+    this.checkClient();
+    console.log(`${this.name}: the client works, with its types`);
   }
 
   private program(name: string): string {
@@ -100,6 +102,30 @@ export class Project {
       process.off('exit', kill);
     }
     assert.ok(fs.existsSync(path.join(this.folder, 'data', 'data.db')), 'the files are in ./data');
+  }
+
+  /** Compiles a program with `connect` against the installed types, as an ES module and as CommonJS, and runs both. */
+  private checkClient(): void {
+    const program = `
+      import { start } from 'gramme';
+      import { connect } from 'gramme/client';
+      import type { Redis } from 'ioredis';
+      void start().then(async (server) => {
+        const client = connect([server.url]);
+        const plain: Redis = client;
+        const copy = client.duplicate({ db: 0 });
+        const merged: string = await copy.update('k', (siblings) => siblings.concat('new').join());
+        // @ts-expect-error The siblings are strings.
+        const siblings: number[] = (await client.dget('k'))[1];
+        console.log(merged, siblings.length, await plain.get('k'));
+        await Promise.all([client.quit(), copy.quit()]);
+        await server.stop();
+      });`;
+    const files = ['client.mts', 'client.cts'];
+    for (const file of files) fs.writeFileSync(path.join(this.folder, file), program);
+    const types = ['--types', 'node', '--typeRoots', path.join(ROOT, 'node_modules', '@types')];
+    this.run(path.join(ROOT, 'node_modules', '.bin', 'tsc'), '--strict', '--module', 'nodenext', ...types, ...files);
+    for (const file of ['client.mjs', 'client.cjs']) assert.equal(this.run('node', file), 'new 1 new');
   }
 
   private checkExample(): void {

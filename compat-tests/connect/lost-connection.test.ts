@@ -1,0 +1,293 @@
+// @isolation shared
+/** What `connect` does with each kind of command and of state when a connection is lost at an exact moment. */
+import assert from 'node:assert/strict';
+import { type TestContext, test } from 'node:test';
+import { setImmediate } from 'node:timers/promises';
+import { isNotConnectionError } from 'bullmq';
+import type { ConnectOptions, GrammeClient } from '../../src/client.ts';
+import { temporaryDirectory } from '../harness/directories.ts';
+import { shared } from '../harness/scope.ts';
+import { startNode } from '../harness/start.ts';
+import { arrival, eventually } from '../harness/waiting.ts';
+import { kept, open, outcome, readyAgain } from './clients.ts';
+import { Relay } from './relay.ts';
+
+const server = shared((scope) =>
+  startNode(scope, { mode: 'embedded', directives: { engine: 'sqlite', dir: temporaryDirectory(scope) } }),
+);
+
+async function setUp(t: TestContext, options: ConnectOptions = {}) {
+  const node = await server();
+  await node.call('FLUSHALL');
+  const relays = await Promise.all([Relay.start(t, node.port), Relay.start(t, node.port)]);
+  const redis = await open(
+    t,
+    relays.map(({ host }) => host),
+    options,
+  );
+  const cut = async (client: GrammeClient = redis) => {
+    const ready = readyAgain(client);
+    for (const relay of relays) relay.cut();
+    await ready;
+  };
+  /** Sends commands, lets the server run them, and ends the connection before any reply. */
+  const loseReplies = async (send: () => Promise<unknown>[]) => {
+    for (const relay of relays) relay.losesReplies = true;
+    const outcomes = Promise.all(send().map(outcome));
+    await setImmediate();
+    const marker = outcome(redis.client('GETNAME'));
+    await eventually(async () => assert.match(String(await node.call('CLIENT', 'LIST')), /cmd=client\|getname/));
+    await cut();
+    await marker;
+    return outcomes;
+  };
+  return { node, redis, cut, loseReplies };
+}
+
+const codesOf = (results: unknown) => (results as [{ code: string }, unknown][]).map(([e, reply]) => e?.code ?? reply);
+
+for (const enableAutoPipelining of [false, true])
+  test(`a write is in doubt, and a read is repeated unless such a write follows it${enableAutoPipelining ? ', with automatic pipelines' : ''}`, async (t) => {
+    const { redis, loseReplies } = await setUp(t, { enableAutoPipelining });
+    redis.defineCommand('peek', { numberOfKeys: 1, readOnly: true, lua: "return redis.call('GET', KEYS[1])" });
+    const { peek } = redis as unknown as { peek(key: string): Promise<unknown> };
+    const got = await loseReplies(() => [
+      redis.get('n'),
+      redis.incr('n'),
+      redis.eval("return redis.call('INCR', 'n')", 0),
+      redis.call('JSON.SET', 'j', '$', '1'),
+      redis.call('GET', 'n'),
+      peek.call(redis, 'n'),
+    ]);
+    assert.deepEqual(got, ['ABORTED', 'INDOUBT', 'INDOUBT', 'INDOUBT', '2', '2']);
+  });
+
+test('commands that were never sent go to the next node in their order, even without an offline queue', async (t) => {
+  const { redis, cut } = await setUp(t, { maxRetriesPerRequest: 0, retryStrategy: () => null });
+  redis.options.enableOfflineQueue = false;
+  await redis.select(3);
+  const sent: Promise<unknown>[] = [];
+  for (const event of ['close', 'reconnecting', 'connecting', 'connect', 'ready'])
+    redis.once(event, () => sent.push(redis.rpush('events', event), redis.select(3)));
+  await cut();
+  await Promise.all(sent);
+  assert.deepEqual(await redis.lrange('events', 0, -1), ['close', 'reconnecting', 'connecting', 'connect', 'ready']);
+});
+
+test('a pipeline is repeated whole or not at all', async (t) => {
+  const { redis, loseReplies } = await setUp(t);
+  const [mixed, reads] = await loseReplies(() => [
+    redis.pipeline().get('n').incr('n').get('n').exec(),
+    redis.pipeline().get('n').exists('n').exec(),
+  ]);
+  assert.deepEqual(codesOf(mixed), ['ABORTED', 'INDOUBT', 'ABORTED']);
+  assert.deepEqual(codesOf(reads), ['1', 1]);
+});
+
+test('a transaction whose EXEC was sent is in doubt if it writes, and is repeated if it only reads', async (t) => {
+  const { redis, loseReplies } = await setUp(t);
+  const got = await loseReplies(() => [redis.multi().incr('n').exec(), redis.multi().get('n').exec()]);
+  assert.deepEqual(got, ['INDOUBT', [[null, '1']]]);
+});
+
+test('after a lost MULTI everything up to EXEC or DISCARD fails', async (t) => {
+  const { redis, cut } = await setUp(t);
+  for (const [end, result] of [
+    ['exec', 'ABORTED'],
+    ['discard', 'OK'],
+  ]) {
+    await redis.multi({ pipeline: false });
+    await redis.incr('n');
+    await cut();
+    assert.equal(await outcome(redis.incr('n')), 'ABORTED');
+    const results = await redis.pipeline().incr('n').call(end).get('n').exec();
+    assert.deepEqual(codesOf(results), ['ABORTED', result, null]);
+  }
+});
+
+test('an EXEC that has lost its WATCH returns null, and one that was sent is in doubt', async (t) => {
+  const { redis, cut, loseReplies } = await setUp(t);
+  await redis.watch('n');
+  await cut();
+  await redis.watch('other');
+  assert.equal(await redis.multi().incr('n').exec(), null);
+  await redis.watch('n');
+  await cut();
+  await redis.unwatch();
+  assert.deepEqual(await redis.multi().incr('n').exec(), [[null, 1]]);
+  await redis.watch('n');
+  assert.deepEqual(await loseReplies(() => [redis.multi().incr('n').exec()]), ['INDOUBT']);
+  assert.deepEqual(await redis.multi().incr('n').exec(), [[null, 3]]);
+});
+
+test('WAIT and WAITAOF fail for writes of an earlier connection, unless those were confirmed', async (t) => {
+  const { redis, cut } = await setUp(t);
+  await redis.set('k', 1);
+  await cut();
+  assert.equal(await outcome(redis.wait(1, 1)), 'ABORTED');
+  assert.equal(await outcome(redis.call('WAITAOF', 1, 0, 1)), 'ABORTED');
+  await redis.set('k', 2);
+  assert.deepEqual(await redis.call('WAITAOF', 1, 0, 0), [1, 0]);
+  await cut();
+  assert.deepEqual(await redis.call('WAITAOF', 1, 0, 0), [1, 0]);
+  assert.equal(await outcome(redis.wait(1, 1)), 'ABORTED');
+});
+
+test('a blocking pop is issued again, in its database and under its name', async (t) => {
+  const { node, redis, cut } = await setUp(t);
+  await Promise.all([redis.select(2), redis.client('SETNAME', 'worker')]);
+  const popped = redis.blpop('jobs', 0);
+  const isBlocked = async () =>
+    assert.match(String(await node.call('CLIENT', 'LIST')), /name=worker .*db=2 .*cmd=blpop/);
+  await eventually(isBlocked);
+  await cut();
+  await eventually(isBlocked);
+  await eventually(async () => assert.match(String(await node.call('INFO', 'clients')), /blocked_clients:1\b/));
+  await (await node.connect({ db: 2 })).rpush('jobs', 'a');
+  assert.deepEqual(await popped, ['jobs', 'a']);
+});
+
+test('a SELECT without a reply still applies to the commands behind it', async (t) => {
+  const { redis, loseReplies } = await setUp(t);
+  assert.deepEqual(await loseReplies(() => [redis.select(5), redis.incr('n')]), ['OK', 'INDOUBT']);
+  assert.equal(await redis.get('n'), '1');
+});
+
+for (const protocol of [2, 3] as const)
+  test(`subscriptions resume in RESP${protocol}, also with binary names and after two losses`, async (t) => {
+    const { node, redis, cut } = await setUp(t, { protocol });
+    const binary = Buffer.from([0xff, 0xfe]);
+    await Promise.all([redis.subscribe('a', 'gone', binary), redis.psubscribe('p*'), redis.ssubscribe('s')]);
+    await redis.unsubscribe('gone');
+    await cut();
+    await cut();
+    await redis.ping();
+    const publish = (command: string, channel: string | Buffer) => node.call(command, channel, 'x');
+    await eventually(async () => {
+      const counts = ['a', 'gone', binary, 'pq'].map((channel) => publish('PUBLISH', channel));
+      assert.deepEqual(await Promise.all([...counts, publish('SPUBLISH', 's')]), [1, 0, 1, 1, 1]);
+    });
+  });
+
+test('a tracking connection invalidates everything, and then tracks again with the new id of its receiver', async (t) => {
+  const { node, redis, cut } = await setUp(t, { protocol: 2 });
+  const receiver = kept(t, redis.duplicate());
+  const heard: unknown[] = [];
+  receiver.on('message', (_, keys) => heard.push(keys));
+  const id = await receiver.client('ID');
+  await receiver.subscribe('__redis__:invalidate');
+  await redis.client('TRACKING', 'ON', 'REDIRECT', id);
+  const invalidated = new Promise((resolve) => redis.once('invalidate', resolve));
+  await cut();
+  assert.equal(await arrival('the invalidation', invalidated), null);
+  assert.ok(heard.includes(''));
+  await eventually(async () => {
+    await redis.get('cached');
+    await node.call('SET', 'cached', 'new');
+    assert.ok(heard.includes('cached'));
+  });
+});
+
+test('a command that has failed while it waited is not sent by a later connection', async (t) => {
+  const { node, redis } = await setUp(t);
+  const late = kept(t, redis.duplicate({ lazyConnect: true }));
+  const command = late.call('INCR', 'n');
+  late.disconnect();
+  assert.equal(await outcome(command), 'Connection is closed.');
+  await late.connect();
+  assert.equal(await late.get('n'), null);
+  assert.equal(await node.call('GET', 'n'), null);
+});
+
+test("the server's own doubt gets the code too, and reconnectOnError does not repeat that write", async (t) => {
+  const { redis } = await setUp(t, { reconnectOnError: () => 2 });
+  for (const code of ['NOREPLICAS_INDOUBT', 'INDOUBT']) {
+    const script = `redis.call('INCR', 'n') return redis.error_reply('${code} it may have run')`;
+    assert.equal(await outcome(redis.eval(script, 0)), 'INDOUBT');
+  }
+  assert.equal(await redis.get('n'), '2');
+});
+
+test('update merges siblings with their context, honours keyPrefix, and repeats no write in doubt', async (t) => {
+  const { node, redis, loseReplies } = await setUp(t, { keyPrefix: 'shop:' });
+  await redis.dset('cart', 'cup');
+  await redis.dset('cart', 'pen');
+  assert.equal(await redis.update('cart', (siblings) => siblings.sort().join(), 'EX', 100), 'cup,pen');
+  assert.deepEqual([await node.call('GET', 'shop:cart'), await redis.ttl('cart')], ['cup,pen', 100]);
+  await assert.rejects(
+    redis.update('cart', () => undefined as never),
+    /merge must return/,
+  );
+
+  let merges = 0;
+  let letGo = (_: string) => {};
+  const updated = redis.update('cart', () => {
+    merges++;
+    return new Promise<string>((resolve) => (letGo = resolve));
+  });
+  await eventually(() => assert.equal(merges, 1));
+  letGo('ink');
+  assert.deepEqual(await loseReplies(() => [updated]), ['INDOUBT']);
+  assert.equal(merges, 1);
+  await redis.update('cart', () => null);
+  assert.deepEqual((await redis.dget('cart'))[1], []);
+});
+
+for (const enableAutoPipelining of [false, true])
+  test(`a PUBLISH that nobody awaits ends no process, and causes an error event (${enableAutoPipelining})`, async (t) => {
+    const { redis, loseReplies } = await setUp(t, { enableAutoPipelining });
+    const codes: unknown[] = [];
+    redis.on('error', (error) => codes.push(Reflect.get(error, 'code')));
+    await loseReplies(() => {
+      void redis.publish('news', 'x');
+      return [];
+    });
+    assert.ok(codes.includes('INDOUBT'));
+  });
+
+test('a write in doubt has the text by which BullMQ knows a lost connection', async (t) => {
+  const { redis, loseReplies } = await setUp(t);
+  assert.deepEqual(await loseReplies(() => [redis.incr('n').catch(isNotConnectionError)]), [false]);
+});
+
+test('a write behind a blocking pop waits in the client, and so is never in doubt', async (t) => {
+  const { node, redis, cut } = await setUp(t);
+  const sent = [redis.blpop('jobs', 0), redis.incr('n'), redis.multi().incr('n').exec(), redis.get('n')];
+  await cut();
+  await eventually(async () => assert.match(String(await node.call('INFO', 'clients')), /blocked_clients:1\b/));
+  await node.call('RPUSH', 'jobs', 'a');
+  assert.deepEqual(await Promise.all(sent), [['jobs', 'a'], 1, [[null, 2]], '2']);
+});
+
+test('commandTimeout does not apply to the commands that restore a connection', async (t) => {
+  const { node, redis, cut } = await setUp(t, { enableReadyCheck: false, disableClientInfo: true, protocol: 2 });
+  await redis.select(1);
+  redis.options.commandTimeout = 1;
+  await node.call('CLIENT', 'PAUSE', 200, 'ALL');
+  await cut();
+  redis.options.commandTimeout = undefined;
+  assert.match(String(await arrival('a reply', redis.client('INFO'))), / db=1 /);
+});
+
+test('a login by AUTH is restored, but an old password does not outlive its rotation', async (t) => {
+  const { node, redis, cut } = await setUp(t);
+  const setPassword = (password: string) =>
+    node.call('ACL', 'SETUSER', 'u', 'on', 'resetpass', `>${password}`, '+@all');
+  await setPassword('first');
+  await redis.auth('u', 'first');
+  await cut();
+  assert.equal(await redis.acl('WHOAMI'), 'u');
+  Object.assign(redis.options, { username: 'u', password: 'first' });
+  await redis.auth('u', 'first');
+  await setPassword('second');
+  redis.options.password = 'second';
+  await cut();
+  assert.equal(await redis.acl('WHOAMI'), 'u');
+});
+
+test('a duplicate refuses to name another server', async (t) => {
+  const { redis } = await setUp(t);
+  for (const override of [{ port: 1 }, { host: 'elsewhere' }, { path: '/socket' }])
+    assert.throws(() => redis.duplicate(override), TypeError);
+  assert.equal(await kept(t, redis.duplicate({ ...redis.options })).ping(), 'PONG');
+});

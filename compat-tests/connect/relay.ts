@@ -1,0 +1,58 @@
+/** A TCP relay in front of a server, with which a test loses a program's connection at an exact moment. */
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net';
+import { atEnd, type Scope } from '../harness/scope.ts';
+
+interface Link {
+  client: Socket;
+  server: Socket;
+  isProbe: boolean;
+}
+
+export class Relay {
+  host = '';
+  /** True while the replies on the program's connections are lost. The probes still get theirs. */
+  losesReplies = false;
+  /** True while nothing passes in either direction, on any connection. */
+  isSilent = false;
+  private readonly links = new Set<Link>();
+
+  static async start(scope: Scope, port: number): Promise<Relay> {
+    const relay = new Relay();
+    const listener = createServer((client) => relay.link(client, connect(port, '127.0.0.1')));
+    await new Promise<void>((resolve) => listener.listen(0, '127.0.0.1', resolve));
+    relay.host = `127.0.0.1:${(listener.address() as AddressInfo).port}`;
+    atEnd(scope, () => {
+      listener.close();
+      for (const { client } of relay.links) client.destroy();
+    });
+    return relay;
+  }
+
+  count(probes: boolean): number {
+    return [...this.links].filter(({ isProbe }) => isProbe === probes).length;
+  }
+
+  /** Closes the program's connections, and lets later ones work. */
+  cut(): void {
+    this.losesReplies = false;
+    for (const { client, isProbe } of this.links) if (!isProbe) client.destroy();
+  }
+
+  private link(client: Socket, server: Socket): void {
+    const link = { client, server, isProbe: false };
+    this.links.add(link);
+    client.on('data', (bytes) => {
+      link.isProbe ||= bytes.includes('gramme-probe');
+      if (!this.isSilent) server.write(bytes);
+    });
+    server.on('data', (bytes) => {
+      if (!this.isSilent && (link.isProbe || !this.losesReplies)) client.write(bytes);
+    });
+    for (const socket of [client, server]) socket.setNoDelay().on('error', () => {});
+    client.on('close', () => {
+      this.links.delete(link);
+      server.destroy();
+    });
+    server.on('close', () => client.end());
+  }
+}

@@ -1,0 +1,79 @@
+// @isolation simulated @quick
+/** The decisions of `connect` that need no server. `compat-tests/connect` has the rest. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { COMMANDS } from '../commands/index.ts';
+import { readHosts } from './addresses.ts';
+import { kindOf } from './command-kinds.ts';
+import type { Report } from './host.ts';
+import { isGood, type Known, preferredOf, verdictOn } from './verdicts.ts';
+
+test('entries are names, addresses and URLs, and a URL speaks for all of them', () => {
+  const entries = ['a', ' b:1 ', '::1', '[::2]:2', 'a:7000', 'rediss://u:p%2F@my_host/3'];
+  const { addresses, options } = readHosts(entries, { port: 7000 });
+  const shown = addresses.map(({ host, port }) => `${host} ${port}`);
+  assert.deepEqual(shown, ['a 7000', 'b 1', '::1 7000', '::2 2', 'my_host 7000']);
+  assert.deepEqual(options, { port: 7000, username: 'u', password: 'p/', db: 3, tls: {} });
+});
+
+test('a bad entry is refused by its position, without its password', () => {
+  const bad = ['', 'a b', 'a,b', 'a:0', 'a:99999', 'a:x', 'u:secret@a', 'http://a', 'redis://a/x', 'redis://a?db=1', 7];
+  for (const entry of [...bad, 'redis://:secret@a', 'redis://:%@a', 'rediss://a'])
+    assert.throws(
+      () => readHosts(['redis://:first@z', entry as string], {}),
+      (error: Error) => /^entry 2 /.test(error.message) && !error.message.includes('secret'),
+      String(entry),
+    );
+  for (const hosts of [[], 'a', undefined]) assert.throws(() => readHosts(hosts as string[], {}), /a list of hosts/);
+  assert.throws(() => readHosts(['a'], { sentinels: [] }), /sentinels/);
+});
+
+test("the commands that are sent again agree with the server's table", () => {
+  const kind = (...[name, ...args]: string[]) => kindOf({ name, args });
+  /** They are flagged as reads, but have effects, or are for the server's own use. */
+  const others = ['ft.cursor del', 'ft.cursor read', 'dynamo allkeys', 'dynamo groups', 'watch|marks'];
+  for (const top of COMMANDS)
+    for (const spec of top.subcommands ?? [top]) {
+      const words = spec === top ? [top.name] : [top.name, spec.name];
+      if (others.includes(words.join(' '))) continue;
+      if (spec.flags.includes('readonly')) assert.equal(kind(...words), 'read', words.join(' '));
+      if (spec.flags.includes('write')) assert.match(kind(...words), /write|blocking/, words.join(' '));
+    }
+  for (const name of ['eval', 'EVALSHA', 'fcall', 'publish', 'spublish', 'unknown']) assert.equal(kind(name), 'write');
+  assert.equal(kind('xreadgroup', 'GROUP', 'block', 'c', 'STREAMS', 'block', '>'), 'write');
+  assert.equal(kind('XREADGROUP', 'GROUP', 'g', 'c', 'BLOCK', '0', 'STREAMS', 's', '>'), 'blocking');
+});
+
+function host(id: string, says: Partial<Report> = {}, known: Partial<Known> = {}): Known {
+  const report = { id, isFit: true, hasMajority: true, preferred: '', stopping: [], lost: [], busy: [], ...says };
+  return { id, report, isServing: true, silentMs: 0, unfitMs: 0, ...known };
+}
+
+test('a node is left by its own report, by that of a witness with a majority, or after the timeout', () => {
+  const silent = (silentMs: number) => host('a', {}, { silentMs });
+  const cases: [Known, Known, string][] = [
+    [silent(400), host('b', { lost: ['a'] }), 'gone'],
+    [silent(200), host('b', { lost: ['a'] }), 'well'],
+    [silent(5800), host('b', { lost: ['a'], hasMajority: false }), 'well'],
+    [silent(5800), host('b', { lost: ['a'] }, { silentMs: 400 }), 'well'],
+    [silent(6000), host('b'), 'gone'],
+    [silent(60_000), host('b', { busy: ['a'] }), 'well'],
+    [host('a', { hasMajority: false }), host('b', { lost: ['a'] }), 'unwell'],
+    [host('a', { hasMajority: false }), host('b', { lost: ['a'], hasMajority: false }), 'well'],
+    [host('a', { isFit: false }, { unfitMs: 2000 }), host('b'), 'unwell'],
+    [host('a', { isFit: false }, { unfitMs: 2000 }), host('b', { isFit: false }), 'well'],
+    [host('a', { stopping: ['a'] }), host('b'), 'stopping'],
+    [host('a'), host('b', { stopping: ['a'] }), 'well'],
+    [host('a', {}, { report: null }), host('b', { stopping: ['a'] }), 'stopping'],
+  ];
+  for (const [i, [own, other, verdict]] of cases.entries())
+    assert.equal(verdictOn([own, other], own, 6000), verdict, `case ${i}`);
+  assert.equal(isGood([cases[6][0], cases[6][1]], cases[6][0]), false);
+});
+
+test('the preferred node needs most witnesses, of which two hosts of one node are one', () => {
+  const [a, b] = [host('a', { preferred: 'a' }), host('b', { preferred: 'b' })];
+  assert.equal(preferredOf([a, host('a', { preferred: 'a' }), b]), undefined);
+  assert.equal(preferredOf([a, b, host('c', { preferred: 'b' })]), b);
+  assert.equal(preferredOf([host('c', { preferred: 'd' })]), undefined);
+});
