@@ -27,6 +27,8 @@ export type Fault = 'SIGTERM' | 'SIGKILL' | 'SIGSTOP' | 'cut';
 export interface System {
   /** The ports of the Sentinels. The first is on the machine of the master. */
   sentinelPorts: readonly number[];
+  /** The servers' ports for data, in the same order. */
+  dataPorts: readonly number[];
   natMap: RedisOptions['natMap'];
   /** Strikes the machine of the master. */
   strike(fault: Fault): Promise<void>;
@@ -52,20 +54,25 @@ function agreedMaster(scope: Scope, sentinelPorts: readonly number[]): Promise<n
   });
 }
 
-/** Starts three nodes of Gramme in the default profile. */
+/** Starts three nodes of Gramme in the default profile, with the directives that are advised for Sentinel clients. */
 export async function startGramme(scope: Scope): Promise<System> {
   // These nodes serve no metrics, so that port is free.
   const sentinelPortOf = metricsPortOf;
   const cluster = await startNodes(scope, {
     count: MACHINES,
     mode: 'process',
-    directives: { 'sentinel-master-name': MASTER_NAME },
+    directives: { 'sentinel-master-name': MASTER_NAME, 'cluster-coordinators': 'one' },
     directivesAt: (port) => ({ 'sentinel-port': sentinelPortOf(port) }),
   });
-  const masterPort = await agreedMaster(scope, cluster.ports.map(sentinelPortOf));
-  const master = cluster.node(cluster.ports.indexOf(masterPort));
+  const master = await eventually(async () => {
+    const lead = await cluster.coordinatorOf('any key');
+    assert.equal(await agreedMaster(scope, cluster.ports.map(sentinelPortOf)), lead.port, 'the master is the lead');
+    return lead;
+  });
+  const dataPorts = [master.port, ...cluster.ports.filter((port) => port !== master.port)];
   return {
-    sentinelPorts: [masterPort, ...cluster.ports.filter((port) => port !== masterPort)].map(sentinelPortOf),
+    sentinelPorts: dataPorts.map(sentinelPortOf),
+    dataPorts,
     natMap: {},
     async strike(fault) {
       if (fault === 'SIGTERM') await master.terminate();
@@ -137,6 +144,7 @@ export async function startWithSentinels(scope: Scope, downAfterMs: number): Pro
     await eventually(async () => assert.match(String(await ask('INFO', 'sentinel')), complete));
   return {
     sentinelPorts,
+    dataPorts: servers.map(({ node }) => node.port),
     natMap: relays.natMap,
     async strike(fault) {
       if (fault === 'cut') relays.isolate(0);

@@ -1,21 +1,24 @@
 /**
- * Measures how long a Sentinel client can't write when its server fails, and which of its writes are lost or doubled.
- * The same client runs against Gramme and against real Sentinels.
+ * Measures how long a client can't write when its server fails, and which of its writes are lost, doubled or failed.
+ * The same Sentinel client runs against Gramme and against real Sentinels, and `connect` runs beside it on Gramme.
  *
  * Each run has fresh servers, because a Sentinel that has been frozen, or has just led a failover, holds back for a
  * while. The systems run side by side and in step, so that no start of a process falls into another system's outage.
  */
-import { Redis, type RedisOptions } from 'ioredis';
+import { Redis } from 'ioredis';
 import { HOST } from '../../compat-tests/harness/clients.ts';
-import { ManualScope, type Scope } from '../../compat-tests/harness/scope.ts';
-import { arrival, sleep } from '../../compat-tests/harness/waiting.ts';
+import { atEnd, ManualScope, type Scope } from '../../compat-tests/harness/scope.ts';
+import { eventually, sleep } from '../../compat-tests/harness/waiting.ts';
+import { connect } from '../../src/client.ts';
 import { type Fault, MASTER_NAME, type System, startGramme, startWithSentinels } from './failover-systems.ts';
 import { peerName } from './servers.ts';
 import { machine, markdown, median, type Row, thousands } from './table.ts';
 
-const KEY = 'numbers';
-/** The client pauses so long after each write, in ms. */
-const PAUSE_MS = 10;
+/** A client has this many writers. Each pauses for `PAUSE_MS` after a write. */
+const WRITERS = 4;
+const PAUSE_MS = 40;
+/** For this many ms before the fault the writers do not pause, so that it meets writes in flight. */
+const RUSH_MS = 100;
 const WARM_UP_MS = 1500;
 /** A Sentinel pings once a second, so a fault comes after a random part of this time, in ms. */
 const JITTER_MS = 1000;
@@ -23,15 +26,17 @@ const JITTER_MS = 1000;
 const FAULT_MS = 10_000;
 const FAULT_LIMIT_MS = 60_000;
 
-const CLIENT: RedisOptions = {
-  name: MASTER_NAME,
-  failoverDetector: true,
-  commandTimeout: 1000,
-  sentinelCommandTimeout: 500,
-  maxRetriesPerRequest: null,
-  retryStrategy: () => 50,
-  sentinelRetryStrategy: () => 50,
+/** The settings that docs/CLIENTS.md advises. */
+const ADVISED = { socketTimeout: 3000, connectTimeout: 2000, sentinelCommandTimeout: 1000 };
+
+/** @param run decides which Sentinel the client asks first. In every third run it is the one that is struck. */
+type OpenClient = (system: System, run: number) => Redis;
+
+const sentinelClient: OpenClient = ({ sentinelPorts: ports, natMap }, run) => {
+  const sentinels = ports.map((_, i) => ({ host: HOST, port: ports[(run + 1 + i) % ports.length] }));
+  return new Redis({ ...ADVISED, name: MASTER_NAME, sentinels, natMap });
 };
+const ownClient: OpenClient = ({ dataPorts }) => connect(dataPorts.map((port) => `${HOST}:${port}`));
 
 const FAULTS: [name: string, fault: Fault][] = [
   ['stops cleanly', 'SIGTERM'],
@@ -40,81 +45,96 @@ const FAULTS: [name: string, fault: Fault][] = [
   ['is cut off', 'cut'],
 ];
 
-const SYSTEMS: [name: string, start: (scope: Scope) => Promise<System>][] = [
-  ['Gramme', startGramme],
-  ['Sentinel, 5 s', (scope) => startWithSentinels(scope, 5000)],
-  ['Sentinel, 1 s', (scope) => startWithSentinels(scope, 1000)],
+const SYSTEMS: [start: (scope: Scope) => Promise<System>, clients: Record<string, OpenClient>][] = [
+  [startGramme, { 'Gramme, `connect`': ownClient, 'Gramme, Sentinel client': sentinelClient }],
+  [(scope) => startWithSentinels(scope, 5000), { 'Sentinel at 5 s': sentinelClient }],
+  [(scope) => startWithSentinels(scope, 1000), { 'Sentinel at 1 s': sentinelClient }],
 ];
+const NAMES = SYSTEMS.flatMap(([, clients]) => Object.keys(clients));
 
-/** What a client has seen in one run. */
-interface Seen {
+interface Run {
   /** The longest time between two acknowledged writes, in ms. */
   outageMs: number;
-  acknowledged: string[];
-  /** True if ioredis gave up, and had to be told to connect again. */
-  hasGivenUp: boolean;
-}
-
-interface Run extends Seen {
   lost: number;
   doubled: number;
+  failed: number;
 }
 
-/**
- * Pushes numbers to a list, one at a time, and strikes the system between two of them.
- * @param run decides which Sentinel the client asks first. In every third run it is the one that is struck.
- */
-async function writeThrough(system: System, fault: Fault, run: number): Promise<Seen> {
-  const { sentinelPorts: ports, natMap } = system;
-  const sentinels = ports.map((_, i) => ({ host: HOST, port: ports[(run + 1 + i) % ports.length] }));
-  const redis = new Redis({ ...CLIENT, sentinels, natMap } as object).on('error', () => {});
-  const seen: Seen = { outageMs: 0, acknowledged: [], hasGivenUp: false };
-  // ioredis ends for good if `+switch-master` arrives while it asks a Sentinel.
-  redis.on('end', () => {
-    seen.hasGivenUp = true;
-    redis.connect().catch(() => {});
-  });
-  let next = 0;
-  let acknowledgedAt = 0;
-  /** Writes for this time, and then until a write is acknowledged. */
-  const writeFor = async (ms: number) => {
-    const began = performance.now();
-    while (acknowledgedAt < began + ms && performance.now() < began + FAULT_LIMIT_MS) {
-      await sleep(PAUSE_MS);
-      const number = String(next++);
-      const length = await redis.rpush(KEY, number).catch(() => null);
+/** Pushes numbers to a list of its own, and notes what becomes of them. */
+class Writers {
+  isRushing = false;
+  private outageMs = 0;
+  private failed = 0;
+  private next = 0;
+  private acknowledgedAt = 0;
+  private faultAt = Number.POSITIVE_INFINITY;
+  private readonly acknowledged: string[] = [];
+  readonly done: Promise<unknown>;
+
+  constructor(
+    private readonly redis: Redis,
+    private readonly key: string,
+  ) {
+    this.done = Promise.all(Array.from({ length: WRITERS }, () => this.write()));
+  }
+
+  onFault(): void {
+    this.isRushing = false;
+    this.outageMs = 0;
+    this.faultAt = performance.now();
+  }
+
+  private async write(): Promise<void> {
+    while (this.acknowledgedAt < this.faultAt + FAULT_MS && performance.now() < this.faultAt + FAULT_LIMIT_MS) {
+      if (!this.isRushing) await sleep(PAUSE_MS);
+      const number = String(this.next++);
+      const length = await this.redis.rpush(this.key, number).catch(() => null);
       const now = performance.now();
-      seen.outageMs = Math.max(seen.outageMs, now - acknowledgedAt);
-      if (length === null) continue;
-      seen.acknowledged.push(number);
-      acknowledgedAt = now;
+      this.outageMs = Math.max(this.outageMs, now - this.acknowledgedAt);
+      if (length === null) this.failed++;
+      else {
+        this.acknowledged.push(number);
+        this.acknowledgedAt = now;
+      }
     }
-  };
-  try {
-    await arrival('the client to subscribe', new Promise((resolve) => redis.once('failoverSubscribed', resolve)));
-    await writeFor(WARM_UP_MS + Math.random() * JITTER_MS);
-    seen.outageMs = 0;
-    await Promise.all([system.strike(fault), writeFor(FAULT_MS)]);
-    return seen;
-  } finally {
-    redis.removeAllListeners('end').disconnect();
+  }
+
+  compareWith(items: readonly string[]): Run {
+    const kept = new Set(items);
+    const lost = this.acknowledged.filter((number) => !kept.has(number)).length;
+    return { outageMs: this.outageMs, lost, doubled: items.length - kept.size, failed: this.failed };
   }
 }
 
-async function compareWithData(system: System, seen: Seen): Promise<Run> {
-  const items = (await (await system.outcome()).call('LRANGE', KEY, 0, -1)) as string[];
-  const kept = new Set(items);
-  const lost = seen.acknowledged.filter((number) => !kept.has(number)).length;
-  return { ...seen, lost, doubled: items.length - kept.size };
+/** Strikes the system while its clients write, and returns a function that finds the run of each. */
+async function writeThrough(scope: Scope, system: System, clients: Redis[], fault: Fault) {
+  for (const redis of clients) atEnd(scope, () => redis.disconnect());
+  await eventually(() => {
+    if (clients.some((redis) => redis.status !== 'ready' || redis.stream.remotePort !== system.dataPorts[0]))
+      throw new Error('a client is not at the master');
+  });
+  const all = clients.map((redis, i) => new Writers(redis, `numbers:${i}`));
+  await sleep(WARM_UP_MS + Math.random() * JITTER_MS);
+  for (const writers of all) writers.isRushing = true;
+  await sleep(RUSH_MS);
+  for (const writers of all) writers.onFault();
+  await Promise.all([system.strike(fault), ...all.map(({ done }) => done)]);
+  return async () => {
+    const server = await system.outcome();
+    const itemsOf = async (i: number) => (await server.call('LRANGE', `numbers:${i}`, 0, -1)) as string[];
+    return Promise.all(all.map(async (writers, i) => writers.compareWith(await itemsOf(i))));
+  };
 }
 
-/** Returns one run of each system. */
+/** Returns one run of each client. */
 async function runAll(fault: Fault, run: number): Promise<Run[]> {
   const scope = new ManualScope();
   try {
-    const systems = await Promise.all(SYSTEMS.map(([, start]) => start(scope)));
-    const seen = await Promise.all(systems.map((system) => writeThrough(system, fault, run)));
-    return await Promise.all(systems.map((system, i) => compareWithData(system, seen[i])));
+    const systems = await Promise.all(SYSTEMS.map(([start]) => start(scope)));
+    const clientsOf = (i: number) =>
+      Object.values(SYSTEMS[i][1]).map((open) => open(systems[i], run).on('error', () => {}));
+    const compares = await Promise.all(systems.map((system, i) => writeThrough(scope, system, clientsOf(i), fault)));
+    return (await Promise.all(compares.map((compare) => compare()))).flat();
   } finally {
     await scope.end();
   }
@@ -134,7 +154,7 @@ async function withoutClientErrors<T>(work: () => Promise<T>): Promise<T> {
 const seconds = (ms: number) => `${(ms / 1000).toFixed(1)} s`;
 
 function cellsOf(runs: readonly Run[]): Row {
-  const medianAndWorst = (field: 'outageMs' | 'lost' | 'doubled', show: (n: number) => string) => {
+  const medianAndWorst = (field: keyof Run, show: (n: number) => string) => {
     const values = runs.map((run) => run[field]);
     const [middle, worst] = [median(values), Math.max(...values)].map(show);
     return middle === worst ? middle : `${middle} (${worst})`;
@@ -143,7 +163,7 @@ function cellsOf(runs: readonly Run[]): Row {
     medianAndWorst('outageMs', seconds),
     medianAndWorst('lost', thousands),
     medianAndWorst('doubled', thousands),
-    `${runs.filter(({ hasGivenUp }) => hasGivenUp).length} of ${runs.length}`,
+    medianAndWorst('failed', thousands),
   ];
 }
 
@@ -153,17 +173,17 @@ export async function outageTable(runs: number): Promise<string> {
     const all: Run[][] = [];
     for (let run = 0; run < runs; run++) {
       all.push(await withoutClientErrors(() => runAll(fault, run)));
-      const told = all[run].map(({ outageMs, lost }, i) => `${SYSTEMS[i][0]}: ${seconds(outageMs)}, ${lost} lost`);
+      const told = all[run].map(({ outageMs, lost }, i) => `${NAMES[i]}: ${seconds(outageMs)}, ${lost} lost`);
       console.log(`the node ${what.padEnd(14)} ${told.join('; ')}`);
     }
-    SYSTEMS.forEach(([name], i) => {
+    NAMES.forEach((name, i) => {
       rows.push([i === 0 ? what : '', name, ...cellsOf(all.map((each) => each[i]))]);
     });
   }
-  const how = `${PAUSE_MS} ms between writes, for ${FAULT_MS / 1000} s of the fault`;
+  const how = `${WRITERS} writers that pause for ${PAUSE_MS} ms, during ${FAULT_MS / 1000} s of the fault`;
   return markdown(
     rows,
     [`${machine()}; ${peerName()} and its Sentinel; ${how}`],
-    ["the client's node", 'system', 'outage', 'lost', 'doubled', 'gave up'],
+    ["the client's node", 'system', 'outage', 'lost', 'doubled', 'failed'],
   );
 }
