@@ -153,6 +153,11 @@ for (const [nodes, partitions, count] of cases([[3, 1, 600]], [[5, 4, 3000]]))
         const { machines } = s.cluster;
         const client = s.cluster.client();
         const call = (...args: string[]) => client.call(machines[0].address, args, 8000);
+        for (let i = 0; i < count; i += 100)
+          await Promise.all(Array.from({ length: 100 }, (_, n) => call('SET', `old:${i + n}`, 'x'.repeat(500))));
+        for (let i = 0; i < count; i += 100)
+          await call('DEL', ...Array.from({ length: 100 }, (_, n) => `old:${i + n}`));
+        // The disks become slow only now. A replica with a backlog of seconds would rightly stop the collection.
         for (const { server } of machines) {
           // On a slow disk some replicated write is always waiting for its key, and loaded tombstones do not stay.
           const { keyCache } = server!.store;
@@ -160,11 +165,11 @@ for (const [nodes, partitions, count] of cases([[3, 1, 600]], [[5, 4, 3000]]))
           keyCache.load = (...args) => s.sleep(40).then(() => load(...args));
           server!.store.syncJournal = () => sync().then(() => keyCache.clear());
         }
-        for (let i = 0; i < count; i += 100)
-          await Promise.all(Array.from({ length: 100 }, (_, n) => call('SET', `old:${i + n}`, 'x'.repeat(500))));
-        for (let i = 0; i < count; i += 100)
-          await call('DEL', ...Array.from({ length: 100 }, (_, n) => `old:${i + n}`));
-        for (let i = 0, until = s.time.monotonic() + REAP_AGE_MS + 10_000; s.time.monotonic() < until; i++)
+        for (
+          let i = 0, until = s.time.monotonic() + REAP_AGE_MS + 10_000;
+          s.time.monotonic() < until;
+          i++, await s.sleep(50)
+        )
           await call('SET', `new:${i}`, 'x'.repeat(500));
         for (const names of await rows(s))
           assert.deepEqual(
