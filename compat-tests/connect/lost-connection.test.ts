@@ -41,7 +41,7 @@ async function setUp(t: TestContext, options: ConnectOptions = {}) {
     await marker;
     return outcomes;
   };
-  return { node, redis, cut, loseReplies };
+  return { node, redis, relays, cut, loseReplies };
 }
 
 const codesOf = (results: unknown) => (results as [{ code: string }, unknown][]).map(([e, reply]) => e?.code ?? reply);
@@ -290,4 +290,66 @@ test('a duplicate refuses to name another server', async (t) => {
   for (const override of [{ port: 1 }, { host: 'elsewhere' }, { path: '/socket' }])
     assert.throws(() => redis.duplicate(override), TypeError);
   assert.equal(await kept(t, redis.duplicate({ ...redis.options })).ping(), 'PONG');
+});
+
+for (const enableAutoPipelining of [false, true]) {
+  const mode = enableAutoPipelining ? ', with automatic pipelines' : '';
+
+  test(`no way to send a write leaves an unhandled rejection when the write is in doubt${mode}`, async (t) => {
+    const { node, redis, relays, cut } = await setUp(t, { enableAutoPipelining });
+    const codes: unknown[] = [];
+    redis.on('error', (error) => codes.push((error as { code?: string }).code));
+    redis.defineCommand('hit', { numberOfKeys: 1, lua: 'return redis.call("incr", KEYS[1])' });
+    const ways = [
+      () => redis.incr('n'),
+      () => redis.call('incr', 'n'),
+      () => redis.incrbyBuffer('n', 1),
+      () => redis.hit('n'),
+      () => redis.multi().incr('n').exec(),
+      () => redis.pipeline().incr('n').exec(),
+    ];
+    // ioredis can't send this kind of transaction through an automatic pipeline.
+    if (!enableAutoPipelining) ways.push(() => [redis.multi({ pipeline: false }), redis.incr('n'), redis.exec()]);
+    for (const [i, way] of ways.entries()) {
+      for (const relay of relays) relay.losesReplies = true;
+      way();
+      await eventually(async () => assert.equal(await node.call('GET', 'n'), String(i + 1)));
+      await cut();
+      await redis.ping();
+    }
+    assert.equal(await node.call('GET', 'n'), String(ways.length));
+
+    codes.length = 0;
+    const doubt = 'return redis.error_reply("NOREPLICAS_INDOUBT the write may have run")';
+    redis.eval(doubt, 0);
+    await eventually(() => assert.deepEqual(codes, ['INDOUBT']));
+    assert.equal(await outcome(redis.eval(doubt, 0)), 'INDOUBT');
+  });
+
+  test(`a write that follows a blocking pop in the same step waits in the client${mode}`, async (t) => {
+    const { node, redis, cut } = await setUp(t, { enableAutoPipelining });
+    const value = Buffer.from('first');
+    const replies = Promise.all([redis.blpop('queue', 0), redis.set('k', value), redis.get('k')].map(outcome));
+    await eventually(async () => assert.match(String(await node.call('CLIENT', 'LIST')), /cmd=blpop/));
+    value.write('later');
+    await cut();
+    await eventually(async () => assert.match(String(await node.call('INFO', 'clients')), /blocked_clients:1\r/));
+    await node.call('RPUSH', 'queue', 'item');
+    assert.deepEqual(await arrival('the replies', replies), [['queue', 'item'], 'OK', 'first']);
+  });
+}
+
+test('connections that have fallen silent are replaced, although new probes of the same node get answers', async (t) => {
+  const { node, redis, relays } = await setUp(t);
+  const subscriber = kept(t, redis.duplicate());
+  await subscriber.subscribe('news');
+  await redis.set('k', 'v');
+  const message = new Promise((resolve) => subscriber.on('message', (_, text) => resolve(text)));
+  const ready = readyAgain(subscriber);
+  for (const relay of relays) relay.forget();
+  assert.equal(await arrival('the reply', redis.get('k')), 'v');
+  await ready;
+  await subscriber.ping();
+  await node.call('PUBLISH', 'news', 'hello');
+  assert.equal(await arrival('the message', message), 'hello');
 });

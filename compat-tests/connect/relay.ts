@@ -6,6 +6,7 @@ interface Link {
   client: Socket;
   server: Socket;
   isProbe: boolean;
+  isForgotten: boolean;
 }
 
 export class Relay {
@@ -38,15 +39,20 @@ export class Relay {
     for (const { client, isProbe } of this.links) if (!isProbe) client.destroy();
   }
 
+  /** Lets nothing pass on the present connections, like a NAT that has lost its table. Later ones work. */
+  forget(): void {
+    for (const link of this.links) link.isForgotten = true;
+  }
+
   private link(client: Socket, server: Socket): void {
-    const link = { client, server, isProbe: false };
+    const link = { client, server, isProbe: false, isForgotten: false };
     this.links.add(link);
     client.on('data', (bytes) => {
       link.isProbe ||= bytes.includes('gramme-probe');
-      if (!this.isSilent) server.write(bytes);
+      if (!this.isSilent && !link.isForgotten) server.write(bytes);
     });
     server.on('data', (bytes) => {
-      if (!this.isSilent && (link.isProbe || !this.losesReplies)) client.write(bytes);
+      if (!this.isSilent && !link.isForgotten && (link.isProbe || !this.losesReplies)) client.write(bytes);
     });
     for (const socket of [client, server]) socket.setNoDelay().on('error', () => {});
     client.on('close', () => {

@@ -16,6 +16,7 @@ import { CLOSED, IN_DOUBT, markIfInDoubt } from './errors.ts';
 import { type Host, isCertificateError } from './host.ts';
 import type { HostWatch, Watcher } from './host-watch.ts';
 import {
+  copyBuffers,
   type DrivenRedis,
   type Driver,
   hangUp,
@@ -63,9 +64,11 @@ export class Connection implements Driver, Watcher, Member {
   private state: 'down' | 'restoring' | 'open' = 'down';
   private socket: Socket | null = null;
   private bytesRead = 0;
+  /** When the socket was opened, or has last received anything. */
+  private heardAt = 0;
   /** The commands that wait for a socket, in their order. */
   private held: Command[] = [];
-  /** The last pipeline that has begun, and whether it is being sent. A pipeline is sent whole or held whole. */
+  /** The last pipeline that has begun, and whether it is being sent. A program's pipeline is sent or held whole. */
   private pipeline: PipelineWriter | undefined;
   private sendsPipeline = false;
   /** The commands of `ask`, which are never sent again. */
@@ -104,13 +107,15 @@ export class Connection implements Driver, Watcher, Member {
 
   send(command: Command, pipeline: PipelineWriter | undefined): void {
     const goesOn = pipeline !== undefined && pipeline === this.pipeline;
-    const isSent = goesOn
-      ? this.sendsPipeline
-      : this.isOpen && this.held.length === 0 && this.passesMove(command, pipeline) && !this.waitsBehindPop(command);
+    const isAlone = !goesOn || positionInPipeline(command) === undefined;
+    const isSent =
+      (goesOn ? this.sendsPipeline : this.isOpen && this.passesMove(command, pipeline)) &&
+      (!isAlone || (this.held.length === 0 && !this.waitsBehindPop(command)));
     this.pipeline = pipeline;
-    this.sendsPipeline = isSent;
+    if (!goesOn) this.sendsPipeline = isSent;
     if (!isSent) this.hold(command);
-    else if (!this.write(command, pipeline)) pipeline?.write('');
+    // A pipeline that has begun reaches the socket only when it has been given something for each of its commands.
+    if (!(isSent && this.write(command, pipeline)) && this.sendsPipeline) pipeline?.write('');
   }
 
   /** Returns false if the session has refused the command. */
@@ -147,6 +152,7 @@ export class Connection implements Driver, Watcher, Member {
       command.reject(new Error(NOT_WRITABLE));
     } else {
       startTimeouts(command, options, isDown && kindOf(command) === 'blocking');
+      copyBuffers(command);
       this.held.push(command);
       // A `WAIT` belongs on the socket of its writes, so the commands before it go there too.
       if (this.move !== null && this.isOpen && this.mayFinish && kindOf(command) === 'wait') this.release();
@@ -179,7 +185,9 @@ export class Connection implements Driver, Watcher, Member {
   }
 
   onErrorReply(error: Error): boolean {
-    return markIfInDoubt(error);
+    if (!markIfInDoubt(error)) return false;
+    process.nextTick(() => this.reportError(error));
+    return true;
   }
 
   ask([name, ...args]: Line): Promise<unknown> {
@@ -201,7 +209,7 @@ export class Connection implements Driver, Watcher, Member {
     const address = { ...host.address, family: options.family };
     const socket = options.tls ? connectSecure({ ...address, ...options.tls }) : connectPlain(address);
     Object.assign(options, host.address);
-    [this.host, this.socket, this.bytesRead] = [host, socket, 0];
+    [this.host, this.socket, this.bytesRead, this.heardAt] = [host, socket, 0, performance.now()];
     return socket.on('error', (error) => {
       // No further attempt would help, so the commands get the cause in place of a late and general error.
       if (isCertificateError(socket, error) && watch.hosts.every((x) => x === host || x.hasBadCertificate))
@@ -291,6 +299,7 @@ export class Connection implements Driver, Watcher, Member {
   hasHeard(): boolean {
     const before = this.bytesRead;
     this.bytesRead = this.socket?.bytesRead ?? 0;
+    if (this.bytesRead > before) this.heardAt = performance.now();
     return this.bytesRead > before;
   }
 
@@ -300,7 +309,7 @@ export class Connection implements Driver, Watcher, Member {
     const verdict = watch.verdictOn(host);
     // Before it is open, a socket has none of the program's commands.
     const isStuck = this.state !== 'open' && host.silentMs >= SILENT_MS && watch.hosts.some((x) => watch.isGood(x));
-    if (verdict === 'gone' || isStuck) socket.destroy();
+    if (verdict === 'gone' || isStuck || this.heardAt < host.socketsLostAt) socket.destroy();
     if (socket.destroyed || !this.isOpen) return;
     this.tracking.resume();
     const receiverHost = this.tracking.receiver?.isOpen ? this.tracking.receiver.host : null;

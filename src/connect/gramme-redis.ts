@@ -4,6 +4,7 @@ import { type Address, readHosts, refuseOtherWays } from './addresses.ts';
 import { Connection } from './connection.ts';
 import { HostWatch } from './host-watch.ts';
 import { DrivenRedis } from './ioredis-internals.ts';
+import { quieten, withQuietCommands } from './quiet-promises.ts';
 
 /** A server that runs a script is silent for 5 s by default, and replies `BUSY` from then on. */
 const SILENCE_TIMEOUT_MS = 6000;
@@ -20,6 +21,7 @@ export class GrammeRedis extends DrivenRedis {
   /** @param parent the client that this one duplicates, or the addresses of a new one */
   private constructor(options: Options, parent: GrammeRedis | readonly Address[]) {
     super(options);
+    if (options.enableAutoPipelining) Object.setPrototypeOf(this, AUTO_PIPELINED);
     const isDuplicate = parent instanceof GrammeRedis;
     const { silenceTimeout = SILENCE_TIMEOUT_MS } = options;
     this.hostWatch = isDuplicate ? parent.hostWatch : new HostWatch(parent, this.options, silenceTimeout);
@@ -43,11 +45,14 @@ export class GrammeRedis extends DrivenRedis {
     return new GrammeRedis(options, this);
   }
 
-  /** An automatic pipeline gives the program another promise than the one that `rejectQuietly` covers. */
-  publish(...args: Parameters<Redis['publish']>): Promise<number> {
-    const published = Redis.prototype.publish.apply(this, args) as Promise<number>;
-    if (this.options.enableAutoPipelining) published.catch(() => {});
-    return published;
+  multi(...args: unknown[]): unknown {
+    const result = Reflect.apply(Redis.prototype.multi, this, args);
+    return result instanceof Promise ? result : quieten(result, ['exec']);
+  }
+
+  defineCommand(...args: Parameters<Redis['defineCommand']>): void {
+    Redis.prototype.defineCommand.apply(this, args);
+    if (this.options.enableAutoPipelining) quieten(this, [args[0], `${args[0]}Buffer`]);
   }
 
   dget(key: string | Buffer, ...options: Word[]) {
@@ -79,3 +84,7 @@ export class GrammeRedis extends DrivenRedis {
     return this.face.call(name, [prefixed, ...args]);
   }
 }
+
+quieten(GrammeRedis.prototype, ['exec']);
+/** Only a client with automatic pipelines pays for a second promise on each command. */
+const AUTO_PIPELINED = withQuietCommands(GrammeRedis.prototype);

@@ -131,7 +131,8 @@ export class HostWatch<W extends Watcher = Watcher> {
       if (host.isProbed || wanted.includes(host)) host.tick(elapsedMs);
       else host.silentMs = 0;
       if (host.silentMs === 0) this.heardAt.set(host, now);
-      else if (host.isProbed && now - this.heardAt.get(host)! >= DEAD_PROBE_MS) host.giveUpProbe();
+      else if (host.isProbed && now - this.heardAt.get(host)! >= DEAD_PROBE_MS)
+        host.replaceProbe(this.silenceTimeout - DEAD_PROBE_MS);
     }
     for (const watcher of this.watchers) if (watcher.hasHeard()) watcher.host!.silentMs = 0;
     this.review();
@@ -160,7 +161,7 @@ export class HostWatch<W extends Watcher = Watcher> {
   private arrangeProbes(): void {
     const now = performance.now();
     const wanted = this.wantedHosts();
-    for (const host of this.hosts) if (host.isProbed && !wanted.includes(host)) host.stopProbe();
+    for (const host of this.hosts) if (!wanted.includes(host)) host.stopProbe();
     for (const host of wanted) {
       if (host.isProbed || now - host.failedAt < REPROBE_MS) continue;
       host.startProbe(this.options);

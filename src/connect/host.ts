@@ -23,6 +23,17 @@ export interface Report {
   readonly busy: readonly string[];
 }
 
+/** A probe that was replaced because it owes an answer. */
+interface Overdue {
+  readonly probe: Redis;
+  readonly bytesRead: number;
+  readonly since: number;
+  /** For how many more ms the client waits for the answer. */
+  patienceMs: number;
+}
+
+/** An overdue probe gets at least this many ms for its answer after a new probe has had one. */
+const LAST_CHANCE_MS = 1000;
 const PROBE_NAME = 'gramme-probe';
 /** Matches the replies of a server that lacks a command, or refuses it to this user. */
 const REFUSAL = /^(NOPERM|ERR unknown)/i;
@@ -45,6 +56,11 @@ export function isCertificateError(socket: unknown, error: Error & { code?: stri
   return Boolean((socket as { authorizationError?: unknown }).authorizationError) || /^ERR_SSL_/.test(error.code ?? '');
 }
 
+function close(probe: Redis | null | undefined): void {
+  probe?.stream?.destroy();
+  probe?.disconnect();
+}
+
 export class Host {
   readonly address: Address;
   /** The id of the node that has last answered at this address, or '' if none has told it. */
@@ -63,7 +79,13 @@ export class Host {
   hasBadCertificate = false;
   /** True until the present probe has had its first outcome. */
   isPending = false;
+  /**
+   * A socket to this host is dead if it has received nothing since this time. An old probe has then stayed silent while
+   * a new one had answers, as happens when a NAT or a firewall has lost its table.
+   */
+  socketsLostAt = Number.NEGATIVE_INFINITY;
   private probe: Redis | null = null;
+  private overdue: Overdue | null = null;
   /** True if the server has refused `DYNAMO PROBE` on the present probe. */
   private onlyPings = false;
   private isAsking = false;
@@ -104,14 +126,51 @@ export class Host {
     });
   }
 
-  giveUpProbe(): void {
-    this.failedAt = performance.now();
-    this.stopProbe();
+  /** Makes room for a new probe. A silent probe that has worked stays open, to show whether the old sockets still work. */
+  replaceProbe(patienceMs: number): void {
+    const { probe } = this;
+    if (probe !== null && !this.isPending && this.overdue === null) {
+      this.overdue = {
+        probe,
+        bytesRead: probe.stream.bytesRead,
+        since: performance.now(),
+        patienceMs: Math.max(patienceMs, LAST_CHANCE_MS),
+      };
+      this.probe = null;
+    }
+    this.giveUpProbe();
   }
 
   stopProbe(): void {
-    this.probe?.stream?.destroy();
-    this.probe?.disconnect();
+    this.endOverdue();
+    this.endProbe();
+  }
+
+  private giveUpProbe(): void {
+    this.failedAt = performance.now();
+    this.endProbe();
+  }
+
+  private endOverdue(): void {
+    close(this.overdue?.probe);
+    this.overdue = null;
+  }
+
+  private judgeOverdue(overdue: Overdue, elapsedMs: number): void {
+    const isOutrun = this.isServing && !this.isAsking;
+    overdue.patienceMs = Math.max(
+      overdue.patienceMs - elapsedMs,
+      isOutrun ? 0 : Math.min(overdue.patienceMs, LAST_CHANCE_MS),
+    );
+    if (overdue.probe.stream.bytesRead > overdue.bytesRead) this.endOverdue();
+    else if (overdue.patienceMs === 0) {
+      this.socketsLostAt = overdue.since;
+      this.endOverdue();
+    }
+  }
+
+  private endProbe(): void {
+    close(this.probe);
     this.probe = this.report = null;
     this.isServing = this.isPending = this.isAsking = false;
     this.unfitMs = 0;
@@ -119,6 +178,7 @@ export class Host {
 
   /** Counts the time that has passed, and sends the next request if the last one has its answer. */
   tick(elapsedMs: number): void {
+    if (this.overdue !== null) this.judgeOverdue(this.overdue, elapsedMs);
     if (this.report?.isFit === false) this.unfitMs += elapsedMs;
     if (this.isAsking || this.probe === null) this.silentMs += elapsedMs;
     else void this.ask(this.probe);

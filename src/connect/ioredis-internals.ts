@@ -217,7 +217,7 @@ export class DrivenRedis extends (Redis as unknown as new (options: RedisOptions
   }
 
   override handleReconnection(error: Error, item: QueueItem): void {
-    if (this.driver!.onErrorReply(error)) item.command.reject(error);
+    if (this.driver!.onErrorReply(error)) rejectQuietly(item.command, error);
     else super.handleReconnection(error, item);
   }
 
@@ -281,6 +281,11 @@ export function ownCommand(name: string, args: Command['args']): Command {
 export function rejectQuietly(command: Command, error: Error): void {
   command.promise.catch(ignore);
   command.reject(error);
+}
+
+/** Copies the command's buffers. ioredis reads them only when it sends, and the program may change them before that. */
+export function copyBuffers(command: Command): void {
+  command.args = command.args.map((arg) => (Buffer.isBuffer(arg) ? Buffer.from(arg) : arg));
 }
 
 /** Starts the timeouts that the options set for a command that waits for a connection. */
