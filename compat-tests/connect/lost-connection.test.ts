@@ -303,8 +303,8 @@ for (const enableAutoPipelining of [false, true]) {
     const ways = [
       () => redis.incr('n'),
       () => redis.call('incr', 'n'),
-      () => redis.incrbyBuffer('n', 1),
-      () => redis.hit('n'),
+      () => redis.callBuffer('incr', 'n'),
+      () => (redis as unknown as { hit(key: string): unknown }).hit('n'),
       () => redis.multi().incr('n').exec(),
       () => redis.pipeline().incr('n').exec(),
     ];
