@@ -16,7 +16,7 @@ ENV NODE_ENV=production PATH=/opt/gramme/bin:$PATH
 WORKDIR /opt/gramme
 COPY package.json LICENSE ./
 COPY bin ./bin
-COPY conf/container.conf conf/gramme.conf ./conf/
+COPY conf/container.conf conf/gramme.conf conf/gramme.service conf/install.sh ./conf/
 COPY --from=build /opt/gramme/dist ./dist
 COPY --from=build /opt/gramme/node_modules ./node_modules
 # the paths and users that files written for the images of Redis and Valkey name

@@ -79,7 +79,7 @@ longTest('a client follows the preferred node, but its pinned duplicates stay', 
 
 for (const coordinators of ['each', 'one'])
   longTest(`a rolling restart causes no error, with cluster-coordinators ${coordinators}`, async (t) => {
-    const args = ['--user', 'app on >p ~* &* +@all -@admin -flushall -flushdb'];
+    const args = ['--user', 'app on >p ~* &* +@all -@admin +client|list -flushall -flushdb'];
     const directives = { 'cluster-coordinators': coordinators };
     const cluster = await startNodes(t, { count: 3, mode: 'process', args, directives });
     const redis = await open(t, hostsOf(cluster.nodes), { username: 'app', password: 'p' });

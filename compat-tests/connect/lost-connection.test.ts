@@ -4,11 +4,13 @@ import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
 import { isNotConnectionError } from 'bullmq';
+import { Mutex } from 'redis-semaphore';
 import type { ConnectOptions, GrammeClient } from '../../src/client.ts';
 import { temporaryDirectory } from '../harness/directories.ts';
 import { shared } from '../harness/scope.ts';
 import { startNode } from '../harness/start.ts';
 import { arrival, eventually } from '../harness/waiting.ts';
+import { blocksOf } from '../manual/pages.ts';
 import { kept, open, outcome, readyAgain } from './clients.ts';
 import { Relay } from './relay.ts';
 
@@ -300,11 +302,12 @@ for (const enableAutoPipelining of [false, true]) {
     const codes: unknown[] = [];
     redis.on('error', (error) => codes.push((error as { code?: string }).code));
     redis.defineCommand('hit', { numberOfKeys: 1, lua: 'return redis.call("incr", KEYS[1])' });
+    const untyped = redis as unknown as Record<'hit' | 'incrbyBuffer', (...args: unknown[]) => unknown>;
     const ways = [
       () => redis.incr('n'),
       () => redis.call('incr', 'n'),
-      () => redis.callBuffer('incr', 'n'),
-      () => (redis as unknown as { hit(key: string): unknown }).hit('n'),
+      () => untyped.incrbyBuffer('n', 1),
+      () => untyped.hit('n'),
       () => redis.multi().incr('n').exec(),
       () => redis.pipeline().incr('n').exec(),
     ];
@@ -352,4 +355,32 @@ test('connections that have fallen silent are replaced, although new probes of t
   await subscriber.ping();
   await node.call('PUBLISH', 'news', 'hello');
   assert.equal(await arrival('the message', message), 'hello');
+});
+
+test("with the manual's client, a lock of redis-semaphore survives a refresh in doubt", async (t) => {
+  const { node, redis, relays, cut } = await setUp(t);
+  const recipe = blocksOf('docs/CLIENTS.md', 'js').find((code) => code.includes('new Mutex'))!;
+  class OftenRefreshed extends Mutex {
+    constructor(client: GrammeClient, key: string) {
+      super(client, key, { lockTimeout: 60_000, refreshInterval: 20 });
+    }
+  }
+  const [locks, mutex] = new Function('redis', 'Mutex', `${recipe}; return [locks, mutex];`)(redis, OftenRefreshed);
+  const codes: unknown[] = [];
+  kept(t, locks).on('error', (error) => codes.push((error as { code?: string }).code));
+  await mutex.acquire();
+  const isRefreshed = async () => {
+    await node.call('PERSIST', 'mutex:report');
+    await eventually(async () => assert.ok(Number(await node.call('PTTL', 'mutex:report')) > 0));
+  };
+  await isRefreshed();
+  for (const relay of relays) relay.losesReplies = true;
+  // This command's reply is lost in any case, so a refresh behind it stays without its own.
+  locks.get('marker').catch(() => {});
+  await eventually(() => assert.ok(locks.commandQueue.length > 1));
+  await cut(locks);
+  await isRefreshed();
+  assert.deepEqual([codes.includes('INDOUBT'), mutex.isAcquired], [true, true]);
+  await mutex.release();
+  assert.equal(await node.call('EXISTS', 'mutex:report'), 0);
 });

@@ -21,7 +21,8 @@ test('the code prints what its comments say, with the server of npm start, also 
   const server = new Child(t, ['bash', '-c', `exec ${scripts.start} --port ${port} --dir "$0"`, project]);
   await server.printed('Ready to accept connections');
 
-  const code = blocksOf('README.md', 'js').join('');
+  // The later block needs a cluster. `deploy/init.test.ts` runs the program that it is taken from.
+  const code = blocksOf('README.md', 'js').slice(0, 2).join('');
   assert.ok(code.includes('127.0.0.1:6379'));
   const file = join(project, 'readme.mjs');
   writeFileSync(file, code.replaceAll('127.0.0.1:6379', `127.0.0.1:${port}`));

@@ -10,6 +10,8 @@ const NEEDED = [
   'bin/package.json',
   'bin/postinstall.js',
   'conf/gramme.conf',
+  'conf/gramme.service',
+  'conf/install.sh',
   'dist/client.cjs',
   'dist/client.js',
   'dist/index.js',

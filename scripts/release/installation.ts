@@ -61,6 +61,9 @@ export class Project {
     console.log(`${this.name}: the server has kept what was written`);
     this.checkExample();
     console.log(`${this.name}: the example with a cluster passes`);
+    this.run(this.program('gramme'), 'init', 'a.example.org', 'b.example.org', 'c.example.org');
+    assert.ok(fs.existsSync(path.join(this.folder, 'gramme-cluster', 'c.example.org', 'install.sh')));
+    console.log(`${this.name}: gramme init has written a cluster's files`);
     this.checkClient();
     console.log(`${this.name}: the client works, with its types`);
   }

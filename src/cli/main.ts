@@ -16,6 +16,7 @@ import { commit, leave, plan, repair, type WaitOptions } from './cluster/plan.ts
 import { type StatusOptions, status } from './cluster/status.ts';
 import { type CompareOptions, compare } from './compare/compare.ts';
 import { type ConsoleOptions, openConsole } from './console/command.ts';
+import { addInitCommand } from './init/command.ts';
 import { type LocalOptions, local } from './local.ts';
 import { type ExportOptions, exportTo } from './migrate/export.ts';
 import { type ImportOptions, importFrom } from './migrate/import.ts';
@@ -61,6 +62,7 @@ export async function main(argv: string[]): Promise<number> {
         "don't wait until every partition is where it belongs, and the voters of groups have followed",
       )
       .option('--timeout <seconds>', 'give up waiting after this long; the transfer goes on', amount);
+  addInitCommand(program);
   onServer('status', 'show the state of the cluster and its groups of keys, as each of its nodes sees it')
     .option('--check', 'exit with 1 unless all is well and every group serves; warnings and advice do not count')
     .option('--events [count]', 'show all that has happened, or this many events; the last 5 unless set', numberFrom(0))

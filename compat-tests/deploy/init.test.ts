@@ -1,0 +1,267 @@
+// @isolation process
+/** The files of `gramme init`, from an installed tarball: on machines of their own, and as a rehearsal on one machine. */
+import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import { X509Certificate } from 'node:crypto';
+import { once } from 'node:events';
+import * as fs from 'node:fs';
+import * as tls from 'node:tls';
+import { Queue, QueueEvents, Worker } from 'bullmq';
+import { Redis } from 'ioredis';
+import { connect } from '../../src/client.ts';
+import { longTest } from '../../src/sim/effort.ts';
+import { FOLDER, interpreter, needing, pythonWith } from '../clients/programs/interpreters.ts';
+import { Child } from '../harness/child.ts';
+import { atEnd, type Scope } from '../harness/scope.ts';
+import { DEADLINE_MS, eventually, sleep } from '../harness/waiting.ts';
+import { installPackage } from './installed-package.ts';
+import { isolate, scratchDirectory } from './isolation.ts';
+import { forwardPorts, LinuxHost } from './linux-host.ts';
+import { Network } from './network.ts';
+
+const skip = isolate();
+const NAT_ADDRESS = '198.51.100.200';
+const SETTLE_MS = 3 * DEADLINE_MS;
+let made: { prefix: string; network: Network } | undefined;
+
+/** The operator's machine, with a project that has the package. */
+class Operator {
+  readonly cwd = scratchDirectory('operator');
+  readonly path: string;
+  readonly network: Network;
+
+  constructor(private readonly scope: Scope) {
+    made ??= { prefix: installPackage(), network: new Network() };
+    this.network = made.network;
+    this.path = `${made.prefix}/bin:/usr/sbin:/usr/bin:/sbin:/bin`;
+    fs.symlinkSync(`${made.prefix}/node_modules`, `${this.cwd}/node_modules`);
+  }
+
+  launch(script: string): Child {
+    return new Child(this.scope, ['sh', '-ec', script], { name: script, cwd: this.cwd, env: { PATH: this.path } });
+  }
+
+  async run(script: string): Promise<string> {
+    const { code, output } = await this.launch(script).exited(SETTLE_MS);
+    assert.equal(code, 0, output);
+    return output;
+  }
+
+  file(name: string): string {
+    return `${this.cwd}/gramme-cluster/${name}`;
+  }
+
+  /** Returns the options with which the application logs in. */
+  get login() {
+    const password = /PASSWORD=(\w+)/.exec(fs.readFileSync(this.file('app.env'), 'utf8'))![1];
+    return { username: 'app', password, tls: { ca: fs.readFileSync(this.file('ca.crt')) } };
+  }
+
+  /** Waits until the status says that all is well with these members, and warns of nothing. */
+  allIsWell(addresses: readonly string[]): Promise<void> {
+    return eventually(async () => {
+      const status = JSON.parse(await this.run('. gramme-cluster/ops.env; sleep 1; gramme status --check --json'));
+      const members = status.nodes.filter((node: { member: boolean }) => node.member);
+      assert.deepEqual(members.map((node: { address: string }) => node.address).sort(), addresses.toSorted());
+      assert.deepEqual(status.warnings, []);
+    }, SETTLE_MS);
+  }
+
+  /** Copies a node's folder to a machine, and runs its script there. */
+  install(host: LinuxHost, folder = this.file(host.name)) {
+    const copy = scratchDirectory('copy');
+    fs.cpSync(folder, copy, { recursive: true });
+    return host.run('sh', `${copy}/install.sh`);
+  }
+
+  async installAll(hosts: readonly LinuxHost[]): Promise<void> {
+    for (const host of hosts) {
+      const { code, output } = await this.install(host);
+      assert.equal(code, 0, output);
+    }
+  }
+
+  /** Makes machines with these names. The first resolves its own name to loopback, and the second is behind a NAT. */
+  machines(names: readonly string[]): LinuxHost[] {
+    const links = names.map(() => this.network.attach());
+    if (names.length > 1) forwardPorts(this.scope, NAT_ADDRESS, links[1], [6379, 16_379, 26_379]);
+    const hostsOf = (own: number) =>
+      names.map(
+        (name, i) => `${i === 1 ? NAT_ADDRESS : i === 0 && own === 0 ? '127.0.1.1' : links[i].address} ${name}\n`,
+      );
+    fs.writeFileSync(`${this.cwd}/hosts`, hostsOf(-1).join(''));
+    execFileSync('mount', ['--bind', `${this.cwd}/hosts`, '/etc/hosts']);
+    return names.map((name, i) => new LinuxHost(this.scope, name, links[i], this.path, hostsOf(i).join('')));
+  }
+}
+
+async function serialAt(host: string, ca: Buffer): Promise<string> {
+  const socket = tls.connect({ host, port: 6379, ca });
+  await once(socket, 'secureConnect');
+  const { serialNumber } = socket.getPeerX509Certificate()!;
+  socket.end().resume();
+  return serialNumber;
+}
+
+/** Counts in a key until the result is called, which checks that every `INCR` has succeeded and counted once. */
+function countOn(scope: Scope, client: Redis, key: string): () => Promise<void> {
+  const errors: string[] = [];
+  let [count, isOver] = [0, false];
+  client.on('error', (error) => errors.push(error.message));
+  atEnd(scope, () => {
+    isOver = true;
+    client.disconnect();
+  });
+  const loop = (async () => {
+    for (; !isOver; await sleep(10))
+      await client.incr(key).then(
+        () => count++,
+        (error) => errors.push(error.message),
+      );
+  })();
+  return async () => {
+    isOver = true;
+    await loop;
+    assert.deepEqual([errors, Number(await client.get(key)), count > 10], [[], count, true]);
+  };
+}
+
+longTest('three machines form a cluster by name, get a fourth and new certificates under load', { skip }, async (t) => {
+  const operator = new Operator(t);
+  const names = [1, 2, 3, 4].map((i) => `gramme-${i}.example.org`);
+  const addresses = names.map((name) => `${name}:6379`);
+  const hosts = operator.machines(names);
+  await operator.run(`gramme init ${names.slice(0, 3).join(' ')} --group jobs=bull:`);
+  await operator.installAll(hosts.slice(0, 3));
+  await operator.allIsWell(addresses.slice(0, 3));
+  assert.equal(await operator.run('. gramme-cluster/app.env; node gramme-cluster/client.mjs'), 'hello\n');
+  const { login } = operator;
+
+  await t.test('the user app runs BullMQ', async (t) => {
+    const connection = connect(names.slice(0, 3), { ...login, maxRetriesPerRequest: null });
+    const parts = [
+      new Queue('q', { connection }),
+      new QueueEvents('q', { connection }),
+      new Worker('q', async (job) => job.data.n * 2, { connection }),
+    ] as const;
+    atEnd(t, () => Promise.all(parts.map((part) => part.close())).then(() => connection.disconnect()));
+    const [queue, events] = parts;
+    await Promise.all(parts.map((part) => part.waitUntilReady()));
+    assert.equal(await (await queue.add('double', { n: 21 })).waitUntilFinished(events), 42);
+    assert.ok(Array.isArray(await queue.getWorkers()));
+  });
+  const runsJobs = async (t: Scope, query: string, worker: string[], program: string[]) => {
+    const url = `rediss://app:${login.password}@${addresses[0]}/0${query}`;
+    const env = {
+      ...process.env,
+      SERVER_URL: url,
+      SSL_CERT_FILE: operator.file('ca.crt'),
+      PYTHONDONTWRITEBYTECODE: '1',
+    };
+    new Child(t, worker, { cwd: FOLDER, env });
+    const { output } = await new Child(t, program, { cwd: FOLDER, env }).exited(SETTLE_MS);
+    return JSON.parse(output.trim().split('\n').at(-1)!);
+  };
+  await t.test(
+    'the user app runs Celery',
+    needing('the Python package celery', pythonWith('celery'), async (python, t) => {
+      const worker = [python, '-m', 'celery', '-A', 'celery_tasks', 'worker', '-P', 'threads', '-c', '4'];
+      const { chord, chain, flaky } = await runsJobs(t, '?ssl_cert_reqs=required', worker, [python, 'celery_tasks.py']);
+      assert.deepEqual([chord, chain, flaky], [55, 6, 2]);
+    }),
+  );
+  await t.test(
+    'the user app runs Sidekiq',
+    needing('the Ruby gem sidekiq', interpreter('ruby', '-e', 'require "sidekiq"'), async (ruby, t) => {
+      const worker = [ruby, '-S', 'sidekiq', '-r', './sidekiq_jobs.rb', '-c', '5'];
+      assert.deepEqual(await runsJobs(t, '', worker, [ruby, 'sidekiq_jobs.rb']), { sum: 1225, retries: 1, waiting: 0 });
+    }),
+  );
+
+  const viaSentinel = new Redis({
+    ...login,
+    name: 'mymaster',
+    sentinels: names.slice(0, 3).map((host) => ({ host, port: 26_379 })),
+    sentinelUsername: login.username,
+    sentinelPassword: login.password,
+    sentinelTLS: login.tls,
+    enableTLSForSentinelMode: true,
+  });
+  const loads = [countOn(t, viaSentinel, 'via-sentinel'), countOn(t, connect(names.slice(0, 3), login), 'via-connect')];
+  await assert.rejects(viaSentinel.flushall(), /NOPERM/);
+  await assert.rejects(viaSentinel.config('SET', 'appendfsync', 'no'), /NOPERM/);
+
+  assert.match(await operator.run(`gramme init --add ${names[3]}`), /A fourth node ends the lead/);
+  await operator.installAll([hosts[3]]);
+  await operator.allIsWell(addresses);
+
+  const serials = () => Promise.all(names.map((name) => serialAt(name, login.tls.ca)));
+  const [before, pids] = [await serials(), hosts.map((host) => host.pid)];
+  fs.appendFileSync(`${hosts[0].root}/etc/gramme/gramme.conf`, 'slowlog-max-len 7\n');
+  await operator.run('gramme init --renew');
+  await operator.installAll(hosts);
+  const renewed = names.map(
+    (name) => new X509Certificate(fs.readFileSync(operator.file(`${name}/node.crt`))).serialNumber,
+  );
+  assert.deepEqual([await serials(), hosts.map((host) => host.pid)], [renewed, pids]);
+  assert.equal(new Set([...before, ...renewed]).size, 8);
+  assert.match(hosts[0].read('/etc/gramme/gramme.conf'), /slowlog-max-len 7\n$/);
+  await operator.allIsWell(addresses);
+  for (const check of loads) await check();
+});
+
+longTest(
+  'install.sh keeps the data of a single server, and refuses the folder of another node',
+  { skip },
+  async (t) => {
+    const operator = new Operator(t);
+    const [host] = operator.machines(['alone.example.org']);
+    await operator.run(
+      `gramme init ${host.name}; gramme init --add other.example.org; gramme init ${host.name} --out again`,
+    );
+    await operator.run('gramme init 127.0.0.11 --local --out rehearsal');
+    await operator.installAll([host]);
+    await operator.allIsWell([`${host.name}:6379`]);
+    const redis = connect([host.name], operator.login).on('error', () => {});
+    atEnd(t, () => redis.disconnect());
+    await redis.set('kept', 'yes');
+    for (const file of ['gramme.conf', 'node.key'])
+      assert.equal(fs.statSync(`${host.root}/etc/gramme/${file}`).mode & 7, 0);
+
+    const installed = () => ['gramme.conf', 'node.crt', 'node.key', 'ca.crt'].map((x) => host.read(`/etc/gramme/${x}`));
+    const before = installed();
+    fs.cpSync(operator.file(host.name), `${operator.cwd}/mixed`, { recursive: true });
+    fs.copyFileSync(operator.file('other.example.org/node.key'), `${operator.cwd}/mixed/node.key`);
+    for (const [folder, why] of [
+      ['gramme-cluster/other.example.org', /this folder is for other.example.org, .* but this machine has alone/],
+      [`again/${host.name}`, /this folder is for alone.example.org, .* but this machine has alone/],
+      ['rehearsal/127.0.0.11', /as for a rehearsal/],
+      ['mixed', /does not match node.key/],
+    ] as const) {
+      const { code, output } = await operator.install(host, `${operator.cwd}/${folder}`);
+      assert.match(output, why);
+      assert.deepEqual([code, installed()], [1, before]);
+    }
+
+    await host.run('systemctl', 'stop', 'gramme');
+    await operator.installAll([host]);
+    await eventually(async () => assert.equal(await redis.get('kept'), 'yes'));
+  },
+);
+
+longTest('a rehearsal grows from one node to three, by the commands that the tool prints', { skip }, async (t) => {
+  const operator = new Operator(t);
+  const hosts = ['127.0.0.11', '127.0.0.12', '::1'];
+  const start = (printed: string) => {
+    for (const [line] of printed.matchAll(/gramme-server .*/g)) operator.launch(`exec ${line}`);
+    return printed;
+  };
+  const printed = start(await operator.run(`gramme init ${hosts[0]} --local --cache 64mb --group locks=lock:`));
+  await operator.allIsWell(['127.0.0.11:6379']);
+  assert.equal(await operator.run(/\. \S+app\.env .*/.exec(printed)![0]), 'hello\n');
+  start(await operator.run(`gramme init --add ${hosts[1]} ${hosts[2]}`));
+  await operator.allIsWell(['127.0.0.11:6379', '127.0.0.12:6379', '[::1]:6379']);
+  const redis = connect([hosts[1]], operator.login);
+  atEnd(t, () => redis.disconnect());
+  assert.equal(await redis.get('gramme:greeting'), 'hello');
+});

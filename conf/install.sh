@@ -1,0 +1,114 @@
+#!/bin/sh
+# Installs the node whose files lie beside this script, and starts it under systemd. `gramme init` writes those files.
+# Run it as root, on a machine that has the package: npm install --global ./gramme-*.tgz
+# A later run installs the certificate again, and has the node load it. It keeps the configuration, the unit and the data.
+set -eu
+cd "$(dirname "$0")"
+umask 022
+PATH=$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/sbin
+
+ETC=/etc/gramme
+UNIT=/etc/systemd/system/gramme.service
+# A node must present its certificate within this many seconds. A start with much data can take longer.
+WAIT_SECONDS=30
+
+fail() {
+  echo "install.sh: $*" >&2
+  exit 1
+}
+
+# Prints the last value of a directive in a file.
+value_of() {
+  tr -d '\r' <"$2" | sed -n "s/^[[:blank:]]*$1[[:blank:]][[:blank:]]*\([^[:blank:]]*\).*/\1/p" | tail -n 1
+}
+
+# Copies a file into $ETC in one step, so that the node never reads half of it.
+put() {
+  install -m 640 -o gramme -g gramme "$1" "$ETC/$1.new"
+  mv -f "$ETC/$1.new" "$ETC/$1"
+}
+
+# Prints the folder of a program that the service needs.
+folder_of() {
+  file=$(command -v "$1") || fail "$1 is not on root's PATH. Install Node.js, and run: npm install --global ./gramme-*.tgz"
+  case $(readlink -f "$file") in
+  /home/* | /root/* | /tmp/*) fail "a service can't use $file. Install Node.js and Gramme for all users, such as in /usr/local" ;;
+  esac
+  dirname "$file"
+}
+
+# Everything is checked before anything is changed.
+for file in gramme.conf gramme.service node.crt node.key ca.crt; do
+  [ -f "$file" ] || fail "$file is missing. Copy the whole folder that gramme init has written for this machine"
+done
+[ -z "$(value_of dir gramme.conf)" ] ||
+  fail "gramme.conf has a dir, as for a rehearsal, but the service keeps its data in /var/lib/gramme"
+[ "$(id -u)" = 0 ] || fail "run this script as root"
+systemctl show-environment >/dev/null 2>&1 || fail "systemd does not run here. DEPLOYING.md has other ways to run a node"
+node_folder=$(folder_of node)
+server_folder=$(folder_of gramme-server)
+node -e '
+  const [{ X509Certificate, createPrivateKey }, { readFileSync }] = [require("node:crypto"), require("node:fs")];
+  const [own, authority] = ["node.crt", "ca.crt"].map((file) => new X509Certificate(readFileSync(file)));
+  const isWhole = own.checkPrivateKey(createPrivateKey(readFileSync("node.key"))) && own.verify(authority.publicKey);
+  process.exit(isWhole && new Date(own.validTo) > new Date() ? 0 : 1);
+' 2>/dev/null || fail "node.crt has expired, or does not match node.key and ca.crt. Run gramme init --renew, and copy the folder again"
+
+# The certificate of another host or cluster would cut a running node off.
+host=$(value_of cluster-announce-ip gramme.conf)
+identity="$host, with the authority $(tr -d '\r' <ca.crt | sha256sum | cut -c 1-16)"
+if [ -e "$ETC/gramme.conf" ]; then
+  installed=$(cat "$ETC/installed-for" 2>/dev/null) ||
+    fail "$ETC/gramme.conf was not installed by this script. To replace that node, stop it, and move $ETC and /var/lib/gramme away"
+  [ "$installed" = "$identity" ] ||
+    fail "this folder is for $identity, but this machine has $installed. To replace that node, stop it, and move $ETC and /var/lib/gramme away"
+elif systemctl is-active --quiet gramme; then
+  fail "the service gramme runs without $ETC/gramme.conf. Stop it first"
+fi
+
+getent group gramme >/dev/null || groupadd --system gramme
+id gramme >/dev/null 2>&1 || useradd --system --gid gramme --home-dir /var/lib/gramme --shell /usr/sbin/nologin gramme
+for folder in "$ETC" /var/backups/gramme; do
+  [ -d "$folder" ] || install -d -m 750 -o gramme -g gramme "$folder"
+done
+
+put node.key
+put node.crt
+[ -e "$ETC/ca.crt" ] && [ -e "$ETC/gramme.conf" ] || put ca.crt
+if [ ! -e "$ETC/gramme.conf" ]; then
+  rm -f "$ETC/installed-for"
+  echo "$identity" >"$ETC/installed-for"
+  put gramme.conf
+elif ! cmp -s gramme.conf "$ETC/gramme.conf"; then
+  echo "$ETC/gramme.conf differs from the file in this folder, and is kept. To change a setting, edit it there."
+fi
+if [ ! -e "$UNIT" ]; then
+  # The PATH of a service lacks folders such as /opt/node/bin.
+  mkdir -p "$UNIT.d"
+  printf '[Service]\nEnvironment="PATH=%s:%s:/usr/local/bin:/usr/bin:/bin"\n' "$node_folder" "$server_folder" >"$UNIT.d/path.conf"
+  install -m 644 gramme.service "$UNIT"
+fi
+
+systemctl daemon-reload
+if systemctl is-active --quiet gramme; then
+  systemctl reload gramme
+else
+  systemctl reset-failed gramme 2>/dev/null || true
+  systemctl enable --quiet --now gramme
+fi
+
+# systemd reports success before the node has read its files, so ask the node which certificate it presents.
+port=$(value_of tls-port "$ETC/gramme.conf")
+node -e '
+  const [host, port, seconds] = process.argv.slice(1);
+  const { raw } = new (require("node:crypto").X509Certificate)(require("node:fs").readFileSync("node.crt"));
+  const ask = (host) => {
+    const socket = require("node:tls").connect({ host, port: Number(port), rejectUnauthorized: false });
+    socket.on("secureConnect", () => (socket.getPeerCertificate().raw?.equals(raw) && socket.on("close", () => process.exit(0)), socket.end()));
+    socket.on("error", () => {}).resume();
+  };
+  setInterval(() => ["127.0.0.1", host].forEach(ask), 500);
+  setTimeout(() => process.exit(1), seconds * 1000);
+' "$host" "$port" "$WAIT_SECONDS" ||
+  fail "the node does not present its certificate at port $port after $WAIT_SECONDS s. Its log says why: journalctl -u gramme"
+echo "The node $host runs, and presents the certificate of this folder."

@@ -1,0 +1,132 @@
+/**
+ * The folder that `gramme init` writes: which files it has, and how they are read again. The folder has no state
+ * beside the files that the operator uses. A node is a subfolder with a `gramme.conf`, and is named after its host.
+ */
+import * as fs from 'node:fs';
+import { createRequire } from 'node:module';
+import * as path from 'node:path';
+import { isLoopback } from '../../base/address.ts';
+import { Config, parseConfigText } from '../../config/config.ts';
+import { fileBytes } from '../../config/file-text.ts';
+import { UsageError } from '../client/usage-error.ts';
+import { flawOf, type Identity } from './certificates.ts';
+import { type Host, readHost } from './hosts.ts';
+import { appEnv, CLIENT_PROGRAM, opsEnv } from './logins.ts';
+import { MODES, type NewFile } from './new-files.ts';
+import type { Secrets } from './node-config.ts';
+
+const TOP_FILES = ['ca.crt', 'ca.key', 'ops.env', 'app.env', 'client.mjs'];
+
+/** The configuration of an existing node. */
+export interface Model {
+  readonly host: Host;
+  /** The file's text, with a character for each byte. */
+  readonly text: string;
+  readonly config: Config;
+  /** True if the file is for a rehearsal on this machine. */
+  readonly isLocal: boolean;
+}
+
+function packaged(file: string): string {
+  const root = path.dirname(createRequire(import.meta.url).resolve('gramme/package.json'));
+  return fs.readFileSync(path.join(root, 'conf', file), 'utf8');
+}
+
+export class ClusterFolder {
+  /** The path as the operator has written it. */
+  readonly given: string;
+  private readonly root: string;
+
+  constructor(given: string) {
+    this.given = given;
+    this.root = path.resolve(given);
+    if (given === '' || /\p{Cc}/u.test(this.root))
+      throw new UsageError('--out needs a path without control characters, such as line breaks');
+  }
+
+  pathOf(...names: string[]): string {
+    return path.join(this.root, ...names);
+  }
+
+  /** Throws unless the folder is empty or missing. */
+  expectEmpty(): void {
+    if (fs.existsSync(this.pathOf('ca.crt')))
+      throw new Error(`${this.given} has the files of a cluster already. Use --add or --renew, or another --out`);
+    if (fs.existsSync(this.root) && fs.readdirSync(this.root).length > 0)
+      throw new Error(`${this.given} is not empty. Name a new folder with --out`);
+  }
+
+  /** Throws unless the host can have a folder of its own. */
+  expectRoomFor({ folder, name }: Host): void {
+    if (TOP_FILES.includes(name)) throw new UsageError(`${name} can't be a host, because a file has that name`);
+    if (fs.existsSync(this.pathOf(folder))) throw new Error(`${path.join(this.given, folder)} exists already`);
+  }
+
+  topFiles(authority: Identity, hosts: readonly Host[], secrets: Secrets): NewFile[] {
+    const file = (name: string, content: string, mode: number) => ({ path: this.pathOf(name), content, mode });
+    return [
+      file('.gitignore', '*\n', MODES.plain),
+      file('ca.crt', authority.certificate, MODES.plain),
+      file('ca.key', authority.key, MODES.secret),
+      file('ops.env', opsEnv(hosts, secrets.ops, this.pathOf('ca.crt')), MODES.secret),
+      file('app.env', appEnv(hosts, secrets.app, this.pathOf('ca.crt')), MODES.secret),
+      file('client.mjs', CLIENT_PROGRAM, MODES.plain),
+    ];
+  }
+
+  nodeFiles(host: Host, config: string | Buffer, node: Identity, authority: Identity): NewFile[] {
+    const file = (name: string, content: string | Buffer, mode: number) => ({
+      path: this.pathOf(host.folder, name),
+      content,
+      mode,
+    });
+    return [
+      file('gramme.conf', config, MODES.secret),
+      file('node.crt', node.certificate, MODES.plain),
+      file('node.key', node.key, MODES.secret),
+      file('ca.crt', authority.certificate, MODES.plain),
+      file('gramme.service', packaged('gramme.service'), MODES.plain),
+      file('install.sh', packaged('install.sh'), MODES.script),
+    ];
+  }
+
+  /** Throws if the authority is missing, or can't issue certificates. */
+  readAuthority(): Identity {
+    const [certificate, key] = ['ca.crt', 'ca.key'].map((name) => {
+      if (fs.existsSync(this.pathOf(name))) return fs.readFileSync(this.pathOf(name), 'utf8');
+      throw new Error(`${this.given} has no ${name}. --out must name the folder that gramme init has written`);
+    });
+    const flaw = flawOf({ certificate, key });
+    if (flaw !== null) throw new Error(`ca.crt and ca.key in ${this.given} can't issue certificates: ${flaw}`);
+    return { certificate, key };
+  }
+
+  /** Returns the hosts that have a folder, in the order of their names. Throws if there are none. */
+  readHosts(): Host[] {
+    const folders = fs.readdirSync(this.root).filter((name) => fs.existsSync(this.pathOf(name, 'gramme.conf')));
+    if (folders.length === 0) throw new Error(`${this.given} has no folder of a node, with its gramme.conf`);
+    return folders.sort().map((name) => {
+      try {
+        return readHost(name);
+      } catch {
+        throw new Error(
+          `${JSON.stringify(name)} in ${this.given} has a gramme.conf, but is no host. Move it elsewhere`,
+        );
+      }
+    });
+  }
+
+  readModel(host: Host): Model {
+    const file = this.pathOf(host.folder, 'gramme.conf');
+    const text = fileBytes(fs.readFileSync(file));
+    // An included file is on the node's machine.
+    const config = new Config(parseConfigText(text, () => [], file));
+    return { host, text, config, isLocal: isLoopback(host.name) && config.get('bind') === host.name };
+  }
+
+  /** Returns the private key of a node, or null if the operator has removed it from the folder. */
+  readKey(host: Host): string | null {
+    const file = this.pathOf(host.folder, 'node.key');
+    return fs.existsSync(file) ? fs.readFileSync(file, 'utf8') : null;
+  }
+}

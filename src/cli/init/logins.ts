@@ -1,0 +1,55 @@
+/** Writes the texts with which the operator and the application log in to a new cluster. */
+import { formatAddress } from '../../base/address.ts';
+import type { Host } from './hosts.ts';
+import { PORTS } from './node-config.ts';
+
+/** Quotes a word for `sh`, unless it has no character with a meaning there. */
+export function shellWord(word: string): string {
+  return /^[\w./:@%+,-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
+}
+
+function exports(variables: Record<string, string>): string {
+  return Object.entries(variables)
+    .map(([name, value]) => `export ${name}=${shellWord(value)}\n`)
+    .join('');
+}
+
+const addressOf = ({ name }: Host) => formatAddress(name, PORTS.client);
+const urlOf = (user: string, password: string, host: Host) => `rediss://${user}:${password}@${addressOf(host)}`;
+
+/** @param authority the absolute path of `ca.crt` */
+export function opsEnv(hosts: readonly Host[], password: string, authority: string): string {
+  return exports({ GRAMME_URL: urlOf('ops', password, hosts[0]), GRAMME_CACERT: authority });
+}
+
+/** The names differ from those that the tool reads, so that one shell can have both logins. */
+export function appEnv(hosts: readonly Host[], password: string, authority: string): string {
+  return exports({
+    REDIS_HOSTS: hosts.map(addressOf).join(),
+    REDIS_USERNAME: 'app',
+    REDIS_PASSWORD: password,
+    REDIS_CACERT: authority,
+  });
+}
+
+export const CLIENT_PROGRAM = `// Writes a key and reads it. It needs the variables of app.env, and a project that has the package gramme.
+import { readFileSync } from 'node:fs';
+import { connect } from 'gramme/client';
+
+const { REDIS_HOSTS, REDIS_USERNAME, REDIS_PASSWORD, REDIS_CACERT } = process.env;
+if (!REDIS_HOSTS) throw new Error('REDIS_HOSTS is not set. Load app.env into this shell first.');
+
+const redis = connect(REDIS_HOSTS.split(','), {
+  username: REDIS_USERNAME,
+  password: REDIS_PASSWORD,
+  tls: { ca: readFileSync(REDIS_CACERT) },
+});
+redis.on('error', (error) => console.error(error.message));
+
+try {
+  await redis.set('gramme:greeting', 'hello', 'EX', 60);
+  console.log(await redis.get('gramme:greeting'));
+} finally {
+  redis.disconnect();
+}
+`;

@@ -1,0 +1,140 @@
+/** What `gramme init` tells the operator after it has written its files. No text here has a secret. */
+import * as path from 'node:path';
+import type { Model } from './cluster-folder.ts';
+import type { Host } from './hosts.ts';
+import { shellWord } from './logins.ts';
+import { type Choices, MASTER_NAME, PORTS } from './node-config.ts';
+
+export interface Report {
+  readonly paragraphs: readonly string[];
+  readonly warnings: readonly string[];
+}
+
+export interface Written {
+  /** The cluster's folder, as the operator has written it. */
+  readonly out: string;
+  /** The hosts whose files were written. */
+  readonly hosts: readonly Host[];
+  readonly isLocal: boolean;
+  readonly expiry: Date;
+  readonly authorityExpiry: Date;
+}
+
+/** A cluster has a lead only while every node holds every key. */
+const MAX_NODES_WITH_LEAD = 3;
+
+const NO_LEAD = `A fourth node ends the lead, which is the one node that runs all commands. With more than three nodes, each runs the
+commands of its share of the keys, so scripts and transactions on several keys become slower.`;
+const TWO_NODES = 'With two nodes, one failure stops durable writes and key groups. Three nodes survive one failure.';
+
+const commands = (lines: readonly string[]) => lines.map((line) => `    ${line}`).join('\n');
+const dayOf = (date: Date) => date.toISOString().slice(0, 'YYYY-MM-DD'.length);
+const namesOf = ({ hosts }: Written) => hosts.map(({ name }) => name).join(', ');
+
+/** Returns a path in the cluster's folder. It begins with `./` or `/`, so `.` and `scp` can't take it for anything else. */
+function fileIn({ out }: Written, ...names: string[]): string {
+  const file = path.join(out, ...names);
+  return shellWord(/^(\.\.)?\//.test(file) ? file : `./${file}`);
+}
+
+/** Returns the command that starts one of the package's programs, in the way in which this one was started. */
+function program(name: 'gramme' | 'gramme-server'): string {
+  if (process.env['npm_command'] === 'exec') return `npx ${name}`;
+  const folder = path.dirname(process.argv[1] ?? '');
+  if (process.env['PATH']?.split(path.delimiter).includes(folder)) return name;
+  const relative = path.relative('.', path.join(folder, name));
+  return shellWord(relative.startsWith('..') || !relative.includes('/') ? path.join(folder, name) : relative);
+}
+
+/** Returns the commands that copy each node's folder to its machine, and run its script there. */
+function installCommands(written: Written): string {
+  return commands(
+    written.hosts.map(({ folder, name }) => {
+      const target = shellWord(name.includes(':') ? `[${name}]:` : `${name}:`);
+      return `scp -r ${fileIn(written, folder)} ${target} && ssh -t ${name} sudo sh ${folder}/install.sh`;
+    }),
+  );
+}
+
+function startSteps(written: Written): string[] {
+  const start = ({ folder }: Host) => `${program('gramme-server')} ${fileIn(written, folder, 'gramme.conf')}`;
+  if (written.isLocal) return [`Start each node in a terminal of its own:\n${commands(written.hosts.map(start))}`];
+  return [
+    `Open these TCP ports:
+    ${PORTS.client}   to your programs, and to the machines on which you run gramme
+    ${PORTS.sentinel}  to Sentinel clients, which ask for the master name ${MASTER_NAME}
+    ${PORTS.bus}  to the other nodes`,
+    `Install the package on each machine, with npm install --global. Then start the nodes:\n${installCommands(written)}`,
+  ];
+}
+
+const statusCommand = (written: Written) => `. ${fileIn(written, 'ops.env')} && ${program('gramme')} status`;
+
+function expiryNote({ expiry, authorityExpiry }: Written): string {
+  const days = `The node certificates expire on ${dayOf(expiry)}`;
+  return expiry < authorityExpiry
+    ? `${days}. Before then, run gramme init --renew. Their authority expires on ${dayOf(authorityExpiry)}.`
+    : `${days}, together with their authority. SECURITY.md says how to move to a new one.`;
+}
+
+function profileNote({ hosts, isDurable, cacheSize }: Choices): string {
+  const eviction =
+    cacheSize === null ? 'No key is evicted.' : `Above ${cacheSize}, the least recently used keys are evicted.`;
+  if (hosts.length === 1)
+    return isDurable
+      ? 'The profile is durable: a crash or a power cut loses no acknowledged write. But this one node has the only copy.'
+      : `The profile is cache: a power cut can lose the last second of writes, and this one node has the only copy.\n${eviction}`;
+  return isDurable
+    ? `The profile is durable: two nodes have a write on disk before its reply, so crashes and power cuts lose none.
+A node that reaches no other node refuses writes.`
+    : `The profile is cache: two nodes have a write in memory before its reply, so the failure of one node loses none.
+If two machines lose power, the last second of writes can be lost. A node that is cut off still takes writes.\n${eviction}`;
+}
+
+export function afterFounding(written: Written, choices: Choices): Report {
+  const { length } = written.hosts;
+  const checks = [statusCommand(written), `. ${fileIn(written, 'app.env')} && node ${fileIn(written, 'client.mjs')}`];
+  return {
+    paragraphs: [
+      `Wrote the files for ${namesOf(written)} to ${written.out}.
+Keep that folder private: it has the passwords, and the key of the certificate authority.`,
+      profileNote(choices),
+      ...(length > MAX_NODES_WITH_LEAD ? [NO_LEAD] : []),
+      ...startSteps(written),
+      `About ten seconds later, check the cluster, and try it as a program would:\n${commands(checks)}`,
+      expiryNote(written),
+    ],
+    warnings: length === 2 ? [TWO_NODES] : [],
+  };
+}
+
+/** @param size the number of nodes that have a folder now */
+export function afterAdding(written: Written, { host, config }: Model, size: number): Report {
+  const lacksMinimum = config.get('appendfsync') === 'always' && config.isDefault('write-min-nodes');
+  const minimum = `The durable profile of a cluster also needs "write-min-nodes 2". When three nodes serve, add that line to
+each gramme.conf, and send CONFIG SET write-min-nodes 2 to one node.`;
+  return {
+    paragraphs: [
+      `Wrote the files for ${namesOf(written)} to ${written.out}, with the settings in ${host.folder}/gramme.conf there.`,
+      size > MAX_NODES_WITH_LEAD
+        ? NO_LEAD
+        : 'Up to three nodes have a lead, which runs all commands. A fourth node ends the lead.',
+      ...startSteps(written),
+      `A new node joins by itself, and fetches its share of the keys. Then add it to the hosts of your programs.
+${commands([statusCommand(written)])}`,
+      ...(lacksMinimum ? [minimum] : []),
+      expiryNote(written),
+    ],
+    warnings: size === 2 ? [TWO_NODES] : [],
+  };
+}
+
+export function afterRenewing(written: Written): Report {
+  const load = written.isLocal
+    ? 'Send SIGHUP to each node that runs. It then loads its new certificate without a restart.'
+    : `Install them. A node loads its new certificate without a restart:\n${installCommands(written)}`;
+  return {
+    paragraphs: [`Wrote new certificates for ${namesOf(written)} to ${written.out}.`, load, expiryNote(written)],
+    warnings: [],
+  };
+}

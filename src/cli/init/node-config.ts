@@ -1,0 +1,114 @@
+/**
+ * Writes the text of a node's `gramme.conf`. Its first block describes the node, and the rest is the same on all nodes.
+ * A further node gets the rest from an existing file, so that it has the operator's edits too.
+ */
+import { createHash } from 'node:crypto';
+import * as path from 'node:path';
+import { formatAddress } from '../../base/address.ts';
+import { quoteWord } from '../../config/config.ts';
+import { type KeyGroups, splitGroups } from '../../ring/key-groups.ts';
+import type { Host } from './hosts.ts';
+
+export const PORTS = { client: 6379, bus: 16_379, sentinel: 26_379, metrics: 9121 } as const;
+export const MASTER_NAME = 'mymaster';
+
+/** What the operator has chosen for a new cluster. */
+export interface Choices {
+  readonly hosts: readonly Host[];
+  readonly isDurable: boolean;
+  /** The value of `maxmemory`, or null if no key is to be evicted. */
+  readonly cacheSize: string | null;
+  readonly groups: KeyGroups;
+}
+
+export interface Secrets {
+  readonly cluster: string;
+  readonly ops: string;
+  readonly app: string;
+}
+
+const OWN_HEADING = '# This node. Only this block differs between the nodes.';
+/** The directives that would be wrong in the file of another node, in addition to those of the first block. */
+const OF_ONE_NODE = /^cluster-(announce-.*|zone)$/;
+
+/**
+ * Returns the first block.
+ * @param localFolder the absolute path of the node's folder in a rehearsal, and otherwise null
+ */
+function ownLines({ name, isAddress }: Host, localFolder: string | null): string[] {
+  const file = (name: string) => quoteWord(path.join(localFolder ?? '/etc/gramme', name));
+  return [
+    // On its own machine the host's name may resolve to a loopback address, or to an address that a NAT has.
+    `bind ${localFolder === null ? '* -::*' : name}`,
+    `cluster-announce-ip ${name}`,
+    ...(isAddress ? [] : [`cluster-announce-hostname ${name}`]),
+    `cluster-host ${name}`,
+    `tls-cert-file ${file('node.crt')}`,
+    `tls-key-file ${file('node.key')}`,
+    `tls-ca-cert-file ${file('ca.crt')}`,
+    ...(localFolder === null ? [] : [`dir ${file('data')}`, `metrics-bind ${name}`]),
+  ];
+}
+
+function profileBlock({ hosts, isDurable }: Choices): string {
+  if (!isDurable) return '# The cache profile: a write is on disk within a second of its reply.\nappendfsync everysec';
+  if (hosts.length === 1) return '# The durable profile: a write is on disk before its reply.\nappendfsync always';
+  return '# The durable profile: two nodes have a write on disk before its reply.\nappendfsync always\nwrite-min-nodes 2';
+}
+
+function sharedBlocks(choices: Choices, secrets: Secrets): string[] {
+  const { hosts, cacheSize, groups } = choices;
+  const hash = (password: string) => createHash('sha256').update(password).digest('hex');
+  const groupLine = (group: string) => `linearizable-keys ${group.split(' ').map(quoteWord).join(' ')}`;
+  return [
+    `# Clients and nodes connect only with TLS. Clients need a password, but no certificate.
+port 0
+tls-port ${PORTS.client}
+tls-auth-clients no
+tls-cluster yes`,
+    `# The nodes find each other at these bus addresses, and join without waiting for an operator.
+cluster-port ${PORTS.bus}
+cluster-seeds ${hosts.map(({ name }) => formatAddress(name, PORTS.bus)).join(' ')}
+cluster-auto-join yes
+cluster-secret ${secrets.cluster}`,
+    `# ops is for you and the gramme tool, and app is for your programs. These are the hashes of their passwords.
+user default off
+user ops on #${hash(secrets.ops)} ~* &* +@all
+user app on #${hash(secrets.app)} ~* &* +@all -@admin +client|list -flushall -flushdb`,
+    `# Every node also acts as a Sentinel. With up to three nodes, one of them runs all commands and is the master.
+sentinel-master-name ${MASTER_NAME}
+sentinel-port ${PORTS.sentinel}
+sentinel-tls yes
+cluster-coordinators one`,
+    `# No client repeats a write whose error has this code, and scores are printed as by Redis 8.
+in-doubt-code INDOUBT
+shortest-doubles yes`,
+    `# Probes and Prometheus. This port has no password, so it is closed to other machines until you set metrics-bind.
+metrics-port ${PORTS.metrics}`,
+    profileBlock(choices),
+    cacheSize === null
+      ? ''
+      : `# Above this size, a node evicts the least recently used keys.\nmaxmemory ${cacheSize}\nmaxmemory-policy allkeys-lru`,
+    groups.isEmpty
+      ? ''
+      : ['# Each key group has a name, and the prefixes of its keys.', ...splitGroups(groups.text).map(groupLine)].join(
+          '\n',
+        ),
+  ].filter((block) => block !== '');
+}
+
+/** Returns the file of a new cluster's node. */
+export function configFor(host: Host, localFolder: string | null, choices: Choices, secrets: Secrets): string {
+  return `${[[OWN_HEADING, ...ownLines(host, localFolder)].join('\n'), ...sharedBlocks(choices, secrets)].join('\n\n')}\n`;
+}
+
+/** Returns the file of a further node. Both that file and `model`, the file of another node, have a character for each byte. */
+export function configLike(model: string, host: Host, localFolder: string | null): string {
+  const directiveOf = (line: string) => /^[ \t]*([\w-]*)/.exec(line)![1].toLowerCase();
+  const own = ownLines(host, localFolder);
+  const replaced = new Set(own.map(directiveOf));
+  const isShared = (line: string) =>
+    line !== OWN_HEADING && !replaced.has(directiveOf(line)) && !OF_ONE_NODE.test(directiveOf(line));
+  const head = [OWN_HEADING, ...own].map((line) => Buffer.from(line).latin1Slice());
+  return [...head, ...model.split(/\r?\n/).filter(isShared)].join('\n');
+}
