@@ -74,11 +74,14 @@ done
 
 put node.key
 put node.crt
+[ ! -f grown.conf ] || [ -e "$ETC/grown.conf" ] || put grown.conf
 [ -e "$ETC/ca.crt" ] && [ -e "$ETC/gramme.conf" ] || put ca.crt
 if [ ! -e "$ETC/gramme.conf" ]; then
   rm -f "$ETC/installed-for"
   echo "$identity" >"$ETC/installed-for"
   put gramme.conf
+  [ -z "$(ls -A /var/lib/gramme 2>/dev/null)" ] ||
+    echo "/var/lib/gramme has data, and the node starts with it. If it is that of another cluster, stop the node and move it away."
 elif ! cmp -s gramme.conf "$ETC/gramme.conf"; then
   echo "$ETC/gramme.conf differs from the file in this folder, and is kept. To change a setting, edit it there."
 fi

@@ -216,15 +216,14 @@ longTest(
   async (t) => {
     const operator = new Operator(t);
     const [host] = operator.machines(['alone.example.org']);
-    await operator.run(
-      `gramme init ${host.name}; gramme init --add other.example.org; gramme init ${host.name} --out again`,
-    );
+    await operator.run(`gramme init ${host.name}; gramme init ${host.name} --out again`);
     await operator.run('gramme init 127.0.0.11 --local --out rehearsal');
     await operator.installAll([host]);
     await operator.allIsWell([`${host.name}:6379`]);
     const redis = connect([host.name], operator.login).on('error', () => {});
     atEnd(t, () => redis.disconnect());
     await redis.set('kept', 'yes');
+    await operator.run('gramme init --add other.example.org');
     for (const file of ['gramme.conf', 'node.key'])
       assert.equal(fs.statSync(`${host.root}/etc/gramme/${file}`).mode & 7, 0);
 
@@ -246,6 +245,11 @@ longTest(
     await host.run('systemctl', 'stop', 'gramme');
     await operator.installAll([host]);
     await eventually(async () => assert.equal(await redis.get('kept'), 'yes'));
+
+    // The server has a peer now, so with a new disk it must not serve alone.
+    await host.run('sh', '-c', 'systemctl stop gramme && rm -r /var/lib/gramme');
+    await operator.installAll([host]);
+    await eventually(() => assert.match(host.log, /it takes 2 to found one/));
   },
 );
 

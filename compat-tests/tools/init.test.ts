@@ -10,6 +10,7 @@ import { Config, parseConfigText } from '../../src/config/config.ts';
 import { contradictions } from '../../src/config/contradictions.ts';
 import { fileBytes } from '../../src/config/file-text.ts';
 import { weakGuards } from '../../src/config/weak-guards.ts';
+import { filesOf } from '../../src/platform/os/file-patterns.ts';
 import { temporaryDirectory } from '../harness/directories.ts';
 import { needs } from '../harness/programs.ts';
 import { ROOT } from '../harness/project.ts';
@@ -31,8 +32,9 @@ async function cluster(t: Scope, args: string[], name = 'cluster') {
   const { code, said } = await init(...args);
   assert.equal(code, 0, said);
   const read = (file: string) => fs.readFileSync(path.join(out, file), 'latin1');
-  const configOf = (host: string) =>
-    new Config(parseConfigText(fileBytes(fs.readFileSync(`${out}/${host}/gramme.conf`)), () => []));
+  const textOf = (file: string) => fileBytes(fs.readFileSync(file));
+  const included = (pattern: string) => filesOf(pattern).map((file) => [file, textOf(file)] as const);
+  const configOf = (host: string) => new Config(parseConfigText(textOf(`${out}/${host}/gramme.conf`), included));
   const variable = (file: string, name: string) =>
     execFileSync('sh', ['-c', `. "$0" && printenv ${name}`, path.join(out, file)], { encoding: 'utf8' }).trim();
   return { out, said, init, read, configOf, variable };
@@ -88,6 +90,7 @@ test('each size and profile has its directives, without a contradiction or a wea
     const { said, configOf } = await cluster(t, [...hosts, ...args]);
     const config = configOf(hosts[0]);
     assert.equal(names.map((name) => config.get(name)).join(' '), expected);
+    assert.equal(config.num('cluster-founders'), { 1: 1, 2: 2, 3: 2, 5: 3 }[size]);
     assert.match(said, printed);
     assert.equal(said.includes('warning'), size === 2);
     const shape = { hasPeers: true, copies: Math.min(size, 3), hosts: size, isDefaultOpen: false, sites: [] };
@@ -107,7 +110,7 @@ test('the manual shows the file that the command writes', async (t) => {
 
 test('odd characters in prefixes and in the path stay text', async (t) => {
   const prefixes = ['"a', "b'", '#c', '\\x41', '$(d)', '`e`', 'é:', '键:', 'f=g', ';h'];
-  const name = `it's "é键" $(x) \\n`;
+  const name = `it's "é键" $(x) [*] \\n`;
   const args = ['127.0.0.11', '--local', '--group', `odd=${prefixes}`, '--group', 'jobs=bull:'];
   const { out, init, configOf, variable } = await cluster(t, args, name);
   assert.equal((await init('--add', '127.0.0.12')).code, 0);
@@ -117,6 +120,7 @@ test('odd characters in prefixes and in the path stay text', async (t) => {
     const own = ['bind', 'metrics-bind', 'dir', 'tls-key-file'].map((directive) => config.get(directive));
     assert.deepEqual(own, [host, host, `${out}/${host}/data`, `${out}/${host}/node.key`]);
   }
+  assert.equal(configOf('127.0.0.11').num('cluster-founders'), 2);
   assert.equal(variable('ops.env', 'GRAMME_CACERT'), `${out}/ca.crt`);
 });
 
@@ -188,6 +192,7 @@ test('a further node has the edits of the others, but none of their own lines', 
   fs.writeFileSync(file, edited.replaceAll('\n', '\r\n'));
   const before = contents(out);
   const { said } = await init('--add', '10.0.0.2');
+  assert.match(said, /Install the folder of a.example.org again/);
   assert.match(said, /fourth node ends the lead.*write-min-nodes 2.*warning: With two nodes/s);
   assert.deepEqual({ ...contents(out), ...before }, contents(out));
   const [old, added] = ['a.example.org', '10.0.0.2'].map(configOf);
@@ -208,6 +213,7 @@ test('a renewal changes only certificates, and replaces a key that was removed',
     assert.equal((await init('--renew', ...args)).code, 0);
     return Object.entries(contents(out)).flatMap(([file, text]) => (before[file] === text ? [] : [file]));
   };
+  fs.cpSync(`${out}/${THREE[0]}`, `${out}/${THREE[0]}.bak`, { recursive: true });
   assert.deepEqual(await changedBy(), THREE.map((host) => `${host}/node.crt`).sort());
   fs.rmSync(`${out}/${THREE[1]}/node.key`);
   assert.deepEqual(await changedBy(THREE[1]), [`${THREE[1]}/node.crt`, `${THREE[1]}/node.key`]);

@@ -14,7 +14,7 @@ const OF_TLS = `tls-cert-file tls-key-file tls-key-file-pass tls-ca-cert-file tl
   tls-ciphersuites tls-prefer-server-ciphers tls-auto-reload-interval`.split(/\s+/);
 /** The directives that only a node with a cluster bus reads. */
 const OF_PEERS = `cluster-secret cluster-new-secret cluster-n cluster-r cluster-w cluster-host cluster-weight
-  cluster-announce-bus-port tls-cluster`.split(/\s+/);
+  cluster-announce-bus-port cluster-founders tls-cluster`.split(/\s+/);
 
 /** Each directive of the list has no effect while the directive that follows the list is empty or 0. */
 const NEEDS: readonly (readonly [names: readonly string[], other: string])[] = [

@@ -448,6 +448,13 @@ export const SECTIONS: Record<string, Row[]> = {
       'With yes, a new node becomes a full member at once. With no, it waits for an operator to run gramme plan and gramme commit.',
     ],
     [
+      'cluster-founders',
+      '1',
+      'start',
+      integer(1n, 4096n),
+      'Number of new nodes that must reach each other to found a cluster. Set it to a majority of the first nodes, so that a node that has lost its disk waits for its cluster, and does not serve alone.',
+    ],
+    [
       'cluster-secret',
       '',
       'run',

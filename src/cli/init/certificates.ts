@@ -37,6 +37,12 @@ export function newKey(): string {
 
 export const expiryOf = (certificate: string): Date => new Date(new ParsedCertificate(certificate).validTo);
 
+/** Returns true if the certificate lacks the host's name or address. Throws if it is no certificate. */
+export function isForAnother(certificate: string, { name, isAddress }: Host): boolean {
+  const parsed = new ParsedCertificate(certificate);
+  return (isAddress ? parsed.checkIP(name) : parsed.checkHost(name)) === undefined;
+}
+
 export function newAuthority(): Promise<Identity> {
   const usages = x509.KeyUsageFlags.keyCertSign | x509.KeyUsageFlags.cRLSign;
   const extensions = [new x509.BasicConstraintsExtension(true, 0, true), new x509.KeyUsagesExtension(usages, true)];

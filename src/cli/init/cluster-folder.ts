@@ -6,14 +6,15 @@ import * as fs from 'node:fs';
 import { createRequire } from 'node:module';
 import * as path from 'node:path';
 import { isLoopback } from '../../base/address.ts';
+import { tryOr } from '../../base/errors.ts';
 import { Config, parseConfigText } from '../../config/config.ts';
 import { fileBytes } from '../../config/file-text.ts';
 import { UsageError } from '../client/usage-error.ts';
-import { flawOf, type Identity } from './certificates.ts';
+import { flawOf, type Identity, isForAnother } from './certificates.ts';
 import { type Host, readHost } from './hosts.ts';
 import { appEnv, CLIENT_PROGRAM, opsEnv } from './logins.ts';
 import { MODES, type NewFile } from './new-files.ts';
-import type { Secrets } from './node-config.ts';
+import { GROWN_FILE, GROWN_TEXT, type Secrets } from './node-config.ts';
 
 const TOP_FILES = ['ca.crt', 'ca.key', 'ops.env', 'app.env', 'client.mjs'];
 
@@ -90,6 +91,12 @@ export class ClusterFolder {
     ];
   }
 
+  /** Returns the file that keeps a former single server from founding a cluster again, unless the folder has that file. */
+  grownFiles({ folder }: Host): NewFile[] {
+    const file = { path: this.pathOf(folder, GROWN_FILE), content: GROWN_TEXT, mode: MODES.plain };
+    return fs.existsSync(file.path) ? [] : [file];
+  }
+
   /** Throws if the authority is missing, or can't issue certificates. */
   readAuthority(): Identity {
     const [certificate, key] = ['ca.crt', 'ca.key'].map((name) => {
@@ -103,17 +110,20 @@ export class ClusterFolder {
 
   /** Returns the hosts that have a folder, in the order of their names. Throws if there are none. */
   readHosts(): Host[] {
-    const folders = fs.readdirSync(this.root).filter((name) => fs.existsSync(this.pathOf(name, 'gramme.conf')));
-    if (folders.length === 0) throw new Error(`${this.given} has no folder of a node, with its gramme.conf`);
-    return folders.sort().map((name) => {
-      try {
-        return readHost(name);
-      } catch {
-        throw new Error(
-          `${JSON.stringify(name)} in ${this.given} has a gramme.conf, but is no host. Move it elsewhere`,
-        );
-      }
-    });
+    const hosts = fs
+      .readdirSync(this.root)
+      .sort()
+      .flatMap((name) => this.hostOf(name) ?? []);
+    if (hosts.length === 0) throw new Error(`${this.given} has no folder of a node, with its gramme.conf`);
+    return hosts;
+  }
+
+  /** Returns null if the entry is no node's folder, or is a copy of one under another name. */
+  private hostOf(entry: string): Host | null {
+    const host = tryOr(() => readHost(entry), null);
+    if (host === null || !fs.existsSync(this.pathOf(entry, 'gramme.conf'))) return null;
+    const certificate = this.pathOf(entry, 'node.crt');
+    return tryOr(() => isForAnother(fs.readFileSync(certificate, 'utf8'), host), false) ? null : host;
   }
 
   readModel(host: Host): Model {

@@ -3,6 +3,7 @@
  * its arguments and makes all texts before it writes the first file, so that an error leaves nothing behind.
  */
 import { randomBytes } from 'node:crypto';
+import { formatAddress } from '../../base/address.ts';
 import { Config } from '../../config/config.ts';
 import { NO_GROUPS } from '../../ring/key-groups.ts';
 import { printLine, printProgress } from '../client/node-options.ts';
@@ -12,7 +13,7 @@ import { ClusterFolder } from './cluster-folder.ts';
 import { checkHosts, type Host, readHost } from './hosts.ts';
 import { MODES, type NewFile, writeAll } from './new-files.ts';
 import { afterAdding, afterFounding, afterRenewing, type Report } from './next-steps.ts';
-import { type Choices, configFor, configLike } from './node-config.ts';
+import { type Choices, configFor, configLike, PORTS } from './node-config.ts';
 
 export interface InitOptions {
   out: string;
@@ -97,7 +98,10 @@ async function add(folder: ClusterFolder, hosts: readonly Host[], options: InitO
   const { isLocal } = model;
   if (options.local && !isLocal) throw new UsageError(`the cluster in ${folder.given} was not made with --local`);
   checkHosts([...earlier, ...hosts], isLocal);
-  const files: NewFile[] = [];
+  const onlySeed = model.config.get('cluster-seeds');
+  const founder = earlier.find(({ name }) => formatAddress(name, PORTS.bus) === onlySeed);
+  const files = founder === undefined ? [] : folder.grownFiles(founder);
+  const grown = files.length > 0 ? founder! : null;
   let expiry = new Date();
   for (const host of hosts) {
     folder.expectRoomFor(host);
@@ -108,7 +112,7 @@ async function add(folder: ClusterFolder, hosts: readonly Host[], options: InitO
   }
   writeAll(files);
   const written = { out: folder.given, hosts, isLocal, expiry, authorityExpiry: expiryOf(authority.certificate) };
-  return afterAdding(written, model, earlier.length + hosts.length);
+  return afterAdding(written, model, earlier.length + hosts.length, grown);
 }
 
 /** A node keeps its key, so that a single file changes, and the folder never has a key and a certificate that differ. */

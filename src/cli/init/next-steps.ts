@@ -108,8 +108,15 @@ Keep that folder private: it has the passwords, and the key of the certificate a
   };
 }
 
-/** @param size the number of nodes that have a folder now */
-export function afterAdding(written: Written, { host, config }: Model, size: number): Report {
+/**
+ * @param size the number of nodes that have a folder now
+ * @param grown the former single server, if its folder has got a further file
+ */
+export function afterAdding(written: Written, { host, config }: Model, size: number, grown: Host | null): Report {
+  const again = (
+    first: Host,
+  ) => `Install the folder of ${first.name} again too, which needs no restart. It has a new file, without which that node
+would serve alone after the loss of its disk:\n${installCommands({ ...written, hosts: [first] })}`;
   const lacksMinimum = config.get('appendfsync') === 'always' && config.isDefault('write-min-nodes');
   const minimum = `The durable profile of a cluster also needs "write-min-nodes 2". When three nodes serve, add that line to
 each gramme.conf, and send CONFIG SET write-min-nodes 2 to one node.`;
@@ -120,6 +127,7 @@ each gramme.conf, and send CONFIG SET write-min-nodes 2 to one node.`;
         ? NO_LEAD
         : 'Up to three nodes have a lead, which runs all commands. A fourth node ends the lead.',
       ...startSteps(written),
+      ...(grown === null || written.isLocal ? [] : [again(grown)]),
       `A new node joins by itself, and fetches its share of the keys. Then add it to the hosts of your programs.
 ${commands([statusCommand(written)])}`,
       ...(lacksMinimum ? [minimum] : []),

@@ -5,6 +5,7 @@
 import { createHash } from 'node:crypto';
 import * as path from 'node:path';
 import { formatAddress } from '../../base/address.ts';
+import { isPattern } from '../../base/glob.ts';
 import { quoteWord } from '../../config/config.ts';
 import { type KeyGroups, splitGroups } from '../../ring/key-groups.ts';
 import type { Host } from './hosts.ts';
@@ -27,6 +28,7 @@ export interface Secrets {
   readonly app: string;
 }
 
+const INSTALLED_FOLDER = '/etc/gramme';
 const OWN_HEADING = '# This node. Only this block differs between the nodes.';
 /** The directives that would be wrong in the file of another node, in addition to those of the first block. */
 const OF_ONE_NODE = /^cluster-(announce-.*|zone)$/;
@@ -36,7 +38,7 @@ const OF_ONE_NODE = /^cluster-(announce-.*|zone)$/;
  * @param localFolder the absolute path of the node's folder in a rehearsal, and otherwise null
  */
 function ownLines({ name, isAddress }: Host, localFolder: string | null): string[] {
-  const file = (name: string) => quoteWord(path.join(localFolder ?? '/etc/gramme', name));
+  const file = (name: string) => quoteWord(path.join(localFolder ?? INSTALLED_FOLDER, name));
   return [
     // On its own machine the host's name may resolve to a loopback address, or to an address that a NAT has.
     `bind ${localFolder === null ? '* -::*' : name}`,
@@ -50,13 +52,30 @@ function ownLines({ name, isAddress }: Host, localFolder: string | null): string
   ];
 }
 
+/** A single server that gets further nodes gets this file too, because its `gramme.conf` is never overwritten. */
+export const GROWN_FILE = 'grown.conf';
+export const GROWN_TEXT = `# This node has peers now. If it loses its disk, it waits for them, and does not serve alone.
+cluster-founders 2
+`;
+
+function foundingBlock({ length }: readonly Host[], localFolder: string | null): string {
+  if (length > 1)
+    return `# It takes a majority of the nodes to found the cluster. So a node that has lost its disk does not serve alone.
+cluster-founders ${Math.floor(length / 2) + 1}`;
+  const literal = (name: string) => (isPattern(name) ? name.replace(/[*?[\]\\]/g, '\\$&') : name);
+  const folder = (localFolder ?? INSTALLED_FOLDER).split('/').map(literal).join('/');
+  // Unlike a plain path, a pattern may match nothing.
+  return `# gramme init --add writes this file when the cluster grows.
+include ${quoteWord(`${folder}/${GROWN_FILE.replace(/^./, '[$&]')}`)}`;
+}
+
 function profileBlock({ hosts, isDurable }: Choices): string {
   if (!isDurable) return '# The cache profile: a write is on disk within a second of its reply.\nappendfsync everysec';
   if (hosts.length === 1) return '# The durable profile: a write is on disk before its reply.\nappendfsync always';
   return '# The durable profile: two nodes have a write on disk before its reply.\nappendfsync always\nwrite-min-nodes 2';
 }
 
-function sharedBlocks(choices: Choices, secrets: Secrets): string[] {
+function sharedBlocks(choices: Choices, secrets: Secrets, localFolder: string | null): string[] {
   const { hosts, cacheSize, groups } = choices;
   const hash = (password: string) => createHash('sha256').update(password).digest('hex');
   const groupLine = (group: string) => `linearizable-keys ${group.split(' ').map(quoteWord).join(' ')}`;
@@ -71,6 +90,7 @@ cluster-port ${PORTS.bus}
 cluster-seeds ${hosts.map(({ name }) => formatAddress(name, PORTS.bus)).join(' ')}
 cluster-auto-join yes
 cluster-secret ${secrets.cluster}`,
+    foundingBlock(hosts, localFolder),
     `# ops is for you and the gramme tool, and app is for your programs. These are the hashes of their passwords.
 user default off
 user ops on #${hash(secrets.ops)} ~* &* +@all
@@ -99,7 +119,7 @@ metrics-port ${PORTS.metrics}`,
 
 /** Returns the file of a new cluster's node. */
 export function configFor(host: Host, localFolder: string | null, choices: Choices, secrets: Secrets): string {
-  return `${[[OWN_HEADING, ...ownLines(host, localFolder)].join('\n'), ...sharedBlocks(choices, secrets)].join('\n\n')}\n`;
+  return `${[[OWN_HEADING, ...ownLines(host, localFolder)].join('\n'), ...sharedBlocks(choices, secrets, localFolder)].join('\n\n')}\n`;
 }
 
 /** Returns the file of a further node. Both that file and `model`, the file of another node, have a character for each byte. */

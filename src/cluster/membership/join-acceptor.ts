@@ -16,6 +16,11 @@ import type { Membership, MembershipDeps } from './membership.ts';
 /** Nodes whose join requests arrive within this many ms are added in a single layout change. */
 const JOIN_BATCH_MS = 150;
 
+/** The refusal of a node that was started with the configuration of a running member. The node recognizes this text. */
+export const ADDRESS_IN_USE = 'a running member announces the same name and address as this node';
+/** Any node may announce this host before it has learned its address. */
+const DEFAULT_HOST = /^(127\.0\.0\.1|\[::1\]):/;
+
 export class JoinAcceptor {
   private readonly deps: MembershipDeps;
   private readonly membership: Membership;
@@ -54,6 +59,7 @@ export class JoinAcceptor {
       throw new Error(membership.clusterMerge.makeRoomFor(id));
     const isNew = request.wantsMembership && !ring.isMember(id) && !membership.isLeaving(id) && membership.isMember;
     const { replaces, delay } = isNew ? this.judgeReplacement(request) : { replaces: null, delay: '' };
+    if (delay === ADDRESS_IN_USE) throw new Error(delay);
     if (isNew && replaces === null && membership.lacksMajority())
       throw new Error('the contacted node reaches no majority of the members');
     if (isNew && delay === '') {
@@ -80,14 +86,18 @@ export class JoinAcceptor {
       name: addressBook.names.get(m.id) ?? '',
     }));
     const former = predecessorOf({ ...member, name: name || this.deps.seeds.nameOf(member.bus) }, members);
-    if (former === null || former === membership.self) return { replaces: null, delay: '' };
+    if (former === null) return { replaces: null, delay: '' };
+    // Nobody could dial a node that has the address of a running member.
+    const hasItsAddress = members.find(({ id }) => id === former)!.bus === member.bus && !DEFAULT_HOST.test(member.bus);
+    const besideRunningMember = { replaces: null, delay: hasItsAddress ? ADDRESS_IN_USE : '' };
+    if (former === membership.self) return besideRunningMember;
     const now = this.deps.clock.monotonic();
     const askedAt = this.askedAt.get(member.id) ?? now;
     this.askedAt.set(member.id, askedAt);
     const silentMs = membership.lastHeard.silentMs(former);
     // A sign of life this long after the first join request cannot be a delayed message. The member is still running,
     // so the joining node is a different node and replaces nobody.
-    if (now - silentMs > askedAt + SILENT_MS) return { replaces: null, delay: '' };
+    if (now - silentMs > askedAt + SILENT_MS) return besideRunningMember;
     const who = `member ${former.slice(0, 8)} has the same stable name as this node`;
     if (silentMs < SILENT_MS) return { replaces: former, delay: `${who}, and was still alive a moment ago` };
     if (othersHaveAll(former, ring, (id) => this.deps.peers.isHealthy(id) && !membership.hasExpelled(id)))

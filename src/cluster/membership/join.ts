@@ -5,7 +5,8 @@
  * A node without seeds founds a cluster of its own. A node with seeds sends a JOIN request to a member. If only *fresh*
  * nodes (nodes without a cluster) reach each other, the one with the lowest id founds the cluster, once all seeds have
  * been reached or a timeout has passed. The first seed may also found a cluster alone. If this results in several
- * clusters, they merge when they meet (`cluster-merge.ts`).
+ * clusters, they merge when they meet (`cluster-merge.ts`). A node that has lost its disk can't tell that its cluster
+ * exists, so `cluster-founders` sets how many fresh nodes it takes to found one.
  *
  * This file also handles all links to *strangers*: nodes that are not in this node's cluster, or are in another era of
  * it (`cluster/bus/link-policy`). Such a link carries no keys, and JOIN is its only RPC.
@@ -19,7 +20,7 @@ import { compareClusters } from '../bus/link-policy.ts';
 import { ANSWER, CALL, GOSSIP, RING } from '../bus/messages.ts';
 import { Peer } from '../bus/peers.ts';
 import { ASK_JOIN, Rpc } from '../bus/rpc.ts';
-import { JoinAcceptor } from './join-acceptor.ts';
+import { ADDRESS_IN_USE, JoinAcceptor } from './join-acceptor.ts';
 import { type JoinAnswer, type JoinRequest, readAnswer, writeRequest } from './join-message.ts';
 import type { Membership, MembershipDeps } from './membership.ts';
 
@@ -38,6 +39,8 @@ const STRANGER_MS = 2000;
 const TELL_AFTER_MS = 3000;
 /** An unchanged reason for waiting is logged again after this many ms. */
 const TELL_AGAIN_MS = 60_000;
+
+const OWN_ADDRESS_ADVICE = 'Give it a configuration of its own, and an empty directory';
 
 /** A linked node that is not in this node's cluster, or is in another era of it. */
 interface Stranger {
@@ -83,10 +86,10 @@ export class Join {
   }
 
   start(): void {
-    const { seeds, ownAddress } = this.deps;
+    const { seeds, ownAddress, options } = this.deps;
     this.startedAt = this.deps.clock.monotonic();
-    if (this.membership.ring.layout === null && seeds.list.every((seed) => seed === ownAddress.bus))
-      this.foundCluster([]);
+    const isOwnSeed = seeds.list.every((seed) => seed === ownAddress.bus);
+    if (this.membership.ring.layout === null && isOwnSeed && options.founders === 1) this.foundCluster([]);
   }
 
   stop(): void {
@@ -214,6 +217,7 @@ export class Join {
     // could never merge with that one, and would serve clients separately.
     if (this.unreachedSeeds().some((why) => why.endsWith(CLOSE_TEXTS.groups))) return;
     const fresh = [...this.strangers.keys()];
+    if (fresh.length + 1 < this.deps.options.founders) return;
     if (fresh.length === 0) {
       if (reached[0]?.isOwn !== false && waited > 2 * FOUND_AFTER_MS) this.foundCluster([]);
       return;
@@ -237,9 +241,12 @@ export class Join {
   private whyNoCluster(): string {
     const whys = this.unreachedSeeds();
     if (whys.length > 0) return `seeds can't be reached: ${whys.join('; ')}`;
-    return this.deps.options.autoJoin
-      ? 'no reachable node belongs to a cluster'
-      : 'no reachable node belongs to a cluster: run gramme plan and gramme commit to create one';
+    const { autoJoin, founders } = this.deps.options;
+    const why = 'no reachable node belongs to a cluster';
+    if (!autoJoin) return `${why}: run gramme plan and gramme commit to create one`;
+    return this.strangers.size + 1 < founders
+      ? `${why}, and it takes ${founders} to found one (cluster-founders)`
+      : why;
   }
 
   /** The evidence that a separate cluster exists which should be one with this cluster, or null if there is none. */
@@ -285,7 +292,11 @@ export class Join {
     rpc
       .call(contact, ASK_JOIN, (w) => writeRequest(w, request), JOIN_TIMEOUT_MS)
       .then((r) => this.onJoinAnswer(readAnswer(r), contact.id))
-      .catch((error) => this.logWait(String((error as Error).message)))
+      .catch(({ message }: Error) => {
+        // If this node went on asking, it would take that member's place during the member's next restart.
+        if (String(message).endsWith(ADDRESS_IN_USE)) this.membership.stayOut(ADDRESS_IN_USE, OWN_ADDRESS_ADVICE);
+        else this.logWait(String(message));
+      })
       .finally(() => {
         this.asking = false;
       });

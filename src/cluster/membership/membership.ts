@@ -45,6 +45,8 @@ const STEP_MS = 100;
 
 export interface MembershipOptions {
   autoJoin: boolean;
+  /** The fewest nodes that may found a cluster without an operator. */
+  founders: number;
   host: string;
   zone: string;
   weight: number;
@@ -155,9 +157,9 @@ export class Membership {
   }
 
   /** Stops serving and closes all links until a restart. The peers keep this node as a member that is down. */
-  stayOut(why: string): void {
+  stayOut(why: string, advice = 'Start it with an empty directory'): void {
     this.staysOut = true;
-    this.deps.log.error({}, `this node stays out of its cluster, because ${why}. Start it with an empty directory`);
+    this.deps.log.error({}, `this node stays out of its cluster, because ${why}. ${advice}`);
     this.deps.bus.retire();
     this.listener?.onExpelled();
   }
