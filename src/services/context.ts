@@ -144,7 +144,7 @@ export interface Server extends Meters, BasicPorts {
     readonly untilMs: number;
     readonly writesOnly: boolean;
     /** Clients whose commands wait for the end of a pause. */
-    readonly waiting: ReadonlySet<Client>;
+    readonly waiting: ReadonlyMap<Client, unknown>;
     /**
      * Implements `CLIENT PAUSE`: holds back all commands, or only writes, until `untilMs`. Passing 0 ends the pause.
      */

@@ -93,7 +93,7 @@ function clientsSection({ server, now }: CommandContext): Fields {
   const { census, watchedKeys } = server;
   const waits = server.waits();
   let blocked = waits.clients;
-  for (const client of server.clientPause.waiting) if (client.origin === 'connection') blocked++;
+  for (const client of server.clientPause.waiting.keys()) if (client.origin === 'connection') blocked++;
   return [
     ['connected_clients', server.clients.size],
     ['cluster_connections', server.routing === null ? 0 : [...server.routing.cluster.bus.links()].length],

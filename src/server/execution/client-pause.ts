@@ -4,7 +4,7 @@ import type { Command } from '../../commands/core/table.ts';
 import { mayWrite } from '../../commands/scripting/transactions.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
-import type { Runner } from './runner.ts';
+import type { Runner, Ticket } from './runner.ts';
 
 /**
  * Returns true if the command is exempt from a pause. CLIENT subcommands are exempt, so that an operator can always
@@ -31,7 +31,7 @@ function mayWriteAsSent(c: CommandContext, command: Command, argv: Argv): boolea
 export class ClientPause {
   /** The time at which the pause ends, in wall-clock ms, or 0 if there is no pause. */
   untilMs = 0;
-  readonly waiting = new Set<Client>();
+  readonly waiting = new Map<Client, Ticket>();
   writesOnly = false;
   private readonly runner: Runner;
 
@@ -65,8 +65,7 @@ export class ClientPause {
     this.endIfOver(c.now);
     if (this.untilMs === 0 || (this.writesOnly && !mayWriteAsSent(c, command, argv))) return false;
     c.client.lastCommand = command.fullName;
-    this.runner.suspend(c.client, argv);
-    this.waiting.add(c.client);
+    this.waiting.set(c.client, this.runner.suspend(c.client, argv, 'pause'));
     return true;
   }
 
@@ -74,8 +73,8 @@ export class ClientPause {
    * Retries the paused commands. If a new pause has begun meanwhile, the commands that it covers are suspended again.
    */
   private releaseClients(): void {
-    const clients = [...this.waiting];
+    const tickets = [...this.waiting.values()];
     this.waiting.clear();
-    for (const client of clients) this.runner.retry(client);
+    for (const ticket of tickets) this.runner.retry(ticket);
   }
 }

@@ -14,7 +14,7 @@ import type { Argv } from '../../resp/argv.ts';
 import type { KeyMove } from '../../ring/key-move.ts';
 import type { Client } from '../../session/client.ts';
 import { isForwarded, isInternal, isRerun } from './internal-client.ts';
-import type { CommandRouting, Runner } from './runner.ts';
+import type { CommandRouting, Runner, Ticket } from './runner.ts';
 
 /** Commands wait during this many ms of a move. */
 export const MOVE_WAIT_MS = 2000;
@@ -30,7 +30,7 @@ export function waitMsFor(move: KeyMove, { server }: Runner): number {
 }
 
 export class MovingKeys {
-  readonly waiting = new Set<Client>();
+  readonly waiting = new Map<Client, Ticket>();
   private timer: Timer | null = null;
   private readonly runner: Runner;
   private readonly routing: CommandRouting | null;
@@ -58,8 +58,7 @@ export class MovingKeys {
     else if (wasAdmitted || waitMs <= 0) runner.refuseNow(client, KEYS_MOVING);
     else {
       client.routing.hasQuorumRead = false;
-      runner.suspend(client, argv);
-      this.waiting.add(client);
+      this.waiting.set(client, runner.suspend(client, argv, 'moving_keys'));
       this.timer ??= runner.timers.after(Math.ceil(waitMs), () => this.retryAll());
     }
     return true;
@@ -75,8 +74,8 @@ export class MovingKeys {
   private retryAll(): void {
     this.timer?.cancel();
     this.timer = null;
-    const clients = [...this.waiting];
+    const tickets = [...this.waiting.values()];
     this.waiting.clear();
-    for (const client of clients) this.runner.retry(client);
+    for (const ticket of tickets) this.runner.retry(ticket);
   }
 }

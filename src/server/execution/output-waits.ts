@@ -6,10 +6,10 @@
 import type { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
 import { isRerun } from './internal-client.ts';
-import type { Runner } from './runner.ts';
+import type { Runner, Ticket } from './runner.ts';
 
 export class OutputWaits {
-  private readonly clients = new Set<Client>();
+  private readonly tickets = new Set<Ticket>();
   private readonly runner: Runner;
 
   constructor(runner: Runner) {
@@ -21,18 +21,17 @@ export class OutputWaits {
     if (isRerun(client) || client.progress !== null) return false;
     // A quorum read that was made for this command may be stale by the time the command is retried.
     client.routing.hasQuorumRead = false;
-    this.runner.suspend(client, argv);
-    this.clients.add(client);
+    this.tickets.add(this.runner.suspend(client, argv, 'output'));
     return true;
   }
 
   /** Retries the waiting commands in order, until the output is full again. It is called at the end of each tick. */
   resume(): void {
-    if (this.clients.size === 0) return;
-    for (const client of this.clients) {
+    if (this.tickets.size === 0) return;
+    for (const ticket of this.tickets) {
       if (this.runner.output.isFull) return;
-      this.clients.delete(client);
-      this.runner.retry(client);
+      this.tickets.delete(ticket);
+      this.runner.retry(ticket);
     }
   }
 }

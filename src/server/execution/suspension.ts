@@ -3,17 +3,19 @@
  * has started asynchronous work. A suspended client's further input is buffered, so its commands keep their order.
  */
 
+import { assert } from '../../base/assert.ts';
 import { ReplyError } from '../../base/errors.ts';
 import type { CommandContext } from '../../commands/core/command.ts';
 import type { Command } from '../../commands/core/table.ts';
 import { type Argv, EMPTY } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import type { Client } from '../../session/client.ts';
+import { timesWaited, type WaitReason } from '../../session/wait-reasons.ts';
 import type { CommandStats } from './command-stats.ts';
 import type { ErrorReplies } from './error-replies.ts';
 import { isInternal } from './internal-client.ts';
 import type { KeyLoader } from './key-loader.ts';
-import type { Runner } from './runner.ts';
+import type { Runner, Ticket } from './runner.ts';
 
 /** A function that writes a deferred reply into the output. */
 export type Reply = (out: ReplyWriter) => void;
@@ -46,19 +48,49 @@ export class Suspension {
     this.commandStats = commandStats;
   }
 
-  suspend(client: Client, argv: Argv): void {
-    client.suspension.isWaiting = client.suspension.hasWaited = true;
+  suspend(client: Client, argv: Argv, reason: WaitReason): Ticket {
+    const ticket = this.beginWait(client, reason);
     client.suspension.beginsAnew = false;
     if (client.suspension.since === 0) client.suspension.since = this.executor.server.sla.now();
     client.suspension.argv = argv === this.retried ? argv : argv.copy();
+    return ticket;
   }
 
-  retry(client: Client): void {
-    const { executor } = this;
-    const argv = client.suspension.argv;
-    client.suspension.isWaiting = false;
+  private beginWait(client: Client, reason: WaitReason): Ticket {
+    const { suspension } = client;
+    assert(suspension.wait === null, 'a command has one wait at a time');
+    const ticket = { client, reason };
+    suspension.wait = ticket;
+    suspension.hasWaited = true;
+    this.executor.server.stats.waiting[reason]++;
+    timesWaited[reason]++;
+    return ticket;
+  }
+
+  private endWait({ suspension }: Client): void {
+    if (suspension.wait !== null) this.executor.server.stats.waiting[suspension.wait.reason]--;
+    suspension.wait = null;
+  }
+
+  /** Ends the ticket's wait. Returns false if its client has disconnected, so that the command must not go on. */
+  private redeem(ticket: Ticket): boolean {
+    const { client } = ticket;
+    assert(client.suspension.wait === ticket || client.isClosed, 'a ticket ends only its own wait, and only once');
+    this.endWait(client);
     client.suspension.argv = null;
-    if (client.isClosed || argv === null) return;
+    return !client.isClosed;
+  }
+
+  /** Ends the wait of a client that has disconnected. Its ticket may still be used, and then does nothing. */
+  onClientGone(client: Client): void {
+    this.endWait(client);
+  }
+
+  retry(ticket: Ticket): void {
+    const { executor } = this;
+    const { client } = ticket;
+    const argv = client.suspension.argv!;
+    if (!this.redeem(ticket)) return;
     executor.beginTick();
     client.commands--;
     executor.server.stats.commands--;
@@ -88,12 +120,11 @@ export class Suspension {
   }
 
   /** Rejects a suspended client's command, which has not run or has been undone, and resumes the client. */
-  fail(client: Client, message: string): void {
+  fail(ticket: Ticket, message: string): void {
+    const { client } = ticket;
     const { argv } = client.suspension;
     const command = argv && this.executor.table.resolve(argv);
-    client.suspension.isWaiting = false;
-    client.suspension.argv = null;
-    if (client.isClosed) return;
+    if (!this.redeem(ticket)) return;
     this.executor.beginTick();
     this.errors.replyRejected(client, command, this.executor.output.select(client), message);
     const release = client.progress?.release;
@@ -111,9 +142,9 @@ export class Suspension {
     // and then resent, that work would take just as long again.
     const isPaused = this.executor.server.scripts.busy?.client === client;
     if (isInternal(client) && (client.progress?.listing || client.progress?.fetched || isPaused)) client.deadline = 0;
-    this.suspend(client, argv);
+    const ticket = this.suspend(client, argv, 'restart');
     client.suspension.beginsAnew = true;
-    const retry = () => this.retry(client);
+    const retry = () => this.retry(ticket);
     Promise.resolve(after).then(retry, retry);
   }
 
@@ -125,21 +156,21 @@ export class Suspension {
     // resending it the preparation would take just as long again.
     const worksAhead = this.executor.keys.scope.missing!.preparation !== undefined;
     if (worksAhead && isInternal(client)) client.deadline = 0;
-    this.suspend(client, argv);
+    const ticket = this.suspend(client, argv, 'disk');
     const { delays } = this.executor.server;
     const since = delays.now();
     this.keyLoader.fetch(command, argv).then(
       () => {
         if (!worksAhead) delays.waited(delays.disk, since);
-        this.retry(client);
+        this.retry(ticket);
       },
       (error) => {
         if (error instanceof ReplyError) {
-          this.fail(client, error.message);
+          this.fail(ticket, error.message);
           return;
         }
         if (!client.isClosed) this.executor.log.error({ error: String(error) }, 'a key could not be read');
-        this.fail(client, 'IOERR the key could not be read from disk; see the server log');
+        this.fail(ticket, 'IOERR the key could not be read from disk; see the server log');
       },
     );
   }
@@ -172,15 +203,13 @@ export class Suspension {
   replyLater(later: Promise<Reply>, client: Client, command: Command, argv: Argv, started: number | null): void {
     const { errors, executor, commandStats } = this;
     const own = argv.copy();
-    client.suspension.isWaiting = client.suspension.hasWaited = true;
-    client.suspension.argv = null;
+    const ticket = this.beginWait(client, started === null ? 'blocked' : 'reply');
     const settle = (reply: Reply) => {
       const hasRun = !client.suspension.isRefused;
       client.suspension.isRefused = false;
       if (hasRun) commandStats.recordDuration(client, command, own, started ?? executor.clock.monotonic());
       else client.extraMs = 0;
-      client.suspension.isWaiting = false;
-      if (client.isClosed) return;
+      if (!this.redeem(ticket)) return;
       executor.beginTick();
       const out = executor.output.select(client);
       executor.client = client;

@@ -12,7 +12,7 @@ import type { Timers } from '../../ports/clock.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Client, Progress } from '../../session/client.ts';
 import type { Database } from '../../store/keyspace/database.ts';
-import type { Runner } from './runner.ts';
+import type { Runner, Ticket } from './runner.ts';
 
 /** A waiting command keeps others from its keys for at most this many ms at a time. */
 export const HOLD_MS = 1500;
@@ -20,7 +20,7 @@ export const HOLD_MS = 1500;
 interface Hold {
   readonly db: Database;
   readonly key: string;
-  readonly waiting: Client[];
+  readonly waiting: Ticket[];
 }
 
 /** Calls `release` once: when the suspended command has been retried or has failed, or else after `HOLD_MS`. */
@@ -52,7 +52,7 @@ export class WriteHolds {
     this.all.add(hold);
     releaseAfterRetry(progress, this.runner.timers, () => {
       this.all.delete(hold);
-      for (const other of hold.waiting) this.runner.retry(other);
+      for (const ticket of hold.waiting) this.runner.retry(ticket);
     });
   }
 
@@ -71,8 +71,7 @@ export class WriteHolds {
     for (const i of runner.table.keyPositions(command.spec, argv) ?? []) {
       const hold = this.on(runner.dbOf(argv, i), argv.str(i));
       if (hold === null) continue;
-      runner.suspend(client, argv);
-      hold.waiting.push(client);
+      hold.waiting.push(runner.suspend(client, argv, 'held_key'));
       return true;
     }
     return false;

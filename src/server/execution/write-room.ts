@@ -17,7 +17,7 @@ import type { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { isRerun } from './internal-client.ts';
-import type { Runner } from './runner.ts';
+import type { Runner, Ticket } from './runner.ts';
 
 /** The longest that a command waits for an overloaded store in its turn, and that it then keeps its turn, in ms. */
 const TURN_MS = 20_000;
@@ -42,10 +42,9 @@ export class WriteRoom {
     if (!this.mayWait(client, command)) return false;
     const mayCopy = command.storesCopy || (command.usesAnyKey && client.suspension.since > 0);
     const room = store.whenRoomFor(argv.span);
-    if (room !== null) this.retryAfter(client, room);
+    if (room !== null) this.retryAfter(this.runner.suspend(client, argv, 'memory'), room);
     else if (!mayCopy || !this.asksForTurn(client, command, argv)) return false;
     keys.undoLog.endCommand();
-    this.runner.suspend(client, argv);
     return true;
   }
 
@@ -55,9 +54,8 @@ export class WriteRoom {
     if (!this.mayWait(client, command)) return false;
     const room = store.checkpointer.whenRoomForRemovals(argv.span);
     if (room === null) return false;
-    this.retryAfter(client, room);
+    this.retryAfter(this.runner.suspend(client, argv, 'checkpoint'), room);
     keys.undoLog.endCommand();
-    this.runner.suspend(client, argv);
     return true;
   }
 
@@ -65,11 +63,11 @@ export class WriteRoom {
     return command.keyed && !isRerun(client) && !client.progress?.keepsKeys && this.runner.server.scripts.busy === null;
   }
 
-  private retryAfter(client: Client, room: Promise<void>): void {
-    room.then(() => this.runner.retry(client));
+  private retryAfter(ticket: Ticket, room: Promise<void>): void {
+    room.then(() => this.runner.retry(ticket));
   }
 
-  /** Queues the command and returns true if it needs a turn. */
+  /** Suspends the command and returns true if it needs a turn. */
   private asksForTurn(client: Client, command: Command, argv: Argv): boolean {
     if (this.asked.get(client) === client.commands) return false;
     const { store, table, keys } = this.runner;
@@ -77,11 +75,13 @@ export class WriteRoom {
     const places = positions.map((i) => store.placeOf(this.runner.dbOf(argv, i), argv.str(i)));
     if (store.keyCache.bytesOf(places) <= keys.accounts.hugeBytes && !store.isOverloaded()) return false;
     this.asked.set(client, client.commands);
-    this.lastTurn = this.lastTurn.then(() => this.runInTurn(client, places));
+    const ticket = this.runner.suspend(client, argv, 'turn');
+    this.lastTurn = this.lastTurn.then(() => this.runInTurn(ticket, places));
     return true;
   }
 
-  private async runInTurn(client: Client, places: readonly KeyPlace[]): Promise<void> {
+  private async runInTurn(ticket: Ticket, places: readonly KeyPlace[]): Promise<void> {
+    const { client } = ticket;
     const { store } = this.runner;
     const { keyCache } = store;
     const { accounts } = store.keys;
@@ -92,7 +92,7 @@ export class WriteRoom {
     const isUnfinished = () => client.commands === commands && client.suspension.isWaiting && !client.isClosed;
     const run = async () => {
       if (bytes > accounts.hugeBytes) await this.pollWhile(isShort, UNLOAD_MS);
-      this.runner.retry(client);
+      this.runner.retry(ticket);
       await this.pollWhile(isUnfinished, TURN_MS);
     };
     // The command's keys must fit beside the reservation, or all clients would have to wait for the command.

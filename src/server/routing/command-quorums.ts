@@ -81,14 +81,14 @@ export class CommandQuorums {
       const key = argv.str(i);
       places.set(`${db.index}:${key}`, runner.store.placeOf(db, key));
     }
-    runner.suspend(client, argv);
+    const ticket = runner.suspend(client, argv, 'quorum_read');
     this.quorumRead(runner.table.resolve(argv)!, [...places.values()], options).then(
       () => {
         client.routing.hasQuorumRead = true;
-        runner.retry(client);
+        runner.retry(ticket);
       },
       (error) =>
-        runner.failWaiting(client, error instanceof ReplyError ? error : new ReplyError(`ERR ${String(error)}`)),
+        runner.failWaiting(ticket, error instanceof ReplyError ? error : new ReplyError(`ERR ${String(error)}`)),
     );
   }
 

@@ -37,7 +37,7 @@ import type { Command } from '../../commands/core/table.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { type Client, SEVERAL } from '../../session/client.ts';
 import { ANY_KEY, SIGNALS } from '../../session/transaction.ts';
-import type { Runner } from '../execution/runner.ts';
+import type { Runner, Ticket } from '../execution/runner.ts';
 
 /**
  * The most keys that are tracked for one connection's commands in flight. Beyond this limit, the connection's next
@@ -52,7 +52,7 @@ export class ConnectionOrder {
   timesWaited = 0;
   private readonly runner: Runner;
   private readonly cluster: ClusterView;
-  private waitingClients: Client[] = [];
+  private waiting: Ticket[] = [];
 
   constructor(runner: Runner, cluster: ClusterView) {
     this.runner = runner;
@@ -80,8 +80,7 @@ export class ConnectionOrder {
       this.timesWaited++;
       // A quorum read that was made for this command may be stale by the time the command is retried.
       routing.hasQuorumRead = false;
-      this.runner.suspend(client, argv);
-      this.waitingClients.push(client);
+      this.waiting.push(this.runner.suspend(client, argv, 'earlier_commands'));
       return false;
     }
     if (usesAnyKey(client, command)) underWay.hasScript = true;
@@ -165,12 +164,13 @@ export class ConnectionOrder {
    * Retries the waiting clients whose earlier commands have all been answered. It is called at the end of each tick.
    */
   resumeWaiting(): void {
-    if (this.waitingClients.length === 0) return;
-    const clients = this.waitingClients;
-    this.waitingClients = [];
-    for (const client of clients) {
+    if (this.waiting.length === 0) return;
+    const tickets = this.waiting;
+    this.waiting = [];
+    for (const ticket of tickets) {
+      const { client } = ticket;
       if ((client.isBehind || client.underWay.subscription?.isOpen === false) && !client.isClosed) {
-        this.waitingClients.push(client);
+        this.waiting.push(ticket);
         continue;
       }
       const { waitsForLane, hasBarrier, lane } = client.underWay;
@@ -179,7 +179,7 @@ export class ConnectionOrder {
         if (waitsForLane) singleCoordinator.noteWait(this.runner.clock.monotonic() - client.suspension.since);
         if (waitsForLane || (hasBarrier && lane === SEVERAL)) singleCoordinator.notePause(client);
       }
-      this.runner.retry(client);
+      this.runner.retry(ticket);
     }
   }
 }

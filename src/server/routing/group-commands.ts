@@ -133,10 +133,10 @@ export class GroupCommands {
 
   private retryAfter(client: Client, argv: Argv, work: Promise<unknown>): void {
     const { runner } = this;
-    runner.suspend(client, argv);
+    const ticket = runner.suspend(client, argv, 'group');
     work.then(
-      () => runner.retry(client),
-      (error) => runner.failWaiting(client, error instanceof ReplyError ? error : UNREADABLE),
+      () => runner.retry(ticket),
+      (error) => runner.failWaiting(ticket, error instanceof ReplyError ? error : UNREADABLE),
     );
   }
 

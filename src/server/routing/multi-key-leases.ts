@@ -22,7 +22,7 @@ import type { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { isInternal } from '../execution/internal-client.ts';
-import type { Runner } from '../execution/runner.ts';
+import type { Runner, Ticket } from '../execution/runner.ts';
 import { releaseAfterRetry } from '../execution/write-holds.ts';
 
 type ClusterView = Pick<Cluster, 'singleCoordinator' | 'locks' | 'leases' | 'readiness' | 'peers' | 'replicator'>;
@@ -92,12 +92,12 @@ export class MultiKeyLeases {
     const place = runner.store.placeOf(db, argv.str(i));
     if (!cluster.locks.isHeld(place) || breaks.servesGranted) return false;
     this.stats.waitedForLease++;
-    runner.suspend(client, argv);
+    const ticket = runner.suspend(client, argv, 'leased_key');
     const { delays } = runner.server;
     const since = delays.now();
     cluster.locks.wait(place, () => {
       delays.waited(delays.borrowing, since);
-      runner.retry(client);
+      runner.retry(ticket);
     });
     return true;
   }
@@ -150,47 +150,48 @@ export class MultiKeyLeases {
     const { delays } = runner.server;
     const since = delays.now();
     const needsAllGrants = cluster.readiness.expectsHandover && this.now - attempt.began < HANDOVER_MS;
+    const ticket = runner.suspend(client, argv, 'leases');
     const callbacks: AcquireCallbacks = {
       onReady: (request) => {
         delays.waited(delays.borrowing, since);
-        this.run(client, attempt, request);
+        this.run(ticket, attempt, request);
       },
       onPutBack: (request) => {
         delays.waited(delays.borrowing, since);
         const isRefused = needsAllGrants && request.unleased.length > 0;
-        if (isRefused || request.isOverloaded) this.retryAfterPause(client, attempt, request);
-        else this.retryAcquiring(client, attempt, request);
+        if (isRefused || request.isOverloaded) this.retryAfterPause(ticket, attempt, request);
+        else this.retryAcquiring(ticket, attempt, request);
       },
       onError: (error) =>
-        runner.failWaiting(client, error instanceof ReplyError ? error : new ReplyError(`ERR ${String(error)}`)),
+        runner.failWaiting(ticket, error instanceof ReplyError ? error : new ReplyError(`ERR ${String(error)}`)),
     };
     if (isInternal(client)) client.askedAt = runner.clock.monotonic();
-    runner.suspend(client, argv);
     cluster.leases.holder.acquireKeys({ own, grantedKeys, age: attempt.age, needsAllGrants, toRead, read }, callbacks);
     return true;
   }
 
   /** Runs a command that has acquired its leases. If the command can't run now, the leases are released. */
-  private run(client: Client, attempt: Attempt, request: LeaseRequest): void {
+  private run(ticket: Ticket, attempt: Attempt, request: LeaseRequest): void {
+    const { client } = ticket;
     const { leases, singleCoordinator, replicator } = this.cluster;
     if (!client.isTool) singleCoordinator.noteWait(this.now - attempt.began);
     if (!leases.holder.mayRun(request)) {
       // This node has stalled, so the leases may have expired.
       leases.holder.giveBack(request);
-      this.retryAcquiring(client, attempt, request);
+      this.retryAcquiring(ticket, attempt, request);
       return;
     }
     if (replicator.isBacklogged) {
       // Waiting for the replicas with the leases would block the keys at their coordinators.
       request.isOverloaded = true;
       leases.holder.giveBack(request);
-      this.retryAfterPause(client, attempt, request);
+      this.retryAfterPause(ticket, attempt, request);
       return;
     }
     this.client = client;
     this.leaseRequest = request;
     client.routing.hasQuorumRead = true;
-    this.runner.retry(client);
+    this.runner.retry(ticket);
     if (this.leaseRequest === request) this.onNotRun(client, attempt, request);
     this.client = null;
     this.leaseRequest = null;
@@ -228,11 +229,11 @@ export class MultiKeyLeases {
     });
   }
 
-  private retryAfterPause(client: Client, attempt: Attempt, request: LeaseRequest): void {
+  private retryAfterPause(ticket: Ticket, attempt: Attempt, request: LeaseRequest): void {
     this.pausing++;
     this.runner.timers.after(REFUSED_PAUSE_MS * (attempt.tries + 1), () => {
       this.pausing--;
-      this.retryAcquiring(client, attempt, request);
+      this.retryAcquiring(ticket, attempt, request);
     });
   }
 
@@ -240,16 +241,17 @@ export class MultiKeyLeases {
    * Retries a command after a competing command got its keys first, a grantor failed or a node was overloaded. The
    * command fails when its tries or its time are used up.
    */
-  private retryAcquiring(client: Client, attempt: Attempt, request: LeaseRequest): void {
+  private retryAcquiring(ticket: Ticket, attempt: Attempt, request: LeaseRequest): void {
+    const { client } = ticket;
     attempt.age = request.age;
     attempt.tries++;
     if (attempt.tries > MAX_TRIES || this.now - attempt.began > LEASE_TIMEOUT_MS + request.extraMs) {
-      this.runner.failWaiting(client, request.isOverloaded ? NODE_OVERLOADED : KEYS_CONTENDED);
+      this.runner.failWaiting(ticket, request.isOverloaded ? NODE_OVERLOADED : KEYS_CONTENDED);
       return;
     }
     this.client = client;
     this.attempt = attempt;
-    this.runner.retry(client);
+    this.runner.retry(ticket);
     this.client = null;
     this.attempt = null;
   }

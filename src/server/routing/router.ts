@@ -30,6 +30,7 @@ import { lacksHomes, type Route } from '../../cluster/replication/routes.ts';
 import type { Command } from '../../commands/core/table.ts';
 import type { Argv } from '../../resp/argv.ts';
 import { type Client, SEVERAL } from '../../session/client.ts';
+import type { WaitReason } from '../../session/wait-reasons.ts';
 import { ANYWHERE } from '../../session/written-partitions.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { isForwarded, isInternal, isPinned, isRerun } from '../execution/internal-client.ts';
@@ -213,11 +214,11 @@ export class Router {
     const { uncommitted } = this.cluster;
     const { reruns } = this;
     if (reruns.isBusy(slot) && !isRerun(client)) {
-      reruns.wait(slot, this.suspend(client, argv));
+      reruns.wait(slot, this.suspend(client, argv, 'rerun'));
       return true;
     }
     if (!uncommitted.isDoubtful(slot) || breaks.takesStale) return false;
-    uncommitted.whenDecided(slot).then(this.suspend(client, argv));
+    uncommitted.whenDecided(slot).then(this.suspend(client, argv, 'undecided_write'));
     return true;
   }
 
@@ -225,9 +226,9 @@ export class Router {
    * Suspends a command, and returns the function that retries it. The checks create no such function themselves,
    * because V8 would then allocate its scope for every command that passes them.
    */
-  private suspend(client: Client, argv: Argv): () => void {
-    this.runner.suspend(client, argv);
-    return () => this.runner.retry(client);
+  private suspend(client: Client, argv: Argv, reason: WaitReason): () => void {
+    const ticket = this.runner.suspend(client, argv, reason);
+    return () => this.runner.retry(ticket);
   }
 
   /** Returns the flags for `placementOf` that depend on the client and not on the command's keys. */
@@ -310,7 +311,7 @@ export class Router {
   private waitForRelease(client: Client, argv: Argv, partition: number): boolean {
     const { readiness, handover } = this.cluster;
     if (!readiness.awaitsHandover(partition)) return false;
-    handover.whenReleased(partition, this.suspend(client, argv));
+    handover.whenReleased(partition, this.suspend(client, argv, 'handover'));
     return true;
   }
 
@@ -381,7 +382,7 @@ export class Router {
   private waitForBacklog(client: Client, argv: Argv): boolean {
     const room = this.whenThereIsRoom();
     if (room === null || isRerun(client) || this.multiKeyLeases.hasKeys(client)) return false;
-    room.then(this.suspend(client, argv));
+    room.then(this.suspend(client, argv, 'backlog'));
     return true;
   }
 

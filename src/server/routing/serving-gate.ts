@@ -17,7 +17,7 @@ import type { Cluster } from '../../cluster/cluster.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
 import { isForwarded } from '../execution/internal-client.ts';
-import type { Runner } from '../execution/runner.ts';
+import type { Runner, Ticket } from '../execution/runner.ts';
 import type { ForwardReceiver } from '../forwarding/receiver.ts';
 
 export class ServingGate {
@@ -26,8 +26,8 @@ export class ServingGate {
   private readonly runner: Runner;
   private readonly cluster: Cluster;
   private readonly forwardReceiver: ForwardReceiver;
-  /** The clients whose commands wait until this node is ready to serve, after its start or after a stall. */
-  private readonly waitingForStart: Client[] = [];
+  /** The commands that wait until this node is ready to serve, after its start or after a stall. */
+  private readonly waitingForStart: Ticket[] = [];
 
   constructor(runner: Runner, cluster: Cluster, forwardReceiver: ForwardReceiver) {
     this.runner = runner;
@@ -45,7 +45,7 @@ export class ServingGate {
     if (isForwarded(client) && !this.forwardReceiver.mayBegin(client)) return false;
     if (this.hasStopped) {
       if (isForwarded(client) && client.peer !== null) this.forwardReceiver.sendBack(client);
-      else this.runner.suspend(client, argv);
+      else this.runner.suspend(client, argv, 'stop');
       return false;
     }
     if (cluster.status.isExpelled) return this.refuseAsOutsider(client);
@@ -74,8 +74,7 @@ export class ServingGate {
     }
     // A quorum read from before a stall may have missed later writes, so it must be repeated.
     client.routing.hasQuorumRead = false;
-    this.runner.suspend(client, argv);
-    this.waitingForStart.push(client);
+    this.waitingForStart.push(this.runner.suspend(client, argv, 'start'));
     return false;
   }
 
@@ -89,11 +88,11 @@ export class ServingGate {
   /** Retries the commands that wait for this node to become ready, if the node is serving now. */
   onRoutesChanged(): void {
     if (this.cluster.readiness.node() === 'serving' && this.waitingForStart.length > 0)
-      for (const client of this.waitingForStart.splice(0)) this.runner.retry(client);
+      for (const ticket of this.waitingForStart.splice(0)) this.runner.retry(ticket);
   }
 
   /** Retries the waiting commands so that they get an error, because this node can't expect to serve soon. */
   onRefusing(): void {
-    for (const client of this.waitingForStart.splice(0)) this.runner.retry(client);
+    for (const ticket of this.waitingForStart.splice(0)) this.runner.retry(ticket);
   }
 }

@@ -13,6 +13,7 @@ import type { Clock } from '../../ports/clock.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
 import { type CommandStat, SlowCalls } from '../../session/command-stat.ts';
+import { noWaits } from '../../session/wait-reasons.ts';
 import { RefusedWrites } from './refused-writes.ts';
 
 /** Number of samples for instantaneous metrics, one each 100 ms. */
@@ -70,6 +71,8 @@ export interface LatencyEvent {
 
 export class Stats {
   // ------------------------------------------------------------------ counters that callers add to
+  /** The number of commands that wait now, for each reason. */
+  readonly waiting = noWaits();
   connectionsReceived = 0;
   connectionsRejected = 0;
   /** Clients that were closed because all together took too much memory. */

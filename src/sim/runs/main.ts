@@ -4,6 +4,7 @@
  */
 import { parseArgs } from 'node:util';
 import { TUNABLES } from '../../base/tunable.ts';
+import { timesWaited } from '../../session/wait-reasons.ts';
 import { show } from '../checkers/history.ts';
 import { USUAL, withShare } from '../clients/workload.ts';
 import type { Limits } from '../faults/limits.ts';
@@ -45,7 +46,7 @@ interface Asked {
   operators: number | null;
   trace: boolean;
   history: string | null;
-  /** True if the limits that no run has reached are to be listed. */
+  /** True if the limits that no run has reached, and the counts of waits, are to be listed. */
   listsLimits: boolean;
 }
 
@@ -185,6 +186,7 @@ async function main(argv: string[]): Promise<number> {
     const missed = [...TUNABLES.values()].filter(({ timesReached }) => timesReached === 0).map(({ name }) => name);
     console.log(`The runs have reached ${TUNABLES.size - missed.length} of ${TUNABLES.size} limits.`);
     for (const name of missed.sort()) console.log(`  not reached: ${name}`);
+    console.log(`Waits: ${JSON.stringify(timesWaited)}`);
   }
   return failed.length === 0 ? 0 : 1;
 }

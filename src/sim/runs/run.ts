@@ -101,6 +101,7 @@ const FLOORS: Gauges = {
   'journal backlog bytes': 64 * 1024,
   'dirty keys': 100,
   hints: 0,
+  'waiting commands': 0,
   'frames queued': 0,
   'bytes in flight to a site': 4096,
   'bytes waiting from a site': 0,
