@@ -5,9 +5,11 @@ import { CommandTable } from '../../commands/core/table.ts';
 import { COMMANDS } from '../../commands/index.ts';
 import { Argv } from '../../resp/argv.ts';
 import { NO_GROUPS } from '../../ring/key-groups.ts';
+import { WaitingCommand } from '../../session/waiting-command.ts';
 import { GroupScene } from '../../sim/scenarios/group-scene.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
-import { KeyLoader, type LoadingRunner } from './key-loader.ts';
+import { KeyLoader } from './key-loader.ts';
+import type { Runner } from './runner.ts';
 
 const NO_PARTIAL_KEYS = { isEmpty: true, at: () => null, isHiddenFromReads: () => false };
 
@@ -22,7 +24,6 @@ function readFor(...behind: string[]): string[] {
   };
   const runner = {
     table,
-    client: { commands: 1 },
     timers: { endOfTick() {} },
     keys: {
       scope: { missing: { db: null, key: 'k', slot: 0 }, alsoMissing: [] },
@@ -35,8 +36,8 @@ function readFor(...behind: string[]): string[] {
     store: { keyCache: { loadForUse: load, bytesOf: () => 0, loadLimit: 1 } },
     dbOf: () => null,
   };
-  const keyLoader = new KeyLoader(runner as unknown as LoadingRunner);
-  void keyLoader.fetch(table.command('get')!, Argv.from(['GET', 'k']));
+  const keyLoader = new KeyLoader(runner as unknown as Runner);
+  void keyLoader.fetch(new WaitingCommand(), table.command('get')!, Argv.from(['GET', 'k']));
   assert.deepEqual(loads.shift(), ['k', 'k']);
   const input = Buffer.from(behind.map((line) => `${line}\r\n`).join(''));
   keyLoader.prefetchPipeline(input, 0, input.length);

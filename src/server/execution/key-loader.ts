@@ -15,7 +15,7 @@ import type { Command } from '../../commands/core/table.ts';
 import { BODY } from '../../commands/scripting/transactions.ts';
 import { Argv } from '../../resp/argv.ts';
 import { RequestParser } from '../../resp/parser.ts';
-import type { Client } from '../../session/client.ts';
+import type { Misses, WaitingCommand } from '../../session/waiting-command.ts';
 import { DamagedKeyError } from '../../store/disk/damage.ts';
 import type { KeyCache } from '../../store/disk/key-cache.ts';
 import { withLeavesAhead } from '../../store/disk/read-ahead.ts';
@@ -39,9 +39,6 @@ const MAX_MISSES_OF_NESTED = tunable('nested-leaf-misses', 32, 1);
 /** A command's misses are checked for a walk over a collection at every so many of them. */
 const WALK_MISSES = tunable('walk-misses', 4, 1);
 
-/** A `Runner` that also exposes the client of the current command. */
-export type LoadingRunner = Runner & { readonly client: Client };
-
 /** Returns true for a script or transaction. Its nested commands report for themselves when they need a whole key. */
 function hasParts({ spec }: Command): boolean {
   return spec.withKeys !== undefined;
@@ -58,12 +55,7 @@ function maxBytes(command: Command, reply: number, { limit, objectLimit, loadLim
 }
 
 export class KeyLoader {
-  private readonly runner: LoadingRunner;
-  /**
-   * For each client, the keys and leaves that its current command has missed so far. `command` is the value of
-   * `Client.commands` that identifies that command.
-   */
-  private readonly missed = new Map<Client, { command: number; times: number; places: KeyPlace[] }>();
+  private readonly runner: Runner;
   private readonly parser = new RequestParser();
   private readonly argv = new Argv(64);
   /**
@@ -71,13 +63,13 @@ export class KeyLoader {
    */
   private hasMissed = false;
 
-  constructor(runner: LoadingRunner) {
+  constructor(runner: Runner) {
     this.runner = runner;
   }
 
   /** Loads the key that the current command has missed, and all other keys that the command names. */
-  fetch(command: Command, argv: Argv): Promise<void> {
-    const loaded = this.load(command, argv);
+  fetch(record: WaitingCommand, command: Command, argv: Argv): Promise<void> {
+    const loaded = this.load(record, command, argv);
     const { deletes, group } = command.spec;
     if (deletes !== true && (group !== 'string' || !command.write || command.restsOnState(argv))) return loaded;
     // The command deletes or overwrites its keys regardless of their values, so a damaged key can be discarded.
@@ -87,11 +79,11 @@ export class KeyLoader {
     });
   }
 
-  private async load(command: Command, argv: Argv): Promise<void> {
-    const { client, keys, output, store, timers } = this.runner;
+  private async load(record: WaitingCommand, command: Command, argv: Argv): Promise<void> {
+    const { keys, output, store, timers } = this.runner;
     const { keyCache } = store;
     this.hasMissed = true;
-    const missed = this.addMiss(command);
+    const missed = (record.misses = this.withMiss(record.misses, command));
     // A preparation is slow work that is done in slices before the command runs again. It is requested only once.
     const named = [...missed.places];
     missed.places = named.filter((place) => place.preparation === undefined);
@@ -115,7 +107,7 @@ export class KeyLoader {
       await keyCache.loadForUse(places, command.write, most);
     } finally {
       timers.endOfTick(() => {
-        if (this.missed.get(client) === missed) this.missed.delete(client);
+        if (record.misses === missed) record.misses = null;
       });
     }
     // A few keys that have come in one piece are in memory anyway, so the command may use them whatever their size.
@@ -125,11 +117,10 @@ export class KeyLoader {
     throw places.every(({ key }) => key === places[0].key) ? keyTooLarge(most) : keysTooLarge(most);
   }
 
-  /** Adds what the current command has just missed to what it has missed in its earlier runs. */
-  private addMiss(command: Command): { times: number; places: KeyPlace[] } {
-    const { client, keys, store } = this.runner;
-    const known = this.missed.get(client);
-    const { times, places } = known?.command === client.commands ? known : { times: 0, places: [] };
+  /** Returns what the current command has just missed, together with what it has missed in its earlier runs. */
+  private withMiss(earlier: Misses | null, command: Command): Misses {
+    const { keys, store } = this.runner;
+    const { times, places } = earlier ?? { times: 0, places: [] };
     let place = keys.scope.missing!;
     const [o, previous = NO_LEAVES] = [keys.partialKeys.at(place), places[0]?.leaves];
     const mayWalk = previous.length > 1 || (previous.length === 1 && times % WALK_MISSES.value === 0);
@@ -139,13 +130,7 @@ export class KeyLoader {
       const whole = { ...place, leaves: undefined };
       if (store.keyCache.bytesOf([whole]) <= store.keyCache.objectLimit) place = whole;
     }
-    const missed = {
-      command: client.commands,
-      times: times + 1,
-      places: [place, ...keys.scope.alsoMissing, ...places],
-    };
-    this.missed.set(client, missed);
-    return missed;
+    return { times: times + 1, places: [place, ...keys.scope.alsoMissing, ...places] };
   }
 
   /** Appends the command's keys to `places`, each with the leaves that its arguments name. */

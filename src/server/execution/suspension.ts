@@ -1,6 +1,9 @@
 /**
- * Suspends and resumes clients whose command can't finish at once, because it needs keys from disk, must run again, or
- * has started asynchronous work. A suspended client's further input is buffered, so its commands keep their order.
+ * Owns every command that can't finish at once, because it needs keys from disk, must run again, or has started
+ * asynchronous work. A suspended client's further input is buffered, so its commands keep their order.
+ *
+ * A wait has a reason and a ticket. Whoever holds the ticket uses it once, to retry the command or to fail it. From its
+ * first wait the command has a record (`session/waiting-command`), and however the command ends, it passes `end`.
  */
 
 import { assert } from '../../base/assert.ts';
@@ -11,6 +14,7 @@ import { type Argv, EMPTY } from '../../resp/argv.ts';
 import type { ReplyWriter } from '../../resp/reply.ts';
 import type { Client } from '../../session/client.ts';
 import { timesWaited, type WaitReason } from '../../session/wait-reasons.ts';
+import { WaitingCommand } from '../../session/waiting-command.ts';
 import type { CommandStats } from './command-stats.ts';
 import type { ErrorReplies } from './error-replies.ts';
 import { isInternal } from './internal-client.ts';
@@ -50,8 +54,8 @@ export class Suspension {
 
   suspend(client: Client, argv: Argv, reason: WaitReason): Ticket {
     const ticket = this.beginWait(client, reason);
-    client.suspension.beginsAnew = false;
-    if (client.suspension.since === 0) client.suspension.since = this.executor.server.sla.now();
+    ticket.command.beginsAnew = false;
+    ticket.command.since ||= this.executor.server.sla.now();
     client.suspension.argv = argv === this.retried ? argv : argv.copy();
     return ticket;
   }
@@ -59,7 +63,8 @@ export class Suspension {
   private beginWait(client: Client, reason: WaitReason): Ticket {
     const { suspension } = client;
     assert(suspension.wait === null, 'a command has one wait at a time');
-    const ticket = { client, reason };
+    const ticket = { client, command: (suspension.command ??= new WaitingCommand()), reason };
+    ticket.command.moveTo('waiting');
     suspension.wait = ticket;
     suspension.hasWaited = true;
     this.executor.server.stats.waiting[reason]++;
@@ -74,16 +79,34 @@ export class Suspension {
 
   /** Ends the ticket's wait. Returns false if its client has disconnected, so that the command must not go on. */
   private redeem(ticket: Ticket): boolean {
-    const { client } = ticket;
-    assert(client.suspension.wait === ticket || client.isClosed, 'a ticket ends only its own wait, and only once');
-    this.endWait(client);
+    const { client, command } = ticket;
     client.suspension.argv = null;
-    return !client.isClosed;
+    if (client.isClosed) {
+      this.end(client);
+      return false;
+    }
+    assert(client.suspension.wait === ticket, 'a ticket ends only its own wait, and only once');
+    this.endWait(client);
+    command.moveTo('running');
+    return true;
   }
 
-  /** Ends the wait of a client that has disconnected. Its ticket may still be used, and then does nothing. */
-  onClientGone(client: Client): void {
+  /**
+   * Ends the client's command, if it has waited, and lets the client's next commands run. The command has been
+   * answered, refused or forwarded, or the client has disconnected. In the last case its ticket may still be used, and
+   * then does nothing.
+   */
+  end(client: Client): void {
+    const { suspension } = client;
+    const { command } = suspension;
+    if (command === null) return;
     this.endWait(client);
+    command.moveTo('ended');
+    suspension.command = suspension.ahead = null;
+    if (client.isClosed) return;
+    if (command.since > 0) this.executor.server.sla.onLateReply(command.since);
+    this.executor.output.onResumed(client);
+    this.onResume(client);
   }
 
   retry(ticket: Ticket): void {
@@ -92,8 +115,6 @@ export class Suspension {
     const argv = client.suspension.argv!;
     if (!this.redeem(ticket)) return;
     executor.beginTick();
-    client.commands--;
-    executor.server.stats.commands--;
     const { scripts } = executor.server;
     const paused = scripts.busy;
     const release = client.progress?.release;
@@ -104,19 +125,8 @@ export class Suspension {
     if (client.suspension.argv !== argv) argv.buf = EMPTY;
     // The command may have been refused, forwarded or suspended before it got to its paused script.
     if (paused !== null && scripts.busy === paused) scripts.abandon(client);
-    if (!client.suspension.isWaiting) this.resume(client);
+    if (!client.suspension.isWaiting) this.end(client);
     release?.();
-  }
-
-  private resume(client: Client): void {
-    client.suspension.ahead = null;
-    if (client.isClosed) return;
-    if (client.suspension.since > 0) {
-      this.executor.server.sla.onLateReply(client.suspension.since);
-      client.suspension.since = 0;
-    }
-    this.executor.output.onResumed(client);
-    this.onResume(client);
   }
 
   /** Rejects a suspended client's command, which has not run or has been undone, and resumes the client. */
@@ -129,7 +139,7 @@ export class Suspension {
     this.errors.replyRejected(client, command, this.executor.output.select(client), message);
     const release = client.progress?.release;
     client.endCommand();
-    this.resume(client);
+    this.end(client);
     release?.();
   }
 
@@ -143,7 +153,7 @@ export class Suspension {
     const isPaused = this.executor.server.scripts.busy?.client === client;
     if (isInternal(client) && (client.progress?.listing || client.progress?.fetched || isPaused)) client.deadline = 0;
     const ticket = this.suspend(client, argv, 'restart');
-    client.suspension.beginsAnew = true;
+    ticket.command.beginsAnew = true;
     const retry = () => this.retry(ticket);
     Promise.resolve(after).then(retry, retry);
   }
@@ -159,7 +169,7 @@ export class Suspension {
     const ticket = this.suspend(client, argv, 'disk');
     const { delays } = this.executor.server;
     const since = delays.now();
-    this.keyLoader.fetch(command, argv).then(
+    this.keyLoader.fetch(ticket.command, command, argv).then(
       () => {
         if (!worksAhead) delays.waited(delays.disk, since);
         this.retry(ticket);
@@ -223,7 +233,7 @@ export class Suspension {
       if (started === null) commandStats.countError(command.stat, out.buf, before, out.pos, hasRun);
       else if (executor.server.hotKeys.isOn) commandStats.countLateReply(command, own, client.db, out.pos - before);
       client.endCommand();
-      this.resume(client);
+      this.end(client);
     };
     later.then(settle, (error) =>
       settle((out) => {

@@ -28,8 +28,6 @@ const POLL_MS = 5;
 export class WriteRoom {
   /** Resolves when the last command that has asked for a turn has had it. */
   private lastTurn = Promise.resolve();
-  /** For each client, the value of `Client.commands` that identifies its last command to ask for a turn. */
-  private readonly asked = new WeakMap<Client, number>();
   private readonly runner: Runner;
 
   constructor(runner: Runner) {
@@ -40,7 +38,7 @@ export class WriteRoom {
   holdsCommand(client: Client, command: Command, argv: Argv): boolean {
     const { store, keys } = this.runner;
     if (!this.mayWait(client, command)) return false;
-    const mayCopy = command.storesCopy || (command.usesAnyKey && client.suspension.since > 0);
+    const mayCopy = command.storesCopy || (command.usesAnyKey && client.suspension.command !== null);
     const room = store.whenRoomFor(argv.span);
     if (room !== null) this.retryAfter(this.runner.suspend(client, argv, 'memory'), room);
     else if (!mayCopy || !this.asksForTurn(client, command, argv)) return false;
@@ -69,27 +67,25 @@ export class WriteRoom {
 
   /** Suspends the command and returns true if it needs a turn. */
   private asksForTurn(client: Client, command: Command, argv: Argv): boolean {
-    if (this.asked.get(client) === client.commands) return false;
+    if (client.suspension.command?.hasAskedForTurn) return false;
     const { store, table, keys } = this.runner;
     const positions = (command.storesCopy && table.keyPositions(command.spec, argv)) || [];
     const places = positions.map((i) => store.placeOf(this.runner.dbOf(argv, i), argv.str(i)));
     if (store.keyCache.bytesOf(places) <= keys.accounts.hugeBytes && !store.isOverloaded()) return false;
-    this.asked.set(client, client.commands);
     const ticket = this.runner.suspend(client, argv, 'turn');
+    ticket.command.hasAskedForTurn = true;
     this.lastTurn = this.lastTurn.then(() => this.runInTurn(ticket, places));
     return true;
   }
 
   private async runInTurn(ticket: Ticket, places: readonly KeyPlace[]): Promise<void> {
-    const { client } = ticket;
     const { store } = this.runner;
     const { keyCache } = store;
     const { accounts } = store.keys;
-    const { commands } = client;
     await store.whenNotOverloaded(TURN_MS);
     const bytes = keyCache.bytesOf(places);
     const isShort = () => accounts.bytes + accounts.reservedBytes > keyCache.limit * EVICT_OVERSHOOT;
-    const isUnfinished = () => client.commands === commands && client.suspension.isWaiting && !client.isClosed;
+    const isUnfinished = () => ticket.command.state !== 'ended';
     const run = async () => {
       if (bytes > accounts.hugeBytes) await this.pollWhile(isShort, UNLOAD_MS);
       this.runner.retry(ticket);

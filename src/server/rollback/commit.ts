@@ -49,7 +49,7 @@ interface Deps {
   /** Commits a command on a key group through the group's replicated log (`server/routing/group-commands`). */
   groupCommands: { leave(client: Client, group: KeyGroup, start: number): void };
   /** Releases a command's key leases once its writes are committed (`server/routing/multi-key-leases`). */
-  leases: { hasKeys(client: Client): boolean; onCommandRan(quorumBatch: QuorumBatch | null): void };
+  leases: { hasKeys(client: Client): boolean; onCommandRan(client: Client, quorumBatch: QuorumBatch | null): void };
 }
 
 export class Commit {
@@ -122,7 +122,7 @@ export class Commit {
     runner.keys.scope.isConditional = false;
     if (opNumber >= 0) {
       const quorumBatch = cluster.replicator.quorumBatch();
-      if (this.leases.hasKeys(client)) this.leases.onCommandRan(quorumBatch);
+      if (this.leases.hasKeys(client)) this.leases.onCommandRan(client, quorumBatch);
       assert(!quorumBatch.isDone, 'a write joins a quorum batch that is not done yet');
       const { lastSet, moreSets } = cluster.fanOut;
       const replicaSet = lastSet!;
@@ -156,7 +156,7 @@ export class Commit {
       hasReply && command.keyed && !command.local ? this.compare(client, command, argv, start, end, failed) : null;
     // A read keeps its leases until it has been compared. Otherwise a grantor's next write could reach a replica first,
     // and the read would have to run again behind commands that its connection has already sent to other nodes.
-    if (this.leases.hasKeys(client)) this.leases.onCommandRan(comparedIn);
+    if (this.leases.hasKeys(client)) this.leases.onCommandRan(client, comparedIn);
     // Send a forwarded command's reply before the replicas have compared it (see `forwarding/sender.ts`). This is
     // skipped if the reply is deferred, or if a minimum number of replicas must confirm the read first.
     if (isInternal(client) && client.connectionId > 0 && hasReply && this.current.routes.readMin() === 1)

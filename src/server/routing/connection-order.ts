@@ -176,7 +176,7 @@ export class ConnectionOrder {
       const { waitsForLane, hasBarrier, lane } = client.underWay;
       const { singleCoordinator } = this.cluster;
       if (!client.isTool) {
-        if (waitsForLane) singleCoordinator.noteWait(this.runner.clock.monotonic() - client.suspension.since);
+        if (waitsForLane) singleCoordinator.noteWait(this.runner.clock.monotonic() - ticket.command.since);
         if (waitsForLane || (hasBarrier && lane === SEVERAL)) singleCoordinator.notePause(client);
       }
       this.runner.retry(ticket);

@@ -20,6 +20,7 @@ import { HANDOVER_MS } from '../../cluster/readiness/handover.ts';
 import type { Route } from '../../cluster/replication/routes.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
+import type { LeaseAttempt } from '../../session/waiting-command.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { isInternal } from '../execution/internal-client.ts';
 import type { Runner, Ticket } from '../execution/runner.ts';
@@ -34,20 +35,6 @@ const MAX_TRIES = 64;
 /** The pause after a refused lease request or an overload, in ms. It is multiplied by the number of tries so far. */
 const REFUSED_PAUSE_MS = 4;
 
-/** The retry state of a command that is acquiring leases. */
-interface Attempt {
-  /**
-   * The age of the command's first lease request, or 0 before that request. Retries keep the age, because the older
-   * request wins a conflict.
-   */
-  age: number;
-  tries: number;
-  /**
-   * The time of the first try, in ms of the command clock, which stops while this node is stalled or a peer is busy.
-   */
-  began: number;
-}
-
 /** A command that has run and keeps its leases until the replicas have acknowledged its quorum batch. */
 interface Committed {
   quorumBatch: QuorumBatch;
@@ -61,13 +48,7 @@ export class MultiKeyLeases {
   pausing = 0;
   private readonly runner: Runner;
   private readonly cluster: ClusterView;
-  /** The client whose command is being run or retried. The next two fields hold its leases and its retry state. */
-  private client: Client | null = null;
-  private leaseRequest: LeaseRequest | null = null;
-  private attempt: Attempt | null = null;
   private committed: Committed[] = [];
-  /** The retry state of commands that are about to start again, because they need more keys. */
-  private readonly restartedAttempts = new Map<Client, Attempt>();
 
   constructor(runner: Runner, cluster: ClusterView) {
     this.runner = runner;
@@ -79,8 +60,8 @@ export class MultiKeyLeases {
   }
 
   /** Returns true if the client's current command holds the leases on its keys. */
-  hasKeys(client: Client): boolean {
-    return this.leaseRequest !== null && this.client === client;
+  hasKeys({ suspension: { command } }: Client): boolean {
+    return command !== null && command.leases !== null;
   }
 
   /**
@@ -141,12 +122,7 @@ export class MultiKeyLeases {
       );
       return [...missed, ...others, ...unleased];
     };
-    const attempt = (this.client === client ? this.attempt : null) ??
-      this.restartedAttempts.get(client) ?? {
-        age: 0,
-        tries: 0,
-        began: this.now,
-      };
+    const attempt = client.suspension.command?.leaseAttempt ?? { age: 0, tries: 0, began: this.now };
     const { delays } = runner.server;
     const since = delays.now();
     const needsAllGrants = cluster.readiness.expectsHandover && this.now - attempt.began < HANDOVER_MS;
@@ -171,8 +147,8 @@ export class MultiKeyLeases {
   }
 
   /** Runs a command that has acquired its leases. If the command can't run now, the leases are released. */
-  private run(ticket: Ticket, attempt: Attempt, request: LeaseRequest): void {
-    const { client } = ticket;
+  private run(ticket: Ticket, attempt: LeaseAttempt, request: LeaseRequest): void {
+    const { client, command } = ticket;
     const { leases, singleCoordinator, replicator } = this.cluster;
     if (!client.isTool) singleCoordinator.noteWait(this.now - attempt.began);
     if (!leases.holder.mayRun(request)) {
@@ -188,32 +164,30 @@ export class MultiKeyLeases {
       this.retryAfterPause(ticket, attempt, request);
       return;
     }
-    this.client = client;
-    this.leaseRequest = request;
+    command.leases = request;
     client.routing.hasQuorumRead = true;
     this.runner.retry(ticket);
-    if (this.leaseRequest === request) this.onNotRun(client, attempt, request);
-    this.client = null;
-    this.leaseRequest = null;
+    if (command.leases === request) this.onNotRun(ticket, attempt, request);
+    command.leases = null;
   }
 
   /**
    * Releases the leases of a command that did not run. The command may need a key from disk, may have missed its
    * deadline or lost its client, or may have discovered more keys.
    */
-  private onNotRun(client: Client, attempt: Attempt, request: LeaseRequest): void {
+  private onNotRun({ client, command }: Ticket, attempt: LeaseAttempt, request: LeaseRequest): void {
     const { leases } = this.cluster;
-    const { progress, suspension } = client;
-    if (!suspension.isWaiting || !(suspension.beginsAnew || progress?.keepsKeys)) {
+    const { progress } = client;
+    if (command.state === 'ended' || !(command.beginsAnew || progress?.keepsKeys)) {
       leases.holder.giveBack(request);
       return;
     }
     // The command starts again with more keys. It keeps its priority, and keeps the old leases until it has requested
     // the new ones. Otherwise the values could change in between, and each run could need different keys.
     attempt.age = request.age;
-    this.restartedAttempts.set(client, attempt);
+    command.leaseAttempt = attempt;
     const { timers } = this.runner;
-    const forget = () => this.restartedAttempts.delete(client);
+    const forget = () => (command.leaseAttempt = null);
     if (!progress?.keepsKeys) {
       timers.endOfTick(() => {
         forget();
@@ -229,7 +203,7 @@ export class MultiKeyLeases {
     });
   }
 
-  private retryAfterPause(ticket: Ticket, attempt: Attempt, request: LeaseRequest): void {
+  private retryAfterPause(ticket: Ticket, attempt: LeaseAttempt, request: LeaseRequest): void {
     this.pausing++;
     this.runner.timers.after(REFUSED_PAUSE_MS * (attempt.tries + 1), () => {
       this.pausing--;
@@ -241,29 +215,27 @@ export class MultiKeyLeases {
    * Retries a command after a competing command got its keys first, a grantor failed or a node was overloaded. The
    * command fails when its tries or its time are used up.
    */
-  private retryAcquiring(ticket: Ticket, attempt: Attempt, request: LeaseRequest): void {
-    const { client } = ticket;
+  private retryAcquiring(ticket: Ticket, attempt: LeaseAttempt, request: LeaseRequest): void {
     attempt.age = request.age;
     attempt.tries++;
     if (attempt.tries > MAX_TRIES || this.now - attempt.began > LEASE_TIMEOUT_MS + request.extraMs) {
       this.runner.failWaiting(ticket, request.isOverloaded ? NODE_OVERLOADED : KEYS_CONTENDED);
       return;
     }
-    this.client = client;
-    this.attempt = attempt;
+    ticket.command.leaseAttempt = attempt;
     this.runner.retry(ticket);
-    this.client = null;
-    this.attempt = null;
+    ticket.command.leaseAttempt = null;
   }
 
   /**
    * Releases the leases of the command that has just run: at once, or when its quorum batch is done.
    * @param quorumBatch The batch that replicates the command's writes or compares its reads, or null if none does.
    */
-  onCommandRan(quorumBatch: QuorumBatch | null): void {
-    const { leaseRequest } = this;
+  onCommandRan(client: Client, quorumBatch: QuorumBatch | null): void {
+    const command = client.suspension.command!;
+    const leaseRequest = command.leases;
     assert(leaseRequest !== null, 'a command that ran with leases still holds them');
-    this.leaseRequest = null;
+    command.leases = null;
     this.stats.leaseHolders++;
     if (quorumBatch === null) this.cluster.leases.holder.giveBack(leaseRequest);
     else this.committed.push({ quorumBatch, leaseRequest });
