@@ -14,7 +14,7 @@ import type { Argv } from '../../resp/argv.ts';
 import type { KeyMove } from '../../ring/key-move.ts';
 import type { Client } from '../../session/client.ts';
 import { isForwarded, isInternal, isRerun } from './internal-client.ts';
-import type { CommandRouting, Runner, Ticket } from './runner.ts';
+import type { CommandRouting, Outcome, Runner, Ticket } from './runner.ts';
 
 /** Commands wait during this many ms of a move. */
 export const MOVE_WAIT_MS = 2000;
@@ -44,24 +44,24 @@ export class MovingKeys {
     });
   }
 
-  /** Returns true if the command may not run during the move. It has then been suspended, refused or sent back. */
-  holdsCommand(move: KeyMove, client: Client, command: Command, argv: Argv): boolean {
+  /** Decides whether the command may run during the move. */
+  check(move: KeyMove, client: Client, command: Command, argv: Argv): Outcome {
     const { runner } = this;
-    if (breaks.servesMovingKeys || !this.isAffected(move, command, argv)) return false;
+    if (breaks.servesMovingKeys || !this.isAffected(move, command, argv)) return 'run';
     const wasAdmitted = isInternal(client) && (client.isPinned || isRerun(client));
-    if (wasAdmitted && runner.keys.frozen === null) return false;
+    if (wasAdmitted && runner.keys.frozen === null) return 'run';
     const waitMs = waitMsFor(move, runner);
     // Only the sender knows whether an earlier attempt of a forwarded command may have run. But it does not know the
     // keys that a run has discovered here, and would send the command again at once.
-    if (isForwarded(client) && !isRerun(client) && client.progress === null)
+    if (isForwarded(client) && !isRerun(client) && client.progress === null) {
       this.routing!.forwardReceiver.sendBack(client);
-    else if (wasAdmitted || waitMs <= 0) runner.refuseNow(client, KEYS_MOVING);
-    else {
-      client.routing.hasQuorumRead = false;
-      this.waiting.set(client, runner.suspend(client, argv, 'moving_keys'));
-      this.timer ??= runner.timers.after(Math.ceil(waitMs), () => this.retryAll());
+      return 'forward';
     }
-    return true;
+    if (wasAdmitted || waitMs <= 0) return runner.refuseNow(client, KEYS_MOVING);
+    client.routing.hasQuorumRead = false;
+    this.waiting.set(client, runner.suspend(client, argv, 'moving_keys'));
+    this.timer ??= runner.timers.after(Math.ceil(waitMs), () => this.retryAll());
+    return 'wait';
   }
 
   private isAffected(move: KeyMove, command: Command, argv: Argv): boolean {

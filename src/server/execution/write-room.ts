@@ -36,24 +36,22 @@ export class WriteRoom {
 
   /** Suspends the command and returns true if it must wait. A command that others wait for never does. */
   holdsCommand(client: Client, command: Command, argv: Argv): boolean {
-    const { store, keys } = this.runner;
+    const { store } = this.runner;
     if (!this.mayWait(client, command)) return false;
     const mayCopy = command.storesCopy || (command.usesAnyKey && client.suspension.command !== null);
     const room = store.whenRoomFor(argv.span);
-    if (room !== null) this.retryAfter(this.runner.suspend(client, argv, 'memory'), room);
-    else if (!mayCopy || !this.asksForTurn(client, command, argv)) return false;
-    keys.undoLog.endCommand();
+    if (room === null) return mayCopy && this.asksForTurn(client, command, argv);
+    this.retryAfter(this.runner.suspend(client, argv, 'memory'), room);
     return true;
   }
 
   /** Suspends a command that frees memory and returns true if a checkpoint may first make room for its record. */
   holdsRemoval(client: Client, command: Command, argv: Argv): boolean {
-    const { store, keys } = this.runner;
+    const { store } = this.runner;
     if (!this.mayWait(client, command)) return false;
     const room = store.checkpointer.whenRoomForRemovals(argv.span);
     if (room === null) return false;
     this.retryAfter(this.runner.suspend(client, argv, 'checkpoint'), room);
-    keys.undoLog.endCommand();
     return true;
   }
 

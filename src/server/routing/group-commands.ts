@@ -31,7 +31,7 @@ import type { Kind } from '../../session/subscriptions.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { UndoRecord } from '../../store/memory/undo-log.ts';
 import { type InternalClient, isInternal, isPinned, OUTCOME_UNKNOWN } from '../execution/internal-client.ts';
-import type { Runner } from '../execution/runner.ts';
+import type { Outcome, Runner } from '../execution/runner.ts';
 import { MAY_BE_DONE, UNDECIDED } from '../forwarding/forward-frame.ts';
 import type { ForwardReceiver } from '../forwarding/receiver.ts';
 import type { ForwardSender } from '../forwarding/sender.ts';
@@ -57,56 +57,48 @@ export class GroupCommands {
     this.forwardReceiver = forwardReceiver;
   }
 
-  /**
-   * Returns true if the command may run on this node now. Otherwise the command has been answered, suspended, forwarded
-   * to the group's coordinator, or sent back to the node that forwarded it.
-   */
-  enter(client: Client, command: Command, argv: Argv, group: Group): boolean {
+  /** Decides whether the command may run on this node now, which is so only at the group's coordinator. */
+  enter(client: Client, command: Command, argv: Argv, group: Group): Outcome {
     const { runner } = this;
     const { store, keys, table } = runner;
     // A command may have had other reasons to stay on this node, before its keys moved into the group.
     client.routing.mustRunHere = client.routing.concernsConnection;
-    if (client.routing.mustRunHere) runner.refuseNow(client, CONNECTION_IN_GROUP);
-    else if (group.isServing) {
-      if (isInternal(client) && client.request !== null && !this.admitRequest(client, group)) return false;
-      if (command.write && !group.voterDisks.accept(command.addsData, 0)) {
-        runner.refuseNow(client, READ_ONLY_DISK);
-        return false;
-      }
-      const places = table
-        .keyPositions(command.spec, argv)!
-        .map((i) => store.placeOf(runner.dbOf(argv, i), argv.str(i)));
-      // Keys are loaded completely before the command runs. A write to a partly loaded key could not be undone
-      // synchronously if the log does not commit it.
-      const isCold = places.some(({ db, key, slot }) => !keys.isResident(db, key, slot));
-      let wait = isCold ? this.load(group, places) : null;
-      if (group.isFull) wait ??= group.until(() => !group.isFull || !group.isServing);
-      if (wait !== null) {
-        this.retryAfter(client, argv, wait);
-        return false;
-      }
-      for (const place of places) store.expiry.removeNow(place);
-      keys.undoLog.begin();
-      this.partsBefore = runner.partsThatAddData;
-      return true;
-    } else if (isInternal(client) && isPinned(client)) this.forwardReceiver.sendBack(client);
-    else this.forwardSender.send(client, command, argv, group.route);
-    return false;
+    if (client.routing.mustRunHere) return runner.refuseNow(client, CONNECTION_IN_GROUP);
+    if (!group.isServing) {
+      if (isInternal(client) && isPinned(client)) this.forwardReceiver.sendBack(client);
+      else this.forwardSender.send(client, command, argv, group.route);
+      return 'forward';
+    }
+    const asRequest = isInternal(client) && client.request !== null ? this.checkRequest(client, group) : 'run';
+    if (asRequest !== 'run') return asRequest;
+    if (command.write && !group.voterDisks.accept(command.addsData, 0)) return runner.refuseNow(client, READ_ONLY_DISK);
+    const places = table.keyPositions(command.spec, argv)!.map((i) => store.placeOf(runner.dbOf(argv, i), argv.str(i)));
+    // Keys are loaded completely before the command runs. A write to a partly loaded key could not be undone
+    // synchronously if the log does not commit it.
+    const isCold = places.some(({ db, key, slot }) => !keys.isResident(db, key, slot));
+    let wait = isCold ? this.load(group, places) : null;
+    if (group.isFull) wait ??= group.until(() => !group.isFull || !group.isServing);
+    if (wait !== null) {
+      this.retryAfter(client, argv, wait);
+      return 'wait';
+    }
+    for (const place of places) store.expiry.removeNow(place);
+    this.partsBefore = runner.partsThatAddData;
+    return 'run';
   }
 
-  /**
-   * Checks a forwarded command against the group's receipts, and returns true if it has not run before and may run now.
-   * Otherwise the command has been answered or sent back.
-   */
-  private admitRequest(client: InternalClient, group: Group): boolean {
+  /** Checks a forwarded command against the group's receipts, and lets it run only if it has not run before. */
+  private checkRequest(client: InternalClient, group: Group): Outcome {
     const verdict = group.requests.judge(client.request!);
-    if (verdict === 'absent') return true;
-    if (verdict === 'stale') this.forwardReceiver.sendBack(client);
-    else if (verdict === 'overtaken') this.runner.refuseNow(client, REPLY_OVERTAKEN);
-    else if (verdict === 'unknown' || verdict.reply === null)
-      this.runner.output.select(client).rawBytes(OUTCOME_UNKNOWN);
+    if (verdict === 'absent') return 'run';
+    if (verdict === 'stale') {
+      this.forwardReceiver.sendBack(client);
+      return 'forward';
+    }
+    if (verdict === 'overtaken') return this.runner.refuseNow(client, REPLY_OVERTAKEN);
+    if (verdict === 'unknown' || verdict.reply === null) this.runner.output.select(client).rawBytes(OUTCOME_UNKNOWN);
     else this.replay(client, group, verdict.reply, verdict.published);
-    return false;
+    return 'refuse';
   }
 
   /**

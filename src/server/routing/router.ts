@@ -34,7 +34,7 @@ import type { WaitReason } from '../../session/wait-reasons.ts';
 import { ANYWHERE } from '../../session/written-partitions.ts';
 import type { KeyPlace } from '../../store/keyspace/database.ts';
 import { isForwarded, isInternal, isPinned, isRerun } from '../execution/internal-client.ts';
-import type { Runner } from '../execution/runner.ts';
+import type { Outcome, Runner } from '../execution/runner.ts';
 import type { ForwardReceiver } from '../forwarding/receiver.ts';
 import type { ForwardSender } from '../forwarding/sender.ts';
 import type { CurrentCommand } from '../rollback/current-command.ts';
@@ -106,19 +106,17 @@ export class Router {
     this.groupCommands = deps.groupCommands;
   }
 
-  /**
-   * Returns true if the command may run on this node now. Otherwise the command has been forwarded, suspended or
-   * refused, and the caller has nothing more to do.
-   */
-  enter(client: Client, command: Command, argv: Argv): boolean {
+  /** Decides whether the command may run on this node now. With any other outcome the caller has nothing more to do. */
+  enter(client: Client, command: Command, argv: Argv): Outcome {
     this.current.begin();
     this.runner.keys.scope.isConditional = false;
     this.runner.keys.undoLog.isRecording = false;
     const { cluster } = this;
-    if (!cluster.status.isAlone && !isInternal(client) && !this.order.mayBegin(client, command, argv)) return false;
+    if (!cluster.status.isAlone && !isInternal(client) && !this.order.mayBegin(client, command, argv)) return 'wait';
     if (command.write && (cluster.status.isAlone || !command.keyed)) this.noteWrite(client, command, ANYWHERE);
-    if (!command.keyed || command.local) return !command.publishes || this.gate.mayPublish(client, argv);
-    if (!this.gate.mayUseKeys(client, argv)) return false;
+    if (!command.keyed || command.local) return command.publishes ? this.gate.checkPublisher(client, argv) : 'run';
+    const asMember = this.gate.checkMembership(client, argv);
+    if (asMember !== 'run') return asMember;
     const declared = this.runner.groupGuard.group;
     if (declared !== null) {
       const group = cluster.groups.at(declared.slot);
@@ -128,37 +126,48 @@ export class Router {
       // keep the command from running twice, and there is no such log here, so the command is sent back.
       if (isInternal(client) && client.request !== null) {
         this.forwardReceiver.sendBack(client);
-        return false;
+        return 'forward';
       }
     }
-    if (!this.gate.isReadyFor(client, argv)) return false;
-    return cluster.status.isAlone || this.enterByKeys(client, command, argv);
+    const ifReady = this.gate.checkReadiness(client, argv);
+    return ifReady !== 'run' || cluster.status.isAlone ? ifReady : this.enterByKeys(client, command, argv);
   }
 
-  /** Routes a command whose keys all belong to one key group. Returns true if the command may run here now. */
-  private enterGroup(client: Client, command: Command, argv: Argv, group: Group): boolean {
+  /** Begins the undo log of the command that has just passed its last check, if that command may be rolled back. */
+  beginRun(): void {
+    const { conditional, logged } = this.current;
+    if (!conditional && logged === null) return;
+    const { keys } = this.runner;
+    keys.scope.isConditional = conditional;
+    keys.undoLog.begin();
+  }
+
+  /** Routes a command whose keys all belong to one key group. */
+  private enterGroup(client: Client, command: Command, argv: Argv, group: Group): Outcome {
     client.underWay.noteLane(group, command.write);
     if (command.write) this.noteWrite(client, command, group.partition);
-    const mayRun = this.groupCommands.enter(client, command, argv, group);
-    this.current.logged = mayRun ? group : null;
-    return mayRun;
+    const outcome = this.groupCommands.enter(client, command, argv, group);
+    this.current.logged = outcome === 'run' ? group : null;
+    return outcome;
   }
 
-  /** Routes a command by the coordinators of its keys. Returns true if the command may run here now. */
-  private enterByKeys(client: Client, command: Command, argv: Argv): boolean {
+  /** Routes a command by the coordinators of its keys. */
+  private enterByKeys(client: Client, command: Command, argv: Argv): Outcome {
     const { hasQuorumRead } = client.routing;
     client.routing.hasQuorumRead = false;
     if (command.onlyKey > 0) return this.enterOne(client, command, argv, command.onlyKey, hasQuorumRead);
     const positions = this.runner.table.keyPositions(command.spec, argv);
-    if (positions === null) return true;
+    if (positions === null) return 'run';
     if (positions.length === 0) {
       // A script without declared keys may still use keys while it runs.
       client.underWay.noteLane(null, command.write);
       if (command.write) this.noteWrite(client, command, ANYWHERE);
       return this.admitHere(client, command, argv, false);
     }
-    if (this.runner.groupGuard.isMixed && this.splitAtBorders(client, command, argv, positions)) return false;
-    if (command.usesAnyKey && isRerun(client) && this.refuseOvertaken(client, argv, positions)) return false;
+    const atBorders = this.runner.groupGuard.isMixed ? this.splitAtBorders(client, command, argv, positions) : 'run';
+    if (atBorders !== 'run') return atBorders;
+    if (command.usesAnyKey && isRerun(client) && this.isOvertaken(client, argv, positions))
+      return this.runner.refuseNow(client, REPLY_OVERTAKEN);
     // A transaction that must run on its client's node takes the multi-key path even for one key, to lease that key.
     if (positions.length === 1 && !client.routing.mustRunHere)
       return this.enterOne(client, command, argv, positions[0], hasQuorumRead);
@@ -166,37 +175,31 @@ export class Router {
   }
 
   /**
-   * Splits a command that mixes keys of a key group with other keys, and runs one part for each group. Returns false if
-   * no split is needed, because other sites own all of these groups and their keys are ordinary keys here.
+   * Splits a command that mixes keys of a key group with other keys, and runs one part for each group. No split is
+   * needed if other sites own all of these groups, because their keys are ordinary keys here.
    */
-  private splitAtBorders(client: Client, command: Command, argv: Argv, positions: number[]): boolean {
+  private splitAtBorders(client: Client, command: Command, argv: Argv, positions: number[]): Outcome {
     const { cluster, runner } = this;
     const slots = positions.map((i) => argv.slot(i, runner.keys.groups));
     const routes = slots.map((slot) => cluster.routeOf(slot));
-    if (routes.every((route) => route.logged === null)) return false;
+    if (routes.every((route) => route.logged === null)) return 'run';
     assert(command.parts !== null, 'only a command that can be split by key may mix a key group with other keys');
     client.underWay.noteLane(SEVERAL, command.write);
     if (command.write) for (const slot of slots) this.noteWrite(client, command, runner.keys.partitionOf(slot));
     if (!command.isKeyByKey && !client.routing.runsBeside) client.underWay.hasBarrier = true;
-    if (hasAllArguments(command, argv, positions))
-      scatter(this.forwardSender, runner, client, command, argv, positions, routes);
-    else runner.refuseNow(client, wrongArity(command.fullName));
-    return true;
+    if (!hasAllArguments(command, argv, positions)) return runner.refuseNow(client, wrongArity(command.fullName));
+    scatter(this.forwardSender, runner, client, command, argv, positions, routes);
+    return 'forward';
   }
 
   /**
-   * Refuses the rerun of a script and returns true if a later command of its connection has already used one of its
-   * keys. Running the script now would break the order of the connection's commands.
+   * Returns true if a later command of a script's connection has already used one of its keys. Running the script again
+   * would then break the order of the connection's commands.
    */
-  private refuseOvertaken(client: Client, argv: Argv, positions: readonly number[]): boolean {
+  private isOvertaken(client: Client, argv: Argv, positions: readonly number[]): boolean {
     const { runner } = this;
     const places = positions.map((i) => runner.store.placeOf(runner.dbOf(argv, i), argv.str(i)));
-    const isOvertaken = places.some((place) =>
-      this.laterCommands.hasOvertaken(client, place, runner.keys.partitionOf(place.slot)),
-    );
-    if (!isOvertaken) return false;
-    runner.refuseNow(client, REPLY_OVERTAKEN);
-    return true;
+    return places.some((place) => this.laterCommands.hasOvertaken(client, place, runner.keys.partitionOf(place.slot)));
   }
 
   /** Records the partition that a connection writes to, so that a later WAIT knows which replicas to check. */
@@ -244,8 +247,8 @@ export class Router {
     return this.cluster.readiness.isInSync(partition) || breaks.assumesInSync;
   }
 
-  /** Routes a command whose only key is argument `i`. Returns true if the command may run here now. */
-  private enterOne(client: Client, command: Command, argv: Argv, i: number, hasQuorumRead: boolean): boolean {
+  /** Routes a command whose only key is argument `i`. */
+  private enterOne(client: Client, command: Command, argv: Argv, i: number, hasQuorumRead: boolean): Outcome {
     const slot = argv.slot(i, this.runner.keys.groups);
     const partition = this.runner.keys.partitionOf(slot);
     this.current.routes = this.cluster.majorityKeys.routesFor(argv, i);
@@ -258,7 +261,7 @@ export class Router {
     if (command.write) {
       if (this.needsLeaseOnOnlyKey(client, command, route))
         return this.enterMany(client, command, argv, [i], hasQuorumRead);
-      if (route.coordinator === null && this.waitForRelease(client, argv, partition)) return false;
+      if (route.coordinator === null && this.waitForRelease(client, argv, partition)) return 'wait';
     }
     let facts = this.clientFacts(client, hasQuorumRead) | placement.TOGETHER;
     if (isOwnRoute(route)) facts |= placement.OWN;
@@ -268,29 +271,29 @@ export class Router {
     } else if (command.anyReplica && this.mayReadHere(client, slot)) facts |= placement.REPLICA;
     const where = placementOf(facts);
     const mayLackHomes = route.homesIfTooFew !== null && isPlacedHere(where);
-    if (mayLackHomes && this.refuseBelowMinimum(client, command, route)) return false;
+    if (mayLackHomes && this.refuseBelowMinimum(client, command, route)) return 'refuse';
     if (runsAsCoordinator(where)) {
-      if (!this.cluster.locks.isFree(slot) && this.waitIfGranted(client, command, argv, i)) return false;
-      if (this.mustWait(client, argv, slot)) return false;
+      if (!this.cluster.locks.isFree(slot) && this.waitIfGranted(client, command, argv, i)) return 'wait';
+      if (this.mustWait(client, argv, slot)) return 'wait';
       const { quorumAt } = command;
       if (
         quorumAt !== undefined &&
         argv.argc > quorumAt &&
         !this.quorums.applyQuorumOptions(client, argv, quorumAt, hasQuorumRead)
       )
-        return false;
+        return 'wait';
     }
     switch (where) {
       case placement.RUN:
         return this.admitHere(client, command, argv, command.write && this.isUndecided(slot));
       case placement.READ_FIRST:
         this.quorums.quorumReadThenRetry(client, argv, [i]);
-        return false;
+        return 'wait';
       case placement.ANSWER_AS_REPLICA:
         return this.admitAsReplica(client, command);
       default:
         this.forwardSender.send(client, command, argv, route);
-        return false;
+        return 'forward';
     }
   }
 
@@ -332,14 +335,14 @@ export class Router {
     return true;
   }
 
-  private admitAsReplica(client: Client, command: Command): boolean {
+  private admitAsReplica(client: Client, command: Command): 'run' {
     assert(
       !command.write && client.output.placeholders === 0,
       'a replica serves only reads, and only if the connection has no pending replies',
     );
     this.current.isReplicaRead = true;
     this.stats.replicaReads++;
-    return true;
+    return 'run';
   }
 
   /**
@@ -364,14 +367,14 @@ export class Router {
   }
 
   /**
-   * Admits the command to run on this node and returns true, unless it is a write that must wait for the replicas.
+   * Admits the command to run on this node, unless it is a write that must wait for the replicas.
    * @param followsUncommitted True if the command writes to a slot on which an earlier command may still be rerun.
    */
-  private admitHere(client: Client, command: Command, argv: Argv, followsUncommitted: boolean): boolean {
-    if (command.write && this.waitForBacklog(client, argv)) return false;
+  private admitHere(client: Client, command: Command, argv: Argv, followsUncommitted: boolean): Outcome {
+    if (command.write && this.waitForBacklog(client, argv)) return 'wait';
     this.stats.local++;
-    if (command.write) this.beginWrite(client, command, argv, followsUncommitted);
-    return true;
+    if (command.write) this.classifyWrite(client, command, argv, followsUncommitted);
+    return 'run';
   }
 
   /**
@@ -395,14 +398,11 @@ export class Router {
     return replicator.isBacklogged ? replicator.whenAcknowledged() : null;
   }
 
-  /** Decides whether the write is conditional, which means that replicas may reject it. If so, starts its undo log. */
-  private beginWrite(client: Client, command: Command, argv: Argv, followsUncommitted: boolean): void {
-    const { keys } = this.runner;
+  /** Decides whether the write is conditional, which means that replicas may reject it. */
+  private classifyWrite(client: Client, command: Command, argv: Argv, followsUncommitted: boolean): void {
     const { current } = this;
     current.needsCopy = current.routes.writeMin() > 1 || isForwarded(client);
-    const conditional = followsUncommitted || current.needsCopy || command.restsOnState(argv);
-    current.conditional = keys.scope.isConditional = conditional;
-    if (conditional) keys.undoLog.begin();
+    current.conditional = followsUncommitted || current.needsCopy || command.restsOnState(argv);
   }
 
   /** Returns true if an earlier read or write of a key in the slot is uncommitted, and may still have to be rerun. */
@@ -411,17 +411,14 @@ export class Router {
     return uncommitted.isOpen(slot) || uncommitted.isRead(slot);
   }
 
-  /**
-   * Routes a command with several keys, or with one key that needs a lease. Returns true if the command may run here
-   * now.
-   */
+  /** Routes a command with several keys, or with one key that needs a lease. */
   private enterMany(
     client: Client,
     command: Command,
     argv: Argv,
     positions: number[],
     hasQuorumRead: boolean,
-  ): boolean {
+  ): Outcome {
     const { keys } = this.runner;
     this.current.routes = this.cluster.majorityKeys.routesFor(argv, positions);
     // Once it is optimized, `map` returns another kind of array, and V8 would compile all users of these lists again.
@@ -453,41 +450,41 @@ export class Router {
       command.anyReplica && (hasOneCoordinator || isSplittable) && routes.every((route) => route.isHome);
     if (suitsReplica && slots.every((slot) => this.mayReadHere(client, slot))) facts |= placement.REPLICA;
     let where = placementOf(facts);
-    if (isPlacedHere(where) && routes.some((route) => this.refuseBelowMinimum(client, command, route))) return false;
+    if (isPlacedHere(where) && routes.some((route) => this.refuseBelowMinimum(client, command, route))) return 'refuse';
     const writesHere = command.write && (runsAsCoordinator(where) || where === placement.ACQUIRE);
-    if (writesHere && slots.some((slot) => this.waitForRelease(client, argv, keys.partitionOf(slot)))) return false;
+    if (writesHere && slots.some((slot) => this.waitForRelease(client, argv, keys.partitionOf(slot)))) return 'wait';
     if (where === placement.ACQUIRE) {
       const findsKeys = command.usesAnyKey || argv.extraKeys > 0;
-      if (findsKeys && this.forwardReceiver.returnIfTooWide(client, positions.length)) return false;
-      if (this.acquireLeases(client, command, argv, positions, routes)) return false;
+      if (findsKeys && this.forwardReceiver.returnIfTooWide(client, positions.length)) return 'forward';
+      if (this.acquireLeases(client, command, argv, positions, routes)) return 'wait';
       // No other node can grant a lease, so the command falls back to a quorum read of its keys.
       where = placementOf(facts & ~placement.LACKS_KEYS);
     }
     if (runsAsCoordinator(where)) {
-      if (!hasKeys && this.waitIfAnyGranted(client, argv, positions, slots)) return false;
-      if (this.mustWaitForAny(client, command, argv, slots, routes)) return false;
+      if (!hasKeys && this.waitIfAnyGranted(client, argv, positions, slots)) return 'wait';
+      if (this.mustWaitForAny(client, command, argv, slots, routes)) return 'wait';
     }
     switch (where) {
       case placement.RUN:
         return this.admitHere(client, command, argv, command.write && slots.some((slot) => this.isUndecided(slot)));
       case placement.READ_FIRST:
         this.quorums.quorumReadThenRetry(client, argv, positions);
-        return false;
+        return 'wait';
       case placement.ANSWER_AS_REPLICA:
         return this.admitAsReplica(client, command);
       case placement.SPLIT:
         // A command with the wrong number of arguments is not split. It runs here, so that its handler reports the
         // error.
-        if (!hasAllArguments(command, argv, positions)) return true;
+        if (!hasAllArguments(command, argv, positions)) return 'run';
         assert(!isPinned(client), 'a command that must run on this node is never split among other nodes');
         scatter(this.forwardSender, this.runner, client, command, argv, positions, routes);
-        return false;
+        return 'forward';
       default:
         // If the keys have several coordinators, one of them acquires leases on the other keys and writes to all
         // replicas. The connection's later commands wait for that, unless they are ordered key by key (`runsBeside`).
         if (!hasOneCoordinator && !client.routing.runsBeside) client.underWay.hasBarrier = true;
         this.forwardSender.send(client, command, argv, routes.find(isOwnRoute) ?? first);
-        return false;
+        return 'forward';
     }
   }
 

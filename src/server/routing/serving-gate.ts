@@ -17,7 +17,7 @@ import type { Cluster } from '../../cluster/cluster.ts';
 import type { Argv } from '../../resp/argv.ts';
 import type { Client } from '../../session/client.ts';
 import { isForwarded } from '../execution/internal-client.ts';
-import type { Runner, Ticket } from '../execution/runner.ts';
+import type { Outcome, Runner, Ticket } from '../execution/runner.ts';
 import type { ForwardReceiver } from '../forwarding/receiver.ts';
 
 export class ServingGate {
@@ -35,54 +35,48 @@ export class ServingGate {
     this.forwardReceiver = forwardReceiver;
   }
 
-  /**
-   * Returns true if this node is a running member of its cluster, and the order of forwarded commands lets the command
-   * begin. Otherwise the command has been refused, suspended or sent back.
-   */
-  mayUseKeys(client: Client, argv: Argv): boolean {
+  /** Lets the command run if this node is a running member of its cluster, and the order of forwarded commands allows it. */
+  checkMembership(client: Client, argv: Argv): Outcome {
     const { cluster } = this;
     if (cluster.ring.layout === null) return this.refuseAsOutsider(client);
-    if (isForwarded(client) && !this.forwardReceiver.mayBegin(client)) return false;
+    if (isForwarded(client) && !this.forwardReceiver.mayBegin(client)) return 'forward';
     if (this.hasStopped) {
-      if (isForwarded(client) && client.peer !== null) this.forwardReceiver.sendBack(client);
-      else this.runner.suspend(client, argv, 'stop');
-      return false;
+      if (isForwarded(client) && client.peer !== null) {
+        this.forwardReceiver.sendBack(client);
+        return 'forward';
+      }
+      this.runner.suspend(client, argv, 'stop');
+      return 'wait';
     }
     if (cluster.status.isExpelled) return this.refuseAsOutsider(client);
-    if (cluster.groups.isListChanging) {
-      this.runner.refuseNow(client, cluster.listChanges.isOwnRequest ? GROUPS_CHANGING : ADOPTING_GROUPS);
-      return false;
-    }
-    return true;
+    if (!cluster.groups.isListChanging) return 'run';
+    return this.runner.refuseNow(client, cluster.listChanges.isOwnRequest ? GROUPS_CHANGING : ADOPTING_GROUPS);
   }
 
   /** Refuses a command because this node has not joined its cluster, or was expelled from it. */
-  private refuseAsOutsider(client: Client): false {
+  private refuseAsOutsider(client: Client): 'refuse' {
     const { ring, membership } = this.cluster;
     const expulsion = membership.duplicateNode.hasGivenWay ? DUPLICATE_NODE : EXPELLED;
-    this.runner.refuseNow(client, ring.layout === null ? WAITING_TO_JOIN : expulsion);
-    return false;
+    return this.runner.refuseNow(client, ring.layout === null ? WAITING_TO_JOIN : expulsion);
   }
 
-  /** Returns true if this node is serving. Otherwise suspends the command, or refuses it if the wait would be long. */
-  isReadyFor(client: Client, argv: Argv): boolean {
+  /** Lets the command run if this node is serving. Otherwise suspends it, or refuses it if the wait would be long. */
+  checkReadiness(client: Client, argv: Argv): Outcome {
     const nodeState = this.cluster.readiness.node();
-    if (nodeState === 'serving') return true;
-    if (nodeState === 'starved' || nodeState === 'overdue') {
-      this.runner.refuseNow(client, nodeState === 'starved' ? STARVED : REFETCHING);
-      return false;
-    }
+    if (nodeState === 'serving') return 'run';
+    if (nodeState === 'starved' || nodeState === 'overdue')
+      return this.runner.refuseNow(client, nodeState === 'starved' ? STARVED : REFETCHING);
     // A quorum read from before a stall may have missed later writes, so it must be repeated.
     client.routing.hasQuorumRead = false;
     this.waitingForStart.push(this.runner.suspend(client, argv, 'start'));
-    return false;
+    return 'wait';
   }
 
-  /** Returns true if this node knows its cluster's subscribers. Otherwise the command has been refused or suspended. */
-  mayPublish(client: Client, argv: Argv): boolean {
+  /** Lets a command that publishes run if this node knows its cluster's subscribers. */
+  checkPublisher(client: Client, argv: Argv): Outcome {
     const { ring, status, startupGate } = this.cluster;
     if (ring.layout === null || status.isExpelled) return this.refuseAsOutsider(client);
-    return !startupGate.awaitsFirstLinks || this.isReadyFor(client, argv);
+    return startupGate.awaitsFirstLinks ? this.checkReadiness(client, argv) : 'run';
   }
 
   /** Retries the commands that wait for this node to become ready, if the node is serving now. */
