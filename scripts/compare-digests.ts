@@ -23,6 +23,8 @@ const RUNS = [
   '--seed 3 --seconds 8 --nodes 3 --linearizable --groups 0.1',
   '--seed 4 --seconds 8 --sites 2,1',
   '--seed 5 --seconds 4 --nodes 3 --features contests,group,chatter,scripts',
+  '--seed 6 --seconds 6 --nodes 1 --features all',
+  '--seed 7 --seconds 6 --nodes 3 --features all --faults all',
 ];
 
 type Digests = Record<string, string>;
