@@ -8,7 +8,8 @@ import type { KeyPlace } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
 import { applyRecord, keyOfRecord } from '../../store/write/replica-check.ts';
 import type { GroupDeps } from './deps.ts';
-import type { Group } from './group.ts';
+import type { DiskWatch } from './disk-watch.ts';
+import type { GroupLog } from './log.ts';
 import type { Entry } from './protocol.ts';
 
 /** How often the store's journal is fsynced while entries are being applied, in ms. This keeps the log short. */
@@ -61,18 +62,22 @@ export function applyEntry(
 
 export class Applier {
   private readonly deps: GroupDeps;
-  private readonly group: Group;
+  private readonly log: GroupLog;
+  private readonly diskWatch: DiskWatch;
+  /** Is called when a load, a flush or an fsync has finished, so that the group can continue. */
+  private readonly advance: () => void;
   private isWaiting = false;
   private nextStoreAt = 0;
 
-  constructor(deps: GroupDeps, group: Group) {
+  constructor(deps: GroupDeps, log: GroupLog, diskWatch: DiskWatch, advance: () => void) {
+    this.diskWatch = diskWatch;
     this.deps = deps;
-    this.group = group;
+    this.log = log;
+    this.advance = advance;
   }
 
   applyDecided(): void {
-    const { deps } = this;
-    const { log, diskWatch } = this.group;
+    const { log, deps } = this;
     while (log.applied < log.decided && !this.isWaiting && deps.store.journal.acceptsRemovals) {
       const index = log.applied + 1;
       const next = () =>
@@ -87,7 +92,7 @@ export class Applier {
       if (first === null) {
         log.onApplied(index);
         deps.tick.wake();
-      } else void this.waitFor(diskWatch.timeLoad(first));
+      } else void this.waitFor(this.diskWatch.timeLoad(first));
     }
   }
 
@@ -101,24 +106,24 @@ export class Applier {
       return this.deps.sleep(STORE_MS);
     });
     this.isWaiting = false;
-    this.group.advance();
+    this.advance();
   }
 
   /** Starts an fsync of the store if entries have been applied since the last one, at most once every `STORE_MS`. */
   sweep(now: number): void {
-    const { applied, stored, gaps } = this.group.log;
+    const { applied, stored, gaps } = this.log;
     if (stored === applied || now < this.nextStoreAt) return;
     this.nextStoreAt = Number.POSITIVE_INFINITY;
     // A failed fsync is ignored here, because the journal reports disk failures itself.
     void this.deps.store
       .syncJournal()
       .then(
-        () => this.group.log.onStored(applied, gaps),
+        () => this.log.onStored(applied, gaps),
         () => {},
       )
       .then(() => {
         this.nextStoreAt = now + STORE_MS;
-        this.group.advance();
+        this.advance();
       });
   }
 }

@@ -17,12 +17,14 @@
  */
 import { assert } from '../../base/assert.ts';
 import { breaks } from '../../base/planted-bugs.ts';
+import type { Copies } from './copies.ts';
 import { type GroupDeps, servesList } from './deps.ts';
-import type { Group } from './group.ts';
+import type { DiskWatch } from './disk-watch.ts';
 import type { GroupLog } from './log.ts';
 import type { Voter } from './protocol.ts';
-import { askGroup, readReport, TAKE_KEYS } from './questions.ts';
-import { TAKES_ALL, TAKES_NOTHING } from './voter-disks.ts';
+import { askGroup, type Report, readReport, TAKE_KEYS } from './questions.ts';
+import type { Undecided } from './undecided.ts';
+import { TAKES_ALL, TAKES_NOTHING, type VoterDisks } from './voter-disks.ts';
 
 /** The pause before a failed step of preparing to serve is retried, in ms. */
 const RETRY_MS = 50;
@@ -50,6 +52,23 @@ const NEXT_PHASES: Record<Phase, readonly Phase[]> = {
 /** The error that aborts the coordinator's background work when its ballot has ended. */
 const BALLOT_OVER = new Error('the ballot has ended');
 
+/** The parts of this node's `Group` that the coordinator uses. */
+export interface Surroundings {
+  readonly name: string;
+  readonly partition: number;
+  readonly log: GroupLog;
+  readonly copies: Copies;
+  readonly undecided: Undecided;
+  readonly voterDisks: VoterDisks;
+  readonly diskWatch: DiskWatch;
+  /** Returns the id of a node's log, as given in that node's latest message, or 0 if the id is unknown. */
+  diskOf(id: string): number;
+  /** Resolves when this node's copy of the group's keys is on disk, together with its promise to keep them. */
+  keepKeys(): Promise<Report>;
+  /** Makes the group act on a change of the log or of the phase. */
+  advance(): void;
+}
+
 export class Coordinator {
   readonly ballot: number;
   phase: Phase = 'preparing';
@@ -59,7 +78,7 @@ export class Coordinator {
    */
   wantsNewConfiguration = false;
   private readonly deps: GroupDeps;
-  private readonly group: Group;
+  private readonly group: Surroundings;
   private readonly log: GroupLog;
   private waits: { condition: () => boolean; resolve: () => void; reject: (error: Error) => void }[] = [];
   private isChangingVoters = false;
@@ -67,7 +86,7 @@ export class Coordinator {
   /** Logs a flush and resumes commands. It is set only while commands are paused for a flush (`hold`). */
   private endHold: ((floors: readonly number[]) => Promise<void>) | null = null;
 
-  constructor(deps: GroupDeps, group: Group) {
+  constructor(deps: GroupDeps, group: Surroundings) {
     this.deps = deps;
     this.group = group;
     this.log = group.log;

@@ -6,7 +6,6 @@
 import { breaks } from '../../base/planted-bugs.ts';
 import type { Peer } from '../bus/peers.ts';
 import type { GroupDeps } from './deps.ts';
-import type { Group } from './group.ts';
 import type { GroupLog } from './log.ts';
 import { askGroup, REPORT, type Report, readReport } from './questions.ts';
 
@@ -32,17 +31,21 @@ export function reportOf({ store, ring, repair }: GroupDeps, log: GroupLog): Rep
 
 export class Copies {
   private readonly deps: GroupDeps;
-  private readonly group: Pick<Group, 'log' | 'name' | 'partition'>;
+  private readonly log: GroupLog;
+  private readonly name: string;
+  private readonly partition: number;
 
-  constructor(deps: GroupDeps, group: Copies['group']) {
+  constructor(deps: GroupDeps, log: GroupLog, name: string, partition: number) {
     this.deps = deps;
-    this.group = group;
+    this.log = log;
+    this.name = name;
+    this.partition = partition;
   }
 
   async reportFrom(id: string, timeoutMs = REPORT_MS): Promise<Report> {
     const { rpc, peers } = this.deps;
-    if (id === peers.self) return reportOf(this.deps, this.group.log);
-    return readReport(await askGroup(rpc, peers.get(id), this.group.name, REPORT, timeoutMs));
+    if (id === peers.self) return reportOf(this.deps, this.log);
+    return readReport(await askGroup(rpc, peers.get(id), this.name, REPORT, timeoutMs));
   }
 
   /**
@@ -55,7 +58,7 @@ export class Copies {
     const { hash } = ring.name;
     if (ring.layout === null || ![...ring.owners].every((id) => peers.isHealthy(id))) return null;
     const reports = await Promise.all([...ring.owners].map((id) => this.reportFrom(id))).catch(() => null);
-    const isSettled = hash === ring.name.hash && !ring.isMoving(this.group.partition);
+    const isSettled = hash === ring.name.hash && !ring.isMoving(this.partition);
     return isSettled && reports?.every((x) => x.layout === hash && x.hasHandedOver) ? reports : null;
   }
 
@@ -67,7 +70,7 @@ export class Copies {
     const { link } = peer;
     const report = await this.reportFrom(peer.id);
     await this.deps.adoptFloors(report.floors);
-    const isAll = await this.deps.repair.compareWith(peer, this.group.partition);
+    const isAll = await this.deps.repair.compareWith(peer, this.partition);
     // A new link may mean that the peer has restarted, and has lost writes that its report included.
     if (!isAll || peer.link !== link) throw new Error('anti-entropy with the peer was interrupted');
     return report;
@@ -80,8 +83,7 @@ export class Copies {
    * @param ids the voters to merge with
    */
   async catchUp(ids: readonly string[]): Promise<void> {
-    const { deps } = this;
-    const { log } = this.group;
+    const { log, deps } = this;
     const { gaps, head } = log;
     const configurationNumber = head.configuration.n;
     const settled = head.first - 1;

@@ -18,7 +18,7 @@ import type { Peer } from '../bus/peers.ts';
 import { nameOf } from '../leases/lock-table.ts';
 import { loggedRoute, type Route } from '../replication/routes.ts';
 import { Applier, eachRecord, keysOf } from './applier.ts';
-import { Coordinator } from './coordinator.ts';
+import { Coordinator, type Surroundings } from './coordinator.ts';
 import { Copies, reportOf } from './copies.ts';
 import { ANSWER_MS, type GroupDeps, STALLED_MS } from './deps.ts';
 import { type DiskWatch, type Hang, NO_HANG } from './disk-watch.ts';
@@ -54,7 +54,7 @@ interface Holder {
   readonly decided?: number;
 }
 
-export class Group {
+export class Group implements Surroundings {
   readonly name: string;
   readonly slot: number;
   readonly partition: number;
@@ -127,10 +127,10 @@ export class Group {
     this.saveCounts = saveCounts;
     this.clusterId = clusterId;
     this.announcedConfigurationNumber = log.head.configuration.n;
-    this.copies = new Copies(deps, this);
+    this.copies = new Copies(deps, log, name, this.partition);
     this.undecided = new Undecided(deps.store.keys, deps.log);
     this.requests = new Requests(log);
-    this.applier = new Applier(deps, this);
+    this.applier = new Applier(deps, log, diskWatch, () => this.advance());
     this.route = loggedRoute(null, this.commandTime);
   }
 
@@ -181,7 +181,6 @@ export class Group {
     return this.log.isVoter || this.log.head.keeps;
   }
 
-  /** Returns the id of a node's log, as given in that node's latest message, or 0 if the id is unknown. */
   diskOf(id: string): number {
     return id === this.log.self ? this.log.head.disk : (this.disks.get(id) ?? 0);
   }

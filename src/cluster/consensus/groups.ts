@@ -221,7 +221,7 @@ export class Groups {
    */
   private async finishListChange(): Promise<void> {
     const { deps } = this;
-    const members = new Copies(deps, { log: new GroupLog(deps.peers.self, newHead(0), []), name: '', partition: 0 });
+    const members = new Copies(deps, new GroupLog(deps.peers.self, newHead(0), []), '', 0);
     const hasCurrentConfigurations = () =>
       this.all.length > 0 && this.all.every(({ log }) => log.head.configuration.list === deps.store.keys.groups.hash);
     if (deps.listChanges.isOwnRequest)

@@ -87,8 +87,6 @@ export class ListChanges {
   readonly ended = new Listeners<NonNullable<GroupList['outcome']>>();
   /** The move whose keys this node's clients must not use now, or null. */
   move: KeyMove | null = null;
-  /** True if this node has missed a change, and serves no key until it has caught up. */
-  isBehind = false;
   private stored: GroupList;
   private attempt: Attempt | null = null;
   private members!: Members;
@@ -97,6 +95,7 @@ export class ListChanges {
   private isBusy = false;
   /** True while the end of a move is being stored. A report would repeat a vote that no longer holds. */
   private isConcluding = false;
+  private isFollowing = false;
   private isStopped = true;
   private timer: Timer | null = null;
   private reported = '';
@@ -139,12 +138,17 @@ export class ListChanges {
   }
 
   get isUnderWay(): boolean {
-    return this.attempt !== null || this.stored.goal !== null || this.isBehind;
+    return this.attempt !== null || this.stored.goal !== null || this.isFollowing;
   }
 
   /** True if a change has finished or was abandoned while the cluster served. */
   get hasOutcome(): boolean {
     return this.stored.outcome !== null;
+  }
+
+  /** True if this node has missed a change, and serves no key until it has caught up. */
+  get isBehind(): boolean {
+    return this.isFollowing;
   }
 
   /** True if this node waits for the other members because of its own `linearizable-keys`, should it wait for them. */
@@ -171,7 +175,7 @@ export class ListChanges {
   /** True while the members may place keys by different lists. No node may then give up its copy of a key. */
   get isPlacementInDoubt(): boolean {
     const step = this.attempt?.step;
-    return this.isBehind || (step !== undefined && hasReached(step, 'voted') && !hasReached(step, 'handing'));
+    return this.isFollowing || (step !== undefined && hasReached(step, 'voted') && !hasReached(step, 'handing'));
   }
 
   /** True while the moved keys are being handed to their new replicas and groups. */
@@ -187,7 +191,7 @@ export class ListChanges {
   /** True if the node has started with a new `linearizable-keys` that the other members are not known to have. */
   private get hasOpenRequest(): boolean {
     const { vote, list } = this.stored;
-    return vote === null && !this.isBehind && this.attempt === null && this.deps.store.keys.groups.stored !== list;
+    return vote === null && !this.isFollowing && this.attempt === null && this.deps.store.keys.groups.stored !== list;
   }
 
   /** The version of the list. One that was counted in another cluster does not count in this one. */
@@ -263,7 +267,7 @@ export class ListChanges {
 
   /** False while this node's report would mislead its peers. */
   get mayReport(): boolean {
-    return !this.isStopped && !this.isConcluding && !this.isBehind && !this.hasOpenRequest;
+    return !this.isStopped && !this.isConcluding && !this.isFollowing && !this.hasOpenRequest;
   }
 
   onReport(id: string, report: ListReport): void {
@@ -518,14 +522,14 @@ export class ListChanges {
   private async adopt({ version, list, goal, outcome, former }: AgreedList): Promise<void> {
     const { store, log } = this.deps;
     const agreed = { version, list, goal, outcome, former };
-    if (store.keys.groups.stored === list && !this.isBehind) return this.conclude(agreed);
-    this.isBehind = true;
+    if (store.keys.groups.stored === list && !this.isFollowing) return this.conclude(agreed);
+    this.isFollowing = true;
     log.warn({ list }, 'this node has missed a change of the list of groups, and serves no key until it has caught up');
     await this.conclude(agreed, store.keys.groups.stored);
     await store.changeIdentity({ hasNewGroups: true });
     await this.members.moveKeys(KeyGroups.ofStored(list));
     this.members.startAnew();
-    this.isBehind = false;
+    this.isFollowing = false;
   }
 
   /** @param other the list by which this node's rows are placed, if that is not the agreed one */

@@ -24,10 +24,9 @@ export class LogFile {
   readonly found: SavedLog | null = null;
   /** The other voters' save counts, from the last step found at startup. A step written by 0.5.0 has none. */
   readonly foundCounts: readonly SaveCount[] = [];
-  /** The log's save count, which is the sequence number of its latest step. */
-  saves = 0;
   private readonly engine: Pick<Engine, 'appendLog'>;
   private readonly group: string;
+  private lastSeq = 0;
   /** The steps that still hold entries of the log, each with the indexes of the first and last such entry. */
   private needed: { seq: number; start: number; last: number }[] = [];
 
@@ -52,6 +51,11 @@ export class LogFile {
     this.found = { clusterId: latest.clusterId, head, entries: all };
   }
 
+  /** The log's save count, which is the sequence number of its latest step. */
+  get saves(): number {
+    return this.lastSeq;
+  }
+
   /**
    * Appends a save, and resolves when it is on disk. The caller runs one save at a time, and retries the same save
    * after a failure.
@@ -63,7 +67,7 @@ export class LogFile {
     writeSave(out, save);
     writeSaveCounts(w, counts);
     writeAttachments(w, save.entries);
-    const seq = this.saves + 1;
+    const seq = this.lastSeq + 1;
     const keepFrom = this.neededBeside(save)[0]?.seq ?? seq;
     const pieces = out.pieces();
     await this.engine.appendLog({ group: this.group, seq, bytes: pieces.pop()!, before: pieces }, keepFrom);
@@ -77,7 +81,7 @@ export class LogFile {
   }
 
   private note(seq: number, save: Save): void {
-    this.saves = seq;
+    this.lastSeq = seq;
     this.needed = [...this.neededBeside(save), { seq, start: save.start, last: save.start + save.entries.length - 1 }];
   }
 }

@@ -13,7 +13,6 @@ import type { StoredKey } from '../../store/memory/stored-key.ts';
 import { LEASE_GRANTED, PINNED, RECALL } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
 import { type Delta, deltaSince, isLong, wholeDelta } from '../replication/delta.ts';
-import type { Leases } from './leases.ts';
 import { Claim } from './lock-table.ts';
 import {
   allowForManyKeys,
@@ -22,6 +21,7 @@ import {
   FLAG_BITS,
   GRANT_MS,
   GRANTED,
+  type LeaseStats,
   type LeasesDeps,
   leaseTime,
   MISSED,
@@ -56,11 +56,14 @@ export class LeaseGrantor {
   private readonly grants = new Map<string, Grant>();
   private readonly w = ByteWriter.scratch(4096);
   private readonly deps: LeasesDeps;
-  private readonly leases: Leases;
+  private readonly stats: LeaseStats;
+  private readonly pendingDeliveries: ReadonlyMap<Peer, Promise<unknown>>;
 
-  constructor(deps: LeasesDeps, leases: Leases) {
+  /** @param pendingDeliveries the deliveries that `Leases.keepKeysUntil` has recorded */
+  constructor(deps: LeasesDeps, stats: LeaseStats, pendingDeliveries: ReadonlyMap<Peer, Promise<unknown>>) {
     this.deps = deps;
-    this.leases = leases;
+    this.stats = stats;
+    this.pendingDeliveries = pendingDeliveries;
   }
 
   /** The number of leases that this node has granted or queued. */
@@ -101,7 +104,7 @@ export class LeaseGrantor {
     }
     // After a refusal the command would run without the lease. RECALL makes the holder try again.
     if (MAX_GRANTS.isReachedBy(this.grants.size)) {
-      this.leases.stats.refused++;
+      this.stats.refused++;
       this.send(peer, RECALL, number, OVERLOADED);
       return;
     }
@@ -113,7 +116,7 @@ export class LeaseGrantor {
       });
     };
     const wounded = () => {
-      this.leases.stats.recalled++;
+      this.stats.recalled++;
       this.recall(grant);
     };
     const claim = new Claim(name, places, granted, wounded);
@@ -124,7 +127,7 @@ export class LeaseGrantor {
   }
 
   private refuse(peer: Peer, number: number): void {
-    this.leases.stats.refused++;
+    this.stats.refused++;
     this.send(peer, LEASE_GRANTED, number, REFUSED);
   }
 
@@ -137,7 +140,7 @@ export class LeaseGrantor {
     const { store, isInSync, read, whenDecided, flush } = this.deps;
     const { keys } = store;
     const { claim, peer } = grant;
-    if (this.leases.pendingDeliveries.size > 0) await Promise.all(this.leases.pendingDeliveries.values());
+    if (this.pendingDeliveries.size > 0) await Promise.all(this.pendingDeliveries.values());
     for (const place of claim.places) {
       const pendingWrites = whenDecided(place.slot);
       if (pendingWrites !== null) await pendingWrites;
@@ -178,7 +181,7 @@ export class LeaseGrantor {
     for (const flags of encodings) w.u8(flags);
     for (const { slot } of claim.places) peer.noteKey(slot);
     assert(claim.isHeld, 'a lease is granted only while its keys are locked');
-    this.leases.stats.given++;
+    this.stats.given++;
     claim.isPinned = grant.pins;
     grant.until = leaseTime(this.deps) + (grant.pins ? PINNED_MS : GRANT_MS) + grant.extraMs;
     sendTo(this.deps, peer, LEASE_GRANTED, w);
@@ -234,7 +237,7 @@ export class LeaseGrantor {
     const grant = this.grants.get(grantId(peer, r.u53()));
     const encodings = readEncodings(r);
     if (grant === undefined) {
-      this.leases.stats.late++;
+      this.stats.late++;
       return;
     }
     this.deps.whenTaken(peer, () => {
@@ -281,7 +284,7 @@ export class LeaseGrantor {
   sweep(now: number): void {
     for (const grant of [...this.grants.values()]) {
       if (now <= grant.until) continue;
-      this.leases.stats.expired++;
+      this.stats.expired++;
       this.recall(grant);
     }
   }

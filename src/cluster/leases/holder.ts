@@ -16,7 +16,6 @@ import { ASK_LEASE, PIN, RETURN } from '../bus/messages.ts';
 import type { Peer } from '../bus/peers.ts';
 import { applyAhead, type Delta, loadForMerge } from '../replication/delta.ts';
 import { type AcquireCallbacks, type LeasePlan, LeaseRequest } from './lease-request.ts';
-import type { Leases } from './leases.ts';
 import { Claim } from './lock-table.ts';
 import {
   ASK_MS,
@@ -26,6 +25,7 @@ import {
   EQUAL,
   FLAG_BITS,
   HAS_CONTEXTS,
+  type LeaseStats,
   type LeasesDeps,
   leaseTime,
   MISSED,
@@ -42,11 +42,14 @@ export class LeaseHolder {
   private lastRequestNumber = 0;
   private readonly w = ByteWriter.scratch(4096);
   private readonly deps: LeasesDeps;
-  private readonly leases: Leases;
+  private readonly stats: LeaseStats;
+  private readonly pendingDeliveries: ReadonlyMap<Peer, Promise<unknown>>;
 
-  constructor(deps: LeasesDeps, leases: Leases) {
+  /** @param pendingDeliveries the deliveries that `Leases.keepKeysUntil` has recorded */
+  constructor(deps: LeasesDeps, stats: LeaseStats, pendingDeliveries: ReadonlyMap<Peer, Promise<unknown>>) {
     this.deps = deps;
-    this.leases = leases;
+    this.stats = stats;
+    this.pendingDeliveries = pendingDeliveries;
   }
 
   /** The number of this node's transactions in flight. */
@@ -161,7 +164,7 @@ export class LeaseHolder {
         if (form === DIFFERS && r.end - r.pos > PART_BYTES) await this.deps.store.slicer.readAhead(r.buf, r.pos);
         lacking.push(readDelta(form, r));
       }
-      this.leases.stats.taken++;
+      this.stats.taken++;
       grantor.deltas = lacking;
       grantor.encodings = readEncodings(r);
     }
@@ -283,8 +286,8 @@ export class LeaseHolder {
    * Returns the leases of a transaction that has written, after the deliveries of `Leases.keepKeysUntil` have finished.
    */
   giveBackWritten(request: LeaseRequest): void {
-    if (this.leases.pendingDeliveries.size === 0) this.giveBack(request);
-    else void Promise.all(this.leases.pendingDeliveries.values()).then(() => this.giveBack(request));
+    if (this.pendingDeliveries.size === 0) this.giveBack(request);
+    else void Promise.all(this.pendingDeliveries.values()).then(() => this.giveBack(request));
   }
 
   /** Aborts an attempt whose command has not run, and tells the caller that it may try again. */

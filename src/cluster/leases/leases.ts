@@ -39,14 +39,14 @@ export class Leases {
   readonly grantor: LeaseGrantor;
   readonly holder: LeaseHolder;
   /** For each peer, the latest delivery that must finish before keys pass to another node (`keepKeysUntil`). */
-  readonly pendingDeliveries = new Map<Peer, Promise<unknown>>();
+  private readonly pendingDeliveries = new Map<Peer, Promise<unknown>>();
   private readonly deps: LeasesDeps;
 
   constructor(deps: LeasesDeps) {
     this.deps = deps;
     this.prefixes = new LeasedPrefixes(deps.clock);
-    this.grantor = new LeaseGrantor(deps, this);
-    this.holder = new LeaseHolder(deps, this);
+    this.grantor = new LeaseGrantor(deps, this.stats, this.pendingDeliveries);
+    this.holder = new LeaseHolder(deps, this.stats, this.pendingDeliveries);
   }
 
   /** The number of leases that this node has granted or queued, plus the number of its own transactions in flight. */

@@ -91,7 +91,12 @@ export function buildReplication(deps: Deps) {
     shareRecord: (buf, bytes) => store.journal.share(buf, bytes),
     onWriteMissed: (owner, buf, start) => addHint(owner, keyOfRecord(store.keys, buf, start)),
   });
-  const coldKeys = new ColdKeys({ ...deps, routes });
+  const coldKeys = new ColdKeys({
+    ...deps,
+    routes,
+    timeoutMs: (peer) => peers.timeoutMs(peer),
+    wake: () => tick.wake(),
+  });
   const fanOut = new FanOut({ store, log, ring, routes, replicator, uncommitted, otherSites: deps.otherSites });
   const receiver = new ReplicaReceiver({
     store,

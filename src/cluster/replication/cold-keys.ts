@@ -12,9 +12,8 @@ import { maxOf, pushAt } from '../../base/lists.ts';
 import type { Clock, Timers } from '../../ports/clock.ts';
 import { type KeyPlace, NO_LEAVES } from '../../store/keyspace/database.ts';
 import type { Store } from '../../store/store.ts';
-import type { Peer, Peers } from '../bus/peers.ts';
+import type { Peer } from '../bus/peers.ts';
 import { ASK_LOAD, type Rpc } from '../bus/rpc.ts';
-import type { Tick } from '../events/cluster-events.ts';
 import type { Routes } from './routes.ts';
 
 /** The time after which a local load counts as slow and the replicas are asked to load too, in ms. */
@@ -30,8 +29,8 @@ interface Deps {
   rpc: Rpc;
   clock: Clock;
   timers: Timers;
-  peers: Peers;
-  tick: Tick;
+  timeoutMs(peer: Peer): number;
+  wake(): void;
 }
 
 export class ColdKeys {
@@ -53,7 +52,7 @@ export class ColdKeys {
     await store.keyCache.load(places, maxBytes).finally(() => slow.cancel());
     if (asked === undefined || asked.size === 0) return;
     const answers = [...asked.values()];
-    const roundTripMs = maxOf([...asked.keys()].map((peer) => this.deps.peers.timeoutMs(peer)));
+    const roundTripMs = maxOf([...asked.keys()].map((peer) => this.deps.timeoutMs(peer)));
     const waitMs = WAIT_FACTOR * (clock.monotonic() - began) + roundTripMs;
     await store.keyCache.withPinned(
       places,
@@ -89,7 +88,7 @@ export class ColdKeys {
         peer,
         rpc.call(peer, ASK_LOAD, (w) => writePlaces(w, list), ANSWER_MS).catch(() => {}),
       );
-    if (asked.size > 0) this.deps.tick.wake();
+    if (asked.size > 0) this.deps.wake();
     return asked;
   }
 
